@@ -16,7 +16,7 @@ package: build ## Make the Debian package of the release executable: target/pack
 
 image: ## Build the image around target/debug/dedup, and run what Compose runs of it (root; installs buildah, podman, mmdebstrap)
 	cargo build -p dedup
-	sh tests/image.sh
+	sh tests/packaging/image.sh
 
 # A profile of its own: built in half the time, and fast enough to look at.
 demo: setup ## Run three regions with live traffic on this machine; options by ARGS="--seconds 0"
@@ -25,40 +25,40 @@ demo: setup ## Run three regions with live traffic on this machine; options by A
 # The black-box tests run target/debug/dedup, which `cargo test` alone would not bring up to date.
 test: setup ## Run all tests, on real Postgres and Redis servers
 	cargo build -p dedup -p dedup-chaos
-	sh tests/openapi.sh
-	sh tests/clients.sh
-	sh tests/console.sh
-	sh tests/brokers.sh
-	sh tests/package.sh
-	sh tests/compose.sh
-	sh tests/charts.sh
+	sh tests/openapi/run.sh
+	sh tests/clients/run.sh
+	sh tests/console/run.sh
+	sh tests/brokers/run.sh
+	sh tests/packaging/package.sh
+	sh tests/packaging/compose.sh
+	sh tests/packaging/charts.sh
 	cargo test --workspace
 
 openapi: ## Whether tools accept the OpenAPI document (openapi-spec-validator, redocly)
 	cargo build -p dedup
-	sh tests/openapi.sh
+	sh tests/openapi/run.sh
 
 clients: setup ## Test the clients for Python and Java, and generated ones, against a demo (installs a JDK if there is none)
 	cargo build -p dedup
-	sh tests/clients.sh
+	sh tests/clients/run.sh
 
 console: setup ## Use the console in a real browser (installs Chromium); ARGS=pictures draws those of the documents
 	cargo build -p dedup
-	sh tests/console.sh $(ARGS)
+	sh tests/console/run.sh $(ARGS)
 
 brokers: setup ## Kill consumers on RabbitMQ, NATS and a Kafka broker (installs them) 1,000 times each, and count what they did; ARGS="100"
 	cargo build -p dedup -p dedup-chaos
-	sh tests/brokers.sh all $(ARGS)
+	sh tests/brokers/run.sh all $(ARGS)
 
 pooler: setup ## Callers in SQL behind PgBouncer, by session and by transaction, and which settings their drivers need; ARGS="drivers"
 	cargo build -p dedup
-	sh tests/pooler.sh $(ARGS)
+	sh tests/pooler/run.sh $(ARGS)
 
 speed: build ## Messages a second that consumers of RabbitMQ and a Kafka broker handle with and without the service (installs them)
-	DEDUP_BIN=target/release/dedup sh tests/brokers.sh speed $(ARGS)
+	DEDUP_BIN=target/release/dedup sh tests/brokers/run.sh speed $(ARGS)
 
 matrix: setup ## The tests of stores, SQL, cold tier and failovers on Postgres 15 to 18 (conda-forge's for the newer ones); ARGS="18"
-	sh tests/matrix.sh $(ARGS)
+	sh tests/suite/matrix.sh $(ARGS)
 
 chaos: setup ## Break everything once, a few seconds each, and judge what callers were told
 	cargo build -p dedup -p dedup-chaos
@@ -77,7 +77,7 @@ soak: setup ## The long tests: a simulated year against an oracle, kills of the 
 	DEDUP_DAYS=365 DEDUP_KEYS_A_DAY=20000 DEDUP_KILLS=300 cargo test -p dedup-tests --test suite -- --nocapture cold::month cold::faults::p3
 
 schemathesis: ## Thousands of requests made up from the OpenAPI document (installs Schemathesis into target/)
-	sh tests/schemathesis.sh
+	sh tests/openapi/schemathesis.sh
 
 lint: ## Check formatting and lints; warnings are errors
 	cargo fmt --all --check
@@ -87,7 +87,7 @@ sbom: ## List what the executable is made of, as CycloneDX: target/dedup.cdx.jso
 	python3 infra/sbom.py >target/dedup.cdx.json
 
 deny: ## Check licences, and which crate may depend on what (cargo-deny; conda-forge's if there is none)
-	sh tests/deny.sh
+	sh tests/lint/deny.sh
 
 doc: ## Build the documentation of all crates: target/doc
 	RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps

@@ -1,4 +1,4 @@
-// Draws docs/pictures from the demo's incident: a retry storm in one region, and a claim whose owner is gone. Called by tests/console.sh.
+// Draws docs/pictures from the demo's incident: a retry storm in one region, and a claim whose owner is gone. Called by tests/console/run.sh.
 'use strict';
 const fs = require('node:fs');
 const path = require('node:path');

@@ -1,4 +1,4 @@
-// What people do with the console, step by step. Called by tests/console.sh.
+// What people do with the console, step by step. Called by tests/console/run.sh.
 'use strict';
 const assert = require('node:assert/strict');
 const { createHash } = require('node:crypto');

@@ -1,4 +1,4 @@
-//! The console's pages, as a browser without scripts sees them. (`tests/console.sh` looks at them with a real one.)
+//! The console's pages, as a browser without scripts sees them. (`tests/console/run.sh` looks at them with a real one.)
 
 #![expect(clippy::print_stdout, reason = "figures for whoever looks, by --nocapture")]
 

@@ -69,7 +69,7 @@ pub fn options(regions: &[&str], instances: usize) -> Options {
     let mut options = Options::new(dedup_bin());
     options.regions = regions.iter().map(|r| (*r).to_owned()).collect();
     options.instances = instances;
-    // `tests/pooler.sh` runs the tests of callers in SQL behind a PgBouncer.
+    // `tests/pooler/run.sh` runs the tests of callers in SQL behind a PgBouncer.
     options.pooler = match std::env::var("DEDUP_POOLER").as_deref() {
         Ok("session") => Some(Pooling::Session),
         Ok("transaction") => Some(Pooling::Transaction),

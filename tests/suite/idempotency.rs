@@ -229,7 +229,7 @@ fn the_proxy_and_the_middleware_know_each_others_requests() {
             is(&pay(&proxy.url, "acme", &amount, &amount).await, 201, &format!("{amount}, 1"), true);
         }
         assert_eq!((backend.effects(), payments.times("12 EUR")), (1, 0));
-        let table: Value = serde_json::from_str(include_str!("../idempotency.json")).unwrap();
+        let table: Value = serde_json::from_str(include_str!("../clients/idempotency.json")).unwrap();
         for (n, row) in table["fingerprints"].as_array().unwrap().iter().enumerate() {
             let [method, target, body] = [0, 1, 2].map(|column| row[column].as_str().unwrap());
             let key = format!("row {n}");

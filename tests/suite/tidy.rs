@@ -173,7 +173,7 @@ fn cases(comment: &str) -> BTreeSet<String> {
 #[test]
 fn each_case_is_in_the_catalogue() {
     assert_eq!(cases("(P1; cases G1–G3, N2). In any case A"), ["G1", "G2", "G3", "N2"].map(str::to_owned).into());
-    let page = read("tests/CASES.md");
+    let page = read("tests/suite/CASES.md");
     let rows = page.lines().filter_map(|line| line.strip_prefix("| ")).map(|row| word(row, ""));
     let known: BTreeSet<String> = rows.filter(|id| id.len() == 2).collect();
     let mut named = BTreeSet::new();
@@ -188,5 +188,5 @@ fn each_case_is_in_the_catalogue() {
             }
         }
     }
-    same("tests and tests/CASES.md", &named, &known);
+    same("tests and tests/suite/CASES.md", &named, &known);
 }

@@ -10,7 +10,7 @@ from dedup_client import Advice, Problem
 from dedup_client.decisions import read_check
 from dedup_client.machines import EventAnswer
 
-TABLE = (Path(__file__).parents[3] / "tests" / "advice.txt").read_text().splitlines()
+TABLE = (Path(__file__).parents[3] / "tests/clients/advice.txt").read_text().splitlines()
 
 
 @pytest.mark.parametrize("row", [line for line in TABLE if not line.startswith("#")])

@@ -23,7 +23,7 @@ from dedup_client.asgi import IdempotencyMiddleware, header
 from dedup_client.decisions import Grant, read_claim
 from dedup_client.http_api import read_key
 
-TABLE: dict[str, list[Any]] = json.loads((Path(__file__).parents[3] / "tests" / "idempotency.json").read_text())
+TABLE: dict[str, list[Any]] = json.loads((Path(__file__).parents[3] / "tests/clients/idempotency.json").read_text())
 
 
 def test_claims() -> None:

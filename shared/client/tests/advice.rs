@@ -14,7 +14,7 @@ fn word(advice: Advice) -> &'static str {
 
 #[tokio::test]
 async fn advice_is_that_of_all_clients() {
-    let table = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/advice.txt")).expect("the table");
+    let table = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/clients/advice.txt")).expect("the table");
     for row in table.lines().filter(|line| !line.starts_with('#')) {
         let words: Vec<_> = row.split(' ').collect();
         let (advice, expected) = match words[..] {

@@ -17,7 +17,7 @@ struct Table {
 
 #[test]
 fn requests_are_claimed_and_answered_as_by_all_clients() {
-    let table = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/idempotency.json")).expect("the table");
+    let table = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/clients/idempotency.json")).expect("the table");
     let table: Table = from_str(&table).expect("its form");
     let rules = Rules::new("payments");
     for (value, key) in table.values {

@@ -1,6 +1,6 @@
 """An API with the `Idempotency-Key` header of the IETF draft: how its requests are claimed, and answered after `process_once`.
 
-`dedup proxy` and the clients in other languages do the same, so an API may go from one to the other (tests/idempotency.json).
+`dedup proxy` and the clients in other languages do the same, so an API may go from one to the other (tests/clients/idempotency.json).
 """
 
 from __future__ import annotations

@@ -7,7 +7,7 @@ import java.util.HexFormat;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 
-/** How requests with the {@code Idempotency-Key} header of the IETF draft are claimed: tests/idempotency.json holds all clients to it. */
+/** How requests with the {@code Idempotency-Key} header of the IETF draft are claimed: tests/clients/idempotency.json holds all clients to it. */
 final class Requests {
     private static final Pattern QUOTED = Pattern.compile("\"((?:[^\"\\\\]|\\\\[\"\\\\])*)\"\\s*(?:;.*)?", Pattern.DOTALL);
     /** Of a caller's digest, in a key: 128 bits. */

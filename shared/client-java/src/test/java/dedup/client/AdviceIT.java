@@ -11,7 +11,7 @@ import java.util.Map;
 public class AdviceIT {
     /** Seen to fail with {@code in_progress} acknowledged. */
     public void testAdvice() throws IOException {
-        for (String row : Files.readAllLines(Path.of("../../tests/advice.txt"))) {
+        for (String row : Files.readAllLines(Path.of("../../tests/clients/advice.txt"))) {
             if (row.startsWith("#")) continue;
             String[] words = row.split(" ");
             Advice advice = switch (words[0]) {

@@ -11,7 +11,7 @@ import java.util.function.Consumer;
 /** How requests with {@code Idempotency-Key} are claimed and answered, by the table that all clients are held to. */
 public class RequestsIT {
     private static void each(String rows, Consumer<List<?>> test) throws IOException {
-        Fields.of(Json.read(Files.readString(Path.of("../../tests/idempotency.json")))).list(rows).forEach(row -> test.accept((List<?>) row));
+        Fields.of(Json.read(Files.readString(Path.of("../../tests/clients/idempotency.json")))).list(rows).forEach(row -> test.accept((List<?>) row));
     }
 
     private static String read(String value) {

@@ -4,7 +4,7 @@
 # brokers.sh speed [ORDERS]: messages a second on RabbitMQ and the Kafka broker, with and without the service.
 # Needs target/debug/dedup, or another executable in DEDUP_BIN, and target/debug/dedup-chaos, whose homes fail over. Tools go into target/brokers; what cannot be had is left out with a word.
 set -eu
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 
 dedup=${DEDUP_BIN:-target/debug/dedup}
 tools=$PWD/target/brokers

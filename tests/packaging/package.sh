@@ -2,7 +2,7 @@
 # The Debian package, built of target/debug/dedup or the executable in DEDUP_BIN: installed into a root folder of its own, looked at there, removed, purged.
 # And the units: systemd finds nothing wrong with them, and little that they leave open. What cannot be done here is left out with a word.
 set -eu
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 
 left_out() { echo "package: left out: $1"; exit 0; }
 fail() { echo "package: $1" >&2; exit 1; }
@@ -29,8 +29,8 @@ if command -v man >/dev/null 2>&1; then man -l "$root/usr/share/man/man1/dedup-s
 if command -v bash >/dev/null 2>&1; then bash -n "$root/usr/share/bash-completion/completions/dedup"; fi
 
 sbom=$root/usr/share/doc/dedup/dedup.cdx.json
-venv=$(sh tests/infra_tools.sh) || venv=/usr
-"$venv/bin/python3" tests/sbom.py "$sbom" "$root/usr/bin/dedup"
+venv=$(sh tests/packaging/tools.sh) || venv=/usr
+"$venv/bin/python3" tests/packaging/sbom.py "$sbom" "$root/usr/bin/dedup"
 
 if command -v systemd-analyze >/dev/null 2>&1; then
     for unit in "$root"/usr/lib/systemd/system/*.service; do

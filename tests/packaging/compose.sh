@@ -2,7 +2,7 @@
 # Whether infra/compose and infra/container are as their tools want them: the Compose specification, `dedup check-config`, promtool, hadolint.
 # What cannot be had is left out with a word.
 set -eu
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 
 dedup=${DEDUP_BIN:-target/debug/dedup}
 rules=target/infra/rules
@@ -15,7 +15,7 @@ if command -v promtool >/dev/null 2>&1; then
     promtool check config "$rules/prometheus.yml" >"$rules/promtool.log" 2>&1 || { cat "$rules/promtool.log"; exit 1; }
 fi
 
-venv=$(sh tests/infra_tools.sh) || { echo 'compose: left out, as its tools cannot be installed here (target/infra/pip.log)'; exit 0; }
-"$venv/bin/python" tests/compose.py check
+venv=$(sh tests/packaging/tools.sh) || { echo 'compose: left out, as its tools cannot be installed here (target/infra/pip.log)'; exit 0; }
+"$venv/bin/python" tests/packaging/compose.py check
 "$venv/bin/hadolint" infra/container/Containerfile
 echo 'infra/compose and infra/container: nothing is wrong with them'

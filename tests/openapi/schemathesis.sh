@@ -2,11 +2,11 @@
 # Asks a service thousands of requests that Schemathesis makes up from its OpenAPI document, right ones and wrong ones: no answer may be a
 # fault of the service, have a status or type the document does not name, or a body other than its schema says.
 #
-#   sh tests/schemathesis.sh [URL] [OPTIONS OF "schemathesis run"]
+#   sh tests/openapi/schemathesis.sh [URL] [OPTIONS OF "schemathesis run"]
 #
 # Without a URL three regions are started for it, and ended. Schemathesis (Python) is installed into target/schemathesis.
 set -eu
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 
 venv=target/schemathesis
 # (A folder that was moved has programs that name the old place.)
@@ -36,5 +36,5 @@ http*)
     ;;
 esac
 
-"$venv/bin/schemathesis" --config-file tests/schemathesis.toml run "$url/openapi.json" --url "$url" --max-examples 150 --workers 2 --continue-on-failure \
+"$venv/bin/schemathesis" --config-file tests/openapi/schemathesis.toml run "$url/openapi.json" --url "$url" --max-examples 150 --workers 2 --continue-on-failure \
     --checks not_a_server_error,status_code_conformance,content_type_conformance,response_schema_conformance,allow_header_conformance "$@"

@@ -2,9 +2,9 @@
 # A program that Debian has not, or not in this version, from conda-forge: installed once into target/conda/NAME. Prints the folder of its programs; exit
 # code 1 where it cannot be had.
 #
-#   sh tests/conda.sh NAME PACKAGE=VERSION
+#   sh tests/support/conda.sh NAME PACKAGE=VERSION
 set -eu
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 
 folder=$PWD/target/conda/$1
 if [ "$(cat "$folder/installed" 2>/dev/null)" != "$2" ]; then

@@ -2,9 +2,9 @@
 # Callers in SQL behind PgBouncer: the suite's tests of them by session and by transaction, and which settings the drivers need (docs/sql.md).
 # Installs PgBouncer and the drivers (target/pooler); a driver that cannot be had is left out with a word.
 #
-#   sh tests/pooler.sh [session | transaction | drivers ...]      (default: all)
+#   sh tests/pooler/run.sh [session | transaction | drivers ...]      (default: all)
 set -eu
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 
 tools=$PWD/target/pooler
 mkdir -p "$tools"

@@ -3,7 +3,7 @@
 # are migrated, eu serves and is healthy, its janitor leads, topics are made. The homes are Postgres servers of this machine, reached as there by their sockets.
 # Needs root, and buildah, podman, runc and mmdebstrap, which it installs. Takes some minutes the first time.
 set -eu
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 
 tools=$PWD/target/image
 mkdir -p "$tools" target/container
@@ -11,7 +11,7 @@ for tool in buildah podman runc mmdebstrap; do
     command -v "$tool" >/dev/null 2>&1 || apt-get install -y -q --no-install-recommends buildah podman runc mmdebstrap >"$tools/apt.log" 2>&1 ||
         { echo "image: left out, as $tool cannot be installed here ($tools/apt.log)"; exit 0; }
 done
-sh tests/compose.sh
+sh tests/packaging/compose.sh
 postgres=$(dirname "$(find /usr/lib/postgresql -name initdb | sort -V | tail -n 1)")
 
 printf '[storage]\ndriver = "vfs"\nrunroot = "%s/run"\ngraphroot = "%s/graph"\n' "$tools" "$tools" >"$tools/storage.conf"
@@ -60,7 +60,7 @@ run() {
     podman --runtime runc run --quiet "$option" --network host --ulimit nofile=1024:1024 --ulimit nproc=1024:1024 --no-healthcheck \
         --read-only --cap-drop all --security-opt no-new-privileges -e DEDUP_TOKEN=local \
         -v "$work/$region.toml:/etc/dedup/dedup.toml:ro" -v "$PWD/infra/compose/topics.toml:/etc/dedup/topics.toml:ro" -v "$work/sockets:/sockets" \
-        dedup $(target/infra/venv/bin/python tests/compose.py command "$service" | sed 's,http://eu:8080,http://127.0.0.1:18080,')
+        dedup $(target/infra/venv/bin/python tests/packaging/compose.py command "$service" | sed 's,http://eu:8080,http://127.0.0.1:18080,')
 }
 for region in eu us ap; do run --rm "$region" "migrate-$region"; done
 serve=$(run --detach eu eu)

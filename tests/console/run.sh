@@ -2,10 +2,10 @@
 # The console in a real browser (Debian's Chromium), against a demo that is started for it. Needs target/debug/dedup, or another executable in DEDUP_BIN.
 # Tools go into target/console; what cannot be had is left out with a word.
 #
-#   sh tests/console.sh              the test; its pictures are in target/console
-#   sh tests/console.sh pictures     draws docs/pictures from the demo's incident, in two minutes
+#   sh tests/console/run.sh              the test; its pictures are in target/console
+#   sh tests/console/run.sh pictures     draws docs/pictures from the demo's incident, in two minutes
 set -eu
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 
 dedup=${DEDUP_BIN:-target/debug/dedup}
 tools=$PWD/target/console

@@ -1,4 +1,4 @@
-"""Whether a list of components is whole: python3 tests/sbom.py LIST EXECUTABLE
+"""Whether a list of components is whole: python3 tests/packaging/sbom.py LIST EXECUTABLE
 
 Cargo's own tree says what has to be there, and so does the executable: messages of a panic name the crate and version they are from.
 """

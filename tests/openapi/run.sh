@@ -2,9 +2,9 @@
 # Whether tools accept the OpenAPI document: `openapi-spec-validator` (PyPI) and `redocly lint` (npm), installed into target/openapi. One that cannot be had is
 # left out with a word; a document that either refuses makes the exit code 1.
 #
-#   sh tests/openapi.sh [DOCUMENT]        (default: what target/debug/dedup prints)
+#   sh tests/openapi/run.sh [DOCUMENT]        (default: what target/debug/dedup prints)
 set -eu
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 
 tools=target/openapi
 mkdir -p "$tools"

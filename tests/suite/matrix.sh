@@ -1,11 +1,11 @@
 #!/bin/sh
 # The tests of the stores, SQL callers, the cold tier and failovers on each Postgres that people have: Debian's, and conda-forge's.
 #
-#   sh tests/matrix.sh [VERSION ...]      (default: debian 16 17 18)
+#   sh tests/suite/matrix.sh [VERSION ...]      (default: debian 16 17 18)
 #
 # Ends with a table. A version that cannot be had is left out by name; one that fails a test makes the exit code 1.
 set -eu
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 
 filters='cold:: sql_callers:: fitness:: homes:: identity:: rotation:: rows:: races:: windows:: claims:: kills:: unknown:: operators:: tls::'
 
@@ -23,7 +23,7 @@ fetch() {
     18) version=18.6 ;;
     *) echo "matrix: no server of version $1 is known here" >&2; return 1 ;;
     esac
-    installed=$(sh tests/conda.sh "postgres-$1" "postgresql=$version") || return 1
+    installed=$(sh tests/support/conda.sh "postgres-$1" "postgresql=$version") || return 1
     cp -r "$(dirname "$installed")" "$dir/$1"
     echo "$dir/$1/bin"
 }

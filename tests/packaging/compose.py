@@ -6,7 +6,7 @@ from pathlib import Path
 import compose_spec
 import yaml
 
-FILE = Path(__file__).parent.parent / "infra/compose/compose.yaml"
+FILE = Path(__file__).parents[2] / "infra/compose/compose.yaml"
 
 
 def mistakes(text):

@@ -10,7 +10,7 @@ from pathlib import Path
 import kubernetes_validate
 import yaml
 
-INFRA = Path(__file__).parent.parent / "infra"
+INFRA = Path(__file__).parents[2] / "infra"
 CHART = str(INFRA / "helm/dedup")
 VERSIONS = ["1.31", "1.37"]
 DEDUP = os.path.abspath(os.environ["DEDUP_BIN"])
