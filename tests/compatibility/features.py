@@ -1,0 +1,110 @@
+"""Stores the kinds of data that only some releases support."""
+
+from collections.abc import Callable
+
+from deployment import DAY_MS, wait_until
+from steps import Recording, pick, token
+
+
+def policies(rec: Recording) -> None:
+    body = {"key": "eu:1"}
+    rec.topic("limited", max_attempts=1)
+    rec.post("/v1/claims/release", token(rec.claim("limited", body)))
+    rec.migrated.claim("exhausted attempts", "limited", body, "exhausted")
+
+    rec.topic("held", on_lapse="hold")
+    rec.claim("held", {**body, "lease_ms": 1000})
+    rec.migrated.claim("claim in doubt", "held", body, "in_doubt")
+
+    rec.topic("observed", mode="observe")
+    rec.check("observed", body)
+    rec.expect_verdict("observed key", "observed", body, "first", would_be="duplicate")
+
+
+def issued_keys(rec: Recording) -> None:
+    rec.topic("issued", keys="issued")
+    used, unused = rec.post("/v1/topics/issued/tokens", {"count": 2})["tokens"]
+    rec.check("issued", pick(used, "key"))
+    rec.expect_verdict("used issued key", "issued", pick(used, "key"), "duplicate")
+    rec.expect_verdict("unused issued key", "issued", pick(unused, "key"), "first")
+
+
+def ids(rec: Recording) -> None:
+    last = rec.post("/v1/ids", {"count": 2})["ids"][-1]
+    query = f"""SELECT (id COLLATE "C" > '{last}')::text FROM dedup.next_ids() id"""
+    rec.migrated.sql("ids keep rising", query, "true")
+
+
+def machines(rec: Recording) -> None:
+    expect = rec.migrated
+    for order in ("arrival", "event_time"):
+        path = f"/v1/machines/{order}"
+        definition = {
+            "initial": "created",
+            "final": ["shipped"],
+            "transitions": {"created": {"pay": "paid"}, "paid": {"ship": "shipped"}},
+            "order": order,
+            "window_ms": 365 * DAY_MS,
+        }
+        rec.instance.call("PUT", path, definition)
+        rec.machines[order] = definition
+        expect.get(f"{order}: machine", path, definition)
+
+        entity = {"entity": "eu:order-1"}
+        now_ms = int(rec.deployment.sql("SELECT dedup.now_ms()"))
+        time = {"occurred_at": now_ms} if order == "event_time" else {}
+        pay = {**entity, **time, "event": "pay", "event_id": "event-1"}
+        ship = {**entity, **time, "event": "ship", "event_id": "event-2"}
+        rec.post(f"{path}/events", pay)
+        stored = rec.post(f"{path}/entities/lookup", entity)
+        for steps in (rec.migrated, rec.imported):
+            steps.post(f"{order}: entity", f"{path}/entities/lookup", entity, stored)
+            steps.post(f"{order}: same event", f"{path}/events", pay, {"verdict": "duplicate"})
+            steps.post(f"{order}: next event", f"{path}/events", ship, {"to": "shipped"})
+
+    leased = {"entity": "eu:order-2", "event": "pay", "event_id": "event-1", "lease_ms": 600_000}
+    expect.complete("complete an event's claim", rec.post("/v1/machines/arrival/events", leased))
+
+
+def fallback_homes(rec: Recording) -> None:
+    """Stores conflicts, journal entries and claims that another home granted."""
+    deployment = rec.deployment
+    rec.topic("eventual", consistency="eventual")
+    rec.topic("available", consistency="available")
+
+    rec.post("/v1/claims/release", token(rec.claim("eventual", {"key": "eu:retried"})))
+    rec.check("eventual", {"key": "eu:retried"})
+    for key in ("eu:conflict", "eu:acknowledged"):
+        rec.check("eventual", {"key": key})
+    with deployment.serve("us") as us:
+        for key in ("eu:from-us", "eu:conflict", "eu:acknowledged"):
+            us.call("POST", "/v1/topics/eventual/checks", {"key": key})
+            rec.expect_verdict(f"{key} granted in us", "eventual", {"key": key}, "duplicate")
+        deployment.wait_for_sql("count(*) = 2 FROM dedup.conflicts")
+        deployment.wait_for_sql("count(*) = 0 FROM dedup.journal", "us")
+    for conflict in rec.instance.call("GET", "/v1/conflicts")["conflicts"]:
+        if conflict["key"] == "eu:acknowledged":
+            rec.post(f"/v1/conflicts/{conflict['id']}/acknowledge", {"note": "refunded"})
+    rec.expect_unchanged("conflicts", "/v1/conflicts")
+
+    deployment.sql("ALTER DATABASE us ALLOW_CONNECTIONS false")
+    deployment.sql("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = 'us'")
+    wait_until("eu to decide for us", lambda: rec.check("available", {"key": "us:outage"}))
+    moved = rec.claim("available", {"key": "us:moved"})
+    deployment.sql("ALTER DATABASE us ALLOW_CONNECTIONS true")
+    deployment.wait_for_sql("count(*) = 0 FROM dedup.journal")
+    rec.migrated.check("key granted in an outage", "available", {"key": "us:outage"}, "duplicate")
+    rec.migrated.complete("complete a claim that moved to its home", moved)
+
+    journaled = rec.claim("eventual", {"key": "us:journaled"})
+    rec.migrated.complete("complete a claim in the journal", journaled)
+
+
+# A function runs if the release's OpenAPI document has its route.
+BY_ROUTE: dict[str, Callable[[Recording], None]] = {
+    "/v1/topics/{topic}/records/resolve": policies,
+    "/v1/topics/{topic}/tokens": issued_keys,
+    "/v1/ids": ids,
+    "/v1/machines": machines,
+    "/v1/conflicts": fallback_homes,
+}

@@ -1,0 +1,73 @@
+"""Lists the public names of a release: flags, settings, SQL functions and metrics."""
+
+import re
+from collections.abc import Iterator
+from pathlib import Path
+
+from deployment import Deployment, Instance, run
+
+SQL_FUNCTIONS = """
+SELECT proname || '(' || pg_get_function_arguments(oid) || ')'
+  FROM pg_proc
+ WHERE pronamespace = 'dedup'::regnamespace AND has_function_privilege('dedup_app', oid, 'EXECUTE')
+"""
+# Values for the settings that the sample configuration leaves empty. The files need not exist.
+PLACEHOLDERS = {
+    "callers.token_sha256": "ab" * 32,
+    "callers.certificate": "payments.example.net",
+    "tls.certificate": "server.pem",
+    "tls.key": "server.key",
+    "tls.client_ca": "clients.pem",
+    "jwt.issuer": "https://issuer.example.net",
+    "jwt.audience": "dedup",
+    "jwt.jwks": "jwks.json",
+}
+# Some settings exclude each other. Each file omits the ones listed here.
+OMITTED = {
+    "dedup.toml": {"callers.certificate"},
+    "dedup-certificate.toml": {"callers.token_sha256"},
+}
+
+
+def flags(executable: Path, *command: str) -> Iterator[str]:
+    """Yields every subcommand and flag that `--help` shows below a command."""
+    text = run(executable, *command, "--help")
+    for names in re.findall(r"^  (?:(-\w), |    )(--[\w-]+)", text, re.MULTILINE):
+        if "--help" not in names:
+            yield from (" ".join([*command, name]) for name in names if name)
+    section = text.partition("Commands:\n")[2].partition("\n\n")[0]
+    for name in re.findall(r"^  ([\w-]+)", section, re.MULTILINE):
+        if name != "help":
+            yield " ".join([*command, name])
+            yield from flags(executable, *command, name)
+
+
+def sql_functions(deployment: Deployment) -> list[str]:
+    return deployment.sql(SQL_FUNCTIONS).splitlines()
+
+
+def metrics(instance: Instance) -> list[str]:
+    return re.findall(r"^# TYPE (\S+)", instance.request("GET", "/metrics")[1], re.MULTILINE)
+
+
+def config_lines(sample: str) -> Iterator[tuple[str, str]]:
+    """Yields the name and TOML of every table and setting, including those commented out."""
+    table = ""
+    for raw in sample.splitlines():
+        line = raw.removeprefix("# ").partition(" #")[0].rstrip()
+        if header := re.fullmatch(r"\[+([\w.]+)\]+", line):
+            table = header[1]
+            yield table, f"\n{line}"
+        elif setting := re.fullmatch(r"(\w+) = (.+)", line):
+            name = f"{table}.{setting[1]}"
+            yield name, f'{setting[1]} = "{PLACEHOLDERS[name]}"' if setting[2] == '""' else line
+
+
+def configs(sample: str) -> Iterator[tuple[str, str]]:
+    """Yields the names and texts of files that together use every setting of the sample."""
+    lines = list(config_lines(sample))
+    missing = {name for name, _ in lines}
+    for file, omitted in OMITTED.items():
+        if missing - omitted:
+            yield file, "".join(f"{line}\n" for name, line in lines if name not in omitted)
+            missing &= omitted
