@@ -1,71 +1,131 @@
 #!/bin/sh
-# Installs what the demo and the tests need on Debian or Ubuntu, and only what is missing:
-# Postgres, Redis, a C compiler for the build, root certificates, libfaketime and iproute2 for the fault rig, Python's Postgres driver for the example
-# consumer, curl for the pages' examples, PgBouncer, and Prometheus (with promtool). Run as often as you like.
-# With the word `clients` also a JDK and Python's venv, for the tests of the clients (`make clients`); with `brokers` RabbitMQ, NATS and
-# Python's venv, for the consumers in infra/examples (`make brokers`); with `console` Chromium and npm, for the console's pages (`make console`);
-# with `pooler` a JDK and JDBC's driver (`make pooler`); with `ha` Patroni, etcd and HAProxy (`make ha`).
-# None of it is started as a system service: the testbed runs private copies of its own.
+# Installs missing Debian or Ubuntu packages, using sudo if needed. Starts no system service:
+# `dedup start` and the tests run their own servers.
+#
+#   sh infra/setup.sh [GROUP...]        (default: test)
+#
+#   run     building and running: Postgres, Redis, a C compiler, CA certificates and curl
+#   test    run, plus the tools of `make test` and `make demo`
+#   slow    test, plus the tools of `make test-slow`
+#   lint, openapi, clients, console, brokers, packaging, pooler, ha, image: the tools of that suite
 set -eu
+PATH=$PATH:/usr/sbin
 
 missing=''
-need() { missing="$missing $*"; }
 
-has_postgres() {
-    ls /usr/lib/postgresql/*/bin/initdb >/dev/null 2>&1 || command -v initdb >/dev/null 2>&1
+need() {
+    for package; do
+        case "$missing " in *" $package "*) ;; *) missing="$missing $package" ;; esac
+    done
 }
 
-has_postgres || need postgresql
-command -v redis-server >/dev/null 2>&1 || need redis-server
-command -v cc >/dev/null 2>&1 || need gcc libc6-dev
-command -v ip >/dev/null 2>&1 || need iproute2
-ls /usr/lib/*/faketime/libfaketime.so.1 >/dev/null 2>&1 || need faketime
-[ -s /etc/ssl/certs/ca-certificates.crt ] || need ca-certificates
-command -v curl >/dev/null 2>&1 || need curl
-[ -x /usr/sbin/pgbouncer ] || command -v pgbouncer >/dev/null 2>&1 || need pgbouncer
-command -v prometheus >/dev/null 2>&1 && command -v promtool >/dev/null 2>&1 || need prometheus
-/usr/bin/python3 -c 'import psycopg2' 2>/dev/null || need python3 python3-psycopg2
-if [ "${1:-}" = clients ]; then
-    command -v javac >/dev/null 2>&1 || need default-jdk-headless
-    python3 -c 'import ensurepip' 2>/dev/null || need python3-venv
-fi
-if [ "${1:-}" = brokers ]; then
-    [ -x /usr/lib/rabbitmq/bin/rabbitmq-server ] || need rabbitmq-server
-    command -v nats-server >/dev/null 2>&1 || need nats-server
-    python3 -c 'import ensurepip' 2>/dev/null || need python3-venv
-fi
-if [ "${1:-}" = console ]; then
-    command -v chromium >/dev/null 2>&1 || need chromium
-    command -v npm >/dev/null 2>&1 || need npm
-fi
-if [ "${1:-}" = pooler ]; then
-    [ -f /usr/share/java/postgresql.jar ] || need libpostgresql-jdbc-java
-    command -v java >/dev/null 2>&1 || need default-jdk-headless
-    python3 -c 'import ensurepip' 2>/dev/null || need python3-venv
-fi
-if [ "${1:-}" = ha ]; then
-    command -v patroni >/dev/null 2>&1 || need patroni
-    command -v etcd >/dev/null 2>&1 || need etcd-server
-    command -v haproxy >/dev/null 2>&1 || [ -x /usr/sbin/haproxy ] || need haproxy
-fi
+has() { command -v "$1" >/dev/null 2>&1; }
 
+# Adds the missing packages of each group to $missing.
+check() {
+    for group; do
+        case $group in
+        compiler)
+            has cc || need gcc libc6-dev
+            [ -s /etc/ssl/certs/ca-certificates.crt ] || need ca-certificates
+            ;;
+        venv) python3 -c 'import ensurepip' 2>/dev/null || need python3 python3-venv ;;
+        npm) has npm || need npm ;;
+        jdk) has javac || need default-jdk-headless ;;
+        run)
+            check compiler
+            ls /usr/lib/postgresql/*/bin/initdb >/dev/null 2>&1 || has initdb || need postgresql
+            has redis-server || need redis-server
+            has curl || need curl
+            ;;
+        test)
+            check run
+            has ps || need procps
+            has ip || need iproute2
+            has openssl || need openssl
+            has pgbouncer || need pgbouncer
+            { has prometheus && has promtool; } || need prometheus
+            ls /usr/lib/*/faketime/libfaketime.so.1 >/dev/null 2>&1 || need faketime
+            /usr/bin/python3 -c 'import psycopg2' 2>/dev/null || need python3 python3-psycopg2
+            ;;
+        slow) check openapi clients console brokers packaging ;;
+        lint)
+            check compiler venv
+            has ps || need procps
+            has shellcheck || need shellcheck
+            ;;
+        openapi) check venv npm ;;
+        clients) check test venv npm jdk ;;
+        console)
+            check test npm
+            has chromium || need chromium
+            ;;
+        brokers)
+            check test venv
+            [ -x /usr/lib/rabbitmq/bin/rabbitmq-server ] || need rabbitmq-server
+            has nats-server || need nats-server
+            ;;
+        packaging)
+            check test venv
+            has git || need git
+            has objdump || need binutils
+            has man || need man-db
+            has systemd-analyze || need systemd
+            ;;
+        pooler)
+            check test venv npm jdk
+            [ -f /usr/share/java/postgresql.jar ] || need libpostgresql-jdbc-java
+            ;;
+        ha)
+            check test
+            has patroni || need patroni
+            has etcd || need etcd-server
+            has haproxy || need haproxy
+            ;;
+        image)
+            check packaging
+            for tool in buildah podman runc mmdebstrap; do has "$tool" || need "$tool"; done
+            ;;
+        *) echo "setup: unknown group '$group'; the groups are listed at the top of $0" >&2 && exit 2 ;;
+        esac
+    done
+}
+
+# A password prompt would suspend a background job. Fields 5 and 8 are this process's group and the
+# terminal's foreground group.
+can_prompt() { [ -t 0 ] && awk '{ exit $5 != $8 }' /proc/self/stat; }
+
+if [ "${1:-}" = --packages ]; then
+    # Re-executed through sudo, whose PATH would give a different list.
+    missing=$2
+else
+    [ $# -gt 0 ] || set -- test
+    check "$@"
+fi
 [ -n "$missing" ] || exit 0
 
-if [ "$(id -u)" -ne 0 ]; then
-    echo "setup: missing packages:$missing" >&2
-    echo "setup: install them as root, for instance: sudo apt-get install$missing" >&2
+if ! has apt-get; then
+    echo "setup: apt-get is not available; install the equivalents of these Debian packages:$missing" >&2
     exit 1
 fi
-if ! command -v apt-get >/dev/null 2>&1; then
-    echo "setup: missing packages:$missing; there is no apt-get here, install them by other means" >&2
+if [ "$(id -u)" -ne 0 ]; then
+    echo "setup: missing packages:$missing" >&2
+    if has sudo && { sudo -n true 2>/dev/null || can_prompt; }; then
+        exec sudo sh "$0" --packages "$missing" </dev/null
+    fi
+    echo "setup: installing them needs root; run this as root: sh $0 $*" >&2
     exit 1
 fi
 
 echo "setup: installing$missing"
 export DEBIAN_FRONTEND=noninteractive
-install_packages() { apt-get install -y -q --no-install-recommends -o DPkg::Lock::Timeout=300 "$@"; }
+apt_get() {
+    timeout --foreground --verbose 1800 apt-get -q \
+        -o Acquire::Retries=3 -o DPkg::Lock::Timeout=300 -o DPkg::Use-Pty=0 "$@" </dev/null
+}
+install_packages() { apt_get install -y --no-install-recommends "$@"; }
 
-# While a policy says 101, package scripts start no service. One that was there before stays as it was.
+# Package scripts start no service while policy-rc.d exits with 101. An existing policy is kept.
 policy=/usr/sbin/policy-rc.d
 if [ ! -e "$policy" ]; then
     trap 'rm -f "$policy"' EXIT
@@ -74,10 +134,10 @@ if [ ! -e "$policy" ]; then
     chmod 755 "$policy"
 fi
 
-apt-get update -q
+apt_get update
 case " $missing " in
 *' postgresql '*)
-    # Without this the package makes a cluster of its own, which would run from the next boot on.
+    # By default the package creates a cluster that starts at the next boot.
     install_packages postgresql-common
     conf=/etc/postgresql-common/createcluster.conf
     if grep -Eq '^[[:space:]]*#?[[:space:]]*create_main_cluster' "$conf" 2>/dev/null; then
@@ -87,10 +147,10 @@ case " $missing " in
     fi
     ;;
 esac
-# shellcheck disable=SC2086  # a list of words on purpose
+# shellcheck disable=SC2086  # a list of words
 install_packages $missing
 
-# A policy does not keep the next boot from starting what came with a service of its own.
+# The policy does not apply at boot, so disable the services that were just installed.
 for service in redis-server prometheus pgbouncer rabbitmq-server nats-server patroni etcd haproxy; do
     case " $missing " in
     *" $service "*)
