@@ -99,6 +99,8 @@ def _fork(consume: Consume, dangerous: bool) -> int:
     ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
     try:
         consume(Life(dangerous))
+    except SystemExit as reason:
+        print(f"  consumer exited: {reason}", flush=True)
     except BaseException:
         traceback.print_exc()
     os._exit(1)

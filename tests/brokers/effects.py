@@ -69,7 +69,10 @@ def kill_primary(home: str) -> None:
     standbys = "SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming' AND application_name <> 'pg_basebackup'"
     with suppress(psycopg.OperationalError), psycopg.connect(home, autocommit=True) as victim:
         # The one that was killed last may still be on its way back.
+        deadline = time.monotonic() + 120
         while (victim.execute(standbys).fetchone() or [0])[0] < 2:
+            if time.monotonic() > deadline:
+                raise TimeoutError("the home has fewer than two streaming standbys")
             time.sleep(0.1)
         status = Path(f"/proc/{victim.info.backend_pid}/status").read_text()
         os.kill(int(status.partition("PPid:")[2].split()[0]), signal.SIGKILL)

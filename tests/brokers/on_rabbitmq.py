@@ -30,12 +30,14 @@ class Broker:
         """Messages that are not settled; without those that consumers have, unless these are stopped."""
         with pika.BlockingConnection(pika.URLParameters(self.url)) as connection:
             channel = connection.channel()
-            while True:
+            deadline = time.monotonic() + 60
+            while time.monotonic() < deadline:
                 queues = [channel.queue_declare(f"{consumer.QUEUE}{kind}", passive=True).method for kind in ("", ".delay")]
                 # The broker takes a moment to notice that a consumer is gone, and gives back what that had.
                 if not (stopped and any(queue.consumer_count for queue in queues)):
                     return sum(queue.message_count for queue in queues)
                 time.sleep(0.05)
+        raise TimeoutError("RabbitMQ still lists consumers that were killed")
 
     def dead(self) -> list[dict[str, Any]]:
         found = []

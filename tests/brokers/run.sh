@@ -1,124 +1,101 @@
 #!/bin/sh
-# The consumers of infra/examples on real brokers that are started for it: killed where it hurts, and their effects counted (tests/brokers).
-# brokers.sh smoke: a few dozen crashes on each broker whose server is installed. brokers.sh all [CRASHES]: installs them, 1,000 crashes each.
-# brokers.sh speed [ORDERS]: messages a second on RabbitMQ and the Kafka broker, with and without the service.
-# Needs target/debug/dedup, or another executable in DEDUP_BIN, and target/debug/dedup-chaos, whose homes fail over. Tools go into target/brokers; what cannot be had is left out with a word.
+# Runs the consumers of infra/examples on RabbitMQ, NATS and a Kafka-protocol broker, crashes them,
+# and counts their effects.
+#
+#   sh tests/brokers/run.sh smoke             a few crashes per broker
+#   sh tests/brokers/run.sh all [CRASHES]     1,000 crashes per broker, the saga and the READMEs
+#   sh tests/brokers/run.sh speed [ORDERS]    consumer throughput with and without the service
 set -eu
 cd "$(dirname "$0")/../.."
+. tests/support/lib.sh
 
-dedup=${DEDUP_BIN:-target/debug/dedup}
 tools=$PWD/target/brokers
 venv=$tools/venv
+python=$venv/bin/python
 ready=$tools/demo.json
-mkdir -p "$tools"
+export PYTHONWARNINGS=ignore::DeprecationWarning
 
-what=${1:-smoke}
-case $what in
-smoke)
-    crashes=24 kafka_crashes=2 seconds=240
-    # The broker that speaks Kafka's protocol is fetched by `all` only.
-    [ -f "$tools/kafka.installed" ] || kafka_crashes=0
-    ;;
-all)
-    crashes=${2:-1000} kafka_crashes=${2:-1000} seconds=3600
-    # (Without root it only says what is missing.)
-    sh infra/setup.sh brokers || :
-    ;;
-speed)
-    crashes=0 kafka_crashes=1 seconds=1500
-    sh infra/setup.sh brokers || :
-    ;;
-*) echo "brokers: smoke, all or speed?" >&2 && exit 2 ;;
+mode=${1:-smoke}
+case $mode in
+smoke) crashes=24 kafka_crashes=2 seconds=240 ;;
+all) crashes=${2:-1000} kafka_crashes=${2:-1000} seconds=3600 ;;
+speed) orders=${2:-2000} seconds=1500 ;;
+*) fail "usage: $0 smoke|all [CRASHES]|speed [ORDERS]" ;;
 esac
 
-left_out() { echo "brokers: left out $1: $2"; }
-
-# fetch NAME PACKAGES...: installs, once for each list.
-fetch() {
-    name=$1
-    shift
-    [ "$(cat "$tools/$name.installed" 2>/dev/null)" = "$*" ] && return
-    rm -f "$tools/$name.installed"
-    timeout 300 "$venv/bin/pip" install "$@" >"$tools/$name.log" 2>&1 || return
-    echo "$*" >"$tools/$name.installed"
+install_kafka() {
+    # The broker is a third-party executable, so it is pinned by hash.
+    pip_install "$venv" confluent-kafka==2.16.2 &&
+        quietly 300 "$venv/bin/pip" install --no-deps --require-hashes -r tests/brokers/kafka.txt
 }
 
-brokers=''
-[ -x /usr/lib/rabbitmq/bin/rabbitmq-server ] && brokers="$brokers rabbitmq" || left_out RabbitMQ "it is not installed (make brokers does that)"
-command -v nats-server >/dev/null 2>&1 && brokers="$brokers nats" || left_out NATS "it is not installed (make brokers does that)"
-[ "$kafka_crashes" -gt 0 ] && brokers="$brokers kafka" || left_out Kafka "its broker is not installed (make brokers does that)"
-[ -n "$brokers" ] || exit 0
+# lint DIRECTORY [DIRECTORY IT IMPORTS FROM]
+lint() {
+    set -- --isolated --no-cache --quiet --line-length 140 --target-version py310 \
+        --config "src = ['$1', '${2:-$1}']" "$1"
+    "$venv/bin/ruff" check --select B,C4,E,F,I,N,PIE,RET,SIM,UP,W "$@"
+    "$venv/bin/ruff" format --check "$@"
+}
 
-# A folder that was moved has programs that name the old place.
-"$venv/bin/pip" --version >/dev/null 2>&1 || rm -rf "$venv" "$tools"/*.installed
-[ -d "$venv" ] || python3 -m venv "$venv" >"$tools/venv.log" 2>&1 || { left_out all "Python's venv is missing"; exit 0; }
-fetch python httpx==0.28.1 'psycopg[binary]==3.3.10' psycopg-pool==3.3.4 pika==1.5.2 nats-py==2.17.0 'flit_core==3.*' ruff==0.17.7 ||
-    { left_out all "Python's packages cannot be had ($tools/python.log)"; exit 0; }
-case $brokers in
-*kafka*)
-    # The broker is an executable of somebody else: this one and no other.
-    if ! fetch kafka-client confluent-kafka==2.16.2 || ! fetch kafka --no-deps --require-hashes -r tests/brokers/kafka.txt; then
-        left_out Kafka "its packages cannot be had ($tools/kafka.log)"
-        brokers=${brokers% kafka}
-    fi
-    ;;
-esac
-"$venv/bin/pip" install --no-deps --no-build-isolation --force-reinstall ./shared/client-python >"$tools/client.log" 2>&1
-
-ruff() { command=$1 && shift && "$venv/bin/ruff" "$command" --isolated --no-cache --quiet --line-length 140 --target-version py310 "$@"; }
-lint() { ruff check --select B,C4,E,F,I,N,PIE,RET,SIM,UP,W --config "src = [$1]" "$2"; }
-for broker in rabbitmq nats kafka; do lint "'infra/examples/$broker'" "infra/examples/$broker"; done
-lint "'infra/examples/saga', 'infra/examples/rabbitmq'" infra/examples/saga
-lint "'tests/brokers', 'infra/examples/rabbitmq'" tests/brokers
-ruff format --check tests/brokers infra/examples/rabbitmq infra/examples/nats infra/examples/kafka infra/examples/saga
-
-# regions COMMAND...: runs regions, and waits until they are ready.
-servers=''
-regions() {
-    [ -z "$servers" ] || { kill -INT "$servers" && wait "$servers" || :; }
-    rm -f "$ready"
-    "$@" >"$tools/regions.log" 2>&1 &
-    servers=$!
-    while [ ! -s "$ready" ]; do
-        kill -0 "$servers" 2>/dev/null || { cat "$tools/regions.log"; exit 1; }
-        sleep 0.1
+# crash_consumers BROKER...: runs the brokers concurrently, because each run mostly waits.
+crash_consumers() {
+    runs='' failed=''
+    for broker; do
+        if [ "$broker" = kafka ]; then count=$kafka_crashes; else count=$crashes; fi
+        spawn "$tools/$broker.log" timeout --foreground --verbose "$seconds" \
+            "$python" tests/brokers/run.py "$broker" --demo "$ready" --crashes "$count"
+        runs="$runs $broker:$pid"
     done
+    for run in $runs; do
+        reap $((seconds + 10)) "${run#*:}" || failed="$failed ${run%:*}"
+        # Lines starting with % are librdkafka's reports of the connections that the test kills.
+        grep -v '^%' "$tools/${run%:*}.log" || :
+    done
+    [ -z "$failed" ] || fail "consumer tests failed on:$failed"
 }
-running=''
-# shellcheck disable=SC2086  # a list of words on purpose
-trap 'kill $running 2>/dev/null || :; kill -INT "$servers" 2>/dev/null || :; wait || :' EXIT
-trap 'exit 1' INT TERM HUP
 
-export PYTHONDONTWRITEBYTECODE=1 PYTHONWARNINGS=ignore::DeprecationWarning
-if [ "$what" = speed ]; then
-    regions "$dedup" demo --no-traffic --instances 1 --ready-file "$ready"
-    # shellcheck disable=SC2046,SC2086
-    timeout "$seconds" "$venv/bin/python" tests/brokers/speed.py $(echo $brokers | sed 's/nats//') --demo "$ready" --orders "${2:-2000}" || exit 1
-    exit 0
+mkdir -p "$tools"
+apt_install brokers
+pip_install "$venv" httpx==0.28.1 'psycopg[binary]==3.3.10' psycopg-pool==3.3.4 pika==1.5.2 \
+    nats-py==2.17.0 'flit_core==3.*' ruff==0.17.7 || skip_suite 'the Python packages could not be installed'
+quietly 120 "$venv/bin/pip" install --no-deps --no-build-isolation --force-reinstall ./shared/client-python
+
+for example in rabbitmq nats kafka; do lint "infra/examples/$example"; done
+lint infra/examples/saga infra/examples/rabbitmq
+lint tests/brokers infra/examples/rabbitmq
+
+# From here on, the positional parameters are the available brokers.
+set --
+if has /usr/lib/rabbitmq/bin/rabbitmq-server; then set -- rabbitmq; else skip 'RabbitMQ is not installed'; fi
+if [ "$mode" != speed ]; then
+    if has nats-server; then set -- "$@" nats; else skip 'NATS is not installed'; fi
+fi
+if install_kafka; then set -- "$@" kafka; else skip 'the Kafka broker could not be installed'; fi
+[ $# -gt 0 ] || exit "$SKIP_STATUS"
+
+if [ "$mode" = speed ]; then
+    start_demo "$ready" --no-traffic --instances 1
+    within "$seconds" "$python" tests/brokers/speed.py "$@" --demo "$ready" --orders "$orders"
+    exit
 fi
 
-regions target/debug/dedup-chaos --dedup "$dedup" --stand "$ready"
-# Beside each other: most of their time they wait.
-for broker in $brokers; do
-    if [ "$broker" = kafka ]; then few=$kafka_crashes; else few=$crashes; fi
-    timeout "$seconds" "$venv/bin/python" tests/brokers/run.py "$broker" --demo "$ready" --crashes "$few" >"$tools/$broker.log" 2>&1 &
-    running="$running $!"
-done
-failed=0
-for process in $running; do wait "$process" || failed=1; done
-# (Lines with a percent sign are from Kafka's client, whose connections are killed here.)
-for broker in $brokers; do grep -v '^%' "$tools/$broker.log" || :; done
-if [ "$what" = all ] && [ "$failed" = 0 ]; then
-    examples=$brokers
-    case $brokers in
-    *rabbitmq*nats*)
-        timeout "$seconds" "$venv/bin/python" tests/brokers/saga.py --demo "$ready" --crashes "$crashes"
-        examples="$examples saga"
-        ;;
-    esac
-    # What a reader has.
-    regions "$dedup" demo --no-traffic --instances 1 --ready-file "$ready"
-    # shellcheck disable=SC2086
-    timeout 600 "$venv/bin/python" tests/brokers/readmes.py --demo "$ready" $examples
-fi
-exit "$failed"
+# Unlike the demo, dedup-chaos gives each home standbys to fail over to.
+rm -f "$ready"
+spawn "$tools/regions.log" "${DEDUP_CHAOS_BIN:-target/debug/dedup-chaos}" --dedup "$DEDUP_BIN" --stand "$ready"
+regions=$pid
+wait_until_ready test -s "$ready"
+crash_consumers "$@"
+[ "$mode" = all ] || exit 0
+
+case $* in
+'rabbitmq nats'*)
+    within "$seconds" "$python" tests/brokers/saga.py --demo "$ready" --crashes "$crashes"
+    set -- "$@" saga
+    ;;
+*) skip 'the saga example needs RabbitMQ and NATS' ;;
+esac
+
+# The READMEs assume a plain demo.
+stop "$regions" INT || :
+start_demo "$ready" --no-traffic --instances 1
+within 600 "$python" tests/brokers/readmes.py --demo "$ready" "$@"

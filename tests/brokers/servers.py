@@ -57,9 +57,8 @@ def running(command: list[str], folder: Path, ready: Callable[[], bool], env: Ma
 def folder_of_its_own() -> Iterator[Path]:
     folder = Path(tempfile.mkdtemp(prefix="dedup-broker-"))
     # Whoever removes it outlives us: the pipe closes when we end, however we do.
-    undertaker = subprocess.Popen(
-        ["sh", "-c", 'read -r _; until rm -rf "$0"; do sleep 0.1; done', str(folder)], stdin=subprocess.PIPE, start_new_session=True
-    )
+    remove = 'read -r _; for _ in $(seq 100); do rm -rf "$0" && break; sleep 0.1; done'
+    undertaker = subprocess.Popen(["sh", "-c", remove, str(folder)], stdin=subprocess.PIPE, start_new_session=True)
     try:
         if os.getuid() == 0:
             shutil.chown(folder, "nobody", "nogroup")

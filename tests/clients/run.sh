@@ -1,106 +1,79 @@
 #!/bin/sh
-# The clients for Python and Java, and clients that two generators make of the OpenAPI document, against a demo that is started for it.
-# Needs target/debug/dedup, or another executable in DEDUP_BIN. Tools go into target/clients; what cannot be had is left out with a word.
+# Tests the Java and Python clients, and two clients generated from the OpenAPI document, against a demo.
 set -eu
 cd "$(dirname "$0")/../.."
+. tests/support/lib.sh
 
-dedup=${DEDUP_BIN:-target/debug/dedup}
 tools=$PWD/target/clients
 venv=$tools/venv
-java=$tools/java
-ready=$tools/demo.json
-mkdir -p "$tools"
+export DEDUP_DEMO="$tools/demo.json"
 
-# run NAME COMMAND...: quiet unless it fails.
-run() {
-    name=$1
-    shift
-    timeout 120 "$@" >"$tools/$name.log" 2>&1 || { cat "$tools/$name.log"; echo "clients: $name failed" >&2; exit 1; }
-}
-left_out() { echo "clients: left out $1, which cannot be had here ($tools/$2.log)"; }
-
-# fetch NAME COMMAND...: installs, once for each command; `has NAME` tells whether that worked.
-fetch() {
-    name=$1
-    shift
-    [ "$(cat "$tools/$name.installed" 2>/dev/null)" = "$*" ] && return
-    rm -f "$tools/$name.installed"
-    if timeout 180 "$@" >"$tools/$name.log" 2>&1; then echo "$*" >"$tools/$name.installed"; fi
-}
-has() { [ -f "$tools/$1.installed" ]; }
-
-# (Without root it only says what is missing.)
-sh infra/setup.sh clients || :
-
-# A folder that was moved has programs that name the old place.
-"$venv/bin/pip" --version >/dev/null 2>&1 || rm -rf "$venv" "$tools"/*.installed
-{
-    fetch venv python3 -m venv "$venv"
-    fetch python "$venv/bin/pip" install httpx==0.28.1 'psycopg[binary]==3.3.10' pytest==9.2.0 mypy==2.4.1 ruff==0.17.7 'flit_core==3.*'
-    fetch generator "$venv/bin/pip" install openapi-python-client==0.29.1
-    fetch npm npm install --prefix "$tools" --no-fund --no-audit --no-save @hey-api/openapi-ts@0.99.0 typescript@5.9.3
-} &
-fetched=$!
-
-rm -f "$ready"
-"$dedup" demo --no-traffic --instances 1 --ready-file "$ready" >"$tools/demo.log" 2>&1 &
-demo=$!
-trap 'kill "$fetched" 2>/dev/null || :; kill -INT "$demo" 2>/dev/null || :; wait "$demo" || :' EXIT
-trap 'exit 1' INT TERM HUP
-"$dedup" openapi >"$tools/openapi.json"
-while [ ! -s "$ready" ]; do
-    kill -0 "$demo" 2>/dev/null || { cat "$tools/demo.log"; exit 1; }
-    sleep 0.1
-done
-url=$(grep -o 'http://[0-9.:]*' "$ready" | head -n 1)
-DEDUP_BIN=$(realpath "$dedup")
-export DEDUP_BIN DEDUP_DEMO="$ready" PYTHONDONTWRITEBYTECODE=1
-
-if command -v javac >/dev/null 2>&1; then
-    rm -rf "$java"
+test_java() (
+    out=$tools/java
+    rm -rf "$out"
     cd shared/client-java
-    run java-build sh build.sh "$java"
-    run java-tests-build javac --release 17 -Xlint:all -Werror -cp "$java/dedup-client.jar" -d "$java/test" src/test/java/dedup/client/*.java
-    run java-tests java -ea -cp "$java/dedup-client.jar:$java/test" dedup.client.Runner \
+    quietly 120 sh build.sh "$out"
+    quietly 120 javac --release 17 -Xlint:all -Werror -cp "$out/dedup-client.jar" -d "$out/test" \
+        src/test/java/dedup/client/*.java
+    quietly 180 java -ea -cp "$out/dedup-client.jar:$out/test" dedup.client.Runner \
         JsonTest AttemptsTest AdviceIT RequestsIT LiveIT LossyLineIT MachinesIT ReadmeIT
-    cd ../..
-    tail -n 1 "$tools/java-tests.log"
-else
-    echo "clients: left out the Java client: there is no javac"
-fi
+    echo 'Java client: OK'
+)
 
-wait "$fetched"
-if has python; then
-    # As users install it, and the types as they see them.
-    run python-install "$venv/bin/pip" install --no-deps --no-build-isolation --force-reinstall ./shared/client-python
+test_python() (
     cd shared/client-python
-    run python-types "$venv/bin/mypy" --cache-dir "$tools/mypy"
-    run python-lint "$venv/bin/ruff" check --no-cache .
-    run python-format "$venv/bin/ruff" format --no-cache --check .
-    run python-tests "$venv/bin/python" -m pytest -q -p no:cacheprovider
-    cd ../..
-    echo "python client: $(tail -n 1 "$tools/python-tests.log")"
-else
-    left_out 'the Python client' python
-fi
+    # Test the installed package, as users get it, instead of the source directory.
+    quietly 120 "$venv/bin/pip" install --no-deps --no-build-isolation --force-reinstall .
+    quietly 120 "$venv/bin/mypy" --cache-dir "$tools/mypy"
+    quietly 120 "$venv/bin/ruff" check --no-cache .
+    quietly 120 "$venv/bin/ruff" format --no-cache --check .
+    within 180 "$venv/bin/python" -m pytest -q -p no:cacheprovider --junit-xml "$tools/pytest.xml"
+    grep -o '<skipped [^>]*' "$tools/pytest.xml" | sed 's/.*message="\([^"]*\).*/\1/' |
+        while read -r reason; do skip "pytest: $reason"; done
+)
 
-# Generated clients.
-if has generator; then
-    run generate-python env PATH="$venv/bin:$PATH" openapi-python-client generate --path "$tools/openapi.json" --output-path "$tools/generated" --meta none --overwrite
-    run generated-python env PYTHONPATH="$tools" "$venv/bin/python" tests/clients/generated/use.py "$url"
-    echo "client generated by openapi-python-client: works"
+test_generated_python() {
+    quietly 120 env PATH="$venv/bin:$PATH" openapi-python-client generate \
+        --path "$tools/openapi.json" --output-path "$tools/generated" --meta none --overwrite
+    quietly 120 env PYTHONPATH="$tools" "$venv/bin/python" tests/clients/generated/use.py "$url"
+    echo 'generated Python client: OK'
+}
+
+test_generated_typescript() (
+    mkdir -p "$tools/typescript"
+    cp tests/clients/generated/use.ts "$tools/typescript"
+    cd "$tools/typescript"
+    quietly 120 "$tools/node_modules/.bin/openapi-ts" --input "$tools/openapi.json" --output generated \
+        --client @hey-api/client-fetch
+    quietly 120 "$tools/node_modules/.bin/tsc" --strict --target es2022 --lib es2022,dom,dom.iterable \
+        --module nodenext --skipLibCheck --outDir js use.ts
+    quietly 120 node js/use.js "$url"
+    echo 'generated TypeScript client: OK'
+)
+
+mkdir -p "$tools"
+apt_install clients
+within 60 "$DEDUP_BIN" openapi >"$tools/openapi.json"
+start_demo "$DEDUP_DEMO" --no-traffic --instances 1
+url=$(grep -o 'http://[0-9.:]*' "$DEDUP_DEMO" | head -n 1)
+
+if has javac; then
+    test_java
 else
-    left_out openapi-python-client generator
+    skip 'Java client: javac is not installed'
 fi
-if has npm; then
-    made=$tools/typescript
-    mkdir -p "$made"
-    cp tests/clients/generated/use.ts "$made"
-    run generate-typescript "$tools/node_modules/.bin/openapi-ts" --input "$tools/openapi.json" --output "$made/generated" --client @hey-api/client-fetch
-    run compile-typescript "$tools/node_modules/.bin/tsc" --strict --target es2022 --lib es2022,dom,dom.iterable --module nodenext --skipLibCheck \
-        --outDir "$made/js" "$made/use.ts"
-    run generated-typescript node "$made/js/use.js" "$url"
-    echo "client generated by @hey-api/openapi-ts: works"
+if pip_install "$venv" httpx==0.28.1 'psycopg[binary]==3.3.10' pytest==9.2.0 mypy==2.4.1 ruff==0.17.7 'flit_core==3.*'; then
+    test_python
 else
-    left_out @hey-api/openapi-ts npm
+    skip 'Python client: its test dependencies could not be installed'
+fi
+if pip_install "$venv" openapi-python-client==0.29.1; then
+    test_generated_python
+else
+    skip 'openapi-python-client could not be installed'
+fi
+if npm_install "$tools" @hey-api/openapi-ts@0.99.0 typescript@5.9.3; then
+    test_generated_typescript
+else
+    skip '@hey-api/openapi-ts could not be installed'
 fi

@@ -1,9 +1,11 @@
 #!/bin/sh
-# `cargo deny` over deny.toml. Takes the one that is installed, or conda-forge's; where neither can be had it is left out with a word.
+# Checks licences, sources and dependency rules (deny.toml) with cargo-deny.
 set -eu
 cd "$(dirname "$0")/../.."
+. tests/support/lib.sh
 
-if ! cargo-deny --version >/dev/null 2>&1; then
-    PATH=$PATH:$(sh tests/support/conda.sh deny cargo-deny=0.19.0) || { echo 'deny: left out, as cargo-deny cannot be installed here (target/conda/deny.log)'; exit 0; }
+if ! has cargo-deny; then
+    bin=$(conda_install deny cargo-deny=0.19.0) || skip_suite 'cargo-deny could not be installed'
+    PATH=$PATH:$bin
 fi
-timeout 300 cargo-deny --locked check bans licenses sources
+within 300 cargo-deny --locked check bans licenses sources

@@ -1,12 +1,14 @@
 #!/bin/sh
-# The Helm chart, rendered by Helm for each file of infra/helm/values, and judged by the schemas of two versions of Kubernetes.
-# Where the tools cannot be had it is left out with a word.
+# Renders the Helm chart with each file in infra/helm/values and validates it against Kubernetes schemas.
 set -eu
 cd "$(dirname "$0")/../.."
+. tests/support/lib.sh
+. tests/packaging/tools.sh
 
-left_out() { echo "charts: left out, as $1 cannot be installed here ($2)"; exit 0; }
-venv=$(sh tests/packaging/tools.sh) || left_out 'its tools' target/infra/pip.log
-if ! command -v helm >/dev/null 2>&1; then
-    PATH=$PATH:$(sh tests/support/conda.sh helm kubernetes-helm=4.2.0) || left_out Helm target/conda/helm.log
+apt_install packaging
+install_validators || skip_suite 'the Python validators could not be installed'
+if ! has helm; then
+    bin=$(conda_install helm kubernetes-helm=4.2.0) || skip_suite 'Helm could not be installed'
+    PATH=$PATH:$bin
 fi
-DEDUP_BIN=${DEDUP_BIN:-target/debug/dedup} "$venv/bin/python" tests/packaging/charts.py
+within 300 "$venv/bin/python" tests/packaging/charts.py

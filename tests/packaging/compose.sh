@@ -1,21 +1,25 @@
 #!/bin/sh
-# Whether infra/compose and infra/container are as their tools want them: the Compose specification, `dedup check-config`, promtool, hadolint.
-# What cannot be had is left out with a word.
+# Validates the Compose file, the configuration files that it mounts, and the Containerfile.
 set -eu
 cd "$(dirname "$0")/../.."
+. tests/support/lib.sh
+. tests/packaging/tools.sh
 
-dedup=${DEDUP_BIN:-target/debug/dedup}
-rules=target/infra/rules
-mkdir -p "$rules"
+apt_install packaging
+for region in eu us ap; do
+    quietly 60 "$DEDUP_BIN" check-config --config "infra/compose/$region.toml"
+done
 
-for config in infra/compose/eu.toml infra/compose/us.toml infra/compose/ap.toml; do "$dedup" check-config --config "$config" >/dev/null; done
-if command -v promtool >/dev/null 2>&1; then
-    # It looks for the rules where the container has them.
-    cp infra/compose/prometheus.yml infra/prometheus/dedup.*.yml "$rules"
-    promtool check config "$rules/prometheus.yml" >"$rules/promtool.log" 2>&1 || { cat "$rules/promtool.log"; exit 1; }
+if has promtool; then
+    # The configuration expects the rule files next to it, as in the container.
+    make_work_dir
+    cp infra/compose/prometheus.yml infra/prometheus/dedup.*.yml "$work"
+    quietly 60 promtool check config "$work/prometheus.yml"
+else
+    skip 'promtool is not installed'
 fi
 
-venv=$(sh tests/packaging/tools.sh) || { echo 'compose: left out, as its tools cannot be installed here (target/infra/pip.log)'; exit 0; }
-"$venv/bin/python" tests/packaging/compose.py check
-"$venv/bin/hadolint" infra/container/Containerfile
-echo 'infra/compose and infra/container: nothing is wrong with them'
+install_validators || skip_suite 'the Python validators could not be installed'
+within 60 "$venv/bin/python" tests/packaging/compose.py check
+within 60 "$venv/bin/hadolint" infra/container/Containerfile
+echo 'Compose file and Containerfile: OK'

@@ -1,16 +1,15 @@
 #!/bin/sh
-# Builds the image of infra/container around target/debug/dedup (or DEDUP_BIN) on a Debian of its own, and runs what infra/compose runs of it: the three homes
-# are migrated, eu serves and is healthy, its janitor leads, topics are made. The homes are Postgres servers of this machine, reached as there by their sockets.
-# Needs root, and buildah, podman, runc and mmdebstrap, which it installs. Takes some minutes the first time.
+# Builds the container image around DEDUP_BIN and runs the services of infra/compose with Podman: the
+# migrations, the eu region, its janitor and topic creation. Postgres runs on the host. Needs root.
 set -eu
 cd "$(dirname "$0")/../.."
+. tests/support/lib.sh
 
 tools=$PWD/target/image
 mkdir -p "$tools" target/container
-for tool in buildah podman runc mmdebstrap; do
-    command -v "$tool" >/dev/null 2>&1 || apt-get install -y -q --no-install-recommends buildah podman runc mmdebstrap >"$tools/apt.log" 2>&1 ||
-        { echo "image: left out, as $tool cannot be installed here ($tools/apt.log)"; exit 0; }
-done
+[ "$(id -u)" = 0 ] || skip_suite 'building the image needs root'
+apt_install image
+for tool in buildah podman runc mmdebstrap; do has "$tool" || skip_suite "$tool is not installed"; done
 sh tests/packaging/compose.sh
 postgres=$(dirname "$(find /usr/lib/postgresql -name initdb | sort -V | tail -n 1)")
 
@@ -21,13 +20,13 @@ if ! podman image exists localhost/debian; then
     podman import --quiet "$tools/debian.tar" localhost/debian
     rm "$tools/debian.tar"
 fi
-install "${DEDUP_BIN:-target/debug/dedup}" target/container/dedup
+install "$DEDUP_BIN" target/container/dedup
 strip --strip-debug target/container/dedup
 buildah bud --quiet --isolation chroot --format docker -f infra/container/Containerfile \
     --build-arg BUILDER=localhost/debian --build-arg PROGRAM=target/container/dedup -t dedup . >/dev/null
 rm target/container/dedup
 
-work=$(mktemp -d)
+make_work_dir
 started=''
 finish() {
     # shellcheck disable=SC2086  # a list of words on purpose
@@ -35,14 +34,11 @@ finish() {
     for region in eu us ap; do
         [ ! -f "$work/$region/postmaster.pid" ] || as_postgres "$postgres/pg_ctl" stop --silent -m immediate -D "$work/$region" || :
     done
-    rm -rf "$work"
+    clean_up
 }
 trap finish EXIT
-trap 'exit 1' INT TERM HUP
 as_postgres() { setpriv --reuid=postgres --regid=postgres --clear-groups "$@"; }
-fail() { echo "image: $1" >&2; exit 1; }
 
-chmod 755 "$work"
 mkdir "$work/sockets"
 for region in eu us ap; do
     install -d -o postgres "$work/$region" "$work/sockets/$region"
@@ -76,7 +72,7 @@ until inside /usr/bin/dedup healthcheck --config /etc/dedup/dedup.toml; do
     sleep 0.5
 done
 run --rm eu topics
-answer=$(curl -sS -H 'Authorization: Bearer local' -H 'Content-Type: application/json' -d '{"key":"us:1"}' http://127.0.0.1:18080/v1/topics/orders/checks)
+answer=$(curl -sS -m 30 -H 'Authorization: Bearer local' -H 'Content-Type: application/json' -d '{"key":"us:1"}' http://127.0.0.1:18080/v1/topics/orders/checks)
 case $answer in *'"verdict":"first"'*) ;; *) fail "$answer" ;; esac
 podman logs "$janitor" 2>&1 | grep -q '"leads"' || { podman logs "$janitor"; fail 'the janitor does not lead'; }
 if inside /bin/sh -c true 2>/dev/null; then fail 'there is a shell in it'; fi

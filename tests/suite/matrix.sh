@@ -1,58 +1,50 @@
 #!/bin/sh
-# The tests of the stores, SQL callers, the cold tier and failovers on each Postgres that people have: Debian's, and conda-forge's.
+# Runs the storage, SQL, cold tier and failover tests on several Postgres versions.
 #
-#   sh tests/suite/matrix.sh [VERSION ...]      (default: debian 16 17 18)
-#
-# Ends with a table. A version that cannot be had is left out by name; one that fails a test makes the exit code 1.
+#   sh tests/suite/matrix.sh [VERSION...]        (default: debian 16 17 18)
 set -eu
 cd "$(dirname "$0")/../.."
+. tests/support/lib.sh
 
-filters='cold:: sql_callers:: fitness:: homes:: identity:: rotation:: rows:: races:: windows:: claims:: kills:: unknown:: operators:: tls::'
+filters='cold:: sql_callers:: fitness:: homes:: identity:: rotation:: rows:: races:: windows:: claims::
+    kills:: unknown:: operators:: tls::'
 
-# Where the servers' own user gets in, too.
-dir=$(mktemp -d "${TMPDIR:-/tmp}/dedup-matrix.XXXXXXXX")
-chmod 0755 "$dir"
-trap 'rm -rf "$dir"' EXIT
-trap 'exit 1' INT TERM HUP
+# Copy the executables, so that a build during this long run does not change them.
+make_work_dir
+cp "$DEDUP_BIN" "$work/dedup"
+DEDUP_BIN=$work/dedup
+cargo test --locked --workspace --test suite --no-run --message-format json-render-diagnostics >"$work/build.json"
+cp "$(sed -n '/#dedup-tests@/s/.*"executable":"\([^"]*\)".*/\1/p' "$work/build.json")" "$work/suite"
 
-# fetch MAJOR: installs a server and prints the folder of its programs.
-fetch() {
-    case $1 in
+[ $# -gt 0 ] || set -- debian 16 17 18
+printf '\nPostgres | result | time\n' >"$work/table"
+failed=0
+for major; do
+    case $major in
+    debian) version='' ;;
     16) version=16.14 ;;
     17) version=17.10 ;;
     18) version=18.6 ;;
-    *) echo "matrix: no server of version $1 is known here" >&2; return 1 ;;
+    *) fail "unknown Postgres version '$major'; use debian, 16, 17 or 18" ;;
     esac
-    installed=$(sh tests/support/conda.sh "postgres-$1" "postgresql=$version") || return 1
-    cp -r "$(dirname "$installed")" "$dir/$1"
-    echo "$dir/$1/bin"
-}
-
-# Copies, so that one may go on working here.
-cargo build --quiet -p dedup
-cp target/debug/dedup "$dir/dedup"
-suite=$(cargo test -p dedup-tests --test suite --no-run 2>&1 | sed -n 's/.*Executable .*(\(.*\))$/\1/p')
-cp "$suite" "$dir/suite"
-export DEDUP_BIN="$dir/dedup"
-table=''
-failed=0
-for major in "${@:-debian 16 17 18}"; do
-    for one in $major; do
-        bin=''
-        if [ "$one" != debian ] && ! bin=$(fetch "$one"); then
-            table="$table$one | could not be had | |
-"
+    bin=''
+    if [ -n "$version" ]; then
+        if ! installed=$(conda_install "postgres-$major" "postgresql=$version"); then
+            skip "Postgres $major could not be installed"
             continue
         fi
-        log="$dir/$one.log"
-        began=$(date +%s)
-        # shellcheck disable=SC2086  # a list of words on purpose
-        (cd tests && DEDUP_POSTGRES_BIN=$bin "$dir/suite" --test-threads 3 $filters) 2>&1 | tee "$log" | grep -E '^test .*FAILED|^test result' || :
-        result=$(sed -n 's/^test result: [A-Za-z]*\. \([0-9]*\) passed; \([0-9]*\) failed;.*/\1 passed | \2 failed/p' "$log")
-        case $result in *' 0 failed') ;; *) failed=1 ;; esac
-        table="$table$one | ${result:-did not run} | $(($(date +%s) - began)) s
-"
-    done
+        # The postgres user may not have access to the checkout.
+        cp -r "$(dirname "$installed")" "$work/$major"
+        bin=$work/$major/bin
+    fi
+    log=$work/$major.log
+    began=$(date +%s)
+    # shellcheck disable=SC2086  # a list of words
+    (cd tests && DEDUP_POSTGRES_BIN=$bin "$work/suite" --test-threads 3 $filters) 2>&1 |
+        tee "$log" | grep -E '^test .*FAILED|^test result' || :
+    result=$(sed -n 's/^test result: [A-Za-z]*\. \([0-9]* passed\); \([0-9]* failed\);.*/\1, \2/p' "$log")
+    case $result in *' 0 failed') ;; *) failed=1 ;; esac
+    echo "$major | ${result:-did not run} | $(($(date +%s) - began)) s" >>"$work/table"
 done
-printf '\nPostgres | tests | | time\n%s' "$table"
+cat "$work/table"
 exit "$failed"

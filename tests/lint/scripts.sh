@@ -1,0 +1,23 @@
+#!/bin/sh
+# Lints the shell scripts with ShellCheck, and the compatibility scripts with ruff and mypy.
+# The clients and brokers suites lint their own Python code.
+set -eu
+cd "$(dirname "$0")/../.."
+. tests/support/lib.sh
+
+apt_install lint
+if has shellcheck; then
+    find tests infra/setup.sh infra/debian -name '*.sh' -exec shellcheck --external-sources .ci/run {} +
+else
+    skip 'shellcheck is not installed'
+fi
+
+venv=$PWD/target/lint/venv
+if pip_install "$venv" mypy==2.4.1 ruff==0.17.7; then
+    set -- --isolated --no-cache --line-length 140 --target-version py311 tests/compatibility/*.py
+    "$venv/bin/ruff" check --select B,C4,E,F,I,N,PIE,RET,SIM,UP,W --config "src = ['tests/compatibility']" "$@"
+    "$venv/bin/ruff" format --check "$@"
+    "$venv/bin/mypy" --strict --cache-dir target/lint/mypy tests/compatibility/*.py
+else
+    skip 'ruff and mypy could not be installed'
+fi

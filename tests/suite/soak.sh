@@ -1,0 +1,16 @@
+#!/bin/sh
+# Runs random faults, then the fuzz tests and cold tier simulations at full size. Takes hours.
+#
+#   sh tests/suite/soak.sh [DEDUP-CHAOS OPTION...]        (default: --minutes 60)
+set -eu
+cd "$(dirname "$0")/../.."
+. tests/support/lib.sh
+
+[ $# -gt 0 ] || set -- --minutes 60
+"${DEDUP_CHAOS_BIN:-target/debug/dedup-chaos}" "$@"
+
+DEDUP_FUZZ_REQUESTS=50000 DEDUP_SERIES_KEYS=1000000 \
+    cargo test --locked --workspace --test suite -- --nocapture fuzz:: no_caller_makes_series
+DEDUP_FUZZ_CONFIGS=300000 cargo test --locked --workspace --test fuzz
+DEDUP_DAYS=365 DEDUP_KEYS_A_DAY=20000 DEDUP_KILLS=300 \
+    cargo test --locked --workspace --test suite -- --nocapture cold::month cold::faults::p3 cold::faults::slow_p3

@@ -1,0 +1,165 @@
+# shellcheck shell=sh
+# Functions shared by the test scripts. Source this file from the repository root.
+
+# Exit status of a suite that was skipped entirely, as in Automake.
+SKIP_STATUS=77
+
+DEDUP_BIN=$(realpath -m "${DEDUP_BIN:-target/debug/dedup}")
+# Debian installs pgbouncer and nats-server outside a normal user's PATH.
+export DEDUP_BIN PATH="$PATH:/usr/sbin" PYTHONDONTWRITEBYTECODE=1
+
+has() { command -v "$1" >/dev/null 2>&1; }
+
+fail() {
+    echo "error: $*" >&2
+    exit 1
+}
+
+# skip REASON: records that a check cannot run on this machine. Fails the suite if CI is set.
+skip() {
+    [ -z "${CI:-}" ] || fail "$* (skipping is not allowed when CI is set)"
+    echo "skipped: $*" >&2
+    [ -z "${TEST_SKIPS_FILE:-}" ] || echo "$*" >>"$TEST_SKIPS_FILE"
+}
+
+# skip_suite REASON: like skip, but also ends the suite.
+skip_suite() {
+    skip "$@"
+    exit "$SKIP_STATUS"
+}
+
+# within SECONDS COMMAND...: runs a command with a deadline.
+# --foreground keeps it in the suite's process group, where Ctrl-C reaches it.
+within() { timeout --foreground --verbose --kill-after 10 "$@"; }
+
+# quietly SECONDS COMMAND...: like within, but prints the output only if the command fails.
+quietly() (
+    output=$(mktemp)
+    trap 'rm -f "$output"' EXIT
+    within "$@" >"$output" 2>&1 && exit
+    cat "$output" >&2
+    shift
+    fail "command failed: $*"
+)
+
+# wait_until SECONDS COMMAND...: polls until the command succeeds. Returns 1 at the deadline.
+wait_until() {
+    wait_deadline=$(($(date +%s) + $1))
+    shift
+    until "$@"; do
+        [ "$(date +%s)" -lt "$wait_deadline" ] || return 1
+        sleep 0.1
+    done
+}
+
+free_port() {
+    python3 -c 'import socket; print(socket.create_server(("127.0.0.1", 0)).getsockname()[1])'
+}
+
+# Background processes
+
+spawned=''
+
+# spawn LOG COMMAND...: starts a background process, sets $pid, and stops the process on exit.
+# The shell makes background commands ignore SIGINT and SIGQUIT; env undoes that.
+spawn() {
+    spawn_log=$1
+    shift
+    : >"$spawn_log"
+    env --default-signal "$@" </dev/null >>"$spawn_log" 2>&1 &
+    pid=$!
+    spawned="$pid $spawned"
+}
+
+has_exited() { ! kill -0 "$1" 2>/dev/null; }
+
+# reap SECONDS PID: returns the exit status of a spawned process. Kills it at the deadline.
+reap() {
+    if ! wait_until "$1" has_exited "$2"; then
+        echo "error: process $2 did not exit within $1 s" >&2
+        kill -s KILL "$2" 2>/dev/null || :
+    fi
+    spawned=$(echo "$spawned" | sed "s/\\b$2 //")
+    wait "$2"
+}
+
+# stop PID [SIGNAL]: signals a spawned process (default: TERM) and returns its exit status.
+stop() {
+    kill -s "${2:-TERM}" "$1" 2>/dev/null || :
+    reap 60 "$1"
+}
+
+# wait_until_ready COMMAND...: waits for the last spawned process to satisfy the command.
+# Fails the suite and prints the log if the process exits or takes too long.
+wait_until_ready() {
+    wait_until 120 is_ready_or_exited "$@" && ! has_exited "$pid" && return
+    cat "$spawn_log" >&2
+    fail 'the server did not become ready; its log is above'
+}
+
+is_ready_or_exited() { "$@" || has_exited "$pid"; }
+
+# start_demo READY_FILE OPTION...: starts `dedup demo` and logs to demo.log next to the ready file.
+start_demo() {
+    rm -f "$1"
+    spawn "$(dirname "$1")/demo.log" "$DEDUP_BIN" demo --ready-file "$@"
+    wait_until_ready test -s "$1"
+}
+
+# Temporary directory
+
+work=''
+
+# Sets $work to a directory that is deleted on exit. Servers that drop root privileges can enter it.
+make_work_dir() {
+    work=$(mktemp -d -t dedup-test.XXXXXXXX)
+    chmod 755 "$work"
+}
+
+clean_up() {
+    trap '' INT TERM HUP
+    for pid in $spawned; do stop "$pid" || :; done
+    [ -z "$work" ] || rm -rf "$work"
+}
+trap clean_up EXIT
+trap 'exit 1' INT TERM HUP
+
+# Tool installation
+
+# apt_install GROUP: installs a group of infra/setup.sh if possible. Callers then check for each tool.
+apt_install() { sh infra/setup.sh "$1" || :; }
+
+# install_once DIRECTORY COMMAND...: runs the command unless it has already succeeded for the directory.
+install_once() (
+    stamp=$1/.installed
+    shift
+    grep -qsxF -- "$*" "$stamp" && exit
+    quietly 400 "$@" && echo "$*" >>"$stamp"
+)
+
+# pip_install VENV ARGUMENT...: creates the virtual environment if needed and installs into it.
+pip_install() (
+    venv=$1
+    shift
+    # A virtual environment stops working when the checkout is moved.
+    "$venv/bin/pip" --version >/dev/null 2>&1 || quietly 120 python3 -m venv --clear "$venv" || exit
+    install_once "$venv" "$venv/bin/pip" install --disable-pip-version-check "$@"
+)
+
+# npm_install DIRECTORY PACKAGE...: installs into DIRECTORY/node_modules.
+npm_install() {
+    install_once "$1/node_modules" npm install --no-fund --no-audit --no-save --prefix "$@"
+}
+
+# conda_install NAME PACKAGE=VERSION: installs from conda-forge and prints the bin directory.
+conda_install() (
+    prefix=$PWD/target/conda/$1
+    client=$(command -v micromamba || command -v mamba || command -v conda) ||
+        fail "installing $2 requires micromamba, mamba or conda"
+    if ! grep -qsxF "$2" "$prefix/.installed"; then
+        rm -rf "$prefix"
+        quietly 400 "$client" create --yes --prefix "$prefix" --override-channels --channel conda-forge "$2" || exit
+        echo "$2" >"$prefix/.installed"
+    fi
+    echo "$prefix/bin"
+)

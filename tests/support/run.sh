@@ -1,0 +1,119 @@
+#!/bin/sh
+# Runs test suites one after another and prints a summary. Exits with 1 if any suite failed.
+#
+#   sh tests/support/run.sh SUITE... [-- ARGUMENT...]
+#
+# The arguments are passed to each suite. TEST_DEADLINE_SECONDS overrides the deadlines below.
+set -eu
+cd "$(dirname "$0")/../.."
+. tests/support/lib.sh
+
+# Sets the deadline (minutes) and command of a suite. Deadlines allow for a first build and downloads.
+look_up() {
+    case $1 in
+    rust) minutes=45 command='sh tests/suite/run.sh quick' ;;
+    rust-slow) minutes=60 command='sh tests/suite/run.sh slow' ;;
+    openapi) minutes=10 command='sh tests/openapi/run.sh' ;;
+    clients) minutes=15 command='sh tests/clients/run.sh' ;;
+    console) minutes=15 command='sh tests/console/run.sh' ;;
+    brokers) minutes=15 command='sh tests/brokers/run.sh smoke' ;;
+    package) minutes=10 command='sh tests/packaging/package.sh' ;;
+    install) minutes=30 command='sh tests/packaging/install.sh' ;;
+    compose) minutes=10 command='sh tests/packaging/compose.sh' ;;
+    charts) minutes=10 command='sh tests/packaging/charts.sh' ;;
+    rustfmt) minutes=5 command='cargo fmt --all --check' ;;
+    clippy) minutes=30 command='cargo clippy --locked --workspace --all-targets -- -D warnings' ;;
+    scripts) minutes=10 command='sh tests/lint/scripts.sh' ;;
+    deny) minutes=10 command='sh tests/lint/deny.sh' ;;
+    doc) minutes=30 command='env RUSTDOCFLAGS=-Dwarnings cargo doc --locked --workspace --no-deps' ;;
+    brokers-full) minutes=150 command='sh tests/brokers/run.sh all' ;;
+    brokers-speed) minutes=40 command='sh tests/brokers/run.sh speed' ;;
+    pooler) minutes=45 command='sh tests/pooler/run.sh' ;;
+    matrix) minutes=180 command='sh tests/suite/matrix.sh' ;;
+    schemathesis) minutes=60 command='sh tests/openapi/schemathesis.sh' ;;
+    image) minutes=30 command='sh tests/packaging/image.sh' ;;
+    dashboards) minutes=10 command='sh infra/grafana/check/schema.sh' ;;
+    chaos) minutes=120 command=${DEDUP_CHAOS_BIN:-target/debug/dedup-chaos} ;;
+    soak) minutes=1440 command='sh tests/suite/soak.sh' ;;
+    *) echo "unknown suite '$1'; the suites are listed in tests/README.md" >&2 && exit 2 ;;
+    esac
+}
+
+session_pids() { ps -s "$session" -o pid=,stat= | awk '$2 !~ /^Z/ { print $1 }'; }
+session_is_empty() { [ -z "$(session_pids)" ]; }
+
+# Stops the current suite's remaining processes. SIGTERM goes only to its process group, because the
+# testbed's watchdogs, which have their own groups, need time to stop servers and delete their data.
+stop_session() {
+    [ -n "$session" ] || return 0
+    kill -s TERM -- "-$session" 2>/dev/null || :
+    wait_until 20 session_is_empty || session_pids | xargs -r kill -s KILL 2>/dev/null || :
+    session=''
+}
+
+run_suite() {
+    look_up "$suite"
+    deadline=${TEST_DEADLINE_SECONDS:-$((minutes * 60))}
+    echo "=== $suite"
+    : >"$TEST_SKIPS_FILE"
+    began=$(date +%s)
+    # A new session identifies the suite's processes and detaches them from the terminal.
+    # --pdeathsig stops the suite even if this runner is killed with SIGKILL.
+    # shellcheck disable=SC2086  # the command is a list of words
+    setsid setpriv --pdeathsig TERM timeout --kill-after 30 "$deadline" \
+        env --default-signal $command "$@" </dev/null &
+    session=$!
+    status=0
+    [ -n "$interrupted" ] || wait "$session" || status=$?
+    seconds=$(($(date +%s) - began))
+    stop_session
+
+    if [ -n "$interrupted" ]; then
+        record FAIL interrupted
+    elif [ "$status" = 0 ]; then
+        record PASS
+    elif [ "$status" = "$SKIP_STATUS" ] && [ -s "$TEST_SKIPS_FILE" ]; then
+        record SKIP
+    elif [ "$seconds" -ge "$deadline" ]; then
+        record FAIL 'deadline exceeded'
+    else
+        record FAIL "exit code $status"
+    fi
+}
+
+# record RESULT [DETAIL]: adds the current suite and its skips to the summary.
+record() {
+    printf '%s  %-14s %5d s%s\n' "$1" "$suite" "$seconds" "${2:+  $2}" >>"$summary"
+    awk 'NF { print "      skipped: " $0 }' "$TEST_SKIPS_FILE" >>"$summary"
+}
+
+count() { grep -c "^$1" "$summary" || :; }
+
+suites=''
+while [ $# -gt 0 ]; do
+    suite=$1
+    shift
+    [ "$suite" != -- ] || break
+    look_up "$suite"
+    suites="$suites $suite"
+done
+[ -n "$suites" ] || { echo "usage: $0 SUITE... [-- ARGUMENT...]" >&2 && exit 2; }
+
+summary=$(mktemp)
+TEST_SKIPS_FILE=$(mktemp)
+export TEST_SKIPS_FILE
+session='' interrupted=''
+trap 'stop_session; rm -f "$summary" "$TEST_SKIPS_FILE"' EXIT
+trap 'interrupted=129' HUP
+trap 'interrupted=130' INT
+trap 'interrupted=143' TERM
+
+for suite in $suites; do
+    [ -n "$interrupted" ] || run_suite "$@"
+done
+
+printf '\n=== Summary\n'
+cat "$summary"
+echo "$(count PASS) passed, $(count FAIL) failed, $(count ' *skipped:') skipped"
+[ -z "$interrupted" ] || exit "$interrupted"
+[ "$(count FAIL)" = 0 ]
