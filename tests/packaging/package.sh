@@ -1,53 +1,69 @@
 #!/bin/sh
-# The Debian package, built of target/debug/dedup or the executable in DEDUP_BIN: installed into a root folder of its own, looked at there, removed, purged.
-# And the units: systemd finds nothing wrong with them, and little that they leave open. What cannot be done here is left out with a word.
+# Builds the Debian package, installs it into an empty root, checks and runs it, then removes it.
 set -eu
 cd "$(dirname "$0")/../.."
+. tests/support/lib.sh
+. tests/packaging/tools.sh
 
-left_out() { echo "package: left out: $1"; exit 0; }
-fail() { echo "package: $1" >&2; exit 1; }
-for tool in dpkg-deb strip objdump; do command -v "$tool" >/dev/null 2>&1 || left_out "there is no $tool"; done
-[ "$(id -u)" = 0 ] || left_out 'dpkg installs as root only'
+# The empty root has no libc6 and no shell: ignore dependencies and run maintainer scripts outside it.
+dpkg_in_root() {
+    quietly 120 dpkg --root="$root" --log=/dev/null --force-not-root --force-depends --force-script-chrootless "$@"
+}
 
-work=$(mktemp -d)
-trap 'rm -rf "$work"' EXIT
-trap 'exit 1' INT TERM HUP
-root=$work/root log=$work/log
+installed_files() { find "$root" -path "$root/var/lib/dpkg" -prune -o -type f -print; }
 
-# Packed in a moment: it is not kept.
-package=$(DPKG_DEB_COMPRESSOR_TYPE=gzip DPKG_DEB_COMPRESSOR_LEVEL=1 sh infra/debian/build.sh "${DEDUP_BIN:-target/debug/dedup}" 2>/dev/null)
+check_unit() {
+    # Verify an instance of the template that points to the executable in the test root.
+    instance=$work/$(basename "$1" .service)eu.service
+    sed "s,=/usr/bin/,=$root/usr/bin/," "$1" >"$instance"
+    problems=$(systemd-analyze verify --man=no "$instance" 2>&1 | grep -F "$work" || :)
+    [ -z "$problems" ] || fail "${1##*/}: $problems"
+    quietly 60 systemd-analyze security --offline=true --threshold=15 "$1"
+}
 
+apt_install packaging
+for tool in dpkg-deb strip objdump python3; do has "$tool" || skip_suite "$tool is not installed"; done
+
+make_work_dir
+root=$work/root
 mkdir -p "$root/var/lib/dpkg/info" "$root/var/lib/dpkg/updates"
 : >"$root/var/lib/dpkg/status"
-# (An empty root has no libc6; and scripts run outside of it, as it has no shell either.)
-in_root() { dpkg --root="$root" --log=/dev/null --force-depends --force-script-chrootless "$@" >"$log" 2>&1 || { cat "$log"; fail "dpkg $1"; }; }
-files() { find "$root" -path "$root/var/lib/dpkg" -prune -o -type f -print; }
 
-in_root --install "$package"
-"$root/usr/bin/dedup" check-config --config "$root/etc/dedup/dedup.toml" >/dev/null || fail 'the configuration is not valid'
-if command -v man >/dev/null 2>&1; then man -l "$root/usr/share/man/man1/dedup-serve.1.gz" | grep -q 'Serve one region' || fail 'the page of dedup serve'; fi
-if command -v bash >/dev/null 2>&1; then bash -n "$root/usr/share/bash-completion/completions/dedup"; fi
+# This package is not shipped, so use the fastest compression.
+package=$(DPKG_DEB_COMPRESSOR_TYPE=gzip DPKG_DEB_COMPRESSOR_LEVEL=1 sh infra/debian/build.sh "$DEDUP_BIN")
+for server in postgresql redis-server; do
+    dpkg-deb --field "$package" Recommends | grep -qw "$server" || fail "the package does not recommend $server"
+done
 
-sbom=$root/usr/share/doc/dedup/dedup.cdx.json
-venv=$(sh tests/packaging/tools.sh) || venv=/usr
-"$venv/bin/python3" tests/packaging/sbom.py "$sbom" "$root/usr/bin/dedup"
+dpkg_in_root --install "$package"
+quietly 60 "$root/usr/bin/dedup" check-config --config "$root/etc/dedup/dedup.toml"
+bash -n "$root/usr/share/bash-completion/completions/dedup"
 
-if command -v systemd-analyze >/dev/null 2>&1; then
-    for unit in "$root"/usr/lib/systemd/system/*.service; do
-        name=${unit##*/}
-        # As an instance of its own name, with the program where it lies here.
-        instance=$work/${name%.service}eu.service
-        sed "s,=/usr/bin/,=$root/usr/bin/," "$unit" >"$instance"
-        found=$(systemd-analyze verify --man=no "$instance" 2>&1 | grep -F "$work" || :)
-        [ -z "$found" ] || fail "$name: $found"
-        systemd-analyze security --offline=true --threshold=15 "$unit" >"$log" 2>&1 || { cat "$log"; fail "$name leaves too much open"; }
-    done
+if has man; then
+    man -l "$root/usr/share/man/man1/dedup-serve.1.gz" | grep -q 'Serve one region' ||
+        fail 'the dedup-serve man page lacks its description'
 else
-    echo 'package: left out the units: there is no systemd-analyze'
+    skip 'man pages: man is not installed'
 fi
 
-in_root --remove dedup
-[ "$(files)" = "$root/etc/dedup/dedup.toml" ] || fail "left by its removal: $(files)"
-in_root --purge dedup
-[ -z "$(files)" ] || fail "left by its purge: $(files)"
-echo "package: ${package##*/} installs, works, and leaves nothing"
+set -- "$root/usr/share/doc/dedup/dedup.cdx.json" "$root/usr/bin/dedup"
+if install_validators; then
+    within 120 "$venv/bin/python" tests/packaging/sbom.py "$@"
+else
+    skip 'SBOM schema: the Python validators could not be installed'
+    within 120 python3 tests/packaging/sbom.py "$@" --no-schema
+fi
+
+if has systemd-analyze; then
+    for unit in "$root"/usr/lib/systemd/system/*.service; do check_unit "$unit"; done
+else
+    skip 'systemd units: systemd-analyze is not installed'
+fi
+
+DEDUP_BIN=$root/usr/bin/dedup sh tests/packaging/start.sh
+
+dpkg_in_root --remove dedup
+[ "$(installed_files)" = "$root/etc/dedup/dedup.toml" ] || fail "files left after removal: $(installed_files)"
+dpkg_in_root --purge dedup
+[ -z "$(installed_files)" ] || fail "files left after purge: $(installed_files)"
+echo "${package##*/}: OK"

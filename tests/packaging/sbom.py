@@ -1,4 +1,4 @@
-"""Whether a list of components is whole: python3 tests/packaging/sbom.py LIST EXECUTABLE
+"""Whether a list of components is whole: python3 tests/packaging/sbom.py LIST EXECUTABLE [--no-schema]
 
 Cargo's own tree says what has to be there, and so does the executable: messages of a panic name the crate and version they are from.
 """
@@ -11,7 +11,7 @@ import subprocess
 import sys
 
 
-def main(file, program):
+def main(file, program, *options):
     text = pathlib.Path(file).read_text()
     bom = json.loads(text)
     listed = collections.Counter((part["name"], part["version"]) for part in [bom["metadata"]["component"], *bom["components"]])
@@ -34,12 +34,10 @@ def main(file, program):
     foreign = [part for part in bom["components"] if part.get("purl", "").startswith("pkg:cargo/")]
     assert all(len(part["hashes"][0]["content"]) == 64 and part["licenses"] for part in foreign), "without checksum or licence"
 
-    try:
+    if "--no-schema" not in options:
         from cyclonedx.schema import SchemaVersion
         from cyclonedx.validation.json import JsonStrictValidator
-    except ImportError:
-        print("sbom: left out its schema, as cyclonedx-python-lib is not installed")
-    else:
+
         wrong = JsonStrictValidator(SchemaVersion.V1_6).validate_str(text)
         assert wrong is None, wrong
     print(f"sbom: {len(listed)} components, {len(used)} of them named by the executable")
