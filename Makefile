@@ -1,93 +1,102 @@
-# Everything one does here. `make help` lists it.
+# Run `make help` to list the targets.
 .DEFAULT_GOAL := help
-.PHONY: help setup build package image demo test openapi clients console brokers pooler speed matrix chaos ha soak schemathesis lint deny sbom doc
+.NOTPARALLEL:
+.PHONY: help run demo setup build package sbom test test-slow test-all lint deny doc
+.PHONY: openapi clients console brokers pooler speed matrix chaos ha soak schemathesis image
+.PHONY: setup-run debug debug-workspace
+
+RUN_SUITES := sh tests/support/run.sh
+SLOW_SUITES := rust-slow openapi clients console brokers package install compose charts
 
 help: ## Show this list
-	@awk -F ':.*## ' '/^[a-z]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-13s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
-setup: ## Install Postgres, Redis, Prometheus and a C compiler if they are missing (apt, as root)
+run: debug ## Start three persistent regions on ports 8080 to 8082; ARGS="--data-dir DIR"
+	exec target/debug/dedup start --regions eu,us,ap $(ARGS)
+
+demo: setup debug ## Run three temporary regions with sample traffic; ARGS="--seconds 0"
+	@mkdir -p target/demo && ln -sf ../debug/dedup target/demo/dedup
+	exec target/debug/dedup demo $(ARGS)
+
+setup: ## Install the Debian packages that the tests and the demo need
 	@sh infra/setup.sh
 
-build: setup ## Build the release executable: target/release/dedup
-	cargo build --release -p dedup
+build: setup-run ## Build target/release/dedup
+	cargo build --locked --release -p dedup
 
-package: build ## Make the Debian package of the release executable: target/package
+package: build ## Build the Debian package in target/package
 	sh infra/debian/build.sh
 
-image: ## Build the image around target/debug/dedup, and run what Compose runs of it (root; installs buildah, podman, mmdebstrap)
-	cargo build -p dedup
-	sh tests/packaging/image.sh
-
-# A profile of its own: built in half the time, and fast enough to look at.
-demo: setup ## Run three regions with live traffic on this machine; options by ARGS="--seconds 0"
-	cargo run --profile demo -p dedup -- demo $(ARGS)
-
-# The black-box tests run target/debug/dedup, which `cargo test` alone would not bring up to date.
-test: setup ## Run all tests, on real Postgres and Redis servers
-	cargo build -p dedup -p dedup-chaos
-	sh tests/openapi/run.sh
-	sh tests/clients/run.sh
-	sh tests/console/run.sh
-	sh tests/brokers/run.sh
-	sh tests/packaging/package.sh
-	sh tests/packaging/compose.sh
-	sh tests/packaging/charts.sh
-	cargo test --workspace
-
-openapi: ## Whether tools accept the OpenAPI document (openapi-spec-validator, redocly)
-	cargo build -p dedup
-	sh tests/openapi/run.sh
-
-clients: setup ## Test the clients for Python and Java, and generated ones, against a demo (installs a JDK if there is none)
-	cargo build -p dedup
-	sh tests/clients/run.sh
-
-console: setup ## Use the console in a real browser (installs Chromium); ARGS=pictures draws those of the documents
-	cargo build -p dedup
-	sh tests/console/run.sh $(ARGS)
-
-brokers: setup ## Kill consumers on RabbitMQ, NATS and a Kafka broker (installs them) 1,000 times each, and count what they did; ARGS="100"
-	cargo build -p dedup -p dedup-chaos
-	sh tests/brokers/run.sh all $(ARGS)
-
-pooler: setup ## Callers in SQL behind PgBouncer, by session and by transaction, and which settings their drivers need; ARGS="drivers"
-	cargo build -p dedup
-	sh tests/pooler/run.sh $(ARGS)
-
-speed: build ## Messages a second that consumers of RabbitMQ and a Kafka broker handle with and without the service (installs them)
-	DEDUP_BIN=target/release/dedup sh tests/brokers/run.sh speed $(ARGS)
-
-matrix: setup ## The tests of stores, SQL, cold tier and failovers on Postgres 15 to 18 (conda-forge's for the newer ones); ARGS="18"
-	sh tests/suite/matrix.sh $(ARGS)
-
-chaos: setup ## Break everything once, a few seconds each, and judge what callers were told
-	cargo build -p dedup -p dedup-chaos
-	target/debug/dedup-chaos --seconds 4
-
-ha: ## A switchover and a failover of Patroni under load, by all nodes and through HAProxy (installs Patroni, etcd and HAProxy); ARGS="--seconds 300"
-	@sh infra/setup.sh ha
-	cargo build -p dedup -p dedup-chaos
-	target/debug/dedup-chaos patroni $(or $(ARGS),--seconds 25)
-
-soak: setup ## The long tests: a simulated year against an oracle, kills of the janitor, generated requests, faults; ARGS="--minutes 60 --seed 1"
-	cargo build -p dedup -p dedup-chaos
-	target/debug/dedup-chaos $(or $(ARGS),--minutes 60)
-	DEDUP_FUZZ_REQUESTS=50000 DEDUP_SERIES_KEYS=1000000 cargo test -p dedup-tests --test suite -- --nocapture fuzz:: no_caller_makes_series
-	DEDUP_FUZZ_CONFIGS=300000 cargo test -p dedup-runtime --test fuzz
-	DEDUP_DAYS=365 DEDUP_KEYS_A_DAY=20000 DEDUP_KILLS=300 cargo test -p dedup-tests --test suite -- --nocapture cold::month cold::faults::p3
-
-schemathesis: ## Thousands of requests made up from the OpenAPI document (installs Schemathesis into target/)
-	sh tests/openapi/schemathesis.sh
-
-lint: ## Check formatting and lints; warnings are errors
-	cargo fmt --all --check
-	cargo clippy --locked --workspace --all-targets -- -D warnings
-
-sbom: ## List what the executable is made of, as CycloneDX: target/dedup.cdx.json
+sbom: ## Write a CycloneDX software bill of materials to target/dedup.cdx.json
+	@mkdir -p target
 	python3 infra/sbom.py >target/dedup.cdx.json
 
-deny: ## Check licences, and which crate may depend on what (cargo-deny; conda-forge's if there is none)
-	sh tests/lint/deny.sh
+test: setup ## Run the unit and black-box tests on real Postgres and Redis; ARGS="windows::"
+	@$(RUN_SUITES) rust -- $(ARGS)
 
-doc: ## Build the documentation of all crates: target/doc
-	RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps
+test-slow: setup tools-slow ## Run the long Rust tests and the client, browser, broker and packaging suites
+	@$(RUN_SUITES) $(SLOW_SUITES)
+
+test-all: setup tools-slow ## Run test and test-slow with one summary
+	@$(RUN_SUITES) rust $(SLOW_SUITES)
+
+lint: tools-lint ## Check formatting and lint the Rust, shell and Python code
+	@$(RUN_SUITES) rustfmt clippy scripts
+
+deny: ## Check licences and dependency rules with cargo-deny
+	@$(RUN_SUITES) deny
+
+doc: ## Build the crate documentation in target/doc
+	@$(RUN_SUITES) doc
+
+openapi: tools-openapi debug ## Validate the OpenAPI document
+	@$(RUN_SUITES) openapi
+
+clients: tools-clients debug ## Test the Python, Java and generated clients
+	@$(RUN_SUITES) clients
+
+console: tools-console debug ## Test the console in Chromium; ARGS=pictures regenerates the screenshots
+	@$(RUN_SUITES) console -- $(ARGS)
+
+brokers: tools-brokers debug-workspace ## Crash consumers 1,000 times on each of three brokers; ARGS=100
+	@$(RUN_SUITES) brokers-full -- $(ARGS)
+
+pooler: tools-pooler debug-workspace ## Test SQL callers and drivers behind PgBouncer; ARGS=drivers
+	@$(RUN_SUITES) pooler -- $(ARGS)
+
+speed: tools-brokers build ## Measure consumer throughput with and without the service
+	@env DEDUP_BIN=target/release/dedup $(RUN_SUITES) brokers-speed -- $(ARGS)
+
+matrix: debug-workspace ## Run the storage and failover tests on Postgres 15 to 18; ARGS=18
+	@$(RUN_SUITES) matrix -- $(ARGS)
+
+chaos: debug-workspace ## Inject each fault once and check the recorded history
+	@$(RUN_SUITES) chaos -- --seconds 4
+
+ha: debug-workspace ## Test Patroni switchover and failover under load; ARGS="--seconds 300"
+	@sh infra/setup.sh ha
+	@$(RUN_SUITES) chaos -- patroni $(or $(ARGS),--seconds 25)
+
+soak: debug-workspace ## Run faults, fuzzing and a simulated year (hours); ARGS="--minutes 60 --seed 1"
+	@$(RUN_SUITES) soak -- $(ARGS)
+
+schemathesis: tools-openapi debug ## Fuzz the REST API from its OpenAPI document
+	@$(RUN_SUITES) schemathesis
+
+image: debug ## Build the container image and run it with Podman (needs root)
+	@$(RUN_SUITES) image
+
+setup-run:
+	@sh infra/setup.sh run
+
+# Suites have no terminal, so install their packages first, where sudo can ask for a password.
+# If that fails, the suites report each missing tool.
+tools-%:
+	@sh infra/setup.sh $* || true
+
+# Do not add -p to a debug build: it changes the feature set and recompiles dependencies.
+debug: setup-run
+	cargo build --locked
+
+debug-workspace: setup
+	cargo build --locked --workspace
