@@ -1,4 +1,6 @@
-"""Does what the READMEs of the examples say, with brokers and a demo that run already, and looks whether they say the truth.
+"""Runs the commands in the examples' READMEs and checks their output.
+
+The consumers use a temporary `dedup start`. The saga uses a running demo.
 
 readmes.py --demo FILE rabbitmq nats kafka saga
 """
@@ -6,27 +8,42 @@ readmes.py --demo FILE rabbitmq nats kafka saga
 from __future__ import annotations
 
 import argparse
-import json
 import os
 import re
 import subprocess
 import sys
 import tempfile
-from contextlib import ExitStack
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
-
-import psycopg
 
 import servers
 
 EXAMPLES = Path(__file__).parents[2] / "infra" / "examples"
+DEDUP = os.environ.get("DEDUP_BIN", str(Path(__file__).parents[2] / "target" / "debug" / "dedup"))
 BROKERS = {"rabbitmq": ["rabbitmq"], "nats": ["nats"], "kafka": ["kafka"], "saga": ["rabbitmq", "nats"]}
 ADDRESSES = {"rabbitmq": "amqp://guest:guest@localhost", "nats": "nats://localhost:4223", "kafka": "localhost:9092"}
 # When a reader would press Ctrl-C. (The broker that stands in for Kafka takes its time to form a group.)
 CONSUMES_S = {"rabbitmq": 6, "nats": 6, "kafka": 40}
 
 
-def follow(example: str, urls: dict[str, str], demo: Path) -> None:
+@contextmanager
+def dedup_start() -> Iterator[dict[str, str]]:
+    """Runs the regions of `make run` on free ports, and yields the replacements that point a README at them."""
+    with tempfile.TemporaryDirectory() as data:
+        command = [DEDUP, "start", "--regions", "eu,us,ap", "--listen", "127.0.0.1:0", "--data-dir", data]
+        with subprocess.Popen(["timeout", "--foreground", "-k", "60", "300", *command], stdout=subprocess.PIPE, text=True) as process:
+            try:
+                ready = re.match(r"Region eu: http://(\S+)", process.stdout.readline())
+                if not ready:
+                    sys.exit("dedup start did not become ready")
+                yield {"localhost:8080": ready[1], "${DEDUP_DATA_DIR:-$HOME/.local/share/dedup}": data}
+            finally:
+                process.terminate()
+                process.communicate()
+
+
+def follow(example: str, replacements: dict[str, str]) -> None:
     text = (EXAMPLES / example / "README.md").read_text()
     blocks = re.findall(r"^```sh\n(.*?)^```$(?:\n```\n(.*?)^```$)?", text, re.S | re.M)
     commands = "".join(block for block, _ in blocks)
@@ -34,9 +51,8 @@ def follow(example: str, urls: dict[str, str], demo: Path) -> None:
     # The packages are here already, and the brokers run.
     commands = re.sub(r"^(python3 -m venv|pip install) .*\n", "", commands, flags=re.M)
     commands = re.sub(r"^(.*\\\n)*.*\.log 2>&1 &\n", "", commands, flags=re.M)
-    for broker, url in urls.items():
-        commands = commands.replace(ADDRESSES[broker], url)
-    commands = commands.replace("/tmp/dedup-demo.json", str(demo))
+    for documented, actual in replacements.items():
+        commands = commands.replace(documented, actual)
     commands = commands.replace("python consumer", f"timeout -s INT {CONSUMES_S.get(example, 0)} python consumer")
     with tempfile.TemporaryFile("w+") as out:
         path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
@@ -56,12 +72,10 @@ def main() -> None:
     parser.add_argument("examples", nargs="+", choices=BROKERS)
     args = parser.parse_args()
     for example in args.examples:
-        for region in json.loads(args.demo.read_text())["regions"]:
-            with psycopg.connect(region["postgres"]) as home:
-                home.execute("DROP SCHEMA IF EXISTS shop CASCADE")
         with ExitStack() as running:
-            urls = {broker: running.enter_context(getattr(servers, broker)()) for broker in BROKERS[example]}
-            follow(example, urls, args.demo.absolute())
+            urls = {ADDRESSES[broker]: running.enter_context(getattr(servers, broker)()) for broker in BROKERS[example]}
+            service = {"/tmp/dedup-demo.json": str(args.demo.absolute())} if example == "saga" else running.enter_context(dedup_start())
+            follow(example, urls | service)
 
 
 if __name__ == "__main__":
