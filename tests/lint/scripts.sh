@@ -14,10 +14,10 @@ fi
 
 venv=$PWD/target/lint/venv
 if pip_install "$venv" mypy==2.4.1 ruff==0.17.7; then
-    set -- --isolated --no-cache --line-length 140 --target-version py311 tests/compatibility/*.py
-    "$venv/bin/ruff" check --select B,C4,E,F,I,N,PIE,RET,SIM,UP,W --config "src = ['tests/compatibility']" "$@"
-    "$venv/bin/ruff" format --check "$@"
-    "$venv/bin/mypy" --strict --cache-dir target/lint/mypy tests/compatibility/*.py
+    cd tests/compatibility
+    "$venv/bin/ruff" check --no-cache ./*.py
+    "$venv/bin/ruff" format --no-cache --check ./*.py
+    "$venv/bin/mypy" --strict --cache-dir "$venv/../mypy" ./*.py
 else
     skip 'ruff and mypy could not be installed'
 fi
