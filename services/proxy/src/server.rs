@@ -185,7 +185,10 @@ async fn region(settings: &Settings) -> Result<String, ServeError> {
         }
     }
     let default = || match topic {
-        Some(topic) => topic.default_region.ok_or("it is needed, since the topic has no default_region"),
+        Some(topic) => {
+            let region = topic.pinned_region().map(str::to_owned).or(topic.default_region);
+            region.ok_or("it is needed, since the topic has no default_region or pinned_region")
+        }
         None => Err("it is needed, since the service cannot be asked for the topic's default_region"),
     };
     rules.region.clone().map_or_else(default, Ok).map_err(|why| ServeError::Region(why.to_owned()))

@@ -116,7 +116,7 @@ pub fn token_lifetime(pointer: &str, ms: u64, limits: &Limits) -> Result<i64, Pr
 
 /// A key, with its home.
 pub fn parse_key<'a>(text: &'a str, limits: &Limits, policy: &TopicPolicy, homes: &HomeTable) -> Result<Key<'a>, Problem> {
-    Key::parse(text, limits.key_bytes, policy.default_region.as_deref(), homes).map_err(|e| key_problem(&e))
+    Key::route(text, limits.key_bytes, policy.policies.routing(policy.default_region.as_deref()), homes).map_err(|e| key_problem(&e))
 }
 
 /// A group, `default` if absent.

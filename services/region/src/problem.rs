@@ -61,7 +61,7 @@ codes! {
     /// Entities are where the change leaves none, or live at all.
     MachineInUse = "machine-in-use", 409, "Entities of the machine are in the way";
     /// Keys would be other keys.
-    RegionFixed = "region-fixed", 409, "The topic's default_region cannot be changed";
+    RegionFixed = "region-fixed", 409, "The topic's region cannot be changed";
     /// Its records cannot be told from those of other topics.
     KeysNotKept = "keys-not-kept", 409, "The topic does not keep its keys";
     /// It takes any key.

@@ -47,7 +47,9 @@ pub fn advice(code: Code) -> &'static str {
         Code::BatchTooLarge => "Split the batch; `max` is the most items of one. Nothing was applied.",
         Code::PayloadTooLarge => "Send less; `max` is the most bytes. Nothing was applied.",
         Code::UnsupportedMediaType => "Send `Content-Type: application/json`.",
-        Code::UnknownRegion => "A key is <prefix>:<rest>; `known` lists the prefixes. Or give the topic a default_region.",
+        Code::UnknownRegion => {
+            "A key is <prefix>:<rest>; `known` lists the prefixes. Or create the topic with a pinned_region or a default_region."
+        }
         Code::RegionFixed => {
             "A key without a prefix gets the default one, so with another default the same keys would be other ones, and first again. Once no record lives, DELETE the topic and put it again."
         }

@@ -297,6 +297,7 @@ fn build(config: &Config, secret: Secret, stop: &CancellationToken) -> Result<(S
     let service = Service::new(Parts {
         region: config.process.region.clone(),
         instance: config.process.instance.clone(),
+        pin_new_topics: config.pinned_prefix().map(str::to_owned),
         ladder: Ladder::new(homes, topics, local, hot, secret),
         live: ArcSwap::from_pointee(Live::new(config, None)?),
         deadline: Duration::from_millis(config.process.request_deadline_ms),

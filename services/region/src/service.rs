@@ -38,6 +38,8 @@ pub enum Phase {
 pub struct Service {
     pub region: String,
     pub instance: String,
+    /// The prefix that new topics are pinned to unless they name a region.
+    pub pin_new_topics: Option<String>,
     pub ladder: Ladder,
     pub live: ArcSwap<Live>,
     pub deadline: Duration,
@@ -67,6 +69,8 @@ pub struct Service {
 pub struct Parts {
     pub region: String,
     pub instance: String,
+    /// The prefix that new topics are pinned to unless they name a region.
+    pub pin_new_topics: Option<String>,
     pub ladder: Ladder,
     pub live: ArcSwap<Live>,
     pub deadline: Duration,
@@ -93,6 +97,7 @@ impl Service {
         let Parts {
             region,
             instance,
+            pin_new_topics,
             ladder,
             live,
             deadline,
@@ -109,6 +114,7 @@ impl Service {
         Self {
             region,
             instance,
+            pin_new_topics,
             ladder,
             live,
             deadline,

@@ -4,12 +4,25 @@ use std::borrow::Cow;
 
 use crate::routing::{HomeId, HomeTable, RouteError};
 
-/// A full key `<prefix>:<rest>`, compared byte for byte; nothing is trimmed, folded or normalised.
+/// A full key (`<prefix>:<rest>`, or any text in a pinned topic), compared byte for byte; nothing is trimmed, folded or normalised.
 /// Borrows the text it was parsed from where it can.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Key<'a> {
     text: Cow<'a, str>,
     home: HomeId,
+}
+
+/// How a topic maps the text of a key to its home.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum KeyRouting<'p> {
+    /// Every key begins with a known prefix.
+    Prefixed,
+    /// A key without a prefix gets this one. An unknown prefix is an error.
+    Default(&'p str),
+    /// A key without a known prefix gets this one. Only for topics migrated from release 21d8ba1.
+    LegacyDefault(&'p str),
+    /// Keys are opaque and all belong to the home of this prefix.
+    Pinned(&'p str),
 }
 
 /// Why a key is refused.
@@ -64,6 +77,11 @@ fn could_be_a_prefix(word: &str) -> bool {
 impl<'a> Key<'a> {
     /// Parses a caller's key. With a `default_prefix`, a key without a known prefix is taken as `<default_prefix>:<key>`.
     pub fn parse(text: &'a str, max_bytes: usize, default_prefix: Option<&str>, homes: &HomeTable) -> Result<Self, KeyError> {
+        Self::route(text, max_bytes, default_prefix.map_or(KeyRouting::Prefixed, KeyRouting::Default), homes)
+    }
+
+    /// Validates a caller's key and finds its home.
+    pub fn route(text: &'a str, max_bytes: usize, routing: KeyRouting<'_>, homes: &HomeTable) -> Result<Self, KeyError> {
         if text.trim().is_empty() {
             return Err(KeyError::Blank);
         }
@@ -75,21 +93,24 @@ impl<'a> Key<'a> {
         }
         let split = text.split_once(':');
         let home = split.map(|(prefix, _)| homes.home_of(prefix));
-        let (text, home) = match (home, default_prefix) {
+        let (text, home) = match (home, routing) {
+            (_, KeyRouting::Pinned(prefix)) => (Cow::Borrowed(text), homes.home_of(prefix)?),
             (Some(Ok(home)), _) => {
                 if split.is_some_and(|(_, rest)| rest.trim().is_empty()) {
                     return Err(KeyError::EmptyRest);
                 }
                 (Cow::Borrowed(text), home)
             }
-            (Some(Err(unknown)), Some(default)) if split.is_some_and(|(word, _)| could_be_a_prefix(word)) => {
+            (Some(Err(unknown)), KeyRouting::Default(default)) if split.is_some_and(|(word, _)| could_be_a_prefix(word)) => {
                 let found = split.map_or_else(String::new, |(word, _)| word.to_owned());
                 return Err(KeyError::LooksPrefixed { found, default: default.to_owned(), known: unknown.known });
             }
-            (_, Some(prefix)) => (Cow::Owned(format!("{prefix}:{text}")), homes.home_of(prefix)?),
-            (None, None) => return Err(KeyError::NoPrefix),
-            (Some(Err(_)), None) if split.is_some_and(|(prefix, _)| prefix.is_empty()) => return Err(KeyError::NoPrefix),
-            (Some(Err(unknown)), None) => {
+            (_, KeyRouting::Default(prefix) | KeyRouting::LegacyDefault(prefix)) => {
+                (Cow::Owned(format!("{prefix}:{text}")), homes.home_of(prefix)?)
+            }
+            (None, KeyRouting::Prefixed) => return Err(KeyError::NoPrefix),
+            (Some(Err(_)), KeyRouting::Prefixed) if split.is_some_and(|(prefix, _)| prefix.is_empty()) => return Err(KeyError::NoPrefix),
+            (Some(Err(unknown)), KeyRouting::Prefixed) => {
                 if split.is_some_and(|(_, rest)| rest.trim().is_empty()) {
                     return Err(KeyError::EmptyRest);
                 }
@@ -151,6 +172,26 @@ mod tests {
         assert!(matches!(parse("EU:a"), Err(KeyError::UnknownPrefix(_))), "case matters");
         assert!(matches!(parse(" eu:a"), Err(KeyError::UnknownPrefix(_))), "blanks matter");
         assert_eq!(parse(&format!("eu:{}", "x".repeat(510))), Err(KeyError::TooLong { max: 512, len: 513 }));
+    }
+
+    #[test]
+    fn pinned_keys_keep_their_text_and_home() {
+        let homes = homes();
+        let route = |text| Key::route(text, 24, KeyRouting::Pinned("us"), &homes);
+        for text in ["k", "urn:uuid:7", "2026-12-01T10:00:00Z/7", "eu:k", "us:", ":"] {
+            let key = route(text).expect("any text is a key");
+            assert_eq!((key.as_str(), key.home()), (text, HomeId(1)));
+        }
+        assert_eq!(route(" "), Err(KeyError::Blank));
+        assert_eq!(route("a\nb"), Err(KeyError::Control { at: 1 }));
+        assert_eq!(route("0123456789012345678901234"), Err(KeyError::TooLong { max: 24, len: 25 }));
+    }
+
+    #[test]
+    fn legacy_topics_put_their_default_before_an_unknown_prefix() {
+        for (text, full) in [("order:1", "us:order:1"), ("us:order:1", "us:order:1"), ("k", "us:k"), ("eu:k", "eu:k")] {
+            assert_eq!(Key::route(text, 512, KeyRouting::LegacyDefault("us"), &homes()).expect("a valid key").as_str(), full);
+        }
     }
 
     #[test]

@@ -37,7 +37,7 @@ pub use fingerprint::Fingerprint;
 pub use group::Group;
 pub use issued_key::IssuedKeys;
 pub use judge::{Judgement, Question, Rules, judge};
-pub use key::{Key, KeyError};
+pub use key::{Key, KeyError, KeyRouting};
 pub use limits::Limits;
 pub use machine::{Fold, Machine, MachineError, Order, Placed, Table, TimedEvent};
 pub use policy::{Consistency, KeepKey, Keys, Mode, OnLapse, Policies, TOKEN_LIFETIME_MS, TopicPolicy};

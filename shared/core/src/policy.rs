@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::words::words;
-use crate::{DigestScope, Group, Machine, Rules, Secret, Topic, Window};
+use crate::{DigestScope, Group, KeyRouting, Machine, Rules, Secret, Topic, Window};
 
 words! {
     /// Whether the text of a key is kept beside its record.
@@ -98,6 +98,24 @@ pub struct Policies {
     /// It is a state machine, and this its definition.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub machine: Option<Box<Machine>>,
+    /// Prefix of the home that stores every key of the topic; see [`KeyRouting::Pinned`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pinned_region: Option<String>,
+    /// Set by the migration from release 21d8ba1; see [`KeyRouting::LegacyDefault`].
+    #[serde(skip_serializing_if = "is_default")]
+    pub legacy_keys: bool,
+}
+
+impl Policies {
+    /// Returns how keys are routed in a topic with these policies and this `default_region`.
+    pub fn routing<'p>(&'p self, default_region: Option<&'p str>) -> KeyRouting<'p> {
+        match (&self.pinned_region, default_region) {
+            (Some(prefix), _) => KeyRouting::Pinned(prefix),
+            (None, Some(prefix)) if self.legacy_keys => KeyRouting::LegacyDefault(prefix),
+            (None, Some(prefix)) => KeyRouting::Default(prefix),
+            (None, None) => KeyRouting::Prefixed,
+        }
+    }
 }
 
 /// Of an issued key, ms: half an hour.
@@ -113,6 +131,8 @@ impl Default for Policies {
             mode: Mode::default(),
             consistency: Consistency::default(),
             machine: None,
+            pinned_region: None,
+            legacy_keys: false,
         }
     }
 }

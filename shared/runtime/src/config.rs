@@ -86,6 +86,7 @@ struct RawConfig {
     shutdown_grace_ms: Option<i64>,
     drain_ms: Option<i64>,
     allow_weak_durability: Option<bool>,
+    pin_new_topics: bool,
     allowed_hosts: Vec<String>,
     allowed_origins: Vec<String>,
     log: log::RawLog,
@@ -159,6 +160,12 @@ impl Config {
     /// The homes of this instance's own region, at least one.
     pub fn own_homes(&self) -> impl Iterator<Item = &HomeConfig> {
         self.homes.iter().filter(|home| home.region == self.process.region)
+    }
+
+    /// Returns the prefix that `pin_new_topics` pins to: the first one of this region.
+    #[must_use]
+    pub fn pinned_prefix(&self) -> Option<&str> {
+        self.own_homes().next()?.prefixes.first().filter(|_| self.process.pin_new_topics).map(String::as_str)
     }
 
     /// Whether callers have to say who they are; otherwise whoever gets to the service is an administrator.

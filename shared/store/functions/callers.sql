@@ -105,6 +105,7 @@ DECLARE
 BEGIN
   PERFORM pg_advisory_xact_lock_shared(1684366453, 1);   -- ROTATION: the layout below stays true until this transaction ends
   SELECT k.*, t.name AS topic, t.topic_id, t.revision, t.rules, t.generation, coalesce((t.groups ->> p_group)::bigint, 0) AS group_generation, t.lease_max_ms, t.keep_key, t.default_region,
+         t.policies ->> 'pinned_region' AS pinned_region,
          coalesce(p_window, t.window_ms) AS window_ms, t.window_ms AS topic_window_ms, coalesce(p_lease, t.lease_ms) AS lease_ms,
          (SELECT max(u.live_until_ms) FROM dedup.topic_use u WHERE u.topic_id = t.topic_id) AS used_until
     INTO d FROM dedup.desk k LEFT JOIN dedup.topics t ON t.name = p_topic AND NOT t.deleted AND t.rules & 8 = 0;
@@ -116,10 +117,7 @@ BEGIN
   IF coalesce(d.revision, 0) <= 0 OR p_group IS DISTINCT FROM 'default' OR p_window IS NOT NULL THEN
     PERFORM dedup.need_common(d.topic_id, d.revision, p_topic, p_group, p_window);
   END IF;
-  -- Printable ASCII with one of the home's prefixes needs no closer look.
-  IF p_key COLLATE "C" ~ '^[!-9;-~]+: *[!-~][ -~]*$' AND split_part(p_key, ':', 1) = ANY (d.prefixes) AND octet_length(p_key) <= 512 THEN NULL;
-  ELSE p_key := dedup.full_key('key', p_key, d.default_region, d.prefixes);
-  END IF;
+  p_key := dedup.stored_key('key', p_key, d.default_region, d.pinned_region, d.prefixes);
   IF p_claim THEN
     PERFORM dedup.need_text('owner', p_owner, 128, false);
     IF p_lease NOT BETWEEN 1000 AND greatest(d.lease_max_ms, 1000) THEN
@@ -270,7 +268,8 @@ DECLARE
   w          dedup.answer;
 BEGIN
   PERFORM pg_advisory_xact_lock_shared(1684366453, 1);
-  SELECT k.*, t.name AS topic, t.topic_id, t.revision, t.rules, t.generation, coalesce((t.groups ->> grp)::bigint, 0) AS group_generation, t.window_ms, t.keep_key, t.default_region
+  SELECT k.*, t.name AS topic, t.topic_id, t.revision, t.rules, t.generation, coalesce((t.groups ->> grp)::bigint, 0) AS group_generation, t.window_ms, t.keep_key, t.default_region,
+         t.policies ->> 'pinned_region' AS pinned_region
     INTO d FROM dedup.desk k LEFT JOIN dedup.topics t ON t.name = topic AND NOT t.deleted AND t.rules & 8 = 0;
   PERFORM dedup.steady(d.timeline);
   PERFORM dedup.need_common(d.topic_id, d.revision, topic, grp, window_ms);
@@ -280,9 +279,7 @@ BEGIN
   IF sent_at IS NOT NULL AND coalesce(array_length(sent_at, 1), 0) <> n THEN PERFORM dedup.refuse('sent_at', 'must be as many as keys'); END IF;
   IF n = 0 THEN RETURN; END IF;
   v_now := dedup.now_ms();
-  -- (As ask_one: printable ASCII with one of the home's prefixes needs no closer look.)
-  v_full := ARRAY(SELECT CASE WHEN k COLLATE "C" ~ '^[!-9;-~]+: *[!-~][ -~]*$' AND split_part(k, ':', 1) = ANY (d.prefixes) AND octet_length(k) <= 512 THEN k
-                              ELSE dedup.full_key('key', k, d.default_region, d.prefixes) END FROM unnest(keys) k);
+  v_full := ARRAY(SELECT dedup.stored_key('key', k, d.default_region, d.pinned_region, d.prefixes) FROM unnest(keys) k);
   v_digest := ARRAY(SELECT dedup.digest_of(d.outer_pad, d.inner_pad, d.topic, d.generation, grp, d.group_generation, k) FROM unnest(v_full) k);
   IF fingerprints IS NULL THEN v_fp := array_fill(0, ARRAY[n]);
   ELSE v_fp := ARRAY(SELECT dedup.fingerprint_of(d.fingerprint_outer, d.fingerprint_inner, p) FROM unnest(fingerprints) p);

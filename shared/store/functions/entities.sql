@@ -47,7 +47,8 @@ DECLARE
   v_is_known boolean;
 BEGIN
   PERFORM pg_advisory_xact_lock_shared(1684366453, 1);   -- ROTATION
-  SELECT k.*, o.topic_id, o.revision, o.generation, o.window_ms, o.lease_max_ms, o.keep_key, o.policies -> 'machine' AS machine
+  SELECT k.*, o.topic_id, o.revision, o.generation, o.window_ms, o.lease_max_ms, o.keep_key, o.policies -> 'machine' AS machine,
+         o.policies ->> 'pinned_region' AS pinned_region
     INTO d FROM dedup.desk k LEFT JOIN dedup.topics o ON o.name = v_topic AND NOT o.deleted;
   PERFORM dedup.steady(d.timeline);
   IF d.machine IS NULL THEN
@@ -55,7 +56,7 @@ BEGIN
     RAISE EXCEPTION USING ERRCODE = 'DD010', COLUMN = 'machine', MESSAGE = format('there is no machine "%s" in this home', left(machine, 249)), HINT = 'Machines are made by REST: PUT /v1/machines/{machine}.';
   END IF;
   PERFORM dedup.need_common(d.topic_id, d.revision, v_topic, 'default', NULL);
-  entity := dedup.full_key('entity', entity, NULL, d.prefixes);
+  entity := dedup.stored_key('entity', entity, NULL, d.pinned_region, d.prefixes);
   IF event IS NULL THEN PERFORM dedup.refuse('event', 'is missing'); END IF;
   -- What the machine does not know (any more) may have been told before: that is asked, with a version that no entity has, so that nothing new is taken in.
   v_is_known := dedup.knows_event(d.machine, event);

@@ -3,6 +3,14 @@ CREATE OR REPLACE FUNCTION dedup.import_topics_v1() RETURNS TABLE (topic_id int,
   SET search_path = pg_catalog, pg_temp AS $$
   SELECT t.topic_id, t.name, t.generation, t.groups::text, t.window_ms, t.default_region FROM dedup.topics t WHERE NOT t.deleted $$;
 
+-- Adds the policies, which determine how keys are routed.
+CREATE OR REPLACE FUNCTION dedup.import_topics_v2()
+  RETURNS TABLE (topic_id int, name text, generation bigint, groups text, window_ms bigint,
+                 default_region text, policies text)
+  LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+  SELECT i.*, t.policies::text FROM dedup.import_topics_v1() i JOIN dedup.topics t USING (topic_id) $$;
+GRANT EXECUTE ON FUNCTION dedup.import_topics_v2() TO dedup_janitor;
+
 -- The topic is in use until then.
 CREATE OR REPLACE FUNCTION dedup.import_used_v1(p_topic int, p_until bigint) RETURNS void LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN

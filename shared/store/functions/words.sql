@@ -30,20 +30,28 @@ BEGIN
   END IF;
 END $$;
 
+CREATE OR REPLACE FUNCTION dedup.is_blank(t text) RETURNS boolean LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$
+  SELECT t COLLATE "C" ~ E'^[ \\t-\\r\\u0085\\u00a0\\u1680\\u2000-\\u200a\\u2028\\u2029\\u202f\\u205f\\u3000]*$' $$;
+
+-- Rejects text that is not a valid key in any topic.
+CREATE OR REPLACE FUNCTION dedup.need_key(argument text, k text) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+  IF k IS NULL THEN PERFORM dedup.refuse(argument, 'is missing'); END IF;
+  IF dedup.is_blank(k) THEN PERFORM dedup.refuse(argument, 'must not be empty or blank'); END IF;
+  PERFORM dedup.need_text(argument, k, 512, false);
+END $$;
+
 -- The full key of a caller's key, as `dedup_core::Key` parses it, but for one rule: a home does not know the prefixes of the others. So
 -- where a topic has a default region, a key that may begin with another home's prefix is refused here rather than misunderstood.
 CREATE OR REPLACE FUNCTION dedup.full_key(argument text, k text, default_region text, own text[]) RETURNS text LANGUAGE plpgsql AS $$
 DECLARE
-  v_blank  CONSTANT text := E'^[ \\t-\\r\\u0085\\u00a0\\u1680\\u2000-\\u200a\\u2028\\u2029\\u202f\\u205f\\u3000]*$';
   v_colon  int := strpos(k, ':');
   v_prefix text := split_part(k, ':', 1);
   v_full   text := k;
 BEGIN
-  IF k IS NULL THEN PERFORM dedup.refuse(argument, 'is missing'); END IF;
-  IF k COLLATE "C" ~ v_blank THEN PERFORM dedup.refuse(argument, 'must not be empty or blank'); END IF;
-  PERFORM dedup.need_text(argument, k, 512, false);
+  PERFORM dedup.need_key(argument, k);
   IF v_colon > 0 AND v_prefix = ANY (own) THEN
-    IF substr(k, v_colon + 1) COLLATE "C" ~ v_blank THEN PERFORM dedup.refuse(argument, 'must have something behind the region prefix'); END IF;
+    IF dedup.is_blank(substr(k, v_colon + 1)) THEN PERFORM dedup.refuse(argument, 'must have something behind the region prefix'); END IF;
     RETURN k;
   END IF;
   IF v_colon > 0 AND v_prefix COLLATE "C" ~ '^[A-Za-z0-9._-]{1,32}$' THEN
@@ -62,6 +70,32 @@ BEGIN
   IF octet_length(v_full) > 512 THEN PERFORM dedup.refuse(argument, format('must be at most 512 bytes, has %s', octet_length(v_full))); END IF;
   RETURN v_full;
 END $$;
+
+-- Validates a key of a pinned topic and returns it unchanged.
+CREATE OR REPLACE FUNCTION dedup.pinned_key(argument text, k text, pinned_region text, own text[])
+  RETURNS text LANGUAGE plpgsql AS $$
+BEGIN
+  PERFORM dedup.need_key(argument, k);
+  IF NOT pinned_region = ANY (own) THEN
+    RAISE EXCEPTION USING ERRCODE = 'DD012', COLUMN = argument,
+      MESSAGE = format('the topic is pinned to "%s", which is not a prefix of this home (%s)',
+                       pinned_region, array_to_string(own, ', ')),
+      HINT = 'Connect to the database of that region, or use the REST API.';
+  END IF;
+  RETURN k;
+END $$;
+
+-- Returns the key as the topic stores it, or raises an error. The planner inlines this function, so
+-- the common case (printable ASCII that belongs to this home) costs no call.
+CREATE OR REPLACE FUNCTION dedup.stored_key(argument text, k text, default_region text,
+    pinned_region text, own text[]) RETURNS text LANGUAGE sql AS $$
+  SELECT CASE
+    WHEN pinned_region IS NULL AND k COLLATE "C" ~ '^[!-9;-~]+: *[!-~][ -~]*$'
+      AND split_part(k, ':', 1) = ANY (own) AND octet_length(k) <= 512 THEN k
+    WHEN pinned_region IS NULL THEN dedup.full_key(argument, k, default_region, own)
+    WHEN pinned_region = ANY (own) AND k COLLATE "C" ~ '^[!-~][ -~]*$' AND octet_length(k) <= 512 THEN k
+    ELSE dedup.pinned_key(argument, k, pinned_region, own)
+  END $$;
 
 -- What a question needs of the home. Read in the statement after the rotation lock was taken.
 CREATE OR REPLACE VIEW dedup.desk AS

@@ -94,7 +94,8 @@ impl Scopes {
     /// The digest of a key and its topic's number; `None`: it is a key of another home.
     pub fn digest(&mut self, topic: &str, group: &str, key: &str) -> anyhow::Result<Option<(i32, Digest)>> {
         let (known, parsed) = self.topics.get(topic).with_context(|| format!("there is no topic {topic} in home {}", self.home))?;
-        let key = Key::parse(key, KEY_BYTES_MAX, known.default_region.as_deref(), &self.table).context("the key cannot be taken")?;
+        let routing = known.policies.routing(known.default_region.as_deref());
+        let key = Key::route(key, KEY_BYTES_MAX, routing, &self.table).context("the key cannot be taken")?;
         if self.table.get(key.home()).name != self.home {
             return Ok(None);
         }

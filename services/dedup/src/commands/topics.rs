@@ -1,9 +1,9 @@
-//! `dedup topics apply` and `dedup topics list`.
+//! `dedup topics create`, `apply` and `list`.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use dedup_client::{Client, TopicPolicy, TopicView, Window};
 use dedup_core::{Consistency, Keys, Mode, OnLapse, TOKEN_LIFETIME_MS};
 use serde_json::Value;
@@ -11,17 +11,32 @@ use serde_json::Value;
 use super::applied::{self, Applied};
 use super::connect::{ConnectArgs, explained, shown};
 use super::topics_file;
+use crate::filter::parse_window;
 use crate::output::table;
 
 /// What `dedup topics` can do.
 #[derive(Debug, clap::Subcommand)]
 pub enum TopicsCommand {
+    /// Create a topic
+    #[command(after_help = "Example:\n  dedup topics create payments --window 7d")]
+    Create {
+        #[command(flatten)]
+        connect: ConnectArgs,
+        /// Name of the topic
+        name: String,
+        /// How long keys are retained: 7d, 24h, 15m, 90s or forever
+        #[arg(long, value_parser = parse_window)]
+        window: Window,
+        /// Store every key in this region, so that keys need no prefix (automatic under `dedup start` with one region)
+        #[arg(long, value_name = "REGION")]
+        pinned_region: Option<String>,
+    },
     /// Make the topics what a file says; topics it does not name stay as they are. Exit code 1: a topic failed; 5: a home could not be
     /// reached and takes its topics later, by itself
     Apply {
         #[command(flatten)]
         connect: ConnectArgs,
-        /// File, or `-` for standard input. TOML: [topics.NAME] with window_ms (or "forever"), lease_ms, lease_max_ms, keep_key, default_region, keep_results_ms, keys, token_lifetime_ms, max_attempts, on_lapse, mode, consistency
+        /// File, or `-` for standard input. TOML: [topics.NAME] with window_ms (or "forever"), lease_ms, lease_max_ms, keep_key, default_region, pinned_region, keep_results_ms, keys, token_lifetime_ms, max_attempts, on_lapse, mode, consistency
         file: PathBuf,
     },
     /// Show all topics
@@ -34,8 +49,29 @@ pub enum TopicsCommand {
 /// Runs it.
 pub async fn run(command: TopicsCommand) -> anyhow::Result<ExitCode> {
     match command {
+        TopicsCommand::Create { connect, name, window, pinned_region } => {
+            let client = connect.client()?;
+            let policy = TopicPolicy { window_ms: Some(window), ..TopicPolicy::default() }.with_pinned_region(pinned_region.as_deref());
+            Ok(applied::each(&[(name, policy)], async |topic, policy| create(&client, topic, policy).await).await)
+        }
         TopicsCommand::Apply { connect, file } => apply(&connect.client()?, &file).await,
         TopicsCommand::List { connect } => list(&connect.client()?).await,
+    }
+}
+
+/// Succeeds if the topic already exists with these settings, so that set-up scripts can run twice.
+async fn create(client: &Client, topic: &str, policy: &TopicPolicy) -> anyhow::Result<Applied> {
+    match client.create_topic(topic, policy).await {
+        Ok(put) => Ok(Applied::put(topic, "created", &put)),
+        Err(error) if error.code() == Some("version-differs") => {
+            let view = client.get_topic(topic).await.map_err(explained)?;
+            ensure!(
+                view.policy.window_ms == policy.window_ms && has_pin(&view, policy),
+                "the topic already exists with different settings; see `dedup topics list`, and change it with `dedup topics apply`"
+            );
+            Ok(unchanged(topic, &view))
+        }
+        Err(error) => Err(explained(error)),
     }
 }
 
@@ -54,17 +90,22 @@ async fn apply_one(client: &Client, topic: &str, policy: &TopicPolicy) -> anyhow
         Err(error) => return Err(explained(error)),
     };
     if let Some(view) = before.as_ref().filter(|view| is_so(view, policy)) {
-        let version = view.version.unwrap_or_default();
-        let state = |has: &Value| match has.as_u64() == view.version {
-            true => "applied",
-            false => "pending",
-        };
-        let homes: Vec<_> = homes(view).map(|(home, has)| (home.clone(), state(has).to_owned())).collect();
-        return Ok(Applied::new(topic, "unchanged", version, &homes));
+        return Ok(unchanged(topic, view));
     }
     let put = client.put_topic(topic, policy).await.map_err(explained)?;
     let did = if before.is_some() { "updated" } else { "created" };
     Ok(Applied::put(topic, did, &put))
+}
+
+fn unchanged(topic: &str, view: &TopicView) -> Applied {
+    let state = |version: &Value| if version.as_u64() == view.version { "applied" } else { "pending" };
+    let homes: Vec<_> = homes(view).map(|(home, version)| (home.clone(), state(version).to_owned())).collect();
+    Applied::new(topic, "unchanged", view.version.unwrap_or_default(), &homes)
+}
+
+/// A policy that omits `pinned_region` accepts the topic's current one.
+fn has_pin(view: &TopicView, policy: &TopicPolicy) -> bool {
+    policy.pinned_region().is_none_or(|region| view.policy.pinned_region() == Some(region))
 }
 
 fn is_so(view: &TopicView, policy: &TopicPolicy) -> bool {
@@ -74,6 +115,7 @@ fn is_so(view: &TopicView, policy: &TopicPolicy) -> bool {
         && is.lease_max_ms == policy.lease_max_ms
         && is.keep_key == policy.keep_key
         && is.default_region == policy.default_region
+        && has_pin(view, policy)
         && is.keep_results_ms == policy.keep_results_ms
         && (&is.keys, is.token_lifetime_ms, is.max_attempts) == (&policy.keys, policy.token_lifetime_ms, policy.max_attempts)
         && (&is.on_lapse, &is.mode, &is.consistency) == (&policy.on_lapse, &policy.mode, &policy.consistency)
@@ -137,6 +179,7 @@ fn others(policy: &TopicPolicy) -> String {
     let numbers =
         [("max_attempts", policy.max_attempts, 0), ("token_lifetime_ms", policy.token_lifetime_ms, TOKEN_LIFETIME_MS.unsigned_abs())];
     let numbers = numbers.into_iter().filter_map(|(name, n, usual)| Some((name, n.filter(|n| *n != usual)?.to_string())));
-    let set: Vec<String> = words.chain(numbers).map(|(name, value)| format!("{name}={value}")).collect();
+    let pin = policy.pinned_region().map(|region| ("pinned_region", region.to_owned()));
+    let set: Vec<String> = words.chain(numbers).chain(pin).map(|(name, value)| format!("{name}={value}")).collect();
     if set.is_empty() { "-".to_owned() } else { set.join(",") }
 }

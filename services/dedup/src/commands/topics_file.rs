@@ -7,6 +7,7 @@
 //! lease_max_ms = 86400000        # longest lease a claim may ask for, ms (default: 86400000)
 //! keep_key = "open"              # key texts beside records: "open" (default), "always", "never"
 //! default_region = "eu"          # prefix of keys without a known one (default: none, such keys are refused)
+//! # pinned_region = "eu"         # instead of default_region: store every key there and treat keys as opaque
 //! keep_results_ms = 2592000000   # how long results are kept after completion, ms (default: as long as the record is warm)
 //! keys = "any"                   # "any" (default), or "issued": only keys that the service issued for it
 //! token_lifetime_ms = 1800000    # how long an issued key can be used for the first time, ms (default: 1800000)
@@ -44,6 +45,7 @@ struct Entry {
     #[serde(default)]
     keep_key: Option<String>,
     default_region: Option<String>,
+    pinned_region: Option<String>,
     keep_results_ms: Option<u64>,
     keys: Option<String>,
     token_lifetime_ms: Option<u64>,
@@ -104,7 +106,7 @@ fn policy(name: &str, value: toml::Value) -> anyhow::Result<TopicPolicy> {
         on_lapse: word("on_lapse", entry.on_lapse, &words(OnLapse::ALL, OnLapse::as_str))?,
         mode: word("mode", entry.mode, &words(Mode::ALL, Mode::as_str))?,
         consistency: word("consistency", entry.consistency, &words(Consistency::ALL, Consistency::as_str))?,
-        ..TopicPolicy::default()
+        ..TopicPolicy::default().with_pinned_region(entry.pinned_region.as_deref())
     })
 }
 

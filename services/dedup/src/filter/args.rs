@@ -28,12 +28,12 @@ pub struct FilterArgs {
     /// Input; stdin if absent or `-`
     file: Option<PathBuf>,
     /// Topic the keys are unique within
-    #[arg(long)]
+    #[arg(long, default_value = "default")]
     pub topic: String,
     /// Makes the topic if it is missing, with this window: 7d, 24h, 15m, 90s, forever
     #[arg(long, value_parser = parse_window)]
     pub window: Option<Window>,
-    /// Put in front of each key as `<region>:`; not needed if keys have a known prefix or the topic a default region
+    /// Put in front of each key as `<region>:`; not needed if keys have a known prefix or the topic has a pinned or default region
     #[arg(long, value_parser = parse_region)]
     pub region: Option<String>,
     /// Consumer group (default: `default`)

@@ -30,7 +30,11 @@ pub async fn tokens(request: HttpRequest, path: Path<String>, payload: Payload, 
         Some(ms) => token_lifetime("/lifetime_ms", ms, &service.limits())?,
         None => policy.policies.token_lifetime_ms,
     };
-    let (home, prefix) = prefix(&service, asked.region.as_deref())?;
+    let pinned = policy.policies.pinned_region.as_deref();
+    let (home, prefix) = prefix(&service, asked.region.as_deref().or(pinned))?;
+    if let Some(pinned) = pinned.filter(|pinned| *pinned != prefix) {
+        return Err(Problem::field("/region", format_args!("must be omitted or {pinned:?}, the topic's pinned_region")));
+    }
     if policy.policies.keys == Keys::Any {
         return Err(Problem::new(Code::KeysNotIssued, "the topic takes any key, so there are none to issue"));
     }

@@ -9,7 +9,7 @@ use dedup_core::{KeepKey, Machine, MachineError, Order, Policies, Topic, TopicPo
 use dedup_runtime::config::Role;
 use dedup_store::{PutTopic, TopicSpec, TopicsError};
 
-use super::topics::{applied, etag, if_match, put_answer, topics_problem, window_word};
+use super::topics::{applied, check_region, etag, if_match, put_answer, topics_problem, window_word};
 use super::{json, ok};
 use crate::auth::Caller;
 use crate::body;
@@ -83,7 +83,8 @@ pub async fn put_machine(
     caller.needs_topic(&topic)?;
     let spec = spec(&service, asked)?;
     let if_match = if_match(&request)?;
-    let done = service.ladder.topics().put(PutTopic { topic, spec, if_match }, deadline).await;
+    let put = PutTopic { topic, spec, if_match, pin_if_new: service.pin_new_topics.clone() };
+    let done = service.ladder.topics().put(put, deadline).await;
     done.map(put_answer).map_err(|e| machines_problem(&e))
 }
 
@@ -106,6 +107,7 @@ fn spec(service: &Service, asked: MachinePut) -> Result<TopicSpec, Problem> {
         None => Order::default(),
         Some(word) => Order::parse(word).ok_or_else(|| Problem::field("/order", "must be arrival or event_time"))?,
     };
+    check_region(service, "pinned_region", asked.pinned_region.as_deref())?;
     let machine = Machine {
         initial: asked.initial,
         finals: asked.finals.into_iter().collect(),
@@ -125,7 +127,7 @@ fn spec(service: &Service, asked: MachinePut) -> Result<TopicSpec, Problem> {
         keep_key: KeepKey::Open,
         default_region: None,
         keep_results_ms: None,
-        policies: Policies { machine: Some(Box::new(machine)), ..Policies::default() },
+        policies: Policies { machine: Some(Box::new(machine)), pinned_region: asked.pinned_region, ..Policies::default() },
     })
 }
 
@@ -209,6 +211,7 @@ fn shape(policy: &TopicPolicy, homes: Vec<(String, i64)>) -> Option<MachineBody>
         keep_final_ms: window_word(Window::from_stored(machine.keep_final_ms)),
         history: machine.history,
         migrate: machine.migrate.clone(),
+        pinned_region: policy.policies.pinned_region.clone(),
         homes: homes.into_iter().collect(),
     })
 }

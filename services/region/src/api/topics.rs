@@ -27,7 +27,8 @@ pub async fn put(request: HttpRequest, path: Path<String>, payload: Payload, ser
     caller.needs_topic(&topic)?;
     let spec = spec(&service, &asked)?;
     let if_match = if_match(&request)?;
-    let done = service.ladder.topics().put(PutTopic { topic, spec, if_match }, deadline).await.map_err(|e| topics_problem(&e))?;
+    let put = PutTopic { topic, spec, if_match, pin_if_new: service.pin_new_topics.clone() };
+    let done = service.ladder.topics().put(put, deadline).await.map_err(|e| topics_problem(&e))?;
     Ok(put_answer(done))
 }
 
@@ -53,14 +54,10 @@ fn spec(service: &Service, asked: &TopicPut) -> Result<TopicSpec, Problem> {
         None => KeepKey::Open,
         Some(word) => KeepKey::parse(word).ok_or_else(|| Problem::field("/keep_key", "must be open, always or never"))?,
     };
-    if let Some(prefix) = &asked.default_region {
-        let table = service.ladder.table();
-        if table.home_of(prefix).is_err() {
-            let known: Vec<&str> = table.known_prefixes();
-            return Err(Problem::new(Code::UnknownRegion, format!("default_region {prefix:?} is no known prefix: {}", known.join(", ")))
-                .with("pointer", "/default_region")
-                .with("known", known));
-        }
+    check_region(service, "default_region", asked.default_region.as_deref())?;
+    check_region(service, "pinned_region", asked.pinned_region.as_deref())?;
+    if asked.default_region.is_some() && asked.pinned_region.is_some() {
+        return Err(Problem::field("/pinned_region", "cannot be combined with default_region; set one of them"));
     }
     let keep_results_ms = match (asked.keep_results_ms, window) {
         (None, _) => None,
@@ -72,6 +69,14 @@ fn spec(service: &Service, asked: &TopicPut) -> Result<TopicSpec, Problem> {
     };
     let policies = policies(limits, asked)?;
     Ok(TopicSpec { window, lease_ms, lease_max_ms, keep_key, default_region: asked.default_region.clone(), keep_results_ms, policies })
+}
+
+/// Rejects a setting that names an unknown prefix.
+pub(super) fn check_region(service: &Service, setting: &str, prefix: Option<&str>) -> Result<(), Problem> {
+    let known = service.ladder.table().known_prefixes();
+    let Some(prefix) = prefix.filter(|prefix| !known.contains(prefix)) else { return Ok(()) };
+    let detail = format!("{setting} {prefix:?} is not a known prefix; use one of: {}", known.join(", "));
+    Err(Problem::new(Code::UnknownRegion, detail).with("pointer", format!("/{setting}")).with("known", known))
 }
 
 /// Attempts that can be told apart.
@@ -90,7 +95,8 @@ fn policies(limits: &Limits, asked: &TopicPut) -> Result<Policies, Problem> {
         on_lapse: word("/on_lapse", asked.on_lapse.as_deref(), OnLapse::parse, "takeover or hold")?,
         mode: word("/mode", asked.mode.as_deref(), Mode::parse, "enforce or observe")?,
         consistency: word("/consistency", asked.consistency.as_deref(), Consistency::parse, "strong, available or eventual")?,
-        machine: None,
+        pinned_region: asked.pinned_region.clone(),
+        ..Policies::default()
     };
     if policies.consistency == Consistency::Eventual && policies.on_lapse == OnLapse::Hold {
         let why = "cannot be hold where consistency is eventual: what nobody may take over would have to wait in every region";
@@ -179,9 +185,9 @@ pub(super) fn topics_problem(error: &TopicsError) -> Problem {
         TopicsError::InUse { homes } => {
             Problem::new(Code::TopicInUse, "its records are not all past their windows").with("homes", homes.clone())
         }
-        TopicsError::RegionFixed => {
+        TopicsError::RegionFixed { setting } => {
             Problem::new(Code::RegionFixed, error.to_string() + "; delete the topic and put it again, or use another one")
-                .with("pointer", "/default_region")
+                .with("pointer", format!("/{setting}"))
         }
         TopicsError::Machine(error) => Problem::field(&error.pointer, error),
         TopicsError::EntitiesIn { .. } => Problem::new(Code::MachineInUse, error.to_string()),
@@ -207,6 +213,7 @@ fn shape(policy: &TopicPolicy, homes: Vec<(String, i64)>) -> TopicBody {
         lease_max_ms: policy.lease_max_ms,
         keep_key: policy.keep_key.as_str(),
         default_region: policy.default_region.clone(),
+        pinned_region: policy.policies.pinned_region.clone(),
         keep_results_ms: policy.keep_results_ms,
         keys: policy.policies.keys.as_str(),
         token_lifetime_ms: policy.policies.token_lifetime_ms,

@@ -47,6 +47,9 @@ fn rules(policy: &TopicPolicy) -> String {
     };
     text.push_str(&format!("; a claim has {} unless it asks for more.", span(policy.lease_ms)));
     let policies = &policy.policies;
+    if let Some(region) = &policies.pinned_region {
+        text.push_str(&format!(" Pinned to {region}: keys need no prefix."));
+    }
     if policies.max_attempts > 0 {
         text.push_str(&format!(" At most {} attempts.", policies.max_attempts));
     }

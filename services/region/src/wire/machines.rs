@@ -42,6 +42,8 @@ pub struct MachinePut {
     #[serde(default, deserialize_with = "members::texts")]
     #[schema(value_type = Object, example = json!({}))]
     pub migrate: BTreeMap<String, String>,
+    /// Stores every entity in this region, so entity names need no prefix. Fixed when the machine is created.
+    pub pinned_region: Option<String>,
 }
 
 /// A machine.
@@ -79,6 +81,9 @@ pub struct MachineBody {
     pub migrate: BTreeMap<String, String>,
     /// Version in each home; 0: none yet.
     pub homes: BTreeMap<String, i64>,
+    /// The region that stores every entity, if the machine is pinned.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pinned_region: Option<String>,
 }
 
 /// All machines.

@@ -36,6 +36,8 @@ pub struct TopicPut {
     /// Who decides. `strong` (default): the home of the key, and while that is away nobody; `available`: while it is away the region that is asked; `eventual`: always the region that is
     /// asked. `/v1/conflicts` says where two said `first`.
     pub consistency: Option<String>,
+    /// Stores every key in this region and treats keys as opaque text, so they need no prefix. Fixed when the topic is created.
+    pub pinned_region: Option<String>,
 }
 
 /// A topic.
@@ -73,6 +75,9 @@ pub struct TopicBody {
     pub consistency: &'static str,
     /// Version in each home; 0: none yet.
     pub homes: BTreeMap<String, i64>,
+    /// The region that stores every key, if the topic is pinned.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pinned_region: Option<String>,
 }
 
 /// All topics.

@@ -16,6 +16,16 @@ impl Client {
         self.answer(self.put(&["v1", "topics", topic], policy)?).await
     }
 
+    /// Creates a topic, and never changes one that exists.
+    ///
+    /// # Errors
+    /// Code `version-differs` if the topic exists; see [`Error`].
+    pub async fn create_topic(&self, topic: &str, policy: &TopicPolicy) -> Result<PutTopic> {
+        let mut call = self.put(&["v1", "topics", topic], policy)?;
+        call.only_if_absent = true;
+        self.answer(call).await
+    }
+
     /// A topic's policy.
     ///
     /// # Errors

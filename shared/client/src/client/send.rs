@@ -30,6 +30,8 @@ pub(super) struct Call {
     /// How long the service was asked to wait before it answers.
     pub waits: Duration,
     pub repeat: Repeat,
+    /// Sends `If-None-Match: *`.
+    pub only_if_absent: bool,
 }
 
 impl Call {
@@ -76,7 +78,7 @@ impl Client {
         target.set_path("");
         target.set_query(None);
         target.path_segments_mut().map_err(|()| Error::Argument("base_url: it takes no path".to_owned()))?.pop_if_empty().extend(path);
-        Ok(Call { method, target, body: None, waits: Duration::ZERO, repeat })
+        Ok(Call { method, target, body: None, waits: Duration::ZERO, repeat, only_if_absent: false })
     }
 
     /// Sends and reads a JSON answer.
@@ -108,6 +110,9 @@ impl Client {
         }
         if let Some(traceparent) = self.traceparent.clone().or_else(trace::current) {
             request = request.header("traceparent", traceparent);
+        }
+        if call.only_if_absent {
+            request = request.header(reqwest::header::IF_NONE_MATCH, "*");
         }
         if let Some(body) = &call.body {
             request = request.header(CONTENT_TYPE, "application/json").body(body.clone());

@@ -51,6 +51,24 @@ pub struct TopicPolicy {
     pub other: Map<String, Value>,
 }
 
+// Kept in `other`: a new public field would break callers that list every field of the struct.
+const PINNED_REGION: &str = "pinned_region";
+
+impl TopicPolicy {
+    /// Returns the region that stores every key, if the topic is pinned.
+    #[must_use]
+    pub fn pinned_region(&self) -> Option<&str> {
+        self.other.get(PINNED_REGION)?.as_str()
+    }
+
+    /// Pins a new topic to `region`, so that its keys need no prefix. `None` changes nothing.
+    #[must_use]
+    pub fn with_pinned_region(mut self, region: Option<&str>) -> Self {
+        self.other.extend(region.map(|region| (PINNED_REGION.to_owned(), region.into())));
+        self
+    }
+}
+
 /// A topic as the service tells it.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 pub struct TopicView {

@@ -32,6 +32,8 @@ pub struct ProcessConfig {
     pub drain_ms: u64,
     /// `allow_weak_durability`: start although a home may lose an acknowledged claim in a crash (fsync off and the like). Default false.
     pub allow_weak_durability: bool,
+    /// `pin_new_topics`: new topics and machines that name no region are pinned to this one. Default false.
+    pub pin_new_topics: bool,
     /// `allowed_hosts`: names beside those of loopback that `Host` may have while no callers are configured; `*` is any. Default: none.
     pub allowed_hosts: Vec<String>,
     /// `allowed_origins`: what `Origin` may be beside the service's own address while no callers are configured; `*` is any. Default: none.
@@ -70,6 +72,7 @@ pub(super) fn check(raw: &RawConfig, check: &mut Checker) -> ProcessConfig {
         shutdown_grace_ms: check.number("shutdown_grace_ms", raw.shutdown_grace_ms, 30_000, 0..=600_000),
         drain_ms: check.number("drain_ms", raw.drain_ms, 1_000, 0..=60_000),
         allow_weak_durability: raw.allow_weak_durability.unwrap_or(false),
+        pin_new_topics: raw.pin_new_topics,
         allowed_hosts: names(
             "allowed_hosts",
             &raw.allowed_hosts,

@@ -29,6 +29,8 @@ pub struct HomeTopic {
     pub window_ms: i64,
     /// For keys without a known prefix.
     pub default_region: Option<String>,
+    /// The topic's other settings.
+    pub policies: dedup_core::Policies,
 }
 
 /// An import that was begun.
@@ -254,7 +256,7 @@ impl Janitor {
 
 /// As [`topic`] reads it.
 pub(super) const TOPICS: &str =
-    "SELECT topic_id, name, generation, groups, window_ms, default_region FROM dedup.import_topics_v1() /* dedup: topics */";
+    "SELECT topic_id, name, generation, groups, window_ms, default_region, policies FROM dedup.import_topics_v2() /* dedup: topics */";
 
 pub(super) fn topic(row: &tokio_postgres::Row) -> Result<HomeTopic, JanitorError> {
     let name: String = row.try_get(1)?;
@@ -265,6 +267,8 @@ pub(super) fn topic(row: &tokio_postgres::Row) -> Result<HomeTopic, JanitorError
         groups: groups.map_err(|_| JanitorError::NotThisHome(format!("the groups of topic {name} cannot be read")))?,
         window_ms: row.try_get(4)?,
         default_region: row.try_get(5)?,
+        policies: serde_json::from_str(row.try_get(6)?)
+            .map_err(|_| JanitorError::NotThisHome(format!("topic {name} has settings of a newer version; upgrade dedup")))?,
         name,
     })
 }

@@ -28,13 +28,31 @@ pub struct TopicSpec {
 
 impl TopicSpec {
     /// The same in the place of a policy that is there, and for a machine the states in which no entity may be for that.
-    pub(crate) fn after(&self, old: &TopicPolicy) -> Result<(Self, BTreeSet<String>), MachineError> {
+    pub(crate) fn after(&self, old: &TopicPolicy) -> Result<(Self, BTreeSet<String>), TopicsError> {
+        if self.default_region != old.default_region {
+            return Err(TopicsError::RegionFixed { setting: "default_region" });
+        }
+        if self.policies.pinned_region.is_some() && self.policies.pinned_region != old.policies.pinned_region {
+            return Err(TopicsError::RegionFixed { setting: "pinned_region" });
+        }
         let mut spec = self.clone();
+        // Routing identifies the stored keys, so an update that omits it keeps it.
+        spec.policies.pinned_region.clone_from(&old.policies.pinned_region);
+        spec.policies.legacy_keys = old.policies.legacy_keys;
         let mut empty = BTreeSet::new();
         if let (Some(machine), Some(old)) = (&mut spec.policies.machine, &old.policies.machine) {
             (**machine, empty) = machine.after(old)?;
         }
         Ok((spec, empty))
+    }
+
+    /// Returns the settings of a new topic, pinned to `pin` unless they name a region themselves.
+    pub(crate) fn created(&self, pin: Option<&String>) -> Self {
+        let mut spec = self.clone();
+        if spec.default_region.is_none() && spec.policies.pinned_region.is_none() {
+            spec.policies.pinned_region = pin.cloned();
+        }
+        spec
     }
 
     /// Whether a policy says just this.
@@ -54,6 +72,8 @@ pub struct PutTopic {
     pub spec: TopicSpec,
     /// `If-Match`: only if this is what the topic is now.
     pub if_match: Option<TopicTag>,
+    /// The `pinned_region` of the topic if it is new and `spec` names no region.
+    pub pin_if_new: Option<String>,
 }
 
 /// One content of a topic: two that were put at once, of which one counts, have the same version and different stamps.
@@ -130,9 +150,12 @@ pub enum TopicsError {
         /// What it is now; version 0 = no such topic.
         current: TopicTag,
     },
-    /// Another default region would make its keys other ones.
-    #[error("default_region of a topic cannot be changed: the same keys would be other ones, and first again")]
-    RegionFixed,
+    /// The update would change how keys are routed.
+    #[error("{setting} of a topic cannot be changed, because stored keys would be accepted again")]
+    RegionFixed {
+        /// Name of the setting.
+        setting: &'static str,
+    },
     /// Records of it may still live.
     #[error("records may still live in {homes:?}")]
     InUse {

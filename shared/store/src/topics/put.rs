@@ -28,10 +28,10 @@ impl Topics {
             {
                 return Err(TopicsError::VersionDiffers { current: live.map_or(NO_TOPIC, tag) });
             }
-            if live.is_some_and(|row| row.policy.default_region != put.spec.default_region) {
-                return Err(TopicsError::RegionFixed);
-            }
-            let (spec, empty) = live.map_or_else(|| Ok((put.spec.clone(), BTreeSet::new())), |row| put.spec.after(&row.policy))?;
+            let (spec, empty) = match live {
+                Some(row) => put.spec.after(&row.policy)?,
+                None => (put.spec.created(put.pin_if_new.as_ref()), BTreeSet::new()),
+            };
             // The same again changes nothing; homes that lag get it now.
             if let Some(row) = live.filter(|row| spec.is_of(&row.policy)) {
                 let kept = self.offer_all(row, deadline).await;
