@@ -72,7 +72,7 @@ impl Drop for Untaken {
         let token = ClaimToken {
             home: self.home,
             topic: self.topic.clone(),
-            group: self.group.clone(),
+            group: Some(self.group.clone()),
             digest: answer.digest,
             fence: answer.record.fence,
             decided_in: answer.decided_in,

@@ -14,8 +14,8 @@ pub struct ClaimToken {
     pub home: HomeId,
     /// Topic: whoever presents the token must be allowed to use it.
     pub topic: Topic,
-    /// Group: by it and the topic is told what was forgotten with either.
-    pub group: Group<'static>,
+    /// Group: by it and the topic is told what was forgotten with either. Tokens of release 21d8ba1 have none.
+    pub group: Option<Group<'static>>,
     /// The record.
     pub digest: Digest,
     /// The grant.
@@ -39,7 +39,7 @@ impl ClaimToken {
     pub fn to_text(&self, secret: &Secret, homes: &HomeTable) -> String {
         let home = homes.get(self.home).name.as_bytes();
         let topic = self.topic.as_str().as_bytes();
-        let group = if self.group == Group::default() { &[] } else { self.group.as_str().as_bytes() };
+        let group = self.group.as_ref().filter(|group| **group != Group::default()).map_or("", Group::as_str).as_bytes();
         let decided_in = self.decided_in.map(|home| homes.get(home).name.as_bytes());
         let mut raw = Vec::with_capacity(
             16 + 8 + 1 + home.len() + 1 + topic.len() + group.len() + MAC_BYTES + decided_in.map_or(0, |name| 1 + name.len()),
@@ -64,8 +64,9 @@ impl ClaimToken {
         text
     }
 
-    /// Parses and authenticates a text.
-    pub fn parse(text: &str, secret: &Secret, homes: &HomeTable) -> Result<Self, ClaimTokenError> {
+    /// Parses and authenticates a text. `topic_exists` decides between the current layout and that of
+    /// release 21d8ba1 when both fit, which takes a topic name of 45 bytes or more.
+    pub fn parse(text: &str, secret: &Secret, homes: &HomeTable, topic_exists: impl Fn(&Topic) -> bool) -> Result<Self, ClaimTokenError> {
         let prefix = if text.starts_with(PREFIX_ELSEWHERE) { PREFIX_ELSEWHERE } else { PREFIX };
         let raw = text.strip_prefix(prefix).and_then(|t| BASE64_URL_SAFE_NO_PAD.decode(t).ok()).ok_or(ClaimTokenError)?;
         let (signed, mac) = raw.split_at_checked(raw.len().wrapping_sub(MAC_BYTES)).ok_or(ClaimTokenError)?;
@@ -83,13 +84,25 @@ impl ClaimToken {
             }
         };
         let (home, rest) = text_of(rest)?;
-        let (topic, group) = text_of(rest)?;
-        let group = std::str::from_utf8(group).map_err(|_| ClaimTokenError)?;
-        let group = if group.is_empty() { Group::default() } else { Group::parse(group).map_err(|_| ClaimTokenError)?.into_owned() };
-        let topic = std::str::from_utf8(topic).ok().and_then(|t| Topic::from_stored(t).ok()).ok_or(ClaimTokenError)?;
+        // In release 21d8ba1 the rest was the topic alone, without a length.
+        let (topic, group) = match (parse_topic_and_group(rest), parse_topic(rest)) {
+            (Some((topic, _)), Some(legacy)) if !topic_exists(&topic) && topic_exists(&legacy) => (legacy, None),
+            (Some((topic, group)), _) => (topic, Some(group)),
+            (None, legacy) => (legacy.ok_or(ClaimTokenError)?, None),
+        };
         let fence = Fence(i64::from_be_bytes(*fence));
         Ok(Self { home: named(home)?, topic, group, digest: Digest(Uuid::from_bytes(*digest)), fence, decided_in })
     }
+}
+
+fn parse_topic(raw: &[u8]) -> Option<Topic> {
+    Topic::from_stored(std::str::from_utf8(raw).ok()?).ok()
+}
+
+fn parse_topic_and_group(raw: &[u8]) -> Option<(Topic, Group<'static>)> {
+    let (topic, group) = text_of(raw).ok()?;
+    let group = if group.is_empty() { Group::default() } else { Group::parse(std::str::from_utf8(group).ok()?).ok()?.into_owned() };
+    Some((parse_topic(topic)?, group))
 }
 
 /// A text behind its length, and the rest.
@@ -121,29 +134,32 @@ mod tests {
         let token = ClaimToken {
             home: HomeId(0),
             topic: Topic::parse("pay").expect("topic"),
-            group: Group::default(),
+            group: Some(Group::default()),
             digest: Digest(Uuid::from_u128(77)),
             fence: Fence(4711),
             decided_in: None,
         };
         let text = token.to_text(&secret, &homes);
-        assert_eq!(ClaimToken::parse(&text, &secret, &homes), Ok(token.clone()));
-        assert_eq!(ClaimToken::parse(&text, &Secret::new([2; 32]), &homes), Err(ClaimTokenError));
+        assert_eq!(ClaimToken::parse(&text, &secret, &homes, |_| true), Ok(token.clone()));
+        assert_eq!(ClaimToken::parse(&text, &Secret::new([2; 32]), &homes, |_| true), Err(ClaimTokenError));
         for at in PREFIX.len()..text.len() {
             let mut forged = text.clone().into_bytes();
             forged[at] = if forged[at] == b'A' { b'B' } else { b'A' };
             let forged = String::from_utf8(forged).expect("ASCII");
-            assert_ne!(ClaimToken::parse(&forged, &secret, &homes).as_ref(), Ok(&ClaimToken { fence: Fence(4712), ..token.clone() }));
-            assert_eq!(ClaimToken::parse(&forged, &secret, &homes), Err(ClaimTokenError), "byte {at}");
+            assert_ne!(
+                ClaimToken::parse(&forged, &secret, &homes, |_| true).as_ref(),
+                Ok(&ClaimToken { fence: Fence(4712), ..token.clone() })
+            );
+            assert_eq!(ClaimToken::parse(&forged, &secret, &homes, |_| true), Err(ClaimTokenError), "byte {at}");
         }
         let elsewhere = ClaimToken { decided_in: Some(HomeId(0)), ..token.clone() };
         let text = elsewhere.to_text(&secret, &homes);
-        assert_eq!(ClaimToken::parse(&text, &secret, &homes), Ok(elsewhere));
-        assert_eq!(ClaimToken::parse(&text.replacen("dc2", "dc1", 1), &secret, &homes), Err(ClaimTokenError));
-        let other = ClaimToken { group: Group::parse("other \u{e9}").expect("group"), ..token.clone() };
-        assert_eq!(ClaimToken::parse(&other.to_text(&secret, &homes), &secret, &homes), Ok(other));
+        assert_eq!(ClaimToken::parse(&text, &secret, &homes, |_| true), Ok(elsewhere));
+        assert_eq!(ClaimToken::parse(&text.replacen("dc2", "dc1", 1), &secret, &homes, |_| true), Err(ClaimTokenError));
+        let other = ClaimToken { group: Some(Group::parse("other \u{e9}").expect("group")), ..token.clone() };
+        assert_eq!(ClaimToken::parse(&other.to_text(&secret, &homes), &secret, &homes, |_| true), Ok(other));
         for text in ["", "dc1.", "dc1.AAAA", "dc2.AAAA", "x"] {
-            assert_eq!(ClaimToken::parse(text, &secret, &homes), Err(ClaimTokenError));
+            assert_eq!(ClaimToken::parse(text, &secret, &homes, |_| true), Err(ClaimTokenError));
         }
     }
 }

@@ -430,7 +430,7 @@ BEGIN
         WHEN f.fence <> t.fence THEN 'the fence of this claim token is not the current one; nothing was changed'
         WHEN f.meta & 7 = 3 THEN 'the claim is completed, so it can neither be released nor extended; nothing was changed'
         ELSE 'the claim was given back, so it can neither be completed nor extended; nothing was changed' END,
-      DETAIL = CASE WHEN f.digest IS NULL AND (dedup.is_floored(t.topic, t.grp, t.fence) OR EXISTS (SELECT 1 FROM dedup.forget_log g WHERE g.digest = t.digest)) THEN 'state forgotten'
+      DETAIL = CASE WHEN f.digest IS NULL AND (dedup.is_claim_floored(t.topic, t.grp, t.digest, t.fence) OR EXISTS (SELECT 1 FROM dedup.forget_log g WHERE g.digest = t.digest)) THEN 'state forgotten'
                     WHEN f.digest IS NULL THEN 'state expired'
                     ELSE format('state %s, attempt %s, fence %s', (ARRAY['in_progress', 'in_doubt', 'done', 'released', 'issued'])[f.meta & 7], f.meta >> 8, dedup.fence_text(f.fence)) END,
       HINT = CASE WHEN f.fence = t.fence AND f.meta & 7 = 3 THEN 'Roll back, and leave the completed claim alone.'

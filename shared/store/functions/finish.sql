@@ -6,6 +6,16 @@ BEGIN
   RETURN EXISTS (SELECT 1 FROM dedup.topics t JOIN dedup.floors o ON o.topic_id = t.topic_id AND o.grp IN ('', p_group) WHERE t.name = p_topic AND p_fence < o.fence);
 END $$;
 
+-- As is_floored. A token of release 21d8ba1 names no group, so the stored claim supplies it.
+CREATE OR REPLACE FUNCTION dedup.is_claim_floored(p_topic text, p_group text, p_digest uuid, p_fence bigint)
+  RETURNS boolean LANGUAGE plpgsql STABLE AS $$
+BEGIN
+  IF p_group IS NULL THEN
+    SELECT x.grp INTO p_group FROM dedup.claim_texts x WHERE x.digest = p_digest AND x.fence = p_fence;
+  END IF;
+  RETURN dedup.is_floored(p_topic, coalesce(p_group, ''), p_fence);
+END $$;
+
 -- One claim. p_op: complete | release | extend. Outcomes: done · released · extended · replayed (the very same complete or release
 -- again) · already-completed · lease-lost (f tells the record seen; f.kind is null where there is none, 1 where its result
 -- is kept until some time, 2 where it is not kept).
@@ -33,7 +43,7 @@ BEGIN
       outcome := 'lease-lost';
       RETURN;
     END IF;
-    IF r.floors AND dedup.is_floored(p_topic, p_group, p_fence) THEN
+    IF r.floors AND dedup.is_claim_floored(p_topic, p_group, p_digest, p_fence) THEN
       outcome := 'lease-lost';
       f := NULL;
       RETURN;
@@ -204,7 +214,7 @@ BEGIN
   -- (In the order of the facts, since nothing is joined; to say so would sort them for each array.)
   SELECT array_agg(x.digest), array_agg(x.fence), array_agg(x.request_hash), array_agg(x.fingerprint), array_agg(x.first_seen), array_agg(x.expires), array_agg(x.ends),
          array_agg(x.meta), array_agg(x.at_ms),
-         array_agg(x.digest IS NULL AND (EXISTS (SELECT 1 FROM dedup.forget_log g WHERE g.digest = p_digest[x.n]) OR dedup.is_floored(p_topic[x.n], p_group[x.n], p_fence[x.n]))),
+         array_agg(x.digest IS NULL AND (EXISTS (SELECT 1 FROM dedup.forget_log g WHERE g.digest = p_digest[x.n]) OR dedup.is_claim_floored(p_topic[x.n], p_group[x.n], p_digest[x.n], p_fence[x.n]))),
          array_agg(coalesce(x.kind, 0))
     INTO digest, fence, request_hash, fingerprint, first_seen, expires, ends, meta, at_ms, forgotten, keeping
     FROM unnest(v_facts) WITH ORDINALITY x(kind, digest, fence, request_hash, fingerprint, first_seen, expires, ends, meta, at_ms, n);

@@ -73,8 +73,17 @@ CREATE OR REPLACE FUNCTION dedup.login_setting(p_name text) RETURNS text LANGUAG
     ORDER BY s.setrole <> 0 AND s.setdatabase <> 0 DESC, s.setrole <> 0 DESC LIMIT 1 $$;
 -- Who this home is, without its secret.
 CREATE OR REPLACE FUNCTION dedup.home_v1(OUT home_id uuid, OUT name text, OUT region text, OUT secret_id bytea, OUT schema int, OUT min_client int, OUT in_recovery boolean, OUT home_ms bigint, OUT functions text)
-  LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-  SELECT h.home_id, h.name, h.region, h.secret_id, h.schema, h.min_client, pg_is_in_recovery(), dedup.now_ms(), h.functions FROM dedup.home h $$;
+  LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+  -- The janitor of release 21d8ba1 could build a filter that misses keys. It ignores min_client, so
+  -- only its query identifies it.
+  IF starts_with(current_query(), 'SELECT home_id, name, region, secret_id, schema, in_recovery FROM') THEN
+    RAISE EXCEPTION 'this database was migrated by a newer version of dedup; upgrade this program';
+  END IF;
+  SELECT h.home_id, h.name, h.region, h.secret_id, h.schema, h.min_client, pg_is_in_recovery(), dedup.now_ms(), h.functions
+    INTO home_id, name, region, secret_id, schema, min_client, in_recovery, home_ms, functions
+    FROM dedup.home h;
+END $$;
 GRANT EXECUTE ON FUNCTION dedup.home_v1() TO dedup_janitor;
 
 -- After a restore that makes no new timeline (a dump, a copied folder) fences could be handed out again: the owner raises the epoch, which

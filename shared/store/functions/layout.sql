@@ -16,17 +16,14 @@ DECLARE
   v_table text;
 BEGIN
   PERFORM pg_advisory_xact_lock(1684366453, 3);   -- PREPARE: one at a time
-  GRANT CREATE ON SCHEMA dedup TO dedup_janitor;
   SELECT coalesce(max(segment_id), 0) + 1 INTO v_id FROM dedup.segments;   -- never used twice: the newest ones are not removed
   FOREACH v_table IN ARRAY ARRAY['claims', 'results'] LOOP
     EXECUTE format('CREATE TABLE dedup.%I (LIKE dedup.%I INCLUDING DEFAULTS INCLUDING CONSTRAINTS)', v_table || '_s' || v_id, v_table);
     EXECUTE format('CREATE UNIQUE INDEX ON dedup.%I (digest%s)', v_table || '_s' || v_id, CASE v_table WHEN 'results' THEN ', fence' ELSE '' END);
     IF v_table = 'results' THEN EXECUTE format('CREATE INDEX ON dedup.%I (keep_until_ms) WHERE keep_until_ms > 0 AND NOT omitted', v_table || '_s' || v_id); END IF;
-    EXECUTE format('ALTER TABLE dedup.%I OWNER TO dedup_janitor', v_table || '_s' || v_id);
-    EXECUTE format('REVOKE INSERT, UPDATE, DELETE, TRUNCATE ON dedup.%I FROM dedup_janitor', v_table || '_s' || v_id);
     EXECUTE format('ALTER TABLE dedup.%I ATTACH PARTITION dedup.%I FOR VALUES IN (%s)', v_table, v_table || '_s' || v_id, v_id);
   END LOOP;
-  REVOKE CREATE ON SCHEMA dedup FROM dedup_janitor;
+  PERFORM dedup.give_segments_to_janitor();
   INSERT INTO dedup.segments (segment_id, state, origin_ms) VALUES (v_id, 'prepared', dedup.now_ms());
   RETURN v_id;
 END $$;

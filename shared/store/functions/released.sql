@@ -42,3 +42,10 @@ CREATE OR REPLACE FUNCTION dedup.gauges_v1(p_home uuid, p_secret bytea, p_scan i
   LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
   SELECT status, database_bytes, state, segments, seg_rows, seg_bytes, open_segment_ms, layout_wait_ms, in_progress, lapsed, oldest_ms FROM dedup.gauges_v2(p_home, p_secret, p_scan) $$;
 GRANT EXECUTE ON FUNCTION dedup.gauges_v1(uuid, bytea, int) TO dedup_service;
+
+-- An instance of release 21d8ba1 that is left running must still evict forgotten keys from its caches.
+CREATE OR REPLACE FUNCTION dedup.forgets_v1(p_after bigint, p_since_ms bigint)
+  RETURNS TABLE (pos bigint, digest uuid, at_ms bigint)
+  LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+  SELECT pos, digest, at_ms FROM dedup.forget_log WHERE pos > p_after AND at_ms >= p_since_ms ORDER BY pos $$;
+GRANT EXECUTE ON FUNCTION dedup.forgets_v1(bigint, bigint) TO dedup_service;

@@ -141,6 +141,25 @@ BEGIN
   END IF;
 END $$;
 
+-- Decodes the end of a claim token: the topic's length, the topic and the group. Release 21d8ba1
+-- wrote the topic alone. If both layouts fit, the one that names an existing topic applies.
+CREATE OR REPLACE FUNCTION dedup.token_scope(p_bytes bytea, OUT topic text, OUT grp text)
+  LANGUAGE plpgsql STABLE AS $$
+DECLARE
+  v_length int := get_byte(p_bytes, 0);
+  v_legacy text := encode(p_bytes, 'escape');
+BEGIN
+  IF v_length < octet_length(p_bytes) THEN
+    topic := convert_from(substring(p_bytes FROM 2 FOR v_length), 'UTF8');
+    grp := coalesce(nullif(convert_from(substring(p_bytes FROM 2 + v_length), 'UTF8'), ''), 'default');
+    IF v_length < ascii('-') THEN RETURN; END IF;   -- no topic name begins with this byte
+    IF EXISTS (SELECT FROM dedup.topics t WHERE t.name = topic)
+      OR NOT EXISTS (SELECT FROM dedup.topics t WHERE t.name = v_legacy) THEN RETURN; END IF;
+  END IF;
+  topic := v_legacy;
+  grp := NULL;
+END $$;
+
 -- Claim tokens, as `dedup_core::ClaimToken` makes them: dc1. and base64url of digest, fence, home, topic, group (nothing for `default`), and 12 bytes of MAC.
 CREATE OR REPLACE FUNCTION dedup.claim_token(p_topic text, p_group text, p_digest uuid, p_fence bigint) RETURNS text LANGUAGE sql STABLE AS $$
   SELECT 'dc1.' || translate(encode(r.raw || substring(sha256(h.token_outer || sha256(h.token_inner || r.raw)) FOR 12), 'base64'), E'+/=\n', '-_')
@@ -170,9 +189,7 @@ BEGIN
             HINT = 'Ask that home, or the service by REST, which asks for you.';
         END IF;
         v_at := 25 + get_byte(v_body, 24);   -- of the topic's length, counted from 0
-        topic := convert_from(substring(v_body FROM v_at + 2 FOR get_byte(v_body, v_at)), 'UTF8');
-        grp := convert_from(substring(v_body FROM v_at + 2 + get_byte(v_body, v_at)), 'UTF8');
-        IF grp = '' THEN grp := 'default'; END IF;
+        SELECT * INTO topic, grp FROM dedup.token_scope(substring(v_body FROM v_at + 1));
         digest := encode(substring(v_body FOR 16), 'hex')::uuid;
         fence := ('x' || encode(substring(v_body FROM 17 FOR 8), 'hex'))::bit(64)::bigint;
         RETURN;

@@ -242,7 +242,7 @@ impl Facts {
         } else {
             Finding::ok(format!("connection: as {user}, neither superuser nor owner"))
         };
-        let member = if self.member {
+        let member = if self.member || self.owner {
             Finding::ok("role: may use what dedup_service may")
         } else {
             Finding::fail(

@@ -33,14 +33,20 @@ fn words_are_made_alike_in_rust_and_sql() {
             let (digest, fence) = (Uuid::from_u128(rand::random()), rand::random::<i64>() & i64::MAX);
             let topic = Topic::parse(&"t-".repeat(i + 1)).unwrap();
             let group = if i % 2 == 0 { Group::default() } else { Group::parse(text).unwrap().into_owned() };
-            let token = ClaimToken { home: HomeId(0), topic, group, digest: Digest(digest), fence: Fence(fence), decided_in: None };
+            let token = ClaimToken {
+                home: HomeId(0),
+                topic,
+                group: Some(group.clone()),
+                digest: Digest(digest),
+                fence: Fence(fence),
+                decided_in: None,
+            };
             let sql = "SELECT dedup.claim_token($1, $2, $3, $4)";
-            let theirs: String =
-                owner.query_one(sql, &[&token.topic.as_str(), &token.group.as_str(), &digest, &fence]).await.unwrap().get(0);
+            let theirs: String = owner.query_one(sql, &[&token.topic.as_str(), &group.as_str(), &digest, &fence]).await.unwrap().get(0);
             assert_eq!(theirs, token.to_text(&secret, &homes));
             let row = owner.query_one("SELECT topic, digest, fence, grp FROM dedup.read_token($1)", &[&theirs]).await.unwrap();
             assert_eq!((row.get::<_, String>(0), row.get(1), row.get(2)), (token.topic.as_str().to_owned(), digest, fence));
-            assert_eq!(row.get::<_, String>(3), token.group.as_str());
+            assert_eq!(row.get::<_, String>(3), group.as_str());
             let foreign = ClaimToken { home: HomeId(1), ..token }.to_text(&secret, &homes);
             assert_eq!(code(&owner.query("SELECT dedup.read_token($1)", &[&foreign]).await.unwrap_err()), "DD012");
             let at = rand::rng().random_range(4..theirs.len());

@@ -6,7 +6,7 @@ use anyhow::{Context, bail};
 use dedup_core::Secret;
 use dedup_runtime::config::{HomeConfig, SECRET_ENV};
 use dedup_runtime::{Config, variable};
-use dedup_store::{MigrateError, Migrated, PgTarget, Plan, SCHEMA_VERSION, home_secret, migrate, plan_migration};
+use dedup_store::{Access, MigrateError, Migrated, PgTarget, Plan, SCHEMA_VERSION, home_secret, migrate, plan_migration, separate_roles};
 use secrecy::SecretString;
 
 use super::config::{self, ConfigArgs};
@@ -32,6 +32,9 @@ pub struct MigrateArgs {
     /// Say what would be done, and do nothing of it
     #[arg(long)]
     dry_run: bool,
+    /// Switch a database created by `dedup start` to separate roles for the service, the janitor and SQL callers
+    #[arg(long, conflicts_with = "dry_run")]
+    separate_roles: bool,
 }
 
 /// Migrates one home after the other: two at once could each make a secret.
@@ -47,6 +50,10 @@ pub async fn run(args: MigrateArgs) -> anyhow::Result<ExitCode> {
         }
         let migrated = one(&config, home, &target, &mut secret).await.with_context(|| format!("home {}", home.name))?;
         report(home, &migrated, args.owner.is_some());
+        if args.separate_roles {
+            separate_roles(&target).await.with_context(|| format!("home {}", home.name))?;
+            say(format!("{}: uses the roles dedup_service, dedup_janitor and dedup_app", home.name));
+        }
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -76,6 +83,7 @@ pub(super) fn owner_target(home: &HomeConfig, owner: Option<&str>) -> anyhow::Re
 /// Migrates a home. A new one gets the given secret, or that of a home made before, or, as the first of all, a fresh one.
 async fn one(config: &Config, home: &HomeConfig, target: &PgTarget, secret: &mut Option<Secret>) -> anyhow::Result<Migrated> {
     let spec = config::spec(home);
+    let apply = async |secret: Option<&Secret>| migrate(target, &spec, secret, Access::SeparateRoles).await;
     let made = match home_secret(target).await {
         Ok(made) => made,
         Err(error @ MigrateError::Connect(_)) => return Err(error.into()),
@@ -83,19 +91,19 @@ async fn one(config: &Config, home: &HomeConfig, target: &PgTarget, secret: &mut
         Err(_) => None,
     };
     if secret.is_some() || made.is_some() {
-        let migrated = migrate(target, &spec, secret.as_ref()).await?;
+        let migrated = apply(secret.as_ref()).await?;
         *secret = secret.take().or(made);
         return Ok(migrated);
     }
     if let Some(found) = secret_elsewhere(config, home).await {
-        return Ok(migrate(target, &spec, Some(secret.insert(found))).await?);
+        return Ok(apply(Some(secret.insert(found))).await?);
     }
     let bytes = fresh::bytes()?;
     let new = Secret::new(bytes);
-    let migrated = match migrate(target, &spec, Some(&new)).await {
+    let migrated = match apply(Some(&new)).await {
         Ok(migrated) => migrated,
         // Somebody else may have made the home meanwhile, with another secret: then that one counts.
-        Err(error) => match migrate(target, &spec, None).await {
+        Err(error) => match apply(None).await {
             Ok(migrated) => migrated,
             Err(_) => return Err(error.into()),
         },

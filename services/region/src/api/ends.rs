@@ -178,7 +178,8 @@ fn stored_result(result: &ResultRequest) -> Result<StoredResult, Problem> {
 /// Checks one item: its token, whether the caller may, and its fields.
 fn parse<E: End>(service: &Service, caller: &Caller, item: &E) -> Result<(ClaimToken, FinishOp), Problem> {
     let ladder = &service.ladder;
-    let token = ClaimToken::parse(item.token(), ladder.secret(), ladder.table()).map_err(|e| Problem::field("/claim_token", e))?;
+    let token = ClaimToken::parse(item.token(), ladder.secret(), ladder.table(), |topic| ladder.topics().known(topic).is_some())
+        .map_err(|e| Problem::field("/claim_token", e))?;
     caller.needs_topic(&token.topic)?;
     let lease_max_ms = ladder.topics().known(&token.topic).map_or(service.limits().lease_ms_max, |p| p.lease_max_ms);
     let op = item.op(&service.limits(), lease_max_ms)?;

@@ -163,7 +163,7 @@ fn token(service: &Service, policy: &TopicPolicy, answer: &EventAnswer, record: 
     let token = ClaimToken {
         home: query.entity.home(),
         topic: policy.topic.clone(),
-        group: Group::default(),
+        group: Some(Group::default()),
         digest: answer.digest,
         fence: record.fence,
         decided_in: None,

@@ -423,7 +423,7 @@ fn token(service: &Service, policy: &TopicPolicy, answer: Option<&Answer>, query
     let token = ClaimToken {
         home: query.key.home(),
         topic: policy.topic.clone(),
-        group: query.group.clone().into_owned(),
+        group: Some(query.group.clone().into_owned()),
         digest,
         fence,
         decided_in: granted.and_then(|answer| answer.decided_in),

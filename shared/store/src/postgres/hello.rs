@@ -134,8 +134,9 @@ pub(crate) async fn call_hello(client: &impl GenericClient) -> Result<Option<Hel
         full_page_writes: row.try_get("full_page_writes")?,
         synchronous_commit: row.try_get("synchronous_commit")?,
         encoding: row.try_get("encoding")?,
-        standbys: row.try_get("standbys")?,
-        node: row.try_get("node")?,
+        // Release 21d8ba1 lacks these columns.
+        standbys: row.try_get("standbys").unwrap_or_default(),
+        node: row.try_get("node").unwrap_or_default(),
         functions: row.try_get("functions").unwrap_or_default(),
     }))
 }

@@ -1,14 +1,16 @@
 //! Migrations: run by the owner only, one runner at a time. Tables change by numbered migrations, functions as a whole ([`super::functions`]).
 
 use dedup_core::{HomeSpec, Secret};
+use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, Transaction};
 
 use super::connect::{ConnectError, PgTarget, connect_once};
 use super::functions::{self, SCHEMA_VERSION, functions_digest};
+use super::roles::Access;
+use super::tables;
 
-mod embedded {
-    refinery::embed_migrations!("migrations");
-}
+/// The part of the upgrade from release 21d8ba1 that needs the current schema.
+const FIRST_RELEASE_DATA: &str = include_str!("../../upgrades/21d8ba1_data.sql");
 
 /// Oldest program that can use a home at [`SCHEMA_VERSION`].
 const MIN_CLIENT: i32 = 1;
@@ -36,6 +38,15 @@ pub enum MigrateError {
     /// The home has no secret yet and none was given.
     #[error("the home is new and no secret was given: set DEDUP_SECRET to 64 hexadecimal digits (the same in all homes)")]
     NoSecret,
+    /// A schema named `dedup` holds an application's objects.
+    #[error("the database has a schema \"dedup\" with objects that dedup did not create; rename that schema or use another database")]
+    ForeignSchema,
+    /// The switch to separate roles is not prepared.
+    #[error(
+        "separate roles need the roles dedup_service, dedup_janitor and dedup_app, and a login that owns schema dedup and is a member \
+         of dedup_janitor; create the roles, run `GRANT dedup_janitor TO <owner>`, and pass --owner <owner>"
+    )]
+    RolesMissing,
 }
 
 /// What was done.
@@ -60,6 +71,17 @@ pub struct Plan {
     pub functions: bool,
     /// Prefixes that the home would own from then on.
     pub new_prefixes: Vec<String>,
+    tables: Tables,
+}
+
+/// The state of the tables before a migration.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Tables {
+    Missing,
+    /// Created by release 21d8ba1, whose migration history predates the baseline.
+    FirstRelease,
+    /// The baseline and possibly later migrations.
+    Present(Access),
 }
 
 impl Plan {
@@ -79,99 +101,146 @@ pub async fn plan_migration(target: &PgTarget, home: &HomeSpec) -> Result<Plan, 
     plan(&client, home).await
 }
 
+/// Reads only the catalog: a query of a missing table would leave an error in the server's log.
+async fn inspect_tables(client: &Client) -> Result<Tables, tokio_postgres::Error> {
+    let sql = "SELECT pg_get_userbyid(relowner) = 'dedup_janitor',
+            EXISTS (SELECT FROM pg_attribute WHERE attrelid = to_regclass('dedup.home') AND attname = 'functions')
+        FROM pg_class
+        WHERE oid = to_regclass('dedup.claims') AND to_regclass('dedup.schema_history') IS NOT NULL /* dedup: plan */";
+    Ok(match client.query_opt(sql, &[]).await?.map(|row| (row.get(0), row.get(1))) {
+        None => Tables::Missing,
+        Some((_, false)) => Tables::FirstRelease,
+        Some((true, true)) => Tables::Present(Access::SeparateRoles),
+        Some((false, true)) => Tables::Present(Access::OwnerOnly),
+    })
+}
+
 async fn plan(client: &Client, home: &HomeSpec) -> Result<Plan, MigrateError> {
-    // Nothing is asked for that may not be there: it would leave an error in the database's log.
-    let there = "SELECT to_regclass('dedup.schema_history') IS NOT NULL, to_regclass('dedup.home') IS NOT NULL /* dedup: plan */";
-    let row = client.query_one(there, &[]).await?;
-    let (history, table): (bool, bool) = (row.get(0), row.get(1));
-    let applied: i32 = if history {
-        client.query_one("SELECT coalesce(max(version), 0)::int FROM dedup.schema_history /* dedup: plan */", &[]).await?.get(0)
-    } else {
-        0
+    let tables = inspect_tables(client).await?;
+    let mut pending = Vec::new();
+    let (applied, found): (i32, _) = match tables {
+        Tables::Missing => (0, None),
+        Tables::FirstRelease => {
+            pending.push("the upgrade from release 21d8ba1".to_owned());
+            (1, client.query_opt("SELECT schema, '', prefixes FROM dedup.home /* dedup: plan */", &[]).await?)
+        }
+        Tables::Present(_) => (
+            client.query_one("SELECT coalesce(max(version), 0)::int FROM dedup.schema_history /* dedup: plan */", &[]).await?.get(0),
+            client.query_opt("SELECT schema, functions, prefixes FROM dedup.home /* dedup: plan */", &[]).await?,
+        ),
     };
-    let runner = embedded::migrations::runner();
-    let pending =
-        runner.get_migrations().iter().filter(|m| m.version() > applied).map(|m| format!("V{} {}", m.version(), m.name())).collect();
-    let found =
-        if table { client.query_opt("SELECT schema, functions, prefixes FROM dedup.home /* dedup: plan */", &[]).await? } else { None };
+    pending.extend(tables::migrations().iter().filter(|m| m.version() > applied).map(|m| format!("V{} {}", m.version(), m.name())));
     let Some(found) = found else {
-        return Ok(Plan { new_home: true, schema: 0, pending, functions: true, new_prefixes: home.prefixes.clone() });
+        return Ok(Plan { new_home: true, schema: 0, pending, functions: true, new_prefixes: home.prefixes.clone(), tables });
     };
     let (schema, functions, prefixes): (i32, String, Vec<String>) = (found.get(0), found.get(1), found.get(2));
     if schema > SCHEMA_VERSION {
         return Err(MigrateError::NewerHome { found: schema });
     }
     let new_prefixes = home.prefixes.iter().filter(|prefix| !prefixes.contains(prefix)).cloned().collect();
-    Ok(Plan { new_home: false, schema, pending, functions: functions != functions_digest(), new_prefixes })
+    Ok(Plan { new_home: false, schema, pending, functions: functions != functions_digest(), new_prefixes, tables })
 }
 
 /// Brings one home up to [`SCHEMA_VERSION`] and gives it its identity. Two at once are safe: the second waits.
+/// `access` applies to a new home; an existing home keeps its own.
 ///
 /// # Errors
 /// No connection, a statement that fails, or a home that is newer than this program.
-pub async fn migrate(target: &PgTarget, home: &HomeSpec, secret: Option<&Secret>) -> Result<Migrated, MigrateError> {
-    let mut client = connect_once(target).await?;
-    client.batch_execute("SELECT pg_advisory_lock(1684366453, 2) /* dedup: one migration at a time */").await?;
+pub async fn migrate(target: &PgTarget, home: &HomeSpec, secret: Option<&Secret>, access: Access) -> Result<Migrated, MigrateError> {
+    let mut client = connect_exclusively(target).await?;
     let plan = plan(&client, home).await?;
     if plan.new_home && secret.is_none() {
         return Err(MigrateError::NoSecret);
     }
-    // (IF NOT EXISTS needs the right to create even where it is there.)
-    let known: bool = client.query_one("SELECT to_regnamespace('dedup') IS NOT NULL /* dedup: schema */", &[]).await?.get(0);
-    if !known {
-        client.batch_execute("CREATE SCHEMA dedup").await?;
-    }
-    let report = change_tables(&mut client).await?;
-    let bytes = secret.map(|s| s.expose().as_slice());
-    let identify = async |tx: &Transaction<'_>| {
-        tx.execute(
-            "SELECT dedup.init_home($1, $2, $3, $4, $5, $6, $7) /* dedup: identity */",
-            &[&home.name, &home.region, &home.prefixes, &bytes, &SCHEMA_VERSION, &MIN_CLIENT, &functions_digest()],
-        )
-        .await
-        .map(drop)
+    let access = match plan.tables {
+        Tables::Missing if access == Access::OwnerOnly && schema_has_objects(&client).await? => return Err(MigrateError::ForeignSchema),
+        Tables::Missing => access,
+        Tables::FirstRelease => Access::SeparateRoles,
+        Tables::Present(access) => {
+            tables::update(&mut client).await?;
+            access
+        }
     };
-    if plan.functions {
-        functions::apply(&mut client, identify).await?;
-    } else {
-        let tx = client.transaction().await?;
-        identify(&tx).await?;
-        tx.commit().await?;
-    }
-    let mut applied: Vec<String> = report.applied_migrations().iter().map(|m| format!("V{} {}", m.version(), m.name())).collect();
+    let secret = secret.map(|secret| secret.expose().as_slice());
+    transact(&mut client, async |tx| {
+        match plan.tables {
+            Tables::Missing => tables::create(tx, access).await?,
+            Tables::FirstRelease => tables::upgrade_first_release(tx).await?,
+            Tables::Present(_) => {}
+        }
+        if plan.functions {
+            functions::apply(tx, access).await?;
+        }
+        if plan.tables == Tables::FirstRelease {
+            tx.batch_execute(FIRST_RELEASE_DATA).await?;
+        }
+        let sql = "SELECT dedup.init_home($1, $2, $3, $4, $5, $6, $7) /* dedup: identity */";
+        tx.execute(sql, &[&home.name, &home.region, &home.prefixes, &secret, &SCHEMA_VERSION, &MIN_CLIENT, &functions_digest()]).await?;
+        Ok(())
+    })
+    .await?;
+    let mut applied = plan.pending;
     if plan.functions {
         applied.push(format!("functions of schema {SCHEMA_VERSION}"));
     }
     Ok(Migrated { applied, new_home: plan.new_home })
 }
 
-/// Applies the numbered migrations. A table in use must not be waited for at length, since everybody behind would wait too: so often, for a moment each.
-async fn change_tables(client: &mut Client) -> Result<refinery::Report, MigrateError> {
-    client.batch_execute("SET lock_timeout = '250ms' /* dedup: migrate */").await?;
-    let mut attempt = 1;
-    loop {
-        let mut runner = embedded::migrations::runner();
-        runner.set_migration_table_name("dedup.schema_history");
-        match runner.run_async(client).await {
-            Err(error) if attempt < functions::ATTEMPTS && is_lock_timeout(&error) => attempt += 1,
-            done => {
-                client.batch_execute("RESET lock_timeout /* dedup: migrate */").await?;
-                return Ok(done?);
-            }
-        }
-        tokio::time::sleep(functions::PAUSE).await;
+/// Switches an up-to-date home from [`Access::OwnerOnly`] to [`Access::SeparateRoles`] in one transaction.
+///
+/// # Errors
+/// No connection, a statement that fails, or roles that are not prepared.
+pub async fn separate_roles(target: &PgTarget) -> Result<(), MigrateError> {
+    let mut client = connect_exclusively(target).await?;
+    if inspect_tables(&client).await? != Tables::Present(Access::OwnerOnly) {
+        return Ok(());
     }
+    let prepared = "SELECT FROM pg_namespace
+        WHERE nspname = 'dedup' AND pg_get_userbyid(nspowner) = current_user
+          AND to_regrole('dedup_service') IS NOT NULL AND to_regrole('dedup_app') IS NOT NULL
+          AND pg_has_role(to_regrole('dedup_janitor'), 'USAGE') /* dedup: roles */";
+    client.query_opt(prepared, &[]).await?.ok_or(MigrateError::RolesMissing)?;
+    transact(&mut client, async |tx| {
+        // The PREPARE lock keeps the janitor from adding a segment meanwhile.
+        tx.batch_execute("SELECT pg_advisory_xact_lock(1684366453, 3)").await?;
+        functions::apply(tx, Access::SeparateRoles).await?;
+        tx.batch_execute(&tables::grants()).await?;
+        tx.batch_execute("SELECT dedup.give_segments_to_janitor()").await
+    })
+    .await
 }
 
-fn is_lock_timeout(error: &refinery::Error) -> bool {
-    let mut source = std::error::Error::source(error);
-    while let Some(cause) = source {
-        if let Some(postgres) = cause.downcast_ref::<tokio_postgres::Error>() {
-            return postgres.code() == Some(&tokio_postgres::error::SqlState::LOCK_NOT_AVAILABLE);
+/// Connects and waits for other migrations. Later lock waits are short, because requests queue behind them.
+async fn connect_exclusively(target: &PgTarget) -> Result<Client, MigrateError> {
+    let client = connect_once(target).await?;
+    client.batch_execute("SELECT pg_advisory_lock(1684366453, 2) /* dedup: one migration at a time */").await?;
+    client.batch_execute("SET lock_timeout = '250ms' /* dedup: migrate */").await?;
+    Ok(client)
+}
+
+async fn schema_has_objects(client: &Client) -> Result<bool, tokio_postgres::Error> {
+    // A failed migration of an earlier release may have left its empty history table.
+    let sql = "SELECT EXISTS (SELECT FROM pg_class WHERE relnamespace = to_regnamespace('dedup') AND relname !~ '^schema_history')
+        OR EXISTS (SELECT FROM pg_proc WHERE pronamespace = to_regnamespace('dedup')) /* dedup: plan */";
+    Ok(client.query_one(sql, &[]).await?.get(0))
+}
+
+/// Runs `work` in one transaction, and retries after a lock timeout.
+async fn transact(
+    client: &mut Client,
+    work: impl AsyncFn(&Transaction<'_>) -> Result<(), tokio_postgres::Error>,
+) -> Result<(), MigrateError> {
+    let mut attempt = 1;
+    loop {
+        let tx = client.transaction().await?;
+        match work(&tx).await {
+            Ok(()) => return Ok(tx.commit().await?),
+            Err(error) if error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE) && attempt < functions::ATTEMPTS => attempt += 1,
+            Err(error) => return Err(error.into()),
         }
-        source = cause.source();
+        tx.rollback().await?;
+        tokio::time::sleep(functions::PAUSE).await;
     }
-    false
 }
 
 /// Raises the home's epoch, as its owner: fences granted from now on are above all granted before, and caches of this home count no more.

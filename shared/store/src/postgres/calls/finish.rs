@@ -44,7 +44,7 @@ pub async fn call_finish(client: &Client, who: &Identity, not_after_ms: i64, ask
     let digests: Vec<Uuid> = asks.iter().map(|a| a.token.digest.0).collect();
     let fences: Vec<i64> = asks.iter().map(|a| a.token.fence.0).collect();
     let topics: Vec<&str> = asks.iter().map(|a| a.token.topic.as_str()).collect();
-    let groups: Vec<&str> = asks.iter().map(|a| a.token.group.as_str()).collect();
+    let groups: Vec<Option<&str>> = asks.iter().map(|a| a.token.group.as_ref().map(dedup_core::Group::as_str)).collect();
     let failed: Vec<bool> = asks.iter().map(|a| matches!(a.op, FinishOp::Complete { outcome: Outcome::Failed, .. })).collect();
     let lease: Vec<i64> =
         asks.iter().map(|a| if let FinishOp::Extend { lease_ms: Some(ms), .. } = a.op { ms } else { a.topic_lease_ms }).collect();
