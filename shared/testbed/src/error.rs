@@ -17,6 +17,9 @@ pub enum Error {
         /// What to do about it.
         hint: &'static str,
     },
+    /// A user or a private file could not be set up.
+    #[error(transparent)]
+    Embedded(#[from] dedup_embedded::Error),
     /// The operating system refused something.
     #[error("cannot {what}")]
     Io {

@@ -9,6 +9,7 @@
 
 mod config;
 mod error;
+mod harness;
 mod janitor;
 mod options;
 mod patroni;
@@ -30,7 +31,9 @@ mod user;
 mod wait;
 mod watchdog;
 
+pub use dedup_embedded::ports::free as free_port;
 pub use error::Error;
+pub use harness::{Deadline, skip};
 pub use janitor::Janitor;
 pub use options::Options;
 pub use patroni::{Patroni, no_patroni_here};

@@ -49,7 +49,7 @@ pub fn no_patroni_here() -> Option<String> {
 impl Patroni {
     /// Starts all of it; the first of the nodes leads, and the others have all that it has.
     pub(crate) async fn start(region: &str, dir: &Path, watchdog: &Arc<Watchdog>) -> Result<(Self, Vec<Postgres>), Error> {
-        let user = User::for_stores()?;
+        let user = user::for_stores()?;
         let free = || ports::free().map_err(Error::io("find a free port"));
         let password = hex(&rand::random::<[u8; 16]>());
         let [etcd_port, peer_port, haproxy_port] = [free()?, free()?, free()?];

@@ -8,7 +8,7 @@ use tokio::net::TcpStream;
 
 use crate::process::Spec;
 use crate::slot::Slot;
-use crate::user::{self, User};
+use crate::user;
 use crate::watchdog::{Kind, Watchdog};
 use crate::{Error, ports, programs};
 
@@ -42,7 +42,7 @@ impl Pooler {
         password: &str,
         watchdog: &Arc<Watchdog>,
     ) -> Result<Self, Error> {
-        let user = User::for_stores()?;
+        let user = user::for_stores()?;
         let folder = dir.join("pgbouncer");
         user::private_dir(&folder, user)?;
         let (config, users) = (folder.join("pgbouncer.ini"), folder.join("userlist.txt"));

@@ -14,8 +14,9 @@ use crate::watchdog::{Kind, Watchdog};
 use crate::{Error, proc};
 
 /// Waits for a line on stdin before it becomes the program. If we die after the fork and before the watchdog knows the
-/// process, the line never comes and the process ends by itself.
-const GATE: &str = "read -r go && exec \"$@\" </dev/null";
+/// process, the line never comes and the process ends by itself. `env` undoes the signal
+/// dispositions that background jobs and `nohup` pass on.
+const GATE: &str = "read -r go && exec env --default-signal \"$@\" </dev/null";
 
 /// What to run.
 #[derive(Debug, Clone)]

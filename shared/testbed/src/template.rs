@@ -38,7 +38,7 @@ impl Template {
 
     async fn make() -> Result<Self, Error> {
         let initdb = programs::postgres("initdb")?;
-        let user = User::for_stores()?;
+        let user = user::for_stores()?;
         let watchdog = Arc::new(Watchdog::start()?);
         let password = hex(&rand::random::<[u8; 16]>());
         let data = watchdog.dir().join("template");

@@ -8,13 +8,16 @@ use serde_json::Value;
 /// Exit code if all went well but a home has yet to take it. (2 is for wrong options; 3 and 4 are words of `dedup filter`.)
 pub const PENDING: u8 = 5;
 
+/// Where `dedup start` listens by default.
+pub const DEFAULT_URL: &str = "http://127.0.0.1:8080";
+
 const TOKEN_ENV: &str = "DEDUP_TOKEN";
 
 /// Which instance to ask, as whom.
 #[derive(Debug, clap::Args)]
 pub struct ConnectArgs {
     /// Base URL of an instance
-    #[arg(long, env = "DEDUP_URL", default_value = "http://127.0.0.1:8080", value_name = "URL")]
+    #[arg(long, env = "DEDUP_URL", default_value = DEFAULT_URL, value_name = "URL")]
     url: String,
     /// The environment variable that holds the bearer token (default: DEDUP_TOKEN, if it is set)
     #[arg(long, value_name = "NAME")]

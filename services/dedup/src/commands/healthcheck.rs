@@ -8,19 +8,20 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use clap::value_parser;
 use dedup_client::Client;
-use dedup_runtime::Config;
+use dedup_runtime::{Config, variable};
 use serde_json::Value;
 
 use super::config::ConfigArgs;
+use super::connect::DEFAULT_URL;
 use crate::output::say;
 
 /// What `dedup healthcheck` takes.
 #[derive(Debug, clap::Args)]
 pub struct HealthcheckArgs {
     /// Ask the instance that this file configures, on this machine
-    #[arg(long, value_name = "FILE", required_unless_present = "url", conflicts_with = "url")]
+    #[arg(long, value_name = "FILE", conflicts_with = "url")]
     config: Option<PathBuf>,
-    /// Ask the instance at this base URL (of its `admin_listen`, if it has one)
+    /// Ask the instance at this base URL (of its `admin_listen`, if it has one) [default: DEDUP_URL, or `http://127.0.0.1:8080`]
     #[arg(long, value_name = "URL")]
     url: Option<String>,
     /// Ask whether the process lives (/healthz), not whether it takes questions (/readyz)
@@ -34,12 +35,14 @@ pub struct HealthcheckArgs {
 /// Exit code 0: healthy; 1: not, or no answer in time.
 pub async fn run(args: HealthcheckArgs) -> anyhow::Result<ExitCode> {
     let (url, client) = match (args.url, args.config) {
-        (Some(url), _) => (url.clone(), Client::new(&url)?),
         (None, Some(config)) => {
             let url = url(&ConfigArgs { config }.load()?)?;
             (url.clone(), Client::of_this_machine(&url)?)
         }
-        (None, None) => unreachable!("clap asks for one of them"),
+        (url, _) => {
+            let url = url.or_else(|| variable("DEDUP_URL")).unwrap_or_else(|| DEFAULT_URL.to_owned());
+            (url.clone(), Client::new(&url)?)
+        }
     };
     let client = client.with_timeout(Duration::from_secs(args.timeout));
     if args.live {
@@ -53,7 +56,7 @@ pub async fn run(args: HealthcheckArgs) -> anyhow::Result<ExitCode> {
 }
 
 /// Where health is answered, as seen from this machine.
-fn url(config: &Config) -> anyhow::Result<String> {
+pub(super) fn url(config: &Config) -> anyhow::Result<String> {
     let process = &config.process;
     let is_secure = config.tls.as_ref().is_some_and(|tls| tls.admin || process.admin_listen.is_none());
     let mut address = process.admin_listen.unwrap_or(process.listen);

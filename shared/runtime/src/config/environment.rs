@@ -25,6 +25,13 @@ impl Environment {
         std::env::vars_os().filter_map(text).collect()
     }
 
+    /// Returns this environment with `variables` set.
+    #[must_use]
+    pub fn with(mut self, variables: &[(String, String)]) -> Self {
+        self.0.extend(variables.iter().cloned());
+        self.0.into_iter().collect()
+    }
+
     /// The value of a variable that is set.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<String> {

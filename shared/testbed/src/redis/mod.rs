@@ -54,7 +54,7 @@ impl Redis {
         args: &[String],
         watchdog: &Arc<Watchdog>,
     ) -> Result<Self, Error> {
-        let user = User::for_stores()?;
+        let user = user::for_stores()?;
         let data = dir.join(name);
         user::private_dir(&data, user)?;
         let new = Self {

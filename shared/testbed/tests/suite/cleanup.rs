@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
 use crate::common::{one_region, wait_until_gone};
-use dedup_testbed::{Options, Testbed};
+use dedup_testbed::{Deadline, Options, Testbed};
 
 /// Set in a copy of this test program: how it is to end.
 const HOLD: &str = "TESTBED_TEST_ENDS_BY";
@@ -17,6 +17,7 @@ fn pids(testbed: &Testbed) -> Vec<u32> {
 
 #[tokio::test]
 async fn a_stopped_testbed_is_gone_when_stop_returns() {
+    let _deadline = Deadline::start();
     let testbed = one_region().await;
     let (pids, dir) = (pids(&testbed), testbed.dir().to_owned());
     testbed.region("eu").postgres.sigstop().await;
@@ -27,6 +28,7 @@ async fn a_stopped_testbed_is_gone_when_stop_returns() {
 
 #[tokio::test]
 async fn a_failed_start_leaves_nothing_and_shows_the_log() {
+    let _deadline = Deadline::start();
     let mut options = Options::new(PathBuf::from("/nonexistent/dedup"));
     options.regions = vec!["eu".into()];
     options.postgres_settings = vec![("max_connections".into(), "'many'".into())];
@@ -37,6 +39,7 @@ async fn a_failed_start_leaves_nothing_and_shows_the_log() {
 /// Not a test of its own: the others run this very program again with the variable set.
 #[tokio::test]
 async fn victim() {
+    let _deadline = Deadline::start();
     let Ok(how) = std::env::var(HOLD) else { return };
     let testbed = one_region().await;
     let line = pids(&testbed).iter().map(u32::to_string).collect::<Vec<_>>().join(" ");
@@ -52,7 +55,10 @@ async fn victim() {
 /// Starts a victim and reads what it holds.
 fn start_victim(how: &str) -> (Child, Vec<u32>, PathBuf) {
     let me = std::env::current_exe().expect("this program has a path");
-    let mut child = Command::new(me)
+    // A background job inherits an ignored SIGINT.
+    let mut child = Command::new("env")
+        .arg("--default-signal")
+        .arg(me)
         .args(["--exact", "cleanup::victim", "--nocapture"])
         .env(HOLD, how)
         .stdout(Stdio::null())
@@ -78,20 +84,24 @@ async fn ends_by(how: &str, signal: Option<&str>) {
 
 #[tokio::test]
 async fn nothing_survives_a_kill_9() {
+    let _deadline = Deadline::start();
     ends_by("waiting", Some("KILL")).await;
 }
 
 #[tokio::test]
 async fn nothing_survives_ctrl_c() {
+    let _deadline = Deadline::start();
     ends_by("waiting", Some("INT")).await;
 }
 
 #[tokio::test]
 async fn nothing_survives_a_panic() {
+    let _deadline = Deadline::start();
     ends_by("panic", None).await;
 }
 
 #[tokio::test]
 async fn nothing_survives_an_exit_without_destructors() {
+    let _deadline = Deadline::start();
     ends_by("exit", None).await;
 }

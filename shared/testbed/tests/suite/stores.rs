@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::common::{PATIENCE, one_region};
-use dedup_testbed::{Lost, Options, Postgres, Testbed, no_lines_here, wait_until};
+use dedup_testbed::{Deadline, Lost, Options, Postgres, Testbed, no_lines_here, wait_until};
 
 async fn count(postgres: &Postgres) -> i64 {
     let client = postgres.connect("dedup_owner").await;
@@ -12,6 +12,7 @@ async fn count(postgres: &Postgres) -> i64 {
 
 #[tokio::test]
 async fn a_killed_postgres_starts_on_its_port_with_every_committed_row() {
+    let _deadline = Deadline::start();
     let testbed = one_region().await;
     let postgres = &testbed.region("eu").postgres;
     let (port, pid) = (postgres.port(), postgres.pid());
@@ -31,6 +32,7 @@ async fn a_killed_postgres_starts_on_its_port_with_every_committed_row() {
 
 #[tokio::test]
 async fn postgres_is_durable_and_private() {
+    let _deadline = Deadline::start();
     let testbed = one_region().await;
     let client = testbed.region("eu").postgres.connect("dedup_owner").await;
     for (name, wanted) in [
@@ -56,9 +58,9 @@ async fn postgres_is_durable_and_private() {
 /// line does not notice. In the end no link is left. Where the machine cannot do it, it says why.
 #[tokio::test]
 async fn a_line_is_cut_and_mended() {
+    let _deadline = Deadline::start();
     if let Some(why) = no_lines_here() {
-        std::fs::write("/dev/stderr", format!("network namespaces are not possible here: {why}\n")).expect("stderr is open");
-        return;
+        return dedup_testbed::skip(&format!("network namespaces are unavailable: {why}"));
     }
     let mut options = Options::new("/nonexistent/dedup".into());
     options.regions = vec!["eu".into()];
@@ -93,6 +95,7 @@ async fn a_line_is_cut_and_mended() {
 
 #[tokio::test]
 async fn a_frozen_postgres_answers_nobody_until_it_goes_on() {
+    let _deadline = Deadline::start();
     let testbed = one_region().await;
     let postgres = &testbed.region("eu").postgres;
     let client = postgres.connect("dedup_owner").await;
@@ -110,6 +113,7 @@ async fn a_frozen_postgres_answers_nobody_until_it_goes_on() {
 
 #[tokio::test]
 async fn redis_starts_empty_on_its_port_and_wants_its_password() {
+    let _deadline = Deadline::start();
     let testbed = one_region().await;
     let redis = testbed.region("eu").redis.as_ref().expect("it is on by default");
     let (port, pid) = (redis.port(), redis.pid());

@@ -1,0 +1,62 @@
+//! Migrates the databases and creates the topic `default`.
+
+use anyhow::{Context, anyhow, ensure};
+use dedup_core::{KeyRouting, Secret};
+use dedup_runtime::Config;
+use dedup_runtime::config::HomeConfig;
+use dedup_store::{Access, MigrateError, ask_home, chain, create_default_topic, home_secret, migrate};
+use futures_util::future::try_join_all;
+
+use super::urls::PostgresLogin;
+use crate::commands::{config, fresh};
+use crate::output::note;
+
+/// Checks that the database of `--postgres` is reachable and belongs to no other region.
+pub async fn check_existing_database(config: &Config, login: &PostgresLogin) -> anyhow::Result<()> {
+    let home = &config.homes[0];
+    let stored = ask_home(&config::target(home)?).await.map_err(|error| {
+        anyhow!("--postgres ({}): {}; check the URL and the server (a remote server needs TLS)", home.postgres, chain(&error))
+    })?;
+    if let Some(stored) = stored {
+        ensure!(stored.name == home.name, "the database belongs to region {0}; pass --regions {0}, or use another database", stored.name);
+    }
+    if login.user == "dedup" {
+        note(
+            "the login is named like the schema, so by default Postgres resolves its unqualified table names in schema dedup. \
+             If an application shares this login, run: ALTER ROLE dedup SET search_path = public",
+        );
+    }
+    Ok(())
+}
+
+/// Brings every home up to date. Instances that share a database can do this concurrently.
+pub async fn prepare(config: &Config) -> anyhow::Result<()> {
+    let (first, others) = config.homes.split_first().expect("a configuration has a home");
+    let routing = if others.is_empty() { KeyRouting::Pinned(&first.name) } else { KeyRouting::Default(&first.name) };
+    let failed = |home: &HomeConfig| format!("cannot set up schema dedup ({}; the login must own the database)", home.postgres);
+    let secret = migrate_first(first, config::secret(config)).await.with_context(|| failed(first))?;
+    try_join_all(config.homes.iter().map(async |home| {
+        let target = config::target(home)?;
+        if home.name != first.name {
+            migrate(&target, &config::spec(home), Some(&secret), Access::OwnerOnly).await.with_context(|| failed(home))?;
+        }
+        create_default_topic(&target, routing).await.with_context(|| failed(home))
+    }))
+    .await?;
+    Ok(())
+}
+
+/// Migrates the first home and returns its secret, which all homes share.
+async fn migrate_first(home: &HomeConfig, configured: Option<Secret>) -> anyhow::Result<Secret> {
+    let (target, spec) = (config::target(home)?, config::spec(home));
+    let apply = async |secret: Option<&Secret>| migrate(&target, &spec, secret, Access::OwnerOnly).await;
+    match apply(configured.as_ref()).await {
+        Err(MigrateError::NoSecret) => match apply(Some(&Secret::new(fresh::bytes()?))).await {
+            // Another instance may have created the home meanwhile, with its own secret.
+            Err(error) => apply(None).await.map_err(|_| error),
+            created => created,
+        },
+        migrated => migrated,
+    }?;
+    home_secret(&target).await?.context("the login cannot read the home's secret")
+}
