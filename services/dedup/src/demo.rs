@@ -1,5 +1,6 @@
 //! `dedup demo`: three regions on this machine, and consumers that behave as badly as real ones.
 
+mod archive;
 mod ask;
 mod consumers;
 mod hints;
@@ -95,6 +96,9 @@ async fn with_testbed(args: &DemoArgs, stop: &Stop) -> anyhow::Result<()> {
 /// Everything between start and stop.
 async fn show(testbed: &Testbed, prometheus: Option<&str>, args: &DemoArgs, stop: &Stop) -> anyhow::Result<()> {
     topics::put(testbed).await?;
+    if !args.no_traffic {
+        archive::import(testbed).await?;
+    }
     hints::print(testbed, args.no_traffic);
     prometheus::print(prometheus);
     let _ready = args.ready_file.as_deref().map(|path| ReadyFile::write(path, testbed, prometheus)).transpose()?;

@@ -17,6 +17,8 @@ pub(super) const REDELIVERED: f64 = 0.3;
 const TWINS: f64 = 0.05;
 /// Part of the claims whose worker dies at work.
 const CRASHES: f64 = 0.02;
+/// Share of the emails that are redeliveries of archived keys.
+const ARCHIVED: f64 = 0.1;
 /// Part of the clicks that are new; the rest was seen before.
 const NEW_CLICKS: f64 = 0.35;
 
@@ -34,7 +36,7 @@ pub(super) async fn payment(world: &World) {
 /// A message of `emails`: one check, then the effect.
 pub(super) async fn email(world: &World) {
     let region = world.any_region();
-    let key = world.new_key(region, "mail");
+    let key = if rand::random_bool(ARCHIVED) { world.archived_key(region) } else { world.new_key(region, "mail") };
     let deliver = |region| check(world, region, &key);
     if rand::random_bool(TWINS) {
         tokio::join!(deliver(region), deliver(world.any_region()));

@@ -52,7 +52,7 @@ fn question(region: &Region, key: &str) -> String {
 /// What to try next.
 pub(super) fn afterwards() {
     say("\nThree things to try next:");
-    say("  make demo ARGS=\"--no-traffic\"    regions that wait for your own questions; README.md has a tour of one minute");
+    say("  make run                          three regions that keep their data, on ports 8080 to 8082");
     say("  make demo ARGS=\"--incident\"      clients that retry heavily for a minute, and the alert that fires");
     say("  make chaos                        everything is broken once; was any key first twice?\n");
 }

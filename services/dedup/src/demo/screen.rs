@@ -10,7 +10,7 @@ use super::stats::Counts;
 use super::topics::Topic;
 
 /// At most 79 columns: a line that wraps could not be redrawn in place.
-const HEADER: &str = "region topic    answers/s   dupl.  local   hot   warm  p50 ms  p99 ms undecided";
+const HEADER: &str = "region topic    answers/s   dupl. local  hot warm cold p50 ms  p99 ms undecided";
 
 /// Prints a line. A reader that went away (`| head`) is no reason to fail: cleaning up comes first.
 pub(super) fn say(line: &str) {
@@ -56,12 +56,12 @@ impl Screen {
     /// Shows the whole run.
     pub(super) fn summary(&self, seconds: f64, counts: &[Counts]) {
         let answers: u64 = counts.iter().map(Counts::decisions).sum();
-        say(&format!("\n{seconds:.0} s of traffic, {} answers. Duplicates, and which tier knew them:\n", grouped(answers)));
-        say("region    answers  duplicates    memory   Redis  Postgres     p50 ms   p99 ms");
+        say(&format!("\n{seconds:.0} s of traffic, {} answers. Duplicates by tier (local, hot, warm, cold):\n", grouped(answers)));
+        say("region    answers  duplicates    memory   Redis  Postgres   archive     p50 ms   p99 ms");
         for (region, counts) in self.by_region(counts) {
-            let [memory, redis, home] = shares(&counts);
+            let [memory, redis, home, archive] = shares(&counts);
             say(&format!(
-                "{region:<6} {:>10} {:>10.1}% {memory:>8.0}% {redis:>6.0}% {home:>8.0}%  {:>9.2} {:>8.2}",
+                "{region:<6} {:>10} {:>10.1}% {memory:>8.0}% {redis:>6.0}% {home:>8.0}% {archive:>8.0}%  {:>9.2} {:>8.2}",
                 grouped(counts.decisions()),
                 counts.duplicate_rate() * 100.0,
                 counts.latency_ms(0.5),
@@ -75,16 +75,16 @@ impl Screen {
     }
 }
 
-/// Part of the duplicates that memory, Redis and the homes told, percent.
-fn shares(counts: &Counts) -> [f64; 3] {
-    [Tier::Local, Tier::Hot, Tier::Warm].map(|tier| counts.tier_share(tier) * 100.0)
+/// Share of the duplicates that each tier caught, in percent.
+fn shares(counts: &Counts) -> [f64; 4] {
+    [Tier::Local, Tier::Hot, Tier::Warm, Tier::Cold].map(|tier| counts.tier_share(tier) * 100.0)
 }
 
 #[expect(clippy::cast_precision_loss, reason = "a rate for people")]
 fn line(at: f64, region: &str, seconds: f64, counts: &Counts) -> String {
-    let [memory, redis, home] = shares(counts);
+    let [memory, redis, home, archive] = shares(counts);
     format!(
-        "{at:>4} s  {region:<6} {:>6.0} answers/s  {:>5.1} % duplicates (memory {memory:.0} %, Redis {redis:.0} %, Postgres {home:.0} %)  p50 {:.2} ms  p99 {:.2} ms  {} undecided",
+        "{at:>4} s  {region:<6} {:>6.0} answers/s  {:>5.1} % duplicates (memory {memory:.0} %, Redis {redis:.0} %, Postgres {home:.0} %, archive {archive:.0} %)  p50 {:.2} ms  p99 {:.2} ms  {} undecided",
         counts.decisions() as f64 / seconds,
         counts.duplicate_rate() * 100.0,
         counts.latency_ms(0.5),
@@ -95,9 +95,9 @@ fn line(at: f64, region: &str, seconds: f64, counts: &Counts) -> String {
 
 #[expect(clippy::cast_precision_loss, reason = "a rate for people")]
 fn row(region: &str, topic: Topic, seconds: f64, counts: &Counts) -> String {
-    let [local, hot, warm] = shares(counts);
+    let [local, hot, warm, cold] = shares(counts);
     format!(
-        "{region:<6} {:<8} {:>9.0} {:>6.1}% {local:>5.0}% {hot:>4.0}% {warm:>5.0}% {:>7.2} {:>7.2} {:>9}",
+        "{region:<6} {:<8} {:>9.0} {:>6.1}% {local:>4.0}% {hot:>3.0}% {warm:>3.0}% {cold:>3.0}% {:>6.2} {:>7.2} {:>9}",
         topic.name(),
         counts.decisions() as f64 / seconds,
         counts.duplicate_rate() * 100.0,

@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 
 use dedup_testbed::Testbed;
 
-use super::ask::{Answer, Asker, Undecided};
+use super::archive;
+use super::ask::{Answer, Asker, Grant, Undecided, Verdict};
 use super::oracle::Oracle;
 use super::orders::Ledger;
 use super::stats::Stats;
@@ -93,6 +94,14 @@ impl World {
             false => region,
         };
         format!("{}:{kind}-{}", self.places[home].name, uuid::Uuid::new_v4().simple())
+    }
+
+    /// Returns an archived key. The oracle counts its import as the first grant, so another one is a violation.
+    pub(super) fn archived_key(&self, region: usize) -> String {
+        let key = archive::any_key(&self.places[region].name);
+        let grant = Grant { attempt: 1, fence: None, claim_token: None };
+        self.oracle.told(&key, "import", &Verdict::First { replayed: false, grant }, false);
+        key
     }
 
     /// From now on the clients of this region retry heavily, or nobody's do.
