@@ -103,8 +103,7 @@ async fn run(mut settings: Settings) -> Result<i32, ServeError> {
     if let Some(name) = settings.caller.as_ref().map(Caller::header).filter(|name| HeaderName::try_from(*name).is_err()) {
         return Err(ServeError::CallerHeader(name.to_owned()));
     }
-    let region = region(&settings).await?;
-    settings.rules.region = Some(region.clone());
+    let region = resolve_region(&mut settings).await?;
     let shutdown = Shutdown::new();
     let identity = Identity { region: &region, instance: &settings.instance, version: env!("CARGO_PKG_VERSION") };
     let metrics = Metrics::new(identity, &TelemetryConfig::default(), SERIES_MAX_DEFAULT)?;
@@ -160,7 +159,7 @@ async fn run(mut settings: Settings) -> Result<i32, ServeError> {
 }
 
 /// The prefix of all keys. What the service says of the topic is looked at, if it says anything.
-async fn region(settings: &Settings) -> Result<String, ServeError> {
+async fn resolve_region(settings: &mut Settings) -> Result<String, ServeError> {
     let rules = &settings.rules;
     let topic = match settings.service.get_topic(&rules.topic).await {
         Ok(topic) => Some(topic.policy),
@@ -184,14 +183,19 @@ async fn region(settings: &Settings) -> Result<String, ServeError> {
             return Err(ServeError::Region(problem.detail.unwrap_or(problem.code)));
         }
     }
+    // Like the middlewares, the proxy adds no prefix to a pinned topic's keys unless one is configured.
+    if let (Some(pinned), None) = (topic.as_ref().and_then(|topic| topic.pinned_region()), &rules.region) {
+        return Ok(pinned.to_owned());
+    }
     let default = || match topic {
-        Some(topic) => {
-            let region = topic.pinned_region().map(str::to_owned).or(topic.default_region);
-            region.ok_or("it is needed, since the topic has no default_region or pinned_region")
-        }
-        None => Err("it is needed, since the service cannot be asked for the topic's default_region"),
+        Some(topic) => topic.default_region.ok_or("it is needed, since the topic has no default_region or pinned_region"),
+        None => Err(
+            "it is needed, since the service cannot be asked for the topic's default_region; for a pinned topic, start the service first instead",
+        ),
     };
-    rules.region.clone().map_or_else(default, Ok).map_err(|why| ServeError::Region(why.to_owned()))
+    let region = rules.region.clone().map_or_else(default, Ok).map_err(|why| ServeError::Region(why.to_owned()))?;
+    settings.rules.region = Some(region.clone());
+    Ok(region)
 }
 
 /// A listener's server, and its address.

@@ -46,7 +46,7 @@ pub enum KeyError {
         at: usize,
     },
     /// There is no `<prefix>:`.
-    #[error("must be <region>:<rest>, as there is no default region")]
+    #[error("must be <region>:<rest>, because the topic has no default_region or pinned_region")]
     NoPrefix,
     /// Nothing behind the prefix.
     #[error("must have something behind the region prefix")]

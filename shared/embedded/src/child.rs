@@ -32,8 +32,13 @@ pub struct ChildSpec {
 
 impl ChildSpec {
     /// Describes a child that runs as this process's user and stops on SIGINT. `name` appears in messages.
-    pub fn new(name: String, program: PathBuf, log: Log) -> Self {
+    pub(crate) fn new(name: String, program: PathBuf, log: Log) -> Self {
         Self { name, program, log, args: Vec::new(), env: Vec::new(), user: None, input: "/dev/null".into(), orphan_signal: "KILL" }
+    }
+
+    /// Describes a child that runs this very executable, even after an upgrade has replaced its file.
+    pub fn of_this_program(name: String, log: Log) -> Self {
+        Self::new(name, format!("/proc/{}/exe", std::process::id()).into(), log)
     }
 
     /// Must run on the main thread: Linux sends the parent-death signal when the spawning thread exits.
@@ -44,10 +49,12 @@ impl ChildSpec {
             // That user must not see root's environment, and may be unable to enter its directory.
             command.uid(user.uid).gid(user.gid).env_clear().current_dir(Path::new("/"));
         }
+        // While the executable's file exists, its real path gives the child a recognisable name in `ps`.
+        let real_path = self.program.canonicalize().ok().filter(|_| self.program.starts_with("/proc"));
         let log = self.log.open_locked()?;
         command
             .args(["--pdeathsig", self.orphan_signal, "/bin/sh", "-c", LAUNCHER, &std::process::id().to_string()])
-            .arg(&self.program)
+            .arg(real_path.as_ref().unwrap_or(&self.program))
             .args(&self.args)
             .envs(self.env.iter().cloned())
             .stdin(File::open(&self.input).map_err(Error::io("open", &self.input))?)

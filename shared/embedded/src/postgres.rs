@@ -81,9 +81,6 @@ impl Postgres {
     /// Starts the server and waits until it accepts connections, which includes any crash recovery.
     pub async fn start(&self, supervisor: &mut Supervisor, port: u16) -> Result<(), Error> {
         let pid_file = self.data().join("postmaster.pid");
-        if self.is_stale(&pid_file) {
-            fs::remove_file(&pid_file).map_err(Error::io("remove", &pid_file))?;
-        }
         let mut server = self.child("Postgres", "postgres");
         server.args = vec!["-D".into(), self.server_path("data"), "-p".into(), port.to_string().into()];
         // A fast shutdown spares the next start a recovery.
@@ -94,15 +91,21 @@ impl Postgres {
         supervisor.start(server, is_ready).await
     }
 
-    /// Postgres refuses to start if the process id in its lock file is a zombie or was reused, both of
-    /// which are common in containers. A running server has its data directory as its working directory.
-    fn is_stale(&self, pid_file: &Path) -> bool {
-        let Some(pid) = fs::read_to_string(pid_file).ok().and_then(|text| text.lines().next()?.parse::<u32>().ok()) else {
-            return false;
+    /// Removes the lock file of a server that no longer runs. Call this before starting any child.
+    ///
+    /// Postgres refuses to start if the process id in that file is a zombie or was reused, both of which
+    /// are common in containers. A running server has its data directory as its working directory.
+    pub fn remove_stale_lock(&self) -> Result<(), Error> {
+        let pid_file = self.data().join("postmaster.pid");
+        let Some(pid) = fs::read_to_string(&pid_file).ok().and_then(|text| text.lines().next()?.parse::<u32>().ok()) else {
+            return Ok(());
         };
-        let is_zombie = fs::read_to_string(format!("/proc/{pid}/status")).is_ok_and(|status| status.contains("State:\tZ"));
+        let is_alive = fs::read_to_string(format!("/proc/{pid}/status")).is_ok_and(|status| !status.contains("State:\tZ"));
         let directories = (fs::read_link(format!("/proc/{pid}/cwd")), self.data().canonicalize());
-        is_zombie || matches!(directories, (Ok(working), Ok(data)) if working != data)
+        if !is_alive || matches!(directories, (Ok(working), Ok(data)) if working != data) {
+            fs::remove_file(&pid_file).map_err(Error::io("remove", &pid_file))?;
+        }
+        Ok(())
     }
 
     fn child(&self, name: &str, program: &str) -> ChildSpec {

@@ -60,7 +60,7 @@ BEGIN
       HINT = CASE WHEN default_region IS NULL THEN 'Ask the home that owns the prefix, or the service by REST, which asks for you.'
              ELSE format('If it is meant as a key without a prefix, write it in full: %s:%s', default_region, left(k, 80)) END;
   END IF;
-  IF default_region IS NULL THEN PERFORM dedup.refuse(argument, 'must be <region>:<rest>, as there is no default region'); END IF;
+  IF default_region IS NULL THEN PERFORM dedup.refuse(argument, 'must be <region>:<rest>, because the topic has no default_region or pinned_region'); END IF;
   IF NOT default_region = ANY (own) THEN
     RAISE EXCEPTION USING ERRCODE = 'DD012', COLUMN = argument,
       MESSAGE = format('the topic''s default region "%s" is not a prefix of this home (%s)', default_region, array_to_string(own, ', ')),

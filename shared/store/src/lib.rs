@@ -40,7 +40,7 @@ pub use model::segments::SegmentInfo;
 pub use model::topics::{DeleteOutcome, ForgotAll, PutOutcome, PutTopic, TopicSpec, TopicTag, TopicsError};
 pub use postgres::{
     Access, CLIENT_VERSION, ConnectError, Hello, HomeProblem, MigrateError, Migrated, PgTarget, Plan, SCHEMA_VERSION, ask_home, check_home,
-    connect_once, create_database, create_default_topic, migrate, plan_migration, raise_epoch, separate_roles,
+    connect_once, create_database, create_default_topic, migrate, plan_migration, raise_epoch, separate_roles, uses_separate_roles,
 };
 pub use tiers::hot::{HotFigures, HotHealth, HotKind, HotSettings, HotTier};
 pub use tiers::local::{LocalHealth, LocalTier};

@@ -2,7 +2,7 @@
 //! its size, so that a file that was cut off is noticed.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 
 use dedup_core::{Digest, FOREVER_MS, Key72};
@@ -34,6 +34,9 @@ pub struct Header {
     /// The same of groups that were forgotten by themselves, by topic.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub groups: BTreeMap<String, BTreeMap<String, i64>>,
+    /// The pinned topics, whose keys are stored without a region prefix.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub pinned: BTreeSet<String>,
 }
 
 /// The last line.

@@ -101,7 +101,8 @@ impl Asker {
         }
         let is_of_the_line = problem.pointer.as_deref() == Some("/key") && !(self.own_prefix && problem.code == "unknown-region");
         if is_of_the_line {
-            return Ok(Ok(Fate::Bad(Bad::Refused(why.into()))));
+            let hint = if self.own_prefix { "" } else { "; pass --region to add a prefix to every line" };
+            return Ok(Ok(Fate::Bad(Bad::Refused((why + hint).into()))));
         }
         Err(Stop::Refused(anyhow::anyhow!("the service refused an item: {why}")))
     }

@@ -21,13 +21,19 @@ pub struct KeyRule {
     /// Bytes that the service may put in front of a key without a region.
     default_prefix_bytes: usize,
     pointer: Option<Pointer>,
+    legacy_keys: bool,
 }
 
 impl KeyRule {
     /// Keys get `<region>:` in front; with a pointer they are a value inside the line, otherwise the whole line. `default_region`: the topic's.
     pub fn new(region: Option<&str>, default_region: Option<&str>, pointer: Option<Pointer>) -> Self {
         let default_prefix_bytes = default_region.map_or(0, |region| region.len() + 1);
-        Self { prefix: region.map(|region| format!("{region}:")).unwrap_or_default(), default_prefix_bytes, pointer }
+        Self { prefix: region.map(|region| format!("{region}:")).unwrap_or_default(), default_prefix_bytes, pointer, legacy_keys: false }
+    }
+
+    /// For topics migrated from release 21d8ba1, whose filter sent a line such as `Note:` unchanged.
+    pub fn with_legacy_keys(self, legacy_keys: bool) -> Self {
+        Self { legacy_keys, ..self }
     }
 
     /// Appends the key of a line (its bytes without the line's end) to `keys`; answers how many bytes it has.
@@ -42,6 +48,14 @@ impl KeyRule {
     }
 
     fn append_text(&self, text: &[u8], keys: &mut String) {
+        if self.legacy_keys
+            && self.prefix.is_empty()
+            && let Ok(text) = std::str::from_utf8(text)
+            && text.len() + self.default_prefix_bytes <= KEY_BYTES_MAX
+            && can_be_a_key(text)
+        {
+            return keys.push_str(text);
+        }
         let (prefix, rest) = if self.prefix.is_empty() { own_prefix(text) } else { (self.prefix.as_str(), text) };
         let most = KEY_BYTES_MAX - prefix.len() - if prefix.is_empty() { self.default_prefix_bytes } else { 0 };
         keys.push_str(prefix);

@@ -8,15 +8,9 @@ use super::patience::{Patience, failure};
 use super::screen::Screen;
 use super::stop::Stop;
 
-/// Makes sure that the topic exists, and answers its default region. `window`: what it is made with where it is missing; an existing topic
+/// Makes sure that the topic exists, and returns its policy. `window`: what it is made with where it is missing; an existing topic
 /// keeps its own.
-pub async fn ensure(
-    client: &Client,
-    topic: &str,
-    window: Option<Window>,
-    retry: Duration,
-    screen: &Screen,
-) -> Result<Option<String>, Stop> {
+pub async fn ensure(client: &Client, topic: &str, window: Option<Window>, retry: Duration, screen: &Screen) -> Result<TopicPolicy, Stop> {
     let mut patience = Patience::new(screen, retry);
     loop {
         let error = match ensure_once(client, topic, window, screen).await {
@@ -30,18 +24,18 @@ pub async fn ensure(
     }
 }
 
-async fn ensure_once(client: &Client, topic: &str, window: Option<Window>, screen: &Screen) -> Result<Result<Option<String>, Stop>, Error> {
+async fn ensure_once(client: &Client, topic: &str, window: Option<Window>, screen: &Screen) -> Result<Result<TopicPolicy, Stop>, Error> {
     match (client.get_topic(topic).await, window) {
         (Ok(view), Some(window)) if view.policy.window_ms != Some(window) => {
             screen.say(&format!("topic {topic} exists; its own window counts, not --window"));
-            Ok(Ok(view.policy.default_region))
+            Ok(Ok(view.policy))
         }
-        (Ok(view), _) => Ok(Ok(view.policy.default_region)),
+        (Ok(view), _) => Ok(Ok(view.policy)),
         (Err(error), Some(window)) if error.code() == Some("topic-not-found") => {
             let put = client.put_topic(topic, &TopicPolicy { window_ms: Some(window), ..TopicPolicy::default() }).await?;
             let pending = if put.is_everywhere() { "" } else { " (not yet in all regions)" };
             screen.say(&format!("topic {topic} made{pending}"));
-            Ok(Ok(None))
+            Ok(Ok(TopicPolicy::default()))
         }
         (Err(error), None) if error.code() == Some("topic-not-found") => {
             Ok(Err(Stop::Fatal(anyhow::anyhow!("there is no topic {topic}; --window (for instance 7d) would make it"))))

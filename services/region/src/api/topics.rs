@@ -213,6 +213,7 @@ fn shape(policy: &TopicPolicy, homes: Vec<(String, i64)>) -> TopicBody {
         lease_max_ms: policy.lease_max_ms,
         keep_key: policy.keep_key.as_str(),
         default_region: policy.default_region.clone(),
+        legacy_keys: policy.policies.legacy_keys.then_some(true),
         pinned_region: policy.policies.pinned_region.clone(),
         keep_results_ms: policy.keep_results_ms,
         keys: policy.policies.keys.as_str(),

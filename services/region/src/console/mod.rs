@@ -53,11 +53,11 @@ impl Console {
 
 /// The console's own route table.
 pub fn routes(c: &mut ServiceConfig) {
+    c.route("/", web::get().to(async || layout::see_other("/console")));
     let mut at = |path: &str, routes: Vec<actix_web::Route>| {
         let resource = routes.into_iter().fold(web::resource(path), actix_web::Resource::route);
         c.service(resource.default_service(web::to(refused::other_method)));
     };
-    at("/", vec![web::get().to(async || layout::see_other("/console"))]);
     at("/console", vec![web::get().to(overview::page)]);
     at("/console/", vec![web::get().to(async || layout::see_other("/console"))]);
     at("/console/live", vec![web::get().to(overview::live)]);

@@ -75,6 +75,9 @@ pub struct TopicBody {
     pub consistency: &'static str,
     /// Version in each home; 0: none yet.
     pub homes: BTreeMap<String, i64>,
+    /// True if the topic was migrated from release 21d8ba1: a key with an unknown prefix also gets the `default_region`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub legacy_keys: Option<bool>,
     /// The region that stores every key, if the topic is pinned.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pinned_region: Option<String>,

@@ -6,6 +6,7 @@ use tokio_postgres::{Client, Transaction};
 
 use super::connect::{ConnectError, PgTarget, connect_once};
 use super::functions::{self, SCHEMA_VERSION, functions_digest};
+use super::preflight::obstacle;
 use super::roles::Access;
 use super::tables;
 
@@ -38,9 +39,9 @@ pub enum MigrateError {
     /// The home has no secret yet and none was given.
     #[error("the home is new and no secret was given: set DEDUP_SECRET to 64 hexadecimal digits (the same in all homes)")]
     NoSecret,
-    /// A schema named `dedup` holds an application's objects.
-    #[error("the database has a schema \"dedup\" with objects that dedup did not create; rename that schema or use another database")]
-    ForeignSchema,
+    /// An application's database cannot hold a home. The text includes the remedy.
+    #[error("{0}")]
+    Unsuitable(&'static str),
     /// The switch to separate roles is not prepared.
     #[error(
         "separate roles need the roles dedup_service, dedup_janitor and dedup_app, and a login that owns schema dedup and is a member \
@@ -153,7 +154,10 @@ pub async fn migrate(target: &PgTarget, home: &HomeSpec, secret: Option<&Secret>
         return Err(MigrateError::NoSecret);
     }
     let access = match plan.tables {
-        Tables::Missing if access == Access::OwnerOnly && schema_has_objects(&client).await? => return Err(MigrateError::ForeignSchema),
+        Tables::Missing if access == Access::OwnerOnly => match obstacle(&client).await? {
+            Some(obstacle) => return Err(MigrateError::Unsuitable(obstacle)),
+            None => access,
+        },
         Tables::Missing => access,
         Tables::FirstRelease => Access::SeparateRoles,
         Tables::Present(access) => {
@@ -186,6 +190,15 @@ pub async fn migrate(target: &PgTarget, home: &HomeSpec, secret: Option<&Secret>
     Ok(Migrated { applied, new_home: plan.new_home })
 }
 
+/// Returns whether the database has a home with [`Access::SeparateRoles`].
+///
+/// # Errors
+/// No connection, or a statement that fails.
+pub async fn uses_separate_roles(target: &PgTarget) -> Result<bool, MigrateError> {
+    let tables = inspect_tables(&connect_once(target).await?).await?;
+    Ok(matches!(tables, Tables::FirstRelease | Tables::Present(Access::SeparateRoles)))
+}
+
 /// Switches an up-to-date home from [`Access::OwnerOnly`] to [`Access::SeparateRoles`] in one transaction.
 ///
 /// # Errors
@@ -216,13 +229,6 @@ async fn connect_exclusively(target: &PgTarget) -> Result<Client, MigrateError> 
     client.batch_execute("SELECT pg_advisory_lock(1684366453, 2) /* dedup: one migration at a time */").await?;
     client.batch_execute("SET lock_timeout = '250ms' /* dedup: migrate */").await?;
     Ok(client)
-}
-
-async fn schema_has_objects(client: &Client) -> Result<bool, tokio_postgres::Error> {
-    // A failed migration of an earlier release may have left its empty history table.
-    let sql = "SELECT EXISTS (SELECT FROM pg_class WHERE relnamespace = to_regnamespace('dedup') AND relname !~ '^schema_history')
-        OR EXISTS (SELECT FROM pg_proc WHERE pronamespace = to_regnamespace('dedup')) /* dedup: plan */";
-    Ok(client.query_one(sql, &[]).await?.get(0))
 }
 
 /// Runs `work` in one transaction, and retries after a lock timeout.

@@ -45,10 +45,10 @@ impl Topics {
             if let Some(old) = live.filter(|_| !empty.is_empty()) {
                 return self.put_emptied(old, row.policy, empty, deadline).await;
             }
-            let settled = match put.if_match {
-                Some(_) => self.settle_at_decider(&row, live, deadline).await?,
-                None => self.settle(&row, deadline).await?,
-            };
+            // Two partitioned regions must not pin the same new topic to different homes.
+            let needs_decider = put.if_match.is_some() || (live.is_none() && spec.policies.pinned_region.is_some());
+            let settled =
+                if needs_decider { self.settle_at_decider(&row, live, deadline).await? } else { self.settle(&row, deadline).await? };
             if settled {
                 let homes = applied(self.offer_all(&row, deadline).await, &row);
                 return Ok(PutOutcome { tag: tag(&row), policy: row.policy, homes });

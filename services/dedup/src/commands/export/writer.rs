@@ -63,6 +63,7 @@ impl<W: Write> Writer<W> {
                         exported_at_ms: at_ms,
                         generations: topics.iter().map(|topic| (topic.name.clone(), topic.generation)).collect(),
                         groups: topics.iter().filter(|t| !t.groups.is_empty()).map(|t| (t.name.clone(), t.groups.clone())).collect(),
+                        pinned: topics.iter().filter(|t| t.policies.pinned_region.is_some()).map(|t| t.name.clone()).collect(),
                     };
                     self.topics = topics.iter().map(|topic| (topic.id, topic.name.clone())).collect();
                     self.scopes.renew(topics).map_err(io::Error::other)?;

@@ -139,8 +139,27 @@ fn ends(input: &mut Bytes) -> anyhow::Result<(Header, End)> {
     Ok((header, serde_json::from_str(last).context(cut_off)?))
 }
 
+/// A pinned topic stores `order-1` where another stores `eu:order-1`, so keys imported across that difference would look new.
+fn check_pins(header: &Header, scopes: &Scopes) -> anyhow::Result<()> {
+    for topic in header.generations.keys().filter_map(|name| scopes.topic(name).ok()) {
+        let name = &topic.name;
+        match (header.pinned.contains(name), topic.policies.pinned_region.is_some()) {
+            (true, false) => {
+                bail!("topic {name} is pinned in the export but not here; recreate it with a pinned_region. Nothing was imported")
+            }
+            (false, true) => bail!(
+                "topic {name} is pinned here but not in the export; recreate it with the source's settings \
+                 (under `dedup start`, set DEDUP_PIN_NEW_TOPICS=false first). Nothing was imported"
+            ),
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
 /// Whether the digests in the file mean anything here.
 pub fn check(header: &Header, end: &End, warm: bool, secret_id: [u8; 8], scopes: &Scopes) -> anyhow::Result<()> {
+    check_pins(header, scopes)?;
     if end.digests + end.short_digests + end.entities == 0 {
         return Ok(());
     }

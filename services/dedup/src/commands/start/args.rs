@@ -42,13 +42,25 @@ pub struct StartArgs {
 impl StartArgs {
     /// Returns the absolute path of the data directory.
     pub(super) fn data_dir(&self) -> anyhow::Result<PathBuf> {
-        let path = match &self.data_dir {
-            Some(path) => path.clone(),
-            // Instances that share a database each need a directory for their logs.
-            None if self.postgres.is_some() => default_data_dir()?.join(format!("instance.{}", self.listen.port())),
-            None => default_data_dir()?,
-        };
+        let path = self.data_dir.clone().map_or_else(|| self.implicit_data_dir(), Ok)?;
         std::path::absolute(path).context("--data-dir")
+    }
+
+    fn implicit_data_dir(&self) -> anyhow::Result<PathBuf> {
+        let local = default_data_dir()?;
+        // Instances that share a database each need a directory for their logs.
+        let external = local.join(format!("instance.{}", self.listen.port()));
+        if self.postgres.is_some() {
+            return Ok(external);
+        }
+        // A forgotten URL must not put a different database behind the same address.
+        ensure!(
+            !external.exists(),
+            "port {} was last used with --postgres; pass --postgres again, or delete {} (logs only) to use a local database",
+            self.listen.port(),
+            external.display()
+        );
+        Ok(local)
     }
 
     /// Checks the list of regions, which may come from the data directory, against the other options.

@@ -44,6 +44,9 @@ pub async fn run(args: StartArgs) -> anyhow::Result<ExitCode> {
 async fn serve(plan: &mut Plan, started: Instant) -> anyhow::Result<()> {
     let Plan { dir, manifest, regions } = plan;
     dir.save(manifest)?;
+    for postgres in regions.iter().flat_map(|region| &region.postgres) {
+        postgres.cluster.remove_stale_lock()?;
+    }
     try_join_all(regions.iter_mut().map(|region| region.start_stores(manifest))).await?;
     schema::prepare(&regions[0].settings.config).await?;
     if !manifest.initialized {

@@ -52,7 +52,11 @@ impl Plan {
             let local_redis = if redis.is_some() { None } else { local_redis()? };
             let redis_login = redis.clone().or_else(|| local_redis.as_ref().map(LocalRedis::login));
             let settings = Settings::new(home, &homes, listen_address(args.listen, offset)?, redis_login.as_ref())?;
-            check_port(settings.config.process.listen)?;
+            check_port(settings.config.process.listen, "--listen")?;
+            if let Some(admin) = settings.config.process.admin_listen {
+                ensure!(homes.len() == 1, "several regions cannot share DEDUP_ADMIN_LISTEN; unset it");
+                check_port(admin, "DEDUP_ADMIN_LISTEN")?;
+            }
             regions.push(Region {
                 dir,
                 settings,
@@ -128,8 +132,8 @@ fn listen_address(first: SocketAddr, offset: u16) -> anyhow::Result<SocketAddr> 
     Ok(SocketAddr::new(first.ip(), port))
 }
 
-fn check_port(address: SocketAddr) -> anyhow::Result<()> {
-    TcpListener::bind(address).map(drop).map_err(|error| anyhow!("cannot listen on {address}: {error}; pass another address to --listen"))
+fn check_port(address: SocketAddr, setting: &str) -> anyhow::Result<()> {
+    TcpListener::bind(address).map(drop).map_err(|error| anyhow!("cannot listen on {address}: {error}; free the port, or change {setting}"))
 }
 
 /// Redis is only a cache, so its absence must not prevent a start.

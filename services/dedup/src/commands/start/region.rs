@@ -80,16 +80,15 @@ impl Region {
     pub async fn start_services(&mut self) -> anyhow::Result<()> {
         let client = Client::of_this_machine(&healthcheck::url(&self.settings.config)?)?;
         let is_ready = async |_| client.readyz().await.is_ok_and(|readiness| reaches_all_homes(&readiness));
-        self.services.start(self.child("serve")?, is_ready).await?;
-        Ok(self.services.start(self.child("janitor")?, async |_| true).await?)
+        self.services.start(self.child("serve"), is_ready).await?;
+        Ok(self.services.start(self.child("janitor"), async |_| true).await?)
     }
 
-    fn child(&self, command: &str) -> anyhow::Result<ChildSpec> {
-        let program = std::env::current_exe().context("cannot find this executable")?;
-        let mut child = ChildSpec::new(format!("`dedup {command}`"), program, Log(self.dir.join(format!("{command}.log"))));
+    fn child(&self, command: &str) -> ChildSpec {
+        let mut child = ChildSpec::of_this_program(format!("`dedup {command}`"), Log(self.dir.join(format!("{command}.log"))));
         child.args = vec![command.into(), "--config".into(), self.dir.join(CONFIG_FILE).into()];
         child.env.clone_from(&self.settings.env);
-        Ok(child)
+        child
     }
 }
 

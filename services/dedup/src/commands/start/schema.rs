@@ -4,21 +4,27 @@ use anyhow::{Context, anyhow, ensure};
 use dedup_core::{KeyRouting, Secret};
 use dedup_runtime::Config;
 use dedup_runtime::config::HomeConfig;
-use dedup_store::{Access, MigrateError, ask_home, chain, create_default_topic, home_secret, migrate};
+use dedup_store::{Access, MigrateError, ask_home, chain, create_default_topic, home_secret, migrate, uses_separate_roles};
 use futures_util::future::try_join_all;
 
 use super::urls::PostgresLogin;
 use crate::commands::{config, fresh};
 use crate::output::note;
 
-/// Checks that the database of `--postgres` is reachable and belongs to no other region.
+/// Checks that the database of `--postgres` is reachable and belongs to no other deployment.
 pub async fn check_existing_database(config: &Config, login: &PostgresLogin) -> anyhow::Result<()> {
     let home = &config.homes[0];
-    let stored = ask_home(&config::target(home)?).await.map_err(|error| {
+    let target = config::target(home)?;
+    let stored = ask_home(&target).await.map_err(|error| {
         anyhow!("--postgres ({}): {}; check the URL and the server (a remote server needs TLS)", home.postgres, chain(&error))
     })?;
     if let Some(stored) = stored {
         ensure!(stored.name == home.name, "the database belongs to region {0}; pass --regions {0}, or use another database", stored.name);
+        // It may be one home of several, and an instance that does not know the others would misroute their keys.
+        ensure!(
+            !uses_separate_roles(&target).await?,
+            "the database uses separate roles; run `dedup migrate`, `dedup serve` and `dedup janitor` with its configuration file"
+        );
     }
     if login.user == "dedup" {
         note(
@@ -33,7 +39,7 @@ pub async fn check_existing_database(config: &Config, login: &PostgresLogin) -> 
 pub async fn prepare(config: &Config) -> anyhow::Result<()> {
     let (first, others) = config.homes.split_first().expect("a configuration has a home");
     let routing = if others.is_empty() { KeyRouting::Pinned(&first.name) } else { KeyRouting::Default(&first.name) };
-    let failed = |home: &HomeConfig| format!("cannot set up schema dedup ({}; the login must own the database)", home.postgres);
+    let failed = |home: &HomeConfig| format!("cannot set up schema dedup ({})", home.postgres);
     let secret = migrate_first(first, config::secret(config)).await.with_context(|| failed(first))?;
     try_join_all(config.homes.iter().map(async |home| {
         let target = config::target(home)?;
@@ -50,7 +56,7 @@ pub async fn prepare(config: &Config) -> anyhow::Result<()> {
 async fn migrate_first(home: &HomeConfig, configured: Option<Secret>) -> anyhow::Result<Secret> {
     let (target, spec) = (config::target(home)?, config::spec(home));
     let apply = async |secret: Option<&Secret>| migrate(&target, &spec, secret, Access::OwnerOnly).await;
-    match apply(configured.as_ref()).await {
+    let migrated = match apply(configured.as_ref()).await {
         Err(MigrateError::NoSecret) => match apply(Some(&Secret::new(fresh::bytes()?))).await {
             // Another instance may have created the home meanwhile, with its own secret.
             Err(error) => apply(None).await.map_err(|_| error),
@@ -58,5 +64,8 @@ async fn migrate_first(home: &HomeConfig, configured: Option<Secret>) -> anyhow:
         },
         migrated => migrated,
     }?;
+    if migrated.new_home {
+        note("created a new, empty key store");
+    }
     home_secret(&target).await?.context("the login cannot read the home's secret")
 }
