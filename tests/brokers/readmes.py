@@ -1,8 +1,8 @@
 """Runs the commands in the examples' READMEs and checks their output.
 
-The consumers use a temporary `dedup start`. The saga uses a running demo.
+Each example gets a temporary `dedup start`.
 
-readmes.py --demo FILE rabbitmq nats kafka saga
+readmes.py rabbitmq nats kafka saga
 """
 
 from __future__ import annotations
@@ -68,13 +68,12 @@ def follow(example: str, replacements: dict[str, str]) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--demo", type=Path, required=True)
     parser.add_argument("examples", nargs="+", choices=BROKERS)
     args = parser.parse_args()
     for example in args.examples:
         with ExitStack() as running:
             urls = {ADDRESSES[broker]: running.enter_context(getattr(servers, broker)()) for broker in BROKERS[example]}
-            service = {"/tmp/dedup-demo.json": str(args.demo.absolute())} if example == "saga" else running.enter_context(dedup_start())
+            service = running.enter_context(dedup_start())
             follow(example, urls | service)
 
 

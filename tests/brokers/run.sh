@@ -95,7 +95,5 @@ case $* in
 *) skip 'the saga example needs RabbitMQ and NATS' ;;
 esac
 
-# The READMEs assume a plain demo.
 stop "$regions" INT || :
-start_demo "$ready" --no-traffic --instances 1
-within 600 "$python" tests/brokers/readmes.py --demo "$ready" "$@"
+within 600 "$python" tests/brokers/readmes.py "$@"

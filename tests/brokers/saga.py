@@ -44,6 +44,8 @@ class Saga:
             with psycopg.connect(home) as admin:
                 admin.execute("DROP SCHEMA IF EXISTS shop CASCADE")
                 admin.execute((EXAMPLES / "saga" / "tables.sql").read_text())
+                for objects in ("SCHEMA", "ALL TABLES IN SCHEMA", "ALL SEQUENCES IN SCHEMA"):
+                    admin.execute(f"GRANT ALL ON {objects} shop TO dedup_caller")
         with psycopg.connect(self.homes["eu"]) as eu, psycopg.connect(self.homes["us"]) as us:
             eu.execute("INSERT INTO shop.stock VALUES ('chair', 0)")
             us.execute("INSERT INTO shop.accounts SELECT 'c' || n, 0 FROM generate_series(0, %s) n", (CUSTOMERS - 1,))

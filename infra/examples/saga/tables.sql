@@ -8,6 +8,3 @@ CREATE TABLE shop.accounts (name text PRIMARY KEY, balance int NOT NULL);
 CREATE TABLE shop.ledger (order_id text NOT NULL, account text NOT NULL, amount int NOT NULL);
 -- Both.
 CREATE TABLE shop.outbox (n bigserial PRIMARY KEY, service text NOT NULL, body jsonb NOT NULL);
-GRANT USAGE ON SCHEMA shop TO dedup_caller;
-GRANT ALL ON ALL TABLES IN SCHEMA shop TO dedup_caller;
-GRANT ALL ON ALL SEQUENCES IN SCHEMA shop TO dedup_caller;
