@@ -11,8 +11,9 @@ SLOW_SUITES := rust-slow openapi clients console brokers package install compose
 help: ## Show this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-13s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
+# setpriv stops the service if make itself is killed.
 run: debug ## Start three persistent regions on ports 8080 to 8082; ARGS="--data-dir DIR"
-	exec target/debug/dedup start --regions eu,us,ap $(ARGS)
+	exec setpriv --pdeathsig KILL target/debug/dedup start --regions eu,us,ap $(ARGS)
 
 demo: setup debug ## Run three temporary regions with sample traffic; ARGS="--seconds 0"
 	@mkdir -p target/demo && ln -sf ../debug/dedup target/demo/dedup
@@ -96,7 +97,7 @@ tools-%:
 
 # Do not add -p to a debug build: it changes the feature set and recompiles dependencies.
 debug: setup-run
-	cargo build --locked
+	cargo build --locked --bin dedup
 
 debug-workspace: setup
 	cargo build --locked --workspace

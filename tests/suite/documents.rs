@@ -5,15 +5,13 @@ use std::fmt::Write;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use dedup_testbed::wait_until;
-use serde_json::Value;
-
 use crate::harness::{dedup_bin, run};
+use crate::start::Sandbox;
 
 /// Lines of a page; the README is a tour and shorter.
 const PAGE_LINES: usize = 300;
 const README_LINES: usize = 200;
-/// Pages whose examples are run, in this order, against one demo.
+/// Pages whose examples are run, in this order, against one `dedup start`.
 const WITH_EXAMPLES: [&str; 9] = [
     "README.md",
     "docs/claims.md",
@@ -192,20 +190,13 @@ fn a_wildcard_stands_for_anything() {
     assert!(!matches("ab", "abc") && !matches("a-b", "a…c") && !matches("b", "a…"));
 }
 
-/// Every shell block of the tour and of the guides is run against a demo, page by page, and what is printed is what the block behind it says.
+/// Every shell block of the tour and of the guides is run against `dedup start`, page by page, and what is printed is what the block behind it says.
 /// Seen to fail with another verdict in the README, with a field renamed in `docs/claims.md`, and with a call that does not exist.
 #[test]
 fn examples_say_what_the_pages_say() {
     run(async {
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("dedup-demo.json");
-        let mut demo = tokio::process::Command::new(dedup_bin());
-        demo.args(["demo", "--no-traffic", "--instances", "1", "--ready-file"]).arg(&file).kill_on_drop(true);
-        let mut demo = demo.stdout(std::process::Stdio::null()).spawn().unwrap();
-        wait_until("the demo is ready", Duration::from_secs(60), || async {
-            std::fs::read_to_string(&file).ok().and_then(|text| serde_json::from_str::<Value>(&text).ok()).map(drop).ok_or_else(String::new)
-        })
-        .await;
+        let sandbox = Sandbox::new();
+        let running = sandbox.start(&["--regions", "eu,us,ap"]).await;
         // One shell for all pages, as a reader has one: what a page sets, the next one finds.
         let mut script = String::from("set -u\n");
         let mut expected = Vec::new();
@@ -222,16 +213,15 @@ fn examples_say_what_the_pages_say() {
                 expected.push((mark, block.text.clone(), said));
             }
         }
-        let script = script
-            .replace("/tmp/", &format!("{}/", folder.path().display()))
-            .replace("target/demo/dedup", &dedup_bin().display().to_string());
-        let output = tokio::time::timeout(
-            Duration::from_secs(120),
-            tokio::process::Command::new("bash").arg("-c").arg(&script).env("PGPASSWORD", "").kill_on_drop(true).output(),
-        )
-        .await
-        .expect("the examples end")
-        .unwrap();
+        script = script.replace("/tmp/", &sandbox.path("").display().to_string());
+        script = script.replace("target/debug/dedup", &dedup_bin().display().to_string());
+        for offset in 0..3 {
+            script = script.replace(&format!("localhost:{}", 8080 + offset), &format!("localhost:{}", sandbox.port + offset));
+        }
+        let mut shell = tokio::process::Command::new("bash");
+        shell.arg("-c").arg(&script).current_dir(root()).kill_on_drop(true);
+        shell.env("DEDUP_DATA_DIR", sandbox.path("data")).env("DEDUP_URL", sandbox.url(0));
+        let output = tokio::time::timeout(Duration::from_secs(120), shell.output()).await.expect("the examples end").unwrap();
         let (out, err) = (String::from_utf8_lossy(&output.stdout).into_owned(), String::from_utf8_lossy(&output.stderr).into_owned());
         let mut wrong = Vec::new();
         for (mark, text, said) in &expected {
@@ -250,7 +240,7 @@ fn examples_say_what_the_pages_say() {
             }
         }
         assert!(expected.len() > 10 && wrong.is_empty(), "{}\n{err}", wrong.join("\n\n"));
-        demo.kill().await.unwrap();
+        running.stop().await;
     });
 }
 

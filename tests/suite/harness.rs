@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::sync::{OnceLock, PoisonError, RwLock};
 use std::time::Duration;
 
-use dedup_testbed::{Options, Pooling, Testbed};
+use dedup_testbed::{Deadline, Options, Pooling, Testbed};
 use serde_json::json;
 use tokio::process::Command;
 use tokio::runtime::Runtime;
@@ -46,6 +46,7 @@ pub fn measure(test: impl AsyncFn()) {
 
 /// One runtime for all tests: the servers they share must outlive each of them.
 fn block_on<T>(test: impl Future<Output = T>) -> T {
+    let _deadline = Deadline::start();
     crate::pace::watch();
     static RUNTIME: OnceLock<Runtime> = OnceLock::new();
     RUNTIME.get_or_init(|| Runtime::new().unwrap()).block_on(test)
@@ -60,7 +61,7 @@ pub fn dedup_bin() -> PathBuf {
     path.pop();
     path.pop();
     path.push("dedup");
-    assert!(path.exists(), "{} is missing: build it with `cargo build -p dedup`, or run `make test`", path.display());
+    assert!(path.exists(), "{} is missing: build it with `cargo build`, or run `make test`", path.display());
     path
 }
 
@@ -182,4 +183,21 @@ impl Clocked {
     pub fn url(&self, n: usize) -> String {
         self.testbed.region("eu").instances[n].url()
     }
+}
+
+/// Runs a command that must succeed, and returns its standard output.
+pub async fn stdout_of(command: &mut Command) -> String {
+    let output = command.output().await.unwrap();
+    let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
+    assert!(output.status.success(), "{:?}: {stdout}{}", command.as_std().get_args(), String::from_utf8_lossy(&output.stderr));
+    stdout
+}
+
+/// Runs a command that must fail with one line of error containing all of `phrases`, and returns that line.
+pub async fn error_of(command: &mut Command, phrases: &[&str]) -> String {
+    let output = tokio::time::timeout(Duration::from_secs(90), command.output()).await.expect("the command exits").unwrap();
+    let error = String::from_utf8(output.stderr).unwrap();
+    assert_eq!((output.status.code(), error.lines().count()), (Some(1), 1), "{error}");
+    assert!(phrases.iter().all(|phrase| error.contains(phrase)), "expected {phrases:?} in: {error}");
+    error
 }

@@ -66,7 +66,7 @@ fn an_instance_that_takes_no_questions_is_not_healthy() {
         assert_eq!(of_file(config, &["--live"]).0, 0, "it lives until it ends");
         instance.kill9().await;
         assert_eq!(of_file(config, &["--live"]).0, 1);
-        assert_eq!(healthcheck(&[]).0, 2, "somebody has to be asked");
+        assert_eq!(of_file(config, &["--url", &instance.url()]).0, 2, "--config and --url exclude each other");
         testbed.stop().await.unwrap();
     });
 }

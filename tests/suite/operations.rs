@@ -290,7 +290,7 @@ fn the_demo_starts_three_regions_and_leaves_nothing() {
         })
         .await;
         let regions = ready["regions"].as_array().unwrap();
-        // The README takes the first address in the file for the region `eu`.
+        // Scripts take the first address in the file for the region `eu`.
         let text = std::fs::read_to_string(&file).unwrap();
         let first = text.split("\"").find(|word| word.starts_with("http://")).unwrap();
         assert_eq!(regions[0]["instances"][0]["url"], first);

@@ -29,10 +29,14 @@ pub struct Proxy {
 impl Proxy {
     /// In front of `upstream`, asking `service`; with more options.
     pub async fn start(service: &str, upstream: &str, topic: &str, more: &[&str]) -> Self {
+        Self::start_without_region(service, upstream, topic, &[&["--region", "eu"], more].concat()).await
+    }
+
+    pub async fn start_without_region(service: &str, upstream: &str, topic: &str, more: &[&str]) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("ready.json");
         let mut command = Command::new(dedup_bin());
-        command.args(["proxy", "--url", service, "--upstream", upstream, "--topic", topic, "--region", "eu", "--drain-ms", "0"]);
+        command.args(["proxy", "--url", service, "--upstream", upstream, "--topic", topic, "--drain-ms", "0"]);
         command.args(["--listen", "127.0.0.1:0", "--admin-listen", "127.0.0.1:0", "--ready-file"]).arg(&file).args(more);
         let process = command.kill_on_drop(true).spawn().unwrap();
         let ready = wait_until("the proxy listens", Duration::from_secs(20), || async {

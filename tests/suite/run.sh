@@ -7,11 +7,14 @@ cd "$(dirname "$0")/../.."
 . tests/support/lib.sh
 
 case ${1:-} in
-quick) shift && set -- --skip slow_ "$@" ;;
+quick)
+    shift && set -- --skip slow_ "$@"
+    # These tests mostly wait for servers, so two cores can run four at a time.
+    export RUST_TEST_THREADS="${RUST_TEST_THREADS:-4}"
+    ;;
 slow) shift && set -- slow_ "$@" ;;
 *) fail "usage: $0 quick|slow [ARGUMENT...]" ;;
 esac
 
-# The black-box tests run target/debug/dedup, which `cargo test` alone does not update.
-cargo build --locked --workspace
+# With --workspace, this also builds target/debug/dedup, which the black-box tests run.
 cargo test --locked --workspace --no-fail-fast -- "$@"

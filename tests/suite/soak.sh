@@ -9,6 +9,7 @@ cd "$(dirname "$0")/../.."
 [ $# -gt 0 ] || set -- --minutes 60
 "${DEDUP_CHAOS_BIN:-target/debug/dedup-chaos}" "$@"
 
+export DEDUP_TEST_SECONDS=43200
 DEDUP_FUZZ_REQUESTS=50000 DEDUP_SERIES_KEYS=1000000 \
     cargo test --locked --workspace --test suite -- --nocapture fuzz:: no_caller_makes_series
 DEDUP_FUZZ_CONFIGS=300000 cargo test --locked --workspace --test fuzz

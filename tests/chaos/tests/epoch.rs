@@ -19,6 +19,7 @@ async fn post(url: &str, path: &str, body: Value) -> (u16, Value) {
 /// get the very fence of the lost claim; with it its fence is above, and the token of the lost claim ends nothing.
 #[test]
 fn a_raised_epoch_lifts_fences_after_a_restore() {
+    let _deadline = dedup_testbed::Deadline::start();
     tokio::runtime::Runtime::new().unwrap().block_on(async {
         let bin = std::env::current_exe().unwrap().parent().unwrap().parent().unwrap().join("dedup");
         let mut options = Options::new(bin.clone());

@@ -20,13 +20,14 @@ fn dedup_bin() -> PathBuf {
         return bin.into();
     }
     let path = std::env::current_exe().unwrap().parent().unwrap().parent().unwrap().join("dedup");
-    assert!(path.exists(), "{} is missing: build it with `cargo build -p dedup`, or run `make test`", path.display());
+    assert!(path.exists(), "{} is missing: build it with `cargo build`, or run `make test`", path.display());
     path
 }
 
 fn smoke(name: &str, seed: u64, sabotage: Option<&str>) -> Report {
     tokio::runtime::Runtime::new().unwrap().block_on(async {
         let _one = ONE.lock().await;
+        let _deadline = dedup_testbed::Deadline::start();
         let plan = Plan {
             fault: fault(name).unwrap(),
             seed,

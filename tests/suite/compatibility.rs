@@ -1,0 +1,53 @@
+//! The data and the public names of every release in `tests/compatibility/releases` still work.
+
+mod data;
+mod interface;
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use dedup_testbed::Postgres;
+use serde_json::Value;
+
+use crate::documents::root;
+
+/// The fixture directory of one release.
+#[derive(Debug)]
+struct Release(PathBuf);
+
+impl Release {
+    fn all() -> Vec<Self> {
+        let entries = std::fs::read_dir(root().join("tests/compatibility/releases")).unwrap();
+        let releases: Vec<Self> = entries.map(|entry| Self(entry.unwrap().path())).collect();
+        assert!(releases.len() >= 2);
+        releases
+    }
+
+    fn text(&self, file: &str) -> String {
+        let text = std::fs::read_to_string(self.0.join(file)).unwrap();
+        assert!(!text.is_empty(), "{self:?}: {file}");
+        text
+    }
+
+    fn json(&self, file: &str) -> Value {
+        serde_json::from_str(&self.text(file)).unwrap()
+    }
+}
+
+/// Lists the columns, indexes, functions and role privileges of a home. Segment numbers and the owner are omitted.
+pub async fn describe_schema(postgres: &Postgres) -> BTreeSet<String> {
+    let sql = r"
+        WITH relations AS (SELECT * FROM pg_class WHERE relnamespace = 'dedup'::regnamespace),
+        functions AS (SELECT * FROM pg_proc WHERE pronamespace = 'dedup'::regnamespace),
+        roles (role) AS (VALUES ('public'), ('dedup_service'), ('dedup_janitor'), ('dedup_app')),
+        facts (fact) AS (
+            SELECT concat_ws(' ', relname, attname, atttypid::regtype, attnotnull, pg_get_userbyid(relowner) = 'dedup_janitor')
+              FROM relations r JOIN pg_attribute ON attrelid = r.oid AND attnum > 0 AND NOT attisdropped
+            UNION SELECT concat_ws(' ', relname, role, privilege)
+              FROM relations, roles, unnest('{SELECT,INSERT,UPDATE,DELETE,TRUNCATE}'::text[]) privilege
+             WHERE relkind IN ('r', 'p', 'v') AND has_table_privilege(role, oid, privilege)
+            UNION SELECT concat_ws(' ', oid::regprocedure, role, has_function_privilege(role, oid, 'EXECUTE'))
+              FROM functions, roles)
+        SELECT regexp_replace(fact, '_s\d+', '_sN') FROM facts";
+    postgres.connect("postgres").await.query(sql, &[]).await.unwrap().iter().map(|row| row.get(0)).collect()
+}
