@@ -25,7 +25,7 @@ enum Change {
     /// It is deleted, if no records or entities of it live.
     Delete,
     /// It gets another policy, if no entities of it are in these states.
-    Put(TopicPolicy, BTreeSet<String>),
+    Put(Box<TopicPolicy>, BTreeSet<String>),
 }
 
 impl Topics {
@@ -55,7 +55,7 @@ impl Topics {
         if self.refresh().await.contains(&false) {
             return Err(AWAY.into());
         }
-        let (row, homes) = self.change(old.clone(), Change::Put(policy, states), deadline).await?;
+        let (row, homes) = self.change(old.clone(), Change::Put(Box::new(policy), states), deadline).await?;
         Ok(PutOutcome { tag: tag(&row), policy: row.policy, homes })
     }
 
@@ -126,7 +126,7 @@ impl Topics {
                 if !homes.is_empty() {
                     return Err(TopicsError::EntitiesIn { homes });
                 }
-                (policy, false)
+                (*policy, false)
             }
         };
         // Later than that the others might be open again before the one that decides stops taking it.
