@@ -271,7 +271,7 @@ fn keys_that_both_granted_are_listed_once() {
 
 /// Whoever is killed while a journal is on its way, and wherever the line breaks: each grant arrives, and each conflict is listed once.
 #[test]
-fn a_journal_arrives_over_kills_and_cuts() {
+fn slow_a_journal_arrives_over_kills_and_cuts() {
     run(async {
         let cut = Cut::start().await;
         let (here, t) = (cut.url(0), &cut.topic);

@@ -305,7 +305,7 @@ fn topics_are_checked_when_set() {
 /// does not come gets a problem. The next caller is served.
 /// Seen to fail without the time limit of a head, and without that of a body.
 #[test]
-fn broken_http_is_refused_and_harms_nobody() {
+fn slow_broken_http_is_refused_and_harms_nobody() {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     run(async {
         let url = url("eu", 0).await;

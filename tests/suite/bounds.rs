@@ -19,7 +19,7 @@ fn bulk(n: usize) -> i64 {
 /// An instance starts beside a long forget log: it answers at once, and believes no cached value until it has read the log.
 /// Seen to fail with a log that is read in one go before the home is up (6 million entries: down for good).
 #[test]
-fn a_long_forget_log_keeps_no_instance_out() {
+fn slow_a_long_forget_log_keeps_no_instance_out() {
     alone(async {
         let testbed = Testbed::start(options(&["eu"], 2)).await.unwrap();
         let eu = testbed.region("eu");
@@ -59,7 +59,7 @@ fn a_long_forget_log_keeps_no_instance_out() {
 /// A segment becomes an archive with very many tombstones, and the log, the audit and the jobs are trimmed, while claims go on.
 /// Seen to fail with a publishing that moves the tombstones while claims wait (300,000 of them: 2.7 s).
 #[test]
-fn many_tombstones_and_old_rows_make_nobody_wait() {
+fn slow_many_tombstones_and_old_rows_make_nobody_wait() {
     measure(async || {
         let mut cold = Cold::start("warm_ms = 0\nforgets_keep_ms = 3600000\naudit_keep_ms = 3600000\n").await;
         let url = cold.url();
@@ -108,7 +108,7 @@ fn many_tombstones_and_old_rows_make_nobody_wait() {
 /// A topic is deleted beside very many bounds of how long others are in use: one indexed look, and no claim of another topic waits. The janitor removes them.
 /// Seen to fail with a look that removes what is past while claims wait (2 million rows: 3.2 s).
 #[test]
-fn many_bounds_of_use_make_nobody_wait() {
+fn slow_many_bounds_of_use_make_nobody_wait() {
     measure(async || {
         let cold = Cold::start("warm_ms = 86400000\n").await;
         let url = cold.url();

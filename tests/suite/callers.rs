@@ -159,7 +159,7 @@ fn without_callers_no_web_page_gets_in() {
 /// A missing or wrong password of the home is said at the start, with the variable it belongs into, and is not in the log itself.
 /// Seen to fail with the driver's error left out (`no connection to Postgres`).
 #[test]
-fn a_wrong_password_is_named_at_the_start() {
+fn slow_a_wrong_password_is_named_at_the_start() {
     run(async {
         let testbed = shared().await;
         let text = std::fs::read_to_string(testbed.region("eu").instances[0].config_path()).unwrap();

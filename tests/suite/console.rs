@@ -425,7 +425,7 @@ fn used(pid: u32) -> u64 {
 
 /// With a hundred topics in three homes the overview comes at once and is small, and fifty people who look at it cost what one does.
 #[test]
-fn fifty_visitors_and_a_hundred_topics_are_cheap() {
+fn slow_fifty_visitors_and_a_hundred_topics_are_cheap() {
     measure(async || {
         let testbed = Testbed::start(options(&["eu", "us", "ap"], 1)).await.unwrap();
         let instance = &testbed.region("eu").instances[0];

@@ -43,7 +43,7 @@ pub async fn hurt_nobody(url: &str, topic: &str, before: Duration, during: Durat
 /// 2,000 connections that say nothing and 200 bodies that drip: honest callers do not notice, and the service is rid of them by itself.
 /// Seen to fail with a handler that waits for a body on the thread that serves all others.
 #[test]
-fn silent_sockets_hurt_nobody() {
+fn slow_silent_sockets_hurt_nobody() {
     measure(async || {
         let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();
         let instance = &testbed.region("eu").instances[0];
@@ -115,7 +115,7 @@ async fn all_there(url: &str, callers: usize) {
 /// do not notice, and a completion reaches every caller within a second.
 /// Seen to fail with callers that each look for themselves.
 #[test]
-fn two_thousand_waiting_callers_cost_a_few_statements() {
+fn slow_two_thousand_waiting_callers_cost_a_few_statements() {
     measure(async || {
         const CALLERS: usize = 2000;
         let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();
@@ -157,7 +157,7 @@ fn two_thousand_waiting_callers_cost_a_few_statements() {
 /// for that key, other keys do not notice much, and a completion reaches each with its next question. (`DEDUP_CROWD` callers, 500.)
 /// Seen to fail without the rest between two looks at a key in progress.
 #[test]
-fn polling_callers_hurt_nobody() {
+fn slow_polling_callers_hurt_nobody() {
     measure(async || {
         let crowd = std::env::var("DEDUP_CROWD").map_or(500, |n| n.parse::<usize>().unwrap());
         let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();

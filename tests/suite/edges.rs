@@ -29,7 +29,7 @@ fn request(path: &str, body: &str) -> String {
 /// the connections are closed after a while.
 /// Seen to fail without a bound (the answers took 420 MiB), and without an end of connections that take nothing.
 #[test]
-fn callers_that_read_nothing_are_bounded_and_cut_off() {
+fn slow_callers_that_read_nothing_are_bounded_and_cut_off() {
     measure(async || {
         let mut small = options(&["eu"], 1);
         small.extra_tables.push_str("[limits]\nunsent_bytes = 16777216\nstalled_ms = 5000\n");
@@ -90,7 +90,7 @@ fn callers_that_read_nothing_are_bounded_and_cut_off() {
 /// A caller that sends request after request on one connection and reads no answer is answered no further than some buffers hold, and cut off.
 /// Seen to fail with connections that may stall for ever.
 #[test]
-fn a_connection_is_not_answered_far_ahead() {
+fn slow_a_connection_is_not_answered_far_ahead() {
     measure(async || {
         let mut short = options(&["eu"], 1);
         short.extra_tables.push_str("[limits]\nstalled_ms = 3000\n");
@@ -148,7 +148,7 @@ async fn impatient(url: &str, path: &str, callers: usize, patience: Duration, ti
 /// Lists that nobody waits for any more do not delay those who wait: 16 callers that give up after 0.1 s, over 30,000 open claims.
 /// Seen to fail with a list made for each who asked: the next page took 5 s.
 #[test]
-fn lists_are_not_made_for_callers_that_have_left() {
+fn slow_lists_are_not_made_for_callers_that_have_left() {
     measure(async || {
         let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();
         let url = testbed.region("eu").instances[0].url();
@@ -181,7 +181,7 @@ fn lists_are_not_made_for_callers_that_have_left() {
 /// Topics cost series when they are asked about, and not before; scrapers that give up cost one collection between them.
 /// Seen to fail with series for every topic there is (20 MiB a scrape), and with a collection for each who asked (1.9 GB held).
 #[test]
-fn a_thousand_topics_and_scrapers_that_give_up() {
+fn slow_a_thousand_topics_and_scrapers_that_give_up() {
     measure(async || {
         let mut many = options(&["eu"], 1);
         many.extra_tables.push_str("[telemetry]\ntopics_max = 1000\n");

@@ -195,7 +195,7 @@ fn a_home_that_changes_under_the_service_is_noticed() {
 /// What is moved here is the noted time, which is the same.
 /// Seen to fail with confirmations of which the later one stays, here by the same test.
 #[test]
-fn a_clock_set_back_takes_no_home_down_for_as_long() {
+fn slow_a_clock_set_back_takes_no_home_down_for_as_long() {
     run(async {
         let mut options = options(&["eu"], 1);
         options.standbys = 1;
@@ -239,7 +239,7 @@ fn a_clock_set_back_takes_no_home_down_for_as_long() {
 /// it runs and by the doctor; one by which they cannot is used.
 /// Seen to fail with a setting that is not looked at.
 #[test]
-fn quorums_that_can_split_are_refused() {
+fn slow_quorums_that_can_split_are_refused() {
     run(async {
         let mut options = options(&["eu"], 1);
         options.standbys = 3;

@@ -307,7 +307,7 @@ fn a_thousand_groups_can_be_forgotten_singly() {
 /// takes, who asks meanwhile comes back, and other topics notice nothing.
 /// Seen to fail with a forgetting that needs a moment without callers (`pending` for as long as they go on).
 #[test]
-fn steady_sql_callers_postpone_no_forgetting() {
+fn slow_steady_sql_callers_postpone_no_forgetting() {
     measure(async || {
         let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();
         let url = testbed.region("eu").instances[0].url();

@@ -114,7 +114,7 @@ fn a_forget_does_not_need_redis() {
 /// killed one is named after 10 s and held against nobody.
 /// Seen to fail with an answer that calls a region without a live instance `done`.
 #[test]
-fn killed_instances_are_pending_until_they_are_back() {
+fn slow_killed_instances_are_pending_until_they_are_back() {
     alone(async {
         let testbed = Testbed::start(options(&["eu", "us"], 2)).await.unwrap();
         let (eu, us) = (testbed.region("eu"), testbed.region("us"));
@@ -316,7 +316,7 @@ fn a_log_that_lost_its_end_is_read_anew() {
 /// What an instance tells the home of its reading costs nothing when nothing happens: a row written every few seconds.
 /// Seen to fail with a report at each pulse, and with none after the first.
 #[test]
-fn reading_the_log_is_reported_rarely() {
+fn slow_reading_the_log_is_reported_rarely() {
     run(async {
         // (Its own: each forget of another test would be reported at once.)
         let testbed = Testbed::start(options(&["eu", "us"], 2)).await.unwrap();

@@ -115,7 +115,7 @@ fn p6_a_failover_of_redis_costs_time_and_no_verdict() {
 /// P6 with a Redis Cluster: slots move to other servers while callers ask, one of the primaries dies, and verdicts are the same; keys of all slots are found
 /// again, in one batch. Its figures are those of all primaries.
 #[test]
-fn p6_a_cluster_that_moves_slots_and_loses_a_server_costs_time_and_no_verdict() {
+fn slow_p6_a_cluster_that_moves_slots_and_loses_a_server_costs_time_and_no_verdict() {
     run(async {
         let testbed = started(RedisKind::Cluster).await;
         let region = testbed.region("eu");

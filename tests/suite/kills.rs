@@ -70,7 +70,7 @@ async fn worker(
 /// to another request, and repeating a request settles every unknown: each key ends with exactly one owner.
 /// Seen to fail with `synchronous_commit = off` (firsts given twice).
 #[test]
-fn p3_p4_kills_at_random_moments_lose_nothing_and_give_nothing_twice() {
+fn slow_p3_p4_kills_at_random_moments_lose_nothing_and_give_nothing_twice() {
     run(async {
         let testbed = Testbed::start(options(&["eu"], 2)).await.unwrap();
         let region = testbed.region("eu");

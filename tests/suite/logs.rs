@@ -46,7 +46,7 @@ async fn stop(mut child: Child, what: &str) {
 /// the stop, whether the disk is full, the reader gone, or asleep. Seen to fail with lines written by whoever logs: no start, or an abort at the
 /// first line; with a reader asleep no answer at all, health included.
 #[test]
-fn a_log_that_nobody_takes_hurts_nobody() {
+fn slow_a_log_that_nobody_takes_hurts_nobody() {
     measure(async || {
         for (what, log) in [("full", Log::Full), ("gone", Log::Gone), ("asleep", Log::Asleep)] {
             let (child, dir) = start("serve", &log).await;

@@ -14,7 +14,7 @@ use crate::pace::waited;
 /// one commit a key; and an idle service answers a single claim at once (there is no timer to wait for).
 /// Seen to fail with a batcher that sends each question in a call of its own.
 #[test]
-fn group_commit_shares_commits_when_busy_and_waits_for_nothing_when_idle() {
+fn slow_group_commit_shares_commits_when_busy_and_waits_for_nothing_when_idle() {
     measure(async || {
         let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();
         let url = testbed.region("eu").instances[0].url();

@@ -34,7 +34,7 @@ async fn storm(urls: &[String], topic: &str, keys: std::ops::Range<usize>, calle
 /// P1, case G1: 200 callers over two instances of one region and one of another on one cold key, 1,000 keys: exactly one `first` each.
 /// Seen to fail without the unique index.
 #[test]
-fn p1_case_g1_one_first_per_key_over_instances_and_regions() {
+fn slow_p1_case_g1_one_first_per_key_over_instances_and_regions() {
     run(async {
         let urls = [url("eu", 0).await, url("eu", 1).await, url("us", 0).await];
         let t = topic(&urls[0], "g1").await;

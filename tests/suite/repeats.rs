@@ -86,7 +86,7 @@ async fn claim(consumer: Consumer, client: &Client, topic: &str, key: &str, effe
 /// No message is lost or done twice over a line that cuts a fifth of all calls before they arrive and a fifth of all replies.
 /// Seen to fail with the two broken consumers below it, each time it runs, and with a client that repeats itself by new request ids.
 #[test]
-fn lost_requests_and_replies_lose_no_message() {
+fn slow_lost_requests_and_replies_lose_no_message() {
     run(async {
         let proxy = Proxy::start(shared().await.region("eu").instances[0].port()).await.unwrap();
         let client = Client::new(&format!("http://127.0.0.1:{}", proxy.port())).unwrap();

@@ -144,7 +144,7 @@ fn twice(firsts: &HashMap<Uuid, usize>) -> usize {
 /// where nothing is reserved in the next segment meanwhile, the very same load sees keys given twice.
 /// Seen to fail with claims that do not take the lock (half of the keys twice).
 #[test]
-fn p1_rotation_under_load_never_gives_a_key_twice_and_what_it_waits_for_is_why() {
+fn slow_p1_rotation_under_load_never_gives_a_key_twice_and_what_it_waits_for_is_why() {
     run(async {
         let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();
         let url = testbed.region("eu").instances[0].url();
@@ -192,7 +192,7 @@ async fn bearable(url: &str, topic: &str) -> Duration {
 /// Ordinary SQL callers (check, work, commit) postpone no rotation, however many there are, and nobody waits for one.
 /// Seen to fail with a rotation that needs a moment without callers (in 40 s none of 95 attempts).
 #[test]
-fn steady_sql_callers_postpone_no_rotation() {
+fn slow_steady_sql_callers_postpone_no_rotation() {
     measure(async || {
         let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();
         let url = testbed.region("eu").instances[0].url();
@@ -253,7 +253,7 @@ fn steady_sql_callers_postpone_no_rotation() {
 /// Seen to fail with a rotation that queues without looking for such a transaction first, and with one that also waits for good (claims end
 /// as unknown).
 #[test]
-fn a_long_transaction_postpones_rotation_and_delays_nobody() {
+fn slow_a_long_transaction_postpones_rotation_and_delays_nobody() {
     measure(async || {
         let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();
         let url = testbed.region("eu").instances[0].url();

@@ -22,7 +22,7 @@ pub async fn hold(tx: &tokio_postgres::Transaction<'_>, topic: &str, key: &str) 
 /// and the held one is `key-busy` at its deadline, never `in_progress` (P2).
 /// Seen to fail without the function's own lock_timeout (everything waits), and with held keys left in the common lane.
 #[test]
-fn a_held_key_costs_only_itself() {
+fn slow_a_held_key_costs_only_itself() {
     alone(async {
         let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();
         let url = testbed.region("eu").instances[0].url();
@@ -117,7 +117,7 @@ fn rows_are_narrow() {
 /// than pairs.
 /// Seen to fail with a plain join in place of the lateral probe and without the function's plan settings.
 #[test]
-fn look_ups_are_one_probe_per_pair() {
+fn slow_look_ups_are_one_probe_per_pair() {
     run(async {
         let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();
         let url = testbed.region("eu").instances[0].url();

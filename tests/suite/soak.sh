@@ -11,7 +11,7 @@ cd "$(dirname "$0")/../.."
 
 export DEDUP_TEST_SECONDS=43200
 DEDUP_FUZZ_REQUESTS=50000 DEDUP_SERIES_KEYS=1000000 \
-    cargo test --locked --workspace --test suite -- --nocapture fuzz:: no_caller_makes_series
+    cargo test --locked --workspace --test suite -- --nocapture fuzz:: slow_no_caller_makes_series
 DEDUP_FUZZ_CONFIGS=300000 cargo test --locked --workspace --test fuzz
 DEDUP_DAYS=365 DEDUP_KEYS_A_DAY=20000 DEDUP_KILLS=300 \
     cargo test --locked --workspace --test suite -- --nocapture cold::month cold::faults::p3 cold::faults::slow_p3

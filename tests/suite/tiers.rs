@@ -313,7 +313,7 @@ fn redis_is_asked_while_it_finds_something() {
 /// anew until it takes them again; all of that, and an outage, without anybody asking anything. A full memory alone is no such reason. Verdicts are the same.
 /// Seen to fail with a breaker that only look-ups open and close: read-only it counted as up, and after an outage it stayed down until somebody asked.
 #[test]
-fn a_redis_that_takes_no_writes_is_left_and_found_again() {
+fn slow_a_redis_that_takes_no_writes_is_left_and_found_again() {
     run(async {
         let testbed = Testbed::start(options(&["eu"], 2)).await.unwrap();
         let redis = testbed.region("eu").redis.as_ref().unwrap();

@@ -194,7 +194,7 @@ fn a_topic_is_deleted_only_when_its_windows_have_passed() {
 /// Where it was deleted, nobody was granted anything. Claims of other topics go on meanwhile, and those of this one are only held up.
 /// Seen to fail with homes that are asked for claims and then go on granting.
 #[test]
-fn p1_no_claim_is_overlooked_by_a_delete() {
+fn slow_p1_no_claim_is_overlooked_by_a_delete() {
     run(async {
         let mut options = options(&["eu", "us"], 1);
         options.proxies = true;

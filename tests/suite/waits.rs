@@ -62,7 +62,7 @@ fn raising_the_epoch_waits_for_nobody() {
 /// served again as soon as the service's own deadline has passed, and absurd numbers are only long.
 /// Seen to fail with looks that last as long as the header says (everybody else is refused for the minute).
 #[test]
-fn a_callers_deadline_takes_the_home_from_nobody() {
+fn slow_a_callers_deadline_takes_the_home_from_nobody() {
     run(async {
         let mut options = options(&["eu"], 1);
         options.proxies = true;
@@ -103,7 +103,7 @@ fn a_callers_deadline_takes_the_home_from_nobody() {
 /// What operators ask may wait for somebody's transaction, a second each; claims of other keys notice nothing.
 /// Seen to fail with operators' calls on the lines of questions (claims waited two seconds).
 #[test]
-fn operators_calls_make_no_claim_wait() {
+fn slow_operators_calls_make_no_claim_wait() {
     measure(async || {
         let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();
         let eu = testbed.region("eu");
@@ -137,7 +137,7 @@ fn operators_calls_make_no_claim_wait() {
 /// the segment are granted meanwhile.
 /// Seen to fail with a sweep in one statement, which holds the texts it has removed while it waits for the caller.
 #[test]
-fn a_sweep_beside_an_open_transaction_holds_nothing() {
+fn slow_a_sweep_beside_an_open_transaction_holds_nothing() {
     measure(async || {
         let mut cold = Cold::start("warm_ms = 0\n").await;
         let url = cold.url();
@@ -181,7 +181,7 @@ fn a_sweep_beside_an_open_transaction_holds_nothing() {
 /// A step of the janitor takes longer than a caller may be idle in a transaction, and it rests as long: its own transaction survives that.
 /// Seen to fail with the time-out of all other connections (the archive is begun anew again and again).
 #[test]
-fn a_janitor_that_rests_is_not_ended() {
+fn slow_a_janitor_that_rests_is_not_ended() {
     run(async {
         let mut cold = Cold::start("warm_ms = 0\n").await;
         let url = cold.url();

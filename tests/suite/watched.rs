@@ -12,7 +12,7 @@ use crate::harness::{options, run};
 /// again, and it works.
 /// Seen to fail with tasks that nobody watches: the process stays up, ready, and hears of no forget.
 #[test]
-fn a_task_that_panics_ends_the_process() {
+fn slow_a_task_that_panics_ends_the_process() {
     run(async {
         for task in ["decide", "finish", "feed", "filters", "topics", "figures", "hot-look-up"] {
             let file = std::env::temp_dir().join(format!("dedup-panic-{}-{task}", std::process::id()));

@@ -60,37 +60,37 @@ fn passes(name: &str, seed: u64) {
 
 /// P1 to P6: instances are killed under load.
 #[test]
-fn p1_p3_p4_instances_are_killed() {
+fn slow_p1_p3_p4_instances_are_killed() {
     passes("service-kill", 1);
 }
 
 /// P3 and P4: Postgres is killed under load.
 #[test]
-fn p3_p4_postgres_is_killed() {
+fn slow_p3_p4_postgres_is_killed() {
     passes("pg-kill", 2);
 }
 
 /// P4, case M1: replies to commits are lost, commits are dropped; the same request ids settle all of it.
 #[test]
-fn p4_case_m1_lost_replies_are_settled() {
+fn slow_p4_case_m1_lost_replies_are_settled() {
     passes("ack-eater", 3);
 }
 
 /// P3: a failover to a synchronous standby loses nothing that was acknowledged.
 #[test]
-fn p3_a_failover_loses_nothing() {
+fn slow_p3_a_failover_loses_nothing() {
     passes("failover", 4);
 }
 
 /// P1 with segments that rotate all the time beside long transactions.
 #[test]
-fn p1_rotation_beside_long_transactions() {
+fn slow_p1_rotation_beside_long_transactions() {
     passes("rotation-long", 5);
 }
 
 /// The rig bites: a home whose fences go down is noticed.
 #[test]
-fn a_broken_home_is_noticed() {
+fn slow_a_broken_home_is_noticed() {
     let report = smoke("none", 6, Some("fence-not-raised"));
     assert!(report.outcome.bad_keys > 0 && report.outcome.by_invariant.contains_key("I4"), "{}", report.complaint());
     assert!(report.outcome.shown.as_deref().is_some_and(|s| s.contains("seed 6")), "{}", report.complaint());
@@ -106,6 +106,6 @@ fn no_ordinary_build_can_be_broken() {
 /// P3: a wait for the standbys that somebody cancels is nobody's word, however often it is asked for again.
 /// Seen to fail with a service that only took the warned call itself for unknown: repeating it acknowledged a claim that the failover lost.
 #[test]
-fn p3_a_cancelled_wait_is_no_word() {
+fn slow_p3_a_cancelled_wait_is_no_word() {
     passes("cancel-sync", 12);
 }

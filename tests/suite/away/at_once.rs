@@ -108,7 +108,7 @@ fn a_region_decides_at_once_and_tells_the_home_after() {
 
 /// A key is forgotten wherever it is known, though its grant is on its way home just then, and though another region is asked to forget it. Each is `first` once more, and once.
 #[test]
-fn what_is_forgotten_is_forgotten_where_it_was_decided() {
+fn slow_what_is_forgotten_is_forgotten_where_it_was_decided() {
     run(async {
         let cut = Cut::with("eventual").await;
         let (here, other, there, t) = (cut.url(0), cut.url(1), cut.us().instances[0].url(), &cut.topic);
@@ -204,7 +204,7 @@ fn a_forget_that_never_reached_the_home_takes_nothing_from_it() {
 
 /// A topic is set to another `consistency` while its journal is open: whatever was granted stays granted in the region that did, arrives, and is in conflict with nothing.
 #[test]
-fn the_setting_may_change_while_the_journal_is_open() {
+fn slow_the_setting_may_change_while_the_journal_is_open() {
     run(async {
         let cut = Cut::with("eventual").await;
         let (here, other, there, t) = (cut.url(0), cut.url(1), cut.us().instances[0].url(), &cut.topic);

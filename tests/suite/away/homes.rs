@@ -43,7 +43,7 @@ async fn decided(url: &str, topic: &str, key: &str, decided_in: &str) -> Reply {
 /// Of two homes in a region each stands in for the other while that is away, and the first one for homes of other regions. Keys of both are exact as long as their home is there,
 /// whatever the topic says.
 #[test]
-fn two_homes_of_a_region_stand_in_for_each_other() {
+fn slow_two_homes_of_a_region_stand_in_for_each_other() {
     run(async {
         let mut options = options(&["eu", "eu2", "us"], 1);
         options.proxies = true;
@@ -84,7 +84,7 @@ fn two_homes_of_a_region_stand_in_for_each_other() {
 /// The home that decided is another server from the middle of its journal's way on: a standby was promoted. All grants arrive, those that the key's home gave, too, are listed once, and the
 /// region remembers what it decided.
 #[test]
-fn a_journal_moves_on_with_its_home() {
+fn slow_a_journal_moves_on_with_its_home() {
     const KEYS: usize = 12_000;
     run(async {
         let mut options = options(&["eu", "us"], 2);

@@ -189,13 +189,13 @@ impl Model {
 
 /// Two homes are asked at random while one stands in for the other now and then, claims end in all ways, and pages of the journal are sent twice.
 #[test]
-fn each_pair_of_grants_that_met_is_listed_once() {
+fn slow_each_pair_of_grants_that_met_is_listed_once() {
     run(at_random("available"));
 }
 
 /// The same where one always decides without the other.
 #[test]
-fn each_pair_is_listed_once_where_both_decide_at_once() {
+fn slow_each_pair_is_listed_once_where_both_decide_at_once() {
     run(at_random("eventual"));
 }
 

@@ -196,7 +196,7 @@ fn what_a_job_forgot_does_not_come_home() {
 /// Where a lapsed claim keeps everybody out, whoever was let in beside it is told of: its work may have been done twice.
 /// Seen to fail where a lapsed lease was always an end.
 #[test]
-fn a_claim_in_doubt_and_a_grant_beside_it_are_a_conflict() {
+fn slow_a_claim_in_doubt_and_a_grant_beside_it_are_a_conflict() {
     run(async {
         let cut = Cut::start().await;
         let here = cut.url(0);

@@ -14,7 +14,7 @@ use crate::harness::run;
 /// visibly, and its archive is looked into instead. Mended, it is used again.
 /// Seen to fail with filters whose body sum is not looked at, whose id and place are not, and whose home and secret are not: three builds.
 #[test]
-fn p7_a_damaged_filter_is_not_used_and_changes_no_verdict() {
+fn slow_p7_a_damaged_filter_is_not_used_and_changes_no_verdict() {
     run(async {
         let mut cold = Cold::start("warm_ms = 86400000\n").await;
         let url = cold.url();
@@ -107,7 +107,7 @@ fn p7_a_damaged_filter_is_not_used_and_changes_no_verdict() {
 /// others; never `first`, never `duplicate`.
 /// Seen to fail with blocks whose sum is not looked at, and with a block that cannot be read taken for one without the key (`first`, both).
 #[test]
-fn p7_a_damaged_archive_is_no_verdict_for_its_keys_alone() {
+fn slow_p7_a_damaged_archive_is_no_verdict_for_its_keys_alone() {
     run(async {
         let mut cold = Cold::start("warm_ms = 86400000\n").await;
         let url = cold.url();

@@ -250,7 +250,7 @@ fn digests(text: &str) -> (BTreeSet<String>, usize) {
 /// janitor wants the tables away, and a key was forgotten; then it reads on, and nothing is missing or new. Then again and again while segments of
 /// a second rotate, are archived, merged and dropped. Seen to fail with an export at READ COMMITTED.
 #[test]
-fn an_export_is_one_moment() {
+fn slow_an_export_is_one_moment() {
     run(async {
         const KEYS: usize = 90_000;
         let mut cold = Cold::start(WARM).await;

@@ -16,7 +16,7 @@ use crate::pace::waited;
 /// Seen to fail with frozen segments that are not looked into, with blocks that are committed before their archive (left over), and with a
 /// janitor that does not take up what it had built before it died (never done).
 #[test]
-fn p3_a_janitor_killed_at_every_point_forgets_nothing_and_leaves_nothing() {
+fn slow_p3_a_janitor_killed_at_every_point_forgets_nothing_and_leaves_nothing() {
     run(async {
         const WINDOW_DAYS: usize = 12;
         let mut cold = Cold::start("warm_ms = 86400000\ndrop_margin_ms = 0\n").await;
@@ -99,7 +99,7 @@ fn p3_a_janitor_killed_at_every_point_forgets_nothing_and_leaves_nothing() {
 /// archive and removal wait for them, and are done when they have gone.
 /// Seen to fail with a rotation that waits for the writer, and with a detach that is not concurrent and waits for the reader.
 #[test]
-fn long_readers_and_writers_delay_the_janitor_and_nobody_else() {
+fn slow_long_readers_and_writers_delay_the_janitor_and_nobody_else() {
     measure(async || {
         let mut cold = Cold::start("warm_ms = 86400000\n").await;
         let url = cold.url();
@@ -194,7 +194,7 @@ fn without_a_janitor_claims_go_on_and_two_are_as_good_as_one() {
 /// steps in the moment in which the janitor's connection breaks (a failover), and while no janitor runs.
 /// Seen to fail with a janitor that tells the step and goes on, and with one that knows of a step within one connection only.
 #[test]
-fn a_clock_that_steps_stops_the_janitor() {
+fn slow_a_clock_that_steps_stops_the_janitor() {
     run(async {
         for way in ["beside it", "with its connection", "without it"] {
             let mut cold = Cold::start("warm_ms = 0\n").await;

@@ -82,7 +82,7 @@ fn imported_keys_are_remembered() {
 /// is in nobody's way; keys that somebody's transaction holds are waited for and cost no other key; repeating changes nothing; topics
 /// count as used. Seen to fail with a load that looks into the open segment alone, and with one that leaves in its way what is past its time.
 #[test]
-fn rows_are_loaded_beside_claims() {
+fn slow_rows_are_loaded_beside_claims() {
     run(async {
         let mut cold = Cold::start("warm_ms = 86400000\n").await;
         let url = cold.url();

@@ -38,7 +38,7 @@ async fn in_shell(cold: &Cold, script: &str, args: &[&str]) -> Output {
 /// Seen to fail with an input that is opened twice (a pipe lost what the first look had read, a named pipe hung), with a mark that stayed in the
 /// first key, and with a file that grew while it was read (the half line at its end became a key).
 #[test]
-fn each_kind_of_input_is_read_once_and_counted() {
+fn slow_each_kind_of_input_is_read_once_and_counted() {
     run(async {
         let cold = Cold::start("").await;
         let url = cold.url();

@@ -31,7 +31,7 @@ async fn rows(cold: &Cold) -> BTreeMap<String, i64> {
 /// Seen to fail with windows' ends rounded down in the archive, with ends in it that are not looked at, and with its tombstones that are not;
 /// and, for the rows, with an audit that is kept.
 #[test]
-fn a_month_of_days_agrees_with_an_oracle() {
+fn slow_a_month_of_days_agrees_with_an_oracle() {
     run(async {
         // `make soak` takes a year with more keys.
         let (days, keys_a_day) = (number("DEDUP_DAYS", 31), number("DEDUP_KEYS_A_DAY", 600));

@@ -123,7 +123,7 @@ async fn load(cold: &Cold, topic: &str, filters: Vec<Filter>, salt: u64, seconds
 /// instances say where to look (so that what they have not heard of is left out) the very same load sees keys given twice.
 /// Seen to fail with a home that looks into no archive as soon as a filter was used.
 #[test]
-fn p1_an_outdated_set_of_filters_never_gives_a_key_twice_and_the_skip_rule_is_why() {
+fn slow_p1_an_outdated_set_of_filters_never_gives_a_key_twice_and_the_skip_rule_is_why() {
     run(async {
         let cold = Cold::start(HASTY).await;
         let t = topic(&cold.url(), "skip").await;
@@ -202,7 +202,7 @@ fn p1_no_filter_is_made_of_a_segment_that_somebody_still_writes_to() {
 /// they go; each key is first once, and every repeat is a duplicate.
 /// Seen to fail with that same home.
 #[test]
-fn p1_p7_keys_are_first_once_while_segments_become_archives() {
+fn slow_p1_p7_keys_are_first_once_while_segments_become_archives() {
     run(async {
         let cold = Cold::start(HASTY).await;
         let t = topic(&cold.url(), "moving").await;

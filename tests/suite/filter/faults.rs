@@ -36,7 +36,7 @@ fn a_resumed_run_prints_what_an_uninterrupted_one_would_have() {
 /// Attacks the service and its store: killed (−9) and restarted again and again under a run, the output is right to the byte.
 /// Seen to fail with fresh request ids for repeated questions, and with only whole calls repeated but not single items.
 #[test]
-fn a_service_that_dies_and_comes_back_changes_nothing() {
+fn slow_a_service_that_dies_and_comes_back_changes_nothing() {
     run(async {
         let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();
         let region = testbed.region("eu");

@@ -24,7 +24,7 @@ async fn in_shell(url: &str, topic: &str, script: &str) -> Ended {
 /// Seen to fail with the mark in the key (the second run printed the line again; with `--key` it was no JSON), with a closed output that took all,
 /// and with the last of two members.
 #[test]
-fn every_input_is_read_and_no_output_is_lost() {
+fn slow_every_input_is_read_and_no_output_is_lost() {
     run(async {
         let url = url("eu", 0).await;
         let t = topic("marked");

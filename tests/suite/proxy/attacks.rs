@@ -179,7 +179,7 @@ fn who_waits_for_100_continue_gets_it() {
 /// Clients that send their bodies slowly keep nobody else out.
 /// Seen to fail with places taken before the body had come.
 #[test]
-fn slow_bodies_take_no_places() {
+fn trickling_bodies_take_no_places() {
     run(async {
         let service = url("eu", 0).await;
         let (t, backend) = (topic(&service, "proxy-slow").await, Backend::start().await);

@@ -78,7 +78,7 @@ fn long_work_keeps_its_key() {
 /// Without the service nothing is carried out, or, where that is wished, everything, and each answer says so.
 /// Seen to fail with a proxy that waits for a silent service as long for each request as for the first.
 #[test]
-fn without_the_service_it_refuses_or_says_that_it_passes() {
+fn slow_without_the_service_it_refuses_or_says_that_it_passes() {
     alone(async {
         let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();
         let (instance, backend) = (&testbed.region("eu").instances[0], Backend::start().await);
@@ -109,7 +109,7 @@ fn without_the_service_it_refuses_or_says_that_it_passes() {
 /// The service dies while the backend works: its answer is told as one that is not recorded, and recorded later. If the proxy is killed before that, nobody
 /// knows, and with `on_lapse: hold` nobody does it again.
 #[test]
-fn an_answer_outlives_the_service_but_not_the_proxy() {
+fn slow_an_answer_outlives_the_service_but_not_the_proxy() {
     run(async {
         let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();
         let (instance, backend) = (&testbed.region("eu").instances[0], Backend::start().await);

@@ -9,7 +9,7 @@ use crate::harness::{run, shared, url};
 /// transactions the same crashes lose messages, so the example sees the difference.
 /// Seen to fail with a check that leaves no row (effects doubled).
 #[test]
-fn the_ledger_example_is_exactly_once_and_two_transactions_are_not() {
+fn slow_the_ledger_example_is_exactly_once_and_two_transactions_are_not() {
     run(async {
         let testbed = shared().await;
         let t = topic(&url("eu", 0).await, "ledger").await;

@@ -71,7 +71,7 @@ async fn policies(url: &str) {
 /// `dedup demo --incident` starts Prometheus with the rules; when the clients of one region retry heavily, the alert for that region fires,
 /// and for no other. Then every query of every panel, variable, annotation and recording rule gives data, and no rule is in trouble.
 #[test]
-fn the_incident_fires_and_every_query_has_data() {
+fn slow_the_incident_fires_and_every_query_has_data() {
     run(async {
         let file = std::env::temp_dir().join(format!("dedup-incident-{}.json", std::process::id()));
         let mut demo = tokio::process::Command::new(dedup_bin())

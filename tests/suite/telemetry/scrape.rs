@@ -130,7 +130,7 @@ fn the_scrape_is_what_the_operators_page_says() {
 /// Seen to fail with counters made for a topic before it is known to exist;
 /// and, for the memory, with an in-process tier without a bound.
 #[test]
-fn no_caller_makes_series() {
+fn slow_no_caller_makes_series() {
     measure(async || {
         let mut few = options(&["eu"], 1);
         // The in-process tier is full soon, and grows no more.
