@@ -58,7 +58,7 @@ async fn doctor(testbed: &Testbed) -> String {
 /// P6 behind sentinels: the primary dies and stays away, the instances find its successor by themselves, verdicts are the same all the while. What a
 /// successor has that is no longer true (it never heard of a forget) resurrects nothing.
 #[test]
-fn p6_a_failover_of_redis_costs_time_and_no_verdict() {
+fn slow_p6_a_failover_of_redis_costs_time_and_no_verdict() {
     run(async {
         let testbed = started(RedisKind::Sentinels).await;
         let region = testbed.region("eu");

@@ -15,6 +15,7 @@ mod cold;
 mod compatibility;
 mod console;
 mod crowds;
+mod demo;
 mod documents;
 mod edge;
 mod edges;

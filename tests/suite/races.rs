@@ -45,7 +45,7 @@ fn slow_p1_case_g1_one_first_per_key_over_instances_and_regions() {
 /// The same without any Redis.
 /// Seen to fail without the unique index.
 #[test]
-fn p1_case_g1_one_first_per_key_without_redis() {
+fn slow_p1_case_g1_one_first_per_key_without_redis() {
     run(async {
         let mut options = options(&["eu", "us"], 2);
         options.redis = false;

@@ -15,7 +15,7 @@ fn runs(program: &str, args: &[&str]) {
 /// The configuration and the rules are what Prometheus takes; each alert fires when it should and not when it should not.
 /// Seen to fail with a jump that is not compared with its own past.
 #[test]
-fn the_rules_pass_their_own_tests() {
+fn slow_the_rules_pass_their_own_tests() {
     runs("promtool", &["check", "config", "prometheus.yml"]);
     runs("promtool", &["test", "rules", "dedup.test.yml"]);
 }
