@@ -14,7 +14,7 @@ pub struct ClaimToken {
     pub home: HomeId,
     /// Topic: whoever presents the token must be allowed to use it.
     pub topic: Topic,
-    /// Group: by it and the topic is told what was forgotten with either. Tokens of release 21d8ba1 have none.
+    /// Consumer group, used to reject the token after that group is forgotten. Tokens of release 21d8ba1 have none.
     pub group: Option<Group<'static>>,
     /// The record.
     pub digest: Digest,
