@@ -224,14 +224,16 @@ fn judgements_agree_between_rust_and_sql() {
                                         ends_ms: ends,
                                         result: None,
                                     };
-                                    for (max_attempts, hold) in [(0, false), (1, false), (2, true)] {
+                                    for (max_attempts, hold, machine) in
+                                        [(0, false, false), (1, false, false), (2, true, false), (0, false, true)]
+                                    {
                                         let question = Question {
                                             claim,
                                             request: RequestHash::from_stored(request),
                                             fingerprint: Fingerprint::from_stored(given),
-                                            rules: Rules { max_attempts, hold },
+                                            rules: Rules { max_attempts, hold, machine },
                                         };
-                                        let rules = max_attempts << 8 | if hold { 2 } else { 0 };
+                                        let rules = max_attempts << 8 | if hold { 2 } else { 0 } | if machine { 8 } else { 0 };
                                         let rust = judge(&record, &question, now).code();
                                         let row = owner
                                             .query_one(
@@ -261,7 +263,7 @@ fn judgements_agree_between_rust_and_sql() {
                 }
             }
         }
-        assert_eq!(compared, 4 * 2 * 5 * 2 * 2 * 3 * 4 * 3);
+        assert_eq!(compared, 4 * 2 * 5 * 2 * 2 * 3 * 4 * 4);
     });
 }
 

@@ -190,3 +190,15 @@ fn each_case_is_in_the_catalogue() {
     }
     same("tests and tests/suite/CASES.md", &named, &known);
 }
+
+#[test]
+fn only_record_sql_decodes_the_record_format() {
+    const DECODING: [&str; 8] = ["meta &", "meta >>", "rules &", "rules >>", "flags &", "17592186044", "<< 55", ">> 55"];
+    let mut found = Vec::new();
+    for (name, text) in texts(&["sql"]) {
+        if name.starts_with("shared/store/functions/") && !name.ends_with("/record.sql") {
+            found.extend(DECODING.iter().filter(|pattern| text.contains(**pattern)).map(|pattern| format!("{name}: {pattern}")));
+        }
+    }
+    assert_eq!(found, [""; 0], "use the functions of record.sql");
+}

@@ -22,6 +22,8 @@ pub struct Rules {
     pub max_attempts: i32,
     /// A lapsed claim is not taken over.
     pub hold: bool,
+    /// The keys are events of a state machine. A released event keeps its fingerprint, because it has already changed its entity.
+    pub machine: bool,
 }
 
 /// What it comes to. Only the home may act on the four that write ([`Judgement::writes`]).
@@ -78,13 +80,14 @@ pub fn judge(record: &Record, question: &Question, now_ms: i64) -> Judgement {
         return Judgement::FirstAfterWindow;
     }
     let exhausted = question.rules.max_attempts > 0 && record.attempt >= question.rules.max_attempts;
-    if record.state == State::Released {
-        return if exhausted { Judgement::Exhausted } else { Judgement::FirstAfterRelease };
-    }
     if let (Some(kept), Some(given)) = (record.fingerprint, question.fingerprint)
         && kept != given
+        && (question.rules.machine || record.state != State::Released)
     {
         return Judgement::Mismatch;
+    }
+    if record.state == State::Released {
+        return if exhausted { Judgement::Exhausted } else { Judgement::FirstAfterRelease };
     }
     let same = question.request.is_some() && question.request == record.request;
     let lease_alive = now_ms < record.ends_ms;
@@ -157,7 +160,7 @@ mod tests {
         ] {
             assert_eq!(judge(record, &question, now), want, "{record:?} {question:?} at {now}");
         }
-        let under = |max_attempts, hold, question| Question { rules: Rules { max_attempts, hold }, ..question };
+        let under = |max_attempts, hold, question| Question { rules: Rules { max_attempts, hold, machine: false }, ..question };
         for (record, question, now, want) in [
             (&open, under(1, false, ask(true, 8, 3)), 10, J::InProgress),
             (&open, under(1, false, ask(true, 8, 3)), 50, J::Exhausted),

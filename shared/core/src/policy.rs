@@ -184,7 +184,11 @@ impl TopicPolicy {
 
     /// What its decisions go by.
     pub fn rules(&self) -> Rules {
-        Rules { max_attempts: self.policies.max_attempts, hold: self.policies.on_lapse == OnLapse::Hold }
+        Rules {
+            max_attempts: self.policies.max_attempts,
+            hold: self.policies.on_lapse == OnLapse::Hold,
+            machine: self.policies.machine.is_some(),
+        }
     }
 
     /// Generation of a group.

@@ -15,7 +15,7 @@ BEGIN
     SELECT i.*, e.version, e.state, f.from_state, x.to_state, k.is_known, v.verdict, v.verdict = 'applied' AND NOT k.is_known AS taken,
            CASE WHEN v.verdict = 'applied' AND NOT k.is_known THEN p_fence | nextval('dedup.fence_counter') END AS fence,
            dedup.t_in(p_origin, dedup.after(p_now, p_windows[i.topic])) AS expires, dedup.t_in(p_origin, p_now + coalesce(least(i.lease, p_windows[i.topic]), 0)) AS ends,
-           CASE WHEN i.lease IS NULL THEN 275 ELSE 257 END AS meta
+           dedup.grant_meta(i.lease IS NOT NULL) AS meta
       FROM unnest(p_topic, p_entity, p_name, p_record, p_event, p_event_id, p_request, p_fp, p_lease, p_expected, p_occurred)
              WITH ORDINALITY i(topic, entity, name, record, event, event_id, request, fp, lease, expected, occurred, n)
       LEFT JOIN LATERAL (SELECT o.version, o.state FROM dedup.entities o WHERE o.digest = i.entity) e ON true
@@ -91,7 +91,7 @@ BEGIN
   IF home_ms > p_not_after THEN status := 'too-late'; RETURN; END IF;
   SELECT array_agg(t.topic_id ORDER BY m.n) AS ids, array_agg(t.window_ms ORDER BY m.n) AS windows, array_agg(t.keep_key ORDER BY m.n) AS keep, array_agg(t.policies -> 'machine' ORDER BY m.n) AS machines
     INTO d FROM unnest(p_machines, p_revisions) WITH ORDINALITY m(name, revision, n)
-    JOIN dedup.topics t ON t.name = m.name AND t.revision = m.revision AND NOT t.deleted AND t.revision > 0 AND t.rules & 8 <> 0;
+    JOIN dedup.topics t ON t.name = m.name AND t.revision = m.revision AND NOT t.deleted AND t.revision > 0 AND dedup.is_machine(t.rules);
   IF d.ids IS NULL OR cardinality(d.ids) < cardinality(p_machines) THEN status := 'stale-topics'; RETURN; END IF;
   status := 'ok';
   as_of := v_layout.pos;

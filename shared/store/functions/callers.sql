@@ -52,7 +52,7 @@ DECLARE
   i         int;
 BEGIN
   INSERT INTO dedup.claims AS c (digest, fence, request_hash, segment_id, fingerprint, first_seen, expires, ends, meta)
-    SELECT a.digest, a.fence, v_request, p_segment, a.fp, p_first, p_expires, p_first, 275 FROM unnest(p_digest, v_fence, p_fp) WITH ORDINALITY a(digest, fence, fp, n)
+    SELECT a.digest, a.fence, v_request, p_segment, a.fp, p_first, p_expires, p_first, dedup.check_meta() FROM unnest(p_digest, v_fence, p_fp) WITH ORDINALITY a(digest, fence, fp, n)
      WHERE p_others = '{}' OR NOT EXISTS (SELECT 1 FROM dedup.claims o WHERE o.segment_id = ANY (p_others) AND o.digest = a.digest)
      ORDER BY a.digest, a.n
     ON CONFLICT DO NOTHING;
@@ -74,9 +74,9 @@ BEGIN
   SELECT o.f, o.previous INTO r FROM dedup.decide_one(a, p_segments, p_archives, '{}', p_segment, p_origin, p_next) o;
   f := r.f;
   previous := r.previous;
-  IF f.kind = 5 AND a.rules & 4 = 0 THEN PERFORM dedup.archive_unreadable(); END IF;
+  IF f.kind = 5 AND NOT dedup.is_observed(a.rules) THEN PERFORM dedup.archive_unreadable(); END IF;
 EXCEPTION WHEN lock_not_available THEN
-  IF a.rules & 4 = 0 THEN PERFORM dedup.key_busy(); END IF;
+  IF NOT dedup.is_observed(a.rules) THEN PERFORM dedup.key_busy(); END IF;
   f := (3, a.digest, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL)::dedup.fact;
 END $$;
 
@@ -108,7 +108,7 @@ BEGIN
          t.policies ->> 'pinned_region' AS pinned_region,
          coalesce(p_window, t.window_ms) AS window_ms, t.window_ms AS topic_window_ms, coalesce(p_lease, t.lease_ms) AS lease_ms,
          (SELECT max(u.live_until_ms) FROM dedup.topic_use u WHERE u.topic_id = t.topic_id) AS used_until
-    INTO d FROM dedup.desk k LEFT JOIN dedup.topics t ON t.name = p_topic AND NOT t.deleted AND t.rules & 8 = 0;
+    INTO d FROM dedup.desk k LEFT JOIN dedup.topics t ON t.name = p_topic AND NOT t.deleted AND NOT dedup.is_machine(t.rules);
   -- Whatever makes `steady` do something, so that the usual call need not make it.
   IF d.timeline NOT BETWEEN 1 AND 2047 OR current_setting('transaction_isolation') <> 'read committed' OR current_setting('synchronous_commit') NOT IN ('on', 'remote_apply')
     OR current_setting('synchronous_standby_names') <> '' THEN
@@ -131,8 +131,8 @@ BEGIN
 
   v_digest := dedup.digest_of(d.outer_pad, d.inner_pad, d.topic, d.generation, p_group, d.group_generation, p_key);
   v_now := dedup.now_ms();
-  IF p_sent IS NOT NULL OR d.rules & 1 <> 0 THEN
-    IF d.rules & 1 <> 0 THEN
+  IF p_sent IS NOT NULL OR dedup.takes_issued_keys(d.rules) THEN
+    IF dedup.takes_issued_keys(d.rules) THEN
       v_before := dedup.issued_until(d.topic, d.generation, p_key);
       d.window_ms := greatest(d.window_ms, v_before - v_now);   -- a used one is never first again
     END IF;
@@ -151,16 +151,16 @@ BEGIN
     v_until := dedup.t_out(d.origin, v_expires);
     v_end := dedup.t_in(d.origin, v_ends);
   END IF;
-  IF d.archives IS NULL AND d.next IS NULL AND v_now < v_before AND d.rules & 4 = 0 THEN
-    v_fence := dedup.grant_new(v_digest, d.others, d.segment, d.fence, v_request, v_fp, v_first, v_expires, v_end, CASE WHEN p_claim THEN 257 ELSE 275 END);
+  IF d.archives IS NULL AND d.next IS NULL AND v_now < v_before AND NOT dedup.is_observed(d.rules) THEN
+    v_fence := dedup.grant_new(v_digest, d.others, d.segment, d.fence, v_request, v_fp, v_first, v_expires, v_end, dedup.grant_meta(p_claim));
   END IF;
   IF v_fence IS NOT NULL THEN
     IF pg_sequence_last_value('dedup.forgotten') <> d.forgotten THEN v_fence := (dedup.refenced(ARRAY[1], ARRAY[v_digest], ARRAY[v_fence], d.segment, d.pos))[1]; END IF;
     IF d.used_until >= v_until THEN NULL; ELSE PERFORM dedup.topic_used(d.topic_id, v_until, v_now); END IF;
-    IF NOT p_claim AND d.keep_key <> 'always' AND d.rules & 4 = 0 THEN
+    IF NOT p_claim AND d.keep_key <> 'always' AND NOT dedup.is_observed(d.rules) THEN
       RETURN ('first', false, p_key, dedup.fence_text(v_fence), 1, dedup.at(v_now), dedup.at(v_until), NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL)::dedup.answer;
     END IF;
-    f := (1, v_digest, v_fence, v_request, v_fp, v_now, v_until, v_ends, CASE WHEN p_claim THEN 257 ELSE 275 END, v_now);
+    f := (1, v_digest, v_fence, v_request, v_fp, v_now, v_until, v_ends, dedup.grant_meta(p_claim), v_now);
     a := (1, v_digest, 1, p_claim, v_request, v_fp, d.window_ms, d.lease_ms, v_before, d.rules);
   ELSE
     a := (1, v_digest, 1, p_claim, v_request, v_fp, d.window_ms, d.lease_ms, v_before, d.rules);
@@ -270,7 +270,7 @@ BEGIN
   PERFORM pg_advisory_xact_lock_shared(1684366453, 1);
   SELECT k.*, t.name AS topic, t.topic_id, t.revision, t.rules, t.generation, coalesce((t.groups ->> grp)::bigint, 0) AS group_generation, t.window_ms, t.keep_key, t.default_region,
          t.policies ->> 'pinned_region' AS pinned_region
-    INTO d FROM dedup.desk k LEFT JOIN dedup.topics t ON t.name = topic AND NOT t.deleted AND t.rules & 8 = 0;
+    INTO d FROM dedup.desk k LEFT JOIN dedup.topics t ON t.name = topic AND NOT t.deleted AND NOT dedup.is_machine(t.rules);
   PERFORM dedup.steady(d.timeline);
   PERFORM dedup.need_common(d.topic_id, d.revision, topic, grp, window_ms);
   IF keys IS NULL THEN PERFORM dedup.refuse('keys', 'is missing'); END IF;
@@ -285,7 +285,7 @@ BEGIN
   ELSE v_fp := ARRAY(SELECT dedup.fingerprint_of(d.fingerprint_outer, d.fingerprint_inner, p) FROM unnest(fingerprints) p);
   END IF;
   window_ms := coalesce(window_ms, d.window_ms);
-  IF d.archives IS NULL AND d.next IS NULL AND d.rules & 5 = 0 AND sent_at IS NULL AND d.keep_key <> 'always' THEN
+  IF d.archives IS NULL AND d.next IS NULL AND NOT dedup.takes_issued_keys(d.rules) AND NOT dedup.is_observed(d.rules) AND sent_at IS NULL AND d.keep_key <> 'always' THEN
     v_until := dedup.after(v_now, window_ms);
     v_expires := dedup.t_in(d.origin, v_until);
     v_until := dedup.t_out(d.origin, v_expires);
@@ -301,7 +301,7 @@ BEGIN
   FOR i IN 1..n LOOP
     v_window[i] := window_ms;
     v_before[i] := CASE WHEN sent_at IS NULL THEN 9223372036854775807 ELSE dedup.first_until(sent_at[array_lower(sent_at, 1) + i - 1], window_ms, v_now) END;
-    IF d.rules & 1 <> 0 THEN
+    IF dedup.takes_issued_keys(d.rules) THEN
       v_issued := dedup.issued_until(d.topic, d.generation, v_full[i]);
       v_window[i] := greatest(v_window[i], v_issued - v_now);
       v_before[i] := least(v_before[i], v_issued);
@@ -316,8 +316,8 @@ BEGIN
   IF v_asks IS NOT NULL THEN
     SELECT o.facts, o.previous INTO v_facts, v_previous FROM dedup.decide_rows(v_asks, dedup.live_segments('{}'), d.archives, '{}', '{}', d.segment, d.origin, d.next, d.fence, false) o;
   END IF;
-  v_facts := v_facts || ARRAY(SELECT (1, g.digest, g.fence, 0, g.fp, v_now, v_until, v_now, 275, v_now)::dedup.fact FROM unnest(v_digest, v_fence, v_fp) g(digest, fence, fp) WHERE g.fence IS NOT NULL);
-  IF d.rules & 4 = 0 THEN
+  v_facts := v_facts || ARRAY(SELECT (1, g.digest, g.fence, 0, g.fp, v_now, v_until, v_now, dedup.check_meta(), v_now)::dedup.fact FROM unnest(v_digest, v_fence, v_fp) g(digest, fence, fp) WHERE g.fence IS NOT NULL);
+  IF NOT dedup.is_observed(d.rules) THEN
     IF EXISTS (SELECT 1 FROM unnest(v_facts) x WHERE x.kind = 3) THEN PERFORM dedup.key_busy(); END IF;
     IF EXISTS (SELECT 1 FROM unnest(v_facts) x WHERE x.kind = 5) THEN PERFORM dedup.archive_unreadable(); END IF;
   END IF;
@@ -419,25 +419,25 @@ BEGIN
   SELECT o.outcome, o.f INTO r FROM dedup.finish_alone(p_op, t.topic, t.grp, t.digest, t.fence, p_failed, coalesce(p_lease, d.lease_ms), p_note,
     v_hash, p_status, v_omitted, p_media, v_headers, p_body, d.segment, d.origin, dedup.live_segments('{}')) o;
   f := r.f;
-  IF d.rules & 4 <> 0 AND r.outcome IN ('busy', 'already-completed', 'lease-lost') THEN RETURN w; END IF;
+  IF dedup.is_observed(d.rules) AND r.outcome IN ('busy', 'already-completed', 'lease-lost') THEN RETURN w; END IF;
   IF r.outcome = 'busy' THEN
     PERFORM dedup.key_busy();
   ELSIF r.outcome = 'already-completed' THEN
     RAISE EXCEPTION USING ERRCODE = 'DD021', MESSAGE = 'already-completed: the claim was completed before with another outcome or result, which stands',
-      DETAIL = format('outcome %s, fence %s', CASE WHEN f.meta & 8 = 0 THEN 'succeeded' ELSE 'failed' END, dedup.fence_text(f.fence));
+      DETAIL = format('outcome %s, fence %s', dedup.outcome_name(f.meta), dedup.fence_text(f.fence));
   ELSIF r.outcome = 'lease-lost' THEN
     RAISE EXCEPTION USING ERRCODE = 'DD020', MESSAGE = 'lease-lost: ' || CASE WHEN f.digest IS NULL THEN 'the key has no record any more; nothing was changed'
         WHEN f.fence <> t.fence THEN 'the fence of this claim token is not the current one; nothing was changed'
-        WHEN f.meta & 7 = 3 THEN 'the claim is completed, so it can neither be released nor extended; nothing was changed'
+        WHEN dedup.is_done(f.meta) THEN 'the claim is completed, so it can neither be released nor extended; nothing was changed'
         ELSE 'the claim was given back, so it can neither be completed nor extended; nothing was changed' END,
       DETAIL = CASE WHEN f.digest IS NULL AND (dedup.is_claim_floored(t.topic, t.grp, t.digest, t.fence) OR EXISTS (SELECT 1 FROM dedup.forget_log g WHERE g.digest = t.digest)) THEN 'state forgotten'
                     WHEN f.digest IS NULL THEN 'state expired'
-                    ELSE format('state %s, attempt %s, fence %s', (ARRAY['in_progress', 'in_doubt', 'done', 'released', 'issued'])[f.meta & 7], f.meta >> 8, dedup.fence_text(f.fence)) END,
-      HINT = CASE WHEN f.fence = t.fence AND f.meta & 7 = 3 THEN 'Roll back, and leave the completed claim alone.'
+                    ELSE format('state %s, attempt %s, fence %s', dedup.state_name(f.meta), dedup.attempt_of(f.meta), dedup.fence_text(f.fence)) END,
+      HINT = CASE WHEN f.fence = t.fence AND dedup.is_done(f.meta) THEN 'Roll back, and leave the completed claim alone.'
                   ELSE 'Roll back: whoever claims next, or did, owns the work. Claim again and follow that verdict.' END;
   END IF;
   IF p_op = 'extend' AND f.ends > f.expires AND d.topic_id IS NOT NULL THEN PERFORM dedup.topic_used(d.topic_id, f.ends, f.at_ms); END IF;
-  w.state := (ARRAY['in_progress', 'in_doubt', 'done', 'released', 'issued'])[f.meta & 7];
+  w.state := dedup.state_name(f.meta);
   w.replayed := r.outcome = 'replayed';
   w.enforced := NULL;
   IF p_op = 'complete' THEN w.result_stored := v_hash IS NOT NULL AND NOT v_omitted AND coalesce(d.keep_results_ms, -1) <> 0 AND f.at_ms < f.expires; END IF;

@@ -15,7 +15,7 @@ DECLARE
   v_ends   bigint;
 BEGIN
   SELECT c.* INTO r FROM dedup.claims c WHERE c.segment_id = p_segment AND c.digest = p_digest FOR UPDATE;
-  IF NOT FOUND OR r.meta & 7 = 3 THEN RETURN true; END IF;
+  IF NOT FOUND OR dedup.is_done(r.meta) THEN RETURN true; END IF;
   SELECT s.origin_ms INTO v_from FROM dedup.segments s WHERE s.segment_id = p_segment;
   v_now := dedup.now_ms();
   v_expires := dedup.t_out(v_from, r.expires);
@@ -37,8 +37,8 @@ BEGIN
     -- take stays.
     SELECT c.* INTO o FROM dedup.claims c WHERE c.segment_id = p_current AND c.digest = p_digest FOR UPDATE;
     CONTINUE WHEN NOT FOUND;
-    v_past := v_now >= CASE WHEN o.meta & 7 IN (1, 2) THEN greatest(dedup.t_out(p_origin, o.expires), dedup.t_out(p_origin, o.ends)) ELSE dedup.t_out(p_origin, o.expires) END;
-    IF NOT v_past AND (o.meta & 7 = 3 OR (r.meta & 7 = 4 AND o.meta & 7 <> 4) OR (o.meta & 7 = 4) = (r.meta & 7 = 4) AND o.fence > r.fence) THEN RETURN true; END IF;
+    v_past := v_now >= dedup.present_until(o.meta, dedup.t_out(p_origin, o.expires), dedup.t_out(p_origin, o.ends));
+    IF NOT v_past AND (dedup.row_precedence(o.meta), r.fence) < (dedup.row_precedence(r.meta), o.fence) THEN RETURN true; END IF;
     DELETE FROM dedup.claims c WHERE c.segment_id = p_current AND c.digest = p_digest AND c.fence = o.fence;
   END LOOP;
   RAISE EXCEPTION 'the record changed under three looks' USING ERRCODE = 'lock_not_available';

@@ -36,9 +36,9 @@ END $$;
 -- would put a record in its place finds it gone. false: there is a record by now.
 CREATE OR REPLACE FUNCTION dedup.reserve(p_digest uuid, p_next int) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
-  DELETE FROM dedup.claims c WHERE c.segment_id = p_next AND c.digest = p_digest AND c.fence < 17592186044416;
+  DELETE FROM dedup.claims c WHERE c.segment_id = p_next AND c.digest = p_digest AND dedup.is_reservation(c.fence);
   INSERT INTO dedup.claims (digest, fence, request_hash, segment_id, fingerprint, first_seen, expires, ends, meta)
-    VALUES (p_digest, nextval('dedup.fence_counter'), 0, p_next, 0, -2147483648, -2147483648, -2147483648, 19) ON CONFLICT DO NOTHING;
+    VALUES (p_digest, nextval('dedup.fence_counter'), 0, p_next, 0, -2147483648, -2147483648, -2147483648, dedup.reservation_meta()) ON CONFLICT DO NOTHING;
   RETURN FOUND;
 END $$;
 
@@ -61,11 +61,11 @@ BEGIN
   FOR round IN 1..5 LOOP
     f.at_ms := dedup.now_ms();
     -- A reservation of when this segment was the next one.
-    v_reserved := (SELECT c.fence FROM dedup.claims c WHERE c.segment_id = p_current AND c.digest = a.digest AND c.fence < 17592186044416);
+    v_reserved := (SELECT c.fence FROM dedup.claims c WHERE c.segment_id = p_current AND c.digest = a.digest AND dedup.is_reservation(c.fence));
     SELECT l.* INTO r FROM dedup.look(ARRAY[a.digest], segments, array_fill(1, ARRAY[cardinality(maybe)]), maybe) l
-      WHERE l.fence >= 17592186044416   -- reservations say nothing
+      WHERE NOT dedup.is_reservation(l.fence)   -- reservations say nothing
       ORDER BY f.at_ms >= dedup.present_until(l.meta, l.expires, l.ends),
-               CASE l.meta & 7 WHEN 3 THEN 0 WHEN 4 THEN 2 ELSE 1 END, l.fence DESC LIMIT 1;
+               dedup.row_precedence(l.meta), l.fence DESC LIMIT 1;
     v_judge := CASE WHEN FOUND THEN dedup.judge_v2(r.meta, r.expires, r.ends, r.request_hash, r.fingerprint, f.at_ms, a.claim, a.request, a.fp, a.rules) ELSE 0 END;
     IF v_judge IN (4, 5, 7, 8, 9, 10) THEN
       f := (0, a.digest, r.fence, r.request_hash, r.fingerprint, r.first_seen, r.expires, r.ends, r.meta, f.at_ms);
@@ -74,7 +74,7 @@ BEGIN
     IF cardinality(archives) > 0 AND v_judge <> 6 THEN
       SELECT z.* INTO k FROM dedup.look_cold(a.digest, archives, f.at_ms) z;
       IF k.hit = 1 THEN
-        f := (6, a.digest, 0, 0, 0, k.from_ms, k.expires, k.to_ms, 3 | k.flags, f.at_ms);
+        f := (6, a.digest, 0, 0, 0, k.from_ms, k.expires, k.to_ms, dedup.archived_meta(k.flags), f.at_ms);
         RETURN;
       ELSIF k.hit = 2 THEN
         IF round > 1 THEN PERFORM dedup.changed_too_often(); END IF;
@@ -103,14 +103,14 @@ BEGIN
       IF r.frozen THEN
         INSERT INTO dedup.tombstones (digest, place) VALUES (a.digest, r.segment_id) ON CONFLICT DO NOTHING;
       END IF;
-      IF a.rules & 16 <> 0 THEN   -- another home may have granted the key while this grant lasted, and tell so later
+      IF dedup.allows_fallback(a.rules) THEN   -- another home may have granted the key while this grant lasted, and tell so later
         PERFORM dedup.keep_grant(a.digest, r.fence, r.request_hash, r.first_seen, r.expires, r.ends, r.meta);
       END IF;
       IF v_judge IN (2, 3) THEN
-        v_tries := least((r.meta >> 8) + 1, 8388607);
-        IF r.meta >> 8 > 0 THEN   -- else somebody resolved it: its attempts begin anew
+        v_tries := dedup.attempt_of(r.meta) + 1;
+        IF dedup.attempt_of(r.meta) > 0 THEN   -- else somebody resolved it: its attempts begin anew
           SELECT * INTO t FROM dedup.claim_texts x WHERE x.digest = a.digest AND x.fence = r.fence;
-          previous := jsonb_build_object('attempt', r.meta >> 8, 'ended', CASE v_judge WHEN 2 THEN 'released' ELSE 'lapsed' END,
+          previous := jsonb_build_object('attempt', dedup.attempt_of(r.meta), 'ended', CASE v_judge WHEN 2 THEN 'released' ELSE 'lapsed' END,
                                          'owner', t.owner, 'note', t.note, 'at', r.ends);
         END IF;
       END IF;
@@ -123,7 +123,7 @@ BEGIN
       DELETE FROM dedup.claims c WHERE c.segment_id = p_current AND c.digest = a.digest AND c.fence = v_reserved;
       CONTINUE WHEN NOT FOUND;
     END IF;
-    f.meta := v_tries << 8 | CASE WHEN a.claim THEN 1 ELSE 19 END;
+    f.meta := dedup.with_attempt(dedup.grant_meta(a.claim), v_tries);
     f.expires := dedup.t_out(p_origin, dedup.t_in(p_origin, dedup.after(f.at_ms, a.window_ms)));
     f.ends := CASE WHEN a.claim THEN f.at_ms + least(a.lease_ms, a.window_ms) ELSE f.at_ms END;
     INSERT INTO dedup.claims AS c (digest, fence, request_hash, segment_id, fingerprint, first_seen, expires, ends, meta)
@@ -168,12 +168,12 @@ BEGIN
       FROM (SELECT DISTINCT ON (l.n) l.*, dedup.judge_v2(l.meta, l.expires, l.ends, l.request_hash, l.fingerprint, v_now, a.claim, a.request, a.fp, a.rules) AS judge
               FROM dedup.look(v_digest, p_segments, p_maybe_item, p_maybe_segment) l CROSS JOIN LATERAL (SELECT (p_asks[l.n]).*) a
              ORDER BY l.n, v_now >= dedup.present_until(l.meta, l.expires, l.ends),
-                      CASE l.meta & 7 WHEN 3 THEN 0 WHEN 4 THEN 2 ELSE 1 END, l.fence DESC) b;
+                      dedup.row_precedence(l.meta), l.fence DESC) b;
     facts := coalesce(v_found, '{}');
     -- Of what no row was found: the archives that no filter excluded for all, and those that one did not exclude for this key (if they still
     -- count: one that was merged since is in its successor, whose filter the caller does not know).
     IF cardinality(p_archives) > 0 OR cardinality(p_maybe_segment) > 0 THEN
-      SELECT array_agg(a.n), array_agg(CASE k.hit WHEN 1 THEN (6, a.digest, 0, 0, 0, k.from_ms, k.expires, k.to_ms, 3 | k.flags, v_now)::dedup.fact
+      SELECT array_agg(a.n), array_agg(CASE k.hit WHEN 1 THEN (6, a.digest, 0, 0, 0, k.from_ms, k.expires, k.to_ms, dedup.archived_meta(k.flags), v_now)::dedup.fact
                                                   ELSE (5, a.digest, NULL, NULL, NULL, NULL, NULL, NULL, NULL, v_now)::dedup.fact END)
         INTO v_hits, v_cold
         FROM unnest(p_asks) a
@@ -190,13 +190,13 @@ BEGIN
         -- As `reserve`, for all at once; those that have a reservation or record there are looked at one by one.
         WITH reserved AS (
           INSERT INTO dedup.claims AS c (digest, fence, request_hash, segment_id, fingerprint, first_seen, expires, ends, meta)
-            SELECT a.digest, nextval('dedup.fence_counter'), 0, p_next, 0, -2147483648, -2147483648, -2147483648, 19 FROM unnest(p_asks) a
+            SELECT a.digest, nextval('dedup.fence_counter'), 0, p_next, 0, -2147483648, -2147483648, -2147483648, dedup.reservation_meta() FROM unnest(p_asks) a
               WHERE a.until_ms > v_now AND (v_seen IS NULL OR NOT a.n = ANY (v_seen))
             ON CONFLICT DO NOTHING RETURNING c.digest)
         SELECT coalesce(array_agg(r.digest), '{}') INTO v_free FROM reserved r;
       END IF;
       WITH asked AS (
-        SELECT a.*, CASE WHEN a.claim THEN 257 ELSE 275 END AS meta, dedup.t_in(p_origin, dedup.after(v_now, a.window_ms)) AS expires,
+        SELECT a.*, dedup.grant_meta(a.claim) AS meta, dedup.t_in(p_origin, dedup.after(v_now, a.window_ms)) AS expires,
                dedup.t_in(p_origin, CASE WHEN a.claim THEN v_now + least(a.lease_ms, a.window_ms) ELSE v_now END) AS ends
           FROM unnest(p_asks) a WHERE a.until_ms > v_now AND (v_seen IS NULL OR NOT a.n = ANY (v_seen)) AND (p_next IS NULL OR a.digest = ANY (v_free))),
       granted AS (
@@ -362,7 +362,7 @@ BEGIN
   IF v_ids IS NULL OR cardinality(v_ids) < cardinality(p_topics) THEN status := 'stale-topics'; RETURN; END IF;
   as_of := v_layout.pos;   -- read before every look below: a later forget has a higher position
   IF v_timeline BETWEEN 1 AND 2047 THEN
-    v_fence := (v_layout.epoch::bigint << 55) | (v_timeline::bigint << 44);
+    v_fence := dedup.fence_prefix(v_layout.epoch, v_timeline);
   ELSE
     v_fence := dedup.fence_base();   -- refuses
   END IF;
@@ -391,7 +391,7 @@ BEGIN
         v_ends[i] := dedup.t_in(v_layout.origin_ms, home_ms + v_window);
         v_ends_of[i] := dedup.t_out(v_layout.origin_ms, v_ends[i]);
       END IF;
-      v_meta[i] := CASE WHEN p_claim[i] THEN 257 ELSE 275 END;
+      v_meta[i] := dedup.grant_meta(p_claim[i]);
     END LOOP;
     -- (A call whose first key is new writes anyway, so the others need not be looked for: six of some twenty microseconds a key.)
     v_known := dedup.known_in(v_layout.current_segment, p_digest[1:1]);
@@ -436,7 +436,7 @@ BEGIN
     v_rest := coalesce(v_rest, ARRAY(SELECT generate_series(1, v_asked)));
     -- (What was asked with an issued key is remembered until that cannot be used for the first time any more, too.)
     SELECT array_agg((r.n, p_digest[r.i], p_topic[p_terms[r.i]], p_claim[p_terms[r.i]], p_request[r.i], p_fp[r.i],
-             CASE WHEN p_until <> '{}' AND v_rules[p_topic[p_terms[r.i]]] & 1 <> 0 THEN greatest(p_window[p_terms[r.i]], p_until[r.i] - home_ms) ELSE p_window[p_terms[r.i]] END,
+             CASE WHEN p_until <> '{}' AND dedup.takes_issued_keys(v_rules[p_topic[p_terms[r.i]]]) THEN greatest(p_window[p_terms[r.i]], p_until[r.i] - home_ms) ELSE p_window[p_terms[r.i]] END,
              p_lease[p_terms[r.i]], CASE WHEN p_until = '{}' THEN 9223372036854775807 ELSE p_until[r.i] END, v_rules[p_topic[p_terms[r.i]]])::dedup.question ORDER BY r.n)
       INTO v_asks FROM unnest(v_rest) WITH ORDINALITY r(i, n);
     v_maybe := p_maybe_item;
@@ -449,7 +449,7 @@ BEGIN
     SELECT decide_v2.kind || array_agg(x.kind), decide_v2.digest || array_agg(x.digest), decide_v2.fence || array_agg(x.fence),
            decide_v2.request_hash || array_agg(x.request_hash), decide_v2.fingerprint || array_agg(x.fingerprint), decide_v2.first_seen || array_agg(x.first_seen),
            decide_v2.expires || array_agg(x.expires), decide_v2.ends || array_agg(x.ends), decide_v2.meta || array_agg(x.meta), decide_v2.at_ms || array_agg(x.at_ms),
-           v_granted OR bool_or(x.kind = 1), bool_or(x.kind = 0 AND x.meta & 7 = 1), bool_or(x.kind = 0 AND (x.meta & 7 = 4 OR x.meta & 7 = 1 AND x.at_ms >= x.ends)), bool_or(x.kind IN (0, 6) AND x.meta & 32 <> 0 AND x.meta & 7 = 3),
+           v_granted OR bool_or(x.kind = 1), bool_or(x.kind = 0 AND dedup.is_open(x.meta)), bool_or(x.kind = 0 AND (dedup.is_released(x.meta) OR dedup.is_open(x.meta) AND x.at_ms >= x.ends)), bool_or(x.kind IN (0, 6) AND dedup.has_result(x.meta) AND dedup.is_done(x.meta)),
            greatest(v_until, max(x.expires) FILTER (WHERE x.kind = 1))
       INTO kind, digest, fence, request_hash, fingerprint, first_seen, expires, ends, meta, at_ms, v_granted, v_open, v_stuck, v_results, v_until FROM unnest(v_facts) x;
   END IF;
@@ -470,14 +470,14 @@ BEGIN
   IF v_open THEN
     SELECT jsonb_object_agg(t.digest, jsonb_build_object('owner', t.owner)) INTO v_owners
       FROM unnest(kind, digest, fence, meta) x(kind, digest, fence, meta) JOIN dedup.claim_texts t ON t.digest = x.digest AND t.fence = x.fence
-      WHERE x.kind = 0 AND x.meta & 7 = 1 AND t.owner IS NOT NULL;
+      WHERE x.kind = 0 AND dedup.is_open(x.meta) AND t.owner IS NOT NULL;
   END IF;
   -- What is exhausted or in doubt tells of the last attempt.
   IF v_stuck THEN
-    SELECT coalesce(v_prev, '{}') || jsonb_object_agg(x.digest, jsonb_build_object('attempt', x.meta >> 8, 'ended', CASE x.meta & 7 WHEN 4 THEN 'released' ELSE 'lapsed' END,
+    SELECT coalesce(v_prev, '{}') || jsonb_object_agg(x.digest, jsonb_build_object('attempt', dedup.attempt_of(x.meta), 'ended', CASE WHEN dedup.is_released(x.meta) THEN 'released' ELSE 'lapsed' END,
              'owner', t.owner, 'note', t.note, 'at', x.ends))
       INTO v_prev FROM unnest(kind, digest, fence, ends, meta, at_ms) x(kind, digest, fence, ends, meta, at_ms) LEFT JOIN dedup.claim_texts t ON t.digest = x.digest AND t.fence = x.fence
-      WHERE x.kind = 0 AND (x.meta & 7 = 4 OR x.meta & 7 = 1 AND x.at_ms >= x.ends);
+      WHERE x.kind = 0 AND (dedup.is_released(x.meta) OR dedup.is_open(x.meta) AND x.at_ms >= x.ends);
   END IF;
   IF v_prev IS NOT NULL OR v_owners IS NOT NULL THEN
     extras := jsonb_build_object('previous', v_prev, 'owners', v_owners)::text;
@@ -486,7 +486,7 @@ BEGIN
     SELECT array_agg(x.digest), array_agg(r.status), array_agg(r.omitted), array_agg(r.keep_until_ms), array_agg(r.media_type), array_agg(r.headers), array_agg(r.body)
       INTO r_digest, r_status, r_omitted, r_keep, r_media, r_headers, r_body
       FROM unnest(kind, digest, fence, meta) x(kind, digest, fence, meta) CROSS JOIN LATERAL dedup.result_of(x.digest, x.fence, home_ms) r
-      WHERE x.kind IN (0, 6) AND x.meta & 32 <> 0 AND x.meta & 7 = 3;
+      WHERE x.kind IN (0, 6) AND dedup.has_result(x.meta) AND dedup.is_done(x.meta);
   END IF;
   status := 'ok';
   home_ms := dedup.now_ms();

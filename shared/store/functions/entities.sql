@@ -13,8 +13,8 @@ BEGIN
   IF t.changes IS NOT NULL THEN
     w.late := true; w.overturned := t.changes -> 'overturned'; w.now_applied := t.changes -> 'now_applied'; w.changed := t.changes -> 'changed';
   END IF;
-  IF p_lease AND t.verdict IN ('applied', 'in_progress') AND f.meta & 16 = 0 THEN
-    w.fence := dedup.fence_text(f.fence); w.attempt := f.meta >> 8; w.lease_expires_at := dedup.at(f.ends);
+  IF p_lease AND t.verdict IN ('applied', 'in_progress') AND NOT dedup.is_check(f.meta) THEN
+    w.fence := dedup.fence_text(f.fence); w.attempt := dedup.attempt_of(f.meta); w.lease_expires_at := dedup.at(f.ends);
     IF t.verdict = 'applied' THEN w.claim_token := dedup.claim_token(p_machine, 'default', f.digest, f.fence); END IF;
   END IF;
   IF t.previous IS NOT NULL THEN w.previous := t.previous || jsonb_build_object('at', dedup.at((t.previous ->> 'at')::bigint)); END IF;
@@ -122,7 +122,7 @@ DECLARE
   v_gone int;
   t      record;
 BEGIN
-  FOR t IN SELECT o.topic_id, o.policies -> 'machine' AS machine FROM dedup.topics o WHERE o.rules & 8 <> 0 AND NOT o.deleted LOOP
+  FOR t IN SELECT o.topic_id, o.policies -> 'machine' AS machine FROM dedup.topics o WHERE dedup.is_machine(o.rules) AND NOT o.deleted LOOP
     WITH past AS MATERIALIZED (
       SELECT e.digest FROM dedup.entities e
        WHERE e.topic_id = t.topic_id AND e.final_ms < v_now - (t.machine ->> 'keep_final_ms')::bigint AND dedup.is_final(t.machine, dedup.stands_in(t.machine, e.state, NULL))

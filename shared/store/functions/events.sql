@@ -8,7 +8,7 @@
 CREATE OR REPLACE FUNCTION dedup.told_again(f dedup.fact, previous jsonb, h dedup.entity_events, p_request bigint, p_fp int) RETURNS dedup.told LANGUAGE plpgsql AS $$
 DECLARE
   t       dedup.told;
-  v_judge int := CASE f.kind WHEN 0 THEN dedup.judge_v2(f.meta, f.expires, f.ends, f.request_hash, f.fingerprint, f.at_ms, f.meta & 16 = 0, p_request, p_fp, 0) END;
+  v_judge int := CASE f.kind WHEN 0 THEN dedup.judge_v2(f.meta, f.expires, f.ends, f.request_hash, f.fingerprint, f.at_ms, NOT dedup.is_check(f.meta), p_request, p_fp, 0) END;
 BEGIN
   t.f := f;
   t.verdict := CASE WHEN f.kind = 3 THEN 'busy' WHEN f.kind = 5 THEN 'unreadable' WHEN f.kind = 6 OR v_judge = 7 THEN 'duplicate' WHEN v_judge = 4 THEN 'mismatch'
@@ -120,7 +120,7 @@ BEGIN
           h := dedup.stands_now(m, e, h);
           UPDATE dedup.entity_events x SET from_state = h.from_state, to_state = h.to_state WHERE x.entity = p_entity AND x.version = h.version;
           IF h.to_state IS NULL THEN
-            f.meta := f.meta & -8 | 19;
+            f.meta := dedup.with_attempt(dedup.check_meta(), dedup.attempt_of(f.meta));
             f.ends := f.at_ms;
             UPDATE dedup.claims c SET meta = f.meta, ends = dedup.t_in(p_origin, f.ends) WHERE c.segment_id = p_current AND c.digest = v.record AND c.fence = f.fence;
           END IF;

@@ -33,13 +33,13 @@ BEGIN
     f := NULL;
     f.at_ms := dedup.now_ms();
     SELECT l.*, EXISTS (SELECT 1 FROM dedup.floors) AS floors INTO r FROM dedup.look(ARRAY[p_digest], p_segments, '{}', '{}') l
-      ORDER BY (l.fence = p_fence) DESC, CASE l.meta & 7 WHEN 3 THEN 0 WHEN 4 THEN 2 ELSE 1 END, l.fence DESC LIMIT 1;
+      ORDER BY (l.fence = p_fence) DESC, dedup.row_precedence(l.meta), l.fence DESC LIMIT 1;
     IF NOT FOUND THEN
       outcome := 'lease-lost';
       RETURN;
     END IF;
     f := (0, p_digest, r.fence, r.request_hash, r.fingerprint, r.first_seen, r.expires, r.ends, r.meta, f.at_ms);
-    IF r.fence <> p_fence OR r.meta & 16 <> 0 THEN   -- a one-shot check has no claim to end
+    IF r.fence <> p_fence OR dedup.is_check(r.meta) THEN   -- a one-shot check has no claim to end
       outcome := 'lease-lost';
       RETURN;
     END IF;
@@ -48,22 +48,22 @@ BEGIN
       f := NULL;
       RETURN;
     END IF;
-    IF r.meta & 7 = 3 THEN
+    IF dedup.is_done(r.meta) THEN
       outcome := 'lease-lost';
       IF p_op = 'complete' THEN
         SELECT x.result_hash, x.keep_until_ms, x.omitted INTO k FROM dedup.result_of(p_digest, p_fence, f.at_ms) x;
-        outcome := CASE WHEN (r.meta & 8 <> 0) = p_failed AND p_hash IS NOT DISTINCT FROM k.result_hash THEN 'replayed' ELSE 'already-completed' END;
+        outcome := CASE WHEN dedup.is_failed(r.meta) = p_failed AND p_hash IS NOT DISTINCT FROM k.result_hash THEN 'replayed' ELSE 'already-completed' END;
         f.kind := CASE WHEN k.omitted THEN 2 WHEN k.keep_until_ms IS NOT NULL THEN 1 ELSE 0 END;
       END IF;
       RETURN;
     END IF;
-    IF r.meta & 7 = 4 THEN
+    IF dedup.is_released(r.meta) THEN
       outcome := CASE p_op WHEN 'release' THEN 'replayed' ELSE 'lease-lost' END;
       RETURN;
     END IF;
     v_meta := CASE p_op
-      WHEN 'complete' THEN (r.meta & -48) | 3 | CASE WHEN p_failed THEN 8 ELSE 0 END | CASE WHEN p_hash IS NULL THEN 0 ELSE 32 END
-      WHEN 'release' THEN (r.meta & -8) | 4
+      WHEN 'complete' THEN dedup.completed_meta(r.meta, p_failed, p_hash IS NOT NULL)
+      WHEN 'release' THEN dedup.released_meta(r.meta)
       ELSE r.meta END;
     -- A lease longer than the record's window is cut to it.
     v_ends := CASE p_op WHEN 'extend' THEN f.at_ms + CASE WHEN r.expires = 9223372036854775807 THEN p_lease ELSE least(p_lease, r.expires - r.first_seen) END ELSE f.at_ms END;
@@ -102,9 +102,9 @@ BEGIN
   -- What was forgotten with its topic or group is not told by its row.
   IF EXISTS (SELECT 1 FROM dedup.floors) THEN RETURN; END IF;
   WITH ended AS (
-    UPDATE dedup.claims c SET meta = (c.meta & -48) | 3 | CASE WHEN i.failed THEN 8 ELSE 0 END | CASE WHEN i.hash IS NULL THEN 0 ELSE 32 END, ends = v_ends
+    UPDATE dedup.claims c SET meta = dedup.completed_meta(c.meta, i.failed, i.hash IS NOT NULL), ends = v_ends
       FROM unnest(p_digest, p_fence, p_failed, p_hash) WITH ORDINALITY i(digest, fence, failed, hash, n)
-      WHERE c.segment_id = p_current AND c.digest = i.digest AND c.fence = i.fence AND c.meta & 23 = 1
+      WHERE c.segment_id = p_current AND c.digest = i.digest AND c.fence = i.fence AND dedup.is_open(c.meta)
       RETURNING i.n, c.digest, c.fence, c.request_hash, c.fingerprint, c.first_seen, c.expires, c.meta)
   SELECT array_agg(e.n::int),
          array_agg((0, e.digest, e.fence, e.request_hash, e.fingerprint, dedup.t_out(p_origin, e.first_seen), dedup.t_out(p_origin, e.expires), v_now, e.meta, v_now)::dedup.fact)

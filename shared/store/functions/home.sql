@@ -49,7 +49,7 @@ BEGIN
   IF v_timeline < 1 OR v_timeline > 2047 THEN
     RAISE EXCEPTION 'no fence can be granted on timeline %', v_timeline USING ERRCODE = 'DD002';
   END IF;
-  RETURN (SELECT epoch::bigint << 55 FROM dedup.home) | (v_timeline::bigint << 44);
+  RETURN dedup.fence_prefix((SELECT epoch FROM dedup.home), v_timeline);
 END $$;
 
 -- What a program checks when it connects. Only the service role may read the secret (its instances compute digests).

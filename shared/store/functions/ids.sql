@@ -6,7 +6,7 @@ CREATE OR REPLACE FUNCTION dedup.id_calls(p_calls int) RETURNS text[] LANGUAGE p
 DECLARE
   v_base bigint := dedup.fence_base();   -- refuses on a standby
 BEGIN
-  RETURN ARRAY(SELECT lpad((v_base >> 55)::text, 3, '0') || lpad((v_base >> 44 & 2047)::text, 4, '0') || lpad(nextval('dedup.id_counter')::text, 14, '0') || '0000'
+  RETURN ARRAY(SELECT lpad(dedup.fence_epoch(v_base)::text, 3, '0') || lpad(dedup.fence_timeline(v_base)::text, 4, '0') || lpad(nextval('dedup.id_counter')::text, 14, '0') || '0000'
     FROM generate_series(1, p_calls));
 END $$;
 

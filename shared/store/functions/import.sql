@@ -31,13 +31,13 @@ BEGIN
     IF EXISTS (SELECT 1 FROM dedup.look_cold(p_digest, p_archives, v_now) k WHERE k.hit = 1 AND k.expires >= p_expires) THEN RETURN false; END IF;
     -- Two statements, as ever: what is past its time in the open segment is in the way.
     DELETE FROM dedup.claims c WHERE c.segment_id = p_current AND c.digest = p_digest
-      AND v_now >= CASE WHEN c.meta & 7 IN (1, 2) THEN greatest(dedup.t_out(p_origin, c.expires), dedup.t_out(p_origin, c.ends)) ELSE dedup.t_out(p_origin, c.expires) END;
+      AND v_now >= dedup.present_until(c.meta, dedup.t_out(p_origin, c.expires), dedup.t_out(p_origin, c.ends));
     IF p_next IS NOT NULL THEN
       CONTINUE WHEN NOT dedup.reserve(p_digest, p_next);
     END IF;
     INSERT INTO dedup.claims (digest, fence, request_hash, segment_id, fingerprint, first_seen, expires, ends, meta)
       VALUES (p_digest, p_fence | nextval('dedup.fence_counter'), dedup.request_none(), p_current, 0, dedup.t_in(p_origin, p_first_seen), dedup.t_in(p_origin, p_expires),
-              dedup.t_in(p_origin, p_first_seen), CASE WHEN p_failed THEN 283 ELSE 275 END)
+              dedup.t_in(p_origin, p_first_seen), dedup.completed_meta(dedup.check_meta(), p_failed, false))
       ON CONFLICT DO NOTHING;
     IF FOUND THEN RETURN true; END IF;
   END LOOP;
@@ -81,7 +81,7 @@ BEGIN
     WITH put AS (
       INSERT INTO dedup.claims AS c (digest, fence, request_hash, segment_id, fingerprint, first_seen, expires, ends, meta)
         SELECT p_digest[r], v_fence | nextval('dedup.fence_counter'), dedup.request_none(), v_layout.segment, 0, dedup.t_in(v_layout.origin, p_first_seen[r]),
-               dedup.t_in(v_layout.origin, p_expires[r]), dedup.t_in(v_layout.origin, p_first_seen[r]), CASE WHEN p_failed[r] THEN 283 ELSE 275 END
+               dedup.t_in(v_layout.origin, p_expires[r]), dedup.t_in(v_layout.origin, p_first_seen[r]), dedup.completed_meta(dedup.check_meta(), p_failed[r], false)
           FROM (SELECT r FROM unnest(v_rest) r ORDER BY r) x WHERE v_layout.next IS NULL   -- else key by key, below
         ON CONFLICT DO NOTHING RETURNING c.digest)
       SELECT array_agg(p.digest) INTO v_put FROM put p;

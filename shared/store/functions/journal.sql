@@ -8,7 +8,7 @@
 CREATE OR REPLACE FUNCTION dedup.journaled(p_digest uuid[], OUT known int[], OUT moving int[]) LANGUAGE plpgsql STABLE
   SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_hashjoin = off SET enable_mergejoin = off AS $$
 BEGIN
-  SELECT coalesce(array_agg(DISTINCT i.n::int), '{}'), coalesce(array_agg(DISTINCT i.n::int) FILTER (WHERE j.moving AND j.meta & 7 <> 3), '{}') INTO known, moving
+  SELECT coalesce(array_agg(DISTINCT i.n::int), '{}'), coalesce(array_agg(DISTINCT i.n::int) FILTER (WHERE j.moving AND NOT dedup.is_done(j.meta)), '{}') INTO known, moving
     FROM unnest(p_digest) WITH ORDINALITY i(digest, n) JOIN dedup.journal j ON j.digest = i.digest;
 END $$;
 
@@ -22,7 +22,7 @@ END $$;
 -- Topics whose keys of that home are decided here always, so that what is known of them here stays.
 CREATE OR REPLACE FUNCTION dedup.at_once(p_for text) RETURNS text[] LANGUAGE plpgsql STABLE AS $$
 BEGIN
-  RETURN ARRAY(SELECT t.name FROM dedup.topics t WHERE t.rules & 32 <> 0 AND EXISTS (SELECT 1 FROM dedup.sides s WHERE s.for_home = p_for AND s.at_once));
+  RETURN ARRAY(SELECT t.name FROM dedup.topics t WHERE dedup.is_eventual(t.rules) AND EXISTS (SELECT 1 FROM dedup.sides s WHERE s.for_home = p_for AND s.at_once));
 END $$;
 
 -- As decide_v2, for keys of the home p_for; a text for each digest. Decided here are all of topics that say so, while that home is away also those of topics that allow it, and
@@ -49,7 +49,7 @@ DECLARE
 BEGIN
   PERFORM pg_advisory_xact_lock_shared(1684366453, 20);   -- SIDES
   SELECT s.* INTO v_side FROM dedup.sides s WHERE s.for_home = p_for;
-  SELECT array_agg(coalesce(v_side.at_once AND t.rules & 32 <> 0, false) ORDER BY x.n), array_agg(coalesce(v_side.apart AND t.rules & 16 <> 0, false) ORDER BY x.n)
+  SELECT array_agg(coalesce(v_side.at_once AND dedup.is_eventual(t.rules), false) ORDER BY x.n), array_agg(coalesce(v_side.apart AND dedup.allows_fallback(t.rules), false) ORDER BY x.n)
     INTO v_at_once, v_apart FROM unnest(p_topics) WITH ORDINALITY x(name, n) LEFT JOIN dedup.topics t ON t.name = x.name;
   IF false = ANY (v_at_once) THEN
     SELECT j.known, j.moving INTO v_known, v_moving FROM dedup.journaled(p_digest) j;
@@ -86,7 +86,7 @@ BEGIN
       IF EXISTS (SELECT 1 FROM unnest(dedup.left_to_home(p_digest)) n WHERE kind[array_position(digest, p_digest[n])] = 1 AND v_at_once[p_topic[p_terms[n]]]) THEN PERFORM dedup.key_busy(); END IF;
       -- (A claim that can end here without a word from that home is told when it has.)
       INSERT INTO dedup.journal (id, for_home, digest, fence, request_hash, fingerprint, first_seen_ms, expires_ms, ends_ms, meta, topic, generation, group_generation, grp, key, owner)
-        SELECT CASE WHEN x.meta & 7 = 1 AND v_at_once[p_topic[k.terms]] THEN -1 ELSE 1 END * nextval('dedup.journal_id_seq'), p_for,
+        SELECT CASE WHEN dedup.is_open(x.meta) AND v_at_once[p_topic[k.terms]] THEN -1 ELSE 1 END * nextval('dedup.journal_id_seq'), p_for,
                x.digest, x.fence, x.request_hash, x.fingerprint, x.first_seen, x.expires, x.ends, x.meta, t.name, t.generation, coalesce((t.groups ->> k.grp)::bigint, 0), k.grp,
                 CASE t.keep_key WHEN 'never' THEN NULL ELSE k.key END, k.owner
           FROM unnest(kind, digest, fence, request_hash, fingerprint, first_seen, expires, ends, meta) x(kind, digest, fence, request_hash, fingerprint, first_seen, expires, ends, meta)
@@ -135,7 +135,7 @@ DECLARE
 BEGIN
   -- Held until the end is committed: what goes to the home meanwhile goes with it.
   WITH held AS MATERIALIZED (
-    SELECT i.n::int AS n, j.moving AND j.meta & 7 = 1 AS moving FROM unnest(p_digest, p_fence) WITH ORDINALITY i(digest, fence, n)
+    SELECT i.n::int AS n, j.moving AND dedup.is_open(j.meta) AS moving FROM unnest(p_digest, p_fence) WITH ORDINALITY i(digest, fence, n)
       JOIN dedup.journal j ON j.digest = i.digest AND j.fence = i.fence FOR UPDATE OF j)
   SELECT coalesce(array_agg(h.n ORDER BY h.n) FILTER (WHERE NOT h.moving), '{}'),
          ARRAY(SELECT CASE WHEN EXISTS (SELECT 1 FROM held x WHERE x.n = g AND x.moving) THEN 'busy' ELSE 'elsewhere' END FROM generate_series(1, v_n) g)
@@ -144,7 +144,7 @@ BEGIN
     v_live := dedup.live_segments('{}');
     v_here := ARRAY(SELECT i.n::int FROM unnest(p_digest, p_fence) WITH ORDINALITY i(digest, fence, n)
       WHERE i.n = ANY (v_here) OR v_words[i.n] = 'elsewhere' AND EXISTS (SELECT 1 FROM dedup.look(ARRAY[i.digest], v_live, '{}', '{}') l
-        WHERE l.fence = i.fence OR EXISTS (SELECT 1 FROM dedup.topics t WHERE t.name = p_topic[i.n] AND t.rules & 32 <> 0)) ORDER BY i.n);
+        WHERE l.fence = i.fence OR EXISTS (SELECT 1 FROM dedup.topics t WHERE t.name = p_topic[i.n] AND dedup.is_eventual(t.rules))) ORDER BY i.n);
   END IF;
   SELECT f.* INTO r FROM dedup.finish_v1(p_home, p_secret, p_not_after, p_op, ARRAY(SELECT p_topic[i] FROM unnest(v_here) i), ARRAY(SELECT p_group[i] FROM unnest(v_here) i),
     ARRAY(SELECT p_digest[i] FROM unnest(v_here) i), ARRAY(SELECT p_fence[i] FROM unnest(v_here) i), ARRAY(SELECT p_failed[i] FROM unnest(v_here) i),
@@ -183,7 +183,7 @@ BEGIN
          coalesce(array_agg(coalesce(last.id - first.id + 1, 0) + open.n), '{}'), coalesce(array_agg(coalesce(greatest(as_of_ms - first.since_ms, 0), 0)), '{}')
     INTO for_home, apart, epoch, at_once, heard_incarnation, heard_pos, entries, age_ms
     FROM dedup.sides s
-    LEFT JOIN LATERAL (SELECT j.id, CASE j.meta & 7 WHEN 1 THEN j.first_seen_ms ELSE j.ends_ms END AS since_ms FROM dedup.journal j WHERE j.for_home = s.for_home AND j.id > 0
+    LEFT JOIN LATERAL (SELECT j.id, CASE WHEN dedup.is_open(j.meta) THEN j.first_seen_ms ELSE j.ends_ms END AS since_ms FROM dedup.journal j WHERE j.for_home = s.for_home AND j.id > 0
                          ORDER BY j.id LIMIT 1) first ON true
     LEFT JOIN LATERAL (SELECT j.id FROM dedup.journal j WHERE j.for_home = s.for_home AND j.id > 0 ORDER BY j.id DESC LIMIT 1) last ON true
     CROSS JOIN LATERAL (SELECT count(*) AS n FROM (SELECT 1 FROM dedup.journal j WHERE j.for_home = s.for_home AND j.id < 0 LIMIT 10000) o) open;
@@ -249,13 +249,13 @@ BEGIN
   PERFORM pg_advisory_xact_lock_shared(1684366453, 1);   -- ROTATION, in a statement of its own
   v_segments := ARRAY(SELECT s.segment_id FROM dedup.segments s WHERE s.state IN ('open', 'next', 'sealed'));
   FOREACH v_segment IN ARRAY v_segments LOOP
-    UPDATE dedup.claims c SET meta = (c.meta & -8) | 4 FROM unnest(v_digest, v_fence) i(digest, fence), dedup.segments s
-      WHERE c.segment_id = v_segment AND s.segment_id = v_segment AND c.digest = i.digest AND c.fence = i.fence AND c.meta & 7 = 1 AND dedup.t_out(s.origin_ms, c.ends) < v_before;
+    UPDATE dedup.claims c SET meta = dedup.released_meta(c.meta) FROM unnest(v_digest, v_fence) i(digest, fence), dedup.segments s
+      WHERE c.segment_id = v_segment AND s.segment_id = v_segment AND c.digest = i.digest AND c.fence = i.fence AND dedup.is_open(c.meta) AND dedup.t_out(s.origin_ms, c.ends) < v_before;
   END LOOP;
   -- In a statement of its own: whoever ended or prolonged one of them meanwhile was waited for.
-  UPDATE dedup.journal j SET id = nextval('dedup.journal_id_seq'), meta = (j.meta & -8) | 4 FROM unnest(v_digest, v_fence) i(digest, fence)
+  UPDATE dedup.journal j SET id = nextval('dedup.journal_id_seq'), meta = dedup.released_meta(j.meta) FROM unnest(v_digest, v_fence) i(digest, fence)
     WHERE j.digest = i.digest AND j.fence = i.fence AND j.id < 0
-      AND NOT EXISTS (SELECT 1 FROM dedup.claims c WHERE c.segment_id = ANY (v_segments) AND c.digest = i.digest AND c.fence = i.fence AND c.meta & 7 = 1);
+      AND NOT EXISTS (SELECT 1 FROM dedup.claims c WHERE c.segment_id = ANY (v_segments) AND c.digest = i.digest AND c.fence = i.fence AND dedup.is_open(c.meta));
 END $$;
 
 -- The next entries for a home after a place in line (0: from its head), oldest first, as many as that and not much more than 4 MB of results. From now on nothing of them changes
@@ -276,14 +276,14 @@ BEGIN
   ids := ARRAY(
     SELECT x.id FROM (
       SELECT j.id, sum(j.bytes) OVER (ORDER BY j.id) - j.bytes AS before
-        FROM (SELECT o.id, CASE WHEN o.meta & 32 = 0 THEN 0 ELSE coalesce((SELECT octet_length(r.body) FROM dedup.results r WHERE r.digest = o.digest AND r.fence = o.fence LIMIT 1), 0) END AS bytes
+        FROM (SELECT o.id, CASE WHEN NOT dedup.has_result(o.meta) THEN 0 ELSE coalesce((SELECT octet_length(r.body) FROM dedup.results r WHERE r.digest = o.digest AND r.fence = o.fence LIMIT 1), 0) END AS bytes
                 FROM dedup.journal o WHERE o.for_home = p_for AND o.id > greatest(p_after, 0) ORDER BY o.id LIMIT p_limit) j) x
       WHERE x.before <= 4194304 ORDER BY x.id);
   -- (What has ended and is decided here does not change anyway.)
-  UPDATE dedup.journal j SET moving = true WHERE j.for_home = p_for AND j.id = ANY (ids) AND NOT j.moving AND (j.meta & 7 = 1 OR NOT j.topic = ANY (v_here));
+  UPDATE dedup.journal j SET moving = true WHERE j.for_home = p_for AND j.id = ANY (ids) AND NOT j.moving AND (dedup.is_open(j.meta) OR NOT j.topic = ANY (v_here));
   -- In a statement of its own: whoever ended one of them meanwhile was waited for.
   entries := ARRAY(
-    SELECT (CASE WHEN j.meta & 32 = 0 THEN to_jsonb(j)
+    SELECT (CASE WHEN NOT dedup.has_result(j.meta) THEN to_jsonb(j)
                  ELSE to_jsonb(j) || jsonb_build_object('result', (SELECT to_jsonb(o) FROM dedup.results o WHERE o.digest = j.digest AND o.fence = j.fence LIMIT 1)) END)::text
       FROM dedup.journal j WHERE j.for_home = p_for AND j.id = ANY (ids) ORDER BY j.id);
   status := 'ok';
@@ -327,11 +327,11 @@ BEGIN
   PERFORM pg_advisory_xact_lock_shared(1684366453, 1);   -- ROTATION, in a statement of its own
   IF NOT EXISTS (SELECT 1 FROM dedup.home h WHERE h.home_id = p_home AND h.secret_id = p_secret) THEN RETURN 'wrong-home'; END IF;
   WITH gone AS (
-    DELETE FROM dedup.journal j WHERE j.for_home = p_for AND j.id = ANY (p_ids) AND (j.moving OR j.meta & 7 <> 1) RETURNING j.digest, j.fence, j.meta, j.expires_ms),
+    DELETE FROM dedup.journal j WHERE j.for_home = p_for AND j.id = ANY (p_ids) AND (j.moving OR NOT dedup.is_open(j.meta)) RETURNING j.digest, j.fence, j.meta, j.expires_ms),
   left_open AS (
-    INSERT INTO dedup.moved_open AS m (digest, until_ms) SELECT g.digest, max(g.expires_ms) FROM gone g WHERE g.meta & 7 = 1 GROUP BY g.digest
+    INSERT INTO dedup.moved_open AS m (digest, until_ms) SELECT g.digest, max(g.expires_ms) FROM gone g WHERE dedup.is_open(g.meta) GROUP BY g.digest
       ON CONFLICT (digest) DO UPDATE SET until_ms = greatest(m.until_ms, excluded.until_ms))
-    SELECT array_agg(g.digest), array_agg(g.fence) INTO v_digest, v_fence FROM gone g WHERE NOT v_stay OR g.meta & 7 = 1;
+    SELECT array_agg(g.digest), array_agg(g.fence) INTO v_digest, v_fence FROM gone g WHERE NOT v_stay OR dedup.is_open(g.meta);
   IF v_digest IS NULL THEN RETURN 'ok'; END IF;
   FOR v_segment IN SELECT s.segment_id FROM dedup.segments s WHERE s.state IN ('open', 'next', 'sealed') LOOP
     DELETE FROM dedup.claims c USING unnest(v_digest, v_fence) i(digest, fence) WHERE c.segment_id = v_segment AND c.digest = i.digest AND c.fence = i.fence;

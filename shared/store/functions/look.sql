@@ -15,7 +15,7 @@ CREATE OR REPLACE FUNCTION dedup.look(p_digest uuid[], segments int[], maybe_ite
   CROSS JOIN LATERAL (SELECT * FROM dedup.claims c WHERE c.segment_id = p.segment_id AND c.digest = p.digest LIMIT 1) c
   JOIN dedup.segments s ON s.segment_id = c.segment_id
   WHERE s.state IN ('open', 'next', 'sealed')
-     OR s.state IN ('frozen', 'cold') AND c.meta & 7 = 3 AND NOT EXISTS (SELECT 1 FROM dedup.tombstones t WHERE t.digest = c.digest AND t.place = c.segment_id)
+     OR s.state IN ('frozen', 'cold') AND dedup.is_done(c.meta) AND NOT EXISTS (SELECT 1 FROM dedup.tombstones t WHERE t.digest = c.digest AND t.place = c.segment_id)
   OFFSET 0 $$;
 
 -- The exact look into the cold tier: one indexed read per archive. hit: 0 nothing that still counts · 1 found · 2 not found, and an

@@ -1,15 +1,4 @@
--- How a claim that is not done stands, if it still counts: in_progress (lease alive) · lapsed (nobody has taken over yet) · in_doubt (nobody may) · released ·
--- exhausted (lapsed or released, and no further attempt is allowed).
-CREATE OR REPLACE FUNCTION dedup.open_state(meta int, expires bigint, ends bigint, now bigint, rules int) RETURNS text LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$
-  SELECT CASE
-    WHEN meta & 7 = 1 AND now < ends THEN 'in_progress'
-    WHEN now >= expires OR NOT meta & 7 IN (1, 4) THEN NULL
-    WHEN meta & 7 = 1 AND rules & 2 <> 0 THEN 'in_doubt'
-    WHEN rules >> 8 > 0 AND meta >> 8 >= rules >> 8 THEN 'exhausted'
-    WHEN meta & 7 = 1 THEN 'lapsed'
-    ELSE 'released' END $$;
-
--- A page of claims that are not done, by (topic_id, digest), after a position. p_states: as above. Looks at no more than p_scan texts, so that a topic with many others costs many short calls, not a long
+-- A page of claims that are not done, by (topic_id, digest), after a position. p_states: values of dedup.record_state. Looks at no more than p_scan texts, so that a topic with many others costs many short calls, not a long
 -- one. at_topic, at_digest: where it stopped; null: there is nothing more. status: ok · wrong-home.
 CREATE OR REPLACE FUNCTION dedup.open_claims_v1(p_home uuid, p_secret bytea, p_topics text[], p_states text[], p_after_topic int, p_after_digest uuid, p_limit int, p_scan int,
     OUT status text, OUT incarnation int, OUT at_topic int, OUT at_digest uuid, OUT topic text[], OUT grp text[], OUT key text[], OUT owner text[], OUT note text[],
@@ -48,7 +37,7 @@ BEGIN
           JOIN dedup.segments s ON s.segment_id = c.segment_id
           WHERE c.fence = p.fence AND NOT EXISTS (SELECT 1 FROM dedup.floors o WHERE o.topic_id = p.topic_id AND o.grp IN ('', p.grp) AND p.fence < o.fence)),
       named AS (
-        SELECT n.*, dedup.open_state(n.meta, n.expires, n.ends, home_ms, v_topic.rules) AS state FROM seen n),
+        SELECT n.*, dedup.record_state(n.meta, n.expires, n.ends, home_ms, v_topic.rules) AS state FROM seen n),
       wanted AS (SELECT * FROM named w WHERE w.state = ANY (p_states) ORDER BY w.digest LIMIT v_left)
       SELECT (SELECT count(*) FROM page) AS looked, (SELECT p.digest FROM page p ORDER BY p.digest DESC LIMIT 1) AS page_end,
              count(*) AS found, (array_agg(w.digest ORDER BY w.digest DESC))[1] AS found_end,
@@ -84,12 +73,12 @@ DECLARE
 BEGIN
   SELECT l.segment_id, l.fence, l.meta, l.expires, p_now >= u.until_ms INTO segment_id, fence, meta, expires, v_past
     FROM dedup.look(ARRAY[p_digest], dedup.live_segments('{}'), '{}', '{}') l CROSS JOIN LATERAL (SELECT dedup.present_until(l.meta, l.expires, l.ends) AS until_ms) u
-    WHERE l.fence >= 17592186044416   -- no reservation (`reserve`)
-    ORDER BY p_now >= u.until_ms, CASE l.meta & 7 WHEN 3 THEN 0 WHEN 4 THEN 2 ELSE 1 END, l.fence DESC LIMIT 1;
+    WHERE NOT dedup.is_reservation(l.fence)   -- no reservation (`reserve`)
+    ORDER BY p_now >= u.until_ms, dedup.row_precedence(l.meta), l.fence DESC LIMIT 1;
   IF NOT FOUND THEN
     state := CASE (dedup.look_cold(p_digest, coalesce(dedup.live_archives('{}'), '{}'), p_now)).hit WHEN 1 THEN 'done' ELSE 'absent' END;
   ELSE
-    state := CASE WHEN v_past THEN 'expired' WHEN meta & 7 IN (1, 2) THEN 'open' WHEN meta & 7 = 3 THEN 'done' WHEN meta & 7 = 4 THEN 'released' ELSE 'issued' END;
+    state := CASE WHEN v_past THEN 'expired' WHEN dedup.is_open(meta) THEN 'open' ELSE dedup.state_name(meta) END;
   END IF;
 END $$;
 
@@ -110,16 +99,16 @@ BEGIN
   FOR round IN 1..5 LOOP
     home_ms := dedup.now_ms();
     SELECT o.* INTO r FROM dedup.latest(p_digest, home_ms) o;
-    attempt := r.meta >> 8;
+    attempt := dedup.attempt_of(r.meta);
     fence := r.fence;
     IF r.state <> 'open' THEN outcome := 'not-open'; state := r.state; RETURN; END IF;
     v_fence := dedup.fence_base() | nextval('dedup.fence_counter');
-    UPDATE dedup.claims c SET meta = (r.meta & -8) | 4, fence = v_fence,
+    UPDATE dedup.claims c SET meta = dedup.released_meta(r.meta), fence = v_fence,
         ends = dedup.t_in((SELECT origin_ms FROM dedup.segments WHERE segment_id = r.segment_id), home_ms)
       WHERE c.segment_id = r.segment_id AND c.digest = p_digest AND c.fence = r.fence AND c.meta = r.meta;
     CONTINUE WHEN NOT FOUND;
     UPDATE dedup.claim_texts t SET fence = v_fence WHERE t.digest = p_digest AND t.fence = r.fence RETURNING t.owner INTO owner;
-    PERFORM dedup.journal_ended(p_digest, r.fence, v_fence, (r.meta & -8) | 4, home_ms, NULL);
+    PERFORM dedup.journal_ended(p_digest, r.fence, v_fence, dedup.released_meta(r.meta), home_ms, NULL);
     INSERT INTO dedup.audit (at_ms, actor, action, topic, grp, digest, reason) VALUES (home_ms, p_actor, 'force-release', p_topic, p_group, p_digest, p_reason);
     outcome := 'released'; state := 'released';
     RETURN;
@@ -149,11 +138,11 @@ BEGIN
   FOR round IN 1..5 LOOP
     home_ms := dedup.now_ms();
     SELECT o.* INTO r FROM dedup.latest(p_digest, home_ms) o;
-    attempt := r.meta >> 8;
+    attempt := dedup.attempt_of(r.meta);
     fence := r.fence;
     IF r.state IN ('absent', 'expired', 'done') THEN outcome := 'not-open'; state := r.state; RETURN; END IF;
     v_fence := dedup.fence_base() | nextval('dedup.fence_counter');
-    v_meta := CASE p_as WHEN 'retry' THEN 4 ELSE (r.meta & -48) | 3 | CASE p_as WHEN 'failed' THEN 8 ELSE 0 END | CASE WHEN p_hash IS NULL THEN 0 ELSE 32 END END;
+    v_meta := CASE p_as WHEN 'retry' THEN dedup.reset_meta() ELSE dedup.completed_meta(r.meta, p_as = 'failed', p_hash IS NOT NULL) END;
     UPDATE dedup.claims c SET meta = v_meta, fence = v_fence, ends = dedup.t_in((SELECT origin_ms FROM dedup.segments WHERE segment_id = r.segment_id), home_ms)
       WHERE c.segment_id = r.segment_id AND c.digest = p_digest AND c.fence = r.fence AND c.meta = r.meta;
     CONTINUE WHEN NOT FOUND;
@@ -372,10 +361,10 @@ BEGIN
   layout_wait_ms := (SELECT greatest(v_now - w.since_ms, 0) FROM dedup.layout_wait w);
   v_segments := dedup.live_segments('{}');
   SELECT count(*) FILTER (WHERE f.stands = 'in_progress'), count(*) FILTER (WHERE f.stands = 'lapsed'), count(*) FILTER (WHERE f.stands = 'in_doubt'),
-         count(*) FILTER (WHERE f.stands = 'exhausted'), coalesce(v_now - min(f.first_seen) FILTER (WHERE f.stands <> 'released'), 0)
+         count(*) FILTER (WHERE f.stands = 'exhausted'), coalesce(v_now - min(f.first_seen) FILTER (WHERE f.stands NOT IN ('released', 'done', 'expired')), 0)
     INTO in_progress, lapsed, in_doubt, exhausted, oldest_ms
     FROM (SELECT dedup.t_out(s.origin_ms, c.first_seen) AS first_seen,
-                 dedup.open_state(c.meta, dedup.t_out(s.origin_ms, c.expires), dedup.t_out(s.origin_ms, c.ends), v_now, (SELECT o.rules FROM dedup.topics o WHERE o.topic_id = x.topic_id)) AS stands
+                 dedup.record_state(c.meta, dedup.t_out(s.origin_ms, c.expires), dedup.t_out(s.origin_ms, c.ends), v_now, (SELECT o.rules FROM dedup.topics o WHERE o.topic_id = x.topic_id)) AS stands
             FROM (SELECT t.digest, t.fence, t.topic_id, t.grp FROM dedup.claim_texts t ORDER BY t.digest LIMIT p_scan) x CROSS JOIN unnest(v_segments) g(segment_id)
             CROSS JOIN LATERAL (SELECT * FROM dedup.claims c WHERE c.segment_id = g.segment_id AND c.digest = x.digest LIMIT 1) c
             JOIN dedup.segments s ON s.segment_id = c.segment_id

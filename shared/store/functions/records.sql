@@ -19,17 +19,17 @@ BEGIN
   IF incarnation = 0 THEN RAISE EXCEPTION 'a standby does not answer' USING ERRCODE = '25006'; END IF;
   status := 'ok';
   SELECT l.*, s.state INTO r FROM dedup.look(ARRAY[p_digest], dedup.live_segments('{}'), '{}', '{}') l JOIN dedup.segments s ON s.segment_id = l.segment_id
-    WHERE l.fence >= 17592186044416   -- no reservation (`reserve`)
+    WHERE NOT dedup.is_reservation(l.fence)   -- no reservation (`reserve`)
     ORDER BY home_ms >= dedup.present_until(l.meta, l.expires, l.ends),
-             CASE l.meta & 7 WHEN 3 THEN 0 WHEN 4 THEN 2 ELSE 1 END, l.fence DESC LIMIT 1;
+             dedup.row_precedence(l.meta), l.fence DESC LIMIT 1;
   IF NOT FOUND OR (home_ms >= dedup.present_until(r.meta, r.expires, r.ends)) THEN
     SELECT z.* INTO k FROM dedup.look_cold(p_digest, coalesce(dedup.live_archives('{}'), '{}'), home_ms) z;
     IF k.hit = 2 THEN RAISE EXCEPTION 'an archive of this home cannot be read' USING ERRCODE = 'data_corrupted'; END IF;
     IF k.hit = 1 THEN
       segment_id := -k.archive; segment_state := 'cold'; digest := p_digest; fence := 0; request_hash := 0; fingerprint := 0;
-      first_seen := k.from_ms; expires := k.expires; ends := k.to_ms; meta := 3 | k.flags;
+      first_seen := k.from_ms; expires := k.expires; ends := k.to_ms; meta := dedup.archived_meta(k.flags);
       SELECT x.status, x.omitted, x.keep_until_ms, x.media_type, x.headers, x.body INTO r_status, r_omitted, r_keep, r_media, r_headers, r_body
-        FROM dedup.result_of(p_digest, 0, home_ms) x WHERE k.flags & 32 <> 0;
+        FROM dedup.result_of(p_digest, 0, home_ms) x WHERE dedup.has_result(dedup.archived_meta(k.flags));
       RETURN;
     END IF;
     IF r.digest IS NULL THEN RETURN; END IF;

@@ -9,21 +9,21 @@ CREATE OR REPLACE FUNCTION dedup.keep_grant(p_digest uuid, p_fence bigint, p_req
 
 -- Until when a grant kept others out: what is done for its window, a claim until its lease ended or it was given back. (With `on_lapse: hold` a lapsed one still does.)
 CREATE OR REPLACE FUNCTION dedup.own_until(meta int, expires bigint, ends bigint, rules int) RETURNS bigint LANGUAGE sql IMMUTABLE AS $$
-  SELECT CASE WHEN meta & 7 = 3 OR meta & 7 = 1 AND rules & 2 <> 0 THEN expires ELSE ends END $$;
+  SELECT CASE WHEN dedup.is_done(meta) OR dedup.is_open(meta) AND dedup.holds_on_lapse(rules) THEN expires ELSE ends END $$;
 
 -- How much a grant weighs now: 3 done · 2 its lease is alive · 1 remembered · 0 past its window.
 CREATE OR REPLACE FUNCTION dedup.weight(meta int, expires bigint, ends bigint, now bigint) RETURNS int LANGUAGE sql IMMUTABLE AS $$
-  SELECT CASE WHEN meta IS NULL OR now >= dedup.present_until(meta, expires, ends) THEN 0 WHEN meta & 7 = 3 THEN 3 WHEN meta & 7 <> 4 AND now < ends THEN 2 ELSE 1 END $$;
+  SELECT CASE WHEN meta IS NULL OR now >= dedup.present_until(meta, expires, ends) THEN 0 WHEN dedup.is_done(meta) THEN 3 WHEN NOT dedup.is_released(meta) AND now < ends THEN 2 ELSE 1 END $$;
 
 -- How long a grant of another home is remembered as such, ms. Its repetition is to be noticed, which comes soon where the line breaks; a claim may be ended by its token, and a
 -- conflict is not to be listed twice.
 CREATE OR REPLACE FUNCTION dedup.taken_for(meta int, conflict bigint, rules int) RETURNS bigint LANGUAGE sql IMMUTABLE AS $$
-  SELECT CASE WHEN meta & 7 <> 3 OR conflict IS NOT NULL THEN 2592000000 WHEN rules & 32 <> 0 THEN 3600000 ELSE 86400000 END $$;
+  SELECT CASE WHEN NOT dedup.is_done(meta) OR conflict IS NOT NULL THEN 2592000000 WHEN dedup.is_eventual(rules) THEN 3600000 ELSE 86400000 END $$;
 
 -- One side of a conflict, for people. Times in ms.
 CREATE OR REPLACE FUNCTION dedup.conflict_side(p_in text, p_fence bigint, p_first_seen bigint, p_ends bigint, p_meta int, p_owner text) RETURNS jsonb LANGUAGE sql IMMUTABLE AS $$
-  SELECT jsonb_build_object('decided_in', p_in, 'fence', p_fence, 'state', CASE p_meta & 7 WHEN 3 THEN 'done' WHEN 4 THEN 'released' ELSE 'in_progress' END,
-    'failed', p_meta & 8 <> 0, 'first_seen', p_first_seen, 'ends', p_ends, 'owner', p_owner) $$;
+  SELECT jsonb_build_object('decided_in', p_in, 'fence', p_fence, 'state', dedup.state_name(p_meta),
+    'failed', dedup.is_failed(p_meta), 'first_seen', p_first_seen, 'ends', p_ends, 'owner', p_owner) $$;
 
 -- Takes in one grant of another home, as if it had been asked for here then. Every grant of the key that met it, neither having ended when the other was given, is a conflict.
 -- The record is whichever weighs more now, this home's own where they weigh the same: what is done beats what is not, and what this home said to be done stands.
@@ -44,22 +44,22 @@ DECLARE
   v_stands   boolean;
   v_done     boolean := false;
   -- Whoever always decides remembers what it granted: an earlier grant of its own had ended, if only by being forgotten.
-  v_keeps    boolean := v_rules & 32 <> 0;
+  v_keeps    boolean := v_dedup.is_eventual(rules);
   v_mine     jsonb := dedup.conflict_side(p_from, e.fence, e.first_seen_ms, e.ends_ms, e.meta, e.owner);
 BEGIN
   IF EXISTS (SELECT 1 FROM dedup.taken t WHERE t.decided_in = p_from AND t.fence = e.fence) THEN RETURN; END IF;
   FOR round IN 1..5 LOOP
     v_now := dedup.now_ms();
     v_own := dedup.weight(e.meta, e.expires_ms, e.ends_ms, v_now);
-    v_reserved := (SELECT c.fence FROM dedup.claims c WHERE c.segment_id = p_current AND c.digest = e.digest AND c.fence < 17592186044416);
+    v_reserved := (SELECT c.fence FROM dedup.claims c WHERE c.segment_id = p_current AND c.digest = e.digest AND dedup.is_reservation(c.fence));
     SELECT l.segment_id, l.fence, l.request_hash, l.first_seen, l.expires, l.ends, l.meta, l.frozen INTO r FROM dedup.look(ARRAY[e.digest], p_segments, '{}', '{}') l
-      WHERE l.fence >= 17592186044416
-      ORDER BY v_now >= dedup.present_until(l.meta, l.expires, l.ends), CASE l.meta & 7 WHEN 3 THEN 0 WHEN 4 THEN 2 ELSE 1 END, l.fence DESC LIMIT 1;
+      WHERE NOT dedup.is_reservation(l.fence)
+      ORDER BY v_now >= dedup.present_until(l.meta, l.expires, l.ends), dedup.row_precedence(l.meta), l.fence DESC LIMIT 1;
     IF dedup.weight(r.meta, r.expires, r.ends, v_now) = 0 AND cardinality(p_archives) > 0 THEN
       SELECT z.* INTO k FROM dedup.look_cold(e.digest, p_archives, v_now) z;
       IF k.hit = 2 THEN PERFORM dedup.archive_unreadable(); END IF;
       IF k.hit = 1 THEN
-        SELECT -k.archive AS segment_id, 0::bigint AS fence, 0::bigint AS request_hash, k.from_ms AS first_seen, k.expires, k.to_ms AS ends, 3 | k.flags AS meta, true AS frozen INTO r;
+        SELECT -k.archive AS segment_id, 0::bigint AS fence, 0::bigint AS request_hash, k.from_ms AS first_seen, k.expires, k.to_ms AS ends, dedup.archived_meta(k.flags) AS meta, true AS frozen INTO r;
       END IF;
     END IF;
     v_weight := dedup.weight(r.meta, r.expires, r.ends, v_now);
@@ -90,7 +90,7 @@ BEGIN
         INSERT INTO dedup.results (digest, fence, segment_id, status, keep_until_ms, omitted, result_hash, media_type, headers, body)
           SELECT e.digest, v_fence, p_current, x.status, x.keep_until_ms, x.omitted, x.result_hash, x.media_type, x.headers, x.body FROM jsonb_populate_record(NULL::dedup.results, p_result) x;
       END IF;
-      IF p_keep = 'always' OR e.meta & 7 <> 3 THEN
+      IF p_keep = 'always' OR NOT dedup.is_done(e.meta) THEN
         INSERT INTO dedup.claim_texts AS t (digest, fence, topic_id, grp, key, owner, note) VALUES (e.digest, v_fence, p_topic, e.grp, e.key, e.owner, e.note)
           ON CONFLICT ON CONSTRAINT claim_texts_pkey DO UPDATE SET fence = excluded.fence, topic_id = excluded.topic_id, grp = excluded.grp, key = excluded.key,
             owner = excluded.owner, note = excluded.note;
@@ -156,7 +156,7 @@ BEGIN
       WHERE jsonb_typeof(i.result) = 'object' AND NOT i.n = ANY (v_seen);
   INSERT INTO dedup.claim_texts AS t (digest, fence, topic_id, grp, key, owner, note)
     SELECT x.digest, v_fence[x.n], x.topic_id, x.grp, x.key, x.owner, x.note FROM unnest(e, p_topic, p_keep) WITH ORDINALITY x(digest, fence, id, request_hash, first_seen_ms, expires_ms, ends_ms, generation, group_generation, fingerprint, meta, moving, for_home, topic, grp, key, owner, note, topic_id, keep, n)
-      WHERE (x.keep = 'always' OR x.meta & 7 <> 3) AND NOT x.n = ANY (v_seen)
+      WHERE (x.keep = 'always' OR NOT dedup.is_done(x.meta)) AND NOT x.n = ANY (v_seen)
     ON CONFLICT ON CONSTRAINT claim_texts_pkey DO UPDATE SET fence = excluded.fence, topic_id = excluded.topic_id, grp = excluded.grp, key = excluded.key, owner = excluded.owner,
       note = excluded.note;
   INSERT INTO dedup.taken (decided_in, fence, digest, home_fence, until_ms)

@@ -32,9 +32,9 @@ DECLARE
   t         record;
   v_expires bigint;
 BEGIN
-  SELECT o.*, h.prefixes[1] AS prefix, h.issued_outer, h.issued_inner INTO t FROM dedup.home h LEFT JOIN dedup.topics o ON o.name = topic AND NOT o.deleted AND o.rules & 8 = 0;
+  SELECT o.*, h.prefixes[1] AS prefix, h.issued_outer, h.issued_inner INTO t FROM dedup.home h LEFT JOIN dedup.topics o ON o.name = topic AND NOT o.deleted AND NOT dedup.is_machine(o.rules);
   PERFORM dedup.need_common(t.topic_id, t.revision, topic, 'default', NULL);
-  IF t.rules & 1 = 0 THEN
+  IF NOT dedup.takes_issued_keys(t.rules) THEN
     RAISE EXCEPTION USING ERRCODE = 'DD019', COLUMN = 'topic', MESSAGE = format('keys-not-issued: topic "%s" takes any key', topic), HINT = 'Give it the policy keys: issued.';
   END IF;
   IF count IS NULL OR count NOT BETWEEN 1 AND 1000 THEN PERFORM dedup.refuse('count', 'must be between 1 and 1000'); END IF;

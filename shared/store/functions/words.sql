@@ -1,12 +1,6 @@
--- The window that never ends, as an argument.
-CREATE OR REPLACE FUNCTION dedup.forever() RETURNS bigint LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$ SELECT 9223372036854775807 $$;
-
 -- Home time in ms as a timestamp; forever is null.
 CREATE OR REPLACE FUNCTION dedup.at(ms bigint) RETURNS timestamptz LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$
   SELECT CASE WHEN ms = 9223372036854775807 THEN NULL ELSE to_timestamp(ms / 1000::float8) END $$;
-
-CREATE OR REPLACE FUNCTION dedup.fence_text(fence bigint) RETURNS text LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$
-  SELECT lpad((fence >> 55)::text, 5, '0') || '-' || lpad((fence >> 44 & 2047)::text, 5, '0') || '-' || lpad((fence & 17592186044415)::text, 14, '0') $$;
 
 -- Refuses an argument; nothing was written before.
 CREATE OR REPLACE FUNCTION dedup.refuse(argument text, why text) RETURNS void LANGUAGE plpgsql AS $$
@@ -100,7 +94,7 @@ CREATE OR REPLACE FUNCTION dedup.stored_key(argument text, k text, default_regio
 -- What a question needs of the home. Read in the statement after the rotation lock was taken.
 CREATE OR REPLACE VIEW dedup.desk AS
   SELECT h.name AS home, h.prefixes, h.inner_pad, h.outer_pad, h.request_inner, h.request_outer, h.fingerprint_inner, h.fingerprint_outer,
-         dedup.timeline() AS timeline, (h.epoch::bigint << 55) | (dedup.timeline()::bigint << 44) AS fence, l.current_segment AS segment, l.next_segment AS next, s.origin_ms AS origin,
+         dedup.timeline() AS timeline, dedup.fence_prefix(h.epoch, dedup.timeline()) AS fence, l.current_segment AS segment, l.next_segment AS next, s.origin_ms AS origin,
          (SELECT pos FROM dedup.forget_position) AS pos, pg_sequence_last_value('dedup.forgotten') AS forgotten,
          ARRAY(SELECT o.segment_id FROM dedup.segments o WHERE o.state IN ('next', 'sealed', 'frozen')) AS others,   -- with the open one: dedup.live_segments
          (SELECT array_agg(a.archive_id) FROM dedup.archives a WHERE a.state = 'live') AS archives            -- as dedup.live_archives
@@ -235,7 +229,7 @@ CREATE OR REPLACE FUNCTION dedup.shape(f dedup.fact, a dedup.question, p_topic t
 DECLARE
   w dedup.answer := dedup.shape_verdict(f, a, p_topic, p_group, p_key, p_previous);
 BEGIN
-  IF a.rules & 4 <> 0 THEN RETURN dedup.observed(w, p_topic, p_group, a.digest, a.claim); END IF;
+  IF dedup.is_observed(a.rules) THEN RETURN dedup.observed(w, p_topic, p_group, a.digest, a.claim); END IF;
   RETURN w;
 END $$;
 
@@ -259,8 +253,8 @@ BEGIN
     w.verdict := 'duplicate';
     w.fingerprint_checked := false;
     w.expires_at := dedup.at(f.expires);
-    w.outcome := CASE WHEN f.meta & 8 = 0 THEN 'succeeded' ELSE 'failed' END;
-    IF f.meta & 32 <> 0 THEN w := dedup.with_result(w, f.digest, 0, f.at_ms); END IF;
+    w.outcome := dedup.outcome_name(f.meta);
+    IF dedup.has_result(f.meta) THEN w := dedup.with_result(w, f.digest, 0, f.at_ms); END IF;
     RETURN w;
   END IF;
   w.first_seen_at := dedup.at(f.first_seen);
@@ -269,7 +263,7 @@ BEGIN
     RETURN w;
   END IF;
   w.fence := dedup.fence_text(f.fence);
-  w.attempt := f.meta >> 8;
+  w.attempt := dedup.attempt_of(f.meta);
   w.expires_at := dedup.at(f.expires);
   IF v_judge IN (0, 5) THEN
     w.verdict := 'first';
@@ -283,18 +277,18 @@ BEGIN
     RETURN w;
   END IF;
   w.fingerprint_checked := f.fingerprint <> 0 AND a.fp <> 0;
-  IF f.meta & 7 = 3 THEN
+  IF dedup.is_done(f.meta) THEN
     w.verdict := 'duplicate';
-    w.outcome := CASE WHEN f.meta & 8 = 0 THEN 'succeeded' ELSE 'failed' END;
+    w.outcome := dedup.outcome_name(f.meta);
     w.completed_at := dedup.at(f.ends);
-    IF f.meta & 32 <> 0 THEN
+    IF dedup.has_result(f.meta) THEN
       w := dedup.with_result(w, f.digest, f.fence, f.at_ms);
     END IF;
   ELSE
     w.verdict := CASE v_judge WHEN 9 THEN 'in_doubt' WHEN 10 THEN 'exhausted' ELSE 'in_progress' END;
     SELECT o.* INTO t FROM dedup.claim_texts o WHERE o.digest = f.digest AND o.fence = f.fence;
     IF v_judge IN (9, 10) THEN
-      w.previous := jsonb_build_object('attempt', f.meta >> 8, 'ended', CASE f.meta & 7 WHEN 4 THEN 'released' ELSE 'lapsed' END, 'owner', t.owner, 'note', t.note, 'at', dedup.at(f.ends));
+      w.previous := jsonb_build_object('attempt', dedup.attempt_of(f.meta), 'ended', CASE WHEN dedup.is_released(f.meta) THEN 'released' ELSE 'lapsed' END, 'owner', t.owner, 'note', t.note, 'at', dedup.at(f.ends));
     ELSE
       w.lease_expires_at := dedup.at(f.ends);
       w.owner := t.owner;

@@ -67,7 +67,7 @@ pub const SABOTAGES: &[Sabotage] = &[
         what: "ends do not look at the fence",
         fault: "service-stall",
         edits: &[
-            ("finish_one", "r.fence <> p_fence OR r.meta & 16 <> 0", "r.meta & 16 <> 0"),
+            ("finish_one", "r.fence <> p_fence OR dedup.is_check(r.meta)", "dedup.is_check(r.meta)"),
             ("finish_one", "AND c.fence = p_fence AND c.meta = r.meta", "AND c.meta = r.meta"),
         ],
     },
@@ -160,13 +160,13 @@ pub const SABOTAGES: &[Sabotage] = &[
         name: "held-is-taken-over",
         what: "a lapsed claim is taken over where it should be held",
         fault: "none",
-        edits: &[("judge_v2", "WHEN rules & 2 <> 0 THEN 9", "WHEN false THEN 9")],
+        edits: &[("judge_v2", "WHEN dedup.holds_on_lapse(rules) THEN 9", "WHEN false THEN 9")],
     },
     Sabotage {
         name: "observing-changes-verdicts",
         what: "where verdicts are only observed, what is done is decided anew",
         fault: "none",
-        edits: &[("judge_v2", "WHEN meta & 7 = 3 THEN 7", "WHEN meta & 7 = 3 AND rules & 4 = 0 THEN 7")],
+        edits: &[("judge_v2", "WHEN dedup.is_done(meta) THEN 7", "WHEN dedup.is_done(meta) AND NOT dedup.is_observed(rules) THEN 7")],
     },
     Sabotage {
         name: "expiry-by-the-application",
