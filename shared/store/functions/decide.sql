@@ -103,8 +103,9 @@ BEGIN
       IF r.frozen THEN
         INSERT INTO dedup.tombstones (digest, place) VALUES (a.digest, r.segment_id) ON CONFLICT DO NOTHING;
       END IF;
-      IF dedup.allows_fallback(a.rules) THEN   -- another home may have granted the key while this grant lasted, and tell so later
-        PERFORM dedup.keep_grant(a.digest, r.fence, r.request_hash, r.first_seen, r.expires, r.ends, r.meta);
+      IF NOT dedup.is_machine(a.rules) THEN
+        PERFORM dedup.retire_grant(dedup.grant_of(
+          (0, a.digest, r.fence, r.request_hash, r.fingerprint, r.first_seen, r.expires, r.ends, r.meta, f.at_ms), a.rules));
       END IF;
       IF v_judge IN (2, 3) THEN
         v_tries := dedup.attempt_of(r.meta) + 1;
@@ -133,6 +134,7 @@ BEGIN
     CONTINUE WHEN NOT FOUND;   -- somebody else committed it meanwhile: the next look reads the winner
     f.kind := 1;
     f.request_hash := a.request; f.fingerprint := a.fp; f.first_seen := f.at_ms;
+    IF v_judge > 0 THEN PERFORM dedup.list_conflicts_of_regrant(f, a.rules); END IF;
     RETURN;
   END LOOP;
   PERFORM dedup.changed_too_often();

@@ -25,6 +25,18 @@ BEGIN
   RETURN ARRAY(SELECT t.name FROM dedup.topics t WHERE dedup.is_eventual(t.rules) AND EXISTS (SELECT 1 FROM dedup.sides s WHERE s.for_home = p_for AND s.at_once));
 END $$;
 
+-- Marks the lapsed claims of these keys as ended, because a new attempt has replaced them.
+-- Otherwise the key's home could take one for a claim that is still in doubt.
+CREATE OR REPLACE FUNCTION dedup.end_taken_over(p_digests uuid[]) RETURNS void LANGUAGE plpgsql
+  SET enable_seqscan = off AS $$
+BEGIN
+  IF p_digests = '{}' THEN RETURN; END IF;
+  UPDATE dedup.journal j SET
+    meta = dedup.released_meta(j.meta),
+    id = CASE WHEN j.id < 0 THEN nextval('dedup.journal_id_seq') ELSE j.id END
+   WHERE j.digest = ANY (p_digests) AND dedup.is_open(j.meta) AND NOT j.moving;
+END $$;
+
 -- As decide_v2, for keys of the home p_for; a text for each digest. Decided here are all of topics that say so, while that home is away also those of topics that allow it, and
 -- whatever is in the journal. kind 8: it is for the key's home to decide.
 CREATE OR REPLACE FUNCTION dedup.stand_in_decide_v1(p_home uuid, p_secret bytea, p_not_after bigint, p_skip uuid[], p_topics text[], p_revisions bigint[],
@@ -84,6 +96,8 @@ BEGIN
     IF status = 'ok' AND 1 = ANY (kind) THEN
       -- (One went home between the look and the grant.)
       IF EXISTS (SELECT 1 FROM unnest(dedup.left_to_home(p_digest)) n WHERE kind[array_position(digest, p_digest[n])] = 1 AND v_at_once[p_topic[p_terms[n]]]) THEN PERFORM dedup.key_busy(); END IF;
+      PERFORM dedup.end_taken_over(ARRAY(
+        SELECT x.digest FROM unnest(kind, digest, meta) x(kind, digest, meta) WHERE x.kind = 1 AND dedup.attempt_of(x.meta) > 1));
       -- (A claim that can end here without a word from that home is told when it has.)
       INSERT INTO dedup.journal (id, for_home, digest, fence, request_hash, fingerprint, first_seen_ms, expires_ms, ends_ms, meta, topic, generation, group_generation, grp, key, owner)
         SELECT CASE WHEN dedup.is_open(x.meta) AND v_at_once[p_topic[k.terms]] THEN -1 ELSE 1 END * nextval('dedup.journal_id_seq'), p_for,
@@ -193,8 +207,15 @@ BEGIN
     UNION ALL
     SELECT n.* FROM t CROSS JOIN LATERAL (SELECT j.for_home, j.topic FROM dedup.journal j WHERE (j.for_home, j.topic) > (t.for_home, t.topic) ORDER BY j.for_home, j.topic LIMIT 1) n)
   SELECT coalesce(array_agg(t.for_home), '{}'), coalesce(array_agg(t.topic), '{}') INTO in_home, in_topic FROM t;
-  conflicts := (SELECT count(*) FROM dedup.conflicts c WHERE c.acknowledged_ms IS NULL);
+  conflicts := dedup.count_open_conflicts_v1(NULL);
 END $$;
+
+-- This home has delivered every grant that it made for p_for before the returned time.
+CREATE OR REPLACE FUNCTION dedup.delivered_until_v1(p_for text) RETURNS bigint
+  LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
+  SELECT least(dedup.now_ms(),
+    (SELECT min(j.first_seen_ms) FROM dedup.journal j WHERE j.for_home = p_for)) $$;
+GRANT EXECUTE ON FUNCTION dedup.delivered_until_v1(text) TO dedup_service;
 
 -- From now on keys of another home, which is in another region, are decided here where their topic says so. What that home forgets is forgotten here from its log on, which is
 -- known up to p_pos.
@@ -230,32 +251,59 @@ BEGIN
   RETURN 'ok';
 END $$;
 
--- Puts claims in line that cannot end here any more: their topic is not decided here now, or they were left alone for a minute after their lease. These are given back, so that
--- what the home is told is the last word; who comes late is told `lease-lost`.
-CREATE OR REPLACE FUNCTION dedup.line_up(p_for text) RETURNS void LANGUAGE plpgsql AS $$
+-- Releases claims that their owners left open, so that the key's home receives their final state.
+CREATE OR REPLACE FUNCTION dedup.release_abandoned(p_for text, p_topic text, p_before bigint)
+  RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
-  v_before   bigint := dedup.now_ms() - 60000;
-  v_here     text[] := dedup.at_once(p_for);
   v_digest   uuid[];
   v_fence    bigint[];
   v_segments int[];
   v_segment  int;
 BEGIN
-  IF NOT EXISTS (SELECT 1 FROM dedup.journal j WHERE j.for_home = p_for AND j.id < 0) THEN RETURN; END IF;
-  UPDATE dedup.journal j SET id = nextval('dedup.journal_id_seq') WHERE j.for_home = p_for AND j.id < 0 AND NOT j.topic = ANY (v_here);
   SELECT array_agg(l.digest), array_agg(l.fence) INTO v_digest, v_fence
-    FROM (SELECT j.digest, j.fence FROM dedup.journal j WHERE j.for_home = p_for AND j.id < 0 AND j.ends_ms < v_before LIMIT 1000) l;
+    FROM (SELECT j.digest, j.fence FROM dedup.journal j
+           WHERE j.for_home = p_for AND j.topic = p_topic AND j.id < 0 AND j.ends_ms < p_before
+           ORDER BY j.ends_ms LIMIT 1000) l;
   IF v_digest IS NULL THEN RETURN; END IF;
   PERFORM pg_advisory_xact_lock_shared(1684366453, 1);   -- ROTATION, in a statement of its own
   v_segments := ARRAY(SELECT s.segment_id FROM dedup.segments s WHERE s.state IN ('open', 'next', 'sealed'));
   FOREACH v_segment IN ARRAY v_segments LOOP
-    UPDATE dedup.claims c SET meta = dedup.released_meta(c.meta) FROM unnest(v_digest, v_fence) i(digest, fence), dedup.segments s
-      WHERE c.segment_id = v_segment AND s.segment_id = v_segment AND c.digest = i.digest AND c.fence = i.fence AND dedup.is_open(c.meta) AND dedup.t_out(s.origin_ms, c.ends) < v_before;
+    UPDATE dedup.claims c SET meta = dedup.released_meta(c.meta)
+      FROM unnest(v_digest, v_fence) i(digest, fence), dedup.segments s
+     WHERE c.segment_id = v_segment AND s.segment_id = v_segment AND c.digest = i.digest
+       AND c.fence = i.fence AND dedup.is_open(c.meta) AND dedup.t_out(s.origin_ms, c.ends) < p_before;
   END LOOP;
-  -- In a statement of its own: whoever ended or prolonged one of them meanwhile was waited for.
-  UPDATE dedup.journal j SET id = nextval('dedup.journal_id_seq'), meta = dedup.released_meta(j.meta) FROM unnest(v_digest, v_fence) i(digest, fence)
-    WHERE j.digest = i.digest AND j.fence = i.fence AND j.id < 0
-      AND NOT EXISTS (SELECT 1 FROM dedup.claims c WHERE c.segment_id = ANY (v_segments) AND c.digest = i.digest AND c.fence = i.fence AND dedup.is_open(c.meta));
+  -- A separate statement sees the claims that were ended or extended while the one above waited.
+  UPDATE dedup.journal j SET id = nextval('dedup.journal_id_seq'), meta = dedup.released_meta(j.meta)
+    FROM unnest(v_digest, v_fence) i(digest, fence)
+   WHERE j.digest = i.digest AND j.fence = i.fence AND j.id < 0
+     AND NOT EXISTS (SELECT FROM dedup.claims c
+       WHERE c.segment_id = ANY (v_segments) AND c.digest = i.digest AND c.fence = i.fence
+         AND dedup.is_open(c.meta));
+END $$;
+
+-- Queues open claims that can no longer end here, at most 1,000 per topic: their topic is no longer
+-- `eventual`, or their lease expired a minute ago. A later completion of the latter gets lease-lost.
+CREATE OR REPLACE FUNCTION dedup.line_up(p_for text) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+  v_before bigint := dedup.now_ms() - 60000;
+  v_here   text[] := dedup.at_once(p_for);
+  v_topic  text := '';
+BEGIN
+  LOOP
+    SELECT j.topic INTO v_topic FROM dedup.journal j
+     WHERE j.for_home = p_for AND j.id < 0 AND j.topic > v_topic ORDER BY j.topic LIMIT 1;
+    EXIT WHEN NOT FOUND;
+    IF v_topic = ANY (v_here) THEN
+      PERFORM dedup.release_abandoned(p_for, v_topic, v_before);
+    ELSE
+      UPDATE dedup.journal j SET id = nextval('dedup.journal_id_seq')
+        FROM (SELECT o.digest, o.fence FROM dedup.journal o
+               WHERE o.for_home = p_for AND o.topic = v_topic AND o.id < 0
+               ORDER BY o.ends_ms LIMIT 1000) o
+       WHERE j.digest = o.digest AND j.fence = o.fence AND j.id < 0;
+    END IF;
+  END LOOP;
 END $$;
 
 -- The next entries for a home after a place in line (0: from its head), oldest first, as many as that and not much more than 4 MB of results. From now on nothing of them changes

@@ -199,11 +199,11 @@ BEGIN
     RETURN;
   END IF;
   v_floor := dedup.fence_base() | nextval('dedup.fence_counter');
-  INSERT INTO dedup.floors AS f (topic_id, grp, fence)
-    SELECT t.topic_id, x.grp, v_floor FROM (
+  INSERT INTO dedup.floors AS f (topic_id, grp, fence, conflict_id)
+    SELECT t.topic_id, x.grp, v_floor, (SELECT coalesce(max(c.id), 0) FROM dedup.conflicts c) FROM (
       SELECT '' WHERE t.generation < p_generation
       UNION ALL SELECT g.key FROM jsonb_each_text(v_groups) g WHERE g.value::bigint > coalesce((t.groups ->> g.key)::bigint, 0)) x(grp)
-    ON CONFLICT ON CONSTRAINT floors_pkey DO UPDATE SET fence = excluded.fence;
+    ON CONFLICT ON CONSTRAINT floors_pkey DO UPDATE SET fence = excluded.fence, conflict_id = excluded.conflict_id;
   UPDATE dedup.topics o SET generation = greatest(o.generation, p_generation), groups = v_groups, revision = v_revision, changed_ms = v_now,
     closing = NULL, closed_until_ms = 0
     WHERE o.topic_id = t.topic_id;
@@ -214,80 +214,6 @@ BEGIN
   PERFORM pg_notify('dedup_forget', pos::text);
 END $$;
 GRANT EXECUTE ON FUNCTION dedup.raise_generation_v1(uuid, bytea, text, uuid, bigint, text, text, text, text) TO dedup_service;
-
--- status: ok (also if the job is there already) · wrong-home · no-topic · keys-not-kept · job-differs (one of this id is, for something else)
-CREATE OR REPLACE FUNCTION dedup.start_job_v1(p_home uuid, p_secret bytea, p_job uuid, p_topic text, p_group text, p_from bigint, p_to bigint, p_dry_run boolean, p_actor text, p_reason text)
-  RETURNS text LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-DECLARE
-  t     dedup.topics;
-  v_now bigint := dedup.now_ms();
-BEGIN
-  IF NOT EXISTS (SELECT 1 FROM dedup.home h WHERE h.home_id = p_home AND h.secret_id = p_secret) THEN RETURN 'wrong-home'; END IF;
-  SELECT o.* INTO t FROM dedup.topics o WHERE o.name = p_topic AND NOT o.deleted;
-  IF NOT FOUND THEN RETURN 'no-topic'; END IF;
-  IF t.keep_key <> 'always' THEN RETURN 'keys-not-kept'; END IF;
-  INSERT INTO dedup.jobs VALUES (p_job, t.topic_id, p_topic, p_group, p_from, least(p_to, v_now + 1), p_dry_run, p_actor, p_reason, 'queued', '00000000-0000-0000-0000-000000000000', 0, 0, v_now, v_now)
-    ON CONFLICT DO NOTHING;
-  IF NOT FOUND THEN
-    RETURN CASE WHEN EXISTS (SELECT 1 FROM dedup.jobs j WHERE j.job_id = p_job AND j.topic = p_topic AND j.grp IS NOT DISTINCT FROM p_group
-        AND j.from_ms = p_from AND j.to_ms = least(p_to, j.created_ms + 1) AND j.dry_run = p_dry_run) THEN 'ok' ELSE 'job-differs' END;
-  END IF;
-  IF NOT p_dry_run THEN
-    INSERT INTO dedup.audit (at_ms, actor, action, topic, grp, digest, reason)
-      VALUES (v_now, p_actor, 'forget-job', p_topic, coalesce(p_group, ''), '00000000-0000-0000-0000-000000000000', p_reason);
-  END IF;
-  RETURN 'ok';
-END $$;
-
--- One job. topic null: there is none of this id.
-CREATE OR REPLACE FUNCTION dedup.job_v1(p_home uuid, p_secret bytea, p_job uuid, OUT status text, OUT topic text, OUT grp text, OUT from_ms bigint, OUT to_ms bigint, OUT dry_run boolean,
-    OUT state text, OUT looked bigint, OUT matched bigint, OUT created_ms bigint, OUT changed_ms bigint)
-  LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-BEGIN
-  IF NOT EXISTS (SELECT 1 FROM dedup.home h WHERE h.home_id = p_home AND h.secret_id = p_secret) THEN status := 'wrong-home'; RETURN; END IF;
-  status := 'ok';
-  SELECT j.topic, j.grp, j.from_ms, j.to_ms, j.dry_run, j.state, j.looked, j.matched, j.created_ms, j.changed_ms
-    INTO topic, grp, from_ms, to_ms, dry_run, state, looked, matched, created_ms, changed_ms FROM dedup.jobs j WHERE j.job_id = p_job;
-END $$;
-
--- Some texts of the oldest job that is not done. Its progress is written with what it forgot, so that it goes on where it was, whoever dies.
--- job: which one; null: there is none. ended: it is done now.
-CREATE OR REPLACE FUNCTION dedup.job_step_v1(p_texts int, OUT job uuid, OUT matched bigint, OUT ended boolean) LANGUAGE plpgsql SECURITY DEFINER
-  SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan SET jit = off SET enable_seqscan = off SET enable_hashjoin = off SET enable_mergejoin = off
-  SET lock_timeout = '1s' AS $$
-DECLARE
-  j        dedup.jobs;
-  t        record;
-  v_now    bigint;
-  v_looked bigint := 0;
-BEGIN
-  PERFORM pg_advisory_xact_lock_shared(1684366453, 1);
-  SELECT o.* INTO j FROM dedup.jobs o WHERE o.state <> 'done' ORDER BY o.created_ms, o.job_id LIMIT 1 FOR UPDATE;
-  IF NOT FOUND THEN RETURN; END IF;
-  job := j.job_id;
-  matched := 0;
-  v_now := dedup.now_ms();
-  FOR t IN
-    SELECT x.digest, (x.grp = j.grp OR j.grp IS NULL) AND NOT EXISTS (
-             SELECT 1 FROM dedup.floors o WHERE o.topic_id = x.topic_id AND o.grp IN ('', x.grp) AND x.fence < o.fence) AND EXISTS (
-             SELECT 1 FROM dedup.look(ARRAY[x.digest], dedup.live_segments('{}'), '{}', '{}') l
-              WHERE l.fence = x.fence AND l.first_seen >= j.from_ms AND l.first_seen < j.to_ms
-                AND v_now < dedup.present_until(l.meta, l.expires, l.ends)) AS meant
-      FROM dedup.claim_texts x WHERE x.topic_id = j.topic_id AND x.digest > j.at_digest ORDER BY x.digest LIMIT p_texts
-  LOOP
-    v_looked := v_looked + 1;
-    j.at_digest := t.digest;
-    CONTINUE WHEN NOT t.meant;
-    matched := matched + 1;
-    IF NOT j.dry_run THEN PERFORM dedup.forget_one(t.digest, v_now); END IF;
-  END LOOP;
-  ended := v_looked < p_texts;
-  UPDATE dedup.jobs o SET state = CASE WHEN ended THEN 'done' ELSE 'running' END, at_digest = j.at_digest, looked = o.looked + v_looked, matched = o.matched + job_step_v1.matched,
-      changed_ms = v_now WHERE o.job_id = j.job_id;
-  IF matched > 0 AND NOT j.dry_run THEN PERFORM pg_notify('dedup_forget', (SELECT p.pos::text FROM dedup.forget_position p)); END IF;
-END $$;
-GRANT EXECUTE ON FUNCTION dedup.start_job_v1(uuid, bytea, uuid, text, text, bigint, bigint, boolean, text, text), dedup.job_v1(uuid, bytea, uuid) TO dedup_service;
-GRANT EXECUTE ON FUNCTION dedup.job_step_v1(int) TO dedup_janitor;
 
 -- Deeds before an id, newest first.
 CREATE OR REPLACE FUNCTION dedup.audit_v1(p_home uuid, p_secret bytea, p_topic text, p_before bigint, p_limit int)

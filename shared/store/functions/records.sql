@@ -89,7 +89,18 @@ BEGIN
   DELETE FROM dedup.results x WHERE x.digest = p_digest;
   -- No later grant meets one that was forgotten.
   DELETE FROM dedup.past_grants g WHERE g.digest = p_digest;
+  PERFORM dedup.clear_origin(p_digest);
+  UPDATE dedup.conflicts c SET key = NULL WHERE c.digest = p_digest AND c.key IS NOT NULL;
   pos := dedup.log_forget(p_digest, p_now);
+END $$;
+
+-- Makes instances drop a cached record. Other homes keep their copies.
+CREATE OR REPLACE FUNCTION dedup.evict_from_caches(p_digest uuid, p_now bigint) RETURNS void
+  LANGUAGE plpgsql AS $$
+DECLARE
+  v_pos bigint := dedup.log_forget(p_digest, p_now);
+BEGIN
+  UPDATE dedup.forget_log g SET here_only = true WHERE g.pos = v_pos;
 END $$;
 
 -- One key, with its trace. status: ok · wrong-home.
@@ -135,6 +146,7 @@ CREATE OR REPLACE FUNCTION dedup.trim_v1(p_forgets_ms bigint, p_audit_ms bigint,
   SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan SET jit = off SET enable_seqscan = off SET lock_timeout = '200ms' AS $$
 DECLARE
   v_now  bigint := dedup.now_ms();
+  v_reconciled bigint := dedup.reconciled_until();
   v_gone int;
   v_all  int := 0;
 BEGIN
@@ -148,16 +160,17 @@ BEGIN
   DELETE FROM dedup.jobs j WHERE j.job_id IN (SELECT o.job_id FROM dedup.jobs o WHERE o.state = 'done' AND o.changed_ms < v_now - p_jobs_ms LIMIT p_limit);
   GET DIAGNOSTICS v_gone = ROW_COUNT;
   v_all := v_all + v_gone;
-  DELETE FROM dedup.taken t WHERE (t.decided_in, t.fence) IN (SELECT o.decided_in, o.fence FROM dedup.taken o WHERE o.until_ms < v_now ORDER BY o.until_ms LIMIT p_limit);
+  DELETE FROM dedup.taken t WHERE (t.decided_in, t.fence) IN (SELECT o.decided_in, o.fence FROM dedup.taken o WHERE o.until_ms < v_reconciled ORDER BY o.until_ms LIMIT p_limit);
   GET DIAGNOSTICS v_gone = ROW_COUNT;
   v_all := v_all + v_gone;
   DELETE FROM dedup.moved_open m WHERE m.digest IN (SELECT o.digest FROM dedup.moved_open o WHERE o.until_ms < v_now ORDER BY o.until_ms LIMIT p_limit);
   GET DIAGNOSTICS v_gone = ROW_COUNT;
   v_all := v_all + v_gone;
-  DELETE FROM dedup.past_grants g WHERE g.ctid = ANY (ARRAY(SELECT o.ctid FROM dedup.past_grants o WHERE o.expires_ms < v_now ORDER BY o.expires_ms LIMIT p_limit));
+  DELETE FROM dedup.past_grants g WHERE g.ctid = ANY (ARRAY(SELECT o.ctid FROM dedup.past_grants o WHERE o.until_ms < v_reconciled ORDER BY o.until_ms LIMIT p_limit));
   GET DIAGNOSTICS v_gone = ROW_COUNT;
   v_all := v_all + v_gone;
-  DELETE FROM dedup.conflicts c WHERE c.id IN (SELECT x.id FROM (SELECT o.id, o.acknowledged_ms FROM dedup.conflicts o ORDER BY o.id LIMIT p_limit) x WHERE x.acknowledged_ms < v_now - p_audit_ms);
+  DELETE FROM dedup.conflicts c WHERE c.id IN (
+    SELECT o.id FROM dedup.conflicts o WHERE o.acknowledged_ms < v_now - p_audit_ms ORDER BY o.acknowledged_ms LIMIT p_limit);
   GET DIAGNOSTICS v_gone = ROW_COUNT;
   RETURN v_all + v_gone;
 END $$;

@@ -49,3 +49,9 @@ CREATE OR REPLACE FUNCTION dedup.forgets_v1(p_after bigint, p_since_ms bigint)
   LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
   SELECT pos, digest, at_ms FROM dedup.forget_log WHERE pos > p_after AND at_ms >= p_since_ms ORDER BY pos $$;
 GRANT EXECUTE ON FUNCTION dedup.forgets_v1(bigint, bigint) TO dedup_service;
+
+-- Instances of release 0ba50d2 acknowledge one conflict per call.
+CREATE OR REPLACE FUNCTION dedup.acknowledge_v1(p_home uuid, p_secret bytea, p_id bigint, p_actor text,
+    p_note text) RETURNS text LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+  SELECT a.topic FROM dedup.acknowledge_ids_v1(p_home, p_secret, ARRAY[p_id], NULL, p_actor, p_note) a $$;
+GRANT EXECUTE ON FUNCTION dedup.acknowledge_v1(uuid, bytea, bigint, text, text) TO dedup_service;

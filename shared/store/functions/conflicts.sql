@@ -1,0 +1,96 @@
+-- Listing and acknowledging conflicts.
+
+-- A key that was forgotten with its topic or group is not shown.
+CREATE OR REPLACE FUNCTION dedup.conflict_key(c dedup.conflicts) RETURNS text LANGUAGE sql STABLE AS $$
+  SELECT c.key WHERE NOT EXISTS (
+    SELECT FROM dedup.topics t JOIN dedup.floors o USING (topic_id)
+     WHERE t.name = c.topic AND o.grp IN ('', c.grp) AND c.id <= o.conflict_id) $$;
+
+CREATE OR REPLACE FUNCTION dedup.need_home(p_home uuid, p_secret bytea) RETURNS void
+  LANGUAGE plpgsql STABLE AS $$
+BEGIN
+  IF NOT EXISTS (SELECT FROM dedup.home h WHERE h.home_id = p_home AND h.secret_id = p_secret) THEN
+    RAISE EXCEPTION 'another home' USING ERRCODE = 'DD001';
+  END IF;
+END $$;
+
+-- Conflicts before an id, newest first. Each filter is optional.
+-- p_in: a side was decided there. p_since: found since. p_open: not acknowledged.
+CREATE OR REPLACE FUNCTION dedup.conflicts_v1(p_home uuid, p_secret bytea, p_topic text, p_in text,
+    p_since bigint, p_open boolean, p_before bigint, p_limit int)
+  RETURNS TABLE (id bigint, found_ms bigint, topic text, grp text, key text, sides text,
+    acknowledged_ms bigint, acknowledged_by text, note text)
+  LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
+  SET plan_cache_mode = force_custom_plan AS $$
+BEGIN
+  PERFORM dedup.need_home(p_home, p_secret);
+  RETURN QUERY
+    SELECT c.id, c.found_ms, c.topic, c.grp, dedup.conflict_key(c), c.sides::text, c.acknowledged_ms,
+           c.acknowledged_by, c.note
+      FROM dedup.conflicts c
+     WHERE c.id < p_before AND c.found_ms >= p_since
+       AND (p_topic IS NULL OR c.topic = p_topic)
+       AND (NOT p_open OR c.acknowledged_ms IS NULL)
+       AND (p_in IS NULL OR c.sides @> jsonb_build_array(jsonb_build_object('decided_in', p_in)))
+     ORDER BY c.id DESC LIMIT p_limit;
+END $$;
+
+-- Counts unacknowledged conflicts up to 10,000, so that its cost does not grow with a backlog.
+-- A null p_topics stands for all topics.
+CREATE OR REPLACE FUNCTION dedup.count_open_conflicts_v1(p_topics text[]) RETURNS bigint
+  LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
+  SET enable_seqscan = off SET enable_bitmapscan = off AS $$
+BEGIN
+  IF p_topics IS NULL THEN
+    RETURN (SELECT count(*) FROM (
+      SELECT FROM dedup.conflicts c WHERE c.acknowledged_ms IS NULL LIMIT 10000) o);
+  END IF;
+  RETURN (SELECT count(*) FROM (
+    SELECT FROM unnest(p_topics) t(name) CROSS JOIN LATERAL (
+      SELECT FROM dedup.conflicts c WHERE c.topic = t.name AND c.acknowledged_ms IS NULL
+       ORDER BY c.id LIMIT 10000) c
+    LIMIT 10000) o);
+END $$;
+
+-- For SQL callers: the conflicts of a topic, newest first. The side that counts comes first.
+CREATE OR REPLACE FUNCTION dedup.list_conflicts(topic text, since timestamptz DEFAULT '-infinity')
+  RETURNS TABLE (id text, found_at timestamptz, grp text, key text, sides jsonb,
+    acknowledged_at timestamptz)
+  LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+  SELECT h.name || '-' || c.id, dedup.at(c.found_ms), c.grp, dedup.conflict_key(c), c.sides,
+         dedup.at(c.acknowledged_ms)
+    FROM dedup.conflicts c CROSS JOIN dedup.home h
+   WHERE c.topic = $1 AND dedup.at(c.found_ms) >= $2
+   ORDER BY c.id DESC $$;
+GRANT EXECUTE ON FUNCTION dedup.list_conflicts(text, timestamptz) TO dedup_app;
+
+-- Acknowledges conflicts of p_topics (null: of any topic) by id. Repeating it changes nothing.
+-- Returns those that exist.
+CREATE OR REPLACE FUNCTION dedup.acknowledge_ids_v1(p_home uuid, p_secret bytea, p_ids bigint[],
+    p_topics text[], p_actor text, p_note text) RETURNS TABLE (id bigint, topic text)
+  LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '1s' AS $$
+BEGIN
+  PERFORM dedup.need_home(p_home, p_secret);
+  RETURN QUERY
+    UPDATE dedup.conflicts c SET
+      acknowledged_ms = coalesce(c.acknowledged_ms, dedup.now_ms()),
+      acknowledged_by = coalesce(c.acknowledged_by, p_actor),
+      note = coalesce(c.note, p_note)
+     WHERE c.id = ANY (p_ids) AND (p_topics IS NULL OR c.topic = ANY (p_topics))
+    RETURNING c.id, c.topic;
+END $$;
+
+-- Acknowledges the oldest open conflicts of a topic that were found before p_before.
+-- Returns how many, at most p_limit.
+CREATE OR REPLACE FUNCTION dedup.acknowledge_topic_v1(p_home uuid, p_secret bytea, p_topic text,
+    p_before bigint, p_limit int, p_actor text, p_note text) RETURNS bigint
+  LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+  SELECT count(*) FROM dedup.acknowledge_ids_v1(p_home, p_secret, ARRAY(
+    SELECT c.id FROM dedup.conflicts c
+     WHERE c.topic = p_topic AND c.acknowledged_ms IS NULL AND c.found_ms < p_before
+     ORDER BY c.id LIMIT p_limit), NULL, p_actor, p_note) $$;
+
+GRANT EXECUTE ON FUNCTION dedup.conflicts_v1(uuid, bytea, text, text, bigint, boolean, bigint, int),
+  dedup.count_open_conflicts_v1(text[]),
+  dedup.acknowledge_ids_v1(uuid, bytea, bigint[], text[], text, text),
+  dedup.acknowledge_topic_v1(uuid, bytea, text, bigint, int, text, text) TO dedup_service;
