@@ -10,6 +10,7 @@ CREATE OR REPLACE FUNCTION dedup.apply_alone(p_machines jsonb[], p_ids int[], p_
 #variable_conflict use_column
 DECLARE
   v_ours boolean;
+  v_trimmed dedup.entity_events[];
 BEGIN
   WITH asked AS MATERIALIZED (
     SELECT i.*, e.version, e.state, f.from_state, x.to_state, k.is_known, v.verdict, v.verdict = 'applied' AND NOT k.is_known AS taken,
@@ -36,17 +37,19 @@ BEGIN
     INSERT INTO dedup.claims (digest, fence, request_hash, segment_id, fingerprint, first_seen, expires, ends, meta)
       SELECT a.record, a.fence, a.request, p_current, a.fp, dedup.t_in(p_origin, p_now), a.expires, a.ends, a.meta FROM asked a WHERE a.taken AND (SELECT ours FROM had)),
   events AS (
-    INSERT INTO dedup.entity_events (entity, version, record, at_ms, occurred_ms, event, from_state, to_state, event_id)
-      SELECT a.entity, coalesce(a.version, 0) + 1, a.record, p_now, a.occurred, a.event, a.from_state, a.to_state, a.event_id FROM asked a WHERE a.taken AND (SELECT ours FROM had)),
+    INSERT INTO dedup.entity_events (entity, version, record, at_ms, occurred_ms, event, from_state, to_state, event_id, compensate)
+      SELECT a.entity, coalesce(a.version, 0) + 1, a.record, p_now, a.occurred, a.event, a.from_state, a.to_state, a.event_id,
+             dedup.compensation(p_machines[a.topic], a.from_state, a.event) FROM asked a WHERE a.taken AND (SELECT ours FROM had)),
   trimmed AS (
     DELETE FROM dedup.entity_events h USING asked a WHERE a.taken AND a.version >= (p_machines[a.topic] ->> 'history')::int AND h.entity = a.entity
-       AND h.version <= a.version + 1 - (p_machines[a.topic] ->> 'history')::int)
-  SELECT array_agg(a.n) FILTER (WHERE a.is_known), (SELECT ours FROM had), array_agg(a.n), array_agg(CASE WHEN NOT a.is_known THEN a.verdict END),
+       AND h.version <= a.version + 1 - (p_machines[a.topic] ->> 'history')::int RETURNING h)
+  SELECT (SELECT array_agg(t.h) FROM trimmed t), array_agg(a.n) FILTER (WHERE a.is_known), (SELECT ours FROM had), array_agg(a.n), array_agg(CASE WHEN NOT a.is_known THEN a.verdict END),
          array_agg(CASE WHEN a.taken THEN a.from_state END), array_agg(a.to_state), array_agg(coalesce(a.version, 0) + a.taken::int), array_agg(CASE WHEN a.state IS NOT NULL THEN a.from_state END),
          array_agg(CASE WHEN a.taken THEN 1 ELSE 7 END), array_agg(a.record), array_agg(a.fence), array_agg(a.request), array_agg(a.fp),
          array_agg(dedup.t_out(p_origin, a.expires)), array_agg(dedup.t_out(p_origin, a.ends)), array_agg(a.meta)
-    INTO known, v_ours, n, verdict, from_state, to_state, version, state, kind, record, fence, request, fp, expires, ends, meta FROM asked a;
+    INTO v_trimmed, known, v_ours, n, verdict, from_state, to_state, version, state, kind, record, fence, request, fp, expires, ends, meta FROM asked a;
   IF NOT v_ours THEN RAISE lock_not_available; END IF;
+  IF v_trimmed IS NOT NULL THEN PERFORM dedup.keep_decisions(v_trimmed, NULL, NULL); END IF;
 END $$;
 
 -- The call of a service instance. One row of the arrays is one event; those of one entity stand together, in their order. The first p_alone are the only ones of their
@@ -54,8 +57,8 @@ END $$;
 --   p_skip          ids of the filters used for all records; p_maybe_*: (event, segment, or minus an archive) pairs whose filter said "maybe"
 --   p_machines      their topics, with the revisions the caller knows; p_topic: index into them, from 1
 --   p_event_id, p_lease, p_expected, p_occurred, p_owner   null: none
--- status: as of decide_v2. n: which event a row answers, from 1 (one without a verdict answers none); verdict: as of `dedup.told`, or
--- ahead: it is said to happen too long after home time. A held entity has all of its events
+-- status: as of decide_v2. n: which event a row answers, from 1 (one without a verdict answers none); verdict: as of `dedup.event_result`.
+-- A held entity has all of its events
 -- `busy`, and costs only itself. extras: by n, what few events have.
 CREATE OR REPLACE FUNCTION dedup.apply_events_v1(p_home uuid, p_secret bytea, p_not_after bigint, p_skip uuid[], p_machines text[], p_revisions bigint[], p_alone int,
     p_topic int[], p_entity uuid[], p_name text[], p_record uuid[], p_event text[], p_event_id text[], p_request bigint[], p_fp int[], p_lease bigint[], p_expected bigint[], p_occurred bigint[],
@@ -76,9 +79,10 @@ DECLARE
   v_known    int[] := '{}';
   v_one_by_one int := p_alone;         -- events behind this one are looked at entity by entity,
   v_past     int[] := '{}';            -- and these, whose records count no more
-  v_told     dedup.told[] := '{}';
+  v_told     dedup.event_result[] := '{}';
   v_n        int[] := '{}';            -- which event each of these is of
-  v_answers  dedup.told[];
+  v_answers  dedup.event_result[];
+  v_busy     dedup.event_result;
 BEGIN
   PERFORM pg_advisory_xact_lock_shared(1684366453, 1);   -- ROTATION: the layout below stays true until this transaction ends
   SELECT l.current_segment, l.next_segment, s.origin_ms, h.home_id, h.secret_id, (SELECT pos FROM dedup.forget_position) AS pos,
@@ -125,13 +129,12 @@ BEGIN
   v_segments := dedup.live_segments('{}');
   v_archives := coalesce(dedup.live_archives('{}'), '{}');
   IF v_known <> '{}' THEN
-    SELECT array_agg(x.n) FILTER (WHERE f.kind <> 7), array_agg(dedup.told_again(f, o.previous -> x.record::text, h, x.request, x.fp)) FILTER (WHERE f.kind <> 7), array_agg(x.n) FILTER (WHERE f.kind = 7)
+    SELECT array_agg(x.n) FILTER (WHERE f.kind <> 7), array_agg(dedup.repeated_event(f, o.previous -> x.record::text, (dedup.decision_of(x.entity, x.record)).d, x.request, x.fp)) FILTER (WHERE f.kind <> 7), array_agg(x.n) FILTER (WHERE f.kind = 7)
       INTO v_n, v_told, v_past
-      FROM dedup.decide_rows(ARRAY(SELECT (row_number() OVER (ORDER BY k), p_record[k], 1, p_lease[k] IS NOT NULL, p_request[k], p_fp[k], d.windows[p_topic[k]], coalesce(p_lease[k], 0), 0, 0)::dedup.question
+      FROM dedup.decide_rows(ARRAY(SELECT (row_number() OVER (ORDER BY k), p_record[k], 1, p_lease[k] IS NOT NULL, p_request[k], p_fp[k], d.windows[p_topic[k]], coalesce(p_lease[k], 0), 0, dedup.machine_rules())::dedup.question
                FROM unnest(v_known) k ORDER BY k), v_segments, v_archives, '{}', '{}', v_layout.current_segment, v_layout.origin_ms, v_layout.next_segment, v_fence, false) o
       CROSS JOIN LATERAL unnest(o.facts) f
-      JOIN (SELECT k AS n, p_entity[k] AS entity, p_record[k] AS record, p_request[k] AS request, p_fp[k] AS fp FROM unnest(v_known) k) x ON x.record = f.digest
-      LEFT JOIN LATERAL (SELECT y.* FROM dedup.entity_events y WHERE y.entity = x.entity AND y.record = x.record ORDER BY y.version DESC LIMIT 1) h ON true;
+      JOIN (SELECT k AS n, p_entity[k] AS entity, p_record[k] AS record, p_request[k] AS request, p_fp[k] AS fp FROM unnest(v_known) k) x ON x.record = f.digest;
   END IF;
   IF v_one_by_one < cardinality(p_entity) OR v_past <> '{}' THEN
     FOR g IN SELECT x.entity, min(x.topic) AS topic, min(x.name) AS name, array_agg(x.n::int ORDER BY x.n) AS n,
@@ -140,10 +143,11 @@ BEGIN
                       WITH ORDINALITY x(topic, entity, name, record, event, event_id, request, fp, lease, expected, occurred, owner, n)
               WHERE x.n > v_one_by_one OR x.n = ANY (v_past) GROUP BY x.entity ORDER BY x.entity LOOP
       BEGIN
-        v_answers := dedup.apply_entity(d.machines[g.topic], d.ids[g.topic], d.windows[g.topic], g.entity, g.name, g.events, v_segments, v_archives,
+        v_answers := dedup.apply_to_entity(d.machines[g.topic], d.ids[g.topic], d.windows[g.topic], g.entity, g.name, g.events, v_segments, v_archives,
           v_layout.current_segment, v_layout.origin_ms, v_layout.next_segment);
       EXCEPTION WHEN lock_not_available OR unique_violation THEN
-        v_answers := array_fill(('busy', NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL)::dedup.told, ARRAY[cardinality(g.n)]);
+        v_busy.verdict := 'busy';
+        v_answers := array_fill(v_busy, ARRAY[cardinality(g.n)]);
         PERFORM set_config('lock_timeout', '3ms', true);
       END;
       v_told := v_told || v_answers;
@@ -156,10 +160,10 @@ BEGIN
            apply_events_v1.kind || array_agg((x.f).kind), apply_events_v1.digest || array_agg((x.f).digest), apply_events_v1.fence || array_agg((x.f).fence),
            apply_events_v1.request_hash || array_agg((x.f).request_hash), apply_events_v1.fingerprint || array_agg((x.f).fingerprint), apply_events_v1.first_seen || array_agg((x.f).first_seen),
            apply_events_v1.expires || array_agg((x.f).expires), apply_events_v1.ends || array_agg((x.f).ends), apply_events_v1.meta || array_agg((x.f).meta), apply_events_v1.at_ms || array_agg((x.f).at_ms),
-           jsonb_object_agg(x.n, jsonb_strip_nulls(jsonb_build_object('changes', x.changes, 'previous', x.previous, 'owner', x.owner)))
-             FILTER (WHERE x.changes IS NOT NULL OR x.previous IS NOT NULL OR x.owner IS NOT NULL)::text
+           jsonb_object_agg(x.n, jsonb_strip_nulls(jsonb_build_object('compensate', x.compensate, 'changes', x.changes, 'previous', x.previous, 'owner', x.owner)))
+             FILTER (WHERE x.compensate IS NOT NULL OR x.changes IS NOT NULL OR x.previous IS NOT NULL OR x.owner IS NOT NULL)::text
       INTO n, verdict, replayed, from_state, to_state, version, applied_ms, state, kind, digest, fence, request_hash, fingerprint, first_seen, expires, ends, meta, at_ms, extras
-      FROM unnest(v_n, v_told) x(n, verdict, replayed, from_state, to_state, version, at_ms, state, changes, previous, owner, f);
+      FROM unnest(v_n, v_told) x(n, verdict, replayed, from_state, to_state, version, at_ms, state, compensate, changes, previous, owner, f);
   END IF;
   IF 1 = ANY (kind) THEN
     PERFORM dedup.topic_used(i, dedup.after(home_ms, w), home_ms) FROM unnest(d.ids, d.windows) t(i, w);

@@ -1,7 +1,7 @@
 -- Entities as people and SQL callers meet them.
 
 -- Shapes what an event is told as REST does (`services/region/src/wire/events.rs`). m: the machine; p_machine: its topic; p_lease: one was asked for.
-CREATE OR REPLACE FUNCTION dedup.shape_event(t dedup.told, m jsonb, p_machine text, p_entity text, p_event text, p_lease boolean) RETURNS dedup.event_answer LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION dedup.shape_event(t dedup.event_result, m jsonb, p_machine text, p_entity text, p_event text, p_lease boolean) RETURNS dedup.event_answer LANGUAGE plpgsql AS $$
 DECLARE
   w dedup.event_answer;
   f dedup.fact := t.f;
@@ -9,7 +9,9 @@ BEGIN
   w.verdict := t.verdict; w.replayed := t.replayed; w.entity := p_entity; w.from_state := t.from_state; w.to_state := t.to_state; w.version := t.version; w.state := t.state;
   w.at := dedup.at(t.at_ms); w.owner := t.owner;
   IF t.verdict NOT IN ('applied', 'skipped') THEN w.replayed := NULL; END IF;
-  IF t.verdict IN ('applied', 'rejected', 'skipped') THEN w.compensate := m #>> ARRAY['compensate', coalesce(t.from_state, t.state), p_event]; END IF;
+  IF t.verdict IN ('applied', 'rejected', 'skipped') THEN
+    w.compensate := nullif(coalesce(t.compensate, dedup.compensation(m, coalesce(t.from_state, t.state), p_event)), '');
+  END IF;
   IF t.changes IS NOT NULL THEN
     w.late := true; w.overturned := t.changes -> 'overturned'; w.now_applied := t.changes -> 'now_applied'; w.changed := t.changes -> 'changed';
   END IF;
@@ -21,10 +23,10 @@ BEGIN
   RETURN w;
 END $$;
 
-CREATE OR REPLACE FUNCTION dedup.apply_one(m jsonb, p_topic int, p_window bigint, p_entity uuid, p_name text, v dedup.event, p_segments int[], p_archives int[], p_current int, p_origin bigint, p_next int)
-  RETURNS dedup.told LANGUAGE plpgsql SET lock_timeout = '100ms' SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_hashjoin = off SET enable_mergejoin = off AS $$
+CREATE OR REPLACE FUNCTION dedup.apply_single_event(m jsonb, p_topic int, p_window bigint, p_entity uuid, p_name text, v dedup.event, p_segments int[], p_archives int[], p_current int, p_origin bigint, p_next int)
+  RETURNS dedup.event_result LANGUAGE plpgsql SET lock_timeout = '100ms' SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_hashjoin = off SET enable_mergejoin = off AS $$
 DECLARE
-  t dedup.told := (dedup.apply_entity(m, p_topic, p_window, p_entity, p_name, ARRAY[v], p_segments, p_archives, p_current, p_origin, p_next))[1];
+  t dedup.event_result := (dedup.apply_to_entity(m, p_topic, p_window, p_entity, p_name, ARRAY[v], p_segments, p_archives, p_current, p_origin, p_next))[1];
 BEGIN
   IF t.verdict = 'unreadable' THEN PERFORM dedup.archive_unreadable(); END IF;
   RETURN t;
@@ -41,7 +43,7 @@ CREATE OR REPLACE FUNCTION dedup.apply_event(machine text, entity text, event te
 DECLARE
   d         record;
   v         dedup.event;
-  t         dedup.told;
+  t         dedup.event_result;
   v_topic   text := 'machine/' || machine;
   v_request text := coalesce(request_id, gen_random_uuid()::text);
   v_is_known boolean;
@@ -76,7 +78,7 @@ BEGIN
   v.event := event; v.event_id := event_id; v.lease_ms := lease_ms; v.expected := CASE WHEN v_is_known THEN expected_version ELSE -1 END; v.owner := nullif(owner, '');
   v.fp := dedup.fingerprint_of(d.fingerprint_outer, d.fingerprint_inner, event);
   v.occurred_ms := floor(date_part('epoch', occurred_at) * 1000)::bigint;
-  t := dedup.apply_one(d.machine, d.topic_id, d.window_ms, dedup.digest_of(d.outer_pad, d.inner_pad, v_topic, d.generation, 'default', 0, entity), entity, v,
+  t := dedup.apply_single_event(d.machine, d.topic_id, d.window_ms, dedup.digest_of(d.outer_pad, d.inner_pad, v_topic, d.generation, 'default', 0, entity), entity, v,
     dedup.live_segments('{}'), coalesce(d.archives, '{}'), d.segment, d.origin, d.next);
   IF t.verdict = 'conflict' AND NOT v_is_known THEN PERFORM dedup.refuse('event', 'is none of the machine''s'); END IF;
   IF t.verdict = 'ahead' THEN PERFORM dedup.refuse('occurred_at', 'is more than a day ahead of the home''s time'); END IF;
@@ -111,33 +113,3 @@ BEGIN
     FROM dedup.entities e LEFT JOIN dedup.entity_events h ON h.entity = e.digest WHERE e.digest = p_entity GROUP BY e.digest;
 END $$;
 GRANT EXECUTE ON FUNCTION dedup.entity_v1(uuid, bytea, uuid) TO dedup_service;
-
--- Removes entities, with their events, that have been final for as long as their machine keeps such; answers how many, at most p_limit. One that somebody holds is left for
--- the next time, and one whose state has got a way out since stays.
-CREATE OR REPLACE FUNCTION dedup.sweep_entities_v1(p_limit int) RETURNS int LANGUAGE plpgsql SECURITY DEFINER
-  SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan SET jit = off SET enable_seqscan = off SET lock_timeout = '200ms' AS $$
-DECLARE
-  v_now  bigint := dedup.now_ms();
-  v_all  int := 0;
-  v_gone int;
-  t      record;
-BEGIN
-  FOR t IN SELECT o.topic_id, o.policies -> 'machine' AS machine FROM dedup.topics o WHERE dedup.is_machine(o.rules) AND NOT o.deleted LOOP
-    WITH past AS MATERIALIZED (
-      SELECT e.digest FROM dedup.entities e
-       WHERE e.topic_id = t.topic_id AND e.final_ms < v_now - (t.machine ->> 'keep_final_ms')::bigint AND dedup.is_final(t.machine, dedup.stands_in(t.machine, e.state, NULL))
-       ORDER BY e.final_ms LIMIT p_limit - v_all FOR UPDATE SKIP LOCKED),
-    events AS (DELETE FROM dedup.entity_events h USING past p WHERE h.entity = p.digest)
-    DELETE FROM dedup.entities e USING past p WHERE e.digest = p.digest;
-    GET DIAGNOSTICS v_gone = ROW_COUNT;
-    v_all := v_all + v_gone;
-    EXIT WHEN v_all >= p_limit;
-  END LOOP;
-  RETURN v_all;
-END $$;
-GRANT EXECUTE ON FUNCTION dedup.sweep_entities_v1(int) TO dedup_janitor;
-
--- How many entities of a machine are in which of these states.
-CREATE OR REPLACE FUNCTION dedup.entities_in_v1(p_machine text, p_states text[]) RETURNS TABLE (state text, entities bigint) LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-  SELECT e.state, count(*) FROM dedup.topics t JOIN dedup.entities e USING (topic_id) WHERE t.name = p_machine AND e.state = ANY (p_states) GROUP BY e.state ORDER BY e.state $$;
-GRANT EXECUTE ON FUNCTION dedup.entities_in_v1(text, text[]) TO dedup_service;

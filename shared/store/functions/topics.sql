@@ -86,7 +86,8 @@ BEGIN
   status := CASE WHEN dedup.wait_for(dedup.under_way(), p_ms) = '{}' THEN 'ok' ELSE 'held' END;
   IF NOT EXISTS (SELECT 1 FROM dedup.topics t WHERE t.name = p_name AND t.closing = p_closing AND t.revision < 0) THEN status := 'not-closed'; END IF;
   used := EXISTS (SELECT 1 FROM dedup.topics t JOIN dedup.topic_use u USING (topic_id) WHERE t.name = p_name AND u.live_until_ms >= dedup.now_ms())
-    OR EXISTS (SELECT 1 FROM dedup.topics t JOIN dedup.entities e USING (topic_id) WHERE t.name = p_name);
+    OR EXISTS (SELECT 1 FROM dedup.home h, dedup.topics t JOIN dedup.entities e USING (topic_id)
+                WHERE t.name = p_name AND dedup.owns_entity(h.prefixes, t.policies, e.name));
 END $$;
 
 -- Of each topic only the latest bound is needed, and of those that are past none: removes some of the others; answers how many, at most p_limit.

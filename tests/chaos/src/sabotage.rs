@@ -125,25 +125,25 @@ pub const SABOTAGES: &[Sabotage] = &[
         what: "an event moves its entity though its record is there, as if the two were made apart",
         fault: "none",
         edits: &[
-            ("apply_entity", "IF f.kind <> 7 THEN\n        -- The work", "IF false THEN\n        -- The work"),
-            ("apply_entity", "IF (t.f).kind <> 1 THEN PERFORM dedup.changed_too_often(); END IF;", ""),
+            ("apply_to_entity", "IF (k.f).kind <> 7 THEN", "IF false THEN"),
+            ("apply_to_entity", "IF (r.f).kind <> 1 THEN PERFORM dedup.changed_too_often(); END IF;", ""),
         ],
     },
     Sabotage {
         name: "version-not-compared",
         what: "an event is applied whatever version was expected",
         fault: "none",
-        edits: &[("apply_entity", "IF v.expected <> coalesce(e.version, 0) THEN", "IF false THEN")],
+        edits: &[("decide_event", "IF v.expected <> coalesce(e.version, 0) THEN", "IF false THEN")],
     },
     Sabotage {
         name: "rejected-is-remembered",
         what: "an event that was not allowed keeps its record, so that it is a duplicate when its time has come",
         fault: "none",
         edits: &[(
-            "apply_entity",
-            "IF t.verdict IN ('rejected', 'conflict', 'stale') THEN",
-            "IF t.verdict IN ('rejected', 'conflict', 'stale') THEN\n      q.until_ms := 9223372036854775807;\n      \
-             PERFORM dedup.decide_one(q, p_segments, p_archives, coalesce(v.maybe, '{}'), p_current, p_origin, p_next);",
+            "apply_to_entity",
+            "IF v_accepted THEN",
+            "IF r.verdict IN ('rejected', 'conflict', 'stale') THEN\n      q.until_ms := 9223372036854775807;\n      \
+             PERFORM dedup.decide_one(q, p_segments, p_archives, '{}', p_current, p_origin, p_next);\n    ELSIF v_accepted THEN",
         )],
     },
     Sabotage {
@@ -151,9 +151,9 @@ pub const SABOTAGES: &[Sabotage] = &[
         what: "by event time a late event is kept, but changes no state",
         fault: "none",
         edits: &[(
-            "place_event",
-            "o.state := coalesce(v_after.state, m ->> 'initial');",
-            "o.state := CASE WHEN v_at = cardinality(k.events) THEN coalesce(v_after.state, m ->> 'initial') ELSE e.state END;",
+            "decide_by_time",
+            "r.state := v_rest.state;",
+            "r.state := e.state;",
         )],
     },
     Sabotage {

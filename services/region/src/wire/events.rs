@@ -202,7 +202,8 @@ impl<'a> EventBody<'a> {
         }
         if matches!(verdict, EventVerdict::Applied | EventVerdict::Rejected | EventVerdict::Skipped) {
             let met_in = body.from.or(answer.state.as_deref());
-            body.compensate = met_in.and_then(|state| asked.machine.compensation(state, asked.event));
+            let defined = || asked.machine.compensation(met_in?, asked.event);
+            body.compensate = answer.compensate.as_deref().or_else(defined).filter(|word| !word.is_empty());
         }
         if let Some(Changes { overturned, now_applied, changed }) = answer.changes.as_deref() {
             body.late = Some(true);

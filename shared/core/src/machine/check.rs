@@ -64,6 +64,7 @@ impl Machine {
             }
         }
         for (old, new) in &self.migrate {
+            name(old, path(&["migrate", old]))?;
             if old != new && self.has(old) {
                 return Err(wrong(path(&["migrate", old]), "is a state of the machine still"));
             }

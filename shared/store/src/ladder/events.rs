@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use super::following::Following;
 use super::{Ladder, by_home};
 use crate::home::Home;
-use crate::model::events::{Effect, Entity, EntityEvents, Event, EventAnswer, EventQuery};
+use crate::model::events::{CachedEvent, Entity, EntityEvents, Event, EventAnswer, EventQuery};
 use crate::tiers::cached::Cached;
 use crate::tools::trace::Traced;
 use crate::{Basis, Refusal, RefusalKind};
@@ -125,7 +125,9 @@ impl Ladder {
             && record.one_shot
             && answer.tier != Tier::Cold
         {
-            let record = Record { result: Some(Arc::new(effect.to_result())), ..Record::clone(record) };
+            let replay = answer.compensate.clone().filter(|_| answer.changes.is_none());
+            let cached = CachedEvent { effect: effect.clone(), replay };
+            let record = Record { result: Some(Arc::new(cached.to_result())), ..Record::clone(record) };
             self.keep(home, answer.digest, &Arc::new(record), answer.basis);
         }
     }
@@ -142,9 +144,10 @@ impl Ladder {
 /// The answer to an event whose record is done, if that decides it. Of work after an event caches know only that it is done, not what the event did.
 fn from_cache(event: &Event, cached: &Cached, now_ms: i64, tier: Tier) -> Option<EventAnswer> {
     let record = &cached.record;
-    let effect = Effect::from_result(record.result.as_deref().filter(|_| record.one_shot)?)?;
+    let CachedEvent { effect, replay } = CachedEvent::from_result(record.result.as_deref().filter(|_| record.one_shot)?)?;
     let question = Question { claim: false, request: Some(event.request), fingerprint: Some(event.fingerprint), rules: Rules::default() };
     let (verdict, replayed) = match judge(record, &question, now_ms) {
+        Judgement::Again if replay.is_none() => return None,
         Judgement::Again if effect.to.is_none() => (EventVerdict::Skipped, true),
         Judgement::Again => (EventVerdict::Applied, true),
         Judgement::Duplicate => (EventVerdict::Duplicate, false),
@@ -158,6 +161,7 @@ fn from_cache(event: &Event, cached: &Cached, now_ms: i64, tier: Tier) -> Option
         effect: Some(effect).filter(|_| verdict != EventVerdict::Mismatch),
         version: None,
         state: None,
+        compensate: replay.filter(|_| replayed),
         changes: None,
         record: Some(Arc::clone(record)),
         digest: event.record,

@@ -77,11 +77,22 @@ pub struct Effect {
     pub at_ms: i64,
 }
 
-impl Effect {
-    /// Caches hold it as the result of the event's record.
+/// An event's decision as the caches hold it, in the result of the event's record.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CachedEvent {
+    /// What the event did.
+    pub effect: Effect,
+    /// The event's compensation, or an empty string. `None` if only the home can answer a replay: the event has lists, or
+    /// the entry stems from a duplicate or an earlier version.
+    pub replay: Option<String>,
+}
+
+impl CachedEvent {
+    /// Encodes it with one field per line.
     pub fn to_result(&self) -> StoredResult {
-        let body =
-            [&self.version.to_string(), &self.at_ms.to_string(), self.from.as_str(), self.to.as_deref().unwrap_or_default()].join("\n");
+        let Effect { from, to, version, at_ms } = &self.effect;
+        let mut body = format!("{version}\n{at_ms}\n{from}\n{}", to.as_deref().unwrap_or_default());
+        body.extend(self.replay.iter().flat_map(|compensate| ["\n", compensate]));
         StoredResult {
             status: None,
             media_type: None,
@@ -92,12 +103,13 @@ impl Effect {
         }
     }
 
-    /// What [`Effect::to_result`] made.
+    /// Decodes the result of [`CachedEvent::to_result`].
     pub fn from_result(result: &StoredResult) -> Option<Self> {
         let mut lines = std::str::from_utf8(result.body.as_deref()?).ok()?.split('\n');
         let (version, at_ms, from, to) = (lines.next()?, lines.next()?, lines.next()?, lines.next()?);
         let to = Some(to).filter(|to| !to.is_empty()).map(str::to_owned);
-        Some(Self { version: version.parse().ok()?, at_ms: at_ms.parse().ok()?, from: from.to_owned(), to })
+        let effect = Effect { version: version.parse().ok()?, at_ms: at_ms.parse().ok()?, from: from.to_owned(), to };
+        Some(Self { effect, replay: lines.next().map(str::to_owned) })
     }
 }
 
@@ -116,6 +128,8 @@ pub struct EventAnswer {
     pub version: Option<i64>,
     /// State of the entity, where the event did not decide it.
     pub state: Option<String>,
+    /// The compensation that was stored with the decision, or an empty string. `None`: the machine's definition applies.
+    pub compensate: Option<String>,
     /// What a late event changes for later ones.
     pub changes: Option<Box<Changes>>,
     /// The event's record, if it has one.
@@ -205,7 +219,10 @@ mod tests {
     fn what_an_event_did_survives_its_cache() {
         for to in [Some("paid".to_owned()), None] {
             let effect = Effect { from: "created".into(), to, version: 4, at_ms: 1_797_000_000_123 };
-            assert_eq!(Effect::from_result(&effect.to_result()), Some(effect));
+            for replay in [None, Some(String::new()), Some("refund".to_owned())] {
+                let cached = CachedEvent { effect: effect.clone(), replay };
+                assert_eq!(CachedEvent::from_result(&cached.to_result()), Some(cached));
+            }
         }
         let other = StoredResult {
             status: None,
@@ -215,6 +232,6 @@ mod tests {
             omitted: false,
             keep_until_ms: None,
         };
-        assert_eq!(Effect::from_result(&other), None);
+        assert_eq!(CachedEvent::from_result(&other), None);
     }
 }

@@ -109,6 +109,7 @@ fn column<'a, T>(all: &[Of<'a>], of: impl Fn(&Of<'a>) -> T) -> Vec<T> {
 /// What few events have, by their number.
 #[derive(Default, serde::Deserialize)]
 struct Extras {
+    compensate: Option<String>,
     changes: Option<Changes>,
     previous: Option<Previous>,
     owner: Option<Box<str>>,
@@ -126,7 +127,7 @@ fn read_applied(row: &Row, basis: Basis, all: &[Of<'_>]) -> Result<Vec<Option<Ap
     let mut answers: Vec<Option<Applied>> = all.iter().map(|_| None).collect();
     for (i, n) in n.iter().enumerate() {
         let n = usize::try_from(*n).unwrap_or_default();
-        let (Some(word), Some((_, event))) = (verdict[i], all.get(n.wrapping_sub(1))) else { continue };
+        let (Some(word), Some((ask, event))) = (verdict[i], all.get(n.wrapping_sub(1))) else { continue };
         let Some(verdict) = EventVerdict::parse(word) else {
             answers[n - 1] = Some(match word {
                 "unreadable" => Applied::Refused(RefusalKind::StoreUnavailable),
@@ -137,7 +138,10 @@ fn read_applied(row: &Row, basis: Basis, all: &[Of<'_>]) -> Result<Vec<Option<Ap
         };
         let effect = || Some(Effect { from: from[i]?.to_owned(), to: to[i].map(str::to_owned), version: version[i]?, at_ms: at[i]? });
         let untaken = matches!(verdict, EventVerdict::Rejected | EventVerdict::Conflict | EventVerdict::Stale);
-        let Extras { changes, previous, owner } = extras.remove(&n).unwrap_or_default();
+        let Extras { compensate, changes, previous, owner } = extras.remove(&n).unwrap_or_default();
+        // The home omits it for most new events, and decided them by this revision of the machine.
+        let defined = || Some(ask.topic.policies.machine.as_ref()?.compensation(from[i]?, &event.event).unwrap_or_default().to_owned());
+        let compensate = compensate.or_else(|| (verdict == EventVerdict::Applied).then(defined).flatten());
         answers[n - 1] = Some(Applied::Answer(Box::new(EventAnswer {
             verdict,
             replayed: replayed[i].unwrap_or_default(),
@@ -145,6 +149,7 @@ fn read_applied(row: &Row, basis: Basis, all: &[Of<'_>]) -> Result<Vec<Option<Ap
             effect: if untaken { None } else { effect() },
             version: version[i],
             state: state[i].map(str::to_owned),
+            compensate,
             changes: changes.map(Box::new),
             record: if untaken { None } else { facts.record(i, &mut HashMap::new()).map(Arc::new) },
             digest: event.record,
