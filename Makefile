@@ -2,11 +2,11 @@
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
 .PHONY: help run demo setup build package sbom test test-slow test-all lint deny doc
-.PHONY: openapi clients console brokers pooler speed python-speed matrix chaos ha soak schemathesis image
+.PHONY: model openapi clients console brokers pooler speed python-speed matrix chaos ha soak schemathesis image
 .PHONY: setup-run debug debug-workspace
 
 RUN_SUITES := sh tests/support/run.sh
-SLOW_SUITES := rust-slow openapi clients console brokers package install compose charts
+SLOW_SUITES := rust-slow model openapi clients console brokers package install compose charts
 
 help: ## Show this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-13s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -49,6 +49,9 @@ deny: ## Check licences and dependency rules with cargo-deny
 
 doc: ## Build the crate documentation in target/doc
 	@$(RUN_SUITES) doc
+
+model: setup debug ## Compare random operations with a reference model; ARGS="--seed 7 --operations 200000"
+	@$(RUN_SUITES) model -- $(ARGS)
 
 openapi: tools-openapi debug ## Validate the OpenAPI document
 	@$(RUN_SUITES) openapi

@@ -204,7 +204,7 @@ class Deployment:
 
 
 @contextmanager
-def deploy(executable: Path, homes: list[str]) -> Iterator[Deployment]:
+def deploy(executable: Path, homes: list[str], *postgres_options: str) -> Iterator[Deployment]:
     """Starts a Postgres server with dedup's roles, and deletes it when the block ends."""
     user = "postgres" if os.geteuid() == 0 else None
     with tempfile.TemporaryDirectory(prefix="dedup-record-") as directory:
@@ -219,6 +219,7 @@ def deploy(executable: Path, homes: list[str]) -> Iterator[Deployment]:
             "-h127.0.0.1",
             f"-k{directory}",
             "--log_min_messages=panic",
+            *postgres_options,
         ]
         with background(postgres_program("postgres"), data, *options, user=user):
             deployment.wait_for_sql("true", "postgres")

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Lints the shell scripts with ShellCheck, and the compatibility scripts with ruff and mypy.
+# Lints the shell scripts with ShellCheck, and the compatibility and model tests with ruff and mypy.
 # The clients and brokers suites lint their own Python code.
 set -eu
 cd "$(dirname "$0")/../.."
@@ -14,10 +14,14 @@ fi
 
 venv=$PWD/target/lint/venv
 if pip_install "$venv" mypy==2.4.1 ruff==0.17.7; then
-    cd tests/compatibility
-    "$venv/bin/ruff" check --no-cache ./*.py
-    "$venv/bin/ruff" format --no-cache --check ./*.py
-    "$venv/bin/mypy" --strict --cache-dir "$venv/../mypy" ./*.py
+    for directory in compatibility model; do
+        (
+            cd "tests/$directory"
+            "$venv/bin/ruff" check --no-cache ./*.py
+            "$venv/bin/ruff" format --no-cache --check ./*.py
+            "$venv/bin/mypy" --strict --cache-dir "$venv/../mypy/$directory" ./*.py
+        )
+    done
 else
     skip 'ruff and mypy could not be installed'
 fi

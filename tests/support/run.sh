@@ -13,6 +13,7 @@ look_up() {
     case $1 in
     rust) minutes=45 command='sh tests/suite/run.sh quick' ;;
     rust-slow) minutes=60 command='sh tests/suite/run.sh slow' ;;
+    model) minutes=60 command='sh tests/model/run.sh' ;;
     openapi) minutes=10 command='sh tests/openapi/run.sh' ;;
     clients) minutes=30 command='sh tests/clients/run.sh' ;;
     python-speed) minutes=20 command='sh tests/clients/speed/run.sh' ;;

@@ -1,0 +1,146 @@
+"""Operations on topics, links and homes. They affect many keys and take longer."""
+
+import uuid
+
+from api import wait_for
+from clock import STEP_MS, format_time
+from cluster import ARCHIVE_ROUNDING_MS, REGIONS
+from deployment import Json
+from entities import MACHINES
+from keys import Key
+from report import show, show_time
+from settle import check_record, reached_homes, settle, wait_for_forgets, wait_for_links
+from topics import Topic
+from world import GROUPS, World
+
+
+def is_applied_everywhere(body: Json) -> bool:
+    return set(body["homes"].values()) <= {"applied", "queued"}
+
+
+def definitions(world: World) -> dict[str, Json]:
+    topics = {f"/v1/topics/{topic.name}": topic.policy.body() for topic in world.topics}
+    return topics | {f"/v1/machines/{machine.name}": machine.body() for machine in MACHINES}
+
+
+def define(world: World, path: str, body: Json) -> None:
+    """Creates or changes a topic or machine, and waits until every instance uses it."""
+    put = world.cluster.apis[world.operator].call("PUT", path, body, until=is_applied_everywhere)
+    world.cluster.wake_instances()
+    for region, api in world.cluster.apis.items():
+        versions = dict.fromkeys(reached_homes(world, region), put["version"])
+        api.call("GET", path, until=lambda got: versions.items() <= got["homes"].items())  # noqa: B023
+
+
+def advance_clock(world: World) -> str:
+    settle(world)
+    world.clock.advance(world.random.choices([1, 2, 5], weights=[8, 2, 1])[0])
+    return "advance-clock"
+
+
+def change_topic(world: World) -> str:
+    settle(world)
+    topic = world.random.choice(world.topics)
+    topic.change(topic.draw_policy(world.random), world.now)
+    world.log(topic.name, f"the topic changes to {show(topic.policy.body())}")
+    define(world, f"/v1/topics/{topic.name}", topic.policy.body())
+    settle(world)
+    return "change-topic"
+
+
+def keys_of(world: World, topic: Topic, group: str | None) -> list[Key]:
+    return [key for key in world.all_keys if key.topic is topic and group in (None, key.group)]
+
+
+def forget_all(world: World, group: str | None) -> None:
+    settle(world)
+    topic = world.random.choice(world.topics)
+    world.log(topic.name, f"forget-all of {f'group {group}' if group else 'the topic'}")
+    path, body = f"/v1/topics/{topic.name}/records/forget-all", {"group": group, "reason": "model"}
+    world.cluster.apis[world.operator].call("POST", path, body, until=is_applied_everywhere)
+    wait_for_forgets(world)
+    for key in keys_of(world, topic, group):
+        key.forget_everywhere(world.unreached(key.home), world.now)
+        world.audit.expect_blank(key)
+    for key in keys_of(world, topic, None):
+        with world.checking(key):
+            check_record(world, key, "forget")
+
+
+def forget_topic(world: World) -> str:
+    forget_all(world, None)
+    return "forget-topic"
+
+
+def forget_group(world: World) -> str:
+    forget_all(world, world.random.choice(GROUPS))
+    return "forget-group"
+
+
+def forget_range(world: World) -> str:
+    settle(world)
+    random, api = world.random, world.cluster.apis[world.operator]
+    topic = random.choice([topic for topic in world.topics if topic.policy.keep_key == "always"])
+    group = random.choice([None, None, *GROUPS])
+    start = world.clock.step_start - random.randrange(5) * STEP_MS + random.randrange(50)
+    times = range(min(start, world.now - 1), min(start + random.randint(1, 4) * STEP_MS, world.now))
+    span = f"from {show_time(times.start)} to {show_time(times.stop)}"
+    world.log(topic.name, f"forget job for group {group or 'any'} {span}")
+    job = str(uuid.uuid4())
+    body = {"job_id": job, "group": group, "reason": "model"}
+    body |= {"from": format_time(times.start), "to": format_time(times.stop)}
+    api.call("POST", f"/v1/topics/{topic.name}/forget-jobs", body, until=is_applied_everywhere)
+    api.call("GET", f"/v1/jobs/{job}", until=lambda job: job["done"])
+    wait_for_forgets(world)
+    for key in keys_of(world, topic, group):
+        if key.forget_range(times, world.unreached(key.home), world.now):
+            world.audit.expect_blank(key)
+    for key in keys_of(world, topic, None):
+        with world.checking(key):
+            check_record(world, key, "forget-range")
+    return "forget-range"
+
+
+def partition_or_recover(world: World) -> str:
+    settle(world)
+    links = world.cluster.links
+    if all(link.is_up for link in links.values()):
+        world.operator = world.random.choice(REGIONS)
+        candidates = [pair for pair in links if pair[0] != world.operator]
+        cut = sorted(world.random.sample(candidates, world.random.randint(2, len(candidates))))
+        world.log("links", "cut " + ", ".join(f"{region} from {home}" for region, home in cut))
+        for pair in cut:
+            links[pair].cut()
+        wait_for_links(world)
+        return "partition"
+    world.log("links", "all links are up")
+    for link in links.values():
+        link.restore()
+    wait_for_links(world)
+    wait_for_forgets(world)
+    for key in world.all_keys:
+        key.reconnect()
+    settle(world)
+    return "recover"
+
+
+def archive(world: World) -> str:
+    """Archives every completed record of one home."""
+    settle(world)
+    cluster, home = world.cluster, world.random.choice(REGIONS)
+    world.log(home, f"{home} archives its records")
+    # The janitor rotates only a segment that is old enough.
+    world.clock.tick(ARCHIVE_ROUNDING_MS)
+    config = cluster.restart_janitor(home, archiving=True)
+    wait_for("archiving", lambda: "nothing is due" in cluster.dedup(config, "janitor", "--dry-run"))
+    cluster.restart_janitor(home)
+    mark_archived(world, home)
+    return "archive"
+
+
+def mark_archived(world: World, home: str) -> None:
+    for key in world.all_keys:
+        key.archive(home)
+    for entity in world.entities:
+        if entity.home == home:
+            entity.archive()

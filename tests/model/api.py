@@ -1,0 +1,80 @@
+"""An HTTP client for one instance, and the helper that waits for conditions."""
+
+import json
+import time
+from collections.abc import Callable
+from http.client import HTTPConnection, RemoteDisconnected
+from typing import TypeVar
+
+from clock import parse_time
+from deployment import TIMEOUT_S, Json
+
+T = TypeVar("T")
+
+
+def wait_for(description: str, condition: Callable[[], T | None]) -> T:
+    """Polls until the condition returns a true value, and returns that value."""
+    deadline = time.monotonic() + TIMEOUT_S
+    while not (value := condition()):
+        if time.monotonic() > deadline:
+            raise TimeoutError(f"timed out waiting for: {description}")
+        time.sleep(0.02)
+    return value
+
+
+def parse_times(body: Json) -> Json:
+    for name, value in body.items():
+        if name.endswith("_at") and isinstance(value, str):
+            body[name] = parse_time(value)
+    return body
+
+
+class Api:
+    """Times in responses become milliseconds. Only problems have a `code` and an `http_status`."""
+
+    def __init__(self, port: int) -> None:
+        self._connection = HTTPConnection("127.0.0.1", port, timeout=TIMEOUT_S)
+        self._last_used = time.monotonic()
+
+    def close(self) -> None:
+        self._connection.close()
+
+    def send(self, method: str, path: str, body: Json | None = None) -> Json:
+        # The server closes idle connections.
+        if time.monotonic() - self._last_used > 1:
+            self.close()
+        payload = None if body is None else json.dumps(body).encode()
+        try:
+            self._connection.request(method, path, payload, {"Content-Type": "application/json"})
+            response = self._connection.getresponse()
+            parsed: Json = json.loads(response.read(), object_hook=parse_times)
+        except (RemoteDisconnected, ConnectionResetError, BrokenPipeError):
+            self.close()
+            return {"http_status": 503, "code": "connection-lost", "applied": "unknown"}
+        self._last_used = time.monotonic()
+        if response.status >= 400:
+            parsed["http_status"] = response.status
+        return parsed
+
+    def call(
+        self,
+        method: str,
+        path: str,
+        body: Json | None = None,
+        until: Callable[[Json], object] = lambda _: True,
+    ) -> Json:
+        """Repeats an idempotent request until it succeeds and its response satisfies `until`."""
+        response: Json = {}
+
+        def attempt() -> bool:
+            nonlocal response
+            response = self.send(method, path, body)
+            if response.get("http_status", 503) != 503:
+                raise RuntimeError(f"{method} {path} {body} returned {response}")
+            return "http_status" not in response and bool(until(response))
+
+        try:
+            wait_for(f"{method} {path} {body}", attempt)
+        except TimeoutError as error:
+            raise TimeoutError(f"{error}; last response: {response}") from None
+        return response

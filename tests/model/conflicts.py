@@ -1,0 +1,164 @@
+"""The central invariant: grants never overlap under `strong`, and are listed if they do."""
+
+from collections import defaultdict
+from collections.abc import Iterator
+from itertools import product
+from weakref import WeakKeyDictionary
+
+from api import Api
+from deployment import Json
+from grants import Grant, may_overlap, must_overlap
+from keys import Key
+from report import ViolationError, show, show_time
+
+Pair = frozenset[Grant]
+
+
+def check_exclusive(key: Key, grant: Grant) -> None:
+    """Checks a new grant against the earlier responses alone, without the reference model."""
+    for earlier in key.grants.values():
+        policies = key.topic.policies_since(min(key.grants))
+        is_strong = all(policy.consistency == "strong" for policy in policies)
+        if is_strong and must_overlap(earlier, grant, key.topic):
+            summary = "two grants overlap"
+            raise ViolationError("strong-exclusive", summary, describe(frozenset([earlier, grant])))
+        if earlier.decided_in == grant.decided_in and earlier.fence >= grant.fence:
+            raise ViolationError("fence-order", "a later grant has no higher fence")
+
+
+def fetch(api: Api, since: int) -> Iterator[Json]:
+    path = f"/v1/conflicts?limit=1000&since={since}"
+    cursor = ""
+    while True:
+        page = api.call("GET", path + cursor, until=lambda page: not page["incomplete"])
+        yield from page["conflicts"]
+        if not page.get("next_cursor"):
+            return
+        cursor = f"&cursor={page['next_cursor']}"
+
+
+def describe(pair: Pair) -> str:
+    grants = sorted(pair, key=lambda grant: grant.first_seen)
+    return " and ".join(
+        f"the {grant.record.state} grant of {grant.decided_in} at {show_time(grant.first_seen)}"
+        for grant in grants
+    )
+
+
+def describe_listed(conflict: Json) -> str:
+    return f"conflict {conflict['id']}: " + " | ".join(map(show, conflict["sides"]))
+
+
+def is_archived(side: Json) -> bool:
+    return not side.get("fence", "").strip("0-")
+
+
+def twins(key: Key, grant: Grant) -> list[Grant]:
+    """Returns the grant, and those that other homes gave to the same request."""
+    return [
+        other
+        for other in key.grants.values()
+        if other is grant
+        or (other.record.request == grant.record.request and other.decided_in != grant.decided_in)
+    ]
+
+
+def candidates(key: Key, side: Json) -> list[Grant]:
+    if is_archived(side):
+        return [grant for grant in key.grants.values() if grant.record.may_be_archived]
+    grant = key.grants.get(side["first_seen_at"])
+    return [grant] if grant else []
+
+
+class ConflictAudit:
+    """Compares `GET /v1/conflicts` with the overlaps in the history."""
+
+    def __init__(self) -> None:
+        self._listed: WeakKeyDictionary[Key, dict[str, Json]] = WeakKeyDictionary()
+        # Conflicts whose key must be blank by now.
+        self._to_blank: dict[str, int] = {}
+        self._last_read = 0
+        self.checked = 0
+
+    def expect_blank(self, key: Key) -> None:
+        for conflict in self._listed.get(key, {}).values():
+            if conflict.get("key"):
+                self._to_blank[conflict["id"]] = conflict["found_at"]
+
+    def read(self, api: Api, keys: list[Key], now: int, *, again: bool) -> dict[Key, list[Json]]:
+        """Returns each key's conflicts. `again` also fetches those that were read before."""
+        since = min([self._last_read, *self._to_blank.values()])
+        if again:
+            since = min([since, *(min(key.grants) for key in keys if key.grants)])
+        self._last_read = now
+        by_time = {first_seen: key for key in keys for first_seen in key.grants}
+        found: dict[Key, dict[str, Json]] = defaultdict(dict)
+        for key, listed in self._listed.items():
+            found[key] = {name: c for name, c in listed.items() if c["found_at"] < since}
+        for conflict in fetch(api, since):
+            times = [side["first_seen_at"] for side in conflict["sides"] if not is_archived(side)]
+            if owner := next((by_time[time] for time in times if time in by_time), None):
+                found[owner][conflict["id"]] = conflict
+        return {key: list(found[key].values()) for key in keys if found[key] or key.overlaps}
+
+    def finish(self) -> None:
+        self._to_blank.clear()
+
+    def check(self, key: Key, conflicts: list[Json]) -> None:
+        known = self._listed.get(key, {})
+        self._listed[key] = {conflict["id"]: conflict for conflict in conflicts}
+        if lost := known.keys() - self._listed[key].keys():
+            raise ViolationError("conflict-listed", "a listed conflict is gone", str(sorted(lost)))
+        listed: set[Pair] = set()
+        for conflict in conflicts:
+            self._check_key(key, conflict)
+            pairs = {
+                frozenset(p) for p in product(*(candidates(key, s) for s in conflict["sides"]))
+            }
+            if conflict["id"] not in known:
+                self.checked += 1
+                check_real(key, conflict, pairs)
+            if any(map(is_archived, conflict["sides"])):
+                listed |= pairs
+                continue
+            if pairs & listed:
+                summary = "a pair is listed twice"
+                raise ViolationError("conflict-once", summary, describe_listed(conflict))
+            listed |= pairs
+        for pair in key.overlaps - listed:
+            if listed.isdisjoint(map(frozenset, product(*(twins(key, grant) for grant in pair)))):
+                raise ViolationError("conflict-listed", "an overlap is not listed", describe(pair))
+
+    def _check_key(self, key: Key, conflict: Json) -> None:
+        began = min(side["first_seen_at"] for side in conflict["sides"])
+        summary = ""
+        if conflict.get("key") and conflict["id"] in self._to_blank:
+            summary = "a forgotten key is still shown"
+        elif (conflict["topic"], conflict["group"]) != (key.topic.name, key.group):
+            summary = "wrong topic or group"
+        elif conflict.get("key") != key.name and (
+            conflict.get("key") or key.last_forgotten_at < began
+        ):
+            summary = "wrong or missing key"
+        if summary:
+            raise ViolationError("conflict-key", summary, describe_listed(conflict))
+
+
+def check_real(key: Key, conflict: Json, pairs: set[Pair]) -> None:
+    """An archived side has only approximate times and no request id, so it cannot be checked."""
+    sides = conflict["sides"]
+    summary = ""
+    if not any(len(pair) == 2 for pair in pairs):
+        summary = "a side is not a grant of this key"
+    elif not any(map(is_archived, sides)):
+        one, other = (key.grants[side["first_seen_at"]] for side in sides)
+        if [one.decided_in, other.decided_in] != [side["decided_in"] for side in sides]:
+            summary = "a side names the wrong home"
+        elif one.record.request == other.record.request:
+            summary = "both sides are the same request"
+        elif not any(
+            may_overlap(*pair, key.topic) for pair in product(twins(key, one), twins(key, other))
+        ):
+            summary = "the sides do not overlap"
+    if summary:
+        raise ViolationError("conflict-real", summary, describe_listed(conflict))

@@ -1,0 +1,108 @@
+"""Operations on entities. Each returns its kind, or `None` if it cannot run now."""
+
+from dataclasses import replace
+
+from cluster import REGIONS
+from deployment import Json
+from entities import EVENTS, INITIAL, TRANSITIONS, Call, Entity, Event
+from key_endings import draw_ending
+from records import Request, end_options
+from report import matches, require, show_time, unexpected
+from topics import LEASES_MS
+from world import World
+
+
+def new_event(world: World, entity: Entity) -> str:
+    random = world.random
+    allowed = list(TRANSITIONS[entity.state or INITIAL])
+    name = random.choice(allowed if random.random() < 0.6 else EVENTS)
+    latest = max((event.occurred_at for event in entity.events), default=100_000)
+    event = Event(latest + random.randint(-6, 6), f"e{len(entity.calls)}", name)
+    send(world, entity, new_call(world, entity, event))
+    return "late-event" if entity.is_timed and event.occurred_at < latest else "event"
+
+
+def redeliver_event(world: World, entity: Entity) -> str | None:
+    """Sends an earlier event id with a new request id, and sometimes with another event."""
+    if not entity.calls:
+        return None
+    event = world.recent(entity.calls).event
+    if world.random.random() < 0.2:
+        event = replace(event, name=world.random.choice(EVENTS))
+    send(world, entity, new_call(world, entity, event))
+    return "redeliver-event"
+
+
+def retry_event(world: World, entity: Entity) -> str | None:
+    if not entity.calls:
+        return None
+    send(world, entity, world.recent(entity.calls))
+    return "retry-event"
+
+
+def new_call(world: World, entity: Entity, event: Event) -> Call:
+    random = world.random
+    lease_ms = random.choice(LEASES_MS) if random.random() < 0.6 else None
+    version = max(len(entity.events) - random.randrange(2), 0) if random.random() < 0.1 else None
+    call = Call(event, Request(f"r{world.operations.total()}", lease_ms, event.name), version)
+    entity.calls.append(call)
+    return call
+
+
+def draw_region(world: World, entity: Entity) -> str:
+    return world.random.choice([r for r in REGIONS if world.cluster.reaches(r, entity.home)])
+
+
+def send(world: World, entity: Entity, call: Call) -> None:
+    event, region = call.event, draw_region(world, entity)
+    body: Json = {"entity": entity.name, "event": event.name, "event_id": event.event_id}
+    body |= {"request_id": call.request.request_id, "lease_ms": call.request.lease_ms}
+    body |= {"expected_version": call.expected_version}
+    body |= {"occurred_at": event.occurred_at if entity.is_timed else None}
+    body = {name: value for name, value in body.items() if value is not None}
+    heard = world.heard.get((region, entity.home), 0)
+    response = world.post(entity, region, f"/v1/machines/{entity.machine.name}/events", body)
+    known = entity.decisions.get(event.event_id)
+    if response.get("tier") in ("local", "hot"):
+        cached = [
+            entity.repeat(decision, call, heard)[:2]
+            for decision in reversed(entity.cached)
+            if decision.event.event_id == event.event_id and decision.record.is_live(heard)
+        ] or [("cache", {"verdict": "no cached response"})]
+        require(cached[0][0], [expected for _, expected in cached], response)
+    elif known and known.record.may_be_archived and response.get("tier") == "cold":
+        verdict = "duplicate" if known.record.is_live(world.now) else "no archived record"
+        require("event-once", [{"verdict": verdict}], response)
+    else:
+        invariant, expected = entity.apply(call, world.now)
+        require(invariant, [expected], response)
+        if token := response.get("claim_token"):
+            owner = entity.decisions[event.event_id].record.first_seen
+            entity.tokens.append((token, event.event_id, owner))
+
+
+def end_event(world: World, entity: Entity) -> str | None:
+    if not entity.tokens:
+        return None
+    token, event_id, owner = world.recent(entity.tokens)
+    action, body = draw_ending(world)
+    path, note = f"/v1/claims/{action}", f"with the token of {event_id} at {show_time(owner)}"
+    request = {"claim_token": token} | body
+    response = world.post(entity, draw_region(world, entity), path, request, note=note)
+    known = entity.decisions[event_id]
+    options = end_options(known.record, owner, action, body, world.now)
+    found = [record for expected, record in options if matches(expected, response)]
+    if not found:
+        raise unexpected("fenced-end", [expected for expected, _ in options], response)
+    entity.store(replace(known, record=found[0] or known.record))
+    return f"{action}-event"
+
+
+def look_up_entity(world: World, entity: Entity) -> str:
+    path = f"/v1/machines/{entity.machine.name}/entities/lookup"
+    response = world.post(entity, entity.home, path, {"entity": entity.name})
+    fields = ["event_id", "event", "from", "to"]
+    events = [tuple(event.get(name) for name in fields) for event in response.get("events", [])]
+    entity.history[-1] = (world.now, f"{entity.home} lookup -> version {response.get('version')}")
+    require("entity-history", [entity.lookup()], response | {"events": events})
+    return "lookup-entity"

@@ -1,0 +1,58 @@
+"""The history of grants, and when two of them overlap."""
+
+from dataclasses import dataclass, field
+
+from records import Record
+from topics import Topic
+
+
+@dataclass(eq=False)
+class Grant:
+    """One `first` that was not a replay."""
+
+    decided_in: str
+    fence: str
+    # The latest state of this grant, whether or not a home still stores it.
+    record: Record
+    lease_end: int
+    tokens: list[str] = field(default_factory=list)
+    # Under `eventual`, an open claim stays in the region that granted it.
+    is_parked: bool = False
+    forgotten_at: int | None = None
+    # A forget job covered it after it had expired or been archived.
+    may_be_forgotten: bool = False
+
+    @property
+    def first_seen(self) -> int:
+        return self.record.first_seen
+
+    def update(self, record: Record) -> None:
+        self.record = record
+        if record.state == "in_progress":
+            self.lease_end = record.ends
+
+    def excludes_until(self, *, holds: bool) -> int:
+        """Returns the time until which the grant keeps other requests out."""
+        record = self.record
+        if record.state == "done":
+            return record.expires
+        until = max(self.lease_end, record.expires) if holds else self.lease_end
+        return min(until, record.ends) if record.state == "released" else until
+
+
+def must_overlap(one: Grant, other: Grant, topic: Topic) -> bool:
+    """Returns whether the earlier grant excluded the later one under every reading of the docs."""
+    earlier, later = sorted([one, other], key=lambda grant: grant.first_seen)
+    if earlier.forgotten_at or later.forgotten_at:
+        return False
+    holds = all(policy.holds for policy in topic.policies_since(earlier.first_seen))
+    return later.first_seen < earlier.excludes_until(holds=holds)
+
+
+def may_overlap(one: Grant, other: Grant, topic: Topic) -> bool:
+    """Also allows for a changed `on_lapse`, and for an owner that acted after its lease."""
+    earlier, later = sorted([one, other], key=lambda grant: grant.first_seen)
+    if earlier.forgotten_at and earlier.forgotten_at < later.first_seen:
+        return False
+    holds = any(policy.holds for policy in topic.policies_since(earlier.first_seen))
+    return later.first_seen < max(earlier.excludes_until(holds=holds), earlier.record.ends)

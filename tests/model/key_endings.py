@@ -1,0 +1,129 @@
+"""Operations that end one key's claim or record: by token, or by an operator."""
+
+from dataclasses import replace
+
+from cluster import REGIONS
+from deployment import Json
+from grants import Grant
+from keys import Key
+from records import Record, end_options
+from report import matches, require, unexpected
+from settle import check_record, wait_for_forgets
+from topics import LEASES_MS
+from world import World
+
+
+def draw_ending(world: World) -> tuple[str, Json]:
+    random = world.random
+    action = random.choices(["release", "complete", "extend"], weights=[6, 3, 1])[0]
+    if action == "extend":
+        return action, {"lease_ms": random.choice(LEASES_MS)}
+    if action == "release":
+        return action, {}
+    body: Json = {"outcome": random.choices(["succeeded", "failed"], weights=[3, 1])[0]}
+    return action, body | (
+        {"result": {"body": random.choice("xy")}} if random.random() < 0.5 else {}
+    )
+
+
+def end_claim(world: World, key: Key) -> str | None:
+    """Completes, releases or extends with the current token or an older one."""
+    claims = [grant for grant in key.grants.values() if grant.tokens]
+    if not claims:
+        return None
+    grant = world.recent(claims)
+    in_transit = key.in_transit(world.cluster.reaches, world.now)
+    if in_transit and (grant in in_transit or grant not in key.journal):
+        return None
+    region = world.random.choice(
+        [region for region in REGIONS if world.cluster.reaches(region, grant.decided_in)]
+    )
+    action, body = draw_ending(world)
+    home = grant.decided_in if grant in key.journal else key.home
+    # The journal may have dropped a forgotten grant, and the key's home is asked instead.
+    needs_home = home == key.home or bool(grant.forgotten_at) or grant.may_be_forgotten
+    may_fail = needs_home and not world.cluster.reaches(region, key.home)
+    index = world.random.randrange(len(grant.tokens))
+    request = {"claim_token": grant.tokens[index]} | body
+    note = f"with token {index + 1} of {grant.decided_in} {grant.fence}"
+    may_fail |= index > 0 and not world.cluster.reaches(region, key.home)
+    response = world.post(
+        key, region, f"/v1/claims/{action}", request, may_fail=may_fail, note=note
+    )
+    if response.get("http_status") != 503:
+        check_ending(world, key, grant, home, action, body, response)
+    return action
+
+
+def check_ending(
+    world: World, key: Key, grant: Grant, home: str, action: str, body: Json, response: Json
+) -> None:
+    def options_in(home: str) -> list[tuple[Json, Record | None]]:
+        records, owner = key.records[home], grant.first_seen
+        return [o for r in records for o in end_options(r, owner, action, body, world.now)]
+
+    options = options_in(home)
+    found = [record for expected, record in options if matches(expected, response)]
+    is_applied = response.get("replayed") is False
+    if not is_applied and home != grant.decided_in and grant.record.state != "in_progress":
+        # The region that made the grant may respond from its own copy, which cannot change.
+        copies = [r for r in key.records[grant.decided_in] if r]
+        if any(
+            matches(expected, response)
+            for copy in copies
+            for expected, _ in end_options(copy, grant.first_seen, action, body, world.now)
+        ):
+            return
+    if not found:
+        raise unexpected("fenced-end", [expected for expected, _ in options], response)
+    key.store(home, found)
+    if is_applied and found[0]:
+        key.update_grants(found[0], found[0].owners)
+
+
+def look_up(world: World, key: Key) -> str | None:
+    if key.in_transit(world.cluster.reaches, world.now):
+        return None
+    check_record(world, key, "record")
+    return "lookup"
+
+
+def resolve(world: World, key: Key) -> str | None:
+    """Resolves or force-releases a key that only its home has granted."""
+    elsewhere = [r for home, rs in key.records.items() if home != key.home for r in rs if r]
+    record, *other_options = key.records[key.home]
+    if key.journal or other_options or any(r.is_live(world.now) for r in elsewhere):
+        return None
+    how = world.random.choice(["retry", "succeeded", "failed", "force-release"])
+    action = "force-release" if how == "force-release" else "resolve"
+    body = {"key": key.name, "group": key.group, "reason": "model"}
+    body |= {"as": how} if action == "resolve" else {}
+    response = world.post(
+        key, world.operator, f"/v1/topics/{key.topic.name}/records/{action}", body
+    )
+    states = ["in_progress", "released"] if action == "resolve" else ["in_progress"]
+    if not record or not record.is_live(world.now) or record.state not in states:
+        require("resolve", [{"code": "record-not-found"}], response)
+        return action
+    if how in ("succeeded", "failed"):
+        ended = replace(record, state="done", outcome=how)
+    else:
+        ended = replace(record, state="released", attempt=0 if how == "retry" else record.attempt)
+    require("resolve", [{"code": None, "state": ended.state}], response)
+    ended = replace(ended, ends=world.now, owners=frozenset())
+    key.update_grants(ended, record.owners | {record.first_seen})
+    key.store(key.home, [ended])
+    return action
+
+
+def forget(world: World, key: Key) -> str | None:
+    if key.in_transit(world.cluster.reaches, world.now):
+        return None
+    path = f"/v1/topics/{key.topic.name}/records/forget"
+    body = {"key": key.name, "group": key.group, "reason": "model"}
+    require("forget", [{"code": None}], world.post(key, world.operator, path, body))
+    wait_for_forgets(world)
+    key.forget(world.unreached(key.home), world.now)
+    world.audit.expect_blank(key)
+    check_record(world, key, "forget")
+    return "forget-key"

@@ -1,0 +1,210 @@
+"""The model of one key across all homes: records, journals, caches and forgetting."""
+
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass, field, replace
+from itertools import chain, permutations
+
+from grants import Grant, must_overlap
+from records import Rank, Record, rank, reconcile
+from report import Subject
+from topics import Topic
+
+# Under `eventual`, a claim is released this long after its lease.
+ABANDONED_AFTER_MS = 60_000
+Options = list[Record | None]
+
+
+@dataclass(eq=False, kw_only=True)
+class Key(Subject):
+    topic: Topic
+    group: str
+    # By home, each record that it may hold. Responses narrow the options down.
+    records: dict[str, Options] = field(default_factory=lambda: defaultdict(lambda: [None]))
+    grants: dict[int, Grant] = field(default_factory=dict)
+    # Grants that the key's home has not received, in the order in which they will be sent.
+    journal: list[Grant] = field(default_factory=list)
+    # Completed records of the home that caches may hold, and the regions that may still use them.
+    cached: dict[Record, set[str] | None] = field(default_factory=dict)
+    # Regions that have sent an open claim to the key's home, and may now defer to it.
+    deferring: set[str] = field(default_factory=set)
+    # Pairs of grants that must be listed as conflicts.
+    overlaps: set[frozenset[Grant]] = field(default_factory=set)
+    last_forgotten_at: int = 0
+    # The region of the latest request. The next one probably goes there, too.
+    region: str = ""
+
+    def __str__(self) -> str:
+        return f"key {self.name} of topic {self.topic.name}, group {self.group}"
+
+    def store(self, home: str, options: Iterable[Record | None]) -> None:
+        self.records[home] = list(dict.fromkeys(options))
+        for record in self.records[home]:
+            if record and record.state == "done" and home == self.home:
+                self.cached.setdefault(record, None)
+
+    def add_grant(self, grant: Grant) -> None:
+        if grant.decided_in == self.home:
+            self._note_overlaps(grant)
+        else:
+            is_eventual = self.topic.policy.consistency == "eventual"
+            grant.is_parked = is_eventual and grant.record.state == "in_progress"
+            self.journal.append(grant)
+        self.grants[grant.first_seen] = grant
+
+    def update_grants(self, record: Record, owners: Iterable[int]) -> None:
+        """Records that the owners of a record have completed, released or extended it."""
+        for grant in (self.grants[owner] for owner in owners):
+            changes = replace(grant.record, state=record.state, ends=record.ends)
+            grant.update(replace(changes, outcome=record.outcome, result=record.result))
+            if grant.is_parked and record.state != "in_progress":
+                grant.is_parked = False
+                self.journal.remove(grant)
+                self.journal.append(grant)
+
+    def in_transit(self, reaches: Callable[[str, str], bool], now: int) -> list[Grant]:
+        """Returns the grants that may arrive at the key's home at any moment."""
+        is_eventual = self.topic.policy.consistency == "eventual"
+        return [
+            grant
+            for grant in self.journal
+            if reaches(grant.decided_in, self.home)
+            and not (grant.is_parked and is_eventual and now < grant.lease_end + ABANDONED_AFTER_MS)
+        ]
+
+    def deliver(self, grants: list[Grant], now: int) -> Iterator[Record | None]:
+        """Delivers grants, and returns the home's record for each possible order of arrival."""
+        queues: dict[object, list[Grant]] = defaultdict(list)
+        for grant in grants:
+            if not grant.forgotten_at:
+                queues[grant if grant.is_parked else grant.decided_in].append(grant)
+            self._send(grant)
+            self._note_overlaps(grant)
+            self.journal.remove(grant)
+        return (
+            self._receive(record, chain(*order), now)
+            for record in self.records[self.home]
+            for order in permutations(queues.values())
+        )
+
+    def forget(self, unreached: set[str], now: int) -> None:
+        """`unreached` regions may keep their record until they are connected to the home again."""
+        for grant in self.grants.values():
+            grant.forgotten_at = grant.forgotten_at or now
+        for home, options in self.records.items():
+            self.records[home] = [*options, None] if home in unreached else [None]
+        self._uncache(self.cached, unreached)
+        self.last_forgotten_at = now
+
+    def forget_everywhere(self, unreached: set[str], now: int) -> None:
+        """Applies a forget-all, which reaches every home. Only caches can lag behind."""
+        self.forget(unreached, now)
+        self.records.clear()
+
+    def forget_range(self, times: range, unreached: set[str], now: int) -> bool:
+        """Applies a forget job. Returns whether it certainly removes the home's record."""
+        for grant in self.grants.values():
+            if grant.first_seen in times:
+                self.last_forgotten_at = now
+                if grant.record.is_live(now) and not grant.record.may_be_archived:
+                    grant.forgotten_at = grant.forgotten_at or now
+                else:
+                    grant.may_be_forgotten = True
+        is_removed = all(r and self._is_forgotten(r) for r in self.records[self.home])
+        self._uncache([r for r in self.cached if self._is_forgotten(r)], unreached)
+        for home, options in list(self.records.items()):
+            self.store(home, chain(*(self._after_job(home, r, times, now) for r in options)))
+        return is_removed
+
+    def reconnect(self) -> None:
+        """Every region has now heard of everything that was forgotten."""
+        self.cached = {record: None for record, users in self.cached.items() if users is None}
+        for home, options in list(self.records.items()):
+            self.store(home, (None if r and self._is_forgotten(r) else r for r in options))
+
+    def archive(self, home: str) -> None:
+        def archived(record: Record) -> Record:
+            return replace(record, may_be_archived=True) if record.state == "done" else record
+
+        for record in filter(None, self.records[home]):
+            grant = self.grants[record.first_seen]
+            if record.state == "done" and (home == self.home or grant in self.journal):
+                grant.record = replace(grant.record, may_be_archived=True)
+        self.store(home, (record and archived(record) for record in self.records[home]))
+
+    def _is_forgotten(self, record: Record) -> bool:
+        return self.grants[record.first_seen].forgotten_at is not None
+
+    def _uncache(self, records: Iterable[Record], unreached: set[str]) -> None:
+        for record in records:
+            users = self.cached[record]
+            self.cached[record] = unreached if users is None else users & unreached
+
+    def _note_overlaps(self, grant: Grant) -> None:
+        for other in self.grants.values():
+            is_same_request = other.record.request == grant.record.request
+            is_known = other not in self.journal and not is_same_request
+            is_certain = not (grant.may_be_forgotten or other.may_be_forgotten)
+            if is_known and is_certain and must_overlap(grant, other, self.topic):
+                self.overlaps.add(frozenset([grant, other]))
+
+    def _send(self, grant: Grant) -> None:
+        """Updates the region that made a grant when the grant leaves for the key's home."""
+        is_eventual = self.topic.policy.consistency == "eventual"
+        is_abandoned = grant.is_parked and is_eventual
+        if is_abandoned:
+            grant.record = replace(grant.record, state="released")
+        if grant.record.state == "in_progress":
+            self.deferring.add(grant.decided_in)
+        kept: Options = []
+        for record in self.records[grant.decided_in]:
+            if not record or record.first_seen != grant.first_seen:
+                kept.append(record)
+            elif grant.record.state == "in_progress":
+                kept.append(None)
+            else:
+                kept.append(replace(record, state=grant.record.state))
+                # Only `eventual` promises that a region remembers what it has sent.
+                kept += [] if is_eventual else [None]
+        self.store(grant.decided_in, kept)
+
+    def _receive(self, record: Record | None, grants: Iterable[Grant], now: int) -> Record | None:
+        for grant in grants:
+            before, record = record, reconcile(record, grant.record, self.topic.policy, now)
+            if before and record and before.is_live(now) and self._is_twin(before, grant):
+                record = replace(record, owners=before.owners | grant.record.owners)
+                if record.state == "in_progress":
+                    record = replace(record, ends=max(before.ends, grant.record.ends))
+        return record
+
+    def _is_twin(self, record: Record, arriving: Grant) -> bool:
+        """Returns whether one request was granted in two homes, so that both tokens are valid."""
+        current = self.grants[record.first_seen]
+        return (
+            record.request == arriving.record.request
+            and current.decided_in != arriving.decided_in
+            and "released" not in (record.state, arriving.record.state)
+            and must_overlap(current, arriving, self.topic)
+        )
+
+    def _after_job(self, home: str, record: Record | None, times: range, now: int) -> Options:
+        if record is None or not record.is_live(now):
+            return [record]
+        survivors = [
+            grant.record
+            for grant in self.grants.values()
+            if not grant.forgotten_at
+            and grant.first_seen not in times
+            and (grant not in self.journal if home == self.home else grant.decided_in == home)
+            and grant.record.is_live(now)
+        ]
+        if record.first_seen not in times:
+            return [record]
+        options: Options = [record] if record.may_be_archived else []
+        # A lapsed or released attempt that was taken over need not come back.
+        takeover = replace(self.topic.policy, on_lapse="takeover", max_attempts=0)
+        best = max((rank(r, takeover, now) for r in survivors), default=Rank.EXPIRED)
+        if best < Rank.TAKEN or home != self.home:
+            return [*options, None, *survivors]
+        winners = [r for r in survivors if rank(r, self.topic.policy, now) == best]
+        return [*options, *winners]

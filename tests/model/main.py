@@ -1,0 +1,88 @@
+"""Runs random operations against three regions and compares each response with a model."""
+
+import argparse
+import os
+import signal
+import sys
+import time
+from contextlib import suppress
+from pathlib import Path
+
+from admin import define, definitions
+from cluster import start_cluster
+from report import Report
+from settle import settle, wait_for_links
+from workload import KINDS, SHORT_RUN, operations
+from world import StopError, World
+
+
+def parse_arguments() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--seed", type=int, default=1, help="default: 1")
+    limit = parser.add_mutually_exclusive_group()
+    limit.add_argument(
+        "--seconds",
+        type=float,
+        default=60,
+        help="run this long, and until every kind of operation has run (default: 60)",
+    )
+    limit.add_argument("--operations", type=int, help="run this many operations")
+    parser.add_argument(
+        "--keep-going", action="store_true", help="count violations instead of stopping at one"
+    )
+    return parser.parse_args()
+
+
+def run(world: World, seconds: float, limit: int | None) -> None:
+    wait_for_links(world)
+    for path, body in definitions(world).items():
+        define(world, path, body)
+    deadline = time.monotonic() + seconds
+    for count, kind in enumerate(operations(world), start=1):
+        world.operations[kind] += 1
+        if count % 10_000 == 0:
+            print(f"{count} operations", flush=True)
+        # On a slow machine the deadline can pass before the first deck has been dealt.
+        is_covered = world.operations.keys() >= KINDS or count >= SHORT_RUN
+        if count == limit or (not limit and is_covered and time.monotonic() > deadline):
+            break
+    settle(world, relist=True)
+
+
+def find_problems(world: World) -> list[str]:
+    problems = []
+    total = world.operations.total()
+    if violations := world.report.counts.total():
+        problems.append(f"{violations} violations")
+    elif total >= SHORT_RUN and (missing := KINDS - world.operations.keys()):
+        problems.append(f"these operations never ran: {', '.join(sorted(missing))}")
+    if world.unknown_outcomes > 10 + total // 50:
+        problems.append("too many operations had an unknown outcome")
+    return problems
+
+
+def main() -> int:
+    arguments = parse_arguments()
+    # Exiting by exception stops the servers and deletes their data.
+    for number in (signal.SIGTERM, signal.SIGHUP):
+        signal.signal(number, lambda *_: sys.exit(1))
+    executable = Path(os.environ.get("DEDUP_BIN", "target/debug/dedup")).resolve()
+    print(f"seed {arguments.seed}", flush=True)
+    with start_cluster(executable) as cluster:
+        world = World(cluster, Report(arguments.seed), keep_going=arguments.keep_going)
+        began = time.monotonic()
+        with suppress(StopError):
+            run(world, arguments.seconds, arguments.operations)
+        seconds = time.monotonic() - began
+    total = world.operations.total()
+    print("\n" + ", ".join(f"{count} {kind}" for kind, count in world.operations.most_common()))
+    print(f"{total} operations in {seconds:.0f} s ({total / seconds:.0f} per second)")
+    print(f"{world.audit.checked} conflicts checked, {world.unknown_outcomes} unknown outcomes")
+    world.report.print_summary()
+    problems = find_problems(world)
+    print(f"FAIL with seed {arguments.seed}: {'; '.join(problems)}" if problems else "PASS")
+    return 1 if problems else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,163 @@
+"""The documented rules for one record: verdicts, ending a claim, and reconciliation."""
+
+from dataclasses import dataclass, replace
+from enum import IntEnum
+
+from deployment import Json
+from topics import Policy
+
+LEASE_LOST: Json = {"code": "lease-lost"}
+
+
+@dataclass(frozen=True)
+class Request:
+    """A check, or a claim if it has a lease."""
+
+    request_id: str
+    lease_ms: int | None
+    fingerprint: str | None = None
+    window_ms: int | None = None
+    sent_at: int | None = None
+
+
+@dataclass(frozen=True)
+class Record:
+    """What one home stores for a key or an event id. Times are in milliseconds."""
+
+    request: Request
+    # No two operations share a millisecond, so this also identifies the grant.
+    first_seen: int
+    expires: int
+    # The end of the lease, or the time of the completion or release.
+    ends: int
+    state: str
+    attempt: int
+    # The grants whose tokens end this record.
+    owners: frozenset[int]
+    outcome: str = "succeeded"
+    result: str | None = None
+    may_be_archived: bool = False
+
+    def is_live(self, now: int) -> bool:
+        return now < self.expires or (self.state == "in_progress" and now < self.ends)
+
+
+class Rank(IntEnum):
+    """How restrictive a record is for a new request."""
+
+    EXPIRED = 0
+    FREE = 1
+    EXHAUSTED = 2
+    TAKEN = 3
+    DONE = 4
+
+
+def verdict_for_stranger(record: Record | None, policy: Policy, now: int) -> str:
+    if record is None or not record.is_live(now):
+        return "first"
+    if record.state == "done":
+        return "duplicate"
+    if record.state == "in_progress" and now < record.ends:
+        return "in_progress"
+    if record.state == "in_progress" and policy.holds:
+        return "in_doubt"
+    return "exhausted" if 0 < policy.max_attempts <= record.attempt else "first"
+
+
+def rank(record: Record | None, policy: Policy, now: int) -> Rank:
+    if record is None or not record.is_live(now):
+        return Rank.EXPIRED
+    ranks = {"duplicate": Rank.DONE, "exhausted": Rank.EXHAUSTED, "first": Rank.FREE}
+    return ranks.get(verdict_for_stranger(record, policy, now), Rank.TAKEN)
+
+
+def decide(
+    record: Record | None, request: Request, policy: Policy, now: int
+) -> tuple[Json, Record]:
+    """Returns the response to a check or claim, and the record after it."""
+    window_ms = request.window_ms or policy.window_ms
+    lease_end = now + min(request.lease_ms or 0, window_ms)
+    attempt = 1
+    if record and record.is_live(now):
+        fingerprints = {record.request.fingerprint, request.fingerprint} - {None}
+        if len(fingerprints) > 1 and record.state != "released":
+            return {"verdict": "mismatch"}, record
+        granted_state = "in_progress" if request.lease_ms else "done"
+        if record.request == request and record.state == granted_state:
+            if request.lease_ms and now >= record.ends:
+                record = replace(record, ends=lease_end)
+            return describe(record, "first") | {"replayed": True}, record
+        if (verdict := verdict_for_stranger(record, policy, now)) != "first":
+            return describe(record, verdict), record
+        attempt = record.attempt + 1
+    state = "in_progress" if request.lease_ms else "done"
+    granted = Record(request, now, now + window_ms, lease_end, state, attempt, frozenset([now]))
+    return describe(granted, "first") | {"replayed": False}, granted
+
+
+def describe(record: Record, verdict: str) -> Json:
+    body = {"verdict": verdict, "first_seen_at": record.first_seen, "expires_at": record.expires}
+    if verdict == "first":
+        lease_end = record.ends if record.state == "in_progress" else None
+        return body | {"attempt": record.attempt, "lease_expires_at": lease_end}
+    if verdict == "duplicate":
+        result = {"headers": {}, "body": record.result} if record.result else None
+        # Archiving can remove a result before the journal has delivered it.
+        stored = {} if record.may_be_archived else {"result": result}
+        return body | {"outcome": record.outcome} | stored
+    return body
+
+
+def end(record: Record, action: str, body: Json, now: int) -> tuple[Json, Record]:
+    """Completes, releases or extends a record with the token of one of its owners."""
+    outcome, result = body.get("outcome", ""), body.get("result", {}).get("body")
+    if record.state == "done" and action == "complete":
+        if (record.outcome, record.result) != (outcome, result):
+            return {"code": "already-completed"}, record
+        return {"code": None, "state": "done", "replayed": True}, record
+    if record.state == "released" and action == "release":
+        return {"code": None, "state": "released", "replayed": True}, record
+    if record.state != "in_progress":
+        return LEASE_LOST, record
+    if action == "complete":
+        record = replace(record, state="done", ends=now, outcome=outcome, result=result)
+    elif action == "release":
+        record = replace(record, state="released", ends=now)
+    else:
+        window_ms = record.expires - record.first_seen
+        record = replace(record, ends=now + min(body["lease_ms"], window_ms))
+    lease_end = record.ends if action == "extend" else None
+    response = {"code": None, "state": record.state, "replayed": False}
+    return response | {"lease_expires_at": lease_end}, record
+
+
+def end_options(
+    record: Record | None, owner: int, action: str, body: Json, now: int
+) -> list[tuple[Json, Record | None]]:
+    """Returns each allowed response to a token, with the record after it."""
+    if record is None or owner not in record.owners:
+        return [(LEASE_LOST, record)]
+    options: list[tuple[Json, Record | None]] = [end(record, action, body, now)]
+    if not record.is_live(now):
+        # The janitor may have removed it.
+        options.append((LEASE_LOST, None))
+    elif record.may_be_archived:
+        options.append((LEASE_LOST, record))
+    return options
+
+
+def reconcile(current: Record | None, arriving: Record, policy: Policy, now: int) -> Record | None:
+    """Returns the home's record after a grant from another home has arrived."""
+    ours, theirs = rank(current, policy, now), rank(arriving, policy, now)
+    if theirs == Rank.EXPIRED:
+        return current
+    if current is None or ours == Rank.EXPIRED:
+        return arriving
+    is_later = ours == theirs == Rank.FREE and arriving.first_seen > current.first_seen
+    winner = arriving if theirs > ours or is_later else current
+    if winner.state != "done":
+        # Attempt 0 means that an operator has reset the count.
+        return replace(winner, attempt=winner.attempt and max(current.attempt, arriving.attempt))
+    if ours == theirs:
+        return replace(winner, expires=max(current.expires, arriving.expires))
+    return winner

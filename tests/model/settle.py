@@ -1,0 +1,137 @@
+"""Waits for background work, then checks the homes' records and the list of conflicts.
+
+The SQL in this file only tells the test when to continue. Every check uses the REST API.
+"""
+
+from collections.abc import Iterable
+
+from api import wait_for
+from cluster import ARCHIVE_ROUNDING_MS, REGIONS
+from deployment import Json
+from keys import ABANDONED_AFTER_MS, Key
+from records import Record, verdict_for_stranger
+from report import matches, show, unexpected
+from world import World
+
+# A region decides in place of an unreachable home for at least this long, in home time.
+STAND_IN_MS = 1_000
+
+
+def sql_array(names: Iterable[str]) -> str:
+    return f"'{{{','.join(names)}}}'::text[]"
+
+
+def reached_homes(world: World, region: str) -> list[str]:
+    return [home for home in REGIONS if world.cluster.reaches(region, home)]
+
+
+def wait_for_journals(world: World) -> None:
+    eventual = sql_array(t.name for t in world.topics if t.policy.consistency == "eventual")
+    world.cluster.wake_instances()
+
+    def is_sent(region: str) -> bool:
+        session, homes = world.cluster.sessions[region], sql_array(reached_homes(world, region))
+        since = session.value(
+            f"SELECT max(since_ms) FROM dedup.sides WHERE apart AND for_home = ANY ({homes})"
+        )
+        if since and world.now <= int(since) + STAND_IN_MS:
+            world.clock.tick(STAND_IN_MS + 1)
+        # An open claim that stays in its region has a negative id.
+        waiting = session.value(
+            f"SELECT count(*) FROM dedup.journal WHERE for_home = ANY ({homes}) AND (id > 0"
+            f" OR topic <> ALL ({eventual}) OR ends_ms < {world.now - ABANDONED_AFTER_MS})"
+        )
+        return not since and waiting == "0"
+
+    wait_for("journals to be delivered", lambda: all(map(is_sent, REGIONS)))
+
+
+def wait_for_forgets(world: World) -> None:
+    """Waits until every connected instance and stand-in has read every home's forget log."""
+    sessions = world.cluster.sessions
+
+    def is_read(home: str) -> bool:
+        regions = set(REGIONS) - world.unreached(home)
+        position = sessions[home].value(
+            "SELECT (dedup.incarnation(), pos) FROM dedup.forget_position"
+        )
+        readers = sessions[home].value(
+            "SELECT count(DISTINCT region) FROM dedup.feeds"
+            f" WHERE (incarnation, pos) >= {position} AND region = ANY ({sql_array(regions)})"
+        )
+        behind = (
+            f"SELECT count(*) FROM dedup.sides WHERE for_home = '{home}' AND at_once"
+            f" AND (heard_incarnation, heard_pos) < {position}"
+        )
+        return int(readers) == len(regions) and all(
+            sessions[region].value(behind) == "0" for region in regions
+        )
+
+    wait_for("forget logs to be read", lambda: all(map(is_read, REGIONS)))
+
+
+def wait_for_links(world: World) -> None:
+    """Waits until each instance reports exactly the homes as up that it can reach."""
+    for region, api in world.cluster.apis.items():
+
+        def is_current(body: Json, region: str = region) -> bool:
+            up = [home["name"] for home in body["homes"] if home["state"] == "up"]
+            return up == reached_homes(world, region)
+
+        api.call("GET", "/v1/regions", until=is_current)
+
+
+def settle(world: World, *, relist: bool = False) -> None:
+    """Delivers every grant that can be delivered. `relist` reads old conflicts again, too."""
+    wait_for_journals(world)
+    for key in world.all_keys:
+        if grants := key.in_transit(world.cluster.reaches, world.now):
+            with world.checking(key):
+                arrivals = ", ".join(f"{grant.decided_in} {grant.fence}" for grant in grants)
+                key.history.append((world.now, f"* the home receives {arrivals}"))
+                check_record(world, key, "reconciliation", key.deliver(grants, world.now))
+    api = world.cluster.apis[world.operator]
+    for key, conflicts in world.audit.read(api, world.all_keys, world.now, again=relist).items():
+        with world.checking(key):
+            world.audit.check(key, conflicts)
+    world.audit.finish()
+    world.retired = [key for key in world.retired if key.journal]
+
+
+def check_record(
+    world: World, key: Key, invariant: str, options: Iterable[Record | None] | None = None
+) -> None:
+    """Looks a key up in its home, and keeps the options that match."""
+    records = list(dict.fromkeys(key.records[key.home] if options is None else options))
+    path = f"/v1/topics/{key.topic.name}/records/lookup"
+    home = world.post(key, key.home, path, {"key": key.name, "group": key.group})["home"]
+    actual = {"state": home["state"]} | home.get("record", {})
+    if home["state"] == "expired":
+        actual = {"state": "absent"}
+    key.history[-1] = (world.now, f"{key.home} lookup -> {show(actual)}")
+    is_cold = "first_seen_between" in actual
+    expected = [describe(record, key, world.now, is_cold=is_cold) for record in records]
+    found = [r for r, body in zip(records, expected, strict=True) if matches(body, actual)]
+    if not found:
+        raise unexpected(invariant, expected, actual)
+    key.store(key.home, found)
+
+
+def archived_expiry(record: Record) -> int:
+    return -(-record.expires // ARCHIVE_ROUNDING_MS) * ARCHIVE_ROUNDING_MS
+
+
+def describe(record: Record | None, key: Key, now: int, *, is_cold: bool) -> Json:
+    if record is None or not record.is_live(now):
+        return {"state": "absent"}
+    if is_cold and record.may_be_archived:
+        return {"state": "done", "outcome": record.outcome, "expires_at": archived_expiry(record)}
+    verdict = verdict_for_stranger(record, key.topic.policy, now)
+    return {
+        "state": verdict if verdict in ("in_doubt", "exhausted") else record.state,
+        "first_seen_at": record.first_seen,
+        "expires_at": record.expires,
+        "ends_at": record.ends,
+        "attempt": record.attempt,
+        "outcome": record.outcome if record.state == "done" else None,
+    }

@@ -1,0 +1,63 @@
+"""Topic policies and their changes over time."""
+
+from dataclasses import asdict, dataclass, replace
+from random import Random
+
+from clock import duration_ms
+from deployment import Json
+
+WINDOWS_MS = [duration_ms(steps) for steps in (1, 3, 8, 20)]
+LEASES_MS = [duration_ms(steps) for steps in (0, 0, 1, 4)]
+CONSISTENCIES = ["strong", "available", "eventual"]
+
+
+@dataclass(frozen=True)
+class Policy:
+    consistency: str
+    window_ms: int = WINDOWS_MS[2]
+    on_lapse: str = "takeover"
+    max_attempts: int = 0
+    keep_key: str = "always"
+
+    @property
+    def holds(self) -> bool:
+        return self.on_lapse == "hold"
+
+    def body(self) -> Json:
+        return asdict(self)
+
+
+class Topic:
+    def __init__(self, name: str, policy: Policy) -> None:
+        self.name = name
+        self.policy = policy
+        self._past: list[tuple[int, Policy]] = []
+
+    def change(self, policy: Policy, now: int) -> None:
+        self._past.append((now, self.policy))
+        self.policy = policy
+
+    def policies_since(self, moment: int) -> list[Policy]:
+        """Returns each policy that was in force at or after a time, oldest first."""
+        return [*(policy for ended, policy in self._past if ended > moment), self.policy]
+
+    def draw_policy(self, random: Random) -> Policy:
+        """A topic that is named after a consistency keeps it."""
+        consistency = self.name if self.name in CONSISTENCIES else random.choice(CONSISTENCIES)
+        return replace(
+            self.policy,
+            consistency=consistency,
+            window_ms=random.choice(WINDOWS_MS),
+            on_lapse="hold" if random.random() < 0.5 and consistency != "eventual" else "takeover",
+            max_attempts=random.choice([0, 0, 2, 3]),
+        )
+
+
+def initial_topics() -> list[Topic]:
+    return [
+        Topic("strong", Policy("strong", max_attempts=3)),
+        Topic("available", Policy("available", on_lapse="hold")),
+        Topic("eventual", Policy("eventual")),
+        Topic("changing", Policy("available", max_attempts=2)),
+        Topic("changing-no-keys", Policy("available", keep_key="open")),
+    ]

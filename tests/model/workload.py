@@ -1,0 +1,98 @@
+"""Draws the operations of a run."""
+
+from collections.abc import Callable, Iterator
+from random import Random
+from typing import TypeVar
+
+import admin
+import event_requests
+import key_endings
+import key_requests
+from entities import Entity
+from keys import Key
+from move import Move
+from world import World
+
+S = TypeVar("S", Key, Entity)
+KEY_OPERATIONS: dict[Callable[[World, Key], str | None], float] = {
+    key_requests.check: 4,
+    key_requests.claim: 34,
+    key_requests.retry: 18,
+    key_endings.end_claim: 38,
+    key_endings.look_up: 3,
+    key_endings.resolve: 3,
+    key_endings.forget: 0.4,
+}
+ENTITY_OPERATIONS: dict[Callable[[World, Entity], str | None], float] = {
+    event_requests.new_event: 30,
+    event_requests.redeliver_event: 25,
+    event_requests.retry_event: 15,
+    event_requests.end_event: 25,
+    event_requests.look_up_entity: 5,
+}
+KINDS = {
+    *["check", "claim", "retry", "complete", "release", "extend", "lookup"],
+    *["resolve", "force-release", "forget-key", "forget-group", "forget-topic", "forget-range"],
+    *["event", "late-event", "redeliver-event", "retry-event", "lookup-entity"],
+    *["complete-event", "release-event", "extend-event"],
+    *["advance-clock", "change-topic", "partition", "recover", "archive"],
+    *["move-begin", "move-finish"],
+}
+OPERATIONS_PER_CLOCK_STEP = 150
+OPERATIONS_PER_CARD = 200
+# After this many operations, cards are dealt half as often to keep long runs fast.
+SHORT_RUN = 15_000
+
+
+def deal(random: Random) -> Iterator[Callable[[World], str]]:
+    """Deals the slow operations from a shuffled deck, so that even a short run has all of them."""
+    move = Move()
+    deck: list[Callable[[World], str]] = [
+        *[admin.change_topic] * 8,
+        *[admin.forget_range] * 5,
+        *[admin.partition_or_recover] * 4,
+        move.begin,
+        *[admin.archive] * 2,
+        admin.forget_group,
+        admin.forget_topic,
+    ]
+    while True:
+        cards = random.sample(deck, len(deck))
+        cards.insert(cards.index(move.begin) + random.randint(2, 4), move.finish)
+        yield from cards
+
+
+def operations(world: World) -> Iterator[str]:
+    """Runs one operation at a time, and yields its kind."""
+    schedule = Random(world.report.seed)
+    cards = deal(schedule)
+    while True:
+        # A separate generator for each burst keeps a race in one from changing all later ones.
+        world.random = Random(schedule.getrandbits(64))
+        length = schedule.randint(1, 7)
+        if schedule.random() < length / OPERATIONS_PER_CLOCK_STEP:
+            world.clock.tick()
+            yield admin.advance_clock(world)
+        pace = 1 if world.operations.total() < SHORT_RUN else 0.5
+        if schedule.random() < pace * length / OPERATIONS_PER_CARD:
+            world.clock.tick()
+            yield next(cards)(world)
+        if schedule.random() < 0.75:
+            yield from burst(world, world.keys, KEY_OPERATIONS, length)
+        else:
+            yield from burst(world, world.entities, ENTITY_OPERATIONS, length)
+
+
+def burst(
+    world: World, pool: list[S], weights: dict[Callable[[World, S], str | None], float], length: int
+) -> Iterator[str]:
+    """Runs several operations on one key or entity."""
+    slot = world.random.randrange(len(pool))
+    for operation in world.random.choices(list(weights), list(weights.values()), k=length):
+        subject, kind = pool[slot], None
+        world.clock.tick()
+        with world.checking(subject):
+            kind = operation(world, subject)
+        if kind:
+            world.count_use(subject)
+            yield kind
