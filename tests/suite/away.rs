@@ -5,6 +5,7 @@ mod at_once;
 mod homes;
 mod model;
 mod operators;
+mod reconciliation;
 mod together;
 
 use std::collections::BTreeSet;
@@ -33,7 +34,7 @@ impl Cut {
         Self::with("available").await
     }
 
-    async fn with(consistency: &str) -> Self {
+    pub async fn with(consistency: &str) -> Self {
         let mut options = options(&["eu", "us"], 2);
         options.proxies = true;
         let testbed = Testbed::start(options).await.unwrap();

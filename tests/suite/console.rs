@@ -2,6 +2,8 @@
 
 #![expect(clippy::print_stdout, reason = "figures for whoever looks, by --nocapture")]
 
+mod access;
+
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 

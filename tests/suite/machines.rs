@@ -1,6 +1,7 @@
 //! State machines: an event is applied once, and only where it is allowed, whoever asks, by whichever way.
 
 mod commands;
+mod decisions;
 mod definitions;
 mod demo;
 mod event_time;
@@ -34,28 +35,28 @@ pub fn order() -> Value {
 }
 
 /// A switch, which can go on for ever.
-fn switch() -> Value {
+pub fn switch() -> Value {
     json!({"initial": "off", "transitions": {"off": {"on": "on"}, "on": {"off": "off"}}, "window_ms": 86_400_000})
 }
 
-fn with(mut definition: Value, changes: Value) -> Value {
+pub fn with(mut definition: Value, changes: Value) -> Value {
     definition.as_object_mut().unwrap().extend(changes.as_object().unwrap().clone());
     definition
 }
 
 /// A new machine, known to every home.
-async fn machine(url: &str, name: &str, definition: Value) -> String {
+pub async fn machine(url: &str, name: &str, definition: Value) -> String {
     let name = format!("{name}-{:08x}", rand::random::<u32>());
     let put = put(url, &format!("/v1/machines/{name}"), definition).await;
     assert_eq!(put.status, 200, "{put:?}");
     name
 }
 
-async fn event(url: &str, machine: &str, body: Value) -> Reply {
+pub async fn event(url: &str, machine: &str, body: Value) -> Reply {
     post(url, &format!("/v1/machines/{machine}/events"), body).await
 }
 
-async fn entity(url: &str, machine: &str, entity: &str) -> Value {
+pub async fn entity(url: &str, machine: &str, entity: &str) -> Value {
     let found = post(url, &format!("/v1/machines/{machine}/entities/lookup"), json!({"entity": entity})).await;
     assert_eq!(found.status, 200, "{found:?}");
     found.body

@@ -235,3 +235,27 @@ fn p8_what_was_past_stays_past_when_the_clock_is_set_back() {
         clock.testbed.stop().await.unwrap();
     });
 }
+
+#[test]
+fn a_message_sent_before_the_window_was_raised_is_judged_by_the_old_window() {
+    run(async {
+        let mut clocked = clocked().await;
+        let url = clocked.url(0);
+        let t = topic_with(&url, "raised", json!({"window_ms": 60_000})).await;
+        let old = json!({"key": "eu:old", "sent_at": clocked.now_ms() - 1_000});
+        check(&url, &t, old.clone()).await.is("first");
+        clocked.forward_and_tell(Duration::from_secs(120), &t).await;
+        assert_eq!(crate::api::put(&url, &format!("/v1/topics/{t}"), json!({"window_ms": 86_400_000})).await.status, 200);
+        let new = json!({"key": "eu:new", "sent_at": clocked.now_ms() + 30_000});
+        clocked.forward_and_tell(Duration::from_secs(600), &t).await;
+
+        check(&url, &t, old.clone()).await.is("outside_window");
+        let caller = clocked.testbed.region("eu").postgres.connect("dedup_caller").await;
+        let sent = format!("to_timestamp({} / 1000.0)", old["sent_at"]);
+        for call in [format!("check($1, 'eu:old', {sent})"), format!("check_many($1, '{{eu:old}}', ARRAY[{sent}])")] {
+            let verdict: String = caller.query_one(&format!("SELECT verdict FROM dedup.{call}"), &[&t]).await.unwrap().get(0);
+            assert_eq!(verdict, "outside_window", "{call}");
+        }
+        check(&url, &t, new).await.is("first");
+    });
+}

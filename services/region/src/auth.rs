@@ -160,6 +160,16 @@ impl Caller {
         self.0.as_ref().is_none_or(|caller| caller.config.topics.iter().any(|p| p.matches(topic.as_str())))
     }
 
+    /// Whether every topic and machine is granted.
+    pub fn may_use_all(&self) -> bool {
+        self.topics().is_none_or(|patterns| patterns.iter().any(|pattern| pattern.as_str() == "*"))
+    }
+
+    /// Like [`Caller::may_use`], for a stored topic name.
+    pub fn may_see(&self, topic: &str) -> bool {
+        Topic::from_stored(topic).is_ok_and(|topic| self.may_use(&topic))
+    }
+
     /// Refuses a topic that is not granted.
     pub fn needs_topic(&self, topic: &Topic) -> Result<(), Problem> {
         if self.may_use(topic) { Ok(()) } else { Err(not_permitted()) }

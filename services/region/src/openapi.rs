@@ -46,6 +46,7 @@ use crate::problem::Code;
         api::open_claims,
         api::audit,
         api::conflicts,
+        api::acknowledge_many,
         api::acknowledge,
         api::stats,
         api::segments,
@@ -141,8 +142,8 @@ fn add_headers(document: &mut Value) {
         let asks_homes = path.starts_with("/v1/topics/{topic}/")
             || path.starts_with("/v1/machines/{machine}/")
             || path.starts_with("/v1/claims")
-            || ["/v1/segments", "/v1/audit", "/v1/conflicts", "/v1/conflicts/{conflict}/acknowledge", "/v1/jobs/{job}", "/v1/ids"]
-                .contains(&path.as_str());
+            || path.starts_with("/v1/conflicts")
+            || ["/v1/segments", "/v1/audit", "/v1/jobs/{job}", "/v1/ids"].contains(&path.as_str());
         for operation in methods.as_object_mut().into_iter().flat_map(|methods| methods.values_mut()).filter(|_| asks_homes) {
             if let Some(responses) = operation["responses"].as_object_mut() {
                 responses.entry("503").or_insert_with(|| json!({ "description": "cannot decide, or not in time (problem+json)" }));

@@ -6,11 +6,10 @@
 use std::collections::BTreeMap;
 
 use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
-use dedup_core::{HomeId, HomeTable, Topic};
+use dedup_core::{HomeId, HomeTable};
 use dedup_store::{AuditEntry, Conflict, Refusal};
 use futures_util::future::join_all;
 
-use crate::auth::Caller;
 use crate::problem::Problem;
 use crate::query::parameter;
 
@@ -116,11 +115,10 @@ pub struct Newest<'t, T> {
     pub incomplete: Vec<String>,
 }
 
-/// The newest entries of all homes after `cursor`, of topics that are granted to the caller. `ask` answers those of one home before an id, the newest first, and
+/// The newest entries of all homes after `cursor`. `ask` answers those of one home before an id, the newest first, and
 /// at most so many.
 pub async fn newest<'t, T: Entry>(
     table: &'t HomeTable,
-    caller: &Caller,
     mut cursor: Cursor,
     limit: usize,
     ask: impl AsyncFn(HomeId, i64, i32) -> Result<Vec<T>, Refusal>,
@@ -158,7 +156,8 @@ pub async fn newest<'t, T: Entry>(
             *place = place.parse().unwrap_or(i64::MAX).min(entry.id()).to_string();
         }
     }
-    entries.retain(|(_, entry)| Topic::from_stored(entry.topic()).is_ok_and(|topic| caller.may_use(&topic)));
+    // Raising the epoch is audited without a topic.
+    entries.retain(|(_, entry)| !entry.topic().is_empty());
     Ok(Newest { entries, next_cursor: more.then(|| cursor.to_text()), incomplete: cursor.skipped })
 }
 

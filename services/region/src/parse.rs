@@ -119,6 +119,13 @@ pub fn parse_key<'a>(text: &'a str, limits: &Limits, policy: &TopicPolicy, homes
     Key::route(text, limits.key_bytes, policy.policies.routing(policy.default_region.as_deref()), homes).map_err(|e| key_problem(&e))
 }
 
+/// Parses the key of a listed claim. The key of an event's claim is `<entity>#<event id>`, which can be longer than other keys.
+pub fn parse_claim_key<'a>(text: &'a str, limits: &Limits, policy: &TopicPolicy, homes: &HomeTable) -> Result<Key<'a>, Problem> {
+    const EVENT_ID_BYTES_MAX: usize = 256;
+    let extra = if policy.topic.machine().is_some() { 1 + EVENT_ID_BYTES_MAX } else { 0 };
+    parse_key(text, &Limits { key_bytes: limits.key_bytes + extra, ..*limits }, policy, homes)
+}
+
 /// A group, `default` if absent.
 pub fn parse_group(group: Option<&str>) -> Result<Group<'_>, Problem> {
     group.map_or_else(|| Ok(Group::default()), |g| Group::parse(g).map_err(|e| text_problem("/group", &e)))

@@ -40,6 +40,24 @@ impl Scrapes {
         unsent: &Arc<Unsent>,
         collect: impl FnOnce() -> Result<Bytes, MetricsError> + Send + 'static,
     ) -> Result<Pieces, Problem> {
+        self.collected(unsent, collect).await.map(|(text, held)| Pieces::new(text, held))
+    }
+
+    /// Like [`Scrapes::text`], without the series of topics and machines that `visible` rejects.
+    pub async fn text_of_topics(
+        &self,
+        unsent: &Arc<Unsent>,
+        collect: impl FnOnce() -> Result<Bytes, MetricsError> + Send + 'static,
+        visible: impl Fn(&str) -> bool,
+    ) -> Result<Pieces, Problem> {
+        let (all, _held) = self.collected(unsent, collect).await?;
+        let text: String =
+            String::from_utf8_lossy(&all).split_inclusive('\n').filter(|line| topic_of(line).is_none_or(|topic| visible(&topic))).collect();
+        let held = unsent.hold(text.len()).ok_or_else(overloaded)?;
+        Ok(Pieces::new(text.into(), Arc::new(held)))
+    }
+
+    async fn collected(&self, unsent: &Arc<Unsent>, collect: impl FnOnce() -> Result<Bytes, MetricsError> + Send + 'static) -> Collected {
         let Ok(_place) = self.places.try_acquire() else {
             let problem = Problem::new(Code::Overloaded, format!("{WAITING} scrapes are waiting already"));
             return Err(problem.with("applied", "no").with("retry", "any").with("retry_after_ms", 1000));
@@ -47,7 +65,7 @@ impl Scrapes {
         let mut told = self.join(Arc::clone(unsent), collect);
         let told = told.wait_for(Option::is_some).await.ok().and_then(|told| told.clone());
         // (No word: the collection panicked.)
-        told.unwrap_or_else(|| Err(failed("the collection ended without a word"))).map(|(text, held)| Pieces::new(text, held))
+        told.unwrap_or_else(|| Err(failed("the collection ended without a word")))
     }
 
     fn join(
@@ -74,6 +92,16 @@ impl Scrapes {
         });
         told
     }
+}
+
+/// Returns the topic that a line of Prometheus text is about. Names contain no quotes or commas.
+fn topic_of(line: &str) -> Option<String> {
+    let (_, labels) = line.split_once('{')?;
+    labels.split(',').find_map(|label| match label.split_once("=\"")? {
+        ("topic", rest) => Some(rest.split_once('"')?.0.to_owned()),
+        ("machine", rest) => Some(format!("machine/{}", rest.split_once('"')?.0)),
+        _ => None,
+    })
 }
 
 fn failed(error: &str) -> Problem {

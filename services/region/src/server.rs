@@ -431,6 +431,7 @@ fn routes(c: &mut ServiceConfig) {
     at("/v1/claims", "GET", web::get().to(api::open_claims));
     at("/v1/audit", "GET", web::get().to(api::audit));
     at("/v1/conflicts", "GET", web::get().to(api::conflicts));
+    at("/v1/conflicts/acknowledge", "POST", web::post().to(api::acknowledge_many));
     at("/v1/conflicts/{conflict}/acknowledge", "POST", web::post().to(api::acknowledge));
     at("/v1/stats", "GET", web::get().to(api::stats));
     at("/v1/segments", "GET", web::get().to(api::segments));

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::{Duration, Instant};
 
-use actix_web::HttpRequest;
+use actix_web::{HttpMessage, HttpRequest};
 use arc_swap::ArcSwap;
 use dedup_core::{HomeId, Limits, Op, Topic, TopicPolicy};
 use dedup_runtime::Traces;
@@ -16,6 +16,7 @@ use crate::console::Console;
 use crate::metrics::{Decisions, Edge, OTHER_TOPICS};
 use crate::peer::Connections;
 use crate::problem::{Code, Problem};
+use crate::query::parameter;
 use crate::quota::Kind;
 use crate::reload::Live;
 use crate::scrapes::Scrapes;
@@ -162,8 +163,17 @@ impl Service {
     pub async fn caller(&self, request: &HttpRequest) -> Result<Caller, Problem> {
         let caller = self.who(request).await?;
         let kind = if request.path().starts_with("/v1/claims/") { Kind::End } else { Kind::Question };
-        caller.takes_request(kind)?;
-        Ok(caller)
+        admit(request, caller, kind)
+    }
+
+    /// Returns the topics that a list may show: the requested one, or all that are granted. `None` stands for all topics.
+    pub fn scope(&self, caller: &Caller, requested: Option<&str>) -> Result<Option<Vec<String>>, Problem> {
+        if let Some(name) = requested {
+            let topic = Topic::from_stored(name).map_err(|e| parameter("topic", e))?;
+            caller.needs_topic(&topic)?;
+            return Ok(Some(vec![topic.to_string()]));
+        }
+        Ok((!caller.may_use_all()).then(|| self.ladder.topics().names_ever(|topic| caller.may_use(topic))))
     }
 
     /// Finds out who asks.
@@ -206,6 +216,14 @@ impl Service {
         self.policy(caller, parse_topic(name)?).await
     }
 
+    /// Like [`Service::topic`], and also accepts `machine/<name>`, as claim lists show it.
+    pub async fn topic_or_machine(&self, caller: &Caller, name: &str) -> Result<Arc<TopicPolicy>, Problem> {
+        match name.strip_prefix("machine/") {
+            Some(machine) => self.policy(caller, Topic::of_machine(machine).map_err(|e| Problem::field("/topic", e))?).await,
+            None => self.topic(caller, name).await,
+        }
+    }
+
     /// The policy of a topic or machine.
     pub async fn policy(&self, caller: &Caller, topic: Topic) -> Result<Arc<TopicPolicy>, Problem> {
         caller.needs_topic(&topic)?;
@@ -235,6 +253,13 @@ impl Service {
             _ => Problem::refusal(refusal),
         }
     }
+}
+
+/// Admits a caller that REST or the console has identified: names it for the log of rejections, and applies its request quota.
+pub fn admit(request: &HttpRequest, caller: Caller, kind: Kind) -> Result<Caller, Problem> {
+    request.extensions_mut().insert(caller.clone());
+    caller.takes_request(kind)?;
+    Ok(caller)
 }
 
 /// Parses the topic of a path.

@@ -62,7 +62,7 @@ impl Begun {
         if let Ok(response) = &answered
             && !response.status().is_success()
         {
-            refused::note(&service, response).await;
+            refused::note(&service, response);
         }
         answered
     }

@@ -174,9 +174,17 @@ pub struct TopicPolicy {
     pub keep_results_ms: Option<i64>,
     /// The others.
     pub policies: Policies,
+    /// Windows that this copy had before a longer one: the home time of the change and the old window, both in ms.
+    pub shorter_windows: Vec<(i64, i64)>,
 }
 
 impl TopicPolicy {
+    /// Returns the shortest window that the topic has had since `sent_ms`. The key of such a message may have expired under it.
+    pub fn window_since(&self, sent_ms: i64) -> Window {
+        let earlier = self.shorter_windows.iter().filter(|(changed_ms, _)| sent_ms < *changed_ms).map(|(_, window_ms)| *window_ms);
+        Window::from_stored(earlier.fold(self.window.to_stored(), i64::min))
+    }
+
     /// Whether the home has closed the topic for a moment, to forget or delete it.
     pub fn is_closed(&self) -> bool {
         self.revision < 0

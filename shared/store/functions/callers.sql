@@ -106,7 +106,7 @@ BEGIN
   PERFORM pg_advisory_xact_lock_shared(1684366453, 1);   -- ROTATION: the layout below stays true until this transaction ends
   SELECT k.*, t.name AS topic, t.topic_id, t.revision, t.rules, t.generation, coalesce((t.groups ->> p_group)::bigint, 0) AS group_generation, t.lease_max_ms, t.keep_key, t.default_region,
          t.policies ->> 'pinned_region' AS pinned_region,
-         coalesce(p_window, t.window_ms) AS window_ms, t.window_ms AS topic_window_ms, coalesce(p_lease, t.lease_ms) AS lease_ms,
+         coalesce(p_window, t.window_ms) AS window_ms, t.window_ms AS topic_window_ms, t.shorter_windows, coalesce(p_lease, t.lease_ms) AS lease_ms,
          (SELECT max(u.live_until_ms) FROM dedup.topic_use u WHERE u.topic_id = t.topic_id) AS used_until
     INTO d FROM dedup.desk k LEFT JOIN dedup.topics t ON t.name = p_topic AND NOT t.deleted AND NOT dedup.is_machine(t.rules);
   -- Whatever makes `steady` do something, so that the usual call need not make it.
@@ -136,7 +136,7 @@ BEGIN
       v_before := dedup.issued_until(d.topic, d.generation, p_key);
       d.window_ms := greatest(d.window_ms, v_before - v_now);   -- a used one is never first again
     END IF;
-    v_before := least(v_before, dedup.first_until(p_sent, coalesce(p_window, d.topic_window_ms), v_now));
+    v_before := least(v_before, dedup.first_until(p_sent, coalesce(p_window, dedup.window_since(p_sent, d.topic_window_ms, d.shorter_windows)), v_now));
   END IF;
   v_ends := CASE WHEN p_claim THEN v_now + least(d.lease_ms, d.window_ms) ELSE v_now END;
   v_age := v_now - d.origin;
@@ -256,6 +256,7 @@ DECLARE
   v_until    bigint;
   v_now      bigint;
   v_issued   bigint;
+  v_sent     timestamptz;
   v_window   bigint[];
   v_before   bigint[];                   -- what is not remembered is first only before that
   v_leader   int[];
@@ -269,7 +270,7 @@ DECLARE
 BEGIN
   PERFORM pg_advisory_xact_lock_shared(1684366453, 1);
   SELECT k.*, t.name AS topic, t.topic_id, t.revision, t.rules, t.generation, coalesce((t.groups ->> grp)::bigint, 0) AS group_generation, t.window_ms, t.keep_key, t.default_region,
-         t.policies ->> 'pinned_region' AS pinned_region
+         t.policies ->> 'pinned_region' AS pinned_region, CASE WHEN window_ms IS NULL THEN t.shorter_windows ELSE '[]' END AS shorter_windows
     INTO d FROM dedup.desk k LEFT JOIN dedup.topics t ON t.name = topic AND NOT t.deleted AND NOT dedup.is_machine(t.rules);
   PERFORM dedup.steady(d.timeline);
   PERFORM dedup.need_common(d.topic_id, d.revision, topic, grp, window_ms);
@@ -300,7 +301,8 @@ BEGIN
   END IF;
   FOR i IN 1..n LOOP
     v_window[i] := window_ms;
-    v_before[i] := CASE WHEN sent_at IS NULL THEN 9223372036854775807 ELSE dedup.first_until(sent_at[array_lower(sent_at, 1) + i - 1], window_ms, v_now) END;
+    v_sent := sent_at[array_lower(sent_at, 1) + i - 1];
+    v_before[i] := dedup.first_until(v_sent, dedup.window_since(v_sent, window_ms, d.shorter_windows), v_now);
     IF dedup.takes_issued_keys(d.rules) THEN
       v_issued := dedup.issued_until(d.topic, d.generation, v_full[i]);
       v_window[i] := greatest(v_window[i], v_issued - v_now);

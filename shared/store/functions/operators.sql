@@ -259,9 +259,9 @@ GRANT EXECUTE ON FUNCTION dedup.open_claims_v1(uuid, bytea, text[], text[], int,
 
 -- What gauges show of this home. Looks at no more than p_scan claim texts, so that a home with many is not read through every few
 -- seconds; beyond that the open claims are counted too low.
-CREATE OR REPLACE FUNCTION dedup.gauges_v2(p_home uuid, p_secret bytea, p_scan int,
+CREATE OR REPLACE FUNCTION dedup.gauges_v3(p_home uuid, p_secret bytea, p_scan int,
     OUT status text, OUT database_bytes bigint, OUT state text[], OUT segments bigint[], OUT seg_rows bigint[], OUT seg_bytes bigint[], OUT open_segment_ms bigint, OUT layout_wait_ms bigint,
-    OUT in_progress bigint, OUT lapsed bigint, OUT in_doubt bigint, OUT exhausted bigint, OUT oldest_ms bigint)
+    OUT in_progress bigint, OUT lapsed bigint, OUT in_doubt bigint, OUT exhausted bigint, OUT oldest_ms bigint, OUT by_topic text)
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan SET jit = off
   SET enable_seqscan = off SET enable_hashjoin = off SET enable_mergejoin = off AS $$
 #variable_conflict use_column
@@ -286,15 +286,21 @@ BEGIN
   SELECT greatest(v_now - s.opened_at_ms, 0) INTO open_segment_ms FROM dedup.segments s WHERE s.state = 'open';
   layout_wait_ms := (SELECT greatest(v_now - w.since_ms, 0) FROM dedup.layout_wait w);
   v_segments := dedup.live_segments('{}');
-  SELECT count(*) FILTER (WHERE f.stands = 'in_progress'), count(*) FILTER (WHERE f.stands = 'lapsed'), count(*) FILTER (WHERE f.stands = 'in_doubt'),
-         count(*) FILTER (WHERE f.stands = 'exhausted'), coalesce(v_now - min(f.first_seen) FILTER (WHERE f.stands NOT IN ('released', 'done', 'expired')), 0)
-    INTO in_progress, lapsed, in_doubt, exhausted, oldest_ms
-    FROM (SELECT dedup.t_out(s.origin_ms, c.first_seen) AS first_seen,
+  WITH counts AS (
+  SELECT f.topic_id, v_now - min(f.first_seen) AS oldest_ms,
+         count(*) FILTER (WHERE f.stands = 'in_progress') AS in_progress, count(*) FILTER (WHERE f.stands = 'lapsed') AS lapsed,
+         count(*) FILTER (WHERE f.stands = 'in_doubt') AS in_doubt, count(*) FILTER (WHERE f.stands = 'exhausted') AS exhausted
+    FROM (SELECT x.topic_id, dedup.t_out(s.origin_ms, c.first_seen) AS first_seen,
                  dedup.record_state(c.meta, dedup.t_out(s.origin_ms, c.expires), dedup.t_out(s.origin_ms, c.ends), v_now, (SELECT o.rules FROM dedup.topics o WHERE o.topic_id = x.topic_id)) AS stands
             FROM (SELECT t.digest, t.fence, t.topic_id, t.grp FROM dedup.claim_texts t ORDER BY t.digest LIMIT p_scan) x CROSS JOIN unnest(v_segments) g(segment_id)
             CROSS JOIN LATERAL (SELECT * FROM dedup.claims c WHERE c.segment_id = g.segment_id AND c.digest = x.digest LIMIT 1) c
             JOIN dedup.segments s ON s.segment_id = c.segment_id
-            WHERE c.fence = x.fence AND NOT EXISTS (SELECT 1 FROM dedup.floors o WHERE o.topic_id = x.topic_id AND o.grp IN ('', x.grp) AND x.fence < o.fence)) f;
+            WHERE c.fence = x.fence AND NOT EXISTS (SELECT 1 FROM dedup.floors o WHERE o.topic_id = x.topic_id AND o.grp IN ('', x.grp) AND x.fence < o.fence) OFFSET 0) f
+   WHERE f.stands IN ('in_progress', 'lapsed', 'in_doubt', 'exhausted') GROUP BY f.topic_id)
+  SELECT coalesce(sum(c.in_progress), 0), coalesce(sum(c.lapsed), 0), coalesce(sum(c.in_doubt), 0), coalesce(sum(c.exhausted), 0),
+         coalesce(max(c.oldest_ms), 0), coalesce(jsonb_agg(jsonb_build_array(t.name, to_jsonb(c))), '[]')
+    INTO in_progress, lapsed, in_doubt, exhausted, oldest_ms, by_topic
+    FROM counts c JOIN dedup.topics t USING (topic_id);
 END $$;
 
-GRANT EXECUTE ON FUNCTION dedup.gauges_v2(uuid, bytea, int) TO dedup_service;
+GRANT EXECUTE ON FUNCTION dedup.gauges_v3(uuid, bytea, int) TO dedup_service;

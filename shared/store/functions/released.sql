@@ -40,7 +40,7 @@ CREATE OR REPLACE FUNCTION dedup.gauges_v1(p_home uuid, p_secret bytea, p_scan i
     OUT status text, OUT database_bytes bigint, OUT state text[], OUT segments bigint[], OUT seg_rows bigint[], OUT seg_bytes bigint[], OUT open_segment_ms bigint, OUT layout_wait_ms bigint,
     OUT in_progress bigint, OUT lapsed bigint, OUT oldest_ms bigint)
   LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-  SELECT status, database_bytes, state, segments, seg_rows, seg_bytes, open_segment_ms, layout_wait_ms, in_progress, lapsed, oldest_ms FROM dedup.gauges_v2(p_home, p_secret, p_scan) $$;
+  SELECT status, database_bytes, state, segments, seg_rows, seg_bytes, open_segment_ms, layout_wait_ms, in_progress, lapsed, oldest_ms FROM dedup.gauges_v3(p_home, p_secret, p_scan) $$;
 GRANT EXECUTE ON FUNCTION dedup.gauges_v1(uuid, bytea, int) TO dedup_service;
 
 -- An instance of release 21d8ba1 that is left running must still evict forgotten keys from its caches.
@@ -55,3 +55,13 @@ CREATE OR REPLACE FUNCTION dedup.acknowledge_v1(p_home uuid, p_secret bytea, p_i
     p_note text) RETURNS text LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
   SELECT a.topic FROM dedup.acknowledge_ids_v1(p_home, p_secret, ARRAY[p_id], NULL, p_actor, p_note) a $$;
 GRANT EXECUTE ON FUNCTION dedup.acknowledge_v1(uuid, bytea, bigint, text, text) TO dedup_service;
+
+CREATE OR REPLACE FUNCTION dedup.gauges_v2(p_home uuid, p_secret bytea, p_scan int, OUT status text,
+    OUT database_bytes bigint, OUT state text[], OUT segments bigint[], OUT seg_rows bigint[],
+    OUT seg_bytes bigint[], OUT open_segment_ms bigint, OUT layout_wait_ms bigint, OUT in_progress bigint,
+    OUT lapsed bigint, OUT in_doubt bigint, OUT exhausted bigint, OUT oldest_ms bigint)
+  LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+  SELECT status, database_bytes, state, segments, seg_rows, seg_bytes, open_segment_ms, layout_wait_ms,
+         in_progress, lapsed, in_doubt, exhausted, oldest_ms
+    FROM dedup.gauges_v3(p_home, p_secret, p_scan) $$;
+GRANT EXECUTE ON FUNCTION dedup.gauges_v2(uuid, bytea, int) TO dedup_service;

@@ -20,6 +20,32 @@ BEGIN   -- (In plpgsql, which keeps its plans.)
     LEFT JOIN dedup.topics t ON h.incarnation <> p_incarnation OR h.n < p_change OR t.revision > p_change OR t.revision < 0;
 END $$;
 
+-- Read with topics_v3, whose columns are fixed.
+CREATE OR REPLACE FUNCTION dedup.shorter_windows_v1(p_topic text) RETURNS text
+  LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+  RETURN (SELECT t.shorter_windows::text FROM dedup.topics t WHERE t.name = p_topic);
+END $$;
+GRANT EXECUTE ON FUNCTION dedup.shorter_windows_v1(text) TO dedup_service;
+
+-- A topic's shorter_windows after its window changes. A longer window cannot bring back keys that
+-- have expired, so the old one still applies to messages that were sent before the change.
+CREATE OR REPLACE FUNCTION dedup.shorter_windows_after(t dedup.topics, p_window_ms bigint, p_now bigint)
+  RETURNS jsonb LANGUAGE sql IMMUTABLE AS $$
+  SELECT CASE WHEN t.deleted THEN '[]' WHEN p_window_ms <= t.window_ms THEN t.shorter_windows ELSE
+    (SELECT coalesce(jsonb_agg(w), '[]') FROM jsonb_array_elements(t.shorter_windows) w
+      WHERE (w ->> 1)::bigint < t.window_ms AND p_now - (w ->> 0)::bigint < t.window_ms)
+    || jsonb_build_array(jsonb_build_array(p_now, t.window_ms)) END $$;
+
+-- The shortest window that a topic has had since a message was sent.
+CREATE OR REPLACE FUNCTION dedup.window_since(sent_at timestamptz, window_ms bigint, shorter jsonb)
+  RETURNS bigint LANGUAGE plpgsql STABLE AS $$
+BEGIN
+  IF shorter = '[]' THEN RETURN window_ms; END IF;
+  RETURN (SELECT least(window_ms, min((w ->> 1)::bigint)) FROM jsonb_array_elements(shorter) w
+           WHERE sent_at < to_timestamp((w ->> 0)::bigint / 1000::float8));
+END $$;
+
 -- Of two maps of generations: the higher one of each group.
 CREATE OR REPLACE FUNCTION dedup.higher_generations(a jsonb, b jsonb) RETURNS jsonb LANGUAGE sql IMMUTABLE AS $$
   SELECT coalesce(jsonb_object_agg(g.name, g.generation), '{}')
@@ -39,6 +65,7 @@ BEGIN
             p_default_region, p_keep_results_ms, p_policies::jsonb, dedup.now_ms())
   ON CONFLICT (name) DO UPDATE SET version = p_version, stamp = p_stamp, generation = greatest(t.generation, p_generation),
     groups = dedup.higher_generations(t.groups, excluded.groups), revision = excluded.revision, deleted = p_deleted,
+    shorter_windows = dedup.shorter_windows_after(t, p_window_ms, excluded.changed_ms),
     window_ms = p_window_ms, lease_ms = p_lease_ms, lease_max_ms = p_lease_max_ms, keep_key = p_keep_key, default_region = p_default_region,
     keep_results_ms = p_keep_results_ms, policies = excluded.policies, changed_ms = excluded.changed_ms, closing = NULL, closing_deletes = false, closed_until_ms = 0
   WHERE (t.version, t.stamp) < (p_version, p_stamp) AND (NOT p_next OR t.version < p_version) AND (p_if IS NULL OR t.stamp = p_if)

@@ -27,9 +27,9 @@ pub use ladder::{Issued, Ladder, LookedUp, TierReport};
 pub use metrics::{LATENCY_SECONDS, StoreMetrics};
 pub use model::ask::{Absent, Answer, Ask, Basis, Finish, FinishAnswer, FinishOp, Looked, Previous, Texts};
 pub use model::events::{Changes, Effect, Entity, EntityEvents, Event, EventAnswer, EventQuery, PastEvent, TimedId};
-pub use model::figures::{HomeFigures, SegmentFigures};
+pub use model::figures::{ClaimCounts, HomeFigures, SegmentFigures};
 pub use model::filters::FilterHealth;
-pub use model::journal::{Conflict, ConflictQuery, Granted, Side, Sides};
+pub use model::journal::{Acknowledgement, Conflict, ConflictQuery, Granted, Side, Sides};
 pub use model::operators::{
     AuditEntry, Deed, Ended, EndedAnywhere, Forgotten, ForgottenAll, JobSpec, JobStarted, JobView, OpenAt, OpenClaim, OpenPage, OpenState,
     Resolution, Spread,

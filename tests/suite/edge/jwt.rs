@@ -140,3 +140,28 @@ fn an_identity_provider_vouches_for_callers() {
         assert!(issuer.asked() < asked + 25, "{} times more", issuer.asked() - asked);
     });
 }
+
+#[test]
+fn withdrawing_the_last_key_rejects_its_tokens() {
+    run(async {
+        let t = topic(&url("eu", 0).await, "pay").await;
+        let issuer = Issuer::start().await;
+        issuer.rotate("only");
+        let eu = Instance::start(&issuer.table()).await;
+        let claims = |subject: &str| json!({"sub": subject, "dedup_role": "use", "dedup_topics": "*"});
+        let token = issuer.token("only", claims("before"));
+        eu.check(&t, &token, "eu:1").await.is("first");
+
+        issuer.keys.lock().unwrap().0 = json!({"keys": []});
+        // A token with an unknown key id makes the instance read the set again.
+        std::fs::copy(issuer.file("only"), issuer.file("unknown")).unwrap();
+        let unknown = issuer.token("unknown", claims("other"));
+        wait_until("the token is rejected", Duration::from_secs(20), || async {
+            eu.check(&t, &unknown, "eu:1").await;
+            let reply = eu.check(&t, &token, "eu:1").await;
+            if reply.status == 401 { Ok(()) } else { Err(format!("{reply:?}")) }
+        })
+        .await;
+        eu.check(&t, &issuer.token("only", claims("after")), "eu:2").await.fails(401, "unauthenticated");
+    });
+}

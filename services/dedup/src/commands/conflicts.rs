@@ -2,11 +2,11 @@
 
 use std::process::ExitCode;
 
-use dedup_client::{Acknowledge, Client, Conflict, ConflictFilter, Granted};
+use dedup_client::{Acknowledge, AcknowledgeMany, Client, Conflict, ConflictFilter, Granted};
 
 use super::connect::{ConnectArgs, explained};
 use super::listing::{Page, list_pages};
-use crate::output::complain;
+use crate::output::{complain, say};
 
 /// What `dedup conflicts` can do.
 #[derive(Debug, clap::Subcommand)]
@@ -26,8 +26,14 @@ pub enum ConflictsCommand {
         #[arg(long)]
         note: Option<String>,
         /// Their ids, as `list` shows them
-        #[arg(required = true)]
+        #[arg(required_unless_present = "topic", conflicts_with = "topic")]
         ids: Vec<String>,
+        /// Acknowledge all open conflicts of this topic
+        #[arg(long)]
+        topic: Option<String>,
+        /// With --topic: only conflicts found before this RFC 3339 time
+        #[arg(long, requires = "topic", conflicts_with = "ids", value_name = "TIME")]
+        before: Option<String>,
     },
 }
 
@@ -55,7 +61,10 @@ pub struct WhichArgs {
 pub async fn run(command: ConflictsCommand) -> anyhow::Result<ExitCode> {
     match command {
         ConflictsCommand::List { connect, which } => list(&connect.client()?, which).await,
-        ConflictsCommand::Acknowledge { connect, note, ids } => acknowledge(&connect.client()?, note, &ids).await,
+        ConflictsCommand::Acknowledge { connect, note, topic: topic @ Some(_), before, .. } => {
+            acknowledge_topic(&connect.client()?, &AcknowledgeMany { ids: None, topic, before, note }).await
+        }
+        ConflictsCommand::Acknowledge { connect, note, ids, .. } => acknowledge(&connect.client()?, note, &ids).await,
     }
 }
 
@@ -97,4 +106,17 @@ async fn acknowledge(client: &Client, note: Option<String>, ids: &[String]) -> a
         }
     }
     Ok(code)
+}
+
+async fn acknowledge_topic(client: &Client, which: &AcknowledgeMany) -> anyhow::Result<ExitCode> {
+    let mut total = 0;
+    loop {
+        let done = client.acknowledge_many(which).await.map_err(explained)?;
+        total += done.acknowledged;
+        if !done.more {
+            say(format!("acknowledged {total} conflicts"));
+            anyhow::ensure!(done.incomplete.is_empty(), "no response from {}; run the command again later", done.incomplete.join(", "));
+            return Ok(ExitCode::SUCCESS);
+        }
+    }
 }

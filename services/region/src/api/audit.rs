@@ -2,14 +2,13 @@
 
 use actix_web::web::Data;
 use actix_web::{HttpRequest, HttpResponse};
-use dedup_core::Topic;
 use dedup_runtime::config::Role;
 
 use super::ok;
 use crate::auth::Caller;
 use crate::paging::{Cursor, newest};
 use crate::problem::Problem;
-use crate::query::{Params, parameter};
+use crate::query::Params;
 use crate::service::Service;
 use crate::wire::{AuditBody, DeedBody};
 
@@ -36,14 +35,11 @@ pub async fn list_deeds(
     limit: usize,
 ) -> Result<AuditBody, Problem> {
     let deadline = service.deadline_of(request)?;
-    let topic = params.get("topic").map(|name| Topic::from_stored(name).map_err(|e| parameter("topic", e))).transpose()?;
-    if let Some(topic) = &topic {
-        caller.needs_topic(topic)?;
-    }
+    let topics = service.scope(caller, params.get("topic"))?;
     let cursor = Cursor::parse(params.get("cursor"), service.ladder.table())?;
     let _turn = service.lists.take(request, deadline).await?;
-    let ask = async |home, before, most| service.ladder.audit(home, topic.as_ref(), before, most, deadline).await;
-    let found = newest(service.ladder.table(), caller, cursor, limit, ask).await?;
+    let ask = async |home, before, most| service.ladder.audit(home, topics.as_deref(), before, most, deadline).await;
+    let found = newest(service.ladder.table(), cursor, limit, ask).await?;
     let entries = found.entries.into_iter().map(|(home, entry)| DeedBody::new(home, entry)).collect();
     Ok(AuditBody { entries, next_cursor: found.next_cursor, incomplete: found.incomplete })
 }

@@ -1,12 +1,15 @@
 //! Keys that were granted in two places while a home was away: the list, and that somebody has seen to one.
 
+use std::collections::BTreeMap;
 use std::time::Instant;
 
 use actix_web::web::{Data, Path, Payload};
 use actix_web::{HttpRequest, HttpResponse};
-use dedup_core::Topic;
+use dedup_core::{HomeId, Topic};
 use dedup_runtime::config::Role;
-use dedup_store::{Conflict, ConflictQuery};
+use dedup_store::{Acknowledgement, ConflictQuery};
+
+use futures_util::future::join_all;
 
 use super::ok;
 use crate::auth::Caller;
@@ -16,7 +19,14 @@ use crate::parse::check_reason;
 use crate::problem::{Code, Problem};
 use crate::query::{Params, parameter};
 use crate::service::Service;
-use crate::wire::{AcknowledgeRequest, AcknowledgedBody, ConflictBody, ConflictsBody, Moment};
+use crate::wire::{
+    AcknowledgeManyRequest, AcknowledgeRequest, AcknowledgedBody, AcknowledgedManyBody, ConflictBody, ConflictsBody, Moment,
+};
+
+/// Most ids in one request.
+const IDS_MAX: usize = 1_000;
+/// Most conflicts of a topic that one request acknowledges in each home.
+const ACKNOWLEDGED_MAX: i32 = 10_000;
 
 /// Keys that two homes granted while one could not hear of the other, newest first: their work may have been done twice. Each pair of grants stands there once.
 #[utoipa::path(get, path = "/v1/conflicts", tag = "operators",
@@ -44,16 +54,13 @@ pub async fn list_conflicts(
     limit: usize,
 ) -> Result<ConflictsBody, Problem> {
     let deadline = service.deadline_of(request)?;
-    let topic = params.get("topic").map(|name| Topic::from_stored(name).map_err(|e| parameter("topic", e))).transpose()?;
-    if let Some(topic) = &topic {
-        caller.needs_topic(topic)?;
-    }
+    let topics = service.scope(caller, params.get("topic"))?;
     let table = service.ladder.table();
     let known = |name: &str| table.iter().any(|(_, home)| home.name == name);
     let decided_in =
         params.get("region").map(|name| if known(name) { Ok(name.to_owned()) } else { Err(parameter("region", "is no home")) });
     let query = ConflictQuery {
-        topic: topic.map(|topic| topic.to_string()),
+        topics,
         decided_in: decided_in.transpose()?,
         since_ms: params.get("since").map_or(Ok(0), since)?,
         open: match params.get("open") {
@@ -65,7 +72,7 @@ pub async fn list_conflicts(
     let cursor = Cursor::parse(params.get("cursor"), table)?;
     let _turn = service.lists.take(request, deadline).await?;
     let ask = async |home, before, most| service.ladder.conflicts(home, &query, before, most, deadline).await;
-    let found = newest(table, caller, cursor, limit, ask).await?;
+    let found = newest(table, cursor, limit, ask).await?;
     let conflicts = found.entries.into_iter().map(|(home, conflict)| ConflictBody::new(home, conflict)).collect();
     Ok(ConflictsBody { conflicts, next_cursor: found.next_cursor, incomplete: found.incomplete })
 }
@@ -102,18 +109,108 @@ pub async fn acknowledge_conflict(
     asked: &AcknowledgeRequest,
     deadline: Instant,
 ) -> Result<AcknowledgedBody, Problem> {
-    let note = asked.note.as_deref().map(check_reason).transpose().map_err(|problem| problem.at("/note"))?;
+    let by = acknowledgement(caller, asked.note.as_deref())?;
+    // A conflict of a topic that is not granted looks the same as none.
     let none = || Problem::new(Code::RecordNotFound, "there is no such conflict");
-    let named = |name: &str| service.ladder.table().iter().find(|(_, home)| home.name == name).map(|(id, _)| id);
-    let (home, number) = id.rsplit_once('-').and_then(|(home, id)| Some((named(home)?, id.parse::<i64>().ok()?))).ok_or_else(none)?;
-    // Whoever may not use its topic is not told that there is one.
-    let found =
-        service.ladder.conflicts(home, &ConflictQuery::default(), number.saturating_add(1), 1, deadline).await.map_err(Problem::refusal)?;
-    let granted = |c: &Conflict| c.id == number && Topic::from_stored(&c.topic).is_ok_and(|topic| caller.may_use(&topic));
-    if !found.iter().any(granted) {
-        return Err(none());
-    }
-    let topic =
-        service.ladder.acknowledge(home, number, caller.name(), note, deadline).await.map_err(Problem::refusal)?.ok_or_else(none)?;
+    let (home, number) = parse_id(service, &id).ok_or_else(none)?;
+    let topics = service.scope(caller, None)?;
+    let found = service.ladder.acknowledge_ids(home, &[number], topics.as_deref(), by, deadline).await.map_err(Problem::refusal)?;
+    let (_, topic) = found.into_iter().next().ok_or_else(none)?;
     Ok(AcknowledgedBody { id, topic })
+}
+
+/// Acknowledges up to 1,000 conflicts by id, or the open conflicts of a topic. Repeating the request changes nothing.
+#[utoipa::path(post, path = "/v1/conflicts/acknowledge", tag = "operators", request_body = AcknowledgeManyRequest,
+    responses((status = 200, body = AcknowledgedManyBody), (status = "4XX", description = "invalid request (problem+json)")))]
+pub async fn acknowledge_many(request: HttpRequest, payload: Payload, service: Data<Service>) -> Result<HttpResponse, Problem> {
+    let caller = service.caller(&request).await?;
+    caller.needs(Role::Operate)?;
+    let deadline = service.deadline_of(&request)?;
+    let asked: AcknowledgeManyRequest =
+        body::parse(&body::read(&request, payload, service.limits().body_bytes).await?, service.limits().json_depth)?;
+    let by = acknowledgement(&caller, asked.note.as_deref())?;
+    let body = match (&asked.ids, &asked.topic, asked.before) {
+        (Some(ids), None, None) => acknowledge_ids(&service, &caller, ids, by, deadline).await?,
+        (None, Some(name), before) => {
+            let topic = Topic::parse(name).map_err(|e| Problem::field("/topic", e))?;
+            caller.needs_topic(&topic)?;
+            acknowledge_topic(&service, &topic, before.map_or(i64::MAX, |before| before.0), by, deadline).await
+        }
+        (None, None, _) => return Err(Problem::field("/ids", "is missing; send ids or a topic")),
+        (Some(_), ..) => return Err(Problem::field("/ids", "cannot be combined with topic or before")),
+    };
+    Ok(ok(&body))
+}
+
+async fn acknowledge_ids(
+    service: &Service,
+    caller: &Caller,
+    ids: &[String],
+    by: Acknowledgement<'_>,
+    deadline: Instant,
+) -> Result<AcknowledgedManyBody, Problem> {
+    if ids.len() > IDS_MAX {
+        return Err(Problem::field("/ids", format_args!("must have at most {IDS_MAX} entries, has {}", ids.len())));
+    }
+    let mut body = AcknowledgedManyBody::default();
+    let mut by_home: BTreeMap<HomeId, BTreeMap<i64, &String>> = BTreeMap::new();
+    for id in ids {
+        match parse_id(service, id) {
+            Some((home, number)) => by_home.entry(home).or_default().extend([(number, id)]),
+            None => body.not_found.push(id.clone()),
+        }
+    }
+    let topics = service.scope(caller, None)?;
+    let call = async |(home, mut ids): (HomeId, BTreeMap<i64, &String>)| {
+        let numbers: Vec<i64> = ids.keys().copied().collect();
+        let found = service.ladder.acknowledge_ids(home, &numbers, topics.as_deref(), by, deadline).await.map_err(|_| home)?;
+        for (number, _) in &found {
+            ids.remove(number);
+        }
+        Ok((found.len(), ids.into_values().cloned().collect::<Vec<_>>()))
+    };
+    for result in join_all(by_home.into_iter().map(call)).await {
+        match result {
+            Ok((acknowledged, not_found)) => {
+                body.acknowledged += acknowledged as u64;
+                body.not_found.extend(not_found);
+            }
+            Err(home) => body.incomplete.push(service.home_name(home)),
+        }
+    }
+    Ok(body)
+}
+
+async fn acknowledge_topic(
+    service: &Service,
+    topic: &Topic,
+    before_ms: i64,
+    by: Acknowledgement<'_>,
+    deadline: Instant,
+) -> AcknowledgedManyBody {
+    let table = service.ladder.table();
+    let calls =
+        table.iter().map(|(home, _)| service.ladder.acknowledge_topic(home, topic.as_str(), before_ms, ACKNOWLEDGED_MAX, by, deadline));
+    let mut body = AcknowledgedManyBody::default();
+    for ((_, home), result) in table.iter().zip(join_all(calls).await) {
+        match result {
+            Ok(acknowledged) => {
+                body.acknowledged += acknowledged.unsigned_abs();
+                body.more |= acknowledged == i64::from(ACKNOWLEDGED_MAX);
+            }
+            Err(_) => body.incomplete.push(home.name.clone()),
+        }
+    }
+    body
+}
+
+fn acknowledgement<'a>(caller: &'a Caller, note: Option<&'a str>) -> Result<Acknowledgement<'a>, Problem> {
+    Ok(Acknowledgement { actor: caller.name(), note: note.map(check_reason).transpose().map_err(|problem| problem.at("/note"))? })
+}
+
+/// Parses `<home>-<number>`.
+fn parse_id(service: &Service, id: &str) -> Option<(HomeId, i64)> {
+    let (name, number) = id.rsplit_once('-')?;
+    let (home, _) = service.ladder.table().iter().find(|(_, home)| home.name == name)?;
+    Some((home, number.parse().ok()?))
 }

@@ -2,19 +2,18 @@
 
 use actix_web::web::{Data, Path, Payload};
 use actix_web::{HttpRequest, HttpResponse};
-use dedup_runtime::config::Role;
 use dedup_store::{Deed, Ended, EndedAnywhere};
 
 use super::ok;
-use super::opening::{Opened, open};
-use crate::parse::{check_reason, parse_group, parse_key};
+use super::opening::{Opened, open_claim};
+use crate::parse::{check_reason, parse_claim_key, parse_group};
 use crate::problem::{Code, Problem};
 use crate::service::Service;
 use crate::wire::{ForceReleaseRequest, ForceReleasedBody};
 
 /// Ends an open claim of whoever holds it, its lease alive or lapsed: the next claim anywhere is `first`. The holder is not told until its
 /// next call, which is `lease-lost`: make sure that its work has stopped. Audited.
-#[utoipa::path(post, path = "/v1/topics/{topic}/records/force-release", tag = "operators", params(("topic" = String, Path,)), request_body = ForceReleaseRequest,
+#[utoipa::path(post, path = "/v1/topics/{topic}/records/force-release", tag = "operators", params(("topic" = String, Path, description = "a topic, or `machine%2F<name>` for the claim of an event")), request_body = ForceReleaseRequest,
     responses((status = 200, body = ForceReleasedBody), (status = 404, description = "record-not-found: no open claim; `state` says what there is (problem+json)"), (status = "4XX", description = "a caller's mistake (problem+json)"), (status = 503, description = "the home cannot be asked (problem+json)")))]
 pub async fn force_release(
     request: HttpRequest,
@@ -22,7 +21,7 @@ pub async fn force_release(
     payload: Payload,
     service: Data<Service>,
 ) -> Result<HttpResponse, Problem> {
-    let opened = open::<ForceReleaseRequest>(&service, &request, payload, &path, Role::Operate).await?;
+    let opened = open_claim::<ForceReleaseRequest>(&service, &request, payload, &path).await?;
     force_release_key(&service, &opened).await.map(|body| ok(&body))
 }
 
@@ -36,7 +35,7 @@ pub(super) fn not_open(what: &'static str, state: String, incomplete: Vec<String
 pub async fn force_release_key(service: &Service, opened: &Opened<ForceReleaseRequest>) -> Result<ForceReleasedBody, Problem> {
     let Opened { caller, deadline, asked, policy } = opened;
     let ladder = &service.ladder;
-    let key = parse_key(&asked.key, &service.limits(), policy, ladder.table())?;
+    let key = parse_claim_key(&asked.key, &service.limits(), policy, ladder.table())?;
     let group = parse_group(asked.group.as_deref())?;
     let reason = check_reason(&asked.reason)?;
     let deed = Deed { actor: caller.name(), reason, topic: &policy.topic, group: &group };

@@ -10,6 +10,7 @@ use super::{json, ok};
 use crate::body;
 use crate::parse::token_lifetime;
 use crate::problem::{Code, Problem};
+use crate::quota::Kind;
 use crate::service::Service;
 use crate::wire::{IdsBody, IdsDetail, IdsRequest, TokenBody, TokensBody, TokensRequest, time_text};
 
@@ -38,6 +39,7 @@ pub async fn tokens(request: HttpRequest, path: Path<String>, payload: Payload, 
     if policy.policies.keys == Keys::Any {
         return Err(Problem::new(Code::KeysNotIssued, "the topic takes any key, so there are none to issue"));
     }
+    caller.takes_keys(Kind::Question, count)?;
     let issued = service.ladder.issue(&policy.topic, (home, &prefix), lifetime_ms, count).await;
     let issued = issued.map_err(|refusal| service.refused(&caller, &policy.topic, refusal))?;
     let expires_at = time_text(issued.expires_ms).unwrap_or_default();

@@ -86,11 +86,14 @@ pub async fn metrics(request: HttpRequest, service: Data<Service>) -> Result<Htt
     if !service.metrics_on {
         return Err(Problem::new(Code::NotFound, "metrics are switched off (telemetry.prometheus)"));
     }
-    if !service.metrics_open {
-        service.caller(&request).await?.needs(Role::Operate)?;
-    }
+    let caller = if service.metrics_open { None } else { Some(service.caller(&request).await?) };
+    caller.iter().try_for_each(|caller| caller.needs(Role::Operate))?;
     let collecting = service.clone();
-    let text = service.scrapes.text(&service.unsent, move || collecting.metrics.render().map(Into::into)).await?;
+    let collect = move || collecting.metrics.render().map(Into::into);
+    let text = match caller.filter(|caller| !caller.may_use_all()) {
+        Some(caller) => service.scrapes.text_of_topics(&service.unsent, collect, |topic| caller.may_see(topic)).await?,
+        None => service.scrapes.text(&service.unsent, collect).await?,
+    };
     Ok(HttpResponse::Ok().content_type(dedup_runtime::metrics::CONTENT_TYPE).body(text))
 }
 

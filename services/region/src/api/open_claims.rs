@@ -56,7 +56,7 @@ pub async fn list_open(
     let cursor = Cursor::parse(params.get("cursor"), service.ladder.table())?;
     let _turn = service.lists.take(request, deadline).await?;
     let topics: Vec<Topic> = match params.get("topic") {
-        Some(name) => vec![service.topic(caller, name).await?.topic.clone()],
+        Some(name) => vec![service.topic_or_machine(caller, name).await?.topic.clone()],
         None => service.ladder.topics().names_now().await.into_iter().filter(|topic| caller.may_use(topic)).collect(),
     };
     // Work for nobody makes room for those who wait.

@@ -39,10 +39,32 @@ pub async fn open<T: DeserializeOwned>(
     topic: &str,
     role: Role,
 ) -> Result<Opened<T>, Problem> {
+    let (caller, deadline, asked) = read(service, request, payload, role).await?;
+    let policy = service.topic(&caller, topic).await?;
+    Ok(Opened { caller, deadline, asked, policy })
+}
+
+/// Like [`open`], for an operator who ends a claim. That may be the claim of an event, whose topic is `machine/<name>`.
+pub async fn open_claim<T: DeserializeOwned>(
+    service: &Service,
+    request: &HttpRequest,
+    payload: Payload,
+    topic: &str,
+) -> Result<Opened<T>, Problem> {
+    let (caller, deadline, asked) = read(service, request, payload, Role::Operate).await?;
+    let policy = service.topic_or_machine(&caller, topic).await?;
+    Ok(Opened { caller, deadline, asked, policy })
+}
+
+async fn read<T: DeserializeOwned>(
+    service: &Service,
+    request: &HttpRequest,
+    payload: Payload,
+    role: Role,
+) -> Result<(Caller, Instant, T), Problem> {
     let caller = service.caller(request).await?;
     caller.needs(role)?;
     let deadline = service.deadline_of(request)?;
     let asked = body::parse(&body::read(request, payload, service.limits().body_bytes).await?, service.limits().json_depth)?;
-    let policy = service.topic(&caller, topic).await?;
-    Ok(Opened { caller, deadline, asked, policy })
+    Ok((caller, deadline, asked))
 }

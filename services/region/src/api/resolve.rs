@@ -3,24 +3,23 @@
 use actix_web::web::{Data, Path, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use dedup_core::Outcome;
-use dedup_runtime::config::Role;
 use dedup_store::{Deed, Ended, EndedAnywhere, Resolution};
 
 use super::ends::kept_result;
 use super::force_release::not_open;
 use super::ok;
-use super::opening::{Opened, open};
-use crate::parse::{check_reason, parse_group, parse_key};
+use super::opening::{Opened, open_claim};
+use crate::parse::{check_reason, parse_claim_key, parse_group};
 use crate::problem::Problem;
 use crate::service::Service;
 use crate::wire::{ResolveAs, ResolveRequest, ResolvedBody};
 
 /// Ends the doubt about a record that is not done: in progress, lapsed, in doubt, given back or exhausted. It is done as said from now on, or free again with its
 /// attempts from 1. Whoever had it is told `lease-lost` at its next call. Audited.
-#[utoipa::path(post, path = "/v1/topics/{topic}/records/resolve", tag = "operators", params(("topic" = String, Path,)), request_body = ResolveRequest,
+#[utoipa::path(post, path = "/v1/topics/{topic}/records/resolve", tag = "operators", params(("topic" = String, Path, description = "a topic, or `machine%2F<name>` for the claim of an event")), request_body = ResolveRequest,
     responses((status = 200, body = ResolvedBody), (status = 404, description = "record-not-found: there is nothing to resolve; `state` says what there is (problem+json)"), (status = "4XX", description = "a caller's mistake (problem+json)"), (status = 503, description = "the home cannot be asked (problem+json)")))]
 pub async fn resolve(request: HttpRequest, path: Path<String>, payload: Payload, service: Data<Service>) -> Result<HttpResponse, Problem> {
-    let opened = open::<ResolveRequest>(&service, &request, payload, &path, Role::Operate).await?;
+    let opened = open_claim::<ResolveRequest>(&service, &request, payload, &path).await?;
     resolve_key(&service, &opened).await.map(|body| ok(&body))
 }
 
@@ -28,7 +27,7 @@ pub async fn resolve(request: HttpRequest, path: Path<String>, payload: Payload,
 pub async fn resolve_key(service: &Service, opened: &Opened<ResolveRequest>) -> Result<ResolvedBody, Problem> {
     let Opened { caller, deadline, asked, policy } = opened;
     let ladder = &service.ladder;
-    let key = parse_key(&asked.key, &service.limits(), policy, ladder.table())?;
+    let key = parse_claim_key(&asked.key, &service.limits(), policy, ladder.table())?;
     let group = parse_group(asked.group.as_deref())?;
     let result = asked.result.as_ref().map(|result| kept_result(&result.0, &service.limits())).transpose()?;
     let outcome = match asked.r#as {

@@ -102,7 +102,14 @@ impl Keys {
         let mut text = self.text.lock().await;
         match self.read().await {
             Ok((_, digest)) if digest == *text => true,
+            Ok((keys, _)) if keys.is_empty() && self.changes() == 0 => {
+                tracing::warn!("jwt.jwks has no public signing key yet");
+                false
+            }
             Ok((keys, digest)) => {
+                if keys.is_empty() {
+                    tracing::warn!("jwt.jwks has no public signing key, so every token of the issuer is rejected");
+                }
                 self.known.store(Arc::new(keys));
                 *text = digest;
                 self.changes.fetch_add(1, Ordering::Release);
@@ -147,7 +154,8 @@ impl Keys {
         }
         let set: Set = serde_json::from_slice(&text).map_err(|error| format!("it is no set of keys: {error}"))?;
         let keys: Vec<Key> = set.keys.into_iter().filter_map(Key::read).collect();
-        if keys.is_empty() { Err("it has no public key that signs".to_owned()) } else { Ok((keys, Sha256::digest(&text).into())) }
+        // An empty set is valid: the issuer has withdrawn its last key.
+        Ok((keys, Sha256::digest(&text).into()))
     }
 }
 
@@ -157,7 +165,8 @@ impl Keys {
 /// They cannot be read, and why.
 pub async fn count(jwks: &str) -> Result<usize, String> {
     let keys = Keys::new(jwks).map_err(|error| chain(&error))?;
-    keys.read().await.map(|(keys, _)| keys.len())
+    let (keys, _) = keys.read().await?;
+    if keys.is_empty() { Err("it has no public key that signs".to_owned()) } else { Ok(keys.len()) }
 }
 
 /// Keys are read one by one: one of a kind that nobody knows yet must not take the others along.

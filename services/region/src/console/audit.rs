@@ -19,7 +19,7 @@ const SHOWN: usize = 100;
 
 /// The newest first.
 pub async fn page(request: HttpRequest, service: Data<Service>) -> Result<HttpResponse, Refused> {
-    let visitor = enter(&request, &service)?;
+    let visitor = enter(&request, &service).await?;
     visitor.caller.needs(Role::Operate)?;
     let params = Params::read(&request, &["cursor"])?;
     let found = list_deeds(&service, &request, &visitor.caller, &params, SHOWN).await?;

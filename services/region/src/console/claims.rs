@@ -24,7 +24,7 @@ const SHOWN: usize = 100;
 
 /// The list, by topic, state and owner.
 pub async fn page(request: HttpRequest, service: Data<Service>) -> Result<HttpResponse, Refused> {
-    let visitor = enter(&request, &service)?;
+    let visitor = enter(&request, &service).await?;
     visitor.caller.needs(Role::Operate)?;
     let params = Params::read(&request, &["topic", "state", "owner", "cursor"])?;
     let found = list_open(&service, &request, &visitor.caller, &params, READ).await?;
@@ -59,7 +59,7 @@ fn filters(service: &Service, visitor: &Visitor, params: &Params) -> Markup {
                 label for="topic" { "Topic" }
                 select #topic name="topic" {
                     option value="" { "all" }
-                    @for topic in topics.iter().filter(|topic| topic.machine().is_none() && visitor.caller.may_use(topic)) {
+                    @for topic in topics.iter().filter(|topic| visitor.caller.may_use(topic)) {
                         option value=(topic) selected[selected("topic", topic.as_str())] { (topic) }
                     }
                 }
@@ -96,7 +96,12 @@ fn row(visitor: &Visitor, claim: &OpenClaimBody) -> Markup {
     html! {
         tr {
             th scope="row" {
-                (linked(visitor, &claim.topic, &claim.group, claim.key.as_deref()))
+                // The key page has no view of an event.
+                @if claim.topic.starts_with("machine/") {
+                    bdi { (inert(claim.key.as_deref().unwrap_or_default())) }
+                } @else {
+                    (linked(visitor, &claim.topic, &claim.group, claim.key.as_deref()))
+                }
                 small { (claim.topic) " · " (inert(&claim.group)) " · " (inert(claim.owner.as_deref().unwrap_or("no owner"))) }
             }
             td {

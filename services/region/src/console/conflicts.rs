@@ -23,13 +23,13 @@ const SHOWN: usize = 50;
 
 /// The list, the newest first, by topic and by whether somebody has seen to them.
 pub async fn page(request: HttpRequest, service: Data<Service>) -> Result<HttpResponse, Refused> {
-    let visitor = enter(&request, &service)?;
+    let visitor = enter(&request, &service).await?;
     shown(&request, &service, &visitor, None).await
 }
 
 /// Acknowledges one, and shows the same list as it is now.
 pub async fn acknowledge(request: HttpRequest, payload: Payload, service: Data<Service>) -> Result<HttpResponse, Refused> {
-    let visitor = enter(&request, &service)?;
+    let visitor = enter(&request, &service).await?;
     let form = Form::read_proven(&request, payload, &visitor).await?;
     visitor.caller.needs(Role::Operate)?;
     let asked = AcknowledgeRequest { note: Some(form.get("note").to_owned()).filter(|note| !note.is_empty()) };

@@ -72,7 +72,7 @@ const OUTCOMES: [(&str, ResolveAs, &str); 3] = [
 
 /// The page that asks once more.
 pub async fn confirm(request: HttpRequest, payload: Payload, service: Data<Service>) -> Result<HttpResponse, Refused> {
-    let visitor = enter(&request, &service)?;
+    let visitor = enter(&request, &service).await?;
     let form = Form::read_proven(&request, payload, &visitor).await?;
     visitor.caller.needs(Role::Operate)?;
     let page = question(&visitor, Kind::of(&form)?, &Meant::of(&form), form.get("seen"));
@@ -111,7 +111,7 @@ fn question(visitor: &Visitor, kind: Kind, meant: &Meant<'_>, seen: &str) -> Mar
 
 /// Does it, and shows the key as it is now.
 pub async fn perform(request: HttpRequest, payload: Payload, service: Data<Service>) -> Result<HttpResponse, Refused> {
-    let visitor = enter(&request, &service)?;
+    let visitor = enter(&request, &service).await?;
     let form = Form::read_proven(&request, payload, &visitor).await?;
     visitor.caller.needs(Role::Operate)?;
     let (kind, meant) = (Kind::of(&form)?, Meant::of(&form));

@@ -35,14 +35,14 @@ impl<'a> Meant<'a> {
 
 /// The page before anything is asked. (A link to a key has it behind the `#`, from where a script puts it into the form.)
 pub async fn empty(request: HttpRequest, service: Data<Service>) -> Result<HttpResponse, Refused> {
-    let visitor = enter(&request, &service)?;
+    let visitor = enter(&request, &service).await?;
     let page = asking(&service, &visitor, &Meant { topic: "", group: "", key: "" });
     Ok(layout::ok(layout::page(&service, &visitor, Tab::Key, &page)))
 }
 
 /// Looks a key up.
 pub async fn found(request: HttpRequest, payload: Payload, service: Data<Service>) -> Result<HttpResponse, Refused> {
-    let visitor = enter(&request, &service)?;
+    let visitor = enter(&request, &service).await?;
     let form = Form::read_proven(&request, payload, &visitor).await?;
     Ok(shown(&request, &service, &visitor, &Meant::of(&form), None).await)
 }

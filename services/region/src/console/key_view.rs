@@ -225,7 +225,7 @@ pub fn linked(visitor: &Visitor, topic: &str, group: &str, key: Option<&str>) ->
                 (hidden(visitor, &Meant { topic, group, key }))
                 button.link type="submit" { bdi { (inert(key)) } }
             },
-            None => "(its topic keeps no keys)",
+            None => "(key not kept, or forgotten)",
         }
     }
 }

@@ -21,7 +21,7 @@ use crate::wire::{EntityBody, MachineBody, MachinesBody};
 
 /// All machines.
 pub async fn page(request: HttpRequest, service: Data<Service>) -> Result<HttpResponse, Refused> {
-    let visitor = enter(&request, &service)?;
+    let visitor = enter(&request, &service).await?;
     visitor.caller.needs(Role::Use)?;
     let all = list_machines(&service, &request, &visitor.caller).await?;
     let content = html! {
@@ -36,7 +36,7 @@ pub async fn page(request: HttpRequest, service: Data<Service>) -> Result<HttpRe
 
 /// An entity: where it is, and how it got there.
 pub async fn entity(request: HttpRequest, payload: Payload, service: Data<Service>) -> Result<HttpResponse, Refused> {
-    let visitor = enter(&request, &service)?;
+    let visitor = enter(&request, &service).await?;
     visitor.caller.needs(Role::Use)?;
     let form = Form::read_proven(&request, payload, &visitor).await?;
     let (machine, key) = (form.get("machine"), form.get("entity"));

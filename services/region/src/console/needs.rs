@@ -1,12 +1,12 @@
 //! What needs a person: conditions of the alerts that this instance can see by itself, so that the page and the pager say the same.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use dedup_store::{HomeFigures, HomeHealth};
 
-use super::Console;
 use super::history::{Lane, Step};
 use super::words::{many, percent, span};
+use crate::auth::Caller;
 use crate::service::Service;
 
 /// One of them.
@@ -28,21 +28,36 @@ fn need(alert: &'static str, what: String, then: &'static str) -> Need {
 
 const HOUR_MS: i64 = 3_600_000;
 
-/// All of them, the urgent ones first.
-pub fn needs(console: &Console, service: &Service, lanes: &[Lane]) -> Vec<Need> {
+/// Returns the number of open conflicts that the caller may see, for each home of this region that has any.
+pub async fn open_conflicts(service: &Service, caller: &Caller) -> Vec<(String, i64)> {
+    let mut counts = service.ladder.homes().conflicts();
+    counts.retain(|(_, count)| *count > 0);
+    if let (false, Ok(Some(topics))) = (counts.is_empty(), service.scope(caller, None)) {
+        let deadline = Instant::now() + Duration::from_secs(1);
+        for (home, count) in &mut counts {
+            let Some((id, _)) = service.ladder.table().iter().find(|(_, spec)| spec.name == *home) else { continue };
+            *count = service.ladder.count_conflicts(id, &topics, deadline).await.unwrap_or_default();
+        }
+        counts.retain(|(_, count)| *count > 0);
+    }
+    counts
+}
+
+/// Returns all that concern the caller, the urgent ones first.
+pub fn needs(service: &Service, caller: &Caller, conflicts: &[(String, i64)], lanes: &[Lane]) -> Vec<Need> {
     let mut needs: Vec<Need> = service.ladder.homes().health().iter().filter_map(home_down).collect();
     if let Some(hot) = service.ladder.hot().map(dedup_store::HotTier::health).filter(|hot| !hot.up) {
         let (region, why) = (&service.region, hot.why.unwrap_or_default());
         let what = format!("The Redis of {region} has not been used for {}: {why}.", ago(hot.since.elapsed()));
         needs.push(need("DedupRedisDown", what, "Verdicts stay the same; repeats cost a trip to their home."));
     }
-    for (home, conflicts) in service.ladder.homes().conflicts().into_iter().filter(|(_, conflicts)| *conflicts > 0) {
-        let what = format!("{} of {home} granted in two places.", many(conflicts, "key"));
+    for (home, conflicts) in conflicts {
+        let what = format!("{} of {home} granted in two places.", many(*conflicts, "key"));
         let page = Some("/console/conflicts?open=true");
         needs.push(Need { page, ..need("DedupConflicts", what, "Their work may have been done twice.") });
     }
-    for (home, figures) in console.figures.homes() {
-        of_home(&home, &figures, &mut needs);
+    for (home, figures) in service.console.figures.homes() {
+        of_home(&home, &figures.of_topics(|topic| caller.may_see(topic)), &mut needs);
     }
     needs.extend(jumps(lanes, service));
     needs

@@ -11,6 +11,7 @@ use serde_json::json;
 
 use super::history::{STEP_SECONDS, Step};
 use super::layout::{self, Tab};
+use super::needs::{needs, open_conflicts};
 use super::overview_view::shown;
 use super::refused::Refused;
 use super::session::{Visitor, enter};
@@ -35,7 +36,8 @@ struct Rendering {
 
 impl Renderings {
     /// What visitors with these topics see.
-    fn get(&self, service: &Service, visitor: &Visitor) -> Bytes {
+    async fn get(&self, service: &Service, visitor: &Visitor) -> Bytes {
+        let conflicts = open_conflicts(service, &visitor.caller).await;
         let topics = visitor.caller.topics();
         let hot = service.ladder.hot().map(|hot| hot.health().up);
         let up: Vec<bool> = service.ladder.homes().health().iter().map(|home| home.up).chain(hot).collect();
@@ -45,7 +47,9 @@ impl Renderings {
             return made.html.clone();
         }
         let reading = service.console.history.read(|topic| visitor.caller.may_use(topic));
-        let html = Bytes::from(shown(&service.console, service, &reading).into_string());
+        let html = Bytes::from(
+            shown(&service.console, service, &reading, &needs(service, &visitor.caller, &conflicts, &reading.lanes)).into_string(),
+        );
         all.retain(|rendering| rendering.topics.as_deref() != topics);
         if all.len() >= KEPT {
             all.remove(0);
@@ -57,11 +61,11 @@ impl Renderings {
 
 /// The whole page. Whoever may only use keys is led to where they are found.
 pub async fn page(request: HttpRequest, service: Data<Service>) -> Result<HttpResponse, Refused> {
-    let visitor = enter(&request, &service)?;
+    let visitor = enter(&request, &service).await?;
     if !visitor.caller.may(Role::Operate) {
         return Ok(layout::see_other("/console/key"));
     }
-    let now = service.console.renderings.get(&service, &visitor);
+    let now = service.console.renderings.get(&service, &visitor).await;
     let content = html! {
         div.head {
             h1 { "Overview" }
@@ -75,14 +79,14 @@ pub async fn page(request: HttpRequest, service: Data<Service>) -> Result<HttpRe
 
 /// The part of it that changes.
 pub async fn live(request: HttpRequest, service: Data<Service>) -> Result<HttpResponse, Refused> {
-    let visitor = enter(&request, &service)?;
+    let visitor = enter(&request, &service).await?;
     visitor.caller.needs(Role::Operate)?;
-    Ok(layout::part(service.console.renderings.get(&service, &visitor)))
+    Ok(layout::part(service.console.renderings.get(&service, &visitor).await))
 }
 
 /// The hour's duplicate rates by home, in percent, for the picture: the latest step last, and under way.
 pub async fn hour(request: HttpRequest, service: Data<Service>) -> Result<HttpResponse, Refused> {
-    let visitor = enter(&request, &service)?;
+    let visitor = enter(&request, &service).await?;
     visitor.caller.needs(Role::Operate)?;
     let reading = service.console.history.read(|topic| visitor.caller.may_use(topic));
     let homes = service.ladder.table().iter().map(|(id, spec)| {

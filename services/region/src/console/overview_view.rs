@@ -9,7 +9,7 @@ use maud::{Markup, html};
 use super::Console;
 use super::history::{Lane, Reading, Step};
 use super::inert::inert;
-use super::needs::{Need, needs};
+use super::needs::Need;
 use super::words::{a_second, many, percent, span};
 use crate::metrics::Tally;
 use crate::service::Service;
@@ -18,14 +18,14 @@ use crate::service::Service;
 const ROWS: usize = 24;
 
 /// The part that changes.
-pub fn shown(console: &Console, service: &Service, reading: &Reading) -> Markup {
+pub fn shown(console: &Console, service: &Service, reading: &Reading, needs: &[Need]) -> Markup {
     let sum = |of: fn(&Tally) -> u64| reading.lanes.iter().map(|lane| of(&lane.now)).sum::<u64>();
     let (first, duplicate) = (sum(|t| t.first), sum(|t| t.duplicate));
     let hour = Step::sum(reading.lanes.iter().flat_map(|lane| &lane.steps));
     #[expect(clippy::cast_precision_loss, reason = "rates for people")]
     let rate = |n: u64| n as f64 / reading.seconds;
     html! {
-        (attention(&needs(console, service, &reading.lanes)))
+        (attention(needs))
         dl.figures {
             div { dt { "Duplicates now" } dd { (percent(share(duplicate, first + duplicate))) } }
             div { dt { "In the past hour" } dd { (percent(hour.duplicate_rate())) } }

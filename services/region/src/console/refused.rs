@@ -65,7 +65,7 @@ impl ResponseError for Refused {
     fn error_response(&self) -> HttpResponse<BoxBody> {
         match self {
             Self::SignIn { next, why, ask_again } => {
-                let problem = Problem::new(Code::Unauthenticated, "nobody is signed in");
+                let problem = Problem::new(Code::Unauthenticated, why.unwrap_or("no console session"));
                 with_status_of(&problem, layout::bare("Sign in", &sign_in_form(next, *why, *ask_again)))
             }
             Self::Problem(problem) => with_status_of(problem, layout::bare(problem.code.title(), &told(problem))),
@@ -78,6 +78,7 @@ pub fn with_status_of(problem: &Problem, page: Markup) -> HttpResponse {
     let mut response = problem.error_response().set_body(BoxBody::new(page.into_string()));
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(layout::HTML));
     layout::harden(response.headers_mut());
+    response.extensions_mut().insert(problem.clone());
     response
 }
 

@@ -1,7 +1,7 @@
 //! Who looks: a caller that showed its token once, or everybody where no callers are configured.
 //!
-//! A session is a signed cookie and nothing on the server: every instance of the deployment knows it. It names the caller and when it ends; its signature
-//! covers the digest of the caller's token, so it ends with the token, too.
+//! A session is a signed cookie, so every instance accepts it. Its signature covers the digest of the caller's token, so it
+//! ends with the token. Signing out records the signature in the homes.
 
 use actix_web::http::header::{COOKIE, HOST, LOCATION, SET_COOKIE};
 use actix_web::web::{Data, Payload};
@@ -12,6 +12,7 @@ use dedup_runtime::config::TokenDigest;
 use dedup_runtime::unix_seconds;
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
+use uuid::Uuid;
 
 use super::form::Form;
 use super::layout;
@@ -19,7 +20,8 @@ use super::refused::Refused;
 use crate::auth::Caller;
 use crate::gate::is_loopback;
 use crate::problem::{Code, Problem};
-use crate::service::Service;
+use crate::quota::Kind;
+use crate::service::{Service, admit};
 
 const COOKIE_NAME: &str = "dedup_console";
 /// A shift, with some room.
@@ -34,15 +36,25 @@ pub struct Visitor {
     pub proof: String,
 }
 
-/// Finds out who looks; whoever is nobody gets the page to sign in on.
-pub fn enter(request: &HttpRequest, service: &Service) -> Result<Visitor, Refused> {
+/// Identifies the visitor and applies its quota, as REST does. Without a valid session, returns the sign-in page.
+pub async fn enter(request: &HttpRequest, service: &Service) -> Result<Visitor, Refused> {
+    let visitor = identify(request, service).await?;
+    Ok(Visitor { caller: admit(request, visitor.caller, Kind::Question)?, ..visitor })
+}
+
+async fn identify(request: &HttpRequest, service: &Service) -> Result<Visitor, Refused> {
     let secret = service.ladder.secret();
     if let Some(caller) = service.live.load().callers.everybody() {
         return Ok(Visitor { caller, signed_in: false, proof: proof(secret, "") });
     }
     let cookie = cookie(request);
-    let caller = cookie.and_then(|text| known(text, secret, service)).ok_or_else(|| Refused::sign_in(request, cookie.is_some()))?;
-    Ok(Visitor { caller, signed_in: true, proof: proof(secret, cookie.unwrap_or_default()) })
+    match cookie.and_then(|text| known(text, secret, service)) {
+        // The signature identifies the session: other parts of the cookie have more than one spelling.
+        Some((caller, mac)) if !service.ladder.homes().session_has_ended(mac).await => {
+            Ok(Visitor { caller, signed_in: true, proof: proof(secret, cookie.unwrap_or_default()) })
+        }
+        _ => Err(Refused::sign_in(request, cookie.is_some())),
+    }
 }
 
 fn cookie(request: &HttpRequest) -> Option<&str> {
@@ -50,19 +62,19 @@ fn cookie(request: &HttpRequest) -> Option<&str> {
     cookies.flat_map(|header| header.split(';')).find_map(|pair| pair.trim().strip_prefix(COOKIE_NAME)?.strip_prefix('='))
 }
 
-/// Whose session a cookie's text is, if it is a good one.
-fn known(text: &str, secret: &Secret, service: &Service) -> Option<Caller> {
+/// Returns the caller and the signature of a valid cookie, which is `<ends>.<caller>[~<nonce>].<signature>`.
+fn known<'c>(text: &'c str, secret: &Secret, service: &Service) -> Option<(Caller, &'c str)> {
     let (ends, rest) = text.split_once('.')?;
-    let (name, mac) = rest.rsplit_once('.')?;
+    let (subject, mac) = rest.rsplit_once('.')?;
     let ends: u64 = ends.parse().ok()?;
-    let caller = service.live.load().callers.named(name)?;
-    let is_ours = |token: &TokenDigest| bool::from(signature(secret, ends, name, token.as_bytes()).as_bytes().ct_eq(mac.as_bytes()));
-    (caller.tokens().iter().any(is_ours) && unix_seconds() < ends).then_some(caller)
+    let caller = service.live.load().callers.named(subject.split_once('~').map_or(subject, |(name, _)| name))?;
+    let is_ours = |token: &TokenDigest| bool::from(signature(secret, ends, subject, token.as_bytes()).as_bytes().ct_eq(mac.as_bytes()));
+    (caller.tokens().iter().any(is_ours) && unix_seconds() < ends).then_some((caller, mac))
 }
 
-/// `token`: the digest of the one it was begun with.
-fn signature(secret: &Secret, ends: u64, name: &str, token: &[u8]) -> String {
-    BASE64_URL_SAFE_NO_PAD.encode(secret.session_mac(&[b"session", &ends.to_be_bytes()[..], name.as_bytes(), token]))
+/// `token` is the digest of the token that began the session.
+fn signature(secret: &Secret, ends: u64, subject: &str, token: &[u8]) -> String {
+    BASE64_URL_SAFE_NO_PAD.encode(secret.session_mac(&[b"session", &ends.to_be_bytes()[..], subject.as_bytes(), token]))
 }
 
 fn proof(secret: &Secret, cookie: &str) -> String {
@@ -71,7 +83,7 @@ fn proof(secret: &Secret, cookie: &str) -> String {
 
 /// The page to sign in on; for those who are, the console.
 pub async fn form(request: HttpRequest, service: Data<Service>) -> Result<HttpResponse, Refused> {
-    enter(&request, &service).map(|_| layout::see_other("/console"))
+    enter(&request, &service).await.map(|_| layout::see_other("/console"))
 }
 
 /// Begins a session with a caller's token.
@@ -81,19 +93,25 @@ pub async fn sign_in(request: HttpRequest, payload: Payload, service: Data<Servi
     let Some(caller) = service.live.load().callers.with_digest(&token) else {
         return Err(Refused::sign_in_again(form.get("next"), "No caller has this token."));
     };
+    let caller = admit(&request, caller, Kind::Question)?;
     let name = caller.name();
     tracing::info!(caller = %name, "signed in to the console");
     let ends = unix_seconds() + LASTS_SECONDS;
-    let text = format!("{ends}.{name}.{}", signature(service.ladder.secret(), ends, name, &token));
+    // The nonce keeps sessions apart that begin in the same second.
+    let subject = format!("{name}~{}", Uuid::new_v4().simple());
+    let text = format!("{ends}.{subject}.{}", signature(service.ladder.secret(), ends, &subject, &token));
     // (A browser that does not keep the cookie comes back without one, and is told why.)
     let next = layout::own_path(form.get("next"));
     Ok(with_cookie(&request, &format!("{next}?signed-in"), &text, LASTS_SECONDS))
 }
 
-/// Ends the session in this browser.
+/// Ends the session, also for copies of its cookie. An exhausted quota does not prevent it.
 pub async fn sign_out(request: HttpRequest, payload: Payload, service: Data<Service>) -> Result<HttpResponse, Refused> {
-    let visitor = enter(&request, &service)?;
+    let visitor = identify(&request, &service).await?;
     Form::read_proven(&request, payload, &visitor).await?;
+    if let Some((_, mac)) = cookie(&request).and_then(|text| known(text, service.ladder.secret(), &service)) {
+        service.ladder.homes().end_session(mac, LASTS_SECONDS.cast_signed()).await.map_err(Problem::refusal)?;
+    }
     Ok(with_cookie(&request, "/console", "", 0))
 }
 

@@ -15,7 +15,7 @@ use crate::service::Service;
 
 /// The page.
 pub async fn page(request: HttpRequest, service: Data<Service>) -> Result<HttpResponse, Refused> {
-    let visitor = enter(&request, &service)?;
+    let visitor = enter(&request, &service).await?;
     visitor.caller.needs(Role::Use)?;
     let deadline = service.deadline_of(&request)?;
     let turn = service.lists.take(&request, deadline).await?;

@@ -118,3 +118,30 @@ pub struct AcknowledgedBody {
     /// Its topic.
     pub topic: String,
 }
+
+/// The conflicts to acknowledge: either `ids` or `topic`.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct AcknowledgeManyRequest {
+    /// At most 1,000 conflict ids.
+    pub ids: Option<Vec<String>>,
+    /// Acknowledges the open conflicts of this topic, at most 10,000 per home and request.
+    pub topic: Option<String>,
+    /// With `topic`: only conflicts found before this time, as RFC 3339 or milliseconds since 1970.
+    pub before: Option<super::Moment>,
+    /// A note for other operators, at most 1,024 bytes.
+    pub note: Option<String>,
+}
+
+/// The result of acknowledging several conflicts.
+#[derive(Debug, Default, Serialize, ToSchema)]
+pub struct AcknowledgedManyBody {
+    /// The number of conflicts acknowledged.
+    pub acknowledged: u64,
+    /// The topic may have more open conflicts: repeat the request.
+    pub more: bool,
+    /// The ids that name no conflict of a granted topic.
+    pub not_found: Vec<String>,
+    /// The homes that did not respond: repeat the request later.
+    pub incomplete: Vec<String>,
+}

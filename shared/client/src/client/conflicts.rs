@@ -4,7 +4,7 @@ use reqwest::Method;
 
 use super::Client;
 use super::send::Repeat;
-use crate::{Acknowledge, Acknowledged, ConflictFilter, Conflicts, Result};
+use crate::{Acknowledge, AcknowledgeMany, Acknowledged, AcknowledgedMany, ConflictFilter, Conflicts, Result};
 
 impl Client {
     /// A page of conflicts over all homes, newest first.
@@ -30,5 +30,13 @@ impl Client {
     /// Code `record-not-found` if there is no such conflict; see [`Error`](crate::Error).
     pub async fn acknowledge(&self, conflict: &str, what: &Acknowledge) -> Result<Acknowledged> {
         self.answer(self.post(&["v1", "conflicts", conflict, "acknowledge"], what, Repeat::Always)?).await
+    }
+
+    /// Acknowledges conflicts by id or by topic.
+    ///
+    /// # Errors
+    /// See [`Error`](crate::Error).
+    pub async fn acknowledge_many(&self, which: &AcknowledgeMany) -> Result<AcknowledgedMany> {
+        self.answer(self.post(&["v1", "conflicts", "acknowledge"], which, Repeat::Always)?).await
     }
 }

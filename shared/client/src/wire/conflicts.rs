@@ -95,3 +95,34 @@ pub struct Acknowledged {
     /// Its topic.
     pub topic: String,
 }
+
+/// The conflicts to acknowledge: either `ids` or `topic`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct AcknowledgeMany {
+    /// At most 1,000 conflict ids.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ids: Option<Vec<String>>,
+    /// All open conflicts of this topic, at most 10,000 per home and call.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub topic: Option<String>,
+    /// With `topic`: only conflicts found before this RFC 3339 time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub before: Option<String>,
+    /// A note for other operators.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub note: Option<String>,
+}
+
+/// The result of acknowledging several conflicts.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+pub struct AcknowledgedMany {
+    /// The number of conflicts acknowledged.
+    pub acknowledged: u64,
+    /// The topic may have more open conflicts.
+    pub more: bool,
+    /// The ids that name no conflict of a granted topic.
+    pub not_found: Vec<String>,
+    /// The homes that did not respond.
+    pub incomplete: Vec<String>,
+}

@@ -106,10 +106,12 @@ impl TopicPattern {
         Self(text.into())
     }
 
-    /// Whether `topic` is meant.
+    /// Whether `topic` is meant. Only `*` and patterns that begin with `machine/` match a state machine.
     #[must_use]
     pub fn matches(&self, topic: &str) -> bool {
-        self.0.strip_suffix('*').map_or(self.0 == topic, |start| topic.starts_with(start))
+        self.0.strip_suffix('*').map_or(self.0 == topic, |start| {
+            topic.starts_with(start) && (start.is_empty() || start.starts_with("machine/") || !topic.starts_with("machine/"))
+        })
     }
 
     /// The pattern as written.

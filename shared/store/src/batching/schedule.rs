@@ -28,14 +28,24 @@ const HELD_A_CALL: usize = 64;
 const HELD_PAUSE: Duration = Duration::from_millis(25);
 /// A held key is not asked for again this close to its caller's deadline, so that "busy" stays the answer rather than "unknown".
 const HELD_MARGIN: Duration = Duration::from_millis(100);
+/// Extra calls for classes that would otherwise wait behind the calls of another class.
+const OVERTAKING_MAX: usize = 2;
+
+/// Only items of one class share a call.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Class {
+    /// Selects the SQL function.
+    pub kind: u8,
+    /// A hash of the topic, if the item is part of a large request. Such calls can be slow, so other topics stay out of them.
+    pub large_topic: Option<u64>,
+}
 
 /// One question that waits for its call.
 pub trait Waiting {
     fn digest(&self) -> Digest;
     /// What repetitions of one request have in common; of different requests it differs.
     fn request(&self) -> i64;
-    /// Only questions of one kind share a call.
-    fn kind(&self) -> u8;
+    fn class(&self) -> Class;
     /// Keys that it brings into its call.
     fn size(&self) -> usize;
     /// Whether others of its digest may be in the same call.
@@ -45,6 +55,8 @@ pub trait Waiting {
     fn is_abandoned(&self) -> bool;
     /// It waits for somebody's open transaction from now on.
     fn held(&self);
+    /// Whether it has waited for that transaction as long as it may.
+    fn gives_up(&self, now: Instant) -> bool;
 }
 
 /// How many calls the home takes at once.
@@ -70,11 +82,13 @@ pub struct Batch<I> {
     pub abandoned: usize,
     /// So many were found to be held already.
     pub held: usize,
+    /// Held items that wait no longer.
+    pub busy: Vec<I>,
 }
 
 impl<I> Default for Batch<I> {
     fn default() -> Self {
-        Self { entries: Vec::new(), repeated: Vec::new(), abandoned: 0, held: 0 }
+        Self { entries: Vec::new(), repeated: Vec::new(), abandoned: 0, held: 0, busy: Vec::new() }
     }
 }
 
@@ -113,7 +127,10 @@ pub struct Schedule<I> {
     resting: HashMap<Digest, Vec<I>, DigestBuild>,
     /// When each may be looked at again, earliest first.
     wakes: VecDeque<(Instant, Digest)>,
-    calls: usize,
+    /// The calls in flight, each with its first digest.
+    calls: Vec<(Digest, Class)>,
+    /// When to look for a class that waits behind another; `None` while the queue is empty.
+    overtake_at: Option<Instant>,
     last_start: Instant,
     /// How long calls take of late.
     typical: Duration,
@@ -134,7 +151,8 @@ impl<I: Waiting> Schedule<I> {
             held_digests: HashMap::default(),
             resting: HashMap::default(),
             wakes: VecDeque::new(),
-            calls: 0,
+            calls: Vec::new(),
+            overtake_at: None,
             last_start: now,
             typical: Duration::ZERO,
             held_call: false,
@@ -149,28 +167,43 @@ impl<I: Waiting> Schedule<I> {
 
     /// Nothing waits and nothing is in flight.
     pub fn is_idle(&self) -> bool {
-        self.calls == 0 && !self.held_call && self.queue.is_empty() && self.held.is_empty() && self.resting.is_empty()
+        self.calls.is_empty() && !self.held_call && self.queue.is_empty() && self.held.is_empty() && self.resting.is_empty()
     }
 
     /// The next call, if the home may have one more in flight. (Without entries: only what it says beside them counts.)
     pub fn next(&mut self, lanes: Lanes, now: Instant) -> Option<Batch<I>> {
-        if self.calls >= lanes.calls_max || self.queue.is_empty() || !self.worth_another(lanes, now) {
+        if self.queue.is_empty() {
+            self.overtake_at = None;
             return None;
         }
-        let mut batch = self.take();
-        if !batch.entries.is_empty() {
-            self.calls += 1;
+        let has_lane = self.calls.len() < lanes.calls_max && self.worth_another(lanes, now);
+        let class = if has_lane { None } else { Some(self.overtaking_class(lanes, now)?) };
+        let mut batch = self.take(class);
+        self.start(&mut batch.entries);
+        if let Some(first) = batch.entries.first() {
+            self.calls.push((first.leader.digest(), first.leader.class()));
             self.last_start = now;
-            self.start(&mut batch.entries);
         }
         Some(batch)
+    }
+
+    /// Returns a waiting class that has no call in flight, once the queue has not been empty for [`PATIENCE`].
+    fn overtaking_class(&mut self, lanes: Lanes, now: Instant) -> Option<Class> {
+        if now < *self.overtake_at.get_or_insert(now + PATIENCE) {
+            return None;
+        }
+        self.overtake_at = Some(now + PATIENCE);
+        if self.calls.len() >= lanes.calls_max + OVERTAKING_MAX {
+            return None;
+        }
+        self.queue.iter().map(Waiting::class).find(|class| self.calls.iter().all(|(_, running)| running != class))
     }
 
     /// Whether what waits should go out beside calls in flight, rather than share the next call. A call has a fixed price (some hundred
     /// microseconds of the home's time, a commit), so beside another one only a large part is worth it; or anything, if that one is slow.
     fn worth_another(&self, lanes: Lanes, now: Instant) -> bool {
         let waited = now.saturating_duration_since(self.last_start);
-        self.calls == 0 || lanes.is_remote || self.queue.len() >= PARALLEL_FROM || waited > self.patience()
+        self.calls.is_empty() || lanes.is_remote || self.queue.len() >= PARALLEL_FROM || waited > self.patience()
     }
 
     fn patience(&self) -> Duration {
@@ -180,9 +213,9 @@ impl<I: Waiting> Schedule<I> {
     /// When something is to be done even if nothing happens before.
     pub fn next_wake(&self, lanes: Lanes) -> Option<Instant> {
         let rested = self.wakes.front().map(|(at, _)| *at);
-        let impatient = (!self.queue.is_empty() && (1..lanes.calls_max).contains(&self.calls))
+        let impatient = (!self.queue.is_empty() && (1..lanes.calls_max).contains(&self.calls.len()))
             .then(|| self.last_start + self.patience() + Duration::from_millis(1));
-        rested.into_iter().chain(impatient).chain(self.held_at()).min()
+        rested.into_iter().chain(impatient).chain(self.overtake_at).chain(self.held_at()).min()
     }
 
     /// Those who waited out a rest go first: they have waited longest.
@@ -199,12 +232,11 @@ impl<I: Waiting> Schedule<I> {
         items.into_iter().rev().for_each(|item| self.queue.push_front(item));
     }
 
-    /// Takes from the queue what can go into one call.
-    fn take(&mut self) -> Batch<I> {
+    /// Takes one call's items from the queue: those of `class`, or else of the first item's class.
+    fn take(&mut self, mut class: Option<Class>) -> Batch<I> {
         let mut batch: Batch<I> = Batch { entries: Vec::with_capacity(self.queue.len().min(KEYS_A_CALL)), ..Batch::default() };
         let entries = &mut batch.entries;
         let mut at: HashMap<Digest, usize, DigestBuild> = HashMap::with_capacity_and_hasher(entries.capacity(), DigestBuild::default());
-        let mut kind = None;
         let mut later = VecDeque::new();
         let mut keys = 0;
         while keys < KEYS_A_CALL {
@@ -232,7 +264,7 @@ impl<I: Waiting> Schedule<I> {
                 self.hold(item);
             } else if item.is_abandoned() {
                 batch.abandoned += 1;
-            } else if *kind.get_or_insert(item.kind()) != item.kind() {
+            } else if *class.get_or_insert(item.class()) != item.class() {
                 later.push_back(item);
             } else {
                 keys += item.size();
@@ -289,6 +321,9 @@ impl<I: Waiting> Schedule<I> {
             if item.is_abandoned() {
                 self.unhold(&digest);
                 batch.abandoned += 1;
+            } else if item.gives_up(now) {
+                self.unhold(&digest);
+                batch.busy.push(item);
             } else if let Some(entry) = at.get(&digest).and_then(|i| entries.get_mut(*i)) {
                 self.unhold(&digest);
                 if item.goes_together() {
@@ -300,7 +335,7 @@ impl<I: Waiting> Schedule<I> {
                 && item.deadline() > now + HELD_MARGIN
                 && !self.in_flight.contains_key(&digest)
                 && !self.resting.contains_key(&digest)
-                && entries.first().is_none_or(|e| e.leader.kind() == item.kind())
+                && entries.first().is_none_or(|e| e.leader.class().kind == item.class().kind)
             {
                 self.unhold(&digest);
                 at.insert(digest, entries.len());
@@ -335,7 +370,7 @@ impl<I: Waiting> Schedule<I> {
             self.held_call = false;
             self.held_clear = held.is_empty();
         } else {
-            self.calls -= 1;
+            self.calls.retain(|(first, _)| Some(first) != ended.digests.first());
             self.typical = (self.typical * 7 + ended.took) / 8;
         }
         held.into_iter().for_each(|item| self.hold(item));

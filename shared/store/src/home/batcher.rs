@@ -15,7 +15,7 @@ use super::work::Work;
 use crate::batching::job::Job;
 use crate::batching::schedule::{Batch, Ended, Entry, Left, Schedule};
 use crate::tools::trace::Traced;
-use crate::{Refusal, watched};
+use crate::{Refusal, RefusalKind, watched};
 
 /// What a call has of its batcher's. Whatever becomes of the call, it comes back: its digests, its place among the calls, and an answer to everybody.
 struct Lent<W: Work> {
@@ -133,6 +133,7 @@ impl<W: Work> Batcher<W> {
         batch.repeated.into_iter().for_each(|request| self.home.unsettled.note(request));
         self.home.metrics.held(&self.home.spec.name, batch.held);
         self.home.queued.fetch_sub(batch.abandoned, Ordering::Relaxed);
+        batch.busy.into_iter().for_each(|item| item.answer(&self.home, Err(Refusal::not_applied(RefusalKind::KeyBusy))));
         batch.entries
     }
 

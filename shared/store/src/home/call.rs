@@ -8,7 +8,7 @@ use super::Home;
 use super::item::Item;
 use super::status::Learnt;
 use super::work::{Reply, Work};
-use crate::batching::schedule::{Entry, Left};
+use crate::batching::schedule::{Entry, Left, Waiting};
 use crate::postgres::{CallError, Called, Line};
 use crate::tools::trace::Traced;
 use crate::{Applied, Refusal, RefusalKind, chain, sabotage};
@@ -20,7 +20,8 @@ const AGAIN_MAX: u8 = 3;
 
 /// One call with its consequences.
 pub async fn call<W: Work>(home: &Arc<Home>, entries: Vec<Entry<Item<W>>>, held_lane: bool, left: &mut Left<Item<W>>, span: &mut Traced) {
-    let line = match home.line(held_lane).await {
+    let slot = home.slot(held_lane, entries.first().and_then(|entry| entry.leader.class().large_topic));
+    let line = match slot.line().await {
         Ok(line) => line,
         Err(why) => {
             home.cannot_connect(&chain(&why));
@@ -75,7 +76,7 @@ pub async fn call<W: Work>(home: &Arc<Home>, entries: Vec<Entry<Item<W>>>, held_
         home.doubt(line.client()).await;
     }
     home.lines.done(&line, called.is_ok());
-    drop(line);
+    drop((line, slot));
     match called {
         Ok(called) => {
             home.metrics.roundtrip(&home.spec.name, sent.elapsed(), asks.len());
@@ -116,8 +117,8 @@ async fn took<W: Work>(home: &Arc<Home>, entries: Vec<Entry<Item<W>>>, called: C
         // The home did nothing, and says why.
         let refusal = match called.status.as_str() {
             "stale-topics" => {
-                home.topics_as_of(Instant::now()).await;
-                Refusal::not_applied(RefusalKind::TopicUnknown)
+                let is_current = home.topics_as_of(Instant::now()).await;
+                Refusal::not_applied(if is_current { RefusalKind::TopicUnknown } else { RefusalKind::HomeUnavailable })
             }
             // Really too late, or the home's clock stepped forward; this very reply has told the new time.
             "too-late" => {

@@ -1,6 +1,6 @@
 //! Events of state machines as work of a batcher: of one entity at a time, so that each event meets the state that the one before left.
 
-use dedup_core::Digest;
+use dedup_core::{Digest, Topic};
 
 use super::work::{Reply, Work};
 use crate::model::events::{EntityEvents, EventAnswer};
@@ -21,6 +21,10 @@ impl Work for Apply {
 
     fn digest(ask: &EntityEvents) -> Digest {
         ask.entity
+    }
+
+    fn topic(ask: &EntityEvents) -> &Topic {
+        &ask.topic.topic
     }
 
     fn request(ask: &EntityEvents) -> i64 {

@@ -18,9 +18,10 @@ use super::direct::OPERATORS_MAX;
 use super::events::Apply;
 use super::forgets::Forgets;
 use super::ids::IdCalls;
+use super::lines::LargeCalls;
 use super::status::Status;
 use super::work::{Decide, End};
-use super::{Home, HomeHealth, HomeSettings, feed, filters, follow, journal};
+use super::{Home, HomeHealth, HomeSettings, feed, filters, follow, journal, reconciled};
 use crate::batching::unsettled::Unsettled;
 use crate::model::filters::FilterHealth;
 use crate::postgres::Lines;
@@ -78,6 +79,7 @@ impl Homes {
                 ids: IdCalls::default(),
                 unsettled: Unsettled::default(),
                 lines: Lines::new(&settings.target, settings.connections + 2),
+                large_calls: LargeCalls::default(),
                 settings,
                 clock: HomeClock::new(),
                 forgets: Forgets::new(),
@@ -120,6 +122,7 @@ impl Homes {
         watched::spawn("filters", filters::run(homes.to_vec(), region.clone(), *filter_bytes, segments_changed, stop.clone()));
         watched::spawn("journal", journal::run(homes.to_vec(), region.clone(), stop.clone()));
         watched::spawn("follow", follow::run(homes.to_vec(), region.clone(), forgotten, stop.clone()));
+        watched::spawn("reconciled", reconciled::run(homes.to_vec(), region.clone(), stop.clone()));
         feeds.close();
         Self { homes, table, feeds, region: region.as_str().into() }
     }

@@ -1,8 +1,8 @@
 //! One check, claim or end of one on its way to the home.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Instant;
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
 
 use dedup_core::Digest;
 
@@ -10,7 +10,25 @@ use super::Home;
 use super::work::Work;
 use crate::Refusal;
 use crate::batching::job::Job;
-use crate::batching::schedule::Waiting;
+use crate::batching::schedule::{Class, Waiting};
+
+/// How long an item of a batch waits for a transaction that holds its key.
+const HELD_IN_BATCH_MAX: Duration = Duration::from_millis(250);
+
+/// How long a request waits for its home.
+#[derive(Debug, Clone, Copy)]
+pub struct Wait {
+    pub deadline: Instant,
+    /// A single item waits for a held key until the deadline. In a batch, that would delay all the other items.
+    is_batch: bool,
+}
+
+impl Wait {
+    /// For a request with this many items, over all homes.
+    pub fn new(deadline: Instant, items: usize) -> Self {
+        Self { deadline, is_batch: items > 1 }
+    }
+}
 
 /// One question on its way.
 pub struct Item<W: Work> {
@@ -21,11 +39,14 @@ pub struct Item<W: Work> {
     pub maybe: bool,
     /// How often it was repeated after a conflict.
     pub again: u8,
+    large_topic: Option<u64>,
+    is_batch: bool,
+    held_since: OnceLock<Instant>,
 }
 
 impl<W: Work> Item<W> {
-    pub fn new(ask: W::Ask, job: Arc<Job<W::Answer>>, index: usize) -> Self {
-        Self { ask, job, index, maybe: false, again: 0 }
+    pub fn new(ask: W::Ask, job: Arc<Job<W::Answer>>, index: usize, wait: Wait, large_topic: Option<u64>) -> Self {
+        Self { ask, job, index, maybe: false, again: 0, large_topic, is_batch: wait.is_batch, held_since: OnceLock::new() }
     }
 
     pub fn answer(self, home: &Home, answer: Result<W::Answer, Refusal>) {
@@ -49,8 +70,8 @@ impl<W: Work> Waiting for Item<W> {
         W::request(&self.ask)
     }
 
-    fn kind(&self) -> u8 {
-        W::kind(&self.ask)
+    fn class(&self) -> Class {
+        Class { kind: W::kind(&self.ask), large_topic: self.large_topic }
     }
 
     fn size(&self) -> usize {
@@ -71,5 +92,10 @@ impl<W: Work> Waiting for Item<W> {
 
     fn held(&self) {
         self.job.not_applied(self.index, self.maybe, true);
+        self.held_since.get_or_init(Instant::now);
+    }
+
+    fn gives_up(&self, now: Instant) -> bool {
+        self.is_batch && self.held_since.get().is_some_and(|since| now >= *since + HELD_IN_BATCH_MAX)
     }
 }

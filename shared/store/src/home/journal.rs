@@ -13,11 +13,11 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use super::{Home, TopicCopy};
-use crate::model::journal::{Conflict, ConflictQuery, Side, Sides, Taken};
+use crate::model::journal::{Side, Sides, Taken};
 use crate::model::operators::Deed;
 use crate::postgres::{
-    CallError, Entries, Identity, Left, call_acknowledge, call_conflicts, call_decide_at_once, call_journal_forget, call_journal_moved,
-    call_journal_next, call_set_side, call_take_in, call_taken,
+    CallError, Entries, Identity, Left, call_decide_at_once, call_journal_forget, call_journal_moved, call_journal_next, call_set_side,
+    call_take_in, call_taken,
 };
 use crate::{Refusal, RefusalKind, watched};
 
@@ -144,16 +144,6 @@ impl Home {
     /// What a grant of another home is here; `None`: nothing of it has come here.
     pub async fn taken(&self, digest: Digest, decided_in: &str, fence: Fence, deadline: Instant) -> Result<Option<Taken>, Refusal> {
         self.direct(deadline, async |client, who| call_taken(client, who, digest, decided_in, fence).await).await
-    }
-
-    /// Conflicts over its keys before an id, newest first.
-    pub async fn conflicts(&self, query: &ConflictQuery, before: i64, limit: i32, deadline: Instant) -> Result<Vec<Conflict>, Refusal> {
-        self.direct(deadline, async |client, who| call_conflicts(client, who, query, before, limit).await).await
-    }
-
-    /// Somebody has seen to a conflict. Answers its topic, if there is such a conflict.
-    pub async fn acknowledge(&self, id: i64, actor: &str, note: Option<&str>, deadline: Instant) -> Result<Option<String>, Refusal> {
-        self.direct(deadline, async |client, who| call_acknowledge(client, who, id, actor, note).await).await
     }
 }
 

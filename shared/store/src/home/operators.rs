@@ -51,8 +51,8 @@ impl Home {
     }
 
     /// Deeds before an id, newest first.
-    pub async fn audit(&self, topic: Option<&str>, before: i64, limit: i32, deadline: Instant) -> Result<Vec<AuditEntry>, Refusal> {
-        self.direct(deadline, async |client, who| call_audit(client, who, topic, before, limit).await).await
+    pub async fn audit(&self, topics: Option<&[String]>, before: i64, limit: i32, deadline: Instant) -> Result<Vec<AuditEntry>, Refusal> {
+        self.direct(deadline, async |client, who| call_audit(client, who, topics, before, limit).await).await
     }
 
     /// Forgets one record in the home; its log carries it to every cache. Answers whether there was a live one, and the log's position.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dedup_core::{Digest, Judgement, Record, Tier, Verdict, judge};
+use dedup_core::{Digest, Judgement, Record, Tier, Topic, Verdict, judge};
 
 use crate::model::filters::FilterSet;
 use crate::postgres::{CallError, Called, Decided, Ended, Identity, call_decide, call_finish, prepare_decide, prepare_finish};
@@ -30,6 +30,7 @@ pub trait Work: Send + Sync + 'static {
     const TOGETHER: bool = false;
 
     fn digest(ask: &Self::Ask) -> Digest;
+    fn topic(ask: &Self::Ask) -> &Topic;
     /// What repetitions of one request have in common; of different requests it differs.
     fn request(ask: &Self::Ask) -> i64;
     /// Only questions of one kind share a call.
@@ -68,6 +69,10 @@ impl Work for Decide {
 
     fn digest(ask: &Ask) -> Digest {
         ask.digest
+    }
+
+    fn topic(ask: &Ask) -> &Topic {
+        &ask.topic.topic
     }
 
     fn request(ask: &Ask) -> i64 {
@@ -191,6 +196,10 @@ impl Work for End {
 
     fn digest(ask: &Finish) -> Digest {
         ask.token.digest
+    }
+
+    fn topic(ask: &Finish) -> &Topic {
+        &ask.token.topic
     }
 
     fn request(ask: &Finish) -> i64 {

@@ -7,9 +7,9 @@ use std::time::Instant;
 use dedup_core::{Digest, EventVerdict, Fingerprint, Group, Judgement, Key, Question, Record, Rules, Tier, Topic, TopicPolicy, judge};
 use futures_util::future::join_all;
 
-use super::following::Following;
+use super::following::{Following, home_topic};
 use super::{Ladder, by_home};
-use crate::home::Home;
+use crate::home::{Home, Wait};
 use crate::model::events::{CachedEvent, Entity, EntityEvents, Event, EventAnswer, EventQuery};
 use crate::tiers::cached::Cached;
 use crate::tools::trace::Traced;
@@ -22,6 +22,7 @@ impl Ladder {
     /// Applies events of one machine; answers in their order. Those of one entity that its home is asked for are applied in their order, all or none.
     pub async fn apply(&self, machine: &Topic, queries: &[EventQuery<'_>], deadline: Instant) -> Vec<Result<EventAnswer, Refusal>> {
         let homes = by_home(queries.iter().map(|query| query.entity.home()));
+        let wait = Wait::new(deadline, queries.len());
         let asked = homes.iter().map(|(id, items)| {
             let queries: Vec<&EventQuery<'_>> = items.iter().map(|i| &queries[*i]).collect();
             async move {
@@ -29,7 +30,7 @@ impl Ladder {
                 let mut following = Following::new(home, machine, queries.len(), deadline);
                 while let Some(policy) = following.policy().await {
                     let asks: Vec<&EventQuery<'_>> = following.left.iter().map(|at| queries[*at]).collect();
-                    following.took(self.apply_at(home, &policy, &asks, deadline).await);
+                    following.took(self.apply_at(home, &policy, &asks, wait).await);
                 }
                 following.answers
             }
@@ -48,7 +49,7 @@ impl Ladder {
         home: &Arc<Home>,
         policy: &Arc<TopicPolicy>,
         queries: &[&EventQuery<'_>],
-        deadline: Instant,
+        wait: Wait,
     ) -> Vec<Result<EventAnswer, Refusal>> {
         let secret = &self.inner.secret;
         let scope = policy.scope(secret, &Group::default());
@@ -88,7 +89,7 @@ impl Ladder {
         }
         if !asks.is_empty() {
             let mut span = Traced::tier("home", &home.spec.name, places.iter().map(Vec::len).sum());
-            let found = home.apply(asks, deadline).await;
+            let found = home.apply(asks, wait).await;
             span.answered(found.iter().flatten().map(|events| events.iter().flatten().count()).sum());
             drop(span);
             for (places, found) in places.into_iter().zip(found) {
@@ -135,7 +136,7 @@ impl Ladder {
     /// Reads an entity; `None`: there is none.
     pub async fn entity(&self, machine: &Topic, entity: &Key<'_>, deadline: Instant) -> Result<Option<Entity>, Refusal> {
         let home = self.inner.homes.get(entity.home());
-        let policy = self.policy_for(home, machine).await?;
+        let policy = home_topic(home, machine).await?;
         let digest = policy.scope(&self.inner.secret, &Group::default()).digest(entity);
         home.entity(digest, deadline).await
     }

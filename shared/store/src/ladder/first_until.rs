@@ -22,10 +22,10 @@ pub(super) struct Bounds {
 /// message was made; after that it may have been done and forgotten), and the expiry of an issued key. `Err`: the topic takes issued keys, and this is none.
 pub(super) fn bounds(home: &Home, policy: &TopicPolicy, secret: &Secret, query: &Query<'_>) -> Result<Bounds, Refusal> {
     let window = query.window.unwrap_or(policy.window);
-    let aged = match (query.sent_at_ms, window) {
-        (Some(sent), Window::Ms(ms)) => Some(sent.saturating_add(ms)),
-        _ => None,
-    };
+    let aged = query.sent_at_ms.and_then(|sent| match query.window.unwrap_or_else(|| policy.window_since(sent)) {
+        Window::Ms(ms) => Some(sent.saturating_add(ms)),
+        Window::Forever => None,
+    });
     if policy.policies.keys == Keys::Any {
         return Ok(Bounds { first_until_ms: aged, window: query.window });
     }

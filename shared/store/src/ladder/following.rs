@@ -58,9 +58,7 @@ impl<'a, A> Following<'a, A> {
     }
 
     async fn current(&self) -> Result<Arc<TopicPolicy>, Refusal> {
-        let refusal = self.home.refusal();
-        let policy = home_topic(self.home, self.topic, self.round > 0).await;
-        let policy = policy.ok_or_else(|| refusal.unwrap_or(Refusal::not_applied(RefusalKind::TopicUnknown)))?;
+        let policy = home_topic(self.home, self.topic).await?;
         if policy.is_closed() { self.opened().await } else { Ok(policy) }
     }
 
@@ -82,12 +80,16 @@ impl<'a, A> Following<'a, A> {
     }
 }
 
-/// The home's own copy of the topic.
-pub(super) async fn home_topic(home: &Home, topic: &Topic, just_reloaded: bool) -> Option<Arc<TopicPolicy>> {
-    if live(home, topic).is_none() && !just_reloaded && home.refusal().is_none() {
-        home.topics_as_of(Instant::now()).await;
+/// Returns the home's own copy of the topic. A topic is unknown only if the home has just said so.
+pub(super) async fn home_topic(home: &Home, topic: &Topic) -> Result<Arc<TopicPolicy>, Refusal> {
+    if let Some(policy) = live(home, topic) {
+        return Ok(policy);
     }
-    live(home, topic)
+    if let Some(refusal) = home.refusal() {
+        return Err(refusal);
+    }
+    let is_current = home.topics_as_of(Instant::now()).await;
+    live(home, topic).ok_or(Refusal::not_applied(if is_current { RefusalKind::TopicUnknown } else { RefusalKind::HomeUnavailable }))
 }
 
 fn live(home: &Home, topic: &Topic) -> Option<Arc<TopicPolicy>> {

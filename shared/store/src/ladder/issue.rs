@@ -5,6 +5,7 @@ use std::time::Instant;
 use dedup_core::{HomeId, IssuedKeys, Topic};
 
 use super::Ladder;
+use super::following::home_topic;
 use crate::{Refusal, RefusalKind};
 
 /// Issued keys.
@@ -23,7 +24,7 @@ impl Ladder {
     /// The home was never heard of, so nobody knows its time, or it has no such topic.
     pub async fn issue(&self, topic: &Topic, (home, prefix): (HomeId, &str), lifetime_ms: i64, count: usize) -> Result<Issued, Refusal> {
         let home = self.inner.homes.get(home);
-        let policy = self.policy_for(home, topic).await?;
+        let policy = home_topic(home, topic).await?;
         let now_ms = home.clock.cache_bound_ms().ok_or(Refusal::not_applied(RefusalKind::HomeUnavailable))?;
         let expires_ms = now_ms + lifetime_ms;
         let issuer = IssuedKeys::new(&self.inner.secret, topic, policy.generation, prefix);

@@ -1,5 +1,6 @@
 //! The ladder: local, then hot, then the home. The one place that orders the tiers.
 
+mod conflicts;
 mod events;
 mod first_until;
 mod following;
@@ -18,7 +19,7 @@ use self::first_until::{Bounds, bounds};
 use self::following::{Following, home_topic};
 pub use self::issue::Issued;
 use self::stand_in::StandIn;
-use crate::home::{Home, Homes};
+use crate::home::{Home, Homes, Wait};
 use crate::tiers::cached::Cached;
 use crate::tiers::digests::Scoped;
 use crate::tiers::hot::HotTier;
@@ -172,7 +173,7 @@ impl Ladder {
         let mut following = Following::new(home, topic, items.len(), deadline);
         while let Some(policy) = following.policy().await {
             let asks: Vec<&Query<'_>> = following.left.iter().map(|at| queries[items[*at]]).collect();
-            following.took(self.climb(home, None, &policy, &asks, deadline).await);
+            following.took(self.climb(home, None, &policy, &asks, Wait::new(deadline, queries.len())).await);
         }
         following.answers
     }
@@ -184,7 +185,7 @@ impl Ladder {
         stand_in: Option<&StandIn<'_>>,
         policy: &Arc<TopicPolicy>,
         queries: &[&Query<'_>],
-        deadline: Instant,
+        wait: Wait,
     ) -> Vec<Result<Answer, Refusal>> {
         let digests = self.digests(policy, queries);
         let last = stand_in.map_or(home, |stand_in| stand_in.home);
@@ -209,7 +210,7 @@ impl Ladder {
             let ask = |i: &usize| bounds[*i].ok().map(|bounds| self.ask_of(policy, digests[*i], queries[*i], bounds, stand_in));
             let asks = misses.iter().filter_map(ask).collect();
             let mut span = Traced::tier("home", &last.spec.name, misses.len());
-            let mut found = last.decide(asks, deadline).await;
+            let mut found = last.decide(asks, wait).await;
             span.answered(found.iter().flatten().count());
             drop(span);
             if let Some(stand_in) = stand_in {
@@ -338,7 +339,7 @@ impl Ladder {
             // (What was decided in another home's place is for no cache of it.)
             let digests: Vec<Option<Digest>> = finishes.iter().map(|f| f.token.decided_in.is_none().then_some(f.token.digest)).collect();
             let mut span = Traced::tier("home", &home.spec.name, finishes.len());
-            let found = home.finish(finishes, deadline).await;
+            let found = home.finish(finishes, Wait::new(deadline, n)).await;
             span.answered(found.iter().flatten().count());
             drop(span);
             for (digest, answer) in digests.iter().zip(&found) {
@@ -364,7 +365,7 @@ impl Ladder {
             return Ok(LookedUp { caches: Vec::new(), home: Ok(looked), at_once });
         }
         let home = self.inner.homes.get(key.home());
-        let policy = self.policy_for(home, topic).await?;
+        let policy = home_topic(home, topic).await?;
         let digest = policy.scope(&self.inner.secret, group).digest(key);
         let mut caches = Vec::new();
         let belief = Belief::of(home);
@@ -377,12 +378,6 @@ impl Ladder {
             caches.push(report(Tier::Hot, hot.peek(digest).await));
         }
         Ok(LookedUp { caches, home: home.lookup(digest, deadline).await, at_once })
-    }
-
-    async fn policy_for(&self, home: &Home, topic: &Topic) -> Result<Arc<TopicPolicy>, Refusal> {
-        let refusal = home.refusal();
-        let found = home_topic(home, topic, false).await;
-        found.ok_or_else(|| refusal.unwrap_or(Refusal::not_applied(RefusalKind::TopicUnknown)))
     }
 }
 

@@ -8,13 +8,14 @@ use futures_util::future::join_all;
 use uuid::Uuid;
 
 use super::Ladder;
+use super::following::home_topic;
 use crate::home::Home;
 use crate::model::operators::{
     AuditEntry, Deed, Ended, EndedAnywhere, Forgotten, ForgottenAll, JobSpec, JobStarted, JobView, OpenAt, OpenPage, OpenState, Resolution,
     Spread,
 };
-use crate::postgres::FeedRow;
-use crate::{Conflict, ConflictQuery, Refusal, TopicsError};
+use crate::postgres::{FeedRow, call_event_claim};
+use crate::{Refusal, TopicsError};
 
 /// Longest a forget waits for the instances of all regions to hear of it: they do in milliseconds while they are connected.
 const SPREAD_WAIT: Duration = Duration::from_millis(300);
@@ -25,7 +26,7 @@ impl Ladder {
         let elsewhere = self.forget_in_journal(key, deed, deadline).await?;
         let home = self.inner.homes.get(key.home());
         let at_home = async {
-            let digest = self.digest_of(home, key, deed).await?;
+            let digest = self.digest_of(home, key, deed, deadline).await?;
             Ok((digest, home.forget(digest, deed, deadline).await?))
         };
         // (Where it is forgotten elsewhere and its home refuses, half of it has happened.)
@@ -90,12 +91,12 @@ impl Ladder {
 
     /// Ends an open claim of whoever holds it, wherever it was granted: the next claim anywhere is `first`.
     pub async fn force_release(&self, key: &Key<'_>, deed: &Deed<'_>, deadline: Instant) -> Result<EndedAnywhere, Refusal> {
-        self.wherever_open(key, deed, async |home, digest| home.force_release(digest, deed, deadline).await).await
+        self.wherever_open(key, deed, deadline, async |home, digest| home.force_release(digest, deed, deadline).await).await
     }
 
     /// Says what became of work that nobody can or may end any more, wherever it was granted.
     pub async fn resolve(&self, key: &Key<'_>, how: &Resolution, deed: &Deed<'_>, deadline: Instant) -> Result<EndedAnywhere, Refusal> {
-        self.wherever_open(key, deed, async |home, digest| home.resolve(digest, how, deed, deadline).await).await
+        self.wherever_open(key, deed, deadline, async |home, digest| home.resolve(digest, how, deed, deadline).await).await
     }
 
     /// The key's own home is asked, and all that may have decided in its place.
@@ -103,13 +104,14 @@ impl Ladder {
         &self,
         key: &Key<'_>,
         deed: &Deed<'_>,
+        deadline: Instant,
         end: impl AsyncFn(&Home, Digest) -> Result<Ended, Refusal>,
     ) -> Result<EndedAnywhere, Refusal> {
         let mut asked = vec![key.home()];
         asked.extend(self.others_that_may_know(key.home(), deed.topic));
         let one = async |id: &HomeId| {
             let home = self.inner.homes.get(*id);
-            end(home, self.digest_of(home, key, deed).await?).await
+            end(home, self.digest_of(home, key, deed, deadline).await?).await
         };
         let answers = join_all(asked.iter().map(one)).await;
         let incomplete = asked.iter().zip(&answers).filter(|(_, answer)| answer.is_err()).map(|(id, _)| *id).collect();
@@ -123,10 +125,17 @@ impl Ladder {
         Ok(EndedAnywhere { ended, decided_in: (at > 0).then_some(asked[at]), incomplete })
     }
 
-    async fn digest_of(&self, home: &Home, key: &Key<'_>, deed: &Deed<'_>) -> Result<Digest, Refusal> {
+    async fn digest_of(&self, home: &Home, key: &Key<'_>, deed: &Deed<'_>, deadline: Instant) -> Result<Digest, Refusal> {
         // A key that is forgotten must be named by the topic's generation of now.
         home.topics_as_of(Instant::now()).await;
-        let policy = self.policy_for(home, deed.topic).await?;
+        let policy = home_topic(home, deed.topic).await?;
+        // The listed key of an event's claim does not determine its digest, so the home looks it up.
+        if deed.topic.machine().is_some() {
+            let find = async |client: &_, _: &_| call_event_claim(client, deed.topic.as_str(), key.as_str()).await;
+            if let Some(digest) = home.direct(deadline, find).await? {
+                return Ok(digest);
+            }
+        }
         Ok(policy.scope(&self.inner.secret, deed.group).digest(key))
     }
 
@@ -144,40 +153,16 @@ impl Ladder {
         self.inner.homes.get(home).open_claims(&names, states, after, limit, deadline).await
     }
 
-    /// Conflicts of one home before an id, newest first.
-    pub async fn conflicts(
-        &self,
-        home: HomeId,
-        query: &ConflictQuery,
-        before: i64,
-        limit: i32,
-        deadline: Instant,
-    ) -> Result<Vec<Conflict>, Refusal> {
-        self.inner.homes.get(home).conflicts(query, before, limit, deadline).await
-    }
-
-    /// Somebody has seen to a conflict of one home. Answers its topic, if there is such a conflict.
-    pub async fn acknowledge(
-        &self,
-        home: HomeId,
-        id: i64,
-        actor: &str,
-        note: Option<&str>,
-        deadline: Instant,
-    ) -> Result<Option<String>, Refusal> {
-        self.inner.homes.get(home).acknowledge(id, actor, note, deadline).await
-    }
-
     /// Deeds of one home before an id, newest first.
     pub async fn audit(
         &self,
         home: HomeId,
-        topic: Option<&Topic>,
+        topics: Option<&[String]>,
         before: i64,
         limit: i32,
         deadline: Instant,
     ) -> Result<Vec<AuditEntry>, Refusal> {
-        self.inner.homes.get(home).audit(topic.map(Topic::as_str), before, limit, deadline).await
+        self.inner.homes.get(home).audit(topics, before, limit, deadline).await
     }
 }
 

@@ -11,7 +11,7 @@ use futures_util::future::join_all;
 
 use super::Ladder;
 use super::following::{Following, home_topic};
-use crate::home::Home;
+use crate::home::{Home, Wait};
 use crate::model::ask::Absent;
 use crate::model::operators::Deed;
 use crate::{Answer, Applied, FinishAnswer, FinishOp, Looked, Query, Refusal, RefusalKind, sabotage};
@@ -155,7 +155,7 @@ impl Ladder {
         let mut following = Following::new(stand_in.home, topic, items.len(), deadline);
         while let Some(policy) = following.policy().await {
             let asks: Vec<&Query<'_>> = following.left.iter().map(|at| queries[items[*at]]).collect();
-            following.took(self.climb(home, Some(stand_in), &policy, &asks, deadline).await);
+            following.took(self.climb(home, Some(stand_in), &policy, &asks, Wait::new(deadline, queries.len())).await);
         }
         let provisional = following.answers.iter().flatten().filter(|answer| answer.decided_in.is_some()).count();
         home.provisional(provisional);
@@ -215,7 +215,7 @@ impl Ladder {
     /// What a stand-in knows of a key that it may decide about.
     pub(super) async fn look_in_journal(&self, topic: &Topic, group: &Group<'_>, key: &Key<'_>, deadline: Instant) -> Option<Looked> {
         let stand_in = self.open_stand_in(key.home(), topic)?;
-        let policy = home_topic(stand_in.home, topic, false).await?;
+        let policy = home_topic(stand_in.home, topic).await.ok()?;
         let looked = stand_in.home.lookup(policy.scope(&self.inner.secret, group).digest(key), deadline).await.ok()?;
         looked.record.is_some().then_some(Looked { decided_in: Some(stand_in.id), ..looked })
     }
@@ -228,7 +228,7 @@ impl Ladder {
         let others = self.others_that_may_know(key.home(), topic);
         let one = async |id: &HomeId| {
             let home = self.inner.homes.get(*id);
-            let Some(policy) = home_topic(home, topic, false).await else { return Ok(false) };
+            let Ok(policy) = home_topic(home, topic).await else { return Ok(false) };
             let digest = policy.scope(&self.inner.secret, group).digest(key);
             let within = if mine == Some(*id) { deadline } else { deadline.min(Instant::now() + OTHER_REGIONS) };
             home.forget_for_another(digest, deed, within).await

@@ -21,6 +21,8 @@ pub struct HomeFigures {
     pub exhausted: i64,
     /// Age of the oldest of all these since its grant, ms; 0 if there is none.
     pub oldest_claim_ms: i64,
+    /// The same counts for each topic that has open claims.
+    pub claims_by_topic: Vec<(String, ClaimCounts)>,
 }
 
 /// The segments of one state.
@@ -34,4 +36,36 @@ pub struct SegmentFigures {
     pub rows: i64,
     /// Bytes of records, results and their indexes.
     pub bytes: i64,
+}
+
+/// The open claims of one topic.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, serde::Deserialize)]
+pub struct ClaimCounts {
+    /// With a live lease.
+    pub in_progress: i64,
+    /// With an expired lease.
+    pub lapsed: i64,
+    /// With an expired lease under `on_lapse: hold`.
+    pub in_doubt: i64,
+    /// Without attempts left.
+    pub exhausted: i64,
+    /// Age of the oldest one, in ms.
+    pub oldest_ms: i64,
+}
+
+impl HomeFigures {
+    /// Returns these figures with only the claims of topics that `visible` accepts.
+    #[must_use]
+    pub fn of_topics(mut self, visible: impl Fn(&str) -> bool) -> Self {
+        self.claims_by_topic.retain(|(topic, _)| visible(topic));
+        let counts = || self.claims_by_topic.iter().map(|(_, counts)| counts);
+        Self {
+            in_progress: counts().map(|counts| counts.in_progress).sum(),
+            lapsed: counts().map(|counts| counts.lapsed).sum(),
+            in_doubt: counts().map(|counts| counts.in_doubt).sum(),
+            exhausted: counts().map(|counts| counts.exhausted).sum(),
+            oldest_claim_ms: counts().map(|counts| counts.oldest_ms).max().unwrap_or_default(),
+            ..self
+        }
+    }
 }

@@ -123,8 +123,8 @@ fn fence<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Fence, D::Error> {
 /// Which conflicts to list.
 #[derive(Debug, Clone, Default)]
 pub struct ConflictQuery {
-    /// Of this topic.
-    pub topic: Option<String>,
+    /// Of these topics; `None`: of all.
+    pub topics: Option<Vec<String>>,
     /// One side was decided there.
     pub decided_in: Option<String>,
     /// Found since, ms.
@@ -140,4 +140,13 @@ pub struct Taken {
     pub fence: Option<Fence>,
     /// What it met.
     pub conflict: Option<i64>,
+}
+
+/// Who acknowledges conflicts, and why.
+#[derive(Debug, Clone, Copy)]
+pub struct Acknowledgement<'a> {
+    /// The caller's name.
+    pub actor: &'a str,
+    /// A note for other operators.
+    pub note: Option<&'a str>,
 }

@@ -276,14 +276,14 @@ impl Lines {
         self.warnings.load(Ordering::SeqCst)
     }
 
-    /// The least busy of lines `from .. to`, opened if need be.
-    pub async fn line(&self, from: usize, to: usize) -> Result<Arc<Line>, PoolError> {
-        let slot = {
-            let open = self.open.lock().expect("no panic while held");
-            let to = to.min(open.len()).max(from + 1);
-            let calls = |slot: usize| open.get(slot).and_then(Option::as_ref).map_or(0, |line| line.calls.load(Ordering::Relaxed));
-            (from..to).min_by_key(|s| calls(*s)).unwrap_or(from)
-        };
+    /// Returns how many calls the line of a slot carries.
+    pub fn calls(&self, slot: usize) -> usize {
+        let open = self.open.lock().expect("no panic while held");
+        open.get(slot).and_then(Option::as_ref).map_or(0, |line| line.calls.load(Ordering::Relaxed))
+    }
+
+    /// Returns the line of a slot, and opens it if necessary.
+    pub async fn line(&self, slot: usize) -> Result<Arc<Line>, PoolError> {
         if let Some(line) = self.opened(slot) {
             return Ok(line);
         }

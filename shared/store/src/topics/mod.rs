@@ -5,6 +5,7 @@ mod forget;
 mod put;
 mod repair;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -40,16 +41,17 @@ impl Topics {
         Some(newest)
     }
 
-    /// A topic's policy for reading questions: the newest known copy. Looks anew before saying that there is none; `Err` while no home
-    /// that could know was ever reached.
+    /// Returns the newest known copy of a topic, and reads all homes before it says that there is none.
+    ///
+    /// # Errors
+    /// No copy is known, and a home that could have one is unreachable.
     pub async fn find(&self, topic: &Topic) -> Result<Option<Arc<TopicPolicy>>, Refusal> {
         if let Some(policy) = self.known(topic) {
             return Ok(Some(policy));
         }
-        let any_loaded = self.homes.iter().any(|h| h.topics_loaded());
-        self.refresh().await;
+        let were_read = self.refresh().await;
         match self.known(topic) {
-            None if !any_loaded => Err(Refusal::not_applied(RefusalKind::HomeUnavailable)),
+            None if were_read.contains(&false) => Err(Refusal::not_applied(RefusalKind::HomeUnavailable)),
             found => Ok(found),
         }
     }
@@ -81,6 +83,12 @@ impl Topics {
         names.sort();
         names.dedup();
         names
+    }
+
+    /// Returns the names that `wanted` accepts, including those of deleted topics.
+    pub fn names_ever(&self, wanted: impl Fn(&Topic) -> bool) -> Vec<String> {
+        let of_home = |home: &Arc<Home>| home.topics().keys().filter(|topic| wanted(topic)).map(Topic::to_string).collect::<Vec<_>>();
+        self.homes.iter().flat_map(of_home).collect::<BTreeSet<_>>().into_iter().collect()
     }
 
     /// All live topics with the version each home has (0: none).

@@ -85,6 +85,8 @@ impl Topics {
 /// What a PUT makes of a topic.
 fn next(old: Option<&TopicRow>, topic: &Topic, spec: &TopicSpec) -> TopicRow {
     let policy = TopicPolicy {
+        // Each home keeps its own.
+        shorter_windows: Vec::new(),
         topic: topic.clone(),
         version: old.map_or(0, |r| r.policy.version) + 1,
         // A topic put again after its deletion knows nothing of the keys from before.

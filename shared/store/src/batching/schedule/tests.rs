@@ -36,8 +36,12 @@ impl Waiting for Question {
         self.request
     }
 
-    fn kind(&self) -> u8 {
-        self.kind
+    fn class(&self) -> Class {
+        Class { kind: self.kind, large_topic: None }
+    }
+
+    fn gives_up(&self, _: Instant) -> bool {
+        false
     }
 
     fn size(&self) -> usize {

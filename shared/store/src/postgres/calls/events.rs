@@ -194,3 +194,9 @@ fn read_entity(row: &Row) -> Result<Called<Option<Entity>>, tokio_postgres::Erro
     }
     Ok(Called { answers, status, as_of: 0, incarnation: row.try_get("incarnation")?, home_ms: row.try_get("home_ms")? })
 }
+
+/// Returns the digest of the event claim that claim lists show with `key`.
+pub async fn call_event_claim(client: &Client, machine: &str, key: &str) -> Result<Option<Digest>, CallError> {
+    let row = one(client, "SELECT dedup.event_claim_v1($1, $2) /* dedup: event claim */", &[&machine, &key]).await?;
+    Ok(row.try_get::<_, Option<_>>(0).map_err(unreadable)?.map(Digest))
+}

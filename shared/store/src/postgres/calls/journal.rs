@@ -6,7 +6,7 @@ use tokio_postgres::Row;
 use uuid::Uuid;
 
 use super::{Identity, confirmed, one, prepare, rows::array, unreadable};
-use crate::model::journal::{Conflict, ConflictQuery, ForgottenAt, Side, Sides, Taken};
+use crate::model::journal::{ForgottenAt, Side, Sides, Taken};
 use crate::model::operators::Deed;
 use crate::postgres::outcome::{CallError, classify};
 
@@ -114,6 +114,16 @@ pub async fn call_journal_moved(client: &Client, who: &Identity, home: &str, ids
     is_ours(one(client, sql, &[&who.home_id, &who.secret_id.as_slice(), &home, &ids]).await?)
 }
 
+/// Returns the time before which this home has delivered every grant that it made for `home`, in ms.
+pub async fn call_delivered_until(client: &Client, home: &str) -> Result<i64, CallError> {
+    one(client, "SELECT dedup.delivered_until_v1($1) /* dedup: delivered */", &[&home]).await?.try_get(0).map_err(unreadable)
+}
+
+/// Tells a home that all other homes have delivered their grants from before `until_ms`.
+pub async fn call_set_reconciled(client: &Client, until_ms: i64) -> Result<(), CallError> {
+    one(client, "SELECT dedup.set_reconciled_v1($1) /* dedup: reconciled */", &[&until_ms]).await.map(drop)
+}
+
 /// What became of a key of another home that is to be forgotten here.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Left {
@@ -154,46 +164,4 @@ pub async fn call_taken(
         Ok(row.try_get::<_, Option<bool>>("known")?.unwrap_or_default().then_some(taken))
     };
     read().map_err(unreadable)
-}
-
-/// Conflicts before an id, newest first.
-pub async fn call_conflicts(
-    client: &Client,
-    who: &Identity,
-    query: &ConflictQuery,
-    before: i64,
-    limit: i32,
-) -> Result<Vec<Conflict>, CallError> {
-    let sql = "SELECT * FROM dedup.conflicts_v1($1, $2, $3, $4, $5, $6, $7, $8) /* dedup: conflicts */";
-    let ConflictQuery { topic, decided_in, since_ms, open } = query;
-    let secret_id = who.secret_id.as_slice();
-    let rows =
-        client.query(sql, &[&who.home_id, &secret_id, topic, decided_in, since_ms, open, &before, &limit]).await.map_err(classify)?;
-    rows.iter().map(|row| read_conflict(row).map_err(unreadable)).collect()
-}
-
-fn read_conflict(row: &Row) -> Result<Conflict, tokio_postgres::Error> {
-    let (at, by): (Option<i64>, Option<String>) = (row.try_get("acknowledged_ms")?, row.try_get("acknowledged_by")?);
-    Ok(Conflict {
-        id: row.try_get("id")?,
-        found_ms: row.try_get("found_ms")?,
-        topic: row.try_get("topic")?,
-        group: row.try_get("grp")?,
-        key: row.try_get("key")?,
-        sides: serde_json::from_str(row.try_get("sides")?).unwrap_or_default(),
-        acknowledged: at.map(|at| (at, by.unwrap_or_default())),
-        note: row.try_get("note")?,
-    })
-}
-
-/// Says that somebody has seen to a conflict; answers its topic, if there is such a conflict.
-pub async fn call_acknowledge(
-    client: &Client,
-    who: &Identity,
-    id: i64,
-    actor: &str,
-    note: Option<&str>,
-) -> Result<Option<String>, CallError> {
-    let sql = "SELECT dedup.acknowledge_v1($1, $2, $3, $4, $5) /* dedup: acknowledge */";
-    one(client, sql, &[&who.home_id, &who.secret_id.as_slice(), &id, &actor, &note]).await?.try_get(0).map_err(unreadable)
 }

@@ -1,5 +1,6 @@
 //! The calls of a service instance to a home. Each is one statement, so one round trip and one implicit transaction.
 
+pub mod conflicts;
 pub mod decide;
 pub mod events;
 pub mod feed;
@@ -11,6 +12,7 @@ pub mod operators;
 pub mod records;
 mod rows;
 pub mod segments;
+pub mod sessions;
 pub mod topics;
 
 use std::time::Duration;

@@ -149,14 +149,16 @@ pub async fn call_resolve(
 pub async fn call_audit(
     client: &Client,
     who: &Identity,
-    topic: Option<&str>,
+    topics: Option<&[String]>,
     before: i64,
     limit: i32,
 ) -> Result<Vec<AuditEntry>, CallError> {
     let rows = client
         .query(
-            "SELECT id, at_ms, actor, action, topic, grp, digest, reason FROM dedup.audit_v1($1, $2, $3, $4, $5) /* dedup: audit */",
-            &[&who.home_id, &who.secret_id.as_slice(), &topic, &before, &limit],
+            "SELECT id, at_ms, actor, action, topic, grp, digest, reason \
+             FROM unnest(coalesce($3::text[], '{NULL}')) t(name), dedup.audit_v1($1, $2, t.name, $4, $5::int) \
+             ORDER BY id DESC LIMIT $5::int /* dedup: audit */",
+            &[&who.home_id, &who.secret_id.as_slice(), &topics, &before, &limit],
         )
         .await
         .map_err(classify)?;
@@ -178,7 +180,7 @@ fn read_deed(row: &Row) -> Result<AuditEntry, tokio_postgres::Error> {
 
 /// What gauges show of a home; `None`: another home answered. `scan`: claim texts to look at, at most.
 pub async fn call_gauges(client: &Client, who: &Identity, scan: i32) -> Result<Option<HomeFigures>, CallError> {
-    let sql = "SELECT * FROM dedup.gauges_v2($1, $2, $3) /* dedup: gauges */";
+    let sql = "SELECT * FROM dedup.gauges_v3($1, $2, $3) /* dedup: gauges */";
     let statement = client.prepare_cached(sql).await.map_err(classify)?;
     let row = client.query_one(&statement, &[&who.home_id, &who.secret_id.as_slice(), &scan]).await.map_err(classify)?;
     read_gauges(&row).map_err(unreadable)
@@ -202,5 +204,6 @@ fn read_gauges(row: &Row) -> Result<Option<HomeFigures>, tokio_postgres::Error> 
         in_doubt: number("in_doubt")?,
         exhausted: number("exhausted")?,
         oldest_claim_ms: number("oldest_ms")?,
+        claims_by_topic: serde_json::from_str(row.try_get("by_topic")?).unwrap_or_default(),
     }))
 }

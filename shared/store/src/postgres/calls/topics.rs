@@ -59,7 +59,7 @@ pub struct TopicsNews {
 
 /// The topics of a home that changed since the last look.
 pub async fn call_topics(client: &impl GenericClient, since: TopicsAt) -> Result<TopicsNews, tokio_postgres::Error> {
-    let sql = "SELECT * FROM dedup.topics_v3($1, $2) /* dedup: topics */";
+    let sql = "SELECT *, dedup.shorter_windows_v1(name) AS shorter_windows FROM dedup.topics_v3($1, $2) /* dedup: topics */";
     let rows = client.query_typed(sql, &[(&since.incarnation, Type::INT4), (&since.change, Type::INT8)]).await?;
     let mut news = TopicsNews { at: since, whole: false, topics: Vec::new() };
     for row in &rows {
@@ -77,6 +77,7 @@ fn read(row: &Row, topic: Topic) -> Result<Option<TopicRow>, tokio_postgres::Err
     let Some(keep_key) = KeepKey::parse(row.try_get("keep_key")?) else { return Ok(None) };
     let Ok(groups) = serde_json::from_str(row.try_get("groups")?) else { return Ok(None) };
     let Ok(policies) = serde_json::from_str(row.try_get("policies")?) else { return Ok(None) };
+    let Ok(shorter_windows) = serde_json::from_str(row.try_get("shorter_windows")?) else { return Ok(None) };
     let policy = TopicPolicy {
         topic,
         version: row.try_get("version")?,
@@ -90,6 +91,7 @@ fn read(row: &Row, topic: Topic) -> Result<Option<TopicRow>, tokio_postgres::Err
         default_region: row.try_get("default_region")?,
         keep_results_ms: Some(row.try_get("keep_results_ms")?).filter(|ms| *ms >= 0),
         policies,
+        shorter_windows,
     };
     let closing = match row.try_get("closing")? {
         Some(id) => Some(Closing { id, deletes: row.try_get("closing_deletes")?, over: row.try_get("closing_over")? }),

@@ -1,0 +1,244 @@
+//! What a home makes of the grants in a journal, when they meet releases, expired leases, windows and forgets.
+
+use std::time::Duration;
+
+use dedup_testbed::{Mode, Testbed, wait_until};
+use serde_json::{Value, json};
+
+use super::{Cut, policy};
+use crate::api::{check, claim, complete, get, post, put, release};
+use crate::harness::{options, run};
+use crate::machines::with;
+
+impl Cut {
+    async fn change_topic(&self, consistency: &str, changes: Value) {
+        let reply = put(&self.url(0), &format!("/v1/topics/{}", self.topic), with(policy(consistency), changes)).await;
+        assert_eq!(reply.status, 200, "{reply:?}");
+    }
+
+    /// Runs a query with the topic as `$1` in the home `us`, and returns its only value.
+    async fn in_us(&self, sql: &str) -> String {
+        self.us().postgres.connect("dedup_owner").await.query_one(sql, &[&self.topic]).await.unwrap().get(0)
+    }
+
+    /// Sets both homes' clocks ahead of real time.
+    async fn set_clocks(&self, seconds: u32) {
+        let sql = format!(
+            "CREATE OR REPLACE FUNCTION dedup.now() RETURNS timestamptz LANGUAGE sql VOLATILE PARALLEL SAFE \
+             AS $$ SELECT clock_timestamp() + interval '{seconds} seconds' $$"
+        );
+        for region in ["eu", "us"] {
+            self.testbed.region(region).postgres.connect("dedup_owner").await.batch_execute(&sql).await.unwrap();
+        }
+    }
+
+    async fn trim_us(&self) {
+        self.in_us("SELECT $1::text || dedup.trim_v1(86400000, 86400000000, 86400000, 1000)").await;
+    }
+
+    async fn recover(&self) {
+        self.mend().await;
+        self.settled().await;
+    }
+
+    /// Waits until the home has taken in every queued entry. Under `eventual`, the journal never closes.
+    async fn delivered(&self) {
+        let owner = self.testbed.region("eu").postgres.connect("dedup_owner").await;
+        wait_until("the journal is empty", Duration::from_secs(30), || async {
+            let rows: i64 = owner.query_one("SELECT count(*) FROM dedup.journal", &[]).await.unwrap().get(0);
+            if rows == 0 { Ok(()) } else { Err(rows.to_string()) }
+        })
+        .await;
+    }
+
+    /// For each conflict of `key`, the homes that decided its sides.
+    async fn deciders(&self, key: &str) -> Vec<String> {
+        let sides =
+            |conflict: &Value| format!("{} {}", conflict["sides"][0]["decided_in"], conflict["sides"][1]["decided_in"]).replace('"', "");
+        self.conflicts("").await.iter().filter(|conflict| conflict["key"] == key).map(sides).collect()
+    }
+}
+
+#[test]
+fn a_release_in_another_region_keeps_a_key_in_doubt_or_exhausted() {
+    run(async {
+        let cut = Cut::start().await;
+        cut.change_topic("available", json!({"on_lapse": "hold", "max_attempts": 2})).await;
+        let (here, t) = (cut.url(0), &cut.topic);
+        let in_doubt = claim(&here, t, json!({"key": "us:doubt", "lease_ms": 1_000})).await.is("first");
+        for key in ["us:spent", "us:spent", "us:busy", "us:busy"] {
+            release(&here, &claim(&here, t, json!({"key": key})).await.is("first").text("claim_token")).await;
+        }
+        cut.set_clocks(2).await;
+        cut.cut().await;
+        for key in ["us:doubt", "us:spent"] {
+            release(&here, &claim(&here, t, json!({"key": key})).await.is("first").text("claim_token")).await;
+        }
+        let busy = claim(&here, t, json!({"key": "us:busy"})).await.is("first");
+        cut.recover().await;
+
+        claim(&here, t, json!({"key": "us:doubt"})).await.is("in_doubt");
+        claim(&here, t, json!({"key": "us:spent"})).await.is("exhausted");
+        assert_eq!(cut.deciders("us:doubt").await, ["us eu"]);
+        assert_eq!(complete(&here, &in_doubt.text("claim_token")).await.status, 200);
+        // A live claim goes on, and does not reset the attempts.
+        claim(&here, t, json!({"key": "us:busy"})).await.is("in_progress");
+        assert_eq!(release(&here, &busy.text("claim_token")).await.status, 200);
+        claim(&here, t, json!({"key": "us:busy"})).await.is("exhausted");
+    });
+}
+
+#[test]
+fn the_token_of_a_released_grant_does_not_end_a_later_one_of_the_same_request() {
+    run(async {
+        let cut = Cut::start().await;
+        let (here, t) = (cut.url(0), &cut.topic);
+        let grant = async |key: &str| claim(&here, t, json!({"key": key, "request_id": "R"})).await.is("first").text("claim_token");
+        let at_home = grant("us:home").await;
+        release(&here, &at_home).await;
+        cut.cut().await;
+        let elsewhere = grant("us:elsewhere").await;
+        release(&here, &elsewhere).await;
+        let grants = [("us:home", at_home, grant("us:home").await), ("us:elsewhere", elsewhere, grant("us:elsewhere").await)];
+        cut.recover().await;
+        for (key, old, new) in grants {
+            release(&here, &old).await.fails(409, "lease-lost");
+            claim(&here, t, json!({"key": key})).await.is("in_progress");
+            assert_eq!(complete(&here, &new).await.status, 200);
+        }
+    });
+}
+
+#[test]
+fn a_forget_job_removes_only_grants_in_its_range() {
+    run(async {
+        let cut = Cut::start().await;
+        cut.change_topic("eventual", json!({"keep_key": "always"})).await;
+        let (eu, us, t) = (cut.url(0), cut.us().instances[0].url(), &cut.topic);
+        check(&us, t, json!({"key": "eu:other"})).await.is("first");
+        check(&us, t, json!({"key": "us:k"})).await.is("first");
+        check(&eu, t, json!({"key": "us:l"})).await.is("first");
+        cut.delivered().await;
+        cut.set_clocks(2).await;
+        let from = cut.in_us("SELECT to_jsonb(dedup.now() - interval '1 second') ->> 0 WHERE $1::text <> ''").await;
+        check(&eu, t, json!({"key": "us:k"})).await.is("first");
+        cut.delivered().await;
+
+        let job = post(&eu, &format!("/v1/topics/{t}/forget-jobs"), json!({"from": from, "reason": "replay"})).await;
+        assert_eq!(job.status, 202, "{job:?}");
+        for region in ["eu", "us"] {
+            let owner = cut.testbed.region(region).postgres.connect("dedup_owner").await;
+            assert!(owner.query_one("SELECT ended FROM dedup.job_step_v1(100)", &[]).await.unwrap().get::<_, bool>(0));
+        }
+        let sql = "SELECT (SELECT heard_pos FROM dedup.sides WHERE for_home = 'eu' AND $1::text <> '')::text";
+        wait_until("us has followed the forget log of eu", Duration::from_secs(20), || async {
+            if cut.in_us(sql).await == "0" { Err("not yet".to_owned()) } else { Ok(()) }
+        })
+        .await;
+        assert_eq!(cut.there("us:k", false).await, "duplicate");
+        check(&eu, t, json!({"key": "us:l"})).await.is("duplicate");
+        check(&eu, t, json!({"key": "us:k"})).await.is("first");
+    });
+}
+
+#[test]
+fn a_second_grant_of_one_region_is_listed_with_its_decider_however_old() {
+    run(async {
+        let cut = Cut::start().await;
+        cut.change_topic("available", json!({"window_ms": 864_000_000})).await;
+        cut.cut().await;
+        check(&cut.url(0), &cut.topic, json!({"key": "us:k"})).await.is("first");
+        cut.recover().await;
+        cut.change_topic("eventual", json!({"window_ms": 864_000_000})).await;
+        cut.set_clocks(9 * 86_400).await;
+        cut.trim_us().await;
+        check(&cut.url(0), &cut.topic, json!({"key": "us:k"})).await.is("first");
+        cut.delivered().await;
+        assert_eq!(cut.deciders("us:k").await, ["eu eu"]);
+    });
+}
+
+#[test]
+fn conflicts_outlast_the_window_and_the_longer_window_applies() {
+    run(async {
+        let cut = Cut::start().await;
+        let (here, t) = (cut.url(0), &cut.topic);
+        cut.cut().await;
+        check(&here, t, json!({"key": "us:short", "window_ms": 30_000})).await.is("first");
+        check(&here, t, json!({"key": "us:long"})).await.is("first");
+        let short = "SELECT verdict FROM dedup.check($1, 'us:short', window_ms => 30000)";
+        assert_eq!(cut.in_us(short).await, "first");
+        assert_eq!(cut.in_us("SELECT verdict FROM dedup.check($1, 'us:long', window_ms => 600000)").await, "first");
+        cut.set_clocks(300).await;
+        assert_eq!(cut.in_us(short).await, "first");
+        cut.trim_us().await;
+        cut.recover().await;
+        assert_eq!((cut.deciders("us:short").await.len(), cut.deciders("us:long").await.len()), (1, 1));
+        cut.set_clocks(3_600).await;
+        assert_eq!(cut.there("us:long", false).await, "duplicate");
+
+        // Once every journal has arrived, only the grant that still excludes others is kept.
+        wait_until("earlier grants are removed", Duration::from_secs(40), || async {
+            cut.trim_us().await;
+            let kept = cut.in_us("SELECT count(*)::text FROM dedup.past_grants WHERE $1::text <> ''").await;
+            if kept == "1" { Ok(()) } else { Err(kept) }
+        })
+        .await;
+    });
+}
+
+#[test]
+fn a_claim_that_lost_also_conflicts_with_the_next_grant() {
+    run(async {
+        let cut = Cut::start().await;
+        let (here, t) = (cut.url(0), &cut.topic);
+        let winner = claim(&here, t, json!({"key": "us:k"})).await.is("first");
+        cut.cut().await;
+        claim(&here, t, json!({"key": "us:k"})).await.is("first");
+        cut.recover().await;
+        assert_eq!(release(&here, &winner.text("claim_token")).await.status, 200);
+        claim(&here, t, json!({"key": "us:k"})).await.is("first");
+        assert_eq!(cut.deciders("us:k").await, ["us eu", "us eu"]);
+    });
+}
+
+#[test]
+fn forgetting_removes_the_key_from_conflicts() {
+    run(async {
+        let cut = Cut::start().await;
+        let (here, t) = (cut.url(0), &cut.topic);
+        cut.cut().await;
+        for key in ["us:jane@example.org", "us:other"] {
+            check(&here, t, json!({"key": key})).await.is("first");
+            assert_eq!(cut.there(key, false).await, "first");
+        }
+        cut.recover().await;
+        let keys = async || cut.conflicts("").await.iter().map(|conflict| conflict["key"].clone()).collect::<Vec<_>>();
+        let forget = json!({"key": "us:jane@example.org", "reason": "erasure"});
+        assert_eq!(post(&here, &format!("/v1/topics/{t}/records/forget"), forget).await.status, 200);
+        assert_eq!(keys().await, [json!("us:other"), Value::Null]);
+        let forgotten = post(&here, &format!("/v1/topics/{t}/records/forget-all"), json!({"reason": "erasure"})).await;
+        assert_eq!(forgotten.status, 200, "{forgotten:?}");
+        assert_eq!(keys().await, [Value::Null, Value::Null]);
+    });
+}
+
+#[test]
+fn a_topic_is_not_reported_missing_while_a_home_cannot_be_read() {
+    run(async {
+        let mut options = options(&["eu", "us"], 1);
+        options.proxies = true;
+        let testbed = Testbed::start(options).await.unwrap();
+        let here = testbed.region("eu").instances[0].url();
+        get(&here, "/v1/topics/new").await.fails(404, "topic-not-found");
+        testbed.region("us").proxy.as_ref().unwrap().set_mode(Mode::LoseReplies);
+        // The topic exists in both homes, and the instance can read only its own.
+        let create = "SELECT dedup.put_topic_v2('new', 1, '00000000-0000-0000-0000-000000000001', 0, '{}', false, 60000, 1000, 1000, \
+                      'open', NULL, -1, '{}', false, false, NULL)";
+        for region in ["us", "eu"] {
+            testbed.region(region).postgres.connect("dedup_owner").await.batch_execute(create).await.unwrap();
+        }
+        check(&here, "new", json!({"key": "us:k"})).await.fails(503, "home-unavailable");
+        check(&here, "perhaps-only-in-us", json!({"key": "us:k"})).await.fails(503, "home-unavailable");
+    });
+}

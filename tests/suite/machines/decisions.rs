@@ -1,0 +1,173 @@
+//! Replays and later attempts return the stored decision, however short the history.
+
+use std::time::Duration;
+
+use dedup_testbed::wait_until;
+use serde_json::{Value, json};
+
+use super::{WAYS, entity, event, machine, order, switch, with};
+use crate::api::{complete, get, post, put, release};
+use crate::cold::Cold;
+use crate::harness::{run, shared, url};
+
+fn by_time(history: u32) -> Value {
+    with(order(), json!({"order": "event_time", "history": history}))
+}
+
+fn at(entity: &str, event: &str, id: &str, second: u32) -> Value {
+    json!({"entity": entity, "event": event, "event_id": id, "request_id": id, "occurred_at": format!("2024-01-01T00:00:{second:02}Z")})
+}
+
+fn decision(reply: &Value) -> Vec<Value> {
+    ["verdict", "from", "to", "version", "compensate", "late", "overturned", "now_applied", "changed"]
+        .map(|name| reply[name].clone())
+        .into()
+}
+
+async fn give_back(reply: &Value) {
+    assert_eq!(release(&url("eu", 0).await, reply["claim_token"].as_str().unwrap()).await.status, 200);
+}
+
+#[test]
+fn a_replay_and_a_later_attempt_of_a_late_event_carry_its_lists() {
+    run(async {
+        let caller = shared().await.region("eu").postgres.connect("dedup_caller").await;
+        let m = machine(&url("eu", 0).await, "late", by_time(2)).await;
+        for (way, lease) in WAYS.into_iter().flat_map(|way| [(way, Value::Null), (way, json!(60_000))]) {
+            let e = format!("eu:{way:?}-{lease}");
+            way.tell(&caller, &m, at(&e, "cancel", "c", 2)).await;
+            let pay = with(at(&e, "pay", "p", 1), json!({"lease_ms": lease}));
+            let first = way.tell(&caller, &m, pay.clone()).await;
+            assert_eq!(first["changed"], json!([{"event_id": "c", "event": "cancel", "compensate": "refund"}]), "{first}");
+            for second in 3..7 {
+                for other in WAYS {
+                    assert_eq!(decision(&other.tell(&caller, &m, pay.clone()).await), decision(&first), "{way:?} {other:?} {second}");
+                }
+                way.tell(&caller, &m, at(&e, "ship", &second.to_string(), second)).await;
+            }
+            if !lease.is_null() {
+                give_back(&first).await;
+                let again = way.tell(&caller, &m, with(pay, json!({"request_id": "next"}))).await;
+                assert_eq!((decision(&again), &again["attempt"]), (decision(&first), &json!(2)), "{way:?}");
+            }
+        }
+    });
+}
+
+#[test]
+fn another_event_with_the_id_of_a_released_one_is_a_mismatch() {
+    run(async {
+        let caller = shared().await.region("eu").postgres.connect("dedup_caller").await;
+        let m = machine(&url("eu", 0).await, "released", order()).await;
+        for way in WAYS {
+            let send = async |name: &str| {
+                way.tell(&caller, &m, json!({"entity": format!("eu:{way:?}"), "event": name, "event_id": "e1", "lease_ms": 60_000})).await
+            };
+            give_back(&send("pay").await).await;
+            for other in ["cancel", "unknown"] {
+                assert_eq!(send(other).await["verdict"], "mismatch", "{way:?} {other}");
+            }
+            let retry = send("pay").await;
+            assert_eq!((&retry["verdict"], &retry["attempt"]), (&json!("applied"), &json!(2)), "{way:?}");
+        }
+    });
+}
+
+#[test]
+fn skipped_and_overturned_events_stay_skipped_outside_the_history() {
+    run(async {
+        let caller = shared().await.region("eu").postgres.connect("dedup_caller").await;
+        let m = machine(&url("eu", 0).await, "trimmed", by_time(2)).await;
+        for way in WAYS {
+            let e = format!("eu:{way:?}");
+            let send = async |event: Value| way.tell(&caller, &m, event).await;
+            send(at(&e, "pay", "p", 10)).await;
+            let ship = with(at(&e, "ship", "s", 20), json!({"lease_ms": 60_000}));
+            give_back(&send(ship.clone()).await).await;
+            let skipped = send(at(&e, "deliver", "d", 5)).await;
+            assert_eq!(skipped["verdict"], "skipped");
+            send(at(&e, "cancel", "c", 15)).await;
+            for second in [30, 31] {
+                send(at(&e, "refund", &second.to_string(), second)).await;
+            }
+            for other in WAYS {
+                assert_eq!(decision(&other.tell(&caller, &m, at(&e, "deliver", "d", 5)).await), decision(&skipped), "{other:?}");
+            }
+            let retry = send(ship).await;
+            assert_eq!((&retry["verdict"], &retry["claim_token"]), (&json!("skipped"), &Value::Null), "{retry}");
+        }
+    });
+}
+
+#[test]
+fn a_replay_keeps_its_version_and_compensation_after_trimming_and_redefinition() {
+    run(async {
+        let (here, caller) = (url("eu", 0).await, shared().await.region("eu").postgres.connect("dedup_caller").await);
+        let definition = |word: &str| with(switch(), json!({"history": 1, "compensate": {"off": {"on": word}}}));
+        let m = machine(&here, "redefined", definition("old")).await;
+        let turn = |name: &str, id: &str| json!({"entity": "eu:lamp", "event": name, "event_id": id, "request_id": id});
+        let first = event(&here, &m, turn("on", "1")).await.body;
+        event(&here, &m, turn("off", "2")).await.is("applied");
+        assert_eq!(put(&here, &format!("/v1/machines/{m}"), definition("new")).await.status, 200);
+        assert_eq!(first["compensate"], "old");
+        for way in WAYS {
+            assert_eq!(decision(&way.tell(&caller, &m, turn("on", "1")).await), decision(&first), "{way:?}");
+        }
+    });
+}
+
+#[test]
+fn an_operator_can_list_release_and_resolve_the_claim_of_an_event() {
+    run(async {
+        let here = url("eu", 0).await;
+        let m = machine(&here, "stuck", order()).await;
+        let pay = json!({"entity": "eu:o#1", "event": "pay", "event_id": "p#1", "lease_ms": 600_000});
+        let first = event(&here, &m, pay.clone()).await.is("applied");
+        let listed = get(&here, &format!("/v1/claims?topic=machine/{m}")).await;
+        assert_eq!(listed.body["claims"][0]["key"], "eu:o#1#p#1", "{listed:?}");
+
+        let end = async |action: &str, body: Value| post(&here, &format!("/v1/topics/machine%2F{m}/records/{action}"), body).await;
+        let key = json!({"key": "eu:o#1#p#1", "reason": "its owner died"});
+        end("force-release", json!({"key": "eu:o#2", "reason": "a typo"})).await.fails(404, "record-not-found");
+        assert_eq!(end("force-release", key.clone()).await.body["state"], "released");
+        complete(&here, &first.text("claim_token")).await.fails(409, "lease-lost");
+        assert_eq!(event(&here, &m, pay.clone()).await.is("applied").body["attempt"], 2);
+        assert_eq!(end("resolve", with(key, json!({"as": "succeeded"}))).await.body["state"], "done");
+        event(&here, &m, pay).await.is("duplicate");
+    });
+}
+
+#[test]
+fn the_janitor_removes_entities_made_final_by_migrate_and_expired_decisions() {
+    run(async {
+        let mut cold = Cold::start("").await;
+        let here = cold.url();
+        let common = json!({"initial": "a", "final": ["z"], "window_ms": 3_600_000, "history": 1});
+        let m = machine(&here, "migrated", with(common.clone(), json!({"transitions": {"a": {"go": "b"}, "b": {"go": "b", "end": "z"}}})))
+            .await;
+        for id in ["1", "2"] {
+            event(&here, &m, json!({"entity": "eu:o", "event": "go", "event_id": id})).await.is("applied");
+        }
+        let path = format!("/v1/machines/{m}");
+        let migrate = |old: &str| with(common.clone(), json!({"transitions": {"a": {"end": "z"}}, "migrate": {old: "z", "b": "z"}}));
+        for invalid in ["", "a b", "\u{0}"] {
+            put(&here, &path, migrate(invalid)).await.fails(400, "invalid-field");
+        }
+        assert_eq!(put(&here, &path, migrate("b")).await.status, 200);
+        assert_eq!(entity(&here, &m, "eu:o").await["final"], true);
+
+        let owner = cold.owner().await;
+        let rows = async || -> (i64, i64) {
+            let sql = "SELECT (SELECT count(*) FROM dedup.entities), (SELECT count(*) FROM dedup.event_decisions)";
+            let row = owner.query_one(sql, &[]).await.unwrap();
+            (row.get(0), row.get(1))
+        };
+        assert_eq!(rows().await, (1, 1));
+        cold.forward(Duration::from_secs(2 * 3600)).await;
+        wait_until("both are removed", Duration::from_secs(60), || async {
+            let rows = rows().await;
+            if rows == (0, 0) { Ok(()) } else { Err(format!("{rows:?}")) }
+        })
+        .await;
+    });
+}
