@@ -3,8 +3,8 @@
 import uuid
 
 from api import wait_for
-from clock import STEP_MS, format_time
-from cluster import ARCHIVE_ROUNDING_MS, REGIONS
+from clock import ARCHIVE_ROUNDING_MS, STEP_MS, format_time
+from cluster import REGIONS
 from deployment import Json
 from entities import MACHINES
 from keys import Key

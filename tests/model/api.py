@@ -69,7 +69,8 @@ class Api:
         def attempt() -> bool:
             nonlocal response
             response = self.send(method, path, body)
-            if response.get("http_status", 503) != 503:
+            # A new topic or job is not found until the instance has heard of it.
+            if response.get("http_status") not in (None, 404, 503):
                 raise RuntimeError(f"{method} {path} {body} returned {response}")
             return "http_status" not in response and bool(until(response))
 

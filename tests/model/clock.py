@@ -11,6 +11,8 @@ from datetime import datetime, timedelta, timezone
 from pathlib import Path
 
 STEP_MS = 60_000
+# The archive rounds the end of a window up to this.
+ARCHIVE_ROUNDING_MS = 1_000
 EPOCH = datetime.fromtimestamp(0, timezone.utc)
 FILE = "model_clock"
 INSTALL_SQL = """

@@ -8,7 +8,7 @@ from itertools import permutations
 from pathlib import Path
 
 from api import Api, wait_for
-from clock import Clock
+from clock import ARCHIVE_ROUNDING_MS, Clock
 from deployment import (
     ENVIRONMENT,
     Deployment,
@@ -21,8 +21,6 @@ from deployment import (
 from link import Link
 
 REGIONS = ["ap", "eu", "us"]
-# The archive rounds the end of a window up to this.
-ARCHIVE_ROUNDING_MS = 1_000
 # No server crashes in this test, so it needs no durability.
 POSTGRES_OPTIONS = ["--fsync=off", "--full_page_writes=off", "--max_connections=200", "--jit=off"]
 CONFIG = """
@@ -42,7 +40,6 @@ user = "dedup_jan"
 segment_ms = {segment_ms}
 segments_ahead = 1
 warm_ms = {warm_ms}
-drop_margin_ms = 0
 pause_ms = 400
 layout_pause_ms = 20
 clock_hold_ms = 0
@@ -133,7 +130,17 @@ class Cluster:
         return path
 
     def dedup(self, config: Path, *arguments: str | Path) -> str:
-        return run(self.deployment.executable, *arguments, "--config", config)
+        """Runs a command, again if a stalled machine makes it give up on connecting."""
+
+        def attempt() -> list[str]:
+            try:
+                return [run(self.deployment.executable, *arguments, "--config", config)]
+            except RuntimeError as error:
+                if "no connection to Postgres" not in str(error):
+                    raise
+                return []
+
+        return wait_for(f"dedup {arguments[0]} to connect", attempt)[0]
 
     def create_database(self, home: str, database: str) -> None:
         self.deployment.sql(f"CREATE DATABASE {database} OWNER dedup_owner", "postgres")

@@ -49,8 +49,32 @@ def describe_listed(conflict: Json) -> str:
     return f"conflict {conflict['id']}: " + " | ".join(map(show, conflict["sides"]))
 
 
-def is_archived(side: Json) -> bool:
-    return not side.get("fence", "").strip("0-")
+def is_archived(key: Key, side: Json) -> bool:
+    """An archived side has approximate times, and no fence of its own or request id."""
+    grant = key.grants.get(side["first_seen_at"])
+    if grant and grant.fence == side.get("fence"):
+        return False
+    return any(grant.record.may_be_archived for grant in key.grants.values())
+
+
+def find_key(conflict: Json, by_time: dict[int, Key]) -> Key | None:
+    """Finds the key by its grants, because the conflict of a forgotten key does not name it."""
+    for side in conflict["sides"]:
+        key = by_time.get(side["first_seen_at"])
+        if key and key.grants[side["first_seen_at"]].fence == side.get("fence"):
+            return key
+    # Resolving a claim changes its fence.
+    one, other = (by_time.get(side["first_seen_at"]) for side in conflict["sides"])
+    return next(
+        (
+            k
+            for k in (one, other)
+            if k
+            and (one is other or k.name == conflict.get("key"))
+            and (k.topic.name, k.group) == (conflict["topic"], conflict["group"])
+        ),
+        None,
+    )
 
 
 def twins(key: Key, grant: Grant) -> list[Grant]:
@@ -64,10 +88,12 @@ def twins(key: Key, grant: Grant) -> list[Grant]:
 
 
 def candidates(key: Key, side: Json) -> list[Grant]:
-    if is_archived(side):
-        return [grant for grant in key.grants.values() if grant.record.may_be_archived]
-    grant = key.grants.get(side["first_seen_at"])
-    return [grant] if grant else []
+    is_vague = is_archived(key, side)
+    return [
+        grant
+        for grant in key.grants.values()
+        if grant.first_seen == side["first_seen_at"] or (is_vague and grant.record.may_be_archived)
+    ]
 
 
 class ConflictAudit:
@@ -96,8 +122,7 @@ class ConflictAudit:
         for key, listed in self._listed.items():
             found[key] = {name: c for name, c in listed.items() if c["found_at"] < since}
         for conflict in fetch(api, since):
-            times = [side["first_seen_at"] for side in conflict["sides"] if not is_archived(side)]
-            if owner := next((by_time[time] for time in times if time in by_time), None):
+            if owner := find_key(conflict, by_time):
                 found[owner][conflict["id"]] = conflict
         return {key: list(found[key].values()) for key in keys if found[key] or key.overlaps}
 
@@ -118,7 +143,7 @@ class ConflictAudit:
             if conflict["id"] not in known:
                 self.checked += 1
                 check_real(key, conflict, pairs)
-            if any(map(is_archived, conflict["sides"])):
+            if any(is_archived(key, side) for side in conflict["sides"]):
                 listed |= pairs
                 continue
             if pairs & listed:
@@ -145,16 +170,17 @@ class ConflictAudit:
 
 
 def check_real(key: Key, conflict: Json, pairs: set[Pair]) -> None:
-    """An archived side has only approximate times and no request id, so it cannot be checked."""
     sides = conflict["sides"]
     summary = ""
     if not any(len(pair) == 2 for pair in pairs):
         summary = "a side is not a grant of this key"
-    elif not any(map(is_archived, sides)):
+    elif not any(is_archived(key, side) for side in sides):
         one, other = (key.grants[side["first_seen_at"]] for side in sides)
         if [one.decided_in, other.decided_in] != [side["decided_in"] for side in sides]:
             summary = "a side names the wrong home"
-        elif one.record.request == other.record.request:
+        elif one.record.request == other.record.request and not (
+            one.record.may_be_archived or other.record.may_be_archived
+        ):
             summary = "both sides are the same request"
         elif not any(
             may_overlap(*pair, key.topic) for pair in product(twins(key, one), twins(key, other))

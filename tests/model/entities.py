@@ -159,14 +159,14 @@ class Entity(Subject):
             silent = dict.fromkeys([*LISTS, "late", "compensate"])
             return "event-once", facts | silent | {"verdict": judged["verdict"]}, known
         response = known.response
-        if not judged["replayed"] and self._is_overturned(known.event):
-            response = {name: response[name] for name in [*LISTS, "late", "version"]}
-            response |= {"verdict": "skipped", "from": known.response["from"], "to": None}
+        if not judged["replayed"] and self.is_timed:
+            # A later attempt is for what the event does now.
+            source, target = fold(self.events)[0][self.events.index(known.event)]
+            response = response | {"verdict": "applied" if target else "skipped"}
+            response |= {"from": source, "to": target}
+            response["compensate"] = compensation(source, known.event)
         decision = Decision(settle_unclaimed(record, response), known.event, response)
         return "event-replay", with_claim(decision, judged["replayed"]), decision
-
-    def _is_overturned(self, event: Event) -> bool:
-        return self.is_timed and fold(self.events)[0][self.events.index(event)][1] is None
 
     def _accept(self, call: Call, now: int) -> Json:
         event, version = call.event, len(self.events)

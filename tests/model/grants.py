@@ -39,14 +39,17 @@ class Grant:
         until = max(self.lease_end, record.expires) if holds else self.lease_end
         return min(until, record.ends) if record.state == "released" else until
 
+    def certainly_excludes_until(self, topic: Topic) -> int:
+        """The docs do not say whether a change of `on_lapse` applies to earlier grants."""
+        holds = all(policy.holds for policy in topic.policies_since(self.first_seen))
+        return self.excludes_until(holds=holds)
+
 
 def must_overlap(one: Grant, other: Grant, topic: Topic) -> bool:
-    """Returns whether the earlier grant excluded the later one under every reading of the docs."""
     earlier, later = sorted([one, other], key=lambda grant: grant.first_seen)
     if earlier.forgotten_at or later.forgotten_at:
         return False
-    holds = all(policy.holds for policy in topic.policies_since(earlier.first_seen))
-    return later.first_seen < earlier.excludes_until(holds=holds)
+    return later.first_seen < earlier.certainly_excludes_until(topic)
 
 
 def may_overlap(one: Grant, other: Grant, topic: Topic) -> bool:

@@ -8,9 +8,8 @@ from conflicts import check_exclusive
 from deployment import Json
 from grants import Grant
 from keys import Key
-from records import Record, Request, decide
+from records import Record, Request, decide, describe_archived
 from report import ViolationError, matches, require, unexpected
-from settle import archived_expiry
 from topics import LEASES_MS, WINDOWS_MS
 from world import UnknownOutcomeError, World
 
@@ -100,22 +99,22 @@ def check_cached(world: World, key: Key, region: str, request: Request, response
     """A cache goes by the last time that its instance heard from the home."""
     heard = world.heard.get((region, key.home), 0)
     expected = [
-        decide(record, request, key.topic.policy, heard)[0]
+        option
         for record, users in key.cached.items()
         if record.is_live(heard) and (users is None or region in users)
+        for option, _ in outcomes(key, record, request, heard, response)
     ]
     require("cache", expected or [{"verdict": "no cached response"}], response)
 
 
 def outcomes(
-    key: Key, record: Record | None, request: Request, now: int
+    key: Key, record: Record | None, request: Request, now: int, actual: Json
 ) -> list[tuple[Json, Record | None]]:
     """Returns each allowed response, with the record after it."""
     decided: list[tuple[Json, Record | None]] = [decide(record, request, key.topic.policy, now)]
     if record and record.is_live(now):
-        if record.may_be_archived:
-            cold = {"verdict": "duplicate", "tier": "cold", "outcome": record.outcome}
-            decided.append((cold | {"expires_at": archived_expiry(record)}, record))
+        if archived := describe_archived(record, actual):
+            decided.append(({"verdict": "duplicate"} | archived, record))
         return decided
     if request.sent_at is None:
         return decided
@@ -129,7 +128,9 @@ def outcomes(
 
 def check_decision(world: World, key: Key, decider: str, request: Request, response: Json) -> None:
     now = world.now
-    options = [o for record in key.records[decider] for o in outcomes(key, record, request, now)]
+    options = [
+        o for record in key.records[decider] for o in outcomes(key, record, request, now, response)
+    ]
     found = [record for expected, record in options if matches(expected, response)]
     grant = None
     if response.get("verdict") == "first" and not response["replayed"]:

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field, replace
 from itertools import chain, permutations
 
 from grants import Grant, must_overlap
-from records import Rank, Record, rank, reconcile
+from records import Record, reconcile
 from report import Subject
 from topics import Topic
 
@@ -47,6 +47,12 @@ class Key(Subject):
         if grant.decided_in == self.home:
             self._note_overlaps(grant)
         else:
+            for earlier in list(self.journal) if grant.record.attempt > 1 else []:
+                if earlier.decided_in == grant.decided_in and earlier.record.state == "in_progress":
+                    # The takeover ends the lapsed attempt.
+                    self.update_grants(
+                        replace(earlier.record, state="released"), [earlier.first_seen]
+                    )
             is_eventual = self.topic.policy.consistency == "eventual"
             grant.is_parked = is_eventual and grant.record.state == "in_progress"
             self.journal.append(grant)
@@ -151,9 +157,10 @@ class Key(Subject):
     def _send(self, grant: Grant) -> None:
         """Updates the region that made a grant when the grant leaves for the key's home."""
         is_eventual = self.topic.policy.consistency == "eventual"
-        is_abandoned = grant.is_parked and is_eventual
-        if is_abandoned:
+        if grant.is_parked and is_eventual:
+            # Its owner has abandoned it.
             grant.record = replace(grant.record, state="released")
+        grant.is_parked = False
         if grant.record.state == "in_progress":
             self.deferring.add(grant.decided_in)
         kept: Options = []
@@ -191,20 +198,34 @@ class Key(Subject):
         if record is None or not record.is_live(now):
             return [record]
         survivors = [
-            grant.record
+            grant
             for grant in self.grants.values()
             if not grant.forgotten_at
             and grant.first_seen not in times
             and (grant not in self.journal if home == self.home else grant.decided_in == home)
-            and grant.record.is_live(now)
         ]
-        if record.first_seen not in times:
-            return [record]
+        ends = [grant.record.expires for grant in survivors if grant.record.state == "done"]
+
+        def with_window(record: Record) -> Record:
+            """Only surviving grants extend the window of a completed record."""
+            is_extended = record.state == "done" and home == self.home
+            return replace(record, expires=max(ends)) if is_extended and ends else record
+
         options: Options = [record] if record.may_be_archived else []
-        # A lapsed or released attempt that was taken over need not come back.
-        takeover = replace(self.topic.policy, on_lapse="takeover", max_attempts=0)
-        best = max((rank(r, takeover, now) for r in survivors), default=Rank.EXPIRED)
-        if best < Rank.TAKEN or home != self.home:
-            return [*options, None, *survivors]
-        winners = [r for r in survivors if rank(r, self.topic.policy, now) == best]
-        return [*options, *winners]
+        # The job may treat two grants of one request as one grant, with the record's time.
+        if record.first_seen not in times:
+            return [*options, with_window(record), *([record] if len(record.owners) > 1 else [])]
+        # A released or lapsed grant need not come back.
+        active = [g for g in survivors if now < g.certainly_excludes_until(self.topic)]
+        if home == self.home and any(grant.first_seen not in record.owners for grant in active):
+            survivors = [grant for grant in active if grant.record.state == "done"] or active
+        else:
+            options.append(None)
+        # An open record may have taken on the attempt count of another grant.
+        attempts = {grant.record.attempt for grant in self.grants.values()}
+        return options + [
+            with_window(replace(grant.record, attempt=attempt))
+            for grant in survivors
+            for attempt in attempts
+            if attempt >= grant.record.attempt
+        ]

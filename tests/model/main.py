@@ -75,8 +75,9 @@ def main() -> int:
             run(world, arguments.seconds, arguments.operations)
         seconds = time.monotonic() - began
     total = world.operations.total()
-    print("\n" + ", ".join(f"{count} {kind}" for kind, count in world.operations.most_common()))
-    print(f"{total} operations in {seconds:.0f} s ({total / seconds:.0f} per second)")
+    for title, counts in [("Operations", world.operations), ("Responses", world.responses)]:
+        print(f"\n{title}: {', '.join(f'{n} {name}' for name, n in counts.most_common())}")
+    print(f"\n{total} operations in {seconds:.0f} s ({total / seconds:.0f} per second)")
     print(f"{world.audit.checked} conflicts checked, {world.unknown_outcomes} unknown outcomes")
     world.report.print_summary()
     problems = find_problems(world)

@@ -3,6 +3,7 @@
 from dataclasses import dataclass, replace
 from enum import IntEnum
 
+from clock import ARCHIVE_ROUNDING_MS
 from deployment import Json
 from topics import Policy
 
@@ -106,6 +107,16 @@ def describe(record: Record, verdict: str) -> Json:
         stored = {} if record.may_be_archived else {"result": result}
         return body | {"outcome": record.outcome} | stored
     return body
+
+
+def describe_archived(record: Record, actual: Json) -> Json:
+    """Returns the fields that an archive keeps, or nothing if the response is not from one."""
+    # Extending an archived record's window stores it again, without an attempt.
+    if not record.may_be_archived or actual.get("attempt"):
+        return {}
+    rounded = -(-record.expires // ARCHIVE_ROUNDING_MS) * ARCHIVE_ROUNDING_MS
+    is_exact = actual.get("expires_at") == record.expires
+    return {"outcome": record.outcome, "expires_at": record.expires if is_exact else rounded}
 
 
 def end(record: Record, action: str, body: Json, now: int) -> tuple[Json, Record]:

@@ -6,10 +6,10 @@ The SQL in this file only tells the test when to continue. Every check uses the 
 from collections.abc import Iterable
 
 from api import wait_for
-from cluster import ARCHIVE_ROUNDING_MS, REGIONS
+from cluster import REGIONS
 from deployment import Json
 from keys import ABANDONED_AFTER_MS, Key
-from records import Record, verdict_for_stranger
+from records import Record, describe_archived, verdict_for_stranger
 from report import matches, show, unexpected
 from world import World
 
@@ -109,23 +109,18 @@ def check_record(
     if home["state"] == "expired":
         actual = {"state": "absent"}
     key.history[-1] = (world.now, f"{key.home} lookup -> {show(actual)}")
-    is_cold = "first_seen_between" in actual
-    expected = [describe(record, key, world.now, is_cold=is_cold) for record in records]
+    expected = [describe(record, key, world.now, actual) for record in records]
     found = [r for r, body in zip(records, expected, strict=True) if matches(body, actual)]
     if not found:
         raise unexpected(invariant, expected, actual)
     key.store(key.home, found)
 
 
-def archived_expiry(record: Record) -> int:
-    return -(-record.expires // ARCHIVE_ROUNDING_MS) * ARCHIVE_ROUNDING_MS
-
-
-def describe(record: Record | None, key: Key, now: int, *, is_cold: bool) -> Json:
+def describe(record: Record | None, key: Key, now: int, actual: Json) -> Json:
     if record is None or not record.is_live(now):
         return {"state": "absent"}
-    if is_cold and record.may_be_archived:
-        return {"state": "done", "outcome": record.outcome, "expires_at": archived_expiry(record)}
+    if archived := describe_archived(record, actual):
+        return {"state": "done"} | archived
     verdict = verdict_for_stranger(record, key.topic.policy, now)
     return {
         "state": verdict if verdict in ("in_doubt", "exhausted") else record.state,

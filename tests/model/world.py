@@ -39,6 +39,7 @@ class World:
         self.topics = initial_topics()
         self.audit = ConflictAudit()
         self.operations: Counter[str] = Counter()
+        self.responses: Counter[str] = Counter()
         self.unknown_outcomes = 0
         # Operators call this region. It always reaches every home.
         self.operator = REGIONS[0]
@@ -90,6 +91,7 @@ class World:
             response = self.cluster.apis[region].send("POST", path, body)
             entry = (self.now, f"{call} -> {show(response)}")
             subject.history += [] if entry in subject.history[-1:] else [entry]
+            self.responses.update(response[n] for n in ("verdict", "code", "tier") if n in response)
             if response.get("replayed") and time.monotonic() - sent > 2:
                 # After a timeout, the instance repeats the call and gets its own result back.
                 raise UnknownOutcomeError
