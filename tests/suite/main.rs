@@ -39,6 +39,7 @@ mod lock_timeouts;
 mod logs;
 mod machines;
 mod mistakes;
+mod moved_home;
 mod moved_prefix;
 mod once;
 mod one_call;

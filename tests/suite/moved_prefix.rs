@@ -7,9 +7,10 @@ use dedup_testbed::{Service, Testbed, wait_until};
 use serde_json::json;
 use tokio::process::Command;
 
-use crate::api::{check, claim, complete, topic_with};
+use crate::api::{check, claim, complete, put, topic_with};
 use crate::cold::{all_are, check_all};
 use crate::harness::{dedup_bin, options, run};
+use crate::machines::{event, machine, switch};
 
 /// Says in a configuration which prefixes a home owns.
 fn owns(config: &Path, home: &str, prefixes: &str) {
@@ -66,6 +67,10 @@ fn a_prefix_leaves_its_home_with_all_that_is_known_of_it() {
         let keys = |prefix: &'static str, range: std::ops::Range<u32>| range.map(move |n| format!("{prefix}:{n}"));
         for t in topics {
             all_are(&check_all(&here, t, keys("pay", 0..200).chain(keys("eu", 0..50))).await, "first");
+        }
+        let m = machine(&here, "lamp", switch()).await;
+        for entity in ["eu:lamp", "pay:lamp"] {
+            event(&here, &m, json!({"entity": entity, "event": "on"})).await.is("applied");
         }
         let open = claim(&here, &plain, json!({"key": "pay:open", "lease_ms": 600_000})).await.is("first");
         let file = testbed.dir().join("eu.ndjson");
@@ -135,6 +140,21 @@ fn a_prefix_leaves_its_home_with_all_that_is_known_of_it() {
             all_are(&check_all(url, &kept, keys("pay", 0..200).chain(keys("eu", 0..50))).await, "duplicate");
         }
         check(&there, &plain, json!({"key": "pay:251"})).await.is("first");
+        // Each entity counts in its own home only, so a state that both have left can be removed.
+        for entity in ["eu:lamp", "pay:lamp"] {
+            assert_eq!(event(&here, &m, json!({"entity": entity, "event": "off"})).await.is("applied").body["version"], 2);
+        }
+        let without_on = json!({"initial": "off", "final": ["broken"], "transitions": {"off": {"on": "broken"}}, "window_ms": 86_400_000});
+        let changed = put(&here, &format!("/v1/machines/{m}"), without_on).await;
+        assert_eq!(changed.status, 200, "{changed:?}");
+        let names = "SELECT string_agg(name, ' ' ORDER BY name) FROM dedup.entities";
+        assert_eq!(us.postgres.connect("dedup_owner").await.query_one(names, &[]).await.unwrap().get::<_, String>(0), "pay:lamp");
+        for (age_days, left) in [(6, "eu:lamp pay:lamp"), (8, "eu:lamp")] {
+            let review = "SELECT dedup.review_entities_v1(100)";
+            let older = format!("UPDATE dedup.entity_pass SET prefixes_ms = dedup.now_ms() - {age_days} * 86400000::bigint");
+            owner.batch_execute(&format!("{review}; {older}; {review}")).await.unwrap();
+            assert_eq!(owner.query_one(names, &[]).await.unwrap().get::<_, String>(0), left);
+        }
         testbed.stop().await.unwrap();
     });
 }

@@ -231,6 +231,13 @@ impl Service {
         found.ok_or_else(|| caller.missing_topic(&topic))
     }
 
+    /// The policy of a topic or machine, for a request that manages it.
+    pub async fn definition(&self, caller: &Caller, topic: Topic) -> Result<Arc<TopicPolicy>, Problem> {
+        caller.needs_topic(&topic)?;
+        let found = self.ladder.topics().find_definition(&topic).await.map_err(Problem::refusal)?;
+        found.ok_or_else(|| caller.missing_topic(&topic))
+    }
+
     /// Refuses a batch of too many items.
     pub fn check_batch(&self, items: usize) -> Result<(), Problem> {
         let max = self.limits().batch_items;

@@ -102,7 +102,7 @@ BEGIN
   v_fence := dedup.fence_base();
   -- What is known of a record from elsewhere than the segments that no filter excluded.
   IF p_maybe_item <> '{}' THEN
-    v_known := ARRAY(SELECT l.n::int FROM dedup.look(p_record, '{}', p_maybe_item, p_maybe_segment) l);
+    v_known := ARRAY(SELECT l.n::int FROM dedup.look(p_record, '{}', p_maybe_item, p_maybe_segment) l WHERE l.n <= p_alone);
   END IF;
   IF v_layout.archives <> '{}' OR p_maybe_item <> '{}' THEN
     v_known := v_known || ARRAY(SELECT r.n::int FROM unnest(p_record[:p_alone]) WITH ORDINALITY r(record, n)

@@ -108,32 +108,5 @@ BEGIN
   UPDATE dedup.imports m SET bytes = coalesce(p_bytes, m.bytes), touched_ms = dedup.now_ms() WHERE m.number = p_import;
 END $$;
 
--- Entities, with their events, as lines of an export: by rising digest, behind p_after.
-CREATE OR REPLACE FUNCTION dedup.export_entities_v1(p_after uuid, p_limit int) RETURNS TABLE (digest uuid, line text) LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-  SELECT e.digest, json_build_object('machine', substr(t.name, 9), 'entity', jsonb_strip_nulls(to_jsonb(e) - 'topic_id'),
-           'events', (SELECT jsonb_agg(jsonb_strip_nulls(to_jsonb(h)) ORDER BY h.version) FROM dedup.entity_events h WHERE h.entity = e.digest))::text
-    FROM dedup.entities e JOIN dedup.topics t USING (topic_id) WHERE e.digest > p_after ORDER BY e.digest LIMIT p_limit $$;
-
--- Takes such lines in, of machines with these numbers. An entity that is there stays as it is, unless the line has a later version of it. Answers how many were taken.
-CREATE OR REPLACE FUNCTION dedup.import_entities_v1(p_topic int[], p_line text[]) RETURNS int LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '200ms' AS $$
-DECLARE
-  v_taken int;
-BEGIN
-  WITH lines AS MATERIALIZED (SELECT x.topic, x.line::jsonb AS line FROM unnest(p_topic, p_line) x(topic, line)),
-  taken AS (
-    INSERT INTO dedup.entities AS o (digest, topic_id, version, changed_ms, final_ms, state, name, settled_ms, settled_id, settled_state)
-      SELECT e.digest, l.topic, e.version, e.changed_ms, e.final_ms, e.state, e.name, e.settled_ms, e.settled_id, e.settled_state
-        FROM lines l CROSS JOIN LATERAL jsonb_populate_record(NULL::dedup.entities, l.line -> 'entity') e ORDER BY e.digest
-      ON CONFLICT (digest) DO UPDATE SET version = excluded.version, changed_ms = excluded.changed_ms, final_ms = excluded.final_ms, state = excluded.state,
-        settled_ms = excluded.settled_ms, settled_id = excluded.settled_id, settled_state = excluded.settled_state WHERE o.version < excluded.version
-      RETURNING o.digest),
-  events AS (
-    INSERT INTO dedup.entity_events
-      SELECT h.* FROM lines l CROSS JOIN LATERAL jsonb_populate_recordset(NULL::dedup.entity_events, l.line -> 'events') h JOIN taken t ON t.digest = h.entity
-      ON CONFLICT DO NOTHING)
-  SELECT count(*) INTO v_taken FROM taken;
-  RETURN v_taken;
-END $$;
-
-GRANT EXECUTE ON FUNCTION dedup.export_entities_v1(uuid, int), dedup.import_entities_v1(int[], text[]), dedup.import_topics_v1(), dedup.import_used_v1(int, bigint),
+GRANT EXECUTE ON FUNCTION dedup.import_topics_v1(), dedup.import_used_v1(int, bigint),
   dedup.import_warm_v1(int, bigint, uuid[], bigint[], bigint[], boolean[], int[], bigint[]) TO dedup_janitor;

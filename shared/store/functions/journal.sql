@@ -109,7 +109,8 @@ BEGIN
           WHERE x.kind = 1 ORDER BY x.digest;
     END IF;
     IF status = 'ok' AND 2 = ANY (kind) THEN
-      UPDATE dedup.journal j SET ends_ms = x.ends FROM unnest(kind, digest, fence, ends) x(kind, digest, fence, ends)
+      UPDATE dedup.journal j SET ends_ms = x.ends
+        FROM unnest(kind, stand_in_decide_v1.digest, stand_in_decide_v1.fence, ends) x(kind, digest, fence, ends)
         WHERE x.kind = 2 AND j.digest = x.digest AND j.fence = x.fence;
     END IF;
   END IF;

@@ -1,5 +1,4 @@
--- What programs of the release before call: each for one more release. (Helpers of theirs that changed their arguments are still in the homes that were made
--- then, so that a call under way finds all of one version.)
+-- Functions that only programs of earlier releases call.
 
 -- 0.1.0 knows of no further policies: topics that have any do not exist for it.
 CREATE OR REPLACE FUNCTION dedup.topics_v1() RETURNS TABLE (name text, version bigint, stamp uuid, generation bigint, groups text, revision bigint, deleted boolean, window_ms bigint,
@@ -65,3 +64,14 @@ CREATE OR REPLACE FUNCTION dedup.gauges_v2(p_home uuid, p_secret bytea, p_scan i
          in_progress, lapsed, in_doubt, exhausted, oldest_ms
     FROM dedup.gauges_v3(p_home, p_secret, p_scan) $$;
 GRANT EXECUTE ON FUNCTION dedup.gauges_v2(uuid, bytea, int) TO dedup_service;
+
+CREATE OR REPLACE FUNCTION dedup.import_entities_v1(p_topic int[], p_line text[]) RETURNS int
+  LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+  SELECT dedup.import_entities_v2(NULL, p_topic, p_line) $$;
+GRANT EXECUTE ON FUNCTION dedup.import_entities_v1(int[], text[]) TO dedup_janitor;
+
+-- Helpers of release 0ba50d2 that no program calls directly. A call that is using one at the moment
+-- of the upgrade fails without effect, and can be retried.
+DROP FUNCTION IF EXISTS dedup.apply_entity, dedup.apply_one, dedup.conflict_side, dedup.keep_grant,
+  dedup.open_state, dedup.own_until, dedup.place_event, dedup.stands_now, dedup.told_again, dedup.weight,
+  dedup.shape_event(dedup.told, jsonb, text, text, text, boolean);

@@ -75,6 +75,24 @@ BEGIN
       owner = excluded.owner, note = excluded.note;
 END $$;
 
+-- Lists a conflict with an archived grant that counted when g was granted and has expired since.
+CREATE OR REPLACE FUNCTION dedup.list_conflict_with_archive(g dedup.past_grants, p_archives int[],
+    p_now bigint, p_rules int) RETURNS bigint LANGUAGE plpgsql AS $$
+DECLARE
+  f dedup.fact := (dedup.find_record(g.digest, '{}', p_archives, g.first_seen_ms)).f;
+BEGIN
+  IF f.digest IS NULL OR p_now < f.expires THEN RETURN NULL; END IF;
+  -- The grant may also have a row, or be among the earlier grants. Then it has been compared.
+  IF EXISTS (SELECT FROM dedup.past_grants o WHERE o.digest = g.digest AND dedup.is_done(o.meta)
+                AND o.first_seen_ms BETWEEN f.first_seen AND f.ends AND o.until_ms > g.first_seen_ms)
+    OR EXISTS (SELECT FROM dedup.look(ARRAY[g.digest], dedup.live_segments('{}'), '{}', '{}') l
+                WHERE dedup.is_done(l.meta) AND l.first_seen BETWEEN f.first_seen AND f.ends)
+  THEN
+    RETURN NULL;
+  END IF;
+  RETURN dedup.list_conflict(g, dedup.grant_of(f, p_rules));
+END $$;
+
 -- Takes in one entry. Raises lock_not_available if another transaction changes the key meanwhile.
 CREATE OR REPLACE FUNCTION dedup.take_one(p_from text, e dedup.journal, p_result jsonb, p_topic int,
     p_keep text, p_segments int[], p_archives int[], p_current int, p_origin bigint, p_next int)
@@ -104,12 +122,18 @@ BEGIN
   v_one_grant := dedup.is_one_grant(v_incoming, v_existing, v_old.fence);
   v_new := CASE WHEN v_wins THEN dedup.merged_record(v_entry, v_old, v_one_grant, v_now)
                 ELSE dedup.merged_record(v_old, v_entry, v_one_grant, v_now) END;
+  IF cardinality(p_archives) > 0 THEN   -- before the record changes
+    v_conflict := dedup.list_conflict_with_archive(v_incoming, p_archives, v_now, v_rules);
+  END IF;
 
   -- 2. Write it.
   IF v_wins OR v_new IS DISTINCT FROM v_old THEN
     v_new.fence := CASE WHEN v_old.fence > 0 AND (v_one_grant OR NOT v_wins) THEN v_old.fence
                         ELSE dedup.fence_base() | nextval('dedup.fence_counter') END;
-    v_new.request_hash := coalesce(nullif(v_new.request_hash, 0), dedup.request_none());
+    IF v_old.fence = 0 AND NOT v_wins THEN   -- an archive keeps neither
+      v_new.request_hash := dedup.request_none();
+      v_new.meta := dedup.with_attempt(v_new.meta, 1);
+    END IF;
     PERFORM dedup.remove_row(v_old, v_found.segment_id, v_found.frozen);
     PERFORM dedup.insert_row(v_new, v_reservation, p_current, p_origin, p_next);
   END IF;
@@ -127,8 +151,8 @@ BEGIN
   END IF;
 
   -- 3. List the conflicts with the record and with earlier grants.
-  v_conflict := CASE WHEN v_wins THEN dedup.list_conflict(v_incoming, v_existing)
-                     ELSE dedup.list_conflict(v_existing, v_incoming) END;
+  v_conflict := coalesce(CASE WHEN v_wins THEN dedup.list_conflict(v_incoming, v_existing)
+                              ELSE dedup.list_conflict(v_existing, v_incoming) END, v_conflict);
   SELECT coalesce(v_conflict, max(dedup.list_conflict(v_incoming, g))) INTO v_conflict
     FROM dedup.past_grants g
    WHERE g.digest = e.digest
@@ -176,7 +200,7 @@ BEGIN
         OR v_now >= dedup.present_until(x.meta, x.expires_ms, x.ends_ms)
         OR EXISTS (SELECT FROM dedup.past_grants g WHERE g.digest = x.digest)
         OR EXISTS (SELECT FROM dedup.taken t WHERE t.decided_in = p_from AND t.fence = x.fence)
-        OR cardinality(p_archives) > 0 AND (dedup.look_cold(x.digest, p_archives, v_now)).hit > 0
+        OR cardinality(p_archives) > 0 AND (dedup.look_cold(x.digest, p_archives, x.first_seen_ms)).hit > 0
     UNION
     SELECT unnest(array_agg(i.n::int)) FROM unnest(v_digest) WITH ORDINALITY i(digest, n)
      GROUP BY i.digest HAVING count(*) > 1);

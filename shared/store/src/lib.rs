@@ -20,8 +20,8 @@ mod topics;
 pub use doctor::{Finding, Grade, HomeProbe, HomeReport, home_secret, probe_home, probe_redis};
 pub use home::{Around, Figures, HomeHealth, HomeSettings, Homes, TopicCopy};
 pub use janitor::{
-    ClockGuard, ExportScope, Exported, ExportedId, ExportedRecord, HomeTopic, Import, ImportRow, Janitor, JanitorError, JanitorSettings,
-    KeptKey, Loaded, Round,
+    ClockGuard, ExportScope, Exported, ExportedHome, ExportedId, ExportedRecord, HomeTopic, Import, ImportRow, Janitor, JanitorError,
+    JanitorSettings, KeptKey, Loaded, RecordRow, Restore, RestoreRefused, Round, TableScope,
 };
 pub use ladder::{Issued, Ladder, LookedUp, TierReport};
 pub use metrics::{LATENCY_SECONDS, StoreMetrics};

@@ -242,3 +242,15 @@ fn a_topic_is_not_reported_missing_while_a_home_cannot_be_read() {
         check(&here, "perhaps-only-in-us", json!({"key": "us:k"})).await.fails(503, "home-unavailable");
     });
 }
+
+#[test]
+fn a_lapsed_claim_is_renewed_in_the_fallback_home() {
+    run(async {
+        let cut = Cut::with("eventual").await;
+        let request = json!({"key": "us:k", "request_id": "R", "lease_ms": 5_000});
+        let first = claim(&cut.url(0), &cut.topic, request.clone()).await.is("first");
+        cut.set_clocks(10).await;
+        let renewed = claim(&cut.url(0), &cut.topic, request).await.is("first");
+        assert_eq!((&renewed.body["replayed"], renewed.text("fence")), (&json!(true), first.text("fence")));
+    });
+}

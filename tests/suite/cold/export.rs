@@ -113,7 +113,7 @@ fn what_is_exported_counts_elsewhere() {
         let released = claim(&old.url(), "plain", json!({"key": "eu:released"})).await.is("first");
         release(&old.url(), &released.text("claim_token")).await;
         old.forward(Duration::from_secs(2)).await;
-        let (file, told) = export(&old, "all", &[]).await;
+        let (file, told) = export(&old, "all", &["--format", "1"]).await;
         assert!(told.contains("left out: 2 open, released or issued"), "{told}");
         let text = std::fs::read_to_string(&file).unwrap();
         assert!(!text.contains("-forgotten") && !text.contains("-short") && !text.contains("eu:open"), "left out");
@@ -174,7 +174,7 @@ fn digests_need_their_secret_and_keys_none() {
         topics(&old).await;
         fill(&old, "a").await;
         old.forward(Duration::from_secs(2)).await;
-        let (all, _) = export(&old, "all", &[]).await;
+        let (all, _) = export(&old, "all", &["--format", "1"]).await;
         let (kept, told) = export(&old, "kept", &["--topic", "kept"]).await;
         assert!(told.contains("only records whose key text is kept"), "{told}");
         let (group, _) = export(&old, "group", &["--topic", "kept", "--group", "g \"\u{e4}"]).await;
@@ -226,7 +226,7 @@ fn a_forgotten_topic_stays_forgotten() {
         let gone = post(&old.url(), "/v1/topics/kept/records/forget-all", json!({"reason": "test"})).await;
         assert_eq!(gone.status, 200, "{gone:?}");
         check(&old.url(), "kept", json!({"key": "eu:a-0"})).await.is("first");
-        let (file, told) = export(&old, "all", &[]).await;
+        let (file, told) = export(&old, "all", &["--format", "1"]).await;
         assert!(told.contains("(1 keys") && told.contains("302 of topics that were"), "{told}");
         let new = Cold::with_secret(secret, WARM).await;
         topics(&new).await;

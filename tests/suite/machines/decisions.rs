@@ -171,3 +171,17 @@ fn the_janitor_removes_entities_made_final_by_migrate_and_expired_decisions() {
         .await;
     });
 }
+
+#[test]
+fn a_late_event_keeps_its_lists_in_a_sealed_segment() {
+    run(async {
+        let mut cold = Cold::start("").await;
+        let here = cold.url();
+        let m = machine(&here, "sealed", with(by_time(64), json!({"window_ms": 864_000_000}))).await;
+        event(&here, &m, at("eu:o", "cancel", "c", 2)).await.is("applied");
+        let first = event(&here, &m, at("eu:o", "pay", "p", 1)).await.is("applied");
+        cold.next_day().await;
+        cold.loaded().await;
+        assert_eq!(decision(&event(&here, &m, at("eu:o", "pay", "p", 1)).await.body), decision(&first.body));
+    });
+}

@@ -6,11 +6,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 
 use dedup_core::{Digest, FOREVER_MS, Key72};
+use dedup_store::{ExportedHome, RecordRow};
 use serde::{Deserialize, Deserializer, Serialize};
 use uuid::Uuid;
 
-/// Of the format.
-pub const VERSION: u32 = 1;
+/// The latest format. Format 1 has only done records and entities; format 2 adds the rest of a home's state.
+pub const VERSION: u32 = 2;
+/// How the line of a table row begins.
+pub const TABLE: &str = "{\"table\":";
 /// How a header begins.
 pub const HEADER: &str = "{\"dedup_export\":";
 /// How the line of an entity begins; the home reads it.
@@ -37,6 +40,9 @@ pub struct Header {
     /// The pinned topics, whose keys are stored without a region prefix.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub pinned: BTreeSet<String>,
+    /// In format 2.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source: Option<ExportedHome>,
 }
 
 /// The last line.
@@ -54,6 +60,13 @@ pub struct End {
     /// with an entity.
     #[serde(default)]
     pub entities: u64,
+    /// with a table row.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub rows: u64,
+}
+
+fn is_zero(count: &u64) -> bool {
+    *count == 0
 }
 
 /// How the remembered work ended.
@@ -77,6 +90,27 @@ pub struct Line<'a> {
     #[serde(deserialize_with = "until")]
     pub expires_ms: i64,
     pub outcome: Outcome,
+    /// In format 2, unless the record was archived.
+    pub row: Option<RecordRow>,
+    #[serde(default)]
+    pub has_result: bool,
+}
+
+/// The line of a table row.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct TableLine<'a, R> {
+    pub table: &'a str,
+    pub row: R,
+}
+
+/// The key that a table row belongs to, if its text is kept.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct RowKey {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub topic_name: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
 }
 
 /// A number, or `"forever"`.
@@ -107,8 +141,8 @@ pub enum Id<'a> {
     Short(Key72),
 }
 
-/// Writes a line between.
-pub fn write_line(out: &mut impl Write, id: &Id<'_>, first_seen_ms: i64, expires_ms: i64, failed: bool) -> io::Result<()> {
+/// Writes the fields of a done record that both formats have, and leaves the object open.
+pub fn begin_line(out: &mut impl Write, id: &Id<'_>, first_seen_ms: i64, expires_ms: i64, failed: bool) -> io::Result<()> {
     match id {
         Id::Key { topic, group, key } => {
             out.write_all(b"{\"topic\":")?;
@@ -127,7 +161,7 @@ pub fn write_line(out: &mut impl Write, id: &Id<'_>, first_seen_ms: i64, expires
     } else {
         write!(out, "{expires_ms}")?
     }
-    writeln!(out, ",\"outcome\":\"{}\"}}", if failed { "failed" } else { "succeeded" })
+    write!(out, ",\"outcome\":\"{}\"", if failed { "failed" } else { "succeeded" })
 }
 
 /// Reads hexadecimal digits: 32, or the 18 that an archive keeps.
@@ -154,8 +188,8 @@ mod tests {
 
     fn written(id: &Id<'_>, expires_ms: i64, failed: bool) -> String {
         let mut out = Vec::new();
-        write_line(&mut out, id, 5, expires_ms, failed).expect("memory");
-        String::from_utf8(out).expect("text")
+        begin_line(&mut out, id, 5, expires_ms, failed).expect("memory");
+        String::from_utf8(out).expect("text") + "}\n"
     }
 
     #[test]

@@ -91,6 +91,17 @@ impl Scopes {
         self.topics.get(topic).map(|(known, _)| known.generation == generation && same_groups(known))
     }
 
+    /// Whether the deployment has more homes than this one.
+    pub fn has_other_homes(&self) -> bool {
+        self.table.len() > 1
+    }
+
+    /// Whether a stored key or entity name belongs to this home. Only its prefix matters, so it may have any length.
+    pub fn owns(&self, topic: &HomeTopic, key: &str) -> bool {
+        let prefix = topic.policies.pinned_region.as_deref().or_else(|| key.split(':').next()).unwrap_or_default();
+        self.table.home_of(prefix).is_ok_and(|home| self.table.get(home).name == self.home)
+    }
+
     /// The digest of a key and its topic's number; `None`: it is a key of another home.
     pub fn digest(&mut self, topic: &str, group: &str, key: &str) -> anyhow::Result<Option<(i32, Digest)>> {
         let (known, parsed) = self.topics.get(topic).with_context(|| format!("there is no topic {topic} in home {}", self.home))?;

@@ -156,7 +156,7 @@ fn machines_problem(error: &TopicsError) -> Problem {
 pub async fn machine(request: HttpRequest, path: Path<String>, service: Data<Service>) -> Result<HttpResponse, Problem> {
     let caller = service.caller(&request).await?;
     caller.needs(Role::Use)?;
-    let policy = service.policy(&caller, parse_machine(&path)?).await?;
+    let policy = service.definition(&caller, parse_machine(&path)?).await?;
     let topics = service.ladder.topics();
     let body = shape(&policy, topics.versions(&policy.topic));
     let mut response = HttpResponse::Ok();
@@ -189,7 +189,7 @@ pub async fn delete_machine(request: HttpRequest, path: Path<String>, service: D
     let caller = service.caller(&request).await?;
     caller.needs(Role::Admin)?;
     let deadline = service.deadline_of(&request)?;
-    let policy = service.policy(&caller, parse_machine(&path)?).await?;
+    let policy = service.definition(&caller, parse_machine(&path)?).await?;
     let done = service.ladder.topics().delete(&policy.topic, if_match(&request)?, deadline).await;
     let done = done.map_err(|e| machines_problem(&e))?;
     Ok(ok(&TopicDeletedBody { version: done.version, homes: applied(done.homes) }))

@@ -110,7 +110,7 @@ fn policies(limits: &Limits, asked: &TopicPut) -> Result<Policies, Problem> {
 pub async fn get(request: HttpRequest, path: Path<String>, service: Data<Service>) -> Result<HttpResponse, Problem> {
     let caller = service.caller(&request).await?;
     caller.needs(Role::Use)?;
-    let policy = service.topic(&caller, &path).await?;
+    let policy = service.definition(&caller, parse_topic(&path)?).await?;
     let body = shape(&policy, service.ladder.topics().versions(&policy.topic));
     let mut response = HttpResponse::Ok();
     if let Some(tag) = service.ladder.topics().tag(&policy.topic) {
@@ -141,7 +141,7 @@ pub async fn delete(request: HttpRequest, path: Path<String>, service: Data<Serv
     let caller = service.caller(&request).await?;
     caller.needs(Role::Admin)?;
     let deadline = service.deadline_of(&request)?;
-    let policy = service.topic(&caller, &path).await?;
+    let policy = service.definition(&caller, parse_topic(&path)?).await?;
     let if_match = if_match(&request)?;
     let done = service.ladder.topics().delete(&policy.topic, if_match, deadline).await.map_err(|e| match e {
         TopicsError::NotFound => caller.missing_topic(&policy.topic),

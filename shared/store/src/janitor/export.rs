@@ -1,4 +1,4 @@
-//! What a home remembers, as it was at one moment: the done records of its segments, then the archives.
+//! What a home remembers, as it was at one moment: results, the records of its segments, archives, entities and the other tables.
 //!
 //! One REPEATABLE READ transaction sees one layout and the rows of that layout, however the janitor moves them meanwhile: rows that are carried
 //! on and blocks that are swept stay visible to it. Only a table that is dropped would be gone, so every segment's is locked (ACCESS SHARE)
@@ -8,7 +8,7 @@
 use std::collections::{HashSet, VecDeque};
 use std::io;
 
-use dedup_core::{Digest, Key72, decode_time};
+use dedup_core::{Digest, Key72, Outcome, Record, State, decode_time};
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{IsolationLevel, Portal, Row, Transaction};
 use uuid::Uuid;
@@ -21,6 +21,8 @@ use super::{Janitor, JanitorError};
 const ROWS: i32 = 5_000;
 /// Entities read at a time, each with up to 256 events.
 const ENTITIES: i32 = 500;
+/// Table rows read at a time. A result can have 64 KiB.
+const TABLE_ROWS: i32 = 200;
 /// Begun anew so often, if tables vanish between the look at the layout and the lock.
 const TRIES: usize = 10;
 
@@ -31,6 +33,34 @@ pub struct ExportScope {
     pub topic: Option<i32>,
     /// Of that topic, only this group.
     pub group: Option<String>,
+    /// The whole state, and not only done records and entities.
+    pub full: bool,
+    /// Other homes exist, so a grant of theirs may still conflict with a record that has expired here.
+    pub has_other_homes: bool,
+}
+
+/// The identity and topics of the exported home.
+#[derive(Debug, serde::Serialize, serde::Deserialize)]
+pub struct ExportedHome {
+    /// Identifies its database.
+    pub id: Uuid,
+    /// The highest epoch of its fences.
+    pub epoch: i32,
+    /// A JSON array of its topics and machines.
+    pub topics: Box<serde_json::value::RawValue>,
+}
+
+/// A row of `dedup.claims`, with the field names of `dedup.fact`. Times are in ms.
+#[derive(Debug, Clone, Copy, serde::Serialize, serde::Deserialize)]
+pub struct RecordRow {
+    digest: Uuid,
+    fence: i64,
+    request_hash: i64,
+    fingerprint: i32,
+    first_seen: i64,
+    expires: i64,
+    ends: i64,
+    meta: i32,
 }
 
 /// What an export hands out, in this order.
@@ -42,12 +72,14 @@ pub enum Exported {
         at_ms: i64,
         /// The topics that there were.
         topics: Vec<HomeTopic>,
+        /// Only in a full export.
+        home: Option<ExportedHome>,
     },
     /// Then records, some at a time.
     Records(Vec<ExportedRecord>),
-    /// Records that were met and are not done: open, released or issued.
-    NotDone(u64),
-    /// At last entities of state machines, as [`Janitor::import_entities`] takes them.
+    /// Rows of other tables, as JSON lines.
+    Rows(Vec<String>),
+    /// Entities of state machines, as [`Janitor::import_entities`] takes them.
     Entities(Vec<String>),
 }
 
@@ -71,7 +103,7 @@ pub struct KeptKey {
     pub key: String,
 }
 
-/// A done record that counts.
+/// A record.
 #[derive(Debug)]
 pub struct ExportedRecord {
     /// Which.
@@ -84,6 +116,12 @@ pub struct ExportedRecord {
     pub expires_ms: i64,
     /// It ended in failure.
     pub failed: bool,
+    /// A result was stored for it.
+    pub has_result: bool,
+    /// It is done and has not expired.
+    pub is_duplicate: bool,
+    /// The whole row, unless the record is archived.
+    pub row: Option<RecordRow>,
 }
 
 /// What is done with it.
@@ -94,6 +132,8 @@ struct Layout {
     at_ms: i64,
     /// (number, zero of its times, frozen).
     segments: Vec<(i32, i64, bool)>,
+    /// Segments that still have a table of results.
+    with_results: Vec<i32>,
 }
 
 impl Janitor {
@@ -135,21 +175,35 @@ async fn layout(tx: &Transaction<'_>) -> Result<Layout, JanitorError> {
         )
         .await?;
     let segments = rows.iter().map(|row| Ok((row.try_get(0)?, row.try_get(1)?, row.try_get(2)?))).collect::<Result<_, JanitorError>>()?;
-    Ok(Layout { at_ms: tx.query_one("SELECT dedup.now_ms() /* dedup: export */", &[]).await?.try_get(0)?, segments })
+    let with_results = "SELECT ARRAY(SELECT segment_id FROM dedup.segments WHERE parted AND state <> 'prepared' \
+                        AND to_regclass('dedup.results_s' || segment_id) IS NOT NULL ORDER BY 1) /* dedup: export */";
+    let with_results = tx.query_one(with_results, &[]).await?.try_get(0)?;
+    Ok(Layout { with_results, at_ms: tx.query_one("SELECT dedup.now_ms() /* dedup: export */", &[]).await?.try_get(0)?, segments })
 }
 
 async fn lock(tx: &Transaction<'_>, layout: &Layout) -> Result<(), tokio_postgres::Error> {
     for (segment, ..) in &layout.segments {
         tx.batch_execute(&format!("LOCK TABLE dedup.claims_s{segment} IN ACCESS SHARE MODE /* dedup: export */")).await?;
     }
+    for segment in &layout.with_results {
+        tx.batch_execute(&format!("LOCK TABLE dedup.results_s{segment} IN ACCESS SHARE MODE /* dedup: export */")).await?;
+    }
     Ok(())
 }
 
 async fn export_all(tx: &Transaction<'_>, layout: &Layout, scope: &ExportScope, take: Take<'_>) -> Result<(), JanitorError> {
     let topics = tx.query(TOPICS, &[]).await?.iter().map(topic).collect::<Result<_, _>>()?;
-    take(Exported::Begins { at_ms: layout.at_ms, topics }).map_err(JanitorError::Taker)?;
+    let about = tx.query_one("SELECT home_id, epoch, topics, reconciled_ms FROM dedup.export_home_v1() /* dedup: export */", &[]).await?;
+    let json = serde_json::value::RawValue::from_string(about.try_get(2)?).expect("Postgres writes valid JSON");
+    let home = ExportedHome { id: about.try_get(0)?, epoch: about.try_get(1)?, topics: json };
+    take(Exported::Begins { at_ms: layout.at_ms, topics, home: scope.full.then_some(home) }).map_err(JanitorError::Taker)?;
+    // An import writes in this order, so that no record is visible without its result.
+    for segment in layout.with_results.iter().filter(|_| scope.full) {
+        export_rows(tx, "results", Some(*segment), take).await?;
+    }
+    let since_ms = if scope.full && scope.has_other_homes { about.try_get(3)? } else { layout.at_ms };
     for (segment, origin_ms, frozen) in &layout.segments {
-        export_segment(tx, *segment, *origin_ms, *frozen, layout.at_ms, scope, take).await?;
+        export_segment(tx, *segment, *origin_ms, *frozen, since_ms..layout.at_ms, scope, take).await?;
     }
     let archives = "SELECT archive_id, from_ms, class_expires, class_flags FROM dedup.archives WHERE state = 'live' ORDER BY archive_id /* dedup: export */";
     for row in &tx.query(archives, &[]).await? {
@@ -157,7 +211,25 @@ async fn export_all(tx: &Transaction<'_>, layout: &Layout, scope: &ExportScope, 
         let classes = expires.into_iter().zip(flags).map(|(expires_ms, flags)| Class { expires_ms, flags }).collect();
         export_archive(tx, row.try_get(0)?, row.try_get(1)?, classes, layout.at_ms, scope, take).await?;
     }
-    if scope.topic.is_none() { export_entities(tx, take).await } else { Ok(()) }
+    if scope.topic.is_none() {
+        export_entities(tx, take).await?;
+    }
+    let tables = "SELECT name FROM dedup.table_catalog_v1() WHERE key IS NOT NULL AND name <> 'results' /* dedup: export */";
+    for table in tx.query(tables, &[]).await?.iter().filter(|_| scope.full) {
+        export_rows(tx, table.try_get(0)?, None, take).await?;
+    }
+    Ok(())
+}
+
+async fn export_rows(tx: &Transaction<'_>, table: &str, segment: Option<i32>, take: Take<'_>) -> Result<(), JanitorError> {
+    let cursor: String = tx.query_one("SELECT dedup.export_rows_v1($1, $2) /* dedup: export */", &[&table, &segment]).await?.try_get(0)?;
+    loop {
+        let rows = tx.query(&format!("FETCH {TABLE_ROWS} FROM {cursor} /* dedup: export */"), &[]).await?;
+        if rows.is_empty() {
+            return Ok(tx.batch_execute(&format!("CLOSE {cursor}")).await?);
+        }
+        take(Exported::Rows(rows.iter().map(|row| row.try_get(0)).collect::<Result<_, _>>()?)).map_err(JanitorError::Taker)?;
+    }
 }
 
 async fn export_entities(tx: &Transaction<'_>, take: Take<'_>) -> Result<(), JanitorError> {
@@ -171,24 +243,26 @@ async fn export_entities(tx: &Transaction<'_>, take: Take<'_>) -> Result<(), Jan
     }
 }
 
+/// Hands out the records that counted at any time of `counted`, which ends now.
 async fn export_segment(
     tx: &Transaction<'_>,
     segment: i32,
     origin_ms: i64,
     frozen: bool,
-    as_of: i64,
+    counted: std::ops::Range<i64>,
     scope: &ExportScope,
     take: Take<'_>,
 ) -> Result<(), JanitorError> {
     // As `dedup.look`: in a frozen segment only what is done counts, unless it was forgotten. A digest has one key, whichever of its records
     // the text was kept for.
     let counts = if frozen {
-        format!("c.meta & 7 = 3 AND NOT EXISTS (SELECT 1 FROM dedup.tombstones t WHERE t.digest = c.digest AND t.place = {segment})")
+        format!("dedup.is_done(c.meta) AND NOT EXISTS (SELECT 1 FROM dedup.tombstones t WHERE t.digest = c.digest AND t.place = {segment})")
     } else {
         "true".into()
     };
     let sql = format!(
-        "SELECT c.digest, c.first_seen, c.expires, c.ends, c.meta, x.topic_id, x.grp, x.key FROM dedup.claims_s{segment} c \
+        "SELECT c.digest, c.first_seen, c.expires, c.ends, c.meta, x.topic_id, x.grp, x.key, c.fence, c.request_hash, c.fingerprint \
+         FROM dedup.claims_s{segment} c \
          LEFT JOIN dedup.claim_texts x ON x.digest = c.digest AND x.key IS NOT NULL \
          WHERE {counts} AND ($1::int IS NULL OR x.topic_id = $1 AND ($2::text IS NULL OR x.grp = $2)) /* dedup: export */"
     );
@@ -199,26 +273,35 @@ async fn export_segment(
         if rows.is_empty() {
             return Ok(());
         }
-        let (mut records, mut not_done) = (Vec::with_capacity(rows.len()), 0);
-        for row in &rows {
-            let meta: i32 = row.try_get(4)?;
-            let (expires_ms, ends_ms) = (decode_time(origin_ms, row.try_get(2)?), decode_time(origin_ms, row.try_get(3)?));
-            if meta & 7 == 3 {
-                if as_of < expires_ms {
-                    records.push(ExportedRecord {
-                        id: ExportedId::Digest(Digest(row.try_get(0)?)),
-                        kept: kept(row, 5)?,
-                        first_seen_ms: decode_time(origin_ms, row.try_get(1)?),
-                        expires_ms,
-                        failed: meta & 8 != 0,
-                    });
-                }
-            } else {
-                let until = if matches!(meta & 7, 1 | 2) { expires_ms.max(ends_ms) } else { expires_ms };
-                not_done += u64::from(as_of < until);
+        let mut records = Vec::with_capacity(rows.len());
+        for found in &rows {
+            let time = |column: usize| found.try_get(column).map(|stored| decode_time(origin_ms, stored));
+            let row = RecordRow {
+                digest: found.try_get(0)?,
+                first_seen: time(1)?,
+                expires: time(2)?,
+                ends: time(3)?,
+                meta: found.try_get(4)?,
+                fence: found.try_get(8)?,
+                request_hash: found.try_get(9)?,
+                fingerprint: found.try_get(10)?,
+            };
+            let Some((state, outcome, _, has_result, _)) = Record::unpack_meta(row.meta) else { continue };
+            let until = if matches!(state, State::InProgress | State::InDoubt) { row.expires.max(row.ends) } else { row.expires };
+            if counted.start < until {
+                records.push(ExportedRecord {
+                    id: ExportedId::Digest(Digest(row.digest)),
+                    kept: kept(found, 5)?,
+                    first_seen_ms: row.first_seen,
+                    expires_ms: row.expires,
+                    failed: outcome == Outcome::Failed,
+                    has_result,
+                    is_duplicate: state == State::Done && counted.end < until,
+                    row: Some(row),
+                });
             }
         }
-        take(Exported::Records(records)).and_then(|()| take(Exported::NotDone(not_done))).map_err(JanitorError::Taker)?;
+        take(Exported::Records(records)).map_err(JanitorError::Taker)?;
     }
 }
 
@@ -238,7 +321,10 @@ async fn export_archive(
     scope: &ExportScope,
     take: Take<'_>,
 ) -> Result<(), JanitorError> {
-    let forgotten = tx.query("SELECT digest FROM dedup.tombstones WHERE place = -$1::int /* dedup: export */", &[&archive]).await?;
+    // Tombstones of the archive's segment apply too, until the janitor has moved them.
+    let forgotten = "SELECT t.digest FROM dedup.archives a JOIN dedup.tombstones t \
+                     ON t.place IN (-a.archive_id, CASE a.level WHEN 0 THEN a.inputs[1] END) WHERE a.archive_id = $1 /* dedup: export */";
+    let forgotten = tx.query(forgotten, &[&archive]).await?;
     let forgotten = forgotten.iter().map(|row| Ok(Key72::of(&Digest(row.try_get(0)?)))).collect::<Result<HashSet<_>, JanitorError>>()?;
     let mut input = Input::new(archive, classes, forgotten);
     let mut texts = Texts::new(tx, scope).await?;
@@ -251,8 +337,16 @@ async fn export_archive(
         for (key, class) in some {
             let kept = texts.of(tx, key).await?;
             if scope.topic.is_none() || kept.is_some() {
-                let (expires_ms, failed) = (class.expires_ms, class.flags & 8 != 0);
-                records.push(ExportedRecord { id: ExportedId::Short(key), kept, first_seen_ms: from_ms, expires_ms, failed });
+                records.push(ExportedRecord {
+                    id: ExportedId::Short(key),
+                    kept,
+                    first_seen_ms: from_ms,
+                    expires_ms: class.expires_ms,
+                    failed: class.is_failed(),
+                    has_result: class.has_result(),
+                    is_duplicate: true,
+                    row: None,
+                });
             }
         }
         take(Exported::Records(records)).map_err(JanitorError::Taker)?;

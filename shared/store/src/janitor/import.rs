@@ -11,7 +11,7 @@ use uuid::Uuid;
 
 use super::archive::{self, CLASSES_MAX, Plan};
 use super::source::{Class, Source, round_up};
-use super::{Janitor, JanitorError, Round};
+use super::{Janitor, JanitorError, Restore, Round};
 use crate::postgres::is_lock_timeout;
 
 /// What import and export need to know of a topic.
@@ -54,6 +54,8 @@ pub struct ImportRow {
     pub topic: Option<i32>,
     /// It ended in failure.
     pub failed: bool,
+    /// A result was stored for it.
+    pub has_result: bool,
 }
 
 /// What became of keys on their way into the open segment.
@@ -103,7 +105,7 @@ impl Janitor {
         let writer = BinaryCopyInWriter::new(sink, &[Type::UUID, Type::INT8, Type::INT8, Type::INT4, Type::INT4, Type::INT2]);
         pin_mut!(writer);
         for row in rows {
-            let (topic, flags) = (row.topic.unwrap_or(0), i16::from(row.failed) * 8);
+            let (topic, flags) = (row.topic.unwrap_or(0), i16::try_from(Class::flags(row.failed, row.has_result)).expect("two low bits"));
             writer.as_mut().write(&[&row.digest.0, &row.expires_ms, &row.first_seen_ms, &import.number, &topic, &flags]).await?;
         }
         writer.finish().await?;
@@ -150,24 +152,6 @@ impl Janitor {
         })
     }
 
-    /// Takes entities in, as they were exported, each with its machine's number; those that are there in the same or a later version stay. Answers
-    /// how many were taken.
-    ///
-    /// # Errors
-    /// The connection failed; then it may be repeated.
-    pub async fn import_entities(&self, entities: &[(i32, String)]) -> Result<u64, JanitorError> {
-        let (machines, lines): (Vec<i32>, Vec<&str>) = entities.iter().map(|(machine, line)| (*machine, line.as_str())).unzip();
-        let sql = "SELECT dedup.import_entities_v1($1, $2) /* dedup: import */";
-        let mut tries = 0;
-        loop {
-            match self.client.query_one(sql, &[&machines, &lines]).await {
-                Ok(row) => return Ok(u64::try_from(row.try_get::<_, i32>(0)?).unwrap_or_default()),
-                Err(error) if tries < PATIENCE && may_pass(&error) => tries += 1,
-                Err(error) => return Err(error.into()),
-            }
-        }
-    }
-
     /// Nothing is left to be done for it.
     ///
     /// # Errors
@@ -182,7 +166,12 @@ impl Janitor {
     ///
     /// # Errors
     /// What failed; the import can be taken up again.
-    pub async fn import_end(&mut self, import: Import, seen_ms: Option<i64>) -> Result<Option<u64>, JanitorError> {
+    pub async fn import_end(
+        &mut self,
+        import: Import,
+        seen_ms: Option<i64>,
+        restore: Option<Restore>,
+    ) -> Result<Option<u64>, JanitorError> {
         let (whose, reached, mut base) = (self.whose(), self.reached, self.settings.segment_ms);
         let as_of = self.now_ms().await?;
         let tx = self.client.transaction().await?;
@@ -225,6 +214,10 @@ impl Janitor {
             source.rewind().await?;
             archive::verify(&tx, &mut source, &plan, &written, as_of).await?;
             source.close().await?;
+            if let Some(Restore { source, run }) = restore {
+                let sql = "UPDATE dedup.archives SET import_source = $2, import_run = $3 WHERE archive_id = $1 /* dedup: import */";
+                tx.execute(sql, &[&archive, &source, &run]).await?;
+            }
             built = Some((written.archive, written.keys));
         }
         // Whoever else stages anything has a row in `imports` before, so behind this lock the look is sure.
@@ -274,6 +267,6 @@ pub(super) fn topic(row: &tokio_postgres::Row) -> Result<HomeTopic, JanitorError
 }
 
 /// Whether the same call may succeed the next time: somebody else was in the way.
-fn may_pass(error: &tokio_postgres::Error) -> bool {
+pub(super) fn may_pass(error: &tokio_postgres::Error) -> bool {
     is_lock_timeout(error) || error.code() == Some(&tokio_postgres::error::SqlState::T_R_DEADLOCK_DETECTED)
 }

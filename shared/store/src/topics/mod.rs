@@ -56,6 +56,17 @@ impl Topics {
         }
     }
 
+    /// Like [`Topics::find`], but satisfied with the homes that respond, so that topics can be managed during an outage.
+    ///
+    /// # Errors
+    /// No home was ever reached.
+    pub async fn find_definition(&self, topic: &Topic) -> Result<Option<Arc<TopicPolicy>>, Refusal> {
+        match self.find(topic).await {
+            Err(_) if self.homes.iter().any(|home| home.topics_loaded()) => Ok(None),
+            found => found,
+        }
+    }
+
     /// A topic's policy as known right now.
     pub fn known(&self, topic: &Topic) -> Option<Arc<TopicPolicy>> {
         self.homes.iter().filter_map(|h| h.topic(topic)).max_by_key(|c| c.row.rank()).filter(|c| !c.row.deleted).map(|c| c.policy)

@@ -13,6 +13,7 @@ use dedup_runtime::WholeFile;
 use dedup_store::ExportScope;
 
 use super::config::ConfigArgs;
+use super::memory_file::VERSION;
 use super::own_home::OwnHome;
 use crate::output::{Progress, note};
 use writer::{Told, Writer};
@@ -20,9 +21,9 @@ use writer::{Told, Writer};
 /// What `dedup export` takes.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "One JSON object a line: a header, a line for each done record that still counts, and an end with their number. A record is its topic, group and
-key where the key text is kept (topics with keep_key = \"always\"), otherwise its digest: 32 digits, of archived ones the 18 that are kept. Digests can
-only be imported where the secret is the same, and so can entities of state machines, which come last. Not exported: open and released claims, what was forgotten or has ended, stored results, fingerprints.
+    after_help = "Writes one JSON object per line: a header, the home's state, and a line count. The state includes topics, machines, claims, results,
+entities, journals and conflicts. Only a deployment with the same secret can import all of it. With another secret, only done keys of
+topics with keep_key = \"always\" can be imported.
 
 Environment:
   DEDUP_JANITOR_PASSWORD      password of janitor.user
@@ -41,6 +42,9 @@ pub struct ExportArgs {
     /// Only this consumer group of the topic
     #[arg(long, requires = "topic")]
     group: Option<String>,
+    /// File format. 1 has only done records and entities, and is for older versions of dedup (default: 2, or 1 with --topic)
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..=i64::from(VERSION)), conflicts_with = "topic")]
+    format: Option<u32>,
     /// File to write (default: standard output); it is FILE.part until all is written. A link is followed, a device or pipe is written to
     #[arg(long, value_name = "FILE")]
     output: Option<PathBuf>,
@@ -65,7 +69,11 @@ pub async fn run(args: ExportArgs) -> anyhow::Result<ExitCode> {
             "only records whose key text is kept (keep_key = \"always\") are written: rows hold digests, so of the others nobody can tell the topic",
         );
     }
-    let scope = ExportScope { topic, group: args.group };
+    let full = topic.is_none() && args.format != Some(1);
+    if !full {
+        note("format 1 leaves out open and released claims, results, request ids, fingerprints, journals and conflicts");
+    }
+    let scope = ExportScope { topic, group: args.group, full, has_other_homes: scopes.has_other_homes() };
     let out = match args.output.as_deref() {
         Some(path) => Out::File(WholeFile::create(path).with_context(|| format!("{} cannot be written", path.display()))?),
         None => Out::Stdout(io::stdout()),
@@ -104,14 +112,15 @@ pub async fn run(args: ExportArgs) -> anyhow::Result<ExitCode> {
     }
     let took = began.elapsed().as_secs_f64();
     note(&format!(
-        "{name}: {} records ({} keys, {} digests, {} short digests of archived records) and {} entities in {took:.1} s, {:.0} lines a second; left out: {} open, released or issued, {} of \
-         topics that were deleted or forgotten since",
-        end.dedup_export_end - end.entities,
+        "{name}: {} records ({} keys, {} digests, {} short digests of archived records) and {} entities in {took:.1} s, {:.0} lines a second; {} rows of other state; \
+         left out: {} open, released or issued, {} of topics that were deleted or forgotten since",
+        end.dedup_export_end - end.entities - end.rows,
         end.keys,
         end.digests,
         end.short_digests,
         end.entities,
         end.dedup_export_end as f64 / took,
+        end.rows,
         left.not_done,
         left.gone
     ));

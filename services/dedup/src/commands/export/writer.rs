@@ -5,9 +5,9 @@ use std::io::{self, BufWriter, Write};
 use std::sync::mpsc::Receiver;
 
 use dedup_core::Key72;
-use dedup_store::{Exported, ExportedId, ExportedRecord};
+use dedup_store::{Exported, ExportedId, ExportedRecord, KeptKey, RecordRow};
 
-use crate::commands::memory_file::{End, Header, Id, VERSION, hex, write_line};
+use crate::commands::memory_file::{End, Header, Id, RowKey, TableLine, VERSION, begin_line, hex};
 use crate::commands::own_home::Scopes;
 
 /// What the writer is told.
@@ -36,6 +36,7 @@ pub struct Writer<W: Write> {
     topics: HashMap<i32, String>,
     end: End,
     left: Left,
+    is_full: bool,
 }
 
 impl<W: Write> Writer<W> {
@@ -48,6 +49,7 @@ impl<W: Write> Writer<W> {
             topics: HashMap::new(),
             end: End::default(),
             left: Left::default(),
+            is_full: false,
         }
     }
 
@@ -55,9 +57,11 @@ impl<W: Write> Writer<W> {
     pub fn write_all(mut self, receiver: &Receiver<Told>) -> io::Result<(End, Left, W)> {
         for told in receiver {
             match told {
-                Told::Some(Exported::Begins { at_ms, topics }) => {
+                Told::Some(Exported::Begins { at_ms, topics, home }) => {
+                    self.is_full = home.is_some();
                     let header = Header {
-                        dedup_export: VERSION,
+                        dedup_export: if self.is_full { VERSION } else { 1 },
+                        source: home,
                         home: self.home.clone(),
                         secret_id: hex(&self.secret_id),
                         exported_at_ms: at_ms,
@@ -74,7 +78,13 @@ impl<W: Write> Writer<W> {
                         self.record(record)?;
                     }
                 }
-                Told::Some(Exported::NotDone(n)) => self.left.not_done += n,
+                Told::Some(Exported::Rows(lines)) => {
+                    for line in &lines {
+                        writeln!(self.out, "{line}")?;
+                    }
+                    self.end.rows += lines.len() as u64;
+                    self.end.dedup_export_end += lines.len() as u64;
+                }
                 Told::Some(Exported::Entities(lines)) => {
                     for line in &lines {
                         writeln!(self.out, "{line}")?;
@@ -99,7 +109,12 @@ impl<W: Write> Writer<W> {
     }
 
     fn record(&mut self, record: &ExportedRecord) -> io::Result<()> {
-        let (id, n) = match (&record.kept, &record.id) {
+        if !record.is_duplicate {
+            return self.unfinished(record);
+        }
+        // The listed key of an event does not determine its digest.
+        let is_event = |kept: &KeptKey| self.topics.get(&kept.topic).is_some_and(|topic| topic.starts_with("machine/"));
+        let (id, n) = match (record.kept.as_ref().filter(|kept| !is_event(kept)), &record.id) {
             (Some(kept), id) => {
                 let Some(topic) = self.topics.get(&kept.topic) else {
                     self.left.gone += 1;
@@ -119,9 +134,36 @@ impl<W: Write> Writer<W> {
             (None, id) => plain(id, &mut self.end),
         };
         *n += 1;
-        write_line(&mut self.out, &id, record.first_seen_ms, record.expires_ms, record.failed)?;
+        begin_line(&mut self.out, &id, record.first_seen_ms, record.expires_ms, record.failed)?;
+        if self.is_full && record.has_result {
+            self.out.write_all(b",\"has_result\":true")?;
+        }
+        if let Some(row) = record.row.as_ref().filter(|_| self.is_full) {
+            self.out.write_all(b",\"row\":")?;
+            serde_json::to_writer(&mut self.out, row)?;
+        }
         self.end.dedup_export_end += 1;
-        Ok(())
+        self.out.write_all(b"}\n")
+    }
+
+    /// Writes an open, released or just expired record as a table row. Its line must not look like that of a duplicate.
+    fn unfinished(&mut self, record: &ExportedRecord) -> io::Result<()> {
+        #[derive(serde::Serialize)]
+        struct Row {
+            #[serde(flatten)]
+            row: RecordRow,
+            #[serde(flatten)]
+            key: RowKey,
+        }
+        let Some(row) = record.row.filter(|_| self.is_full) else {
+            self.left.not_done += 1;
+            return Ok(());
+        };
+        let key = |kept: &KeptKey| RowKey { topic_name: self.topics.get(&kept.topic).cloned(), key: Some(kept.key.clone()) };
+        let row = Row { row, key: record.kept.as_ref().map(key).unwrap_or_default() };
+        self.end.rows += 1;
+        self.end.dedup_export_end += 1;
+        self.object(&TableLine { table: "claims", row })
     }
 }
 

@@ -9,6 +9,7 @@ use anyhow::{Context, bail, ensure};
 use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
 
+use super::Into;
 use crate::commands::memory_file::{END, End, HEADER, Header, VERSION, hex};
 use crate::commands::own_home::Scopes;
 use crate::input::{self, without_mark};
@@ -73,8 +74,11 @@ impl Input {
     }
 
     /// Names this import of this very input.
-    pub fn id(&self, topic: Option<(&str, &str)>, warm: bool) -> Uuid {
-        let about = format!("{topic:?}\0{warm}\0{}\0{}", self.identity, self.bytes);
+    pub fn id(&self, topic: Option<(&str, &str)>, into: Option<Into>) -> Uuid {
+        // In format 2, `--into cold` stages other lines than the default does.
+        let is_full = self.export.as_ref().is_some_and(|(header, _)| header.source.is_some());
+        let mode = if is_full { format!("{into:?}") } else { (into == Some(Into::Warm)).to_string() };
+        let about = format!("{topic:?}\0{mode}\0{}\0{}", self.identity, self.bytes);
         let sum = Sha256::digest(about);
         Uuid::from_u64_pair(u64::from_be_bytes(first_8(&sum[..8])), u64::from_be_bytes(first_8(&sum[8..16])))
     }
@@ -126,7 +130,11 @@ fn ends(input: &mut Bytes) -> anyhow::Result<(Header, End)> {
     let mut first = Vec::new();
     input.read_until(b'\n', &mut first)?;
     let header: Header = serde_json::from_slice(without_mark(&first)).context("line 1 is not the header of an export")?;
-    ensure!(header.dedup_export == VERSION, "the export has version {}, this program reads {VERSION}", header.dedup_export);
+    ensure!(
+        (1..=VERSION).contains(&header.dedup_export),
+        "the export has format {}, and this program reads formats 1 to {VERSION}; upgrade dedup, or export with --format",
+        header.dedup_export
+    );
     let file = input.get_mut();
     let length = file.limit() + file.get_mut().stream_position()?;
     file.get_mut().seek(SeekFrom::Start(length.saturating_sub(TAIL)))?;
@@ -157,10 +165,15 @@ fn check_pins(header: &Header, scopes: &Scopes) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Whether the file has a home's full state, made with this home's secret.
+pub fn is_restorable(header: &Header, secret_id: [u8; 8]) -> bool {
+    header.source.is_some() && header.secret_id == hex(&secret_id)
+}
+
 /// Whether the digests in the file mean anything here.
 pub fn check(header: &Header, end: &End, warm: bool, secret_id: [u8; 8], scopes: &Scopes) -> anyhow::Result<()> {
     check_pins(header, scopes)?;
-    if end.digests + end.short_digests + end.entities == 0 {
+    if end.digests + end.short_digests + end.entities == 0 && !is_restorable(header, secret_id) {
         return Ok(());
     }
     let here = hex(&secret_id);

@@ -1,14 +1,16 @@
 //! The lines of an import on their way to rows, read and hashed by a thread of their own beside the loading.
 
+use std::collections::BTreeMap;
 use std::io::{BufRead, Read as _};
 
 use anyhow::{Context, bail, ensure};
 use dedup_core::{Digest, FOREVER_MS, Topic};
-use dedup_store::ImportRow;
+use dedup_store::{HomeTopic, ImportRow, RecordRow, TableScope};
+use serde_json::value::RawValue;
 use tokio::sync::mpsc;
 
 use super::input::Bytes;
-use crate::commands::memory_file::{END, ENTITY, End, HEADER, Id, Line, Outcome, parse_digest};
+use crate::commands::memory_file::{END, ENTITY, End, HEADER, Id, Line, Outcome, RowKey, TABLE, TableLine, parse_digest};
 use crate::commands::own_home::Scopes;
 use crate::input::without_mark;
 
@@ -16,10 +18,11 @@ use crate::input::without_mark;
 const MS_MAX: i64 = 1 << 53;
 /// Longest line, bytes: far more than any key and its object.
 const LINE_BYTES_MAX: u64 = 64 << 10;
-/// The same of an entity, which has its latest events with it.
-const ENTITY_BYTES_MAX: u64 = 1 << 20;
-/// Entities in one transaction.
-const ENTITIES: usize = 500;
+/// The same of an entity, a table row, or a header with its topics.
+const STATE_BYTES_MAX: u64 = 64 << 20;
+/// Entities or table rows in one transaction, and their bytes.
+const STATE_LINES: usize = 500;
+const STATE_BYTES: u64 = 4 << 20;
 /// Chunks read ahead.
 const AHEAD: usize = 2;
 /// How far the clock that wrote `first_seen_ms` may be ahead of the home's, milliseconds.
@@ -40,6 +43,10 @@ pub struct Chunk {
     pub rows: Vec<ImportRow>,
     /// Entities, each with its machine's number.
     pub entities: Vec<(i32, String)>,
+    /// Table rows as JSON, each with its table, in the order of the file.
+    pub state: Vec<(String, String)>,
+    /// Rows that only a home of the same name imports, by table.
+    pub home_bound: BTreeMap<String, u64>,
     /// Bytes of the file up to their end.
     pub at: u64,
     /// Lines left out: of other homes,
@@ -54,9 +61,20 @@ pub struct Chunk {
 enum Read {
     Row(ImportRow),
     Entity(i32, String),
+    State { table: String, row: String },
+    HomeBound(String),
     Foreign,
     Past,
     Other,
+}
+
+/// How to import the full state of a format 2 export.
+pub struct FullState {
+    pub tables: BTreeMap<String, TableScope>,
+    /// The exported home has the name of this one.
+    pub is_same_home: bool,
+    /// Done records are archived, which drops their fingerprints and request ids.
+    pub archives_done: bool,
 }
 
 /// What the lines look like.
@@ -74,6 +92,7 @@ pub struct Lines {
     home_ms: i64,
     warm: bool,
     number: u64,
+    full: Option<FullState>,
 }
 
 #[derive(serde::Deserialize)]
@@ -85,14 +104,26 @@ struct KeyLine {
 
 impl Lines {
     /// Lines of one topic and group, or of an export with this end.
-    pub fn new(topic: Option<(&str, &str)>, end: Option<End>, scopes: Scopes, home_ms: i64, warm: bool) -> anyhow::Result<Self> {
+    pub fn new(
+        topic: Option<(&str, &str)>,
+        end: Option<End>,
+        scopes: Scopes,
+        home_ms: i64,
+        warm: bool,
+        full: Option<FullState>,
+    ) -> anyhow::Result<Self> {
         let form = match topic {
             Some((topic, group)) => {
                 Form::Keys { topic: topic.into(), group: group.into(), window_ms: scopes.topic(topic).context("--topic")?.window_ms }
             }
             None => Form::Export { end: end.unwrap_or_default(), over: false },
         };
-        Ok(Self { form, scopes, home_ms, warm, number: 0 })
+        Ok(Self { form, scopes, home_ms, warm, number: 0, full })
+    }
+
+    /// Uses the home's topics as they are after the import has written its own.
+    pub fn renew(&mut self, topics: Vec<HomeTopic>) -> anyhow::Result<()> {
+        self.scopes.renew(topics)
     }
 
     /// Reads all of it and keeps nothing: the first bad line ends it.
@@ -123,28 +154,35 @@ impl Lines {
             Purpose::Stage => 50_000,
             Purpose::Load => 2_000,
         };
+        // Every run must mark the whole state, so a resumed one skips only the keys that are staged.
+        let (from, staged) = if self.full.is_some() { (0, from) } else { (from, 0) };
         // What is done already is only counted, so that lines keep their numbers.
         self.number = count_lines(&mut file, from)?;
         if let Form::Export { end, over } = &mut self.form {
             *over = self.number == end.dedup_export_end + 2;
         }
         let mut chunk = Chunk { at: from, ..Chunk::default() };
-        let mut text = Vec::new();
+        let (mut text, mut state_bytes) = (Vec::new(), 0);
         while let Some((read, bytes)) = self.next(&mut file, &mut text)? {
             chunk.at += bytes;
+            state_bytes += if matches!(read, Read::Entity(..) | Read::State { .. }) { bytes } else { 0 };
             match read {
+                Read::Row(_) if chunk.at <= staged => chunk.other += 1,
+                Read::State { table, row } => chunk.state.push((table, row)),
+                Read::HomeBound(table) => *chunk.home_bound.entry(table).or_default() += 1,
                 Read::Row(row) => chunk.rows.push(row),
                 Read::Entity(machine, line) => chunk.entities.push((machine, line)),
                 Read::Foreign => chunk.foreign += 1,
                 Read::Past => chunk.past += 1,
                 Read::Other => chunk.other += 1,
             }
-            if chunk.rows.len() == size || chunk.entities.len() == ENTITIES {
+            if chunk.rows.len() == size || chunk.entities.len() + chunk.state.len() == STATE_LINES || state_bytes > STATE_BYTES {
+                state_bytes = 0;
                 let at = chunk.at;
                 if sender.blocking_send(Ok(std::mem::take(&mut chunk))).is_err() {
                     return Ok(());
                 }
-                chunk = Chunk { rows: Vec::with_capacity(size), at, ..Chunk::default() };
+                chunk = Chunk { at, ..Chunk::default() };
             }
         }
         self.whole()?;
@@ -155,7 +193,7 @@ impl Lines {
     /// The next line and its length; `None`: the end of the file.
     fn next(&mut self, file: &mut Bytes, text: &mut Vec<u8>) -> anyhow::Result<Option<(Read, u64)>> {
         text.clear();
-        let bytes = file.take(ENTITY_BYTES_MAX + 1).read_until(b'\n', text).with_context(|| format!("line {}", self.number + 1))?;
+        let bytes = file.take(self.line_bytes_max() + 1).read_until(b'\n', text).with_context(|| format!("line {}", self.number + 1))?;
         if bytes == 0 {
             return Ok(None);
         }
@@ -176,9 +214,13 @@ impl Lines {
         Ok(())
     }
 
+    fn line_bytes_max(&self) -> u64 {
+        if matches!(self.form, Form::Export { .. }) { STATE_BYTES_MAX } else { LINE_BYTES_MAX }
+    }
+
     fn bytes(&mut self, line: &[u8]) -> anyhow::Result<Read> {
-        let entity = matches!(self.form, Form::Export { .. }) && line.starts_with(ENTITY.as_bytes());
-        let most = if entity { ENTITY_BYTES_MAX } else { LINE_BYTES_MAX };
+        let is_state = self.number == 1 || [ENTITY, TABLE].iter().any(|start| line.starts_with(start.as_bytes()));
+        let most = if is_state { self.line_bytes_max() } else { LINE_BYTES_MAX };
         ensure!(line.len() as u64 <= most, "it is longer than {} KiB", most >> 10);
         let line = if self.number == 1 { without_mark(line) } else { line };
         let text = std::str::from_utf8(line).context("it is not UTF-8")?;
@@ -199,7 +241,7 @@ impl Lines {
                 let Some((topic, digest)) = self.scopes.digest(topic, group, key)? else { return Ok(Read::Foreign) };
                 let first_seen_ms = self.first_seen(first_seen_ms)?;
                 let expires_ms = if window_ms == FOREVER_MS { FOREVER_MS } else { first_seen_ms.saturating_add(window_ms) };
-                Ok(self.row(ImportRow { digest, expires_ms, first_seen_ms, topic: Some(topic), failed: false }))
+                Ok(self.row(ImportRow { digest, expires_ms, first_seen_ms, topic: Some(topic), failed: false, has_result: false }))
             }
             Form::Export { over, .. } => {
                 ensure!(!*over, "there is a line behind the end of the export");
@@ -210,6 +252,9 @@ impl Lines {
                     *over = true;
                     return Ok(Read::Other);
                 }
+                if text.starts_with(TABLE) {
+                    return self.table_row(text);
+                }
                 if text.starts_with(ENTITY) { self.entity(text) } else { self.exported(text) }
             }
         }
@@ -219,9 +264,32 @@ impl Lines {
         #[derive(serde::Deserialize)]
         struct Entity {
             machine: String,
+            entity: Named,
         }
-        let Entity { machine } = serde_json::from_str(text).context("is no entity")?;
-        Ok(Read::Entity(self.scopes.topic(Topic::of_machine(&machine)?.as_str())?.id, text.to_owned()))
+        #[derive(serde::Deserialize)]
+        struct Named {
+            name: String,
+        }
+        let Entity { machine, entity } = serde_json::from_str(text).context("is no entity")?;
+        let machine = self.scopes.topic(Topic::of_machine(&machine)?.as_str())?;
+        Ok(if self.scopes.owns(machine, &entity.name) { Read::Entity(machine.id, text.to_owned()) } else { Read::Foreign })
+    }
+
+    fn table_row(&self, text: &str) -> anyhow::Result<Read> {
+        let TableLine { table, row } = serde_json::from_str::<TableLine<'_, &RawValue>>(text).context("is not a table row")?;
+        let Some(full) = &self.full else { return Ok(Read::Other) };
+        let scope = full.tables.get(table).with_context(|| format!("the table {table:?} is unknown; upgrade dedup"))?;
+        let RowKey { topic_name, key } = serde_json::from_str(row.get()).context("is not a table row")?;
+        if table == "claims" {
+            serde_json::from_str::<RecordRow>(row.get()).context("is not a record")?;
+        }
+        let topic = topic_name.and_then(|name| self.scopes.topic(&name).ok());
+        // A home also holds the keys that it decided for other homes, and keeps them when it moves.
+        Ok(match (scope, topic.zip(key)) {
+            (TableScope::SameHome, _) if !full.is_same_home => Read::HomeBound(table.to_owned()),
+            (_, Some((topic, key))) if !full.is_same_home && !self.scopes.owns(topic, &key) => Read::Foreign,
+            _ => Read::State { table: table.to_owned(), row: row.get().to_owned() },
+        })
     }
 
     fn exported(&mut self, text: &str) -> anyhow::Result<Read> {
@@ -235,9 +303,20 @@ impl Lines {
             _ => bail!("has neither topic, group and key nor a digest alone"),
         };
         ensure!(line.expires_ms == FOREVER_MS || line.expires_ms <= MS_MAX, "expires_ms is too far away; there is \"forever\"");
+        if let Some(row) = line.row.filter(|_| self.full.as_ref().is_some_and(|full| !full.archives_done)) {
+            return Ok(Read::State { table: "claims".to_owned(), row: serde_json::to_string(&row)? });
+        }
+        let has_result = line.has_result && self.full.is_some();
         // (An export of a home whose clock was ahead.)
         let first_seen_ms = time(line.first_seen_ms)?.min(self.home_ms);
-        Ok(self.row(ImportRow { digest, expires_ms: line.expires_ms, first_seen_ms, topic, failed: line.outcome == Outcome::Failed }))
+        Ok(self.row(ImportRow {
+            digest,
+            expires_ms: line.expires_ms,
+            first_seen_ms,
+            topic,
+            failed: line.outcome == Outcome::Failed,
+            has_result,
+        }))
     }
 
     fn exported_digest(&self, text: &str) -> anyhow::Result<Digest> {

@@ -1,9 +1,10 @@
 //! Rows on their way into the home.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
-use dedup_store::{Import, ImportRow, Janitor};
+use dedup_store::{Import, ImportRow, Janitor, Restore};
 use tokio::sync::mpsc::Receiver;
 
 use super::input::Input;
@@ -31,6 +32,9 @@ pub struct Counts {
     pub kept: u64,
     /// Entities read, and taken in.
     pub entities: (u64, u64),
+    /// Table rows read, and those that the home holds now.
+    pub state: (u64, u64),
+    pub home_bound: BTreeMap<String, u64>,
     pub foreign: u64,
     pub past: u64,
     pub other: u64,
@@ -41,19 +45,26 @@ impl Counts {
         self.foreign += chunk.foreign;
         self.past += chunk.past;
         self.other += chunk.other;
+        chunk.home_bound.iter().for_each(|(table, rows)| *self.home_bound.entry(table.clone()).or_default() += rows);
     }
 
-    async fn entities(&mut self, janitor: &Janitor, chunk: &Chunk) -> anyhow::Result<()> {
+    async fn write_state(&mut self, janitor: &Janitor, restore: Option<Restore>, chunk: &Chunk) -> anyhow::Result<()> {
+        for rows in chunk.state.chunk_by(|a, b| a.0 == b.0) {
+            let (Some(restore), Some((table, _))) = (restore, rows.first()) else { continue };
+            let rows: Vec<&str> = rows.iter().map(|(_, row)| row.as_str()).collect();
+            self.state.0 += rows.len() as u64;
+            self.state.1 += janitor.restore_rows(restore, table, &rows).await?;
+        }
         if !chunk.entities.is_empty() {
             self.entities.0 += chunk.entities.len() as u64;
-            self.entities.1 += janitor.import_entities(&chunk.entities).await?;
+            self.entities.1 += janitor.import_entities(restore, &chunk.entities).await?;
         }
         Ok(())
     }
 
     /// Lines read.
     pub fn lines(&self) -> u64 {
-        self.taken + self.entities.0 + self.foreign + self.past + self.other
+        self.taken + self.entities.0 + self.state.0 + self.home_bound.values().sum::<u64>() + self.foreign + self.past + self.other
     }
 }
 
@@ -64,12 +75,13 @@ pub async fn cold(
     input: &Input,
     mut chunks: Receiver<anyhow::Result<Chunk>>,
     seen_ms: Option<i64>,
+    restore: Option<Restore>,
 ) -> anyhow::Result<Counts> {
     let (began, mut counts, mut progress) = (Instant::now(), Counts::default(), Progress::new("keys staged"));
     while let Some(chunk) = chunks.recv().await {
         let chunk = chunk?;
         counts.left_out(&chunk);
-        counts.entities(janitor, &chunk).await?;
+        counts.write_state(janitor, restore, &chunk).await?;
         if chunk.rows.is_empty() {
             continue;
         }
@@ -83,19 +95,24 @@ pub async fn cold(
     }
     progress.end();
     input.is_unchanged()?;
-    counts.kept = janitor.import_end(import, seen_ms).await?.unwrap_or(0);
+    counts.kept = janitor.import_end(import, seen_ms, restore).await?.unwrap_or(0);
     Ok(counts)
 }
 
 /// Rows of the open segment, some at a time. A key that somebody's open transaction holds is asked for again later; the file counts as done
 /// only up to the first such key.
-pub async fn warm(janitor: &Janitor, import: Import, mut chunks: Receiver<anyhow::Result<Chunk>>) -> anyhow::Result<Counts> {
+pub async fn warm(
+    janitor: &Janitor,
+    import: Import,
+    mut chunks: Receiver<anyhow::Result<Chunk>>,
+    restore: Option<Restore>,
+) -> anyhow::Result<Counts> {
     let mut warm = Warm { janitor, import, size: ROWS, held: Vec::new(), asked: Instant::now(), done: None, kept: 0 };
     let (mut counts, mut progress) = (Counts::default(), Progress::new("keys loaded"));
     while let Some(chunk) = chunks.recv().await {
         let mut chunk = chunk?;
         counts.left_out(&chunk);
-        counts.entities(janitor, &chunk).await?;
+        counts.write_state(janitor, restore, &chunk).await?;
         counts.taken += chunk.rows.len() as u64;
         let n = chunk.rows.len() as u64;
         warm.load(&mut chunk.rows).await?;

@@ -3,6 +3,7 @@
 mod input;
 mod lines;
 mod load;
+mod report;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -10,17 +11,17 @@ use std::time::Instant;
 
 use super::config::ConfigArgs;
 use super::own_home::OwnHome;
-use crate::output::say;
+use crate::output::{note, say};
 use input::Input;
-use lines::{Lines, Purpose};
+use lines::{FullState, Lines, Purpose};
 
 /// What `dedup import` takes.
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "With --topic each line is a key, or a JSON object: {\"key\": \"eu:1\", \"first_seen_ms\": 1796000000000}, the time in milliseconds since 1970.
-Without it the file is one that `dedup export` wrote, whose lines say topic, group and end of the window themselves. Digests in it are taken only where
-the secret is the one they were made with, keys anywhere. Nothing of a file counts that was cut off.
-The same command over the same file goes on where it was broken off.
+Without --topic, the file is an export. With the same secret, the import restores the home's whole state, creates its topics and machines,
+and replaces what an earlier export of that home left here. With another secret, it imports only lines that have a key.
+A truncated file is rejected. Run the same command again to resume an interrupted import.
 
 Environment:
   DEDUP_JANITOR_PASSWORD      password of janitor.user
@@ -39,10 +40,10 @@ pub struct ImportArgs {
     /// Home to load into; keys of other homes are left out (default: the region's only home)
     #[arg(long, value_name = "NAME")]
     home: Option<String>,
-    /// cold: one archive, which counts as a whole when all is loaded. warm: rows, which count one after the other; slower, for up to some
-    /// million keys
-    #[arg(long, value_enum, default_value_t = Into::Cold)]
-    into: Into,
+    /// Where done keys go. cold: one archive, which takes effect at the end. warm: rows, slower, for up to a few million keys.
+    /// Default: cold, but the records of a format 2 export keep their tier
+    #[arg(long, value_enum)]
+    into: Option<Into>,
     /// Lines; `-` is standard input. A pipe, or whatever else can be read only once, is first kept in a temporary file (in TMPDIR)
     file: PathBuf,
 }
@@ -56,22 +57,34 @@ enum Into {
 
 /// Loads the file.
 pub async fn run(args: ImportArgs) -> anyhow::Result<ExitCode> {
-    let OwnHome { name, mut janitor, home_ms, scopes } = OwnHome::open(&args.config, args.home.as_deref()).await?;
+    let OwnHome { name, mut janitor, home_ms, mut scopes } = OwnHome::open(&args.config, args.home.as_deref()).await?;
     let group = args.group.as_deref().unwrap_or("default");
     let topic = args.topic.as_deref().map(|topic| (topic, group));
+    let warm = args.into == Some(Into::Warm);
     let input = tokio::task::spawn_blocking({
         let (file, export) = (args.file.clone(), topic.is_none());
         move || Input::open(&file, export)
     })
     .await??;
-    if let Some((header, end)) = &input.export {
-        input::check(header, end, args.into == Into::Warm, janitor.secret_id(), &scopes)?;
+    let (header, end) = input.export.as_ref().map(|(header, end)| (header, end)).unzip();
+    let restorable = header.filter(|header| input::is_restorable(header, janitor.secret_id()));
+    let source = restorable.and_then(|header| Some((header.source.as_ref()?, header.exported_at_ms)));
+
+    // Validate the file against the topics that the import would leave, before anything is written.
+    if let Some((home, exported_ms)) = source {
+        scopes.renew(janitor.restore_begin(home, exported_ms, true).await??.1)?;
     }
-    let mut lines = Lines::new(topic, input.export.as_ref().map(|(_, end)| end.clone()), scopes, home_ms, args.into == Into::Warm)?;
-    let import = janitor.import_begin(input.id(topic, args.into == Into::Warm)).await?;
-    let from = u64::try_from(import.bytes)?;
-    let entities = input.export.as_ref().is_some_and(|(_, end)| end.entities > 0);
-    if args.into == Into::Warm || entities {
+    if let Some((header, end)) = &input.export {
+        input::check(header, end, warm, janitor.secret_id(), &scopes)?;
+        if header.source.is_some() && source.is_none() {
+            note("the export was made with another secret, so only its done keys are imported");
+        }
+    }
+    let tables = janitor.importable_tables().await?;
+    let full =
+        restorable.map(|header| FullState { tables, is_same_home: header.home == name, archives_done: args.into == Some(Into::Cold) });
+    let mut lines = Lines::new(topic, end.cloned(), scopes, home_ms, warm, full)?;
+    if warm || source.is_some() || end.is_some_and(|end| end.entities > 0) {
         // Rows and entities count as they come, so the file is read through before the first does.
         lines = tokio::task::spawn_blocking({
             let input = input.read()?;
@@ -80,37 +93,30 @@ pub async fn run(args: ImportArgs) -> anyhow::Result<ExitCode> {
         .await??;
         input.is_unchanged()?;
     }
+
+    let mut restore = None;
+    if let Some((home, exported_ms)) = source {
+        let (begun, topics) = janitor.restore_begin(home, exported_ms, false).await??;
+        lines.renew(topics)?;
+        restore = Some(begun);
+    }
+    let import = janitor.import_begin(input.id(topic, args.into)).await?;
+    let from = u64::try_from(import.bytes)?;
     if from > 0 {
         say(format!("goes on at byte {from} of {}", input.bytes));
     }
     let began = Instant::now();
     let seen_ms = input.export.as_ref().filter(|(_, end)| end.short_digests > 0).map(|(header, _)| header.exported_at_ms);
     let file = input.read()?;
-    let counts = match args.into {
-        Into::Cold => load::cold(&mut janitor, import, &input, lines.start(file, from, Purpose::Stage), seen_ms).await?,
-        Into::Warm => load::warm(&janitor, import, lines.start(file, from, Purpose::Load)).await?,
+    let counts = if warm {
+        load::warm(&janitor, import, lines.start(file, from, Purpose::Load), restore).await?
+    } else {
+        load::cold(&mut janitor, import, &input, lines.start(file, from, Purpose::Stage), seen_ms, restore).await?
     };
-    let took = began.elapsed().as_secs_f64();
-    let rate = counts.taken as f64 / took;
-    let (foreign, past, taken) = (counts.foreign, counts.past, counts.taken);
-    let (read, new) = counts.entities;
-    let entities = if entities { format!("{read} entities ({new} taken in), ") } else { String::new() };
-    let lines = format!(
-        "{} lines read: {taken} keys, {entities}{} left out ({foreign} of other homes, {past} past their window, {} blank or the frame of an export)",
-        counts.lines(),
-        foreign + past + counts.other,
-        counts.other
-    );
-    say(match args.into {
-        Into::Cold => format!(
-            "{name}: {} different keys are remembered ({taken} staged now) in {took:.1} s, {rate:.0} a second; {lines}",
-            counts.kept
-        ),
-        Into::Warm => format!(
-            "{name}: {} of {taken} keys are new ({} were known or claimed and stay as they are) in {took:.1} s, {rate:.0} a second; {lines}",
-            counts.kept,
-            taken - counts.kept
-        ),
-    });
+    let removed = match restore {
+        Some(restore) => Some(janitor.restore_end(restore).await?),
+        None => None,
+    };
+    report::print(&name, &counts, warm, removed, began.elapsed());
     Ok(ExitCode::SUCCESS)
 }

@@ -1,0 +1,45 @@
+//! The summary that an import prints.
+
+use std::time::Duration;
+
+use super::load::Counts;
+use crate::output::{note, say};
+
+/// Prints the summary. `removed` counts the rows of earlier imports that a format 2 export no longer had.
+pub fn print(home: &str, counts: &Counts, warm: bool, removed: Option<u64>, took: Duration) {
+    let Counts { taken, kept, foreign, past, other, .. } = *counts;
+    let took = took.as_secs_f64();
+    let rate = taken as f64 / took;
+    let (read, new) = counts.entities;
+    let entities = if read > 0 { format!("{read} entities ({new} taken in), ") } else { String::new() };
+    let (rows, restored) = counts.state;
+    let state = if removed.is_some() { format!("{rows} rows, ") } else { String::new() };
+    let foreign = foreign + counts.home_bound.values().sum::<u64>();
+    let lines = format!(
+        "{} lines read: {taken} keys, {entities}{state}{} left out ({foreign} of other homes, {past} past their window, {other} blank or the frame of an export)",
+        counts.lines(),
+        foreign + past + other,
+    );
+    if let Some(removed) = removed {
+        let own = rows.saturating_sub(restored);
+        say(format!(
+            "{home}: restored {restored} records and other rows, kept its own version of {own}, and removed {removed} of an earlier import"
+        ));
+    }
+    say(if warm {
+        format!(
+            "{home}: {kept} of {taken} keys are new ({} were known or claimed and stay as they are) in {took:.1} s, {rate:.0} a second; {lines}",
+            taken - kept
+        )
+    } else {
+        format!("{home}: {kept} different keys are remembered ({taken} staged now) in {took:.1} s, {rate:.0} a second; {lines}")
+    });
+    let left = |table: &str| counts.home_bound.get(table).copied().unwrap_or_default();
+    if left("journal") + left("conflicts") > 0 {
+        note(&format!(
+            "{} journal entries and {} conflicts stay in the exported home, because it has another name; keep it running until its journal is empty",
+            left("journal"),
+            left("conflicts")
+        ));
+    }
+}

@@ -1,0 +1,104 @@
+-- What an export carries, besides the records and archives that the janitor reads itself.
+
+-- Every table, and how it gets to another database. A test fails if a table is missing here.
+--   rows        as JSON rows, identified by key
+--   home rows   the same, but imported only by a home of the same name, because other homes refer to it
+--   own format  by code of its own
+--   local       deliberately not exported
+-- Tables are exported in this order.
+CREATE OR REPLACE FUNCTION dedup.table_catalog_v1()
+  RETURNS TABLE (name text, export text, key text[], note text) LANGUAGE sql IMMUTABLE AS $$
+  VALUES
+    ('results',         'rows',       '{digest,fence}'::text[], 'by partition, before the records'),
+    ('claim_texts',     'rows',       '{digest}',           NULL),
+    ('event_decisions', 'rows',       '{record}',           NULL),
+    ('floors',          'home rows',  '{topic_id,grp}',     NULL),
+    ('sides',           'home rows',  '{for_home}',         NULL),
+    ('journal',         'home rows',  '{digest,fence}',     NULL),
+    ('moved_open',      'home rows',  '{digest}',           NULL),
+    ('taken',           'home rows',  '{decided_in,fence}', NULL),
+    ('past_grants',     'home rows',  '{digest,decided_in,fence,first_seen_ms}', NULL),
+    ('conflicts',       'home rows',  '{id}',               NULL),
+    ('jobs',            'home rows',  '{job_id}',           NULL),
+    ('audit',           'home rows',  '{id}',               NULL),
+    ('ended_sessions',  'home rows',  '{session}',          NULL),
+    ('forget_log',      'home rows',  '{pos}',              'appended to the log of the new database'),
+    ('claims',          'own format', NULL, 'a line per record'),
+    ('archives',        'own format', NULL, 'a line per archived record'),
+    ('blocks',          'own format', NULL, 'with the archives'),
+    ('tombstones',      'own format', NULL, 'forgotten records are left out'),
+    ('entities',        'own format', NULL, 'a line per entity'),
+    ('entity_events',   'own format', NULL, 'with their entity'),
+    ('topics',          'own format', NULL, 'in the header, including machines'),
+    ('topic_use',       'own format', NULL, 'with the topics'),
+    ('home',            'local',      NULL, 'set by dedup migrate; the import raises the epoch'),
+    ('schema_history',  'local',      NULL, 'set by dedup migrate'),
+    ('segments',        'local',      NULL, 'physical layout'),
+    ('layout',          'local',      NULL, 'physical layout'),
+    ('layout_wait',     'local',      NULL, 'about transactions of this server'),
+    ('filters',         'local',      NULL, 'rebuilt by the janitor'),
+    ('filter_chunks',   'local',      NULL, 'rebuilt by the janitor'),
+    ('changes',         'local',      NULL, 'counters that instances watch'),
+    ('forget_position', 'local',      NULL, 'the end of this forget log'),
+    ('feeds',           'local',      NULL, 'instances register again'),
+    ('reconciled',      'local',      NULL, 'instances report it again'),
+    ('heartbeat',       'local',      NULL, 'about the standbys of this server'),
+    ('confirmed',       'local',      NULL, 'about the standbys of this server'),
+    ('doubt',           'local',      NULL, 'about the standbys of this server'),
+    ('janitor_clock',   'local',      NULL, 'about the clock of this server'),
+    ('entity_pass',     'local',      NULL, 'the janitor starts a new pass'),
+    ('id_flushes',      'local',      NULL, 'always empty'),
+    ('imports',         'local',      NULL, 'progress of imports into this database'),
+    ('import_rows',     'local',      NULL, 'progress of imports into this database'),
+    ('import_sources',  'local',      NULL, 'history of imports into this database'),
+    ('imported',        'local',      NULL, 'history of imports into this database') $$;
+
+-- For the header of an export. topics is a JSON array that includes machines and deleted topics.
+CREATE OR REPLACE FUNCTION dedup.export_home_v1(OUT home_id uuid, OUT epoch int, OUT reconciled_ms bigint,
+    OUT topics text) LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+  SELECT h.home_id, h.epoch, dedup.reconciled_until(),
+    (SELECT coalesce(jsonb_agg(
+              to_jsonb(t) - '{topic_id,revision,rules,closing,closing_deletes,closed_until_ms}'::text[]
+              || jsonb_build_object('used_until_ms',
+                   (SELECT max(u.live_until_ms) FROM dedup.topic_use u WHERE u.topic_id = t.topic_id))
+              ORDER BY t.name), '[]')::text
+       FROM dedup.topics t)
+    FROM dedup.home h $$;
+
+-- Opens a cursor over the lines of one table. p_segment selects a partition of dedup.results.
+CREATE OR REPLACE FUNCTION dedup.export_rows_v1(p_table text, p_segment int) RETURNS text
+  LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+  v_cursor refcursor := 'dedup_export';
+BEGIN
+  IF NOT EXISTS (SELECT FROM dedup.table_catalog_v1() c WHERE c.name = p_table AND c.key IS NOT NULL) THEN
+    RAISE EXCEPTION 'the table % is not exported as rows', p_table;
+  END IF;
+  -- Topic and segment numbers are local to a database.
+  OPEN v_cursor NO SCROLL FOR EXECUTE format($sql$
+    SELECT '{"table":"%s","row":'
+      || (j - 'topic_id' - 'segment_id' || coalesce(
+           (SELECT jsonb_build_object('topic_name', o.name) FROM dedup.topics o
+             WHERE o.topic_id = (j ->> 'topic_id')::int), '{}'))::text
+      || '}'
+      FROM dedup.%I t CROSS JOIN LATERAL to_jsonb(t) j %s $sql$,
+    p_table, p_table || coalesce('_s' || p_segment, ''),
+    CASE p_table WHEN 'forget_log' THEN 'WHERE NOT t.here_only ORDER BY t.pos' END);
+  RETURN v_cursor;
+END $$;
+
+-- Entities with their events, as lines of an export, in digest order after p_after.
+CREATE OR REPLACE FUNCTION dedup.export_entities_v1(p_after uuid, p_limit int)
+  RETURNS TABLE (digest uuid, line text)
+  LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+  SELECT e.digest, json_build_object(
+      'machine', substr(t.name, 9),
+      'entity', jsonb_strip_nulls(to_jsonb(e) - 'topic_id'),
+      'events', (SELECT jsonb_agg(jsonb_strip_nulls(to_jsonb(h)) ORDER BY h.version)
+                   FROM dedup.entity_events h WHERE h.entity = e.digest))::text
+    FROM dedup.entities e JOIN dedup.topics t USING (topic_id)
+   WHERE e.digest > p_after AND NOT t.deleted
+   ORDER BY e.digest LIMIT p_limit $$;
+
+GRANT EXECUTE ON FUNCTION dedup.table_catalog_v1(), dedup.export_home_v1(),
+  dedup.export_rows_v1(text, int), dedup.export_entities_v1(uuid, int) TO dedup_janitor;
