@@ -135,6 +135,7 @@ class ConflictAudit:
         if lost := known.keys() - self._listed[key].keys():
             raise ViolationError("conflict-listed", "a listed conflict is gone", str(sorted(lost)))
         listed: set[Pair] = set()
+        exact: set[Pair] = set()
         for conflict in conflicts:
             self._check_key(key, conflict)
             pairs = {
@@ -143,13 +144,13 @@ class ConflictAudit:
             if conflict["id"] not in known:
                 self.checked += 1
                 check_real(key, conflict, pairs)
+            listed |= pairs
             if any(is_archived(key, side) for side in conflict["sides"]):
-                listed |= pairs
                 continue
-            if pairs & listed:
+            if pairs & exact:
                 summary = "a pair is listed twice"
                 raise ViolationError("conflict-once", summary, describe_listed(conflict))
-            listed |= pairs
+            exact |= pairs
         for pair in key.overlaps - listed:
             if listed.isdisjoint(map(frozenset, product(*(twins(key, grant) for grant in pair)))):
                 raise ViolationError("conflict-listed", "an overlap is not listed", describe(pair))

@@ -47,12 +47,8 @@ class Key(Subject):
         if grant.decided_in == self.home:
             self._note_overlaps(grant)
         else:
-            for earlier in list(self.journal) if grant.record.attempt > 1 else []:
-                if earlier.decided_in == grant.decided_in and earlier.record.state == "in_progress":
-                    # The takeover ends the lapsed attempt.
-                    self.update_grants(
-                        replace(earlier.record, state="released"), [earlier.first_seen]
-                    )
+            if grant.record.attempt > 1:
+                self._end_lapsed_attempts(grant.decided_in)
             is_eventual = self.topic.policy.consistency == "eventual"
             grant.is_parked = is_eventual and grant.record.state == "in_progress"
             self.journal.append(grant)
@@ -112,7 +108,8 @@ class Key(Subject):
         for grant in self.grants.values():
             if grant.first_seen in times:
                 self.last_forgotten_at = now
-                if grant.record.is_live(now) and not grant.record.may_be_archived:
+                is_warm = grant in self.journal or not grant.record.may_be_archived
+                if is_warm and grant.record.is_live(now):
                     grant.forgotten_at = grant.forgotten_at or now
                 else:
                     grant.may_be_forgotten = True
@@ -126,7 +123,9 @@ class Key(Subject):
         """Every region has now heard of everything that was forgotten."""
         self.cached = {record: None for record, users in self.cached.items() if users is None}
         for home, options in list(self.records.items()):
-            self.store(home, (None if r and self._is_forgotten(r) else r for r in options))
+            kept = [None if r and self._is_forgotten(r) else r for r in options]
+            # A forget job does not remove an archived copy.
+            self.store(home, kept + [r for r in options if r and r.may_be_archived])
 
     def archive(self, home: str) -> None:
         def archived(record: Record) -> Record:
@@ -137,6 +136,11 @@ class Key(Subject):
             if record.state == "done" and (home == self.home or grant in self.journal):
                 grant.record = replace(grant.record, may_be_archived=True)
         self.store(home, (record and archived(record) for record in self.records[home]))
+
+    def _end_lapsed_attempts(self, region: str) -> None:
+        for grant in list(self.journal):
+            if grant.decided_in == region and grant.record.state == "in_progress":
+                self.update_grants(replace(grant.record, state="released"), [grant.first_seen])
 
     def _is_forgotten(self, record: Record) -> bool:
         return self.grants[record.first_seen].forgotten_at is not None
@@ -189,7 +193,7 @@ class Key(Subject):
         current = self.grants[record.first_seen]
         return (
             record.request == arriving.record.request
-            and current.decided_in != arriving.decided_in
+            and all(self.grants[owner].decided_in != arriving.decided_in for owner in record.owners)
             and "released" not in (record.state, arriving.record.state)
             and must_overlap(current, arriving, self.topic)
         )

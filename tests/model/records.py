@@ -110,9 +110,11 @@ def describe(record: Record, verdict: str) -> Json:
 
 
 def describe_archived(record: Record, actual: Json) -> Json:
-    """Returns the fields that an archive keeps, or nothing if the response is not from one."""
-    # Extending an archived record's window stores it again, without an attempt.
-    if not record.may_be_archived or actual.get("attempt"):
+    """Returns the fields that an archive keeps, or nothing if the record was never archived.
+
+    The tier does not tell: extending an archived record's window makes it warm again.
+    """
+    if not record.may_be_archived:
         return {}
     rounded = -(-record.expires // ARCHIVE_ROUNDING_MS) * ARCHIVE_ROUNDING_MS
     is_exact = actual.get("expires_at") == record.expires
