@@ -1,5 +1,6 @@
 """Operations that end one key's claim or record: by token, or by an operator."""
 
+from collections.abc import Iterator
 from dataclasses import replace
 
 from cluster import REGIONS
@@ -29,16 +30,25 @@ def draw_ending(world: World) -> tuple[str, Json]:
 def end_claim(world: World, key: Key) -> str | None:
     """Completes, releases or extends with the current token or an older one."""
     claims = [grant for grant in key.grants.values() if grant.tokens]
-    if not claims:
-        return None
-    grant = world.recent(claims)
+    return send_ending(world, key, world.recent(claims), *draw_ending(world)) if claims else None
+
+
+def release_old_claims(world: World, key: Key) -> Iterator[str]:
+    """Releases the latest claims that do not own the home's record, which must change nothing."""
+    owners = {owner for record in key.records[key.home] if record for owner in record.owners}
+    claims = [grant for grant in key.grants.values() if grant.tokens and grant not in key.journal]
+    for grant in [grant for grant in claims if grant.first_seen not in owners][-3:]:
+        if send_ending(world, key, grant, "release", {}):
+            yield "release-old"
+
+
+def send_ending(world: World, key: Key, grant: Grant, action: str, body: Json) -> str | None:
     in_transit = key.in_transit(world.cluster.reaches, world.now)
     if in_transit and (grant in in_transit or grant not in key.journal):
         return None
     region = world.random.choice(
         [region for region in REGIONS if world.cluster.reaches(region, grant.decided_in)]
     )
-    action, body = draw_ending(world)
     home = grant.decided_in if grant in key.journal else key.home
     # The journal may have dropped a forgotten grant, and the key's home is asked instead.
     needs_home = home == key.home or bool(grant.forgotten_at) or grant.may_be_forgotten

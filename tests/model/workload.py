@@ -31,7 +31,7 @@ ENTITY_OPERATIONS: dict[Callable[[World, Entity], str | None], float] = {
     event_requests.look_up_entity: 5,
 }
 KINDS = {
-    *["check", "claim", "retry", "complete", "release", "extend", "lookup"],
+    *["check", "claim", "retry", "complete", "release", "release-old", "extend", "lookup"],
     *["resolve", "force-release", "forget-key", "forget-group", "forget-topic", "forget-range"],
     *["event", "late-event", "redeliver-event", "retry-event", "lookup-entity"],
     *["complete-event", "release-event", "extend-event"],
@@ -77,6 +77,10 @@ def operations(world: World) -> Iterator[str]:
         if schedule.random() < pace * length / OPERATIONS_PER_CARD:
             world.clock.tick()
             yield next(cards)(world)
+        while world.reconciled:
+            if (key := world.reconciled.pop()) in world.all_keys:
+                with world.checking(key):
+                    yield from key_endings.release_old_claims(world, key)
         if schedule.random() < 0.75:
             yield from burst(world, world.keys, KEY_OPERATIONS, length)
         else:

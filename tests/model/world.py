@@ -51,6 +51,8 @@ class World:
         self.entities = [self._new_entity() for _ in range(ENTITIES)]
         # Replaced keys whose grants and conflicts have not all been checked.
         self.retired: list[Key] = []
+        # Keys whose home has just received grants from other regions.
+        self.reconciled: list[Key] = []
 
     @property
     def now(self) -> int:
