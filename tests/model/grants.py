@@ -19,8 +19,10 @@ class Grant:
     # Under `eventual`, an open claim stays in the region that granted it.
     is_parked: bool = False
     forgotten_at: int | None = None
-    # A forget job covered it after it had expired or been archived.
+    # A forget job or a move may have dropped it, because it had expired or been archived.
     may_be_forgotten: bool = False
+    # When this open claim was merged into another home's grant to the same request.
+    merged_at: int | None = None
 
     @property
     def first_seen(self) -> int:
@@ -42,7 +44,8 @@ class Grant:
     def certainly_excludes_until(self, topic: Topic) -> int:
         """The docs do not say whether a change of `on_lapse` applies to earlier grants."""
         holds = all(policy.holds for policy in topic.policies_since(self.first_seen))
-        return self.excludes_until(holds=holds)
+        until = self.excludes_until(holds=holds)
+        return min(until, self.merged_at or until)
 
 
 def must_overlap(one: Grant, other: Grant, topic: Topic) -> bool:

@@ -84,10 +84,25 @@ class Key(Subject):
             self._note_overlaps(grant)
             self.journal.remove(grant)
         return (
-            self._receive(record, chain(*order), now)
+            option
             for record in self.records[self.home]
             for order in permutations(queues.values())
+            for option in self._extended(self._receive(record, chain(*order), now), now)
         )
+
+    def note_merges(self, now: int) -> None:
+        for record in filter(None, self.records[self.home]):
+            for grant in (self.grants[owner] for owner in record.owners - {record.first_seen}):
+                if grant.record.state == "in_progress":
+                    grant.merged_at = grant.merged_at or now
+
+    def export(self, now: int) -> None:
+        """An export leaves out archived records whose window has ended."""
+        live = {r.first_seen for r in self.records[self.home] if r and r.is_live(now)}
+        for grant in self.grants.values():
+            has_ended = not grant.record.is_live(now) and grant.first_seen not in live
+            if has_ended and grant.record.may_be_archived and grant not in self.journal:
+                grant.may_be_forgotten = True
 
     def forget(self, unreached: set[str], now: int) -> None:
         """`unreached` regions may keep their record until they are connected to the home again."""
@@ -188,6 +203,18 @@ class Key(Subject):
                     record = replace(record, ends=max(before.ends, grant.record.ends))
         return record
 
+    def _extended(self, record: Record | None, now: int) -> Options:
+        """Extends the home's record until no grant of the key excludes other requests."""
+        if record is None:
+            return [None]
+        known = [g for g in self.grants.values() if not g.forgotten_at and g not in self.journal]
+        certain = [g.certainly_excludes_until(self.topic) for g in known if not g.may_be_forgotten]
+        least = max(certain, default=0)
+        ends = max(record.expires, record.ends, now)
+        possible = {g.excludes_until(holds=holds) for g in known for holds in (False, True)}
+        longer = [replace(record, expires=end) for end in possible if end >= max(least, ends + 1)]
+        return [*([record] if least <= ends else []), *longer]
+
     def _is_twin(self, record: Record, arriving: Grant) -> bool:
         """Returns whether one request was granted in two homes, so that both tokens are valid."""
         current = self.grants[record.first_seen]
@@ -208,17 +235,19 @@ class Key(Subject):
             and grant.first_seen not in times
             and (grant not in self.journal if home == self.home else grant.decided_in == home)
         ]
-        ends = [grant.record.expires for grant in survivors if grant.record.state == "done"]
 
-        def with_window(record: Record) -> Record:
-            """Only surviving grants extend the window of a completed record."""
-            is_extended = record.state == "done" and home == self.home
-            return replace(record, expires=max(ends)) if is_extended and ends else record
+        def with_windows(record: Record) -> Options:
+            """Only surviving grants extend the window of the home's record."""
+            if home != self.home:
+                return [record]
+            own = self.grants[record.first_seen].record.expires
+            return self._extended(replace(record, expires=own), now)
 
         options: Options = [record] if record.may_be_archived else []
-        # The job may treat two grants of one request as one grant, with the record's time.
         if record.first_seen not in times:
-            return [*options, with_window(record), *([record] if len(record.owners) > 1 else [])]
+            # A job that finds no grant of the key in its range changes nothing.
+            is_affected = any(first_seen in times for first_seen in self.grants)
+            return [*options, *with_windows(record)] if is_affected else [record]
         # A released or lapsed grant need not come back.
         active = [g for g in survivors if now < g.certainly_excludes_until(self.topic)]
         if home == self.home and any(grant.first_seen not in record.owners for grant in active):
@@ -228,8 +257,9 @@ class Key(Subject):
         # An open record may have taken on the attempt count of another grant.
         attempts = {grant.record.attempt for grant in self.grants.values()}
         return options + [
-            with_window(replace(grant.record, attempt=attempt))
+            option
             for grant in survivors
             for attempt in attempts
             if attempt >= grant.record.attempt
+            for option in with_windows(replace(grant.record, attempt=attempt))
         ]

@@ -90,6 +90,7 @@ def settle(world: World, *, relist: bool = False) -> None:
                 arrivals = ", ".join(f"{grant.decided_in} {grant.fence}" for grant in grants)
                 key.history.append((world.now, f"* the home receives {arrivals}"))
                 check_record(world, key, "reconciliation", key.deliver(grants, world.now))
+                key.note_merges(world.now)
                 world.reconciled.append(key)
     api = world.cluster.apis[world.operator]
     for key, conflicts in world.audit.read(api, world.all_keys, world.now, again=relist).items():
