@@ -28,3 +28,16 @@ fn an_open_transaction_cannot_keep_the_id_counter_from_being_flushed() {
         assert!(after > before, "{after} follows {before}");
     });
 }
+
+#[test]
+fn serializable_callers_do_not_conflict_over_ids() {
+    run(async {
+        let postgres = &crate::harness::shared().await.region("eu").postgres;
+        let callers = [postgres.connect("dedup_caller").await, postgres.connect("dedup_caller").await];
+        for statement in ["BEGIN ISOLATION LEVEL SERIALIZABLE", "SELECT dedup.next_ids(1)", "SELECT dedup.next_ids(1)", "COMMIT"] {
+            for caller in &callers {
+                caller.batch_execute(statement).await.unwrap();
+            }
+        }
+    });
+}

@@ -32,7 +32,8 @@ fn other_topics_are_served_while_large_batches_occupy_their_connections() {
         options.extra_config = "request_deadline_ms = 60000".into();
         let testbed = Testbed::start(options).await.unwrap();
         let url = testbed.region("eu").instances[0].url();
-        let (slow, other, t) = (machine(&url, "slow", switch()).await, machine(&url, "other", switch()).await, topic(&url, "other").await);
+        let slow = [machine(&url, "a", switch()).await, machine(&url, "b", switch()).await, machine(&url, "c", switch()).await];
+        let (other, t) = (machine(&url, "other", switch()).await, topic(&url, "other").await);
         let root = testbed.region("eu").postgres.connect("postgres").await;
         root.batch_execute(
             "CREATE FUNCTION stall() RETURNS trigger LANGUAGE plpgsql SET lock_timeout = 0
@@ -46,9 +47,8 @@ fn other_topics_are_served_while_large_batches_occupy_their_connections() {
             let items = (0..events).map(|n| json!({"entity": entity, "event": if n % 2 == 0 { "on" } else { "off" }}));
             json!({"items": items.collect::<Vec<_>>()})
         };
-        let path = format!("/v1/machines/{slow}/events/batch");
-        let batches =
-            futures_util::future::join_all(["eu:slow1", "eu:slow2", "eu:slow3"].map(|entity| post(&url, &path, turns(entity, 1_000))));
+        let paths = slow.map(|machine| format!("/v1/machines/{machine}/events/batch"));
+        let batches = futures_util::future::join_all(paths.iter().map(|path| post(&url, path, turns("eu:slow", 1_000))));
         let others = async {
             wait_for_blocked_calls(&root, 2).await;
             within(10_000, &url, &format!("/v1/topics/{t}/checks"), json!({"key": "eu:1"})).await.is("first");

@@ -38,17 +38,21 @@ async fn serve(home: &Cold) -> String {
     home.url()
 }
 
-/// The lines between an export's header and its end. Positions in the forget log are local.
+/// The lines between an export's header and its end. Without the fields that are local to a database.
 fn state(file: &Path) -> BTreeSet<String> {
     let lines = std::fs::read_to_string(file).unwrap();
     let lines = lines.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
-    let without_position = |mut line: Value| {
+    let portable = |mut line: Value| {
         if line["table"] == "forget_log" {
             line["row"]["pos"].take();
         }
+        // Each database rounds distant times to seconds in its own way, and schedules its own checks.
+        for field in ["/expires_ms", "/row/expires", "/row/check_ms"] {
+            line.pointer_mut(field).map(Value::take);
+        }
         line.to_string()
     };
-    lines.filter(|line| line["dedup_export"].is_null() && line["dedup_export_end"].is_null()).map(without_position).collect()
+    lines.filter(|line| line["dedup_export"].is_null() && line["dedup_export_end"].is_null()).map(portable).collect()
 }
 
 #[test]
@@ -68,7 +72,7 @@ fn claims_results_and_entities_survive_two_imports() {
         let old = Cold::start("").await;
         let new = new_home(old.testbed.secret_hex()).await;
         let url = old.url();
-        let t = topic_with(&url, "moved", json!({"window_ms": DAY_MS, "lease_ms": 600_000})).await;
+        let t = topic_with(&url, "moved", json!({"window_ms": 30 * DAY_MS, "lease_ms": 600_000})).await;
         let grouped = topic_with(&url, "grouped", json!({"window_ms": DAY_MS})).await;
         let m = machine(&url, "lamp", with(switch(), json!({"order": "event_time", "history": 4}))).await;
         let turn = |n: i64| json!({"entity": "eu:lamp", "event": if n % 2 == 0 { "on" } else { "off" }, "event_id": n.to_string(), "occurred_at": 1_700_000_000_000 + n});
@@ -111,6 +115,8 @@ fn claims_results_and_entities_survive_two_imports() {
         error_of(new.command("import", &[]).arg(&first), &["a newer export"]).await;
 
         let moved = serve(&new).await;
+        let evictions = new.owner().await.query_one("SELECT count(*) FROM dedup.forget_log WHERE here_only", &[]).await.unwrap();
+        assert_eq!(evictions.get::<_, i64>(0), 1, "only the forgotten key was removed; no unchanged record was rewritten");
         assert_eq!(claim(&moved, &t, json!({"key": "eu:open"})).await.is("in_progress").body["owner"], "w");
         assert_eq!(complete(&moved, &open).await.status, 200);
         assert_eq!(claim(&moved, &t, json!({"key": "eu:finishing"})).await.is("duplicate").body["result"]["body"], "paid");

@@ -7,7 +7,7 @@ use dedup_testbed::{Service, Testbed, wait_until};
 use serde_json::json;
 use tokio::process::Command;
 
-use crate::api::{check, claim, complete, put, topic_with};
+use crate::api::{check, claim, complete, get, post, put, topic_with};
 use crate::cold::{all_are, check_all};
 use crate::harness::{dedup_bin, options, run};
 use crate::machines::{event, machine, switch};
@@ -86,6 +86,16 @@ fn a_prefix_leaves_its_home_with_all_that_is_known_of_it() {
             owns(instance.config_path(), "us", "\"us\", \"pay\"");
         }
         carry().await;
+        // The janitor of the new home keeps entities of a prefix that it does not own yet.
+        let (new_owner, review) = (us.postgres.connect("dedup_owner").await, "SELECT dedup.review_entities_v1(100)");
+        new_owner.batch_execute(&format!("{review}; UPDATE dedup.entity_pass SET prefixes_ms = 0; {review}; {review}")).await.unwrap();
+        assert_eq!(new_owner.query_one("SELECT count(*) FROM dedup.entities", &[]).await.unwrap().get::<_, i64>(0), 1);
+        owner.batch_execute(review).await.unwrap();
+        // A floor that the new home draws meanwhile does not hide claims that are imported later.
+        let forgotten = topic_with(&here, "forgotten", json!({"window_ms": 86_400_000})).await;
+        let forget_all = post(&here, &format!("/v1/topics/{forgotten}/records/forget-all"), json!({"reason": "test"})).await;
+        assert_eq!(forget_all.status, 200, "{forget_all:?}");
+        claim(&here, &forgotten, json!({"key": "pay:listed", "lease_ms": 600_000})).await.is("first");
         all_are(&check_all(&here, &plain, keys("pay", 200..250)).await, "first");
 
         // 3: the old home gives it up; instances are started again, but for one that somebody forgets.
@@ -119,7 +129,6 @@ fn a_prefix_leaves_its_home_with_all_that_is_known_of_it() {
         // 6 and 7: what came since, then the new home owns it.
         carry().await;
         check(&here, &plain, json!({"key": "pay:1"})).await.fails(503, "home-unavailable");
-        dedup(&testbed, "us", &["raise-epoch", "--home", "us", "--owner", "dedup_owner", "--reason", "pay moves"]).await;
         dedup(&testbed, "us", &["migrate", "--home", "us", "--owner", "dedup_owner"]).await;
         let next = wait_until("the new home answers", Duration::from_secs(30), || async {
             let reply = claim(&here, &plain, json!({"key": "pay:next"})).await;
@@ -140,6 +149,8 @@ fn a_prefix_leaves_its_home_with_all_that_is_known_of_it() {
             all_are(&check_all(url, &kept, keys("pay", 0..200).chain(keys("eu", 0..50))).await, "duplicate");
         }
         check(&there, &plain, json!({"key": "pay:251"})).await.is("first");
+        let listed = get(&here, &format!("/v1/claims?topic={forgotten}")).await.body;
+        assert!(listed["claims"].as_array().unwrap().iter().any(|claim| claim["home_region"] == "us"), "{listed}");
         // Each entity counts in its own home only, so a state that both have left can be removed.
         for entity in ["eu:lamp", "pay:lamp"] {
             assert_eq!(event(&here, &m, json!({"entity": entity, "event": "off"})).await.is("applied").body["version"], 2);
@@ -148,9 +159,8 @@ fn a_prefix_leaves_its_home_with_all_that_is_known_of_it() {
         let changed = put(&here, &format!("/v1/machines/{m}"), without_on).await;
         assert_eq!(changed.status, 200, "{changed:?}");
         let names = "SELECT string_agg(name, ' ' ORDER BY name) FROM dedup.entities";
-        assert_eq!(us.postgres.connect("dedup_owner").await.query_one(names, &[]).await.unwrap().get::<_, String>(0), "pay:lamp");
+        assert_eq!(new_owner.query_one(names, &[]).await.unwrap().get::<_, String>(0), "pay:lamp");
         for (age_days, left) in [(6, "eu:lamp pay:lamp"), (8, "eu:lamp")] {
-            let review = "SELECT dedup.review_entities_v1(100)";
             let older = format!("UPDATE dedup.entity_pass SET prefixes_ms = dedup.now_ms() - {age_days} * 86400000::bigint");
             owner.batch_execute(&format!("{review}; {older}; {review}")).await.unwrap();
             assert_eq!(owner.query_one(names, &[]).await.unwrap().get::<_, String>(0), left);

@@ -83,13 +83,14 @@ CREATE OR REPLACE FUNCTION dedup.carry_results_v1(p_segment int, p_limit int) RE
 DECLARE
   v_current int;
   v_moved   int;
+  v_now     bigint := dedup.now_ms();
 BEGIN
   PERFORM pg_advisory_xact_lock_shared(1684366453, 1);
   SELECT l.current_segment INTO v_current FROM dedup.layout l;
   IF v_current = p_segment THEN RETURN 0; END IF;
   WITH moved AS (
     DELETE FROM dedup.results r WHERE r.segment_id = p_segment AND (r.digest, r.fence) IN (
-      SELECT x.digest, x.fence FROM dedup.results x WHERE x.segment_id = p_segment AND x.keep_until_ms > dedup.now_ms() LIMIT p_limit) RETURNING r.*)
+      SELECT x.digest, x.fence FROM dedup.results x WHERE x.segment_id = p_segment AND x.keep_until_ms > v_now LIMIT p_limit) RETURNING r.*)
   INSERT INTO dedup.results (digest, fence, segment_id, status, keep_until_ms, omitted, result_hash, media_type, headers, body)
     SELECT digest, fence, v_current, status, keep_until_ms, omitted, result_hash, media_type, headers, body FROM moved;
   GET DIAGNOSTICS v_moved = ROW_COUNT;
@@ -100,10 +101,11 @@ END $$;
 CREATE OR REPLACE FUNCTION dedup.purge_results_v1(p_limit int) RETURNS int LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '200ms' AS $$
 DECLARE
   v_purged int;
+  v_now    bigint := dedup.now_ms();   -- a volatile call in the query could not use the index
 BEGIN
   PERFORM pg_advisory_xact_lock_shared(1684366453, 1);
   UPDATE dedup.results r SET status = NULL, omitted = true, media_type = NULL, headers = '{}', body = NULL
-    FROM (SELECT x.segment_id, x.digest, x.fence FROM dedup.results x WHERE x.keep_until_ms > 0 AND NOT x.omitted AND x.keep_until_ms <= dedup.now_ms() LIMIT p_limit) o
+    FROM (SELECT x.segment_id, x.digest, x.fence FROM dedup.results x WHERE x.keep_until_ms > 0 AND NOT x.omitted AND x.keep_until_ms <= v_now LIMIT p_limit) o
     WHERE r.segment_id = o.segment_id AND r.digest = o.digest AND r.fence = o.fence;
   GET DIAGNOSTICS v_purged = ROW_COUNT;
   RETURN v_purged;

@@ -86,9 +86,10 @@ CREATE OR REPLACE FUNCTION dedup.current_entity_pass(OUT after uuid, OUT drops_f
 DECLARE
   v_inputs text;
 BEGIN
-  UPDATE dedup.entity_pass p SET prefixes = h.prefixes, prefixes_ms = dedup.now_ms()
+  UPDATE dedup.entity_pass p SET prefixes = h.prefixes, prefixes_ms = dedup.now_ms(),
+    departed = ARRAY(SELECT unnest(p.departed || p.prefixes) EXCEPT SELECT unnest(h.prefixes))
     FROM dedup.home h WHERE p.prefixes <> h.prefixes;
-  drops_foreign := (SELECT p.prefixes_ms < dedup.now_ms() - 604800000 FROM dedup.entity_pass p);
+  drops_foreign := (SELECT p.departed <> '{}' AND p.prefixes_ms < dedup.now_ms() - 604800000 FROM dedup.entity_pass p);
   SELECT encode(sha256(convert_to(concat(drops_foreign, string_agg(t.stamp::text, '' ORDER BY t.topic_id)),
            'UTF8')), 'hex')
     INTO v_inputs FROM dedup.topics t WHERE dedup.is_machine(t.rules);
@@ -114,8 +115,8 @@ BEGIN
                    ORDER BY e.digest LIMIT p_limit);
   IF v_pass.drops_foreign THEN
     PERFORM dedup.delete_entities(ARRAY(
-      SELECT e.digest FROM dedup.home h, dedup.entities e JOIN dedup.topics t USING (topic_id)
-       WHERE e.digest = ANY (v_page) AND NOT dedup.owns_entity(h.prefixes, t.policies, e.name)));
+      SELECT e.digest FROM dedup.entity_pass p, dedup.entities e JOIN dedup.topics t USING (topic_id)
+       WHERE e.digest = ANY (v_page) AND dedup.owns_entity(p.departed, t.policies, e.name)));
   END IF;
   v_wrong := ARRAY(
     SELECT e.digest FROM dedup.entities e JOIN dedup.topics t USING (topic_id)

@@ -5,7 +5,6 @@
 --   home rows   the same, but imported only by a home of the same name, because other homes refer to it
 --   own format  by code of its own
 --   local       deliberately not exported
--- Tables are exported in this order.
 CREATE OR REPLACE FUNCTION dedup.table_catalog_v1()
   RETURNS TABLE (name text, export text, key text[], note text) LANGUAGE sql IMMUTABLE AS $$
   VALUES
@@ -22,7 +21,7 @@ CREATE OR REPLACE FUNCTION dedup.table_catalog_v1()
     ('jobs',            'home rows',  '{job_id}',           NULL),
     ('audit',           'home rows',  '{id}',               NULL),
     ('ended_sessions',  'home rows',  '{session}',          NULL),
-    ('forget_log',      'home rows',  '{pos}',              'appended to the log of the new database'),
+    ('forget_log',      'home rows',  '{pos}',              'before the records, whose import appends to it'),
     ('claims',          'own format', NULL, 'a line per record'),
     ('archives',        'own format', NULL, 'a line per archived record'),
     ('blocks',          'own format', NULL, 'with the archives'),
@@ -83,7 +82,10 @@ BEGIN
       || '}'
       FROM dedup.%I t CROSS JOIN LATERAL to_jsonb(t) j %s $sql$,
     p_table, p_table || coalesce('_s' || p_segment, ''),
-    CASE p_table WHEN 'forget_log' THEN 'WHERE NOT t.here_only ORDER BY t.pos' END);
+    CASE p_table
+      WHEN 'forget_log' THEN 'WHERE NOT t.here_only ORDER BY t.pos'
+      WHEN 'claim_texts' THEN $sql$ WHERE NOT EXISTS (SELECT FROM dedup.floors o
+        WHERE o.topic_id = t.topic_id AND o.grp IN ('', t.grp) AND t.fence < o.fence) $sql$ END);
   RETURN v_cursor;
 END $$;
 

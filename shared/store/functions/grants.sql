@@ -119,10 +119,10 @@ DECLARE
 BEGIN
   -- Operators change a record's fence, so its start identifies it. Stored times may be a second early.
   SELECT o.* INTO t FROM dedup.taken o
-   WHERE o.digest = f.digest AND CASE
+   WHERE o.digest = f.digest AND (o.origin_until_ms > 0 OR o.first_seen_ms IS NULL) AND CASE
      WHEN o.first_seen_ms IS NULL THEN o.home_fence = f.fence
      WHEN f.fence = 0 THEN o.origin_until_ms > f.at_ms
-     ELSE o.origin_until_ms > 0 AND abs(o.first_seen_ms - f.first_seen) < 2000 END
+     ELSE abs(o.first_seen_ms - f.first_seen) < 2000 END
    LIMIT 1;
   g.digest := f.digest;
   g.fence := coalesce(t.fence, f.fence);
@@ -140,7 +140,10 @@ END $$;
 
 CREATE OR REPLACE FUNCTION dedup.clear_origin(p_digest uuid) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-  UPDATE dedup.taken t SET origin_until_ms = 0 WHERE t.digest = p_digest AND t.origin_until_ms > 0;
+  UPDATE dedup.taken t SET
+    origin_until_ms = 0,
+    until_ms = least(t.until_ms, dedup.now_ms() + 2592000000)   -- the longest of dedup.taken_for
+   WHERE t.digest = p_digest AND t.origin_until_ms > 0;
 END $$;
 
 -- Keeps the grant of a record that is being replaced, until no journal can hold one that overlaps it.

@@ -5,11 +5,12 @@
 CREATE OR REPLACE FUNCTION dedup.id_calls(p_calls int) RETURNS text[] LANGUAGE plpgsql SET enable_seqscan = off AS $$
 DECLARE
   v_base bigint := dedup.fence_base();   -- refuses on a standby
+  v_row  tid;
 BEGIN
   -- A sequence logs its position only once in 32 calls, perhaps in a transaction that is still open.
   -- A commit flushes the log only if its own transaction wrote to it.
-  INSERT INTO dedup.id_flushes VALUES (pg_current_xact_id()::text::bigint);
-  DELETE FROM dedup.id_flushes WHERE id = pg_current_xact_id()::text::bigint;
+  INSERT INTO dedup.id_flushes VALUES (pg_current_xact_id()::text::bigint) RETURNING ctid INTO v_row;
+  DELETE FROM dedup.id_flushes WHERE ctid = v_row;   -- an index scan would conflict under SERIALIZABLE
   RETURN ARRAY(SELECT lpad(dedup.fence_epoch(v_base)::text, 3, '0') || lpad(dedup.fence_timeline(v_base)::text, 4, '0') || lpad(nextval('dedup.id_counter')::text, 14, '0') || '0000'
     FROM generate_series(1, p_calls));
 END $$;

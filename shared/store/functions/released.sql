@@ -75,3 +75,7 @@ GRANT EXECUTE ON FUNCTION dedup.import_entities_v1(int[], text[]) TO dedup_janit
 DROP FUNCTION IF EXISTS dedup.apply_entity, dedup.apply_one, dedup.conflict_side, dedup.keep_grant,
   dedup.open_state, dedup.own_until, dedup.place_event, dedup.stands_now, dedup.told_again, dedup.weight,
   dedup.shape_event(dedup.told, jsonb, text, text, text, boolean);
+
+-- The functions of release 0ba50d2 do not set until_ms, and they run until this transaction commits.
+UPDATE dedup.past_grants SET until_ms = dedup.exclusive_until(meta, expires_ms, ends_ms, 0)
+ WHERE until_ms = 0;

@@ -7,9 +7,9 @@
 CREATE OR REPLACE FUNCTION dedup.json_hash(j jsonb) RETURNS uuid LANGUAGE sql STABLE AS $$
   SELECT encode(substring(sha256(convert_to(j::text, 'UTF8')) FOR 16), 'hex')::uuid $$;
 
--- The janitor moves results between segments, which is no change.
+-- Leaves out the columns that the janitor changes for its own purposes.
 CREATE OR REPLACE FUNCTION dedup.row_hash(r anyelement) RETURNS uuid LANGUAGE sql STABLE AS $$
-  SELECT dedup.json_hash(to_jsonb(r) - 'segment_id') $$;
+  SELECT dedup.json_hash(to_jsonb(r) - 'segment_id' - 'check_ms') $$;
 
 -- The hash that an earlier import left for a row, or null.
 CREATE OR REPLACE FUNCTION dedup.imported_hash(p_source int, p_kind text, p_id uuid) RETURNS uuid
@@ -53,23 +53,35 @@ BEGIN
 END $$;
 
 -- Begins an import: writes the topics, and raises the epoch above that of the imported fences.
+-- kept: the topics that were defined here independently, with other settings.
 -- status: ok, older (than an export that was imported before) or busy (another import is running).
-CREATE OR REPLACE FUNCTION dedup.restore_begin_v1(p_home uuid, p_exported_ms bigint, p_epoch int,
-    p_topics text, OUT status text, OUT source int, OUT run int)
+CREATE OR REPLACE FUNCTION dedup.restore_begin_v1(p_home uuid, p_name text, p_exported_ms bigint,
+    p_epoch int, p_topics text, OUT status text, OUT source int, OUT run int, OUT kept text[])
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+  v_same_name boolean := p_name = (SELECT h.name FROM dedup.home h);
+  -- Claim tokens work only in a home of the same name. Elsewhere the fences may change, and must be
+  -- above the floors, or the records would count as forgotten.
+  v_epochs    int := (SELECT coalesce(max(dedup.fence_epoch(o.fence)), 0) FROM dedup.floors o WHERE NOT v_same_name);
 BEGIN
   -- Held until the session ends: a second import would remove the rows of this one.
   IF NOT pg_try_advisory_lock(1684366453, 30) THEN status := 'busy'; RETURN; END IF;
-  INSERT INTO dedup.import_sources AS s (home_id, run, exported_ms, imported_ms)
-    VALUES (p_home, 1, p_exported_ms, dedup.now_ms())
+  INSERT INTO dedup.import_sources AS s (home_id, run, same_name, fence_shift, exported_ms, imported_ms)
+    VALUES (p_home, 1, v_same_name, dedup.fence_prefix(v_epochs, 0), p_exported_ms, dedup.now_ms())
     ON CONFLICT (home_id) DO UPDATE SET
-      run = s.run + 1, exported_ms = p_exported_ms, imported_ms = excluded.imported_ms
+      run = s.run + 1, fence_shift = excluded.fence_shift, exported_ms = p_exported_ms,
+      imported_ms = excluded.imported_ms
     WHERE s.exported_ms <= p_exported_ms
     RETURNING s.number, s.run INTO source, run;
   IF NOT FOUND THEN status := 'older'; RETURN; END IF;
   status := 'ok';
   PERFORM dedup.restore_topic(source, t) FROM jsonb_array_elements(p_topics::jsonb) t;
-  UPDATE dedup.home h SET epoch = p_epoch + 1 WHERE h.epoch <= p_epoch AND h.home_id <> p_home;
+  kept := ARRAY(
+    SELECT t.name FROM jsonb_populate_recordset(NULL::dedup.topics, p_topics::jsonb) i JOIN dedup.topics t USING (name)
+     WHERE (t.deleted, t.window_ms, t.lease_ms, t.lease_max_ms, t.keep_key, t.keep_results_ms, t.policies)
+        <> (i.deleted, i.window_ms, i.lease_ms, i.lease_max_ms, i.keep_key, i.keep_results_ms, i.policies));
+  UPDATE dedup.home h SET epoch = p_epoch + v_epochs + 1
+   WHERE h.epoch <= p_epoch + v_epochs AND h.home_id <> p_home;
 END $$;
 
 -- Appends the forgets that this log lacks. Its times must not decrease, so older ones are skipped.
@@ -85,14 +97,27 @@ BEGIN
   RETURN jsonb_array_length(p_rows);
 END $$;
 
--- Imported rows keep their ids, which the API shows. Rows that were written here get new ones.
-CREATE OR REPLACE FUNCTION dedup.make_room_for_ids(p_table text, p_rows jsonb) RETURNS void
+-- Makes the next id of a table higher than a field of all these rows.
+CREATE OR REPLACE FUNCTION dedup.advance_ids(p_table text, p_rows jsonb, p_field text) RETURNS void
   LANGUAGE plpgsql AS $$
 DECLARE
   v_sequence regclass := pg_get_serial_sequence('dedup.' || p_table, 'id');
+  v_highest  bigint := (SELECT max(abs((r ->> p_field)::bigint)) FROM jsonb_array_elements(p_rows) r);
 BEGIN
-  PERFORM setval(v_sequence, max(abs((r ->> 'id')::bigint))) FROM jsonb_array_elements(p_rows) r
-   HAVING max(abs((r ->> 'id')::bigint)) > coalesce(pg_sequence_last_value(v_sequence), 0);
+  IF v_highest > coalesce(pg_sequence_last_value(v_sequence), 0) THEN
+    PERFORM setval(v_sequence, v_highest);
+  END IF;
+END $$;
+
+-- Imported rows keep their ids, which the API shows. Rows that were written here get new ones.
+CREATE OR REPLACE FUNCTION dedup.make_room_for_ids(p_table text, p_rows jsonb) RETURNS void
+  LANGUAGE plpgsql AS $$
+BEGIN
+  IF p_table IN ('conflicts', 'audit', 'journal') THEN
+    PERFORM dedup.advance_ids(p_table, p_rows, 'id');
+  ELSIF p_table = 'floors' THEN
+    PERFORM dedup.advance_ids('conflicts', p_rows, 'conflict_id');
+  END IF;
   IF p_table = 'conflicts' THEN
     UPDATE dedup.conflicts t SET id = DEFAULT FROM jsonb_populate_recordset(NULL::dedup.conflicts, p_rows) i
      WHERE t.id = i.id AND (t.found_ms, t.digest) <> (i.found_ms, i.digest);
@@ -115,18 +140,23 @@ CREATE OR REPLACE FUNCTION dedup.restore_rows_v1(p_source int, p_table text, p_r
   SET enable_seqscan = off SET enable_hashjoin = off SET enable_mergejoin = off
   SET lock_timeout = '25ms' AS $$
 DECLARE
-  k      record := dedup.key_sql(p_table);
-  v_rows jsonb;
-  v_kept record;
+  k       record := dedup.key_sql(p_table);
+  v_rows  jsonb := p_rows;
+  v_shift bigint := (SELECT s.fence_shift FROM dedup.import_sources s WHERE s.number = p_source);
+  v_kept  record;
 BEGIN
   PERFORM pg_advisory_xact_lock_shared(1684366453, 1);   -- ROTATION
-  IF p_table = 'claims' THEN RETURN dedup.restore_records(p_source, p_rows::jsonb); END IF;
-  IF p_table = 'forget_log' THEN RETURN dedup.restore_forgets(p_rows::jsonb); END IF;
+  IF v_shift > 0 THEN
+    SELECT jsonb_agg(r || jsonb_build_object('fence', (r ->> 'fence')::bigint + v_shift))
+      INTO v_rows FROM jsonb_array_elements(v_rows) r;
+  END IF;
+  IF p_table = 'claims' THEN RETURN dedup.restore_records(p_source, v_rows); END IF;
+  IF p_table = 'forget_log' THEN RETURN dedup.restore_forgets(v_rows); END IF;
   IF k.matches IS NULL THEN RAISE EXCEPTION 'the table % cannot be imported', p_table; END IF;
   SELECT jsonb_agg(r || jsonb_build_object('segment_id', l.current_segment, 'topic_id',
            (SELECT t.topic_id FROM dedup.topics t WHERE t.name = r ->> 'topic_name')))
-    INTO v_rows FROM dedup.layout l, jsonb_array_elements(p_rows::jsonb) r;
-  IF v_rows -> 0 ? 'id' THEN PERFORM dedup.make_room_for_ids(p_table, v_rows); END IF;
+    INTO v_rows FROM dedup.layout l, jsonb_array_elements(v_rows) r;
+  PERFORM dedup.make_room_for_ids(p_table, v_rows);
   EXECUTE format($sql$
     DELETE FROM dedup.%1$I t USING jsonb_populate_recordset(NULL::dedup.%1$I, $1) i
      WHERE %2$s AND dedup.row_hash(t) <> dedup.row_hash(i)
@@ -171,7 +201,7 @@ BEGIN
     SELECT count(*) FILTER (WHERE dedup.remove_imported_record(m, s.exported_ms)) INTO removed
       FROM unnest(v_stale) m;
   ELSIF p_table = 'entities' THEN
-    removed := dedup.remove_imported_entities(v_stale);
+    removed := dedup.remove_imported_entities(v_stale, s.same_name);
   ELSE
     EXECUTE format($sql$
       DELETE FROM dedup.%1$I t USING unnest($1) m, jsonb_populate_record(NULL::dedup.%1$I, m.key) i
@@ -219,6 +249,6 @@ BEGIN
   RETURN v_removed;
 END $$;
 
-GRANT EXECUTE ON FUNCTION dedup.restore_begin_v1(uuid, bigint, int, text),
+GRANT EXECUTE ON FUNCTION dedup.restore_begin_v1(uuid, text, bigint, int, text),
   dedup.restore_rows_v1(int, text, text), dedup.restore_sweep_v1(int, text, uuid, int),
   dedup.restore_end_v1(int), dedup.trim_imported_v1(int) TO dedup_janitor;

@@ -56,7 +56,8 @@ BEGIN
   SELECT l.current_segment AS segment, l.next_segment AS next, s.origin_ms AS origin INTO v_layout
     FROM dedup.layout l JOIN dedup.segments s ON s.segment_id = l.current_segment;
   SELECT coalesce(array_agg(l.digest), '{}'), coalesce(array_agg(l.digest) FILTER (
-           WHERE (l.fence, l.meta, l.expires, l.ends) = (f.fence, f.meta, f.expires, f.ends)), '{}')
+           WHERE dedup.record_hash(l.fence, l.meta, l.ends) = dedup.record_hash(f.fence, f.meta, f.ends)
+             AND l.expires - f.expires BETWEEN 0 AND 999), '{}')   -- distant times are rounded up
     INTO v_known, v_held
     FROM dedup.look(v_digests, v_segments, '{}', '{}') l CROSS JOIN LATERAL (SELECT (v_facts[l.n]).*) f;
 
@@ -130,18 +131,24 @@ BEGIN
   PERFORM dedup.mark_imported(p_source, 'entities', array_agg(e.digest), array_agg(dedup.entity_hash(e)), NULL)
     FROM unnest(v_entities) e JOIN dedup.entities o USING (digest)
    WHERE dedup.entity_hash(o) = dedup.entity_hash(e);
-  -- The machine may have other final states here.
-  UPDATE dedup.entity_pass SET inputs = '' WHERE inputs <> '';
+  -- The machine may have other final states here, and a prefix that left may be coming back.
+  UPDATE dedup.entity_pass SET inputs = '', prefixes_ms = dedup.now_ms();
   RETURN cardinality(v_written);
 END $$;
 GRANT EXECUTE ON FUNCTION dedup.import_entities_v2(int, int[], text[]) TO dedup_janitor;
 
-CREATE OR REPLACE FUNCTION dedup.remove_imported_entities(p_marks dedup.imported[]) RETURNS int
-  LANGUAGE plpgsql AS $$
+-- The old home of a prefix deletes its entities after a move. So once this home owns the prefix,
+-- their absence from that home's export means nothing.
+CREATE OR REPLACE FUNCTION dedup.remove_imported_entities(p_marks dedup.imported[], p_same_name boolean)
+  RETURNS int LANGUAGE plpgsql AS $$
 DECLARE
   v_unchanged uuid[] := ARRAY(
-    SELECT e.digest FROM unnest(p_marks) m JOIN dedup.entities e ON e.digest = m.id
-     WHERE dedup.entity_hash(e) = m.hash FOR UPDATE OF e);
+    SELECT e.digest
+      FROM dedup.home h, unnest(p_marks) m
+      JOIN dedup.entities e ON e.digest = m.id JOIN dedup.topics t USING (topic_id)
+     WHERE dedup.entity_hash(e) = m.hash
+       AND (p_same_name OR NOT dedup.owns_entity(h.prefixes, t.policies, e.name))
+       FOR UPDATE OF e);
 BEGIN
   PERFORM dedup.delete_entities(v_unchanged);
   RETURN cardinality(v_unchanged);

@@ -46,15 +46,12 @@ BEGIN
                       AND t.decided_in = incoming.decided_in AND t.home_fence = p_home_fence);
 END $$;
 
--- The winner, extended by what the loser promised: its window, its attempts, or its lease.
+-- The winner with the loser's attempts and, if they are one grant, its lease.
 CREATE OR REPLACE FUNCTION dedup.merged_record(winner dedup.fact, loser dedup.fact,
     p_one_grant boolean, p_now bigint) RETURNS dedup.fact LANGUAGE plpgsql IMMUTABLE AS $$
 BEGIN
-  IF loser.meta IS NULL OR p_now >= dedup.present_until(loser.meta, loser.expires, loser.ends) THEN
-    RETURN winner;
-  END IF;
-  IF dedup.is_done(winner.meta) THEN
-    IF dedup.is_done(loser.meta) THEN winner.expires := greatest(winner.expires, loser.expires); END IF;
+  IF dedup.is_done(winner.meta) OR loser.meta IS NULL
+    OR p_now >= dedup.present_until(loser.meta, loser.expires, loser.ends) THEN
     RETURN winner;
   END IF;
   IF dedup.attempt_of(winner.meta) BETWEEN 1 AND dedup.attempt_of(loser.meta) THEN
@@ -84,7 +81,8 @@ BEGIN
   IF f.digest IS NULL OR p_now < f.expires THEN RETURN NULL; END IF;
   -- The grant may also have a row, or be among the earlier grants. Then it has been compared.
   IF EXISTS (SELECT FROM dedup.past_grants o WHERE o.digest = g.digest AND dedup.is_done(o.meta)
-                AND o.first_seen_ms BETWEEN f.first_seen AND f.ends AND o.until_ms > g.first_seen_ms)
+                AND o.first_seen_ms BETWEEN f.first_seen AND f.ends AND o.until_ms > g.first_seen_ms
+                AND (o.topic IS NULL OR o.first_seen_ms = f.first_seen))   -- not one that lost to it
     OR EXISTS (SELECT FROM dedup.look(ARRAY[g.digest], dedup.live_segments('{}'), '{}', '{}') l
                 WHERE dedup.is_done(l.meta) AND l.first_seen BETWEEN f.first_seen AND f.ends)
   THEN
@@ -110,6 +108,7 @@ DECLARE
   v_existing    dedup.past_grants;
   v_wins        boolean;
   v_one_grant   boolean;
+  v_until       bigint;
   v_conflict    bigint;
 BEGIN
   IF dedup.is_taken(p_from, e) THEN RETURN; END IF;
@@ -122,6 +121,13 @@ BEGIN
   v_one_grant := dedup.is_one_grant(v_incoming, v_existing, v_old.fence);
   v_new := CASE WHEN v_wins THEN dedup.merged_record(v_entry, v_old, v_one_grant, v_now)
                 ELSE dedup.merged_record(v_old, v_entry, v_one_grant, v_now) END;
+  -- The record lasts as long as any grant of the key excludes other owners.
+  v_until := greatest(CASE WHEN v_wins THEN v_existing.until_ms ELSE v_incoming.until_ms END,
+    (SELECT max(g.until_ms) FROM dedup.past_grants g WHERE g.digest = e.digest));
+  IF v_until > greatest(v_now, dedup.present_until(v_new.meta, v_new.expires, v_new.ends))
+    AND v_new.digest IS NOT NULL THEN
+    v_new.expires := v_until;
+  END IF;
   IF cardinality(p_archives) > 0 THEN   -- before the record changes
     v_conflict := dedup.list_conflict_with_archive(v_incoming, p_archives, v_now, v_rules);
   END IF;
@@ -155,10 +161,10 @@ BEGIN
                               ELSE dedup.list_conflict(v_existing, v_incoming) END, v_conflict);
   SELECT coalesce(v_conflict, max(dedup.list_conflict(v_incoming, g))) INTO v_conflict
     FROM dedup.past_grants g
-   WHERE g.digest = e.digest
-     -- The record may have been replaced since step 1.
-     AND (g.decided_in, g.first_seen_ms, g.request_hash) IS DISTINCT FROM
-         (v_existing.decided_in, v_existing.first_seen_ms, v_existing.request_hash);
+   WHERE g.digest = e.digest AND g.until_ms > e.first_seen_ms
+     -- Skips a retry of the record's request, and the record if it was replaced since step 1.
+     AND (dedup.is_same_request(g, v_existing) AND dedup.grants_overlap(g, v_existing)
+          AND dedup.grants_overlap(v_incoming, v_existing)) IS NOT TRUE;
 
   -- 4. Remember the entry, the loser, and the origin of the record.
   DELETE FROM dedup.taken t WHERE t.decided_in = p_from AND t.fence = e.fence;
@@ -176,7 +182,10 @@ BEGIN
     PERFORM dedup.set_origin(v_incoming, v_new);
     RETURN;
   END IF;
-  IF NOT v_one_grant THEN INSERT INTO dedup.past_grants VALUES (v_incoming.*); END IF;
+  IF v_one_grant AND dedup.is_open(e.meta) THEN   -- from now on it ends with the record
+    v_incoming.until_ms := least(v_incoming.until_ms, v_now);
+  END IF;
+  INSERT INTO dedup.past_grants VALUES (v_incoming.*);
   IF v_new.expires > v_old.expires THEN PERFORM dedup.set_origin(v_existing, v_new); END IF;
 END $$;
 

@@ -4,6 +4,8 @@ CREATE TABLE dedup.import_sources (
   number      int    GENERATED ALWAYS AS IDENTITY PRIMARY KEY,
   home_id     uuid   NOT NULL UNIQUE,   -- of the exported home
   run         int    NOT NULL,          -- counts its imports
+  same_name   boolean NOT NULL,         -- this home replaces it
+  fence_shift bigint NOT NULL DEFAULT 0, -- added to its fences, so that they are above this home's floors
   exported_ms bigint NOT NULL,
   imported_ms bigint NOT NULL
 );

@@ -1,6 +1,6 @@
 -- Keeps enough about each grant to list every conflict, however late a journal arrives.
 
--- until_ms: until when the grant excluded other owners.
+-- until_ms: until when the grant excluded other owners. functions/released.sql fills it in.
 -- The names are set for a grant that lost a conflict, because a later grant can still overlap it.
 ALTER TABLE dedup.past_grants
   ADD COLUMN until_ms    bigint NOT NULL DEFAULT 0,
@@ -8,8 +8,8 @@ ALTER TABLE dedup.past_grants
   ADD COLUMN topic       text,
   ADD COLUMN grp         text,
   ADD COLUMN key         text;
-UPDATE dedup.past_grants SET until_ms = CASE meta & 7 WHEN 3 THEN expires_ms ELSE ends_ms END;
-DROP INDEX dedup.past_grants_expires_ms_idx;
+DROP INDEX dedup.past_grants_expires_ms_idx, dedup.past_grants_digest_idx;
+CREATE INDEX ON dedup.past_grants (digest, until_ms);
 CREATE INDEX ON dedup.past_grants (until_ms);
 
 -- first_seen_ms and expires_ms are the grant's own, and null in rows from earlier versions.
@@ -18,6 +18,7 @@ ALTER TABLE dedup.taken
   ADD COLUMN first_seen_ms   bigint,
   ADD COLUMN expires_ms      bigint,
   ADD COLUMN origin_until_ms bigint NOT NULL DEFAULT 0;
+CREATE INDEX ON dedup.taken (digest) WHERE origin_until_ms > 0 OR first_seen_ms IS NULL;
 
 -- Other homes have delivered every grant that they made for this home before until_ms.
 -- Instances report it every few seconds, so it need not survive a crash.

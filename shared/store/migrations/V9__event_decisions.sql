@@ -30,7 +30,8 @@ CREATE TYPE dedup.event_result AS (verdict text, replayed boolean, from_state te
 CREATE TABLE dedup.entity_pass (
   one         boolean PRIMARY KEY DEFAULT true CHECK (one),
   prefixes    text[]  NOT NULL,
-  prefixes_ms bigint  NOT NULL,    -- when the prefixes last changed
+  departed    text[]  NOT NULL DEFAULT '{}',   -- prefixes that this home has given up
+  prefixes_ms bigint  NOT NULL,    -- when the prefixes last changed, or entities were imported
   inputs      text    NOT NULL,    -- a hash of what the last pass started from; '' asks for another
   after       uuid                 -- where it continues; null: it has ended
 );

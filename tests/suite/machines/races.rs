@@ -36,7 +36,7 @@ fn one_of_conflicting_events_wins() {
             let applied: Vec<&Value> = told.iter().filter(|t| t["verdict"] == "applied").collect();
             // (A cancel is allowed after a pay.)
             let states: Vec<_> = applied.iter().map(|t| (t["version"].as_i64().unwrap(), t["from"].clone(), t["to"].clone())).collect();
-            assert!(told.iter().all(|t| ["applied", "rejected"].contains(&t["verdict"].as_str().unwrap())), "{told:?}");
+            assert!(told.iter().all(|t| ["applied", "rejected"].contains(&t["verdict"].as_str().unwrap_or_default())), "{told:?}");
             match states.len() {
                 1 => assert_eq!(states[0], (1, json!("created"), json!("cancelled"))),
                 2 => {

@@ -13,7 +13,7 @@ use dedup_core::Digest;
 
 use crate::tools::digest_hash::DigestBuild;
 
-/// Keys of one call, so of one transaction.
+/// The work of one call, in keys. Only a single item can exceed it, and then it gets a call of its own.
 pub const KEYS_A_CALL: usize = 512;
 /// Keys that are worth a call of their own beside one in flight to a local home: the one computes while the other waits for the disk.
 const PARALLEL_FROM: usize = 64;
@@ -46,7 +46,7 @@ pub trait Waiting {
     /// What repetitions of one request have in common; of different requests it differs.
     fn request(&self) -> i64;
     fn class(&self) -> Class;
-    /// Keys that it brings into its call.
+    /// The work that it brings into its call, in keys.
     fn size(&self) -> usize;
     /// Whether others of its digest may be in the same call.
     fn goes_together(&self) -> bool;
@@ -188,6 +188,7 @@ impl<I: Waiting> Schedule<I> {
     }
 
     /// Returns a waiting class that has no call in flight, once the queue has not been empty for [`PATIENCE`].
+    /// Oversized items do not overtake: they would only block another connection.
     fn overtaking_class(&mut self, lanes: Lanes, now: Instant) -> Option<Class> {
         if now < *self.overtake_at.get_or_insert(now + PATIENCE) {
             return None;
@@ -196,7 +197,11 @@ impl<I: Waiting> Schedule<I> {
         if self.calls.len() >= lanes.calls_max + OVERTAKING_MAX {
             return None;
         }
-        self.queue.iter().map(Waiting::class).find(|class| self.calls.iter().all(|(_, running)| running != class))
+        self.queue
+            .iter()
+            .filter(|item| item.size() <= KEYS_A_CALL)
+            .map(Waiting::class)
+            .find(|class| self.calls.iter().all(|(_, running)| running != class))
     }
 
     /// Whether what waits should go out beside calls in flight, rather than share the next call. A call has a fixed price (some hundred
@@ -239,10 +244,13 @@ impl<I: Waiting> Schedule<I> {
         let mut at: HashMap<Digest, usize, DigestBuild> = HashMap::with_capacity_and_hasher(entries.capacity(), DigestBuild::default());
         let mut later = VecDeque::new();
         let mut keys = 0;
+        let overtakes = class.is_some();
         while keys < KEYS_A_CALL {
             let Some(item) = self.queue.pop_front() else { break };
             let (digest, request) = (item.digest(), item.request());
-            if let Some(i) = at.get(&digest) {
+            if keys + item.size() > KEYS_A_CALL && (keys > 0 || overtakes) {
+                later.push_back(item);
+            } else if let Some(i) = at.get(&digest) {
                 if entries[*i].leader.request() == request {
                     batch.repeated.push((digest, request));
                 }

@@ -6,9 +6,10 @@ use std::time::{Duration, Instant};
 
 use super::Home;
 use super::item::Item;
+use super::lines::LargeCall;
 use super::status::Learnt;
 use super::work::{Reply, Work};
-use crate::batching::schedule::{Entry, Left, Waiting};
+use crate::batching::schedule::{Entry, KEYS_A_CALL, Left, Waiting};
 use crate::postgres::{CallError, Called, Line};
 use crate::tools::trace::Traced;
 use crate::{Applied, Refusal, RefusalKind, chain, sabotage};
@@ -20,7 +21,8 @@ const AGAIN_MAX: u8 = 3;
 
 /// One call with its consequences.
 pub async fn call<W: Work>(home: &Arc<Home>, entries: Vec<Entry<Item<W>>>, held_lane: bool, left: &mut Left<Item<W>>, span: &mut Traced) {
-    let slot = home.slot(held_lane, entries.first().and_then(|entry| entry.leader.class().large_topic));
+    let large = |item: &Item<W>| Some(LargeCall { topic: item.class().large_topic?, is_oversized: item.size() > KEYS_A_CALL });
+    let slot = home.slot(held_lane, entries.first().and_then(|entry| large(&entry.leader)));
     let line = match slot.line().await {
         Ok(line) => line,
         Err(why) => {

@@ -1,6 +1,6 @@
 //! Events of state machines as work of a batcher: of one entity at a time, so that each event meets the state that the one before left.
 
-use dedup_core::{Digest, Topic};
+use dedup_core::{Digest, Order, Topic};
 
 use super::work::{Reply, Work};
 use crate::model::events::{EntityEvents, EventAnswer};
@@ -36,7 +36,14 @@ impl Work for Apply {
     }
 
     fn size(ask: &EntityEvents) -> usize {
-        ask.events.len()
+        let per_event = match ask.topic.policies.machine.as_deref() {
+            // A late event folds the history again.
+            Some(machine) if machine.order == Order::EventTime => 8 + usize::try_from(machine.history).unwrap_or_default() / 8,
+            // These cannot share a statement.
+            _ if ask.events.len() > 1 => 4,
+            _ => 1,
+        };
+        ask.events.len() * per_event
     }
 
     async fn prepare(client: &deadpool_postgres::Client) -> Result<(), CallError> {

@@ -18,29 +18,39 @@ pub const LOCAL_ROUND_TRIP: Duration = Duration::from_millis(2);
 const LOCAL_LINES: usize = 2;
 const REMOTE_CALLS_MAX: usize = 64;
 /// A request with this many items is large. A smaller one takes less than 100 ms even if all its keys are held.
-const LARGE_FROM: usize = 16;
+const LARGE_ITEMS: usize = 16;
+/// So is a request with this much work, in keys.
+const LARGE_WORK: usize = 64;
 
 /// Returns a hash of the request's topic if the request is large.
 pub(super) fn large_topic<W: Work>(asks: &[W::Ask]) -> Option<u64> {
-    let is_large = asks.iter().map(W::size).sum::<usize>() >= LARGE_FROM;
+    let is_large = asks.len() >= LARGE_ITEMS || asks.iter().map(W::size).sum::<usize>() >= LARGE_WORK;
     asks.first().filter(|_| is_large).map(|ask| BuildHasherDefault::<DefaultHasher>::default().hash_one(W::topic(ask)))
 }
 
-/// The connection and topic of each large call in flight.
+/// A call for a large request. It is slow if it meets many held keys.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct LargeCall {
+    pub topic: u64,
+    /// It has more work than a call should, because the events of one entity share a transaction. It can take seconds.
+    pub is_oversized: bool,
+}
+
+/// The large calls in flight, each with the index of its connection.
 #[derive(Default)]
-pub(super) struct LargeCalls(Mutex<Vec<(usize, u64)>>);
+pub(super) struct LargeCalls(Mutex<Vec<(usize, LargeCall)>>);
 
 impl LargeCalls {
-    fn lock(&self) -> MutexGuard<'_, Vec<(usize, u64)>> {
+    fn lock(&self) -> MutexGuard<'_, Vec<(usize, LargeCall)>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// The connection chosen for a call. While a large call holds this, calls of other topics avoid the connection.
+/// The connection chosen for a call. While a large call holds this, other calls avoid the connection.
 pub(super) struct Slot<'a> {
     home: &'a Home,
     index: usize,
-    large_topic: Option<u64>,
+    large: Option<LargeCall>,
 }
 
 impl Slot<'_> {
@@ -51,9 +61,9 @@ impl Slot<'_> {
 
 impl Drop for Slot<'_> {
     fn drop(&mut self) {
-        let Some(topic) = self.large_topic else { return };
+        let Some(large) = self.large else { return };
         let mut calls = self.home.large_calls.lock();
-        if let Some(at) = calls.iter().position(|call| *call == (self.index, topic)) {
+        if let Some(at) = calls.iter().position(|call| *call == (self.index, large)) {
             calls.swap_remove(at);
         }
     }
@@ -81,19 +91,25 @@ impl Home {
         Lanes { calls_max, is_remote }
     }
 
-    /// Chooses the least busy connection that carries no large call of another topic. Large calls leave the last of three or more
-    /// connections free for that purpose.
-    pub(super) fn slot(&self, held_lane: bool, large_topic: Option<u64>) -> Slot<'_> {
-        let last = self.settings.connections.saturating_sub(1);
+    /// Chooses the least busy connection, avoiding first oversized calls and then large calls of other topics.
+    /// The last of three or more connections is a spare: large calls use it only to avoid others, and oversized calls never do.
+    pub(super) fn slot(&self, held_lane: bool, large: Option<LargeCall>) -> Slot<'_> {
+        let all = self.settings.connections.saturating_sub(1);
         if held_lane {
-            return Slot { home: self, index: last, large_topic: None };
+            return Slot { home: self, index: all, large: None };
         }
-        let usual = if large_topic.is_some() { self.call_lines().min(last.saturating_sub(1).max(LOCAL_LINES)) } else { self.call_lines() };
-        let mut large = self.large_calls.lock();
-        let is_taken = |index: usize| large.iter().any(|(other, topic)| *other == index && Some(*topic) != large_topic);
-        let index = (0..last).min_by_key(|index| (is_taken(*index), *index >= usual, self.lines.calls(*index))).unwrap_or_default();
-        large.extend(large_topic.map(|topic| (index, topic)));
-        Slot { home: self, index, large_topic }
+        let without_spare = all.saturating_sub(1).max(LOCAL_LINES).min(all);
+        let usual = if large.is_some() { self.call_lines().min(without_spare) } else { self.call_lines() };
+        let allowed = if large.is_some_and(|call| call.is_oversized) { without_spare } else { all };
+        let mut in_flight = self.large_calls.lock();
+        let cost = |index: &usize| {
+            let calls = || in_flight.iter().filter(|(other, _)| other == index).map(|(_, call)| call);
+            let has_other_topic = calls().any(|call| large.is_none_or(|own| own.topic != call.topic));
+            (calls().any(|call| call.is_oversized), has_other_topic, *index >= usual, self.lines.calls(*index))
+        };
+        let index = (0..allowed).min_by_key(cost).unwrap_or_default();
+        in_flight.extend(large.map(|call| (index, call)));
+        Slot { home: self, index, large }
     }
 
     pub(super) async fn line(&self, held_lane: bool) -> Result<Arc<Line>, PoolError> {

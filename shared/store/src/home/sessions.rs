@@ -1,4 +1,4 @@
-//! Console sessions that were signed out. Every home stores them, so that any one home can answer.
+//! Console sessions that were signed out. Every home stores them, so that they survive the loss of one.
 
 use std::time::{Duration, Instant};
 
@@ -8,7 +8,7 @@ use super::Homes;
 use crate::postgres::{call_end_session, call_session_ended};
 use crate::{Refusal, RefusalKind};
 
-const TIMEOUT: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Homes {
     /// Records in every reachable home that a session has ended. Its cookie is valid for `seconds` more.
@@ -21,16 +21,11 @@ impl Homes {
         join_all(calls).await.into_iter().reduce(Result::or).unwrap_or(Err(Refusal::not_applied(RefusalKind::HomeUnavailable)))
     }
 
-    /// Returns whether a session has ended, according to the nearest home that answers.
+    /// Returns whether any reachable home knows that a session has ended. A home misses a sign-out while it is unreachable.
     /// If none answers, the session stays valid: operators need the console most during an outage.
     pub async fn session_has_ended(&self, session: &str) -> bool {
-        let mut homes: Vec<_> = self.iter().collect();
-        homes.sort_by_key(|home| home.round_trip());
-        for home in homes {
-            if let Ok(ended) = home.direct(Instant::now() + TIMEOUT, async |client, _| call_session_ended(client, session).await).await {
-                return ended;
-            }
-        }
-        false
+        let deadline = Instant::now() + TIMEOUT;
+        let calls = self.iter().map(|home| home.direct(deadline, async |client, _| call_session_ended(client, session).await));
+        join_all(calls).await.contains(&Ok(true))
     }
 }

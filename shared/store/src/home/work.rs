@@ -35,7 +35,7 @@ pub trait Work: Send + Sync + 'static {
     fn request(ask: &Self::Ask) -> i64;
     /// Only questions of one kind share a call.
     fn kind(ask: &Self::Ask) -> u8;
-    /// Keys that it brings into its call.
+    /// The most work that it brings into its call, in units of one new key.
     fn size(_: &Self::Ask) -> usize {
         1
     }

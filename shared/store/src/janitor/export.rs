@@ -197,7 +197,10 @@ async fn export_all(tx: &Transaction<'_>, layout: &Layout, scope: &ExportScope, 
     let json = serde_json::value::RawValue::from_string(about.try_get(2)?).expect("Postgres writes valid JSON");
     let home = ExportedHome { id: about.try_get(0)?, epoch: about.try_get(1)?, topics: json };
     take(Exported::Begins { at_ms: layout.at_ms, topics, home: scope.full.then_some(home) }).map_err(JanitorError::Taker)?;
-    // An import writes in this order, so that no record is visible without its result.
+    // An import writes in this order. Replacing a record appends to the forget log, and no record may be visible without its result.
+    if scope.full {
+        export_rows(tx, "forget_log", None, take).await?;
+    }
     for segment in layout.with_results.iter().filter(|_| scope.full) {
         export_rows(tx, "results", Some(*segment), take).await?;
     }
@@ -214,7 +217,8 @@ async fn export_all(tx: &Transaction<'_>, layout: &Layout, scope: &ExportScope, 
     if scope.topic.is_none() {
         export_entities(tx, take).await?;
     }
-    let tables = "SELECT name FROM dedup.table_catalog_v1() WHERE key IS NOT NULL AND name <> 'results' /* dedup: export */";
+    let tables =
+        "SELECT name FROM dedup.table_catalog_v1() WHERE key IS NOT NULL AND name NOT IN ('forget_log', 'results') /* dedup: export */";
     for table in tx.query(tables, &[]).await?.iter().filter(|_| scope.full) {
         export_rows(tx, table.try_get(0)?, None, take).await?;
     }

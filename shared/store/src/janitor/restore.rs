@@ -23,6 +23,17 @@ pub struct Restore {
     pub(super) run: i32,
 }
 
+/// An import that has begun.
+#[derive(Debug)]
+pub struct RestoreBegun {
+    /// Names it in further calls.
+    pub restore: Restore,
+    /// The home's topics, including those of the export.
+    pub topics: Vec<HomeTopic>,
+    /// Topics that keep this home's definition, which differs from the export's.
+    pub kept_topics: Vec<String>,
+}
+
 /// Why an import cannot begin.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum RestoreRefused {
@@ -55,19 +66,20 @@ impl Janitor {
         self.client.query(sql, &[]).await?.iter().map(table).collect()
     }
 
-    /// Writes the export's topics and raises the epoch, and returns the home's topics afterwards. With `dry_run` it changes nothing.
+    /// Writes the export's topics and raises the epoch. With `dry_run` it changes nothing.
     ///
     /// # Errors
     /// The connection failed.
     pub async fn restore_begin(
         &mut self,
+        name: &str,
         home: &ExportedHome,
         exported_ms: i64,
         dry_run: bool,
-    ) -> Result<Result<(Restore, Vec<HomeTopic>), RestoreRefused>, JanitorError> {
+    ) -> Result<Result<RestoreBegun, RestoreRefused>, JanitorError> {
         let tx = self.client.transaction().await?;
-        let sql = "SELECT status, source, run FROM dedup.restore_begin_v1($1, $2, $3, $4) /* dedup: import */";
-        let row = tx.query_one(sql, &[&home.id, &exported_ms, &home.epoch, &home.topics.get()]).await?;
+        let sql = "SELECT status, source, run, kept FROM dedup.restore_begin_v1($1, $2, $3, $4, $5) /* dedup: import */";
+        let row = tx.query_one(sql, &[&home.id, &name, &exported_ms, &home.epoch, &home.topics.get()]).await?;
         match row.try_get(0)? {
             "older" => return Ok(Err(RestoreRefused::Older)),
             "busy" => return Ok(Err(RestoreRefused::Busy)),
@@ -79,7 +91,7 @@ impl Janitor {
         } else {
             tx.commit().await?
         }
-        Ok(Ok((Restore { source: row.try_get(1)?, run: row.try_get(2)? }, topics)))
+        Ok(Ok(RestoreBegun { restore: Restore { source: row.try_get(1)?, run: row.try_get(2)? }, topics, kept_topics: row.try_get(3)? }))
     }
 
     /// Imports JSON rows of one table. Returns how many of them the home holds now; it keeps its own version of the others.

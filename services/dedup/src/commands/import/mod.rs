@@ -20,7 +20,7 @@ use lines::{FullState, Lines, Purpose};
 #[command(
     after_help = "With --topic each line is a key, or a JSON object: {\"key\": \"eu:1\", \"first_seen_ms\": 1796000000000}, the time in milliseconds since 1970.
 Without --topic, the file is an export. With the same secret, the import restores the home's whole state, creates its topics and machines,
-and replaces what an earlier export of that home left here. With another secret, it imports only lines that have a key.
+and replaces what an earlier export of that home left here. With another secret, the file must have only keys: export it with --topic.
 A truncated file is rejected. Run the same command again to resume an interrupted import.
 
 Environment:
@@ -68,16 +68,16 @@ pub async fn run(args: ImportArgs) -> anyhow::Result<ExitCode> {
     .await??;
     let (header, end) = input.export.as_ref().map(|(header, end)| (header, end)).unzip();
     let restorable = header.filter(|header| input::is_restorable(header, janitor.secret_id()));
-    let source = restorable.and_then(|header| Some((header.source.as_ref()?, header.exported_at_ms)));
+    let source = restorable.and_then(|header| Some((header, header.source.as_ref()?)));
 
     // Validate the file against the topics that the import would leave, before anything is written.
-    if let Some((home, exported_ms)) = source {
-        scopes.renew(janitor.restore_begin(home, exported_ms, true).await??.1)?;
+    if let Some((header, home)) = source {
+        scopes.renew(janitor.restore_begin(&header.home, home, header.exported_at_ms, true).await??.topics)?;
     }
     if let Some((header, end)) = &input.export {
         input::check(header, end, warm, janitor.secret_id(), &scopes)?;
         if header.source.is_some() && source.is_none() {
-            note("the export was made with another secret, so only its done keys are imported");
+            note("the export was made with another secret, so its claims, results and other state cannot be imported");
         }
     }
     let tables = janitor.importable_tables().await?;
@@ -95,10 +95,13 @@ pub async fn run(args: ImportArgs) -> anyhow::Result<ExitCode> {
     }
 
     let mut restore = None;
-    if let Some((home, exported_ms)) = source {
-        let (begun, topics) = janitor.restore_begin(home, exported_ms, false).await??;
-        lines.renew(topics)?;
-        restore = Some(begun);
+    if let Some((header, home)) = source {
+        let begun = janitor.restore_begin(&header.home, home, header.exported_at_ms, false).await??;
+        for topic in &begun.kept_topics {
+            note(&format!("{topic} is defined differently here than in the export; the definition here applies"));
+        }
+        lines.renew(begun.topics)?;
+        restore = Some(begun.restore);
     }
     let import = janitor.import_begin(input.id(topic, args.into)).await?;
     let from = u64::try_from(import.bytes)?;
