@@ -135,6 +135,9 @@ def archive(world: World) -> str:
     wait_for("archiving", lambda: "nothing is due" in cluster.dedup(config, "janitor", "--dry-run"))
     cluster.restart_janitor(home)
     mark_archived(world, home)
+    for key in world.all_keys:
+        if key.home == home:
+            key.drop_expired(world.now, only_archived=False)
     return "archive"
 
 

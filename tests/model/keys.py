@@ -96,12 +96,13 @@ class Key(Subject):
                 if grant.record.state == "in_progress":
                     grant.merged_at = grant.merged_at or now
 
-    def export(self, now: int) -> None:
-        """An export leaves out archived records whose window has ended."""
+    def drop_expired(self, now: int, *, only_archived: bool) -> None:
+        """Archiving leaves out records whose window has ended. An export does so for archived ones."""
         live = {r.first_seen for r in self.records[self.home] if r and r.is_live(now)}
         for grant in self.grants.values():
             has_ended = not grant.record.is_live(now) and grant.first_seen not in live
-            if has_ended and grant.record.may_be_archived and grant not in self.journal:
+            is_affected = grant.record.may_be_archived or not only_archived
+            if has_ended and is_affected and grant not in self.journal:
                 grant.may_be_forgotten = True
 
     def forget(self, unreached: set[str], now: int) -> None:

@@ -35,7 +35,7 @@ class Move:
         self._copy(world, is_last=True)
         for key in world.all_keys:
             if key.home == home:
-                key.export(world.now)
+                key.drop_expired(world.now, only_archived=True)
         old, cluster.databases[home] = cluster.databases[home], self._database
         cluster.deployment.sql(f"DROP DATABASE {old} WITH (FORCE)", "postgres")
         # A stopped instance keeps its turn at sending a journal for 10 s of home time.
