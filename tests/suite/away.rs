@@ -266,6 +266,10 @@ fn keys_that_both_granted_are_listed_once() {
         let ids: Vec<&str> = found.iter().map(|c| c["id"].as_str().unwrap()).collect();
         assert!(dedup(&[&["conflicts", "acknowledge", "--note", "seen"], &ids[..]].concat()).0);
         assert_eq!(cut.conflicts("&open=true").await.len(), 0);
+        for before in ["2026-05-01T12:00:00Z", "1777636800000"] {
+            let printed = dedup(&["conflicts", "acknowledge", "--topic", t, "--before", before]);
+            assert_eq!(printed, (true, "conflicts acknowledged: 0\n".to_owned()));
+        }
         cut.testbed.stop().await.unwrap();
     });
 }

@@ -40,14 +40,24 @@ END $$;
 CREATE OR REPLACE FUNCTION dedup.keep_decisions(p_events dedup.entity_events[], p_from text[],
     p_to text[]) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
-  v_now bigint := dedup.now_ms();
+  v_now   bigint := dedup.now_ms();
+  v_check bigint := dedup.next_decision_check(v_now, v_now);
+  v_added int;
 BEGIN
+  -- Usually none of them has a row yet.
+  INSERT INTO dedup.event_decisions
+    SELECT h.record, h.version, h.at_ms, v_check, h.event, h.from_state, h.to_state, h.compensate,
+           NULL, p_from[h.ordinality], p_to[h.ordinality]
+      FROM unnest(p_events) WITH ORDINALITY h
+    ON CONFLICT DO NOTHING;
+  GET DIAGNOSTICS v_added = ROW_COUNT;
+  IF v_added = cardinality(p_events) THEN RETURN; END IF;
+  -- Replace the rows of earlier windows of an event id, and keep the lists of the others.
   DELETE FROM dedup.event_decisions d USING unnest(p_events) h
    WHERE d.record = h.record AND (d.version, d.at_ms) <> (h.version, h.at_ms) AND d.at_ms <= h.at_ms;
-  INSERT INTO dedup.event_decisions AS d (record, version, at_ms, check_ms, event, from_state, to_state,
-      compensate, final_from, final_to)
-    SELECT DISTINCT ON (h.record) h.record, h.version, h.at_ms, dedup.next_decision_check(v_now, v_now),
-           h.event, h.from_state, h.to_state, h.compensate, p_from[h.ordinality], p_to[h.ordinality]
+  INSERT INTO dedup.event_decisions AS d
+    SELECT DISTINCT ON (h.record) h.record, h.version, h.at_ms, v_check, h.event, h.from_state,
+           h.to_state, h.compensate, NULL::jsonb, p_from[h.ordinality], p_to[h.ordinality]
       FROM unnest(p_events) WITH ORDINALITY h
      ORDER BY h.record, h.version DESC
     ON CONFLICT (record) DO UPDATE SET final_from = excluded.final_from, final_to = excluded.final_to

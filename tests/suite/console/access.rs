@@ -123,6 +123,7 @@ fn conflicts_are_acknowledged_in_bulk_within_the_callers_topics() {
         assert_eq!(acknowledge(json!({"ids": ["eu-1", "eu-2", "eu-3", "x"]})).await.body, result(2, false, &["x", "eu-1"]));
         acknowledge(json!({"topic": "theirs"})).await.fails(403, "topic-not-permitted");
         acknowledge(json!({})).await.fails(400, "invalid-field");
+        eu.call("admin", Method::POST, "/v1/conflicts/acknowledge", json!({"topic": "typo"})).await.fails(404, "topic-not-found");
         assert_eq!(acknowledge(json!({"topic": "mine", "before": "2020-01-01T00:00:00Z"})).await.body, result(0, false, &[]));
         assert_eq!(acknowledge(json!({"topic": "mine", "note": "seen"})).await.body, result(10_000, true, &[]));
         assert_eq!(acknowledge(json!({"topic": "mine"})).await.body, result(3, false, &[]));

@@ -31,7 +31,7 @@ pub enum ConflictsCommand {
         /// Acknowledge all open conflicts of this topic
         #[arg(long)]
         topic: Option<String>,
-        /// With --topic: only conflicts found before this RFC 3339 time
+        /// With --topic: only conflicts found before this time (RFC 3339, or milliseconds since 1970)
         #[arg(long, requires = "topic", conflicts_with = "ids", value_name = "TIME")]
         before: Option<String>,
     },
@@ -114,7 +114,7 @@ async fn acknowledge_topic(client: &Client, which: &AcknowledgeMany) -> anyhow::
         let done = client.acknowledge_many(which).await.map_err(explained)?;
         total += done.acknowledged;
         if !done.more {
-            say(format!("acknowledged {total} conflicts"));
+            say(format!("conflicts acknowledged: {total}"));
             anyhow::ensure!(done.incomplete.is_empty(), "no response from {}; run the command again later", done.incomplete.join(", "));
             return Ok(ExitCode::SUCCESS);
         }

@@ -134,6 +134,10 @@ pub async fn acknowledge_many(request: HttpRequest, payload: Payload, service: D
         (None, Some(name), before) => {
             let topic = Topic::parse(name).map_err(|e| Problem::field("/topic", e))?;
             caller.needs_topic(&topic)?;
+            // A deleted topic can still have conflicts.
+            if service.ladder.topics().names_ever(|known| *known == topic).is_empty() {
+                service.policy(&caller, topic.clone()).await?;
+            }
             acknowledge_topic(&service, &topic, before.map_or(i64::MAX, |before| before.0), by, deadline).await
         }
         (None, None, _) => return Err(Problem::field("/ids", "is missing; send ids or a topic")),

@@ -105,8 +105,8 @@ pub struct AcknowledgeMany {
     /// All open conflicts of this topic, at most 10,000 per home and call.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub topic: Option<String>,
-    /// With `topic`: only conflicts found before this RFC 3339 time.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    /// With `topic`: only conflicts found before this time, in RFC 3339 or as milliseconds since 1970.
+    #[serde(skip_serializing_if = "Option::is_none", serialize_with = "text_or_number")]
     pub before: Option<String>,
     /// A note for other operators.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -125,4 +125,12 @@ pub struct AcknowledgedMany {
     pub not_found: Vec<String>,
     /// The homes that did not respond.
     pub incomplete: Vec<String>,
+}
+
+/// The service expects milliseconds as a JSON number.
+fn text_or_number<S: serde::Serializer>(time: &Option<String>, serializer: S) -> Result<S::Ok, S::Error> {
+    match time.as_deref().map(str::parse) {
+        Some(Ok(ms)) => serializer.serialize_u64(ms),
+        _ => time.serialize(serializer),
+    }
 }

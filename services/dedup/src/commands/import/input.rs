@@ -179,8 +179,8 @@ pub fn check(header: &Header, end: &End, warm: bool, secret_id: [u8; 8], scopes:
     let here = hex(&secret_id);
     ensure!(
         header.secret_id == here,
-        "the file has digests or entities made with another secret ({}, here {here}): nobody could ever ask for them. Nothing was imported. Lines with keys can be: leave the \
-         others out, and correct the last line",
+        "the file has digests or entities made with another secret ({}, here {here}): no key would match them. Nothing was imported. \
+         Set up this home with the exported home's DEDUP_SECRET, or export single topics with --topic",
         header.secret_id
     );
     if warm && end.short_digests > 0 {

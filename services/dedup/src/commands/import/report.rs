@@ -26,7 +26,9 @@ pub fn print(home: &str, counts: &Counts, warm: bool, removed: Option<u64>, took
             "{home}: restored {restored} records and other rows, kept its own version of {own}, and removed {removed} of an earlier import"
         ));
     }
-    say(if warm {
+    say(if removed.is_some() && taken == 0 {
+        format!("{home}: finished in {took:.1} s; {lines}")
+    } else if warm {
         format!(
             "{home}: {kept} of {taken} keys are new ({} were known or claimed and stay as they are) in {took:.1} s, {rate:.0} a second; {lines}",
             taken - kept
