@@ -237,18 +237,7 @@ pub const SABOTAGES: &[Sabotage] = &[
         name: "taken-in-twice",
         what: "what a home is told twice it takes in twice",
         fault: "away-cut",
-        edits: &[
-            (
-                "take_one",
-                "IF EXISTS (SELECT 1 FROM dedup.taken t WHERE t.decided_in = p_from AND t.fence = e.fence) THEN RETURN; END IF;",
-                "",
-            ),
-            (
-                "take_one",
-                "t.rules) FROM dedup.topics t WHERE t.topic_id = p_topic;",
-                "t.rules) FROM dedup.topics t WHERE t.topic_id = p_topic ON CONFLICT DO NOTHING;",
-            ),
-        ],
+        edits: &[("take_one", "IF dedup.is_taken(p_from, e) THEN RETURN; END IF;", "")],
     },
     Sabotage {
         name: "past-grants-overlooked",

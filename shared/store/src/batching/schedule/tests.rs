@@ -257,9 +257,11 @@ impl World {
                 question.caller.is_in_flight.set(true);
             }
         }
+        let in_lane: Vec<&Call> = self.calls.iter().filter(|call| call.is_held_lane == is_held_lane).collect();
+        let may_overtake = in_lane.iter().all(|call| call.entries[0].leader.kind != entries[0].leader.kind);
+        let allowed = if is_held_lane { 1 } else { self.lanes.calls_max + if may_overtake { OVERTAKING_MAX } else { 0 } };
+        prop_assert!(in_lane.len() < allowed, "{} calls at once", in_lane.len() + 1);
         self.calls.push(Call { entries, is_held_lane, began: self.now });
-        let held_lane = self.calls.iter().filter(|call| call.is_held_lane).count();
-        prop_assert!(held_lane <= 1 && self.calls.len() - held_lane <= self.lanes.calls_max, "{} calls at once", self.calls.len());
         Ok(())
     }
 
@@ -281,7 +283,7 @@ impl World {
         let free = self.waiting().filter(|(digest, _)| !flying.contains(digest) && !held.contains(digest) && !rests(digest)).count();
         let calls = self.calls.iter().filter(|call| !call.is_held_lane).count();
         prop_assert!(free == 0 || calls > 0, "{free} questions wait for nothing");
-        prop_assert!(free == 0 || calls == self.lanes.calls_max || !self.lanes.is_remote, "a remote home has room for {free} questions");
+        prop_assert!(free == 0 || calls >= self.lanes.calls_max || !self.lanes.is_remote, "a remote home has room for {free} questions");
         let wake = self.schedule.next_wake(self.lanes);
         if free > 0 && calls < self.lanes.calls_max {
             prop_assert!(wake.is_some_and(|at| at <= self.now + PATIENCE_MAX + REST), "{free} questions wait for one slow call");
