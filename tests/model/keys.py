@@ -97,7 +97,7 @@ class Key(Subject):
                     grant.merged_at = grant.merged_at or now
 
     def drop_expired(self, now: int, *, only_archived: bool) -> None:
-        """Archiving leaves out records whose window has ended. An export does so for archived ones."""
+        """Archiving leaves out expired records. An export does so for archived ones."""
         live = {r.first_seen for r in self.records[self.home] if r and r.is_live(now)}
         for grant in self.grants.values():
             has_ended = not grant.record.is_live(now) and grant.first_seen not in live
