@@ -142,8 +142,9 @@ def archive(world: World) -> str:
 
 
 def mark_archived(world: World, home: str) -> None:
+    archive_ends = max(key.archivable_until(home) for key in world.all_keys)
     for key in world.all_keys:
-        key.archive(home)
+        key.archive(home, archive_ends)
     for entity in world.entities:
         if entity.home == home:
             entity.archive()

@@ -76,6 +76,8 @@ class Key(Subject):
 
     def deliver(self, grants: list[Grant], now: int) -> Iterator[Record | None]:
         """Delivers grants, and returns the home's record for each possible order of arrival."""
+        for known in self.grants.values():
+            known.may_be_forgotten |= known.archive_ends is not None and now >= known.archive_ends
         queues: dict[object, list[Grant]] = defaultdict(list)
         for grant in grants:
             if not grant.forgotten_at:
@@ -141,9 +143,20 @@ class Key(Subject):
         for home, options in list(self.records.items()):
             kept = [None if r and self._is_forgotten(r) else r for r in options]
             # A forget job does not remove an archived copy.
-            self.store(home, kept + [r for r in options if r and r.may_be_archived])
+            archived: Options = [r for r in options if r and r.may_be_archived]
+            # An archive has no exact times, so a late forget may also remove a newer grant.
+            if archived and home != self.home and self.last_forgotten_at:
+                archived.append(None)
+            self.store(home, kept + archived)
 
-    def archive(self, home: str) -> None:
+    def archivable_until(self, home: str) -> int:
+        """Returns until when this key certainly keeps a new archive of `home` from expiring."""
+        return min(
+            r.expires if r and r.state == "done" and not r.may_be_archived else 0
+            for r in self.records[home]
+        )
+
+    def archive(self, home: str, archive_ends: int) -> None:
         def archived(record: Record) -> Record:
             return replace(record, may_be_archived=True) if record.state == "done" else record
 
@@ -151,6 +164,8 @@ class Key(Subject):
             grant = self.grants[record.first_seen]
             if record.state == "done" and (home == self.home or grant in self.journal):
                 grant.record = replace(grant.record, may_be_archived=True)
+                if home == self.home and grant.archive_ends is None:
+                    grant.archive_ends = max(archive_ends, record.expires)
         self.store(home, (record and archived(record) for record in self.records[home]))
 
     def _end_lapsed_attempts(self, region: str) -> None:
@@ -198,7 +213,7 @@ class Key(Subject):
     def _receive(self, record: Record | None, grants: Iterable[Grant], now: int) -> Record | None:
         for grant in grants:
             before, record = record, reconcile(record, grant.record, self.topic.policy, now)
-            if before and record and before.is_live(now) and self._is_twin(before, grant):
+            if before and record and self._is_twin(before, grant):
                 record = replace(record, owners=before.owners | grant.record.owners)
                 if record.state == "in_progress":
                     record = replace(record, ends=max(before.ends, grant.record.ends))
