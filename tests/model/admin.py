@@ -135,16 +135,12 @@ def archive(world: World) -> str:
     wait_for("archiving", lambda: "nothing is due" in cluster.dedup(config, "janitor", "--dry-run"))
     cluster.restart_janitor(home)
     mark_archived(world, home)
-    for key in world.all_keys:
-        if key.home == home:
-            key.drop_expired(world.now, only_archived=False)
     return "archive"
 
 
 def mark_archived(world: World, home: str) -> None:
-    archive_ends = max(key.archivable_until(home) for key in world.all_keys)
     for key in world.all_keys:
-        key.archive(home, archive_ends)
+        key.archive(home)
     for entity in world.entities:
         if entity.home == home:
             entity.archive()

@@ -19,10 +19,8 @@ class Grant:
     # Under `eventual`, an open claim stays in the region that granted it.
     is_parked: bool = False
     forgotten_at: int | None = None
-    # A forget job or a move may have dropped it, because it had expired or been archived.
+    # A forget job may have missed it, because it had expired or been archived.
     may_be_forgotten: bool = False
-    # When the janitor may drop its archive, because all records in it have expired.
-    archive_ends: int | None = None
     # When this open claim was merged into another home's grant to the same request.
     merged_at: int | None = None
 

@@ -76,8 +76,6 @@ class Key(Subject):
 
     def deliver(self, grants: list[Grant], now: int) -> Iterator[Record | None]:
         """Delivers grants, and returns the home's record for each possible order of arrival."""
-        for known in self.grants.values():
-            known.may_be_forgotten |= known.archive_ends is not None and now >= known.archive_ends
         queues: dict[object, list[Grant]] = defaultdict(list)
         for grant in grants:
             if not grant.forgotten_at:
@@ -97,15 +95,6 @@ class Key(Subject):
             for grant in (self.grants[owner] for owner in record.owners - {record.first_seen}):
                 if grant.record.state == "in_progress":
                     grant.merged_at = grant.merged_at or now
-
-    def drop_expired(self, now: int, *, only_archived: bool) -> None:
-        """Archiving leaves out expired records. An export does so for archived ones."""
-        live = {r.first_seen for r in self.records[self.home] if r and r.is_live(now)}
-        for grant in self.grants.values():
-            has_ended = not grant.record.is_live(now) and grant.first_seen not in live
-            is_affected = grant.record.may_be_archived or not only_archived
-            if has_ended and is_affected and grant not in self.journal:
-                grant.may_be_forgotten = True
 
     def forget(self, unreached: set[str], now: int) -> None:
         """`unreached` regions may keep their record until they are connected to the home again."""
@@ -144,19 +133,9 @@ class Key(Subject):
             kept = [None if r and self._is_forgotten(r) else r for r in options]
             # A forget job does not remove an archived copy.
             archived: Options = [r for r in options if r and r.may_be_archived]
-            # An archive has no exact times, so a late forget may also remove a newer grant.
-            if archived and home != self.home and self.last_forgotten_at:
-                archived.append(None)
             self.store(home, kept + archived)
 
-    def archivable_until(self, home: str) -> int:
-        """Returns until when this key certainly keeps a new archive of `home` from expiring."""
-        return min(
-            r.expires if r and r.state == "done" and not r.may_be_archived else 0
-            for r in self.records[home]
-        )
-
-    def archive(self, home: str, archive_ends: int) -> None:
+    def archive(self, home: str) -> None:
         def archived(record: Record) -> Record:
             return replace(record, may_be_archived=True) if record.state == "done" else record
 
@@ -164,8 +143,6 @@ class Key(Subject):
             grant = self.grants[record.first_seen]
             if record.state == "done" and (home == self.home or grant in self.journal):
                 grant.record = replace(grant.record, may_be_archived=True)
-                if home == self.home and grant.archive_ends is None:
-                    grant.archive_ends = max(archive_ends, record.expires)
         self.store(home, (record and archived(record) for record in self.records[home]))
 
     def _end_lapsed_attempts(self, region: str) -> None:

@@ -33,9 +33,6 @@ class Move:
         world.log(home, f"{home} is exported again and moves to the new database")
         cluster.stop()
         self._copy(world, is_last=True)
-        for key in world.all_keys:
-            if key.home == home:
-                key.drop_expired(world.now, only_archived=True)
         old, cluster.databases[home] = cluster.databases[home], self._database
         cluster.deployment.sql(f"DROP DATABASE {old} WITH (FORCE)", "postgres")
         # A stopped instance keeps its turn at sending a journal for 10 s of home time.

@@ -1,6 +1,7 @@
 //! Topics that want an answer while the home of a key is away (`consistency: available`): another home of the region that is asked decides, the key's own takes that in
 //! when it is back, and keys that both granted are listed.
 
+mod archives;
 mod at_once;
 mod homes;
 mod model;

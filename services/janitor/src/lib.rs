@@ -42,7 +42,8 @@ pub enum TendError {
 /// After a failure.
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(1);
 
-fn settings(config: &JanitorConfig) -> JanitorSettings {
+fn settings(config: &Config) -> JanitorSettings {
+    let (has_other_homes, config) = (config.homes.len() > 1, &config.janitor);
     let ms = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);
     JanitorSettings {
         segment_ms: ms(config.segment_ms),
@@ -59,6 +60,7 @@ fn settings(config: &JanitorConfig) -> JanitorSettings {
         forgets_ms: ms(config.forgets_keep_ms),
         audit_ms: ms(config.audit_keep_ms),
         jobs_ms: ms(config.jobs_keep_ms),
+        has_other_homes,
     }
 }
 
@@ -75,8 +77,8 @@ pub async fn tend(config: &Config, reached: fn(&'static str)) -> Result<(), Tend
     let shutdown = Shutdown::new();
     let mut tasks = Vec::new();
     for home in config.own_homes() {
-        let (home, janitor, target) = (home.clone(), config.janitor.clone(), target(home, &config.janitor)?);
-        tasks.push(watched::spawn("janitor", tend_home(home, janitor, target, reached, shutdown.token())));
+        let (pause, target) = (Duration::from_millis(config.janitor.pause_ms), target(home, &config.janitor)?);
+        tasks.push(watched::spawn("janitor", tend_home(home.clone(), settings(config), pause, target, reached, shutdown.token())));
     }
     tokio::select! {
         heard = shutdown.wait_for_signal() => if let Err(error) = heard {
@@ -101,7 +103,7 @@ pub async fn tend(config: &Config, reached: fn(&'static str)) -> Result<(), Tend
 /// No connection, or another home.
 pub async fn connect(config: &Config, home: &HomeConfig) -> Result<Janitor, TendError> {
     let failed = |source| TendError::Home { home: home.name.clone(), source };
-    Janitor::connect(&target(home, &config.janitor)?, &home.name, &home.region, settings(&config.janitor), |_| {}).await.map_err(failed)
+    Janitor::connect(&target(home, &config.janitor)?, &home.name, &home.region, settings(config), |_| {}).await.map_err(failed)
 }
 
 /// What would be done at each home now.
@@ -118,10 +120,15 @@ pub async fn plan(config: &Config) -> Result<Vec<(String, Vec<String>)>, TendErr
     Ok(plans)
 }
 
-async fn tend_home(home: HomeConfig, config: JanitorConfig, target: PgTarget, reached: fn(&'static str), stop: CancellationToken) {
-    // One for all connections: what was seen of the home's clock outlives each.
-    let settings = settings(&config);
-    let pause = Duration::from_millis(config.pause_ms);
+/// All connections share `settings`, so that a clock step is noticed across them.
+async fn tend_home(
+    home: HomeConfig,
+    settings: JanitorSettings,
+    pause: Duration,
+    target: PgTarget,
+    reached: fn(&'static str),
+    stop: CancellationToken,
+) {
     while !stop.is_cancelled() {
         let ended = tokio::select! {
             ended = follow(&home, settings.clone(), pause, &target, reached) => ended,

@@ -24,6 +24,12 @@ BEGIN
   -- Delete and then insert: an UPDATE that moves a row is refused by whoever waits for it.
   DELETE FROM dedup.claims c WHERE c.segment_id = p_segment AND c.digest = p_digest AND c.fence = r.fence;
   IF v_past THEN
+    PERFORM dedup.retire_grant(dedup.grant_of(
+        (0, r.digest, r.fence, r.request_hash, r.fingerprint, dedup.t_out(v_from, r.first_seen),
+         v_expires, v_ends, r.meta, v_now), t.rules))
+      FROM dedup.claim_texts x JOIN dedup.topics t USING (topic_id)
+     WHERE x.digest = p_digest AND x.fence = r.fence AND NOT dedup.is_machine(t.rules)
+       AND greatest(v_expires, v_ends) > dedup.reconciled_until();
     DELETE FROM dedup.claim_texts t WHERE t.digest = p_digest AND t.fence = r.fence;
     RETURN true;
   END IF;

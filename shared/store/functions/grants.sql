@@ -8,6 +8,11 @@ CREATE OR REPLACE FUNCTION dedup.reconciled_until() RETURNS bigint LANGUAGE sql 
     greatest((SELECT r.until_ms FROM dedup.reconciled r), dedup.now_ms() - 604800000),
     dedup.now_ms()) $$;
 
+CREATE OR REPLACE FUNCTION dedup.reconciled_until_v1() RETURNS bigint
+  LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+  SELECT dedup.reconciled_until() $$;
+GRANT EXECUTE ON FUNCTION dedup.reconciled_until_v1() TO dedup_janitor;
+
 -- p_until is in the clocks of other homes. A minute covers their skew and open transactions.
 CREATE OR REPLACE FUNCTION dedup.set_reconciled_v1(p_until bigint) RETURNS void
   LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '1s' AS $$
@@ -122,7 +127,9 @@ BEGIN
    WHERE o.digest = f.digest AND (o.origin_until_ms > 0 OR o.first_seen_ms IS NULL) AND CASE
      WHEN o.first_seen_ms IS NULL THEN o.home_fence = f.fence
      WHEN f.fence = 0 THEN o.origin_until_ms > f.at_ms
+       AND o.first_seen_ms < f.expires AND o.expires_ms > f.first_seen
      ELSE abs(o.first_seen_ms - f.first_seen) < 2000 END
+   ORDER BY o.first_seen_ms DESC
    LIMIT 1;
   g.digest := f.digest;
   g.fence := coalesce(t.fence, f.fence);

@@ -439,7 +439,9 @@ BEGIN
   END LOOP;
   IF dedup.live_archives('{}') IS NOT NULL THEN
     PERFORM dedup.forget_here(i.digest) FROM unnest(p_digest, p_at) i(digest, at_ms)
-      CROSS JOIN LATERAL dedup.look_cold(i.digest, dedup.live_archives('{}'), dedup.now_ms()) k WHERE k.hit > 0 AND k.from_ms <= i.at_ms;
+      CROSS JOIN LATERAL dedup.look_cold(i.digest, dedup.live_archives('{}'), dedup.now_ms()) k WHERE k.hit > 0 AND k.from_ms <= i.at_ms
+      -- An archive has no exact times. The journal has them until the key's home does (forgotten_v2).
+      AND NOT EXISTS (SELECT FROM dedup.journal j WHERE j.digest = i.digest AND j.first_seen_ms > i.at_ms);
   END IF;
   RETURN 'ok';
 END $$;
@@ -448,6 +450,19 @@ END $$;
 CREATE OR REPLACE FUNCTION dedup.forgotten_v1(p_after bigint, p_limit int, OUT pos bigint, OUT digest uuid, OUT at_ms bigint) RETURNS SETOF record
   LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
   SELECT g.pos, g.digest, g.at_ms FROM dedup.forget_log g WHERE g.pos > p_after AND NOT g.here_only ORDER BY g.pos LIMIT p_limit $$;
+
+-- As forgotten_v1, for the fallback home p_for. at_ms is null if that home has granted the key since.
+CREATE OR REPLACE FUNCTION dedup.forgotten_v2(p_after bigint, p_limit int, p_for text)
+  RETURNS TABLE (pos bigint, digest uuid, at_ms bigint)
+  LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
+  SELECT f.pos, f.digest, CASE WHEN NOT EXISTS (
+      SELECT FROM dedup.taken t WHERE t.digest = f.digest AND t.origin_until_ms > 0
+        AND t.decided_in = p_for AND t.first_seen_ms > f.at_ms
+      UNION ALL
+      SELECT FROM dedup.past_grants g WHERE g.digest = f.digest
+        AND g.decided_in = p_for AND g.first_seen_ms > f.at_ms) THEN f.at_ms END
+    FROM dedup.forgotten_v1(p_after, p_limit) f ORDER BY f.pos $$;
+GRANT EXECUTE ON FUNCTION dedup.forgotten_v2(bigint, int, text) TO dedup_service;
 
 GRANT EXECUTE ON FUNCTION dedup.sides_v1(), dedup.set_side_v1(uuid, bytea, text, bigint, boolean), dedup.decide_at_once_v1(uuid, bytea, text, int, bigint),
   dedup.journal_next_v1(uuid, bytea, text, uuid, int, bigint), dedup.journal_moved_v1(uuid, bytea, text, bigint[]), dedup.journal_forget_v1(uuid, bytea, uuid, text, text, text, text),

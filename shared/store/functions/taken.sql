@@ -73,10 +73,10 @@ BEGIN
 END $$;
 
 -- Lists a conflict with an archived grant that counted when g was granted and has expired since.
-CREATE OR REPLACE FUNCTION dedup.list_conflict_with_archive(g dedup.past_grants, p_archives int[],
+CREATE OR REPLACE FUNCTION dedup.list_conflict_with_archive(g dedup.past_grants, p_archive int,
     p_now bigint, p_rules int) RETURNS bigint LANGUAGE plpgsql AS $$
 DECLARE
-  f dedup.fact := (dedup.find_record(g.digest, '{}', p_archives, g.first_seen_ms)).f;
+  f dedup.fact := (dedup.find_record(g.digest, '{}', ARRAY[p_archive], g.first_seen_ms)).f;
 BEGIN
   IF f.digest IS NULL OR p_now < f.expires THEN RETURN NULL; END IF;
   -- The grant may also have a row, or be among the earlier grants. Then it has been compared.
@@ -128,9 +128,8 @@ BEGIN
     AND v_new.digest IS NOT NULL THEN
     v_new.expires := v_until;
   END IF;
-  IF cardinality(p_archives) > 0 THEN   -- before the record changes
-    v_conflict := dedup.list_conflict_with_archive(v_incoming, p_archives, v_now, v_rules);
-  END IF;
+  SELECT max(dedup.list_conflict_with_archive(v_incoming, a, v_now, v_rules)) INTO v_conflict
+    FROM unnest(p_archives) a;   -- before the record changes
 
   -- 2. Write it.
   IF v_wins OR v_new IS DISTINCT FROM v_old THEN

@@ -17,12 +17,12 @@ impl Cut {
     }
 
     /// Runs a query with the topic as `$1` in the home `us`, and returns its only value.
-    async fn in_us(&self, sql: &str) -> String {
+    pub(super) async fn in_us(&self, sql: &str) -> String {
         self.us().postgres.connect("dedup_owner").await.query_one(sql, &[&self.topic]).await.unwrap().get(0)
     }
 
     /// Sets both homes' clocks ahead of real time.
-    async fn set_clocks(&self, seconds: u32) {
+    pub(super) async fn set_clocks(&self, seconds: u32) {
         let sql = format!(
             "CREATE OR REPLACE FUNCTION dedup.now() RETURNS timestamptz LANGUAGE sql VOLATILE PARALLEL SAFE \
              AS $$ SELECT clock_timestamp() + interval '{seconds} seconds' $$"
@@ -42,7 +42,7 @@ impl Cut {
     }
 
     /// Waits until the home has taken in every queued entry. Under `eventual`, the journal never closes.
-    async fn delivered(&self) {
+    pub(super) async fn delivered(&self) {
         let owner = self.testbed.region("eu").postgres.connect("dedup_owner").await;
         wait_until("the journal is empty", Duration::from_secs(30), || async {
             let rows: i64 = owner.query_one("SELECT count(*) FROM dedup.journal", &[]).await.unwrap().get(0);
@@ -52,7 +52,7 @@ impl Cut {
     }
 
     /// For each conflict of `key`, the homes that decided its sides.
-    async fn deciders(&self, key: &str) -> Vec<String> {
+    pub(super) async fn deciders(&self, key: &str) -> Vec<String> {
         let sides =
             |conflict: &Value| format!("{} {}", conflict["sides"][0]["decided_in"], conflict["sides"][1]["decided_in"]).replace('"', "");
         self.conflicts("").await.iter().filter(|conflict| conflict["key"] == key).map(sides).collect()

@@ -91,11 +91,6 @@ impl Scopes {
         self.topics.get(topic).map(|(known, _)| known.generation == generation && same_groups(known))
     }
 
-    /// Whether the deployment has more homes than this one.
-    pub fn has_other_homes(&self) -> bool {
-        self.table.len() > 1
-    }
-
     /// Whether a stored key or entity name belongs to this home. Only its prefix matters, so it may have any length.
     pub fn owns(&self, topic: &HomeTopic, key: &str) -> bool {
         let prefix = topic.policies.pinned_region.as_deref().or_else(|| key.split(':').next()).unwrap_or_default();

@@ -38,24 +38,29 @@ pub async fn run(homes: Vec<Arc<Home>>, region: String, forgotten: Arc<Notify>, 
 }
 
 async fn follow(stand_in: &Home, home: &Home, side: Side) {
-    let read = home.forgets.read();
-    let mut heard = side.heard;
-    while home.forgets.is_loaded() && heard < read {
-        match page(stand_in, home, heard, read).await {
-            Ok(further) => heard = further,
-            Err(_) => break,
-        }
-    }
+    let (heard, _) = catch_up(stand_in, home, side.heard).await;
     // The home is told, and so whoever waits for its forget.
     if home.followed.swap(Some(Arc::new(heard))).as_deref() != Some(&heard) {
         home.look_now.notify_one();
     }
 }
 
+/// Applies the forgets after `heard`. Returns the new position, and whether it covers all that this instance has read of the log.
+pub(super) async fn catch_up(stand_in: &Home, home: &Home, mut heard: (i32, i64)) -> ((i32, i64), bool) {
+    let read = home.forgets.read();
+    while home.forgets.is_loaded() && heard < read {
+        match page(stand_in, home, heard, read).await {
+            Ok(further) => heard = further,
+            Err(_) => break,
+        }
+    }
+    (heard, heard >= read)
+}
+
 /// The next entries; how far the log is followed then. After a failover it is read from its beginning: what was granted since is not touched.
 async fn page(stand_in: &Home, home: &Home, heard: (i32, i64), read: (i32, i64)) -> Result<(i32, i64), Refusal> {
     let after = if heard.0 == read.0 { heard.1 } else { 0 };
-    let page = home.direct(Instant::now() + STEP, async |client, _| call_forgotten(client, after, PAGE).await).await?;
+    let page = home.direct(Instant::now() + STEP, async |client, _| call_forgotten(client, after, PAGE, &stand_in.spec.name).await).await?;
     let last = page.last().map_or(0, |one| one.pos);
     let further = (read.0, if i32::try_from(page.len()) == Ok(PAGE) { last } else { last.max(read.1) });
     let name = home.spec.name.as_str();

@@ -12,7 +12,7 @@ use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use super::{Home, TopicCopy};
+use super::{Home, TopicCopy, follow};
 use crate::model::journal::{Side, Sides, Taken};
 use crate::model::operators::Deed;
 use crate::postgres::{
@@ -172,6 +172,10 @@ async fn bring_home(stand_in: &Home, home: &Home, side: Side, mover: Uuid) {
         return;
     }
     if side.apart && stand_in.set_side(&side.home, side.epoch, false, Instant::now() + STEP).await.is_err() {
+        return;
+    }
+    // Forgets go first, while the journal still shows which archived grants are newer than they are.
+    if side.at_once && !follow::catch_up(stand_in, home, side.heard).await.1 {
         return;
     }
     let (at, until) = (Mutex::new(0), Instant::now() + ROUND);

@@ -35,8 +35,6 @@ pub struct ExportScope {
     pub group: Option<String>,
     /// The whole state, and not only done records and entities.
     pub full: bool,
-    /// Other homes exist, so a grant of theirs may still conflict with a record that has expired here.
-    pub has_other_homes: bool,
 }
 
 /// The identity and topics of the exported home.
@@ -143,6 +141,7 @@ impl Janitor {
     /// What failed; then what was handed out is not all.
     pub async fn export(&mut self, scope: &ExportScope, take: Take<'_>) -> Result<(), JanitorError> {
         let reached = self.reached;
+        let horizon_ms = if scope.full { self.drop_horizon_ms().await? } else { i64::MAX };
         for tries in 1.. {
             let tx = self.client.build_transaction().isolation_level(IsolationLevel::RepeatableRead).read_only(true).start().await?;
             // A slow reader of ours is no reason to end a session; one that locks a table for long is no reason to wait for ever.
@@ -155,7 +154,7 @@ impl Janitor {
             match lock(&tx, &layout).await {
                 Ok(()) => {
                     reached("export.locked");
-                    export_all(&tx, &layout, scope, take).await?;
+                    export_all(&tx, &layout, horizon_ms.min(layout.at_ms), scope, take).await?;
                     tx.commit().await?;
                     return Ok(());
                 }
@@ -191,9 +190,10 @@ async fn lock(tx: &Transaction<'_>, layout: &Layout) -> Result<(), tokio_postgre
     Ok(())
 }
 
-async fn export_all(tx: &Transaction<'_>, layout: &Layout, scope: &ExportScope, take: Take<'_>) -> Result<(), JanitorError> {
+/// Records that expired by `since_ms` are left out.
+async fn export_all(tx: &Transaction<'_>, layout: &Layout, since_ms: i64, scope: &ExportScope, take: Take<'_>) -> Result<(), JanitorError> {
     let topics = tx.query(TOPICS, &[]).await?.iter().map(topic).collect::<Result<_, _>>()?;
-    let about = tx.query_one("SELECT home_id, epoch, topics, reconciled_ms FROM dedup.export_home_v1() /* dedup: export */", &[]).await?;
+    let about = tx.query_one("SELECT home_id, epoch, topics FROM dedup.export_home_v1() /* dedup: export */", &[]).await?;
     let json = serde_json::value::RawValue::from_string(about.try_get(2)?).expect("Postgres writes valid JSON");
     let home = ExportedHome { id: about.try_get(0)?, epoch: about.try_get(1)?, topics: json };
     take(Exported::Begins { at_ms: layout.at_ms, topics, home: scope.full.then_some(home) }).map_err(JanitorError::Taker)?;
@@ -204,7 +204,6 @@ async fn export_all(tx: &Transaction<'_>, layout: &Layout, scope: &ExportScope, 
     for segment in layout.with_results.iter().filter(|_| scope.full) {
         export_rows(tx, "results", Some(*segment), take).await?;
     }
-    let since_ms = if scope.full && scope.has_other_homes { about.try_get(3)? } else { layout.at_ms };
     for (segment, origin_ms, frozen) in &layout.segments {
         export_segment(tx, *segment, *origin_ms, *frozen, since_ms..layout.at_ms, scope, take).await?;
     }
@@ -212,7 +211,7 @@ async fn export_all(tx: &Transaction<'_>, layout: &Layout, scope: &ExportScope, 
     for row in &tx.query(archives, &[]).await? {
         let (expires, flags): (Vec<i64>, Vec<i32>) = (row.try_get(2)?, row.try_get(3)?);
         let classes = expires.into_iter().zip(flags).map(|(expires_ms, flags)| Class { expires_ms, flags }).collect();
-        export_archive(tx, row.try_get(0)?, row.try_get(1)?, classes, layout.at_ms, scope, take).await?;
+        export_archive(tx, row.try_get(0)?, row.try_get(1)?, classes, since_ms, scope, take).await?;
     }
     if scope.topic.is_none() {
         export_entities(tx, take).await?;

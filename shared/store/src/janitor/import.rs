@@ -173,7 +173,8 @@ impl Janitor {
         restore: Option<Restore>,
     ) -> Result<Option<u64>, JanitorError> {
         let (whose, reached, mut base) = (self.whose(), self.reached, self.settings.segment_ms);
-        let as_of = self.now_ms().await?;
+        let now_ms = self.now_ms().await?;
+        let as_of = if restore.is_some() { self.drop_horizon_ms().await? } else { now_ms };
         let tx = self.client.transaction().await?;
         tx.batch_execute("SET LOCAL work_mem = '64MB' /* dedup: import */").await?;
         let classes = "SELECT CASE WHEN r.expires_ms = 9223372036854775807 THEN r.expires_ms ELSE (r.expires_ms + $2::bigint - 1) / $2::bigint * $2::bigint END, \
@@ -205,7 +206,7 @@ impl Janitor {
                 let until = used.entry(row.try_get(2)?).or_insert(i64::MIN);
                 *until = (*until).max(row.try_get(6)?);
             }
-            plan.to_ms = plan.to_ms.max(seen_ms.unwrap_or(i64::MIN).min(as_of));
+            plan.to_ms = plan.to_ms.max(seen_ms.unwrap_or(i64::MIN).min(now_ms));
             for (topic, until) in used.into_iter().filter(|(topic, _)| *topic != 0) {
                 tx.execute("SELECT dedup.import_used_v1($1, $2) /* dedup: import */", &[&topic, &round_up(until, base)]).await?;
             }

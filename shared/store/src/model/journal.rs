@@ -69,8 +69,8 @@ pub struct ForgottenAt {
     pub pos: i64,
     /// Which.
     pub digest: Digest,
-    /// Home time, ms.
-    pub at_ms: i64,
+    /// Home time, ms. `None` if the fallback home has granted the key again since, and must keep that grant.
+    pub at_ms: Option<i64>,
 }
 
 /// Two grants of one key, none of which had ended when the other was given.

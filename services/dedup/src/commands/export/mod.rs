@@ -73,7 +73,7 @@ pub async fn run(args: ExportArgs) -> anyhow::Result<ExitCode> {
     if !full {
         note("format 1 leaves out open and released claims, results, request ids, fingerprints, journals and conflicts");
     }
-    let scope = ExportScope { topic, group: args.group, full, has_other_homes: scopes.has_other_homes() };
+    let scope = ExportScope { topic, group: args.group, full };
     let out = match args.output.as_deref() {
         Some(path) => Out::File(WholeFile::create(path).with_context(|| format!("{} cannot be written", path.display()))?),
         None => Out::Stdout(io::stdout()),

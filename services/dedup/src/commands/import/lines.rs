@@ -75,6 +75,8 @@ pub struct FullState {
     pub is_same_home: bool,
     /// Done records are archived, which drops their fingerprints and request ids.
     pub archives_done: bool,
+    /// Records that expired after this home time are imported, because an undelivered journal may overlap them.
+    pub drop_horizon_ms: i64,
 }
 
 /// What the lines look like.
@@ -340,7 +342,8 @@ impl Lines {
     }
 
     fn row(&self, row: ImportRow) -> Read {
-        if row.expires_ms <= self.home_ms { Read::Past } else { Read::Row(row) }
+        let horizon_ms = self.full.as_ref().map_or(self.home_ms, |full| full.drop_horizon_ms);
+        if row.expires_ms <= horizon_ms { Read::Past } else { Read::Row(row) }
     }
 }
 

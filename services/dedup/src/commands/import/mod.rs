@@ -81,8 +81,8 @@ pub async fn run(args: ImportArgs) -> anyhow::Result<ExitCode> {
         }
     }
     let tables = janitor.importable_tables().await?;
-    let full =
-        restorable.map(|header| FullState { tables, is_same_home: header.home == name, archives_done: args.into == Some(Into::Cold) });
+    let (archives_done, drop_horizon_ms) = (args.into == Some(Into::Cold), janitor.drop_horizon_ms().await?);
+    let full = restorable.map(|header| FullState { tables, is_same_home: header.home == name, archives_done, drop_horizon_ms });
     let mut lines = Lines::new(topic, end.cloned(), scopes, home_ms, warm, full)?;
     if warm || source.is_some() || end.is_some_and(|end| end.entities > 0) {
         // Rows and entities count as they come, so the file is read through before the first does.

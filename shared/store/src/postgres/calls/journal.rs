@@ -47,10 +47,10 @@ pub async fn call_decide_at_once(client: &Client, who: &Identity, home: &str, he
     if ours { call_sides(client).await.map(Some).map_err(classify) } else { Ok(None) }
 }
 
-/// The forget log after a position.
-pub async fn call_forgotten(client: &Client, after: i64, limit: i32) -> Result<Vec<ForgottenAt>, CallError> {
-    let statement = prepare(client, "SELECT * FROM dedup.forgotten_v1($1, $2) /* dedup: forgotten */").await?;
-    let rows = client.query(&statement, &[&after, &limit]).await.map_err(classify)?;
+/// The forget log after a position, as it applies to the home `fallback`.
+pub async fn call_forgotten(client: &Client, after: i64, limit: i32, fallback: &str) -> Result<Vec<ForgottenAt>, CallError> {
+    let statement = prepare(client, "SELECT * FROM dedup.forgotten_v2($1, $2, $3) /* dedup: forgotten */").await?;
+    let rows = client.query(&statement, &[&after, &limit, &fallback]).await.map_err(classify)?;
     let read = |row: &Row| -> Result<ForgottenAt, tokio_postgres::Error> {
         Ok(ForgottenAt { pos: row.try_get("pos")?, digest: Digest(row.try_get("digest")?), at_ms: row.try_get("at_ms")? })
     };
@@ -66,7 +66,7 @@ pub async fn call_follow_forgets(
     forgotten: &[ForgottenAt],
 ) -> Result<Option<Sides>, CallError> {
     let sql = "SELECT dedup.follow_forgets_v1($1, $2, $3, $4, $5, $6, $7) AS status, dedup.confirmed_v1() AS confirmed /* dedup: follow forgets */";
-    let (digests, at): (Vec<Uuid>, Vec<i64>) = forgotten.iter().map(|one| (one.digest.0, one.at_ms)).unzip();
+    let (digests, at): (Vec<Uuid>, Vec<i64>) = forgotten.iter().filter_map(|one| Some((one.digest.0, one.at_ms?))).unzip();
     let ours = is_ours(one(client, sql, &[&who.home_id, &who.secret_id.as_slice(), &home, &heard.0, &heard.1, &digests, &at]).await?)?;
     if ours { call_sides(client).await.map(Some).map_err(classify) } else { Ok(None) }
 }

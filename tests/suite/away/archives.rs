@@ -1,0 +1,168 @@
+//! Journals and forgets that arrive after the janitor has archived the records that they concern.
+
+use std::time::Duration;
+
+use dedup_testbed::{Mode, Testbed, wait_until};
+use serde_json::json;
+
+use super::Cut;
+use crate::api::{check, claim, complete, topic_with};
+use crate::harness::{dedup_bin, options, run, stdout_of};
+
+/// No caches, and a janitor that archives and drops as early as it may.
+const EAGER: &str = "[local]\nbytes = 0\n[janitor]\npause_ms = 20\nlayout_pause_ms = 20\nclock_hold_ms = 0\n\
+                     segment_ms = 1000\nwarm_ms = 0\ndrop_margin_ms = 0\n";
+const WINDOW_SECONDS: u32 = 600;
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Two regions with an `eventual` topic, whose janitors run only in [`Cut::run_janitor`].
+async fn start() -> Cut {
+    let mut options = options(&["eu", "us"], 2);
+    (options.proxies, options.janitor, options.redis, options.extra_tables) = (true, true, false, EAGER.into());
+    let testbed = Testbed::start(options).await.unwrap();
+    for region in ["eu", "us"] {
+        testbed.region(region).janitor.as_ref().unwrap().sigterm_and_wait(TIMEOUT).await;
+    }
+    let policy = json!({"window_ms": WINDOW_SECONDS * 1000, "consistency": "eventual", "lease_ms": 3_600_000});
+    let topic = topic_with(&testbed.region("eu").instances[0].url(), "archived", policy).await;
+    Cut { testbed, topic }
+}
+
+impl Cut {
+    fn janitor_command(&self, region: &str, args: &[&str]) -> tokio::process::Command {
+        let region = self.testbed.region(region);
+        let mut command = tokio::process::Command::new(dedup_bin());
+        command.args(args).arg("--config").arg(region.janitor.as_ref().unwrap().config_path());
+        command.env("DEDUP_SECRET", self.testbed.secret_hex()).env("DEDUP_JANITOR_PASSWORD", region.postgres.password());
+        command
+    }
+
+    /// Sets the clocks, and runs the region's janitor until nothing is due.
+    async fn run_janitor(&self, region: &str, clock_seconds: u32) {
+        self.set_clocks(clock_seconds).await;
+        let janitor = self.testbed.region(region).janitor.as_ref().unwrap();
+        janitor.start().await.unwrap();
+        wait_until("nothing is due", TIMEOUT, || async {
+            let plan = stdout_of(&mut self.janitor_command(region, &["janitor", "--dry-run"])).await;
+            if plan.contains("nothing is due") { Ok(()) } else { Err(plan) }
+        })
+        .await;
+        janitor.sigterm_and_wait(TIMEOUT).await;
+    }
+
+    /// Claims a key in `eu`. The home `us` does not learn of it while the claim is open.
+    async fn claim_in_eu(&self, key: &str) -> String {
+        claim(&self.url(0), &self.topic, json!({"key": key, "window_ms": 3_600_000})).await.is("first").text("claim_token")
+    }
+
+    async fn check_in_us(&self, key: &str) {
+        check(&self.us().instances[0].url(), &self.topic, json!({"key": key})).await.is("first");
+    }
+
+    async fn deliver(&self, token: &str) {
+        assert_eq!(complete(&self.url(0), token).await.status, 200);
+        self.delivered().await;
+    }
+}
+
+#[test]
+fn an_expired_archive_is_dropped_only_after_the_journal_has_arrived() {
+    run(async {
+        let cut = start().await;
+        cut.check_in_us("us:k").await;
+        let token = cut.claim_in_eu("us:k").await;
+        cut.run_janitor("us", 2).await;
+        cut.run_janitor("us", WINDOW_SECONDS + 100).await;
+        cut.deliver(&token).await;
+        assert_eq!(cut.deciders("us:k").await, ["eu us"]);
+
+        cut.us().janitor.as_ref().unwrap().start().await.unwrap();
+        wait_until("the archive is dropped", TIMEOUT, || async {
+            let sql = "SELECT count(*)::text FROM dedup.archives WHERE state = 'live' AND expires_ms < dedup.now_ms() AND $1 <> ''";
+            let live = cut.in_us(sql).await;
+            if live == "0" { Ok(()) } else { Err(live) }
+        })
+        .await;
+    });
+}
+
+#[test]
+fn expired_grants_are_compared_after_archiving_and_merging() {
+    run(async {
+        let cut = start().await;
+        let (us, t) = (cut.us().instances[0].url(), &cut.topic);
+        cut.check_in_us("us:done").await;
+        cut.check_in_us("us:again").await;
+        claim(&us, t, json!({"key": "us:lapsed", "lease_ms": 60_000})).await.is("first");
+        let mut tokens = Vec::new();
+        for key in ["us:done", "us:again", "us:lapsed"] {
+            tokens.push(cut.claim_in_eu(key).await);
+        }
+        cut.run_janitor("us", WINDOW_SECONDS + 100).await;
+        for (n, key) in (1..).zip(["us:again", "us:a", "us:b", "us:c", "us:d"]) {
+            cut.check_in_us(key).await;
+            cut.run_janitor("us", WINDOW_SECONDS + 100 + 2 * n).await;
+        }
+        for token in &tokens {
+            assert_eq!(complete(&cut.url(0), token).await.status, 200);
+        }
+        cut.delivered().await;
+        assert_eq!(cut.deciders("us:done").await, ["eu us"]);
+        assert_eq!(cut.deciders("us:lapsed").await, ["eu us"]);
+        assert_eq!(cut.deciders("us:again").await, ["us eu", "eu us"]);
+    });
+}
+
+#[test]
+fn an_export_carries_expired_archives_that_a_journal_may_overlap() {
+    run(async {
+        let cut = start().await;
+        cut.check_in_us("us:k").await;
+        let token = cut.claim_in_eu("us:k").await;
+        cut.run_janitor("us", 2).await;
+        cut.set_clocks(WINDOW_SECONDS + 100).await;
+        let file = cut.testbed.dir().join("us.ndjson");
+        stdout_of(cut.janitor_command("us", &["export"]).arg("--output").arg(&file)).await;
+        // The target of a move has no archive of its own.
+        let reset = "UPDATE dedup.archives SET state = 'dead'; UPDATE dedup.layout SET generation = generation + 1";
+        cut.us().postgres.connect("dedup_owner").await.batch_execute(reset).await.unwrap();
+        stdout_of(cut.janitor_command("us", &["import"]).arg(&file)).await;
+        cut.deliver(&token).await;
+        assert_eq!(cut.deciders("us:k").await, ["eu us"]);
+    });
+}
+
+#[test]
+fn a_late_or_repeated_forget_keeps_a_newer_archived_grant() {
+    run(async {
+        let cut = start().await;
+        let (eu, t) = (cut.url(0), &cut.topic);
+        let owner = cut.testbed.region("eu").postgres.connect("dedup_owner").await;
+        let followed = async || {
+            wait_until("both forgets are followed", TIMEOUT, || async {
+                let heard: i64 = owner.query_one("SELECT heard_pos FROM dedup.sides", &[]).await.unwrap().get(0);
+                if heard == 2 { Ok(()) } else { Err(heard.to_string()) }
+            })
+            .await;
+        };
+        cut.check_in_us("us:newer").await;
+        check(&eu, t, json!({"key": "us:older"})).await.is("first");
+        cut.delivered().await;
+        cut.line().set_mode(Mode::Refuse);
+        cut.line().cut();
+        cut.in_us("SELECT $1 || count(dedup.forget_one(d, dedup.now_ms())) FROM unnest(ARRAY(SELECT digest FROM dedup.claims)) d").await;
+        cut.set_clocks(1).await;
+        check(&eu, t, json!({"key": "us:newer"})).await.is("first");
+        cut.run_janitor("eu", 3).await;
+
+        cut.mend().await;
+        followed().await;
+        cut.delivered().await;
+        assert_eq!(check(&eu, t, json!({"key": "us:newer"})).await.is("duplicate").body["tier"], "cold");
+        // After a failover of `us`, its log is read again from the start.
+        owner.execute("UPDATE dedup.sides SET heard_incarnation = 0, heard_pos = 0", &[]).await.unwrap();
+        followed().await;
+        check(&eu, t, json!({"key": "us:newer"})).await.is("duplicate");
+        check(&eu, t, json!({"key": "us:older"})).await.is("first");
+    });
+}
