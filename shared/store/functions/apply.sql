@@ -10,7 +10,6 @@ CREATE OR REPLACE FUNCTION dedup.apply_alone(p_machines jsonb[], p_ids int[], p_
 #variable_conflict use_column
 DECLARE
   v_ours boolean;
-  v_trimmed dedup.entity_events[];
 BEGIN
   WITH asked AS MATERIALIZED (
     SELECT i.*, e.version, e.state, f.from_state, x.to_state, k.is_known, v.verdict, v.verdict = 'applied' AND NOT k.is_known AS taken,
@@ -42,14 +41,18 @@ BEGIN
              dedup.compensation(p_machines[a.topic], a.from_state, a.event) FROM asked a WHERE a.taken AND (SELECT ours FROM had)),
   trimmed AS (
     DELETE FROM dedup.entity_events h USING asked a WHERE a.taken AND a.version >= (p_machines[a.topic] ->> 'history')::int AND h.entity = a.entity
-       AND h.version <= a.version + 1 - (p_machines[a.topic] ->> 'history')::int RETURNING h)
-  SELECT (SELECT array_agg(t.h) FROM trimmed t), array_agg(a.n) FILTER (WHERE a.is_known), (SELECT ours FROM had), array_agg(a.n), array_agg(CASE WHEN NOT a.is_known THEN a.verdict END),
+       AND h.version <= a.version + 1 - (p_machines[a.topic] ->> 'history')::int RETURNING h.*),
+  -- Cheaper than keep_decisions. If an event id was reused, unique_violation sends the caller there.
+  decisions AS (
+    INSERT INTO dedup.event_decisions (record, version, at_ms, check_ms, event, from_state, to_state, compensate)
+      SELECT t.record, t.version, t.at_ms, dedup.next_decision_check(p_now, p_now), t.event, t.from_state,
+             t.to_state, t.compensate FROM trimmed t)
+  SELECT array_agg(a.n) FILTER (WHERE a.is_known), (SELECT ours FROM had), array_agg(a.n), array_agg(CASE WHEN NOT a.is_known THEN a.verdict END),
          array_agg(CASE WHEN a.taken THEN a.from_state END), array_agg(a.to_state), array_agg(coalesce(a.version, 0) + a.taken::int), array_agg(CASE WHEN a.state IS NOT NULL THEN a.from_state END),
          array_agg(CASE WHEN a.taken THEN 1 ELSE 7 END), array_agg(a.record), array_agg(a.fence), array_agg(a.request), array_agg(a.fp),
          array_agg(dedup.t_out(p_origin, a.expires)), array_agg(dedup.t_out(p_origin, a.ends)), array_agg(a.meta)
-    INTO v_trimmed, known, v_ours, n, verdict, from_state, to_state, version, state, kind, record, fence, request, fp, expires, ends, meta FROM asked a;
+    INTO known, v_ours, n, verdict, from_state, to_state, version, state, kind, record, fence, request, fp, expires, ends, meta FROM asked a;
   IF NOT v_ours THEN RAISE lock_not_available; END IF;
-  IF v_trimmed IS NOT NULL THEN PERFORM dedup.keep_decisions(v_trimmed, NULL, NULL); END IF;
 END $$;
 
 -- The call of a service instance. One row of the arrays is one event; those of one entity stand together, in their order. The first p_alone are the only ones of their

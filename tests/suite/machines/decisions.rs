@@ -185,3 +185,21 @@ fn a_late_event_keeps_its_lists_in_a_sealed_segment() {
         assert_eq!(decision(&event(&here, &m, at("eu:o", "pay", "p", 1)).await.body), decision(&first.body));
     });
 }
+
+#[test]
+fn an_event_id_that_is_reused_after_its_window_replays_the_later_decision() {
+    run(async {
+        let mut home = Cold::start("").await;
+        home.janitor().sigterm_and_wait(Duration::from_secs(10)).await;
+        let url = home.url();
+        let m = machine(&url, "reused", with(switch(), json!({"history": 1}))).await;
+        let turn = |name: &str, id: &str| json!({"entity": "eu:lamp", "event": name, "event_id": id, "request_id": id});
+        for version in [1, 3] {
+            assert_eq!(event(&url, &m, turn("on", "a")).await.is("applied").body["version"], version);
+            event(&url, &m, turn("off", "b")).await.is("applied");
+            let replay = event(&url, &m, turn("on", "a")).await.is("applied");
+            assert_eq!((&replay.body["replayed"], &replay.body["version"]), (&json!(true), &json!(version)));
+            home.forward(Duration::from_secs(2 * 86_400)).await;
+        }
+    });
+}
