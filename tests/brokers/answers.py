@@ -73,7 +73,7 @@ class EveryAnswer(Way):
         effects, dead = self.charges.books().effects, self.broker.dead()
         missing = [row for row, note in table().items() if note not in noted and (self.outdated or note != "OutsideWindow")]
         try:
-            assert effects == {order["id"]: 1 for order in done + self.outages}, f"effects are {effects}"
+            assert effects == {order["id"]: 1 for order in done + self.outages}, f"effects are {effects}, dead letters {dead}"
             assert names(dead) == names([*aside, forged, *self.outdated]), f"dead letters are {dead}"
             assert not missing, f"these rows of the guide's table did not occur: {missing}"
         except AssertionError as wrong:
@@ -142,12 +142,13 @@ class EveryAnswer(Way):
         noted = self.noted()
         if "InDoubt" not in noted:
             return
-        effects = self.charges.books().effects
         if noted >= OUTAGE:
             reply = httpx.get(f"{self.services[0]}/v1/claims", params={"topic": self.topic, "state": "in_doubt"}).raise_for_status()
+            # Read after the list, so that the books include all that the listed claims did.
+            effects = self.charges.books().effects
             for claim in reply.json()["claims"]:
                 self.operate("records/resolve", key=claim["key"], **{"as": "succeeded" if claim["key"] in effects else "retry"})
-        elif all(order["id"] in effects for order in self.outages):
+        elif {order["id"] for order in self.outages} <= self.charges.books().effects.keys():
             self.outages.append(self.order(f"outage-{len(self.outages)}"))
             self.broker.send(self.outages[-1:])
 

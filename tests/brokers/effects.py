@@ -62,6 +62,8 @@ class Charges:
 
     def kill_home(self) -> None:
         kill_primary(self._admin)
+        # A dead connection would fail the next charge, and use up an attempt of its order.
+        self._mine = threading.local()
 
 
 def kill_primary(home: str) -> None:
