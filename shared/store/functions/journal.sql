@@ -446,6 +446,25 @@ BEGIN
   RETURN 'ok';
 END $$;
 
+-- As follow_forgets_v1, unless the log is no longer followed up to exactly p_from_*. A page that
+-- another task has applied in part may be out of date (see forgotten_v2).
+CREATE OR REPLACE FUNCTION dedup.follow_forgets_v2(p_home uuid, p_secret bytea, p_for text,
+    p_incarnation int, p_pos bigint, p_digest uuid[], p_at bigint[], p_from_incarnation int,
+    p_from_pos bigint) RETURNS text
+  LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '1s' AS $$
+BEGIN
+  PERFORM pg_advisory_xact_lock_shared(1684366453, 1);   -- ROTATION, in a statement of its own
+  IF NOT EXISTS (SELECT FROM dedup.home h WHERE h.home_id = p_home AND h.secret_id = p_secret) THEN
+    RETURN 'wrong-home';
+  END IF;
+  PERFORM FROM dedup.sides s WHERE s.for_home = p_for
+    AND s.heard_incarnation = p_from_incarnation AND s.heard_pos = p_from_pos FOR NO KEY UPDATE;
+  IF NOT FOUND THEN RETURN 'ok'; END IF;
+  RETURN dedup.follow_forgets_v1(p_home, p_secret, p_for, p_incarnation, p_pos, p_digest, p_at);
+END $$;
+GRANT EXECUTE ON FUNCTION dedup.follow_forgets_v2(uuid, bytea, text, int, bigint, uuid[], bigint[], int, bigint)
+  TO dedup_service;
+
 -- What was forgotten of this home's own keys after a position in its log, with the times.
 CREATE OR REPLACE FUNCTION dedup.forgotten_v1(p_after bigint, p_limit int, OUT pos bigint, OUT digest uuid, OUT at_ms bigint) RETURNS SETOF record
   LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$

@@ -76,15 +76,16 @@ END $$;
 CREATE OR REPLACE FUNCTION dedup.list_conflict_with_archive(g dedup.past_grants, p_archive int,
     p_now bigint, p_rules int) RETURNS bigint LANGUAGE plpgsql AS $$
 DECLARE
-  f dedup.fact := (dedup.find_record(g.digest, '{}', ARRAY[p_archive], g.first_seen_ms)).f;
+  f        dedup.fact := (dedup.find_record(g.digest, '{}', ARRAY[p_archive], g.first_seen_ms)).f;
+  v_latest bigint := least(f.ends, f.expires - 1);   -- when it was granted, at the latest
 BEGIN
   IF f.digest IS NULL OR p_now < f.expires THEN RETURN NULL; END IF;
   -- The grant may also have a row, or be among the earlier grants. Then it has been compared.
   IF EXISTS (SELECT FROM dedup.past_grants o WHERE o.digest = g.digest AND dedup.is_done(o.meta)
-                AND o.first_seen_ms BETWEEN f.first_seen AND f.ends AND o.until_ms > g.first_seen_ms
+                AND o.first_seen_ms BETWEEN f.first_seen AND v_latest AND o.until_ms > g.first_seen_ms
                 AND (o.topic IS NULL OR o.first_seen_ms = f.first_seen))   -- not one that lost to it
     OR EXISTS (SELECT FROM dedup.look(ARRAY[g.digest], dedup.live_segments('{}'), '{}', '{}') l
-                WHERE dedup.is_done(l.meta) AND l.first_seen BETWEEN f.first_seen AND f.ends)
+                WHERE dedup.is_done(l.meta) AND l.first_seen BETWEEN f.first_seen AND v_latest)
   THEN
     RETURN NULL;
   END IF;
@@ -137,6 +138,7 @@ BEGIN
                         ELSE dedup.fence_base() | nextval('dedup.fence_counter') END;
     IF v_old.fence = 0 AND NOT v_wins THEN   -- an archive keeps neither
       v_new.request_hash := dedup.request_none();
+      v_new.first_seen := v_existing.first_seen_ms;   -- grant_of finds its origin by this
       v_new.meta := dedup.with_attempt(v_new.meta, 1);
     END IF;
     PERFORM dedup.remove_row(v_old, v_found.segment_id, v_found.frozen);

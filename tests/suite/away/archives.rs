@@ -11,14 +11,18 @@ use crate::harness::{dedup_bin, options, run, stdout_of};
 
 /// No caches, and a janitor that archives and drops as early as it may.
 const EAGER: &str = "[local]\nbytes = 0\n[janitor]\npause_ms = 20\nlayout_pause_ms = 20\nclock_hold_ms = 0\n\
-                     segment_ms = 1000\nwarm_ms = 0\ndrop_margin_ms = 0\n";
+                     warm_ms = 0\ndrop_margin_ms = 0\n";
 const WINDOW_SECONDS: u32 = 600;
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Two regions with an `eventual` topic, whose janitors run only in [`Cut::run_janitor`].
 async fn start() -> Cut {
+    start_with("segment_ms = 1000\n").await
+}
+
+async fn start_with(janitor: &str) -> Cut {
     let mut options = options(&["eu", "us"], 2);
-    (options.proxies, options.janitor, options.redis, options.extra_tables) = (true, true, false, EAGER.into());
+    (options.proxies, options.janitor, options.redis, options.extra_tables) = (true, true, false, format!("{EAGER}{janitor}"));
     let testbed = Testbed::start(options).await.unwrap();
     for region in ["eu", "us"] {
         testbed.region(region).janitor.as_ref().unwrap().sigterm_and_wait(TIMEOUT).await;
@@ -114,6 +118,20 @@ fn expired_grants_are_compared_after_archiving_and_merging() {
 }
 
 #[test]
+fn archiving_does_not_revive_an_expired_key() {
+    run(async {
+        const DAY_SECONDS: u32 = 86_400;
+        let cut = start_with("").await;
+        cut.set_clocks(DAY_SECONDS).await;
+        cut.check_in_us("us:k").await;
+        cut.claim_in_eu("us:other").await;
+        cut.run_janitor("us", DAY_SECONDS + WINDOW_SECONDS + 100).await;
+        assert_eq!(cut.in_us("SELECT sum(keys)::text FROM dedup.archives WHERE $1 <> ''").await, "1");
+        cut.check_in_us("us:k").await;
+    });
+}
+
+#[test]
 fn an_export_carries_expired_archives_that_a_journal_may_overlap() {
     run(async {
         let cut = start().await;
@@ -121,6 +139,7 @@ fn an_export_carries_expired_archives_that_a_journal_may_overlap() {
         let token = cut.claim_in_eu("us:k").await;
         cut.run_janitor("us", 2).await;
         cut.set_clocks(WINDOW_SECONDS + 100).await;
+        cut.check_in_us("us:k").await;
         let file = cut.testbed.dir().join("us.ndjson");
         stdout_of(cut.janitor_command("us", &["export"]).arg("--output").arg(&file)).await;
         // The target of a move has no archive of its own.
@@ -128,7 +147,7 @@ fn an_export_carries_expired_archives_that_a_journal_may_overlap() {
         cut.us().postgres.connect("dedup_owner").await.batch_execute(reset).await.unwrap();
         stdout_of(cut.janitor_command("us", &["import"]).arg(&file)).await;
         cut.deliver(&token).await;
-        assert_eq!(cut.deciders("us:k").await, ["eu us"]);
+        assert_eq!(cut.deciders("us:k").await, ["us eu", "eu us"]);
     });
 }
 

@@ -45,10 +45,10 @@ async fn follow(stand_in: &Home, home: &Home, side: Side) {
     }
 }
 
-/// Applies the forgets after `heard`. Returns the new position, and whether it covers all that this instance has read of the log.
+/// Applies the forgets after `heard`, for about one [`STEP`]. Returns the new position, and whether it covers all that this instance has read of the log.
 pub(super) async fn catch_up(stand_in: &Home, home: &Home, mut heard: (i32, i64)) -> ((i32, i64), bool) {
-    let read = home.forgets.read();
-    while home.forgets.is_loaded() && heard < read {
+    let (read, until) = (home.forgets.read(), Instant::now() + STEP);
+    while home.forgets.is_loaded() && heard < read && Instant::now() < until {
         match page(stand_in, home, heard, read).await {
             Ok(further) => heard = further,
             Err(_) => break,
@@ -64,8 +64,9 @@ async fn page(stand_in: &Home, home: &Home, heard: (i32, i64), read: (i32, i64))
     let last = page.last().map_or(0, |one| one.pos);
     let further = (read.0, if i32::try_from(page.len()) == Ok(PAGE) { last } else { last.max(read.1) });
     let name = home.spec.name.as_str();
-    let follow = async |client: &_, who: &_| call_follow_forgets(client, who, name, further, &page).await;
+    let follow = async |client: &_, who: &_| call_follow_forgets(client, who, name, heard..further, &page).await;
     let sides = stand_in.direct(Instant::now() + STEP, follow).await?.ok_or_else(|| stand_in.other_home())?;
+    let stored = sides.of(name).map_or(further, |side| side.heard);
     stand_in.set_sides(sides);
-    Ok(further)
+    Ok(stored)
 }

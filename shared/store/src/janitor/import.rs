@@ -10,7 +10,7 @@ use tokio_postgres::types::Type;
 use uuid::Uuid;
 
 use super::archive::{self, CLASSES_MAX, Plan};
-use super::source::{Class, Source, round_up};
+use super::source::{Class, Source};
 use super::{Janitor, JanitorError, Restore, Round};
 use crate::postgres::is_lock_timeout;
 
@@ -172,19 +172,28 @@ impl Janitor {
         seen_ms: Option<i64>,
         restore: Option<Restore>,
     ) -> Result<Option<u64>, JanitorError> {
-        let (whose, reached, mut base) = (self.whose(), self.reached, self.settings.segment_ms);
-        let now_ms = self.now_ms().await?;
-        let as_of = if restore.is_some() { self.drop_horizon_ms().await? } else { now_ms };
+        let (whose, reached, mut rounding) = (self.whose(), self.reached, self.rounding().await?);
+        if restore.is_none() {
+            rounding.horizon_ms = rounding.now_ms;
+        } else if rounding.horizon_ms < rounding.now_ms {
+            // A new home's horizon is a week back. The export's is usually later, and allows finer rounding.
+            let sql = "SELECT greatest($2::bigint, least(min(expires_ms) - 1, $3::bigint)) FROM dedup.import_rows WHERE import = $1 /* dedup: import */";
+            rounding.horizon_ms =
+                self.client.query_one(sql, &[&import.number, &rounding.horizon_ms, &rounding.now_ms]).await?.try_get(0)?;
+        }
+        let as_of = rounding.horizon_ms;
         let tx = self.client.transaction().await?;
         tx.batch_execute("SET LOCAL work_mem = '64MB' /* dedup: import */").await?;
-        let classes = "SELECT CASE WHEN r.expires_ms = 9223372036854775807 THEN r.expires_ms ELSE (r.expires_ms + $2::bigint - 1) / $2::bigint * $2::bigint END, \
-               r.flags::int, r.topic_id, count(*), min(r.first_seen_ms), max(r.first_seen_ms), max(r.expires_ms) \
-             FROM dedup.import_rows r WHERE r.import = $1 AND r.expires_ms > $3 GROUP BY 1, 2, 3 /* dedup: import classes */";
         let (rows, classes) = loop {
-            let rows = tx.query(classes, &[&import.number, &base, &as_of]).await?;
+            let sql = format!(
+                "SELECT {}, r.flags::int, r.topic_id, count(*), min(r.first_seen_ms), max(r.first_seen_ms), max(r.expires_ms) \
+                 FROM dedup.import_rows r WHERE r.import = $1 AND r.expires_ms > $2 GROUP BY 1, 2, 3 /* dedup: import classes */",
+                rounding.sql("r.expires_ms")
+            );
+            let rows = tx.query(&sql, &[&import.number, &as_of]).await?;
             let mut classes = Vec::with_capacity(rows.len());
             for row in &rows {
-                classes.push(Class { expires_ms: round_up(row.try_get(0)?, base), flags: row.try_get(1)? });
+                classes.push(Class { expires_ms: row.try_get(0)?, flags: row.try_get(1)? });
             }
             classes.sort_unstable();
             classes.dedup();
@@ -192,7 +201,7 @@ impl Janitor {
                 break (rows, classes);
             }
             // As in `archive_segment`: more classes than a block can number.
-            base = base.saturating_mul(4);
+            rounding = rounding.coarser();
         };
         let mut built = None;
         if !rows.is_empty() {
@@ -206,11 +215,11 @@ impl Janitor {
                 let until = used.entry(row.try_get(2)?).or_insert(i64::MIN);
                 *until = (*until).max(row.try_get(6)?);
             }
-            plan.to_ms = plan.to_ms.max(seen_ms.unwrap_or(i64::MIN).min(now_ms));
+            plan.to_ms = plan.to_ms.max(seen_ms.unwrap_or(i64::MIN).min(rounding.now_ms));
             for (topic, until) in used.into_iter().filter(|(topic, _)| *topic != 0) {
-                tx.execute("SELECT dedup.import_used_v1($1, $2) /* dedup: import */", &[&topic, &round_up(until, base)]).await?;
+                tx.execute("SELECT dedup.import_used_v1($1, $2) /* dedup: import */", &[&topic, &rounding.apply(until)]).await?;
             }
-            let mut source = Source::staged(&tx, import.number, base, as_of).await?;
+            let mut source = Source::staged(&tx, import.number, rounding).await?;
             let written = archive::write(&tx, &mut source, &plan, whose, reached).await?;
             source.rewind().await?;
             archive::verify(&tx, &mut source, &plan, &written, as_of).await?;

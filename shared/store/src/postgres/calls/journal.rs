@@ -57,17 +57,19 @@ pub async fn call_forgotten(client: &Client, after: i64, limit: i32, fallback: &
     rows.iter().map(|row| read(row).map_err(unreadable)).collect()
 }
 
-/// Forgets here what another home forgot, whose log is followed up to `heard` then. Answers as [`call_set_side`].
+/// Applies the part `heard` of another home's forget log, unless another task has advanced past its start. Answers as [`call_set_side`].
 pub async fn call_follow_forgets(
     client: &Client,
     who: &Identity,
     home: &str,
-    heard: (i32, i64),
+    heard: std::ops::Range<(i32, i64)>,
     forgotten: &[ForgottenAt],
 ) -> Result<Option<Sides>, CallError> {
-    let sql = "SELECT dedup.follow_forgets_v1($1, $2, $3, $4, $5, $6, $7) AS status, dedup.confirmed_v1() AS confirmed /* dedup: follow forgets */";
+    let sql = "SELECT dedup.follow_forgets_v2($1, $2, $3, $4, $5, $6, $7, $8, $9) AS status, dedup.confirmed_v1() AS confirmed /* dedup: follow forgets */";
     let (digests, at): (Vec<Uuid>, Vec<i64>) = forgotten.iter().filter_map(|one| Some((one.digest.0, one.at_ms?))).unzip();
-    let ours = is_ours(one(client, sql, &[&who.home_id, &who.secret_id.as_slice(), &home, &heard.0, &heard.1, &digests, &at]).await?)?;
+    let (from, to) = (heard.start, heard.end);
+    let ours =
+        is_ours(one(client, sql, &[&who.home_id, &who.secret_id.as_slice(), &home, &to.0, &to.1, &digests, &at, &from.0, &from.1]).await?)?;
     if ours { call_sides(client).await.map(Some).map_err(classify) } else { Ok(None) }
 }
 
