@@ -4,6 +4,7 @@ The SQL in this file only tells the test when to continue. Every check uses the 
 """
 
 from collections.abc import Iterable
+from itertools import product
 
 from api import wait_for
 from cluster import REGIONS
@@ -43,7 +44,13 @@ def wait_for_journals(world: World) -> None:
         )
         return not since and waiting == "0"
 
-    wait_for("journals to be delivered", lambda: all(map(is_sent, REGIONS)))
+    try:
+        wait_for("journals to be delivered", lambda: all(map(is_sent, REGIONS)))
+    except TimeoutError:
+        for region, table in product(REGIONS, ["sides", "journal"]):
+            rows = world.cluster.sessions[region].value(f"SELECT jsonb_agg(t) FROM dedup.{table} t")
+            print(f"{table} of {region} at {world.now}: {rows}", flush=True)
+        raise
 
 
 def wait_for_forgets(world: World) -> None:

@@ -127,7 +127,8 @@ BEGIN
    WHERE o.digest = f.digest AND (o.origin_until_ms > 0 OR o.first_seen_ms IS NULL) AND CASE
      WHEN o.first_seen_ms IS NULL THEN o.home_fence = f.fence
      WHEN f.fence = 0 THEN o.origin_until_ms > f.at_ms
-       AND o.first_seen_ms BETWEEN f.first_seen - 2000 AND least(f.ends + 2000, f.expires)
+       AND o.first_seen_ms BETWEEN f.first_seen - 2000 AND f.ends + 2000
+       AND o.expires_ms <= f.expires   -- else it is a later record's
      ELSE abs(o.first_seen_ms - f.first_seen) < 2000 END
    ORDER BY o.first_seen_ms DESC
    LIMIT 1;

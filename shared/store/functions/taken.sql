@@ -72,20 +72,26 @@ BEGIN
       owner = excluded.owner, note = excluded.note;
 END $$;
 
+-- Whether g can be the grant behind the archived record f, of which only bounds are known.
+CREATE OR REPLACE FUNCTION dedup.fits_archived(g dedup.past_grants, f dedup.fact) RETURNS boolean
+  LANGUAGE sql IMMUTABLE AS $$
+  SELECT dedup.is_done(g.meta) AND g.first_seen_ms BETWEEN f.first_seen AND f.ends
+    AND g.expires_ms <= f.expires $$;
+
 -- Lists a conflict with an archived grant that counted when g was granted and has expired since.
 CREATE OR REPLACE FUNCTION dedup.list_conflict_with_archive(g dedup.past_grants, p_archive int,
     p_now bigint, p_rules int) RETURNS bigint LANGUAGE plpgsql AS $$
 DECLARE
-  f        dedup.fact := (dedup.find_record(g.digest, '{}', ARRAY[p_archive], g.first_seen_ms)).f;
-  v_latest bigint := least(f.ends, f.expires - 1);   -- when it was granted, at the latest
+  f dedup.fact := (dedup.find_record(g.digest, '{}', ARRAY[p_archive], g.first_seen_ms)).f;
 BEGIN
   IF f.digest IS NULL OR p_now < f.expires THEN RETURN NULL; END IF;
   -- The grant may also have a row, or be among the earlier grants. Then it has been compared.
-  IF EXISTS (SELECT FROM dedup.past_grants o WHERE o.digest = g.digest AND dedup.is_done(o.meta)
-                AND o.first_seen_ms BETWEEN f.first_seen AND v_latest AND o.until_ms > g.first_seen_ms
+  IF EXISTS (SELECT FROM dedup.past_grants o
+              WHERE o.digest = g.digest AND dedup.fits_archived(o, f) AND o.until_ms > g.first_seen_ms
                 AND (o.topic IS NULL OR o.first_seen_ms = f.first_seen))   -- not one that lost to it
     OR EXISTS (SELECT FROM dedup.look(ARRAY[g.digest], dedup.live_segments('{}'), '{}', '{}') l
-                WHERE dedup.is_done(l.meta) AND l.first_seen BETWEEN f.first_seen AND v_latest)
+                WHERE dedup.fits_archived(dedup.grant_of((0, l.digest, l.fence, l.request_hash,
+                  l.fingerprint, l.first_seen, l.expires, l.ends, l.meta, p_now), p_rules), f))
   THEN
     RETURN NULL;
   END IF;

@@ -6,7 +6,7 @@ use dedup_testbed::{Mode, Testbed, wait_until};
 use serde_json::json;
 
 use super::Cut;
-use crate::api::{check, claim, complete, topic_with};
+use crate::api::{check, claim, complete, release, topic_with};
 use crate::harness::{dedup_bin, options, run, stdout_of};
 
 /// No caches, and a janitor that archives and drops as early as it may.
@@ -114,6 +114,24 @@ fn expired_grants_are_compared_after_archiving_and_merging() {
         assert_eq!(cut.deciders("us:done").await, ["eu us"]);
         assert_eq!(cut.deciders("us:lapsed").await, ["eu us"]);
         assert_eq!(cut.deciders("us:again").await, ["us eu", "eu us"]);
+    });
+}
+
+#[test]
+fn each_of_several_late_grants_is_compared_with_the_archived_one() {
+    run(async {
+        let cut = start().await;
+        // Entries wait while this lock is held.
+        let blocker = cut.us().postgres.connect("dedup_owner").await;
+        blocker.batch_execute("SELECT pg_advisory_lock(1684366453, 21)").await.unwrap();
+        cut.check_in_us("us:k").await;
+        release(&cut.url(0), &cut.claim_in_eu("us:k").await).await;
+        let token = cut.claim_in_eu("us:k").await;
+        cut.check_in_us("us:later").await;
+        cut.run_janitor("us", WINDOW_SECONDS + 100).await;
+        drop(blocker);
+        cut.deliver(&token).await;
+        assert_eq!(cut.deciders("us:k").await, ["eu us", "eu us"]);
     });
 }
 
