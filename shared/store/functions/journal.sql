@@ -387,6 +387,8 @@ BEGIN
   END LOOP;
   DELETE FROM dedup.results r USING unnest(v_digest, v_fence) i(digest, fence) WHERE r.digest = i.digest AND r.fence = i.fence;
   DELETE FROM dedup.claim_texts t USING unnest(v_digest, v_fence) i(digest, fence) WHERE t.digest = i.digest AND t.fence = i.fence;
+  -- Open claims are never archived, and a later grant of the key must stay.
+  IF v_stay THEN RETURN 'ok'; END IF;
   -- What has been archived meanwhile is forgotten in the long way.
   IF EXISTS (SELECT 1 FROM dedup.segments s WHERE s.state IN ('frozen', 'cold')) OR EXISTS (SELECT 1 FROM dedup.archives a WHERE a.state = 'live') THEN
     FOR v_left IN SELECT DISTINCT i.digest FROM unnest(v_digest) i(digest) WHERE NOT EXISTS (SELECT 1 FROM dedup.journal j WHERE j.digest = i.digest)

@@ -6,7 +6,7 @@ use dedup_testbed::{Mode, Testbed, wait_until};
 use serde_json::json;
 
 use super::Cut;
-use crate::api::{check, claim, complete, release, topic_with};
+use crate::api::{check, claim, complete, put, release, topic_with};
 use crate::harness::{dedup_bin, options, run, stdout_of};
 
 /// No caches, and a janitor that archives and drops as early as it may.
@@ -132,6 +132,25 @@ fn each_of_several_late_grants_is_compared_with_the_archived_one() {
         drop(blocker);
         cut.deliver(&token).await;
         assert_eq!(cut.deciders("us:k").await, ["eu us", "eu us"]);
+    });
+}
+
+#[test]
+fn delivering_an_expired_claim_keeps_the_later_grant_in_its_region() {
+    run(async {
+        let cut = start().await;
+        let (eu, t) = (cut.url(0), &cut.topic);
+        check(&eu, t, json!({"key": "us:archived", "window_ms": 86_400_000})).await.is("first");
+        cut.run_janitor("eu", 2).await;
+        cut.change_topic("available", json!({})).await;
+        cut.cut().await;
+        claim(&eu, t, json!({"key": "us:k", "window_ms": 60_000})).await.is("first");
+        cut.set_clocks(100).await;
+        assert_eq!(put(&eu, &format!("/v1/topics/{t}"), super::policy("eventual")).await.status, 202);
+        check(&eu, t, json!({"key": "us:k"})).await.is("first");
+        cut.mend().await;
+        cut.delivered().await;
+        check(&eu, t, json!({"key": "us:k"})).await.is("duplicate");
     });
 }
 

@@ -11,7 +11,7 @@ use crate::harness::{options, run};
 use crate::machines::with;
 
 impl Cut {
-    async fn change_topic(&self, consistency: &str, changes: Value) {
+    pub(super) async fn change_topic(&self, consistency: &str, changes: Value) {
         let reply = put(&self.url(0), &format!("/v1/topics/{}", self.topic), with(policy(consistency), changes)).await;
         assert_eq!(reply.status, 200, "{reply:?}");
     }
