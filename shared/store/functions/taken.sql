@@ -98,6 +98,18 @@ BEGIN
   RETURN dedup.list_conflict(g, dedup.grant_of(f, p_rules));
 END $$;
 
+-- An expired row can remain beside a live archived record, for example after an import. It would
+-- block the key's next row, so it becomes an earlier grant.
+CREATE OR REPLACE FUNCTION dedup.retire_expired_row(p_digest uuid, p_current int, p_now bigint,
+    p_rules int) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+  f dedup.fact := (dedup.find_record(p_digest, ARRAY[p_current], '{}', p_now)).f;
+BEGIN
+  IF f.digest IS NULL OR p_now < dedup.present_until(f.meta, f.expires, f.ends) THEN RETURN; END IF;
+  INSERT INTO dedup.past_grants SELECT * FROM dedup.grant_of(f, p_rules);
+  PERFORM dedup.remove_row(f, p_current, false);
+END $$;
+
 -- Takes in one entry. Raises lock_not_available if another transaction changes the key meanwhile.
 CREATE OR REPLACE FUNCTION dedup.take_one(p_from text, e dedup.journal, p_result jsonb, p_topic int,
     p_keep text, p_segments int[], p_archives int[], p_current int, p_origin bigint, p_next int)
@@ -123,6 +135,7 @@ BEGIN
   -- 1. Choose the record.
   SELECT r.* INTO v_found FROM dedup.find_record(e.digest, p_segments, p_archives, v_now) r;
   v_old := v_found.f;
+  IF v_found.segment_id < 0 THEN PERFORM dedup.retire_expired_row(e.digest, p_current, v_now, v_rules); END IF;
   IF v_old.digest IS NOT NULL THEN v_existing := dedup.grant_of(v_old, v_rules); END IF;
   v_wins := dedup.replaces_record(v_incoming, v_old, v_now, v_rules);
   v_one_grant := dedup.is_one_grant(v_incoming, v_existing, v_old.fence);

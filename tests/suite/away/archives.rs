@@ -155,6 +155,21 @@ fn delivering_an_expired_claim_keeps_the_later_grant_in_its_region() {
 }
 
 #[test]
+fn an_expired_row_beside_a_live_archive_does_not_block_the_journal() {
+    run(async {
+        let cut = start().await;
+        check(&cut.us().instances[0].url(), &cut.topic, json!({"key": "us:k", "window_ms": 60_000})).await.is("first");
+        let token = cut.claim_in_eu("us:k").await;
+        cut.set_clocks(100).await;
+        let file = cut.testbed.dir().join("keys");
+        std::fs::write(&file, "us:k\n").unwrap();
+        stdout_of(cut.janitor_command("us", &["import", "--topic", &cut.topic]).arg(&file)).await;
+        cut.deliver(&token).await;
+        assert_eq!(cut.deciders("us:k").await, ["eu us", "us eu"]);
+    });
+}
+
+#[test]
 fn archiving_does_not_revive_an_expired_key() {
     run(async {
         const DAY_SECONDS: u32 = 86_400;
