@@ -188,12 +188,18 @@ class Key(Subject):
         self.store(grant.decided_in, kept)
 
     def _receive(self, record: Record | None, grants: Iterable[Grant], now: int) -> Record | None:
+        merged = []
         for grant in grants:
             before, record = record, reconcile(record, grant.record, self.topic.policy, now)
             if before and record and self._is_twin(before, grant):
                 record = replace(record, owners=before.owners | grant.record.owners)
                 if record.state == "in_progress":
                     record = replace(record, ends=max(before.ends, grant.record.ends))
+                    merged.append(grant)
+        # A lookup cannot show a merge whose record a later arrival has replaced.
+        for grant in merged:
+            if record and grant.first_seen not in record.owners:
+                grant.merged_at = grant.merged_at or now
         return record
 
     def _extended(self, record: Record | None, now: int) -> Options:
