@@ -72,11 +72,14 @@ BEGIN
       owner = excluded.owner, note = excluded.note;
 END $$;
 
--- Whether g can be the grant behind the archived record f, of which only bounds are known.
-CREATE OR REPLACE FUNCTION dedup.fits_archived(g dedup.past_grants, f dedup.fact) RETURNS boolean
-  LANGUAGE sql IMMUTABLE AS $$
-  SELECT dedup.is_done(g.meta) AND g.first_seen_ms BETWEEN f.first_seen AND f.ends
-    AND g.expires_ms <= f.expires $$;
+-- The request hash of a row that take_one copied from an archive in order to extend its window.
+CREATE OR REPLACE FUNCTION dedup.request_of_copy() RETURNS bigint LANGUAGE sql IMMUTABLE AS $$
+  SELECT 1::bigint $$;
+
+-- Whether a row or earlier grant is such a copy of the archived record f.
+CREATE OR REPLACE FUNCTION dedup.is_copy_of_archived(request_hash bigint, first_seen bigint,
+    f dedup.fact) RETURNS boolean LANGUAGE sql IMMUTABLE AS $$
+  SELECT request_hash = dedup.request_of_copy() AND first_seen BETWEEN f.first_seen AND f.ends $$;
 
 -- Lists a conflict with an archived grant that counted when g was granted and has expired since.
 CREATE OR REPLACE FUNCTION dedup.list_conflict_with_archive(g dedup.past_grants, p_archive int,
@@ -85,13 +88,11 @@ DECLARE
   f dedup.fact := (dedup.find_record(g.digest, '{}', ARRAY[p_archive], g.first_seen_ms)).f;
 BEGIN
   IF f.digest IS NULL OR p_now < f.expires THEN RETURN NULL; END IF;
-  -- The grant may also have a row, or be among the earlier grants. Then it has been compared.
-  IF EXISTS (SELECT FROM dedup.past_grants o
-              WHERE o.digest = g.digest AND dedup.fits_archived(o, f) AND o.until_ms > g.first_seen_ms
-                AND (o.topic IS NULL OR o.first_seen_ms = f.first_seen))   -- not one that lost to it
+  -- A copy is compared in its place.
+  IF EXISTS (SELECT FROM dedup.past_grants o WHERE o.digest = g.digest AND o.until_ms > g.first_seen_ms
+                AND dedup.is_copy_of_archived(o.request_hash, o.first_seen_ms, f))
     OR EXISTS (SELECT FROM dedup.look(ARRAY[g.digest], dedup.live_segments('{}'), '{}', '{}') l
-                WHERE dedup.fits_archived(dedup.grant_of((0, l.digest, l.fence, l.request_hash,
-                  l.fingerprint, l.first_seen, l.expires, l.ends, l.meta, p_now), p_rules), f))
+                WHERE dedup.is_copy_of_archived(l.request_hash, l.first_seen, f))
   THEN
     RETURN NULL;
   END IF;
@@ -156,7 +157,7 @@ BEGIN
     v_new.fence := CASE WHEN v_old.fence > 0 AND (v_one_grant OR NOT v_wins) THEN v_old.fence
                         ELSE dedup.fence_base() | nextval('dedup.fence_counter') END;
     IF v_old.fence = 0 AND NOT v_wins THEN   -- an archive keeps neither
-      v_new.request_hash := dedup.request_none();
+      v_new.request_hash := dedup.request_of_copy();
       v_new.first_seen := v_existing.first_seen_ms;   -- grant_of finds its origin by this
       v_new.meta := dedup.with_attempt(v_new.meta, 1);
     END IF;

@@ -170,6 +170,43 @@ fn an_expired_row_beside_a_live_archive_does_not_block_the_journal() {
 }
 
 #[test]
+fn an_archived_grant_is_compared_as_well_as_the_one_that_it_replaced() {
+    run(async {
+        let cut = start().await;
+        cut.check_in_us("us:earlier").await;
+        cut.check_in_us("us:k").await;
+        let token = cut.claim_in_eu("us:k").await;
+        cut.set_clocks(WINDOW_SECONDS + 100).await;
+        cut.check_in_us("us:k").await;
+        cut.run_janitor("us", 2 * WINDOW_SECONDS + 200).await;
+        cut.deliver(&token).await;
+        assert_eq!(cut.deciders("us:k").await, ["eu us", "eu us"]);
+    });
+}
+
+#[test]
+fn an_archived_grant_whose_window_was_extended_is_compared_once() {
+    run(async {
+        let cut = start().await;
+        let owner = cut.us().postgres.connect("dedup_owner").await;
+        cut.check_in_us("us:k").await;
+        cut.run_janitor("us", 2).await;
+        let token = cut.claim_in_eu("us:k").await;
+        let eu = cut.testbed.region("eu").postgres.connect("dedup_owner").await;
+        let entry: String = eu.query_one("SELECT to_jsonb(j)::text FROM dedup.journal j", &[]).await.unwrap().get(0);
+        // A third home completes the key at the same time, which extends the archived record.
+        let third = "SELECT t.status FROM dedup.home h, dedup.take_in_v1(h.home_id, h.secret_id, 'ap', ARRAY[($1::text::jsonb \
+                     || jsonb_build_object('meta', dedup.check_meta(), 'request_hash', 7))::text]) t";
+        assert_eq!(owner.query_one(third, &[&entry]).await.unwrap().get::<_, String>(0), "ok");
+        cut.set_clocks(WINDOW_SECONDS + 100).await;
+        cut.deliver(&token).await;
+        let mut deciders = cut.deciders("us:k").await;
+        deciders.sort();
+        assert_eq!(deciders, ["eu ap", "us ap", "us eu"]);
+    });
+}
+
+#[test]
 fn archiving_does_not_revive_an_expired_key() {
     run(async {
         const DAY_SECONDS: u32 = 86_400;
