@@ -14,6 +14,7 @@ use tokio::net::TcpStream;
 
 use crate::api::{check, claim, complete, metrics, series, topic};
 use crate::harness::{measure, options, run};
+use crate::pace::waited;
 
 /// p99 of single first checks, one after the other: the best of several windows, since whatever else this machine does comes and goes,
 /// while what a test does to the service is there in all of them.
@@ -259,11 +260,13 @@ fn who_leaves_while_waiting_is_granted_nothing() {
                 }
             }
             waits(&[]).await;
+            let began = Instant::now();
             let (live, _) = tokio::join!(claim(&url, &t, json!({"key": key, "wait_ms": 10_000})), async {
                 waits(&[]).await;
                 crate::api::release(&url, &held.text("claim_token")).await
             });
             assert_eq!(live.is("first").body["attempt"], 2, "{how}: a caller that had left was granted the key");
+            assert!(waited(began) < Duration::from_secs(1), "{how}: {:?}", began.elapsed());
         }
         // Whoever does not wait gets its answer, also with its side closed for sending.
         for kind in ["checks", "claims"] {

@@ -158,3 +158,7 @@ GRANT EXECUTE ON FUNCTION dedup.forever(), dedup.is_open(int), dedup.is_done(int
   dedup.is_released(int), dedup.is_check(int), dedup.attempt_of(int), dedup.archive_flags(int),
   dedup.present_until(int, bigint, bigint), dedup.holds_on_lapse(int), dedup.machine_rules(),
   dedup.is_machine(int), dedup.is_last_attempt(int, int) TO dedup_service, dedup_janitor;
+
+-- The request hash of a row that take_one copied from an archive in order to extend its window.
+CREATE OR REPLACE FUNCTION dedup.request_of_copy() RETURNS bigint LANGUAGE sql IMMUTABLE AS $$
+  SELECT 1::bigint $$;

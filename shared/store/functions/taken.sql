@@ -72,11 +72,7 @@ BEGIN
       owner = excluded.owner, note = excluded.note;
 END $$;
 
--- The request hash of a row that take_one copied from an archive in order to extend its window.
-CREATE OR REPLACE FUNCTION dedup.request_of_copy() RETURNS bigint LANGUAGE sql IMMUTABLE AS $$
-  SELECT 1::bigint $$;
-
--- Whether a row or earlier grant is such a copy of the archived record f.
+-- Whether a row or earlier grant is a copy of the archived record f (see request_of_copy).
 CREATE OR REPLACE FUNCTION dedup.is_copy_of_archived(request_hash bigint, first_seen bigint,
     f dedup.fact) RETURNS boolean LANGUAGE sql IMMUTABLE AS $$
   SELECT request_hash = dedup.request_of_copy() AND first_seen BETWEEN f.first_seen AND f.ends $$;

@@ -271,6 +271,12 @@ fn a_late_or_repeated_forget_keeps_a_newer_archived_grant() {
         owner.execute("UPDATE dedup.sides SET heard_incarnation = 0, heard_pos = 0", &[]).await.unwrap();
         followed().await;
         check(&eu, t, json!({"key": "us:newer"})).await.is("duplicate");
+        // A page of the log is ignored if another task has applied its start meanwhile.
+        let digest = cut.in_us("SELECT digest::text FROM dedup.claims WHERE $1 <> ''").await;
+        let stale = "SELECT dedup.follow_forgets_v2(h.home_id, h.secret_id, 'us', s.heard_incarnation, 3, ARRAY[$1::text::uuid], \
+                     ARRAY[dedup.now_ms()], s.heard_incarnation, 0) FROM dedup.home h, dedup.sides s";
+        assert_eq!(owner.query_one(stale, &[&digest]).await.unwrap().get::<_, String>(0), "ok");
+        check(&eu, t, json!({"key": "us:newer"})).await.is("duplicate");
         check(&eu, t, json!({"key": "us:older"})).await.is("first");
     });
 }

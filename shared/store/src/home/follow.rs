@@ -39,7 +39,7 @@ pub async fn run(homes: Vec<Arc<Home>>, region: String, forgotten: Arc<Notify>, 
 
 async fn follow(stand_in: &Home, home: &Home, side: Side) {
     let (heard, _) = catch_up(stand_in, home, side.heard).await;
-    // The home is told, and so whoever waits for its forget.
+    // The feed reports this position to the key's home, where forget requests wait for it.
     if home.followed.swap(Some(Arc::new(heard))).as_deref() != Some(&heard) {
         home.look_now.notify_one();
     }

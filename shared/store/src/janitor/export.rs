@@ -116,7 +116,7 @@ pub struct ExportedRecord {
     pub failed: bool,
     /// A result was stored for it.
     pub has_result: bool,
-    /// It is done and has not expired.
+    /// It is archived, or it is done and has not expired.
     pub is_duplicate: bool,
     /// The whole row, unless the record is archived.
     pub row: Option<RecordRow>,
