@@ -285,6 +285,15 @@ fn redis_is_asked_while_it_finds_something() {
         for k in 0..20 {
             assert!(batch(&urls[0], k * 100..(k + 1) * 100).await.iter().all(|(verdict, _)| verdict == "first"));
         }
+        // On a busy machine some batches bypass Redis, and the instance judges it only after 1,024 keys.
+        let next = std::cell::Cell::new(10_000);
+        wait_until("enough batches have reached Redis", Duration::from_secs(30), || async {
+            let from = next.replace(next.get() + 100);
+            batch(&urls[0], from..from + 100).await;
+            let calls = look_ups().await;
+            if calls >= 14 { Ok(()) } else { Err(calls.to_string()) }
+        })
+        .await;
         let before = look_ups().await;
         for k in 2000..2160 {
             check(&urls[0], &t, json!({"key": format!("eu:{k}")})).await.is("first");
