@@ -383,7 +383,7 @@ def service():
         panel("timeseries", "Size of the database", "Bytes of each home's database.",
               [(f'max by (home_region) (dedup_tier_size_bytes{{{home}, tier="warm"}})', "{{home_region}}")], "bytes", 24),
         row("Proxies"),
-        panel("timeseries", "Requests through proxies", "Requests by how they ended: the words of docs/proxy.md. Of replayed ones the backend did not hear.",
+        panel("timeseries", "Requests through proxies", "Requests by how they ended: the words of docs/guides/http-apis.md. Of replayed ones the backend did not hear.",
               [(rate("dedup_proxy_requests_total", R, "outcome"), "{{outcome}}")], "reqps", stack=True),
         panel("timeseries", "Without a look, or without a record", "Requests that were sent on without a verdict (passed), and answers whose record the service did not take (unrecorded): repeats of them may be carried out again. Always an alert.",
               [(rate("dedup_proxy_requests_total", f'{R}, outcome=~"passed|unrecorded"', "region, outcome"), "{{region}} {{outcome}}")], "reqps", 8, 8, [(GREEN, None), (RED, 0.001)]),

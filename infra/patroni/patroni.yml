@@ -1,4 +1,4 @@
-# A node of the home eu, with Patroni and etcd: docs/operate/ha.md. The other nodes are pg2 and pg3; only `name` and the node's own addresses differ.
+# A node of the home eu, with Patroni and etcd: docs/operate/patroni.md. The other nodes are pg2 and pg3; only `name` and the node's own addresses differ.
 scope: eu
 name: pg1
 

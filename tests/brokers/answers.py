@@ -174,7 +174,7 @@ class EveryAnswer(Way):
 
 def table() -> dict[str, str]:
     """Each row of the guide's table for brokers, and what is noted when it occurs."""
-    section = (ROOT / "docs" / "guide.md").read_text().partition("| answer | Kafka consumer |")[2].partition("\n\n")[0]
+    section = (ROOT / "docs" / "guides" / "consumers.md").read_text().partition("| answer | Kafka consumer |")[2].partition("\n\n")[0]
     rows = re.findall(r"^\| (?!-)(.*?) \|", section, re.M)
     assert len(rows) == len(ROWS), "the guide's table has other rows than this test"
     return {row: next(note for begins, note in ROWS.items() if row.startswith(begins)) for row in rows}

@@ -1,6 +1,6 @@
 """Drivers behind a transaction pooler: which of their settings pass it. Arguments: port, password, commands of other languages.
 
-Prints a line for each driver, setting and way of asking, `works` or the first error. Exits with 1 if what the page (docs/sql.md) advises does not work.
+Prints a line for each driver, setting and way of asking, `works` or the first error. Exits with 1 if what the page (docs/guides/sql-transactions.md) advises does not work.
 """
 
 import asyncio

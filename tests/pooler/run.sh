@@ -1,5 +1,5 @@
 #!/bin/sh
-# Tests SQL callers behind PgBouncer in both pool modes, and the driver settings in docs/sql.md.
+# Tests SQL callers behind PgBouncer in both pool modes, and the driver settings in docs/guides/sql-transactions.md.
 #
 #   sh tests/pooler/run.sh [session|transaction|drivers]...        (default: all three)
 set -eu

@@ -14,14 +14,14 @@ const README_LINES: usize = 200;
 /// Pages whose examples are run, in this order, against one `dedup start`.
 const WITH_EXAMPLES: [&str; 9] = [
     "README.md",
-    "docs/claims.md",
-    "docs/policies.md",
-    "docs/rest.md",
-    "docs/sql.md",
-    "docs/schemes.md",
-    "docs/machines.md",
-    "docs/away.md",
-    "docs/filter.md",
+    "docs/guides/consumers.md",
+    "docs/guides/topic-policies.md",
+    "docs/reference/rest.md",
+    "docs/guides/sql-transactions.md",
+    "docs/guides/choose-a-scheme.md",
+    "docs/guides/state-machines.md",
+    "docs/guides/consistency-modes.md",
+    "docs/guides/filter-files.md",
 ];
 
 /// The repository.
@@ -191,7 +191,7 @@ fn a_wildcard_stands_for_anything() {
 }
 
 /// Every shell block of the tour and of the guides is run against `dedup start`, page by page, and what is printed is what the block behind it says.
-/// Seen to fail with another verdict in the README, with a field renamed in `docs/claims.md`, and with a call that does not exist.
+/// Seen to fail with another verdict in the README, with a field renamed in `docs/guides/consumers.md`, and with a call that does not exist.
 #[test]
 fn examples_say_what_the_pages_say() {
     run(async {

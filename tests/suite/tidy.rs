@@ -81,7 +81,7 @@ fn openapi() -> Value {
 #[test]
 fn each_call_is_in_openapi_and_on_its_page() {
     const DOCUMENTS: [&str; 7] = ["/", "/console", "/openapi.json", "/docs", "/docs/{part:.*}", "/problems", "/problems/{code}"];
-    let (document, server, page) = (openapi(), read("services/region/src/server.rs"), read("docs/rest.md"));
+    let (document, server, page) = (openapi(), read("services/region/src/server.rs"), read("docs/reference/rest.md"));
     let described = document["paths"].as_object().unwrap();
     let routes = server.split('"').skip(1).step_by(2).filter(|text| text.starts_with('/') && !DOCUMENTS.contains(text));
     same("routes and OpenAPI", &routes.map(str::to_owned).collect(), &described.keys().cloned().collect());
@@ -100,7 +100,7 @@ fn each_call_is_in_openapi_and_on_its_page() {
     // (One row says which of them have `/batch` behind.)
     let calls = described.iter().flat_map(|(path, item)| item.as_object().unwrap().keys().map(move |m| (m.to_uppercase(), path)));
     let calls = calls.filter(|(_, path)| !path.ends_with("/batch")).map(|(method, path)| format!("{method} {path}")).collect();
-    same("OpenAPI and docs/rest.md", &calls, &told);
+    same("OpenAPI and docs/reference/rest.md", &calls, &told);
 }
 
 /// Each problem code is in the table of the page on REST.
@@ -110,10 +110,10 @@ fn each_problem_is_on_its_page() {
     // "malformed-request, invalid-field, …; a newer service may know more"
     let codes = openapi()["components"]["schemas"]["Problem"]["properties"]["code"]["description"].clone();
     let codes = codes.as_str().unwrap().split(';').next().unwrap().split(", ").map(str::to_owned).collect();
-    let page = read("docs/rest.md");
+    let page = read("docs/reference/rest.md");
     let rows = page.lines().filter(|line| line.starts_with("| 4") || line.starts_with("| 5"));
     let told = rows.flat_map(|row| row.split('|').nth(2).unwrap().split('`').skip(1).step_by(2).map(str::to_owned)).collect();
-    same("codes and docs/rest.md", &codes, &told);
+    same("codes and docs/reference/rest.md", &codes, &told);
 }
 
 /// Whatever pages, rules, alerts and dashboards call a metric is one. (`telemetry::scrape` compares the table with a real scrape.)
@@ -121,7 +121,7 @@ fn each_problem_is_on_its_page() {
 #[test]
 fn each_metric_that_is_named_exists() {
     const UNITS: [&str; 7] = ["_total", "_seconds", "_bytes", "_bucket", "_sum", "_count", "_max"];
-    let table = read("docs/operate/metrics.md");
+    let table = read("docs/reference/metrics.md");
     let known: BTreeSet<String> = table.lines().filter_map(|line| line.strip_prefix("| `")).map(|row| word(row, "_")).collect();
     let mut wrong = BTreeSet::new();
     for (name, text) in texts(&["md", "yml", "json", "py"]) {

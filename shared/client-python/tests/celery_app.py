@@ -1,4 +1,4 @@
-"""The worker of test_celery.py. It runs the recipe from docs/python.md with a gateway that fails on request."""
+"""The worker of test_celery.py. It runs the recipe from docs/guides/python.md with a gateway that fails on request."""
 
 import os
 import signal

@@ -4,7 +4,7 @@ import re
 from pathlib import Path
 
 README = Path(__file__).resolve().parents[1] / "README.md"
-GUIDE = Path(__file__).resolve().parents[3] / "docs" / "python.md"
+GUIDE = Path(__file__).resolve().parents[3] / "docs" / "guides" / "python.md"
 
 
 def example(page, heading):

@@ -1,4 +1,4 @@
-"""Runs the examples in docs/python-http.md."""
+"""Runs the examples in docs/guides/python-http.md."""
 
 import re
 from pathlib import Path
@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 from web_support import KEY, new_topic, post_asgi, post_wsgi, serve
 
-PAGE = (Path(__file__).parents[3] / "docs/python-http.md").read_text()
+PAGE = (Path(__file__).parents[3] / "docs/guides/python-http.md").read_text()
 FASTAPI, FLASK, DJANGO, WEBHOOK, OTHER = re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)
 HEADERS = KEY | {"x-api-key": "acme", "origin": "https://shop.example"}
 DJANGO_PROJECT = """

@@ -1,4 +1,4 @@
-"""The rules of docs/http-idempotency.md, through both middlewares and `http_claim`."""
+"""The rules of docs/reference/http-idempotency.md, through both middlewares and `http_claim`."""
 
 import gzip
 import json

@@ -1,4 +1,4 @@
-"""The rules of docs/outcomes.md for `process_once`."""
+"""The rules of docs/reference/handler-outcomes.md for `process_once`."""
 
 import asyncio
 import inspect

@@ -1,4 +1,4 @@
-"""Runs the examples of the README and docs/python.md. test_celery.py runs the Celery recipe."""
+"""Runs the examples of the README and docs/guides/python.md. test_celery.py runs the Celery recipe."""
 
 import uuid
 from array import array

@@ -1,4 +1,4 @@
-//! Framework-independent rules for idempotent HTTP APIs and webhook receivers, described in `docs/http-idempotency.md`.
+//! Framework-independent rules for idempotent HTTP APIs and webhook receivers, described in `docs/reference/http-idempotency.md`.
 //!
 //! The `actix` and `tower` modules and `dedup proxy` are built on this module. To support another framework:
 //!

@@ -234,7 +234,7 @@ async fn facts(client: &Client) -> Result<Facts, tokio_postgres::Error> {
 impl Facts {
     fn judge(&self, probe: &HomeProbe<'_>) -> Vec<Finding> {
         let user = &self.user;
-        let login = "let the service log in as a role of its own: CREATE ROLE … LOGIN IN ROLE dedup_service (after `dedup start`, see \"Switch to separate roles\" in docs/start.md)";
+        let login = "let the service log in as a role of its own: CREATE ROLE … LOGIN IN ROLE dedup_service (after `dedup start`, see \"Switch to separate roles\" in docs/reference/start.md)";
         let who = if self.superuser {
             Finding::warn(format!("connection: as {user}, a superuser"), login)
         } else if self.owner {

@@ -76,7 +76,7 @@ class Standard:
         return True
 
 
-# The keys are the headings of docs/webhooks.md.
+# The keys are the headings of docs/guides/webhooks.md.
 SENDERS = {
     "Stripe": Stripe(),
     "GitHub": GitHub(),

@@ -1,4 +1,4 @@
-"""Runs the commands of docs/webhooks.md and sends signed deliveries through the proxy."""
+"""Runs the commands of docs/guides/webhooks.md and sends signed deliveries through the proxy."""
 
 import re
 import shlex
@@ -20,7 +20,7 @@ ACCEPTED, REPLAYED, REJECTED = (200, None), (200, "true"), (400, None)
 
 
 def read_recipes():
-    page = (ROOT / "docs/webhooks.md").read_text(encoding="utf-8").replace("\\\n", "")
+    page = (ROOT / "docs/guides/webhooks.md").read_text(encoding="utf-8").replace("\\\n", "")
     commands = {section.splitlines()[0]: re.findall(r"(?m)^\$ dedup (.*)", section) for section in page.split("\n## ")}
     return {heading: [shlex.split(line) for line in lines] for heading, lines in commands.items() if lines}
 

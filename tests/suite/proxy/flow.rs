@@ -78,7 +78,7 @@ fn a_broken_body_is_not_made_whole() {
 /// Names of the scrape are those of the page on the proxy; a stopped proxy answers what it was asked, and records it.
 #[test]
 fn operators_see_it_and_stop_it_in_good_order() {
-    const PAGE: &str = include_str!("../../../docs/operate/metrics.md");
+    const PAGE: &str = include_str!("../../../docs/reference/metrics.md");
     run(async {
         let service = url("eu", 0).await;
         let (t, backend) = (topic(&service, "proxy-stop").await, Backend::start().await);

@@ -13,7 +13,7 @@ use crate::api::{check, claim, complete, metrics, post, series, topic};
 use crate::cold::number;
 use crate::harness::{measure, options, run};
 
-const PAGE: &str = include_str!("../../../docs/operate/metrics.md");
+const PAGE: &str = include_str!("../../../docs/reference/metrics.md");
 
 /// A metric's type and labels.
 type Kinds = BTreeMap<String, (String, BTreeSet<String>)>;

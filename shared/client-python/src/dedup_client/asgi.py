@@ -1,4 +1,4 @@
-"""Idempotency middleware for ASGI applications such as FastAPI, Starlette and Django. See docs/python-http.md."""
+"""Idempotency middleware for ASGI applications such as FastAPI, Starlette and Django. See docs/guides/python-http.md."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Idempotency middleware for WSGI applications such as Flask and Django. See docs/python-http.md."""
+"""Idempotency middleware for WSGI applications such as Flask and Django. See docs/guides/python-http.md."""
 
 from __future__ import annotations
 

@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use sha2::{Digest, Sha256};
 
-/// A digest of method, path and body, the same for the proxy and the clients of all languages (`docs/http-idempotency.md`). The body may come in pieces.
+/// A digest of method, path and body, the same for the proxy and the clients of all languages (`docs/reference/http-idempotency.md`). The body may come in pieces.
 #[derive(Clone, Debug)]
 pub struct Fingerprint(Sha256);
 

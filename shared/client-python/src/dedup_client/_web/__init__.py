@@ -1,1 +1,1 @@
-"""Implements docs/http-idempotency.md for the ASGI middleware, the WSGI middleware and `http_api`."""
+"""Implements docs/reference/http-idempotency.md for the ASGI middleware, the WSGI middleware and `http_api`."""

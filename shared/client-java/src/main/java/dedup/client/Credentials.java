@@ -2,7 +2,7 @@ package dedup.client;
 
 import java.util.Set;
 
-/** Finds the credential headers that a retry must repeat when there is no caller; see docs/http-idempotency.md. */
+/** Finds the credential headers that a retry must repeat when there is no caller; see docs/reference/http-idempotency.md. */
 final class Credentials {
     private static final Set<String> WORDS = Set.of(
         "account", "auth", "cert", "client-id", "clientid", "consumer", "cookie", "credential", "customer", "email", "identity",

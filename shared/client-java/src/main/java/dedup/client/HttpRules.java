@@ -8,7 +8,7 @@ import java.util.Set;
 import java.util.function.Predicate;
 
 /**
- * The additional rules for the claim of an HTTP request; see docs/http-idempotency.md.
+ * The additional rules for the claim of an HTTP request; see docs/reference/http-idempotency.md.
  *
  * @param legacyFingerprint the fingerprint that release 0ba50d2 computed, or null if none applies
  * @param hasCaller whether the key is private to one caller

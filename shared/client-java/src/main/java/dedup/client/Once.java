@@ -6,7 +6,7 @@ import java.util.Collections;
 import java.util.List;
 import java.util.Optional;
 
-/** Claims a key, runs the handler and applies the rules of docs/outcomes.md. */
+/** Claims a key, runs the handler and applies the rules of docs/reference/handler-outcomes.md. */
 final class Once<T> {
     private static final Duration RELEASE_MAX = Duration.ofSeconds(5);
     /** How long an HTTP response waits for its completion. */

@@ -11,7 +11,7 @@ import java.util.Optional;
 import java.util.Set;
 import java.util.TreeMap;
 
-/** Converts response headers to and from the storage format of docs/http-idempotency.md. */
+/** Converts response headers to and from the storage format of docs/reference/http-idempotency.md. */
 final class StoredHeaders {
     static final String FINGERPRINT = "dedup-fingerprint";
     private static final String BASE64 = "dedup-base64-";

@@ -11,7 +11,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.concurrent.atomic.AtomicBoolean;
 
-/** The rules of docs/http-idempotency.md for {@code Claim.ofRequest}. */
+/** The rules of docs/reference/http-idempotency.md for {@code Claim.ofRequest}. */
 public class HttpClaimIT {
     private final String id = Question.newRequestId();
 

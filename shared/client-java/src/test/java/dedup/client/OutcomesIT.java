@@ -30,7 +30,7 @@ import java.util.function.Supplier;
 import java.util.stream.IntStream;
 import java.util.stream.Stream;
 
-/** The rules of docs/outcomes.md for Java's exceptions, interrupts and futures. */
+/** The rules of docs/reference/handler-outcomes.md for Java's exceptions, interrupts and futures. */
 public class OutcomesIT {
     private static void expect(Advice advice, String verdict, Handler<?> handler) {
         Claim claim = newClaim();
