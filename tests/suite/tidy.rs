@@ -12,11 +12,11 @@ use crate::harness::dedup_bin;
 const FILE_LINES: usize = 500;
 /// What is at home in few places: who writes it elsewhere is in the wrong room (docs/architecture.md).
 const ROOMS: [(&str, &[&str], &[&str]); 3] = [
-    ("SQL", &["\"SELECT ", "\"INSERT INTO ", "\"UPDATE ", "\"DELETE FROM "], &["shared/store/", "services/dedup/src/bench/"]),
+    ("SQL", &["\"SELECT ", "\"INSERT INTO ", "\"UPDATE ", "\"DELETE FROM "], &["shared/store/", "services/bench/"]),
     (
         "an HTTP status",
         &["StatusCode", "HttpResponse::build"],
-        &["services/region/src/problem.rs", "services/proxy/src/reply.rs", "shared/client/"],
+        &["services/region/src/http/problem.rs", "services/proxy/src/reply.rs", "shared/client/"],
     ),
     ("an instrument", &["_counter(", "_gauge(", "_histogram("], &["metrics.rs", "/metrics/"]),
 ];
@@ -81,7 +81,7 @@ fn openapi() -> Value {
 #[test]
 fn each_call_is_in_openapi_and_on_its_page() {
     const DOCUMENTS: [&str; 7] = ["/", "/console", "/openapi.json", "/docs", "/docs/{part:.*}", "/problems", "/problems/{code}"];
-    let (document, server, page) = (openapi(), read("services/region/src/server.rs"), read("docs/reference/rest.md"));
+    let (document, server, page) = (openapi(), read("services/region/src/server/routes.rs"), read("docs/reference/rest.md"));
     let described = document["paths"].as_object().unwrap();
     let routes = server.split('"').skip(1).step_by(2).filter(|text| text.starts_with('/') && !DOCUMENTS.contains(text));
     same("routes and OpenAPI", &routes.map(str::to_owned).collect(), &described.keys().cloned().collect());

@@ -2,18 +2,14 @@
 //!
 //! It is thin: each command is one file in [`commands`], and the work itself is done in the crates they call.
 
-#[cfg(feature = "lab")]
-mod bench;
 mod commands;
-#[cfg(feature = "lab")]
-mod demo;
 mod filter;
 mod input;
-mod output;
 
 use std::process::ExitCode;
 
 use clap::Parser;
+use dedup_stdio::output;
 
 /// Many small, short-lived allocations per request: mimalloc takes a visible share off each.
 #[global_allocator]

@@ -2,7 +2,6 @@
 
 mod body;
 mod connect;
-mod failure;
 
 use actix_web::HttpRequest;
 use actix_web::web::{Bytes, Payload};
@@ -13,12 +12,12 @@ use http_body_util::BodyExt;
 use hyper::header::{CONNECTION, CONTENT_LENGTH, EXPECT, HOST, HeaderMap, HeaderName, HeaderValue, TRANSFER_ENCODING, VIA};
 use url::Url;
 
+use crate::failure::Failed;
 use crate::outcome::{BAD_TARGET, Outcome};
 use crate::reply::{Body, Reply};
 use crate::settings::Settings;
 use body::{RequestBody, buffered, upload};
 use connect::Pool;
-pub use failure::Failed;
 
 pub type Request = hyper::Request<RequestBody>;
 

@@ -8,10 +8,11 @@ use dedup_client::idempotency;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::time::timeout;
 
-use crate::backend::{Failed, Request};
+use crate::backend::Request;
+use crate::failure::Failed;
 use crate::reply::{Body, Chunks, Reply};
 use crate::responder::Responder;
-use crate::server::Proxy;
+use crate::state::Proxy;
 
 /// How long to wait for the backend after the client got a 504 or left an event stream.
 /// The claim is kept meanwhile, so that a retry cannot overlap.

@@ -14,7 +14,7 @@ use crate::once::Asked;
 use crate::outcome::{OVERLOADED, SLOW_BODY};
 use crate::reply::Reply;
 use crate::responder::Responder;
-use crate::server::Proxy;
+use crate::state::Proxy;
 
 /// Longest the body of a request with a key may take to arrive.
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);

@@ -7,6 +7,7 @@ mod backend;
 mod caller;
 mod claims;
 mod cors;
+mod failure;
 mod fetch;
 mod handler;
 mod metrics;
@@ -17,6 +18,7 @@ mod responder;
 mod server;
 mod settings;
 mod shared;
+mod state;
 
 pub use caller::Caller;
 pub use cors::parse_origin;

@@ -1,19 +1,25 @@
 //! What is counted.
 
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Instant;
 
 use opentelemetry::KeyValue;
 use opentelemetry::metrics::{Counter, Histogram, Meter};
 
 use crate::outcome::Outcome;
-use crate::server::Proxy;
 
 /// The instruments.
 pub struct Instruments {
     region: KeyValue,
     requests: Counter<u64>,
     backend: Histogram<f64>,
+}
+
+/// The current values of the gauges.
+pub struct Load {
+    pub service_up: bool,
+    pub in_flight: usize,
+    pub in_flight_max: usize,
 }
 
 /// Records how long something took once it is dropped.
@@ -37,6 +43,18 @@ impl Instruments {
         Self { region, requests, backend }
     }
 
+    /// Registers the gauges, which read `state` for as long as it exists.
+    pub fn watch<S: Send + Sync + 'static>(&self, meter: &Meter, state: &Arc<S>, load: fn(&S) -> Load) {
+        let gauge = |name: &'static str, what: &'static str, read: fn(Load) -> usize| {
+            let (state, region) = (Arc::downgrade(state), [self.region.clone()]);
+            let gauge = meter.u64_observable_gauge(name).with_description(what);
+            gauge.with_callback(move |seen| _ = state.upgrade().map(|state| seen.observe(read(load(&state)) as u64, &region))).build();
+        };
+        gauge("dedup_proxy_service_up", "1 while the dedup service returns verdicts", |load| usize::from(load.service_up));
+        gauge("dedup_proxy_in_flight", "Requests with an idempotency key that are in progress", |load| load.in_flight);
+        gauge("dedup_proxy_in_flight_max", "The value of --in-flight", |load| load.in_flight_max);
+    }
+
     /// One more request.
     pub fn count(&self, outcome: Outcome) {
         self.requests.add(1, &[self.region.clone(), KeyValue::new("outcome", outcome.as_str())]);
@@ -52,18 +70,4 @@ impl Drop for Timer<'_> {
     fn drop(&mut self) {
         self.of.backend.record(self.began.elapsed().as_secs_f64(), std::slice::from_ref(&self.of.region));
     }
-}
-
-/// Gauges of a proxy that runs.
-pub fn watch(meter: &Meter, proxy: &Arc<Proxy>) {
-    let gauge = |name: &'static str, what: &'static str, read: fn(&Proxy) -> usize| {
-        let (proxy, region): (Weak<Proxy>, _) = (Arc::downgrade(proxy), [proxy.metrics.region.clone()]);
-        let gauge = meter.u64_observable_gauge(name).with_description(what);
-        gauge.with_callback(move |seen| _ = proxy.upgrade().map(|proxy| seen.observe(read(&proxy) as u64, &region))).build();
-    };
-    gauge("dedup_proxy_service_up", "1 while the service gives verdicts", |proxy| usize::from(proxy.claims.up()));
-    gauge("dedup_proxy_in_flight", "Requests with a key that are under way", |proxy| {
-        proxy.settings.in_flight - proxy.places.available_permits()
-    });
-    gauge("dedup_proxy_in_flight_max", "The option --in-flight", |proxy| proxy.settings.in_flight);
 }

@@ -6,13 +6,14 @@ use std::time::Duration;
 use dedup_client::idempotency::{self, KeyedRequest};
 use dedup_client::{Decision, Grant, Outcome as Ended, Refusal};
 
-use crate::backend::{Failed, Request};
+use crate::backend::Request;
 use crate::claims::End;
+use crate::failure::Failed;
 use crate::outcome::Outcome;
 use crate::reply::Reply;
 use crate::responder::Responder;
-use crate::server::Proxy;
 use crate::settings::WhenAway;
+use crate::state::Proxy;
 
 /// Statuses of a gateway that got no answer itself: it does not know what became of the request.
 const GATEWAYS: [u16; 2] = [502, 504];

@@ -9,7 +9,7 @@ use dedup_client::idempotency::{self, Rules};
 use futures_util::stream::BoxStream;
 use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 
-use crate::backend::Failed;
+use crate::failure::Failed;
 use crate::outcome::Outcome;
 
 /// Says that nobody looked whether the request was a repeat, or that a repeat of it may be carried out again.

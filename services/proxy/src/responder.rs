@@ -4,7 +4,7 @@ use actix_web::web::Bytes;
 use futures_util::{StreamExt, stream};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 
-use crate::backend::Failed;
+use crate::failure::Failed;
 use crate::outcome::Outcome;
 use crate::reply::{Body, Reply};
 

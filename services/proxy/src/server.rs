@@ -24,8 +24,9 @@ use crate::backend::Backend;
 use crate::caller::Caller;
 use crate::claims::Claims;
 use crate::handler::handle;
-use crate::metrics::{Instruments, watch};
+use crate::metrics::Instruments;
 use crate::settings::Settings;
+use crate::state::Proxy;
 
 /// Most connections open at once.
 const CONNECTIONS: usize = 25_000;
@@ -71,25 +72,6 @@ pub enum ServeError {
     Io(#[from] std::io::Error),
 }
 
-/// All that requests share.
-pub struct Proxy {
-    pub settings: Settings,
-    pub claims: Claims,
-    pub backend: Backend,
-    pub metrics: Instruments,
-    /// One for each request with a key that is under way.
-    pub places: Arc<Semaphore>,
-    /// Slots for requests that wait for the backend after their 504. A hung route must not use up `places`.
-    pub late_slots: Arc<Semaphore>,
-    /// Bytes for their bodies, also for what has come of others.
-    pub room: Arc<Semaphore>,
-    /// Those requests, whether or not their clients are still there.
-    pub works: TaskTracker,
-    /// Where they run.
-    pub runtime: Handle,
-    draining: AtomicBool,
-}
-
 /// Runs the proxy until SIGINT or SIGTERM; answers the exit code.
 ///
 /// # Errors
@@ -122,7 +104,7 @@ async fn run(mut settings: Settings) -> Result<i32, ServeError> {
         draining: AtomicBool::new(false),
         settings,
     });
-    watch(&meter, &proxy);
+    proxy.metrics.watch(&meter, &proxy, Proxy::load);
     let settings = &proxy.settings;
     let data = Data::from(Arc::clone(&proxy));
     let seen = Data::new(metrics.clone());

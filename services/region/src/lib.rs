@@ -1,38 +1,24 @@
-//! The role `region`: the REST service of one region.
+//! The REST service of one region.
 //!
-//! Architecture invariant: HTTP statuses and the shape of JSON live here and nowhere else; no SQL, no Redis, no verdict is decided here.
+//! `server` starts the listeners and routes requests to `api` and `console`. Both use the shared state in `service`, which is
+//! built from `auth`, `dispatch`, `http` and `telemetry`. `wire` defines the JSON.
+//!
+//! Architecture invariant: HTTP statuses and JSON shapes are defined only here. This crate contains no SQL, no Redis commands and
+//! no code that decides a verdict.
 
 mod api;
 mod auth;
-mod body;
-mod certificate;
 mod console;
-mod fold;
-mod gate;
-mod left;
-mod metrics;
-mod openapi;
-mod paging;
-mod parse;
-mod peer;
-mod problem;
-mod problem_pages;
-mod query;
-mod quota;
-mod refused;
-mod reload;
-mod scrapes;
+mod dispatch;
+mod http;
+mod live_config;
 mod server;
 mod service;
-mod traces;
-mod turns;
-mod unsent;
-mod waiting;
+mod telemetry;
 mod wire;
 
+pub use api::openapi_json;
 pub use auth::issuer_keys;
 pub use console::grouped;
-pub use openapi::openapi_json;
-pub use reload::Reread;
-pub use server::{ServeError, hot_settings, serve};
+pub use server::{Reread, ServeError, hot_settings, serve};
 pub use wire::time_text;

@@ -11,18 +11,17 @@ use dedup_runtime::Traces;
 use dedup_runtime::metrics::Metrics;
 use dedup_store::{Ladder, Refusal, RefusalKind};
 
+use crate::auth::quota::Kind;
 use crate::auth::{self, Caller, Identified};
-use crate::console::Console;
-use crate::metrics::{Decisions, Edge, OTHER_TOPICS};
-use crate::peer::Connections;
-use crate::problem::{Code, Problem};
-use crate::query::parameter;
-use crate::quota::Kind;
-use crate::reload::Live;
-use crate::scrapes::Scrapes;
-use crate::turns::Turns;
-use crate::unsent::Unsent;
-use crate::waiting::Waiting;
+use crate::dispatch::waiting::Waiting;
+use crate::http::backpressure::Unsent;
+use crate::http::concurrency_limit::Turns;
+use crate::http::connections::Connections;
+use crate::http::problem::{Code, Problem};
+use crate::http::query::parameter;
+use crate::live_config::Live;
+use crate::telemetry::metrics::{Decisions, Edge, OTHER_TOPICS};
+use crate::telemetry::scrapes::Scrapes;
 
 /// The life of the process, as `/readyz` tells it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,7 +55,6 @@ pub struct Service {
     /// Large answers that callers have not taken yet.
     pub unsent: Arc<Unsent>,
     pub connections: Arc<Connections>,
-    pub console: Console,
     /// Of calls that list.
     pub lists: Turns,
     /// Of looks at one record.
@@ -85,7 +83,6 @@ pub struct Parts {
     pub traces: Option<Traces>,
     pub unsent: Arc<Unsent>,
     pub connections: Arc<Connections>,
-    pub console: Console,
 }
 
 /// Lists that run at once, and that wait: they share a line to each home.
@@ -110,7 +107,6 @@ impl Service {
             traces,
             unsent,
             connections,
-            console,
         } = parts;
         Self {
             region,
@@ -129,7 +125,6 @@ impl Service {
             scrapes: Scrapes::default(),
             unsent,
             connections,
-            console,
             lists: Turns::new(LISTS.0, LISTS.1),
             lookups: Turns::new(LOOKUPS.0, LOOKUPS.1),
             started: Instant::now(),

@@ -1,37 +1,6 @@
-//! Which of standard input and output were closed when the process was started (`dedup export >&-`).
-//!
-//! Before `main` Rust's runtime opens `/dev/null` in place of a stream that is closed, so that no file comes to sit there by accident. From
-//! then on nobody can tell whoever closed it from whoever wants no output: what should be read is missing, what is written is lost, and all
-//! went well. So it is looked at before that, by a function that the loader calls. That takes an attribute that can break a program in other
-//! hands, hence a crate of its own, for the only line of the workspace that says `unsafe` (decision note 0017).
+//! Standard input and output for the command line, the benchmark and the demo.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+mod closed;
+pub mod output;
 
-use rustix::io::fcntl_getfd;
-use rustix::stdio;
-
-static STDIN: AtomicBool = AtomicBool::new(false);
-static STDOUT: AtomicBool = AtomicBool::new(false);
-
-/// Called by the loader. It may use nothing that Rust's runtime has to set up: two system calls and two stores.
-#[expect(unsafe_code, reason = "a function pointer with C's calling convention is what the section holds")]
-#[used]
-#[unsafe(link_section = ".init_array")]
-static LOOK: extern "C" fn() = look;
-
-extern "C" fn look() {
-    STDIN.store(fcntl_getfd(stdio::stdin()).is_err(), Ordering::Relaxed);
-    STDOUT.store(fcntl_getfd(stdio::stdout()).is_err(), Ordering::Relaxed);
-}
-
-/// Whether standard input was closed.
-#[must_use]
-pub fn stdin_was_closed() -> bool {
-    STDIN.load(Ordering::Relaxed)
-}
-
-/// Whether standard output was closed.
-#[must_use]
-pub fn stdout_was_closed() -> bool {
-    STDOUT.load(Ordering::Relaxed)
-}
+pub use closed::{stdin_was_closed, stdout_was_closed};

@@ -6,7 +6,7 @@ use dedup_client::PutTopic;
 use futures_util::{StreamExt, stream};
 
 use super::connect::PENDING;
-use crate::output::{complain, say};
+use dedup_stdio::output::{complain, say};
 
 /// What became of one, for people, and whether every home has it.
 pub struct Applied {

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use super::config::ConfigArgs;
-use crate::output::say;
+use dedup_stdio::output::say;
 
 /// What `dedup check-config` takes.
 #[derive(Debug, clap::Args)]

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use clap::CommandFactory;
 use clap_complete::Shell;
 
-use crate::output::say;
+use dedup_stdio::output::say;
 
 /// What `dedup completions` takes.
 #[derive(Debug, clap::Args)]

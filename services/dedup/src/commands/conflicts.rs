@@ -6,7 +6,7 @@ use dedup_client::{Acknowledge, AcknowledgeMany, Client, Conflict, ConflictFilte
 
 use super::connect::{ConnectArgs, explained};
 use super::listing::{Page, list_pages};
-use crate::output::{complain, say};
+use dedup_stdio::output::{complain, say};
 
 /// What `dedup conflicts` can do.
 #[derive(Debug, clap::Subcommand)]

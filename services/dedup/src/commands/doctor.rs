@@ -8,7 +8,7 @@ use dedup_runtime::tls::Certificates;
 use dedup_store::{Finding, Grade, HomeProbe, probe_home, probe_redis};
 
 use super::config::{self, ConfigArgs};
-use crate::output::say;
+use dedup_stdio::output::say;
 
 /// Fewer are worth a word.
 const CERTIFICATE_DAYS: u64 = 14;

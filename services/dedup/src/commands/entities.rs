@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use dedup_client::PastEvent;
 
 use super::connect::{ConnectArgs, explained};
-use crate::output::{say, table};
+use dedup_stdio::output::{say, table};
 
 /// What `dedup entities` can do.
 #[derive(Debug, clap::Subcommand)]

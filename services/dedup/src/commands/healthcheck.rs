@@ -13,7 +13,7 @@ use serde_json::Value;
 
 use super::config::ConfigArgs;
 use super::connect::DEFAULT_URL;
-use crate::output::say;
+use dedup_stdio::output::say;
 
 /// What `dedup healthcheck` takes.
 #[derive(Debug, clap::Args)]

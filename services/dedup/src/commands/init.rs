@@ -15,7 +15,7 @@ use anyhow::{Context, bail, ensure};
 use dedup_runtime::config::SECRET_ENV;
 use dedup_runtime::{Config, Environment, WholeFile, variable};
 
-use crate::output::say;
+use dedup_stdio::output::say;
 
 /// What `dedup init` takes.
 #[derive(Debug, clap::Args)]

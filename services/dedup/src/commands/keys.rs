@@ -8,7 +8,7 @@ use dedup_client::{Client, ForgetAll, ForgetJob, Job, JobInHome, Lookup, RecordR
 use serde_json::Value;
 
 use super::connect::{ConnectArgs, PENDING, explained, shown};
-use crate::output::{complain, say};
+use dedup_stdio::output::{complain, say};
 
 /// What `dedup keys` can do.
 #[derive(Debug, clap::Subcommand)]

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use dedup_client::Error;
 
 use super::connect::explained;
-use crate::output::{complain, table};
+use dedup_stdio::output::{complain, table};
 
 /// Most entries of one call.
 const PAGE: u32 = 1_000;

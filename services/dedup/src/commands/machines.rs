@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::applied::{self, Applied};
 use super::connect::{ConnectArgs, explained};
-use crate::output::{say, table};
+use dedup_stdio::output::{say, table};
 
 /// What `dedup machines` can do.
 #[derive(Debug, clap::Subcommand)]

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use anyhow::Context;
 use clap::CommandFactory;
 
-use crate::output::say;
+use dedup_stdio::output::say;
 
 /// What `dedup man` takes.
 #[derive(Debug, clap::Args)]

@@ -11,7 +11,7 @@ use secrecy::SecretString;
 
 use super::config::{self, ConfigArgs};
 use super::fresh;
-use crate::output::say;
+use dedup_stdio::output::say;
 
 const OWNER_PASSWORD_ENV: &str = "DEDUP_OWNER_PASSWORD";
 

@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use crate::output::say;
+use dedup_stdio::output::say;
 
 /// Prints the document.
 pub fn run() -> ExitCode {

@@ -7,7 +7,7 @@ use dedup_store::raise_epoch;
 
 use super::config::ConfigArgs;
 use super::migrate::owner_target;
-use crate::output::say;
+use dedup_stdio::output::say;
 
 /// What `dedup raise-epoch` takes.
 #[derive(Debug, clap::Args)]

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use serde_json::Value;
 
 use super::connect::{ConnectArgs, explained, shown};
-use crate::output::{complain, table};
+use dedup_stdio::output::{complain, table};
 
 /// What `dedup segments` takes.
 #[derive(Debug, clap::Args)]

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use sha2::{Digest, Sha256};
 
 use super::fresh;
-use crate::output::say;
+use dedup_stdio::output::say;
 
 /// What `dedup token` can do.
 #[derive(Debug, clap::Subcommand)]

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use dedup_client::IssueTokens;
 
 use super::connect::{ConnectArgs, explained};
-use crate::output::say;
+use dedup_stdio::output::say;
 
 /// What `dedup tokens` can do.
 #[derive(Debug, clap::Subcommand)]

@@ -12,7 +12,7 @@ use super::applied::{self, Applied};
 use super::connect::{ConnectArgs, explained, shown};
 use super::topics_file;
 use crate::filter::parse_window;
-use crate::output::table;
+use dedup_stdio::output::table;
 
 /// What `dedup topics` can do.
 #[derive(Debug, clap::Subcommand)]

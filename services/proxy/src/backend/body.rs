@@ -9,14 +9,12 @@ use http_body::Frame;
 use http_body_util::{Either, Full};
 use tokio::sync::mpsc;
 
+use crate::failure::BrokenOff;
+
 /// Chunks that may wait for the backend.
 const PIECES: usize = 4;
 
 pub type RequestBody = Either<Full<Bytes>, Upload>;
-
-#[derive(Debug, thiserror::Error)]
-#[error("the client's body broke off")]
-pub struct BrokenOff;
 
 pub fn buffered(body: Bytes) -> RequestBody {
     Either::Left(Full::new(body))

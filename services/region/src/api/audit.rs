@@ -6,9 +6,9 @@ use dedup_runtime::config::Role;
 
 use super::ok;
 use crate::auth::Caller;
-use crate::paging::{Cursor, newest};
-use crate::problem::Problem;
-use crate::query::Params;
+use crate::http::paging::{Cursor, newest};
+use crate::http::problem::Problem;
+use crate::http::query::Params;
 use crate::service::Service;
 use crate::wire::{AuditBody, DeedBody};
 

@@ -13,9 +13,9 @@ use uuid::Uuid;
 use super::opening::{Opened, open};
 use super::topics::{applied, topics_problem};
 use super::{json, ok};
-use crate::parse::{check_reason, parse_group};
-use crate::problem::{Code, Problem};
+use crate::http::problem::{Code, Problem};
 use crate::service::Service;
+use crate::wire::parse::{check_reason, parse_group};
 use crate::wire::{ForgetAllBody, ForgetAllRequest, ForgetJobBody, ForgetJobRequest, JobBody, JobInHome, time_text};
 
 /// Regions and unheard instances as answers tell them.

@@ -13,12 +13,12 @@ use futures_util::future::join_all;
 
 use super::ok;
 use crate::auth::Caller;
-use crate::body;
-use crate::paging::{Cursor, newest};
-use crate::parse::check_reason;
-use crate::problem::{Code, Problem};
-use crate::query::{Params, parameter};
+use crate::http::body;
+use crate::http::paging::{Cursor, newest};
+use crate::http::problem::{Code, Problem};
+use crate::http::query::{Params, parameter};
 use crate::service::Service;
+use crate::wire::parse::check_reason;
 use crate::wire::{
     AcknowledgeManyRequest, AcknowledgeRequest, AcknowledgedBody, AcknowledgedManyBody, ConflictBody, ConflictsBody, Moment,
 };

@@ -7,8 +7,8 @@ use actix_web::web::Path;
 use actix_web::{HttpResponse, HttpResponseBuilder};
 use utoipa_swagger_ui::{Config, serve};
 
-use crate::openapi::openapi_json;
-use crate::problem::{Code, Problem};
+use crate::api::openapi::openapi_json;
+use crate::http::problem::{Code, Problem};
 
 /// The OpenAPI document.
 pub async fn openapi() -> HttpResponse {

@@ -16,12 +16,12 @@ use uuid::Uuid;
 
 use super::ok;
 use crate::auth::Caller;
-use crate::body;
-use crate::metrics::Counted;
-use crate::parse::{lease, text_problem};
-use crate::problem::{Code, Problem};
-use crate::quota;
+use crate::auth::quota;
+use crate::http::body;
+use crate::http::problem::{Code, Problem};
 use crate::service::Service;
+use crate::telemetry::metrics::Counted;
+use crate::wire::parse::{lease, text_problem};
 use crate::wire::{
     CompleteBatch, CompleteRequest, EndBatchBody, EndItem, ExtendBatch, ExtendRequest, OutcomeWord, ReleaseBatch, ReleaseRequest,
     ResultRequest, SettledBody, time_text,

@@ -11,11 +11,11 @@ use dedup_store::{EventAnswer, EventQuery, PastEvent, Refusal, RefusalKind, Requ
 use super::machines::{MachineCall, definition};
 use super::ok;
 use crate::auth::Caller;
-use crate::body;
-use crate::parse::{EventParser, parse_key, unknown_event};
-use crate::problem::Problem;
+use crate::http::body;
+use crate::http::problem::Problem;
 use crate::service::Service;
-use crate::traces;
+use crate::telemetry::traces;
+use crate::wire::parse::{EventParser, parse_key, unknown_event};
 use crate::wire::{
     Detail, EntityBody, EntityRequest, EventAsked, EventBatch, EventBatchBody, EventBatchItem, EventBody, EventItem, PastEventBody,
     time_text,

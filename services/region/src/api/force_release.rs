@@ -6,9 +6,9 @@ use dedup_store::{Deed, Ended, EndedAnywhere};
 
 use super::ok;
 use super::opening::{Opened, open_claim};
-use crate::parse::{check_reason, parse_claim_key, parse_group};
-use crate::problem::{Code, Problem};
+use crate::http::problem::{Code, Problem};
 use crate::service::Service;
+use crate::wire::parse::{check_reason, parse_claim_key, parse_group};
 use crate::wire::{ForceReleaseRequest, ForceReleasedBody};
 
 /// Ends an open claim of whoever holds it, its lease alive or lapsed: the next claim anywhere is `first`. The holder is not told until its

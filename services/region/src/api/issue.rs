@@ -7,11 +7,11 @@ use dedup_runtime::config::Role;
 
 use super::opening::{Opened, open};
 use super::{json, ok};
-use crate::body;
-use crate::parse::token_lifetime;
-use crate::problem::{Code, Problem};
-use crate::quota::Kind;
+use crate::auth::quota::Kind;
+use crate::http::body;
+use crate::http::problem::{Code, Problem};
 use crate::service::Service;
+use crate::wire::parse::token_lifetime;
 use crate::wire::{IdsBody, IdsDetail, IdsRequest, TokenBody, TokensBody, TokensRequest, time_text};
 
 /// Keys of one call.

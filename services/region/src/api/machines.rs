@@ -12,12 +12,12 @@ use dedup_store::{PutTopic, TopicSpec, TopicsError};
 use super::topics::{applied, check_region, etag, if_match, put_answer, topics_problem, window_word};
 use super::{json, ok};
 use crate::auth::Caller;
-use crate::body;
-use crate::metrics::OTHER_TOPICS;
-use crate::parse::parse_window;
-use crate::problem::{Code, Problem};
-use crate::quota;
+use crate::auth::quota;
+use crate::http::body;
+use crate::http::problem::{Code, Problem};
 use crate::service::Service;
+use crate::telemetry::metrics::OTHER_TOPICS;
+use crate::wire::parse::parse_window;
 use crate::wire::{MachineBody, MachinePut, MachinesBody, TopicDeletedBody, TopicPutBody};
 
 /// Lease of a topic's claims that name none; events that claim name theirs.

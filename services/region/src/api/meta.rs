@@ -8,8 +8,8 @@ use dedup_store::Side;
 use serde_json::{Value, json};
 
 use super::{json as respond, ok};
-use crate::problem::{Code, Problem};
-use crate::problem_pages;
+use crate::http::problem::{Code, Problem};
+use crate::http::problem_pages;
 use crate::service::{Phase, Service};
 
 /// The process lives.

@@ -11,12 +11,12 @@ use uuid::Uuid;
 
 use super::ok;
 use crate::auth::Caller;
-use crate::paging::{Cursor, bad_cursor};
-use crate::peer;
-use crate::problem::Problem;
-use crate::query::{Params, parameter};
+use crate::http::concurrency_limit;
+use crate::http::connections;
+use crate::http::paging::{Cursor, bad_cursor};
+use crate::http::problem::Problem;
+use crate::http::query::{Params, parameter};
 use crate::service::Service;
-use crate::turns;
 use crate::wire::{OpenClaimBody, OpenClaimsBody};
 
 /// Calls to homes one page may cost: with few matches among many claims the page ends early and has a next one.
@@ -60,7 +60,7 @@ pub async fn list_open(
         None => service.ladder.topics().names_now().await.into_iter().filter(|topic| caller.may_use(topic)).collect(),
     };
     // Work for nobody makes room for those who wait.
-    let is_over = || service.lists.is_wanted() && peer::has_closed(request);
+    let is_over = || service.lists.is_wanted() && connections::has_closed(request);
     page(service, &topics, &states, limit, cursor, deadline, is_over).await
 }
 
@@ -94,7 +94,7 @@ async fn page(
                 break 'homes;
             }
             if calls > 0 && is_over() {
-                return Err(turns::left());
+                return Err(concurrency_limit::left());
             }
             calls += 1;
             // A silent home must not take the time of the ones after it.

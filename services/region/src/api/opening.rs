@@ -10,8 +10,8 @@ use dedup_runtime::config::Role;
 use serde::de::DeserializeOwned;
 
 use crate::auth::Caller;
-use crate::body;
-use crate::problem::Problem;
+use crate::http::body;
+use crate::http::problem::Problem;
 use crate::service::Service;
 
 /// Who asks, until when, for what, of which topic.

@@ -13,15 +13,15 @@ use serde::Deserialize;
 
 use super::ok;
 use crate::auth::Caller;
-use crate::body;
-use crate::fold;
-use crate::left;
-use crate::parse::{Parser, Question, header_key, parse_group, parse_window};
-use crate::peer;
-use crate::problem::{Code, Problem};
-use crate::quota;
+use crate::auth::quota;
+use crate::dispatch::disconnect;
+use crate::dispatch::fold;
+use crate::http::body;
+use crate::http::connections;
+use crate::http::problem::{Code, Problem};
 use crate::service::Service;
-use crate::traces;
+use crate::telemetry::traces;
+use crate::wire::parse::{Parser, Question, header_key, parse_group, parse_window};
 use crate::wire::{
     AnswerBody, Asked, BatchBody, BatchItem, CheckBatch, CheckItem, ClaimBatch, ClaimItem, Counts, Detail, PROVISIONAL, UNDECIDED,
     WindowWord, time_text,
@@ -364,8 +364,8 @@ async fn ask_waiting(
         return service.ladder.ask(&policy.topic, &[&question.query], deadline).await.pop().expect("one question, one answer");
     }
     // Whoever has closed its side while it waits is told what it was told before, and leaves the line to the others.
-    let has_left = || peer::has_closed(request);
-    let ask = async |deadline| left::ask(&service.ladder, &policy.topic, &question.query, deadline, has_left).await;
+    let has_left = || connections::has_closed(request);
+    let ask = async |deadline| disconnect::ask(&service.ladder, &policy.topic, &question.query, deadline, has_left).await;
     let until = Instant::now() + Duration::from_millis(question.wait_ms);
     let until = own.map_or(until, |own| own.min(until));
     // (The first look is no wait: its answer goes to whoever asked, as without `wait_ms`.)

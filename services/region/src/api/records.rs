@@ -10,9 +10,9 @@ use super::bulk::spread_body;
 use super::ends::state_word;
 use super::ok;
 use super::opening::{Opened, open};
-use crate::parse::{check_reason, parse_group, parse_key};
-use crate::problem::Problem;
+use crate::http::problem::Problem;
 use crate::service::Service;
+use crate::wire::parse::{check_reason, parse_group, parse_key};
 use crate::wire::{CacheBody, ForgetBody, ForgetRequest, HomeBody, LookupBody, LookupRequest, RecordBody, ResultBody, time_text};
 
 /// Explains a key: what each tier knows of it, and whether it would be believed. Changes nothing.

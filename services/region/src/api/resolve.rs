@@ -9,9 +9,9 @@ use super::ends::kept_result;
 use super::force_release::not_open;
 use super::ok;
 use super::opening::{Opened, open_claim};
-use crate::parse::{check_reason, parse_claim_key, parse_group};
-use crate::problem::Problem;
+use crate::http::problem::Problem;
 use crate::service::Service;
+use crate::wire::parse::{check_reason, parse_claim_key, parse_group};
 use crate::wire::{ResolveAs, ResolveRequest, ResolvedBody};
 
 /// Ends the doubt about a record that is not done: in progress, lapsed, in doubt, given back or exhausted. It is done as said from now on, or free again with its

@@ -5,8 +5,8 @@ use actix_web::{HttpRequest, HttpResponse};
 use dedup_runtime::config::Role;
 
 use super::ok;
-use crate::problem::Problem;
-use crate::query::Params;
+use crate::http::problem::Problem;
+use crate::http::query::Params;
 use crate::service::Service;
 use crate::wire::{StatsBody, TallyBody};
 

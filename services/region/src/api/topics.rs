@@ -7,10 +7,10 @@ use dedup_runtime::config::Role;
 use dedup_store::{PutOutcome, PutTopic, TopicSpec, TopicTag, TopicsError};
 
 use super::{json, ok};
-use crate::body;
-use crate::parse::{lease, parse_window, token_lifetime};
-use crate::problem::{Code, Problem};
+use crate::http::body;
+use crate::http::problem::{Code, Problem};
 use crate::service::{Service, parse_topic};
+use crate::wire::parse::{lease, parse_window, token_lifetime};
 use crate::wire::{TopicBody, TopicDeletedBody, TopicPut, TopicPutBody, TopicsBody};
 
 const LEASE_MS: u64 = 30_000;

@@ -11,8 +11,8 @@ use serde_json::{Map, Value};
 
 use super::keys::{Keys, NoKey};
 use super::{Caller, Known, signatures};
-use crate::problem::{Code, Problem};
-use crate::quota::Quota;
+use crate::auth::quota::Quota;
+use crate::http::problem::{Code, Problem};
 
 /// Tokens that are known to be good; beyond them the signature is verified at each request.
 const TOKENS: u64 = 10_000;

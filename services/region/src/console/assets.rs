@@ -7,7 +7,7 @@ use actix_web::http::header::{CACHE_CONTROL, X_CONTENT_TYPE_OPTIONS};
 use actix_web::web::Path;
 use sha2::{Digest, Sha256};
 
-use crate::problem::{Code, Problem};
+use crate::http::problem::{Code, Problem};
 
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 const STYLE: &str = "text/css; charset=utf-8";

@@ -11,7 +11,7 @@ use super::refused::Refused;
 use super::session::enter;
 use super::words::clock_text;
 use crate::api::list_deeds;
-use crate::query::Params;
+use crate::http::query::Params;
 use crate::service::Service;
 
 /// Deeds of one page.

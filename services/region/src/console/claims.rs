@@ -10,10 +10,11 @@ use super::inert::inert;
 use super::key_view::linked;
 use super::layout::{self, Tab};
 use super::refused::Refused;
-use super::session::{Visitor, enter};
+use super::session::enter;
+use super::visitor::Visitor;
 use super::words::span;
 use crate::api::list_open;
-use crate::query::Params;
+use crate::http::query::Params;
 use crate::service::Service;
 use crate::wire::OpenClaimBody;
 

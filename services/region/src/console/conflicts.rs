@@ -11,10 +11,11 @@ use super::inert::inert;
 use super::key_view::linked;
 use super::layout::{self, Tab};
 use super::refused::Refused;
-use super::session::{Visitor, enter};
+use super::session::enter;
+use super::visitor::Visitor;
 use super::words::clock_text;
 use crate::api::{acknowledge_conflict, list_conflicts};
-use crate::query::Params;
+use crate::http::query::Params;
 use crate::service::Service;
 use crate::wire::{AcknowledgeRequest, ConflictBody, GrantedBody};
 

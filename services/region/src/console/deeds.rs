@@ -5,64 +5,20 @@ use actix_web::{HttpRequest, HttpResponse};
 use dedup_runtime::config::Role;
 use maud::{Markup, html};
 
+use super::action_kind::Kind;
 use super::form::Form;
 use super::inert::inert;
-use super::key::{Meant, mistaken, shown};
+use super::key::{mistaken, shown};
+use super::key_fields::Meant;
 use super::key_view::{hidden, seen};
 use super::layout::{self, Tab};
 use super::refused::Refused;
-use super::session::{Visitor, enter};
+use super::session::enter;
+use super::visitor::Visitor;
 use crate::api::{Opened, force_release_key, forget_key, look_up, resolve_key};
-use crate::problem::{Code, Problem};
+use crate::http::problem::{Code, Problem};
 use crate::service::Service;
 use crate::wire::{ForceReleaseRequest, ForgetRequest, LookupRequest, ResolveAs, ResolveRequest};
-
-/// What can be done.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
-    ForceRelease,
-    Resolve,
-    Forget,
-}
-
-impl Kind {
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::ForceRelease => "force-release",
-            Self::Resolve => "resolve",
-            Self::Forget => "forget",
-        }
-    }
-
-    pub fn title(self) -> &'static str {
-        match self {
-            Self::ForceRelease => "Force-release",
-            Self::Resolve => "Resolve",
-            Self::Forget => "Forget",
-        }
-    }
-
-    fn means(self) -> &'static str {
-        match self {
-            Self::ForceRelease => {
-                "Whoever has it loses the claim, and the next one to ask is the first. The work may be done twice: make sure that it has stopped."
-            }
-            Self::Resolve => "You say what became of the work. Whoever still has the claim loses it.",
-            Self::Forget => {
-                "The service forgets that it has seen this key, in every region. The next one to ask is the first, so the work is done again."
-            }
-        }
-    }
-
-    fn of(form: &Form) -> Result<Self, Problem> {
-        let word = form.get("deed");
-        let kinds = [Self::ForceRelease, Self::Resolve, Self::Forget];
-        kinds
-            .into_iter()
-            .find(|kind| kind.as_str() == word)
-            .ok_or_else(|| Problem::field("/deed", "must be force-release, resolve or forget"))
-    }
-}
 
 const OUTCOMES: [(&str, ResolveAs, &str); 3] = [
     ("succeeded", ResolveAs::Succeeded, "It was done. Repeats are told duplicate."),

@@ -3,10 +3,11 @@
 use actix_web::HttpRequest;
 use actix_web::http::header::CONTENT_TYPE;
 use actix_web::web::{Payload, Query};
+use subtle::ConstantTimeEq;
 
-use super::session::{Visitor, refuse_other_sites, refuse_unproven};
-use crate::body;
-use crate::problem::{Code, Problem};
+use super::visitor::Visitor;
+use crate::http::body;
+use crate::http::problem::{Code, Problem};
 
 /// More than a key, a group and a reason take, each of their bytes written as three.
 const BYTES_MAX: usize = 16 << 10;
@@ -41,4 +42,32 @@ impl Form {
     pub fn get(&self, name: &str) -> &str {
         self.fields.iter().find(|(n, _)| n == name).map_or("", |(_, value)| value)
     }
+}
+
+/// Refuses what another page sent: browsers say where a form comes from.
+fn refuse_other_sites(request: &HttpRequest) -> Result<(), Problem> {
+    let header = |name: &str| request.headers().get(name).map(|value| value.to_str().unwrap_or("(no text)"));
+    let own = match (header("sec-fetch-site"), header("origin")) {
+        // (`none`: by the person at the browser alone.)
+        (Some(site), _) => matches!(site, "same-origin" | "none"),
+        (None, Some(origin)) => {
+            let authority = origin.split_once("://").map(|(_, authority)| authority);
+            authority.is_some_and(|authority| header("host").is_some_and(|host| host.eq_ignore_ascii_case(authority)))
+        }
+        (None, None) => true,
+    };
+    if own { Ok(()) } else { Err(foreign("The form was sent by a page of another site. Nothing was done.")) }
+}
+
+/// Refuses a form that is not of a page made for this visitor.
+fn refuse_unproven(visitor: &Visitor, proof: &str) -> Result<(), Problem> {
+    if bool::from(visitor.proof.as_bytes().ct_eq(proof.as_bytes())) {
+        Ok(())
+    } else {
+        Err(foreign("The form belongs to another session. Nothing was done. Open the page anew and try again."))
+    }
+}
+
+fn foreign(detail: &str) -> Problem {
+    Problem::new(Code::ForeignHost, detail)
 }

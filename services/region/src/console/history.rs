@@ -11,7 +11,7 @@ use dedup_core::{HomeId, Topic};
 use dedup_store::watched;
 use tokio_util::sync::CancellationToken;
 
-use crate::metrics::{Decisions, Tally};
+use crate::telemetry::metrics::{Decisions, Tally};
 
 const TICK: Duration = Duration::from_secs(10);
 const TICKS_A_STEP: u64 = 3;

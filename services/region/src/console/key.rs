@@ -6,32 +6,16 @@ use dedup_runtime::config::Role;
 use maud::Markup;
 
 use super::form::Form;
+use super::key_fields::Meant;
 use super::key_view::{View, asking, result};
 use super::layout::{self, Tab};
 use super::refused::{Refused, with_status_of};
-use super::session::{Visitor, enter};
+use super::session::enter;
+use super::visitor::Visitor;
 use crate::api::{Found, Opened, look_up};
-use crate::problem::Problem;
+use crate::http::problem::Problem;
 use crate::service::Service;
 use crate::wire::LookupRequest;
-
-/// Which record somebody means.
-pub struct Meant<'a> {
-    pub topic: &'a str,
-    /// Empty: `default`.
-    pub group: &'a str,
-    pub key: &'a str,
-}
-
-impl<'a> Meant<'a> {
-    pub fn of(form: &'a Form) -> Self {
-        Self { topic: form.get("topic").trim(), group: form.get("group"), key: form.get("key") }
-    }
-
-    pub fn group(&self) -> Option<String> {
-        Some(self.group.to_owned()).filter(|group| !group.is_empty())
-    }
-}
 
 /// The page before anything is asked. (A link to a key has it behind the `#`, from where a script puts it into the form.)
 pub async fn empty(request: HttpRequest, service: Data<Service>) -> Result<HttpResponse, Refused> {

@@ -5,14 +5,14 @@ use dedup_runtime::config::Role;
 use dedup_store::LookedUp;
 use maud::{Markup, html};
 
-use super::deeds::Kind;
+use super::action_kind::Kind;
 use super::inert::{dump, inert};
-use super::key::Meant;
+use super::key_fields::Meant;
 use super::layout::encoded;
-use super::session::Visitor;
 use super::story::{is_archived, is_over, standing, story, told};
+use super::visitor::Visitor;
 use super::words::bytes;
-use crate::problem::Problem;
+use crate::http::problem::Problem;
 use crate::service::Service;
 
 /// Bytes of a result that is no text.

@@ -9,7 +9,7 @@ use percent_encoding::{NON_ALPHANUMERIC, PercentEncode, utf8_percent_encode};
 use serde_json::Value;
 
 use super::assets;
-use super::session::Visitor;
+use super::visitor::Visitor;
 use crate::service::Service;
 
 pub const HTML: &str = "text/html; charset=utf-8";

@@ -12,10 +12,11 @@ use super::form::Form;
 use super::inert::inert;
 use super::layout::{self, Tab};
 use super::refused::{Refused, with_status_of};
-use super::session::{Visitor, enter};
+use super::session::enter;
+use super::visitor::Visitor;
 use super::words::clock_text;
 use crate::api::{list_machines, look_at};
-use crate::problem::Problem;
+use crate::http::problem::Problem;
 use crate::service::Service;
 use crate::wire::{EntityBody, MachineBody, MachinesBody};
 

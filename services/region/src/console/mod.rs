@@ -3,6 +3,7 @@
 //! Architecture invariant: nothing is decided, looked up or counted here by other means than REST's. No key stands in a URL that a server or log sees, and
 //! what callers have sent is shown as text.
 
+mod action_kind;
 mod assets;
 mod audit;
 mod claims;
@@ -12,6 +13,7 @@ mod form;
 mod history;
 mod inert;
 mod key;
+mod key_fields;
 mod key_view;
 mod layout;
 mod machines;
@@ -19,37 +21,19 @@ mod needs;
 mod overview;
 mod overview_view;
 mod refused;
+mod renderings;
 mod session;
+mod state;
 mod storage;
 mod story;
 mod topics;
+mod visitor;
 mod words;
 
-use std::sync::Arc;
-
 use actix_web::web::{self, ServiceConfig};
-use dedup_store::Figures;
-use tokio_util::sync::CancellationToken;
 
-use self::history::History;
-use self::overview::Renderings;
-use crate::metrics::Decisions;
-
+pub use self::state::Console;
 pub use self::words::grouped;
-
-/// What the pages need beside the service.
-pub struct Console {
-    history: History,
-    figures: Figures,
-    renderings: Renderings,
-}
-
-impl Console {
-    /// Begins to remember the past hour.
-    pub fn start(decisions: &Arc<Decisions>, figures: Figures, stop: &CancellationToken) -> Self {
-        Self { history: History::start(decisions, stop), figures, renderings: Renderings::default() }
-    }
-}
 
 /// The console's own route table.
 pub fn routes(c: &mut ServiceConfig) {

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use dedup_store::{HomeFigures, HomeHealth};
+use dedup_store::{Figures, HomeFigures, HomeHealth};
 
 use super::history::{Lane, Step};
 use super::words::{many, percent, span};
@@ -44,7 +44,7 @@ pub async fn open_conflicts(service: &Service, caller: &Caller) -> Vec<(String, 
 }
 
 /// Returns all that concern the caller, the urgent ones first.
-pub fn needs(service: &Service, caller: &Caller, conflicts: &[(String, i64)], lanes: &[Lane]) -> Vec<Need> {
+pub fn needs(service: &Service, figures: &Figures, caller: &Caller, conflicts: &[(String, i64)], lanes: &[Lane]) -> Vec<Need> {
     let mut needs: Vec<Need> = service.ladder.homes().health().iter().filter_map(home_down).collect();
     if let Some(hot) = service.ladder.hot().map(dedup_store::HotTier::health).filter(|hot| !hot.up) {
         let (region, why) = (&service.region, hot.why.unwrap_or_default());
@@ -56,7 +56,7 @@ pub fn needs(service: &Service, caller: &Caller, conflicts: &[(String, i64)], la
         let page = Some("/console/conflicts?open=true");
         needs.push(Need { page, ..need("DedupConflicts", what, "Their work may have been done twice.") });
     }
-    for (home, figures) in service.console.figures.homes() {
+    for (home, figures) in figures.homes() {
         of_home(&home, &figures.of_topics(|topic| caller.may_see(topic)), &mut needs);
     }
     needs.extend(jumps(lanes, service));

@@ -1,11 +1,8 @@
 //! The overview: what is answered, what is up, what needs a person.
 
-use std::sync::{Mutex, PoisonError};
-use std::time::{Duration, Instant};
-
 use actix_web::web::{Bytes, Data};
 use actix_web::{HttpRequest, HttpResponse};
-use dedup_runtime::config::{Role, TopicPattern};
+use dedup_runtime::config::Role;
 use maud::{PreEscaped, html};
 use serde_json::json;
 
@@ -14,58 +11,30 @@ use super::layout::{self, Tab};
 use super::needs::{needs, open_conflicts};
 use super::overview_view::shown;
 use super::refused::Refused;
-use super::session::{Visitor, enter};
+use super::session::enter;
+use super::state::Console;
+use super::visitor::Visitor;
 use crate::service::Service;
 
-/// How old a rendering may be that another visitor gets, too. Less than the pages' pause between two.
-const FRESH: Duration = Duration::from_millis(900);
-/// Renderings kept at once; visitors with the same topics share one.
-const KEPT: usize = 16;
-
-/// The latest renderings, so that many who look cost what one does.
-#[derive(Default)]
-pub struct Renderings(Mutex<Vec<Rendering>>);
-
-struct Rendering {
-    topics: Option<Vec<TopicPattern>>,
-    /// Which stores were up: a change is shown at once.
-    up: Vec<bool>,
-    made: Instant,
-    html: Bytes,
-}
-
-impl Renderings {
-    /// What visitors with these topics see.
-    async fn get(&self, service: &Service, visitor: &Visitor) -> Bytes {
-        let conflicts = open_conflicts(service, &visitor.caller).await;
-        let topics = visitor.caller.topics();
-        let hot = service.ladder.hot().map(|hot| hot.health().up);
-        let up: Vec<bool> = service.ladder.homes().health().iter().map(|home| home.up).chain(hot).collect();
-        // (Held while one is made: whoever comes meanwhile waits for it, a millisecond or two, and shares it.)
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(made) = all.iter().find(|r| r.topics.as_deref() == topics && r.up == up && r.made.elapsed() < FRESH) {
-            return made.html.clone();
-        }
-        let reading = service.console.history.read(|topic| visitor.caller.may_use(topic));
-        let html = Bytes::from(
-            shown(&service.console, service, &reading, &needs(service, &visitor.caller, &conflicts, &reading.lanes)).into_string(),
-        );
-        all.retain(|rendering| rendering.topics.as_deref() != topics);
-        if all.len() >= KEPT {
-            all.remove(0);
-        }
-        all.push(Rendering { topics: topics.map(<[TopicPattern]>::to_vec), up, made: Instant::now(), html: html.clone() });
-        html
-    }
+/// Returns the part of the overview that changes, limited to the visitor's topics.
+async fn live_part(service: &Service, console: &Console, visitor: &Visitor) -> Bytes {
+    let conflicts = open_conflicts(service, &visitor.caller).await;
+    let hot = service.ladder.hot().map(|hot| hot.health().up);
+    let up: Vec<bool> = service.ladder.homes().health().iter().map(|home| home.up).chain(hot).collect();
+    console.renderings.get(visitor.caller.topics(), up, || {
+        let reading = console.history.read(|topic| visitor.caller.may_use(topic));
+        let needs = needs(service, &console.figures, &visitor.caller, &conflicts, &reading.lanes);
+        Bytes::from(shown(console, service, &reading, &needs).into_string())
+    })
 }
 
 /// The whole page. Whoever may only use keys is led to where they are found.
-pub async fn page(request: HttpRequest, service: Data<Service>) -> Result<HttpResponse, Refused> {
+pub async fn page(request: HttpRequest, service: Data<Service>, console: Data<Console>) -> Result<HttpResponse, Refused> {
     let visitor = enter(&request, &service).await?;
     if !visitor.caller.may(Role::Operate) {
         return Ok(layout::see_other("/console/key"));
     }
-    let now = service.console.renderings.get(&service, &visitor).await;
+    let now = live_part(&service, &console, &visitor).await;
     let content = html! {
         div.head {
             h1 { "Overview" }
@@ -78,17 +47,17 @@ pub async fn page(request: HttpRequest, service: Data<Service>) -> Result<HttpRe
 }
 
 /// The part of it that changes.
-pub async fn live(request: HttpRequest, service: Data<Service>) -> Result<HttpResponse, Refused> {
+pub async fn live(request: HttpRequest, service: Data<Service>, console: Data<Console>) -> Result<HttpResponse, Refused> {
     let visitor = enter(&request, &service).await?;
     visitor.caller.needs(Role::Operate)?;
-    Ok(layout::part(service.console.renderings.get(&service, &visitor).await))
+    Ok(layout::part(live_part(&service, &console, &visitor).await))
 }
 
 /// The hour's duplicate rates by home, in percent, for the picture: the latest step last, and under way.
-pub async fn hour(request: HttpRequest, service: Data<Service>) -> Result<HttpResponse, Refused> {
+pub async fn hour(request: HttpRequest, service: Data<Service>, console: Data<Console>) -> Result<HttpResponse, Refused> {
     let visitor = enter(&request, &service).await?;
     visitor.caller.needs(Role::Operate)?;
-    let reading = service.console.history.read(|topic| visitor.caller.may_use(topic));
+    let reading = console.history.read(|topic| visitor.caller.may_use(topic));
     let homes = service.ladder.table().iter().map(|(id, spec)| {
         let mut sums: Vec<Step> = Vec::new();
         for lane in reading.lanes.iter().filter(|lane| lane.now.home == id) {

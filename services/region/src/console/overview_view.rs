@@ -6,13 +6,13 @@ use dedup_core::{Tier, Topic};
 use dedup_store::{HomeFigures, HomeHealth};
 use maud::{Markup, html};
 
-use super::Console;
 use super::history::{Lane, Reading, Step};
 use super::inert::inert;
 use super::needs::Need;
+use super::state::Console;
 use super::words::{a_second, many, percent, span};
-use crate::metrics::Tally;
 use crate::service::Service;
+use crate::telemetry::metrics::Tally;
 
 /// Rows of topics; the busiest ones.
 const ROWS: usize = 24;

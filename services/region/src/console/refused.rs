@@ -8,7 +8,7 @@ use maud::{Markup, html};
 
 use super::inert::inert;
 use super::layout;
-use crate::problem::{Code, Problem};
+use crate::http::problem::{Code, Problem};
 
 /// Why there is no page.
 #[derive(Debug)]

@@ -17,24 +17,16 @@ use uuid::Uuid;
 use super::form::Form;
 use super::layout;
 use super::refused::Refused;
+use super::visitor::Visitor;
 use crate::auth::Caller;
-use crate::gate::is_loopback;
-use crate::problem::{Code, Problem};
-use crate::quota::Kind;
+use crate::auth::host_check::is_loopback;
+use crate::auth::quota::Kind;
+use crate::http::problem::Problem;
 use crate::service::{Service, admit};
 
 const COOKIE_NAME: &str = "dedup_console";
 /// A shift, with some room.
 const LASTS_SECONDS: u64 = 12 * 3600;
-
-/// Who looks at a page.
-pub struct Visitor {
-    pub caller: Caller,
-    /// By a token; else there is nothing to sign out of.
-    pub signed_in: bool,
-    /// Stands in each form of the page: no other site can know it.
-    pub proof: String,
-}
 
 /// Identifies the visitor and applies its quota, as REST does. Without a valid session, returns the sign-in page.
 pub async fn enter(request: &HttpRequest, service: &Service) -> Result<Visitor, Refused> {
@@ -121,32 +113,4 @@ fn with_cookie(request: &HttpRequest, to: &str, text: &str, seconds: u64) -> Htt
     let secure = if local { "" } else { "; Secure" };
     let cookie = format!("{COOKIE_NAME}={text}; Path=/console; Max-Age={seconds}; HttpOnly; SameSite=Strict{secure}");
     HttpResponse::SeeOther().insert_header((LOCATION, to)).insert_header((SET_COOKIE, cookie)).finish()
-}
-
-/// Refuses what another page sent: browsers say where a form comes from.
-pub fn refuse_other_sites(request: &HttpRequest) -> Result<(), Problem> {
-    let header = |name: &str| request.headers().get(name).map(|value| value.to_str().unwrap_or("(no text)"));
-    let own = match (header("sec-fetch-site"), header("origin")) {
-        // (`none`: by the person at the browser alone.)
-        (Some(site), _) => matches!(site, "same-origin" | "none"),
-        (None, Some(origin)) => {
-            let authority = origin.split_once("://").map(|(_, authority)| authority);
-            authority.is_some_and(|authority| header("host").is_some_and(|host| host.eq_ignore_ascii_case(authority)))
-        }
-        (None, None) => true,
-    };
-    if own { Ok(()) } else { Err(foreign("The form was sent by a page of another site. Nothing was done.")) }
-}
-
-/// Refuses a form that is not of a page made for this visitor.
-pub fn refuse_unproven(visitor: &Visitor, proof: &str) -> Result<(), Problem> {
-    if bool::from(visitor.proof.as_bytes().ct_eq(proof.as_bytes())) {
-        Ok(())
-    } else {
-        Err(foreign("The form belongs to another session. Nothing was done. Open the page anew and try again."))
-    }
-}
-
-fn foreign(detail: &str) -> Problem {
-    Problem::new(Code::ForeignHost, detail)
 }

@@ -10,8 +10,8 @@ use super::layout::{self, Tab};
 use super::refused::Refused;
 use super::session::enter;
 use super::words::{grouped, percent, span};
-use crate::metrics::Missed;
 use crate::service::Service;
+use crate::telemetry::metrics::Missed;
 
 /// The page.
 pub async fn page(request: HttpRequest, service: Data<Service>) -> Result<HttpResponse, Refused> {

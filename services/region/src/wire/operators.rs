@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{ResultRequest, time_text};
-use crate::body::Object;
+use crate::http::body::Object;
 
 /// A claim that is not done.
 #[derive(Debug, Serialize, ToSchema)]

@@ -15,7 +15,7 @@ use dedup_store::ExportScope;
 use super::config::ConfigArgs;
 use super::memory_file::VERSION;
 use super::own_home::OwnHome;
-use crate::output::{Progress, note};
+use dedup_stdio::output::{Progress, note};
 use writer::{Told, Writer};
 
 /// What `dedup export` takes.

@@ -13,7 +13,7 @@ use super::Into;
 use crate::commands::memory_file::{END, End, HEADER, Header, VERSION, hex};
 use crate::commands::own_home::Scopes;
 use crate::input::{self, without_mark};
-use crate::output::note;
+use dedup_stdio::output::note;
 
 /// Where the last line is looked for.
 const TAIL: u64 = 4096;

@@ -9,7 +9,7 @@ use tokio::sync::mpsc::Receiver;
 
 use super::input::Input;
 use super::lines::Chunk;
-use crate::output::{Progress, say};
+use dedup_stdio::output::{Progress, say};
 
 /// Staged keys between two lines that tell so.
 const TOLD: u64 = 1_000_000;

@@ -11,7 +11,7 @@ use std::time::Instant;
 
 use super::config::ConfigArgs;
 use super::own_home::OwnHome;
-use crate::output::{note, say};
+use dedup_stdio::output::{note, say};
 use input::Input;
 use lines::{FullState, Lines, Purpose};
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::load::Counts;
-use crate::output::{note, say};
+use dedup_stdio::output::{note, say};
 
 /// Prints the summary. `removed` counts the rows of earlier imports that a format 2 export no longer had.
 pub fn print(home: &str, counts: &Counts, warm: bool, removed: Option<u64>, took: Duration) {

@@ -20,7 +20,7 @@ use futures_util::future::{join_all, try_join_all};
 pub use self::args::StartArgs;
 use self::plan::Plan;
 use self::region::Region;
-use crate::output::{note, say};
+use dedup_stdio::output::{note, say};
 
 /// Runs until SIGINT or SIGTERM.
 pub async fn run(args: StartArgs) -> anyhow::Result<ExitCode> {

@@ -16,7 +16,7 @@ use super::schema;
 use super::settings::{Home, Settings};
 use super::urls::{PostgresLogin, RedisLogin};
 use crate::commands::fresh;
-use crate::output::note;
+use dedup_stdio::output::note;
 
 const DEFAULT_REGION: &str = "main";
 

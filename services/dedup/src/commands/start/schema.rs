@@ -9,7 +9,7 @@ use futures_util::future::try_join_all;
 
 use super::urls::PostgresLogin;
 use crate::commands::{config, fresh};
-use crate::output::note;
+use dedup_stdio::output::note;
 
 /// Checks that the database of `--postgres` is reachable and belongs to no other deployment.
 pub async fn check_existing_database(config: &Config, login: &PostgresLogin) -> anyhow::Result<()> {

@@ -1,0 +1,47 @@
+//! A picture of the rows: rates over connections.
+
+use std::ops::Range;
+
+use plotters::prelude::*;
+
+use crate::report::Row;
+
+const WIDTH: u32 = 900;
+const HEIGHT: u32 = 300;
+
+/// One chart a row, as SVG: ours and the peer's keys a second.
+pub fn draw(rows: &[Row]) -> anyhow::Result<String> {
+    let mut names: Vec<&str> = rows.iter().map(|row| row.name).collect();
+    names.dedup();
+    let mut text = String::new();
+    let root = SVGBackend::with_string(&mut text, (WIDTH, HEIGHT * names.len() as u32)).into_drawing_area();
+    root.fill(&WHITE)?;
+    for (area, name) in root.split_evenly((names.len(), 1)).iter().zip(&names) {
+        let rows: Vec<&Row> = rows.iter().filter(|row| row.name == *name).collect();
+        let top = rows.iter().map(|row| row.ours.max(row.peer)).fold(1.0, f64::max) * 1.1;
+        let mut chart = ChartBuilder::on(area)
+            .caption(format!("{name}: the service, and {}", rows[0].peer_is), ("sans-serif", 16))
+            .margin(12)
+            .x_label_area_size(36)
+            .y_label_area_size(72)
+            .build_cartesian_2d(width(&rows).log_scale(), 0.0..top)?;
+        chart.configure_mesh().x_desc("connections").y_desc("keys a second").x_label_formatter(&|x| format!("{x:.0}")).draw()?;
+        for (label, colour, rate) in [("dedup", BLUE, (|row| row.ours) as fn(&Row) -> f64), ("peer", RED, |row| row.peer)] {
+            let points = rows.iter().map(|row| (row.connections as f64, rate(row)));
+            chart
+                .draw_series(LineSeries::new(points, colour.stroke_width(2)).point_size(4))?
+                .label(label)
+                .legend(move |(x, y)| PathElement::new([(x, y), (x + 16, y)], colour.stroke_width(2)));
+        }
+        chart.configure_series_labels().background_style(WHITE).border_style(BLACK).draw()?;
+    }
+    root.present()?;
+    drop(root);
+    Ok(text)
+}
+
+/// From the fewest connections to the most, with some room beside them.
+fn width(rows: &[&Row]) -> Range<f64> {
+    let connections = || rows.iter().map(|row| row.connections as f64);
+    connections().fold(f64::MAX, f64::min) * 0.8..connections().fold(1.0, f64::max) * 1.25
+}

@@ -1,0 +1,162 @@
+//! The rows that have a peer.
+
+use crate::cpu::Time;
+use crate::load::{self, Outcome};
+use crate::peers;
+use crate::report::{Row, median};
+use crate::workload::{Keys, Load};
+use crate::world::World;
+use crate::{cpu, events};
+
+/// A peer.
+#[derive(Debug, Clone, Copy)]
+enum Peer {
+    /// `redis-benchmark` SET NX EX with this pipeline.
+    Redis(usize),
+    /// `pgbench` INSERT … ON CONFLICT DO NOTHING.
+    Postgres,
+    /// `pgbench` INSERT and UPDATE, each a transaction.
+    PostgresPairs,
+    /// `pgbench` compare-and-set UPDATE.
+    PostgresUpdate,
+}
+
+/// A row of the table.
+#[derive(Debug)]
+pub struct Spec {
+    /// Name, in the JSON too.
+    pub name: &'static str,
+    load: Load,
+    peer: Peer,
+    peer_is: &'static str,
+    /// Ratio that is the least aim.
+    pub at_least: f64,
+    /// Ratio that is the far aim.
+    pub stretch: f64,
+}
+
+const fn load(keys: Keys, batch: usize, connections: usize) -> Load {
+    Load { keys, batch, connections }
+}
+
+/// All rows.
+pub const ROWS: [Spec; 7] = [
+    Spec {
+        name: "duplicates_single",
+        load: load(Keys::Known, 1, 64),
+        peer: Peer::Redis(1),
+        peer_is: "redis-benchmark SET NX EX, no pipelining",
+        at_least: 0.8,
+        stretch: 1.0,
+    },
+    Spec {
+        name: "duplicates_batch",
+        load: load(Keys::Known, 256, 8),
+        peer: Peer::Redis(64),
+        peer_is: "redis-benchmark -P 64 SET NX EX",
+        at_least: 2.0,
+        stretch: 5.0,
+    },
+    Spec {
+        name: "first_single",
+        load: load(Keys::New, 1, 64),
+        peer: Peer::Postgres,
+        peer_is: "pgbench INSERT … ON CONFLICT DO NOTHING, fsync on",
+        at_least: 1.5,
+        stretch: 3.0,
+    },
+    Spec {
+        name: "first_batch",
+        load: load(Keys::New, 256, 16),
+        peer: Peer::Postgres,
+        peer_is: "pgbench INSERT … ON CONFLICT DO NOTHING, fsync on",
+        at_least: 4.0,
+        stretch: 7.0,
+    },
+    Spec {
+        name: "pairs_single",
+        load: load(Keys::Pairs, 1, 64),
+        peer: Peer::PostgresPairs,
+        peer_is: "pgbench INSERT and UPDATE of a text key in two transactions, fsync on",
+        at_least: 1.0,
+        stretch: 1.5,
+    },
+    Spec {
+        name: "pairs_batch",
+        load: load(Keys::Pairs, 256, 16),
+        peer: Peer::PostgresPairs,
+        peer_is: "pgbench INSERT and UPDATE of a text key in two transactions, fsync on",
+        at_least: 2.5,
+        stretch: 4.0,
+    },
+    Spec {
+        name: "events_batch",
+        load: load(Keys::Events, 256, 16),
+        peer: Peer::PostgresUpdate,
+        peer_is: "pgbench compare-and-set UPDATE of a row by text key, a million rows, fsync on",
+        at_least: 2.0,
+        stretch: 3.0,
+    },
+];
+
+/// Connections of a peer, where none are asked for.
+const PEERS: usize = 64;
+
+/// Measures a row: ours and the peer's in turn, `rounds` times; with the row's own connections, or both with as many as are asked for.
+pub async fn measure(spec: &Spec, world: &World, seconds: u64, rounds: u64, connections: Option<usize>) -> anyhow::Result<Row> {
+    let (load, clients) = (Load { connections: connections.unwrap_or(spec.load.connections), ..spec.load }, connections.unwrap_or(PEERS));
+    load::prepare_known(world.port(), world.topic).await?;
+    if matches!(spec.peer, Peer::PostgresUpdate) {
+        events::prepare(world).await?;
+    }
+    // What is not warm yet (connections, plans, caches) is nobody's figure.
+    load::run(world.port(), world.topic, "eu", load, 1, salt()).await?;
+    let (mut ours, mut peers) = (Vec::new(), Vec::new());
+    let mut last: Option<Outcome> = None;
+    let (service, postgres) = (world.region().instances[0].pid(), world.region().postgres.pid());
+    let (mut service_us, mut postgres_us) = (Vec::new(), Vec::new());
+    for _ in 0..rounds {
+        let before = (cpu::of_process(service), cpu::of_family(postgres));
+        let outcome = load::run(world.port(), world.topic, "eu", load, seconds, salt()).await?;
+        let keys = outcome.keys_per_s * seconds as f64;
+        service_us.push((cpu::of_process(service) - before.0).us_per(keys));
+        postgres_us.push((cpu::of_family(postgres) - before.1).us_per(keys));
+        ours.push(outcome.keys_per_s);
+        last = Some(outcome);
+        peers.push(match spec.peer {
+            Peer::Redis(pipeline) => peers::set_nx(world, clients, pipeline, seconds).await?,
+            Peer::Postgres => peers::insert(world, clients, seconds).await?,
+            Peer::PostgresUpdate => peers::compare_and_set(world, clients, seconds).await?,
+            Peer::PostgresPairs => peers::insert_and_update(world, clients, seconds).await?,
+        });
+    }
+    let last = last.expect("there is at least one round");
+    let row = Row {
+        name: spec.name,
+        peer_is: spec.peer_is,
+        ours: median(&mut ours),
+        peer: median(&mut peers),
+        at_least: spec.at_least,
+        stretch: spec.stretch,
+        batch: load.batch,
+        connections: load.connections,
+        clients,
+        p50_ms: last.latency_us.value_at_quantile(0.5) as f64 / 1000.0,
+        p99_ms: last.latency_us.value_at_quantile(0.99) as f64 / 1000.0,
+        service_us_per_key: middle(service_us),
+        postgres_us_per_key: middle(postgres_us),
+        generator_us_per_key: last.generator_us_per_key,
+    };
+    row.print();
+    Ok(row)
+}
+
+/// The one of the median total.
+fn middle(mut times: Vec<Time>) -> Time {
+    times.sort_by(|a, b| a.total().total_cmp(&b.total()));
+    times[(times.len() - 1) / 2]
+}
+
+fn salt() -> u64 {
+    rand::random()
+}

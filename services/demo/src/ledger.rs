@@ -1,0 +1,61 @@
+//! Checks that each order ends in the expected state and is refunded at most once.
+
+use std::sync::{Mutex, PoisonError};
+
+use anyhow::ensure;
+
+use crate::screen::{grouped, say};
+use crate::topics::By;
+
+/// Sums over the orders of one machine.
+#[derive(Debug, Default, Clone, Copy)]
+struct Sums {
+    completed: u64,
+    refunded: u64,
+    /// Orders with a question that was never answered; nothing is claimed of them.
+    unknown: u64,
+    /// Not refunded, refunded twice, or in another state than their events lead to.
+    wrong: u64,
+}
+
+/// The books of all orders, by machine.
+#[derive(Debug, Default)]
+pub struct Ledger(Mutex<[Sums; By::ALL.len()]>);
+
+impl Ledger {
+    /// `found`: how often it was refunded, and its state.
+    pub fn close(&self, by: By, end: &str, found: Option<(u64, Option<String>)>) {
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let sums = &mut all[by as usize];
+        match found {
+            None => sums.unknown += 1,
+            Some((0, Some(state))) if state == end && end == "completed" => sums.completed += 1,
+            Some((1, Some(state))) if state == end && end != "completed" => sums.refunded += 1,
+            Some(_) => sums.wrong += 1,
+        }
+    }
+
+    /// Says whether the books balance.
+    ///
+    /// # Errors
+    /// They do not.
+    pub fn judge(&self) -> anyhow::Result<()> {
+        let all = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        say("\nWas each order that was paid and cancelled, or sent back, refunded once?\n");
+        for (by, sums) in By::ALL.into_iter().zip(&all) {
+            let Sums { completed, refunded, unknown, wrong } = sums;
+            let name = by.word();
+            say(&format!("{:>10}  orders by {name} completed, {} refunded once", grouped(*completed), grouped(*refunded)));
+            if *unknown > 0 {
+                say(&format!("{:>10}  with an event that was never answered (nothing is claimed of these)", grouped(*unknown)));
+            }
+            if *wrong > 0 {
+                say(&format!("{:>10}  BROKEN: not refunded, refunded twice, or not where their events lead", grouped(*wrong)));
+            }
+        }
+        let wrong: u64 = all.iter().map(|sums| sums.wrong).sum();
+        ensure!(wrong == 0, "the books of {wrong} orders do not balance");
+        say("\nYes: the books balance.");
+        Ok(())
+    }
+}

@@ -1,0 +1,109 @@
+//! Orders: events of a state machine, told by producers that repeat themselves, overtake each other, and cancel while the customer pays.
+//! Whoever finds that money is owed pays it back; the refund has a key of its own, so it happens once.
+
+use std::time::{Duration, Instant, SystemTime};
+
+use dedup_client::{Entity, Event, EventVerdict, new_request_id};
+use futures_util::future::join_all;
+
+use crate::ask::Verdict;
+use crate::consumers::{REDELIVERED, some_ms};
+use crate::topics::{By, Topic};
+use crate::world::World;
+
+/// What happens to an order, in this order, and where that leads.
+const STORIES: [(&[&str], &str); 4] = [
+    (&["pay", "ship", "deliver", "complete"], "completed"),
+    (&["pay", "ship", "deliver", "refund"], "refunded"),
+    (&["pay", "cancel"], "cancelled"),
+    (&["cancel", "pay"], "cancelled"),
+];
+/// Each producer is late by up to so much, so that they overtake each other.
+const LATE_MS: u64 = 300;
+/// How long an event waits for the one before it.
+const PATIENCE: Duration = Duration::from_secs(20);
+
+/// One order.
+struct Order {
+    name: String,
+    by: By,
+    region: usize,
+    began_ms: u64,
+}
+
+/// The life of an order, all of its producers at once.
+#[expect(clippy::disallowed_methods, reason = "when something happened its producer says, by its own clock")]
+pub async fn order(world: &World) {
+    let region = world.any_region();
+    let by = By::ALL[rand::random_range(0..By::ALL.len())];
+    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    let began_ms = u64::try_from(now.as_millis()).unwrap_or_default();
+    let order = Order { name: world.new_key(region, "order"), by, region, began_ms };
+    let (events, end) = STORIES[rand::random_range(0..STORIES.len())];
+    let refunds = join_all((0..).zip(events).map(|(at, event)| tell(world, &order, event, at))).await.into_iter().sum::<Option<u64>>();
+    let state = look(world, &order).await.map(|entity| entity.state);
+    world.ledger.close(by, end, refunds.zip(state));
+}
+
+/// A producer tells its event until it counts, and now and then once more. How often money was paid back for it; `None`: nobody knows.
+async fn tell(world: &World, order: &Order, event: &str, at: u64) -> Option<u64> {
+    let deadline = Instant::now() + PATIENCE;
+    let mut refunds = 0;
+    world.pause(some_ms(1, LATE_MS)).await;
+    loop {
+        let told = Event {
+            request_id: Some(new_request_id()),
+            occurred_at_ms: Some(order.began_ms + at),
+            ..Event::new(order.name.as_str(), event, event)
+        };
+        let region = world.region_of_redelivery(order.region);
+        let question = || world.instance(region).event(order.by.machine(), &told);
+        world.maybe_lose_reply(question()).await;
+        let (answer, took) = world.persist((region, Topic::Orders), question).await?;
+        world.stats.event(region, took, &answer);
+        let owed = match order.by {
+            By::Arrival => answer.compensate.as_deref() == Some("refund") || answer.to.as_deref() == Some("refunded"),
+            // What comes of an event may change by a later one: whoever told the last one sees it all.
+            By::EventTime => is_owed(&look(world, order).await?),
+        };
+        if owed && pay_back(world, order).await? {
+            refunds += 1;
+        }
+        let overtook = answer.verdict == EventVerdict::Rejected && !owed;
+        if overtook && Instant::now() > deadline {
+            return None;
+        }
+        if !overtook && !rand::random_bool(REDELIVERED) {
+            return Some(refunds);
+        }
+        if !world.pause(some_ms(10, LATE_MS)).await {
+            if !overtook {
+                return Some(refunds);
+            }
+            // An order that was begun is brought to its end.
+            tokio::time::sleep(some_ms(10, 50)).await;
+        }
+    }
+}
+
+async fn look(world: &World, order: &Order) -> Option<Entity> {
+    let question = || world.instance(order.region).entity(order.by.machine(), &order.name);
+    world.persist((order.region, Topic::Orders), question).await.map(|(entity, _)| entity)
+}
+
+fn is_owed(order: &Entity) -> bool {
+    match order.state.as_deref() {
+        Some("refunded") => true,
+        Some("cancelled") => order.events.iter().any(|past| past.event == "pay"),
+        _ => false,
+    }
+}
+
+/// Pays the money back unless somebody did; answers whether this was it.
+async fn pay_back(world: &World, order: &Order) -> Option<bool> {
+    let (key, request_id) = (&format!("{}/refund", order.name), &new_request_id());
+    let question = || world.instance(order.region).check(Topic::Payments, key, request_id);
+    world.maybe_lose_reply(question()).await;
+    let answer = world.ask((order.region, Topic::Payments), (key, request_id), question).await?;
+    Some(matches!(answer.verdict, Verdict::First { .. }))
+}

@@ -1,0 +1,114 @@
+//! The topics of the demo, one for each way of use, and its state machines.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, ensure};
+use dedup_client::{Client, Machine, PutTopic, TopicPolicy, Window};
+use dedup_testbed::Testbed;
+use serde_json::json;
+
+const HOUR_MS: u64 = 3_600_000;
+const EVERYWHERE_WITHIN: Duration = Duration::from_secs(30);
+
+/// A stream of the demo.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Topic {
+    /// Claim, work, complete with a result.
+    Payments,
+    /// One check a message.
+    Emails,
+    /// Checks in batches, most of them duplicates; better twice than late.
+    Clicks,
+    /// Events of state machines, which are topics of their own.
+    Orders,
+}
+
+impl Topic {
+    /// In the order of the table.
+    pub const ALL: [Self; 4] = [Self::Payments, Self::Emails, Self::Clicks, Self::Orders];
+
+    /// Its name in the service.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Payments => "payments",
+            Self::Emails => "emails",
+            Self::Clicks => "clicks",
+            Self::Orders => "orders",
+        }
+    }
+}
+
+/// What orders the events of a machine.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum By {
+    Arrival,
+    EventTime,
+}
+
+impl By {
+    pub const ALL: [Self; 2] = [Self::Arrival, Self::EventTime];
+
+    pub fn word(self) -> &'static str {
+        match self {
+            Self::Arrival => "arrival",
+            Self::EventTime => "event_time",
+        }
+    }
+
+    pub fn machine(self) -> &'static str {
+        match self {
+            Self::Arrival => "orders",
+            Self::EventTime => "orders-by-time",
+        }
+    }
+}
+
+/// Topics with how long their keys are remembered, milliseconds.
+const WINDOWS: [(Topic, u64); 3] = [(Topic::Payments, 7 * 24 * HOUR_MS), (Topic::Emails, 24 * HOUR_MS), (Topic::Clicks, HOUR_MS)];
+
+/// Registers topics and machines, and returns when every home has them.
+pub async fn put(testbed: &Testbed) -> anyhow::Result<()> {
+    let client = Client::new(&testbed.regions()[0].instances[0].url())?;
+    for (topic, window_ms) in WINDOWS {
+        let consistency = (topic == Topic::Clicks).then(|| "available".to_owned());
+        let policy = TopicPolicy { window_ms: Some(Window::Ms(window_ms)), consistency, ..TopicPolicy::default() };
+        let put = everywhere(async || client.put_topic(topic.name(), &policy).await).await;
+        put.with_context(|| format!("cannot register the topic {}", topic.name()))?;
+    }
+    put_machines(&client).await.context("cannot register the machines")
+}
+
+/// Registers the machines; answers once every home has them.
+async fn put_machines(client: &Client) -> anyhow::Result<()> {
+    for by in By::ALL {
+        let machine: Machine = serde_json::from_value(json!({
+            "initial": "created",
+            "final": ["completed", "cancelled", "refunded"],
+            "transitions": {
+                "created": {"pay": "paid", "cancel": "cancelled"},
+                "paid": {"ship": "shipped", "cancel": "cancelled"},
+                "shipped": {"deliver": "delivered"},
+                "delivered": {"complete": "completed", "refund": "refunded"}
+            },
+            "compensate": {"paid": {"cancel": "refund"}, "cancelled": {"pay": "refund"}},
+            "begins_with": ["pay", "cancel"],
+            "order": by.word(),
+            "window_ms": 86_400_000
+        }))?;
+        everywhere(async || client.put_machine(by.machine(), &machine).await).await?;
+    }
+    Ok(())
+}
+
+/// The service keeps trying the homes it did not reach; the same PUT tells how far it got.
+async fn everywhere(put: impl AsyncFn() -> dedup_client::Result<PutTopic>) -> anyhow::Result<()> {
+    let deadline = Instant::now() + EVERYWHERE_WITHIN;
+    loop {
+        let put = put().await?;
+        if put.is_everywhere() {
+            return Ok(());
+        }
+        ensure!(Instant::now() < deadline, "not in every home after {EVERYWHERE_WITHIN:?}: {:?}", put.homes);
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+}

@@ -1,0 +1,123 @@
+//! Who may reach a service that asks nobody for a token.
+//!
+//! It listens on loopback only, and a browser on the same machine gets there for any page: a page whose name was bound anew to 127.0.0.1 sends its own
+//! name as `Host`, and one that only posts sends its `Origin`. With callers configured there is nothing to keep out: no page has their tokens.
+
+use std::net::IpAddr;
+
+use actix_web::dev::ServiceRequest;
+use actix_web::http::header::{HOST, HeaderName, ORIGIN};
+
+use crate::http::problem::{Code, Problem};
+
+/// What `Host` and `Origin` may be.
+#[derive(Debug, Clone)]
+pub struct Gate {
+    /// Closed to strangers; open to all where callers are configured.
+    guarded: bool,
+    /// What the guarded paths begin with.
+    paths: &'static str,
+    hosts: Vec<String>,
+    origins: Vec<String>,
+}
+
+impl Gate {
+    /// `paths`: what the guarded ones begin with. `hosts`: names beside those of loopback. `origins`: beside the service's own. `*` is any.
+    pub fn new(guarded: bool, paths: &'static str, hosts: &[String], origins: &[String]) -> Self {
+        Self { guarded, paths, hosts: hosts.to_vec(), origins: origins.to_vec() }
+    }
+
+    /// Why this request is not let in.
+    pub fn refuses(&self, request: &ServiceRequest) -> Option<Problem> {
+        if !self.guarded || !request.path().starts_with(self.paths) {
+            return None;
+        }
+        let headers = request.headers();
+        let texts = |name: HeaderName| headers.get_all(name).map(|value| value.to_str().unwrap_or("(no text)")).collect::<Vec<_>>();
+        let named = texts(HOST);
+        // (An absolute request target counts instead of the header; nobody but a caller without one, of HTTP/1.0, leaves both out.)
+        let target = request.uri().authority().map(|authority| authority.as_str());
+        for host in named.iter().copied().chain(target) {
+            if !self.is_ours(host) {
+                return Some(foreign("Host", host, "allowed_hosts"));
+            }
+        }
+        for origin in texts(ORIGIN) {
+            let own = origin.split_once("://").is_some_and(|(_, authority)| named.iter().any(|host| host.eq_ignore_ascii_case(authority)));
+            if !own && !listed(&self.origins, origin) {
+                return Some(foreign("Origin", origin, "allowed_origins"));
+            }
+        }
+        None
+    }
+
+    fn is_ours(&self, host: &str) -> bool {
+        is_loopback(host) || listed(&self.hosts, name_of(host))
+    }
+}
+
+/// Whether a `Host` names this machine's own loopback.
+pub fn is_loopback(host: &str) -> bool {
+    let name = name_of(host);
+    name.eq_ignore_ascii_case("localhost") || name.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
+}
+
+/// A `Host` without its port.
+fn name_of(host: &str) -> &str {
+    match host.strip_prefix('[') {
+        Some(rest) => rest.split_once(']').map_or(rest, |(name, _)| name),
+        None => host.rsplit_once(':').map_or(host, |(name, _)| name),
+    }
+}
+
+fn listed(list: &[String], text: &str) -> bool {
+    list.iter().any(|one| one == "*" || one.eq_ignore_ascii_case(text))
+}
+
+fn foreign(header: &str, value: &str, setting: &str) -> Problem {
+    let value: String = value.chars().take(100).collect();
+    let detail = format!(
+        "{header} is {value:?}: without configured callers this service answers programs that call it by a loopback name only; {setting} names others, [[callers]] gives tokens"
+    );
+    Problem::new(Code::ForeignHost, detail).with("header", header)
+}
+
+#[cfg(test)]
+mod tests {
+    use actix_web::test::TestRequest;
+
+    use super::*;
+
+    fn lets_in(gate: &Gate, headers: &[(&'static str, &'static str)]) -> bool {
+        let request = headers.iter().fold(TestRequest::default(), |request, header| request.insert_header(*header));
+        gate.refuses(&request.to_srv_request()).is_none()
+    }
+
+    #[test]
+    fn loopback_names_and_the_own_origin_are_let_in() {
+        let gate = Gate::new(true, "/", &["dedup.internal".into()], &["https://console.example".into()]);
+        for host in ["localhost", "localhost:8080", "LOCALHOST:1", "127.0.0.1:80", "127.9.9.9", "[::1]:8080", "[::1]", "dedup.internal:9"] {
+            assert!(lets_in(&gate, &[("host", host)]), "{host}");
+        }
+        for host in ["evil.example", "evil.example:8080", "10.0.0.1", "localhost.evil.example", "127.0.0.1.evil.example", "", "[::2]", "x"]
+        {
+            assert!(!lets_in(&gate, &[("host", host)]), "{host}");
+        }
+        assert!(lets_in(&gate, &[]), "HTTP/1.0");
+        for (origin, lets) in [
+            ("http://127.0.0.1:8080", true),
+            ("https://console.example", true),
+            ("http://127.0.0.1:9999", false),
+            ("http://evil.example", false),
+            ("null", false),
+        ] {
+            assert_eq!(lets_in(&gate, &[("host", "127.0.0.1:8080"), ("origin", origin)]), lets, "{origin}");
+        }
+        let any = Gate::new(true, "/", &["*".into()], &["*".into()]);
+        assert!(lets_in(&any, &[("host", "evil.example"), ("origin", "null")]));
+        assert!(
+            lets_in(&Gate::new(false, "/", &[], &[]), &[("host", "dedup.example"), ("origin", "http://other.example")]),
+            "tokens are asked for"
+        );
+    }
+}

@@ -1,0 +1,194 @@
+//! Who asks, and what they may.
+
+pub mod certificate;
+pub mod host_check;
+mod jwt;
+mod keys;
+pub mod quota;
+mod signatures;
+
+use std::sync::Arc;
+
+use actix_web::HttpRequest;
+use actix_web::http::header::AUTHORIZATION;
+use dedup_core::Topic;
+use dedup_runtime::config::{CallerConfig, Config, Role, TokenDigest, TopicPattern};
+use sha2::{Digest, Sha256};
+use subtle::ConstantTimeEq;
+
+use crate::auth::quota::{Kind, Quota};
+use crate::http::problem::{Code, Problem};
+
+pub use jwt::Issuer;
+pub use keys::count as issuer_keys;
+
+/// The callers of the configuration.
+pub struct Callers {
+    callers: Vec<Arc<Known>>,
+    /// Everybody is an administrator (and the service listens on loopback only).
+    open: bool,
+}
+
+struct Known {
+    config: CallerConfig,
+    quota: Option<Arc<Quota>>,
+}
+
+/// Who asks; nobody in particular where no callers are configured.
+#[derive(Clone)]
+pub struct Caller(Option<Arc<Known>>);
+
+/// What a request shows of its caller.
+pub enum Identified<'r> {
+    /// Somebody of the configuration, or anybody where nobody has to say who it is.
+    Known(Caller),
+    /// A token that is nobody's here; another issuer may know it.
+    Stranger { token: &'r str, digest: [u8; 32] },
+}
+
+/// Nobody that is known.
+pub fn refused() -> Problem {
+    Problem::new(Code::Unauthenticated, "no bearer token of a known caller")
+}
+
+impl Callers {
+    /// From the configuration.
+    pub fn new(config: &Config) -> Self {
+        let known = |config: &CallerConfig| Known { config: config.clone(), quota: Quota::new(&config.quota).map(Arc::new) };
+        Self { callers: config.callers.iter().map(|config| Arc::new(known(config))).collect(), open: !config.knows_callers() }
+    }
+
+    /// Who everybody is where no callers are configured.
+    pub fn everybody(&self) -> Option<Caller> {
+        self.open.then_some(Caller(None))
+    }
+
+    /// Finds out who asks, if it is somebody of the configuration.
+    pub fn identify<'r>(&self, request: &'r HttpRequest) -> Result<Identified<'r>, Problem> {
+        if let Some(everybody) = self.everybody() {
+            return Ok(Identified::Known(everybody));
+        }
+        let Some(header) = request.headers().get(AUTHORIZATION) else {
+            return self.by_certificate(certificate::names(request)).map(Identified::Known).ok_or_else(refused);
+        };
+        let header = header.to_str().map_err(|_| refused())?;
+        let (scheme, token) = header.split_once(' ').ok_or_else(refused)?;
+        if !scheme.eq_ignore_ascii_case("bearer") {
+            return Err(refused());
+        }
+        let token = token.trim();
+        let digest: [u8; 32] = Sha256::digest(token.as_bytes()).into();
+        Ok(match self.with_digest(&digest) {
+            Some(caller) => Identified::Known(caller),
+            None => Identified::Stranger { token, digest },
+        })
+    }
+
+    /// Whose token has this digest.
+    pub fn with_digest(&self, given: &[u8; 32]) -> Option<Caller> {
+        // Every entry is compared, each in constant time, so that the time tells nothing of which one nearly fits.
+        let mut found = None;
+        for caller in &self.callers {
+            for digest in &caller.config.token_sha256 {
+                if bool::from(given.as_slice().ct_eq(digest.as_bytes())) {
+                    found = Some(caller);
+                }
+            }
+        }
+        found.map(|caller| Caller(Some(Arc::clone(caller))))
+    }
+
+    /// The caller of a name.
+    pub fn named(&self, name: &str) -> Option<Caller> {
+        self.callers.iter().find(|caller| caller.config.name == name).map(|caller| Caller(Some(Arc::clone(caller))))
+    }
+
+    fn by_certificate(&self, names: &[String]) -> Option<Caller> {
+        let known = |caller: &&Arc<Known>| caller.config.certificate.as_ref().is_some_and(|name| names.contains(name));
+        self.callers.iter().find(known).map(|caller| Caller(Some(Arc::clone(caller))))
+    }
+}
+
+impl Caller {
+    /// Name in the configuration, for the audit trail.
+    pub fn name(&self) -> &str {
+        self.0.as_ref().map_or("anonymous", |caller| &caller.config.name)
+    }
+
+    fn role(&self) -> Role {
+        self.0.as_ref().map_or(Role::Admin, |caller| caller.config.role)
+    }
+
+    /// Digests of the tokens that it may show.
+    pub fn tokens(&self) -> &[TokenDigest] {
+        self.0.as_ref().map_or(&[], |caller| &caller.config.token_sha256)
+    }
+
+    /// Refuses a request beyond the caller's quota.
+    pub fn takes_request(&self, kind: Kind) -> Result<(), Problem> {
+        self.quota().map_or(Ok(()), |quota| quota.request(kind))
+    }
+
+    /// Refuses keys beyond the caller's quota, all of a request's together.
+    pub fn takes_keys(&self, kind: Kind, keys: usize) -> Result<(), Problem> {
+        self.quota().map_or(Ok(()), |quota| quota.keys(kind, keys))
+    }
+
+    fn quota(&self) -> Option<&Quota> {
+        self.0.as_ref()?.quota.as_deref()
+    }
+
+    /// Whether the role includes `needed`.
+    pub fn may(&self, needed: Role) -> bool {
+        self.role() >= needed
+    }
+
+    /// The topics that are granted; `None`: all.
+    pub fn topics(&self) -> Option<&[TopicPattern]> {
+        self.0.as_ref().map(|caller| &caller.config.topics[..])
+    }
+
+    /// Refuses a role below `needed`.
+    pub fn needs(&self, needed: Role) -> Result<(), Problem> {
+        if self.may(needed) {
+            Ok(())
+        } else {
+            Err(Problem::new(Code::RoleNotPermitted, format!("the call needs the role {needed:?}").to_lowercase()))
+        }
+    }
+
+    /// Whether the topic is granted.
+    pub fn may_use(&self, topic: &Topic) -> bool {
+        self.0.as_ref().is_none_or(|caller| caller.config.topics.iter().any(|p| p.matches(topic.as_str())))
+    }
+
+    /// Whether every topic and machine is granted.
+    pub fn may_use_all(&self) -> bool {
+        self.topics().is_none_or(|patterns| patterns.iter().any(|pattern| pattern.as_str() == "*"))
+    }
+
+    /// Like [`Caller::may_use`], for a stored topic name.
+    pub fn may_see(&self, topic: &str) -> bool {
+        Topic::from_stored(topic).is_ok_and(|topic| self.may_use(&topic))
+    }
+
+    /// Refuses a topic that is not granted.
+    pub fn needs_topic(&self, topic: &Topic) -> Result<(), Problem> {
+        if self.may_use(topic) { Ok(()) } else { Err(not_permitted()) }
+    }
+
+    /// What a caller is told of a topic that does not exist: only an administrator learns that.
+    pub fn missing_topic(&self, topic: &Topic) -> Problem {
+        if self.role() < Role::Admin {
+            return not_permitted();
+        }
+        match topic.machine() {
+            Some(machine) => Problem::new(Code::MachineNotFound, format!("there is no machine {machine}")),
+            None => Problem::new(Code::TopicNotFound, format!("there is no topic {topic}")),
+        }
+    }
+}
+
+fn not_permitted() -> Problem {
+    Problem::new(Code::TopicNotPermitted, "the topic or machine is not granted to this caller, or there is none of this name")
+}

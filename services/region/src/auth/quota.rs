@@ -1,0 +1,135 @@
+//! How much a caller may ask a second. Each bucket fills steadily, so a caller that floods is refused what is beyond, and the others notice nothing.
+//!
+//! Completions, releases and extensions have buckets of their own: whoever may claim so much may end so much, whatever else it asks meanwhile.
+
+use std::num::NonZeroU32;
+use std::time::Duration;
+
+use dedup_runtime::config::QuotaConfig;
+use governor::clock::{Clock, DefaultClock};
+use governor::{DefaultDirectRateLimiter, RateLimiter};
+
+use crate::http::problem::{Code, Problem};
+
+/// A full batch always fits in: the largest that `limits.batch_items` allows.
+const KEYS_AT_ONCE: u32 = 1_000;
+
+/// The buckets of one caller.
+pub struct Quota {
+    questions: Buckets,
+    ends: Buckets,
+}
+
+/// What a request is about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    Question,
+    /// Of a claim.
+    End,
+}
+
+struct Buckets {
+    requests: Option<Bucket>,
+    keys: Option<Bucket>,
+}
+
+struct Bucket {
+    what: &'static str,
+    per_second: u32,
+    limiter: DefaultDirectRateLimiter,
+}
+
+impl Quota {
+    /// `None`: there is no limit.
+    pub fn new(config: &QuotaConfig) -> Option<Self> {
+        let buckets = || Buckets {
+            requests: Bucket::new("requests", config.requests_per_second, 1),
+            keys: Bucket::new("keys", config.keys_per_second, KEYS_AT_ONCE),
+        };
+        let quota = Self { questions: buckets(), ends: buckets() };
+        (quota.questions.requests.is_some() || quota.questions.keys.is_some()).then_some(quota)
+    }
+
+    /// Takes one request.
+    pub fn request(&self, kind: Kind) -> Result<(), Problem> {
+        self.of(kind).requests.as_ref().map_or(Ok(()), |bucket| bucket.take(1))
+    }
+
+    /// Takes the keys of a request, all or none.
+    pub fn keys(&self, kind: Kind, keys: usize) -> Result<(), Problem> {
+        self.of(kind).keys.as_ref().map_or(Ok(()), |bucket| bucket.take(keys))
+    }
+
+    fn of(&self, kind: Kind) -> &Buckets {
+        match kind {
+            Kind::Question => &self.questions,
+            Kind::End => &self.ends,
+        }
+    }
+}
+
+impl Bucket {
+    /// It holds what comes together in a second, and at least `least`.
+    fn new(what: &'static str, per_second: u32, least: u32) -> Option<Self> {
+        let rate = NonZeroU32::new(per_second)?;
+        let holds = NonZeroU32::new(per_second.max(least))?;
+        Some(Self { what, per_second, limiter: RateLimiter::direct(governor::Quota::per_second(rate).allow_burst(holds)) })
+    }
+
+    fn take(&self, n: usize) -> Result<(), Problem> {
+        let Some(wanted) = u32::try_from(n).ok().and_then(NonZeroU32::new) else { return Ok(()) };
+        let wait = match self.limiter.check_n(wanted) {
+            Ok(Ok(())) => return Ok(()),
+            Ok(Err(until)) => until.wait_time_from(DefaultClock::default().now()),
+            // (No batch is that large.)
+            Err(_) => Duration::from_secs(1),
+        };
+        Err(self.refused(wanted, wait))
+    }
+
+    fn refused(&self, wanted: NonZeroU32, wait: Duration) -> Problem {
+        let Self { what, per_second, .. } = self;
+        // What is missing comes in while one waits.
+        let missing = u64::try_from(wait.as_nanos() * u128::from(*per_second) / 1_000_000_000).unwrap_or(u64::MAX);
+        let left = u64::from(wanted.get()).saturating_sub(missing + 1);
+        let wait_ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX) + 1;
+        Problem::new(Code::QuotaExceeded, format!("this caller may send {per_second} {what} a second"))
+            .with("quota", *what)
+            .with("max", *per_second)
+            .with("left", left)
+            .with("applied", "no")
+            .with("retry", "any")
+            .with("retry_after_ms", wait_ms)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn quota(requests: u32, keys: u32) -> Quota {
+        Quota::new(&QuotaConfig { requests_per_second: requests, keys_per_second: keys }).expect("there is one")
+    }
+
+    #[test]
+    fn a_bucket_gives_what_it_has_and_says_when_there_is_more() {
+        let quota = quota(0, 100);
+        quota.keys(Kind::Question, 1_000).expect("a full batch");
+        let refused = quota.keys(Kind::Question, 50).expect_err("it is empty");
+        assert_eq!((refused.code, &refused.more["max"], &refused.more["left"]), (Code::QuotaExceeded, &100.into(), &0.into()));
+        let wait = refused.more["retry_after_ms"].as_u64().expect("a number");
+        assert!((400..=501).contains(&wait), "50 keys are there after half a second, not {wait} ms");
+        quota.keys(Kind::End, 1_000).expect("claims can be ended all the same");
+        quota.keys(Kind::Question, 0).expect("nothing is always there");
+        (0..100).for_each(|_| quota.request(Kind::Question).expect("requests are not counted"));
+    }
+
+    #[test]
+    fn requests_are_counted_apart_from_keys() {
+        let quota = quota(10, 0);
+        let taken = (0..100).take_while(|_| quota.request(Kind::Question).is_ok()).count();
+        assert!((10..=12).contains(&taken), "{taken}");
+        quota.keys(Kind::Question, 1_000).expect("keys are not counted");
+        assert!(Quota::new(&QuotaConfig { requests_per_second: 0, keys_per_second: 0 }).is_none());
+    }
+}

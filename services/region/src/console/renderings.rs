@@ -1,0 +1,42 @@
+//! A short-lived cache of the overview, so that many viewers cost as much as one.
+
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use actix_web::web::Bytes;
+use dedup_runtime::config::TopicPattern;
+
+/// How old a rendering may be that another visitor gets, too. Less than the pages' pause between two.
+const FRESH: Duration = Duration::from_millis(900);
+/// Renderings kept at once; visitors with the same topics share one.
+const KEPT: usize = 16;
+
+/// The latest renderings.
+#[derive(Default)]
+pub struct Renderings(Mutex<Vec<Rendering>>);
+
+struct Rendering {
+    topics: Option<Vec<TopicPattern>>,
+    /// Which stores were up: a change is shown at once.
+    up: Vec<bool>,
+    made: Instant,
+    html: Bytes,
+}
+
+impl Renderings {
+    /// Returns the overview for these topics and store states, and calls `render` if no fresh one is cached.
+    pub fn get(&self, topics: Option<&[TopicPattern]>, up: Vec<bool>, render: impl FnOnce() -> Bytes) -> Bytes {
+        // Held while rendering, which takes a millisecond or two, so that concurrent viewers share the result.
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(made) = all.iter().find(|r| r.topics.as_deref() == topics && r.up == up && r.made.elapsed() < FRESH) {
+            return made.html.clone();
+        }
+        let html = render();
+        all.retain(|rendering| rendering.topics.as_deref() != topics);
+        if all.len() >= KEPT {
+            all.remove(0);
+        }
+        all.push(Rendering { topics: topics.map(<[TopicPattern]>::to_vec), up, made: Instant::now(), html: html.clone() });
+        html
+    }
+}

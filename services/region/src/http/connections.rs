@@ -1,0 +1,81 @@
+//! The other end of a connection: how long it may leave what is sent untaken, and whether it has closed its side.
+//!
+//! The server goes on with a request whose caller has closed its side: a caller may close it for sending only, and still wants its answer. Nothing
+//! says which of the two it was, so what asks here gives such a caller its answer, but grants it nothing it may not be there to use.
+
+use std::any::Any;
+use std::os::fd::{AsFd, OwnedFd};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use actix_tls::accept::rustls_0_23::TlsStream;
+use actix_web::HttpRequest;
+use actix_web::dev::Extensions;
+use actix_web::rt::net::TcpStream;
+use dedup_runtime::unread;
+use rustix::io::Errno;
+use rustix::net::{RecvFlags, recv};
+
+/// Open connections, and their limit.
+#[derive(Debug)]
+pub struct Connections {
+    open: AtomicUsize,
+    max: usize,
+    /// How long what is sent may stay untaken.
+    stalled: Duration,
+}
+
+impl Connections {
+    pub fn new(max: usize, stalled: Duration) -> Self {
+        Self { open: AtomicUsize::new(0), max, stalled }
+    }
+
+    pub fn open(&self) -> usize {
+        self.open.load(Ordering::Relaxed)
+    }
+
+    pub fn max(&self) -> usize {
+        self.max
+    }
+
+    /// Keeps a new connection's peer with it. Where there are no descriptors left, nobody is known to have gone.
+    pub fn keep(self: &Arc<Self>, connection: &dyn Any, data: &mut Extensions) {
+        let encrypted = connection.downcast_ref::<TlsStream<TcpStream>>();
+        let Some(stream) = connection.downcast_ref::<TcpStream>().or_else(|| Some(encrypted?.get_ref().0)) else { return };
+        if let Err(error) = unread::bound(stream, self.stalled) {
+            tracing::debug!(error = %error, "a connection is without bounds");
+        }
+        self.open.fetch_add(1, Ordering::Relaxed);
+        let socket = stream.as_fd().try_clone_to_owned().ok();
+        data.insert(Peer { socket, of: Arc::clone(self) });
+    }
+}
+
+/// A connection's socket once more: looked at, never read from.
+#[derive(Debug)]
+pub struct Peer {
+    socket: Option<OwnedFd>,
+    of: Arc<Connections>,
+}
+
+impl Drop for Peer {
+    fn drop(&mut self) {
+        self.of.open.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+impl Peer {
+    fn has_closed(&self) -> bool {
+        let Some(socket) = &self.socket else { return false };
+        match recv(socket, &mut [0_u8; 1], RecvFlags::PEEK | RecvFlags::DONTWAIT) {
+            Ok((read, _)) => read == 0,
+            Err(error) => error != Errno::AGAIN && error != Errno::INTR,
+        }
+    }
+}
+
+/// Whether the request's caller has closed its side, or the connection is broken.
+pub fn has_closed(request: &HttpRequest) -> bool {
+    request.conn_data::<Peer>().is_some_and(Peer::has_closed)
+}

@@ -1,0 +1,10 @@
+//! HTTP building blocks that do not depend on a route: request parsing, problems and connection limits.
+
+pub mod backpressure;
+pub mod body;
+pub mod concurrency_limit;
+pub mod connections;
+pub mod paging;
+pub mod problem;
+pub mod problem_pages;
+pub mod query;

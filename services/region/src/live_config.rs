@@ -1,0 +1,43 @@
+//! The settings that a reload can replace while the process runs.
+
+use std::sync::Arc;
+
+use dedup_core::Limits;
+use dedup_runtime::config::{Config, LimitsConfig};
+
+use crate::auth::{Callers, Issuer};
+
+/// What may change.
+pub struct Live {
+    pub limits: Limits,
+    pub callers: Arc<Callers>,
+    /// Vouches for callers beside those of the configuration.
+    pub issuer: Option<Arc<Issuer>>,
+}
+
+impl Live {
+    /// `before`: what counted until now.
+    pub fn new(config: &Config, before: Option<&Self>) -> Result<Self, reqwest::Error> {
+        let known = before.and_then(|before| before.issuer.as_deref());
+        let issuer = config.jwt.as_ref().map(|jwt| Issuer::new(jwt, known)).transpose()?.map(Arc::new);
+        Ok(Self { limits: limits(&config.limits), callers: Arc::new(Callers::new(config)), issuer })
+    }
+}
+
+fn limits(l: &LimitsConfig) -> Limits {
+    let ms = |v: u64| i64::try_from(v).unwrap_or(i64::MAX);
+    Limits {
+        key_bytes: l.key_bytes,
+        request_id_bytes: l.request_id_bytes,
+        owner_bytes: l.owner_bytes,
+        batch_items: l.batch_items,
+        body_bytes: l.body_bytes,
+        result_bytes: l.result_bytes,
+        note_bytes: l.note_bytes,
+        json_depth: l.json_depth,
+        lease_ms_min: ms(l.lease_ms_min),
+        lease_ms_max: ms(l.lease_ms_max),
+        window_ms_min: ms(l.window_ms_min),
+        window_ms_max: ms(l.window_ms_max),
+    }
+}

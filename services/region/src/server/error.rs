@@ -1,0 +1,56 @@
+//! Errors that prevent the service from starting or stopping cleanly.
+
+use std::net::SocketAddr;
+
+use dedup_runtime::metrics::MetricsError;
+use dedup_runtime::tls::TlsError;
+use dedup_store::ConnectError;
+
+/// Why the service did not start, or did not end well.
+#[derive(Debug, thiserror::Error)]
+pub enum ServeError {
+    /// The table of homes contradicts itself.
+    #[error("the prefix {0:?} is owned by two homes")]
+    Prefix(String),
+    /// A home's connection string.
+    #[error("homes.{home}.postgres is not valid")]
+    Target {
+        /// Which home.
+        home: String,
+        /// Why.
+        #[source]
+        source: ConnectError,
+    },
+    /// The own home is not fit, and will not become so by waiting.
+    #[error("the own home {home} cannot be used: {why}")]
+    OwnHome {
+        /// Which home.
+        home: String,
+        /// Why.
+        why: String,
+    },
+    /// Redis' address.
+    #[error("redis.url is not valid")]
+    Redis(#[source] Box<dyn std::error::Error + Send + Sync>),
+    /// An address could not be listened on.
+    #[error("cannot listen on {addr}")]
+    Listen {
+        /// Which.
+        addr: SocketAddr,
+        /// Why.
+        #[source]
+        source: std::io::Error,
+    },
+    /// Telemetry.
+    #[error("telemetry cannot start")]
+    Telemetry(#[from] MetricsError),
+    /// The issuer of callers' tokens.
+    #[error("the keys of jwt.jwks cannot be asked for")]
+    Issuer(#[from] reqwest::Error),
+    /// A file of `[tls]`.
+    #[error("TLS cannot be spoken")]
+    Tls(#[from] TlsError),
+    /// Anything of the operating system.
+    #[error(transparent)]
+    Io(#[from] std::io::Error),
+}

@@ -1,0 +1,158 @@
+//! The process lifecycle: start, serve, reload and drain.
+
+mod error;
+mod listener;
+mod middleware;
+mod reload;
+mod routes;
+mod setup;
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use actix_web::dev::ServerHandle;
+use actix_web::web::Data;
+use dedup_runtime::config::Config;
+use dedup_runtime::metrics::Metrics;
+use dedup_runtime::shutdown::Shutdown;
+use dedup_runtime::tls::Certificates;
+use dedup_runtime::traces::Traces;
+use dedup_store::watched;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio_util::sync::CancellationToken;
+
+use self::listener::{Paths, bind};
+use self::setup::{build, own_secret};
+use crate::service::{Phase, Service};
+use crate::telemetry::metrics::watch_certificate;
+
+pub use self::error::ServeError;
+pub use self::reload::Reread;
+pub use self::setup::hot_settings;
+
+/// Longest the goodbye to the homes may take.
+const SIGN_OFF: Duration = Duration::from_secs(1);
+
+/// Runs the service until SIGINT or SIGTERM; answers the exit code. SIGHUP has it `reread` its configuration. `ready_file` gets the bound addresses
+/// as JSON.
+pub fn serve(config: Config, reread: Reread, ready_file: Option<PathBuf>) -> Result<i32, ServeError> {
+    // The store's work (batchers, feeds, Redis) shares this runtime; each HTTP worker has a single-threaded one of its own.
+    // Half the cores: the rest is for the HTTP workers and, on a small machine, for the database beside it.
+    let threads = std::thread::available_parallelism().map_or(1, |n| (n.get() / 2).max(1));
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(threads).enable_all().thread_name("store").build()?;
+    runtime.block_on(run(config, reread, ready_file))
+}
+
+async fn run(config: Config, reread: Reread, ready_file: Option<PathBuf>) -> Result<i32, ServeError> {
+    // Before anything waits: the signal would end a process that does not listen for it.
+    let hangup = signal(SignalKind::hangup())?;
+    let shutdown = Shutdown::new();
+    let stop = shutdown.token();
+    let signals = watched::spawn_call("signals", {
+        let shutdown = shutdown.clone();
+        async move { shutdown.wait_for_signal().await }
+    });
+    let Some(secret) = own_secret(&config, &stop).await? else { return Ok(0) };
+    // The store goes on until the last question is answered.
+    let store_stop = CancellationToken::new();
+    let (service, console) = build(&config, secret, &store_stop)?;
+    let telemetry = Telemetry { metrics: service.metrics.clone(), traces: service.traces.clone() };
+    let (service, console) = (Data::new(service), Data::new(console));
+
+    let tls = config.tls.as_ref().map(Certificates::read).transpose()?;
+    let admin_tls = tls.as_ref().filter(|_| config.tls.as_ref().is_some_and(|tls| tls.admin));
+    let admin = config.process.admin_listen.map(|addr| bind(&config, &service, &console, addr, Paths::Meta, admin_tls)).transpose()?;
+    let paths = if admin.is_some() { Paths::Questions } else { Paths::Both };
+    let (server, addr) = bind(&config, &service, &console, config.process.listen, paths, tls.as_ref())?;
+    let addrs = (addr, admin.as_ref().map(|(_, addr)| *addr));
+    if let Some(file) = ready_file {
+        write_ready(&file, &addrs)?;
+    }
+    tracing::info!(listen = %addrs.0, admin = addrs.1.map(|a| a.to_string()), "listening");
+    watched::spawn("become-ready", become_ready(service.clone(), stop.clone()));
+    if let Some(certificates) = tls {
+        watch_certificate(&service.metrics.meter("dedup"), &config.process.region, &certificates);
+        watched::spawn("certificates", reload::certificates(certificates));
+    }
+    watched::spawn("issuer", reload::issuer(service.clone()));
+    watched::spawn("reload", reload::on_hangup(hangup, config.clone(), reread, service.clone()));
+    // What the process cannot do without is gone: whoever manages it starts it again.
+    watched::spawn("watch", {
+        let shutdown = shutdown.clone();
+        async move {
+            watched::broken().await;
+            shutdown.trigger();
+        }
+    });
+    let handle = server.handle();
+    let drain = Duration::from_millis(config.process.drain_ms);
+    watched::spawn("drain", drain_on_stop(service.clone(), stop.clone(), handle, drain));
+    let admin = admin.map(|(server, _)| (server.handle(), watched::spawn_call("admin", server)));
+    server.await?;
+    if let Some((handle, running)) = admin {
+        // Last, so that readiness can be asked until the end.
+        handle.stop(false).await;
+        let _ = running.await;
+    }
+    store_stop.cancel();
+    service.ladder.homes().signed_off(SIGN_OFF).await;
+    tracing::info!("stopped");
+    signals.abort();
+    telemetry.goodbye().await;
+    Ok(i32::from(watched::is_broken()))
+}
+
+/// What is exported.
+struct Telemetry {
+    metrics: Metrics,
+    traces: Option<Traces>,
+}
+
+impl Telemetry {
+    /// Pushes what is left. A collector that is away is neither waited for long nor a reason for a bad exit code.
+    async fn goodbye(self) {
+        let pushed = tokio::task::spawn_blocking(move || {
+            if let Some(traces) = &self.traces {
+                traces.shutdown(SIGN_OFF);
+            }
+            if let Err(error) = self.metrics.shutdown() {
+                tracing::warn!(error = %error, "the last metrics could not be pushed");
+            }
+        });
+        let _ = tokio::time::timeout(SIGN_OFF * 2, pushed).await;
+    }
+}
+
+/// Bound addresses: questions, and the admin listener if there is one.
+type Addrs = (SocketAddr, Option<SocketAddr>);
+
+fn write_ready(file: &std::path::Path, addrs: &Addrs) -> Result<(), std::io::Error> {
+    let text = serde_json::json!({ "listen": addrs.0, "admin_listen": addrs.1 }).to_string();
+    dedup_runtime::whole_file::write(file, &text)
+}
+
+/// Ready as soon as every home was tried once: from then on each question has an answer or an honest refusal.
+async fn become_ready(service: Data<Service>, stop: CancellationToken) {
+    let tried = |h: &dedup_store::HomeHealth| h.tried;
+    while !service.ladder.homes().health().iter().all(tried) {
+        tokio::select! {
+            () = tokio::time::sleep(Duration::from_millis(10)) => {}
+            () = stop.cancelled() => return,
+        }
+    }
+    if service.phase() == Phase::Starting {
+        service.set_phase(Phase::Serving);
+        tracing::info!("ready");
+    }
+}
+
+/// First readiness goes off, then no connection is taken any more, then what was asked is answered.
+async fn drain_on_stop(service: Data<Service>, stop: CancellationToken, handle: ServerHandle, drain: Duration) {
+    stop.cancelled().await;
+    service.set_phase(Phase::Draining);
+    tracing::info!("draining");
+    tokio::time::sleep(drain).await;
+    service.waiting.end();
+    handle.stop(true).await;
+}

@@ -1,0 +1,85 @@
+//! SIGHUP: the configuration is read once more, and what may change while the process runs does.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix_web::web::Data;
+use dedup_runtime::config::Config;
+use dedup_runtime::tls::Certificates;
+use dedup_runtime::{ConfigErrors, logs};
+use dedup_store::chain;
+use tokio::signal::unix::Signal;
+
+use crate::live_config::Live;
+use crate::service::Service;
+
+/// Reads the configuration of this process again.
+pub type Reread = Box<dyn Fn() -> Result<Config, ConfigErrors> + Send>;
+
+/// Takes up what `reread` finds, each time there is a signal; `config` is what the process began with.
+pub async fn on_hangup(mut hangup: Signal, config: Config, reread: Reread, service: Data<Service>) {
+    while hangup.recv().await.is_some() {
+        let taken = match reread() {
+            Ok(newer) => take(&config, &newer, &service).await.map_err(|error| chain(&error)),
+            Err(errors) => Err(errors.0.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")),
+        };
+        service.edge.reloaded(taken.is_ok());
+        if let Err(why) = taken {
+            tracing::error!(why, "the configuration has mistakes: everything stays as it is");
+        }
+    }
+}
+
+/// How often the files of `[tls]` are looked at.
+const CERTIFICATES: Duration = Duration::from_secs(2);
+
+/// Has new connections get the certificates that the files have by then.
+pub async fn certificates(certificates: Arc<Certificates>) {
+    loop {
+        tokio::time::sleep(CERTIFICATES).await;
+        let files = Arc::clone(&certificates);
+        match tokio::task::spawn_blocking(move || files.refresh()).await {
+            Ok(Ok(true)) => tracing::info!(days_left = certificates.time_left().as_secs() / 86_400, "certificates were read again"),
+            Ok(Err(error)) => tracing::error!(error = %error, "the certificates stay as they were"),
+            Ok(Ok(false)) | Err(_) => {}
+        }
+    }
+}
+
+/// How often the issuer's keys are fetched without need.
+const ISSUER: Duration = Duration::from_secs(300);
+
+/// Keeps the keys fresh of the issuer that counts by then.
+pub async fn issuer(service: Data<Service>) {
+    loop {
+        let issuer = service.live.load().issuer.clone();
+        if let Some(issuer) = issuer {
+            issuer.refresh().await;
+        }
+        tokio::time::sleep(ISSUER).await;
+    }
+}
+
+async fn take(config: &Config, newer: &Config, service: &Service) -> Result<(), reqwest::Error> {
+    let mut needs_restart = config.needs_restart(newer);
+    let before = service.live.load_full();
+    let mut live = Live::new(newer, Some(&before))?;
+    // Where it listens, and who else is kept out there, was decided by whether there are callers. Those of now stay, not those of the start: whose token was
+    // withdrawn since does not come back.
+    if config.knows_callers() != newer.knows_callers() {
+        needs_restart.push("callers".to_owned());
+        live.callers = Arc::clone(&before.callers);
+        live.issuer.clone_from(&before.issuer);
+    }
+    if let Some(issuer) = &live.issuer {
+        // Before it counts, so that its callers are not told to wait for the keys.
+        issuer.prepare().await;
+    }
+    logs::set_level(&newer.log.level);
+    service.live.store(Arc::new(live));
+    tracing::info!(callers = newer.callers.len(), level = newer.log.level, "the configuration was taken up");
+    if !needs_restart.is_empty() {
+        tracing::warn!(settings = needs_restart.join(", "), "needs a restart: these settings have changed and do not count yet");
+    }
+    Ok(())
+}

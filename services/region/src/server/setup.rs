@@ -1,0 +1,161 @@
+//! Builds the service from its configuration.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use dedup_core::{HomeSpec, HomeTable, Secret};
+use dedup_runtime::config::{Config, HomeConfig, RedisConfig};
+use dedup_runtime::metrics::{Identity, Metrics, MetricsError, SERIES_MAX_DEFAULT};
+use dedup_runtime::traces::Traces;
+use dedup_store::{
+    Around, ConnectError, Figures, HomeSettings, Homes, HotKind, HotSettings, HotTier, Ladder, LocalTier, PgTarget, StoreMetrics, Topics,
+};
+use tokio_util::sync::CancellationToken;
+
+use super::error::ServeError;
+use crate::console::Console;
+use crate::http::backpressure::Unsent;
+use crate::http::connections::Connections;
+use crate::live_config::Live;
+use crate::service::{Parts, Service};
+use crate::telemetry::metrics::{Decisions, Edge, Sources, watch_edges, watch_tiers};
+
+/// The secret: the configuration's, or the own home's. Waits for a home that cannot be reached; `None` when told to stop meanwhile.
+pub async fn own_secret(config: &Config, stop: &CancellationToken) -> Result<Option<Secret>, ServeError> {
+    let configured = config.secret.as_ref().map(|s| Secret::new(*s.expose_bytes()));
+    let home = config.own_homes().next().expect("checked when the configuration was read");
+    let target = target(home)?;
+    loop {
+        let ours = configured.as_ref().map(Secret::id);
+        match dedup_store::ask_home(&target).await {
+            Ok(hello) => {
+                let problems = match &hello {
+                    None => vec![dedup_store::HomeProblem::NotMigrated],
+                    Some(hello) => {
+                        dedup_store::check_home(hello, &home.name, &home.region, &home.prefixes, ours, config.process.allow_weak_durability)
+                    }
+                };
+                if let Some(problem) = problems.first() {
+                    return Err(ServeError::OwnHome { home: home.name.clone(), why: problem.to_string() });
+                }
+                let bytes: Option<[u8; 32]> = hello.and_then(|h| h.secret.try_into().ok());
+                return Ok(configured.or_else(|| bytes.map(Secret::new)));
+            }
+            // With the secret at hand the service starts all the same and answers for the other homes.
+            Err(_) if configured.is_some() => return Ok(configured),
+            Err(error) => {
+                let mut why = dedup_store::chain(&error);
+                if matches!(error, ConnectError::NoPassword(_) | ConnectError::PasswordRefused { .. }) {
+                    why = format!("{why} ({})", home.password_env());
+                }
+                tracing::warn!(home = %home.name, why, "waiting for the own home, which keeps the secret")
+            }
+        }
+        tokio::select! {
+            () = tokio::time::sleep(Duration::from_secs(1)) => {}
+            () = stop.cancelled() => return Ok(None),
+        }
+    }
+}
+
+/// How the region's Redis is reached.
+pub fn hot_settings(redis: &RedisConfig) -> HotSettings {
+    let kind = match &redis.sentinel {
+        Some(primary) => HotKind::Sentinels { primary: primary.clone(), password: redis.sentinel_password.clone() },
+        None if redis.cluster => HotKind::Cluster,
+        None => HotKind::Server,
+    };
+    HotSettings {
+        url: redis.url.clone(),
+        kind,
+        user: redis.user.clone(),
+        password: redis.password.clone(),
+        timeout: Duration::from_millis(redis.timeout_ms),
+        ttl_max: Duration::from_millis(redis.ttl_ms_max),
+    }
+}
+
+fn target(home: &HomeConfig) -> Result<PgTarget, ServeError> {
+    PgTarget::parse(&home.postgres, home.password.as_ref()).map_err(|source| ServeError::Target { home: home.name.clone(), source })
+}
+
+/// Starts the tiers and returns the state that handlers share.
+pub fn build(config: &Config, secret: Secret, stop: &CancellationToken) -> Result<(Service, Console), ServeError> {
+    let identity = Identity { region: &config.process.region, instance: &config.process.instance, version: env!("CARGO_PKG_VERSION") };
+    let series = SERIES_MAX_DEFAULT.max(config.telemetry.topics_max * config.homes.len() * 64);
+    let metrics = Metrics::new(identity, &config.telemetry, series)?;
+    let traces = Traces::start(identity, &config.telemetry).map_err(MetricsError::from)?;
+    let meter = metrics.meter("dedup");
+    let specs =
+        config.homes.iter().map(|h| HomeSpec { name: h.name.clone(), region: h.region.clone(), prefixes: h.prefixes.clone() }).collect();
+    let table = Arc::new(HomeTable::new(specs).map_err(ServeError::Prefix)?);
+    let settings = config.homes.iter().map(|h| {
+        Ok(HomeSettings {
+            target: target(h)?,
+            connections: h.connections,
+            queue_items: h.queue_items,
+            allow_weak_durability: config.process.allow_weak_durability,
+        })
+    });
+    let settings = settings.collect::<Result<Vec<_>, ServeError>>()?;
+    let store_metrics = StoreMetrics::new(&meter, &config.process.region, &table);
+    let local = LocalTier::new(config.local.bytes);
+    let hot = match &config.redis {
+        None => None,
+        Some(redis) => {
+            let settings = hot_settings(redis);
+            Some(HotTier::start(&settings, secret.clone(), store_metrics.clone(), stop.clone()).map_err(|e| ServeError::Redis(e.into()))?)
+        }
+    };
+    // A cached value lives as long as Redis keeps it; so long its forget must be remembered.
+    let keep_forgets = Duration::from_millis(config.redis.as_ref().map_or(0, |r| r.ttl_ms_max)).max(Duration::from_secs(3600));
+    let around = Around {
+        region: config.process.region.clone(),
+        instance: config.process.instance.clone(),
+        local: local.clone(),
+        hot: hot.clone(),
+        keep_forgets,
+        filter_bytes: config.filters.bytes,
+        metrics: store_metrics,
+        stop: stop.clone(),
+    };
+    let homes = Homes::start(Arc::clone(&table), settings, &secret, &around);
+    let topics = Topics::start(homes.clone(), stop.clone());
+    let figures = Figures::start(&homes, hot.clone(), &config.process.region, stop);
+    let region = config.process.region.clone();
+    watch_tiers(
+        &meter,
+        &Sources {
+            region,
+            homes: homes.clone(),
+            local: local.clone(),
+            hot: hot.clone(),
+            figures: figures.clone(),
+            filter_bytes_max: config.filters.bytes,
+        },
+    );
+    let decisions = Decisions::start(&meter, &config.process.region, table, config.telemetry.topics_max);
+    let console = Console::start(&decisions, figures, stop);
+    let stalled = Duration::from_millis(config.limits.stalled_ms);
+    let connections = Arc::new(Connections::new(config.limits.open_connections, stalled));
+    let unsent = Arc::new(Unsent::new(config.limits.unsent_bytes));
+    watch_edges(&meter, &config.process.region, &connections, &unsent);
+    let service = Service::new(Parts {
+        region: config.process.region.clone(),
+        instance: config.process.instance.clone(),
+        pin_new_topics: config.pinned_prefix().map(str::to_owned),
+        ladder: Ladder::new(homes, topics, local, hot, secret),
+        live: ArcSwap::from_pointee(Live::new(config, None)?),
+        deadline: Duration::from_millis(config.process.request_deadline_ms),
+        decisions,
+        edge: Edge::new(&meter, &config.process.region),
+        metrics,
+        metrics_on: config.telemetry.prometheus,
+        metrics_open: !config.knows_callers() || config.process.admin_listen.is_some(),
+        traces,
+        unsent,
+        connections,
+    });
+    Ok((service, console))
+}

@@ -1,0 +1,21 @@
+//! Counts and logs rejected requests, from REST and the console alike. A flood is logged at a limited rate.
+
+use actix_web::HttpMessage;
+use actix_web::dev::ServiceResponse;
+
+use crate::auth::Caller;
+use crate::http::problem::Problem;
+use crate::telemetry::metrics::Edge;
+
+/// Counts and logs the response if it rejects its caller. A console page carries its problem in the response's extensions.
+pub fn note(edge: &Edge, response: &ServiceResponse) {
+    let extensions = response.response().extensions();
+    let Some(problem) = extensions.get::<Problem>().or_else(|| response.response().error()?.as_error::<Problem>()) else { return };
+    let Some(untold) = edge.refused(problem.code) else { return };
+    let request = response.request();
+    let caller = request.extensions().get::<Caller>().map_or("unknown", Caller::name).to_owned();
+    // The route's pattern, not the path: that may hold anything.
+    let route = request.match_pattern().unwrap_or_else(|| "none".to_owned());
+    let peer = request.peer_addr().map(|peer| peer.ip().to_string());
+    tracing::warn!(code = problem.code.as_str(), caller, peer, method = %request.method(), route, untold, "refused: {}", problem.detail);
+}

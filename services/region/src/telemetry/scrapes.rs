@@ -1,0 +1,165 @@
+//! Scrapes: one collection at a time, shared by all who wait for it.
+//!
+//! A collection reads every series of the process. Made anew for each who asks, also for those who have given up by the time it is their turn, a handful of
+//! impatient scrapers would keep the process busy for nobody.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use actix_web::web::Bytes;
+use dedup_runtime::metrics::MetricsError;
+use dedup_store::chain;
+use tokio::sync::{Semaphore, watch};
+
+use crate::http::backpressure::{Held, Pieces, Unsent, overloaded};
+use crate::http::problem::{Code, Problem};
+
+/// Who may wait at once; Prometheus is one, and a second for a while.
+const WAITING: usize = 16;
+
+/// The text, with its room among the answers that wait, or why there is none.
+type Collected = Result<(Bytes, Arc<Held>), Problem>;
+
+/// The collection under way, if there is one.
+#[derive(Debug)]
+pub struct Scrapes {
+    running: Arc<Mutex<Option<watch::Receiver<Option<Collected>>>>>,
+    places: Semaphore,
+}
+
+impl Default for Scrapes {
+    fn default() -> Self {
+        Self { running: Arc::default(), places: Semaphore::new(WAITING) }
+    }
+}
+
+impl Scrapes {
+    /// The text of the collection under way, or of a new one by `collect`, on a thread where it holds up nobody. However slowly its readers take it,
+    /// they share it.
+    pub async fn text(
+        &self,
+        unsent: &Arc<Unsent>,
+        collect: impl FnOnce() -> Result<Bytes, MetricsError> + Send + 'static,
+    ) -> Result<Pieces, Problem> {
+        self.collected(unsent, collect).await.map(|(text, held)| Pieces::new(text, held))
+    }
+
+    /// Like [`Scrapes::text`], without the series of topics and machines that `visible` rejects.
+    pub async fn text_of_topics(
+        &self,
+        unsent: &Arc<Unsent>,
+        collect: impl FnOnce() -> Result<Bytes, MetricsError> + Send + 'static,
+        visible: impl Fn(&str) -> bool,
+    ) -> Result<Pieces, Problem> {
+        let (all, _held) = self.collected(unsent, collect).await?;
+        let text: String =
+            String::from_utf8_lossy(&all).split_inclusive('\n').filter(|line| topic_of(line).is_none_or(|topic| visible(&topic))).collect();
+        let held = unsent.hold(text.len()).ok_or_else(overloaded)?;
+        Ok(Pieces::new(text.into(), Arc::new(held)))
+    }
+
+    async fn collected(&self, unsent: &Arc<Unsent>, collect: impl FnOnce() -> Result<Bytes, MetricsError> + Send + 'static) -> Collected {
+        let Ok(_place) = self.places.try_acquire() else {
+            let problem = Problem::new(Code::Overloaded, format!("{WAITING} scrapes are waiting already"));
+            return Err(problem.with("applied", "no").with("retry", "any").with("retry_after_ms", 1000));
+        };
+        let mut told = self.join(Arc::clone(unsent), collect);
+        let told = told.wait_for(Option::is_some).await.ok().and_then(|told| told.clone());
+        // (No word: the collection panicked.)
+        told.unwrap_or_else(|| Err(failed("the collection ended without a word")))
+    }
+
+    fn join(
+        &self,
+        unsent: Arc<Unsent>,
+        collect: impl FnOnce() -> Result<Bytes, MetricsError> + Send + 'static,
+    ) -> watch::Receiver<Option<Collected>> {
+        let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(running) = running.as_ref() {
+            return running.clone();
+        }
+        let (tell, told) = watch::channel(None);
+        *running = Some(told.clone());
+        let place = Arc::clone(&self.running);
+        tokio::task::spawn_blocking(move || {
+            let over = Over(place);
+            let collected = match collect() {
+                Ok(text) => unsent.hold(text.len()).map(|held| (text, Arc::new(held))).ok_or_else(overloaded),
+                Err(error) => Err(failed(&chain(&error))),
+            };
+            // Whoever comes from now on wants newer figures than these.
+            drop(over);
+            tell.send_replace(Some(collected));
+        });
+        told
+    }
+}
+
+/// Returns the topic that a line of Prometheus text is about. Names contain no quotes or commas.
+fn topic_of(line: &str) -> Option<String> {
+    let (_, labels) = line.split_once('{')?;
+    labels.split(',').find_map(|label| match label.split_once("=\"")? {
+        ("topic", rest) => Some(rest.split_once('"')?.0.to_owned()),
+        ("machine", rest) => Some(format!("machine/{}", rest.split_once('"')?.0)),
+        _ => None,
+    })
+}
+
+fn failed(error: &str) -> Problem {
+    tracing::error!(error, "metrics could not be written");
+    Problem::new(Code::Internal, "metrics could not be written")
+}
+
+/// Ends the collection, also where it panics.
+struct Over(Arc<Mutex<Option<watch::Receiver<Option<Collected>>>>>);
+
+impl Drop for Over {
+    fn drop(&mut self) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = None;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+    use std::time::Duration;
+
+    use actix_web::body::to_bytes;
+    use futures_util::future::join_all;
+
+    use super::*;
+
+    /// Seen to fail with a collection for each who asks.
+    #[actix_web::test]
+    async fn those_who_wait_share_one_collection_and_few_may() {
+        let (scrapes, unsent) = (Scrapes::default(), Arc::new(Unsent::new(1 << 20)));
+        let text = async |collect| to_bytes(scrapes.text(&unsent, collect).await?).await.map_err(|error| failed(&error.to_string()));
+        let made = Arc::new(AtomicUsize::new(0));
+        let collect = || {
+            let made = Arc::clone(&made);
+            move || {
+                std::thread::sleep(Duration::from_millis(200));
+                Ok(Bytes::from(made.fetch_add(1, Ordering::SeqCst).to_string()))
+            }
+        };
+        // Scrapers that give up at once cost one collection between them.
+        for _ in 0..50 {
+            tokio::time::timeout(Duration::from_millis(1), text(collect())).await.expect_err("it gave up");
+        }
+        let told = join_all((0..40).map(|_| text(collect()))).await;
+        let (texts, refused): (Vec<_>, Vec<_>) = told.into_iter().partition(Result::is_ok);
+        assert_eq!((texts.len(), refused.len()), (WAITING, 40 - WAITING));
+        assert!(refused.into_iter().all(|refused| refused.is_err_and(|problem| problem.code == Code::Overloaded)));
+        assert!(made.load(Ordering::SeqCst) <= 2, "{made:?}");
+        assert_eq!(text(collect()).await.expect("a new one"), made.load(Ordering::SeqCst).saturating_sub(1).to_string());
+        let panics = scrapes.text(&unsent, || panic!("on purpose")).await;
+        assert!(panics.is_err_and(|problem| problem.code == Code::Internal));
+        text(collect()).await.expect("it goes on");
+        // Readers that take their time share one text, and texts that nobody takes are bounded.
+        let large = || Ok(Bytes::from(vec![b'x'; 600 << 10]));
+        let slow = join_all((0..WAITING).map(|_| scrapes.text(&unsent, large))).await;
+        assert!(slow.iter().all(Result::is_ok));
+        assert!(scrapes.text(&unsent, large).await.is_err_and(|problem| problem.code == Code::Overloaded));
+        drop(slow);
+        scrapes.text(&unsent, large).await.expect("there is room again");
+    }
+}

@@ -1,0 +1,78 @@
+//! Events from wire to domain.
+
+use dedup_core::{Limits, Machine, Order, RequestId, TopicPolicy, check_free_text};
+use dedup_store::{EventQuery, Ladder, Refusal, RefusalKind, Request};
+
+use super::{lease, parse_key, text_problem};
+use crate::http::problem::Problem;
+use crate::wire::EventItem;
+
+/// Longest event id in bytes.
+const EVENT_ID_BYTES: usize = 256;
+
+/// What is told of an event that the machine does not know.
+pub fn unknown_event(machine: &Machine, problem: Problem) -> Problem {
+    problem.with("known", machine.events().into_iter().collect::<Vec<&str>>())
+}
+
+/// What events are checked against.
+pub struct EventParser<'a> {
+    pub ladder: &'a Ladder,
+    pub limits: Limits,
+    pub policy: &'a TopicPolicy,
+    pub machine: &'a Machine,
+}
+
+impl EventParser<'_> {
+    pub fn event<'i>(&self, item: &'i EventItem<'_>) -> Result<EventQuery<'i>, Problem> {
+        let entity = parse_key(&item.entity, &self.limits, self.policy, self.ladder.table()).map_err(|problem| problem.at("/entity"))?;
+        // (What the machine once knew may have been told then: that only the home can say.)
+        if !Machine::may_be_named(&item.event) {
+            return Err(unknown_event(self.machine, Problem::refusal(Refusal::not_applied(RefusalKind::EventUnknown))));
+        }
+        let event_id = item.event_id.as_deref();
+        if let Some(id) = event_id {
+            if id.is_empty() {
+                return Err(Problem::field("/event_id", "must not be empty"));
+            }
+            check_free_text(id, EVENT_ID_BYTES).map_err(|e| text_problem("/event_id", &e))?;
+        }
+        if self.machine.order == Order::EventTime {
+            let missing = [("/occurred_at", item.occurred_at.is_none()), ("/event_id", event_id.is_none())];
+            if let Some((pointer, _)) = missing.iter().find(|(_, missing)| *missing) {
+                return Err(Problem::field(pointer, "is missing: the machine goes by event time"));
+            }
+        }
+        let request = match item.request_id.as_deref() {
+            Some(text) => {
+                let id = RequestId::parse(text, self.limits.request_id_bytes).map_err(|e| text_problem("/request_id", &e))?;
+                let hash = id.hash(self.ladder.secret());
+                Request::Given(id, hash)
+            }
+            None => Request::Made(rand::random()),
+        };
+        let owner = item.owner.as_deref();
+        owner.map(|owner| self.owner(owner)).transpose()?;
+        let expected_version = item.expected_version.map(|version| i64::try_from(version).unwrap_or(i64::MAX));
+        Ok(EventQuery {
+            entity,
+            event: &item.event,
+            event_id,
+            request,
+            occurred_ms: item.occurred_at.map(|at| at.0),
+            expected_version,
+            lease_ms: item.lease_ms.map(|ms| self.lease(ms)).transpose()?,
+            owner: owner.filter(|owner| !owner.is_empty()),
+        })
+    }
+
+    /// Checks who works.
+    pub fn owner(&self, owner: &str) -> Result<(), Problem> {
+        check_free_text(owner, self.limits.owner_bytes).map_err(|e| text_problem("/owner", &e))
+    }
+
+    /// A lease within the limits of the service and of the machine.
+    pub fn lease(&self, ms: u64) -> Result<i64, Problem> {
+        lease(ms, self.limits.lease_ms_min, self.limits.lease_ms_max.min(self.policy.lease_max_ms))
+    }
+}
