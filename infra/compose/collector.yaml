@@ -1,4 +1,4 @@
-# Takes the traces, and writes a line about each lot. Put the exporter of your tracing system in place of `debug`.
+# Receives traces and logs one line per batch. Replace `debug` with the exporter for your tracing system.
 receivers:
   otlp:
     protocols:

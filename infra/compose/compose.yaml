@@ -1,9 +1,10 @@
-# Three regions on one machine, watched by Prometheus and Grafana:
+# Three regions on one machine, with Prometheus and Grafana. For evaluation only.
 #
 #   docker compose -f infra/compose/compose.yaml up --build        (or podman-compose)
 #
-# eu, us and ap answer at 127.0.0.1:8081, :8082 and :8083, to the token `local`; Grafana is at :3000, Prometheus at :9090. Nothing else is reachable from
-# outside of it: the databases listen on sockets alone, and let in whoever sees these.
+# The regions eu, us and ap listen on 127.0.0.1:8081, :8082 and :8083 and accept the token `local`.
+# Grafana is on :3000 and Prometheus on :9090. No other port is published.
+# The databases have no passwords and listen only on Unix sockets that these containers share.
 name: dedup
 
 x-dedup: &dedup
@@ -38,7 +39,7 @@ x-postgres: &postgres
   environment: {POSTGRES_HOST_AUTH_METHOD: trust}
   restart: unless-stopped
   healthcheck:
-    # Process 1 is a script for as long as the database is being made.
+    # PID 1 is the entrypoint script until the database has been initialised.
     test: [CMD-SHELL, "grep -q postgres /proc/1/comm && pg_isready -q"]
     interval: 2s
     timeout: 5s
@@ -64,7 +65,7 @@ services:
   redis-us: *redis
   redis-ap: *redis
 
-  # One after the other: the first makes the deployment's secret, the others take it from there.
+  # The migrations run in sequence: the first generates the deployment's secret, and the others copy it.
   migrate-eu:
     <<: *migrate
     build: {context: ../.., dockerfile: infra/container/Containerfile}

@@ -1,12 +1,12 @@
 #!/bin/sh
-# Makes the Debian package of an executable, target/package/dedup_VERSION_ARCHITECTURE.deb, and prints its path.
+# Packages an executable as target/package/dedup_VERSION_ARCHITECTURE.deb and prints that path.
 #
 #   sh infra/debian/build.sh [EXECUTABLE]        (default: target/release/dedup)
 set -eu
 cd "$(dirname "$0")/../.."
 
 program=${1:-target/release/dedup}
-[ -x "$program" ] || { echo "package: there is no $program: make build" >&2; exit 1; }
+[ -x "$program" ] || { echo "package: $program not found; run make build first" >&2; exit 1; }
 version=$("$program" --version | cut -d ' ' -f 2)
 architecture=$(dpkg --print-architecture)
 
@@ -20,7 +20,7 @@ chmod 755 "$root"
 file() { install -D -m "$1" "$2" "$root/$3"; }
 
 file 755 "$program" usr/bin/dedup
-# (The names of functions stay, for the trace of a panic.)
+# Keep function names for panic backtraces.
 strip --strip-debug "$root/usr/bin/dedup"
 file 644 infra/dedup.toml etc/dedup/dedup.toml
 for unit in infra/systemd/*.service; do file 644 "$unit" "usr/lib/systemd/system/${unit##*/}"; done

@@ -1,4 +1,5 @@
-# A node of the home eu, with Patroni and etcd: docs/operate/patroni.md. The other nodes are pg2 and pg3; only `name` and the node's own addresses differ.
+# One Postgres node of region eu, managed by Patroni with etcd. See docs/operate/patroni.md.
+# For the nodes pg2 and pg3, change only `name` and the node's own addresses.
 scope: eu
 name: pg1
 
@@ -10,22 +11,22 @@ etcd3:
   hosts: etcd1.eu.example.net:2379,etcd2.eu.example.net:2379,etcd3.eu.example.net:2379
 
 bootstrap:
-  # Read once, when the first node starts. Later: patronictl edit-config
+  # Read only when the first node starts. To change these later, use patronictl edit-config.
   dcs:
-    ttl: 20                         # s until a silent primary is replaced
+    ttl: 20                         # seconds until an unresponsive primary is replaced (Patroni's minimum)
     loop_wait: 3
     retry_timeout: 5
-    primary_start_timeout: 0        # one that crashed is replaced rather than waited for
-    synchronous_mode: true          # only who has every acknowledged claim is promoted
-    synchronous_mode_strict: true   # without a standby nothing is acknowledged
-    synchronous_node_count: 2
-    failsafe_mode: true             # etcd may be away
+    primary_start_timeout: 0        # replace a crashed primary instead of waiting for it
+    synchronous_mode: true          # promote only a node that has every acknowledged commit
+    synchronous_mode_strict: true   # acknowledge no commit without a standby
+    synchronous_node_count: 2       # either standby can be promoted
+    failsafe_mode: true             # keep the primary during an etcd outage if it reaches all nodes
     postgresql:
       use_pg_rewind: true
       parameters:
         synchronous_commit: "on"
         max_connections: 200
-        # ssl: "on"                 # with a certificate that names the node, and the name that HAProxy is known by
+        # ssl: "on"                 # the certificate must name this node, and the HAProxy host if you use one
         # ssl_cert_file: /etc/postgresql/server.crt
         # ssl_key_file: /etc/postgresql/server.key
   initdb:

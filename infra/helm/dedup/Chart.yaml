@@ -1,6 +1,6 @@
 apiVersion: v2
 name: dedup
-description: One region of dedup, which answers "am I the first to handle this key?"
+description: One region of dedup, a deduplication and idempotency service
 type: application
 version: 0.1.0
 appVersion: 0.1.0

@@ -1,4 +1,5 @@
-# One release is one region: its instances, its janitor, and the migration of its homes. The homes themselves, a Postgres for each region, and Redis are yours.
+# One release runs one region: the service, the janitor (which archives and expires keys) and a migration job.
+# You provide Postgres and Redis. See docs/operate/containers.md.
 
 image:
   repository: dedup
@@ -6,17 +7,17 @@ image:
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
-# The configuration file of the region's instances, as text:  --set-file config=eu.toml
-# It listens on 0.0.0.0:8080, and on 0.0.0.0:9090 for health and metrics. Each pod is an `instance` by its own name.
+# The contents of the region's configuration file:  --set-file config=eu.toml
+# It must set `listen` to 0.0.0.0:8080 and `admin_listen` to 0.0.0.0:9090. Each pod uses its own name as `instance`.
 config: ""
 
-# Secrets that you made, by name; what is in them becomes the environment.
+# Names of existing Secrets. Their entries become environment variables.
 secrets:
   serve: dedup                    # DEDUP_SECRET, DEDUP_HOME_<NAME>_PASSWORD of every home, DEDUP_REDIS_PASSWORD
   janitor: dedup-janitor          # DEDUP_JANITOR_PASSWORD
   owner: dedup-owner              # DEDUP_SECRET, DEDUP_OWNER_PASSWORD
 
-# A secret or config map with the roots that signed your Postgres' certificates, if they are not publicly known.
+# A Secret or ConfigMap with the CA certificates of your Postgres servers, if you use a private CA.
 rootCertificates:
   secret: ""
   configMap: ""
@@ -33,7 +34,7 @@ janitor:
     requests: {cpu: 50m, memory: 128Mi}
     limits: {memory: 512Mi}
 
-# Before each installation and upgrade, as the owner of the homes.
+# Migrates the region's databases before each install and upgrade, logged in as their owner.
 migrate:
   enabled: true
   owner: dedup_owner
@@ -45,16 +46,16 @@ service:
 
 networkPolicy:
   enabled: true
-  callers: []                     # who may ask, as `from` of a policy; empty: everybody
-  monitoring: []                  # who may read health and metrics; empty: everybody
-  egressPorts: [5432, 6379, 4318] # Postgres, Redis, a collector; name servers are always allowed
+  callers: []                     # NetworkPolicy `from` entries for the API; empty allows all
+  monitoring: []                  # the same for health checks, metrics and the console
+  egressPorts: [5432, 6379, 4318] # Postgres, Redis and an OTLP collector; DNS is always allowed
 
 monitoring:
-  dashboards: true                # config maps that Grafana's sidecar finds
+  dashboards: true                # ConfigMaps for Grafana's dashboard sidecar
   dashboardLabels: {grafana_dashboard: "1"}
-  rules: true                     # a config map with the rules and alerts, for a Prometheus that loads files
-  operator: false                 # a ServiceMonitor, and the rules as PrometheusRules, for the Prometheus operator
-  labels: {}                      # of these, as your Prometheus selects them
+  rules: true                     # a ConfigMap with the rules and alerts, for a Prometheus that loads files
+  operator: false                 # a ServiceMonitor and PrometheusRules for the Prometheus operator
+  labels: {}                      # labels by which your Prometheus selects those resources
 
 podAnnotations: {}
 nodeSelector: {}

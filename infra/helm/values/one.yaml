@@ -1,4 +1,4 @@
-# One region, with what has to be said and nothing more.
+# Minimal values for a single region.
 config: |
   region = "eu"
   listen = "0.0.0.0:8080"
@@ -13,4 +13,4 @@ config: |
   [[callers]]
   name = "ops"
   role = "admin"
-  token_sha256 = "25bf8e1a2393f1108d37029b3df5593236c755742ec93465bbafa9b290bddcf6"   # of a token of yours:  printf %s "$token" | sha256sum
+  token_sha256 = "25bf8e1a2393f1108d37029b3df5593236c755742ec93465bbafa9b290bddcf6"   # replace this example with a digest from: dedup token new

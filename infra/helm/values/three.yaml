@@ -1,9 +1,10 @@
-# The release of region eu among three. Those of us and ap differ in the first line of the configuration, and in their Redis.
+# Region eu of three. For us and ap, change the top-level `region` and the Redis URL.
+# Replace the example `token_sha256` with a digest from: dedup token new
 config: |
   region = "eu"
   listen = "0.0.0.0:8080"
   admin_listen = "0.0.0.0:9090"
-  drain_ms = 5000                 # until every balancer has heard that a pod leaves
+  drain_ms = 5000                 # time for load balancers to remove a terminating pod
 
   [[homes]]
   name = "eu"

@@ -18,13 +18,13 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- $config := required "config is required: --set-file config=eu.toml" .Values.config -}}
 {{- range $name, $port := dict "listen" 8080 "admin_listen" 9090 -}}
 {{- if not (regexMatch (printf `(?m)^%s *= *"(0\.0\.0\.0|\[::\]):%d"` $name $port) $config) -}}
-{{- fail (printf "config: in a pod it says  %s = \"0.0.0.0:%d\"" $name $port) -}}
+{{- fail (printf "config must contain %s = \"0.0.0.0:%d\"" $name $port) -}}
 {{- end -}}
 {{- end -}}
 {{ $config }}
 {{- end }}
 
-{{- /* A pod of each kind. Takes `root`, `component`, `args`, `secret`, `config` (the map's name) and `resources`. */ -}}
+{{- /* The pod spec of all components. Takes `root`, `component`, `args`, `secret`, `config` (the ConfigMap's name) and `resources`. */ -}}
 {{- define "dedup.pod" -}}
 {{- $root := .root -}}
 automountServiceAccountToken: false
@@ -54,7 +54,7 @@ containers:
     ports:
       - {name: http, containerPort: 8080}
       - {name: admin, containerPort: 9090}
-    # Ready as soon as every home was tried once.
+    # The pod is ready after one connection attempt to each database.
     startupProbe: {httpGet: {path: /readyz, port: admin}, periodSeconds: 2, failureThreshold: 60}
     readinessProbe: {httpGet: {path: /readyz, port: admin}, periodSeconds: 2, failureThreshold: 2}
     livenessProbe: {httpGet: {path: /healthz, port: admin}, periodSeconds: 10, timeoutSeconds: 5}

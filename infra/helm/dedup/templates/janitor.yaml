@@ -5,7 +5,7 @@ metadata:
   name: {{ include "dedup.name" . }}-janitor
   labels: {{- include "dedup.labels" . | nindent 4 }}
 spec:
-  # More may run; one leads.
+  # Additional replicas are safe, but only one is active.
   replicas: 1
   selector:
     matchLabels: {{- include "dedup.selector" . | nindent 6 }}

@@ -1,5 +1,5 @@
 {{- if .Values.migrate.enabled }}
-# A configuration of its own: the job runs before anything else of the release is there.
+# The job needs its own ConfigMap, because it runs before the release's other resources exist.
 apiVersion: v1
 kind: ConfigMap
 metadata:

@@ -33,7 +33,7 @@ metadata:
     {{- toYaml . | nindent 4 }}
     {{- end }}
 spec:
-  # The alerts speak of the job `dedup`.
+  # The alerts expect the job name `dedup`.
   jobLabel: app.kubernetes.io/name
   selector:
     matchLabels: {{- include "dedup.selector" . | nindent 6 }}

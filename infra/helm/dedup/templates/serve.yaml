@@ -14,13 +14,13 @@ spec:
       labels: {{- include "dedup.labels" . | nindent 8 }}
         app.kubernetes.io/component: serve
       annotations:
-        # Another configuration is another pod.
+        # Restarts the pods when the configuration changes.
         checksum/config: {{ include "dedup.config" . | sha256sum }}
         {{- with .Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
     spec:
-      # Above drain_ms and shutdown_grace_ms together.
+      # Must exceed drain_ms plus shutdown_grace_ms.
       terminationGracePeriodSeconds: 45
       topologySpreadConstraints:
         {{- range list "topology.kubernetes.io/zone" "kubernetes.io/hostname" }}
@@ -60,7 +60,7 @@ spec:
   ports:
     - {name: http, port: {{ .Values.service.port }}, targetPort: http}
 ---
-# Health and metrics, for Prometheus alone.
+# Health checks and metrics, for Prometheus.
 apiVersion: v1
 kind: Service
 metadata:
