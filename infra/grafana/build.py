@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
-"""Writes the dashboards: dashboards/*.json. This file is their one source; edit it and run it, then commit both.
+"""Generates the Grafana dashboards in dashboards/*.json. Edit this file, run it, and commit it together with the JSON.
 
     python3 infra/grafana/build.py            write the files
-    python3 infra/grafana/build.py --check    exit code 1 if a file is not what this would write, or breaks a rule of lint() below
+    python3 infra/grafana/build.py --check    exit with 1 if a file is out of date or fails lint()
 
-Grafana's classic JSON (schema 39), which Grafana 10.3 and later read. Standard library only.
+The output is Grafana's classic JSON (schema 39), for Grafana 10.3 or later. The script needs only the standard library.
 """
 
 import json
@@ -15,14 +15,14 @@ import sys
 
 HERE = pathlib.Path(__file__).resolve().parent
 OUT = HERE / "dashboards"
-# Where people read the runbook; set it to your own copy and build again.
+# Target of the Runbook link. Set RUNBOOK_URL to your own copy and regenerate.
 RUNBOOK = os.environ.get("RUNBOOK_URL", "https://example.org/dedup/docs/operate/runbook.md")
 DATASOURCE = {"type": "prometheus", "uid": "${datasource}"}
 
-# What every query is narrowed to.
+# Label selectors shared by the queries.
 R = 'region=~"$region", instance=~"$instance"'
 RT = R + ', topic=~"$topic"'
-Q = 'op=~"check|claim"'  # questions
+Q = 'op=~"check|claim"'  # excludes complete, release and extend
 RATE = "[$__rate_interval]"
 
 GREEN, YELLOW, RED = "green", "yellow", "red"
@@ -33,7 +33,7 @@ def rate(metric, labels, by):
 
 
 def ratio(part, whole):
-    """A quotient of sums; nothing where there is no traffic."""
+    """Divides two sums. Returns no data when there is no traffic."""
     return f"{part} / ({whole} > 0)"
 
 
@@ -65,7 +65,7 @@ def panel(kind, title, description, queries, unit, w=8, h=8, steps=None, **extra
         defaults["custom"] = {"fillOpacity": 10, "lineWidth": 1, "showPoints": "never", "spanNulls": False,
                               "thresholdsStyle": {"mode": "line" if steps else "off"}}
         if extra.pop("stack", False):
-            # Without it the axis may begin above zero, and the lowest of a stack looks smaller than it is.
+            # Start the axis at zero, or the bottom series of a stack looks too small.
             defaults |= {"min": 0}
             defaults["custom"] |= {"stacking": {"mode": "normal", "group": "A"}, "fillOpacity": 40}
         if extra.pop("share", False):
@@ -156,84 +156,84 @@ AGE = "dedup_duplicate_age_seconds"
 
 def overview():
     total = rate("dedup_decisions_total", DECIDED + ', topic=~"$topic"', "region")
-    return dashboard("overview", "All regions at a glance: who duplicates, and whether a tier fails.", ["region", "instance", "topic"], [
-        panel("stat", "Decisions per second", "Checks and claims that got a verdict, all chosen regions and topics together.",
+    return dashboard("overview", "Traffic, duplicate rate, errors and alerts across all regions.", ["region", "instance", "topic"], [
+        panel("stat", "Decisions per second", "Checks and claims that returned a verdict, summed over the selected regions and topics.",
               [(f"sum(rate(dedup_decisions_total{{{DECIDED}, topic=~\"$topic\"}}{RATE}))", "decisions")], "reqps", 4, 4),
-        panel("stat", "Duplicate rate", "Duplicates among first and duplicate. Replays of a request id and claims in progress do not count.",
+        panel("stat", "Duplicate rate", "Computed as duplicate / (first + duplicate). Replayed requests and claims in progress are excluded.",
               [(ratio(f"sum(rate(dedup_decisions_total{{{RT}, {Q}, verdict=\"duplicate\"}}{RATE}))",
                       f"sum(rate(dedup_decisions_total{{{RT}, {Q}, verdict=~\"first|duplicate\"}}{RATE}))"), "duplicate rate")],
               "percentunit", 4, 4),
-        panel("stat", "Undecided", "Questions without a verdict (503) among all. The error budget is 1 of 1,000.",
+        panel("stat", "Error rate (503)", "Share of requests that returned 503 instead of a verdict. The error budget is 0.1%.",
               [(ratio(f"sum(rate(dedup_undecided_total{{{R}}}{RATE}))",
-                      f"sum(rate(dedup_undecided_total{{{R}}}{RATE})) + sum(rate(dedup_decisions_total{{{R}}}{RATE}))"), "undecided")],
+                      f"sum(rate(dedup_undecided_total{{{R}}}{RATE})) + sum(rate(dedup_decisions_total{{{R}}}{RATE}))"), "error rate")],
               "percentunit", 4, 4, BUDGET),
-        panel("stat", "Homes that answer", "Pairs of region and home with a connection, of all. Red: keys of a home get no verdict somewhere.",
+        panel("stat", "Homes reachable", "Share of region-to-home connections that are up. A home is the Postgres database that stores a key. Red means that some region cannot reach a home.",
               [('sum(max by (region, home_region) (dedup_tier_up{tier="warm", ' + R + '})) / count(max by (region, home_region) (dedup_tier_up{tier="warm", ' + R + "}))",
                 "homes up")], "percentunit", 4, 4, UP),
-        panel("stat", "Redis that answers", "Regions whose Redis answers, of those that have one. Without it verdicts stay the same and cost more.",
+        panel("stat", "Redis reachable", "Share of regions whose Redis responds, among regions that use Redis. A Redis outage adds latency but does not change verdicts.",
               [(f'sum(max by (region) (dedup_tier_up{{tier="hot", {R}}})) / count(max by (region) (dedup_tier_up{{tier="hot", {R}}}))', "Redis up")],
               "percentunit", 4, 4, [(YELLOW, None), (GREEN, 1)]),
-        panel("stat", "Firing alerts", "Alerts of dedup that fire now; the list is below, the runbook is linked above.",
+        panel("stat", "Firing alerts", "Number of dedup alerts that are firing. The Alerts table below lists them.",
               [(f"count({ALERTS}) or vector(0)", "alerts")], "short", 4, 4, [(GREEN, None), (RED, 1)]),
-        panel("timeseries", "Duplicate rate by region and topic", "Duplicates among first and duplicate, by serving region and topic. A jump is a retry storm; a fall to nothing while there is traffic means that repeats are no longer recognised.",
+        panel("timeseries", "Duplicate rate by region and topic", "Computed as duplicate / (first + duplicate). A spike usually means a retry storm. A drop to zero under traffic can mean that duplicates are not being detected.",
               [(duplicate_ratio("region, topic"), "{{region}} {{topic}}")], "percentunit", 12, 9, min=0, max=1,
               ) | {},
-        panel("timeseries", "Decisions per second by region", "Checks and claims with a verdict, by serving region.",
+        panel("timeseries", "Decisions per second by region", "Checks and claims that returned a verdict, by serving region.",
               [(total, "{{region}}")], "reqps", 12, 9),
-        panel("timeseries", "Verdicts", "What was answered: first, duplicate, in_progress (somebody is at work), mismatch (same key, other payload), replayed (the same request asked again).",
+        panel("timeseries", "Verdicts", "Checks and claims by verdict. in_progress: another worker holds the claim. mismatch: same key, different payload. replayed: a retry with the same request id.",
               [(rate("dedup_decisions_total", f"{RT}, {Q}", "verdict"), "{{verdict}}")], "reqps", 8, 8, stack=True),
-        panel("timeseries", "Tiers", "Which tier answered: local and hot cost no call to a home, warm does.",
+        panel("timeseries", "Decisions by tier", "Share of checks and claims by the tier that served them: local (process memory), hot (Redis), warm (Postgres rows) or cold (archives). Local and hot need no database call.",
               [(rate("dedup_decisions_total", f"{RT}, {Q}", "tier"), "{{tier}}")], "reqps", 8, 8, share=True),
-        panel("timeseries", "Time to answer, 99 of 100, by deepest tier", "99 of 100 requests were answered faster; by the deepest tier a request needed.",
+        panel("timeseries", "Request latency by tier (p99)", "99th percentile of request latency, by the deepest tier that the request needed.",
               [(quantile(0.99, "dedup_decision_duration_seconds", R, "tier"), "{{tier}}")], "s", 8, 8, LATENCY),
-        panel("timeseries", "Round trips between regions", "Half of the calls from a serving region to a home were faster. Across regions this is the distance; at home the disk.",
+        panel("timeseries", "Round trip from region to home (p50)", "Median duration of a call to a home database. Network distance dominates between regions, and disk latency within a region.",
               [(quantile(0.5, "dedup_home_roundtrip_seconds", R, "region, home_region"), "{{region}} → {{home_region}}")], "s", 8, 8),
-        panel("timeseries", "Undecided by home and reason", "Questions that got 503, by the key's home and the reason.",
+        panel("timeseries", "503 errors by home and code", "Requests that returned 503 instead of a verdict, by the key's home and the error code.",
               [(rate("dedup_undecided_total", R, "home_region, code"), "{{home_region}} {{code}}")], "reqps", 8, 8, [(GREEN, None), (RED, 1)]),
-        panel("table", "Duplicate rate now against its past", "Each region and topic: the rate of the last five minutes, and of the day that ended an hour ago (recording rules). No past, no comparison.",
-              [('region_topic:dedup_duplicate:ratio_rate5m{region=~"$region", topic=~"$topic"}', "now"), ('region_topic:dedup_duplicate:ratio_past{region=~"$region", topic=~"$topic"}', "past")],
+        panel("table", "Duplicate rate: current and baseline", "The last five minutes compared with the baseline, which is the 24 hours that ended an hour ago. Needs the recording rules and enough history for a baseline.",
+              [('region_topic:dedup_duplicate:ratio_rate5m{region=~"$region", topic=~"$topic"}', "current"), ('region_topic:dedup_duplicate:ratio_past{region=~"$region", topic=~"$topic"}', "baseline")],
               "percentunit", 8, 8, transformations=[{"id": "merge", "options": {}}]),
-        panel("table", "Alerts", "Alerts of dedup that fire now. What each means and what to do: the runbook.",
+        panel("table", "Alerts", "The dedup alerts that are firing. The runbook explains each one.",
               [(ALERTS, "")], "short", 24, 6, transformations=[{"id": "organize", "options": {"excludeByName": {"Time": True, "Value": True}}}]),
     ])
 
 
 def region():
-    return dashboard("region", "One region: what it is asked, by whom it is decided, and its own stores.", ["region", "instance", "topic"], [
-        panel("timeseries", "Decisions per second by instance", "Checks and claims with a verdict. Instances of one region should carry about the same.",
+    return dashboard("region", "Traffic, latency, errors and client connections of one region.", ["region", "instance", "topic"], [
+        panel("timeseries", "Decisions per second by instance", "Checks and claims that returned a verdict. Instances in one region should have a similar load.",
               [(rate("dedup_decisions_total", DECIDED, "region, instance"), "{{instance}}")], "reqps"),
-        panel("timeseries", "Decisions per second by topic", "Checks and claims with a verdict, by topic.",
+        panel("timeseries", "Decisions per second by topic", "Checks and claims that returned a verdict, by topic.",
               [(rate("dedup_decisions_total", f"{RT}, {Q}", "topic"), "{{topic}}")], "reqps", stack=True),
-        panel("timeseries", "Decisions per second by home", "Where the keys asked for have their home: other regions' homes cost a trip across.",
+        panel("timeseries", "Decisions per second by home", "Checks and claims by the home that stores the key. A call to another region's home needs a cross-region round trip.",
               [(rate("dedup_decisions_total", f"{RT}, {Q}", "home_region"), "{{home_region}}")], "reqps", stack=True),
-        panel("timeseries", "Duplicate rate by home and topic", "Duplicates among first and duplicate, by the key's home and the topic.",
+        panel("timeseries", "Duplicate rate by home and topic", "Computed as duplicate / (first + duplicate), by the key's home and the topic.",
               [(duplicate_ratio("home_region, topic"), "{{home_region}} {{topic}}")], "percentunit", 12, min=0, max=1),
-        panel("timeseries", "Duplicates answered without a call to a home", "Part of the duplicates that memory or Redis answered.",
+        panel("timeseries", "Cache hit rate for duplicates", "Share of duplicates served from process memory or Redis, without a database call.",
               [(ratio(rate("dedup_decisions_total", f'{R}, {Q}, verdict="duplicate", tier=~"local|hot"', "region"),
                       rate("dedup_decisions_total", f'{R}, {Q}, verdict="duplicate"', "region")), "{{region}}")], "percentunit", 12, min=0, max=1),
-        panel("timeseries", "Time to answer by operation", "99 of 100 requests were answered faster, by operation.",
+        panel("timeseries", "Request latency by operation (p99)", "99th percentile of request latency, by operation.",
               [(quantile(0.99, "dedup_decision_duration_seconds", R, "op"), "{{op}}")], "s", 8, 8, LATENCY),
-        panel("timeseries", "Time to answer, half and 99 of 100", "How long requests took over all operations: half were faster, 99 of 100 were faster.",
-              [(quantile(0.5, "dedup_decision_duration_seconds", R, "region"), "{{region}} half"),
-               (quantile(0.99, "dedup_decision_duration_seconds", R, "region"), "{{region}} 99 of 100")], "s", 8, 8, LATENCY),
-        panel("timeseries", "Round trip to each home", "99 of 100 calls to a home were faster.",
+        panel("timeseries", "Request latency (p50, p99)", "Median and 99th percentile of request latency over all operations.",
+              [(quantile(0.5, "dedup_decision_duration_seconds", R, "region"), "{{region}} p50"),
+               (quantile(0.99, "dedup_decision_duration_seconds", R, "region"), "{{region}} p99")], "s", 8, 8, LATENCY),
+        panel("timeseries", "Round trip to each home (p99)", "99th percentile of the duration of a call to a home database.",
               [(quantile(0.99, "dedup_home_roundtrip_seconds", R, "region, home_region"), "{{region}} → {{home_region}}")], "s", 8, 8),
-        panel("timeseries", "Ends of claims", "Completions, releases and extensions by how they ended. lease_lost: too late, the claim is somebody else's.",
+        panel("timeseries", "Completions, releases and extensions", "Complete, release and extend calls by result. lease_lost means that the worker no longer held the claim.",
               [(rate("dedup_decisions_total", f'{RT}, op=~"complete|release|extend"', "op, verdict"), "{{op}} {{verdict}}")], "reqps"),
-        panel("timeseries", "Take-overs and lost leases", "Leases that lapsed and were taken over, and ends that came after that. Both should be rare.",
-              [(rate("dedup_lease_takeovers_total", R, "region"), "{{region}} taken over"), (rate("dedup_lease_lost_total", R, "region"), "{{region}} lost")], "ops"),
-        panel("timeseries", "Undecided by reason", "Questions that got 503, by the reason.",
+        panel("timeseries", "Lease takeovers and lost leases", "Expired leases that another worker took over, and calls from workers that had lost their lease. Both should be rare.",
+              [(rate("dedup_lease_takeovers_total", R, "region"), "{{region}} takeovers"), (rate("dedup_lease_lost_total", R, "region"), "{{region}} lost")], "ops"),
+        panel("timeseries", "503 errors by code", "Requests that returned 503 instead of a verdict, by error code.",
               [(rate("dedup_undecided_total", R, "region, code"), "{{region}} {{code}}")], "reqps", 8, 8, [(GREEN, None), (RED, 1)]),
-        panel("timeseries", "Error budget used", "Undecided among all, over 1 hour and 6 hours (recording rules). 0.1 % is the budget.",
+        panel("timeseries", "Error rate (1 h, 6 h)", "Share of requests that returned 503 over 1 hour and 6 hours. The error budget is 0.1%. Needs the recording rules.",
               [('region:dedup_undecided:ratio_rate1h{region=~"$region"}', "{{region}} 1 h"), ('region:dedup_undecided:ratio_rate6h{region=~"$region"}', "{{region}} 6 h")],
               "percentunit", 8, 8, BUDGET),
-        panel("timeseries", "Homes up", "Part of the last hour in which each home answered this region (recording rule).",
+        panel("timeseries", "Home availability (1 h)", "Share of the last hour in which this region could reach each home. Needs the recording rules.",
               [('region_home:dedup_home_up:avg1h{region=~"$region"}', "{{region}} → {{home_region}}")], "percentunit", 8, 8, min=0, max=1),
-        panel("timeseries", "Connections", "Open connections of callers, and the limit: beyond it callers wait to be accepted.",
+        panel("timeseries", "Client connections", "Open client connections and their limit (limits.open_connections). At the limit, new connections wait to be accepted.",
               [(f"sum by (instance) (dedup_http_connections{{{R}}})", "{{instance}}"), (f"max by (region) (dedup_http_connections_max{{{R}}})", "{{region}} limit")], "short"),
-        panel("timeseries", "Answers not taken", "Bytes of large answers that callers have not taken yet, and the limit: beyond it batches and lists are refused.",
+        panel("timeseries", "Unsent response bytes", "Bytes of large responses that clients have not read yet, and their limit (limits.unsent_bytes). At the limit, batch and list requests are rejected.",
               [(f"sum by (instance) (dedup_unsent_size_bytes{{{R}}})", "{{instance}}"), (f"max by (region) (dedup_unsent_size_max_bytes{{{R}}})", "{{region}} limit")], "bytes"),
-        panel("timeseries", "Answers by HTTP status", "Answers below /v1 by status. 4xx are callers' mistakes, 503 is undecided.",
+        panel("timeseries", "Responses by HTTP status", "Responses under /v1 by status. 4xx is a client error. 503 means that the service could not return a verdict.",
               [(rate("dedup_http_responses_total", R, "status"), "{{status}}")], "reqps"),
     ])
 
@@ -243,39 +243,39 @@ def topic():
     dup = f"{AGE}_bucket{{{RT}"
     missed = [(ratio(f'(sum(increase({AGE}_count{{{RT}}}[$__range])) - sum(increase({dup}, le="{s}"}}[$__range])))', f"sum(increase({AGE}_count{{{RT}}}[$__range]))"), word)
               for s, word in windows]
-    return dashboard("topic", "One topic: how much of it is repeated, how late repeats come, and which window it needs.", ["region", "instance", "topic"], [
-        panel("timeseries", "Duplicate rate by region", "Duplicates among first and duplicate of the chosen topics, by serving region.",
+    return dashboard("topic", "Duplicate rate and age of duplicates for one topic. Use it to choose a window.", ["region", "instance", "topic"], [
+        panel("timeseries", "Duplicate rate by region", "Computed as duplicate / (first + duplicate) for the selected topics, by serving region.",
               [(duplicate_ratio("region, topic"), "{{region}} {{topic}}")], "percentunit", 12, min=0, max=1),
-        panel("timeseries", "Duplicates for each first, now and usual", "Duplicates per first over five minutes, and over the day that ended an hour ago (recording rules). The alert fires at three times the usual.",
-              [('region_topic:dedup_duplicate:rate5m{region=~"$region", topic=~"$topic"} / (region_topic:dedup_first:rate5m > 0)', "{{region}} {{topic}} now"),
-               ('region_topic:dedup_duplicate:rate_past{region=~"$region", topic=~"$topic"} / (region_topic:dedup_first:rate_past > 0)', "{{region}} {{topic}} usual")], "short", 12),
-        panel("timeseries", "Verdicts", "What was answered for the chosen topics.",
+        panel("timeseries", "Duplicates per new key", "Duplicates per first verdict over five minutes, and the baseline: the 24 hours that ended an hour ago. DedupDuplicateRateJump fires at three times the baseline. Needs the recording rules.",
+              [('region_topic:dedup_duplicate:rate5m{region=~"$region", topic=~"$topic"} / (region_topic:dedup_first:rate5m > 0)', "{{region}} {{topic}} current"),
+               ('region_topic:dedup_duplicate:rate_past{region=~"$region", topic=~"$topic"} / (region_topic:dedup_first:rate_past > 0)', "{{region}} {{topic}} baseline")], "short", 12),
+        panel("timeseries", "Verdicts", "Checks and claims for the selected topics, by verdict.",
               [(rate("dedup_decisions_total", f"{RT}, {Q}", "verdict"), "{{verdict}}")], "reqps", stack=True),
-        panel("timeseries", "Refused by policy", "Too old to be first (outside_window), no further attempt (exhausted), an owner that died at work (in_doubt). Each message wants a person.",
+        panel("timeseries", "Rejected by topic policy", "outside_window: the message is too old to accept. exhausted: no attempts are left. in_doubt: the worker's lease expired and the outcome is unknown. Each such message needs an operator's attention.",
               [(rate("dedup_decisions_total", f'{RT}, verdict=~"outside_window|exhausted|in_doubt"', "topic, verdict"), "{{topic}} {{verdict}}")], "reqps", 8, 8, [(GREEN, None), (RED, 1)]),
-        panel("timeseries", "Would have been refused", "Topics that are only observed: what their callers would have been told instead of first.",
+        panel("timeseries", "Would be rejected (observe mode)", "For topics in observe mode: the verdicts that clients would have received instead of first.",
               [(rate("dedup_decisions_total", f'{RT}, {Q}, verdict!~"first|replayed"', "topic, verdict") + " and on (topic) dedup_topic_observed", "{{topic}} {{verdict}}")], "reqps"),
-        panel("timeseries", "Mismatches", "The same key with another fingerprint: a producer reuses ids, or the fingerprint covers something that changes between repeats.",
+        panel("timeseries", "Fingerprint mismatches", "A known key arrived with a different fingerprint. Either a producer reuses ids, or the fingerprint covers a field that changes between retries.",
               [(rate("dedup_decisions_total", f'{RT}, verdict="mismatch"', "region, topic"), "{{region}} {{topic}}")], "reqps", 8, 8, [(GREEN, None), (RED, 1)]),
-        panel("timeseries", "Attempts again", "Claims that found somebody at work (in_progress), and requests asked again with the same id (replayed): callers' impatience.",
+        panel("timeseries", "Concurrent claims and replays", "in_progress: another worker held the claim. replayed: a client retried with the same request id. High rates suggest that clients retry too early.",
               [(rate("dedup_decisions_total", f'{RT}, verdict=~"in_progress|replayed"', "op, verdict"), "{{op}} {{verdict}}")], "reqps"),
-        panel("heatmap", "How late duplicates come", "Age of duplicates: how long after the first the repeat came. The bounds are windows one may choose.",
+        panel("heatmap", "Age of duplicates", "Time between a key's first request and its duplicate. The bucket bounds match common window lengths.",
               [(f"sum by (le) (increase({AGE}_bucket{{{RT}}}{RATE}))", "{{le}}", "heatmap")], "short", 12, 9,
               options={"calculate": False, "yAxis": {"unit": "s"}, "cellGap": 1, "legend": {"show": True}, "tooltip": {"mode": "single", "yHistogram": True},
                        "color": {"mode": "scheme", "scheme": "Oranges", "steps": 64}}),
-        panel("bargauge", "A window of N would have missed", "Part of the duplicates in the chosen time range that came later than N after their first: with a window of N they would have been processed again. Only repeats that the present window caught are known.",
+        panel("bargauge", "Duplicates missed by a shorter window", "Share of the duplicates in the selected time range that each window length would have let through. Only duplicates that the current window caught are counted.",
               missed, "percentunit", 12, 9, [(GREEN, None), (YELLOW, 0.0001), (RED, 0.001)], min=0, max=1),
-        panel("timeseries", "Within what time 99.9 % of the duplicates came", "Age that 999 of 1,000 duplicates stayed below. Near the topic's window: make it longer.",
+        panel("timeseries", "Age of duplicates (p99.9)", "99.9% of duplicates arrived within this time of the first request. Increase the topic's window if this value approaches it.",
               [(quantile(0.999, AGE, RT, "topic"), "{{topic}}")], "s", 12),
-        panel("timeseries", "Ends of claims", "Completions, releases and extensions of the chosen topics.",
+        panel("timeseries", "Completions, releases and extensions", "Complete, release and extend calls for the selected topics, by result.",
               [(rate("dedup_decisions_total", f'{RT}, op=~"complete|release|extend"', "op, verdict"), "{{op}} {{verdict}}")], "reqps", 12),
-        panel("timeseries", "Tiers", "Which tier answered.", [(rate("dedup_decisions_total", f"{RT}, {Q}", "tier"), "{{tier}}")], "reqps", 12, share=True),
-        panel("timeseries", "Undecided", "Questions of the chosen topics that got 503.",
+        panel("timeseries", "Decisions by tier", "Share of checks and claims by the tier that served them: local (process memory), hot (Redis), warm (Postgres rows) or cold (archives). Local and hot need no database call.", [(rate("dedup_decisions_total", f"{RT}, {Q}", "tier"), "{{tier}}")], "reqps", 12, share=True),
+        panel("timeseries", "503 errors", "Requests for the selected topics that returned 503 instead of a verdict.",
               [(rate("dedup_undecided_total", RT, "home_region, code"), "{{home_region}} {{code}}")], "reqps", 12, 8, [(GREEN, None), (RED, 1)]),
         row("State machines"),
-        panel("timeseries", "Events", "What became of the events of all machines.",
+        panel("timeseries", "Events by verdict", "State machine events by machine and verdict.",
               [(rate("dedup_machine_events_total", R, "machine, verdict"), "{{machine}} {{verdict}}")], "reqps", 12, stack=True),
-        panel("timeseries", "Events that did not fit", "Part of the events that were not allowed where they came. A few overtake each other; many mean a producer and a machine that disagree.",
+        panel("timeseries", "Invalid or out-of-order events", "Share of events with the verdict rejected, conflict, skipped, stale or mismatch. Reordering causes a few. A high share means that the producer and the machine definition disagree.",
               [(ratio(rate("dedup_machine_events_total", f'{R}, verdict=~"rejected|conflict|skipped|stale|mismatch"', "machine"),
                       rate("dedup_machine_events_total", R, "machine")), "{{machine}}")], "percentunit", 12, min=0, max=1),
     ])
@@ -285,48 +285,48 @@ def tiers():
     store = f"{R}, home_region=~\"$home\""
     def most(metric, by):
         return f"max by ({by}) ({metric}{{{store}}})"
-    return dashboard("tiers", "The tiers: memory, Redis, and the segments in each home.", ["region", "instance", "home"], [
+    return dashboard("tiers", "Caches, Bloom filters and the storage segments of each home.", ["region", "instance", "home"], [
         row("Tiers"),
-        panel("timeseries", "Tier up", "1 while a tier answers: homes (warm), Redis (hot), memory (local). The lowest of a region's instances.",
+        panel("timeseries", "Tier availability", "1 if every selected instance in the region can use the tier: process memory (local), Redis (hot) or a home database (warm).",
               [(f"min by (region, tier, home_region) (dedup_tier_up{{{R}}})", "{{region}} {{tier}} {{home_region}}")], "short", 8, 8, UP, min=0, max=1),
-        panel("timeseries", "Share of decisions by tier", "Which tier answered checks and claims.",
+        panel("timeseries", "Share of decisions by tier", "Share of checks and claims by the tier that served them.",
               [(rate("dedup_decisions_total", DECIDED, "tier"), "{{tier}}")], "reqps", share=True),
-        panel("timeseries", "Failed calls", "Failed or timed-out calls to Redis (hot) and to homes (warm).",
+        panel("timeseries", "Failed calls", "Failed or timed-out calls to Redis (hot) and to home databases (warm).",
               [(rate("dedup_tier_errors_total", R, "region, tier, home_region"), "{{region}} {{tier}} {{home_region}}")], "ops", 8, 8, [(GREEN, None), (RED, 1)]),
-        panel("timeseries", "Records in memory, keys in Redis", "Entries of the local tier by instance, and keys in each region's Redis.",
+        panel("timeseries", "Cache entries", "Records in each instance's memory (local) and keys in each region's Redis (hot).",
               [(f'sum by (instance) (dedup_tier_entries{{{R}, tier="local"}})', "{{instance}} local"), (f'max by (region) (dedup_tier_entries{{{R}, tier="hot"}})', "{{region}} hot")], "short"),
-        panel("timeseries", "Bytes by tier", "Memory of the local tier, of Redis, and size of each home's database.",
+        panel("timeseries", "Size by tier", "Memory used by the local cache and by Redis, and the size of each home database.",
               [(f"max by (region, tier, home_region) (dedup_tier_size_bytes{{{R}}})", "{{region}} {{tier}} {{home_region}}")], "bytes"),
-        panel("timeseries", "Evictions", "Records that left memory or Redis for want of room. Many, while duplicates go to the home: give them more.",
+        panel("timeseries", "Cache evictions", "Records evicted from process memory or Redis. Enlarge the cache if evictions are frequent and duplicates reach the database.",
               [(rate("dedup_tier_evictions_total", R, "region, tier"), "{{region}} {{tier}}")], "ops"),
-        panel("timeseries", "Back-fills left out, values not ours", "Back-fills to Redis left out because it was slow, and values in it that this deployment did not write (these should be none).",
-              [(rate("dedup_hot_dropped_total", R, "region"), "{{region}} left out"), (rate("dedup_hot_forged_total", R, "region"), "{{region}} not ours")], "ops"),
-        row("Filters"),
-        panel("timeseries", "False positives of filters", "Part of the tests of new keys that ended in a maybe, measured; and the highest share that a loaded filter has by its keys and size. 1 % is aimed at.",
+        panel("timeseries", "Redis: dropped writes and forged values", "Cache writes dropped because Redis was down or slow, and values in Redis that this deployment did not write. There should be no forged values.",
+              [(rate("dedup_hot_dropped_total", R, "region"), "{{region}} dropped"), (rate("dedup_hot_forged_total", R, "region"), "{{region}} forged")], "ops"),
+        row("Bloom filters"),
+        panel("timeseries", "Filter false positive rate", "Measured: the share of tests of new keys that a Bloom filter did not rule out. Estimated: the highest rate of any loaded filter, from its key count and size. The default target is 1%.",
               [(rate("dedup_filter_false_positives_total", store, "home_region") + " / " + rate("dedup_filter_tests_total", store, "home_region"), "{{home_region}} measured"),
                (most("dedup_filter_estimated_fpr", "home_region"), "{{home_region}} estimated")], "percentunit", 8, 8, [(GREEN, None), (YELLOW, 0.015), (RED, 0.03)]),
-        panel("timeseries", "Loaded filters", "Loaded filters of each home's sealed segments and archives, and filters that could not be loaded.",
-              [(most("dedup_filters", "home_region"), "{{home_region}}"), (rate("dedup_filter_refused_total", R, "region"), "{{region}} refused per second")], "short"),
-        panel("timeseries", "Bytes of filters", "Memory of the filters of all homes in an instance, and what they may take.",
+        panel("timeseries", "Loaded filters", "Bloom filters loaded for each home's sealed segments and archives, and the rate of failed loads.",
+              [(most("dedup_filters", "home_region"), "{{home_region}}"), (rate("dedup_filter_refused_total", R, "region"), "{{region}} failed loads/s")], "short"),
+        panel("timeseries", "Filter memory", "Memory that Bloom filters use in an instance, and its limit (filters.bytes).",
               [(f"max by (region) (sum by (region, instance) (dedup_filter_size_bytes{{{R}}}))", "{{region}}"), (f"max by (region) (dedup_filter_size_max_bytes{{{R}}})", "{{region}} limit")], "bytes"),
         row("Segments"),
-        panel("timeseries", "Segments by state", "Segments of each home: prepared ahead, open, sealed, frozen, cold.",
+        panel("timeseries", "Segments by state", "Segments (time partitions) of each home by state: prepared, open, sealed, frozen or cold.",
               [(most("dedup_segments", "home_region, state"), "{{home_region}} {{state}}")], "short"),
-        panel("timeseries", "Rows by state", "Rows in them, as Postgres estimates (after its statistics were taken).",
+        panel("timeseries", "Rows by state", "Rows in segments, as estimated from Postgres statistics.",
               [(most("dedup_segment_rows", "home_region, state"), "{{home_region}} {{state}}")], "short", stack=True),
-        panel("timeseries", "Bytes by state", "Bytes of records, results and indexes.",
+        panel("timeseries", "Size by state", "Size of segments, including records, stored results and indexes.",
               [(most("dedup_segment_size_bytes", "home_region, state"), "{{home_region}} {{state}}")], "bytes", stack=True),
-        panel("timeseries", "Age of the open segment", "How long the open segment has been open; it is closed after a day. The alert comes at 26 hours.",
+        panel("timeseries", "Age of the open segment", "Age of the segment that receives new keys. By default, the janitor rotates it daily. DedupRotationLate fires at 26 hours.",
               [(most("dedup_open_segment_age_seconds", "home_region"), "{{home_region}}")], "s", 8, 8, [(GREEN, None), (YELLOW, 86400), (RED, 93600)]),
-        panel("timeseries", "Tasks that panicked", "Background tasks that panicked: faults of the program. Always an alert.",
+        panel("timeseries", "Task panics", "Panics in background tasks. Each one is a bug and fires DedupTaskPanicked.",
               [(rate("dedup_task_panics_total", R, "region, task"), "{{region}} {{task}}")], "ops"),
-        panel("timeseries", "Lines of the log dropped", "Lines that nobody took or that could not be written. The service goes on without them; always an alert.",
+        panel("timeseries", "Dropped log lines", "Log lines that could not be written. Requests are not affected. Any dropped line fires DedupLogLinesDropped.",
               [(rate("dedup_log_lines_dropped_total", R, "region, instance"), "{{region}} {{instance}}")], "ops"),
-        panel("timeseries", "Waiting for a transaction", "How long rotation, freezing, publishing or removal have been waiting for somebody's transaction. The alert comes at an hour.",
+        panel("timeseries", "Maintenance blocked by a transaction", "How long an open transaction has blocked the rotation, archiving or removal of segments. DedupLayoutWaits fires at one hour.",
               [(most("dedup_layout_wait_seconds", "home_region"), "{{home_region}}")], "s", 8, 8, [(GREEN, None), (YELLOW, 600), (RED, 3600)]),
-        panel("timeseries", "Open claims", "Claims at work; claims whose lease lapsed and which nobody took over, or may (in doubt); and keys without a further attempt (exhausted).",
+        panel("timeseries", "Open claims", "Claims by state. in_progress: a worker holds the lease. lapsed: the lease expired without a takeover. in_doubt: waiting for an operator. exhausted: no attempts are left.",
               [(most("dedup_open_claims", "home_region, state"), "{{home_region}} {{state}}")], "short"),
-        panel("timeseries", "Age of the oldest open claim", "How long ago the oldest claim at work was granted. The alert comes at 12 hours.",
+        panel("timeseries", "Age of the oldest open claim", "Time since the oldest open claim was granted. DedupOpenClaimsAgeing fires at 12 hours.",
               [(most("dedup_open_claim_age_seconds", "home_region"), "{{home_region}}")], "s", 8, 8, [(GREEN, None), (YELLOW, 21600), (RED, 43200)]),
     ])
 
@@ -334,77 +334,77 @@ def tiers():
 def service():
     home = f"{R}, home_region=~\"$home\""
     per_key = ratio(f"sum by (instance) (rate(process_cpu_seconds_total{{{R}}}{RATE}))", rate("dedup_decisions_total", R, "instance"))
-    return dashboard("service", "The processes, and their work with the homes' databases.", ["region", "instance", "home"], [
+    return dashboard("service", "Resource usage of the instances, database calls and proxies.", ["region", "instance", "home"], [
         row("Service"),
-        panel("timeseries", "Processor time", "How busy an instance keeps the processors; 100 % is one of them.",
+        panel("timeseries", "CPU usage", "CPU usage of each instance. 100% is one core.",
               [(rate("process_cpu_seconds_total", R, "instance"), "{{instance}}")], "percentunit"),
-        panel("timeseries", "Processor time per decision", "Seconds of processor time for each decided item: larger batches make it small.",
+        panel("timeseries", "CPU time per decision", "CPU time per decided key. Larger batches reduce it.",
               [(per_key, "{{instance}}")], "s"),
         panel("timeseries", "Memory", "Resident memory of each instance.", [(f"sum by (instance) (process_resident_memory_bytes{{{R}}})", "{{instance}}")], "bytes"),
-        panel("timeseries", "Open files and sockets", "Open files and sockets of each instance; callers' connections are among them.",
+        panel("timeseries", "Open file descriptors", "Open files and sockets of each instance, including client connections.",
               [(f"sum by (instance) (process_open_fds{{{R}}})", "{{instance}}")], "short"),
-        panel("timeseries", "Connections", "Open connections of callers, and the limit: beyond it callers wait to be accepted.",
+        panel("timeseries", "Client connections", "Open client connections and their limit (limits.open_connections). At the limit, new connections wait to be accepted.",
               [(f"sum by (instance) (dedup_http_connections{{{R}}})", "{{instance}}"), (f"max by (region) (dedup_http_connections_max{{{R}}})", "{{region}} limit")], "short"),
-        panel("timeseries", "Answers not taken", "Bytes of large answers that callers have not taken yet, and the limit: beyond it batches and lists are refused.",
+        panel("timeseries", "Unsent response bytes", "Bytes of large responses that clients have not read yet, and their limit (limits.unsent_bytes). At the limit, batch and list requests are rejected.",
               [(f"sum by (instance) (dedup_unsent_size_bytes{{{R}}})", "{{instance}}"), (f"max by (region) (dedup_unsent_size_max_bytes{{{R}}})", "{{region}} limit")], "bytes"),
-        panel("timeseries", "Answers by HTTP status", "Answers below /v1 by status.", [(rate("dedup_http_responses_total", R, "status"), "{{status}}")], "reqps"),
-        panel("timeseries", "Topics with a label", "Topics told apart, and the limit; beyond it topics share the label other.",
+        panel("timeseries", "Responses by HTTP status", "Responses under /v1 by status. 4xx is a client error. 503 means that the service could not return a verdict.", [(rate("dedup_http_responses_total", R, "status"), "{{status}}")], "reqps"),
+        panel("timeseries", "Topics with their own label", "Topics that have their own metric label, and the limit (telemetry.topics_max). Further topics share the label 'other'.",
               [(f"max by (region) (dedup_topics{{{R}}})", "{{region}}"), (f"max by (region) (dedup_topics_max{{{R}}})", "{{region}} limit")], "short"),
-        panel("timeseries", "Refused callers", "Calls that were refused for who made them, or for how many: unknown tokens, missing rights, used-up quotas. The log names some of them.",
+        panel("timeseries", "Auth and quota rejections", "Requests rejected for an unknown token, a missing permission or an exceeded quota. The log records some of them.",
               [(rate("dedup_refused_calls_total", R, "region, code"), "{{region}} {{code}}")], "reqps"),
-        panel("timeseries", "Configuration read again", "Times that an instance read its configuration again, by whether it took it up. refused: it has a mistake, and the old one counts.",
+        panel("timeseries", "Configuration reloads", "Reloads by result. taken: the new file was applied. refused: the file has an error, so the previous configuration stays active.",
               [(f"sum by (instance, result) (increase(dedup_config_reloads_total{{{R}}}[$__range]))", "{{instance}} {{result}}")], "short"),
-        panel("timeseries", "The certificate ends in", "Time until the certificate of the listeners ends, where they speak TLS. The alert comes at 7 days.",
+        panel("timeseries", "Time until TLS certificate expiry", "Remaining validity of the server certificate, if TLS is enabled. DedupCertificateEnds fires at 7 days.",
               [(f"min by (region, instance) (dedup_certificate_not_after_seconds{{{R}}}) - time()", "{{region}} {{instance}}")], "s", 8, 8, [(RED, None), (YELLOW, 604800), (GREEN, 1209600)]),
-        panel("table", "Instances", "Version and start of each instance.",
+        panel("table", "Instances", "Version, region and id of each instance.",
               [(f'max by (instance, service_version, cloud_region, service_instance_id) (target_info{{service_name="dedup", instance=~"$instance"}})', "")], "short", 12, 8,
               transformations=[{"id": "organize", "options": {"excludeByName": {"Time": True, "Value": True}}}]),
-        panel("timeseries", "Running since", "Time since the start of each instance: a fall is a restart.",
+        panel("timeseries", "Uptime", "Time since each instance started. A drop indicates a restart.",
               [(f"time() - max by (instance) (process_start_time_seconds{{{R}}})", "{{instance}}")], "s", 12),
         row("Database"),
-        panel("timeseries", "Calls to homes per second", "Calls, so commits, to each home.",
+        panel("timeseries", "Database calls per second", "Calls to each home database. Each call is one commit.",
               [(rate("dedup_home_roundtrip_seconds_count", home, "region, home_region"), "{{region}} → {{home_region}}")], "ops"),
-        panel("timeseries", "Keys in a call", "Keys that shared a call and a commit: the quotient of keys and calls. More load makes it larger, and each key cheaper.",
+        panel("timeseries", "Keys per database call", "Average number of keys that share a call and a commit. Batches grow with load, which lowers the cost per key.",
               [(ratio(rate("dedup_batch_size_sum", home, "region, home_region"), rate("dedup_batch_size_count", home, "region, home_region")), "{{region}} → {{home_region}}")], "short"),
-        panel("timeseries", "Time of a call", "99 of 100 calls to a home were faster.",
+        panel("timeseries", "Database call latency (p99)", "99th percentile of the duration of a call to a home database.",
               [(quantile(0.99, "dedup_home_roundtrip_seconds", home, "region, home_region"), "{{region}} → {{home_region}}")], "s", 8, 8, LATENCY),
-        panel("timeseries", "Wait for a call", "In 99 of 100 calls the oldest question had waited less for its turn.",
+        panel("timeseries", "Queue wait (p99)", "99th percentile of the time that the oldest request in a database call spent in the queue.",
               [(quantile(0.99, "dedup_pool_wait_seconds", home, "region, home_region"), "{{region}} → {{home_region}}")], "s", 8, 8, LATENCY),
-        panel("timeseries", "Questions in line", "Questions that wait or are in flight; callers are told overloaded above queue_items (20,000 by default).",
+        panel("timeseries", "Queue depth", "Keys that are queued or in flight for each home. Above queue_items (20,000 by default), an instance returns 503 overloaded.",
               [(f"sum by (region, home_region) (dedup_home_queued{{{home}}})", "{{region}} → {{home_region}}")], "short", 8, 8, [(GREEN, None), (YELLOW, 10000), (RED, 18000)]),
-        panel("timeseries", "Answers in place of a home", "Answers given in place of a home, to topics that want that while it is away or always, and grants that it has taken in since.",
-              [(rate("dedup_provisional_answers_total", home, "home_region"), "{{home_region}} answers"), (rate("dedup_reconciled_total", home, "home_region"), "{{home_region}} taken in")], "ops"),
-        panel("timeseries", "Journals", "Grants given in place of a home that it does not know yet, and the age of the oldest.",
-              [(f"max by (home_region) (dedup_journal_entries{{{home}}})", "{{home_region}} grants"), (f"max by (home_region) (dedup_journal_age_seconds{{{home}}})", "{{home_region}} seconds")], "short"),
-        panel("timeseries", "Conflicts", "Keys that were granted in two places while one could not hear of the other, until somebody acknowledges them.",
+        panel("timeseries", "Provisional verdicts", "Verdicts that a fallback home returned on behalf of the key's home, and grants that the key's home has since reconciled. Applies to topics whose consistency mode allows a fallback.",
+              [(rate("dedup_provisional_answers_total", home, "home_region"), "{{home_region}} provisional"), (rate("dedup_reconciled_total", home, "home_region"), "{{home_region}} reconciled")], "ops"),
+        panel("timeseries", "Journal backlog", "Provisional grants that the key's home has not received yet, and the age of the oldest one in seconds.",
+              [(f"max by (home_region) (dedup_journal_entries{{{home}}})", "{{home_region}} grants"), (f"max by (home_region) (dedup_journal_age_seconds{{{home}}})", "{{home_region}} age (s)")], "short"),
+        panel("timeseries", "Open conflicts", "Keys that two homes granted independently. A conflict counts until an operator acknowledges it.",
               [(f"max by (home_region) (dedup_conflicts{{{home}}})", "{{home_region}}")], "short", 8, 8, [(GREEN, None), (RED, 1)]),
-        panel("timeseries", "Unknown outcomes, held keys", "Calls whose outcome is not known (asked once more with the same request id), and keys found locked by somebody's open transaction.",
-              [(rate("dedup_home_unknown_outcomes_total", home, "home_region"), "{{home_region}} unknown"), (rate("dedup_held_keys_total", home, "home_region"), "{{home_region}} held")], "ops"),
-        panel("timeseries", "Size of the database", "Bytes of each home's database.",
+        panel("timeseries", "Unknown outcomes and locked keys", "Unknown: keys whose database call was not confirmed and is retried once with the same request id. Locked: keys held by an open SQL transaction.",
+              [(rate("dedup_home_unknown_outcomes_total", home, "home_region"), "{{home_region}} unknown"), (rate("dedup_held_keys_total", home, "home_region"), "{{home_region}} locked")], "ops"),
+        panel("timeseries", "Database size", "Size of each home database.",
               [(f'max by (home_region) (dedup_tier_size_bytes{{{home}, tier="warm"}})', "{{home_region}}")], "bytes", 24),
         row("Proxies"),
-        panel("timeseries", "Requests through proxies", "Requests by how they ended: the words of docs/guides/http-apis.md. Of replayed ones the backend did not hear.",
+        panel("timeseries", "Proxy requests by outcome", "Requests by outcome, as listed in docs/guides/http-apis.md. Replayed requests do not reach the backend.",
               [(rate("dedup_proxy_requests_total", R, "outcome"), "{{outcome}}")], "reqps", stack=True),
-        panel("timeseries", "Without a look, or without a record", "Requests that were sent on without a verdict (passed), and answers whose record the service did not take (unrecorded): repeats of them may be carried out again. Always an alert.",
+        panel("timeseries", "Unprotected proxy requests", "passed: forwarded without a verdict. unrecorded: the service did not store the response. A retry of either may run again, so both fire DedupProxyUnguarded.",
               [(rate("dedup_proxy_requests_total", f'{R}, outcome=~"passed|unrecorded"', "region, outcome"), "{{region}} {{outcome}}")], "reqps", 8, 8, [(GREEN, None), (RED, 0.001)]),
-        panel("timeseries", "Time of the backend", "99 of 100 requests with a key were carried out faster.",
+        panel("timeseries", "Backend latency (p99)", "99th percentile of backend latency for requests with an idempotency key.",
               [(quantile(0.99, "dedup_proxy_backend_seconds", R, "region, instance"), "{{region}} {{instance}}")], "s"),
     ])
 
 
 def lint(name, board):
-    """What every dashboard keeps to; one line for each break."""
+    """Checks the conventions that all dashboards follow. Returns one message per violation."""
     found = []
     if board["uid"] != UIDS[name] or board["id"] is not None or board["editable"]:
-        found.append("uid, id or editable")
+        found.append("uid must match UIDS, id must be null and editable must be false")
     names = [v["name"] for v in board["templating"]["list"]]
     if names[:1] != ["datasource"] or not {"region", "instance"} <= set(names):
-        found.append("variables datasource, region and instance are needed")
+        found.append("the variables datasource, region and instance are required")
     if not any(link["url"] == RUNBOOK for link in board["links"]) or len(board["links"]) != len(UIDS):
-        found.append("links to the other dashboards and the runbook")
+        found.append("missing a link to another dashboard or to the runbook")
     titles = [p["title"] for p in board["panels"]]
     if len(titles) != len(set(titles)):
-        found.append("two panels of one title")
+        found.append("two panels have the same title")
     for one in board["panels"]:
         say = lambda what: found.append(f"{one['title']}: {what}")
         if one["type"] == "row":
@@ -431,7 +431,7 @@ def lint(name, board):
                 if used not in names:
                     say(f"the variable {used} does not exist")
             if "instance=~" not in expr and not re.search(r"[a-z]+:dedup_|ALERTS", expr):
-                say("not narrowed to the chosen instances")
+                say("the query does not filter by $instance")
     return found
 
 
@@ -444,9 +444,9 @@ def main():
             OUT.mkdir(exist_ok=True)
             file.write_text(text)
         elif not file.exists() or file.read_text() != text:
-            bad.append(f"{file.name} is not what build.py writes")
+            bad.append(f"{file.name} is out of date; run build.py")
     if {f.name for f in OUT.glob("*.json")} != {f"{name}.json" for name in boards}:
-        bad.append("another file is in dashboards/")
+        bad.append("dashboards/ has a missing or unexpected JSON file")
     print("\n".join(bad) or f"{len(boards)} dashboards, {sum(len(b['panels']) for b in boards.values())} panels", file=sys.stderr if bad else sys.stdout)
     sys.exit(1 if bad else 0)
 

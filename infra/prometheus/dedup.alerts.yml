@@ -1,4 +1,6 @@
-# Alerts. Each has its paragraph in docs/operate/runbook.md under its own name; `runbook_url` points there.
+# Alerts for dedup. They need the recording rules in dedup.rules.yml.
+# `runbook_url` points to the entry for each alert in docs/operate/runbook.md.
+# "Baseline" means the 24 hours that ended an hour ago.
 groups:
   - name: dedup_alerts
     rules:
@@ -14,8 +16,8 @@ groups:
         keep_firing_for: 5m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.topic }} in {{ $labels.region }}: three times the usual duplicates for each first"
-          description: "Callers in {{ $labels.region }} repeat far more than they did over the past day: usually a retry storm. Duplicates are refused as they should be; find out who repeats, and why."
+          summary: "Duplicates on topic {{ $labels.topic }} in {{ $labels.region }} are over three times the baseline"
+          description: "Clients in {{ $labels.region }} send far more duplicates per new key than over the past day, which usually means a retry storm. The duplicates are still detected. Find the client that retries."
           runbook_url: docs/operate/runbook.md#dedupduplicateratejump
       - alert: DedupDuplicateRateFell
         expr: |
@@ -25,8 +27,8 @@ groups:
         keep_firing_for: 5m
         labels: { severity: page }
         annotations:
-          summary: "{{ $labels.topic }} in {{ $labels.region }}: hardly any duplicates left"
-          description: "By its past this topic should have had at least 20 duplicates in five minutes and had less than a tenth of that: keys may have changed their form, so that repeats are no longer recognised."
+          summary: "Duplicates on topic {{ $labels.topic }} in {{ $labels.region }} have almost stopped"
+          description: "The baseline predicts more than 20 duplicates per five minutes, but less than a tenth of that arrives. If a client changed its key format, duplicates go undetected and work runs twice."
           runbook_url: docs/operate/runbook.md#dedupduplicateratefell
       - alert: DedupHomeUnreachable
         expr: region_home:dedup_home_up:max == 0
@@ -34,16 +36,16 @@ groups:
         keep_firing_for: 2m
         labels: { severity: page }
         annotations:
-          summary: "{{ $labels.region }} does not reach the home {{ $labels.home_region }}"
-          description: "No instance of {{ $labels.region }} reaches Postgres of {{ $labels.home_region }}: its keys are answered 503, what is known to be done still duplicate."
+          summary: "Region {{ $labels.region }} cannot reach the database of home {{ $labels.home_region }}"
+          description: "No instance in {{ $labels.region }} can reach the Postgres of {{ $labels.home_region }}. Requests for its keys return 503, except for cached duplicates and topics that allow a fallback home."
           runbook_url: docs/operate/runbook.md#deduphomeunreachable
       - alert: DedupRedisDown
         expr: max by (region) (dedup_tier_up{tier="hot"}) == 0
         for: 5m
         labels: { severity: ticket }
         annotations:
-          summary: "Redis of {{ $labels.region }} is away"
-          description: "No instance of {{ $labels.region }} gets answers from Redis. Verdicts stay the same; repeats cost a round trip to the home."
+          summary: "Redis is unavailable in {{ $labels.region }}"
+          description: "No instance in {{ $labels.region }} can use Redis. Verdicts stay correct, but more duplicates need a database call."
           runbook_url: docs/operate/runbook.md#dedupredisdown
       - alert: DedupHotTierUseless
         expr: |
@@ -53,8 +55,8 @@ groups:
         for: 30m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.region }}: four of five duplicates cost a call to a home"
-          description: "Memory and Redis answer less than a fifth of the duplicates in {{ $labels.region }}: too little room, or duplicates that come later than what is kept."
+          summary: "Cache hit rate for duplicates in {{ $labels.region }} is below 20%"
+          description: "Process memory and Redis serve less than 20% of the duplicates in {{ $labels.region }}. The caches are too small, or duplicates arrive after their cache entries expire."
           runbook_url: docs/operate/runbook.md#deduphottieruseless
       - alert: DedupLeaseTakeoversRising
         expr: |
@@ -63,8 +65,8 @@ groups:
         for: 15m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.region }}: leases lapse three times as often as usual"
-          description: "Workers die, or work takes longer than its lease. Each take-over does the work again."
+          summary: "Lease takeovers in {{ $labels.region }} are over three times the baseline"
+          description: "Workers are crashing, or their work takes longer than the lease. Each takeover runs the work again."
           runbook_url: docs/operate/runbook.md#dedupleasetakeoversrising
       - alert: DedupLeasesLost
         expr: |
@@ -75,40 +77,40 @@ groups:
         for: 15m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.region }}: more than 1 % of the ends come too late"
-          description: "Workers complete, release or extend claims that are no longer theirs: the work ran twice unless its effect is fenced."
+          summary: "Over 1% of complete, release and extend calls in {{ $labels.region }} have lost their lease"
+          description: "Workers are finishing claims that another worker has taken over. The work ran twice unless the downstream system checks the fence."
           runbook_url: docs/operate/runbook.md#dedupleaseslost
       - alert: DedupOpenClaimsAgeing
         expr: max by (home_region) (dedup_open_claim_age_seconds) > 43200
         for: 15m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.home_region }}: a claim has been open for more than 12 hours"
-          description: "The oldest claim in progress is {{ $value | humanizeDuration }} old. Its worker extends it without end, or died and nobody asked again."
+          summary: "A claim in home {{ $labels.home_region }} has been open for over 12 hours"
+          description: "The oldest open claim is {{ $value | humanizeDuration }} old. Its worker keeps extending the lease, or it crashed and the message was not redelivered."
           runbook_url: docs/operate/runbook.md#dedupopenclaimsageing
       - alert: DedupClaimsAbandoned
         expr: max by (home_region) (dedup_open_claims{state="lapsed"}) > 10
         for: 30m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.home_region }}: claims have lapsed and nobody takes them over"
-          description: "{{ $value }} claims have lapsed without being taken over: their workers died and the messages do not come again."
+          summary: "Expired claims in home {{ $labels.home_region }} are not being retried"
+          description: "{{ $value }} claims have expired without a takeover. Their workers stopped and the messages have not been redelivered."
           runbook_url: docs/operate/runbook.md#dedupclaimsabandoned
       - alert: DedupInDoubt
         expr: max by (home_region) (dedup_open_claims{state="in_doubt"}) > 0
         for: 10m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.home_region }}: work is in doubt, and waits for somebody to resolve it"
-          description: "{{ $value }} claims lapsed on topics that hold such keys. Nobody does their work until somebody says what became of it, or their window ends."
+          summary: "Claims in home {{ $labels.home_region }} are in doubt and need an operator"
+          description: "{{ $value }} claims expired on topics with on_lapse: hold. Their keys are blocked until an operator runs dedup keys resolve or the window ends."
           runbook_url: docs/operate/runbook.md#dedupindoubt
       - alert: DedupExhausted
         expr: max by (home_region) (dedup_open_claims{state="exhausted"}) > 0
         for: 10m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.home_region }}: messages have failed as often as their topic allows"
-          description: "{{ $value }} keys are not granted any more. Their messages should be in a dead-letter queue."
+          summary: "Keys in home {{ $labels.home_region }} have used all their attempts"
+          description: "{{ $value }} keys have reached the topic's max_attempts and cannot be claimed. Look for their messages in the dead-letter queue."
           runbook_url: docs/operate/runbook.md#dedupexhausted
       - alert: DedupUndecidedFast
         expr: |
@@ -118,8 +120,8 @@ groups:
         for: 2m
         labels: { severity: page }
         annotations:
-          summary: "{{ $labels.region }}: too many questions without a verdict"
-          description: "Questions end in 503 at a pace that uses 2 % of a month's error budget in an hour (1 in 1,000 may). dedup_undecided_total says for which home and why."
+          summary: "503 rate in {{ $labels.region }} is above 1.44% over one hour"
+          description: "At this rate, 503 responses use 2% of the monthly error budget (0.1% of requests) in one hour. Break down dedup_undecided_total by home_region and code to find the cause."
           runbook_url: docs/operate/runbook.md#dedupundecidedfast
       - alert: DedupUndecidedSlow
         expr: |
@@ -129,8 +131,8 @@ groups:
         for: 15m
         labels: { severity: page }
         annotations:
-          summary: "{{ $labels.region }}: too many questions without a verdict"
-          description: "Questions end in 503 at a pace that uses 5 % of a month's error budget in six hours (1 in 1,000 may). dedup_undecided_total says for which home and why."
+          summary: "503 rate in {{ $labels.region }} is above 0.6% over six hours"
+          description: "At this rate, 503 responses use 5% of the monthly error budget (0.1% of requests) in six hours. Break down dedup_undecided_total by home_region and code to find the cause."
           runbook_url: docs/operate/runbook.md#dedupundecidedslow
       - alert: DedupUndecidedLong
         expr: |
@@ -140,54 +142,54 @@ groups:
         for: 1h
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.region }}: too many questions without a verdict"
-          description: "Questions end in 503 at a pace that uses 10 % of a month's error budget in three days (1 in 1,000 may). dedup_undecided_total says for which home and why."
+          summary: "503 rate in {{ $labels.region }} is above 0.1% over three days"
+          description: "At this rate, 503 responses use 10% of the monthly error budget (0.1% of requests) in three days. Break down dedup_undecided_total by home_region and code to find the cause."
           runbook_url: docs/operate/runbook.md#dedupundecidedlong
       - alert: DedupOutcomesUnknown
         expr: sum by (home_region) (rate(dedup_home_unknown_outcomes_total[5m])) > 0.1
         for: 10m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.home_region }}: calls without a confirmed outcome"
-          description: "Calls are sent to {{ $labels.home_region }} and no confirmed reply comes in time: its network, a crash, or commits that wait for a synchronous standby."
+          summary: "Database calls to home {{ $labels.home_region }} are not being confirmed"
+          description: "Calls to {{ $labels.home_region }} get no confirmation in time. Likely causes are a network fault, a Postgres crash, or commits that wait for a synchronous standby."
           runbook_url: docs/operate/runbook.md#dedupoutcomesunknown
       - alert: DedupHeldKeys
         expr: sum by (home_region) (rate(dedup_held_keys_total[5m])) > 1
         for: 10m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.home_region }}: somebody's transaction holds keys"
-          description: "An open transaction in the database of {{ $labels.home_region }} has rows locked that others ask for; they are answered key-busy."
+          summary: "An open transaction is locking keys in home {{ $labels.home_region }}"
+          description: "A transaction in the database of {{ $labels.home_region }} has locked keys that other clients need. Their requests fail with key-busy."
           runbook_url: docs/operate/runbook.md#dedupheldkeys
       - alert: DedupPoolWait
         expr: histogram_quantile(0.99, sum by (region, home_region, le) (rate(dedup_pool_wait_seconds_bucket[5m]))) > 0.25
         for: 10m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.region }}: questions wait long for {{ $labels.home_region }}"
-          description: "In one call of a hundred the oldest question waited more than a quarter of a second for its turn: the home is slow, or it is asked more than it can do."
+          summary: "Requests in {{ $labels.region }} are queueing for home {{ $labels.home_region }}"
+          description: "The p99 queue wait for a database call is above 250 ms. The home database is slow or overloaded."
           runbook_url: docs/operate/runbook.md#deduppoolwait
       - alert: DedupRotationLate
         expr: max by (home_region) (dedup_open_segment_age_seconds) > 93600
         for: 15m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.home_region }}: the open segment is older than 26 hours"
-          description: "A segment is closed after a day. The janitor of {{ $labels.home_region }} does not run, or somebody's long transaction keeps it from rotating."
+          summary: "The open segment of home {{ $labels.home_region }} is over 26 hours old"
+          description: "Segments rotate daily by default. The janitor for {{ $labels.home_region }} is not running, or a long transaction is blocking the rotation."
           runbook_url: docs/operate/runbook.md#deduprotationlate
       - alert: DedupTaskPanicked
         expr: sum by (region, task) (increase(dedup_task_panics_total[1h])) > 0
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.region }}: the task {{ $labels.task }} panicked"
-          description: "A fault of the program. Its callers were told that the outcome is unknown, or the process ended and was started again."
+          summary: "Background task {{ $labels.task }} panicked in {{ $labels.region }}"
+          description: "This is a bug in dedup. Either the affected requests returned claim-outcome-unknown, or the process exited. The log has the source location."
           runbook_url: docs/operate/runbook.md#deduptaskpanicked
       - alert: DedupLogLinesDropped
         expr: sum by (region, instance) (increase(dedup_log_lines_dropped_total[15m])) > 0
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.instance }} in {{ $labels.region }} loses lines of its log"
-          description: "Nobody takes them, or the disk is full. The service goes on; what happens meanwhile is not written down."
+          summary: "Instance {{ $labels.instance }} in {{ $labels.region }} is dropping log lines"
+          description: "The log disk is full, or the log reader has stopped or is too slow. Requests are not affected, but the log is incomplete."
           runbook_url: docs/operate/runbook.md#deduploglinesdropped
       - alert: DedupConnectionsNearLimit
         expr: |
@@ -196,16 +198,16 @@ groups:
         for: 5m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.instance }} in {{ $labels.region }} has nearly as many connections as it takes"
-          description: "Beyond the limit (limits.open_connections) new callers wait to be accepted."
+          summary: "Instance {{ $labels.instance }} in {{ $labels.region }} is above 80% of its connection limit"
+          description: "At limits.open_connections, new connections wait to be accepted. This includes health checks."
           runbook_url: docs/operate/runbook.md#dedupconnectionsnearlimit
       - alert: DedupCertificateEnds
         expr: min by (region, instance) (dedup_certificate_not_after_seconds) - time() < 7 * 86400
         for: 5m
         labels: { severity: ticket }
         annotations:
-          summary: "The certificate of {{ $labels.instance }} in {{ $labels.region }} ends within a week"
-          description: "From then on callers refuse to connect. A new one in its place (tls.certificate) is read at once."
+          summary: "The TLS certificate of {{ $labels.instance }} in {{ $labels.region }} expires within 7 days"
+          description: "Clients cannot connect after it expires. Replace the files at tls.certificate and tls.key. The instance reloads them automatically."
           runbook_url: docs/operate/runbook.md#dedupcertificateends
       - alert: DedupAnswersUntaken
         expr: |
@@ -214,16 +216,16 @@ groups:
         for: 5m
         labels: { severity: ticket }
         annotations:
-          summary: "Callers of {{ $labels.instance }} in {{ $labels.region }} do not take their answers"
-          description: "Batches and lists are answered overloaded until they do, or until their connections are closed (limits.stalled_ms)."
+          summary: "Clients of {{ $labels.instance }} in {{ $labels.region }} are not reading their responses"
+          description: "Unsent responses use over 75% of limits.unsent_bytes. Batch and list requests may return 503 overloaded until the clients catch up or are disconnected (limits.stalled_ms)."
           runbook_url: docs/operate/runbook.md#dedupanswersuntaken
       - alert: DedupLayoutWaits
         expr: max by (home_region) (dedup_layout_wait_seconds) > 3600
         for: 5m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.home_region }}: a transaction has been open for an hour, and changes of layout wait for it"
-          description: "Nothing is rotated, filtered, archived or removed meanwhile. Claims go on."
+          summary: "A transaction has blocked maintenance in home {{ $labels.home_region }} for over an hour"
+          description: "The janitor cannot rotate, archive or remove segments, or build their filters, until the transaction ends. Claims are not affected."
           runbook_url: docs/operate/runbook.md#deduplayoutwaits
       - alert: DedupPartitionsAheadLow
         expr: |
@@ -232,8 +234,8 @@ groups:
         for: 15m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.home_region }}: no segment is prepared"
-          description: "The open segment is to be closed within four hours and none is prepared to follow it."
+          summary: "Home {{ $labels.home_region }} has no prepared segment"
+          description: "The open segment is due for rotation within four hours, and no segment is prepared to replace it."
           runbook_url: docs/operate/runbook.md#deduppartitionsaheadlow
       - alert: DedupFilterFalsePositives
         expr: |
@@ -243,8 +245,8 @@ groups:
         for: 30m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.home_region }}: filters exclude fewer new keys than planned"
-          description: "{{ $value | humanizePercentage }} of the tests of new keys end in a maybe; 1 % is aimed at. Verdicts are exact all the same."
+          summary: "Bloom filter false positives in home {{ $labels.home_region }} are above 3%"
+          description: "The false positive rate is {{ $value | humanizePercentage }}, and the default target is 1%. Verdicts stay correct, but each false positive costs a database lookup."
           runbook_url: docs/operate/runbook.md#dedupfilterfalsepositives
       - alert: DedupFilterMemoryFull
         expr: |
@@ -253,39 +255,39 @@ groups:
         for: 15m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.region }}: filters fill their memory"
-          description: "Filters take more than nine tenths of what they may; those that do not fit are left out and their segments looked into for every key."
+          summary: "Bloom filters in {{ $labels.region }} use over 90% of their memory limit"
+          description: "Filters that do not fit in filters.bytes are not loaded, so the database searches their segments for every key."
           runbook_url: docs/operate/runbook.md#dedupfiltermemoryfull
       - alert: DedupFiltersRefused
         expr: sum by (region) (increase(dedup_filter_refused_total[15m])) > 0
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.region }}: a filter cannot be loaded"
-          description: "A filter of a home is missing in part, damaged, or of another home; its segment is looked into for every key."
+          summary: "A Bloom filter failed to load in {{ $labels.region }}"
+          description: "The filter is incomplete, corrupt or from another home. Verdicts stay correct, but the database searches its segment for every key."
           runbook_url: docs/operate/runbook.md#dedupfiltersrefused
       - alert: DedupNoTraffic
         expr: region:dedup_question:rate5m == 0 and region:dedup_question:rate_past > 1
         for: 10m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.region }} is asked nothing any more"
-          description: "Over the past day this region was asked more than once a second, and now nothing: its callers or the way to it are broken."
+          summary: "Region {{ $labels.region }} is receiving no traffic"
+          description: "The region averaged more than one request per second over the past day and has none at present. Check its clients, load balancer and DNS."
           runbook_url: docs/operate/runbook.md#dedupnotraffic
       - alert: DedupInstanceDown
         expr: up{job="dedup"} == 0
         for: 2m
         labels: { severity: page }
         annotations:
-          summary: "{{ $labels.instance }} cannot be scraped"
-          description: "The instance is down, or Prometheus does not reach it (wrong address, or a token is needed)."
+          summary: "Prometheus cannot scrape {{ $labels.instance }}"
+          description: "The instance is down, the scrape address is wrong, or the scrape needs a token."
           runbook_url: docs/operate/runbook.md#dedupinstancedown
       - alert: DedupNoInstances
         expr: absent(up{job="dedup"})
         for: 5m
         labels: { severity: page }
         annotations:
-          summary: "Prometheus scrapes no instance of dedup"
-          description: "There is no target with the job name dedup: nobody watches."
+          summary: "Prometheus has no dedup targets"
+          description: "No scrape target has the job name dedup, so the service is not monitored."
           runbook_url: docs/operate/runbook.md#dedupnoinstances
       - alert: DedupCardinalityOverflow
         expr: |
@@ -294,22 +296,22 @@ groups:
         for: 5m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.region }}: more topics than labels"
-          description: "Topics beyond topics_max share the label other; the figures of single topics are no longer told apart."
+          summary: "Region {{ $labels.region }} has reached its limit of topic labels"
+          description: "Topics beyond telemetry.topics_max share the label 'other', so dashboards and alerts cannot distinguish them."
           runbook_url: docs/operate/runbook.md#dedupcardinalityoverflow
       - alert: DedupForgedValues
         expr: sum by (region) (increase(dedup_hot_forged_total[1h])) > 0
         labels: { severity: ticket }
         annotations:
-          summary: "Redis of {{ $labels.region }} holds values that are not ours"
-          description: "Somebody else writes under our keys, or an instance with another secret does. Such values are not believed."
+          summary: "Redis in {{ $labels.region }} contains values that fail authentication"
+          description: "Another program, or an instance with a different secret, writes to this deployment's Redis keys. The values are ignored, so verdicts stay correct."
           runbook_url: docs/operate/runbook.md#dedupforgedvalues
       - alert: DedupProxyUnguarded
         expr: sum by (region) (increase(dedup_proxy_requests_total{outcome=~"passed|unrecorded"}[10m])) > 0
         labels: { severity: page }
         annotations:
-          summary: "A proxy of {{ $labels.region }} lets requests through that may be repeats"
-          description: "The service gave no verdict, or did not take how a request ended: a repeat of it may be carried out again."
+          summary: "A proxy in {{ $labels.region }} is handling requests without idempotency protection"
+          description: "The proxy forwarded requests without a verdict, or could not store their responses. A retry of such a request may run again on the backend."
           runbook_url: docs/operate/runbook.md#dedupproxyunguarded
       - alert: DedupJournalStuck
         expr: |
@@ -318,14 +320,14 @@ groups:
         for: 10m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.home_region }} is there and does not take in what {{ $labels.region }} decided for it"
-          description: "Grants given in place of the home are still not known there: each of their keys may be granted again by others."
+          summary: "Home {{ $labels.home_region }} is reachable but is not applying the journal from {{ $labels.region }}"
+          description: "Grants that {{ $labels.region }} made on behalf of {{ $labels.home_region }} have waited over 10 minutes for delivery. Until they arrive, other regions may grant the same keys again."
           runbook_url: docs/operate/runbook.md#dedupjournalstuck
       - alert: DedupConflicts
         expr: max by (home_region) (dedup_conflicts) > 0
         for: 5m
         labels: { severity: ticket }
         annotations:
-          summary: "Keys of {{ $labels.home_region }} were granted in two places"
-          description: "Another region decided in place of the home; some work may have been done twice. Nobody has acknowledged that yet."
+          summary: "Keys of home {{ $labels.home_region }} were granted twice"
+          description: "Two homes granted the same key independently, so its work may have run twice. Review the conflicts with dedup conflicts list, then acknowledge them."
           runbook_url: docs/operate/runbook.md#dedupconflicts

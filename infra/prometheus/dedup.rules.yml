@@ -1,5 +1,5 @@
-# Recording rules: level:metric:operation. A ratio is always a quotient of sums; ratios are never averaged.
-# "Past" is the day that ended an hour ago.
+# Recording rules, named level:metric:operation. Each ratio divides two sums. Never average ratios.
+# Rules that end in _past hold the baseline: the 24 hours that ended an hour ago.
 groups:
   - name: dedup_duplicates
     rules:
@@ -19,7 +19,7 @@ groups:
         expr: region_topic:dedup_first:rate5m + region_topic:dedup_duplicate:rate5m
       - record: region_topic:dedup_duplicate:ratio_rate5m
         expr: region_topic:dedup_duplicate:rate5m / (region_topic:dedup_judged:rate5m > 0)
-      # What is usual: rates over the past, then their quotient.
+      # The baseline: average the rates first, then divide them.
       - record: region_topic:dedup_first:rate_past
         expr: avg_over_time(region_topic:dedup_first:rate5m[1d] offset 1h)
       - record: region_topic:dedup_duplicate:rate_past
@@ -43,12 +43,12 @@ groups:
           / on (region) group_left () (sum by (region) (region_tier:dedup_decided:rate5m) > 0)
       - record: region_tier:dedup_duplicate:rate5m
         expr: sum by (region, tier) (rate(dedup_decisions_total{op=~"check|claim", verdict="duplicate"}[5m]))
-      # Duplicates that cost no call to a home.
+      # Share of duplicates served from process memory or Redis.
       - record: region:dedup_duplicate_cached:ratio_rate5m
         expr: |
           sum by (region) (region_tier:dedup_duplicate:rate5m{tier=~"local|hot"})
           / (sum by (region) (region_tier:dedup_duplicate:rate5m) > 0)
-      # A home is there for a region if any of the region's instances reaches it.
+      # A home counts as up for a region if any instance in that region can reach it.
       - record: region_home:dedup_home_up:max
         expr: max by (region, home_region) (dedup_tier_up{tier="warm"})
       - record: region_home:dedup_home_up:avg1h
@@ -62,7 +62,7 @@ groups:
       - record: region:dedup_question:rate_past
         expr: avg_over_time(region:dedup_question:rate5m[1d] offset 1h)
 
-  # The error budget: at most 1 question of 1,000 without a verdict.
+  # The error budget: at most 0.1% of requests may return 503 instead of a verdict.
   - name: dedup_budget
     rules:
       - record: region:dedup_undecided:ratio_rate5m

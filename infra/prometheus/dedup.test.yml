@@ -1,9 +1,9 @@
-# promtool test rules dedup.test.yml: when each alert fires, and when it must not.
-# A day of past comes first where an alert compares with it: minute 0 to 1500; then something happens.
+# Tests when each alert fires and when it must not. Run with: promtool test rules dedup.test.yml
+# For alerts that compare with a baseline, minutes 0 to 1500 build the baseline and the incident follows.
 rule_files: [dedup.rules.yml, dedup.alerts.yml]
 evaluation_interval: 2m
 tests:
-  - name: "a retry storm fires within minutes, for its topic only; the same rate as ever, a restart, a quiet topic and no traffic do not"
+  - name: "a retry storm fires within minutes for its topic only; a steady rate, a restart, a quiet topic and no traffic do not fire"
     interval: 1m
     input_series:
       - series: 'dedup_decisions_total{region="eu", home_region="eu", topic="storm", op="check", verdict="first", tier="warm", instance="a"}'
@@ -49,7 +49,7 @@ tests:
       - expr: count by (region, topic) (ALERTS{alertname="DedupDuplicateRateFell", alertstate="firing"})
         eval_time: 1556m
         exp_samples: []
-  - name: "the storm's alert goes when the storm has"
+  - name: "the alert resolves after the retry storm ends"
     interval: 1m
     input_series:
       - series: 'dedup_decisions_total{region="eu", home_region="eu", topic="storm", op="check", verdict="first", tier="warm", instance="a"}'
@@ -64,7 +64,7 @@ tests:
       - expr: count by (region, topic) (ALERTS{alertname="DedupDuplicateRateJump", alertstate="firing"})
         eval_time: 1540m
         exp_samples: []
-  - name: "repeats that are no longer recognised fire; a topic that never had any, too little to tell, and traffic that ends with its duplicates do not"
+  - name: "undetected duplicates fire; a topic without duplicates, low volume and stopped traffic do not fire"
     interval: 1m
     input_series:
       - series: 'dedup_decisions_total{region="eu", home_region="eu", topic="broken", op="check", verdict="first", tier="warm", instance="a"}'
@@ -98,7 +98,7 @@ tests:
         eval_time: 1540m
         exp_samples:
           - { labels: '{region="eu", topic="broken"}', value: 1 }
-  - name: "a home that no instance of a region reaches fires for that region; one instance's trouble does not, nor a short one"
+  - name: "a home that a whole region cannot reach fires for that region; one failing instance or a short outage does not fire"
     interval: 1m
     input_series:
       - series: 'dedup_tier_up{region="eu", home_region="us", tier="warm", instance="a"}'
@@ -125,7 +125,7 @@ tests:
         eval_time: 26m
         exp_samples:
           - { labels: '{region="eu", home_region="us"}', value: 1 }
-  - name: "Redis away fires, away for a moment or for one instance not; without Redis there is nothing to be away"
+  - name: "a Redis outage fires; a short outage, one failing instance or a region without Redis does not fire"
     interval: 1m
     input_series:
       - series: 'dedup_tier_up{region="eu", home_region="", tier="hot", instance="a"}'
@@ -146,7 +146,7 @@ tests:
         eval_time: 20m
         exp_samples:
           - { labels: '{region="eu"}', value: 1 }
-  - name: "a hot tier that answers next to nothing fires; one that helps, one that is down (another alert's matter) and a region with few duplicates do not"
+  - name: "a low cache hit rate fires; a good hit rate, a Redis outage or a region with few duplicates does not fire"
     interval: 1m
     input_series:
       - series: 'dedup_decisions_total{region="eu", home_region="eu", topic="t", op="check", verdict="duplicate", tier="warm", instance="a"}'
@@ -181,7 +181,7 @@ tests:
         eval_time: 50m
         exp_samples:
           - { labels: '{region="eu"}', value: 1 }
-  - name: "take-overs well above their past fire; as many as ever, and a few where there were none, do not"
+  - name: "takeovers far above the baseline fire; a steady rate, or a few with a baseline of zero, does not fire"
     interval: 1m
     input_series:
       - series: 'dedup_lease_takeovers_total{region="eu"}'
@@ -198,7 +198,7 @@ tests:
         eval_time: 1540m
         exp_samples:
           - { labels: '{region="eu"}', value: 1 }
-  - name: "ends that come too late fire above 1 %; a single one and a small share do not"
+  - name: "lost leases fire above 1%; a single one or a small share does not fire"
     interval: 1m
     input_series:
       - series: 'dedup_lease_lost_total{region="eu"}'
@@ -218,7 +218,7 @@ tests:
         eval_time: 40m
         exp_samples:
           - { labels: '{region="eu"}', value: 1 }
-  - name: "claims that stay open fire, those that end do not"
+  - name: "claims that stay open fire; claims that finish do not fire"
     interval: 1m
     input_series:
       - series: 'dedup_open_claim_age_seconds{region="eu", home_region="eu", instance="a"}'
@@ -243,7 +243,7 @@ tests:
         eval_time: 100m
         exp_samples:
           - { labels: '{home_region="eu"}', value: 1 }
-  - name: "doubt and exhaustion that stay fire, what is resolved soon does not"
+  - name: "keys that stay in doubt or exhausted fire; keys that are resolved quickly do not fire"
     interval: 1m
     input_series:
       - series: 'dedup_open_claims{region="eu", home_region="eu", state="in_doubt", instance="a"}'
@@ -263,7 +263,7 @@ tests:
         eval_time: 50m
         exp_samples:
           - { labels: '{home_region="us"}', value: 1 }
-  - name: "the error budget: a home away fires fast, a trickle slowly, one bad minute and nothing at all never"
+  - name: "error budget: a home outage fires quickly and a low error rate slowly; one bad minute or no errors does not fire"
     interval: 1m
     input_series:
       - series: 'dedup_undecided_total{region="eu", home_region="us", topic="t", op="check", code="home-unavailable", instance="a"}'
@@ -300,7 +300,7 @@ tests:
         exp_samples:
           - { labels: '{region="ap"}', value: 1 }
           - { labels: '{region="eu"}', value: 1 }
-  - name: "calls without an outcome, and held keys, fire while they go on; a few do not"
+  - name: "sustained unknown outcomes and locked keys fire; a few do not fire"
     interval: 1m
     input_series:
       - series: 'dedup_home_unknown_outcomes_total{region="eu", home_region="eu", instance="a"}'
@@ -320,7 +320,7 @@ tests:
         eval_time: 40m
         exp_samples:
           - { labels: '{home_region="eu"}', value: 1 }
-  - name: "long waits for a home fire; a rare one does not"
+  - name: "long queue waits fire; a rare long wait does not fire"
     interval: 1m
     input_series:
       - series: 'dedup_pool_wait_seconds_bucket{region="eu", home_region="eu", le="0.1", instance="a"}'
@@ -348,7 +348,7 @@ tests:
         eval_time: 30m
         exp_samples:
           - { labels: '{region="eu", home_region="eu"}', value: 1 }
-  - name: "a segment that is not closed fires, one that was closed in time does not; nothing prepared is a matter for the last hours only"
+  - name: "a late rotation fires and a timely one does not; a missing prepared segment fires only shortly before the rotation"
     interval: 1m
     input_series:
       - series: 'dedup_open_segment_age_seconds{region="eu", home_region="eu", instance="a"}'
@@ -374,7 +374,7 @@ tests:
         eval_time: 650m
         exp_samples:
           - { labels: '{home_region="eu"}', value: 1 }
-  - name: "lines of a log that are lost are told, and no longer once they are written again"
+  - name: "dropped log lines fire, and the alert resolves when logging recovers"
     interval: 1m
     input_series:
       - series: 'dedup_log_lines_dropped_total{region="eu", instance="a"}'
@@ -392,7 +392,7 @@ tests:
       - expr: count by (region, instance) (ALERTS{alertname="DedupLogLinesDropped", alertstate="firing"})
         eval_time: 40m
         exp_samples: []
-  - name: "a task that panicked is told; one that did so long ago is not"
+  - name: "a recent task panic fires; an old one does not fire"
     interval: 1m
     input_series:
       - series: 'dedup_task_panics_total{region="eu", task="call", instance="a"}'
@@ -410,7 +410,7 @@ tests:
         eval_time: 12m
         exp_samples:
           - { labels: '{region="eu", task="call"}', value: 1 }
-  - name: "a transaction that is open for over an hour fires, one of half an hour does not"
+  - name: "a transaction that is open for over an hour fires; half an hour does not fire"
     interval: 1m
     input_series:
       - series: 'dedup_layout_wait_seconds{region="eu", home_region="eu", instance="a"}'
@@ -425,7 +425,7 @@ tests:
         eval_time: 80m
         exp_samples:
           - { labels: '{home_region="eu"}', value: 1 }
-  - name: "a region that is asked nothing any more fires; one that never was asked, and a restart, do not"
+  - name: "a region that loses all traffic fires; a region that never had traffic, or a restart, does not fire"
     interval: 1m
     input_series:
       - series: 'dedup_decisions_total{region="eu", home_region="eu", topic="t", op="check", verdict="first", tier="warm", instance="a"}'
@@ -442,7 +442,7 @@ tests:
         eval_time: 1530m
         exp_samples:
           - { labels: '{region="eu"}', value: 1 }
-  - name: "an instance that cannot be scraped fires; all well does not"
+  - name: "an instance that cannot be scraped fires; a healthy one does not fire"
     interval: 1m
     input_series:
       - series: 'up{job="dedup", instance="a"}'
@@ -462,7 +462,7 @@ tests:
       - expr: count by (job) (ALERTS{alertname="DedupNoInstances", alertstate="firing"})
         eval_time: 16m
         exp_samples: []
-  - name: "no instance at all fires"
+  - name: "a job without targets fires"
     interval: 1m
     input_series:
       - series: 'up{job="other", instance="c"}'
@@ -472,7 +472,7 @@ tests:
         eval_time: 16m
         exp_samples:
           - { labels: '{job="dedup"}', value: 1 }
-  - name: "an overflow of series, or of topics, fires; room does not"
+  - name: "too many series or topics fire; counts below the limit do not fire"
     interval: 1m
     input_series:
       - series: 'dedup_decisions_total{region="eu", otel_metric_overflow="true", instance="a"}'
@@ -491,7 +491,7 @@ tests:
         exp_samples:
           - { labels: '{region="eu"}', value: 1 }
           - { labels: '{region="us"}', value: 1 }
-  - name: "a certificate that ends within a week fires, one that does not is left alone"
+  - name: "a certificate that expires within a week fires; a later expiry does not fire"
     interval: 1m
     input_series:
       - series: 'dedup_certificate_not_after_seconds{region="eu", instance="a"}'
@@ -503,7 +503,7 @@ tests:
         eval_time: 20m
         exp_samples:
           - { labels: '{region="eu"}', value: 1 }
-  - name: "connections and untaken answers near their limits fire; room does not"
+  - name: "connections and unsent bytes near their limits fire; lower values do not fire"
     interval: 1m
     input_series:
       - series: 'dedup_http_connections{region="eu", instance="a"}'
@@ -531,7 +531,7 @@ tests:
         eval_time: 20m
         exp_samples:
           - { labels: '{region="us"}', value: 1 }
-  - name: "values that are not ours fire at once; none do not"
+  - name: "forged Redis values fire immediately; a count of zero does not fire"
     interval: 1m
     input_series:
       - series: 'dedup_hot_forged_total{region="eu"}'
@@ -546,7 +546,7 @@ tests:
         eval_time: 12m
         exp_samples:
           - { labels: '{region="eu"}', value: 1 }
-  - name: "filters that exclude too little, fill their memory or cannot be loaded fire; good ones, few tests and none at all do not"
+  - name: "many false positives, full filter memory and failed loads fire; healthy filters, few tests and no filters do not fire"
     interval: 1m
     input_series:
       - series: 'dedup_filter_tests_total{region="eu", home_region="eu", instance="a"}'
@@ -597,7 +597,7 @@ tests:
       - expr: count by (region) (ALERTS{alertname="DedupFiltersRefused", alertstate="firing"})
         eval_time: 110m
         exp_samples: []
-  - name: "a proxy that passes requests, or cannot record one, is told of; one that replays or refuses is not"
+  - name: "passed or unrecorded proxy requests fire; replayed or rejected requests do not fire"
     interval: 1m
     input_series:
       - series: 'dedup_proxy_requests_total{region="eu", outcome="passed", instance="a"}'
@@ -617,7 +617,7 @@ tests:
       - expr: count by (region) (ALERTS{alertname="DedupProxyUnguarded", alertstate="firing"})
         eval_time: 50m
         exp_samples: []
-  - name: "a journal that a home does not take in is told of, one whose home is away is not; so are conflicts until somebody acknowledges them"
+  - name: "a stuck journal fires unless its home is unreachable; conflicts fire until they are acknowledged"
     interval: 1m
     input_series:
       - series: 'dedup_journal_age_seconds{region="eu", home_region="us", instance="a"}'

@@ -1,5 +1,5 @@
-# A Prometheus for dedup: scrape every instance, load the rules beside this file.
-# Check it:  promtool check config prometheus.yml
+# Sample Prometheus configuration for dedup. List every instance as a target, and keep the rule files in this directory.
+# Validate it with: promtool check config prometheus.yml
 global:
   scrape_interval: 15s
   evaluation_interval: 30s
@@ -9,9 +9,9 @@ rule_files:
   - dedup.alerts.yml
 
 scrape_configs:
-  # The alerts speak of this job by its name.
+  # Keep this job name. The alerts select on it.
   - job_name: dedup
-    # With [[callers]] and no admin_listen, /metrics wants the token of a caller with the role operate:
+    # With [[callers]] and no admin_listen, /metrics requires the token of a caller with the operate role:
     # authorization: { credentials_file: /etc/prometheus/dedup.token }
     static_configs:
       - targets:

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Asks a running Prometheus for what some panels show; writes their data as JSON.
+"""Queries a running Prometheus for the data of selected panels and writes it as JSON.
 
     capture.py http://127.0.0.1:9090 out.json [SECONDS]
 """
@@ -13,14 +13,14 @@ import urllib.parse
 import urllib.request
 
 BOARDS = pathlib.Path(__file__).resolve().parent.parent / "dashboards"
-# Dashboard, title of the panel, chosen topic: what the pictures show. The demo's emails are those whose duplicates jump most clearly; only its clicks
-# are repeated late enough for windows to differ.
+# The panels in the pictures: (dashboard, panel title, topic). In the demo, `emails` has the clearest jump in duplicates, and only
+# `clicks` has duplicates late enough for window lengths to differ.
 PANELS = [
     ("overview", "Duplicate rate by region and topic", ""), ("overview", "Decisions per second by region", ""),
-    ("overview", "Verdicts", ""), ("overview", "Tiers", ""),
-    ("topic", "Duplicates for each first, now and usual", "emails"), ("topic", "A window of N would have missed", "clicks"),
-    ("overview", "Time to answer, 99 of 100, by deepest tier", ""), ("overview", "Round trips between regions", ""),
-    ("service", "Processor time", ""), ("service", "Calls to homes per second", ""),
+    ("overview", "Verdicts", ""), ("overview", "Decisions by tier", ""),
+    ("topic", "Duplicates per new key", "emails"), ("topic", "Duplicates missed by a shorter window", "clicks"),
+    ("overview", "Request latency by tier (p99)", ""), ("overview", "Round trip from region to home (p50)", ""),
+    ("service", "CPU usage", ""), ("service", "Database calls per second", ""),
 ]
 FILL = {"$__rate_interval": "10s", "$__range": "2m", "$region": ".*", "$instance": ".*", "$home": ".*"}
 
