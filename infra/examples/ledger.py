@@ -1,5 +1,5 @@
 #!/usr/bin/python3
-"""An account-change ledger that survives at-least-once delivery: effect and record in ONE transaction.
+"""A ledger that applies each message exactly once by checking its key in the same transaction.
 
 Messages ("add 100 to account 7") come from a local list that delivers each again and again until it is acknowledged, in any order,
 sometimes twice at once. Workers crash at random points: before, between and after the statements, in the middle of the commit, after it.
@@ -137,7 +137,7 @@ def run(args):
         elif code == CRASHED or code == -signal.SIGALRM:
             crashes += 1
         else:
-            sys.exit(f"a worker failed with {code}, and not by an injected crash")
+            sys.exit(f"a worker exited unexpectedly with code {code}")
 
     with connect(args) as connection, connection.cursor() as cursor:
         # Sessions of killed workers may still be committing what they were told to.
@@ -152,7 +152,7 @@ def run(args):
     expected = AMOUNT * len(messages)
     print(f"messages {len(messages)} deliveries {deliveries} crashes {crashes} lost {lost} doubled {doubled} balance {balance} expected {expected}")
     right = lost == 0 and doubled == 0 and balance == expected
-    print("every message took effect exactly once" if right else "THE BOOKS ARE WRONG")
+    print("every message took effect exactly once" if right else "FAIL: messages were lost or applied twice")
     return 0 if right else 1
 
 
@@ -163,10 +163,10 @@ def main():
     parser.add_argument("--topic", required=True, help="a topic that exists")
     parser.add_argument("--prefix", default="eu", help="one of the home's key prefixes (eu)")
     parser.add_argument("--messages", type=int, default=60)
-    parser.add_argument("--crashes", type=int, default=200, help="crashes to inject, at least")
+    parser.add_argument("--crashes", type=int, default=200, help="minimum number of crashes to inject")
     parser.add_argument("--workers", type=int, default=4)
     parser.add_argument("--seed", type=int, default=None)
-    parser.add_argument("--two-transactions", action="store_true", help="do it wrongly, to see what happens")
+    parser.add_argument("--two-transactions", action="store_true", help="check and write in separate transactions, which loses messages")
     sys.exit(run(parser.parse_args()))
 
 

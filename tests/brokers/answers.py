@@ -25,8 +25,8 @@ ROOT = Path(__file__).parents[2]
 # How the rows of the table begin, and what is noted when one occurs.
 ROWS = {
     "`first`": "Done",
-    "… the work failed and may": "Released",
-    "… the work failed for good": "Failed",
+    "Temporary failure": "Released",
+    "Permanent failure": "Failed",
     "`duplicate`, outcome `succeeded`": "Duplicate succeeded",
     "`duplicate`, outcome `failed`": "Duplicate failed",
     "`in_progress`": "InProgress",
@@ -37,12 +37,12 @@ ROWS = {
     "409 `lease-lost`": "Unsettled lease-lost",
     "409 `already-completed`": "Unsettled already-completed",
     "503 with `applied: no`": "claims 503 no",
-    "the same to complete": "complete 503 no",
+    "The same on complete": "complete 503 no",
     "503 `claim-outcome-unknown`": "claims no reply",
-    "4xx for what is in the message": "Unsettled unknown-region",
-    "any other 4xx": "Unsettled topic-not-found",
+    "Invalid key": "Unsettled unknown-region",
+    "Any other 4xx": "Unsettled topic-not-found",
 }
-OUTAGE = {ROWS["503 with `applied: no`"], ROWS["the same to complete"]}
+OUTAGE = {ROWS["503 with `applied: no`"], ROWS["The same on complete"]}
 
 
 class EveryAnswer(Way):
@@ -174,7 +174,8 @@ class EveryAnswer(Way):
 
 def table() -> dict[str, str]:
     """Each row of the guide's table for brokers, and what is noted when it occurs."""
-    section = (ROOT / "docs" / "guides" / "consumers.md").read_text().partition("| answer | Kafka consumer |")[2].partition("\n\n")[0]
+    page = (ROOT / "docs" / "guides" / "consumers.md").read_text()
+    section = page.partition("| Response | Consumer |")[2].partition("\n\n")[0]
     rows = re.findall(r"^\| (?!-)(.*?) \|", section, re.M)
     assert len(rows) == len(ROWS), "the guide's table has other rows than this test"
     return {row: next(note for begins, note in ROWS.items() if row.startswith(begins)) for row in rows}

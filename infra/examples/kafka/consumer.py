@@ -95,7 +95,7 @@ def settle(producer, message, advice):
         case Advice.DEAD_LETTER:
             copy(producer, message, f"{TOPIC}.dead")
         case Advice.STOP:
-            sys.exit("this program or its configuration is wrong")
+            sys.exit("stopping: check the topic, token and request fields")
 
 
 def copy(producer, message, topic):

@@ -72,7 +72,7 @@ async def settle(stream, message, handle):
             await stream.publish(f"{STREAM}.dead", message.data)
             await message.term()
         case Advice.STOP:
-            sys.exit("this program or its configuration is wrong")
+            sys.exit("stopping: check the topic, token and request fields")
 
 
 async def consume(url, handle):

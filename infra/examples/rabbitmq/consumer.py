@@ -71,7 +71,7 @@ def consume(url, handle):
             case Advice.DEAD_LETTER:
                 channel.basic_reject(tag, requeue=False)
             case Advice.STOP:
-                sys.exit("this program or its configuration is wrong")
+                sys.exit("stopping: check the topic, token and request fields")
 
     with ThreadPoolExecutor(WORKERS) as workers:
         # They work while this thread answers the broker's heartbeats.
