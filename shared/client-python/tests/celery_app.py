@@ -29,6 +29,6 @@ def charge(order):
     return {"receipt": order["id"]}
 
 
-pay = run_example(GUIDE, "Celery", {"payments": os.environ["TOPIC"]}, app=app, charge=charge, __name__="shop")["pay"]
+pay = run_example(GUIDE, "Use Celery", {"payments": os.environ["TOPIC"]}, app=app, charge=charge, __name__="shop")["pay"]
 # Opens a connection before the worker forks.
 pay({"id": "preloaded"})

@@ -70,23 +70,23 @@ def test_event(demo, client, capsys):
 
 def test_guide_decorator(strings):
     charge = Mock(return_value="ch_1")
-    names = run_example(GUIDE, "The decorator", strings, charge=charge)
+    names = run_example(GUIDE, "Make a function idempotent", strings, charge=charge)
     assert [names["pay"]({"id": 1, "amount": "9.90"}) for _ in range(2)] == [names["Receipt"]("ch_1", Decimal("9.90"))] * 2
     assert charge.call_count == 1
 
 
 def test_guide_serializer(strings):
-    embed = run_example(GUIDE, "Results", strings, idempotent=idempotent, compute=Mock(side_effect=[[0.5]]))["embed"]
+    embed = run_example(GUIDE, "Store results", strings, idempotent=idempotent, compute=Mock(side_effect=[[0.5]]))["embed"]
     assert embed("1") == embed("1") == array("d", [0.5])
 
 
 def test_guide_batch(strings):
     queue, charge = Mock(), Mock(side_effect=[None, OSError])
     queue.poll.return_value = messages("1", "1", None, "2")
-    run_example(GUIDE, "Batches", strings, queue=queue, charge=charge)
+    run_example(GUIDE, "Process batches", strings, queue=queue, charge=charge)
     assert [name for name, *_ in queue.method_calls] == ["poll", "ack", "ack", "reject", "requeue"]
 
 
 def test_guide_testing(tmp_path):
-    result = run_suite(tmp_path, example(GUIDE, "Testing"))
+    result = run_suite(tmp_path, example(GUIDE, "Test with pytest"))
     assert result.returncode == 0, result.stdout

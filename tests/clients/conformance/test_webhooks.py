@@ -61,9 +61,8 @@ def endpoint(request, service, tmp_path_factory):
     create_topic, (command, *arguments) = read_recipes()[request.param]
     assert command == "proxy"
     subprocess.run([DEDUP_BIN, *create_topic, "--url", service], check=True, timeout=TIMEOUT_S)
-    for address_flag in ("--upstream", "--listen", "--admin-listen"):
-        index = arguments.index(address_flag)
-        del arguments[index : index + 2]
+    index = arguments.index("--upstream")
+    del arguments[index : index + 2]
     log = tmp_path_factory.mktemp("webhooks") / "proxy.log"
     with Endpoint(SENDERS[request.param]) as endpoint, start_proxy(service, [*arguments, "--upstream", endpoint.url], log) as proxy:
         endpoint.proxy = proxy
