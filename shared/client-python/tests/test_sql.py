@@ -62,7 +62,7 @@ def test_many_keys_and_the_end_of_a_claim(demo: Demo, client: Client, connection
 def test_what_would_lose_a_message_is_refused(demo: Demo, connection: psycopg.Connection[Any]) -> None:
     """Seen to fail with either check left out."""
     connection.execute("SELECT 1")
-    with pytest.raises(psycopg.ProgrammingError, match="open already"):
+    with pytest.raises(psycopg.ProgrammingError, match="already open"):
         sql.run_once(connection, "payments", demo.key(), lambda: None)
     connection.rollback()
     connection.autocommit = True

@@ -67,7 +67,7 @@ class Settings:
 
     def __init__(self, urls: Sequence[str], token: str | None, timeout_ms: int, deadline_ms: int) -> None:
         if not urls or not all(url.startswith(("http://", "https://")) for url in urls):
-            raise ValueError("base URLs are needed, each with http:// or https://")
+            raise ValueError("pass at least one base URL; each must start with http:// or https://")
         self.urls = [url.rstrip("/") for url in urls]
         self.token = token
         self.timeout_s = timeout_ms / 1000
@@ -153,7 +153,7 @@ def _read(reply: Reply | NoReply | None) -> dict[str, Any] | Problem:
         answer = None
     if 200 <= reply.status < 300:
         # A success that cannot be read is a lost reply.
-        return answer if isinstance(answer, dict) else Problem(code="no-reply", detail="the reply cannot be understood")
+        return answer if isinstance(answer, dict) else Problem(code="no-reply", detail="the response is not a JSON object")
     seconds = reply.headers.get("retry-after", "")
     retry_after_ms = int(seconds) * 1000 if seconds.isdecimal() else None
     return Problem.read(answer if isinstance(answer, dict) else {}, reply.status, retry_after_ms)

@@ -32,7 +32,7 @@ def topic_path(topic: str, *rest: str) -> str:
 def _path(kind: str, name: str, *rest: str) -> str:
     # A URL swallows such segments, and the call would land elsewhere.
     if name in ("", ".", ".."):
-        raise ValueError(f"there are no {kind} named {name!r}")
+        raise ValueError(f"{name!r} is not a valid name for {kind}")
     return "/".join(["/v1", kind, quote(name, safe=""), *rest])
 
 

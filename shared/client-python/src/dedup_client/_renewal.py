@@ -114,7 +114,7 @@ class AsyncRenewal:
 
 
 def _give_up(works: Sequence[Work], error: Exception) -> None:
-    log.warning("leases cannot be extended", exc_info=error)
+    log.warning("failed to extend leases", exc_info=error)
     for work in works:
         work._lose(Problem(code="no-reply", detail=f"the lease extension raised {type(error).__name__}"))
 

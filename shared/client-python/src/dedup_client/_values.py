@@ -50,4 +50,4 @@ def to_json(value: Any) -> Any:
     if is_model(type(value)):
         dump = getattr(value, "model_dump_json", None) or value.json
         return json.loads(dump(by_alias=True))
-    raise TypeError(f"{type(value).__qualname__} has no JSON form")
+    raise TypeError(f"{type(value).__qualname__} cannot be encoded as JSON")

@@ -187,7 +187,7 @@ def _need_transaction(connection: Connection | AsyncConnection) -> None:
 def _need_none(connection: Connection | AsyncConnection) -> None:
     # In an open one (any earlier SELECT opens it) nothing would be committed here, and the message acknowledged all the same.
     if connection.info.transaction_status != TransactionStatus.IDLE:
-        raise psycopg.ProgrammingError("a transaction is open already: commit it first, or use check() in it")
+        raise psycopg.ProgrammingError("a transaction is already open: commit it first, or use check() in it")
 
 
 def _need_no_error(connection: Connection | AsyncConnection) -> None:

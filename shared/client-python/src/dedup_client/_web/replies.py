@@ -17,7 +17,7 @@ from .messages import Response, problem
 REPLAYED = (b"idempotent-replayed", b"true")
 NOT_ENFORCED = (b"idempotency-enforced", b"false")
 
-NOT_KEPT = problem(410, "answer-not-kept", "The request was carried out before; its answer is not kept")
+NOT_KEPT = problem(410, "answer-not-kept", "The request was already processed, but its response is not stored")
 NOT_ACCEPTED = problem(406, "encoding-not-accepted", "Accept-Encoding does not allow the encoding of the stored response")
 REDELIVERY = Response(200, [(b"content-type", b"application/json"), REPLAYED], b'{"duplicate":true}')
 
@@ -61,7 +61,7 @@ def reply(result: Refusal | Released | Unsettled) -> Response:
             first = stored_response(result)
             return first.with_header(*REPLAYED) if first else NOT_KEPT
         case InDoubt(retry_after_ms=ms):
-            return problem(409, "in-doubt", "Whether the first request was carried out is being looked into", ms)
+            return problem(409, "in-doubt", "The outcome of the first request is unknown", ms)
         case InProgress(retry_after_ms=ms) | OtherVerdict(retry_after_ms=ms) | Unsettled(ran=True, retry_after_ms=ms):
             return problem(409, "in-progress", "A request is outstanding for this Idempotency-Key", ms)
         case Mismatch():
@@ -71,4 +71,4 @@ def reply(result: Refusal | Released | Unsettled) -> Response:
         case Unsettled(advice=Advice.DEAD_LETTER):
             return problem(400, "key-invalid", "Idempotency-Key is not valid")
         case Released(retry_after_ms=ms) | Unsettled(retry_after_ms=ms):
-            return problem(503, "service-away", "The request could not be carried out now", ms)
+            return problem(503, "service-away", "The request could not be processed; retry later", ms)

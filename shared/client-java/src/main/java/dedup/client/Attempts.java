@@ -131,7 +131,7 @@ final class Attempts {
             await(arrived, ms);
             if (reply.isDone()) return read(reply.get());
             reply.cancel(true);
-            return Problem.noReply(true, "no reply within " + ms + " ms");
+            return Problem.noReply(true, "no response within " + ms + " ms");
         } catch (ExecutionException failed) {
             Throwable why = failed.getCause();
             if (!(why instanceof IOException)) throw new IllegalStateException(why);
@@ -153,7 +153,7 @@ final class Attempts {
         }
         if (reply.statusCode() / 100 == 2) {
             // A success that cannot be read is a lost reply.
-            return answer instanceof Map ? answer : Problem.noReply(true, "the reply cannot be understood");
+            return answer instanceof Map ? answer : Problem.noReply(true, "the response is not a JSON object");
         }
         String seconds = reply.headers().firstValue("retry-after").filter(value -> value.matches("[0-9]{1,9}")).orElse("0");
         return Problem.read(Fields.object(answer), reply.statusCode(), Duration.ofSeconds(Long.parseLong(seconds)));

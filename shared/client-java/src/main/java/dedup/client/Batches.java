@@ -59,7 +59,7 @@ final class Batches {
 
     /** Takes the answers, and gives the items to ask again. */
     private List<Integer> take(List<Integer> asked, List<?> results, List<Problem> undecided) {
-        if (results.size() != asked.size()) throw new IllegalStateException(asked.size() + " items have " + results.size() + " answers");
+        if (results.size() != asked.size()) throw new IllegalStateException(results.size() + " results for " + asked.size() + " items");
         List<Integer> again = new ArrayList<>();
         for (int place = 0; place < asked.size(); place++) {
             int n = asked.get(place);

@@ -229,7 +229,7 @@ public final class DedupClient {
 
     private static String path(String kind, String name, String call) {
         // A URL swallows such segments, and the call would land elsewhere.
-        if (name.matches("|\\.|\\.\\.")) throw new IllegalArgumentException("there are no " + kind + " named '" + name + "'");
+        if (name.matches("|\\.|\\.\\.")) throw new IllegalArgumentException("'" + name + "' is not a valid name for " + kind);
         return "/v1/" + kind + "/" + URLEncoder.encode(name, StandardCharsets.UTF_8).replace("+", "%20") + call;
     }
 }

@@ -37,7 +37,7 @@ final class Json {
     private static Object read(String text, boolean payload) {
         Json json = new Json(text, payload);
         Object value = json.value(0);
-        if (json.peek() != 0 || json.at < text.length()) throw json.wrong("an end");
+        if (json.peek() != 0 || json.at < text.length()) throw json.wrong("the end of the input");
         return value;
     }
 
@@ -48,7 +48,7 @@ final class Json {
     }
 
     private Object value(int depth) {
-        if (depth > (payload ? PAYLOAD_DEPTH_MAX : DEPTH_MAX)) throw wrong("fewer levels");
+        if (depth > (payload ? PAYLOAD_DEPTH_MAX : DEPTH_MAX)) throw wrong("less nesting");
         char first = peek();
         switch (first) {
             case '{': return object(depth);
@@ -72,7 +72,7 @@ final class Json {
             if (peek() != '"') throw wrong("a name");
             String name = string();
             take(':');
-            if (!payload && members.containsKey(name)) throw wrong("each member once");
+            if (!payload && members.containsKey(name)) throw wrong("a unique member name");
             members.put(name, value(depth + 1));
         } while (more('}'));
         return Collections.unmodifiableMap(members);
@@ -116,7 +116,7 @@ final class Json {
         int known = at < text.length() ? "\"\\/bfnrt".indexOf(text.charAt(at)) : -1;
         if (known >= 0) return "\"\\/\b\f\n\r\t".charAt(known);
         String digits = at + 5 <= text.length() ? text.substring(at, at + 5) : "";
-        if (!digits.matches("u[0-9a-fA-F]{4}")) throw wrong("an escape");
+        if (!digits.matches("u[0-9a-fA-F]{4}")) throw wrong("an escape sequence");
         at += 4;
         return (char) Integer.parseInt(digits.substring(1), 16);
     }
@@ -150,7 +150,7 @@ final class Json {
     }
 
     private IllegalArgumentException wrong(String expected) {
-        return new IllegalArgumentException("no JSON: " + expected + " is expected at " + at);
+        return new IllegalArgumentException("invalid JSON: expected " + expected + " at position " + at);
     }
 
     private static void write(Object value, StringBuilder out) {
@@ -175,7 +175,7 @@ final class Json {
         } else if (value == null || value instanceof Boolean || value instanceof Number number && Double.isFinite(number.doubleValue())) {
             out.append(value);
         } else {
-            throw new IllegalArgumentException("JSON has no form for " + value.getClass().getName());
+            throw new IllegalArgumentException(value.getClass().getName() + " cannot be encoded as JSON");
         }
     }
 

@@ -24,7 +24,7 @@ final class Requests {
             Matcher quoted = QUOTED.matcher(key);
             key = quoted.matches() ? quoted.group(1).replaceAll("\\\\(.)", "$1") : "";
         }
-        if (key.isBlank()) throw new IllegalArgumentException("the value of Idempotency-Key is no key");
+        if (key.isBlank()) throw new IllegalArgumentException("Idempotency-Key is empty or malformed");
         return key;
     }
 
@@ -72,7 +72,7 @@ final class Requests {
             for (byte[] part : parts) digest.update(part);
             return HexFormat.of().formatHex(digest.digest());
         } catch (NoSuchAlgorithmException impossible) {
-            throw new IllegalStateException("every Java has SHA-256", impossible);
+            throw new IllegalStateException("SHA-256 is not available", impossible);
         }
     }
 

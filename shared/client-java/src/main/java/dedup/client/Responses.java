@@ -22,14 +22,14 @@ final class Responses {
         if (processed instanceof Processed.Refused<?> refused) return of(refused.refusal());
         if (processed.advice() == Advice.DEAD_LETTER) return problem(400, "key-invalid", "Idempotency-Key is not valid", Duration.ZERO);
         if (processed instanceof Processed.Unsettled<?> unsettled && unsettled.ran()) return outstanding(processed.retryAfter());
-        return problem(503, "service-away", "The request could not be carried out now", processed.retryAfter());
+        return problem(503, "service-away", "The request could not be processed; retry later", processed.retryAfter());
     }
 
     private static StoredResult of(Refusal refusal) {
         if (refusal instanceof Duplicate duplicate) return replay(duplicate, StandardCharsets.UTF_8).orElseGet(Responses::notKept);
         if (refusal instanceof Refusal.Mismatch) return problem(422, "key-reused", "Idempotency-Key is already used", Duration.ZERO);
         if (refusal instanceof Refusal.InDoubt) {
-            return problem(409, "in-doubt", "Whether the first request was carried out is being looked into", refusal.retryAfter());
+            return problem(409, "in-doubt", "The outcome of the first request is unknown", refusal.retryAfter());
         }
         if (refusal.advice() == Advice.HOLD) return outstanding(refusal.retryAfter());
         return problem(422, "exhausted", "Idempotency-Key cannot be used any more", Duration.ZERO);
@@ -50,7 +50,7 @@ final class Responses {
     }
 
     static StoredResult notKept() {
-        return problem(410, "answer-not-kept", "The request was carried out before; its answer is not kept", Duration.ZERO);
+        return problem(410, "answer-not-kept", "The request was already processed, but its response is not stored", Duration.ZERO);
     }
 
     static StoredResult webhookDuplicate() {

@@ -29,7 +29,7 @@ final class Settings {
 
     static Settings of(List<String> urls) {
         if (urls.isEmpty() || !urls.stream().allMatch(url -> url.matches("https?://.+"))) {
-            throw new IllegalArgumentException("base URLs are needed, each with http:// or https://");
+            throw new IllegalArgumentException("pass at least one base URL; each must start with http:// or https://");
         }
         AtomicLongArray shunnedAt = new AtomicLongArray(urls.size());
         IntStream.range(0, urls.size()).forEach(n -> shunnedAt.set(n, System.nanoTime() - SHUNNED_NS));
