@@ -12,7 +12,7 @@ const pictures = path.join(__dirname, '../../docs/pictures');
   const wide = await open(browser, { width: 900, height: 700 });
   await wide.goto(`${eu.url}/console`);
   // The storm begins after 45 s.
-  await wide.getByText('Far more duplicates than before').first().waitFor({ timeout: 180_000 });
+  await wide.getByText('The duplicate rate rose sharply').first().waitFor({ timeout: 180_000 });
   await wide.waitForTimeout(20_000);
 
   const body = JSON.stringify({ key: 'eu:order-81734', owner: 'charge-7f9c', lease_ms: 1000 });

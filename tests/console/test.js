@@ -41,6 +41,18 @@ async function look(page, name) {
   assert.deepEqual(serious.map((v) => `${v.id}: ${v.nodes.map((n) => n.target).join(' ')}`), [], name);
 }
 
+/** Runs in the page. Returns the share of the chart's pixel columns that contain a coloured line; axes and grid are grey. */
+function drawnShareOfChart() {
+  const canvas = document.querySelector('#hour canvas');
+  const { data, width } = canvas.getContext('2d').getImageData(0, 0, canvas.width, canvas.height);
+  const columns = new Set();
+  for (let at = 0; at < data.length; at += 4) {
+    const rgb = data.subarray(at, at + 3);
+    if (data[at + 3] > 128 && Math.max(...rgb) - Math.min(...rgb) > 60) columns.add((at / 4) % width);
+  }
+  return columns.size / width;
+}
+
 async function find(page, url, key, topic = 'payments') {
   await page.goto(`${url}/console/key`);
   await page.getByLabel('Key', { exact: true }).fill(key);
@@ -76,10 +88,12 @@ function passwords() {
 const steps = {
   async 'the overview moves while traffic flows, and rests while nobody sees it'({ page }) {
     await page.goto(`${eu.url}/console`);
-    const rate = page.locator('.figures div', { hasText: 'Answers a second' }).locator('dd');
+    const rate = page.locator('.figures div', { hasText: 'Verdicts per second' }).locator('dd');
     const seen = new Set();
     await until('three different rates', async () => seen.add(await rate.innerText()).size >= 3);
     await page.locator('#hour canvas').waitFor();
+    const drawn = await page.evaluate(drawnShareOfChart);
+    assert(drawn > 0.8, `the lines of a fresh instance cover ${drawn} of the chart's width`);
     let asked = 0;
     page.on('request', () => { asked += 1; });
     const hide = (hidden) => page.evaluate((hidden) => {
@@ -169,7 +183,7 @@ const steps = {
     }
     const page = await open(browser, { width: 360, height: 740 });
     await page.goto(`${us.url}/console`);
-    await page.getByRole('listitem').filter({ hasText: 'granted in two places' }).getByRole('link').click({ timeout: 60_000 });
+    await page.getByRole('listitem').filter({ hasText: 'accepted in two regions' }).getByRole('link').click({ timeout: 60_000 });
     // (The demo's clicks are in conflict by now, too.)
     await page.goto(`${us.url}/console/conflicts?topic=newsletters&open=true`);
     await page.getByText('mailer-7').waitFor();
@@ -243,7 +257,7 @@ const steps = {
     const tabs = [await open(browser, { dark: true }), await open(browser, { width: 360, height: 740, dark: true })];
     for (const tab of tabs) await tab.goto(`${eu.url}/console`);
     process.kill(us.pids.postgres, 'SIGKILL');
-    const down = tabs.map((tab) => until('the home is down', () => tab.getByText('The home us has not answered').isVisible()));
+    const down = tabs.map((tab) => until('the home is down', () => tab.getByText('Home us has been unreachable').isVisible()));
     const took = Math.max(...(await Promise.all(down)));
     console.log(`  a home that was killed was shown after ${took} ms`);
     assert(took < 2000, `${took} ms`);

@@ -16,6 +16,8 @@ pub struct Need {
     /// Alert of the same condition; its paragraph in the runbook has this name.
     pub alert: &'static str,
     pub what: String,
+    /// One line for each affected item.
+    pub details: Vec<String>,
     /// What it means, or what to do.
     pub then: &'static str,
     /// The console's page that shows them.
@@ -23,7 +25,7 @@ pub struct Need {
 }
 
 fn need(alert: &'static str, what: String, then: &'static str) -> Need {
-    Need { is_urgent: false, alert, what, then, page: None }
+    Need { is_urgent: false, alert, what, details: Vec::new(), then, page: None }
 }
 
 const HOUR_MS: i64 = 3_600_000;
@@ -47,14 +49,15 @@ pub async fn open_conflicts(service: &Service, caller: &Caller) -> Vec<(String, 
 pub fn needs(service: &Service, figures: &Figures, caller: &Caller, conflicts: &[(String, i64)], lanes: &[Lane]) -> Vec<Need> {
     let mut needs: Vec<Need> = service.ladder.homes().health().iter().filter_map(home_down).collect();
     if let Some(hot) = service.ladder.hot().map(dedup_store::HotTier::health).filter(|hot| !hot.up) {
-        let (region, why) = (&service.region, hot.why.unwrap_or_default());
-        let what = format!("The Redis of {region} has not been used for {}: {why}.", ago(hot.since.elapsed()));
-        needs.push(need("DedupRedisDown", what, "Verdicts stay the same; repeats cost a trip to their home."));
+        let (region, details) = (&service.region, hot.why.into_iter().collect());
+        let what = format!("Redis in {region} has been unavailable for {}", ago(hot.since.elapsed()));
+        let then = "Verdicts are still correct, but more duplicates are looked up in Postgres.";
+        needs.push(Need { details, ..need("DedupRedisDown", what, then) });
     }
     for (home, conflicts) in conflicts {
-        let what = format!("{} of {home} granted in two places.", many(*conflicts, "key"));
+        let what = format!("{} of home {home} accepted in two regions", many(*conflicts, "key"));
         let page = Some("/console/conflicts?open=true");
-        needs.push(Need { page, ..need("DedupConflicts", what, "Their work may have been done twice.") });
+        needs.push(Need { page, ..need("DedupConflicts", what, "The work may have run twice.") });
     }
     for (home, figures) in figures.homes() {
         of_home(&home, &figures.of_topics(|topic| caller.may_see(topic)), &mut needs);
@@ -68,10 +71,10 @@ fn ago(since: Duration) -> String {
 }
 
 fn home_down(home: &HomeHealth) -> Option<Need> {
-    let why = home.why.as_deref().unwrap_or("no reason is known");
-    let what = format!("The home {} has not answered for {}: {why}.", home.name, ago(home.since.elapsed()));
-    let then = "Its keys are told 503 unless their topic lets another home decide; what is known here to be done is still told duplicate.";
-    (!home.up).then(|| Need { is_urgent: true, ..need("DedupHomeUnreachable", what, then) })
+    let details = home.why.iter().cloned().collect();
+    let what = format!("Home {} has been unreachable for {}", home.name, ago(home.since.elapsed()));
+    let then = "Requests for its keys return 503, except for cached duplicates and topics that choose availability.";
+    (!home.up).then(|| Need { is_urgent: true, details, ..need("DedupHomeUnreachable", what, then) })
 }
 
 fn of_home(home: &str, figures: &HomeFigures, needs: &mut Vec<Need>) {
@@ -85,50 +88,50 @@ fn of_home(home: &str, figures: &HomeFigures, needs: &mut Vec<Need>) {
     when(
         in_doubt > 0,
         "DedupInDoubt",
-        format!("{} in {home} in doubt.", many(in_doubt, "claim")),
-        "Find the key and say what became of the work: resolve it.",
+        format!("{} in doubt in home {home}", many(in_doubt, "claim")),
+        "Check whether the work was done, then resolve each key.",
         Some("/console/claims?state=in_doubt"),
     );
     when(
         exhausted > 0,
         "DedupExhausted",
-        format!("{} in {home} used up all attempts.", many(exhausted, "key")),
-        "The messages should be in a dead-letter queue. Resolving a key frees it.",
+        format!("{} in home {home} reached max_attempts", many(exhausted, "key")),
+        "Check the dead-letter queue, then resolve each key.",
         Some("/console/claims?state=exhausted"),
     );
     when(
         lapsed > 10,
         "DedupClaimsAbandoned",
-        format!("{} in {home} left behind by their owners.", many(lapsed, "claim")),
-        "Workers die, or leases are too short for the work.",
+        format!("{} with an expired lease in home {home}", many(lapsed, "claim")),
+        "Workers are crashing, or leases are too short for the work.",
         Some("/console/claims?state=lapsed"),
     );
     when(
         oldest_claim_ms > 12 * HOUR_MS,
         "DedupOpenClaimsAgeing",
-        format!("The oldest open claim in {home} is {} old.", span(oldest_claim_ms)),
+        format!("The oldest open claim in home {home} is {} old", span(oldest_claim_ms)),
         "Its owner may be stuck.",
         Some("/console/claims"),
     );
     when(
         open_segment_ms > 26 * HOUR_MS,
         "DedupRotationLate",
-        format!("The open segment of {home} is {} old; a day is usual.", span(open_segment_ms)),
-        "Its janitor does not run, or a long transaction keeps it waiting.",
+        format!("The open segment of home {home} is {} old", span(open_segment_ms)),
+        "Segments normally rotate daily. The janitor is stopped, or a long transaction blocks it.",
         Some("/console/storage"),
     );
     when(
         layout_wait_ms > HOUR_MS,
         "DedupLayoutWaits",
-        format!("A transaction in {home} has been open for {}.", span(layout_wait_ms)),
-        "Nothing is rotated, archived or removed meanwhile. Claims go on.",
+        format!("A transaction in home {home} has been open for {}", span(layout_wait_ms)),
+        "It blocks rotation, archiving and cleanup. Claims are not affected.",
         None,
     );
     when(
         !prepared && open_segment_ms > 20 * HOUR_MS,
         "DedupPartitionsAheadLow",
-        format!("No segment is prepared in {home}."),
-        "Its janitor does not run.",
+        format!("Home {home} has no spare segment"),
+        "Check that the janitor is running.",
         Some("/console/storage"),
     );
 }
@@ -142,16 +145,14 @@ const JUMPS: usize = 4;
 /// All jumps as one thing: a storm of retries is in many topics at once.
 fn jumps(lanes: &[Lane], service: &Service) -> Option<Need> {
     let jumped: Vec<(&Lane, f64, f64)> = lanes.iter().filter_map(|lane| jump(lane).map(|(before, now)| (lane, before, now))).collect();
-    let told = jumped.iter().take(JUMPS).map(|(lane, before, now)| {
+    let named = jumped.iter().take(JUMPS).map(|(lane, before, now)| {
         let home = &service.ladder.table().get(lane.now.home).name;
-        format!("{} for {home} {} (before: {})", lane.now.topic, percent(Some(*now)), percent(Some(*before)))
+        format!("{} ({home}): {}, up from {}", lane.now.topic, percent(Some(*now)), percent(Some(*before)))
     });
-    let told = told.collect::<Vec<_>>().join(", ");
     let more = jumped.len().saturating_sub(JUMPS);
-    let more = if more > 0 { format!(", and {more} more") } else { String::new() };
-    let what = format!("Far more duplicates than before: {told}{more}.");
-    let then = "Usually clients that retry. Repeats are refused as they should be; find out who repeats, and why.";
-    (!jumped.is_empty()).then(|| need("DedupDuplicateRateJump", what, then))
+    let details = named.chain((more > 0).then(|| format!("and {more} more"))).collect();
+    let then = "Look for a client that is retrying or a broker that is redelivering.";
+    (!jumped.is_empty()).then(|| Need { details, ..need("DedupDuplicateRateJump", "The duplicate rate rose sharply".into(), then) })
 }
 
 /// The duplicate rate before and now, where it has three times the duplicates for each first that the past had, and a tenth of all more, at more than one a

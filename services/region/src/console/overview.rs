@@ -38,7 +38,7 @@ pub async fn page(request: HttpRequest, service: Data<Service>, console: Data<Co
     let content = html! {
         div.head {
             h1 { "Overview" }
-            p.stale role="alert" hidden data-stale { "No answer from " (service.instance) ": what you see is old." }
+            p.stale role="alert" hidden data-stale { "Cannot reach " (service.instance) ". This page is out of date." }
             button.link type="button" hidden data-pause aria-pressed="false" { "Pause" }
         }
         div data-live="/console/live" { (PreEscaped(String::from_utf8_lossy(&now))) }

@@ -27,25 +27,25 @@ pub fn shown(console: &Console, service: &Service, reading: &Reading, needs: &[N
     html! {
         (attention(needs))
         dl.figures {
-            div { dt { "Duplicates now" } dd { (percent(share(duplicate, first + duplicate))) } }
-            div { dt { "In the past hour" } dd { (percent(hour.duplicate_rate())) } }
-            div { dt { "Answers a second" } dd { (a_second(rate(sum(|t| t.all() - t.undecided)))) } }
-            div { dt { "Not answered" } dd { (percent(share(sum(|t| t.undecided), sum(Tally::all)))) } }
+            div { dt { "Duplicate rate now" } dd { (percent(share(duplicate, first + duplicate))) } }
+            div { dt { "Duplicate rate, past hour" } dd { (percent(hour.duplicate_rate())) } }
+            div { dt { "Verdicts per second" } dd { (a_second(rate(sum(|t| t.all() - t.undecided)))) } }
+            div { dt { "Failed with 503" } dd { (percent(share(sum(|t| t.undecided), sum(Tally::all)))) } }
         }
         // (A script draws here, and sees to it that this part is left alone.)
         section #hour hidden data-hour="/console/hour" {
-            h2 { "Duplicates in the past hour, by home" }
+            h2 { "Duplicate rate by home region" }
             div {}
-            p.hint { "Of the answers that " (service.instance) " gave, in %. Times are UTC." }
+            p.hint { "Requests served by " (service.instance) ", for up to one hour. Times are UTC." }
         }
         (topics(service, reading))
         div.columns {
             section {
-                h2 { "What was answered, a second" }
+                h2 { "Verdicts per second by type" }
                 (verdicts(&sum, &rate))
             }
             section {
-                h2 { "Who knew the duplicates" }
+                h2 { "Duplicates by tier" }
                 (tiers(array::from_fn(|tier| reading.lanes.iter().map(|lane| lane.now.told_by[tier]).sum())))
             }
         }
@@ -63,15 +63,16 @@ fn attention(needs: &[Need]) -> Markup {
     let urgent = needs.iter().any(|need| need.is_urgent);
     html! {
         section.needs.(if urgent { "bad" } else if needs.is_empty() { "good" } else { "busy" }) {
-            h2 role="status" { @if needs.is_empty() { "Nothing needs you" } @else { (many(needs.len() as i64, "thing")) " to look at" } }
+            h2 role="status" { @if needs.is_empty() { "No active alerts" } @else { (many(needs.len() as i64, "active alert")) } }
             @if !needs.is_empty() {
                 ul {
                     @for need in needs {
                         li {
-                            @if need.is_urgent { span.mark.bad { "Now" } " " }
-                            b { (inert(&need.what)) } " " (need.then)
-                            @if let Some(page) = need.page { " " a href=(page) { "Show them" } }
-                            small { "Runbook: " (need.alert) }
+                            @if need.is_urgent { span.mark.bad { "Urgent" } " " }
+                            (inert(&need.what))
+                            @if let Some(page) = need.page { " " a href=(page) { "Details" } }
+                            @if !need.details.is_empty() { ul { @for detail in &need.details { li { (inert(detail)) } } } }
+                            small { (need.then) " Runbook: " (need.alert) }
                         }
                     }
                 }
@@ -86,25 +87,26 @@ fn topics(service: &Service, reading: &Reading) -> Markup {
     lanes.sort_by_cached_key(|lane| std::cmp::Reverse((lane.now.all(), hour(lane))));
     let more = lanes.len().saturating_sub(ROWS);
     lanes.truncate(ROWS);
+    let longest = lanes.iter().map(|lane| lane.steps.len()).max().unwrap_or_default();
     // By name, so that a row stays where it is.
     lanes.sort_by(|a, b| (&a.now.topic, a.now.home).cmp(&(&b.now.topic, b.now.home)));
     html! {
         section {
-            h2 { "Duplicates by topic and home" }
+            h2 { "Duplicate rate by topic and home region" }
             @if lanes.is_empty() {
-                p { "Nobody has asked " (service.instance) " anything yet." }
+                p { (service.instance) " has not received any checks, claims or events yet." }
             } @else {
                 table.topics {
-                    thead { tr { th scope="col" { "Topic, home" } th scope="col" { "Now" } th scope="col" { "Past hour" } th scope="col" { "A second" } } }
-                    tbody { @for lane in lanes { (row(service, lane, reading.seconds)) } }
+                    thead { tr { th scope="col" { "Topic, home" } th scope="col" { "Now" } th scope="col" { "Past hour" } th scope="col" { "Per second" } } }
+                    tbody { @for lane in lanes { (row(service, lane, reading.seconds, longest)) } }
                 }
-                @if more > 0 { p.hint { "The busiest " (ROWS) "; " (more) " more had less to do." } }
+                @if more > 0 { p.hint { "Showing the " (ROWS) " busiest of " (ROWS + more) "." } }
             }
         }
     }
 }
 
-fn row(service: &Service, lane: &Lane, seconds: f64) -> Markup {
+fn row(service: &Service, lane: &Lane, seconds: f64, longest: usize) -> Markup {
     let Lane { now, steps } = lane;
     let hour = Step::sum(steps);
     #[expect(clippy::cast_precision_loss, reason = "a rate for people")]
@@ -113,38 +115,39 @@ fn row(service: &Service, lane: &Lane, seconds: f64) -> Markup {
         tr #{ "t-" (Topic::as_str(&now.topic)) "-" (now.home.0) } {
             th.wraps scope="row" { (now.topic) small { (service.ladder.table().get(now.home).name) } }
             td.n { (percent(now.duplicate_rate())) }
-            td.n { (line(steps)) " " (percent(hour.duplicate_rate())) }
+            td.n { (line(steps, longest)) " " (percent(hour.duplicate_rate())) }
             td.n { (a_second) }
         }
     }
 }
 
-/// Width and height of a row's line, as its own units.
-const LINE: (usize, usize) = (60, 20);
+/// Height of a sparkline in its own units.
+const LINE_HEIGHT: f64 = 20.0;
 
 /// The hour's duplicate rate, 0 to 100 %, two steps a point. (The figure beside it says the same in words.)
-fn line(steps: &[Step]) -> Markup {
+///
+/// The width stands for `longest` steps, so that the rows share one time axis.
+fn line(steps: &[Step], longest: usize) -> Markup {
     let pairs: Vec<Option<f64>> = steps.rchunks(2).rev().map(|pair| Step::sum(pair).duplicate_rate()).collect();
-    let begin = LINE.0.saturating_sub(pairs.len());
+    let width = longest.div_ceil(2).max(1);
+    let begin = width.saturating_sub(pairs.len());
     let mut path = String::new();
     let mut drawn = false;
     for (at, rate) in pairs.iter().enumerate() {
         if let Some(rate) = rate {
-            let height = LINE.1 as f64;
-            // (A point without neighbours is a line to itself, which is drawn as a dot.)
-            let (x, y) = (begin + at, height - rate * (height - 2.0) - 1.0);
-            path.push_str(&if drawn { format!("L{x} {y:.0}") } else { format!("M{x} {y:.0}h0") });
+            let (x, y) = (begin + at, LINE_HEIGHT - rate * (LINE_HEIGHT - 2.0) - 1.0);
+            path.push_str(&if drawn { format!("L{} {y:.0}", x + 1) } else { format!("M{x} {y:.0}h1") });
         }
         drawn = rate.is_some();
     }
-    html! { svg.line viewBox={ "0 0 " (LINE.0) " " (LINE.1) } preserveAspectRatio="none" aria-hidden="true" { path d=(path) {} } }
+    html! { svg.line viewBox={ "0 0 " (width) " " (LINE_HEIGHT) } preserveAspectRatio="none" aria-hidden="true" { path d=(path) {} } }
 }
 
 fn verdicts(sum: &dyn Fn(fn(&Tally) -> u64) -> u64, rate: &dyn Fn(u64) -> f64) -> Markup {
     let usual: [(&str, u64); 3] =
         [("first", sum(|t| t.first)), ("duplicate", sum(|t| t.duplicate)), ("in progress", sum(|t| t.in_progress))];
     let others: [(&str, u64); 6] = [
-        ("repeated to its own request", sum(|t| t.replayed)),
+        ("replayed", sum(|t| t.replayed)),
         ("mismatch", sum(|t| t.mismatch)),
         ("outside window", sum(|t| t.outside_window)),
         ("exhausted", sum(|t| t.exhausted)),
@@ -160,7 +163,7 @@ fn verdicts(sum: &dyn Fn(fn(&Tally) -> u64) -> u64, rate: &dyn Fn(u64) -> f64) -
 
 fn tiers(told: [u64; Tier::ALL.len()]) -> Markup {
     let all = told.iter().sum();
-    let names = ["memory", "Redis", "home", "archive"];
+    let names = ["Memory (local)", "Redis (hot)", "Postgres (warm)", "Archive (cold)"];
     html! {
         table { @for (name, n) in names.into_iter().zip(told) {
             tr {
@@ -190,7 +193,7 @@ fn parts(console: &Console, service: &Service) -> Markup {
         let more = match (&home.why, home.round_trip) {
             (Some(why), _) => format!("for {}: {why}", since(home.since)),
             (None, trip) => {
-                let trip = trip.map(|trip| format!(", {:.1} ms away", trip.as_secs_f64() * 1000.0)).unwrap_or_default();
+                let trip = trip.map(|trip| format!(", round trip {:.1} ms", trip.as_secs_f64() * 1000.0)).unwrap_or_default();
                 let filters = if loaded > 0 { format!(", {}", many(loaded as i64, "filter")) } else { String::new() };
                 format!("for {}{trip}{filters}", since(home.since))
             }
@@ -199,16 +202,16 @@ fn parts(console: &Console, service: &Service) -> Markup {
     };
     let janitor = |(name, figures): &(String, HomeFigures)| {
         let is_late = figures.open_segment_ms > 26 * 3_600_000 || figures.layout_wait_ms > 3_600_000;
-        let more = format!("the open segment is {} old; a day is usual", span(figures.open_segment_ms));
-        part(&format!("Janitor of {name}"), !is_late, if is_late { "Late" } else { "On time" }, &more)
+        let more = format!("the open segment is {} old and rotates daily", span(figures.open_segment_ms));
+        part(&format!("Janitor {name}"), !is_late, if is_late { "Late" } else { "On time" }, &more)
     };
     html! {
         section {
-            h2 { "Parts" }
+            h2 { "Components" }
             table.parts {
                 @for health in service.ladder.homes().health() { (home(&health)) }
                 @match service.ladder.hot().map(dedup_store::HotTier::health) {
-                    None => (part("Redis", true, "Off", "none is configured")),
+                    None => (part("Redis", true, "Off", "not configured")),
                     Some(hot) => {
                         @let why = hot.why.map(|why| format!(": {why}")).unwrap_or_default();
                         (part("Redis", hot.up, if hot.up { "Up" } else { "Down" }, &format!("for {}{why}", since(hot.since))))

@@ -28,7 +28,7 @@ pub fn span(ms: i64) -> String {
 
 /// A home's time, and how far it is from its now.
 pub fn when(ms: i64, now_ms: i64) -> Markup {
-    let Some(text) = time_text(ms).filter(|_| ms < FOREVER_MS) else { return html! { "for ever" } };
+    let Some(text) = time_text(ms).filter(|_| ms < FOREVER_MS) else { return html! { "forever" } };
     let (day, time) = text.split_once('T').unwrap_or((&text, ""));
     let away = match now_ms - ms {
         ago if ago < 0 => format!("in {}", span(-ago)),
@@ -40,7 +40,7 @@ pub fn when(ms: i64, now_ms: i64) -> Markup {
 
 /// A time of the wire, as people read it.
 pub fn clock_text(wire: Option<&str>) -> String {
-    let (day, time) = wire.and_then(|text| text.split_once('T')).unwrap_or(("for ever", ""));
+    let (day, time) = wire.and_then(|text| text.split_once('T')).unwrap_or(("forever", ""));
     if time.is_empty() { day.to_owned() } else { format!("{day} {} UTC", time.get(..8).unwrap_or(time)) }
 }
 
@@ -69,9 +69,9 @@ pub fn a_second(rate: f64) -> String {
     }
 }
 
-/// A share as `12.3 %`; `–` where there is nothing to have a share of.
+/// A share as `12.3%`; `–` where there is nothing to have a share of.
 pub fn percent(share: Option<f64>) -> String {
-    share.map_or_else(|| "–".into(), |share| format!("{:.1} %", share * 100.0))
+    share.map_or_else(|| "–".into(), |share| format!("{:.1}%", share * 100.0))
 }
 
 /// Bytes as `12 KiB`.
@@ -93,12 +93,12 @@ mod tests {
         let spans = [-5, 340, 1_250, 26_000, 4 * MINUTE + 59_000, 3 * HOUR, 3 * HOUR + 5 * MINUTE, DAY + HOUR, 7 * DAY + HOUR].map(span);
         assert_eq!(spans, ["0 ms", "340 ms", "1.2 s", "26 s", "4 min", "3 h", "3 h 5 min", "1 day 1 h", "7 days"]);
         assert_eq!([0.0, 0.01, 3.06, 12.6, 1234.0].map(a_second), ["0", "0.1", "3.1", "13", "1,234"]);
-        assert_eq!((percent(None), percent(Some(0.1234))), ("–".into(), "12.3 %".into()));
+        assert_eq!((percent(None), percent(Some(0.1234))), ("–".into(), "12.3%".into()));
         assert_eq!(
             when(0, 60_000).into_string(),
             r#"<time datetime="1970-01-01T00:00:00.000Z">1970-01-01 00:00:00 UTC</time> (1 min ago)"#
         );
         assert_eq!(clock_text(Some("2026-12-17T03:04:05.678Z")), "2026-12-17 03:04:05 UTC");
-        assert_eq!(when(FOREVER_MS, 0).into_string(), "for ever");
+        assert_eq!(when(FOREVER_MS, 0).into_string(), "forever");
     }
 }

@@ -67,6 +67,9 @@ function overview() {
   pictureOfTheHour();
 }
 
+/** Label formats by the seconds between two ticks. */
+const TIME_LABELS = [[60, '{HH}:{mm}'], [1, '{HH}:{mm}:{ss}']];
+
 function pictureOfTheHour() {
   const section = document.querySelector('[data-hour]');
   const place = section.querySelector('div');
@@ -83,16 +86,15 @@ function pictureOfTheHour() {
       stroke: colour(`--line-${(n % 4) + 1}`),
       dash: dashes[n % dashes.length],
       width: 2,
-      points: { show: data[0].length < 3 },
-      value: (_, rate) => (rate == null ? '–' : `${rate} %`),
+      value: (_, rate) => (rate == null ? '–' : `${rate}%`),
     }));
     plot?.destroy();
     plot = new uPlot({
       width: place.clientWidth,
       height: 200,
       tzDate: (at) => uPlot.tzDate(new Date(at * 1000), 'Etc/UTC'),
-      scales: { x: { range: (_, first, last) => [last - 3600, last] }, y: { range: [0, 100] } },
-      axes: [{ ...axis, values: '{HH}:{mm}' }, { ...axis, size: 40 }],
+      scales: { x: { range: (_, first, last) => [first, last] }, y: { range: [0, 100] } },
+      axes: [{ ...axis, space: 80, values: TIME_LABELS }, { ...axis, size: 48, values: (_, rates) => rates.map((rate) => `${rate}%`) }],
       series: [{ label: 'UTC', value: '{HH}:{mm}:{ss}' }, ...series],
     }, data, place);
   };
@@ -103,10 +105,12 @@ function pictureOfTheHour() {
     if (steps === 0) return;
     section.hidden = false;
     const now = Math.floor(Date.now() / 1000);
-    const times = Array.from({ length: steps }, (_, n) => now - (steps - 1 - n) * step);
-    const data = [times, ...homes.map((home) => [...Array(steps - home.rates.length).fill(null), ...home.rates])];
+    // Each rate is plotted at the end of its step. The first is repeated at its start, so that one step already draws a line.
+    const times = Array.from({ length: steps + 1 }, (_, n) => now - (steps - n) * step);
+    const padded = homes.map((home) => [...Array(steps - home.rates.length).fill(null), ...home.rates]);
+    const data = [times, ...padded.map((rates) => [rates[0], ...rates])];
     const are = homes.map((home) => home.name).join();
-    if (plot && are === names && !anew && steps > 3) plot.setData(data);
+    if (plot && are === names && !anew) plot.setData(data);
     else draw(homes, data);
     names = are;
   };
