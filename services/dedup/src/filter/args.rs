@@ -13,52 +13,61 @@ use super::run_id::RunId;
 use super::topic::parse_window;
 use crate::commands::connect::ConnectArgs;
 
-/// Prints the lines whose keys nobody has seen before, byte for byte and in input order.
-///
-/// Any line has a key: one that cannot be a key itself (blank, longer than 512 bytes with its region, not UTF-8, with control characters, or beginning
-/// with `line-sha256-`) is asked for as `<region>:line-sha256-<hex>`, the SHA-256 of its bytes; likewise values at `--key`. A line's end (LF or CR LF)
-/// does not belong to its key. Bad lines are those without a value at `--key`, and those whose key the service refuses.
-///
-/// Exit codes: 0 all done; 1 a mistake, as said; 3 all done, but there were bad lines; 4 the service went away; 5 a resumed run met what is archived by now; 130, 143 SIGINT, SIGTERM. In
-/// any case what was printed is the beginning of the right output, in whole lines.
+/// Options of `dedup filter`.
 #[derive(Debug, clap::Args)]
+#[command(after_help = "Prints new lines unchanged and in input order. The key is the line without its LF or CRLF, or the value at --key.
+A key that is blank, exceeds 512 bytes with its prefix, is not UTF-8, has control characters or starts with line-sha256- is
+replaced by its SHA-256: <region>:line-sha256-<hex>. A line is bad if it has no value at --key or the service rejects its key.
+If a run stops early, its output is correct up to that point and consists of whole lines.
+
+Exit codes:
+  0         success
+  1         error
+  3         finished, but some lines were bad
+  4         the service is unavailable
+  5         cannot resume, because the run's keys may have been archived
+  130, 143  interrupted by SIGINT, SIGTERM")]
 pub struct FilterArgs {
     #[command(flatten)]
     pub connect: ConnectArgs,
-    /// Input; stdin if absent or `-`
+    /// Input file, or `-` for standard input (default: standard input)
     file: Option<PathBuf>,
-    /// Topic the keys are unique within
+    /// Topic in which to deduplicate the keys
     #[arg(long, default_value = "default")]
     pub topic: String,
-    /// Makes the topic if it is missing, with this window: 7d, 24h, 15m, 90s, forever
+    /// Create the topic if it does not exist, and retain its keys for this long: 7d, 24h, 15m, 90s or forever
     #[arg(long, value_parser = parse_window)]
     pub window: Option<Window>,
-    /// Put in front of each key as `<region>:`; not needed if keys have a known prefix or the topic has a pinned or default region
+    /// Prefix each key with `<region>:`. Not needed if the keys already have a prefix, or the topic has a pinned or default region
     #[arg(long, value_parser = parse_region)]
     pub region: Option<String>,
     /// Consumer group (default: `default`)
     #[arg(long)]
     pub group: Option<String>,
-    /// The input is NDJSON, and the key the string or number at this JSON pointer (`/id`); a number counts as it is written
+    /// Parse the input as NDJSON and use the string or number at this JSON pointer as the key, for example `/id`. Numbers are compared as
+    /// text
     #[arg(long, value_name = "POINTER", value_parser = Pointer::parse)]
     pub key: Option<Pointer>,
-    /// Lines per request
+    /// Maximum lines per request, 1 to 1000
     #[arg(long, value_name = "N", default_value_t = 500, value_parser = parse_batch)]
     pub batch: usize,
-    /// Requests at a time
+    /// Maximum concurrent requests, 1 to 256
     #[arg(long, value_name = "N", default_value_t = 4, value_parser = parse_in_flight)]
     pub in_flight: usize,
-    /// Repeats a run that broke off, over the same input and with the same options: prints what that run would have printed, from the beginning.
-    /// Works until what the run was granted is archived (by default a week), and while the topic's window lasts; after that it ends with code 5. A fresh id of your own may be given from the start; never use one for another input
+    /// Repeat an interrupted run and print its complete output from the beginning
+    ///
+    /// Use the same input and options. This works within the topic's window, until the run's keys are archived (after a week by default);
+    /// once they are archived, the command exits with code 5. You can also pass a new id of your own on the first run. Never reuse an id
+    /// for different input.
     #[arg(long, value_name = "RUN_ID", value_parser = RunId::parse)]
     pub resume: Option<RunId>,
-    /// Bad lines: named on stderr and not printed (exit code 3 at the end), or printed unchecked
+    /// How to handle lines whose key is missing or rejected
     #[arg(long, value_enum, default_value_t = OnBadLine::Report)]
     pub on_bad_line: OnBadLine,
-    /// How long a service that does not answer is asked again, seconds from the first failure
+    /// How long to retry while the service is unavailable, in seconds from the first failure
     #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = value_parser!(u64).range(0..=86_400))]
     retry_seconds: u64,
-    /// No progress bar
+    /// Hide the progress bar
     #[arg(long)]
     pub quiet: bool,
 }
@@ -66,9 +75,9 @@ pub struct FilterArgs {
 /// What happens to lines that cannot be asked about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum OnBadLine {
-    /// Named on stderr, not printed.
+    /// Report the line on stderr, omit it from the output, and exit with code 3 at the end.
     Report,
-    /// Printed.
+    /// Print the line without deduplicating it.
     Pass,
 }
 
@@ -88,7 +97,7 @@ impl FilterArgs {
 
 fn parse_region(text: &str) -> Result<String, String> {
     if text.is_empty() || text.contains(|c: char| c == ':' || c.is_control()) {
-        return Err("a region is named without the colon".to_owned());
+        return Err("expected a region name without a colon or control characters, for example eu".to_owned());
     }
     Ok(text.to_owned())
 }
@@ -102,5 +111,5 @@ fn parse_in_flight(text: &str) -> Result<usize, String> {
 }
 
 fn within(text: &str, max: usize) -> Result<usize, String> {
-    text.parse().ok().filter(|number| (1..=max).contains(number)).ok_or_else(|| format!("it is a number from 1 to {max}"))
+    text.parse().ok().filter(|number| (1..=max).contains(number)).ok_or_else(|| format!("expected a number from 1 to {max}"))
 }

@@ -54,10 +54,10 @@ impl Asker {
     /// Takes what a reply decides; what it does not stays open, with the last reason.
     fn read(&self, body: &[u8], open: &mut Vec<usize>, fates: &mut [Fate]) -> Result<Option<Failure>, Stop> {
         let reply: Reply<'_> =
-            serde_json::from_slice(body).map_err(|error| Stop::Fatal(anyhow::anyhow!("the reply cannot be understood: {error}")))?;
+            serde_json::from_slice(body).map_err(|error| Stop::Fatal(anyhow::anyhow!("invalid response from the service: {error}")))?;
         if reply.results.len() != open.len() {
             let (results, asked) = (reply.results.len(), open.len());
-            return Err(Stop::Fatal(anyhow::anyhow!("the service gave {results} results for {asked} items")));
+            return Err(Stop::Fatal(anyhow::anyhow!("the service returned {results} results for {asked} items")));
         }
         let mut failed = None;
         let mut still_open = Vec::new();
@@ -69,13 +69,11 @@ impl Asker {
                     _ => Fate::Duplicate,
                 },
                 Some(Word::Unknown) => {
-                    return Err(Stop::Fatal(anyhow::anyhow!(
-                        "the service gave a verdict that this program does not know; use a newer one"
-                    )));
+                    return Err(Stop::Fatal(anyhow::anyhow!("the service returned an unknown verdict; upgrade dedup")));
                 }
                 None => {
                     let problem = result.problem().ok_or_else(|| {
-                        Stop::Fatal(anyhow::anyhow!("the reply cannot be understood: a result without a verdict or a problem"))
+                        Stop::Fatal(anyhow::anyhow!("invalid response from the service: a result has neither a verdict nor a problem"))
                     })?;
                     match self.judge(&problem)? {
                         Ok(fate) => fate,
@@ -104,7 +102,7 @@ impl Asker {
             let hint = if self.own_prefix { "" } else { "; pass --region to add a prefix to every line" };
             return Ok(Ok(Fate::Bad(Bad::Refused((why + hint).into()))));
         }
-        Err(Stop::Refused(anyhow::anyhow!("the service refused an item: {why}")))
+        Err(Stop::Refused(anyhow::anyhow!("the service rejected an item: {why}")))
     }
 }
 

@@ -3,16 +3,16 @@
 /// Why a line cannot be asked about.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Bad {
-    #[error("it is blank")]
+    #[error("blank line; expected JSON")]
     Blank,
-    #[error("it is not JSON: {0}")]
+    #[error("invalid JSON: {0}")]
     NotJson(Box<str>),
-    #[error("a member that the pointer names stands there twice, so it has no one key")]
+    #[error("a field in the --key path appears twice, so the key is ambiguous")]
     Twice,
-    #[error("it has nothing at the pointer")]
+    #[error("no value at the --key path")]
     Absent,
-    #[error("what the pointer names is neither a string nor a number")]
+    #[error("the value at the --key path must be a string or a number")]
     NotText,
-    #[error("the service refused its key: {0}")]
+    #[error("the service rejected the key: {0}")]
     Refused(Box<str>),
 }

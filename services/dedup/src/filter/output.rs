@@ -31,7 +31,7 @@ impl Output {
     /// Waits until all is written.
     pub async fn finish(self) -> io::Result<()> {
         drop(self.texts);
-        self.ended.await.unwrap_or_else(|_| Err(io::Error::other("the thread that writes has ended")))
+        self.ended.await.unwrap_or_else(|_| Err(io::Error::other("the output thread exited unexpectedly")))
     }
 }
 

@@ -25,7 +25,7 @@ impl Pointer {
         match text.strip_prefix('/') {
             Some(rest) => Ok(Self(rest.split('/').map(|token| token.replace("~1", "/").replace("~0", "~")).collect())),
             None if text.is_empty() => Ok(Self(Vec::new())),
-            None => Err("a JSON pointer begins with a slash, for instance /id".to_owned()),
+            None => Err("a JSON pointer must start with a slash, for example /id".to_owned()),
         }
     }
 

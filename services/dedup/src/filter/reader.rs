@@ -109,7 +109,7 @@ impl Splitter {
             }
             if buffer.len() > LINE_BYTES_MAX {
                 let text = format!(
-                    "line {} has more than {} MiB, which no line may have: leave it out and begin anew; the lines before it were handled",
+                    "line {} exceeds the limit of {} MiB; the lines before it were processed. Remove the line and start a new run",
                     self.line + 1,
                     LINE_BYTES_MAX >> 20
                 );

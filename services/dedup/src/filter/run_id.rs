@@ -36,7 +36,7 @@ impl RunId {
         if (1..=RUN_ID_CHARS_MAX).contains(&text.len()) && text.chars().all(is_plain) {
             Ok(Self(text.to_owned()))
         } else {
-            Err(format!("a run id has 1 to {RUN_ID_CHARS_MAX} of A-Z a-z 0-9 - _ ."))
+            Err(format!("a run id must have 1 to {RUN_ID_CHARS_MAX} characters from A-Z a-z 0-9 - _ ."))
         }
     }
 

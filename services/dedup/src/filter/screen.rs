@@ -59,14 +59,14 @@ impl Screen {
     /// The service does not answer; said once until it does.
     pub fn trouble(&self, why: &str, limit: Duration) {
         if !self.in_trouble.replace(true) {
-            self.say(&format!("no answer yet ({why}); asking again for up to {} s", limit.as_secs()));
+            self.say(&format!("request failed ({why}); retrying for up to {} s", limit.as_secs()));
         }
     }
 
     /// The service answers (again).
     pub fn answered(&self) {
         if self.in_trouble.replace(false) {
-            self.say("answers again");
+            self.say("the service is available again");
         }
     }
 

@@ -47,11 +47,11 @@ impl Stop {
         match self {
             Self::Fatal(error) | Self::Refused(error) => format!("{error:#}"),
             Self::Input(why) => why.clone(),
-            Self::Gone(why) => format!("the service does not answer: {why}"),
-            Self::Output(error) => format!("the output cannot be written: {error}"),
+            Self::Gone(why) => format!("the service is unavailable: {why}"),
+            Self::Output(error) => format!("cannot write the output: {error}"),
             Self::Archived => {
-                "records of the time of this run are archived by now, and whether they are this run's own grants is not known any more: \
-                 what was printed is the beginning of the right output, and the rest cannot be had this way"
+                "cannot resume: keys from the time of this run have been archived, so the service cannot tell which of them this run \
+                 saw first. The output is correct but incomplete, and --resume cannot recover the rest"
                     .to_owned()
             }
             Self::Signal(_) => "stopped by a signal".to_owned(),

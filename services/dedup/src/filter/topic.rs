@@ -27,18 +27,18 @@ pub async fn ensure(client: &Client, topic: &str, window: Option<Window>, retry:
 async fn ensure_once(client: &Client, topic: &str, window: Option<Window>, screen: &Screen) -> Result<Result<TopicPolicy, Stop>, Error> {
     match (client.get_topic(topic).await, window) {
         (Ok(view), Some(window)) if view.policy.window_ms != Some(window) => {
-            screen.say(&format!("topic {topic} exists; its own window counts, not --window"));
+            screen.say(&format!("topic {topic} already exists with a different window; ignoring --window"));
             Ok(Ok(view.policy))
         }
         (Ok(view), _) => Ok(Ok(view.policy)),
         (Err(error), Some(window)) if error.code() == Some("topic-not-found") => {
             let put = client.put_topic(topic, &TopicPolicy { window_ms: Some(window), ..TopicPolicy::default() }).await?;
             let pending = if put.is_everywhere() { "" } else { " (not yet in all regions)" };
-            screen.say(&format!("topic {topic} made{pending}"));
+            screen.say(&format!("created topic {topic}{pending}"));
             Ok(Ok(TopicPolicy::default()))
         }
         (Err(error), None) if error.code() == Some("topic-not-found") => {
-            Ok(Err(Stop::Fatal(anyhow::anyhow!("there is no topic {topic}; --window (for instance 7d) would make it"))))
+            Ok(Err(Stop::Fatal(anyhow::anyhow!("topic {topic} does not exist; pass --window (for example 7d) to create it"))))
         }
         (Err(error), _) => Err(error),
     }
@@ -52,7 +52,7 @@ pub fn parse_window(text: &str) -> Result<Window, String> {
     if text == "forever" {
         return Ok(Window::Forever);
     }
-    let wrong = || "it is a number with d, h, m or s behind it, or \"forever\"".to_owned();
+    let wrong = || "expected a number followed by d, h, m or s (for example 7d), or \"forever\"".to_owned();
     let (unit_at, unit) = text.char_indices().next_back().ok_or_else(wrong)?;
     let unit_ms = match unit {
         'd' => 86_400_000,
@@ -66,7 +66,7 @@ pub fn parse_window(text: &str) -> Result<Window, String> {
         return Err(wrong());
     }
     let number: u64 = digits.parse().map_err(|_| wrong())?;
-    number.checked_mul(unit_ms).map(Window::Ms).ok_or_else(|| "it is too long".to_owned())
+    number.checked_mul(unit_ms).map(Window::Ms).ok_or_else(|| "the window is too long; use a smaller number, or \"forever\"".to_owned())
 }
 
 #[cfg(test)]
