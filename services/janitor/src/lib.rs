@@ -82,7 +82,7 @@ pub async fn tend(config: &Config, reached: fn(&'static str)) -> Result<(), Tend
     }
     tokio::select! {
         heard = shutdown.wait_for_signal() => if let Err(error) = heard {
-            tracing::error!(error = &error as &dyn std::error::Error, "signals cannot be heard");
+            tracing::error!(error = &error as &dyn std::error::Error, "failed to install signal handlers");
             shutdown.trigger();
         },
         _ = watched::broken() => shutdown.trigger(),
@@ -136,7 +136,7 @@ async fn tend_home(
             () = stop.cancelled() => return,
         };
         if let Err(error) = ended {
-            tracing::warn!(home = %home.name, error = chain(&error), "the janitor stopped short; it starts over");
+            tracing::warn!(home = %home.name, error = chain(&error), "janitor failed; reconnecting");
         }
         tokio::select! {
             () = tokio::time::sleep(PAUSE_AFTER_FAILURE) => {}
@@ -157,15 +157,15 @@ async fn follow(
     while !janitor.lead().await? {
         tokio::time::sleep(pause.min(Duration::from_secs(1))).await;
     }
-    tracing::info!(home = %home.name, "leads");
+    tracing::info!(home = %home.name, "became leader");
     loop {
         watched::point("janitor");
         let round = janitor.round().await?;
         for deed in &round.deeds {
-            tracing::info!(home = %home.name, deed = %deed, "did");
+            tracing::info!(home = %home.name, deed = %deed, "maintenance step completed");
         }
         if round.postponed {
-            tracing::info!(home = %home.name, "a change waits for somebody's open transaction");
+            tracing::info!(home = %home.name, "maintenance postponed by an open transaction");
         }
         tokio::time::sleep(pause).await;
     }

@@ -19,7 +19,7 @@ pub enum Error {
     PostgresVersion { data: PathBuf, stored: String, installed: u32 },
     #[error("`setpriv` was not found; install util-linux")]
     SetprivMissing,
-    #[error("servers must not run as root, and neither user {0} nor user nobody exists; run dedup as a normal user")]
+    #[error("servers must not run as root, and neither the user `{0}` nor the user `nobody` exists; run dedup as a normal user")]
     UserMissing(&'static str),
     #[error("a process of an earlier run still writes to {0}; wait for it to exit, or find it with `fuser {0}`", .log.display())]
     StillRunning { log: PathBuf },

@@ -30,7 +30,7 @@ pub fn free() -> std::io::Result<u16> {
             return Ok(port);
         }
     }
-    Err(std::io::Error::new(std::io::ErrorKind::AddrNotAvailable, "no free port on loopback"))
+    Err(std::io::Error::new(std::io::ErrorKind::AddrNotAvailable, "cannot find a free TCP port on 127.0.0.1"))
 }
 
 /// First port of the kernel's range for outgoing connections, if there is room below it.

@@ -98,7 +98,8 @@ pub async fn probe_home(probe: &HomeProbe<'_>) -> HomeReport {
         Ok(client) => client,
         Err(error) => {
             let mend = format!(
-                "check host, port, user, dbname and the network; the password is taken from {}; beyond loopback the server needs TLS with a certificate this machine trusts",
+                "check host, port, user, dbname, the password in {} and the network; \
+                 a server that is not on loopback needs TLS with a certificate that this machine trusts",
                 probe.password_env
             );
             report.findings.push(Finding::fail(format!("connection: {}", chain(&error)), mend));
@@ -107,7 +108,7 @@ pub async fn probe_home(probe: &HomeProbe<'_>) -> HomeReport {
     };
     match within(facts(&client)).await {
         Ok(facts) => report.findings.extend(facts.judge(probe)),
-        Err(why) => report.findings.push(Finding::fail(format!("connection: {why}"), "see the server's log")),
+        Err(why) => report.findings.push(Finding::fail(format!("connection: {why}"), "check the Postgres log")),
     }
     report.findings.push(direct(probe.target).await);
     let asked = Instant::now();
@@ -115,15 +116,15 @@ pub async fn probe_home(probe: &HomeProbe<'_>) -> HomeReport {
         Ok(Some(hello)) => hello,
         Ok(None) => {
             report.findings.push(Finding::fail(
-                "schema: the database has no dedup schema that this user may use",
-                "run `dedup migrate`, and as the owner GRANT dedup_service to the user of this home",
+                "schema: the dedup schema is missing, or this user cannot access it",
+                "run `dedup migrate`, then as the schema owner grant the role dedup_service to this user",
             ));
             return report;
         }
         Err(why) => {
             report.findings.push(Finding::fail(
-                format!("schema: the home does not tell who it is: {why}"),
-                "run `dedup migrate` again; see the server's log",
+                format!("schema: cannot read the home's identity: {why}"),
+                "run `dedup migrate` again, and check the Postgres log",
             ));
             return report;
         }
@@ -132,22 +133,22 @@ pub async fn probe_home(probe: &HomeProbe<'_>) -> HomeReport {
     let spec = probe.spec;
     let problems = check_home(&hello, &spec.name, &spec.region, &spec.prefixes, probe.secret_id, false);
     let id = hello.secret_id.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
-    let compared = if probe.secret_id.is_some() { "the deployment's" } else { "nothing to compare it with" };
+    let compared = if probe.secret_id.is_some() { "matches the deployment secret" } else { "not compared (no other secret is known)" };
     let fine = [
-        ("identity", format!("home {} of region {}, {}", hello.name, hello.region, hello.home_id)),
+        ("identity", format!("home {} in region {}, id {}", hello.name, hello.region, hello.home_id)),
         ("prefixes", hello.prefixes.join(", ")),
         ("secret", format!("id {id}, {compared}")),
         (
             "schema",
             format!(
-                "version {} (this program needs {SCHEMA_VERSION}), for programs from {} (this is {CLIENT_VERSION})",
+                "version {} (this binary needs {SCHEMA_VERSION}), minimum client version {} (this binary is {CLIENT_VERSION})",
                 hello.schema, hello.min_client
             ),
         ),
-        ("primary", format!("takes writes, timeline {}, epoch {}", hello.incarnation % 2048, hello.epoch)),
+        ("primary", format!("accepts writes, timeline {}, epoch {}", hello.incarnation % 2048, hello.epoch)),
         (
             "quorum",
-            if hello.standbys.is_empty() { "no standbys are required".into() } else { "two primaries cannot both be confirmed".into() },
+            if hello.standbys.is_empty() { "no standbys are required".into() } else { "the standby quorum prevents split brain".into() },
         ),
         ("durability", format!("fsync on, full_page_writes on, synchronous_commit {}", hello.synchronous_commit)),
         ("encoding", hello.encoding.clone()),
@@ -170,27 +171,29 @@ pub async fn probe_home(probe: &HomeProbe<'_>) -> HomeReport {
 fn aspect_and_mend(problem: &HomeProblem) -> (&'static str, &'static str) {
     match problem {
         HomeProblem::WrongHome { .. } => {
-            ("identity", "correct host, port and dbname of this home in the configuration, or its name and region")
+            ("identity", "correct this home's host, port and dbname, or its name and region, in the configuration")
         }
         HomeProblem::Prefixes { .. } => {
-            ("prefixes", "make the table of homes the same everywhere; new prefixes reach the home by `dedup migrate`")
+            ("prefixes", "use the same [[homes]] in every configuration, and run `dedup migrate` to apply new prefixes")
         }
-        HomeProblem::OtherSecret => {
-            ("secret", "set DEDUP_SECRET to the deployment's one secret; a new, empty home can be dropped and migrated again with it")
-        }
+        HomeProblem::OtherSecret => (
+            "secret",
+            "set DEDUP_SECRET to the deployment secret; if this home is new and empty, drop it and migrate again with that secret",
+        ),
         HomeProblem::NotMigrated | HomeProblem::SchemaTooOld { .. } | HomeProblem::OtherFunctions => {
-            ("schema", "run `dedup migrate` of this program")
+            ("schema", "run `dedup migrate` with this version of dedup")
         }
-        HomeProblem::ProgramTooOld { .. } => ("schema", "upgrade this program"),
-        HomeProblem::Standby => ("primary", "point the home at its primary, or name all hosts: host=a,b port=5432,5432"),
+        HomeProblem::ProgramTooOld { .. } => ("schema", "upgrade dedup"),
+        HomeProblem::Standby => ("primary", "point the home at its primary, or list all hosts: host=a,b port=5432,5432"),
         HomeProblem::WeakDurability(_) => {
-            ("durability", "turn it on in postgresql.conf (or drop the ALTER ROLE/DATABASE setting) and reload")
+            ("durability", "enable the setting in postgresql.conf (or remove the ALTER ROLE/DATABASE override) and reload Postgres")
         }
         HomeProblem::Splits(_) => (
             "quorum",
-            "name the standbys, each by an application_name of its own, and have at least half of them confirm: ANY 1 (a, b), ANY 2 (a, b, c); set cluster_name where all nodes share one list",
+            "list each standby by a unique application_name and require at least half of them: ANY 1 (a, b) or ANY 2 (a, b, c); \
+             set cluster_name if all nodes share one list",
         ),
-        HomeProblem::Encoding(_) => ("encoding", "make the database anew with ENCODING 'UTF8'"),
+        HomeProblem::Encoding(_) => ("encoding", "recreate the database with ENCODING 'UTF8'"),
     }
 }
 
@@ -234,20 +237,21 @@ async fn facts(client: &Client) -> Result<Facts, tokio_postgres::Error> {
 impl Facts {
     fn judge(&self, probe: &HomeProbe<'_>) -> Vec<Finding> {
         let user = &self.user;
-        let login = "let the service log in as a role of its own: CREATE ROLE … LOGIN IN ROLE dedup_service (after `dedup start`, see \"Switch to separate roles\" in docs/reference/start.md)";
+        let login = "use a dedicated role for the service: CREATE ROLE … LOGIN IN ROLE dedup_service \
+                     (after `dedup start`, see \"Switch to separate roles\" in docs/reference/start.md)";
         let who = if self.superuser {
-            Finding::warn(format!("connection: as {user}, a superuser"), login)
+            Finding::warn(format!("connection: user {user} is a superuser"), login)
         } else if self.owner {
-            Finding::warn(format!("connection: as {user}, who owns the schema and could change it"), login)
+            Finding::warn(format!("connection: user {user} owns the schema and can alter it"), login)
         } else {
-            Finding::ok(format!("connection: as {user}, neither superuser nor owner"))
+            Finding::ok(format!("connection: user {user} is neither a superuser nor the schema owner"))
         };
         let member = if self.member || self.owner {
-            Finding::ok("role: may use what dedup_service may")
+            Finding::ok("role: has the privileges of dedup_service")
         } else {
             Finding::fail(
-                format!("role: {user} is not in dedup_service"),
-                format!("after `dedup migrate`, as the owner: GRANT dedup_service TO {user}"),
+                format!("role: {user} is not a member of dedup_service"),
+                format!("after `dedup migrate`, run as the schema owner: GRANT dedup_service TO {user}"),
             )
         };
         let (major, minor) = (self.version / 10_000, self.version % 10_000);
@@ -256,21 +260,25 @@ impl Facts {
         } else {
             Finding::warn(
                 format!("server: Postgres {major}.{minor}"),
-                format!("the tests run on Postgres {} to {}; try your own load first", TESTED_MAJORS.start(), TESTED_MAJORS.end()),
+                format!(
+                    "dedup is tested on Postgres {} to {}; test this version with your workload first",
+                    TESTED_MAJORS.start(),
+                    TESTED_MAJORS.end()
+                ),
             )
         };
         let free = self.connections_max - self.connections_reserved - self.connections_used;
         let needed = probe.connections + 2;
-        let room = format!("connections: {free} of max_connections {} free, one instance takes {needed}", self.connections_max);
+        let room = format!("connections: {free} free (max_connections is {}); each instance needs {needed}", self.connections_max);
         let room = if usize::try_from(free).is_ok_and(|free| free >= needed) {
             Finding::ok(room)
         } else {
-            Finding::warn(room, "raise max_connections, or lower `connections` of this home")
+            Finding::warn(room, "raise max_connections, or lower this home's `connections` setting")
         };
         let standbys = if self.standbys.is_empty() {
             Finding::warn(
-                "standbys: synchronous_standby_names is empty: a failover may lose acknowledged claims",
-                "loss-free failover needs two standbys and synchronous_standby_names = 'ANY 1 (a, b)'",
+                "standbys: synchronous_standby_names is empty, so a failover may lose acknowledged claims",
+                "for failover without data loss, run two standbys and set synchronous_standby_names = 'ANY 1 (a, b)'",
             )
         } else {
             Finding::ok(format!("standbys: synchronous_standby_names is {}", self.standbys))
@@ -281,11 +289,11 @@ impl Facts {
 
 /// The feed and the locks of a migration belong to a session; a pooler that shares sessions would lose them.
 async fn direct(target: &PgTarget) -> Finding {
-    let mend = "connect straight to Postgres: no transaction pooler between this program and the home";
+    let mend = "connect directly to Postgres, without a transaction pooler such as PgBouncer";
     match timeout(2 * PATIENCE, hears(target)).await {
-        Ok(Ok(())) => Finding::ok("direct: the session is kept and LISTEN works"),
+        Ok(Ok(())) => Finding::ok("direct: session state is preserved and LISTEN works"),
         Ok(Err(why)) => Finding::fail(format!("direct: {why}"), mend),
-        Err(_) => Finding::fail("direct: a session's next statement waits for another session's transaction", mend),
+        Err(_) => Finding::fail("direct: timed out; one session appears to be blocked by another session's transaction", mend),
     }
 }
 
@@ -303,7 +311,7 @@ async fn hears(target: &PgTarget) -> Result<(), String> {
     }
     match timeout(PATIENCE, feed.notifications.recv()).await {
         Ok(Some(())) => Ok(()),
-        Ok(None) | Err(_) => Err("a notification did not arrive".to_owned()),
+        Ok(None) | Err(_) => Err("a test NOTIFY was not delivered".to_owned()),
     }
 }
 
@@ -319,7 +327,10 @@ fn clock(home_ms: i64, asked: Instant) -> Finding {
     if apart_ms.abs() <= CLOCK_APART_MS_MAX {
         return Finding::ok(what);
     }
-    Finding::warn(what, "run NTP on both; only the home's clock decides, so this confuses people and nothing else")
+    Finding::warn(
+        what,
+        "run NTP on both machines; verdicts use the home's clock, and available or eventual consistency needs all homes' clocks in sync",
+    )
 }
 
 /// Looks at the region's Redis.
@@ -330,15 +341,15 @@ pub async fn probe_redis(settings: &HotSettings) -> Vec<Finding> {
             let text = chain(&error);
             let auth = ["NOAUTH", "WRONGPASS", "NOPERM", "AUTH"].iter().any(|word| text.to_uppercase().contains(word));
             let mend = if auth {
-                "set DEDUP_REDIS_PASSWORD to what Redis expects"
+                "set DEDUP_REDIS_PASSWORD to the Redis password"
             } else {
-                "check redis.url and the network; the service runs without Redis, only slower"
+                "check redis.url and the network; the service works without Redis, but is slower"
             };
             vec![Finding::fail(format!("connection: {text}"), mend)]
         }
         Err(_) => vec![Finding::fail(
-            "connection: Redis accepts connections and does not answer",
-            "see the log of Redis; the service runs without it, only slower",
+            "connection: Redis did not respond in time",
+            "check the Redis log; the service works without Redis, but is slower",
         )],
     }
 }
@@ -350,29 +361,29 @@ async fn look_at_redis(settings: &HotSettings) -> redis::RedisResult<Vec<Finding
     let version = fact(of_one, "redis_version");
     let what = match &settings.kind {
         HotKind::Server => format!("Redis {version}"),
-        HotKind::Sentinels { primary, .. } => format!("Redis {version}, the primary {primary} of the sentinels"),
+        HotKind::Sentinels { primary, .. } => format!("Redis {version}, Sentinel primary {primary}"),
         HotKind::Cluster => format!("a cluster of {} primaries, Redis {version}", infos.len()),
     };
-    let auth = if settings.password.is_some() { "the password is accepted" } else { "no password is asked for" };
+    let auth = if settings.password.is_some() { "password accepted" } else { "no password required" };
     let mut findings = vec![Finding::ok(format!("connection: {what}, {auth}"))];
     if fact(of_one, "role") == "slave" {
-        findings.push(Finding::fail("primary: this Redis is a replica and takes no writes", "point redis.url at its primary"));
+        findings.push(Finding::fail("primary: this Redis is a read-only replica", "point redis.url at its primary"));
     }
     if matches!(settings.kind, HotKind::Server) && fact(of_one, "cluster_enabled") == "1" {
-        findings.push(Finding::fail("cluster: this Redis is a node of a cluster", "set redis.cluster = true"));
+        findings.push(Finding::fail("cluster: this server is a Redis Cluster node", "set redis.cluster = true"));
     }
     if matches!(settings.kind, HotKind::Cluster) {
         let state: String = line.ask(redis::cmd("CLUSTER").arg("INFO")).await?;
         if fact(&state, "cluster_state") != "ok" {
-            let mend = "see CLUSTER NODES; the service runs without it, only slower";
-            findings.push(Finding::fail("cluster: some of its slots are served by nobody", mend));
+            let mend = "check CLUSTER NODES; the service works without Redis, but is slower";
+            findings.push(Finding::fail("cluster: some hash slots are not served by any node", mend));
         }
     }
     let stuck = |info: &String| fact(info, "maxmemory_policy") == "noeviction" && !matches!(fact(info, "maxmemory"), "" | "0");
     findings.push(if infos.iter().any(stuck) {
         Finding::warn(
-            "memory: maxmemory is set with noeviction: once full, nothing new is cached",
-            "set maxmemory-policy to allkeys-lru; any record may be evicted",
+            "memory: maxmemory is set with noeviction, so no new keys are cached once Redis is full",
+            "set maxmemory-policy to allkeys-lru; every cached record is safe to evict",
         )
     } else {
         let limit = if matches!(fact(of_one, "maxmemory"), "" | "0") { "no limit" } else { fact(of_one, "maxmemory_human") };
@@ -391,14 +402,14 @@ async fn latency(line: &Line, budget: Duration) -> redis::RedisResult<Finding> {
     }
     took.sort_unstable();
     let median = took[took.len() / 2];
-    let what = format!("latency: a PING takes {:.1} ms, timeout_ms is {}", median.as_secs_f64() * 1e3, budget.as_millis());
-    let mend = "raise redis.timeout_ms, or bring Redis nearer: an answer that comes too late counts as none";
+    let what = format!("latency: median PING time is {:.1} ms, redis.timeout_ms is {}", median.as_secs_f64() * 1e3, budget.as_millis());
+    let mend = "raise redis.timeout_ms, or move Redis closer to the service; a late response counts as a cache miss";
     Ok(if median * 2 > budget { Finding::warn(what, mend) } else { Finding::ok(what) })
 }
 
 async fn within<T>(asked: impl Future<Output = Result<T, tokio_postgres::Error>>) -> Result<T, String> {
     match timeout(PATIENCE, asked).await {
         Ok(done) => done.map_err(|e| chain(&e)),
-        Err(_) => Err(format!("no answer within {PATIENCE:?}")),
+        Err(_) => Err(format!("no response within {PATIENCE:?}")),
     }
 }

@@ -34,10 +34,10 @@ pub async fn run(args: ConfigArgs) -> anyhow::Result<ExitCode> {
         list.add(
             "jwt",
             &match dedup_region::issuer_keys(&jwt.jwks).await {
-                Ok(keys) => Finding::ok(format!("{keys} keys of the issuer {}", jwt.issuer)),
+                Ok(keys) => Finding::ok(format!("loaded {keys} signing keys for issuer {}", jwt.issuer)),
                 Err(why) => Finding::fail(
-                    format!("the issuer's keys cannot be read: {why}"),
-                    "jwt.jwks has to lead to a JSON Web Key Set with a public key",
+                    format!("cannot load the issuer's signing keys: {why}"),
+                    "point jwt.jwks at a JSON Web Key Set that contains a public key",
                 ),
             },
         );
@@ -49,7 +49,7 @@ pub async fn run(args: ConfigArgs) -> anyhow::Result<ExitCode> {
                 list.add("redis", &found);
             }
         }
-        None => list.add("redis", &Finding::ok("not configured: no hot tier")),
+        None => list.add("redis", &Finding::ok("not configured; the hot tier is disabled")),
     }
     Ok(list.end())
 }
@@ -83,15 +83,21 @@ fn certificate(tls: &TlsConfig) -> Finding {
     let certificates = match Certificates::read(tls) {
         Ok(certificates) => certificates,
         Err(error) => {
-            return Finding::fail(error.to_string(), "name files that this user may read: certificate, key and authorities in PEM");
+            return Finding::fail(
+                error.to_string(),
+                "check that the certificate, key and CA files in [tls] are PEM files that this user can read",
+            );
         }
     };
     match certificates.time_left().as_secs() / 86_400 {
-        0 => Finding::fail("the certificate ends today, or has ended", "put a new one in its place: it is read at once"),
+        0 => Finding::fail(
+            "the certificate has expired or expires within a day",
+            "replace the certificate file; it is reloaded automatically",
+        ),
         days if days < CERTIFICATE_DAYS => {
-            Finding::warn(format!("the certificate ends in {days} days"), "put a new one in its place: it is read at once")
+            Finding::warn(format!("the certificate expires in {days} days"), "replace the certificate file; it is reloaded automatically")
         }
-        days => Finding::ok(format!("the certificate is good for {days} days")),
+        days => Finding::ok(format!("the certificate is valid for {days} more days")),
     }
 }
 
@@ -119,7 +125,8 @@ impl Checklist {
     }
 
     fn end(&self) -> ExitCode {
-        say(format!("{} to mend, {} to consider", self.failures, self.warnings));
+        let plural = |count: usize| if count == 1 { "" } else { "s" };
+        say(format!("{} error{}, {} warning{}", self.failures, plural(self.failures), self.warnings, plural(self.warnings)));
         if self.failures == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
     }
 }
