@@ -16,13 +16,13 @@ pub const MARK: &[u8] = "\u{feff}".as_bytes();
 /// It cannot be read, or is a folder, or standard input was closed by whoever started this.
 pub fn open(path: Option<&Path>) -> anyhow::Result<(String, File)> {
     let Some(path) = path.filter(|path| *path != Path::new("-")) else {
-        ensure!(!dedup_stdio::stdin_was_closed(), "standard input is closed: there is nothing to read");
+        ensure!(!dedup_stdio::stdin_was_closed(), "standard input is closed; pass a file, or pipe the input in");
         return Ok(("standard input".to_owned(), File::from(std::io::stdin().as_fd().try_clone_to_owned()?)));
     };
     let name = path.display().to_string();
-    let cannot = || format!("{name} cannot be read");
+    let cannot = || format!("cannot read {name}");
     let file = File::open(path).with_context(cannot)?;
-    ensure!(!file.metadata().with_context(cannot)?.is_dir(), "{name} is a folder");
+    ensure!(!file.metadata().with_context(cannot)?.is_dir(), "{name} is a directory; pass a file");
     Ok((name, file))
 }
 
@@ -33,7 +33,7 @@ pub fn open(path: Option<&Path>) -> anyhow::Result<(String, File)> {
 pub fn text(path: &Path) -> anyhow::Result<(String, String)> {
     let (name, mut input) = open(Some(path))?;
     let mut text = String::new();
-    input.read_to_string(&mut text).with_context(|| format!("{name} cannot be read"))?;
+    input.read_to_string(&mut text).with_context(|| format!("cannot read {name}"))?;
     Ok((name, text))
 }
 
@@ -46,7 +46,7 @@ pub fn compressed(start: &[u8]) -> Option<String> {
         (b"BZh91AY&SY", "bzip2", "bzcat"),
     ];
     let (_, name, tool) = known.into_iter().find(|(magic, ..)| start.starts_with(magic))?;
-    Some(format!("the input is compressed ({name}): unpack it on the way, {tool} FILE | dedup … -"))
+    Some(format!("the input is compressed ({name}); decompress it first: {tool} FILE | dedup … -"))
 }
 
 /// The beginning of an input without the byte order mark.

@@ -50,7 +50,7 @@ pub async fn each<T>(all: &[(String, T)], apply: impl AsyncFn(&str, &T) -> anyho
         }
     }
     if pending {
-        complain(&anyhow::anyhow!("not every home has all of it yet; the service goes on trying"));
+        complain(&anyhow::anyhow!("some homes have not applied the changes yet; the service keeps retrying"));
     }
     match (failed, pending) {
         (true, _) => ExitCode::FAILURE,

@@ -10,7 +10,7 @@ use dedup_stdio::output::say;
 pub struct CheckConfigArgs {
     #[command(flatten)]
     config: ConfigArgs,
-    /// Print every setting as it counts, with defaults and what the environment says; secrets are left out
+    /// Print the effective configuration, including defaults and environment overrides. Secrets are omitted
     #[arg(long)]
     print: bool,
 }

@@ -10,7 +10,7 @@ use super::listing::{Page, list_pages};
 /// What `dedup claims` can do.
 #[derive(Debug, clap::Subcommand)]
 pub enum ClaimsCommand {
-    /// Show claims that are not done, over all homes
+    /// List unfinished claims across all homes
     List {
         #[command(flatten)]
         connect: ConnectArgs,
@@ -22,13 +22,13 @@ pub enum ClaimsCommand {
 /// Which claims.
 #[derive(Debug, clap::Args)]
 pub struct WhichArgs {
-    /// Of this topic (default: of all granted ones)
+    /// Only claims in this topic (default: all topics that the caller may access)
     #[arg(long)]
     topic: Option<String>,
-    /// in_progress, lapsed, in_doubt, exhausted or released (default: all but the last)
+    /// Only claims in this state: in_progress, lapsed, in_doubt, exhausted or released (default: all except released)
     #[arg(long)]
     state: Option<String>,
-    /// At most so many
+    /// Maximum number of claims to list
     #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..))]
     limit: u32,
 }

@@ -10,7 +10,7 @@ use dedup_stdio::output::say;
 /// What `dedup completions` takes.
 #[derive(Debug, clap::Args)]
 pub struct CompletionsArgs {
-    /// The shell; for bash, for instance: dedup completions bash > /etc/bash_completion.d/dedup
+    /// Shell to generate completions for, for example: dedup completions bash > /etc/bash_completion.d/dedup
     shell: Shell,
 }
 

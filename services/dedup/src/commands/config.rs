@@ -11,7 +11,7 @@ use dedup_store::PgTarget;
 /// The configuration file.
 #[derive(Debug, clap::Args)]
 pub struct ConfigArgs {
-    /// The configuration of an instance (TOML)
+    /// Instance configuration file (TOML)
     #[arg(long, value_name = "FILE")]
     pub config: PathBuf,
 }
@@ -26,7 +26,7 @@ impl ConfigArgs {
     pub fn load(&self) -> anyhow::Result<Config> {
         self.read().map_err(|errors| {
             let mistakes: Vec<String> = errors.0.iter().map(ToString::to_string).collect();
-            anyhow!("{}", mistakes.join("; ")).context(format!("{} is not valid", self.config.display()))
+            anyhow!("{}", mistakes.join("; ")).context(format!("invalid configuration in {}", self.config.display()))
         })
     }
 }

@@ -11,21 +11,21 @@ use dedup_stdio::output::{complain, say};
 /// What `dedup conflicts` can do.
 #[derive(Debug, clap::Subcommand)]
 pub enum ConflictsCommand {
-    /// Show keys that were granted in two places, over all homes, newest first
+    /// List keys that were accepted in two homes, newest first
     List {
         #[command(flatten)]
         connect: ConnectArgs,
         #[command(flatten)]
         which: WhichArgs,
     },
-    /// Say that somebody has seen to conflicts: they count no more for alerts
+    /// Mark conflicts as handled, so that they no longer trigger alerts
     Acknowledge {
         #[command(flatten)]
         connect: ConnectArgs,
-        /// What was done about them, for others
+        /// Note for other operators on how the conflicts were handled
         #[arg(long)]
         note: Option<String>,
-        /// Their ids, as `list` shows them
+        /// Conflict ids, as shown by `dedup conflicts list`
         #[arg(required_unless_present = "topic", conflicts_with = "topic")]
         ids: Vec<String>,
         /// Acknowledge all open conflicts of this topic
@@ -40,19 +40,19 @@ pub enum ConflictsCommand {
 /// Which conflicts.
 #[derive(Debug, clap::Args)]
 pub struct WhichArgs {
-    /// Of this topic (default: of all granted ones)
+    /// Only conflicts in this topic (default: all topics that the caller may access)
     #[arg(long)]
     topic: Option<String>,
-    /// One side was decided in this home
+    /// Only conflicts in which this home accepted the key
     #[arg(long)]
     region: Option<String>,
-    /// Found since: RFC 3339, or milliseconds since 1970
+    /// Only conflicts found since this time (RFC 3339, or milliseconds since 1970)
     #[arg(long)]
     since: Option<String>,
-    /// Those that were acknowledged, too
+    /// Include acknowledged conflicts
     #[arg(long)]
     all: bool,
-    /// At most so many
+    /// Maximum number of conflicts to list
     #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..))]
     limit: u32,
 }
@@ -69,7 +69,7 @@ pub async fn run(command: ConflictsCommand) -> anyhow::Result<ExitCode> {
 }
 
 async fn list(client: &Client, which: WhichArgs) -> anyhow::Result<ExitCode> {
-    let header = ["ID", "TOPIC", "GROUP", "KEY", "FOUND", "COUNTS", "BESIDE", "ACKNOWLEDGED"];
+    let header = ["ID", "TOPIC", "GROUP", "KEY", "FOUND", "WINNER", "LOSER", "ACKNOWLEDGED"];
     let WhichArgs { topic, region, since, all, limit } = which;
     let mut filter = ConflictFilter { topic, region, since, open: !all, limit: None, cursor: None };
     list_pages(header, limit, async |limit, cursor| {

@@ -16,10 +16,10 @@ const TOKEN_ENV: &str = "DEDUP_TOKEN";
 /// Which instance to ask, as whom.
 #[derive(Debug, clap::Args)]
 pub struct ConnectArgs {
-    /// Base URL of an instance
+    /// Base URL of a dedup instance
     #[arg(long, env = "DEDUP_URL", default_value = DEFAULT_URL, value_name = "URL")]
     url: String,
-    /// The environment variable that holds the bearer token (default: DEDUP_TOKEN, if it is set)
+    /// Read the bearer token from this environment variable (default: DEDUP_TOKEN, if set)
     #[arg(long, value_name = "NAME")]
     token_env: Option<String>,
 }
@@ -31,7 +31,7 @@ impl ConnectArgs {
         let client = Client::new(&self.url).context("--url")?.with_retries(1);
         let token = match &self.token_env {
             // Whoever names a variable means it: calling without a token would only look like a wrong one.
-            Some(name) => Some(variable(name).with_context(|| format!("{name} is not set"))?),
+            Some(name) => Some(variable(name).with_context(|| format!("--token-env: the environment variable {name} is not set"))?),
             None => variable(TOKEN_ENV),
         };
         Ok(match token {
@@ -49,7 +49,7 @@ pub fn explained(error: Error) -> anyhow::Error {
     let words = problem.detail.as_ref().or(problem.title.as_ref());
     let text = words.map_or_else(|| error.to_string(), |words| format!("{error}: {words}"));
     match problem.applied.as_ref().map(ToString::to_string).as_deref() {
-        Some("unknown") => anyhow!("{text} (it may have been applied)"),
+        Some("unknown") => anyhow!("{text} (the request may have been applied)"),
         Some(_) | None => anyhow!(text),
     }
 }

@@ -10,14 +10,14 @@ use dedup_stdio::output::{say, table};
 /// What `dedup entities` can do.
 #[derive(Debug, clap::Subcommand)]
 pub enum EntitiesCommand {
-    /// Show an entity's state and its latest events; nothing is changed
+    /// Show an entity's state and latest events without changing it
     Lookup {
         #[command(flatten)]
         connect: ConnectArgs,
-        /// Machine that moves it
+        /// State machine that the entity belongs to
         #[arg(long)]
         machine: String,
-        /// The entity, `<region>:<rest>`
+        /// Entity to look up, as `<region>:<id>`
         entity: String,
     },
 }
@@ -28,12 +28,12 @@ pub async fn run(command: EntitiesCommand) -> anyhow::Result<ExitCode> {
     let found = connect.client()?.lookup_entity(&machine, &entity).await.map_err(explained)?;
     let home = found.home_region.as_deref().unwrap_or("-");
     let Some(state) = &found.state else {
-        say(format!("{} is not known to machine {machine}; home {home}", found.entity));
+        say(format!("{} was not found in machine {machine}; home {home}", found.entity));
         return Ok(ExitCode::SUCCESS);
     };
     let last = if found.is_final { " (final)" } else { "" };
     let changed = found.changed_at.as_deref().unwrap_or("-");
-    say(format!("{} of machine {machine}: {state}{last}, version {} since {changed}; home {home}", found.entity, found.version));
+    say(format!("{} in machine {machine}: {state}{last}, version {} since {changed}; home {home}", found.entity, found.version));
     let mut rows = vec![["VERSION", "EVENT", "FROM", "TO", "AT", "OCCURRED_AT", "EVENT_ID"].map(str::to_owned)];
     rows.extend(found.events.into_iter().map(row));
     table(&rows);

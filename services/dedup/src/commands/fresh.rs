@@ -20,7 +20,7 @@ pub fn hex() -> anyhow::Result<String> {
 /// The operating system gives none.
 pub fn bytes() -> anyhow::Result<[u8; 32]> {
     let mut bytes = [0; 32];
-    SysRng.try_fill_bytes(&mut bytes).context("the operating system gives no random bytes")?;
+    SysRng.try_fill_bytes(&mut bytes).context("cannot get random bytes from the operating system")?;
     Ok(bytes)
 }
 

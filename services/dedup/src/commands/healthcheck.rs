@@ -18,16 +18,16 @@ use dedup_stdio::output::say;
 /// What `dedup healthcheck` takes.
 #[derive(Debug, clap::Args)]
 pub struct HealthcheckArgs {
-    /// Ask the instance that this file configures, on this machine
+    /// Check the instance on this machine that uses this configuration file
     #[arg(long, value_name = "FILE", conflicts_with = "url")]
     config: Option<PathBuf>,
-    /// Ask the instance at this base URL (of its `admin_listen`, if it has one) [default: DEDUP_URL, or `http://127.0.0.1:8080`]
+    /// Base URL of the instance; use its `admin_listen` address if it has one [default: DEDUP_URL, or `http://127.0.0.1:8080`]
     #[arg(long, value_name = "URL")]
     url: Option<String>,
-    /// Ask whether the process lives (/healthz), not whether it takes questions (/readyz)
+    /// Check liveness (/healthz) instead of readiness (/readyz)
     #[arg(long)]
     live: bool,
-    /// Seconds after which no answer is a bad one
+    /// Fail if there is no response within this many seconds
     #[arg(long, value_name = "SECONDS", default_value_t = 3, value_parser = value_parser!(u64).range(1..=600))]
     timeout: u64,
 }
@@ -60,7 +60,7 @@ pub(super) fn url(config: &Config) -> anyhow::Result<String> {
     let process = &config.process;
     let is_secure = config.tls.as_ref().is_some_and(|tls| tls.admin || process.admin_listen.is_none());
     let mut address = process.admin_listen.unwrap_or(process.listen);
-    ensure!(address.port() != 0, "the configuration lets the instance take a free port: ask by --url");
+    ensure!(address.port() != 0, "the configured port is 0, so the actual port is unknown; pass --url instead of --config");
     match address.ip() {
         IpAddr::V4(ip) if ip.is_unspecified() => address.set_ip(Ipv4Addr::LOCALHOST.into()),
         IpAddr::V6(ip) if ip.is_unspecified() => address.set_ip(Ipv6Addr::LOCALHOST.into()),
@@ -74,5 +74,5 @@ fn summary(report: &Value) -> String {
     let status = report["status"].as_str().unwrap_or("unknown");
     let homes = report["homes"].as_array().into_iter().flatten();
     let down: Vec<&str> = homes.filter(|home| home["state"] != "up").filter_map(|home| home["name"].as_str()).collect();
-    if down.is_empty() { status.to_owned() } else { format!("{status}, without home {}", down.join(", ")) }
+    if down.is_empty() { status.to_owned() } else { format!("{status}; unavailable homes: {}", down.join(", ")) }
 }

@@ -20,15 +20,16 @@ use dedup_stdio::output::say;
 /// What `dedup init` takes.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Environment:
-  DEDUP_SECRET  the secret of the deployment that the regions join (default: a fresh one)")]
+  DEDUP_SECRET  secret of an existing deployment that the regions join (default: generate a new secret)")]
 pub struct InitArgs {
-    /// Make this folder; it must not be there yet
-    #[arg(long, value_name = "FOLDER", default_value = "deployment")]
+    /// Output directory, which must not exist yet
+    #[arg(long, value_name = "DIR", default_value = "deployment")]
     to: PathBuf,
-    /// A region and its Postgres; once for each region. Of several hosts (eu=pg1,pg2) the primary is found. Without it, regions are asked for
+    /// A region and its Postgres server; repeat for each region. With several hosts (eu=pg1,pg2), dedup connects to the primary. The
+    /// default port is 5432. Omit this option to enter the regions interactively
     #[arg(long = "region", value_name = "NAME=HOST[:PORT]")]
     regions: Vec<Region>,
-    /// A region's Redis, redis:// or rediss://
+    /// A region and its Redis URL (redis:// or rediss://); repeat for each region that has Redis
     #[arg(long, value_name = "NAME=URL", requires = "regions", value_parser = named)]
     redis: Vec<(String, String)>,
 }
@@ -49,18 +50,20 @@ impl FromStr for Region {
     fn from_str(text: &str) -> Result<Self, String> {
         let (name, address) = named(text)?;
         let (hosts, port) = match address.rsplit_once(':') {
-            Some((hosts, port)) if !hosts.contains(':') => (hosts.to_owned(), port.parse().map_err(|_| format!("{port:?} is no port"))?),
+            Some((hosts, port)) if !hosts.contains(':') => {
+                (hosts.to_owned(), port.parse().map_err(|_| format!("{port:?} is not a valid port"))?)
+            }
             _ => (address, 5432),
         };
         if hosts.is_empty() || hosts.contains(|c: char| c.is_whitespace() || "'\"\\=".contains(c)) {
-            return Err(format!("{hosts:?} is no host"));
+            return Err(format!("{hosts:?} is not a valid host"));
         }
         Ok(Self { name, hosts, port, redis: None })
     }
 }
 
 fn named(text: &str) -> Result<(String, String), String> {
-    let (name, value) = text.split_once('=').ok_or("write NAME=…")?;
+    let (name, value) = text.split_once('=').ok_or("expected a region name, then = and a value")?;
     Ok((name.to_owned(), value.to_owned()))
 }
 
@@ -69,14 +72,14 @@ pub fn run(args: InitArgs) -> anyhow::Result<ExitCode> {
     let mut regions = args.regions;
     for (name, url) in args.redis {
         let region = regions.iter_mut().find(|region| region.name == name);
-        region.with_context(|| format!("--redis: there is no region {name}"))?.redis = Some(url);
+        region.with_context(|| format!("--redis: unknown region {name}; add it with --region"))?.redis = Some(url);
     }
     if regions.is_empty() {
-        ensure!(std::io::stdin().is_terminal(), "--region NAME=HOST is needed, once for each region");
+        ensure!(std::io::stdin().is_terminal(), "no regions given; pass --region NAME=HOST for each region");
         regions = ask::regions()?;
     }
     let names: BTreeSet<&str> = regions.iter().map(|region| region.name.as_str()).collect();
-    ensure!(names.len() == regions.len(), "each region has a name of its own");
+    ensure!(names.len() == regions.len(), "duplicate region name; give each region a unique name");
 
     let files = files::all(&regions)?;
     // (Settings that the environment has for another instance are none of theirs.)
@@ -98,7 +101,8 @@ fn is_config(path: &Path) -> bool {
 
 /// Never over what is there: secrets that are in use would be gone.
 fn write(folder: &Path, files: &[(PathBuf, String)]) -> anyhow::Result<()> {
-    let make = |path: &Path| std::fs::DirBuilder::new().mode(0o700).create(path).with_context(|| format!("cannot make {}", path.display()));
+    let make =
+        |path: &Path| std::fs::DirBuilder::new().mode(0o700).create(path).with_context(|| format!("cannot create {}", path.display()));
     make(folder)?;
     for (path, text) in files {
         let path = folder.join(path);

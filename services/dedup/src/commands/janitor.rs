@@ -12,7 +12,7 @@ use dedup_stdio::output::say;
 pub struct JanitorArgs {
     #[command(flatten)]
     config: ConfigArgs,
-    /// Say what is due now, and do nothing
+    /// Print the maintenance tasks that are due without running them
     #[arg(long)]
     dry_run: bool,
 }
@@ -30,7 +30,7 @@ pub async fn run(args: JanitorArgs) -> anyhow::Result<ExitCode> {
     if args.dry_run {
         for (home, plan) in dedup_janitor::plan(&config).await? {
             if plan.is_empty() {
-                say(format!("{home}: nothing is due"));
+                say(format!("{home}: no maintenance is due"));
             }
             for step in plan {
                 say(format!("{home}: would {step}"));

@@ -13,71 +13,76 @@ use dedup_stdio::output::{complain, say};
 /// What `dedup keys` can do.
 #[derive(Debug, clap::Subcommand)]
 pub enum KeysCommand {
-    /// Show what each tier knows of a key; nothing is claimed
+    /// Show a key's state in each tier without claiming it
     Lookup {
         #[command(flatten)]
         connect: ConnectArgs,
         #[command(flatten)]
         key: KeyArgs,
     },
-    /// Forget a key in every tier and region: it may be `first` again. Audited
+    /// Forget a key in every tier and region, so that it can be accepted again (audited)
     Forget {
         #[command(flatten)]
         connect: ConnectArgs,
         #[command(flatten)]
         key: KeyArgs,
-        /// Why, for the audit
+        /// Reason to record in the audit log
         #[arg(long)]
         reason: String,
     },
-    /// Forget all keys of a topic, or of one of its groups, at once in every tier and region. Audited. Exit code 5: a home could not be reached and
-    /// forgets later, by itself
+    /// Forget all keys of a topic or consumer group in every tier and region (audited)
+    ///
+    /// Exits with code 5 if a home is unreachable. That home forgets the keys automatically later.
     ForgetAll {
         #[command(flatten)]
         connect: ConnectArgs,
         #[command(flatten)]
         keys: KeysArgs,
     },
-    /// Forget what was first seen within a range of time, of a topic with keep_key = "always": a job of the janitors, watched until it is done.
-    /// Audited. Exit code 5: it is not in every home
+    /// Forget the keys first seen in a time range (audited)
+    ///
+    /// The topic must have keep_key = "always". The janitors run the job, and this command shows its progress until it ends. Exits with
+    /// code 5 if the job did not complete in every home.
     ForgetRange {
         #[command(flatten)]
         connect: ConnectArgs,
         #[command(flatten)]
         keys: KeysArgs,
-        /// First seen from here on, like 2026-12-24T18:00:00Z (default: from the beginning; this or --to must be given)
+        /// Start of the range, inclusive, for example 2026-12-24T18:00:00Z (default: no lower bound). Pass --from, --to or both
         #[arg(long)]
         from: Option<String>,
-        /// And before this (default: now)
+        /// End of the range, exclusive (default: now)
         #[arg(long)]
         to: Option<String>,
-        /// Only count
+        /// Count the matching keys without forgetting them
         #[arg(long)]
         dry_run: bool,
-        /// Go on watching (and, in homes that it has not reached, begin) this job
+        /// Resume watching this job, and start it in any home that it has not reached
         #[arg(long, value_name = "UUID")]
         job: Option<String>,
     },
-    /// End an open claim of whoever holds it: the next claim is `first`. Make sure its work has stopped. Audited
+    /// Release an open claim regardless of its owner (audited)
+    ///
+    /// The next claim returns `first`. Make sure that the owner has stopped processing the key.
     ForceRelease {
         #[command(flatten)]
         connect: ConnectArgs,
         #[command(flatten)]
         key: KeyArgs,
-        /// Why, for the audit
+        /// Reason to record in the audit log
         #[arg(long)]
         reason: String,
     },
-    /// Say what became of work that is in doubt, exhausted, or whose owner is gone. Audited
+    /// Set the outcome of a claim that is in doubt, exhausted or abandoned by its owner (audited)
     Resolve {
         #[command(flatten)]
         connect: ConnectArgs,
         #[command(flatten)]
         key: KeyArgs,
-        /// What became of it
+        /// Outcome to record
         #[arg(long = "as", value_name = "OUTCOME")]
         outcome: ResolveAs,
-        /// Why, for the audit
+        /// Reason to record in the audit log
         #[arg(long)]
         reason: String,
     },
@@ -86,37 +91,37 @@ pub enum KeysCommand {
 /// What became of a key's work.
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
 pub enum ResolveAs {
-    /// It was done
+    /// The work completed successfully
     Succeeded,
-    /// It has failed for good
+    /// The work failed permanently
     Failed,
-    /// It is to be tried again, from attempt 1
+    /// Allow the work to be retried, starting at attempt 1
     Retry,
 }
 
 /// Which key.
 #[derive(Debug, clap::Args)]
 pub struct KeyArgs {
-    /// Topic it is unique within
+    /// Topic of the key
     #[arg(long)]
     topic: String,
     /// Consumer group (default: `default`)
     #[arg(long)]
     group: Option<String>,
-    /// The key, `<region>:<rest>`
+    /// Key, as `<region>:<id>`. The prefix is optional if the topic has a default region; pinned topics use none
     key: String,
 }
 
 /// Which keys, and why.
 #[derive(Debug, clap::Args)]
 pub struct KeysArgs {
-    /// Topic
+    /// Topic whose keys to forget
     #[arg(long)]
     topic: String,
     /// Only this consumer group (default: all of them)
     #[arg(long)]
     group: Option<String>,
-    /// Why, for the audit
+    /// Reason to record in the audit log
     #[arg(long)]
     reason: String,
 }
@@ -163,7 +168,7 @@ async fn forget(client: &Client, key: KeyArgs, reason: String) -> anyhow::Result
     let (topic, text) = (key.topic.clone(), key.key.clone());
     let forgotten = client.forget(&topic, &key.record(Some(reason))).await;
     let forgotten = forgotten.map_err(explained)?;
-    say(if forgotten.removed { format!("{text}: forgotten") } else { format!("{text}: there was no record to forget") });
+    say(if forgotten.removed { format!("{text}: forgotten") } else { format!("{text}: no record found, nothing to forget") });
     say_regions(&forgotten.regions, &forgotten.unheard);
     Ok(ExitCode::SUCCESS)
 }
@@ -171,14 +176,14 @@ async fn forget(client: &Client, key: KeyArgs, reason: String) -> anyhow::Result
 /// Whose caches have heard of it.
 fn say_regions(regions: &BTreeMap<String, String>, unheard: &BTreeMap<String, Vec<String>>) {
     for (region, state) in regions {
-        let meaning =
-            if state == "pending" { "pending: its caches forget as soon as they hear of it, within 1 s while connected" } else { state };
-        say(format!("  caches of {region}: {meaning}"));
+        let meaning = if state == "pending" { "pending (connected instances drop their cached copies within 1 s)" } else { state };
+        say(format!("  caches in {region}: {meaning}"));
     }
     for (region, instances) in unheard {
         let names = instances.join(", ");
         say(format!(
-            "  caches of {region}: not heard of: {names} (down, so without caches; or cut off, and it may still say duplicate from memory)"
+            "  caches in {region}: no contact with {names} (a stopped instance has no cache, but a disconnected one may \
+             still return duplicate)"
         ));
     }
 }
@@ -187,7 +192,7 @@ async fn forget_all(client: &Client, topic: &str, what: &ForgetAll) -> anyhow::R
     let done = client.forget_all(topic, what).await.map_err(explained)?;
     let of = what.group.as_ref().map_or_else(|| format!("topic {topic}"), |group| format!("group {group} of topic {topic}"));
     let homes: Vec<String> = done.homes.iter().map(|(home, state)| format!("{home} {state}")).collect();
-    say(format!("{of}: all keys are forgotten (generation {}; in the homes: {})", done.generation, homes.join(", ")));
+    say(format!("{of}: all keys forgotten (generation {}; homes: {})", done.generation, homes.join(", ")));
     say_regions(&done.regions, &done.unheard);
     let pending = done.homes.values().any(|state| state != "applied");
     Ok(if pending { ExitCode::from(PENDING) } else { ExitCode::SUCCESS })
@@ -200,7 +205,7 @@ async fn forget_range(client: &Client, topic: &str, what: &ForgetJob) -> anyhow:
     loop {
         let job: Job = client.job(&started.job_id).await.map_err(explained)?;
         let line = |(home, at): (&String, &JobInHome)| {
-            format!("{home} {}: {} looked at, {} {}", at.state, at.looked, at.matched, if what.dry_run { "meant" } else { "forgotten" })
+            format!("{home} {}: {} scanned, {} {}", at.state, at.looked, at.matched, if what.dry_run { "matched" } else { "forgotten" })
         };
         let line: Vec<String> = job.homes.iter().map(line).collect();
         let line = line.join("; ");
@@ -211,7 +216,7 @@ async fn forget_range(client: &Client, topic: &str, what: &ForgetJob) -> anyhow:
         if job.homes.values().all(|at| !matches!(at.state.as_str(), "queued" | "running")) {
             let everywhere = job.homes.values().all(|at| at.state == "done");
             if !everywhere {
-                complain(&anyhow::anyhow!("not every home has it: repeat the command with --job {}", started.job_id));
+                complain(&anyhow::anyhow!("the job did not complete in every home; run the command again with --job {}", started.job_id));
             }
             return Ok(if everywhere { ExitCode::SUCCESS } else { ExitCode::from(PENDING) });
         }
@@ -224,15 +229,15 @@ const WATCH_PAUSE: Duration = Duration::from_millis(500);
 
 async fn resolve(client: &Client, key: KeyArgs, outcome: ResolveAs, reason: String) -> anyhow::Result<ExitCode> {
     let (word, meaning) = match outcome {
-        ResolveAs::Succeeded => ("succeeded", "done: whoever asks is told duplicate"),
-        ResolveAs::Failed => ("failed", "failed for good: whoever asks is told duplicate, with that outcome"),
-        ResolveAs::Retry => ("retry", "free again: the next claim is first, attempt 1"),
+        ResolveAs::Succeeded => ("succeeded", "marked as succeeded, so further requests return duplicate"),
+        ResolveAs::Failed => ("failed", "marked as failed, so further requests return duplicate with outcome failed"),
+        ResolveAs::Retry => ("retry", "the next claim returns first and starts at attempt 1"),
     };
     let KeyArgs { topic, group, key } = key;
     let what = Resolve { key: key.clone(), group, outcome: word.to_owned(), result: None, reason };
     let resolved = client.resolve(&topic, &what).await.map_err(explained)?;
-    let owner = resolved.owner.map_or_else(String::new, |owner| format!(" of {owner}"));
-    say(format!("{key}: attempt {}{owner} is ended; {meaning}", resolved.attempt));
+    let owner = resolved.owner.map_or_else(String::new, |owner| format!(" by {owner}"));
+    say(format!("{key}: resolved attempt {}{owner}; {meaning}", resolved.attempt));
     say_where(resolved.decided_in.as_deref(), &resolved.incomplete);
     Ok(ExitCode::SUCCESS)
 }
@@ -240,8 +245,8 @@ async fn resolve(client: &Client, key: KeyArgs, outcome: ResolveAs, reason: Stri
 async fn force_release(client: &Client, key: KeyArgs, reason: String) -> anyhow::Result<ExitCode> {
     let (topic, text) = (key.topic.clone(), key.key.clone());
     let ended = client.force_release(&topic, &key.record(Some(reason))).await.map_err(explained)?;
-    let owner = ended.owner.as_deref().unwrap_or("nobody by name");
-    say(format!("{text}: attempt {} of {owner} is ended (fence {}); whoever claims next is first", ended.attempt, ended.fence));
+    let owner = ended.owner.as_deref().unwrap_or("an unnamed owner");
+    say(format!("{text}: released attempt {} by {owner} (fence {}); the next claim returns first", ended.attempt, ended.fence));
     say_where(ended.decided_in.as_deref(), &ended.incomplete);
     Ok(ExitCode::SUCCESS)
 }
@@ -249,10 +254,13 @@ async fn force_release(client: &Client, key: KeyArgs, reason: String) -> anyhow:
 /// Where a claim was open, if not in the key's home, and where it may still be.
 fn say_where(decided_in: Option<&str>, incomplete: &[String]) {
     if let Some(stand_in) = decided_in {
-        say(format!("  it was granted by {stand_in}, in place of the key's own home"));
+        say(format!("  the claim was granted by the fallback home {stand_in}"));
     }
     if !incomplete.is_empty() {
-        say(format!("  could not be asked: {}. If the key is open there, too, it still is: repeat this later", incomplete.join(", ")));
+        say(format!(
+            "  no response from {}; any claim on this key there is still open, so run the command again later",
+            incomplete.join(", ")
+        ));
     }
 }
 
@@ -261,9 +269,9 @@ fn say_caches(caches: Option<&Value>) {
     for cache in caches.and_then(Value::as_array).into_iter().flatten() {
         let state = shown(cache.get("state"));
         let meaning = match state.as_str() {
-            "absent" => "holds nothing: the question goes on to the next tier".to_owned(),
-            "believed" => format!("answers duplicate from its copy, fence {}", shown(cache.get("fence"))),
-            why => format!("holds a copy that is not believed ({why}): the question goes on"),
+            "absent" => "not cached: requests go to the next tier".to_owned(),
+            "believed" => format!("cached: returns duplicate, fence {}", shown(cache.get("fence"))),
+            why => format!("cached copy is ignored ({why}): requests go to the next tier"),
         };
         say(format!("{:<6} {meaning}", shown(cache.get("tier"))));
     }
@@ -273,7 +281,7 @@ fn explain(topic: &str, found: &Lookup) {
     let get = |name: &str| found.extra.get(name);
     let home = found.home_region.as_deref().unwrap_or("-");
     say(format!(
-        "{} in topic {topic}, group {}; home {home}; answered by {}",
+        "{} in topic {topic}, group {}; home {home}; served by {}",
         found.key.as_deref().unwrap_or("-"),
         shown(get("group")),
         shown(get("served_by"))
@@ -282,20 +290,20 @@ fn explain(topic: &str, found: &Lookup) {
     let truth = get("home");
     let state = shown(truth.and_then(|truth| truth.get("state")));
     let meaning = match state.as_str() {
-        "absent" => "no record: whoever asks next is first",
-        "released" => "given back, by its owner or an operator: whoever asks next is first",
-        "expired" => "its window is over: whoever asks next is first",
-        "in_progress" => "somebody works on it; when the lease has lapsed, the next to ask takes it over",
-        "in_doubt" => "its owner vanished and the topic wants a person to decide",
-        "exhausted" => "it failed as often as the topic allows: whoever asks is told so, until a person resolves it",
-        "issued" => "an issued token that nobody has used yet",
-        "done" => "handled: whoever asks is told duplicate",
+        "absent" => "no record; the next request returns first",
+        "released" => "the owner or an operator released the claim; the next request returns first",
+        "expired" => "the window has ended; the next request returns first",
+        "in_progress" => "the key is claimed; if the lease expires, the topic's on_lapse setting decides whether it can be taken over",
+        "in_doubt" => "the lease expired and the topic requires an operator's decision; run `dedup keys resolve`",
+        "exhausted" => "max_attempts was reached; requests return exhausted until an operator runs `dedup keys resolve`",
+        "issued" => "an issued idempotency key that has not been used yet",
+        "done" => "already processed; requests return duplicate",
         _ => "",
     };
     let at = shown(truth.and_then(|truth| truth.get("at")));
     say(format!("home   {state}: {meaning} (home time {at})"));
     if let Some(stand_in) = truth.and_then(|truth| truth.get("decided_in")).and_then(Value::as_str) {
-        say(format!("       provisional: {stand_in} has decided this in place of the key's own home"));
+        say(format!("       provisional: decided by the fallback home {stand_in}"));
     }
     if let Some(record) = truth.and_then(|truth| truth.get("record")).and_then(Value::as_object) {
         // First the story of the record in its own order, then whatever a newer service adds.

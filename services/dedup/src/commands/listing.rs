@@ -36,12 +36,12 @@ pub async fn list_pages<const N: usize>(
         }
     };
     if cursor.is_some() {
-        complain(&anyhow::anyhow!("there are more; raise --limit"));
+        complain(&anyhow::anyhow!("the list is truncated; raise --limit to see more"));
     }
     table(&rows);
     if incomplete.is_empty() {
         return Ok(ExitCode::SUCCESS);
     }
-    complain(&anyhow::anyhow!("not all homes could be asked; missing: {}", incomplete.join(", ")));
+    complain(&anyhow::anyhow!("the list is incomplete: no response from {}", incomplete.join(", ")));
     Ok(ExitCode::FAILURE)
 }

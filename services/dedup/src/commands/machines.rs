@@ -15,27 +15,31 @@ use dedup_stdio::output::{say, table};
 /// What `dedup machines` can do.
 #[derive(Debug, clap::Subcommand)]
 pub enum MachinesCommand {
-    /// Make the machines what a file says; machines it does not name stay as they are. Exit code 1: a machine failed; 5: a home could not be
-    /// reached and takes its machines later, by itself
+    /// Create or update state machines from a TOML file
+    ///
+    /// Machines that are not in the file are left unchanged. Exits with code 1 if a machine failed, or 5 if a home is unreachable. That
+    /// home applies the changes automatically later.
     Apply {
         #[command(flatten)]
         connect: ConnectArgs,
-        /// File, or `-` for standard input. TOML: [machines.NAME] with the fields of REST; `show` prints one
+        /// TOML file with one `[machines.NAME]` table per machine, or `-` for standard input
+        ///
+        /// The fields are the same as in the REST API. `dedup machines show` prints an existing machine in this format.
         file: PathBuf,
     },
-    /// Show all machines
+    /// List all state machines
     List {
         #[command(flatten)]
         connect: ConnectArgs,
     },
-    /// Print a machine as `apply` takes it
+    /// Print a state machine's definition in the TOML format that `apply` reads
     Show {
         #[command(flatten)]
         connect: ConnectArgs,
-        /// As a state diagram for Mermaid
+        /// Print a Mermaid state diagram instead
         #[arg(long)]
         mermaid: bool,
-        /// The machine
+        /// Name of the state machine
         name: String,
     },
 }
@@ -58,7 +62,7 @@ struct File {
 
 async fn apply(client: &Client, file: &Path) -> anyhow::Result<ExitCode> {
     let (name, text) = crate::input::text(file)?;
-    let file: File = toml::from_str(&text).context("not a file of machines").context(name)?;
+    let file: File = toml::from_str(&text).context("invalid state machines file").context(name)?;
     let machines: Vec<_> = file.machines.into_iter().collect();
     Ok(applied::each(&machines, async |name, machine| apply_one(client, name, machine).await).await)
 }

@@ -11,10 +11,10 @@ use dedup_stdio::output::say;
 /// What `dedup man` takes.
 #[derive(Debug, clap::Args)]
 pub struct ManArgs {
-    /// The page of this command, for instance: dedup man keys forget | man -l -
+    /// Command whose man page to print, for example: dedup man keys forget | man -l -
     command: Vec<String>,
-    /// Write the pages of all commands into this folder: dedup.1, dedup-serve.1, …
-    #[arg(long, value_name = "FOLDER", conflicts_with = "command")]
+    /// Write the man pages of all commands to this directory (dedup.1, dedup-serve.1, …)
+    #[arg(long, value_name = "DIR", conflicts_with = "command")]
     to: Option<PathBuf>,
 }
 
@@ -27,13 +27,13 @@ pub fn run(args: &ManArgs) -> anyhow::Result<ExitCode> {
     let mut all = crate::Cli::command().disable_help_subcommand(true);
     all.build();
     if let Some(folder) = &args.to {
-        std::fs::create_dir_all(folder).with_context(|| format!("cannot make {}", folder.display()))?;
-        clap_mangen::generate_to(all, folder).with_context(|| format!("cannot write into {}", folder.display()))?;
+        std::fs::create_dir_all(folder).with_context(|| format!("cannot create {}", folder.display()))?;
+        clap_mangen::generate_to(all, folder).with_context(|| format!("cannot write to {}", folder.display()))?;
         return Ok(ExitCode::SUCCESS);
     }
     let mut command = &all;
     for name in &args.command {
-        command = command.find_subcommand(name).with_context(|| format!("there is no command {name}"))?;
+        command = command.find_subcommand(name).with_context(|| format!("unknown command {name}; see `dedup --help`"))?;
     }
     let mut page = Vec::new();
     clap_mangen::Man::new(command.clone()).render(&mut page)?;

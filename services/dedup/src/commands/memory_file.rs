@@ -124,7 +124,7 @@ fn until<'de, D: Deserializer<'de>>(deserializer: D) -> Result<i64, D::Error> {
         }
 
         fn visit_u64<E: serde::de::Error>(self, ms: u64) -> Result<i64, E> {
-            i64::try_from(ms).map_err(|_| E::custom("the time is too far away"))
+            i64::try_from(ms).map_err(|_| E::custom("the timestamp is out of range"))
         }
 
         fn visit_str<E: serde::de::Error>(self, text: &str) -> Result<i64, E> {

@@ -19,17 +19,17 @@ const OWNER_PASSWORD_ENV: &str = "DEDUP_OWNER_PASSWORD";
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Environment:
   DEDUP_OWNER_PASSWORD  password of --owner
-  DEDUP_SECRET          the deployment's secret, 64 hexadecimal digits; needed for a new home unless another home has it already")]
+  DEDUP_SECRET          deployment secret (64 hexadecimal digits) for a new home; if unset, it is copied from another home or generated")]
 pub struct MigrateArgs {
     #[command(flatten)]
     config: ConfigArgs,
-    /// Log in as this user, who then owns the schema (default: the user of the home's `postgres`)
+    /// Connect as this Postgres user, which will own the schema (default: the user in the home's `postgres` setting)
     #[arg(long, value_name = "USER")]
     owner: Option<String>,
-    /// Only this home, of whichever region (default: all homes of the own region)
+    /// Migrate only this home, which may be in any region (default: all homes of the configured region)
     #[arg(long, value_name = "NAME")]
     home: Option<String>,
-    /// Say what would be done, and do nothing of it
+    /// Print the pending changes without applying them
     #[arg(long)]
     dry_run: bool,
     /// Switch a database created by `dedup start` to separate roles for the service, the janitor and SQL callers
@@ -65,7 +65,7 @@ fn chosen<'a>(config: &'a Config, name: Option<&str>) -> anyhow::Result<Vec<&'a 
     let homes: Vec<&HomeConfig> = config.homes.iter().filter(|h| h.name == name).collect();
     if homes.is_empty() {
         let known: Vec<&str> = config.homes.iter().map(|home| home.name.as_str()).collect();
-        bail!("--home {name}: no such home; the configuration has {}", known.join(", "));
+        bail!("--home {name}: unknown home; the configured homes are {}", known.join(", "));
     }
     Ok(homes)
 }
@@ -124,7 +124,7 @@ async fn secret_elsewhere(config: &Config, new: &HomeConfig) -> Option<Secret> {
             continue;
         };
         if let Ok(Some(secret)) = home_secret(&target).await {
-            say(format!("{}: takes the deployment's secret from home {}", new.name, home.name));
+            say(format!("{}: using the deployment secret from home {}", new.name, home.name));
             return Some(secret);
         }
     }
@@ -133,13 +133,14 @@ async fn secret_elsewhere(config: &Config, new: &HomeConfig) -> Option<Secret> {
 
 /// The only place where a secret is ever printed.
 fn tell_secret(config: &Config, home: &HomeConfig, hex: &str) {
-    say(format!("{}: made the deployment's secret. Store it safely; the home keeps a copy, and it is not shown again.", home.name));
-    say("  Every other home and instance needs the same one. Give it to `dedup migrate` and `dedup serve` there as");
+    say(format!("{}: generated the deployment secret. Store it safely: it is not shown again. The home keeps a copy.", home.name));
+    say("  All other homes and instances need the same secret. Set it for their `dedup migrate` and `dedup serve`:");
     say(format!("    {SECRET_ENV}={hex}"));
     let others: Vec<&str> = config.homes.iter().filter(|other| other.name != home.name).map(|other| other.name.as_str()).collect();
     if !others.is_empty() {
         say(format!(
-            "  None of the other homes ({}) was found with a secret. If one has another already, drop schema dedup here and migrate again with that one.",
+            "  No secret was found in the other homes ({}). If one of them already has a different secret, \
+             drop schema dedup in this home and migrate again with that secret.",
             others.join(", ")
         ));
     }
@@ -148,19 +149,19 @@ fn tell_secret(config: &Config, home: &HomeConfig, hex: &str) {
 fn tell(home: &HomeConfig, plan: &Plan) {
     let name = &home.name;
     if plan.is_empty() {
-        return say(format!("{name}: up to date at schema {}, nothing to apply", plan.schema));
+        return say(format!("{name}: up to date at schema version {}, nothing to apply", plan.schema));
     }
     if plan.new_home {
-        say(format!("{name}: would become a new home of region {}", home.region));
+        say(format!("{name}: would create a new home in region {}", home.region));
     }
     for version in &plan.pending {
         say(format!("{name}: would apply {version}"));
     }
     if plan.functions {
-        say(format!("{name}: would replace all functions by those of schema {SCHEMA_VERSION}, at once"));
+        say(format!("{name}: would atomically replace all SQL functions with those of schema version {SCHEMA_VERSION}"));
     }
     if !plan.new_prefixes.is_empty() {
-        say(format!("{name}: would own the prefixes {}", plan.new_prefixes.join(", ")));
+        say(format!("{name}: would add the prefixes {}", plan.new_prefixes.join(", ")));
     }
 }
 
@@ -172,11 +173,10 @@ fn report(home: &HomeConfig, migrated: &Migrated, other_owner: bool) {
         say(format!("{}: applied {version}", home.name));
     }
     if migrated.new_home {
-        say(format!("{}: is new: home of region {}, prefixes {}", home.name, home.region, home.prefixes.join(", ")));
+        say(format!("{}: created a new home in region {} with prefixes {}", home.name, home.region, home.prefixes.join(", ")));
         if other_owner {
-            say(
-                "  The user of the home's `postgres` needs the role dedup_service; if it has it not yet, as the owner: GRANT dedup_service TO …",
-            );
+            say("  The user in the home's `postgres` setting needs the role dedup_service. If it is missing, run as the owner: \
+                 GRANT dedup_service TO <user>");
         }
     }
 }

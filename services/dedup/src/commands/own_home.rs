@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use anyhow::{Context, bail, ensure};
-use dedup_core::{Digest, DigestScope, Group, HomeTable, Key, Secret, Topic};
+use dedup_core::{Digest, DigestScope, Group, HomeTable, Key, KeyError, Secret, Topic};
 use dedup_store::{HomeTopic, Janitor, home_secret};
 
 use super::config;
@@ -28,21 +28,21 @@ impl OwnHome {
     pub async fn open(config: &config::ConfigArgs, name: Option<&str>) -> anyhow::Result<Self> {
         let config = config.load()?;
         let own: Vec<_> = config.own_homes().filter(|h| name.is_none_or(|name| name == h.name)).collect();
-        let [home] = own.as_slice() else { bail!("--home must name one home of this region") };
+        let [home] = own.as_slice() else { bail!("pass --home with the name of one of this region's homes") };
         let table = HomeTable::new(config.homes.iter().map(config::spec).collect())
-            .map_err(|p| anyhow::anyhow!("the prefix {p:?} is owned by two homes"))?;
+            .map_err(|p| anyhow::anyhow!("the prefix {p:?} belongs to two homes; remove it from one in [[homes]]"))?;
         let secret = match config::secret(&config) {
             Some(secret) => secret,
             None => {
                 let login = login(home.password.is_some(), &home.password_env());
-                let why = || format!("home {} as its own user, for the secret of its digests ({login})", home.name);
-                home_secret(&config::target(home)?).await.with_context(why)?.context("the home has no secret yet: run `dedup migrate`")?
+                let why = || format!("cannot read the deployment secret from home {} as the service user ({login})", home.name);
+                home_secret(&config::target(home)?).await.with_context(why)?.context("the home has no secret yet; run `dedup migrate`")?
             }
         };
         let login = login(config.janitor.password.is_some(), "DEDUP_JANITOR_PASSWORD");
-        let why = || format!("home {} as the janitor ({login})", home.name);
+        let why = || format!("cannot connect to home {} as the janitor ({login})", home.name);
         let janitor = dedup_janitor::connect(&config, home).await.with_context(why)?;
-        ensure!(janitor.secret_id() == secret.id(), "the home was made with another secret than DEDUP_SECRET");
+        ensure!(janitor.secret_id() == secret.id(), "DEDUP_SECRET does not match the home's secret; correct it, or unset it");
         let (topics, home_ms) = janitor.topics().await?;
         let scopes = Scopes::new(secret, table, home.name.clone(), topics)?;
         Ok(Self { name: home.name.clone(), janitor, home_ms, scopes })
@@ -81,7 +81,7 @@ impl Scopes {
 
     /// The home's topic of this name.
     pub fn topic(&self, name: &str) -> anyhow::Result<&HomeTopic> {
-        let known = self.topics.get(name).with_context(|| format!("there is no topic {name} in home {}", self.home))?;
+        let known = self.topics.get(name).with_context(|| format!("topic {name} does not exist in home {}", self.home))?;
         Ok(&known.0)
     }
 
@@ -99,16 +99,19 @@ impl Scopes {
 
     /// The digest of a key and its topic's number; `None`: it is a key of another home.
     pub fn digest(&mut self, topic: &str, group: &str, key: &str) -> anyhow::Result<Option<(i32, Digest)>> {
-        let (known, parsed) = self.topics.get(topic).with_context(|| format!("there is no topic {topic} in home {}", self.home))?;
+        let (known, parsed) = self.topics.get(topic).with_context(|| format!("topic {topic} does not exist in home {}", self.home))?;
         let routing = known.policies.routing(known.default_region.as_deref());
-        let key = Key::route(key, KEY_BYTES_MAX, routing, &self.table).context("the key cannot be taken")?;
+        let key = Key::route(key, KEY_BYTES_MAX, routing, &self.table).map_err(|error| match error {
+            KeyError::NoPrefix => anyhow::anyhow!("key has no region prefix; write each key in the file as <region>:<key>"),
+            error => anyhow::Error::from(error).context("invalid key"),
+        })?;
         if self.table.get(key.home()).name != self.home {
             return Ok(None);
         }
         if let Some(scope) = self.made.get(topic).and_then(|groups| groups.get(group)) {
             return Ok(Some((known.id, scope.digest(&key))));
         }
-        let own = Group::parse(group).context("the group cannot be taken")?;
+        let own = Group::parse(group).context("invalid group")?;
         let scope = DigestScope::new(&self.secret, parsed, known.generation, &own, known.groups.get(group).copied().unwrap_or(0));
         let digest = scope.digest(&key);
         self.made.entry(topic.to_owned()).or_default().insert(group.to_owned(), scope);

@@ -23,28 +23,29 @@ pub struct ProxyArgs {
     /// Base URL of the backend
     #[arg(long, value_name = "URL")]
     upstream: String,
-    /// Tell the backend its own name as Host; otherwise it is told the one the client used
+    /// Send the backend's host name in the Host header instead of forwarding the client's
     #[arg(long)]
     upstream_host: bool,
-    /// Topic the keys are claimed in
+    /// Topic in which to claim idempotency keys
     #[arg(long)]
     topic: String,
-    /// Prefix of all keys, the same at every proxy of this backend (default: the topic's default region)
+    /// Region prefix for all keys; must be the same on every proxy for this backend (default: the topic's default region)
     #[arg(long, value_name = "PREFIX")]
     region: Option<String>,
-    /// Where requests come in
+    /// Address to listen on for client requests
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:8081")]
     listen: SocketAddr,
-    /// Where /healthz, /readyz and /metrics are
+    /// Address to serve /healthz, /readyz and /metrics on
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:8082")]
     admin_listen: SocketAddr,
-    /// Name of this proxy, as owner of its claims and label of its metrics
+    /// Name of this proxy, used as the owner of its claims and as a metrics label
     #[arg(long, value_name = "NAME", default_value = "proxy")]
     instance: String,
-    /// The header that says who calls: what one caller is answered no other one gets. It must be one that callers cannot make up
+    /// Header that identifies the caller; responses are replayed only to the same caller. Callers must not be able to forge it
     #[arg(long, value_name = "HEADER")]
     caller_header: Option<String>,
-    /// The claim of the bearer token (JWT) that says who calls. Only behind a gateway that checks the token: here nobody does
+    /// Claim in the bearer token (JWT) that identifies the caller. The proxy does not verify the token, so use this only behind a gateway
+    /// that does
     #[arg(long, value_name = "CLAIM", conflicts_with = "caller_header")]
     caller_claim: Option<String>,
     /// Deduplicate webhooks by the delivery id in this header. Bodies are not compared, and every non-2xx response releases the id
@@ -53,46 +54,46 @@ pub struct ProxyArgs {
     /// Like --key-header, for an id in the JSON body, such as /id
     #[arg(long, value_name = "POINTER", value_parser = KeySource::json, conflicts_with = "key_header")]
     key_json: Option<KeySource>,
-    /// Origins whose pages may read replays and the proxy's errors (CORS), or *
+    /// Comma-separated origins that may read replayed responses and the proxy's errors (CORS), or * for all
     #[arg(long, value_name = "ORIGINS", value_delimiter = ',', value_parser = parse_origin)]
     allow_origin: Vec<String>,
-    /// Methods whose requests may have an Idempotency-Key
+    /// Comma-separated HTTP methods to deduplicate
     #[arg(long, value_name = "METHODS", value_delimiter = ',', default_value = "POST,PATCH")]
     methods: Vec<String>,
-    /// Refuse such requests without one
+    /// Reject requests that use one of --methods but have no idempotency key
     #[arg(long)]
     require_key: bool,
-    /// How long a request waits for another one with its key, ms
+    /// How long a retry waits for a running request with the same key, in milliseconds
     #[arg(long, value_name = "MS", default_value_t = 5_000, value_parser = value_parser!(u64).range(0..=30_000))]
     wait_ms: u64,
-    /// Backend statuses that release the key, so that a retry runs. 307 and 308 always do
+    /// Backend status codes that release the key, so that a retry reaches the backend. 307 and 308 always release it
     #[arg(long, value_name = "STATUSES", value_delimiter = ',', default_value = "307,308,401,403,408,425,429,503", value_parser = value_parser!(u16).range(300..=599))]
     release_on: Vec<u16>,
-    /// Headers of an answer that repeats do not get
+    /// Comma-separated response headers to omit from replays
     #[arg(long, value_name = "HEADERS", value_delimiter = ',', default_value = "date,set-cookie")]
     first_only: Vec<String>,
-    /// Largest body of a request with a key, bytes
+    /// Maximum body size of a request with a key, in bytes
     #[arg(long, value_name = "BYTES", default_value_t = 1 << 20, value_parser = value_parser!(u32).range(0..=1 << 30))]
     request_bytes: u32,
-    /// Largest body of an answer that is stored, bytes; the service has a limit of its own, limits.result_bytes
+    /// Maximum size of a stored response body, in bytes. The service's limits.result_bytes also applies
     #[arg(long, value_name = "BYTES", default_value_t = 60_000, value_parser = value_parser!(u32).range(0..=1 << 20))]
     answer_bytes: u32,
-    /// Requests with a key at a time; each may hold its body in memory
+    /// Maximum number of concurrent requests with a key; each may buffer its body in memory
     #[arg(long, value_name = "N", default_value_t = 1_000, value_parser = value_parser!(u32).range(1..=100_000))]
     in_flight: u32,
-    /// Return 504 if the backend is silent for this long on a request with a key, ms. A late response is still stored
+    /// Return 504 if the backend sends nothing for this many milliseconds on a request with a key. A late response is still stored
     #[arg(long, value_name = "MS", default_value_t = 60_000, value_parser = value_parser!(u64).range(1..=86_400_000))]
     backend_timeout_ms: u64,
-    /// Requests with a key while the service gives no verdict
+    /// How to handle requests with a key while the dedup service is unavailable
     #[arg(long, value_enum, default_value_t = Away::Refuse)]
     when_away: Away,
-    /// Between "not ready" and the last new connection when it is stopped, ms
+    /// At shutdown, how long to report "not ready" while still accepting connections, in milliseconds
     #[arg(long, value_name = "MS", default_value_t = 1_000, value_parser = value_parser!(u64).range(0..=60_000))]
     drain_ms: u64,
-    /// How long what is under way may take after that, ms
+    /// After draining, how long to wait for running requests to finish, in milliseconds
     #[arg(long, value_name = "MS", default_value_t = 30_000, value_parser = value_parser!(u64).range(0..=600_000))]
     shutdown_grace_ms: u64,
-    /// Write the bound addresses to this file (JSON) once it listens
+    /// Write the bound addresses to this file as JSON once the proxy is listening
     #[arg(long, value_name = "FILE")]
     ready_file: Option<PathBuf>,
 }
@@ -100,9 +101,9 @@ pub struct ProxyArgs {
 /// What becomes of a request with a key if the service gives no verdict.
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
 enum Away {
-    /// Are answered 503 and not sent on.
+    /// Return 503 without forwarding the request.
     Refuse,
-    /// Are sent on; their answers say `Idempotency-Enforced: false`.
+    /// Forward the request and add `Idempotency-Enforced: false` to the response.
     Pass,
 }
 
@@ -141,7 +142,7 @@ pub fn run(args: ProxyArgs) -> anyhow::Result<ExitCode> {
         ready_file: args.ready_file,
     };
     dedup_runtime::logs::init(&LogConfig::default());
-    tracing::info!(version = env!("CARGO_PKG_VERSION"), topic = settings.rules.topic, "the proxy starts");
+    tracing::info!(version = env!("CARGO_PKG_VERSION"), topic = settings.rules.topic, "starting proxy");
     let code = dedup_proxy::serve(settings)?;
     Ok(u8::try_from(code).map_or(ExitCode::FAILURE, ExitCode::from))
 }

@@ -12,8 +12,8 @@ use dedup_stdio::output::say;
 /// What `dedup raise-epoch` takes.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Needed after a restore that makes no new timeline: from a dump, or from a copy of the data folder. A promotion and a
-point-in-time recovery make a new timeline, which fences carry by themselves.
+    after_help = "Run this after restoring a home from a dump or from a copy of its data directory, so that no fence is issued twice.
+It is not needed after a promotion or a point-in-time recovery: both start a new Postgres timeline, which is part of every fence.
 
 Environment:
   DEDUP_OWNER_PASSWORD  password of --owner"
@@ -21,13 +21,13 @@ Environment:
 pub struct RaiseEpochArgs {
     #[command(flatten)]
     config: ConfigArgs,
-    /// The home that was restored
+    /// Name of the restored home
     #[arg(long, value_name = "NAME")]
     home: String,
-    /// Log in as this user, who owns the schema (default: the user of the home's `postgres`)
+    /// Connect as this Postgres user, which must own the schema (default: the user in the home's `postgres` setting)
     #[arg(long, value_name = "USER")]
     owner: Option<String>,
-    /// Why; kept in the audit
+    /// Reason to record in the audit log
     #[arg(long)]
     reason: String,
 }
@@ -36,10 +36,10 @@ pub struct RaiseEpochArgs {
 pub async fn run(args: RaiseEpochArgs) -> anyhow::Result<ExitCode> {
     let config = args.config.load()?;
     let Some(home) = config.homes.iter().find(|h| h.name == args.home) else {
-        bail!("--home {}: no such home", args.home);
+        bail!("--home {}: unknown home; pass a name from [[homes]] in the configuration", args.home);
     };
     let target = owner_target(home, args.owner.as_deref())?;
     let epoch = raise_epoch(&target, &args.reason).await.with_context(|| format!("home {}", home.name))?;
-    say(format!("{}: the epoch is {epoch} from now on; running instances notice within a second or two", home.name));
+    say(format!("{}: raised the epoch to {epoch}; running instances pick it up within about 2 s", home.name));
     Ok(ExitCode::SUCCESS)
 }

@@ -28,6 +28,6 @@ pub async fn run(args: SegmentsArgs) -> anyhow::Result<ExitCode> {
     if missing.is_empty() {
         return Ok(ExitCode::SUCCESS);
     }
-    complain(&anyhow::anyhow!("not all homes could be asked; missing: {}", missing.join(", ")));
+    complain(&anyhow::anyhow!("the list is incomplete: no response from {}", missing.join(", ")));
     Ok(ExitCode::FAILURE)
 }

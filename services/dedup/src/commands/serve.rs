@@ -10,7 +10,7 @@ use super::config::ConfigArgs;
 pub struct ServeArgs {
     #[command(flatten)]
     config: ConfigArgs,
-    /// Write the bound addresses to this file (JSON) once it listens
+    /// Write the bound addresses to this file as JSON once the service is listening
     #[arg(long, value_name = "FILE")]
     ready_file: Option<PathBuf>,
 }

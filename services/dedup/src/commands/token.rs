@@ -10,7 +10,10 @@ use dedup_stdio::output::say;
 /// What `dedup token` can do.
 #[derive(Debug, clap::Subcommand)]
 pub enum TokenCommand {
-    /// Print a fresh bearer token for a caller, and the digest that the configuration knows it by
+    /// Generate a bearer token for an API caller, and its SHA-256 digest
+    ///
+    /// Give the token to the caller, and put the digest in `token_sha256` under `[[callers]]` in the configuration. To issue idempotency
+    /// keys, use `dedup tokens issue`.
     New,
 }
 

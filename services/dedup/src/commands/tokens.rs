@@ -10,20 +10,23 @@ use dedup_stdio::output::say;
 /// What `dedup tokens` can do.
 #[derive(Debug, clap::Subcommand)]
 pub enum TokensCommand {
-    /// Issue keys of a topic with keys = "issued", one a line; each is first once
+    /// Issue idempotency keys and print one per line
+    ///
+    /// The topic must have keys = "issued". Each key is accepted as `first` once. To create a bearer token for a caller, use `dedup token
+    /// new`.
     Issue {
         #[command(flatten)]
         connect: ConnectArgs,
-        /// Topic
+        /// Topic to issue the keys for
         #[arg(long)]
         topic: String,
-        /// How many
+        /// Number of keys to issue, 1 to 1000
         #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=1_000))]
         count: u64,
-        /// How long each can be used for the first time, ms (default: the topic's)
+        /// Time within which each key must first be used, in milliseconds (default: the topic's token_lifetime_ms)
         #[arg(long)]
         lifetime_ms: Option<u64>,
-        /// Prefix they shall have (default: the region's that is asked)
+        /// Region prefix of the keys (default: the prefix of the region that serves the request)
         #[arg(long)]
         region: Option<String>,
     },

@@ -31,15 +31,20 @@ pub enum TopicsCommand {
         #[arg(long, value_name = "REGION")]
         pinned_region: Option<String>,
     },
-    /// Make the topics what a file says; topics it does not name stay as they are. Exit code 1: a topic failed; 5: a home could not be
-    /// reached and takes its topics later, by itself
+    /// Create or update topics from a TOML file
+    ///
+    /// Topics that are not in the file are left unchanged. Exits with code 1 if a topic failed, or 5 if a home is unreachable. That home
+    /// applies the changes automatically later.
     Apply {
         #[command(flatten)]
         connect: ConnectArgs,
-        /// File, or `-` for standard input. TOML: [topics.NAME] with window_ms (or "forever"), lease_ms, lease_max_ms, keep_key, default_region, pinned_region, keep_results_ms, keys, token_lifetime_ms, max_attempts, on_lapse, mode, consistency
+        /// TOML file with one `[topics.NAME]` table per topic, or `-` for standard input
+        ///
+        /// Required setting: window_ms (milliseconds, or "forever"). Optional settings: lease_ms, lease_max_ms, keep_key, default_region,
+        /// pinned_region, keep_results_ms, keys, token_lifetime_ms, max_attempts, on_lapse, mode, consistency.
         file: PathBuf,
     },
-    /// Show all topics
+    /// List all topics and their settings
     List {
         #[command(flatten)]
         connect: ConnectArgs,
@@ -130,7 +135,7 @@ fn homes(view: &TopicView) -> impl Iterator<Item = (&String, &Value)> {
 async fn list(client: &Client) -> anyhow::Result<ExitCode> {
     let topics = client.list_topics().await.map_err(explained)?.topics;
     let header =
-        ["TOPIC", "VERSION", "WINDOW_MS", "LEASE_MS", "LEASE_MAX_MS", "KEEP_KEY", "DEFAULT_REGION", "KEEP_RESULTS_MS", "ELSE", "HOMES"];
+        ["TOPIC", "VERSION", "WINDOW_MS", "LEASE_MS", "LEASE_MAX_MS", "KEEP_KEY", "DEFAULT_REGION", "KEEP_RESULTS_MS", "OTHER", "HOMES"];
     let mut rows = vec![header.map(str::to_owned)];
     rows.extend(topics.iter().map(row));
     table(&rows);

@@ -60,7 +60,7 @@ struct Entry {
 /// # Errors
 /// All topics that are not valid, in one message.
 pub fn parse(text: &str) -> anyhow::Result<Vec<(String, TopicPolicy)>> {
-    let file: File = toml::from_str(text).context("not a file of topics")?;
+    let file: File = toml::from_str(text).context("invalid topics file")?;
     let mut topics = Vec::with_capacity(file.topics.len());
     let mut mistakes = Vec::new();
     for (name, value) in file.topics {
@@ -76,20 +76,20 @@ pub fn parse(text: &str) -> anyhow::Result<Vec<(String, TopicPolicy)>> {
 }
 
 fn policy(name: &str, value: toml::Value) -> anyhow::Result<TopicPolicy> {
-    Topic::parse(name).context("the name")?;
+    Topic::parse(name).context("invalid topic name")?;
     let entry: Entry = value.try_into().map_err(|error: toml::de::Error| {
-        anyhow!(error.to_string().trim_end().replace("expected u64", "expected a whole number, at least 0"))
+        anyhow!(error.to_string().trim_end().replace("expected u64", "expected a non-negative integer"))
     })?;
     let lease_max_ms = entry.lease_max_ms.unwrap_or(LEASE_MAX_MS);
     let keep_key = entry.keep_key.as_deref().unwrap_or("open");
     if KeepKey::parse(keep_key).is_none() {
-        bail!("keep_key: {keep_key:?} is not allowed; it is \"open\", \"always\" or \"never\"");
+        bail!("keep_key: {keep_key:?} is not allowed; use \"open\", \"always\" or \"never\"");
     }
     // A word of a closed set, or the first one of it.
     let word = |name: &str, given: Option<String>, words: &[&str]| -> anyhow::Result<Option<String>> {
         let word = given.unwrap_or_else(|| words[0].to_owned());
         if !words.contains(&word.as_str()) {
-            bail!("{name}: {word:?} is not allowed; it is {words:?}");
+            bail!("{name}: {word:?} is not allowed; use one of {words:?}");
         }
         Ok(Some(word))
     };

@@ -20,32 +20,32 @@ use writer::{Told, Writer};
 
 /// What `dedup export` takes.
 #[derive(Debug, clap::Args)]
-#[command(
-    after_help = "Writes one JSON object per line: a header, the home's state, and a line count. The state includes topics, machines, claims, results,
-entities, journals and conflicts. Only a deployment with the same secret can import all of it. With another secret, only done keys of
-topics with keep_key = \"always\" can be imported.
+#[command(after_help = "Writes one JSON object per line: a header, the home's state, and a line count. The state includes topics,
+machines, claims, results, entities, journals and conflicts. Only a deployment with the same secret can import all of it.
+With another secret, only completed keys of topics with keep_key = \"always\" can be imported.
 
 Environment:
   DEDUP_JANITOR_PASSWORD      password of janitor.user
-  DEDUP_HOME_<NAME>_PASSWORD  password of the home's own user, unless DEDUP_SECRET is set
-  DEDUP_SECRET                the secret of the digests, if the configuration does not leave it to the home"
-)]
+  DEDUP_HOME_<NAME>_PASSWORD  password of the user in the home's `postgres` setting; not needed if DEDUP_SECRET is set
+  DEDUP_SECRET                deployment secret, used to hash keys (default: read from the home)")]
 pub struct ExportArgs {
     #[command(flatten)]
     config: ConfigArgs,
     /// Home to export (default: the region's only home)
     #[arg(long, value_name = "NAME")]
     home: Option<String>,
-    /// Only records of this topic whose key text is kept (of the others nobody can tell the topic)
+    /// Export only this topic. Includes only records whose key text is stored, because other records do not identify their topic
     #[arg(long)]
     topic: Option<String>,
-    /// Only this consumer group of the topic
+    /// Export only this consumer group of the topic
     #[arg(long, requires = "topic")]
     group: Option<String>,
-    /// File format. 1 has only done records and entities, and is for older versions of dedup (default: 2, or 1 with --topic)
+    /// File format version. Format 1 is for older versions of dedup and has only completed records and entities (default: 2, or 1 with
+    /// --topic)
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=i64::from(VERSION)), conflicts_with = "topic")]
     format: Option<u32>,
-    /// File to write (default: standard output); it is FILE.part until all is written. A link is followed, a device or pipe is written to
+    /// Output file (default: standard output). It is written as FILE.part and renamed when complete. Symbolic links are followed; devices
+    /// and pipes are written directly
     #[arg(long, value_name = "FILE")]
     output: Option<PathBuf>,
 }
@@ -65,17 +65,15 @@ pub async fn run(args: ExportArgs) -> anyhow::Result<ExitCode> {
     let OwnHome { name, mut janitor, scopes, .. } = OwnHome::open(&args.config, args.home.as_deref()).await?;
     let topic = args.topic.as_deref().map(|topic| scopes.topic(topic).map(|known| known.id)).transpose()?;
     if topic.is_some() {
-        note(
-            "only records whose key text is kept (keep_key = \"always\") are written: rows hold digests, so of the others nobody can tell the topic",
-        );
+        note("exporting only records whose key text is stored (keep_key = \"always\"); other records do not identify their topic");
     }
     let full = topic.is_none() && args.format != Some(1);
     if !full {
-        note("format 1 leaves out open and released claims, results, request ids, fingerprints, journals and conflicts");
+        note("format 1 omits open and released claims, results, request ids, fingerprints, journals and conflicts");
     }
     let scope = ExportScope { topic, group: args.group, full };
     let out = match args.output.as_deref() {
-        Some(path) => Out::File(WholeFile::create(path).with_context(|| format!("{} cannot be written", path.display()))?),
+        Some(path) => Out::File(WholeFile::create(path).with_context(|| format!("cannot write to {}", path.display()))?),
         None => Out::Stdout(io::stdout()),
     };
     let wrong = args.output.as_deref().map_or_else(|| "standard output".to_owned(), |path| path.display().to_string());
@@ -100,7 +98,7 @@ pub async fn run(args: ExportArgs) -> anyhow::Result<ExitCode> {
     }
     drop(sender);
     let written = writing.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-    let wrong = || format!("{wrong} cannot be written");
+    let wrong = || format!("cannot write to {wrong}");
     let (end, left, out) = match (exported, written) {
         (Ok(()), written) => written.with_context(wrong)?,
         // Whose fault it is that nobody takes more.
@@ -112,8 +110,8 @@ pub async fn run(args: ExportArgs) -> anyhow::Result<ExitCode> {
     }
     let took = began.elapsed().as_secs_f64();
     note(&format!(
-        "{name}: {} records ({} keys, {} digests, {} short digests of archived records) and {} entities in {took:.1} s, {:.0} lines a second; {} rows of other state; \
-         left out: {} open, released or issued, {} of topics that were deleted or forgotten since",
+        "{name}: exported {} records ({} keys, {} digests, {} short digests of archived records) and {} entities in {took:.1} s \
+         ({:.0} lines/s), plus {} rows of other state; skipped {} open, released or issued records and {} of deleted or forgotten topics",
         end.dedup_export_end - end.entities - end.rows,
         end.keys,
         end.digests,

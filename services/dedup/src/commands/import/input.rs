@@ -49,8 +49,8 @@ impl Input {
             bail!("{name}: {why}");
         }
         let is_export = without_mark(&start).starts_with(HEADER.as_bytes());
-        ensure!(is_export || !export, "{name}: its first line is not that of an export; of other files say the topic (--topic)");
-        ensure!(!is_export || export, "{name}: this is an export, whose lines say their own topics: leave --topic out");
+        ensure!(is_export || !export, "{name}: line 1 is not an export header; to import a list of keys, pass --topic");
+        ensure!(!is_export || export, "{name}: this file is an export, which includes its topics; omit --topic");
         if is_export {
             input.export = Some(ends(&mut input.read()?).with_context(|| name.clone())?);
         }
@@ -69,7 +69,7 @@ impl Input {
             let identity = format!("{}\0{modified:?}", path.display());
             return Ok(Self { name, file, bytes: about.len(), modified: Some(modified), identity, export: None });
         }
-        let (file, bytes, identity) = keep(file).with_context(|| format!("{name}, which is read into a temporary file first"))?;
+        let (file, bytes, identity) = keep(file).with_context(|| format!("cannot copy {name} to a temporary file"))?;
         Ok(Self { name, file, bytes, modified: None, identity, export: None })
     }
 
@@ -96,7 +96,7 @@ impl Input {
         let Some(modified) = self.modified else { return Ok(()) };
         let about = self.file.metadata().with_context(|| self.name.clone())?;
         let same = about.len() == self.bytes && about.modified().ok() == Some(modified);
-        ensure!(same, "{}: somebody wrote to it while it was read; import it when it is complete", self.name);
+        ensure!(same, "{}: the file changed during the import; import it again once it is complete", self.name);
         Ok(())
     }
 }
@@ -129,10 +129,10 @@ fn first_8(bytes: &[u8]) -> [u8; 8] {
 fn ends(input: &mut Bytes) -> anyhow::Result<(Header, End)> {
     let mut first = Vec::new();
     input.read_until(b'\n', &mut first)?;
-    let header: Header = serde_json::from_slice(without_mark(&first)).context("line 1 is not the header of an export")?;
+    let header: Header = serde_json::from_slice(without_mark(&first)).context("line 1 is not a valid export header")?;
     ensure!(
         (1..=VERSION).contains(&header.dedup_export),
-        "the export has format {}, and this program reads formats 1 to {VERSION}; upgrade dedup, or export with --format",
+        "the export has format {}, but this version reads formats 1 to {VERSION}; upgrade dedup, or export with --format",
         header.dedup_export
     );
     let file = input.get_mut();
@@ -142,7 +142,7 @@ fn ends(input: &mut Bytes) -> anyhow::Result<(Header, End)> {
     file.get_mut().take(TAIL).read_to_end(&mut tail)?;
     let tail = String::from_utf8_lossy(&tail);
     let last = tail.trim_end().lines().next_back().unwrap_or_default();
-    let cut_off = "the file was cut off: its last line is not the end of an export. Nothing of it counts";
+    let cut_off = "the export is truncated: its end marker is missing or invalid. Nothing was imported; copy or export the file again";
     ensure!(last.starts_with(END), cut_off);
     Ok((header, serde_json::from_str(last).context(cut_off)?))
 }
@@ -179,21 +179,23 @@ pub fn check(header: &Header, end: &End, warm: bool, secret_id: [u8; 8], scopes:
     let here = hex(&secret_id);
     ensure!(
         header.secret_id == here,
-        "the file has digests or entities made with another secret ({}, here {here}): no key would match them. Nothing was imported. \
-         Set up this home with the exported home's DEDUP_SECRET, or export single topics with --topic",
+        "the file has digests or entities hashed with a different secret (id {} in the file, {here} here), so no key would match. \
+         Nothing was imported. Set up this home with the exported home's DEDUP_SECRET, or export single topics with --topic",
         header.secret_id
     );
     if warm && end.short_digests > 0 {
         // Where: `Lines::check` says it.
-        note("the file has digests of archived records, of which only 18 digits were kept");
+        note("the file has short (18-digit) digests of archived records, which --into warm cannot import");
     }
     for (topic, generation) in &header.generations {
         match scopes.has_generation(topic, *generation, header.groups.get(topic)) {
             Some(true) => {}
-            None => note(&format!("there is no topic {topic} here: its digests count once it is made, with generation {generation}")),
+            None => {
+                note(&format!("topic {topic} does not exist here; its digests take effect once it is created with generation {generation}"))
+            }
             Some(false) => bail!(
-                "the topic {topic} or one of its groups has another generation here than there ({generation}): it was forgotten or made anew, and its digests would match nothing, or \
-                 what was forgotten. Nothing was imported"
+                "topic {topic} or one of its groups has a different generation here than in the export (topic generation {generation}), \
+                 because it was forgotten or recreated. Its digests would match no keys, or only forgotten ones. Nothing was imported"
             ),
         }
     }

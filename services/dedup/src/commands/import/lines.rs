@@ -210,7 +210,7 @@ impl Lines {
         let lines = end.dedup_export_end + 2;
         ensure!(
             *over && self.number == lines,
-            "the export should have {lines} lines and has {}: something is missing. Nothing of it counts",
+            "the export is incomplete or corrupt: expected {lines} lines, found {}. Nothing was imported; copy or export it again",
             self.number
         );
         Ok(())
@@ -223,9 +223,9 @@ impl Lines {
     fn bytes(&mut self, line: &[u8]) -> anyhow::Result<Read> {
         let is_state = self.number == 1 || [ENTITY, TABLE].iter().any(|start| line.starts_with(start.as_bytes()));
         let most = if is_state { self.line_bytes_max() } else { LINE_BYTES_MAX };
-        ensure!(line.len() as u64 <= most, "it is longer than {} KiB", most >> 10);
+        ensure!(line.len() as u64 <= most, "the line exceeds the limit of {} KiB", most >> 10);
         let line = if self.number == 1 { without_mark(line) } else { line };
-        let text = std::str::from_utf8(line).context("it is not UTF-8")?;
+        let text = std::str::from_utf8(line).context("invalid UTF-8")?;
         self.line(text.trim_end_matches(['\n', '\r']))
     }
 
@@ -234,8 +234,11 @@ impl Lines {
             Form::Keys { .. } if text.is_empty() => Ok(Read::Other),
             Form::Keys { topic, group, window_ms } => {
                 let window_ms = *window_ms;
-                let object: Option<KeyLine> =
-                    text.starts_with('{').then(|| serde_json::from_str(text)).transpose().context("is no object with a key")?;
+                let object: Option<KeyLine> = text
+                    .starts_with('{')
+                    .then(|| serde_json::from_str(text))
+                    .transpose()
+                    .context("expected a JSON object with \"key\" and optional \"first_seen_ms\"")?;
                 let (key, first_seen_ms) = match &object {
                     Some(object) => (object.key.as_str(), object.first_seen_ms),
                     None => (text, None),
@@ -246,7 +249,7 @@ impl Lines {
                 Ok(self.row(ImportRow { digest, expires_ms, first_seen_ms, topic: Some(topic), failed: false, has_result: false }))
             }
             Form::Export { over, .. } => {
-                ensure!(!*over, "there is a line behind the end of the export");
+                ensure!(!*over, "unexpected data after the export's end marker");
                 if text.starts_with(HEADER) && self.number == 1 {
                     return Ok(Read::Other);
                 }
@@ -272,18 +275,18 @@ impl Lines {
         struct Named {
             name: String,
         }
-        let Entity { machine, entity } = serde_json::from_str(text).context("is no entity")?;
+        let Entity { machine, entity } = serde_json::from_str(text).context("invalid entity")?;
         let machine = self.scopes.topic(Topic::of_machine(&machine)?.as_str())?;
         Ok(if self.scopes.owns(machine, &entity.name) { Read::Entity(machine.id, text.to_owned()) } else { Read::Foreign })
     }
 
     fn table_row(&self, text: &str) -> anyhow::Result<Read> {
-        let TableLine { table, row } = serde_json::from_str::<TableLine<'_, &RawValue>>(text).context("is not a table row")?;
+        let TableLine { table, row } = serde_json::from_str::<TableLine<'_, &RawValue>>(text).context("invalid table row")?;
         let Some(full) = &self.full else { return Ok(Read::Other) };
-        let scope = full.tables.get(table).with_context(|| format!("the table {table:?} is unknown; upgrade dedup"))?;
-        let RowKey { topic_name, key } = serde_json::from_str(row.get()).context("is not a table row")?;
+        let scope = full.tables.get(table).with_context(|| format!("unknown table {table:?}; upgrade dedup"))?;
+        let RowKey { topic_name, key } = serde_json::from_str(row.get()).context("invalid table row")?;
         if table == "claims" {
-            serde_json::from_str::<RecordRow>(row.get()).context("is not a record")?;
+            serde_json::from_str::<RecordRow>(row.get()).context("invalid claim record")?;
         }
         let topic = topic_name.and_then(|name| self.scopes.topic(&name).ok());
         // A home also holds the keys that it decided for other homes, and keeps them when it moves.
@@ -295,16 +298,16 @@ impl Lines {
     }
 
     fn exported(&mut self, text: &str) -> anyhow::Result<Read> {
-        let line: Line<'_> = serde_json::from_str(text).context("is no line of an export")?;
+        let line: Line<'_> = serde_json::from_str(text).context("invalid export record")?;
         let (topic, digest) = match (&line.topic, &line.group, &line.key, &line.digest) {
             (Some(topic), Some(group), Some(key), None) => match self.scopes.digest(topic, group, key)? {
                 Some((topic, digest)) => (Some(topic), digest),
                 None => return Ok(Read::Foreign),
             },
             (None, None, None, Some(digest)) => (None, self.exported_digest(digest)?),
-            _ => bail!("has neither topic, group and key nor a digest alone"),
+            _ => bail!("a record must have either topic, group and key, or only a digest"),
         };
-        ensure!(line.expires_ms == FOREVER_MS || line.expires_ms <= MS_MAX, "expires_ms is too far away; there is \"forever\"");
+        ensure!(line.expires_ms == FOREVER_MS || line.expires_ms <= MS_MAX, "expires_ms is too large; use \"forever\" for no expiry");
         if let Some(row) = line.row.filter(|_| self.full.as_ref().is_some_and(|full| !full.archives_done)) {
             return Ok(Read::State { table: "claims".to_owned(), row: serde_json::to_string(&row)? });
         }
@@ -325,19 +328,20 @@ impl Lines {
         match parse_digest(text) {
             Some(Id::Digest(digest)) => Ok(digest),
             Some(Id::Short(_)) if self.warm => {
-                bail!(
-                    "this digest was archived, and only its first 18 digits were kept: it can be imported into the archive (--into cold), not into rows"
-                )
+                bail!("a short (18-digit) digest of an archived record cannot be imported into the warm tier; use --into cold")
             }
             Some(Id::Short(key)) => Ok(key.lowest()),
-            _ => bail!("the digest has neither 32 nor 18 hexadecimal digits"),
+            _ => bail!("digest must have 32 or 18 hexadecimal digits"),
         }
     }
 
     /// A key from the future would be remembered longer than the window; clocks that differ by some minutes are no mistake.
     fn first_seen(&self, ms: Option<i64>) -> anyhow::Result<i64> {
         let ms = time(ms.unwrap_or(self.home_ms))?;
-        ensure!(ms <= self.home_ms + AHEAD_MS_MAX, "first_seen_ms lies in the future");
+        ensure!(
+            ms <= self.home_ms + AHEAD_MS_MAX,
+            "first_seen_ms is more than an hour in the future; it must be in milliseconds since 1970"
+        );
         Ok(ms.min(self.home_ms))
     }
 
@@ -348,7 +352,7 @@ impl Lines {
 }
 
 fn time(ms: i64) -> anyhow::Result<i64> {
-    ensure!((0..=MS_MAX).contains(&ms), "first_seen_ms is no time in milliseconds since 1970");
+    ensure!((0..=MS_MAX).contains(&ms), "first_seen_ms is out of range; it must be in milliseconds since 1970");
     Ok(ms)
 }
 

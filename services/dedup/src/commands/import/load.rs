@@ -90,7 +90,7 @@ pub async fn cold(
         counts.taken += chunk.rows.len() as u64;
         progress.add(chunk.rows.len() as u64);
         if before / TOLD < counts.taken / TOLD {
-            say(format!("{} keys staged, {:.0} a second", counts.taken, counts.taken as f64 / began.elapsed().as_secs_f64()));
+            say(format!("{} keys staged, {:.0} keys/s", counts.taken, counts.taken as f64 / began.elapsed().as_secs_f64()));
         }
     }
     progress.end();
@@ -177,7 +177,8 @@ impl Warm<'_> {
         while !self.held.is_empty() {
             if began.elapsed() > HELD_PATIENCE {
                 bail!(
-                    "{} keys are held by somebody's open transaction in the home (pg_stat_activity shows it); the same command goes on when it has ended",
+                    "{} keys are locked by an open transaction in the home (see pg_stat_activity); \
+                     when it has ended, run the same command again to resume",
                     self.held.len()
                 );
             }

@@ -17,34 +17,36 @@ use lines::{FullState, Lines, Purpose};
 
 /// What `dedup import` takes.
 #[derive(Debug, clap::Args)]
-#[command(
-    after_help = "With --topic each line is a key, or a JSON object: {\"key\": \"eu:1\", \"first_seen_ms\": 1796000000000}, the time in milliseconds since 1970.
-Without --topic, the file is an export. With the same secret, the import restores the home's whole state, creates its topics and machines,
-and replaces what an earlier export of that home left here. With another secret, the file must have only keys: export it with --topic.
-A truncated file is rejected. Run the same command again to resume an interrupted import.
+#[command(after_help = "With --topic, each line is a key or a JSON object such as {\"key\": \"eu:1\", \"first_seen_ms\": 1796000000000}.
+first_seen_ms is in milliseconds since 1970.
+
+Without --topic, the file must come from `dedup export`. If both deployments have the same secret, the import restores the home's
+whole state, creates its topics and machines, and replaces data imported from earlier exports of that home. If the secrets differ,
+the file must contain only keys: export it with --topic. A truncated export is rejected.
+
+Run the same command again to resume an interrupted import.
 
 Environment:
   DEDUP_JANITOR_PASSWORD      password of janitor.user
-  DEDUP_HOME_<NAME>_PASSWORD  password of the home's own user, unless DEDUP_SECRET is set
-  DEDUP_SECRET                the secret of the digests, if the configuration does not leave it to the home"
-)]
+  DEDUP_HOME_<NAME>_PASSWORD  password of the user in the home's `postgres` setting; not needed if DEDUP_SECRET is set
+  DEDUP_SECRET                deployment secret, used to hash keys (default: read from the home)")]
 pub struct ImportArgs {
     #[command(flatten)]
     config: ConfigArgs,
-    /// Topic of the keys; its window counts from each key's first_seen_ms (without one: from now)
+    /// Topic to import a list of keys into. Each key's window starts at its first_seen_ms, or now if it has none
     #[arg(long)]
     topic: Option<String>,
-    /// Consumer group of the keys (default: default)
+    /// Consumer group of the keys (default: `default`)
     #[arg(long, requires = "topic")]
     group: Option<String>,
-    /// Home to load into; keys of other homes are left out (default: the region's only home)
+    /// Home to import into; keys that belong to other homes are skipped (default: the region's only home)
     #[arg(long, value_name = "NAME")]
     home: Option<String>,
-    /// Where done keys go. cold: one archive, which takes effect at the end. warm: rows, slower, for up to a few million keys.
-    /// Default: cold, but the records of a format 2 export keep their tier
+    /// Tier for completed keys. `cold` builds one archive, which takes effect when the import finishes. `warm` inserts rows, which is
+    /// slower and suits up to a few million keys (default: cold, but records of a format 2 export keep their tier)
     #[arg(long, value_enum)]
     into: Option<Into>,
-    /// Lines; `-` is standard input. A pipe, or whatever else can be read only once, is first kept in a temporary file (in TMPDIR)
+    /// Input file, or `-` for standard input. Pipes and other streams are first copied to a temporary file in TMPDIR
     file: PathBuf,
 }
 
@@ -77,7 +79,7 @@ pub async fn run(args: ImportArgs) -> anyhow::Result<ExitCode> {
     if let Some((header, end)) = &input.export {
         input::check(header, end, warm, janitor.secret_id(), &scopes)?;
         if header.source.is_some() && source.is_none() {
-            note("the export was made with another secret, so its claims, results and other state cannot be imported");
+            note("the export was created with a different secret, so its claims, results and other state cannot be imported");
         }
     }
     let tables = janitor.importable_tables().await?;
@@ -98,7 +100,7 @@ pub async fn run(args: ImportArgs) -> anyhow::Result<ExitCode> {
     if let Some((header, home)) = source {
         let begun = janitor.restore_begin(&header.home, home, header.exported_at_ms, false).await??;
         for topic in &begun.kept_topics {
-            note(&format!("{topic} is defined differently here than in the export; the definition here applies"));
+            note(&format!("{topic} is defined differently here than in the export; keeping the existing definition"));
         }
         lines.renew(begun.topics)?;
         restore = Some(begun.restore);
@@ -106,7 +108,7 @@ pub async fn run(args: ImportArgs) -> anyhow::Result<ExitCode> {
     let import = janitor.import_begin(input.id(topic, args.into)).await?;
     let from = u64::try_from(import.bytes)?;
     if from > 0 {
-        say(format!("goes on at byte {from} of {}", input.bytes));
+        say(format!("resuming at byte {from} of {}", input.bytes));
     }
     let began = Instant::now();
     let seen_ms = input.export.as_ref().filter(|(_, end)| end.short_digests > 0).map(|(header, _)| header.exported_at_ms);

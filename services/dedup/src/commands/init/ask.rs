@@ -8,13 +8,13 @@ use super::Region;
 
 /// The regions, in the order they were named.
 pub fn regions() -> anyhow::Result<Vec<Region>> {
-    let names = answer("Regions, for instance eu us ap")?;
-    ensure!(!names.is_empty(), "there is no region");
+    let names = answer("Region names, separated by spaces (for example eu us ap)")?;
+    ensure!(!names.is_empty(), "no regions given; enter at least one name");
     let mut regions = Vec::new();
     for name in names.split_whitespace() {
-        let address = answer(&format!("Postgres of {name}, HOST or HOST:PORT"))?;
+        let address = answer(&format!("Postgres server for {name} (HOST or HOST:PORT)"))?;
         let mut region: Region = format!("{name}={address}").parse().map_err(anyhow::Error::msg)?;
-        region.redis = Some(answer(&format!("Redis of {name}, redis://HOST:PORT, or nothing"))?).filter(|url| !url.is_empty());
+        region.redis = Some(answer(&format!("Redis URL for {name} (redis://HOST:PORT, or empty for none)"))?).filter(|url| !url.is_empty());
         regions.push(region);
     }
     Ok(regions)
@@ -25,6 +25,6 @@ fn answer(question: &str) -> anyhow::Result<String> {
     write!(errors, "{question}: ")?;
     errors.flush()?;
     let mut line = String::new();
-    ensure!(std::io::stdin().read_line(&mut line)? > 0, "no more answers came");
+    ensure!(std::io::stdin().read_line(&mut line)? > 0, "input ended before setup was complete");
     Ok(line.trim().to_owned())
 }

@@ -30,7 +30,7 @@ pub fn all(regions: &[Region]) -> anyhow::Result<Vec<(PathBuf, String)>> {
     }
     let mut files = vec![
         ("ops.token".into(), format!("{token}\n")),
-        ("topics.toml".into(), "[topics.orders]\nwindow_ms = 604800000   # a week\n".into()),
+        ("topics.toml".into(), "[topics.orders]\nwindow_ms = 604800000   # retain keys for 7 days\n".into()),
     ];
     for (region, passwords) in regions.iter().zip(&passwords) {
         let name = &region.name;
@@ -64,11 +64,11 @@ fn config(region: &Region, homes: &str, token: &str) -> String {
     let redis = region.redis.as_ref().map_or_else(String::new, |url| format!("\n[redis]\nurl = \"{url}\"\n"));
     format!(
         "region = \"{}\"\n\
-         # instance = \"\"                 # where the region has several machines: a name for each\n\
+         # instance = \"\"                 # set a unique name on each machine if the region has several\n\
          listen = \"0.0.0.0:8080\"\n\
-         admin_listen = \"0.0.0.0:9090\"   # health and metrics: whoever reaches it may read them\n\
+         admin_listen = \"0.0.0.0:9090\"   # health checks and metrics, without authentication\n\
          {homes}{redis}\n\
-         [[callers]]\nname = \"ops\"\nrole = \"admin\"\ntoken_sha256 = \"{digest}\"   # of ops.token\n",
+         [[callers]]\nname = \"ops\"\nrole = \"admin\"\ntoken_sha256 = \"{digest}\"   # SHA-256 of the token in ops.token\n",
         region.name
     )
 }

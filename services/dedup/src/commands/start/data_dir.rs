@@ -84,7 +84,7 @@ impl DataDir {
         ensure!(owner == effective_uid(), "{} belongs to user id {owner}; run as that user, or pass another --data-dir", path.display());
         let bytes = fs::read(&path).with_context(|| self.unusable())?;
         // The parser's message could quote a password.
-        toml::from_slice(&bytes).map(Some).map_err(|_| anyhow!("{} is damaged; restore it from a backup", path.display()))
+        toml::from_slice(&bytes).map(Some).map_err(|_| anyhow!("{} is corrupt; restore it from a backup", path.display()))
     }
 
     /// Waits for the children of a killed run, which hold their ports and files until they exit.

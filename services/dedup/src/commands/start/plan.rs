@@ -81,7 +81,11 @@ impl Plan {
 fn new_manifest(args: &StartArgs, dir: &Path) -> anyhow::Result<Manifest> {
     let names = if args.regions.is_empty() { &vec![DEFAULT_REGION.to_owned()] } else { &args.regions };
     for path in names.iter().map(|name| dir.join(name)) {
-        ensure!(!path.exists(), "{} exists without a start.toml beside it; restore that file, or pass another --data-dir", path.display());
+        ensure!(
+            !path.exists(),
+            "{} exists, but the data directory has no start.toml; restore that file, or pass another --data-dir",
+            path.display()
+        );
     }
     Manifest::new(names, args.postgres.is_some())
 }

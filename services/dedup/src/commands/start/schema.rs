@@ -28,8 +28,8 @@ pub async fn check_existing_database(config: &Config, login: &PostgresLogin) -> 
     }
     if login.user == "dedup" {
         note(
-            "the login is named like the schema, so by default Postgres resolves its unqualified table names in schema dedup. \
-             If an application shares this login, run: ALTER ROLE dedup SET search_path = public",
+            "the Postgres user is named dedup, so by default its unqualified table names resolve in schema dedup. \
+             If an application shares this user, run: ALTER ROLE dedup SET search_path = public",
         );
     }
     Ok(())
@@ -67,5 +67,5 @@ async fn migrate_first(home: &HomeConfig, configured: Option<Secret>) -> anyhow:
     if migrated.new_home {
         note("created a new, empty key store");
     }
-    home_secret(&target).await?.context("the login cannot read the home's secret")
+    home_secret(&target).await?.context("the Postgres user cannot read the home's secret")
 }
