@@ -199,9 +199,8 @@ impl Service {
         const HEADER: &str = "dedup-deadline-ms";
         let Some(value) = request.headers().get(HEADER) else { return Ok(None) };
         let ms = value.to_str().ok().and_then(|v| v.trim().parse::<u64>().ok()).filter(|ms| *ms >= 1);
-        let ms = ms.ok_or_else(|| {
-            Problem::new(Code::InvalidField, "the header Dedup-Deadline-Ms must be a whole number of milliseconds, at least 1")
-        })?;
+        let ms =
+            ms.ok_or_else(|| Problem::new(Code::InvalidField, "the Dedup-Deadline-Ms header must be a positive integer (milliseconds)"))?;
         // (No caller means more than a day, and clocks are not asked for more.)
         Ok(Some(Duration::from_millis(ms.min(86_400_000))))
     }
@@ -237,7 +236,8 @@ impl Service {
     pub fn check_batch(&self, items: usize) -> Result<(), Problem> {
         let max = self.limits().batch_items;
         if items > max {
-            return Err(Problem::new(Code::BatchTooLarge, format!("a batch has at most {max} items, this one {items}")).with("max", max));
+            return Err(Problem::new(Code::BatchTooLarge, format!("a batch may have at most {max} items, but this one has {items}"))
+                .with("max", max));
         }
         Ok(())
     }
@@ -267,7 +267,10 @@ pub fn admit(request: &HttpRequest, caller: Caller, kind: Kind) -> Result<Caller
 /// Parses the topic of a path.
 pub fn parse_topic(name: &str) -> Result<Topic, Problem> {
     if name == OTHER_TOPICS {
-        return Err(Problem::field("/topic", format_args!("must not be {OTHER_TOPICS:?}: metrics call so the topics beyond topics_max")));
+        return Err(Problem::field(
+            "/topic",
+            format_args!("must not be {OTHER_TOPICS:?}, which is reserved as the metric label for topics beyond topics_max"),
+        ));
     }
     Topic::parse(name).map_err(|e| Problem::field("/topic", e))
 }

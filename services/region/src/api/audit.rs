@@ -12,12 +12,18 @@ use crate::http::query::Params;
 use crate::service::Service;
 use crate::wire::{AuditBody, DeedBody};
 
-/// Forgets and forced releases of all homes, newest first: who, what, why. The key is not kept, so that what was forgotten stays forgotten.
+/// List audit log entries
+///
+/// Returns operator actions such as forget, force-release and resolve from all home regions, newest first, with the caller and the reason.
+/// The log does not store keys, so it does not reveal a forgotten key.
 #[utoipa::path(get, path = "/v1/audit", tag = "operators",
-    params(("topic" = Option<String>, Query, description = "of this topic, deleted ones too; of all granted ones if absent"),
-           ("limit" = Option<u32>, Query, minimum = 1, maximum = 1000, description = "100 if absent"),
-           ("cursor" = Option<String>, Query, description = "`next_cursor` of the page before")),
-    responses((status = 200, body = AuditBody), (status = "4XX", description = "a caller's mistake (problem+json)")))]
+    params(
+        ("topic" = Option<String>, Query,
+            description = "Filter by topic, even a deleted one. Default: all topics that the caller may use."),
+        ("limit" = Option<u32>, Query, minimum = 1, maximum = 1000, description = "Maximum number of entries per page. Default: 100."),
+        ("cursor" = Option<String>, Query, description = "The `next_cursor` of the previous page.")
+    ),
+    responses((status = 200, body = AuditBody), (status = "4XX", description = "The request is invalid or not permitted.")))]
 pub async fn audit(request: HttpRequest, service: Data<Service>) -> Result<HttpResponse, Problem> {
     let caller = service.caller(&request).await?;
     caller.needs(Role::Operate)?;

@@ -30,9 +30,16 @@ pub fn spread_body(regions: Vec<Spread>) -> (BTreeMap<String, &'static str>, BTr
     (states, unheard)
 }
 
-/// Forgets all keys of a topic, or of one of its groups, at once, in every home and every cache. Claims that are open lose their leases. Audited.
-#[utoipa::path(post, path = "/v1/topics/{topic}/records/forget-all", tag = "records", params(("topic" = String, Path,)), request_body = ForgetAllRequest,
-    responses((status = 200, body = ForgetAllBody, description = "applied in all homes"), (status = 202, body = ForgetAllBody, description = "applied in some; the others are kept trying")))]
+/// Forget all keys of a topic or consumer group
+///
+/// Forgets the keys in one step, in every home region and cache. Open claims lose their leases. The action is recorded in the audit log.
+#[utoipa::path(post, path = "/v1/topics/{topic}/records/forget-all", tag = "records",
+    params(("topic" = String, Path, description = "Topic name.")),
+    request_body = ForgetAllRequest,
+    responses(
+        (status = 200, body = ForgetAllBody, description = "Applied in all home regions."),
+        (status = 202, body = ForgetAllBody, description = "Applied in some home regions. The service keeps retrying the others.")
+    ))]
 pub async fn forget_all(
     request: HttpRequest,
     path: Path<String>,
@@ -51,9 +58,18 @@ pub async fn forget_all(
     Ok(json(if all { HttpResponse::Ok() } else { HttpResponse::Accepted() }, &body))
 }
 
-/// Has the janitors forget what was first seen within a range of time, or only count it. Of topics with `keep_key: always`, and of what is warm. Audited.
-#[utoipa::path(post, path = "/v1/topics/{topic}/forget-jobs", tag = "records", params(("topic" = String, Path,)), request_body = ForgetJobRequest,
-    responses((status = 202, body = ForgetJobBody, description = "queued; `GET /v1/jobs/{job_id}` tells how far it is"), (status = 409, description = "keys-not-kept, job-differs (problem+json)")))]
+/// Start a job that forgets keys by time range
+///
+/// The janitors (background maintenance processes) forget the keys first seen in the range, or only count them with `dry_run`. The topic
+/// must have `keep_key: always`. Archived keys are not affected. The action is recorded in the audit log.
+#[utoipa::path(post, path = "/v1/topics/{topic}/forget-jobs", tag = "records",
+    params(("topic" = String, Path, description = "Topic name.")),
+    request_body = ForgetJobRequest,
+    responses(
+        (status = 202, body = ForgetJobBody, description = "The job is queued. `GET /v1/jobs/{job}` reports its progress."),
+        (status = 409,
+            description = "`keys-not-kept` (the topic lacks `keep_key: always`) or `job-differs` (the id belongs to another job).")
+    ))]
 pub async fn start_job(
     request: HttpRequest,
     path: Path<String>,
@@ -68,7 +84,7 @@ pub async fn start_job(
         Some(text) => Uuid::try_parse(text).map_err(|_| Problem::field("/job_id", "must be a UUID"))?,
     };
     if asked.from.is_none() && asked.to.is_none() {
-        return Err(Problem::field("/from", "is missing: give from, to or both (/records/forget-all forgets everything)"));
+        return Err(Problem::field("/from", "is missing; set from, to or both, or use /records/forget-all to forget all keys"));
     }
     let from_ms = time_ms("/from", asked.from.as_deref())?.unwrap_or(i64::MIN);
     // Each home ends it at its own time of now, at the latest.
@@ -92,7 +108,7 @@ pub async fn start_job(
         return Err(job_differs());
     }
     if started.iter().any(|(_, s)| matches!(s, Ok(JobStarted::KeysNotKept))) {
-        let detail = "records hold digests, so only a topic with keep_key \"always\" can be forgotten by time; /records/forget-all forgets all of it";
+        let detail = "forgetting by time range requires keep_key \"always\"; use /records/forget-all to forget the whole topic";
         return Err(Problem::new(Code::KeysNotKept, detail));
     }
     if let Some(refusal) = started.iter().find_map(|(_, s)| s.as_ref().err()).filter(|_| started.iter().all(|(_, s)| s.is_err())) {
@@ -104,26 +120,26 @@ pub async fn start_job(
 }
 
 fn job_differs() -> Problem {
-    Problem::new(Code::JobDiffers, "a job of this id forgets other records: repeat it as it was, or give another id")
+    Problem::new(Code::JobDiffers, "this job_id belongs to a job with different parameters; resend the original request or use a new id")
         .with("pointer", "/job_id")
 }
 
 fn time_ms(pointer: &str, text: Option<&str>) -> Result<Option<i64>, Problem> {
     let Some(text) = text else { return Ok(None) };
     let at = OffsetDateTime::parse(text, &Rfc3339)
-        .map_err(|_| Problem::field(pointer, "must be a time as of RFC 3339, like 2026-12-24T18:00:00Z"))?;
+        .map_err(|_| Problem::field(pointer, "must be an RFC 3339 timestamp such as 2026-12-24T18:00:00Z"))?;
     Ok(Some(i64::try_from(at.unix_timestamp_nanos() / 1_000_000).unwrap_or(i64::MAX)))
 }
 
-/// How far a job is in each home.
-#[utoipa::path(get, path = "/v1/jobs/{job}", tag = "records", params(("job" = String, Path, description = "a UUID")),
-    responses((status = 200, body = JobBody), (status = 404, description = "job-not-found (problem+json)")))]
+/// Get the progress of a forget job
+#[utoipa::path(get, path = "/v1/jobs/{job}", tag = "records", params(("job" = String, Path, description = "Job id, a UUID.")),
+    responses((status = 200, body = JobBody), (status = 404, description = "`job-not-found`: no reachable home region has this job.")))]
 pub async fn job(request: HttpRequest, path: Path<String>, service: Data<Service>) -> Result<HttpResponse, Problem> {
     let caller = service.caller(&request).await?;
     caller.needs(Role::Operate)?;
     let deadline = service.deadline_of(&request)?;
     let _turn = service.lists.take(&request, deadline).await?;
-    let missing = || Problem::new(Code::JobNotFound, "no home that could be asked has such a job");
+    let missing = || Problem::new(Code::JobNotFound, "no reachable home region has a job with this id");
     let id = Uuid::try_parse(&path).map_err(|_| missing())?;
     let found = service.ladder.job(id, deadline).await;
     let spec = found.iter().find_map(|(_, j)| j.as_ref().ok().and_then(Option::as_ref)).map(|j| j.spec.clone());

@@ -28,15 +28,21 @@ const IDS_MAX: usize = 1_000;
 /// Most conflicts of a topic that one request acknowledges in each home.
 const ACKNOWLEDGED_MAX: i32 = 10_000;
 
-/// Keys that two homes granted while one could not hear of the other, newest first: their work may have been done twice. Each pair of grants stands there once.
+/// List conflicts
+///
+/// A conflict is a key that two regions granted independently, so its work may have been done twice. Each pair of grants is listed once,
+/// newest first.
 #[utoipa::path(get, path = "/v1/conflicts", tag = "operators",
-    params(("topic" = Option<String>, Query, description = "of this topic; of all granted ones if absent"),
-           ("region" = Option<String>, Query, description = "one side was decided in this home"),
-           ("since" = Option<String>, Query, description = "found since: RFC 3339, or milliseconds since 1970"),
-           ("open" = Option<bool>, Query, description = "`true`: only those that nobody has acknowledged"),
-           ("limit" = Option<u32>, Query, minimum = 1, maximum = 1000, description = "100 if absent"),
-           ("cursor" = Option<String>, Query, description = "`next_cursor` of the page before")),
-    responses((status = 200, body = ConflictsBody), (status = "4XX", description = "a caller's mistake (problem+json)")))]
+    params(
+        ("topic" = Option<String>, Query, description = "Filter by topic. Default: all topics that the caller may use."),
+        ("region" = Option<String>, Query, description = "Only conflicts in which this home region made one of the grants."),
+        ("since" = Option<String>, Query,
+            description = "Only conflicts detected since this time (RFC 3339, or milliseconds since 1970)."),
+        ("open" = Option<bool>, Query, description = "If true, only unacknowledged conflicts. Default: false."),
+        ("limit" = Option<u32>, Query, minimum = 1, maximum = 1000, description = "Maximum number of entries per page. Default: 100."),
+        ("cursor" = Option<String>, Query, description = "The `next_cursor` of the previous page.")
+    ),
+    responses((status = 200, body = ConflictsBody), (status = "4XX", description = "The request is invalid or not permitted.")))]
 pub async fn conflicts(request: HttpRequest, service: Data<Service>) -> Result<HttpResponse, Problem> {
     let caller = service.caller(&request).await?;
     caller.needs(Role::Operate)?;
@@ -57,8 +63,9 @@ pub async fn list_conflicts(
     let topics = service.scope(caller, params.get("topic"))?;
     let table = service.ladder.table();
     let known = |name: &str| table.iter().any(|(_, home)| home.name == name);
-    let decided_in =
-        params.get("region").map(|name| if known(name) { Ok(name.to_owned()) } else { Err(parameter("region", "is no home")) });
+    let decided_in = params
+        .get("region")
+        .map(|name| if known(name) { Ok(name.to_owned()) } else { Err(parameter("region", "must be the name of a home region")) });
     let query = ConflictQuery {
         topics,
         decided_in: decided_in.transpose()?,
@@ -81,12 +88,20 @@ fn since(text: &str) -> Result<i64, Problem> {
     let number = text.bytes().all(|b| b.is_ascii_digit());
     let json = if number { text.to_owned() } else { serde_json::Value::from(text).to_string() };
     let moment = serde_json::from_str::<Moment>(&json);
-    moment.map(|moment| moment.0).map_err(|_| parameter("since", "must be a time as of RFC 3339, or milliseconds since 1970"))
+    moment.map(|moment| moment.0).map_err(|_| parameter("since", "must be an RFC 3339 timestamp or milliseconds since 1970"))
 }
 
-/// Says that a conflict was seen to: it counts no more for alerts. Repeating that changes nothing.
-#[utoipa::path(post, path = "/v1/conflicts/{conflict}/acknowledge", tag = "operators", params(("conflict" = String, Path, description = "its `id`")), request_body = AcknowledgeRequest,
-    responses((status = 200, body = AcknowledgedBody), (status = 404, description = "record-not-found: there is no such conflict (problem+json)"), (status = 503, description = "the home cannot be asked (problem+json)")))]
+/// Acknowledge a conflict
+///
+/// An acknowledged conflict no longer counts towards alerts. Repeating the request changes nothing.
+#[utoipa::path(post, path = "/v1/conflicts/{conflict}/acknowledge", tag = "operators",
+    params(("conflict" = String, Path, description = "Conflict id.")),
+    request_body = AcknowledgeRequest,
+    responses(
+        (status = 200, body = AcknowledgedBody),
+        (status = 404, description = "`record-not-found`: the conflict does not exist."),
+        (status = 503, description = "The home region is unavailable.")
+    ))]
 pub async fn acknowledge(
     request: HttpRequest,
     path: Path<String>,
@@ -111,7 +126,7 @@ pub async fn acknowledge_conflict(
 ) -> Result<AcknowledgedBody, Problem> {
     let by = acknowledgement(caller, asked.note.as_deref())?;
     // A conflict of a topic that is not granted looks the same as none.
-    let none = || Problem::new(Code::RecordNotFound, "there is no such conflict");
+    let none = || Problem::new(Code::RecordNotFound, "the conflict does not exist");
     let (home, number) = parse_id(service, &id).ok_or_else(none)?;
     let topics = service.scope(caller, None)?;
     let found = service.ladder.acknowledge_ids(home, &[number], topics.as_deref(), by, deadline).await.map_err(Problem::refusal)?;
@@ -119,9 +134,11 @@ pub async fn acknowledge_conflict(
     Ok(AcknowledgedBody { id, topic })
 }
 
+/// Acknowledge conflicts in bulk
+///
 /// Acknowledges up to 1,000 conflicts by id, or the open conflicts of a topic. Repeating the request changes nothing.
 #[utoipa::path(post, path = "/v1/conflicts/acknowledge", tag = "operators", request_body = AcknowledgeManyRequest,
-    responses((status = 200, body = AcknowledgedManyBody), (status = "4XX", description = "invalid request (problem+json)")))]
+    responses((status = 200, body = AcknowledgedManyBody), (status = "4XX", description = "The request is invalid or not permitted.")))]
 pub async fn acknowledge_many(request: HttpRequest, payload: Payload, service: Data<Service>) -> Result<HttpResponse, Problem> {
     let caller = service.caller(&request).await?;
     caller.needs(Role::Operate)?;

@@ -23,7 +23,7 @@ pub async fn docs() -> HttpResponse {
 /// The page and its parts. One that is not there is a problem like everywhere else.
 pub async fn page(path: Path<String>) -> Result<HttpResponse, Problem> {
     let file = serve(&path, Arc::new(Config::from("/openapi.json")));
-    let file = file.ok().flatten().ok_or_else(|| Problem::new(Code::NotFound, "the page has no such part"))?;
+    let file = file.ok().flatten().ok_or_else(|| Problem::new(Code::NotFound, "this file does not exist under /docs"))?;
     let mut response: HttpResponseBuilder = HttpResponse::Ok();
     if file.gzpipped {
         response.insert_header((CONTENT_ENCODING, ContentEncoding::Gzip));

@@ -27,41 +27,69 @@ use crate::wire::{
     ResultRequest, SettledBody, time_text,
 };
 
-/// Ends a claim with its outcome and result. Repeating the same call is a success (`replayed`).
-#[utoipa::path(post, path = "/v1/claims/complete", tag = "claims", request_body = CompleteRequest,
-    responses((status = 200, body = SettledBody), (status = 409, description = "lease-lost or already-completed (problem+json)"), (status = 503, description = "cannot decide (problem+json)")))]
+/// Complete a claim
+///
+/// Records the outcome and an optional result. Retrying an identical request succeeds with `replayed: true`.
+#[utoipa::path(post, path = "/v1/claims/complete", tag = "claims",
+    request_body = CompleteRequest,
+    responses(
+        (status = 200, body = SettledBody),
+        (status = 409,
+            description = "`lease-lost` (the claim is no longer held) or `already-completed` (with a different outcome or result)."),
+        (status = 503, description = "The request could not be decided. Retry as `retry` and `retry_after_ms` indicate.")
+    ))]
 pub async fn complete(request: HttpRequest, payload: Payload, service: Data<Service>) -> Result<HttpResponse, Problem> {
     single::<CompleteRequest>(&request, payload, &service).await
 }
 
-/// Gives a claim back after a failure: the next claim anywhere is `first`, before this call returns.
-#[utoipa::path(post, path = "/v1/claims/release", tag = "claims", request_body = ReleaseRequest,
-    responses((status = 200, body = SettledBody), (status = 409, description = "lease-lost (problem+json)"), (status = 503, description = "cannot decide (problem+json)")))]
+/// Release a claim
+///
+/// Call this after a failure to allow another attempt. Once it returns, the next claim in any region gets `first`.
+#[utoipa::path(post, path = "/v1/claims/release", tag = "claims",
+    request_body = ReleaseRequest,
+    responses(
+        (status = 200, body = SettledBody),
+        (status = 409, description = "`lease-lost`: the claim is no longer held."),
+        (status = 503, description = "The request could not be decided. Retry as `retry` and `retry_after_ms` indicate.")
+    ))]
 pub async fn release(request: HttpRequest, payload: Payload, service: Data<Service>) -> Result<HttpResponse, Problem> {
     single::<ReleaseRequest>(&request, payload, &service).await
 }
 
-/// Prolongs a lease, counted from now.
-#[utoipa::path(post, path = "/v1/claims/extend", tag = "claims", request_body = ExtendRequest,
-    responses((status = 200, body = SettledBody), (status = 409, description = "lease-lost (problem+json)"), (status = 503, description = "cannot decide (problem+json)")))]
+/// Extend a lease
+///
+/// The new lease is measured from now.
+#[utoipa::path(post, path = "/v1/claims/extend", tag = "claims",
+    request_body = ExtendRequest,
+    responses(
+        (status = 200, body = SettledBody),
+        (status = 409, description = "`lease-lost`: the claim is no longer held."),
+        (status = 503, description = "The request could not be decided. Retry as `retry` and `retry_after_ms` indicate.")
+    ))]
 pub async fn extend(request: HttpRequest, payload: Payload, service: Data<Service>) -> Result<HttpResponse, Problem> {
     single::<ExtendRequest>(&request, payload, &service).await
 }
 
-/// Ends many claims.
-#[utoipa::path(post, path = "/v1/claims/complete/batch", tag = "claims", request_body = CompleteBatch, responses((status = 200, body = EndBatchBody)))]
+/// Complete a batch of claims
+#[utoipa::path(post, path = "/v1/claims/complete/batch", tag = "claims",
+    request_body = CompleteBatch,
+    responses((status = 200, body = EndBatchBody)))]
 pub async fn complete_batch(request: HttpRequest, payload: Payload, service: Data<Service>) -> Result<HttpResponse, Problem> {
     batch::<CompleteRequest, CompleteBatch>(&request, payload, &service, |b| b.items).await
 }
 
-/// Gives many claims back.
-#[utoipa::path(post, path = "/v1/claims/release/batch", tag = "claims", request_body = ReleaseBatch, responses((status = 200, body = EndBatchBody)))]
+/// Release a batch of claims
+#[utoipa::path(post, path = "/v1/claims/release/batch", tag = "claims",
+    request_body = ReleaseBatch,
+    responses((status = 200, body = EndBatchBody)))]
 pub async fn release_batch(request: HttpRequest, payload: Payload, service: Data<Service>) -> Result<HttpResponse, Problem> {
     batch::<ReleaseRequest, ReleaseBatch>(&request, payload, &service, |b| b.items).await
 }
 
-/// Prolongs many leases.
-#[utoipa::path(post, path = "/v1/claims/extend/batch", tag = "claims", request_body = ExtendBatch, responses((status = 200, body = EndBatchBody)))]
+/// Extend a batch of leases
+#[utoipa::path(post, path = "/v1/claims/extend/batch", tag = "claims",
+    request_body = ExtendBatch,
+    responses((status = 200, body = EndBatchBody)))]
 pub async fn extend_batch(request: HttpRequest, payload: Payload, service: Data<Service>) -> Result<HttpResponse, Problem> {
     batch::<ExtendRequest, ExtendBatch>(&request, payload, &service, |b| b.items).await
 }
@@ -143,10 +171,10 @@ pub(super) fn kept_result(given: &ResultRequest, limits: &Limits) -> Result<(Arc
 
 fn stored_result(result: &ResultRequest) -> Result<StoredResult, Problem> {
     let body = match (&result.body, &result.body_base64) {
-        (Some(_), Some(_)) => return Err(Problem::field("/result/body_base64", "must not be given together with body")),
+        (Some(_), Some(_)) => return Err(Problem::field("/result/body_base64", "cannot be combined with body")),
         (Some(text), None) => Some(text.clone().into_bytes()),
         (None, Some(text)) => {
-            Some(BASE64_STANDARD.decode(text).map_err(|_| Problem::field("/result/body_base64", "is not standard base64"))?)
+            Some(BASE64_STANDARD.decode(text).map_err(|_| Problem::field("/result/body_base64", "must be standard base64"))?)
         }
         (None, None) => None,
     };
@@ -165,9 +193,9 @@ fn stored_result(result: &ResultRequest) -> Result<StoredResult, Problem> {
     for (name, value) in &result.headers {
         // Whoever replays them writes them into an HTTP answer.
         let name = HeaderName::from_bytes(name.as_bytes())
-            .map_err(|_| Problem::field("/result/headers", "has a name that is no header field's (RFC 9110, section 5.6.2)"))?;
+            .map_err(|_| Problem::field("/result/headers", "contains an invalid header name (RFC 9110, section 5.6.2)"))?;
         if !names.insert(name) {
-            return Err(Problem::field("/result/headers", "has one name twice; upper and lower case are the same"));
+            return Err(Problem::field("/result/headers", "contains a duplicate header name (names are case-insensitive)"));
         }
         no_control("/result/headers", value)?;
     }
@@ -217,9 +245,8 @@ async fn batch<E: End, B: DeserializeOwned>(
     let items = items(body::parse::<B>(&body, service.limits().json_depth)?);
     let max = service.limits().batch_items;
     if items.len() > max {
-        return Err(
-            Problem::new(Code::BatchTooLarge, format!("a batch has at most {max} items, this one {}", items.len())).with("max", max)
-        );
+        return Err(Problem::new(Code::BatchTooLarge, format!("a batch may have at most {max} items, but this one has {}", items.len()))
+            .with("max", max));
     }
     caller.takes_keys(quota::Kind::End, items.len())?;
     let parse_raw = |raw: &RawValue| parse::<E>(service, &caller, &body::parse(raw.get().as_bytes(), service.limits().json_depth)?);
@@ -314,7 +341,7 @@ fn shape(
         }
         Ok(FinishAnswer::AlreadyCompleted { record }) => {
             count(Counted::AlreadyCompleted);
-            let detail = "the claim was completed before with another outcome or result, which stands";
+            let detail = "the claim was already completed with a different outcome or result; nothing was changed";
             Err(Problem::new(Code::AlreadyCompleted, detail)
                 .with("state", "done")
                 .with("outcome", record.outcome.as_str())
@@ -322,7 +349,7 @@ fn shape(
         }
         Ok(FinishAnswer::LeaseLost { conflict: Some(conflict), .. }) => {
             count(Counted::LeaseLost);
-            let detail = "the key was granted in its home, too, while that was away, and the grant there counts; nothing was changed";
+            let detail = "the key's home region also granted this key, and its grant takes precedence; nothing was changed";
             let home = &service.ladder.table().get(token.home).name;
             Err(Problem::new(Code::LeaseLost, detail).with("state", "in_conflict").with("conflict_id", format!("{home}-{conflict}")))
         }
@@ -330,13 +357,13 @@ fn shape(
             count(Counted::LeaseLost);
             let detail = match &record {
                 Some(record) if record.fence == token.fence && record.state == State::Done => {
-                    "the claim is completed, so it can neither be released nor extended; nothing was changed"
+                    "the claim is already completed and cannot be released or extended; nothing was changed"
                 }
                 Some(record) if record.fence == token.fence && record.state == State::Released => {
-                    "the claim was given back, so it can neither be completed nor extended; nothing was changed"
+                    "the claim was released and cannot be completed or extended; nothing was changed"
                 }
-                Some(_) => "the fence of this token is not the current one; nothing was changed",
-                None => "the key has no record any more; nothing was changed",
+                Some(_) => "the claim token is stale: its fence is no longer current; nothing was changed",
+                None => "the key has expired or was forgotten; nothing was changed",
             };
             let problem = Problem::new(Code::LeaseLost, detail);
             Err(match record {

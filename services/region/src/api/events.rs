@@ -21,11 +21,18 @@ use crate::wire::{
     time_text,
 };
 
-/// Applies an event to an entity: once, and only if the machine allows it in the entity's state.
+/// Apply an event to an entity
 ///
-/// With `lease_ms` the work after the event is claimed, too: complete it as any claim.
-#[utoipa::path(post, path = "/v1/machines/{machine}/events", tag = "machines", params(("machine" = String, Path,)), request_body = EventItem,
-    responses((status = 200, body = EventBody), (status = "4XX", description = "a caller's mistake (problem+json)"), (status = 503, description = "cannot decide (problem+json)")))]
+/// The event is applied once, and only if the state machine allows it in the entity's current state. With `lease_ms`, the request also
+/// claims the work that follows the event. Complete that claim like any other.
+#[utoipa::path(post, path = "/v1/machines/{machine}/events", tag = "machines",
+    params(("machine" = String, Path, description = "State machine name.")),
+    request_body = EventItem,
+    responses(
+        (status = 200, body = EventBody),
+        (status = "4XX", description = "The request is invalid or not permitted."),
+        (status = 503, description = "The request could not be decided. Retry as `retry` and `retry_after_ms` indicate.")
+    ))]
 pub async fn event(request: HttpRequest, path: Path<String>, payload: Payload, service: Data<Service>) -> Result<HttpResponse, Problem> {
     let begun = MachineCall::begin(&request, payload, &service, &path).await?;
     let item: EventItem<'_> = body::parse(&begun.body, service.limits().json_depth)?;
@@ -42,9 +49,14 @@ pub async fn event(request: HttpRequest, path: Path<String>, payload: Payload, s
     }
 }
 
-/// Many events of one machine, homes and entities mixed; answers in request order. Those of one entity are applied in their order, together or not at all.
-#[utoipa::path(post, path = "/v1/machines/{machine}/events/batch", tag = "machines", params(("machine" = String, Path,)), request_body = EventBatch,
-    responses((status = 200, body = EventBatchBody), (status = "4XX", description = "a caller's mistake (problem+json)")))]
+/// Apply a batch of events
+///
+/// The events belong to one state machine and may have different entities and home regions. Results are in request order. The events of one
+/// entity are applied atomically and in order.
+#[utoipa::path(post, path = "/v1/machines/{machine}/events/batch", tag = "machines",
+    params(("machine" = String, Path, description = "State machine name.")),
+    request_body = EventBatch,
+    responses((status = 200, body = EventBatchBody), (status = "4XX", description = "The request is invalid or not permitted.")))]
 pub async fn event_batch(
     request: HttpRequest,
     path: Path<String>,
@@ -171,9 +183,13 @@ fn token(service: &Service, policy: &TopicPolicy, answer: &EventAnswer, record: 
     token.to_text(service.ladder.secret(), service.ladder.table())
 }
 
-/// Reads an entity: its state, version and latest events. Changes nothing.
-#[utoipa::path(post, path = "/v1/machines/{machine}/entities/lookup", tag = "machines", params(("machine" = String, Path,)), request_body = EntityRequest,
-    responses((status = 200, body = EntityBody), (status = 503, description = "the home cannot be asked (problem+json)")))]
+/// Look up an entity
+///
+/// Returns the entity's state, version and most recent events. Changes nothing.
+#[utoipa::path(post, path = "/v1/machines/{machine}/entities/lookup", tag = "machines",
+    params(("machine" = String, Path, description = "State machine name.")),
+    request_body = EntityRequest,
+    responses((status = 200, body = EntityBody), (status = 503, description = "The home region is unavailable.")))]
 pub async fn entity(request: HttpRequest, path: Path<String>, payload: Payload, service: Data<Service>) -> Result<HttpResponse, Problem> {
     let begun = MachineCall::begin(&request, payload, &service, &path).await?;
     let asked: EntityRequest = body::parse(&begun.body, service.limits().json_depth)?;

@@ -11,10 +11,20 @@ use crate::service::Service;
 use crate::wire::parse::{check_reason, parse_claim_key, parse_group};
 use crate::wire::{ForceReleaseRequest, ForceReleasedBody};
 
-/// Ends an open claim of whoever holds it, its lease alive or lapsed: the next claim anywhere is `first`. The holder is not told until its
-/// next call, which is `lease-lost`: make sure that its work has stopped. Audited.
-#[utoipa::path(post, path = "/v1/topics/{topic}/records/force-release", tag = "operators", params(("topic" = String, Path, description = "a topic, or `machine%2F<name>` for the claim of an event")), request_body = ForceReleaseRequest,
-    responses((status = 200, body = ForceReleasedBody), (status = 404, description = "record-not-found: no open claim; `state` says what there is (problem+json)"), (status = "4XX", description = "a caller's mistake (problem+json)"), (status = 503, description = "the home cannot be asked (problem+json)")))]
+/// Force-release a claim
+///
+/// Releases an open claim regardless of its owner and of whether its lease has expired. The next claim in any region gets `first`. Make
+/// sure that the owner has stopped working: it only finds out on its next request, which fails with `lease-lost`. The action is recorded in
+/// the audit log.
+#[utoipa::path(post, path = "/v1/topics/{topic}/records/force-release", tag = "operators",
+    params(("topic" = String, Path, description = "Topic name, or `machine%2F<name>` for the claim of an event.")),
+    request_body = ForceReleaseRequest,
+    responses(
+        (status = 200, body = ForceReleasedBody),
+        (status = 404, description = "`record-not-found`: the key has no open claim. See `state`."),
+        (status = "4XX", description = "The request is invalid or not permitted."),
+        (status = 503, description = "The home region is unavailable.")
+    ))]
 pub async fn force_release(
     request: HttpRequest,
     path: Path<String>,
@@ -55,6 +65,6 @@ pub async fn force_release_key(service: &Service, opened: &Opened<ForceReleaseRe
             decided_in,
             incomplete,
         }),
-        Ended::NotOpen { state } => Err(not_open("there is no open claim of this key", state, incomplete)),
+        Ended::NotOpen { state } => Err(not_open("this key has no open claim", state, incomplete)),
     }
 }

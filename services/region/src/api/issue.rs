@@ -20,10 +20,18 @@ const TOKENS_MAX: usize = 1_000;
 const IDS_MAX: usize = 10_000;
 const PLACE_DIGITS: usize = 4;
 
-/// Issues idempotency keys of a topic with `keys: issued`: each is used as the key of a check or claim, and is `first` once, until it expires. Nothing is
-/// written down for one, so unused keys cost nothing.
-#[utoipa::path(post, path = "/v1/topics/{topic}/tokens", tag = "questions", params(("topic" = String, Path,)), request_body = TokensRequest,
-    responses((status = 201, body = TokensBody), (status = 409, description = "keys-not-issued (problem+json)"), (status = 503, description = "the home of the prefix was never heard of, so its time is not known (problem+json)")))]
+/// Issue idempotency keys
+///
+/// The topic must have `keys: issued`. Use each key in a check or claim before it expires; it is accepted as `first` once. Issuing a key
+/// stores nothing, so unused keys cost nothing.
+#[utoipa::path(post, path = "/v1/topics/{topic}/tokens", tag = "questions",
+    params(("topic" = String, Path, description = "Topic name.")),
+    request_body = TokensRequest,
+    responses(
+        (status = 201, body = TokensBody),
+        (status = 409, description = "`keys-not-issued`: the topic does not have `keys: issued`."),
+        (status = 503, description = "The instance has never reached the home region and does not know its time.")
+    ))]
 pub async fn tokens(request: HttpRequest, path: Path<String>, payload: Payload, service: Data<Service>) -> Result<HttpResponse, Problem> {
     let Opened { caller, asked, policy, .. } = open::<TokensRequest>(&service, &request, payload, &path, Role::Use).await?;
     let count = count(asked.count, TOKENS_MAX)?;
@@ -37,7 +45,7 @@ pub async fn tokens(request: HttpRequest, path: Path<String>, payload: Payload, 
         return Err(Problem::field("/region", format_args!("must be omitted or {pinned:?}, the topic's pinned_region")));
     }
     if policy.policies.keys == Keys::Any {
-        return Err(Problem::new(Code::KeysNotIssued, "the topic takes any key, so there are none to issue"));
+        return Err(Problem::new(Code::KeysNotIssued, "the topic accepts any key; set its keys policy to issued to issue keys"));
     }
     caller.takes_keys(Kind::Question, count)?;
     let issued = service.ladder.issue(&policy.topic, (home, &prefix), lifetime_ms, count).await;
@@ -47,10 +55,12 @@ pub async fn tokens(request: HttpRequest, path: Path<String>, payload: Payload, 
     Ok(json(HttpResponse::Created(), &TokensBody { tokens }))
 }
 
-/// Gives out ids that are unique for ever and increase in real time, over all instances, crashes and failovers of the home. Gaps are allowed. Each can be used
-/// as a key at once.
+/// Generate unique ids
+///
+/// Ids are never reused and increase over time, across all instances and across crashes and failovers of the home region. The sequence may
+/// have gaps. Each id is a valid key.
 #[utoipa::path(post, path = "/v1/ids", tag = "questions", request_body = IdsRequest,
-    responses((status = 200, body = IdsBody), (status = 503, description = "the home of the prefix cannot be asked (problem+json)")))]
+    responses((status = 200, body = IdsBody), (status = 503, description = "The home region is unavailable.")))]
 pub async fn ids(request: HttpRequest, payload: Payload, service: Data<Service>) -> Result<HttpResponse, Problem> {
     let caller = service.caller(&request).await?;
     caller.needs(Role::Use)?;
@@ -78,7 +88,7 @@ fn prefix(service: &Service, asked: Option<&str>) -> Result<(HomeId, String), Pr
     let own =
         || table.iter().find(|(_, home)| home.region == service.region).and_then(|(_, home)| home.prefixes.first()).map(String::as_str);
     let Some(prefix) = asked.or_else(own) else {
-        return Err(Problem::field("/region", "is missing: the serving region has no home of its own"));
+        return Err(Problem::field("/region", "is required because the serving region has no home database"));
     };
     match table.home_of(prefix) {
         Ok(home) => Ok((home, prefix.to_owned())),

@@ -51,24 +51,35 @@ impl MachineCall {
 
 /// What a machine's policy defines.
 pub(super) fn definition(policy: &TopicPolicy) -> Result<&Machine, Problem> {
-    policy.policies.machine.as_deref().ok_or_else(|| Problem::new(Code::Internal, "the topic of the machine defines none"))
+    policy.policies.machine.as_deref().ok_or_else(|| Problem::new(Code::Internal, "the state machine's definition is missing"))
 }
 
 fn parse_machine(name: &str) -> Result<Topic, Problem> {
     if name == OTHER_TOPICS {
         return Err(Problem::field(
             "/machine",
-            format_args!("must not be {OTHER_TOPICS:?}: metrics call so the machines beyond topics_max"),
+            format_args!("must not be {OTHER_TOPICS:?}, which is reserved as the metric label for machines beyond topics_max"),
         ));
     }
     Topic::of_machine(name).map_err(|e| Problem::field("/machine", e))
 }
 
-/// Creates a machine or changes its definition, in every home. Adding states and events is free.
+/// Create or update a state machine
 ///
-/// Giving up a state, or a way out of one, is `machine-in-use` while entities are in it, unless `migrate` speaks of it.
-#[utoipa::path(put, path = "/v1/machines/{machine}", tag = "machines", params(("machine" = String, Path,), ("If-Match" = Option<String>, Header, description = "only if this is its ETag now")), request_body = MachinePut,
-    responses((status = 200, body = TopicPutBody, description = "applied in all homes"), (status = 202, body = TopicPutBody, description = "applied in some; the others are kept trying"), (status = 409, description = "machine-in-use (problem+json)"), (status = 503, description = "no home could be reached (problem+json)")))]
+/// Applies the definition in every home region. You can always add states and events. Removing a state or one of its transitions fails with
+/// `machine-in-use` while entities are in that state, unless `migrate` lists the state.
+#[utoipa::path(put, path = "/v1/machines/{machine}", tag = "machines",
+    params(
+        ("machine" = String, Path, description = "State machine name."),
+        ("If-Match" = Option<String>, Header, description = "Apply the request only if the current ETag matches this value.")
+    ),
+    request_body = MachinePut,
+    responses(
+        (status = 200, body = TopicPutBody, description = "Applied in all home regions."),
+        (status = 202, body = TopicPutBody, description = "Applied in some home regions. The service keeps retrying the others."),
+        (status = 409, description = "`machine-in-use`: existing entities or events prevent the change."),
+        (status = 503, description = "No home region is reachable.")
+    ))]
 pub async fn put_machine(
     request: HttpRequest,
     path: Path<String>,
@@ -96,7 +107,7 @@ fn spec(service: &Service, asked: MachinePut) -> Result<TopicSpec, Problem> {
         Some(word) => parse_window(word, limits).map_err(|problem| problem.at("/keep_final_ms"))?,
     };
     if keep_final.to_stored() < window.to_stored() {
-        let why = "keep_final_ms must be at least window_ms: an event that is remembered for longer than its entity would begin it anew";
+        let why = "keep_final_ms must be at least window_ms, so that an entity is retained for as long as its event ids";
         return Err(Problem::new(Code::InvalidWindow, why).with("pointer", "/keep_final_ms").with("min", window_word(window)));
     }
     let history = match asked.history {
@@ -137,22 +148,27 @@ fn definition_problem(error: &MachineError) -> Problem {
 
 fn machines_problem(error: &TopicsError) -> Problem {
     match error {
-        TopicsError::NotFound => Problem::new(Code::MachineNotFound, "there is no such machine"),
+        TopicsError::NotFound => Problem::new(Code::MachineNotFound, "the state machine does not exist"),
         TopicsError::Machine(error) => definition_problem(error),
         TopicsError::EntitiesIn { homes } => {
             let entities = serde_json::to_value(homes).unwrap_or_default();
-            Problem::new(Code::MachineInUse, "entities are in states that the change gives up, or leaves with fewer ways out")
-                .with("entities", entities)
+            Problem::new(
+                Code::MachineInUse,
+                "the update removes states or transitions that entities still use; list those states in migrate",
+            )
+            .with("entities", entities)
         }
         TopicsError::InUse { homes } => {
-            Problem::new(Code::MachineInUse, "it has entities, or remembers events").with("homes", homes.clone())
+            Problem::new(Code::MachineInUse, "the state machine still has entities or retained events").with("homes", homes.clone())
         }
         other => topics_problem(other),
     }
 }
 
-/// One machine.
-#[utoipa::path(get, path = "/v1/machines/{machine}", tag = "machines", params(("machine" = String, Path,)), responses((status = 200, body = MachineBody), (status = 404, description = "machine-not-found (problem+json)")))]
+/// Get a state machine
+#[utoipa::path(get, path = "/v1/machines/{machine}", tag = "machines",
+    params(("machine" = String, Path, description = "State machine name.")),
+    responses((status = 200, body = MachineBody), (status = 404, description = "`machine-not-found`: the state machine does not exist.")))]
 pub async fn machine(request: HttpRequest, path: Path<String>, service: Data<Service>) -> Result<HttpResponse, Problem> {
     let caller = service.caller(&request).await?;
     caller.needs(Role::Use)?;
@@ -166,7 +182,9 @@ pub async fn machine(request: HttpRequest, path: Path<String>, service: Data<Ser
     Ok(json(response, &body))
 }
 
-/// All machines granted to the caller.
+/// List state machines
+///
+/// Returns the state machines that the caller may use.
 #[utoipa::path(get, path = "/v1/machines", tag = "machines", responses((status = 200, body = MachinesBody)))]
 pub async fn machines(request: HttpRequest, service: Data<Service>) -> Result<HttpResponse, Problem> {
     let caller = service.caller(&request).await?;
@@ -183,8 +201,18 @@ pub async fn list_machines(service: &Service, request: &HttpRequest, caller: &Ca
     })
 }
 
-/// Deletes a machine without entities.
-#[utoipa::path(delete, path = "/v1/machines/{machine}", tag = "machines", params(("machine" = String, Path,), ("If-Match" = Option<String>, Header, description = "only if this is its ETag now")), responses((status = 200, body = TopicDeletedBody), (status = 409, description = "machine-in-use (problem+json)")))]
+/// Delete a state machine
+///
+/// Fails with `machine-in-use` while the state machine has entities or retained events.
+#[utoipa::path(delete, path = "/v1/machines/{machine}", tag = "machines",
+    params(
+        ("machine" = String, Path, description = "State machine name."),
+        ("If-Match" = Option<String>, Header, description = "Apply the request only if the current ETag matches this value.")
+    ),
+    responses(
+        (status = 200, body = TopicDeletedBody),
+        (status = 409, description = "`machine-in-use`: existing entities or events prevent the change.")
+    ))]
 pub async fn delete_machine(request: HttpRequest, path: Path<String>, service: Data<Service>) -> Result<HttpResponse, Problem> {
     let caller = service.caller(&request).await?;
     caller.needs(Role::Admin)?;

@@ -12,14 +12,20 @@ use crate::http::problem::{Code, Problem};
 use crate::http::problem_pages;
 use crate::service::{Phase, Service};
 
-/// The process lives.
-#[utoipa::path(get, path = "/healthz", tag = "health", responses((status = 200, description = "alive")))]
+/// Check liveness
+#[utoipa::path(get, path = "/healthz", tag = "health", responses((status = 200, description = "The process is running.")))]
 pub async fn healthz() -> HttpResponse {
     ok(&json!({ "status": "alive" }))
 }
 
-/// The process takes questions; the body says how each home and tier is. 503 only while starting or draining.
-#[utoipa::path(get, path = "/readyz", tag = "health", responses((status = 200, body = Object, description = "takes questions"), (status = 503, body = Object, description = "starting or draining")))]
+/// Check readiness
+///
+/// Returns 503 only while the instance is starting or draining. The body reports the state of each home region and tier.
+#[utoipa::path(get, path = "/readyz", tag = "health",
+    responses(
+        (status = 200, body = Object, description = "The instance is ready to serve requests."),
+        (status = 503, body = Object, description = "The instance is starting or draining.")
+    ))]
 pub async fn readyz(service: Data<Service>) -> HttpResponse {
     let (status, word) = match service.phase() {
         Phase::Starting => (HttpResponse::ServiceUnavailable(), "starting"),
@@ -32,8 +38,11 @@ pub async fn readyz(service: Data<Service>) -> HttpResponse {
     )
 }
 
-/// Health of every home and tier, with why and since when.
-#[utoipa::path(get, path = "/v1/regions", tag = "operators", responses((status = 200, description = "homes and tiers")))]
+/// Get the health of home regions and tiers
+///
+/// Includes how long each home region has been in its current state, and the reason if it is down.
+#[utoipa::path(get, path = "/v1/regions", tag = "operators",
+    responses((status = 200, description = "The health of each home region and tier.")))]
 pub async fn regions(request: HttpRequest, service: Data<Service>) -> Result<HttpResponse, Problem> {
     service.caller(&request).await?.needs(Role::Operate)?;
     Ok(ok(&json!({ "region": service.region, "instance": service.instance, "homes": homes(&service, true), "tiers": tiers(&service) })))
@@ -80,11 +89,11 @@ fn tiers(service: &Service) -> Value {
     json!({ "local": local, "hot": { "state": hot } })
 }
 
-/// Prometheus text.
+/// Get metrics in the Prometheus text format
 #[utoipa::path(get, path = "/metrics", tag = "health", responses((status = 200, content_type = "text/plain")))]
 pub async fn metrics(request: HttpRequest, service: Data<Service>) -> Result<HttpResponse, Problem> {
     if !service.metrics_on {
-        return Err(Problem::new(Code::NotFound, "metrics are switched off (telemetry.prometheus)"));
+        return Err(Problem::new(Code::NotFound, "Prometheus metrics are disabled; enable them with telemetry.prometheus"));
     }
     let caller = if service.metrics_open { None } else { Some(service.caller(&request).await?) };
     caller.iter().try_for_each(|caller| caller.needs(Role::Operate))?;
@@ -99,8 +108,10 @@ pub async fn metrics(request: HttpRequest, service: Data<Service>) -> Result<Htt
 
 /// One problem explained.
 pub async fn problem(path: Path<String>) -> Result<HttpResponse, Problem> {
-    let code =
-        Code::ALL.iter().find(|c| c.as_str() == path.as_str()).ok_or_else(|| Problem::new(Code::NotFound, "there is no such problem"))?;
+    let code = Code::ALL
+        .iter()
+        .find(|c| c.as_str() == path.as_str())
+        .ok_or_else(|| Problem::new(Code::NotFound, "unknown problem code; see /problems for the list"))?;
     Ok(HttpResponse::Ok().content_type(ContentType::html()).body(problem_pages::page(*code)))
 }
 
@@ -115,5 +126,5 @@ pub async fn problems() -> HttpResponse {
 
 /// No such path, or not with this method.
 pub async fn not_found() -> Result<HttpResponse, Problem> {
-    Err(Problem::new(Code::NotFound, "there is nothing at this path; see /docs"))
+    Err(Problem::new(Code::NotFound, "unknown path; see /docs for the API reference"))
 }

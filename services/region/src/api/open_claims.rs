@@ -22,14 +22,23 @@ use crate::wire::{OpenClaimBody, OpenClaimsBody};
 /// Calls to homes one page may cost: with few matches among many claims the page ends early and has a next one.
 const CALLS_MAX: usize = 20;
 
-/// Claims that are not done: key, group, attempt, owner, note, age, lease, fence. Homes one after the other, in the order of their table;
-/// one that cannot be asked is named in `incomplete`. Claims that change while pages are read may be missed or seen as they were.
+/// List open claims
+///
+/// Returns claims that have not been completed, one home region after another in configuration order. Regions that do not respond are
+/// listed in `incomplete`. A claim that changes while you page through the list may be missing or out of date.
 #[utoipa::path(get, path = "/v1/claims", tag = "operators",
-    params(("topic" = Option<String>, Query, description = "of this topic; of all granted ones if absent"),
-           ("state" = Option<String>, Query, description = "`in_progress`, `lapsed`, `in_doubt`, `exhausted` or `released`; all but the last if absent"),
-           ("limit" = Option<u32>, Query, minimum = 1, maximum = 1000, description = "100 if absent"),
-           ("cursor" = Option<String>, Query, description = "`next_cursor` of the page before")),
-    responses((status = 200, body = OpenClaimsBody), (status = "4XX", description = "a caller's mistake (problem+json)"), (status = 503, description = "no topic is known yet (problem+json)")))]
+    params(
+        ("topic" = Option<String>, Query, description = "Filter by topic. Default: all topics that the caller may use."),
+        ("state" = Option<String>, Query,
+            description = "`in_progress`, `lapsed`, `in_doubt`, `exhausted` or `released`. Default: all except `released`."),
+        ("limit" = Option<u32>, Query, minimum = 1, maximum = 1000, description = "Maximum number of entries per page. Default: 100."),
+        ("cursor" = Option<String>, Query, description = "The `next_cursor` of the previous page.")
+    ),
+    responses(
+        (status = 200, body = OpenClaimsBody),
+        (status = "4XX", description = "The request is invalid or not permitted."),
+        (status = 503, description = "The instance has not loaded any topics yet.")
+    ))]
 pub async fn open_claims(request: HttpRequest, service: Data<Service>) -> Result<HttpResponse, Problem> {
     let caller = service.caller(&request).await?;
     caller.needs(Role::Operate)?;

@@ -10,7 +10,10 @@ use crate::http::problem::Code;
 #[openapi(
     info(
         title = "dedup",
-        description = "Am I the first to handle this key? A decided question is 200 with a verdict; problems are application/problem+json."
+        description = "Deduplication and idempotency service. Check or claim a key to find out whether you are the first to process it.\n\n\
+            Keys belong to a topic, which sets how long they are retained (the window). Each key is stored in one home region, \
+            usually selected by its prefix, as in `eu:order-123`.\n\n\
+            Every verdict, including `duplicate`, is returned with status 200. Errors are `application/problem+json` (RFC 9457)."
     ),
     paths(
         api::check,
@@ -65,7 +68,16 @@ pub fn openapi_json() -> String {
     add_problems(&mut document);
     add_security(&mut document);
     name_alternatives(&mut document);
-    document["servers"] = json!([{ "url": "/", "description": "the instance that serves this document" }]);
+    document["servers"] = json!([{ "url": "/", "description": "The instance that serves this document." }]);
+    document["tags"] = json!([
+        { "name": "questions", "description": "Check and claim keys, and generate keys and ids." },
+        { "name": "claims", "description": "Complete, release and extend claims." },
+        { "name": "records", "description": "Look up and forget stored keys." },
+        { "name": "topics", "description": "Manage topics and their policies." },
+        { "name": "machines", "description": "Manage state machines and apply events to their entities." },
+        { "name": "operators", "description": "Inspect the service, and resolve stuck claims and conflicts." },
+        { "name": "health", "description": "Health checks and metrics." },
+    ]);
     serde_json::to_string_pretty(&document).unwrap_or_else(|_| "{}".into())
 }
 
@@ -74,26 +86,28 @@ fn add_problems(document: &mut Value) {
     let codes: Vec<&str> = Code::ALL.iter().map(|code| code.as_str()).collect();
     document["components"]["schemas"]["Problem"] = json!({
         "type": "object",
-        "description": "RFC 9457. Some codes have members of their own.",
+        "description": "An error, in the format of RFC 9457. Some codes add further fields.",
         "required": ["type", "title", "status", "code"],
         "properties": {
-            "type": { "type": "string", "description": "where the problem is explained" },
+            "type": { "type": "string", "description": "Path of the page that explains the error." },
             "title": { "type": "string" },
             "status": { "type": "integer" },
             "detail": { "type": "string" },
-            "code": { "type": "string", "description": format!("{}; a newer service may know more", codes.join(", ")) },
-            "pointer": { "type": "string", "description": "JSON pointer to the field that is wrong" },
-            "applied": { "type": "string", "enum": ["no", "unknown"], "description": "503 and 429: whether the call took effect" },
-            "retry": { "type": "string", "enum": ["any", "same_request_id"], "description": "503 and 429: how to ask again" },
-            "retry_after_ms": { "type": "integer", "description": "503 and 429: when to ask again, ms" },
+            "code": { "type": "string", "description": format!("{}; later versions may add codes.", codes.join(", ")) },
+            "pointer": { "type": "string", "description": "JSON pointer to the invalid field." },
+            "applied": { "type": "string", "enum": ["no", "unknown"],
+                "description": "For 503 and 429: whether the request took effect." },
+            "retry": { "type": "string", "enum": ["any", "same_request_id"],
+                "description": "For 503 and 429: whether a retry may use any `request_id` or must use the same one." },
+            "retry_after_ms": { "type": "integer", "description": "For 503 and 429: time to wait before retrying, in milliseconds." },
         },
     });
     for responses in operations(document).filter_map(|operation| operation["responses"].as_object_mut()) {
-        responses.entry("4XX").or_insert_with(|| json!({ "description": "a caller's mistake (problem+json)" }));
+        responses.entry("4XX").or_insert_with(|| json!({ "description": "The request is invalid or not permitted." }));
         for (status, response) in responses {
             // Each answer must have one, or tools refuse the document.
             if response["description"].as_str().is_none_or(str::is_empty) {
-                response["description"] = if status.starts_with('2') { "as asked" } else { "a problem (problem+json)" }.into();
+                response["description"] = if status.starts_with('2') { "Success." } else { "The request failed." }.into();
             }
             if (status.starts_with('4') || status.starts_with('5')) && response.get("content").is_none() {
                 response["content"] = json!({ "application/problem+json": { "schema": { "$ref": "#/components/schemas/Problem" } } });
@@ -133,9 +147,9 @@ fn name_alternatives(document: &mut Value) {
 /// Headers that handlers read by themselves.
 fn add_headers(document: &mut Value) {
     let deadline = json!({ "name": "Dedup-Deadline-Ms", "in": "header", "required": false, "schema": { "type": "integer", "minimum": 1 },
-        "description": "bounds the time the service may take for an answer, `wait_ms` included; given once" });
+        "description": "Deadline for the response in milliseconds, including `wait_ms`. Send this header at most once." });
     let key = json!({ "name": "Idempotency-Key", "in": "header", "required": false, "schema": { "type": "string" },
-        "description": "the key, raw or in quotes, where the body has none; given once" });
+        "description": "The key, raw or quoted, as an alternative to `key` in the body. Send this header at most once." });
     for (path, methods) in document["paths"].as_object_mut().into_iter().flatten() {
         let question = path.ends_with("/checks") || path.ends_with("/claims") && path.contains("{topic}");
         let headers: Vec<Value> = [&deadline].into_iter().chain(question.then_some(&key)).cloned().collect();
@@ -146,7 +160,7 @@ fn add_headers(document: &mut Value) {
             || ["/v1/segments", "/v1/audit", "/v1/jobs/{job}", "/v1/ids"].contains(&path.as_str());
         for operation in methods.as_object_mut().into_iter().flat_map(|methods| methods.values_mut()).filter(|_| asks_homes) {
             if let Some(responses) = operation["responses"].as_object_mut() {
-                responses.entry("503").or_insert_with(|| json!({ "description": "cannot decide, or not in time (problem+json)" }));
+                responses.entry("503").or_insert_with(|| json!({ "description": "The request could not be decided in time." }));
             }
             match operation["parameters"].as_array_mut() {
                 Some(parameters) => parameters.extend(headers.clone()),

@@ -30,27 +30,45 @@ use crate::wire::{
 /// Stored results of one batch answer, in sum; beyond that `result_omitted`.
 const BATCH_RESULT_BYTES: usize = 1 << 20;
 
-/// One-shot check: "am I the first?" Marks the key done at once.
+/// Check a key
 ///
-/// When the worker dies after a `first` and before its effect, the message is lost: at most once.
-#[utoipa::path(post, path = "/v1/topics/{topic}/checks", tag = "questions", params(("topic" = String, Path,)), request_body = CheckItem,
-    responses((status = 200, body = AnswerBody), (status = "4XX", description = "a caller's mistake (problem+json)"), (status = 503, description = "cannot decide (problem+json)")))]
+/// Returns `first` for a new key and marks the key as done in the same step. Processing is at most once: if the consumer crashes after
+/// `first` and before it does the work, the message is lost.
+#[utoipa::path(post, path = "/v1/topics/{topic}/checks", tag = "questions",
+    params(("topic" = String, Path, description = "Topic name.")),
+    request_body = CheckItem,
+    responses(
+        (status = 200, body = AnswerBody),
+        (status = "4XX", description = "The request is invalid or not permitted."),
+        (status = 503, description = "The request could not be decided. Retry as `retry` and `retry_after_ms` indicate.")
+    ))]
 pub async fn check(request: HttpRequest, path: Path<String>, payload: Payload, service: Data<Service>) -> Result<HttpResponse, Problem> {
     single::<Checks>(&request, &path, payload, &service).await
 }
 
-/// Claim: `first` comes with a claim token and a lease; then work, then complete (or release).
+/// Claim a key
 ///
-/// When the worker dies, the message is redone after the lease: at least once, one owner at a time.
-#[utoipa::path(post, path = "/v1/topics/{topic}/claims", tag = "questions", params(("topic" = String, Path,)), request_body = ClaimItem,
-    responses((status = 200, body = AnswerBody), (status = "4XX", description = "a caller's mistake (problem+json)"), (status = 503, description = "cannot decide (problem+json)")))]
+/// Returns `first` with a claim token and a lease if the key is available. Do the work, then complete or release the claim. Processing is
+/// at least once, with one owner at a time: if the consumer crashes, the key can be claimed again after the lease expires.
+#[utoipa::path(post, path = "/v1/topics/{topic}/claims", tag = "questions",
+    params(("topic" = String, Path, description = "Topic name.")),
+    request_body = ClaimItem,
+    responses(
+        (status = 200, body = AnswerBody),
+        (status = "4XX", description = "The request is invalid or not permitted."),
+        (status = 503, description = "The request could not be decided. Retry as `retry` and `retry_after_ms` indicate.")
+    ))]
 pub async fn claim(request: HttpRequest, path: Path<String>, payload: Payload, service: Data<Service>) -> Result<HttpResponse, Problem> {
     single::<Claims>(&request, &path, payload, &service).await
 }
 
-/// Many checks of one topic, homes mixed; answers in request order.
-#[utoipa::path(post, path = "/v1/topics/{topic}/checks/batch", tag = "questions", params(("topic" = String, Path,)), request_body = CheckBatch,
-    responses((status = 200, body = BatchBody), (status = "4XX", description = "a caller's mistake (problem+json)")))]
+/// Check a batch of keys
+///
+/// The keys belong to one topic and may have different home regions. Results are in request order.
+#[utoipa::path(post, path = "/v1/topics/{topic}/checks/batch", tag = "questions",
+    params(("topic" = String, Path, description = "Topic name.")),
+    request_body = CheckBatch,
+    responses((status = 200, body = BatchBody), (status = "4XX", description = "The request is invalid or not permitted.")))]
 pub async fn check_batch(
     request: HttpRequest,
     path: Path<String>,
@@ -66,9 +84,13 @@ pub async fn check_batch(
     Ok(begun.answer_batch(&service, &policy, Op::Check, batch.detail, parsed).await)
 }
 
-/// Many claims of one topic, homes mixed; answers in request order.
-#[utoipa::path(post, path = "/v1/topics/{topic}/claims/batch", tag = "questions", params(("topic" = String, Path,)), request_body = ClaimBatch,
-    responses((status = 200, body = BatchBody), (status = "4XX", description = "a caller's mistake (problem+json)")))]
+/// Claim a batch of keys
+///
+/// The keys belong to one topic and may have different home regions. Results are in request order.
+#[utoipa::path(post, path = "/v1/topics/{topic}/claims/batch", tag = "questions",
+    params(("topic" = String, Path, description = "Topic name.")),
+    request_body = ClaimBatch,
+    responses((status = 200, body = BatchBody), (status = "4XX", description = "The request is invalid or not permitted.")))]
 pub async fn claim_batch(
     request: HttpRequest,
     path: Path<String>,
@@ -87,7 +109,7 @@ pub async fn claim_batch(
         item.lease_ms = item.lease_ms.or(batch.lease_ms);
     }
     let parsed = items.iter().map(|item| match item {
-        Ok(item) if item.wait_ms.is_some() => Err(Problem::field("/wait_ms", "is for single claims")),
+        Ok(item) if item.wait_ms.is_some() => Err(Problem::field("/wait_ms", "is not allowed in a batch; send a single claim instead")),
         Ok(item) => parser.claim(item),
         Err(problem) => Err(problem.clone()),
     });
@@ -134,7 +156,7 @@ impl Begun {
         window: Option<WindowWord>,
     ) -> Result<Parser<'a>, Problem> {
         if request.headers().contains_key("idempotency-key") {
-            return Err(Problem::new(Code::InvalidField, "the header Idempotency-Key is for single calls; name the keys in the items"));
+            return Err(Problem::new(Code::InvalidField, "the Idempotency-Key header is not allowed in a batch; set key in each item"));
         }
         parse_group(group)?;
         window.map(|w| parse_window(w, &service.limits())).transpose()?;
@@ -210,7 +232,7 @@ impl Begun {
                             Err(problem) => return problem_item(&problem),
                         }
                     }
-                    None => return problem_item(&Problem::new(Code::Internal, "no answer was given")),
+                    None => return problem_item(&Problem::new(Code::Internal, "the store returned no result for this item")),
                 };
                 if detail != Detail::Full {
                     let told = answer.map_or(UNDECIDED, |answer| answer.verdict.as_str());
@@ -305,11 +327,12 @@ async fn single<K: Kind>(request: &HttpRequest, path: &str, payload: Payload, se
     let begun = Begun::new(request, payload, service).await?;
     let item: K::Item<'_> = body::parse(&begun.body, service.limits().json_depth)?;
     if request.headers().get_all("idempotency-key").count() > 1 {
-        return Err(Problem::new(Code::InvalidField, "there is more than one header Idempotency-Key"));
+        return Err(Problem::new(Code::InvalidField, "the Idempotency-Key header must be sent only once"));
     }
     let key = request.headers().get("idempotency-key").map(|v| std::str::from_utf8(v.as_bytes()));
-    let key =
-        key.transpose().map_err(|_| Problem::new(Code::InvalidField, "the header Idempotency-Key is not UTF-8").with("pointer", "/key"))?;
+    let key = key
+        .transpose()
+        .map_err(|_| Problem::new(Code::InvalidField, "the Idempotency-Key header must be valid UTF-8").with("pointer", "/key"))?;
     let key = key.map(header_key).transpose()?;
     let policy = begun.topic(service, path, 1).await?;
     let parser = Parser { header_key: key.as_deref(), ..begun.parser(service, &policy) };

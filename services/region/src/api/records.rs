@@ -15,9 +15,13 @@ use crate::service::Service;
 use crate::wire::parse::{check_reason, parse_group, parse_key};
 use crate::wire::{CacheBody, ForgetBody, ForgetRequest, HomeBody, LookupBody, LookupRequest, RecordBody, ResultBody, time_text};
 
-/// Explains a key: what each tier knows of it, and whether it would be believed. Changes nothing.
-#[utoipa::path(post, path = "/v1/topics/{topic}/records/lookup", tag = "records", params(("topic" = String, Path,)), request_body = LookupRequest,
-    responses((status = 200, body = LookupBody), (status = 503, description = "the home cannot be asked (problem+json)")))]
+/// Look up a key
+///
+/// Shows the state of the key in each tier, and whether each cached record would be used. Changes nothing.
+#[utoipa::path(post, path = "/v1/topics/{topic}/records/lookup", tag = "records",
+    params(("topic" = String, Path, description = "Topic name.")),
+    request_body = LookupRequest,
+    responses((status = 200, body = LookupBody), (status = 503, description = "The home region is unavailable.")))]
 pub async fn lookup(request: HttpRequest, path: Path<String>, payload: Payload, service: Data<Service>) -> Result<HttpResponse, Problem> {
     let opened = open::<LookupRequest>(&service, &request, payload, &path, Role::Use).await?;
     let Found { key, group, looked } = look_up(&service, &request, &opened).await?;
@@ -93,9 +97,13 @@ fn place_text(place: i32, state: &str) -> String {
     if place < 0 { format!("archive {} ({state})", place.unsigned_abs()) } else { format!("{place} ({state})") }
 }
 
-/// Forgets a key in its home and, through the home's log, in the caches of every region. Audited.
-#[utoipa::path(post, path = "/v1/topics/{topic}/records/forget", tag = "records", params(("topic" = String, Path,)), request_body = ForgetRequest,
-    responses((status = 200, body = ForgetBody), (status = 503, description = "the home cannot be asked (problem+json)")))]
+/// Forget a key
+///
+/// Removes the key from its home region and invalidates it in the caches of every region. The action is recorded in the audit log.
+#[utoipa::path(post, path = "/v1/topics/{topic}/records/forget", tag = "records",
+    params(("topic" = String, Path, description = "Topic name.")),
+    request_body = ForgetRequest,
+    responses((status = 200, body = ForgetBody), (status = 503, description = "The home region is unavailable.")))]
 pub async fn forget(request: HttpRequest, path: Path<String>, payload: Payload, service: Data<Service>) -> Result<HttpResponse, Problem> {
     let opened = open::<ForgetRequest>(&service, &request, payload, &path, Role::Operate).await?;
     forget_key(&service, &opened).await.map(|body| ok(&body))

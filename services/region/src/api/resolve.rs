@@ -14,10 +14,20 @@ use crate::service::Service;
 use crate::wire::parse::{check_reason, parse_claim_key, parse_group};
 use crate::wire::{ResolveAs, ResolveRequest, ResolvedBody};
 
-/// Ends the doubt about a record that is not done: in progress, lapsed, in doubt, given back or exhausted. It is done as said from now on, or free again with its
-/// attempts from 1. Whoever had it is told `lease-lost` at its next call. Audited.
-#[utoipa::path(post, path = "/v1/topics/{topic}/records/resolve", tag = "operators", params(("topic" = String, Path, description = "a topic, or `machine%2F<name>` for the claim of an event")), request_body = ResolveRequest,
-    responses((status = 200, body = ResolvedBody), (status = 404, description = "record-not-found: there is nothing to resolve; `state` says what there is (problem+json)"), (status = "4XX", description = "a caller's mistake (problem+json)"), (status = 503, description = "the home cannot be asked (problem+json)")))]
+/// Resolve an unfinished record
+///
+/// Applies to a record that is `in_progress`, `lapsed`, `in_doubt`, `released` or `exhausted`. Either marks it as done with the given
+/// outcome, or lets it be claimed again from attempt 1. The previous owner gets `lease-lost` on its next request. The action is recorded in
+/// the audit log.
+#[utoipa::path(post, path = "/v1/topics/{topic}/records/resolve", tag = "operators",
+    params(("topic" = String, Path, description = "Topic name, or `machine%2F<name>` for the claim of an event.")),
+    request_body = ResolveRequest,
+    responses(
+        (status = 200, body = ResolvedBody),
+        (status = 404, description = "`record-not-found`: the key has no unfinished record. See `state`."),
+        (status = "4XX", description = "The request is invalid or not permitted."),
+        (status = 503, description = "The home region is unavailable.")
+    ))]
 pub async fn resolve(request: HttpRequest, path: Path<String>, payload: Payload, service: Data<Service>) -> Result<HttpResponse, Problem> {
     let opened = open_claim::<ResolveRequest>(&service, &request, payload, &path).await?;
     resolve_key(&service, &opened).await.map(|body| ok(&body))
@@ -37,7 +47,7 @@ pub async fn resolve_key(service: &Service, opened: &Opened<ResolveRequest>) -> 
     };
     let how = match outcome {
         Some(outcome) => Resolution::Done { outcome, result },
-        None if result.is_some() => return Err(Problem::field("/result", "must not be given: what is to be tried again has none")),
+        None if result.is_some() => return Err(Problem::field("/result", "is not allowed when resolving as retry")),
         None => Resolution::Retry,
     };
     let reason = check_reason(&asked.reason)?;
@@ -59,6 +69,6 @@ pub async fn resolve_key(service: &Service, opened: &Opened<ResolveRequest>) -> 
             decided_in,
             incomplete,
         }),
-        Ended::NotOpen { state } => Err(not_open("there is nothing to resolve: no record of this key is open", state, incomplete)),
+        Ended::NotOpen { state } => Err(not_open("this key has no unfinished record to resolve", state, incomplete)),
     }
 }

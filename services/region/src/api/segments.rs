@@ -10,8 +10,12 @@ use crate::http::query::Params;
 use crate::service::Service;
 use crate::wire::{SegmentBody, SegmentsBody};
 
-/// Segments and archives of every home: state, from and to, keys, bytes, filter, and whether this instance has the filter loaded.
-#[utoipa::path(get, path = "/v1/segments", tag = "operators", responses((status = 200, body = SegmentsBody), (status = "4XX", description = "a caller's mistake (problem+json)")))]
+/// List segments and archives
+///
+/// Returns the state, time range, key count, size and filter of each segment and archive in every home region, and whether this instance
+/// has loaded the filter.
+#[utoipa::path(get, path = "/v1/segments", tag = "operators",
+    responses((status = 200, body = SegmentsBody), (status = "4XX", description = "The request is invalid or not permitted.")))]
 pub async fn segments(request: HttpRequest, service: Data<Service>) -> Result<HttpResponse, Problem> {
     let caller = service.caller(&request).await?;
     caller.needs(Role::Operate)?;

@@ -10,8 +10,12 @@ use crate::http::query::Params;
 use crate::service::Service;
 use crate::wire::{StatsBody, TallyBody};
 
-/// Counts and duplicate rate of checks and claims per home and topic, of this instance since its start. Metrics have the same over time.
-#[utoipa::path(get, path = "/v1/stats", tag = "operators", responses((status = 200, body = StatsBody), (status = "4XX", description = "a caller's mistake (problem+json)")))]
+/// Get statistics of this instance
+///
+/// Returns verdict counts and the duplicate rate of checks and claims per topic and home region, since this instance started. Use the
+/// metrics for the same figures over time.
+#[utoipa::path(get, path = "/v1/stats", tag = "operators",
+    responses((status = 200, body = StatsBody), (status = "4XX", description = "The request is invalid or not permitted.")))]
 pub async fn stats(request: HttpRequest, service: Data<Service>) -> Result<HttpResponse, Problem> {
     let caller = service.caller(&request).await?;
     caller.needs(Role::Operate)?;

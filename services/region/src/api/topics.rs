@@ -15,9 +15,20 @@ use crate::wire::{TopicBody, TopicDeletedBody, TopicPut, TopicPutBody, TopicsBod
 
 const LEASE_MS: u64 = 30_000;
 
-/// Creates a topic or changes its policy, in every home. Records that exist keep what they were promised.
-#[utoipa::path(put, path = "/v1/topics/{topic}", tag = "topics", params(("topic" = String, Path,), ("If-Match" = Option<String>, Header, description = "only if this is its ETag now")), request_body = TopicPut,
-    responses((status = 200, body = TopicPutBody, description = "applied in all homes"), (status = 202, body = TopicPutBody, description = "applied in some; the others are kept trying"), (status = 503, description = "no home could be reached (problem+json)")))]
+/// Create or update a topic
+///
+/// Applies the policy in every home region. An update never shortens the retention of existing records.
+#[utoipa::path(put, path = "/v1/topics/{topic}", tag = "topics",
+    params(
+        ("topic" = String, Path, description = "Topic name."),
+        ("If-Match" = Option<String>, Header, description = "Apply the request only if the current ETag matches this value.")
+    ),
+    request_body = TopicPut,
+    responses(
+        (status = 200, body = TopicPutBody, description = "Applied in all home regions."),
+        (status = 202, body = TopicPutBody, description = "Applied in some home regions. The service keeps retrying the others."),
+        (status = 503, description = "No home region is reachable.")
+    ))]
 pub async fn put(request: HttpRequest, path: Path<String>, payload: Payload, service: Data<Service>) -> Result<HttpResponse, Problem> {
     let caller = service.caller(&request).await?;
     caller.needs(Role::Admin)?;
@@ -99,14 +110,16 @@ fn policies(limits: &Limits, asked: &TopicPut) -> Result<Policies, Problem> {
         ..Policies::default()
     };
     if policies.consistency == Consistency::Eventual && policies.on_lapse == OnLapse::Hold {
-        let why = "cannot be hold where consistency is eventual: what nobody may take over would have to wait in every region";
+        let why = "cannot be hold when consistency is eventual, because an expired claim would have to be held in every region";
         return Err(Problem::field("/on_lapse", why));
     }
     Ok(policies)
 }
 
-/// One topic.
-#[utoipa::path(get, path = "/v1/topics/{topic}", tag = "topics", params(("topic" = String, Path,)), responses((status = 200, body = TopicBody), (status = 404, description = "topic-not-found (problem+json)")))]
+/// Get a topic
+#[utoipa::path(get, path = "/v1/topics/{topic}", tag = "topics",
+    params(("topic" = String, Path, description = "Topic name.")),
+    responses((status = 200, body = TopicBody), (status = 404, description = "`topic-not-found`: the topic does not exist.")))]
 pub async fn get(request: HttpRequest, path: Path<String>, service: Data<Service>) -> Result<HttpResponse, Problem> {
     let caller = service.caller(&request).await?;
     caller.needs(Role::Use)?;
@@ -119,7 +132,9 @@ pub async fn get(request: HttpRequest, path: Path<String>, service: Data<Service
     Ok(json(response, &body))
 }
 
-/// All topics granted to the caller.
+/// List topics
+///
+/// Returns the topics that the caller may use.
 #[utoipa::path(get, path = "/v1/topics", tag = "topics", responses((status = 200, body = TopicsBody)))]
 pub async fn list(request: HttpRequest, service: Data<Service>) -> Result<HttpResponse, Problem> {
     let caller = service.caller(&request).await?;
@@ -135,8 +150,18 @@ pub async fn list(request: HttpRequest, service: Data<Service>) -> Result<HttpRe
     }))
 }
 
-/// Deletes a topic whose records are all past their windows.
-#[utoipa::path(delete, path = "/v1/topics/{topic}", tag = "topics", params(("topic" = String, Path,), ("If-Match" = Option<String>, Header, description = "only if this is its ETag now")), responses((status = 200, body = TopicDeletedBody), (status = 409, description = "topic-in-use (problem+json)")))]
+/// Delete a topic
+///
+/// Fails with `topic-in-use` until all records of the topic have expired.
+#[utoipa::path(delete, path = "/v1/topics/{topic}", tag = "topics",
+    params(
+        ("topic" = String, Path, description = "Topic name."),
+        ("If-Match" = Option<String>, Header, description = "Apply the request only if the current ETag matches this value.")
+    ),
+    responses(
+        (status = 200, body = TopicDeletedBody),
+        (status = 409, description = "`topic-in-use`: the topic may still have unexpired records.")
+    ))]
 pub async fn delete(request: HttpRequest, path: Path<String>, service: Data<Service>) -> Result<HttpResponse, Problem> {
     let caller = service.caller(&request).await?;
     caller.needs(Role::Admin)?;
@@ -161,7 +186,8 @@ pub(super) fn if_match(request: &HttpRequest) -> Result<Option<TopicTag>, Proble
     if let Some(value) = request.headers().get("if-none-match") {
         let none = value.as_bytes() == b"*" && !request.headers().contains_key("if-match");
         let none = none.then_some(Some(TopicTag { version: 0, stamp: None }));
-        return none.ok_or_else(|| Problem::new(Code::InvalidField, "the header If-None-Match may be * alone, without If-Match"));
+        return none
+            .ok_or_else(|| Problem::new(Code::InvalidField, "the If-None-Match header must be * and cannot be combined with If-Match"));
     }
     let Some(value) = request.headers().get("if-match") else { return Ok(None) };
     let text = value.to_str().unwrap_or("?").trim();
@@ -169,7 +195,7 @@ pub(super) fn if_match(request: &HttpRequest) -> Result<Option<TopicTag>, Proble
         return Ok(None);
     }
     let tag = text.trim_start_matches("W/").trim_matches('"').parse().ok();
-    tag.map(Some).ok_or_else(|| Problem::new(Code::InvalidField, "the header If-Match must be one ETag of the topic, or its version"))
+    tag.map(Some).ok_or_else(|| Problem::new(Code::InvalidField, "the If-Match header must be a single ETag or version number"))
 }
 
 pub(super) fn etag(tag: TopicTag) -> (&'static str, String) {
@@ -178,20 +204,20 @@ pub(super) fn etag(tag: TopicTag) -> (&'static str, String) {
 
 pub(super) fn topics_problem(error: &TopicsError) -> Problem {
     match error {
-        TopicsError::NotFound => Problem::new(Code::TopicNotFound, "there is no such topic"),
+        TopicsError::NotFound => Problem::new(Code::TopicNotFound, "the topic does not exist"),
         TopicsError::VersionDiffers { current } => {
             Problem::new(Code::VersionDiffers, error.to_string()).with("version", current.version).with("etag", etag(*current).1)
         }
         TopicsError::InUse { homes } => {
-            Problem::new(Code::TopicInUse, "its records are not all past their windows").with("homes", homes.clone())
+            Problem::new(Code::TopicInUse, "the topic may still have unexpired records").with("homes", homes.clone())
         }
         TopicsError::RegionFixed { setting } => {
-            Problem::new(Code::RegionFixed, error.to_string() + "; delete the topic and put it again, or use another one")
+            Problem::new(Code::RegionFixed, error.to_string() + "; delete and recreate the topic, or use a new topic")
                 .with("pointer", format!("/{setting}"))
         }
         TopicsError::Machine(error) => Problem::field(&error.pointer, error),
         TopicsError::EntitiesIn { .. } => Problem::new(Code::MachineInUse, error.to_string()),
-        TopicsError::TooManyGroups => Problem::field("/group", error.to_string() + ": forget the whole topic"),
+        TopicsError::TooManyGroups => Problem::field("/group", error.to_string() + "; forget the whole topic instead"),
         TopicsError::Refused(refusal) => Problem::refusal(*refusal),
     }
 }

@@ -10,103 +10,108 @@ use utoipa::ToSchema;
 
 use super::time_text;
 
-/// A verdict with what belongs to it. Members that do not apply are absent.
+/// The verdict of a check or claim, with its details. Fields that do not apply are omitted.
 #[derive(Debug, Default, Serialize, ToSchema)]
 pub struct AnswerBody<'a> {
-    /// `first`, `duplicate`, `in_progress` or `mismatch`; by the topic's policies also `outside_window`, `exhausted` or `in_doubt`.
+    /// `first` (the key is accepted: do the work), `duplicate` (already done), `in_progress` (claimed, not yet completed) or `mismatch`
+    /// (same key, different fingerprint). Depending on the request and the topic's policy, also `outside_window` (the message is older than
+    /// the window, or the issued key has expired), `exhausted` (`max_attempts` reached) or `in_doubt` (the lease expired under
+    /// `on_lapse: hold`).
     #[schema(example = "first")]
     pub verdict: &'static str,
-    /// The same request was granted before: this is that grant again.
+    /// True if this is a retry of a request that was already granted. The response repeats that grant.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replayed: Option<bool>,
-    /// `exact`; or `provisional`: the home of the key is away, and `decided_in` answers in its place.
+    /// `exact`, or `provisional` if the region in `decided_in` decided in place of the key's home region.
     pub certainty: &'static str,
-    /// The home that decided in place of the key's own; fences of one are no match for those of the other.
+    /// The fallback home that decided in place of the key's home region. Fences from different regions are not comparable.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub decided_in: Option<&'a str>,
-    /// Where the answer was found: `local`, `hot`, `warm`, `cold`.
+    /// Tier that had the record: `local` (process memory), `hot` (Redis), `warm` (Postgres) or `cold` (archive).
     pub tier: &'static str,
-    /// Home of the key.
+    /// Home region of the key.
     pub home_region: &'a str,
-    /// Instance that answers.
+    /// Name of the instance that served the request.
     pub served_by: &'a str,
-    /// The full key.
+    /// The full key, including any region prefix.
     pub key: &'a str,
-    /// Request id, the caller's or made by the service: repeat the call with it if this reply is lost.
+    /// The request id from the request, or a generated one. Retrying with it returns the same verdict.
     pub request_id: String,
-    /// In a batch: the lower item with the same key, whose duplicate this one is.
+    /// In a batch: index of the earlier item with the same key, which this item duplicates.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub of_index: Option<usize>,
-    /// Completes, releases or extends this claim.
+    /// Token for completing, releasing or extending this claim.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub claim_token: Option<String>,
-    /// Rises with every change of owner; sorts as text. Give it to stores that can refuse an older one.
+    /// Fencing token. It increases with every change of owner and sorts as text. Pass it to stores that can reject an older one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fence: Option<String>,
-    /// 1, or one more after a release or lapse.
+    /// Attempt number. Starts at 1 and increases after each release or lease expiry.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub attempt: Option<i32>,
-    /// Who is at it.
+    /// Owner of the claim that is in progress.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub owner: Option<&'a str>,
-    /// End of the lease, home time.
+    /// When the lease expires, by the home region's clock.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lease_expires_at: Option<String>,
-    /// What is left of it.
+    /// Time left on the lease, in milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lease_ms_left: Option<i64>,
-    /// The lease asked for was longer than the window and was cut to it.
+    /// True if the requested lease was longer than the window and was shortened to fit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lease_cut: Option<bool>,
-    /// When the key was first seen, home time.
+    /// When the key was first seen, by the home region's clock.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub first_seen_at: Option<String>,
-    /// From the archive (`tier` is `cold`): the key was first seen between these.
+    /// For archived keys (`tier` is `cold`): the time range in which the key was first seen.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub first_seen_between: Option<[Option<String>; 2]>,
-    /// When it was completed.
+    /// When the work was completed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub completed_at: Option<String>,
-    /// When it will be forgotten; null: never.
+    /// When the key expires. Null if it never does.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<Option<String>>,
-    /// `succeeded` or `failed`.
+    /// Outcome of the completed work: `succeeded` or `failed`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub outcome: Option<&'static str>,
-    /// Wherever the answer rests on an earlier record (`duplicate`, `in_progress`, `replayed: true`): both sides gave a fingerprint, and they agree.
+    /// True if the request and the stored record both have a fingerprint and the two match. Present when the verdict is based on an earlier
+    /// record, such as `duplicate`, `in_progress` or `replayed: true`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fingerprint_checked: Option<bool>,
-    /// What the completion stored.
+    /// The result stored when the claim was completed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub result: Option<ResultBody>,
-    /// Until when the result is kept; absent: as long as the record is warm.
+    /// When the stored result expires. If absent, the result is kept until the record is archived or expires.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub result_expires_at: Option<String>,
-    /// A result is known of and not here: too large to keep, kept no longer, or (in a batch) too much for one answer.
+    /// True if a result was supplied but is not returned: it was too large to store, is no longer stored, or does not fit in the batch
+    /// response.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub result_omitted: Option<bool>,
-    /// The attempt before this one; of what is `exhausted` or `in_doubt` the last one.
+    /// The previous attempt. For `exhausted` and `in_doubt`, the last attempt.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub previous: Option<PreviousBody>,
-    /// `outside_window`: only before that a key of which nothing is remembered is `first`.
+    /// For `outside_window`: the time until which this message would have been accepted as `first`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub first_until: Option<String>,
-    /// `false`: the topic is only observed, so everybody is told `first`.
+    /// False if the topic has `mode: observe`, in which every request gets the verdict `first`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub enforced: Option<bool>,
-    /// What it would have said: a verdict, or `undecided`.
+    /// With `mode: observe`: the verdict that `mode: enforce` would have returned, or `undecided`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub would_be: Option<&'static str>,
-    /// When to ask again, at the latest.
+    /// Longest time to wait before retrying, in milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retry_after_ms: Option<i64>,
 }
 
-/// What became of the attempt before.
+/// How the previous attempt ended.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct PreviousBody {
     attempt: i32,
-    /// `lapsed` or `released`.
+    /// `lapsed` (the lease expired) or `released`.
     ended: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     owner: Option<String>,
@@ -115,7 +120,7 @@ pub struct PreviousBody {
     at: Option<String>,
 }
 
-/// A stored result: `body`, or `body_base64` for bytes that are not UTF-8; neither: none was given.
+/// A stored result. The body is in `body`, or in `body_base64` if it is not UTF-8. Both are absent if no body was stored.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct ResultBody {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -299,34 +304,34 @@ impl PreviousBody {
     }
 }
 
-/// How a batch went.
+/// Number of batch items per verdict. Zero counts are omitted.
 #[derive(Debug, Default, Serialize, ToSchema)]
 pub struct Counts {
-    /// New keys.
+    /// Keys that were accepted.
     #[serde(skip_serializing_if = "is_zero")]
     pub first: usize,
-    /// Done before.
+    /// Keys that were already done.
     #[serde(skip_serializing_if = "is_zero")]
     pub duplicate: usize,
-    /// Somebody is at it.
+    /// Keys that are claimed and not yet completed.
     #[serde(skip_serializing_if = "is_zero")]
     pub in_progress: usize,
-    /// Another payload.
+    /// Keys that are stored with a different fingerprint.
     #[serde(skip_serializing_if = "is_zero")]
     pub mismatch: usize,
-    /// Too old to say.
+    /// Messages older than the window, and issued keys that have expired.
     #[serde(skip_serializing_if = "is_zero")]
     pub outside_window: usize,
-    /// No further attempt.
+    /// Keys that have reached `max_attempts`.
     #[serde(skip_serializing_if = "is_zero")]
     pub exhausted: usize,
-    /// Somebody has to resolve them.
+    /// Keys that an operator must resolve.
     #[serde(skip_serializing_if = "is_zero")]
     pub in_doubt: usize,
-    /// Cannot be decided now.
+    /// Items that cannot be decided right now.
     #[serde(skip_serializing_if = "is_zero")]
     pub undecided: usize,
-    /// Not valid.
+    /// Invalid items.
     #[serde(skip_serializing_if = "is_zero")]
     pub invalid: usize,
 }
@@ -336,42 +341,42 @@ fn is_zero(n: &usize) -> bool {
     *n == 0
 }
 
-/// One item's answer.
+/// The result of one batch item.
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(untagged)]
 pub enum BatchItem<'a> {
-    /// Everything a single call would say.
+    /// The same response as for a single request.
     Full(Box<AnswerBody<'a>>),
-    /// With `detail: verdict` or `token`.
+    /// The short form, for `detail: verdict` or `detail: token`.
     Verdict {
         /// The verdict.
         verdict: &'static str,
-        /// As of a single call, where the topic is only observed.
+        /// With `mode: observe`: the verdict that `mode: enforce` would have returned, or `undecided`.
         #[serde(skip_serializing_if = "Option::is_none")]
         would_be: Option<&'static str>,
-        /// `provisional`, as of a single call.
+        /// `provisional` if a fallback home decided in place of the key's home region.
         #[serde(skip_serializing_if = "Option::is_none")]
         certainty: Option<&'static str>,
-        /// With `detail: token`, of a granted claim.
+        /// With `detail: token`: the token of a granted claim.
         #[serde(skip_serializing_if = "Option::is_none")]
         claim_token: Option<String>,
-        /// Likewise.
+        /// With `detail: token`: the fence of a granted claim.
         #[serde(skip_serializing_if = "Option::is_none")]
         fence: Option<String>,
     },
-    /// No verdict: the item is not valid, or cannot be decided now.
+    /// No verdict: the item is invalid or cannot be decided right now.
     Problem {
-        /// As of a single call.
+        /// The problem that a single request would return.
         #[schema(value_type = Object)]
         problem: Value,
     },
 }
 
-/// Answers of a batch, in request order: each a verdict or `{"problem": …}`.
+/// The response to a batch of checks or claims. Each result is a verdict or `{"problem": …}`.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct BatchBody<'a> {
-    /// One per item.
+    /// One result per item, in request order.
     pub results: Vec<BatchItem<'a>>,
-    /// How many of which.
+    /// Number of items per verdict.
     pub counts: Counts,
 }

@@ -5,95 +5,96 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// What to forget of a topic.
+/// A request to forget all keys of a topic or consumer group.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ForgetAllRequest {
-    /// Only this consumer group; all of them if absent.
+    /// Forget only the keys of this consumer group. Default: all groups.
     pub group: Option<String>,
-    /// Why, for the audit trail.
+    /// Reason to record in the audit log, 1–1,024 bytes.
     pub reason: String,
 }
 
-/// What was forgotten.
+/// The result of forgetting all keys of a topic or consumer group.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct ForgetAllBody {
-    /// The generation that counts from now on, of the topic or of the group.
+    /// New generation number of the topic or group. Keys of earlier generations are ignored.
     pub generation: i64,
-    /// Per home `applied`, or `pending`: kept trying.
+    /// Status per home region: `applied`, or `pending` if the service is still retrying there.
     pub homes: BTreeMap<String, &'static str>,
-    /// Per region, as of `/records/forget`: whether its caches have heard of it, for the homes where it is applied.
+    /// Cache invalidation status per region, as for `/records/forget`. It covers only the home regions that are `applied`.
     pub regions: BTreeMap<String, &'static str>,
-    /// As of `/records/forget`.
+    /// Instances that are out of contact, per region, as for `/records/forget`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub unheard: BTreeMap<String, Vec<String>>,
 }
 
-/// What to forget by the time at which it was first seen. Only of topics with `keep_key: always`.
+/// A request to forget the keys first seen in a time range. The topic must have `keep_key: always`.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ForgetJobRequest {
-    /// Chosen by the caller (a UUID), so that a repetition does not begin another job; made by the service if absent.
+    /// Job id, a UUID. Set it so that a retry does not start a second job. Generated if omitted.
     pub job_id: Option<String>,
-    /// Only this consumer group; all of them if absent.
+    /// Forget only the keys of this consumer group. Default: all groups.
     pub group: Option<String>,
-    /// First seen from here on (RFC 3339); from the beginning if absent. Either this or `to` must be given.
+    /// Start of the range, inclusive (RFC 3339). Default: no lower bound. At least one of `from` and `to` is required.
     pub from: Option<String>,
-    /// First seen before this (RFC 3339); until the job is made if absent.
+    /// End of the range, exclusive (RFC 3339). Default: the time at which the job is created.
     pub to: Option<String>,
-    /// Only counts.
+    /// Count the matching keys without forgetting them. Default: false.
     #[serde(default)]
     pub dry_run: bool,
-    /// Why, for the audit trail.
+    /// Reason to record in the audit log, 1–1,024 bytes.
     pub reason: String,
 }
 
-/// A job that was made.
+/// A forget job that was created.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct ForgetJobBody {
-    /// Its id.
+    /// Job id.
     pub job_id: String,
-    /// Per home `queued`, or `unreached`: repeat the call with the same `job_id`.
+    /// Status per home region: `queued` or `unreached`. If any is `unreached`, repeat the request with the same `job_id`.
     pub homes: BTreeMap<String, &'static str>,
 }
 
-/// A job.
+/// A forget job and its progress.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct JobBody {
-    /// Its id.
+    /// Job id.
     pub job_id: String,
-    /// Topic.
+    /// Topic name.
     pub topic: String,
-    /// Its group; absent: all.
+    /// Consumer group. Absent if the job covers all groups.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub group: Option<String>,
-    /// First seen from here on; null: from the beginning.
+    /// Start of the range, inclusive. Null if there is no lower bound.
     pub from: Option<String>,
-    /// First seen before this.
+    /// End of the range, exclusive.
     pub to: Option<String>,
-    /// It only counts.
+    /// True if the job only counts the matching keys.
     pub dry_run: bool,
-    /// Done in all homes. One that was not reached when the job was made (`absent`) does not get it by itself: make the job again with its id.
+    /// True if the job is done in all home regions. A region that was unreachable when the job was created (`absent`) does not receive it
+    /// automatically: create the job again with the same `job_id`.
     pub done: bool,
-    /// Per home.
+    /// Progress per home region.
     pub homes: BTreeMap<String, JobInHome>,
 }
 
-/// How far a job is in one home.
+/// The progress of a forget job in one home region.
 #[derive(Debug, Default, Serialize, ToSchema)]
 pub struct JobInHome {
-    /// `queued`, `running`, `done`, `absent` (it was not reached when the job was made), or `unreached` (it cannot be asked now).
+    /// `queued`, `running`, `done`, `absent` (the region was unreachable when the job was created) or `unreached` (it is unreachable now).
     pub state: String,
-    /// Records with kept keys that were looked at.
+    /// Number of records with a stored key that were scanned.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub looked: Option<i64>,
-    /// Of them, those that were meant and, unless it is a dry run, forgotten.
+    /// Number of scanned records that matched. They were forgotten, unless the job is a dry run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub matched: Option<i64>,
-    /// Home time of its making.
+    /// When the job was created, by the home region's clock.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub created_at: Option<String>,
-    /// Home time of its latest step.
+    /// When the job last made progress, by the home region's clock.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub changed_at: Option<String>,
 }

@@ -6,24 +6,24 @@ use utoipa::ToSchema;
 
 use super::time_text;
 
-/// One of two grants, as of when the conflict was found.
+/// One of the two conflicting grants, as it was when the conflict was detected.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct GrantedBody {
-    /// The home that granted the key.
+    /// Home region that granted the key.
     pub decided_in: String,
-    /// `done`, `in_progress` (its lease may have lapsed since) or `released`.
+    /// `done`, `in_progress` (the lease may have expired since) or `released`.
     pub state: String,
-    /// Of one that is done: `succeeded` or `failed`.
+    /// If `state` is `done`: `succeeded` or `failed`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub outcome: Option<&'static str>,
-    /// Fence of the grant.
+    /// Fencing token of the grant.
     pub fence: String,
-    /// Who had it.
+    /// Owner of the claim.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub owner: Option<String>,
-    /// When it was granted, by the clock of `decided_in`.
+    /// When the key was granted, by the clock of the region in `decided_in`.
     pub first_seen_at: Option<String>,
-    /// End of the lease, completion or release, by state.
+    /// Time of the lease expiry, completion or release, depending on `state`.
     pub ends_at: Option<String>,
 }
 
@@ -41,32 +41,32 @@ impl From<Granted> for GrantedBody {
     }
 }
 
-/// Two grants of one key, none of which had ended when the other was given: its work may have been done twice.
+/// Two overlapping grants of the same key. The work may have been done twice.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct ConflictBody {
-    /// Names it.
+    /// Conflict id.
     #[schema(example = "eu-17")]
     pub id: String,
-    /// Home of the key.
+    /// Home region of the key.
     pub home_region: String,
-    /// Topic.
+    /// Topic name.
     pub topic: String,
-    /// Group.
+    /// Consumer group.
     pub group: String,
-    /// The full key; absent where the topic keeps none (`keep_key: never`).
+    /// The full key. Absent if the topic has `keep_key: never`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
-    /// When it was found, home time.
+    /// When the conflict was detected, by the home region's clock.
     pub found_at: Option<String>,
-    /// Both grants, first the one that counts.
+    /// The two grants. The winning grant comes first.
     pub sides: Vec<GrantedBody>,
-    /// When somebody acknowledged it.
+    /// When the conflict was acknowledged.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub acknowledged_at: Option<String>,
-    /// Who did.
+    /// Name of the caller that acknowledged the conflict.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub acknowledged_by: Option<String>,
-    /// What they said.
+    /// Note from the acknowledgement.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,
 }
@@ -90,32 +90,32 @@ impl ConflictBody {
     }
 }
 
-/// Some conflicts of all homes, newest first.
+/// A page of conflicts from all home regions, newest first.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct ConflictsBody {
-    /// At most `limit`; may be fewer, even none, while there is a `next_cursor`.
+    /// At most `limit` entries. A page can be shorter, or even empty, and still have a `next_cursor`.
     pub conflicts: Vec<ConflictBody>,
-    /// For the next page; absent: that was all.
+    /// Pass this as `cursor` to get the next page. Absent on the last page.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next_cursor: Option<String>,
-    /// Homes that could not be asked, on this page or an earlier one of this list: what they hold is missing.
+    /// Home regions that did not respond for this page or an earlier one. Their entries are missing from the list.
     pub incomplete: Vec<String>,
 }
 
-/// What was done about a conflict.
+/// The acknowledgement of a conflict.
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AcknowledgeRequest {
-    /// For others, at most 1,024 bytes.
+    /// A note for other operators, at most 1,024 bytes.
     pub note: Option<String>,
 }
 
-/// A conflict that somebody has seen to.
+/// A conflict that was acknowledged.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct AcknowledgedBody {
-    /// Names it.
+    /// Conflict id.
     pub id: String,
-    /// Its topic.
+    /// Topic name.
     pub topic: String,
 }
 

@@ -10,65 +10,65 @@ use utoipa::ToSchema;
 use super::members;
 use crate::http::body::Object;
 
-/// How the work ended.
+/// Outcome of the work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum OutcomeWord {
-    /// It was done.
+    /// The work succeeded.
     Succeeded,
-    /// It failed for good: retries get this answer. (To have it tried again, release instead.)
+    /// The work failed permanently, and later requests get this outcome. To allow another attempt, release the claim instead.
     Failed,
 }
 
-/// What duplicates get back, byte for byte.
+/// A result to store. Duplicates receive it byte for byte.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ResultRequest {
     /// Media type of the body.
     pub media_type: Option<String>,
-    /// Status your own API answered with, 100–599.
+    /// HTTP status that your own API returned, 100–599.
     pub status: Option<i16>,
     /// Headers to replay.
     #[serde(default, deserialize_with = "members::texts")]
     pub headers: BTreeMap<String, String>,
     /// Body as text.
     pub body: Option<String>,
-    /// Body as bytes (standard base64).
+    /// Body as standard base64, for binary data. Cannot be combined with `body`.
     pub body_base64: Option<String>,
 }
 
-/// Ends a claim.
+/// A request to complete a claim.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CompleteRequest {
-    /// From the `first`.
+    /// The claim token that was returned when the claim was granted.
     pub claim_token: String,
-    /// How it ended.
+    /// `succeeded`, or `failed` for a permanent failure. To allow another attempt, release the claim instead.
     pub outcome: OutcomeWord,
-    /// What duplicates get back.
+    /// Result to return for duplicates.
     #[schema(value_type = Option<ResultRequest>)]
     pub result: Option<Object<ResultRequest>>,
 }
 
-/// Gives a claim back: the next claim is `first` at once.
+/// A request to release a claim, so that the next claim gets `first` immediately.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ReleaseRequest {
-    /// From the `first`.
+    /// The claim token that was returned when the claim was granted.
     pub claim_token: String,
-    /// For the next owner, at most 4 KiB.
+    /// Note for the next owner, at most 4 KiB.
     pub note: Option<String>,
 }
 
-/// Prolongs a lease, from now.
+/// A request to extend a lease.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ExtendRequest {
-    /// From the `first`.
+    /// The claim token that was returned when the claim was granted.
     pub claim_token: String,
-    /// From now; the topic's lease if absent.
+    /// New lease duration from now, in milliseconds. Default: the topic's `lease_ms`.
     pub lease_ms: Option<u64>,
-    /// For a later owner, at most 4 KiB.
+    /// Note for a later owner, at most 4 KiB.
     pub note: Option<String>,
 }
 
@@ -78,7 +78,7 @@ macro_rules! batches {
         #[derive(Debug, Deserialize, ToSchema)]
         #[serde(deny_unknown_fields)]
         pub struct $name {
-            /// At most 1,000. Parsed one by one: a bad item is that item's problem.
+            /// At most 1,000 items. Each is validated separately, so an invalid item does not fail the others.
             #[schema(value_type = Vec<$item>)]
             pub items: Vec<Box<RawValue>>,
         })+
@@ -86,62 +86,63 @@ macro_rules! batches {
 }
 
 batches! {
-    /// Many completions.
+    /// A batch of claims to complete.
     CompleteBatch of CompleteRequest,
-    /// Many releases.
+    /// A batch of claims to release.
     ReleaseBatch of ReleaseRequest,
-    /// Many extensions.
+    /// A batch of leases to extend.
     ExtendBatch of ExtendRequest
 }
 
-/// What became of a claim.
+/// The state of a claim after it was completed, released or extended.
 #[derive(Debug, Default, Serialize, ToSchema)]
 pub struct SettledBody {
     /// `done`, `released` or `in_progress`.
     pub state: &'static str,
-    /// The very same call had succeeded before.
+    /// True if an identical request had already succeeded.
     pub replayed: bool,
-    /// Complete: whether the result is kept (false: none given, or not kept).
+    /// Complete only. True if a result is stored; false if none was supplied or it was not stored.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub result_stored: Option<bool>,
-    /// Complete: why a given result is not kept: `too-large`, `window-ended`, or `not-kept` (the topic's `keep_results_ms` is 0, or over already).
+    /// Complete only. Why the supplied result was not stored: `too-large`, `window-ended`, or `not-kept` (the topic's `keep_results_ms` is
+    /// 0 or has already elapsed).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub result_reason: Option<&'static str>,
-    /// Complete, `false`: the window had ended, so nothing of it is remembered.
+    /// Complete only. False if the window had already ended, so the completion is not retained.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub remembered: Option<bool>,
-    /// Extend: end of the lease, home time.
+    /// Extend only. When the lease expires, by the home region's clock.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lease_expires_at: Option<String>,
-    /// Extend: what is left of it.
+    /// Extend only. Time left on the lease, in milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lease_ms_left: Option<i64>,
-    /// Extend: the lease asked for was longer than the window and was cut to it.
+    /// Extend only. True if the requested lease was longer than the window and was shortened to fit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lease_cut: Option<bool>,
-    /// When the key will be forgotten; null: never. In the past: the window had ended, nothing is remembered.
+    /// When the key expires. Null if it never does. A time in the past means that the window had already ended and nothing is retained.
     pub expires_at: Option<String>,
-    /// `false`: the topic is only observed, and the claim was not the one that counts; nothing was changed.
+    /// False if the topic has `mode: observe` and the token does not hold the current claim. Nothing was changed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub enforced: Option<bool>,
 }
 
-/// Answers of a batch, in request order: each as of a single call, or `{"problem": …}`.
+/// The response to a batch of completions, releases or extensions. Each result is a claim state or `{"problem": …}`.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct EndBatchBody {
-    /// One per item.
+    /// One result per item, in request order.
     pub results: Vec<EndItem>,
 }
 
-/// One item's answer.
+/// The result of one batch item.
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(untagged)]
 pub enum EndItem {
-    /// As of a single call.
+    /// The same response as for a single request.
     Settled(SettledBody),
-    /// Not settled.
+    /// The item failed.
     Problem {
-        /// As of a single call.
+        /// The problem that a single request would return.
         #[schema(value_type = Object)]
         problem: Value,
     },

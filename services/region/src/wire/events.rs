@@ -13,144 +13,149 @@ use super::answer::PreviousBody;
 use super::questions::{Detail, Moment, Text};
 use super::time_text;
 
-/// Something that happened to an entity.
+/// An event to apply to an entity.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct EventItem<'a> {
-    /// `<region>:<rest>`, as a key; names the home.
+    /// Entity name, in the same format as a key: `<region>:<rest>`. The prefix selects the home region.
     #[serde(borrow)]
     #[schema(value_type = String, example = "eu:order-1")]
     pub entity: Text<'a>,
-    /// What happened, as the machine calls it.
+    /// Event name, as defined in the state machine.
     #[serde(borrow)]
     #[schema(value_type = String, example = "pay")]
     pub event: Text<'a>,
-    /// Names this event of this entity, 1–256 bytes: the message's id, as a rule. It is applied once. Without one only its `request_id` is remembered.
+    /// Id of this event within the entity, 1–256 bytes; usually the message id. Each id is applied once. Without an id, the event is
+    /// deduplicated only by `request_id`.
     #[serde(borrow)]
     #[schema(value_type = Option<String>, example = "pay-77")]
     pub event_id: Option<Text<'a>>,
-    /// Random id of this attempt: repeat the very same call with it after a lost reply. Made by the service if absent.
+    /// Random id of this attempt. If the response is lost, retry the identical request with the same id. Generated if omitted.
     #[serde(borrow)]
     #[schema(value_type = Option<String>)]
     pub request_id: Option<Text<'a>>,
-    /// When it happened, by its producer. Needed, with `event_id`, where the machine goes by `event_time`; there at most a day ahead of the home's time.
+    /// When the event occurred, according to its producer. If the state machine has `order: event_time`, this field and `event_id` are
+    /// required, and the time must be at most one day ahead of the home region's clock.
     pub occurred_at: Option<Moment>,
-    /// Apply it only if this is the entity's version; 0: there is no such entity yet.
+    /// Apply the event only if the entity has this version. 0 means that the entity must not exist yet.
     pub expected_version: Option<u64>,
-    /// Claims the work after the event: `applied` comes with a `claim_token`.
+    /// Also claim the work that follows the event, with a lease of this many milliseconds. `applied` then includes a `claim_token`.
     #[schema(example = 30000)]
     pub lease_ms: Option<u64>,
-    /// Who claims it, at most 128 bytes.
+    /// Owner of the claim, at most 128 bytes.
     #[serde(borrow)]
     #[schema(value_type = Option<String>)]
     pub owner: Option<Text<'a>>,
 }
 
-/// Many events of one machine.
+/// A batch of events for one state machine.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct EventBatch<'a> {
-    /// For items without one.
+    /// Default `owner` for the items.
     #[serde(borrow)]
     #[schema(value_type = Option<String>)]
     pub owner: Option<Text<'a>>,
-    /// For items without one.
+    /// Default `lease_ms` for the items.
     pub lease_ms: Option<u64>,
-    /// `full` (default), `verdict`, or `token`: the verdict, and of claimed work its token and fence.
+    /// Detail of each result: `full` (default), `verdict` (verdict only), or `token` (verdict, plus the token and fence of a granted
+    /// claim).
     #[serde(default)]
     pub detail: Detail,
-    /// At most 1,000. Parsed one by one: a bad item is that item's problem. Those of one entity are applied in their order.
+    /// At most 1,000 items. Each is validated separately, so an invalid item does not fail the others. The events of one entity are applied
+    /// in request order.
     #[serde(borrow)]
     #[schema(value_type = Vec<EventItem>)]
     pub items: &'a RawValue,
 }
 
-/// What became of an event. Members that do not apply are absent.
+/// The verdict of an event, with its details. Fields that do not apply are omitted.
 #[derive(Debug, Default, Serialize, ToSchema)]
 pub struct EventBody<'a> {
     /// `applied`, `duplicate`, `in_progress`, `mismatch`, `rejected`, `conflict`, `skipped` or `stale`.
     #[schema(example = "applied")]
     pub verdict: &'static str,
-    /// The same request was told so before.
+    /// True if this is a retry of a request that already got this verdict.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replayed: Option<bool>,
-    /// Where the answer was found: `local`, `hot`, `warm`, `cold`.
+    /// Tier that had the record: `local` (process memory), `hot` (Redis), `warm` (Postgres) or `cold` (archive).
     pub tier: &'static str,
-    /// Home of the entity.
+    /// Home region of the entity.
     pub home_region: &'a str,
-    /// Instance that answers.
+    /// Name of the instance that served the request.
     pub served_by: &'a str,
-    /// The entity.
+    /// Entity name.
     pub entity: &'a str,
-    /// The event.
+    /// Event name.
     pub event: &'a str,
-    /// Request id, the caller's or made by the service: repeat the call with it if this reply is lost.
+    /// The request id from the request, or a generated one. Retrying with it returns the same verdict.
     pub request_id: String,
-    /// The state in which the event met the entity.
+    /// State of the entity before the event.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub from: Option<&'a str>,
-    /// The state it led to.
+    /// State of the entity after the event.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub to: Option<&'a str>,
-    /// The entity's version by this event; where it was not taken in, its version now.
+    /// Version of the entity after this event, or its current version if the event was not recorded.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<i64>,
-    /// The entity's state now, where the event did not decide it; null: there is no such entity.
+    /// Current state of the entity, if this event did not determine it. Null if the entity does not exist.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub state: Option<Option<&'a str>>,
-    /// When the event was taken in, home time.
+    /// When the event was recorded, by the home region's clock.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub at: Option<String>,
-    /// What the machine wants to be done about this event in this state.
+    /// Compensating action that the state machine defines for this event in this state.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub compensate: Option<&'a str>,
-    /// By event time: later events were known before, and what this one changes for them follows.
+    /// With `order: event_time`: true if later events were already recorded. `overturned`, `now_applied` and `changed` list the effects on
+    /// them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub late: Option<bool>,
-    /// Later events that were applied and do not hold any more: undo what followed from them.
+    /// Later events that were applied but are no longer valid. Undo their effects.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub overturned: Option<Vec<EventName<'a>>>,
-    /// Later events that were skipped and hold now.
+    /// Later events that were skipped but now apply.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub now_applied: Option<Vec<EventName<'a>>>,
-    /// Later events that meet another state now, and hold, or were skipped, as before.
+    /// Later events that now occur in a different state, and remain applied or skipped as before.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub changed: Option<Vec<EventName<'a>>>,
-    /// Completes, releases or extends the work after the event.
+    /// Token for completing, releasing or extending the claim on the work that follows the event.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub claim_token: Option<String>,
-    /// Of the claim: rises with every change of owner; sorts as text.
+    /// Fencing token of the claim. It increases with every change of owner and sorts as text.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fence: Option<String>,
-    /// 1, or one more after a release or lapse.
+    /// Attempt number. Starts at 1 and increases after each release or lease expiry.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub attempt: Option<i32>,
-    /// Who is at the work.
+    /// Owner of the claim that is in progress.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub owner: Option<&'a str>,
-    /// End of the lease, home time.
+    /// When the lease expires, by the home region's clock.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lease_expires_at: Option<String>,
-    /// What is left of it.
+    /// Time left on the lease, in milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lease_ms_left: Option<i64>,
-    /// The attempt before this one.
+    /// The previous attempt.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub previous: Option<PreviousBody>,
-    /// When to ask again, at the latest.
+    /// Longest time to wait before retrying, in milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retry_after_ms: Option<i64>,
 }
 
-/// An event by its names.
+/// A reference to a recorded event.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct EventName<'a> {
-    /// Its id.
+    /// Event id.
     pub event_id: &'a str,
-    /// What happened.
+    /// Event name.
     pub event: &'a str,
-    /// What the machine wants to be done about it in the state that it meets now.
+    /// Compensating action that the state machine defines for this event in the state where it now occurs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub compensate: Option<&'a str>,
 }
@@ -225,87 +230,87 @@ impl<'a> EventBody<'a> {
     }
 }
 
-/// One event's answer.
+/// The result of one event in a batch.
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(untagged)]
 pub enum EventBatchItem<'a> {
-    /// Everything a single call would say.
+    /// The same response as for a single request.
     Full(Box<EventBody<'a>>),
-    /// With `detail: verdict` or `token`.
+    /// The short form, for `detail: verdict` or `detail: token`.
     Verdict {
         /// The verdict.
         verdict: &'static str,
-        /// With `detail: token`, of an event whose work was claimed.
+        /// With `detail: token`: the claim token, if the work that follows the event was claimed.
         #[serde(skip_serializing_if = "Option::is_none")]
         claim_token: Option<String>,
-        /// Likewise.
+        /// With `detail: token`: the fence, if the work that follows the event was claimed.
         #[serde(skip_serializing_if = "Option::is_none")]
         fence: Option<String>,
     },
-    /// No verdict: the item is not valid, or cannot be decided now.
+    /// No verdict: the item is invalid or cannot be decided right now.
     Problem {
-        /// As of a single call.
+        /// The problem that a single request would return.
         #[schema(value_type = Object)]
         problem: Value,
     },
 }
 
-/// Answers of a batch, in request order.
+/// The response to a batch of events.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct EventBatchBody<'a> {
-    /// One per item.
+    /// One result per item, in request order.
     pub results: Vec<EventBatchItem<'a>>,
-    /// How many of which verdict; `undecided` and `invalid` beside them.
+    /// Number of items per verdict, plus the number of `undecided` and `invalid` items.
     pub counts: BTreeMap<&'static str, usize>,
 }
 
-/// Which entity to read.
+/// The entity to look up.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct EntityRequest {
-    /// The entity.
+    /// Entity name.
     #[schema(example = "eu:order-1")]
     pub entity: String,
 }
 
-/// An entity.
+/// The state and history of an entity.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct EntityBody {
-    /// Its name.
+    /// Entity name.
     pub entity: String,
-    /// Its home.
+    /// Home region of the entity.
     pub home_region: String,
-    /// Its state; null: there is no such entity.
+    /// Current state. Null if the entity does not exist.
     pub state: Option<String>,
-    /// Events taken in.
+    /// Version of the entity: the number of events recorded for it.
     pub version: i64,
-    /// Nothing leads out of its state.
+    /// True if the current state is final.
     #[serde(rename = "final")]
     pub is_final: bool,
-    /// When the last event was taken in, home time.
+    /// When the last event was recorded, by the home region's clock.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub changed_at: Option<String>,
-    /// Its latest events in the order that counts: of their arrival, or of when they happened.
+    /// The most recent events, sorted by the state machine's `order`: arrival or event time.
     pub events: Vec<PastEventBody>,
 }
 
-/// An event of an entity.
+/// An event in the history of an entity.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct PastEventBody {
-    /// What happened.
+    /// Event name.
     pub event: String,
-    /// Its id, if it had one.
+    /// Event id, if the event had one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub event_id: Option<String>,
-    /// The entity's version by it.
+    /// Version of the entity after this event.
     pub version: i64,
-    /// The state in which it stands.
+    /// State of the entity before the event.
     pub from: String,
-    /// Where it leads; null: it is not allowed there, and was skipped.
+    /// State of the entity after the event. Null if the event was skipped because `from` does not allow it.
     pub to: Option<String>,
-    /// When it was taken in, home time.
+    /// When the event was recorded, by the home region's clock.
     pub at: Option<String>,
-    /// When it happened, if that was told.
+    /// When the event occurred, if the request included that.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub occurred_at: Option<String>,
 }

@@ -3,74 +3,74 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// How many keys to issue.
+/// A request to issue keys.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TokensRequest {
-    /// 1–1,000; 1 if absent.
+    /// Number of keys, 1–1,000. Default: 1.
     #[schema(minimum = 1, maximum = 1000)]
     pub count: Option<u64>,
-    /// How long each can be used for the first time; the topic's `token_lifetime_ms` if absent.
+    /// Time within which each key must first be used, in milliseconds. Default: the topic's `token_lifetime_ms`.
     pub lifetime_ms: Option<u64>,
-    /// Prefix that the keys shall have; the serving region's if absent.
+    /// Region prefix of the keys. Default: the topic's `pinned_region`, or else the first prefix of the serving region.
     pub region: Option<String>,
 }
 
-/// Issued keys.
+/// The issued keys.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct TokensBody {
-    /// Each of them a key of the topic.
+    /// Keys for checks and claims on this topic.
     pub tokens: Vec<TokenBody>,
 }
 
 /// An issued key.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct TokenBody {
-    /// The key of a check or claim, in full.
+    /// The full key. Use it unchanged in a check or claim.
     #[schema(example = "eu:dt1.AZs9…")]
     pub key: String,
-    /// Home time before which it can be used for the first time.
+    /// Deadline for the first use of the key, by the home region's clock.
     pub expires_at: String,
 }
 
-/// How many ids to give out.
+/// A request to generate ids.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct IdsRequest {
-    /// 1–10,000; 1 if absent.
+    /// Number of ids, 1–10,000. Default: 1.
     #[schema(minimum = 1, maximum = 10000)]
     pub count: Option<u64>,
-    /// Prefix that the ids shall have; the serving region's if absent.
+    /// Region prefix of the ids. Default: the first prefix of the serving region.
     pub region: Option<String>,
-    /// `full` (default): each id. `range`: the first number, and how many follow it.
+    /// `full` (default) returns every id. `range` returns the prefix, the first number and the count.
     #[serde(default)]
     pub detail: IdsDetail,
 }
 
-/// How ids are told.
+/// Format of the returned ids.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum IdsDetail {
-    /// Each of them.
+    /// Every id.
     #[default]
     Full,
-    /// The first number, and how many.
+    /// The prefix, the first number and the count.
     Range,
 }
 
-/// Ids, increasing.
+/// The generated ids, in increasing order.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct IdsBody {
-    /// Each `<prefix>:<25 digits>`, so that it can be a key at once.
+    /// With `detail: full`: the ids. Each has the format `<prefix>:<25 digits>` and is a valid key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ids: Option<Vec<String>>,
-    /// `detail: range`: the prefix of all.
+    /// With `detail: range`: the region prefix of all ids.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub prefix: Option<String>,
-    /// `detail: range`: the first number, 25 digits; the others are one more each.
+    /// With `detail: range`: the first number, 25 digits long. The numbers are consecutive.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub first: Option<String>,
-    /// `detail: range`: how many.
+    /// With `detail: range`: the number of ids, including the first.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub count: Option<usize>,
 }

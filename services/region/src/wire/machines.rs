@@ -9,36 +9,37 @@ use utoipa::ToSchema;
 use super::members;
 use super::questions::WindowWord;
 
-/// A machine. States, events and what is to be done are names of 1–64 letters, digits, `.`, `_` or `-`.
+/// A state machine definition. Names of states, events and compensating actions have 1–64 letters, digits, `.`, `_` or `-`.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct MachinePut {
-    /// Where every entity begins.
+    /// Initial state of every entity.
     #[schema(example = "created")]
     pub initial: String,
-    /// States that nothing leads out of.
+    /// Final states, which have no outgoing transitions.
     #[serde(rename = "final", default)]
     #[schema(example = json!(["shipped", "cancelled"]))]
     pub finals: Vec<String>,
-    /// From a state, by an event, to a state.
+    /// Allowed transitions, as `{state: {event: next_state}}`.
     #[schema(value_type = Object, example = json!({"created": {"pay": "paid", "cancel": "cancelled"}, "paid": {"ship": "shipped", "cancel": "cancelled"}}))]
     #[serde(deserialize_with = "members::table")]
     pub transitions: Table,
-    /// In a state, for an event: what is to be done then (`compensate` of the answer). Told, never acted upon.
+    /// Compensating actions, as `{state: {event: action}}`. The service returns the action in `compensate` and never runs it.
     #[serde(default, deserialize_with = "members::table")]
     #[schema(value_type = Object, example = json!({"paid": {"cancel": "refund"}}))]
     pub compensate: Table,
-    /// The only events that an entity may begin with; any that leads out of the initial state if absent.
+    /// Events that may create an entity. Default: any event with a transition from the initial state.
     pub begins_with: Option<Vec<String>>,
-    /// `arrival` (default): first come, first served. `event_time`: by `occurred_at`, whenever they arrive.
+    /// `arrival` (default) applies events in the order they arrive. `event_time` orders them by `occurred_at`.
     pub order: Option<String>,
-    /// How long event ids are remembered: milliseconds or `"forever"`. Required, as of a topic.
+    /// How long event ids are retained, in milliseconds or `"forever"`. Required.
     pub window_ms: WindowWord,
-    /// How long an entity is kept after its last event once its state is final; at least, and if absent, `window_ms`.
+    /// How long an entity in a final state is retained after its last event, in milliseconds or `"forever"`. Minimum and default:
+    /// `window_ms`.
     pub keep_final_ms: Option<WindowWord>,
-    /// Latest events kept of each entity, 1–256; 64 if absent.
+    /// Number of recent events kept per entity, 1–256. Default: 64.
     pub history: Option<u64>,
-    /// Given-up states: entities in the one count as in the other.
+    /// Replacements for removed states, as `{old_state: new_state}`. Entities in the old state are treated as being in the new one.
     #[serde(default, deserialize_with = "members::texts")]
     #[schema(value_type = Object, example = json!({}))]
     pub migrate: BTreeMap<String, String>,
@@ -46,49 +47,49 @@ pub struct MachinePut {
     pub pinned_region: Option<String>,
 }
 
-/// A machine.
+/// A state machine definition.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct MachineBody {
-    /// Name.
+    /// State machine name.
     pub machine: String,
-    /// Rises with every change; for `If-Match`.
+    /// Version number, which increases with every change. Use it in `If-Match`.
     pub version: i64,
-    /// Where every entity begins.
+    /// Initial state of every entity.
     pub initial: String,
-    /// States that nothing leads out of.
+    /// Final states, which have no outgoing transitions.
     #[serde(rename = "final")]
     pub finals: Vec<String>,
-    /// From a state, by an event, to a state.
+    /// Allowed transitions, as `{state: {event: next_state}}`.
     #[schema(value_type = Object)]
     pub transitions: Table,
-    /// In a state, for an event: what is to be done then.
+    /// Compensating actions, as `{state: {event: action}}`.
     #[schema(value_type = Object)]
     pub compensate: Table,
-    /// The only events that an entity may begin with.
+    /// Events that may create an entity.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub begins_with: Option<Vec<String>>,
-    /// `arrival` or `event_time`.
+    /// Event ordering: `arrival` or `event_time`.
     pub order: &'static str,
-    /// Milliseconds or `"forever"`.
+    /// How long event ids are retained, in milliseconds or `"forever"`.
     pub window_ms: serde_json::Value,
-    /// The same.
+    /// How long an entity in a final state is retained after its last event, in milliseconds or `"forever"`.
     pub keep_final_ms: serde_json::Value,
-    /// Latest events kept of each entity.
+    /// Number of recent events kept per entity.
     pub history: i32,
-    /// Given-up states, each with the one that its entities count as.
+    /// Replacements for removed states, as `{old_state: new_state}`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     #[schema(value_type = Object)]
     pub migrate: BTreeMap<String, String>,
-    /// Version in each home; 0: none yet.
+    /// Version stored in each home region. 0 if the region does not have it yet.
     pub homes: BTreeMap<String, i64>,
     /// The region that stores every entity, if the machine is pinned.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pinned_region: Option<String>,
 }
 
-/// All machines.
+/// The state machines that the caller may use.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct MachinesBody {
-    /// By name.
+    /// State machines, sorted by name.
     pub machines: Vec<MachineBody>,
 }

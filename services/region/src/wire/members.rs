@@ -21,7 +21,7 @@ impl<'de, V: Deserialize<'de>> DeserializeSeed<'de> for Value<V> {
     type Value = V;
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<V, D::Error> {
-        if self.is_taken { Err(D::Error::custom("stands there twice")) } else { V::deserialize(deserializer) }
+        if self.is_taken { Err(D::Error::custom("appears more than once")) } else { V::deserialize(deserializer) }
     }
 }
 

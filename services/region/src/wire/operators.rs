@@ -7,46 +7,46 @@ use utoipa::ToSchema;
 use super::{ResultRequest, time_text};
 use crate::http::body::Object;
 
-/// A claim that is not done.
+/// A claim that has not been completed.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct OpenClaimBody {
-    /// Its home.
+    /// Home region of the key.
     pub home_region: String,
-    /// Its topic.
+    /// Topic name.
     pub topic: String,
-    /// Its group.
+    /// Consumer group.
     pub group: String,
-    /// The full key; absent where the topic keeps none (`keep_key: never`).
+    /// The full key. Absent if the topic has `keep_key: never`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
-    /// `in_progress`: its lease is alive. `lapsed`: it is over, and nobody has taken over. `in_doubt`: the same, and nobody may. `released`: given back.
-    /// `exhausted`: lapsed or given back, and no further attempt is allowed.
+    /// `in_progress` (the lease is active), `lapsed` (the lease expired and no consumer has taken over), `in_doubt` (the lease expired and
+    /// takeover is not allowed), `released`, or `exhausted` (expired or released, with no attempts left).
     #[schema(example = "in_progress")]
     pub state: &'static str,
-    /// Who claimed.
+    /// Owner of the claim.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub owner: Option<String>,
-    /// Note of the last extension or release.
+    /// Note from the last extension or release.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,
-    /// 1, or one more after a release or lapse.
+    /// Attempt number. Starts at 1 and increases after each release or lease expiry.
     pub attempt: i32,
-    /// Fence of the grant.
+    /// Fencing token of the claim.
     pub fence: String,
-    /// When it was granted, home time.
+    /// When the claim was granted, by the home region's clock.
     pub first_seen_at: Option<String>,
-    /// How long ago that was.
+    /// Time since `first_seen_at`, in milliseconds.
     pub age_ms: i64,
-    /// End of the lease, home time. Not of released ones.
+    /// When the lease expires, by the home region's clock. Absent for released claims.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lease_expires_at: Option<String>,
-    /// What is left of it: 0 when lapsed. Not of released ones.
+    /// Time left on the lease, in milliseconds. 0 if it has expired. Absent for released claims.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lease_ms_left: Option<i64>,
-    /// When it was released, home time.
+    /// When the claim was released, by the home region's clock.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub released_at: Option<String>,
-    /// When the key will be forgotten; null: never.
+    /// When the key expires. Null if it never does.
     pub expires_at: Option<String>,
 }
 
@@ -74,85 +74,85 @@ impl OpenClaimBody {
     }
 }
 
-/// Some open claims: homes in the order of their table, in each in an order of its own.
+/// A page of open claims, grouped by home region in configuration order. The order within a region is unspecified.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct OpenClaimsBody {
-    /// At most `limit`; may be fewer, even none, while there is a `next_cursor`.
+    /// At most `limit` entries. A page can be shorter, or even empty, and still have a `next_cursor`.
     pub claims: Vec<OpenClaimBody>,
-    /// For the next page; absent: that was all.
+    /// Pass this as `cursor` to get the next page. Absent on the last page.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next_cursor: Option<String>,
-    /// Homes that could not be asked, on this page or an earlier one of this list: what they hold is missing.
+    /// Home regions that did not respond for this page or an earlier one. Their entries are missing from the list.
     pub incomplete: Vec<String>,
 }
 
-/// Whose claim to end.
+/// The claim to force-release.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ForceReleaseRequest {
     /// The key.
     #[schema(example = "eu:order-123")]
     pub key: String,
-    /// Its group; `default` if absent.
+    /// Consumer group. Default: `default`.
     pub group: Option<String>,
-    /// Why, for the audit trail; 1–1,024 bytes.
+    /// Reason to record in the audit log, 1–1,024 bytes.
     #[schema(min_length = 1)]
     pub reason: String,
 }
 
-/// A claim that was ended.
+/// A claim that was force-released.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct ForceReleasedBody {
-    /// `released`: the next claim is `first`, with the next attempt.
+    /// Always `released`. The next claim gets `first`, with the next attempt number.
     pub state: &'static str,
-    /// The full key.
+    /// The full key, including any region prefix.
     pub key: String,
-    /// Its group.
+    /// Consumer group.
     pub group: String,
-    /// Its home.
+    /// Home region of the key.
     pub home_region: String,
-    /// Number of the attempt that was ended.
+    /// Number of the attempt that was released.
     pub attempt: i32,
-    /// Its fence, which is no longer current: its token is `lease-lost`.
+    /// Fence of the released claim. Requests with its claim token now fail with `lease-lost`.
     pub fence: String,
-    /// Who held it.
+    /// Owner of the released claim.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub owner: Option<String>,
-    /// Home that had granted it, if that is not the key's own (`consistency` of the topic).
+    /// The fallback home that granted the claim in place of the key's home region. See the topic's `consistency`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub decided_in: Option<String>,
-    /// Homes that could not be asked, where the topic lets several decide: if one of them has the key open, too, it still is.
+    /// Home regions that did not respond, if the topic lets several regions grant a key. Any claim they hold on the key stays open.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub incomplete: Vec<String>,
 }
 
-/// What became of it.
+/// How to resolve a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ResolveAs {
-    /// It was done: duplicates are told so.
+    /// The work was done. Later requests get `duplicate` with the outcome `succeeded`.
     Succeeded,
-    /// It has failed for good: duplicates are told so.
+    /// The work failed permanently. Later requests get `duplicate` with the outcome `failed`.
     Failed,
-    /// It is to be tried again: the next claim is `first`, attempt 1.
+    /// The work should be retried. The next claim gets `first`, as attempt 1.
     Retry,
 }
 
-/// Which record to resolve, and how.
+/// The record to resolve and its resolution.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ResolveRequest {
     /// The key.
     #[schema(example = "eu:order-123")]
     pub key: String,
-    /// Its group; `default` if absent.
+    /// Consumer group. Default: `default`.
     pub group: Option<String>,
-    /// What became of it.
+    /// `succeeded` or `failed` completes the record with that outcome. `retry` lets the key be claimed again.
     pub r#as: ResolveAs,
-    /// What duplicates get back. Not with `retry`.
+    /// Result to return for duplicates. Not allowed with `retry`.
     #[schema(value_type = Option<ResultRequest>)]
     pub result: Option<Object<ResultRequest>>,
-    /// Why, for the audit trail; 1–1,024 bytes.
+    /// Reason to record in the audit log, 1–1,024 bytes.
     #[schema(min_length = 1)]
     pub reason: String,
 }
@@ -160,52 +160,52 @@ pub struct ResolveRequest {
 /// A record that was resolved.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct ResolvedBody {
-    /// `done`, or `released`: the next claim is `first`, attempt 1.
+    /// `done`, or `released` after `retry`. The next claim of a released record gets `first`, as attempt 1.
     pub state: &'static str,
     /// `succeeded` or `failed`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub outcome: Option<&'static str>,
-    /// The full key.
+    /// The full key, including any region prefix.
     pub key: String,
-    /// Its group.
+    /// Consumer group.
     pub group: String,
-    /// Its home.
+    /// Home region of the key.
     pub home_region: String,
-    /// Number of its last attempt.
+    /// Number of the last attempt.
     pub attempt: i32,
-    /// Fence of that, which is no longer current: its token is `lease-lost`.
+    /// Fence of the last attempt. Requests with its claim token now fail with `lease-lost`.
     pub fence: String,
-    /// Who had it.
+    /// Owner of the last attempt.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub owner: Option<String>,
-    /// Home that had granted it, if that is not the key's own (`consistency` of the topic).
+    /// The fallback home that granted the claim in place of the key's home region. See the topic's `consistency`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub decided_in: Option<String>,
-    /// Homes that could not be asked, where the topic lets several decide: if one of them has the key open, too, it still is.
+    /// Home regions that did not respond, if the topic lets several regions grant a key. Any claim they hold on the key stays open.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub incomplete: Vec<String>,
 }
 
-/// A deed that was written down.
+/// An audit log entry.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct DeedBody {
-    /// Home that was acted upon.
+    /// Home region that the action was applied to.
     pub home_region: String,
-    /// Number in that home; rises.
+    /// Entry number, which increases within a home region.
     pub id: i64,
-    /// When, by the home's clock.
+    /// When the action was applied, by the home region's clock.
     pub at: Option<String>,
-    /// Caller, by the name in the configuration.
+    /// Name of the caller that performed the action.
     pub actor: String,
     /// `forget`, `forget-group`, `forget-topic`, `forget-job`, `force-release`, `resolve-succeeded`, `resolve-failed`, `resolve-retry` or `raise-epoch`.
     pub action: String,
-    /// Topic.
+    /// Topic name.
     pub topic: String,
-    /// Group.
+    /// Consumer group.
     pub group: String,
-    /// Names the record without telling its key.
+    /// Digest that identifies the record without revealing its key.
     pub record: String,
-    /// Why.
+    /// Reason that the caller gave.
     pub reason: String,
 }
 
@@ -226,56 +226,56 @@ impl DeedBody {
     }
 }
 
-/// Some deeds of all homes, newest first.
+/// A page of audit log entries from all home regions, newest first.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct AuditBody {
-    /// At most `limit`; may be fewer, even none, while there is a `next_cursor`.
+    /// At most `limit` entries. A page can be shorter, or even empty, and still have a `next_cursor`.
     pub entries: Vec<DeedBody>,
-    /// For the next page; absent: that was all.
+    /// Pass this as `cursor` to get the next page. Absent on the last page.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next_cursor: Option<String>,
-    /// Homes that could not be asked, on this page or an earlier one of this list: what they hold is missing.
+    /// Home regions that did not respond for this page or an earlier one. Their entries are missing from the list.
     pub incomplete: Vec<String>,
 }
 
-/// Checks and claims this instance has answered since its start, of one home and topic.
+/// Counts of the checks and claims that this instance has served since it started, for one topic and home region.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct TallyBody {
-    /// Home of the keys.
+    /// Home region of the keys.
     pub home_region: String,
-    /// Topic.
+    /// Topic name.
     pub topic: String,
-    /// New keys.
+    /// Keys that were accepted.
     pub first: u64,
-    /// Done before.
+    /// Keys that were already done.
     pub duplicate: u64,
-    /// Somebody was at it.
+    /// Keys that were claimed and not yet completed.
     pub in_progress: u64,
-    /// Another payload.
+    /// Keys that were stored with a different fingerprint.
     pub mismatch: u64,
-    /// Too old to say.
+    /// Messages older than the window, and issued keys that had expired.
     pub outside_window: u64,
-    /// No further attempt.
+    /// Keys that had reached `max_attempts`.
     pub exhausted: u64,
-    /// Somebody had to resolve them.
+    /// Keys that were waiting for an operator to resolve them.
     pub in_doubt: u64,
-    /// Answers repeated to their own request.
+    /// Retries that got their original verdict again.
     pub replayed: u64,
-    /// 503s.
+    /// Checks and claims that got no verdict (503).
     pub undecided: u64,
-    /// duplicate / (first + duplicate); null while there is neither.
+    /// `duplicate / (first + duplicate)`. Null if both are 0.
     pub duplicate_rate: Option<f64>,
 }
 
-/// What this instance has answered since its start.
+/// Statistics of this instance since it started.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct StatsBody {
-    /// Serving region.
+    /// Region of this instance.
     pub region: String,
-    /// Instance.
+    /// Name of this instance.
     pub instance: String,
-    /// Milliseconds since it started.
+    /// Time since this instance started, in milliseconds.
     pub since_ms: u64,
-    /// By topic and home; those without any question yet are left out.
+    /// One entry per topic and home region. Those without any checks or claims are omitted.
     pub stats: Vec<TallyBody>,
 }

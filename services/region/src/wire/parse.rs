@@ -71,7 +71,7 @@ impl Parser<'_> {
     ) -> Result<Query<'i>, Problem> {
         let key = match (texts.key.as_deref(), self.header_key) {
             (Some(body), Some(header)) if body != header => {
-                return Err(Problem::field("/key", "differs from the header Idempotency-Key"));
+                return Err(Problem::field("/key", "differs from the Idempotency-Key header"));
             }
             (Some(key), _) | (None, Some(key)) => key,
             (None, None) => return Err(Problem::field("/key", "is missing")),
@@ -178,7 +178,7 @@ pub fn key_problem(error: &KeyError) -> Problem {
 /// The key of a header `Idempotency-Key`: raw, or quoted as an RFC 8941 string, whose parameters mean nothing here.
 pub fn header_key(value: &str) -> Result<String, Problem> {
     // Told as the key's own mistake: so it is, whichever way the key came.
-    let bad = || Problem::new(Code::InvalidField, "the header Idempotency-Key is not a valid quoted string").with("pointer", "/key");
+    let bad = || Problem::new(Code::InvalidField, "the Idempotency-Key header is not a valid quoted string").with("pointer", "/key");
     let Some(inner) = value.strip_prefix('"') else { return Ok(value.to_owned()) };
     let mut key = String::with_capacity(inner.len());
     let mut chars = inner.chars();

@@ -21,7 +21,7 @@ pub enum WindowWord {
 impl utoipa::PartialSchema for WindowWord {
     fn schema() -> utoipa::openapi::RefOr<utoipa::openapi::Schema> {
         use utoipa::openapi::schema::{ObjectBuilder, OneOfBuilder, Type};
-        let number = ObjectBuilder::new().schema_type(Type::Integer).minimum(Some(1000)).description(Some("whole milliseconds"));
+        let number = ObjectBuilder::new().schema_type(Type::Integer).minimum(Some(1000)).description(Some("Duration in milliseconds."));
         let word = ObjectBuilder::new().schema_type(Type::String).enum_values(Some(["forever"]));
         OneOfBuilder::new().item(number).item(word).examples([serde_json::json!(86_400_000)]).into()
     }
@@ -36,7 +36,7 @@ impl<'de> Deserialize<'de> for WindowWord {
             type Value = WindowWord;
 
             fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-                f.write_str("whole milliseconds or \"forever\"")
+                f.write_str("an integer number of milliseconds or \"forever\"")
             }
 
             fn visit_u64<E: Error>(self, v: u64) -> Result<WindowWord, E> {
@@ -74,7 +74,7 @@ impl utoipa::PartialSchema for Moment {
     fn schema() -> utoipa::openapi::RefOr<utoipa::openapi::Schema> {
         use utoipa::openapi::schema::{KnownFormat, ObjectBuilder, OneOfBuilder, SchemaFormat, Type};
         let text = ObjectBuilder::new().schema_type(Type::String).format(Some(SchemaFormat::KnownFormat(KnownFormat::DateTime)));
-        let number = ObjectBuilder::new().schema_type(Type::Integer).minimum(Some(0)).description(Some("milliseconds since 1970"));
+        let number = ObjectBuilder::new().schema_type(Type::Integer).minimum(Some(0)).description(Some("Milliseconds since 1970."));
         OneOfBuilder::new().item(text).item(number).examples([serde_json::json!("2026-12-24T18:00:00Z")]).into()
     }
 }
@@ -88,7 +88,7 @@ impl<'de> Deserialize<'de> for Moment {
             type Value = Moment;
 
             fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-                f.write_str("a time as of RFC 3339, like 2026-12-24T18:00:00Z, or whole milliseconds since 1970")
+                f.write_str("an RFC 3339 timestamp such as 2026-12-24T18:00:00Z, or integer milliseconds since 1970")
             }
 
             fn visit_u64<E: Error>(self, v: u64) -> Result<Moment, E> {
@@ -139,119 +139,125 @@ impl std::ops::Deref for Text<'_> {
     }
 }
 
-/// How much a batch answers for each item.
+/// How much detail a batch returns for each item.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Detail {
-    /// Everything a single call would say.
+    /// The same response as for a single request.
     #[default]
     Full,
-    /// The verdict alone.
+    /// Only the verdict.
     Verdict,
-    /// The verdict, and of a granted claim its token and fence.
+    /// The verdict, plus the token and fence of a granted claim.
     Token,
 }
 
-/// A one-shot check.
+/// A request to check a key.
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CheckItem<'a> {
-    /// `<region>:<rest>`, 1–512 bytes of UTF-8. May be given by the header `Idempotency-Key` instead.
+    /// The key, 1–512 bytes of UTF-8. Its format is `<region>:<rest>`, unless the topic has a `default_region` or `pinned_region`. A single
+    /// request can send it in the `Idempotency-Key` header instead.
     #[serde(borrow)]
     #[schema(value_type = Option<String>, example = "eu:order-123")]
     pub key: Option<Text<'a>>,
-    /// Consumer group, 1–255 bytes; `default` if absent.
+    /// Consumer group, 1–255 bytes. Each group deduplicates independently. Default: `default`.
     #[serde(borrow)]
     #[schema(value_type = Option<String>)]
     pub group: Option<Text<'a>>,
-    /// Random id of this attempt: repeat the very same call with it after a lost reply. Made by the service if absent.
+    /// Random id of this attempt. If the response is lost, retry the identical request with the same id. Generated if omitted.
     #[serde(borrow)]
     #[schema(value_type = Option<String>)]
     pub request_id: Option<Text<'a>>,
-    /// Digest of the payload, 1–128 printable ASCII characters; another one under the same key is a `mismatch`.
+    /// Digest of the payload, 1–128 printable ASCII characters. The same key with a different fingerprint returns `mismatch`.
     #[serde(borrow)]
     #[schema(value_type = Option<String>)]
     pub fingerprint: Option<Text<'a>>,
-    /// How long the key is remembered; the topic's window if absent.
+    /// How long the key is retained, in milliseconds or `"forever"`. Default: the topic's `window_ms`.
     pub window_ms: Option<WindowWord>,
-    /// When the producer made the message. One older than the window, of which nothing is remembered, is `outside_window`: it may have been done and forgotten.
+    /// When the producer created the message. If that is older than the window and the key is not stored, the verdict is `outside_window`,
+    /// because the key may have been processed and then expired.
     pub sent_at: Option<Moment>,
 }
 
-/// A claim.
+/// A request to claim a key.
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ClaimItem<'a> {
-    /// `<region>:<rest>`, 1–512 bytes of UTF-8. May be given by the header `Idempotency-Key` instead.
+    /// The key, 1–512 bytes of UTF-8. Its format is `<region>:<rest>`, unless the topic has a `default_region` or `pinned_region`. A single
+    /// request can send it in the `Idempotency-Key` header instead.
     #[serde(borrow)]
     #[schema(value_type = Option<String>, example = "eu:acme/idem-8e03")]
     pub key: Option<Text<'a>>,
-    /// Consumer group, 1–255 bytes; `default` if absent.
+    /// Consumer group, 1–255 bytes. Each group deduplicates independently. Default: `default`.
     #[serde(borrow)]
     #[schema(value_type = Option<String>)]
     pub group: Option<Text<'a>>,
-    /// Random id of this attempt: repeat the very same call with it after a lost reply. Made by the service if absent.
+    /// Random id of this attempt. If the response is lost, retry the identical request with the same id. Generated if omitted.
     #[serde(borrow)]
     #[schema(value_type = Option<String>)]
     pub request_id: Option<Text<'a>>,
-    /// Digest of the payload, 1–128 printable ASCII characters; another one under the same key is a `mismatch`.
+    /// Digest of the payload, 1–128 printable ASCII characters. The same key with a different fingerprint returns `mismatch`.
     #[serde(borrow)]
     #[schema(value_type = Option<String>)]
     pub fingerprint: Option<Text<'a>>,
-    /// Who claims, at most 128 bytes; shown to others and to the next owner.
+    /// Name of the claiming consumer, at most 128 bytes. It is shown to competing consumers and to the next owner.
     #[serde(borrow)]
     #[schema(value_type = Option<String>)]
     pub owner: Option<Text<'a>>,
-    /// How long the key is remembered; the topic's window if absent.
+    /// How long the key is retained, in milliseconds or `"forever"`. Default: the topic's `window_ms`.
     pub window_ms: Option<WindowWord>,
-    /// When the producer made the message. One older than the window, of which nothing is remembered, is `outside_window`: it may have been done and forgotten.
+    /// When the producer created the message. If that is older than the window and the key is not stored, the verdict is `outside_window`,
+    /// because the key may have been processed and then expired.
     pub sent_at: Option<Moment>,
-    /// How long the work may take before somebody else may take over; the topic's lease if absent.
+    /// How long the work may take before another consumer can take over, in milliseconds. Default: the topic's `lease_ms`.
     #[schema(example = 30000)]
     pub lease_ms: Option<u64>,
-    /// Wait this long (at most 30 s) while the verdict is `in_progress`. Single claims only.
+    /// How long to wait while the verdict is `in_progress`, in milliseconds; at most 30,000. Default: 0. Not allowed in a batch.
     pub wait_ms: Option<u64>,
 }
 
-/// Many checks of one topic.
+/// A batch of checks for one topic.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CheckBatch<'a> {
-    /// For items without one.
+    /// Default `group` for the items.
     #[serde(borrow)]
     #[schema(value_type = Option<String>)]
     pub group: Option<Text<'a>>,
-    /// For items without one.
+    /// Default `window_ms` for the items.
     pub window_ms: Option<WindowWord>,
-    /// `full` (default), `verdict`, or `token`: the verdict, and of a granted claim its token and fence.
+    /// Detail of each result: `full` (default), `verdict` (verdict only), or `token` (verdict, plus the token and fence of a granted
+    /// claim).
     #[serde(default)]
     pub detail: Detail,
-    /// At most 1,000. Parsed one by one: a bad item is that item's problem.
+    /// At most 1,000 items. Each is validated separately, so an invalid item does not fail the others.
     #[serde(borrow)]
     #[schema(value_type = Vec<CheckItem>)]
     pub items: &'a RawValue,
 }
 
-/// Many claims of one topic.
+/// A batch of claims for one topic.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ClaimBatch<'a> {
-    /// For items without one.
+    /// Default `group` for the items.
     #[serde(borrow)]
     #[schema(value_type = Option<String>)]
     pub group: Option<Text<'a>>,
-    /// For items without one.
+    /// Default `owner` for the items.
     #[serde(borrow)]
     #[schema(value_type = Option<String>)]
     pub owner: Option<Text<'a>>,
-    /// For items without one.
+    /// Default `window_ms` for the items.
     pub window_ms: Option<WindowWord>,
-    /// For items without one.
+    /// Default `lease_ms` for the items.
     pub lease_ms: Option<u64>,
-    /// `full` (default), `verdict`, or `token`: the verdict, and of a granted claim its token and fence.
+    /// Detail of each result: `full` (default), `verdict` (verdict only), or `token` (verdict, plus the token and fence of a granted
+    /// claim).
     #[serde(default)]
     pub detail: Detail,
-    /// At most 1,000. Parsed one by one: a bad item is that item's problem.
+    /// At most 1,000 items. Each is validated separately, so an invalid item does not fail the others.
     #[serde(borrow)]
     #[schema(value_type = Vec<ClaimItem>)]
     pub items: &'a RawValue,

@@ -7,124 +7,127 @@ use utoipa::ToSchema;
 
 use super::ResultBody;
 
-/// Which record to read.
+/// The key to look up.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct LookupRequest {
     /// The key.
     pub key: String,
-    /// Its group; `default` if absent.
+    /// Consumer group. Default: `default`.
     pub group: Option<String>,
 }
 
-/// Which record to forget.
+/// The key to forget.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ForgetRequest {
     /// The key.
     pub key: String,
-    /// Its group; `default` if absent.
+    /// Consumer group. Default: `default`.
     pub group: Option<String>,
-    /// Why, for the audit trail.
+    /// Reason to record in the audit log, 1–1,024 bytes.
     pub reason: String,
 }
 
-/// What each tier knows of a key.
+/// The state of a key in each tier.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct LookupBody {
-    /// The full key.
+    /// The full key, including any region prefix.
     pub key: String,
-    /// Its group.
+    /// Consumer group.
     pub group: String,
-    /// Its home.
+    /// Home region of the key.
     pub home_region: String,
-    /// Instance that answers.
+    /// Name of the instance that served the request.
     pub served_by: String,
-    /// The caches of this instance and region.
+    /// State of the key in the caches of this instance and its region.
     pub caches: Vec<CacheBody>,
-    /// The home: the truth.
+    /// State of the key in its home region, which is authoritative.
     pub home: HomeBody,
 }
 
-/// What one cache holds.
+/// The state of a key in one cache.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct CacheBody {
-    /// `local` or `hot`.
+    /// `local` (process memory) or `hot` (Redis).
     pub tier: &'static str,
-    /// `absent`, `believed`, or why it would not be.
+    /// `absent`, `believed` (the cached record is trusted), or the reason why the cached record would not be used.
     pub state: &'static str,
-    /// Fence of the record it holds.
+    /// Fence of the cached record.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fence: Option<String>,
 }
 
-/// What the home holds.
+/// The state of a key in its home region.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct HomeBody {
-    /// `absent`, `in_progress`, `in_doubt`, `exhausted`, `done`, `released`, `issued`, or `expired`: a row is there and counts no more.
+    /// `absent`, `in_progress`, `in_doubt`, `exhausted`, `done`, `released`, `issued`, or `expired` (the row still exists, but its window
+    /// has ended).
     pub state: &'static str,
-    /// Home time of the look-up.
+    /// Time of the lookup, by the home region's clock.
     pub at: Option<String>,
-    /// The home that says so in place of the key's own, which does not know it yet: the answer is provisional.
+    /// The fallback home that holds this record, if the key's home region has not received it yet. The state is then provisional.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub decided_in: Option<String>,
-    /// The record.
+    /// The stored record.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub record: Option<RecordBody>,
 }
 
-/// A record.
+/// A stored record.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct RecordBody {
-    /// Segment or archive it lies in, and its state. Of an archived record only `outcome`, `expires_at` and `first_seen_between` are known.
+    /// Segment or archive that holds the record, with its state. An archived record has only `outcome`, `expires_at` and
+    /// `first_seen_between`.
     pub segment: String,
-    /// Fence of its grant; absent: archived.
+    /// Fencing token of the grant. Absent if archived.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fence: Option<String>,
-    /// Its attempt; absent: archived.
+    /// Attempt number. Absent if archived.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub attempt: Option<i32>,
-    /// Made by a one-shot check; absent: archived.
+    /// True if a check created the record, false if a claim did. Absent if archived.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub one_shot: Option<bool>,
-    /// When the key was first seen; absent: archived.
+    /// When the key was first seen. Absent if archived.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub first_seen_at: Option<String>,
-    /// Of an archived record: the times between which it was first seen.
+    /// For an archived record: the time range in which the key was first seen.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub first_seen_between: Option<[Option<String>; 2]>,
-    /// When it will be forgotten; null: never.
+    /// When the key expires. Null if it never does.
     pub expires_at: Option<String>,
-    /// End of the lease, completion or release, by state; absent: archived.
+    /// Time of the lease expiry, completion or release, depending on the state. Absent if archived.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ends_at: Option<String>,
-    /// When done.
+    /// If the record is done: `succeeded` or `failed`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub outcome: Option<&'static str>,
-    /// A fingerprint was given with it; absent: archived.
+    /// True if the record has a fingerprint. Absent if archived.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub has_fingerprint: Option<bool>,
-    /// Who.
+    /// Owner of the claim.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub owner: Option<String>,
-    /// Its note.
+    /// Note stored with the claim.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,
-    /// What duplicates get back.
+    /// The stored result that duplicates receive.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub result: Option<ResultBody>,
 }
 
-/// What was forgotten.
+/// The result of forgetting a key.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct ForgetBody {
-    /// A live record was removed.
+    /// True if an unexpired record was removed.
     pub removed: bool,
-    /// Per region: `done` once every instance of it that the home hears of has read the forget, and where no process is that could
-    /// remember the key; otherwise `pending`: each drops the key as soon as it hears, within 1 s while it is connected to the home.
+    /// Cache invalidation status per region. `done`: every instance in contact with the home region has dropped the key, or the region has
+    /// no instance that could have cached it. `pending`: each remaining instance drops the key when it receives the invalidation, within 1
+    /// s if it is connected to the home region.
     pub regions: BTreeMap<String, &'static str>,
-    /// Per region: instances the home has not heard of for 10 s and which did not end in good order. Those that are down hold nothing;
-    /// one that is cut off from the home may say `duplicate` from memory until it is connected again.
+    /// Per region: instances that have not contacted the home region for 10 s and did not shut down cleanly. A stopped instance has no
+    /// cache. An instance that is only disconnected may return `duplicate` from its cache until it reconnects.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub unheard: BTreeMap<String, Vec<String>>,
 }

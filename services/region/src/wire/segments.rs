@@ -6,43 +6,43 @@ use utoipa::ToSchema;
 
 use super::time_text;
 
-/// A segment or an archive.
+/// A segment (the records of one time range in Postgres) or an archive (cold tier).
 #[derive(Debug, Serialize, ToSchema)]
 pub struct SegmentBody {
-    /// Its home.
+    /// Home region that stores it.
     pub home_region: String,
-    /// `segment 7` or `archive 3`.
+    /// Its kind and number, such as `segment 7` or `archive 3`.
     pub place: String,
-    /// `prepared`, `open`, `sealed`, `frozen`, `cold`; of archives also `built` (about to count) and `dead` (about to go).
+    /// `prepared`, `open`, `sealed`, `frozen` or `cold`. An archive can also be `built` (not yet in use) or `dead` (about to be removed).
     pub state: String,
-    /// Its keys came from this moment on, home time.
+    /// Start of the time range that it covers, by the home region's clock.
     pub from: Option<String>,
-    /// … to this one; null: it is open.
+    /// End of the time range. Null while the segment is open.
     pub to: Option<String>,
-    /// Keys; estimated where there is no filter.
+    /// Number of keys. This is an estimate if there is no filter.
     pub keys: Option<i64>,
-    /// On disk, indexes included.
+    /// Size on disk in bytes, including indexes.
     pub bytes: Option<i64>,
-    /// Size of its filter; null: it has none, and is looked into for every key.
+    /// Size of its filter in bytes. Null if it has no filter, in which case it is searched for every key.
     pub filter_bytes: Option<i64>,
-    /// Share of false positives to be expected of the filter.
+    /// Expected false-positive rate of the filter.
     pub estimated_fpr: Option<f64>,
-    /// This instance has the filter.
+    /// True if this instance has loaded the filter.
     pub loaded: bool,
-    /// How often an archive's digests were merged.
+    /// Archives only. Number of times its digests have been merged.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub level: Option<i32>,
-    /// End of an archive's last window; null: never.
+    /// Archives only. When the last key in it expires; null if never.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<Option<String>>,
 }
 
-/// Of all homes.
+/// The segments and archives of all home regions.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct SegmentsBody {
-    /// In the order of time, home by home.
+    /// Segments and archives, grouped by home region and sorted by time.
     pub segments: Vec<SegmentBody>,
-    /// Homes that could not be asked.
+    /// Home regions that did not respond.
     pub incomplete: Vec<String>,
 }
 

@@ -7,73 +7,76 @@ use utoipa::ToSchema;
 
 use super::questions::WindowWord;
 
-/// A topic's policy.
+/// The policy of a topic.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TopicPut {
-    /// How long keys are remembered: milliseconds or `"forever"`. Required: nobody should get one by accident.
+    /// How long keys are retained, in milliseconds or `"forever"`. Required.
     pub window_ms: WindowWord,
-    /// Lease of a claim that names none; 30,000 if absent.
+    /// Lease for claims that do not specify one, in milliseconds. Default: 30,000.
     pub lease_ms: Option<u64>,
-    /// Longest lease a claim may ask for; 86,400,000 if absent.
+    /// Longest lease that a claim may request, in milliseconds. Default: 86,400,000.
     pub lease_max_ms: Option<u64>,
-    /// Whether key texts are kept beside records: `open` (default), `always`, `never`.
+    /// Which records also store the key text: `open` (default; open and released claims), `always` or `never`.
     pub keep_key: Option<String>,
-    /// A key without a known prefix is taken as `<default_region>:<key>`.
+    /// Region prefix for keys that have none. Such a key is stored as `<default_region>:<key>`. Fixed when the topic is created.
     pub default_region: Option<String>,
-    /// How long a stored result is kept after its completion, ms; at most the window, 0: never. Absent: as long as the record is warm.
+    /// How long a result is kept after completion, in milliseconds; at most the window. 0 stores no results. Default: until the record is
+    /// archived or expires.
     pub keep_results_ms: Option<u64>,
-    /// `any` (default), or `issued`: only keys that the service issued for this topic are taken.
+    /// `any` (default) accepts every key. `issued` accepts only keys that the service issued for this topic.
     pub keys: Option<String>,
-    /// How long an issued key can be used for the first time, ms; 1,800,000 if absent.
+    /// Time within which an issued key must first be used, in milliseconds. Default: 1,800,000.
     pub token_lifetime_ms: Option<u64>,
-    /// Attempts of one key that are granted; 0 (default): any number.
+    /// Maximum number of attempts per key. Default: 0 (unlimited).
     pub max_attempts: Option<u64>,
-    /// What becomes of a claim whose lease lapsed: `takeover` (default), or `hold`: it is `in_doubt` until somebody resolves it.
+    /// What happens when a lease expires. `takeover` (default) lets the next claim take over. `hold` returns `in_doubt` until an operator
+    /// resolves the record.
     pub on_lapse: Option<String>,
-    /// `enforce` (default), or `observe`: callers are told `first`, and what they would have been told.
+    /// `enforce` (default) or `observe`. With `observe`, every request gets `first`, and the real verdict is in `would_be`.
     pub mode: Option<String>,
-    /// Who decides. `strong` (default): the home of the key, and while that is away nobody; `available`: while it is away the region that is asked; `eventual`: always the region that is
-    /// asked. `/v1/conflicts` says where two said `first`.
+    /// Which region decides. `strong` (default): only the key's home region, so requests fail while it is unreachable. `available`: the
+    /// serving region decides while the home region is unreachable. `eventual`: the serving region always decides. `/v1/conflicts` lists
+    /// the keys that two regions accepted.
     pub consistency: Option<String>,
     /// Stores every key in this region and treats keys as opaque text, so they need no prefix. Fixed when the topic is created.
     pub pinned_region: Option<String>,
 }
 
-/// A topic.
+/// A topic and its policy.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct TopicBody {
-    /// Name.
+    /// Topic name.
     pub topic: String,
-    /// Rises with every change; for `If-Match`.
+    /// Version number, which increases with every change. Use it in `If-Match`.
     pub version: i64,
-    /// Milliseconds or `"forever"`.
+    /// How long keys are retained, in milliseconds or `"forever"`.
     pub window_ms: serde_json::Value,
-    /// Default lease.
+    /// Default lease, in milliseconds.
     pub lease_ms: i64,
-    /// Longest lease.
+    /// Longest lease that a claim may request, in milliseconds.
     pub lease_max_ms: i64,
-    /// `open`, `always` or `never`.
+    /// Which records also store the key text: `open`, `always` or `never`.
     pub keep_key: &'static str,
-    /// Prefix of keys without a known one.
+    /// Region prefix for keys that have none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub default_region: Option<String>,
-    /// How long results are kept, ms; absent: as long as the record is warm.
+    /// How long results are kept, in milliseconds. If absent, until the record is archived or expires.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub keep_results_ms: Option<i64>,
-    /// `any` or `issued`.
+    /// Which keys are accepted: `any` or `issued`.
     pub keys: &'static str,
-    /// How long an issued key can be used for the first time.
+    /// Time within which an issued key must first be used, in milliseconds.
     pub token_lifetime_ms: i64,
-    /// Attempts of one key that are granted; 0: any number.
+    /// Maximum number of attempts per key. 0 means unlimited.
     pub max_attempts: i32,
-    /// `takeover` or `hold`.
+    /// What happens when a lease expires: `takeover` or `hold`.
     pub on_lapse: &'static str,
     /// `enforce` or `observe`.
     pub mode: &'static str,
     /// `strong`, `available` or `eventual`.
     pub consistency: &'static str,
-    /// Version in each home; 0: none yet.
+    /// Version stored in each home region. 0 if the region does not have it yet.
     pub homes: BTreeMap<String, i64>,
     /// True if the topic was migrated from release 21d8ba1: a key with an unknown prefix also gets the `default_region`.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -83,27 +86,27 @@ pub struct TopicBody {
     pub pinned_region: Option<String>,
 }
 
-/// All topics.
+/// The topics that the caller may use.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct TopicsBody {
-    /// By name.
+    /// Topics, sorted by name.
     pub topics: Vec<TopicBody>,
 }
 
-/// What a PUT did.
+/// The result of creating or updating a topic or state machine.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct TopicPutBody {
     /// The new version.
     pub version: i64,
-    /// Per home `applied`, or `pending`: kept trying.
+    /// Status per home region: `applied`, or `pending` if the service is still retrying there.
     pub homes: BTreeMap<String, &'static str>,
 }
 
-/// What a DELETE did.
+/// The result of deleting a topic or state machine.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct TopicDeletedBody {
-    /// Version of the tombstone.
+    /// Version of the tombstone that records the deletion.
     pub version: i64,
-    /// Per home `applied`, or `pending`: kept trying.
+    /// Status per home region: `applied`, or `pending` if the service is still retrying there.
     pub homes: BTreeMap<String, &'static str>,
 }

@@ -40,7 +40,7 @@ impl EventParser<'_> {
         if self.machine.order == Order::EventTime {
             let missing = [("/occurred_at", item.occurred_at.is_none()), ("/event_id", event_id.is_none())];
             if let Some((pointer, _)) = missing.iter().find(|(_, missing)| *missing) {
-                return Err(Problem::field(pointer, "is missing: the machine goes by event time"));
+                return Err(Problem::field(pointer, "is required because the state machine's order is event_time"));
             }
         }
         let request = match item.request_id.as_deref() {
