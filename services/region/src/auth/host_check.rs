@@ -33,7 +33,7 @@ impl Gate {
             return None;
         }
         let headers = request.headers();
-        let texts = |name: HeaderName| headers.get_all(name).map(|value| value.to_str().unwrap_or("(no text)")).collect::<Vec<_>>();
+        let texts = |name: HeaderName| headers.get_all(name).map(|value| value.to_str().unwrap_or("(not ASCII)")).collect::<Vec<_>>();
         let named = texts(HOST);
         // (An absolute request target counts instead of the header; nobody but a caller without one, of HTTP/1.0, leaves both out.)
         let target = request.uri().authority().map(|authority| authority.as_str());
@@ -77,7 +77,8 @@ fn listed(list: &[String], text: &str) -> bool {
 fn foreign(header: &str, value: &str, setting: &str) -> Problem {
     let value: String = value.chars().take(100).collect();
     let detail = format!(
-        "{header} is {value:?}: without configured callers this service answers programs that call it by a loopback name only; {setting} names others, [[callers]] gives tokens"
+        "{header} {value:?} is not allowed: without authentication, the service accepts only loopback hosts and its own origin; \
+         add the value to {setting}, or configure [[callers]]"
     );
     Problem::new(Code::ForeignHost, detail).with("header", header)
 }

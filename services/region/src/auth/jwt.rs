@@ -89,13 +89,13 @@ impl Issuer {
     }
 
     async fn claims(&self, token: &str) -> Result<Map<String, Value>, Problem> {
-        let header = decode_header(token).map_err(|_| refused("it is no signed token (JWT), or its algorithm is not known"))?;
+        let header = decode_header(token).map_err(|_| refused("it is not a signed JWT, or its algorithm is unknown"))?;
         if !self.algorithms.contains(&header.alg) {
             return Err(refused("its algorithm is not allowed (jwt.algorithms)"));
         }
         let key = self.keys.find(header.kid.as_deref(), header.alg).await.map_err(|why| match why {
-            NoKey::Unknown => refused("its issuer has no such key"),
-            NoKey::Away => Problem::new(Code::IssuerUnavailable, "the keys of the tokens' issuer cannot be fetched just now")
+            NoKey::Unknown => refused("its signing key is not in the issuer's key set (jwt.jwks)"),
+            NoKey::Away => Problem::new(Code::IssuerUnavailable, "failed to fetch the token issuer's signing keys")
                 .with("applied", "no")
                 .with("retry", "any")
                 .with("retry_after_ms", 1_000),
@@ -108,12 +108,12 @@ impl Issuer {
         rules.leeway = self.leeway();
         let decoded = decode(token, &key.key, &rules).map_err(|error| {
             refused(match error.kind() {
-                ErrorKind::ExpiredSignature => "it has ended",
-                ErrorKind::ImmatureSignature => "it does not count yet",
-                ErrorKind::InvalidAudience => "it is for another audience (jwt.audience)",
-                ErrorKind::InvalidIssuer => "it is from another issuer (jwt.issuer)",
-                ErrorKind::InvalidSignature => "its signature is wrong",
-                _ => "a claim is missing or not understood: iss, aud and exp are needed",
+                ErrorKind::ExpiredSignature => "it has expired",
+                ErrorKind::ImmatureSignature => "it is not valid yet",
+                ErrorKind::InvalidAudience => "its audience does not match jwt.audience",
+                ErrorKind::InvalidIssuer => "its issuer does not match jwt.issuer",
+                ErrorKind::InvalidSignature => "its signature is invalid",
+                _ => "a claim is missing or malformed; iss, aud and exp are required",
             })
         })?;
         Ok(decoded.claims)
@@ -124,9 +124,9 @@ impl Issuer {
         let JwtConfig { name_claim, role_claim, topics_claim, .. } = &self.config;
         let name = claims.get(name_claim).and_then(Value::as_str);
         let name = name.filter(|name| (1..=NAME_CHARS).contains(&name.chars().count()) && !name.contains(char::is_control));
-        let Some(name) = name else { return Err(refused(&format!("its claim {name_claim} names nobody"))) };
+        let Some(name) = name else { return Err(refused(&format!("its {name_claim} claim is missing or is not a valid caller name"))) };
         let Some(role) = words(claims.get(role_claim)).filter_map(Role::parse).max() else {
-            return Err(refused(&format!("its claim {role_claim} has no role: use, operate or admin")));
+            return Err(refused(&format!("its {role_claim} claim must contain a role: use, operate or admin")));
         };
         let new = || Quota::new(&self.config.quota).map(Arc::new);
         let quota = self.quotas.optionally_get_with_by_ref(name, new);
@@ -151,7 +151,7 @@ fn words(claim: Option<&Value>) -> impl Iterator<Item = &str> {
 }
 
 fn refused(why: &str) -> Problem {
-    Problem::new(Code::Unauthenticated, format!("the token is not accepted: {why}"))
+    Problem::new(Code::Unauthenticated, format!("invalid bearer token: {why}"))
 }
 
 #[cfg(test)]

@@ -116,7 +116,7 @@ impl Keys {
                 true
             }
             Err(why) => {
-                tracing::warn!(why, "the issuer's keys cannot be read (jwt.jwks)");
+                tracing::warn!(why, "failed to load signing keys from jwt.jwks");
                 false
             }
         }
@@ -150,9 +150,9 @@ impl Keys {
             }
         };
         if text.len() > BYTES {
-            return Err(format!("it is larger than {BYTES} bytes"));
+            return Err(format!("the key set is larger than {BYTES} bytes"));
         }
-        let set: Set = serde_json::from_slice(&text).map_err(|error| format!("it is no set of keys: {error}"))?;
+        let set: Set = serde_json::from_slice(&text).map_err(|error| format!("invalid JSON Web Key Set: {error}"))?;
         let keys: Vec<Key> = set.keys.into_iter().filter_map(Key::read).collect();
         // An empty set is valid: the issuer has withdrawn its last key.
         Ok((keys, Sha256::digest(&text).into()))
@@ -166,7 +166,7 @@ impl Keys {
 pub async fn count(jwks: &str) -> Result<usize, String> {
     let keys = Keys::new(jwks).map_err(|error| chain(&error))?;
     let (keys, _) = keys.read().await?;
-    if keys.is_empty() { Err("it has no public key that signs".to_owned()) } else { Ok(keys.len()) }
+    if keys.is_empty() { Err("the key set has no public signing key".to_owned()) } else { Ok(keys.len()) }
 }
 
 /// Keys are read one by one: one of a kind that nobody knows yet must not take the others along.

@@ -48,7 +48,7 @@ pub enum Identified<'r> {
 
 /// Nobody that is known.
 pub fn refused() -> Problem {
-    Problem::new(Code::Unauthenticated, "no bearer token of a known caller")
+    Problem::new(Code::Unauthenticated, "the bearer token is missing or unknown")
 }
 
 impl Callers {
@@ -153,7 +153,7 @@ impl Caller {
         if self.may(needed) {
             Ok(())
         } else {
-            Err(Problem::new(Code::RoleNotPermitted, format!("the call needs the role {needed:?}").to_lowercase()))
+            Err(Problem::new(Code::RoleNotPermitted, format!("this request requires the {needed:?} role").to_lowercase()))
         }
     }
 
@@ -183,12 +183,12 @@ impl Caller {
             return not_permitted();
         }
         match topic.machine() {
-            Some(machine) => Problem::new(Code::MachineNotFound, format!("there is no machine {machine}")),
-            None => Problem::new(Code::TopicNotFound, format!("there is no topic {topic}")),
+            Some(machine) => Problem::new(Code::MachineNotFound, format!("state machine {machine} does not exist")),
+            None => Problem::new(Code::TopicNotFound, format!("topic {topic} does not exist")),
         }
     }
 }
 
 fn not_permitted() -> Problem {
-    Problem::new(Code::TopicNotPermitted, "the topic or machine is not granted to this caller, or there is none of this name")
+    Problem::new(Code::TopicNotPermitted, "the topic or state machine does not exist, or this caller may not use it")
 }

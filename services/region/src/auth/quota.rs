@@ -93,7 +93,7 @@ impl Bucket {
         let missing = u64::try_from(wait.as_nanos() * u128::from(*per_second) / 1_000_000_000).unwrap_or(u64::MAX);
         let left = u64::from(wanted.get()).saturating_sub(missing + 1);
         let wait_ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX) + 1;
-        Problem::new(Code::QuotaExceeded, format!("this caller may send {per_second} {what} a second"))
+        Problem::new(Code::QuotaExceeded, format!("this caller is limited to {per_second} {what} per second"))
             .with("quota", *what)
             .with("max", *per_second)
             .with("left", left)

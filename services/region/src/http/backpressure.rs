@@ -79,7 +79,7 @@ fn refused(request: HttpRequest, reads: bool) -> ServiceResponse<BoxBody> {
     let problem = if reads {
         overloaded()
     } else {
-        let detail = "there is no room for the answer; the same call, with the same request_id where it has one, settles it";
+        let detail = "the response was dropped because the send buffer is full; retry the same request, with the same request_id if any";
         Problem::new(Code::ClaimOutcomeUnknown, detail)
             .with("applied", "unknown")
             .with("retry", "same_request_id")
@@ -90,7 +90,7 @@ fn refused(request: HttpRequest, reads: bool) -> ServiceResponse<BoxBody> {
 
 /// What is told where no more answers may wait.
 pub fn overloaded() -> Problem {
-    Problem::new(Code::Overloaded, "too many answers wait for callers that do not take them")
+    Problem::new(Code::Overloaded, "too many responses are waiting for slow clients to read them")
         .with("applied", "no")
         .with("retry", "any")
         .with("retry_after_ms", RETRY_MS)

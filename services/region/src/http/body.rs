@@ -41,10 +41,10 @@ pub async fn read(request: &HttpRequest, payload: Payload, max: usize) -> Result
     if let Some((_, charset)) = charset
         && !["utf-8", "utf8", "us-ascii"].iter().any(|known| charset.trim().trim_matches('"').eq_ignore_ascii_case(known))
     {
-        return Err(Problem::new(Code::UnsupportedMediaType, "bodies are JSON in UTF-8; the charset of Content-Type says otherwise"));
+        return Err(Problem::new(Code::UnsupportedMediaType, "the charset in Content-Type must be UTF-8"));
     }
     if request.headers().get(CONTENT_ENCODING).is_some_and(|v| !v.as_bytes().eq_ignore_ascii_case(b"identity")) {
-        return Err(Problem::new(Code::UnsupportedMediaType, "Content-Encoding must be absent: bodies are not compressed"));
+        return Err(Problem::new(Code::UnsupportedMediaType, "compressed request bodies are not supported; remove Content-Encoding"));
     }
     collect(request, payload, max).await
 }
@@ -59,7 +59,7 @@ pub async fn collect(request: &HttpRequest, mut payload: Payload, max: usize) ->
     let mut body = BytesMut::with_capacity(announced.unwrap_or(0));
     let read = async {
         while let Some(chunk) = payload.next().await {
-            let chunk = chunk.map_err(|e| Problem::new(Code::MalformedRequest, format!("the body broke off: {e}")))?;
+            let chunk = chunk.map_err(|e| Problem::new(Code::MalformedRequest, format!("failed to read the request body: {e}")))?;
             if body.len() + chunk.len() > max {
                 return Err(too_large());
             }
@@ -123,7 +123,7 @@ fn check_depth(text: &[u8], max: usize) -> Result<(), Problem> {
 
 fn explain<'a, T: Deserialize<'a>>(text: &'a [u8], first: &serde_json::Error) -> Problem {
     if text.starts_with("\u{feff}".as_bytes()) {
-        return Problem::new(Code::MalformedRequest, "the body begins with a byte order mark, which JSON may not have: send it without");
+        return Problem::new(Code::MalformedRequest, "the body starts with a byte order mark, which JSON does not allow; remove it");
     }
     let mut deserializer = serde_json::Deserializer::from_slice(text);
     let Err(error) = serde_path_to_error::deserialize::<_, Object<T>>(&mut deserializer) else {
@@ -137,7 +137,7 @@ fn explain<'a, T: Deserialize<'a>>(text: &'a [u8], first: &serde_json::Error) ->
     let is_json = serde_json::from_slice::<IgnoredAny>(text).is_ok();
     // So is half of a surrogate pair, which JSON can write and no text can have: a fault of what the field says, not of who sent it.
     let surrogate = is_json && HALF_PAIRS.contains(&message.as_str());
-    let message = if surrogate { "has half of a surrogate pair, which is no character".to_owned() } else { message };
+    let message = if surrogate { "contains an unpaired UTF-16 surrogate".to_owned() } else { message };
     let syntax = inner.is_eof() || inner.is_syntax() && !surrogate && !(is_json && message == "expected value");
     if syntax || message.starts_with("duplicate field") {
         return Problem::new(Code::MalformedRequest, format!("{message} (line {}, column {})", inner.line(), inner.column()));
@@ -170,7 +170,7 @@ fn explain<'a, T: Deserialize<'a>>(text: &'a [u8], first: &serde_json::Error) ->
 /// The parser's words without those of its language.
 fn plain(message: &str) -> String {
     let mut text = message.to_owned();
-    for (rust, plain) in [(", expected u64", ", expected a whole number, at least 0"), (", expected i16", ", expected a whole number")] {
+    for (rust, plain) in [(", expected u64", ", expected a non-negative integer"), (", expected i16", ", expected an integer")] {
         text = text.replace(rust, plain);
     }
     text

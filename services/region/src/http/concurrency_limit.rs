@@ -33,9 +33,9 @@ impl Turns {
         if let Ok(turn) = self.running.try_acquire() {
             return Ok(turn);
         }
-        let Ok(_place) = self.waiting.try_acquire() else { return Err(overloaded("too many calls of this kind are waiting already")) };
+        let Ok(_place) = self.waiting.try_acquire() else { return Err(overloaded("too many requests of this kind are queued")) };
         let turn = tokio::time::timeout_at(deadline.into(), self.running.acquire()).await;
-        let turn = turn.map_err(|_| overloaded("the deadline passed before the call's turn came"))?.expect("never closed");
+        let turn = turn.map_err(|_| overloaded("the deadline expired while the request was queued"))?.expect("never closed");
         // Whoever has left makes room at once. (One that only closed its sending side is told the same, and may ask again.)
         if connections::has_closed(request) { Err(left()) } else { Ok(turn) }
     }
@@ -43,7 +43,7 @@ impl Turns {
 
 /// What a caller is told that had closed its side before its turn came.
 pub fn left() -> Problem {
-    overloaded("the connection was closed while the call waited")
+    overloaded("the client closed the connection while the request was queued")
 }
 
 fn overloaded(detail: &str) -> Problem {

@@ -44,7 +44,7 @@ impl Connections {
         let encrypted = connection.downcast_ref::<TlsStream<TcpStream>>();
         let Some(stream) = connection.downcast_ref::<TcpStream>().or_else(|| Some(encrypted?.get_ref().0)) else { return };
         if let Err(error) = unread::bound(stream, self.stalled) {
-            tracing::debug!(error = %error, "a connection is without bounds");
+            tracing::debug!(error = %error, "failed to set socket limits on a connection");
         }
         self.open.fetch_add(1, Ordering::Relaxed);
         let socket = stream.as_fd().try_clone_to_owned().ok();

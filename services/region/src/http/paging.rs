@@ -66,7 +66,7 @@ impl Cursor {
 
 /// A text that is no cursor of this list.
 pub fn bad_cursor() -> Problem {
-    parameter("cursor", "is not the next_cursor of this list")
+    parameter("cursor", "must be a next_cursor value returned by this list")
 }
 
 /// What homes list from the newest to the oldest.

@@ -27,77 +27,77 @@ macro_rules! codes {
 
 codes! {
     /// Not JSON, not UTF-8, too deep, a repeated member.
-    MalformedRequest = "malformed-request", 400, "The request cannot be understood";
+    MalformedRequest = "malformed-request", 400, "Malformed request";
     /// A field is missing, unknown, of the wrong type or out of range.
-    InvalidField = "invalid-field", 400, "A field is not valid";
+    InvalidField = "invalid-field", 400, "Invalid field";
     /// No or wrong bearer token.
-    Unauthenticated = "unauthenticated", 401, "A valid bearer token is needed";
+    Unauthenticated = "unauthenticated", 401, "Authentication required";
     /// The topic is not granted, or does not exist.
-    TopicNotPermitted = "topic-not-permitted", 403, "The topic is not permitted to this caller";
+    TopicNotPermitted = "topic-not-permitted", 403, "Topic access denied";
     /// The role does not include this call.
-    RoleNotPermitted = "role-not-permitted", 403, "The caller's role does not include this call";
+    RoleNotPermitted = "role-not-permitted", 403, "Insufficient role";
     /// `Host` or `Origin` of a stranger, and no callers are configured.
-    ForeignHost = "foreign-host", 403, "The service does not answer under this name";
+    ForeignHost = "foreign-host", 403, "Host or origin not allowed";
     /// No such path.
-    NotFound = "not-found", 404, "There is nothing here";
+    NotFound = "not-found", 404, "Not found";
     /// No such topic.
-    TopicNotFound = "topic-not-found", 404, "There is no such topic";
+    TopicNotFound = "topic-not-found", 404, "Topic not found";
     /// No such machine.
-    MachineNotFound = "machine-not-found", 404, "There is no such machine";
+    MachineNotFound = "machine-not-found", 404, "State machine not found";
     /// No such record, or not in the state the call needs.
-    RecordNotFound = "record-not-found", 404, "There is no such record";
+    RecordNotFound = "record-not-found", 404, "Record not found";
     /// No home has such a job.
-    JobNotFound = "job-not-found", 404, "There is no such job";
+    JobNotFound = "job-not-found", 404, "Job not found";
     /// The path exists, the method does not.
-    MethodNotAllowed = "method-not-allowed", 405, "The method is not allowed here";
+    MethodNotAllowed = "method-not-allowed", 405, "Method not allowed";
     /// The body came too slowly.
-    RequestTimeout = "request-timeout", 408, "The request took too long to arrive";
+    RequestTimeout = "request-timeout", 408, "Request timeout";
     /// The fence is not the current one.
-    LeaseLost = "lease-lost", 409, "The token's claim is not the current one";
+    LeaseLost = "lease-lost", 409, "Lease lost";
     /// Completed before with another outcome or result.
-    AlreadyCompleted = "already-completed", 409, "The claim was completed before, differently";
+    AlreadyCompleted = "already-completed", 409, "Claim already completed with a different outcome or result";
     /// Records of the topic may still live.
-    TopicInUse = "topic-in-use", 409, "Records of the topic may still live";
+    TopicInUse = "topic-in-use", 409, "Topic in use";
     /// Entities are where the change leaves none, or live at all.
-    MachineInUse = "machine-in-use", 409, "Entities of the machine are in the way";
+    MachineInUse = "machine-in-use", 409, "State machine in use";
     /// Keys would be other keys.
-    RegionFixed = "region-fixed", 409, "The topic's region cannot be changed";
+    RegionFixed = "region-fixed", 409, "Topic region cannot be changed";
     /// Its records cannot be told from those of other topics.
-    KeysNotKept = "keys-not-kept", 409, "The topic does not keep its keys";
+    KeysNotKept = "keys-not-kept", 409, "Topic does not store key text";
     /// It takes any key.
-    KeysNotIssued = "keys-not-issued", 409, "The topic does not issue keys";
+    KeysNotIssued = "keys-not-issued", 409, "Topic does not issue keys";
     /// A job of this id forgets other records.
-    JobDiffers = "job-differs", 409, "A job of this id forgets other records";
+    JobDiffers = "job-differs", 409, "Job id already used with different parameters";
     /// `If-Match` names another version.
-    VersionDiffers = "version-differs", 412, "Another version is there now";
+    VersionDiffers = "version-differs", 412, "Version mismatch";
     /// Too many items.
-    BatchTooLarge = "batch-too-large", 413, "The batch has too many items";
+    BatchTooLarge = "batch-too-large", 413, "Batch too large";
     /// Too many bytes.
-    PayloadTooLarge = "payload-too-large", 413, "The body is too large";
+    PayloadTooLarge = "payload-too-large", 413, "Request body too large";
     /// Not JSON by its own word.
-    UnsupportedMediaType = "unsupported-media-type", 415, "The body must be JSON";
+    UnsupportedMediaType = "unsupported-media-type", 415, "Unsupported media type";
     /// No home owns the prefix.
-    UnknownRegion = "unknown-region", 422, "No region owns the prefix";
+    UnknownRegion = "unknown-region", 422, "Unknown region prefix";
     /// The topic takes issued keys only.
-    TokenUnknown = "token-unknown", 422, "The key was not issued for this topic";
+    TokenUnknown = "token-unknown", 422, "Key not issued for this topic";
     /// The window is out of range.
-    InvalidWindow = "invalid-window", 422, "The window is out of range";
+    InvalidWindow = "invalid-window", 422, "Window out of range";
     /// The caller asks more than it may.
-    QuotaExceeded = "quota-exceeded", 429, "The caller's quota is used up";
+    QuotaExceeded = "quota-exceeded", 429, "Quota exceeded";
     /// A fault of the service.
-    Internal = "internal", 500, "The service failed";
+    Internal = "internal", 500, "Internal server error";
     /// The queue of the home is full.
-    Overloaded = "overloaded", 503, "Too many questions are waiting";
+    Overloaded = "overloaded", 503, "Service overloaded";
     /// Somebody's open transaction holds the key.
-    KeyBusy = "key-busy", 503, "Somebody's open transaction is in the way";
+    KeyBusy = "key-busy", 503, "Key locked by an open transaction";
     /// The keys that callers' tokens are verified with cannot be fetched.
-    IssuerUnavailable = "issuer-unavailable", 503, "The issuer of the caller's token cannot be asked";
+    IssuerUnavailable = "issuer-unavailable", 503, "Token issuer unavailable";
     /// The home cannot be reached.
-    HomeUnavailable = "home-unavailable", 503, "The home region cannot be reached";
+    HomeUnavailable = "home-unavailable", 503, "Home region unreachable";
     /// The home answered with an error.
-    StoreUnavailable = "store-unavailable", 503, "The home region cannot answer";
+    StoreUnavailable = "store-unavailable", 503, "Home region database error";
     /// The outcome is not known.
-    ClaimOutcomeUnknown = "claim-outcome-unknown", 503, "It is not known whether the call took effect";
+    ClaimOutcomeUnknown = "claim-outcome-unknown", 503, "Request outcome unknown";
 }
 
 /// One problem, with what helps to mend it.
@@ -160,28 +160,32 @@ impl Problem {
     /// "Cannot decide": `claim-outcome-unknown` says for itself that it may have been applied, the others that it was not.
     pub fn refusal(refusal: Refusal) -> Self {
         let (code, detail, retry_after_ms) = match refusal.kind {
-            RefusalKind::Overloaded => (Code::Overloaded, "the queue of the home is full, or the deadline passed in it", 200),
+            RefusalKind::Overloaded => {
+                (Code::Overloaded, "the queue for the home region is full, or the deadline expired while the request was queued", 200)
+            }
             RefusalKind::KeyBusy => (
                 Code::KeyBusy,
-                "an open transaction holds this key or entity, or its topic or machine is closed for a moment; how that ends is not known yet",
+                "an open transaction has locked this key or entity, or its topic or state machine is briefly locked; retry shortly",
                 100,
             ),
             RefusalKind::HomeUnavailable | RefusalKind::NotHere => {
-                (Code::HomeUnavailable, "the home cannot be reached, and nobody can do this in its place now", 500)
+                (Code::HomeUnavailable, "the home region is unreachable, and no fallback home can serve this request", 500)
             }
             RefusalKind::StoreUnavailable => {
-                (Code::StoreUnavailable, "the home answered with an error of its own; see the service's log", 1000)
+                (Code::StoreUnavailable, "the home region's database returned an error; see the service log", 1000)
             }
-            RefusalKind::OutcomeUnknown => {
-                (Code::ClaimOutcomeUnknown, "a reply was lost; the same call, with the same request_id where it has one, settles it", 200)
-            }
-            RefusalKind::TopicUnknown => (Code::TopicNotFound, "the home does not know the topic or machine", 1000),
+            RefusalKind::OutcomeUnknown => (
+                Code::ClaimOutcomeUnknown,
+                "the database's response was lost; retry the same request, with the same request_id if any",
+                200,
+            ),
+            RefusalKind::TopicUnknown => (Code::TopicNotFound, "the topic or state machine does not exist in the home region", 1000),
             RefusalKind::KeyNotIssued => {
-                let detail = "the topic takes issued keys only, and this is none of them (any more)";
+                let detail = "the topic accepts only issued keys, and this key was not issued for it or is no longer valid";
                 return Self::new(Code::TokenUnknown, detail).with("pointer", "/key");
             }
-            RefusalKind::EventUnknown => return Self::field("/event", "is none of the machine's"),
-            RefusalKind::EventAhead => return Self::field("/occurred_at", "is more than a day ahead of the home's time"),
+            RefusalKind::EventUnknown => return Self::field("/event", "is not defined in the state machine"),
+            RefusalKind::EventAhead => return Self::field("/occurred_at", "is more than a day ahead of the home region's clock"),
         };
         let problem = Self::new(code, detail);
         if code == Code::TopicNotFound {

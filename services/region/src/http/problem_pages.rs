@@ -6,74 +6,107 @@ use crate::http::problem::Code;
 pub fn advice(code: Code) -> &'static str {
     match code {
         Code::MalformedRequest => {
-            "Send one JSON object (UTF-8, no deeper than `detail` says, no member twice) of the shape that /docs shows. Nothing was changed."
+            "Send one JSON object in UTF-8, without duplicate fields and within the nesting limit. `detail` describes the error, and \
+             /docs shows the expected format. Nothing was changed."
         }
         Code::InvalidField => {
-            "`pointer` names the field, `detail` what is allowed there (`min` and `max` where there is a range). Unknown fields are refused, so that a misspelt one is noticed. Nothing was changed."
+            "Correct the field that `pointer` identifies. `detail` says which values are allowed, and `min` and `max` give the range if \
+             there is one. Unknown fields are rejected, to catch misspellings. Nothing was changed."
         }
-        Code::Unauthenticated => "Send `Authorization: Bearer <token>` with a token that the configuration knows.",
+        Code::Unauthenticated => "Send `Authorization: Bearer <token>` with a token that the service is configured to accept.",
         Code::TopicNotPermitted => {
-            "The topic is not granted to this caller, or there is none of this name; callers without the role `admin` are not told which. Ask an administrator."
+            "The topic does not exist, or this caller may not use it. Only callers with the `admin` role can tell the two apart. Check \
+             the name, or ask an administrator for access."
         }
-        Code::RoleNotPermitted => "The call needs a higher role (use < operate < admin). Ask an administrator.",
+        Code::RoleNotPermitted => {
+            "The request requires a higher role. From lowest to highest, the roles are `use`, `operate` and `admin`. Ask an administrator \
+             for access."
+        }
         Code::ForeignHost => {
-            "Without configured callers the service answers only under loopback names (localhost, 127.0.0.1, [::1]) and to no other page's script. Call it by such a name, configure [[callers]], or name yours in `allowed_hosts` or `allowed_origins`."
+            "When no callers are configured, the service accepts only loopback hosts (localhost, 127.0.0.1, [::1]) and rejects \
+             cross-origin requests. Use a loopback host, configure [[callers]], or add your host to `allowed_hosts` or your origin to \
+             `allowed_origins`."
         }
-        Code::NotFound => "See /docs for the paths there are.",
+        Code::NotFound => "See /docs for the available paths.",
         Code::TopicNotFound => {
-            "Look at the name. If it is right, PUT /v1/topics/{topic} creates it: a topic holds the policy for its keys, as window and lease."
+            "Check the topic name. To create the topic, call PUT /v1/topics/{topic} with the policy for its keys, such as the window and \
+             the lease."
         }
         Code::MachineNotFound => {
-            "Look at the name. If it is right, PUT /v1/machines/{machine} creates it: its states, and which events lead from which to which."
+            "Check the state machine name. To create the state machine, call PUT /v1/machines/{machine} with its states and transitions."
         }
-        Code::RecordNotFound => "There is no open claim of this key (and group): `state` says what there is. Nothing was changed.",
-        Code::MethodNotAllowed => "See /docs for the methods of this path.",
-        Code::RequestTimeout => "The body did not arrive in time; nothing was changed. Send it again.",
+        Code::RecordNotFound => {
+            "The key has no open claim in this group, or the conflict does not exist. For a key, `state` gives its current state. Nothing \
+             was changed."
+        }
+        Code::MethodNotAllowed => "See the `Allow` header or /docs for the methods that this path supports.",
+        Code::RequestTimeout => "The request body did not arrive in time. Nothing was changed. Retry the request.",
         Code::LeaseLost => {
-            "Another owner has taken over, or the claim was released, forgotten or is past its time: stop the work, keep nothing of it, do not retry. `state`, `attempt` and `fence` say how the record stands."
+            "Another owner has taken over, or the claim was released, was forgotten or has expired. Stop the work, discard its results \
+             and do not retry this request. `state`, `attempt` and `fence` describe the current record."
         }
-        Code::AlreadyCompleted => "The first outcome stands. Claim the key to read it.",
-        Code::JobNotFound => "No home that could be asked just now has a job of this id.",
+        Code::AlreadyCompleted => "The outcome of the first completion is kept. Claim the key again to read it.",
+        Code::JobNotFound => "No reachable home region has a job with this id. Check the id, or retry when all regions are reachable.",
         Code::KeysNotKept => {
-            "Records hold digests, not keys or topics. Only those of a topic with `keep_key: always` can be told apart later. `/records/forget-all` forgets the whole topic or a group."
+            "Forgetting by time range requires a topic with `keep_key: always`. Other records store only a digest, which does not \
+             identify their key or topic. Use `/records/forget-all` to forget the whole topic or one group."
         }
-        Code::KeysNotIssued => "Give the topic the policy `keys: issued` first, or use any key you like.",
-        Code::JobDiffers => "Nothing was begun. Repeat the job as it was first sent, or give it another id.",
-        Code::TopicInUse => "Wait until the windows of its records have passed. `homes` says where they are.",
+        Code::KeysNotIssued => "Set `keys: issued` on the topic first, or use keys of your own.",
+        Code::JobDiffers => {
+            "A job with this id already exists with different parameters. No job was started. Resend the original request, or use a new \
+             `job_id`."
+        }
+        Code::TopicInUse => {
+            "Wait until all records of the topic have expired, then retry. `homes` lists the regions that may still have some."
+        }
         Code::MachineInUse => {
-            "A DELETE needs a machine without entities. A change that gives up a state, or a way out of one, needs one without entities in it, or a word on them: `migrate: {\"old\": \"new\"}` has them count as in another state, `{\"old\": \"old\"}` leaves them there under the new rules. `entities` says how many are where."
+            "A state machine can be deleted only when it has no entities. To remove a state or one of its transitions while entities are \
+             in that state, list the state in `migrate`: `{\"old\": \"new\"}` treats them as being in another state, and `{\"old\": \
+             \"old\"}` leaves them in place under the new rules. `entities` gives the number of affected entities and where they are."
         }
-        Code::VersionDiffers => "Read the topic again and repeat the PUT with its version.",
-        Code::BatchTooLarge => "Split the batch; `max` is the most items of one. Nothing was applied.",
-        Code::PayloadTooLarge => "Send less; `max` is the most bytes. Nothing was applied.",
-        Code::UnsupportedMediaType => "Send `Content-Type: application/json`.",
+        Code::VersionDiffers => {
+            "The version in `If-Match` is not the current one. Read the topic or state machine again, and retry with its current ETag."
+        }
+        Code::BatchTooLarge => "Split the batch. `max` is the maximum number of items per batch. Nothing was changed.",
+        Code::PayloadTooLarge => "Send a smaller body. `max` is the maximum size in bytes. Nothing was changed.",
+        Code::UnsupportedMediaType => "Send uncompressed UTF-8 JSON with `Content-Type: application/json`.",
         Code::UnknownRegion => {
-            "A key is <prefix>:<rest>; `known` lists the prefixes. Or create the topic with a pinned_region or a default_region."
+            "Start the key with a region prefix, as in `eu:order-123`. `known` lists the valid prefixes. To use keys without a prefix, \
+             create the topic with a `pinned_region` or a `default_region`."
         }
         Code::RegionFixed => {
-            "A key without a prefix gets the default one, so with another default the same keys would be other ones, and first again. Once no record lives, DELETE the topic and put it again."
+            "`default_region` and `pinned_region` determine how keys are stored, so changing them would cause stored keys to be accepted \
+             again. Wait until all records have expired, then delete and recreate the topic."
         }
         Code::TokenUnknown => {
-            "The topic has `keys: issued`. Have a key issued (POST /v1/topics/{topic}/tokens) and use it as it is. Keys from before the topic or all its records were forgotten are unknown, too. Nothing was changed."
+            "The topic has `keys: issued`. Get a key from POST /v1/topics/{topic}/tokens and use it unchanged. Keys issued before the \
+             topic or all of its records were forgotten are no longer valid. Nothing was changed."
         }
-        Code::InvalidWindow => "`min` and `max` are the limits in milliseconds; \"forever\" is allowed too.",
+        Code::InvalidWindow => "Use a window between `min` and `max` milliseconds, or \"forever\".",
         Code::QuotaExceeded => {
-            "Nothing was changed. The caller sent more than its quota (`max` a second of what `quota` says). Ask again after `retry_after_ms`; ask for less at once, or have an administrator raise `requests_per_second` or `keys_per_second` of the caller."
+            "The caller exceeded its quota of `max` requests or keys per second; `quota` says which. Nothing was changed. Retry after \
+             `retry_after_ms` and send less at a time, or ask an administrator to raise the caller's `requests_per_second` or \
+             `keys_per_second`."
         }
-        Code::Internal => "A fault of the service. If it was a claim, repeat it with the same request_id.",
-        Code::Overloaded => "Nothing was changed. Wait `retry_after_ms`, then ask again; slow down if it goes on.",
+        Code::Internal => "The service encountered an internal error. If the request was a claim, retry it with the same `request_id`.",
+        Code::Overloaded => "Nothing was changed. Retry after `retry_after_ms`, and reduce the request rate if the error persists.",
         Code::KeyBusy => {
-            "Nothing was changed. Somebody's transaction (an SQL caller) holds the key and has neither committed nor rolled back. Ask again after `retry_after_ms`."
+            "An SQL caller's transaction has locked the key and has not yet committed or rolled back. Nothing was changed. Retry after \
+             `retry_after_ms`."
         }
         Code::IssuerUnavailable => {
-            "Nothing was changed. The token names a key that the service does not have yet, and its issuer does not answer. Ask again after `retry_after_ms`; operators find the reason in the log."
+            "The token is signed with a key that the service has not loaded, and fetching the issuer's keys failed. Nothing was changed. \
+             Retry after `retry_after_ms`. The service log has the cause."
         }
         Code::HomeUnavailable => {
-            "Nothing was changed. The key's home cannot be reached, and the topic lets nobody decide in its place (`consistency`). Leave the message with the broker and ask again later."
+            "The key's home region is unreachable, and no other region can decide in its place (see the topic's `consistency`). Nothing \
+             was changed. Leave the message unacknowledged and retry later."
         }
-        Code::StoreUnavailable => "Nothing was changed. The home's database refused; operators find the reason in the log.",
+        Code::StoreUnavailable => "The home region's database returned an error. Nothing was changed. The service log has the cause.",
         Code::ClaimOutcomeUnknown => {
-            "The call was sent and its reply was lost. Repeat it with the same request_id (any instance): you get the grant if it was yours, and the truth if not. With another request_id you would meet your own claim as somebody else's."
+            "The request may have taken effect, but its response was lost. Retry it on any instance with the same `request_id`: you get \
+             your original grant if there was one, and the current verdict otherwise. With a different `request_id`, your own claim would \
+             look like another consumer's."
         }
     }
 }

@@ -14,14 +14,17 @@ impl Params {
     /// Reads them; a name that is not `known`, or stands there twice, is refused.
     pub fn read(request: &HttpRequest, known: &[&str]) -> Result<Self, Problem> {
         let pairs = Query::<Vec<(String, String)>>::from_query(request.query_string());
-        let pairs = pairs.map_err(|_| Problem::new(Code::MalformedRequest, "the query of the URL cannot be read"))?.into_inner();
+        let pairs = pairs.map_err(|_| Problem::new(Code::MalformedRequest, "the query string is malformed"))?.into_inner();
         for (i, (name, _)) in pairs.iter().enumerate() {
             if !known.contains(&name.as_str()) {
                 // Not echoed: somebody may have put a key there.
-                return Err(Problem::new(Code::InvalidField, format!("the query knows only the parameters {}", known.join(", "))));
+                return Err(Problem::new(
+                    Code::InvalidField,
+                    format!("unknown query parameter; allowed parameters: [{}]", known.join(", ")),
+                ));
             }
             if pairs.iter().take(i).any(|(other, _)| other == name) {
-                return Err(parameter(name, "stands there twice"));
+                return Err(parameter(name, "appears more than once"));
             }
         }
         Ok(Self { pairs })
@@ -45,5 +48,5 @@ impl Params {
 
 /// A parameter that is not valid.
 pub fn parameter(name: &str, what: impl std::fmt::Display) -> Problem {
-    Problem::new(Code::InvalidField, format!("the parameter {name} {what}")).with("parameter", name)
+    Problem::new(Code::InvalidField, format!("query parameter {name} {what}")).with("parameter", name)
 }

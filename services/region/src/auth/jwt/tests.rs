@@ -149,15 +149,15 @@ async fn claims_decide_who_may_what() {
     let issuer = issuer(&file);
     let now = get_current_timestamp();
     for (changed, why) in [
-        (json!({"iss": "https://other.test"}), "another issuer"),
-        (json!({"aud": "other"}), "another audience"),
-        (json!({"exp": now - 60}), "has ended"),
+        (json!({"iss": "https://other.test"}), "does not match jwt.issuer"),
+        (json!({"aud": "other"}), "does not match jwt.audience"),
+        (json!({"exp": now - 60}), "has expired"),
         (json!({"exp": null}), "a claim is missing"),
         (json!({"aud": null}), "a claim is missing"),
-        (json!({"nbf": now + 60}), "does not count yet"),
-        (json!({"dedup_role": "superuser"}), "has no role"),
-        (json!({"sub": ""}), "names nobody"),
-        (json!({"sub": "a\nb"}), "names nobody"),
+        (json!({"nbf": now + 60}), "not valid yet"),
+        (json!({"dedup_role": "superuser"}), "must contain a role"),
+        (json!({"sub": ""}), "not a valid caller name"),
+        (json!({"sub": "a\nb"}), "not a valid caller name"),
     ] {
         let told = ask(&issuer, &signer.token(&claims(&changed))).await.err().unwrap_or_default();
         assert!(told.starts_with("unauthenticated") && told.contains(why), "{changed}: {told}");
