@@ -81,7 +81,7 @@ impl Drop for Untaken {
         watched::spawn_call("waiting-release", async move {
             let end = FinishOp::Release { note: Some("granted to a waiting caller that had left".to_owned()) };
             if let Some(Err(refusal)) = ladder.finish(vec![(token, end)], Instant::now() + RELEASE_TIME).await.pop() {
-                tracing::warn!(refusal = ?refusal.kind, "a grant whose caller had left could not be given back; it ends with its lease");
+                tracing::warn!(refusal = ?refusal.kind, "failed to release a disconnected caller's claim; its lease will expire");
             }
         });
     }

@@ -10,7 +10,7 @@ use dedup_store::ConnectError;
 #[derive(Debug, thiserror::Error)]
 pub enum ServeError {
     /// The table of homes contradicts itself.
-    #[error("the prefix {0:?} is owned by two homes")]
+    #[error("prefix {0:?} is assigned to more than one home")]
     Prefix(String),
     /// A home's connection string.
     #[error("homes.{home}.postgres is not valid")]
@@ -22,7 +22,7 @@ pub enum ServeError {
         source: ConnectError,
     },
     /// The own home is not fit, and will not become so by waiting.
-    #[error("the own home {home} cannot be used: {why}")]
+    #[error("cannot use this region's home database {home}: {why}")]
     OwnHome {
         /// Which home.
         home: String,
@@ -42,13 +42,13 @@ pub enum ServeError {
         source: std::io::Error,
     },
     /// Telemetry.
-    #[error("telemetry cannot start")]
+    #[error("failed to start telemetry")]
     Telemetry(#[from] MetricsError),
     /// The issuer of callers' tokens.
-    #[error("the keys of jwt.jwks cannot be asked for")]
+    #[error("failed to create the HTTP client for jwt.jwks")]
     Issuer(#[from] reqwest::Error),
     /// A file of `[tls]`.
-    #[error("TLS cannot be spoken")]
+    #[error("failed to set up TLS")]
     Tls(#[from] TlsError),
     /// Anything of the operating system.
     #[error(transparent)]

@@ -43,7 +43,7 @@ pub fn bind(
     // Where nobody is asked for a token, what can change something is for this machine alone.
     let has_console = what != Paths::Questions && (!is_open || addr.ip().is_loopback());
     if what == Paths::Meta && !has_console {
-        tracing::info!("no console: without callers it is there on loopback only, and admin_listen is beyond that");
+        tracing::info!("console disabled: admin_listen is not a loopback address and no callers are configured");
     }
     // Beside the console the admin listener has nothing that changes anything, and is asked under any name.
     let guarded = if what == Paths::Meta { "/console" } else { "/" };

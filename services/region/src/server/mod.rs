@@ -117,7 +117,7 @@ impl Telemetry {
                 traces.shutdown(SIGN_OFF);
             }
             if let Err(error) = self.metrics.shutdown() {
-                tracing::warn!(error = %error, "the last metrics could not be pushed");
+                tracing::warn!(error = %error, "failed to push metrics at shutdown");
             }
         });
         let _ = tokio::time::timeout(SIGN_OFF * 2, pushed).await;

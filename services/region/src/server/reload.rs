@@ -25,7 +25,7 @@ pub async fn on_hangup(mut hangup: Signal, config: Config, reread: Reread, servi
         };
         service.edge.reloaded(taken.is_ok());
         if let Err(why) = taken {
-            tracing::error!(why, "the configuration has mistakes: everything stays as it is");
+            tracing::error!(why, "failed to reload configuration; keeping the current one");
         }
     }
 }
@@ -39,8 +39,8 @@ pub async fn certificates(certificates: Arc<Certificates>) {
         tokio::time::sleep(CERTIFICATES).await;
         let files = Arc::clone(&certificates);
         match tokio::task::spawn_blocking(move || files.refresh()).await {
-            Ok(Ok(true)) => tracing::info!(days_left = certificates.time_left().as_secs() / 86_400, "certificates were read again"),
-            Ok(Err(error)) => tracing::error!(error = %error, "the certificates stay as they were"),
+            Ok(Ok(true)) => tracing::info!(days_left = certificates.time_left().as_secs() / 86_400, "TLS certificates reloaded"),
+            Ok(Err(error)) => tracing::error!(error = %error, "failed to reload TLS certificates; keeping the current ones"),
             Ok(Ok(false)) | Err(_) => {}
         }
     }
@@ -77,9 +77,9 @@ async fn take(config: &Config, newer: &Config, service: &Service) -> Result<(), 
     }
     logs::set_level(&newer.log.level);
     service.live.store(Arc::new(live));
-    tracing::info!(callers = newer.callers.len(), level = newer.log.level, "the configuration was taken up");
+    tracing::info!(callers = newer.callers.len(), level = newer.log.level, "configuration reloaded");
     if !needs_restart.is_empty() {
-        tracing::warn!(settings = needs_restart.join(", "), "needs a restart: these settings have changed and do not count yet");
+        tracing::warn!(settings = needs_restart.join(", "), "restart required to apply changed settings");
     }
     Ok(())
 }

@@ -74,5 +74,5 @@ pub fn routes(c: &mut ServiceConfig) {
 }
 
 async fn method_not_allowed(allow: &'static str) -> Result<HttpResponse, Problem> {
-    Err(Problem::new(Code::MethodNotAllowed, "this path does not take this method; see /docs").with("allow", allow))
+    Err(Problem::new(Code::MethodNotAllowed, "this path does not support the request method; see /docs").with("allow", allow))
 }

@@ -49,7 +49,7 @@ pub async fn own_secret(config: &Config, stop: &CancellationToken) -> Result<Opt
                 if matches!(error, ConnectError::NoPassword(_) | ConnectError::PasswordRefused { .. }) {
                     why = format!("{why} ({})", home.password_env());
                 }
-                tracing::warn!(home = %home.name, why, "waiting for the own home, which keeps the secret")
+                tracing::warn!(home = %home.name, why, "waiting for this region's home database to read the secret")
             }
         }
         tokio::select! {

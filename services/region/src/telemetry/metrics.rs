@@ -189,7 +189,7 @@ impl Decisions {
             .f64_histogram("dedup_decision_duration_seconds")
             .with_unit("s")
             .with_boundaries(LATENCY_SECONDS.to_vec())
-            .with_description("Time to answer a request, by operation and by the deepest tier it needed")
+            .with_description("Request duration, by operation and by the deepest tier accessed")
             .build();
         let by_tier = |op: &Op| {
             let bind = |tier: &Tier| {
@@ -205,14 +205,14 @@ impl Decisions {
             topics_max,
             cells: RwLock::default(),
             counters: Counters {
-                decided: meter.u64_counter("dedup_decisions").with_description("Decided questions, each batch item once").build(),
+                decided: meter.u64_counter("dedup_decisions").with_description("Decided operations, counting each batch item").build(),
                 undecided: meter
                     .u64_counter("dedup_undecided")
-                    .with_description("Questions that could not be decided (503), each batch item once")
+                    .with_description("Operations that could not be decided (503), counting each batch item")
                     .build(),
                 events: meter
                     .u64_counter("dedup_machine_events")
-                    .with_description("Events of state machines by what became of them, each batch item once")
+                    .with_description("State machine events by verdict, counting each batch item")
                     .build(),
             },
             durations: Op::ALL.iter().flat_map(by_tier).collect(),
@@ -220,7 +220,7 @@ impl Decisions {
                 .f64_histogram("dedup_duplicate_age_seconds")
                 .with_unit("s")
                 .with_boundaries(DUPLICATE_AGE_SECONDS.to_vec())
-                .with_description("How long after the first a duplicate came: the window that was needed to catch it")
+                .with_description("Time from the first request for a key to a duplicate, which is the window needed to detect it")
                 .build(),
             statuses: (0..STATUSES).map(|_| AtomicU64::new(0)).collect(),
         });
@@ -229,7 +229,7 @@ impl Decisions {
         let counted = Arc::clone(&this);
         meter
             .u64_observable_counter("dedup_http_responses")
-            .with_description("Answers below /v1 by HTTP status")
+            .with_description("Responses to /v1 requests, by HTTP status")
             .with_callback(move |observer| {
                 for (status, count) in (100_i64..).zip(counted.statuses.iter()) {
                     let count = count.load(Ordering::Relaxed);
@@ -242,7 +242,7 @@ impl Decisions {
         let counted = Arc::clone(&this);
         meter
             .u64_observable_gauge("dedup_topics")
-            .with_description("Topics with a label of their own; the limit is the setting topics_max")
+            .with_description("Topics that have their own metric label, limited by telemetry.topics_max")
             .with_callback(move |observer| {
                 // Without the shared one.
                 let topics = counted.cells.read().expect("no panic while held").len().saturating_sub(1);
@@ -252,7 +252,7 @@ impl Decisions {
         let limit = Arc::clone(&this);
         meter
             .u64_observable_gauge("dedup_topics_max")
-            .with_description("Topics that may have a label of their own")
+            .with_description("Limit on topics with their own metric label (telemetry.topics_max)")
             .with_callback(move |observer| observer.observe(limit.topics_max as u64, &[KeyValue::new("region", limit.region.clone())]))
             .build();
         this

@@ -17,5 +17,5 @@ pub fn note(edge: &Edge, response: &ServiceResponse) {
     // The route's pattern, not the path: that may hold anything.
     let route = request.match_pattern().unwrap_or_else(|| "none".to_owned());
     let peer = request.peer_addr().map(|peer| peer.ip().to_string());
-    tracing::warn!(code = problem.code.as_str(), caller, peer, method = %request.method(), route, untold, "refused: {}", problem.detail);
+    tracing::warn!(code = problem.code.as_str(), caller, peer, method = %request.method(), route, untold, "rejected: {}", problem.detail);
 }

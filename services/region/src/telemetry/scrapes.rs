@@ -59,13 +59,13 @@ impl Scrapes {
 
     async fn collected(&self, unsent: &Arc<Unsent>, collect: impl FnOnce() -> Result<Bytes, MetricsError> + Send + 'static) -> Collected {
         let Ok(_place) = self.places.try_acquire() else {
-            let problem = Problem::new(Code::Overloaded, format!("{WAITING} scrapes are waiting already"));
+            let problem = Problem::new(Code::Overloaded, format!("too many concurrent scrapes (limit {WAITING})"));
             return Err(problem.with("applied", "no").with("retry", "any").with("retry_after_ms", 1000));
         };
         let mut told = self.join(Arc::clone(unsent), collect);
         let told = told.wait_for(Option::is_some).await.ok().and_then(|told| told.clone());
         // (No word: the collection panicked.)
-        told.unwrap_or_else(|| Err(failed("the collection ended without a word")))
+        told.unwrap_or_else(|| Err(failed("metrics collection ended without a result")))
     }
 
     fn join(
@@ -105,8 +105,8 @@ fn topic_of(line: &str) -> Option<String> {
 }
 
 fn failed(error: &str) -> Problem {
-    tracing::error!(error, "metrics could not be written");
-    Problem::new(Code::Internal, "metrics could not be written")
+    tracing::error!(error, "failed to render metrics");
+    Problem::new(Code::Internal, "failed to render metrics")
 }
 
 /// Ends the collection, also where it panics.

@@ -46,13 +46,13 @@ pub async fn traced(cx: Context, method: &Method, scheme: &'static str, answer: 
             let status = response.status();
             span.set_attribute(KeyValue::new("http.response.status_code", i64::from(status.as_u16())));
             if status.is_server_error() {
-                span.set_status(Status::error("not decided"));
+                span.set_status(Status::error("server error"));
             }
             if let Some(value) = traces::traceparent(&cx).and_then(|text| HeaderValue::from_str(&text).ok()) {
                 response.headers_mut().insert(HeaderName::from_static(TRACEPARENT), value);
             }
         }
-        Err(_) => span.set_status(Status::error("no answer")),
+        Err(_) => span.set_status(Status::error("no response")),
     }
     span.set_attribute(KeyValue::new("http.request.method", method.as_str().to_owned()));
     span.set_attribute(KeyValue::new("url.scheme", scheme));

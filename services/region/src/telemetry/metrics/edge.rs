@@ -40,17 +40,15 @@ impl Edge {
     pub fn new(meter: &Meter, region: &str) -> Self {
         let refused = meter
             .u64_counter("dedup_refused_calls")
-            .with_description("Calls that were refused for who made them, or how many, by the problem's code")
+            .with_description("Requests rejected by authentication, authorization, host checks or quotas, by problem code")
             .build();
         let refusals = REFUSALS.map(|code| {
             let count = refused.bind(&[KeyValue::new("code", code.as_str()), KeyValue::new("region", region.to_owned())]);
             count.add(0);
             Refusals { count, lines: RateLimiter::direct(Quota::per_second(LINES)), untold: AtomicU64::new(0) }
         });
-        let reloads = meter
-            .u64_counter("dedup_config_reloads")
-            .with_description("Times that the configuration was read again by SIGHUP, by whether it was taken up")
-            .build();
+        let reloads =
+            meter.u64_counter("dedup_config_reloads").with_description("Configuration reloads triggered by SIGHUP, by result").build();
         let bind = |result| {
             let counter = reloads.bind(&[KeyValue::new("region", region.to_owned()), KeyValue::new("result", result)]);
             counter.add(0);
@@ -82,7 +80,7 @@ pub fn watch_certificate(meter: &Meter, region: &str, certificates: &Arc<Certifi
     meter
         .u64_observable_gauge("dedup_certificate_not_after_seconds")
         .with_unit("s")
-        .with_description("When the certificate of the listeners ends, seconds since 1970")
+        .with_description("Expiry time of the TLS certificate, in seconds since 1970")
         .with_callback(move |observer| observer.observe(certificates.not_after().as_secs(), std::slice::from_ref(&region)))
         .build();
 }

@@ -84,13 +84,13 @@ pub fn watch_edges(meter: &Meter, region: &str, connections: &Arc<Connections>, 
         meter.u64_observable_gauge(name).with_unit(unit).with_description(what).with_callback(move |observer| see(observer)).build();
     };
     let c = Arc::clone(connections);
-    figure("dedup_http_connections", "", "Open connections of callers", Box::new(move || c.open()));
+    figure("dedup_http_connections", "", "Open client connections", Box::new(move || c.open()));
     let c = Arc::clone(connections);
-    figure("dedup_http_connections_max", "", "Connections that may be open at once (a setting)", Box::new(move || c.max()));
+    figure("dedup_http_connections_max", "", "Connection limit (limits.open_connections)", Box::new(move || c.max()));
     let u = Arc::clone(unsent);
-    figure("dedup_unsent_size_bytes", "By", "Bytes of answers beyond 32 KiB that callers have not taken yet", Box::new(move || u.bytes()));
+    figure("dedup_unsent_size_bytes", "By", "Bytes of responses over 32 KiB that clients have not read yet", Box::new(move || u.bytes()));
     let u = Arc::clone(unsent);
-    figure("dedup_unsent_size_max_bytes", "By", "Bytes that such answers may take in sum (a setting)", Box::new(move || u.max()));
+    figure("dedup_unsent_size_max_bytes", "By", "Limit on unread response bytes (limits.unsent_bytes)", Box::new(move || u.max()));
 }
 
 fn gauge(
@@ -109,7 +109,7 @@ fn gauge(
 }
 
 fn tiers(meter: &Meter, sources: &Sources) {
-    gauge(meter, sources, ("dedup_tier_up", "", "1 while the tier answers"), |s, observer| {
+    gauge(meter, sources, ("dedup_tier_up", "", "1 if the tier is reachable, otherwise 0"), |s, observer| {
         for home in s.homes.health() {
             observer.observe(u64::from(home.up), &s.of_tier("warm", &home.name));
         }
@@ -120,7 +120,7 @@ fn tiers(meter: &Meter, sources: &Sources) {
             observer.observe(1, &s.of_tier("local", ""));
         }
     });
-    let what = "Records in the local tier, about; keys in Redis' database, others' included";
+    let what = "Approximate records in the local tier, or keys in the Redis database including those of other applications";
     gauge(meter, sources, ("dedup_tier_entries", "", what), |s, observer| {
         if let Some(local) = s.local.health() {
             observer.observe(local.entries, &s.of_tier("local", ""));
@@ -129,7 +129,7 @@ fn tiers(meter: &Meter, sources: &Sources) {
             observer.observe(hot.keys, &s.of_tier("hot", ""));
         }
     });
-    let what = "Bytes of the local tier, about; of all Redis uses; of the home's database (own region only)";
+    let what = "Size of the local tier (approximate), of all Redis memory in use, or of a home database in this region";
     gauge(meter, sources, ("dedup_tier_size_bytes", "By", what), |s, observer| {
         if let Some(local) = s.local.health() {
             observer.observe(local.bytes, &s.of_tier("local", ""));
@@ -144,7 +144,7 @@ fn tiers(meter: &Meter, sources: &Sources) {
     let evictions = sources.clone();
     meter
         .u64_observable_counter("dedup_tier_evictions")
-        .with_description("Records the local tier evicted or did not take in for want of room, about; keys Redis evicted")
+        .with_description("Approximate records that the local tier evicted or rejected when full, or keys that Redis evicted")
         .with_callback(move |observer| {
             let s = &evictions;
             if let Some(local) = s.local.health() {
@@ -158,17 +158,18 @@ fn tiers(meter: &Meter, sources: &Sources) {
 }
 
 fn homes(meter: &Meter, sources: &Sources) {
-    gauge(meter, sources, ("dedup_topic_observed", "", "1 for each topic whose verdicts are counted and not told"), |s, observer| {
+    gauge(meter, sources, ("dedup_topic_observed", "", "1 for each topic in observe mode"), |s, observer| {
         for topic in s.homes.observed_topics() {
             observer.observe(1, &[s.region(), KeyValue::new("topic", topic.to_string())]);
         }
     });
-    gauge(meter, sources, ("dedup_home_queued", "", "Questions that wait for a home or are in flight to it"), |s, observer| {
+    gauge(meter, sources, ("dedup_home_queued", "", "Items queued for or in flight to a home database"), |s, observer| {
         for home in s.homes.health() {
             observer.observe(home.queued as u64, &s.of_home(&home.name));
         }
     });
-    let what = "Claims in progress in a home of this region, lease alive (in_progress) or lapsed and not taken over (lapsed), which nobody may (in_doubt); and those without a further attempt (exhausted)";
+    let what = "Open claims in a home database of this region, by state: in_progress (lease active), lapsed (lease expired), \
+                in_doubt (lease expired, takeover not allowed) or exhausted (no attempts left)";
     gauge(meter, sources, ("dedup_open_claims", "", what), |s, observer| {
         s.each_home(|figures, [region, home]| {
             for (state, n) in [
@@ -185,16 +186,16 @@ fn homes(meter: &Meter, sources: &Sources) {
     meter
         .f64_observable_gauge("dedup_open_claim_age_seconds")
         .with_unit("s")
-        .with_description("Age of the oldest claim in progress in a home of this region; 0 if there is none")
+        .with_description("Age of the oldest claim in progress in a home database of this region; 0 if there is none")
         .with_callback(move |observer| s.each_home(|figures, home| observer.observe(seconds(figures.oldest_claim_ms), &home)))
         .build();
-    gauge(meter, sources, ("dedup_segments", "", "Segments of a home of this region"), |s, observer| {
+    gauge(meter, sources, ("dedup_segments", "", "Segments in a home database of this region, by state"), |s, observer| {
         s.each_segment_state(observer, |f| f.segments);
     });
-    gauge(meter, sources, ("dedup_segment_rows", "", "Rows of a home's segments, as Postgres estimates them"), |s, observer| {
+    gauge(meter, sources, ("dedup_segment_rows", "", "Rows in a home database's segments, as estimated by Postgres"), |s, observer| {
         s.each_segment_state(observer, |f| f.rows);
     });
-    let what = "Bytes of a home's segments: records, results and their indexes";
+    let what = "Size of a home database's segments, including records, results and indexes";
     gauge(meter, sources, ("dedup_segment_size_bytes", "By", what), |s, observer| s.each_segment_state(observer, |f| f.bytes));
     filters(meter, sources);
     journals(meter, sources);
@@ -202,20 +203,20 @@ fn homes(meter: &Meter, sources: &Sources) {
     meter
         .f64_observable_gauge("dedup_open_segment_age_seconds")
         .with_unit("s")
-        .with_description("How long a home's open segment has been open")
+        .with_description("Age of a home database's open segment")
         .with_callback(move |observer| s.each_home(|figures, home| observer.observe(seconds(figures.open_segment_ms), &home)))
         .build();
     let s = sources.clone();
     meter
         .f64_observable_gauge("dedup_layout_wait_seconds")
         .with_unit("s")
-        .with_description("How long changes of a home's layout have been waiting for somebody's transaction")
+        .with_description("Time that segment maintenance in a home database has been blocked by an open transaction")
         .with_callback(move |observer| s.each_home(|figures, home| observer.observe(seconds(figures.layout_wait_ms), &home)))
         .build();
 }
 
 fn journals(meter: &Meter, sources: &Sources) {
-    let what = "Grants that were given in place of a home and that it does not know yet, about";
+    let what = "Approximate number of fallback grants not yet reconciled with their home region";
     gauge(meter, sources, ("dedup_journal_entries", "", what), |s, observer| {
         for (home, side) in s.homes.untold() {
             observer.observe(whole(side.entries), &s.of_home(&home));
@@ -225,14 +226,14 @@ fn journals(meter: &Meter, sources: &Sources) {
     meter
         .f64_observable_gauge("dedup_journal_age_seconds")
         .with_unit("s")
-        .with_description("Age of the oldest of them")
+        .with_description("Age of the oldest fallback grant not yet reconciled with its home region")
         .with_callback(move |observer| {
             for (home, side) in s.homes.untold() {
                 observer.observe(seconds(side.age_ms), &s.of_home(&home));
             }
         })
         .build();
-    let what = "Keys of a home of this region that were granted in two places, and that nobody has acknowledged";
+    let what = "Unacknowledged conflicts (keys granted by two regions) in a home database of this region";
     gauge(meter, sources, ("dedup_conflicts", "", what), |s, observer| {
         for (home, conflicts) in s.homes.conflicts() {
             observer.observe(whole(conflicts), &s.of_home(&home));
@@ -241,23 +242,23 @@ fn journals(meter: &Meter, sources: &Sources) {
 }
 
 fn filters(meter: &Meter, sources: &Sources) {
-    gauge(meter, sources, ("dedup_filters", "", "Filters of a home's segments and archives that are loaded"), |s, observer| {
+    gauge(meter, sources, ("dedup_filters", "", "Loaded segment and archive filters, by home region"), |s, observer| {
         for (name, filters) in s.homes.filters() {
             observer.observe(filters.filters as u64, &s.of_home(&name));
         }
     });
-    gauge(meter, sources, ("dedup_filter_size_bytes", "By", "Bytes of a home's loaded filters"), |s, observer| {
+    gauge(meter, sources, ("dedup_filter_size_bytes", "By", "Size of the loaded filters, by home region"), |s, observer| {
         for (name, filters) in s.homes.filters() {
             observer.observe(filters.bytes, &s.of_home(&name));
         }
     });
-    gauge(meter, sources, ("dedup_filter_size_max_bytes", "By", "Bytes that all filters together may take (a setting)"), |s, observer| {
+    gauge(meter, sources, ("dedup_filter_size_max_bytes", "By", "Memory limit for all filters (filters.bytes)"), |s, observer| {
         observer.observe(s.filter_bytes_max, &[s.region()]);
     });
     let s = sources.clone();
     meter
         .f64_observable_gauge("dedup_filter_estimated_fpr")
-        .with_description("Highest share of false positives that a loaded filter of a home has by its keys and size")
+        .with_description("Highest false-positive rate among a home region's loaded filters, estimated from key count and size")
         .with_callback(move |observer| {
             for (name, filters) in s.homes.filters() {
                 observer.observe(filters.fpr, &s.of_home(&name));
