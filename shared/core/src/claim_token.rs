@@ -26,7 +26,7 @@ pub struct ClaimToken {
 
 /// A text that is no claim token of this deployment.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("is not a claim token of this deployment")]
+#[error("is malformed or was not issued by this deployment")]
 pub struct ClaimTokenError;
 
 const PREFIX: &str = "dc1.";

@@ -7,7 +7,7 @@ pub struct Fence(pub i64);
 
 /// A text that is no fence.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("is not a fence (EEEEE-TTTTT-CCCCCCCCCCCCCC)")]
+#[error("is not a valid fence; expected the format EEEEE-TTTTT-CCCCCCCCCCCCCC")]
 pub struct FenceError;
 
 const COUNTER_BITS: u32 = 44;

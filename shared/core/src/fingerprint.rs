@@ -14,7 +14,7 @@ impl Fingerprint {
 
     /// Parses 1–128 printable ASCII characters. The text is opaque: whoever changes the rule that makes it changes its prefix.
     pub fn parse(text: &str, secret: &Secret) -> Result<Self, TextError> {
-        check_text(text, Self::MAX_BYTES, "printable ASCII", |c| c.is_ascii_graphic() || c == ' ')?;
+        check_text(text, Self::MAX_BYTES, "printable ASCII characters", |c| c.is_ascii_graphic() || c == ' ')?;
         let mut mac = secret.fingerprint_mac();
         mac.update(text.as_bytes());
         let out = mac.finalize().into_bytes();

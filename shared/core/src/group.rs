@@ -15,7 +15,7 @@ impl<'a> Group<'a> {
 
     /// Parses a name.
     pub fn parse(text: &'a str) -> Result<Self, TextError> {
-        check_text(text, Self::MAX_BYTES, "without control characters", |c| !c.is_control())?;
+        check_text(text, Self::MAX_BYTES, "non-control characters", |c| !c.is_control())?;
         Ok(Self(Cow::Borrowed(text)))
     }
 

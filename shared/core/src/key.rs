@@ -49,13 +49,11 @@ pub enum KeyError {
     #[error("must be <region>:<rest>, because the topic has no default_region or pinned_region")]
     NoPrefix,
     /// Nothing behind the prefix.
-    #[error("must have something behind the region prefix")]
+    #[error("must not be empty after the region prefix")]
     EmptyRest,
     /// No home owns what looks like a prefix. Were it taken for part of a key without one, the same text would be another key once a home of that
     /// prefix is added.
-    #[error(
-        "begins with \"{found}:\", which is no known prefix; if it is meant as a key without one, write it in full: {default}:{found}:…"
-    )]
+    #[error("has the unknown region prefix \"{found}:\"; if that is part of the key, add the default prefix: {default}:{found}:…")]
     LooksPrefixed {
         /// What stands before the colon.
         found: String,

@@ -66,7 +66,7 @@ pub enum TextError {
         len: usize,
     },
     /// A character that is not allowed there.
-    #[error("must be {allowed}; the character at byte {at} is not")]
+    #[error("must contain only {allowed}; invalid character at byte {at}")]
     Character {
         /// Byte position of the first offender.
         at: usize,
@@ -97,5 +97,5 @@ pub fn check_free_text(text: &str, max: usize) -> Result<(), TextError> {
     if text.is_empty() {
         return Ok(());
     }
-    check_text(text, max, "without control characters", |c| !c.is_control())
+    check_text(text, max, "non-control characters", |c| !c.is_control())
 }

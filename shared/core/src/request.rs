@@ -12,7 +12,7 @@ pub struct RequestId(Box<str>);
 impl RequestId {
     /// Parses a caller's id.
     pub fn parse(text: &str, max_bytes: usize) -> Result<Self, TextError> {
-        check_text(text, max_bytes, "without control characters", |c| !c.is_control())?;
+        check_text(text, max_bytes, "non-control characters", |c| !c.is_control())?;
         Ok(Self(text.into()))
     }
 

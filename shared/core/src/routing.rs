@@ -17,7 +17,7 @@ pub struct HomeSpec {
 
 /// A prefix that no home owns.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("no home owns the prefix; known are: {known}")]
+#[error("unknown region prefix; known prefixes: {known}")]
 pub struct RouteError {
     /// Known prefixes, comma-separated.
     pub known: String,

@@ -15,7 +15,7 @@ impl Topic {
 
     /// Parses a name.
     pub fn parse(text: &str) -> Result<Self, TextError> {
-        let allowed = "letters, digits, '.', '_' or '-'";
+        let allowed = "ASCII letters, digits, '.', '_' or '-'";
         check_text(text, Self::MAX_BYTES, allowed, |c| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-'))?;
         if let Some(step) = [".", ".."].into_iter().find(|step| *step == text) {
             return Err(TextError::Reserved(step));

@@ -116,7 +116,7 @@ impl Config {
     pub fn load(path: impl AsRef<Path>, env: &Environment) -> Result<Self, ConfigErrors> {
         let path = path.as_ref();
         let text = std::fs::read_to_string(path)
-            .map_err(|error| ConfigErrors::one(path.display().to_string(), format!("the file cannot be read: {error}")))?;
+            .map_err(|error| ConfigErrors::one(path.display().to_string(), format!("cannot read the file: {error}")))?;
         Self::parse(&text, env)
     }
 
@@ -150,7 +150,7 @@ impl Config {
                 let least = config.limits.batch_items;
                 check.note(
                     format!("homes[{i}].queue_items"),
-                    format!("must be at least limits.batch_items ({least}), or no full batch is ever taken"),
+                    format!("must be at least limits.batch_items ({least}), or a full batch is always rejected"),
                 );
             }
         }
@@ -231,7 +231,7 @@ impl fmt::Display for Summary<'_> {
         let hot = if redis.is_some() { "on" } else { "off" };
         let jwt = if jwt.is_some() { "on" } else { "off" };
         let tls = if tls.is_some() { "on" } else { "off" };
-        let secret = if self.0.secret.is_some() { "environment" } else { "own home" };
+        let secret = if self.0.secret.is_some() { "environment" } else { "database" };
         write!(f, "] hot={hot} local_bytes={} tls={tls} callers={} jwt={jwt} secret={secret}", local.bytes, callers.len())
     }
 }

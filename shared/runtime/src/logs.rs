@@ -77,6 +77,6 @@ impl Drop for Flush {
 
 fn log_panic(info: &panic::PanicHookInfo<'_>) {
     let location = info.location().map(ToString::to_string);
-    let message = info.payload_as_str().unwrap_or("(no text)");
+    let message = info.payload_as_str().unwrap_or("(no message)");
     tracing::error!(location, panic = message, "panicked");
 }

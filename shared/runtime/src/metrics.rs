@@ -73,7 +73,7 @@ pub enum MetricsError {
     #[error("the metrics provider failed")]
     Provider(#[from] OTelSdkError),
     /// The exporter to a collector could not be made.
-    #[error("the OTLP exporter cannot be made")]
+    #[error("failed to create the OTLP exporter")]
     Otlp(#[from] opentelemetry_otlp::ExporterBuildError),
 }
 

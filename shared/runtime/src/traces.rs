@@ -87,7 +87,7 @@ impl Traces {
     pub fn shutdown(&self, within: Duration) {
         // A collector that is away is no reason for a bad exit code.
         if let Err(error) = self.inner.provider.shutdown_with_timeout(within) {
-            tracing::warn!(error = %error, "the last spans could not be pushed");
+            tracing::warn!(error = %error, "failed to export the remaining spans");
         }
     }
 }

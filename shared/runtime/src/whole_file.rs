@@ -40,7 +40,7 @@ impl WholeFile {
             // (Of a link to nothing too.)
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 if fs::symlink_metadata(path).is_ok() {
-                    return Err(io::Error::new(io::ErrorKind::NotFound, "it is a link to a file that is not there"));
+                    return Err(io::Error::new(io::ErrorKind::NotFound, "the path is a broken symbolic link"));
                 }
                 None
             }
@@ -59,7 +59,7 @@ impl WholeFile {
         let part = PathBuf::from(part);
         if let Ok(old) = fs::symlink_metadata(&part) {
             if !old.is_file() {
-                let text = format!("{} stands in the way: it is no regular file", part.display());
+                let text = format!("temporary path {} already exists and is not a regular file", part.display());
                 return Err(io::Error::new(io::ErrorKind::AlreadyExists, text));
             }
             fs::remove_file(&part)?;

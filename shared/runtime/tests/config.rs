@@ -127,7 +127,7 @@ fn all_mistakes_are_reported_at_once_by_name() {
         assert!(message.lines().any(|line| line.starts_with(field)), "{field} is missing in:\n{message}");
     }
     assert!(message.contains("loopback only"), "{message}");
-    assert!(message.contains("0..=256"), "what is allowed is said: {message}");
+    assert!(message.contains("between 0 and 256"), "what is allowed is said: {message}");
     assert!(!message.contains("hunter2"), "{message}");
 }
 
@@ -286,7 +286,7 @@ fn any_setting_may_come_from_the_environment() {
     for (variable, why) in [
         ("DEDUP_LIMITS__BATCH_ITMES: ", "`batch_items`"),
         ("DEDUP_LIMITS__KEY_BYTES: ", "i64"),
-        ("DEDUP_HOMES__2__NAME: ", "the next one is number 1"),
+        ("DEDUP_HOMES__2__NAME: ", "the next free index is 1"),
         ("DEDUP_REGION__X: ", "string"),
     ] {
         assert!(message.lines().any(|line| line.starts_with(variable) && line.contains(why)), "{variable}{why} is missing in:\n{message}");

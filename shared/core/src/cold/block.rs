@@ -46,13 +46,13 @@ impl Key72 {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum BlockError {
     /// Its sum does not fit.
-    #[error("the block's sum does not fit its bytes")]
+    #[error("block checksum mismatch")]
     Sum,
     /// It says something that cannot be.
-    #[error("the block is not well-formed")]
+    #[error("malformed block")]
     Shape,
     /// The digests do not rise, or leave the block's range.
-    #[error("the block's digests are not in order")]
+    #[error("block digests are out of order or outside the block's range")]
     Order,
 }
 

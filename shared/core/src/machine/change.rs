@@ -31,15 +31,13 @@ impl Machine {
             if self.has(older) {
                 return Err(wrong(
                     "/transitions",
-                    format!("{older:?} was given up for {now:?}, as which its entities count: use another name"),
+                    format!("cannot reuse the state {older:?}, which was migrated to {now:?}; use a different name"),
                 ));
             }
             // What it was given up for may have been given up since.
             let now = migrate.get(now).unwrap_or(now).clone();
             if !self.has(&now) {
-                let why = format!(
-                    "{now:?} is given up, and entities of {older:?} count as in it: say in `migrate` as what they count from now on"
-                );
+                let why = format!("must map the removed state {now:?} to a new state, because entities in {older:?} were migrated to it");
                 return Err(wrong("/migrate", why));
             }
             migrate.entry(older.clone()).or_insert(now);

@@ -27,18 +27,18 @@ impl Machine {
         names("/transitions", &self.transitions)?;
         names("/compensate", &self.compensate)?;
         if self.transitions.values().map(|events| events.len()).sum::<usize>() > TRANSITIONS_MAX {
-            return Err(wrong("/transitions", format!("must be at most {TRANSITIONS_MAX}")));
+            return Err(wrong("/transitions", format!("must define at most {TRANSITIONS_MAX} transitions")));
         }
         if !self.transitions.contains_key(&self.initial) {
-            return Err(wrong("/initial", "has no transitions, so no entity would ever leave it"));
+            return Err(wrong("/initial", "must be a state with at least one outgoing transition"));
         }
         for (state, events) in &self.transitions {
             let at = path(&["transitions", state]);
             if events.is_empty() {
-                return Err(wrong(at, "is empty: name the events that lead out of it, or call it final"));
+                return Err(wrong(at, "is empty; add a transition, or move the state to `final`"));
             }
             if self.is_final(state) {
-                return Err(wrong(at, "is final, so nothing may lead out of it"));
+                return Err(wrong(at, "is a final state and must not have outgoing transitions"));
             }
             if let Some((event, to)) = events.iter().find(|(_, to)| !self.transitions.contains_key(*to) && !self.is_final(to)) {
                 return Err(wrong(
@@ -49,34 +49,34 @@ impl Machine {
         }
         for (i, event) in self.begins_with.iter().flatten().enumerate() {
             if self.leads_to(&self.initial, event).is_none() {
-                return Err(wrong(format!("/begins_with/{i}"), format!("is {event:?}, which does not lead out of the initial state")));
+                return Err(wrong(format!("/begins_with/{i}"), format!("is {event:?}, which has no transition from the initial state")));
             }
         }
         if self.begins_with.as_ref().is_some_and(|events| events.is_empty()) {
-            return Err(wrong("/begins_with", "is empty, so no entity could begin"));
+            return Err(wrong("/begins_with", "must list at least one event, or no entity can be created"));
         }
         for (state, events) in &self.compensate {
             if !self.has(state) {
-                return Err(wrong(path(&["compensate", state]), "is no state of the machine"));
+                return Err(wrong(path(&["compensate", state]), "is not a state of this machine"));
             }
             if let Some(event) = events.keys().find(|event| !self.knows(event)) {
-                return Err(wrong(path(&["compensate", state, event]), "is no event of the machine"));
+                return Err(wrong(path(&["compensate", state, event]), "is not an event of this machine"));
             }
         }
         for (old, new) in &self.migrate {
             name(old, path(&["migrate", old]))?;
             if old != new && self.has(old) {
-                return Err(wrong(path(&["migrate", old]), "is a state of the machine still"));
+                return Err(wrong(path(&["migrate", old]), "cannot be migrated because it is still a state of this machine"));
             }
             if !self.has(new) {
-                return Err(wrong(path(&["migrate", old]), format!("leads to {new:?}, which is no state of the machine")));
+                return Err(wrong(path(&["migrate", old]), format!("maps to {new:?}, which is not a state of this machine")));
             }
         }
         if !(1..=Self::HISTORY_MAX).contains(&self.history) {
             return Err(wrong("/history", format!("must be between 1 and {}", Self::HISTORY_MAX)));
         }
         if self.keep_final_ms < window.to_stored() {
-            let why = "must be at least window_ms: an event that is remembered for longer than its entity would begin it anew";
+            let why = "must be at least window_ms, so that an entity is kept as long as its events and is not created a second time";
             return Err(wrong("/keep_final_ms", why));
         }
         Ok(())
@@ -105,7 +105,7 @@ fn path(parts: &[&str]) -> String {
 /// States, events and what is to be done are names: they stand in diagrams, tables and logs.
 fn name(text: &str, pointer: impl Into<String>) -> Result<(), MachineError> {
     const BYTES_MAX: usize = 64;
-    let allowed = "letters, digits, '.', '_' or '-'";
+    let allowed = "ASCII letters, digits, '.', '_' or '-'";
     let checked = check_text(text, BYTES_MAX, allowed, |c| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-'));
     checked.map_err(|error: TextError| wrong(pointer, format!("{text:?} {error}")))
 }

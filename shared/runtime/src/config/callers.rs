@@ -134,7 +134,7 @@ pub(super) struct RawCaller {
 }
 
 #[derive(Debug, Deserialize)]
-#[serde(untagged, expecting = "a text, or a list of texts")]
+#[serde(untagged, expecting = "expected a string or a list of strings")]
 enum OneOrMore {
     One(String),
     More(Vec<String>),
@@ -163,22 +163,22 @@ pub(super) fn check(raw: Vec<RawCaller>, may_show_certificates: bool, check: &mu
     for (at, raw) in raw.into_iter().enumerate() {
         let path = format!("callers[{at}]");
         if let Some(first) = names.insert(raw.name.clone(), at) {
-            check.note(format!("{path}.name"), format!("{:?} is the name of callers[{first}] already; names are unique", raw.name));
+            check.note(format!("{path}.name"), format!("{:?} is already used by callers[{first}]; names must be unique", raw.name));
         }
         if let Some(name) = &raw.certificate {
             if !may_show_certificates {
-                check.note(format!("{path}.certificate"), "needs tls.client_ca: the authorities that sign callers' certificates");
+                check.note(format!("{path}.certificate"), "requires tls.client_ca, the CA certificates that sign client certificates");
             } else if let Some(first) = certificates.insert(name.clone(), at) {
                 check.note(
                     format!("{path}.certificate"),
-                    format!("{name:?} is the name of callers[{first}] already; each caller has its own"),
+                    format!("{name:?} is already used by callers[{first}]; each caller needs its own certificate name"),
                 );
             }
         }
         let caller = raw.check(&path, check);
         for digest in caller.iter().flat_map(|caller| &caller.token_sha256) {
             if let Some(first) = tokens.insert(*digest, at) {
-                check.note(format!("{path}.token_sha256"), format!("is the token of callers[{first}] already; each caller has its own"));
+                check.note(format!("{path}.token_sha256"), format!("is already used by callers[{first}]; each caller needs its own token"));
             }
         }
         callers.extend(caller);
@@ -195,13 +195,14 @@ impl RawCaller {
         let digests = digests.filter(|digests| (least..=TOKENS).contains(&digests.len()));
         if digests.is_none() {
             // Not quoted: somebody may have put the token itself here.
-            let what = "the SHA-256 of the bearer token, 64 hexadecimal digits (`dedup token new` makes both), or a list of two";
+            let what =
+                "the bearer token's SHA-256 as 64 hex digits, or a list of two hashes; `dedup token new` prints a token and its hash";
             check.note(format!("{path}.token_sha256"), format!("is required: {what}"));
         }
         let role = Role::parse(&self.role);
         if role.is_none() {
-            let why = if self.role.is_empty() { "is required:".to_owned() } else { format!("{:?} is not allowed; it is", self.role) };
-            check.note(format!("{path}.role"), format!("{why} \"use\", \"operate\" or \"admin\""));
+            let why = if self.role.is_empty() { "is required".to_owned() } else { format!("{:?} is not a valid role", self.role) };
+            check.note(format!("{path}.role"), format!("{why}; expected \"use\", \"operate\" or \"admin\""));
         }
         let topics = self.topics.unwrap_or_else(|| vec!["*".to_owned()]);
         for topic in &topics {

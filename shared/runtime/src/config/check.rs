@@ -25,7 +25,7 @@ impl Checker {
         match T::try_from(value) {
             Ok(number) if allowed.contains(&number) => number,
             _ => {
-                self.note(field, format!("{value} is out of range; allowed is {}..={}", allowed.start(), allowed.end()));
+                self.note(field, format!("{value} is out of range; must be between {} and {}", allowed.start(), allowed.end()));
                 default
             }
         }
@@ -34,9 +34,9 @@ impl Checker {
     /// A name of 1 to `max` bytes, all of which `allowed` accepts; `alphabet` names them in the message.
     pub fn name(&mut self, field: &str, value: &str, max: usize, (alphabet, allowed): Alphabet) {
         if value.is_empty() {
-            self.note(field, format!("is required: 1 to {max} characters of {alphabet}"));
+            self.note(field, format!("is required; use 1 to {max} characters from {alphabet}"));
         } else if value.len() > max || !value.bytes().all(allowed) {
-            self.note(field, format!("{value:?} is not allowed; it takes 1 to {max} characters of {alphabet}"));
+            self.note(field, format!("{value:?} is not valid; use 1 to {max} characters from {alphabet}"));
         }
     }
 

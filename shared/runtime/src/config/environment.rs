@@ -114,13 +114,15 @@ fn is_unknown(message: &str) -> bool {
 
 /// Puts a value where its path leads; tables that are missing are made.
 fn put(table: &mut Table, path: &[Part], value: Value) -> Result<(), String> {
-    let Some((Part::Named(first), rest)) = path.split_first() else { return Err("a setting's name is no number".into()) };
+    let Some((Part::Named(first), rest)) = path.split_first() else {
+        return Err("must start with a setting name, not a list index".into());
+    };
     let mut place = table.entry(first.clone()).or_insert_with(|| empty(rest, &value));
     for (n, part) in rest.iter().enumerate() {
         place = match (part, place) {
             (Part::At(at), Value::Array(list)) => {
                 if *at > list.len() {
-                    return Err(format!("the list has {} entries, so the next one is number {0}", list.len()));
+                    return Err(format!("list index {at} leaves a gap; the next free index is {}", list.len()));
                 }
                 if *at == list.len() {
                     list.push(empty(&rest[n + 1..], &value));

@@ -59,20 +59,20 @@ pub(super) fn check(raw: Vec<RawHome>, own_region: &str, env: &impl Fn(&str) -> 
     for (at, raw) in raw.into_iter().enumerate() {
         let path = format!("homes[{at}]");
         if let Some(first) = names.insert(raw.name.clone(), at) {
-            check.note(format!("{path}.name"), format!("{:?} is the name of homes[{first}] already; names are unique", raw.name));
+            check.note(format!("{path}.name"), format!("{:?} is already used by homes[{first}]; names must be unique", raw.name));
         }
         for prefix in &raw.prefixes {
             if let Some(first) = prefixes.insert(prefix.clone(), at) {
-                check.note(format!("{path}.prefixes"), format!("{prefix:?} is owned by homes[{first}] already; a prefix has one home"));
+                check.note(format!("{path}.prefixes"), format!("{prefix:?} is already used by homes[{first}]; prefixes must be unique"));
             }
         }
         homes.push(raw.check(&path, env, check));
     }
     // A region that is missing is a mistake of its own already.
     if homes.is_empty() {
-        check.note("homes", "is required: at least one [[homes]], the own region's");
+        check.note("homes", "is required; add at least one [[homes]] entry for this instance's region");
     } else if !own_region.is_empty() && !homes.iter().any(|home| home.region == own_region) {
-        check.note("homes", format!("no home has region = {own_region:?}; at least one [[homes]] must be of the instance's own region"));
+        check.note("homes", format!("no home has region = {own_region:?}; add a [[homes]] entry for this instance's region"));
     }
     homes
 }
@@ -82,7 +82,7 @@ impl RawHome {
         check.name(&format!("{path}.name"), &self.name, 32, REGION);
         check.name(&format!("{path}.region"), &self.region, 32, REGION);
         if self.prefixes.is_empty() {
-            check.note(format!("{path}.prefixes"), "is required: at least one prefix, each 1 to 32 characters of A-Z a-z 0-9 . _ -");
+            check.note(format!("{path}.prefixes"), "is required; list at least one prefix of 1 to 32 characters from A-Z a-z 0-9 . _ -");
         }
         for prefix in &self.prefixes {
             check.name(&format!("{path}.prefixes"), prefix, 32, LABEL);
@@ -107,17 +107,17 @@ impl RawHome {
 
 /// Judges the connection text by its keywords only, and never quotes it: a password may stand in it.
 fn postgres(text: &str, password_env: &str) -> Result<(), String> {
-    const SHAPE: &str = "write \"host=… port=… user=… dbname=…\"";
+    const SHAPE: &str = "expected \"host=… port=… user=… dbname=…\"";
     if text.trim().is_empty() {
         return Err(format!("is required; {SHAPE}"));
     }
     let keywords = keywords(text).ok_or_else(|| format!("is not in keyword=value form; {SHAPE}"))?;
     if keywords.iter().any(|keyword| keyword.eq_ignore_ascii_case("password")) {
-        return Err(format!("must not contain a password; set it in the environment as {password_env}"));
+        return Err(format!("must not contain a password; set the environment variable {password_env} instead"));
     }
     for needed in ["host", "user", "dbname"] {
         if !keywords.iter().any(|keyword| keyword == needed) {
-            return Err(format!("lacks {needed}; {SHAPE}"));
+            return Err(format!("is missing `{needed}`; {SHAPE}"));
         }
     }
     match text.parse::<tokio_postgres::Config>() {

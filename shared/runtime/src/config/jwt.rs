@@ -52,9 +52,9 @@ pub(super) struct RawJwt {
 impl RawJwt {
     pub fn check(self, check: &mut Checker) -> JwtConfig {
         let required = [
-            ("issuer", &self.issuer, "the claim `iss` of its tokens"),
-            ("audience", &self.audience, "the claim `aud` of tokens for this service"),
-            ("jwks", &self.jwks, "where the issuer's public keys are: a URL or a file"),
+            ("issuer", &self.issuer, "the expected `iss` claim"),
+            ("audience", &self.audience, "the expected `aud` claim"),
+            ("jwks", &self.jwks, "the URL or file path of the issuer's public keys"),
         ];
         for (field, value, what) in required {
             if value.is_empty() {
@@ -62,11 +62,11 @@ impl RawJwt {
             }
         }
         if !is_safe(&self.jwks) {
-            check.note("jwt.jwks", "must be a file or an https:// URL: whoever can change the keys on their way can call as anybody");
+            check.note("jwt.jwks", "must be a file or an https:// URL; an attacker who alters the keys in transit can forge any token");
         }
         let algorithms = self.algorithms.unwrap_or_else(|| ALGORITHMS.map(str::to_owned).to_vec());
         if algorithms.is_empty() || !algorithms.iter().all(|word| ALGORITHMS.contains(&word.as_str())) {
-            check.note("jwt.algorithms", format!("must be among {ALGORITHMS:?}"));
+            check.note("jwt.algorithms", format!("must list one or more of {ALGORITHMS:?}"));
         }
         let claim = |name: Option<String>, default: &str| name.unwrap_or_else(|| default.to_owned());
         JwtConfig {

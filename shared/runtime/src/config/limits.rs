@@ -99,6 +99,6 @@ impl Default for LimitsConfig {
 
 fn in_order(check: &mut Checker, name: &str, min: u64, max: u64) {
     if min > max {
-        check.note(format!("limits.{name}_min"), format!("{min} is above limits.{name}_max, which is {max}"));
+        check.note(format!("limits.{name}_min"), format!("{min} must not exceed limits.{name}_max ({max})"));
     }
 }

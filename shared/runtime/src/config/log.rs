@@ -46,7 +46,7 @@ impl RawLog {
         if !is_filter(&level) {
             check.note(
                 "log.level",
-                format!("{level:?} is not allowed; write one of {LEVELS:?} or directives like \"info,dedup_store=debug\""),
+                format!("{level:?} is not valid; expected one of {LEVELS:?} or directives such as \"info,dedup_store=debug\""),
             );
         }
         let format = match self.format.as_deref() {
@@ -54,7 +54,7 @@ impl RawLog {
             Some("json") => LogFormat::Json,
             Some("text") => LogFormat::Text,
             Some(other) => {
-                check.note("log.format", format!("{other:?} is not allowed; it is \"json\" or \"text\""));
+                check.note("log.format", format!("{other:?} is not valid; expected \"json\" or \"text\""));
                 default.format
             }
         };

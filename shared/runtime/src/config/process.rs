@@ -43,7 +43,7 @@ pub struct ProcessConfig {
 pub(super) fn check(raw: &RawConfig, check: &mut Checker) -> ProcessConfig {
     let region = raw.region.clone().unwrap_or_default();
     if raw.region.is_none() {
-        check.note("region", "is required: the region this instance serves, 1 to 32 characters of a-z 0-9 -");
+        check.note("region", "is required; name the region this instance serves, using 1 to 32 characters from a-z 0-9 -");
     } else {
         check.name("region", &region, 32, REGION);
     }
@@ -60,7 +60,7 @@ pub(super) fn check(raw: &RawConfig, check: &mut Checker) -> ProcessConfig {
     }
     let admin_listen = raw.admin_listen.as_deref().and_then(|text| address("admin_listen", text, check));
     if admin_listen == Some(listen) && listen.port() != 0 {
-        check.note("admin_listen", format!("{listen} is `listen` already; take another port or leave the setting out"));
+        check.note("admin_listen", format!("{listen} is already used by `listen`; choose a different port or remove this setting"));
     }
     ProcessConfig {
         region,
@@ -76,7 +76,7 @@ pub(super) fn check(raw: &RawConfig, check: &mut Checker) -> ProcessConfig {
         allowed_hosts: names(
             "allowed_hosts",
             &raw.allowed_hosts,
-            "a name or address without a port, or *",
+            "a host name or IP address without a port, or *",
             |text| !text.contains("://") && !has_port(text),
             check,
         ),
@@ -107,7 +107,7 @@ fn has_port(text: &str) -> bool {
 fn address(field: &str, text: &str, check: &mut Checker) -> Option<SocketAddr> {
     let address = text.parse().ok();
     if address.is_none() {
-        check.note(field, format!("{text:?} is no address; write ip:port, for example 127.0.0.1:8080 or [::1]:8080"));
+        check.note(field, format!("{text:?} is not a valid address; expected ip:port, for example 127.0.0.1:8080 or [::1]:8080"));
     }
     address
 }

@@ -61,13 +61,13 @@ impl RawTelemetry {
     pub fn check(self, check: &mut Checker) -> TelemetryConfig {
         let trace_ratio = self.trace_ratio.unwrap_or(0.0);
         if !(0.0..=1.0).contains(&trace_ratio) {
-            check.note("telemetry.trace_ratio", format!("{trace_ratio} is out of range; allowed is 0.0..=1.0"));
+            check.note("telemetry.trace_ratio", format!("{trace_ratio} is out of range; must be between 0.0 and 1.0"));
         }
         let interval_ms: u64 = check.number("telemetry.otlp_interval_ms", self.otlp_interval_ms, 15_000, 1_000..=600_000);
         let traces_per_second_max = check.number("telemetry.traces_per_second_max", self.traces_per_second_max, 50, 1..=10_000);
         let otlp = self.otlp_endpoint.map(|endpoint| {
             if !["http://", "https://"].iter().any(|scheme| endpoint.starts_with(scheme)) {
-                check.note("telemetry.otlp_endpoint", format!("{endpoint:?} is no URL; write for example http://127.0.0.1:4318"));
+                check.note("telemetry.otlp_endpoint", format!("{endpoint:?} must be an HTTP or HTTPS URL, such as http://127.0.0.1:4318"));
             }
             OtlpConfig {
                 endpoint: endpoint.trim_end_matches('/').to_owned(),

@@ -37,7 +37,7 @@ impl RawTls {
     pub fn check(self, check: &mut Checker) -> TlsConfig {
         for (field, path) in [("certificate", &self.certificate), ("key", &self.key)] {
             if path.as_os_str().is_empty() {
-                check.note(format!("tls.{field}"), "is required: the path of a file (PEM)");
+                check.note(format!("tls.{field}"), "is required: the path of a PEM file");
             }
         }
         TlsConfig { certificate: self.certificate, key: self.key, client_ca: self.client_ca, admin: self.admin.unwrap_or(true) }

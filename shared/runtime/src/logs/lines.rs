@@ -95,7 +95,7 @@ fn write<W: Write>(lines: &Receiver<Vec<u8>>, sink: impl Fn() -> W) {
         }
         let dropped = dropped();
         if dropped > told {
-            tracing::warn!(lines = dropped - told, "lines of this log were dropped: nobody took them, or they could not be written");
+            tracing::warn!(lines = dropped - told, "dropped log lines: stderr was too slow or not writable");
             told = dropped;
         }
     }

@@ -15,7 +15,7 @@ pub(super) fn watch(meter: &Meter, region: &str) {
     meter
         .f64_observable_counter("process_cpu")
         .with_unit("s")
-        .with_description("User and system time of the process")
+        .with_description("User and system CPU time of the process, in seconds")
         .with_callback(move |observer| {
             if let Some(ticks) = stat().and_then(|s| Some(s.get(11)? + s.get(12)?)) {
                 observer.observe(ticks / TICKS_A_SECOND, &label);
@@ -26,7 +26,7 @@ pub(super) fn watch(meter: &Meter, region: &str) {
     meter
         .u64_observable_gauge("process_resident_memory")
         .with_unit("By")
-        .with_description("Resident memory of the process")
+        .with_description("Resident memory of the process, in bytes")
         .with_callback(move |observer| {
             if let Some(bytes) = resident_bytes() {
                 observer.observe(bytes, &label);
@@ -36,7 +36,7 @@ pub(super) fn watch(meter: &Meter, region: &str) {
     let label = region.clone();
     meter
         .u64_observable_gauge("process_open_fds")
-        .with_description("Open files and sockets of the process")
+        .with_description("Open file descriptors of the process, including sockets")
         .with_callback(move |observer| {
             if let Ok(files) = std::fs::read_dir("/proc/self/fd") {
                 observer.observe(files.count() as u64, &label);
@@ -46,7 +46,7 @@ pub(super) fn watch(meter: &Meter, region: &str) {
     let label = region.clone();
     meter
         .u64_observable_counter("dedup_log_lines_dropped")
-        .with_description("Lines of the log that nobody took or that could not be written")
+        .with_description("Log lines dropped because stderr was too slow or not writable")
         .with_callback(move |observer| observer.observe(crate::logs::lines_dropped(), &label))
         .build();
     #[expect(clippy::disallowed_methods, reason = "for people")]
@@ -54,7 +54,7 @@ pub(super) fn watch(meter: &Meter, region: &str) {
     meter
         .f64_observable_gauge("process_start_time")
         .with_unit("s")
-        .with_description("When the process began, seconds since 1970")
+        .with_description("Start time of the process, in seconds since the Unix epoch")
         .with_callback(move |observer| observer.observe(started, &region))
         .build();
 }

@@ -14,7 +14,9 @@ use opentelemetry_sdk::metrics::data::{AggregatedMetrics, Histogram, Metric, Met
 /// All metrics as text: families by name, series by their labels.
 pub(super) fn encode(metrics: &ResourceMetrics) -> String {
     let mut families = Families::default();
-    families.of("target_info".to_owned(), "gauge", "Who measures").samples([(labels(metrics.resource().iter()), 1)].into_iter());
+    families
+        .of("target_info".to_owned(), "gauge", "Metadata of the instance that reports these metrics")
+        .samples([(labels(metrics.resource().iter()), 1)].into_iter());
     for metric in metrics.scope_metrics().flat_map(|scope| scope.metrics()) {
         match metric.data() {
             AggregatedMetrics::F64(data) => families.add(metric, data),

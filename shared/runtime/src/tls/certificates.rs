@@ -118,22 +118,23 @@ impl Certificates {
 
 impl Files {
     fn read(config: &TlsConfig) -> Result<Self, TlsError> {
-        let read = |path: &PathBuf| std::fs::read(path).map_err(|error| wrong(path, format!("cannot be read: {error}")));
+        let read = |path: &PathBuf| std::fs::read(path).map_err(|error| wrong(path, format!("cannot read the file: {error}")));
         [&config.certificate, &config.key].into_iter().chain(&config.client_ca).map(read).collect::<Result<_, _>>().map(Self)
     }
 
     fn material(&self, config: &TlsConfig) -> Result<Material, TlsError> {
         let chain = certificates(&self.0[0], &config.certificate)?;
         let not_after = Certificate::from_der(&chain[0])
-            .map_err(|error| wrong(&config.certificate, format!("is not understood: {error}")))?
+            .map_err(|error| wrong(&config.certificate, format!("invalid certificate: {error}")))?
             .tbs_certificate
             .validity
             .not_after
             .to_unix_duration();
         // (The text of the error may quote the file.)
-        let key = PrivateKeyDer::from_pem_slice(&self.0[1]).map_err(|_| wrong(&config.key, "has no private key (PEM) in it".into()))?;
-        let key = CertifiedKey::from_der(chain, key, &provider())
-            .map_err(|error| wrong(&config.key, format!("does not belong to the certificate, or is of no kind we know: {error}")))?;
+        let key = PrivateKeyDer::from_pem_slice(&self.0[1]).map_err(|_| wrong(&config.key, "no valid PEM private key found".into()))?;
+        let key = CertifiedKey::from_der(chain, key, &provider()).map_err(|error| {
+            wrong(&config.key, format!("private key does not match the certificate or has an unsupported type: {error}"))
+        })?;
         let callers = match (&config.client_ca, self.0.get(2)) {
             (Some(path), Some(pem)) => Some(verifier(certificates(pem, path)?, path)?),
             _ => None,
@@ -144,13 +145,13 @@ impl Files {
 
 fn certificates(pem: &[u8], path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
-    found.ok().filter(|found| !found.is_empty()).ok_or_else(|| wrong(path, "has no certificate (PEM) in it".into()))
+    found.ok().filter(|found| !found.is_empty()).ok_or_else(|| wrong(path, "no valid PEM certificate found".into()))
 }
 
 fn verifier(authorities: Vec<CertificateDer<'static>>, path: &Path) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
     let mut roots = RootCertStore::empty();
     for authority in authorities {
-        roots.add(authority).map_err(|error| wrong(path, format!("has a certificate that is no authority: {error}")))?;
+        roots.add(authority).map_err(|error| wrong(path, format!("invalid CA certificate: {error}")))?;
     }
     // Whoever shows none may still have a token.
     let built = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider()).allow_unauthenticated().build();
