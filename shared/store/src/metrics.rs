@@ -54,22 +54,22 @@ impl StoreMetrics {
             bound.add(0);
             bound
         };
-        let errors = counter("dedup_tier_errors", "Failed or timed-out calls to Redis (hot) and to a home (warm)");
-        let unknown = counter("dedup_home_unknown_outcomes", "Questions whose call to a home may or may not have been applied");
-        let held = counter("dedup_held_keys", "Keys found held by somebody's open transaction");
-        let provisional = counter("dedup_provisional_answers", "Answers given in place of a home, each batch item once");
-        let reconciled = counter("dedup_reconciled", "Grants given in place of a home that it has taken in since");
-        let filter_tests = counter("dedup_filter_tests", "Filters asked about a key that turned out to be new");
-        let filter_wrong = counter("dedup_filter_false_positives", "Filters that did not exclude a key that turned out to be new");
+        let errors = counter("dedup_tier_errors", "Failed or timed-out calls to Redis (hot) or a home database (warm)");
+        let unknown = counter("dedup_home_unknown_outcomes", "Requests whose call to a home database may or may not have committed");
+        let held = counter("dedup_held_keys", "Keys found locked by another open transaction");
+        let provisional = counter("dedup_provisional_answers", "Provisional verdicts returned by a fallback home, counted per batch item");
+        let reconciled = counter("dedup_reconciled", "Keys accepted by a fallback home and since reconciled with their home");
+        let filter_tests = counter("dedup_filter_tests", "Filter lookups for keys that turned out to be new");
+        let filter_wrong = counter("dedup_filter_false_positives", "Filter lookups that matched a key that turned out to be new");
         let seconds = |name: &'static str, what: &'static str| {
             meter.f64_histogram(name).with_unit("s").with_boundaries(LATENCY_SECONDS.to_vec()).with_description(what).build()
         };
-        let roundtrip = seconds("dedup_home_roundtrip_seconds", "Time of one call to a home's Postgres");
-        let wait = seconds("dedup_pool_wait_seconds", "How long the oldest question of a call waited for its turn");
+        let roundtrip = seconds("dedup_home_roundtrip_seconds", "Duration of one call to a home database, in seconds");
+        let wait = seconds("dedup_pool_wait_seconds", "Queue time of the oldest request in each database call, in seconds");
         let batch = meter
             .u64_histogram("dedup_batch_size")
             .with_boundaries(BATCH_ITEMS.to_vec())
-            .with_description("Keys that shared one call (and one commit) to a home")
+            .with_description("Keys per call (and commit) to a home database")
             .build();
         let home = |name: &str| {
             let labels = [region.clone(), KeyValue::new("home_region", name.to_owned())];
@@ -98,10 +98,10 @@ impl StoreMetrics {
             homes: homes.iter().map(|(_, spec)| home(&spec.name)).collect(),
             hot_errors,
             hot_forged: bound("dedup_hot_forged", "Values in Redis that this deployment did not write for that key"),
-            hot_dropped: bound("dedup_hot_dropped", "Back-fills to Redis dropped because it is down or slow"),
-            takeovers: bound("dedup_lease_takeovers", "Lapsed leases that were taken over"),
-            lease_lost: bound("dedup_lease_lost", "Completions, releases and extensions by a fence that is not the current one"),
-            filter_refused: bound("dedup_filter_refused", "Filters of a home that could not be loaded: missing, damaged or another's"),
+            hot_dropped: bound("dedup_hot_dropped", "Cache writes skipped because Redis was down or slow"),
+            takeovers: bound("dedup_lease_takeovers", "Expired leases taken over by a new claim"),
+            lease_lost: bound("dedup_lease_lost", "Complete, release and extend calls made with an outdated fence"),
+            filter_refused: bound("dedup_filter_refused", "Filters that failed to load: missing, corrupt, or built for other data"),
         };
         Self { inner: Arc::new(inner) }
     }

@@ -64,13 +64,13 @@ pub async fn call<W: Work>(home: &Arc<Home>, entries: Vec<Entry<Item<W>>>, held_
             let call = W::call(line.client(), &who.identity, home.clock.not_after_ms(time), &asks, &filters);
             tokio::time::timeout(time + CALL_GRACE, sabotaged(&line, call))
                 .await
-                .unwrap_or_else(|_| Err(CallError::Unknown("no reply in time".into())))
+                .unwrap_or_else(|_| Err(CallError::Unknown("timed out waiting for Postgres".into())))
         }
-        None => Err(CallError::NotSent("the home is not known yet".into())),
+        None => Err(CallError::NotSent("not connected to the home yet".into())),
     };
     let called = match called {
         Ok(_) if home.lines.warnings() != warnings && !sabotage::is("warnings-ignored") && !sabotage::is("cancel-on-timeout") => {
-            Err(CallError::Unknown("the server warned during the commit".into()))
+            Err(CallError::Unknown("Postgres raised a warning during the commit".into()))
         }
         other => other,
     };
@@ -87,7 +87,7 @@ pub async fn call<W: Work>(home: &Arc<Home>, entries: Vec<Entry<Item<W>>>, held_
             if home.learn(&Learnt { home_ms: called.home_ms, incarnation: called.incarnation, sent }) {
                 took(home, entries, called, left).await;
             } else {
-                failed(home, entries, &CallError::Unknown("an older primary answered".into()), left);
+                failed(home, entries, &CallError::Unknown("response came from an outdated primary".into()), left);
             }
         }
         Err(error) => {
@@ -171,7 +171,7 @@ async fn took<W: Work>(home: &Arc<Home>, entries: Vec<Entry<Item<W>>>, called: C
 
 /// What an error means for each question of the call.
 fn failed<W: Work>(home: &Arc<Home>, entries: Vec<Entry<Item<W>>>, error: &CallError, left: &mut Left<Item<W>>) {
-    tracing::warn!(home = %home.spec.name, keys = entries.len(), error = chain(error), "a call to the home failed");
+    tracing::warn!(home = %home.spec.name, keys = entries.len(), error = chain(error), "call to home database failed");
     home.metrics.home_error(&home.spec.name);
     let now = Instant::now();
     for entry in entries {

@@ -45,17 +45,17 @@ impl Home {
         let warnings = self.lines.warnings();
         let done = tokio::time::timeout(left, call(line.client(), &known.identity))
             .await
-            .unwrap_or_else(|_| Err(CallError::Unknown("no reply in time".into())));
+            .unwrap_or_else(|_| Err(CallError::Unknown("timed out waiting for Postgres".into())));
         let done = match done {
             Ok(_) if self.lines.warnings() != warnings => {
                 self.doubt(line.client()).await;
-                Err(CallError::Unknown("the server warned during the commit".into()))
+                Err(CallError::Unknown("Postgres raised a warning during the commit".into()))
             }
             other => other,
         };
         self.lines.done(&line, done.is_ok());
         done.map_err(|error| {
-            tracing::warn!(home = %self.spec.name, error = chain(&error), "a call to the home failed");
+            tracing::warn!(home = %self.spec.name, error = chain(&error), "call to home database failed");
             match error {
                 CallError::Unknown(_) => Refusal::unknown(),
                 CallError::NotApplied { again: true, .. } => Refusal::not_applied(RefusalKind::KeyBusy),

@@ -41,7 +41,7 @@ const CONFIRM_PAUSE: Duration = Duration::from_millis(100);
 /// Looks at a home's distance, at most, and a round trip after which no other is needed.
 const PINGS: usize = 5;
 const SURELY_FAR: Duration = Duration::from_millis(20);
-const UNCONFIRMED: &str = "no synchronous standby has confirmed this primary of late, so its answers do not count";
+const UNCONFIRMED: &str = "no synchronous standby has recently confirmed this primary, so its results cannot be trusted";
 
 /// Who reads the forget logs: this process.
 pub struct Reader {
@@ -76,7 +76,7 @@ pub async fn run(home: Arc<Home>, caches: Caches, reader: Arc<Reader>, stop: Can
             }
             pause = (pause * 2).min(PAUSE_MAX);
         } else {
-            tracing::info!(home = %home.spec.name, why = chain(&ended), "the feed ended; connecting anew");
+            tracing::info!(home = %home.spec.name, why = chain(&ended), "change feed disconnected; reconnecting");
             pause = PAUSE_MIN;
         }
         life = Life { feed: None, seen: None, up: false };
@@ -109,17 +109,17 @@ async fn follow(home: &Home, caches: &Caches, reader: &Reader, life: &mut Life) 
 
 async fn try_follow(home: &Home, caches: &Caches, reader: &Reader, life: &mut Life) -> Result<std::convert::Infallible, Cause> {
     let feed = life.feed.insert(open_feed(&home.settings.target).await?);
-    let hello = within(call_hello(&feed.client)).await?.ok_or("the database has no dedup schema, or the role may not use it")?;
+    let hello = within(call_hello(&feed.client)).await?.ok_or("schema dedup does not exist, or this role has no access to it")?;
     let ours = home.secret_id.load_full().map(|id| *id);
     let problems = check_home(&hello, &home.spec.name, &home.spec.region, &home.spec.prefixes, ours, home.settings.allow_weak_durability);
     if !problems.is_empty() {
         let texts: Vec<String> = problems.iter().map(ToString::to_string).collect();
         return Err(texts.join("; ").into());
     }
-    let secret_id = hello.secret_id.as_slice().try_into().map_err(|_| "the home's secret id is not 8 bytes")?;
+    let secret_id = hello.secret_id.as_slice().try_into().map_err(|_| "the home's secret ID is not 8 bytes long")?;
     let identity = Identity { home_id: hello.home_id, secret_id };
     if home.known.load().as_ref().is_some_and(|k| k.identity != identity || k.epoch != hello.epoch) {
-        tracing::warn!(home = %home.spec.name, "the home is not the one it was: what is cached of it counts no more");
+        tracing::warn!(home = %home.spec.name, "home identity or epoch changed; cached records invalidated");
         home.lines.drop_all();
         home.forgets.reset();
     }
@@ -200,7 +200,7 @@ async fn tell_seen(home: &Home, feed: &Feed, reader: &Reader, seen: &mut Option<
     }
     match within(call_feed_seen(&feed.client, reader.process, &reader.instance, &reader.region, read)).await {
         Ok(()) => *seen = Some((read, Instant::now())),
-        Err(why) => tracing::debug!(home = %home.spec.name, why = chain(&why), "the home was not told how far its forget log is read"),
+        Err(why) => tracing::debug!(home = %home.spec.name, why = chain(&why), "failed to report the forget log position"),
     }
 }
 
@@ -221,7 +221,7 @@ async fn pulse(home: &Home, feed: &Feed, caches: &Caches, topics_seen: Option<i6
     }
     home.round_trip_us.fetch_min(micros(sent.elapsed()), Ordering::Relaxed);
     if !home.learn(&Learnt { home_ms, incarnation, sent }) {
-        return Err("an older primary answered".into());
+        return Err("response came from an outdated primary".into());
     }
     if topics_seen != Some(topics_change) {
         within(home.follow_topics(&feed.client, topics_seen.is_none())).await?;
@@ -259,5 +259,5 @@ async fn pulse(home: &Home, feed: &Feed, caches: &Caches, topics_seen: Option<i6
 }
 
 async fn within<T>(call: impl Future<Output = Result<T, tokio_postgres::Error>>) -> Result<T, Cause> {
-    Ok(tokio::time::timeout(PULSE_TIMEOUT, call).await.map_err(|_| "no reply in time")??)
+    Ok(tokio::time::timeout(PULSE_TIMEOUT, call).await.map_err(|_| "timed out waiting for Postgres")??)
 }

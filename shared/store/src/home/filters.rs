@@ -41,7 +41,7 @@ pub async fn run(homes: Vec<Arc<Home>>, region: String, budget: u64, changed: Ar
             if change >= 0 && listed.as_ref().is_none_or(|l| l.change != change || !l.complete) {
                 match within(list(home)).await {
                     Ok(rows) => *listed = Some(Listed { change, rows, complete: false }),
-                    Err(why) => tracing::debug!(home = %home.spec.name, why = chain(&why), "the list of filters cannot be read"),
+                    Err(why) => tracing::debug!(home = %home.spec.name, why = chain(&why), "failed to list filters"),
                 }
             }
         }
@@ -82,7 +82,7 @@ fn choose(homes: &[Arc<Home>], listed: &[Option<Listed>], region: &str, budget: 
 }
 
 async fn within<T>(call: impl Future<Output = Result<T, Cause>>) -> Result<T, Cause> {
-    tokio::time::timeout(CALL_TIMEOUT, call).await.unwrap_or_else(|_| Err("no reply in time".into()))
+    tokio::time::timeout(CALL_TIMEOUT, call).await.unwrap_or_else(|_| Err("timed out waiting for Postgres".into()))
 }
 
 async fn list(home: &Home) -> Result<Vec<FilterRow>, Cause> {
@@ -101,14 +101,17 @@ async fn load(home: &Home, chosen: &[FilterRow]) -> bool {
     for row in missing {
         match load_one(home, row).await {
             Ok(filter) => {
-                tracing::debug!(home = %home.spec.name, place = row.place, bytes = row.bytes, "a filter is loaded");
+                tracing::debug!(home = %home.spec.name, place = row.place, bytes = row.bytes, "filter loaded");
                 kept.push(Arc::new(filter));
                 home.filters.store(Arc::new(FilterSet::new(kept.clone())));
             }
             Err(why) => {
                 complete = false;
                 home.metrics.filter_refused();
-                tracing::warn!(home = %home.spec.name, place = row.place, why = chain(&why), "a filter cannot be used; its keys are looked up in the home");
+                tracing::warn!(
+                    home = %home.spec.name, place = row.place, why = chain(&why),
+                    "failed to load filter; its keys are looked up in Postgres"
+                );
             }
         }
     }
@@ -116,22 +119,22 @@ async fn load(home: &Home, chosen: &[FilterRow]) -> bool {
 }
 
 async fn load_one(home: &Home, row: &FilterRow) -> Result<Filter, Cause> {
-    let known = home.identity().ok_or("the home is not known yet")?;
+    let known = home.identity().ok_or("not connected to the home yet")?;
     let mut load = FilterLoad::begin(&row.head)?;
     let FilterHead { filter_id, home_id, secret_id, place, .. } = *load.head();
     if (filter_id, place, load.head().body_bytes()) != (row.filter_id, row.place, row.bytes) {
-        return Err("it is the filter of another place".into());
+        return Err("filter header does not match its segment or archive".into());
     }
     if home_id != known.identity.home_id || secret_id != known.identity.secret_id {
-        return Err("it is the filter of another home".into());
+        return Err("filter belongs to a different home".into());
     }
     let client = connect_once(&home.settings.target).await?;
     for n in 0..row.chunks {
         let chunk = within(async { Ok(call_filter_chunk(&client, row.filter_id, n).await?) }).await?;
-        let chunk = chunk.ok_or("a part of it is missing")?;
+        let chunk = chunk.ok_or("a filter chunk is missing")?;
         // Sums over megabytes are work: not all on the thread that answers.
         let pushed = tokio::task::spawn_blocking(move || load.push(&chunk).map(|()| load));
-        load = pushed.await.map_err(|_| "its sums could not be made")??;
+        load = pushed.await.map_err(|_| "failed to compute the filter checksum")??;
     }
     Ok(load.finish()?)
 }

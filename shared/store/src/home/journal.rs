@@ -111,7 +111,7 @@ impl Home {
     async fn set_side(&self, home: &str, epoch: i64, apart: bool, deadline: Instant) -> Result<(), Refusal> {
         let call = async |client: &_, who: &_| call_set_side(client, who, home, epoch, apart).await;
         let sides = self.direct(deadline, call).await?.ok_or_else(|| self.other_home())?;
-        tracing::info!(home, stand_in = %self.spec.name, apart, "who decides for the home was looked at anew");
+        tracing::info!(home, stand_in = %self.spec.name, apart, "fallback state of home refreshed");
         self.set_sides(sides);
         Ok(())
     }

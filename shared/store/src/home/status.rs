@@ -87,13 +87,13 @@ impl Home {
 
     /// A line could not be opened: the feed looks at once, and it alone says whether the home is down.
     pub(super) fn cannot_connect(&self, why: &str) {
-        tracing::debug!(home = %self.spec.name, why, "no connection to the home");
+        tracing::debug!(home = %self.spec.name, why, "failed to connect to home database");
         self.look_now.notify_one();
     }
 
     pub(super) fn not_this_home(&self, status: &str) {
         self.lines.drop_all();
-        self.set_down(&format!("another home answered ({status})"));
+        self.set_down(&format!("reached the wrong database server ({status})"));
         self.look_now.notify_one();
     }
 
@@ -103,13 +103,13 @@ impl Home {
     pub(super) fn learn(&self, learnt: &Learnt) -> bool {
         let old = self.incarnation.fetch_max(learnt.incarnation, Ordering::AcqRel);
         if learnt.incarnation < old {
-            self.not_this_home("an older primary answered");
+            self.not_this_home("outdated primary");
             return false;
         }
         self.clock.learn(learnt.home_ms, learnt.sent);
         if old != 0 && old != learnt.incarnation {
             let new = learnt.incarnation;
-            tracing::warn!(home = %self.spec.name, old, new, "the home was promoted or its epoch raised: what is cached of it counts no more");
+            tracing::warn!(home = %self.spec.name, old, new, "home failed over or its epoch was raised; cached records invalidated");
         }
         true
     }
@@ -133,9 +133,9 @@ impl Home {
     pub(super) async fn doubt(&self, client: &deadpool_postgres::Client) {
         let told = tokio::time::timeout(Duration::from_secs(1), call_doubt(client)).await;
         if !matches!(told, Ok(Ok(()))) {
-            tracing::warn!(home = %self.spec.name, "a wait for standbys was cancelled, and the home could not be told to doubt itself");
+            tracing::warn!(home = %self.spec.name, "failed to mark the primary as unconfirmed after a cancelled replication wait");
         }
-        self.set_down("a wait for its standbys was cancelled; its answers count again once a standby has caught up");
+        self.set_down("a wait for synchronous replication was cancelled; the home is unavailable until a standby catches up");
         self.look_now.notify_one();
     }
 }

@@ -133,7 +133,7 @@ impl Janitor {
             )
             .await?;
         if set != 1 {
-            return Err(JanitorError::Verification(format!("segment {segment} is no longer without a filter")));
+            return Err(JanitorError::Verification(format!("segment {segment} already has a filter or is no longer sealed")));
         }
         tx.execute("SELECT dedup.changed('segments') /* dedup: publish filter */", &[]).await?;
         reached("filter.built");

@@ -267,11 +267,11 @@ pub(super) fn topic(row: &tokio_postgres::Row) -> Result<HomeTopic, JanitorError
     Ok(HomeTopic {
         id: row.try_get(0)?,
         generation: row.try_get(2)?,
-        groups: groups.map_err(|_| JanitorError::NotThisHome(format!("the groups of topic {name} cannot be read")))?,
+        groups: groups.map_err(|_| JanitorError::NotThisHome(format!("failed to parse the stored groups of topic {name}")))?,
         window_ms: row.try_get(4)?,
         default_region: row.try_get(5)?,
         policies: serde_json::from_str(row.try_get(6)?)
-            .map_err(|_| JanitorError::NotThisHome(format!("topic {name} has settings of a newer version; upgrade dedup")))?,
+            .map_err(|_| JanitorError::NotThisHome(format!("topic {name} has settings from a newer version; upgrade dedup")))?,
         name,
     })
 }

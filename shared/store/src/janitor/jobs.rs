@@ -21,7 +21,7 @@ impl Janitor {
             (self.reached)("job.step");
             let Some(job) = row.get::<_, Option<String>>(0) else { return Ok(()) };
             if row.get::<_, Option<bool>>(1) == Some(true) {
-                round.deeds.push(format!("forget job {job} is done"));
+                round.deeds.push(format!("finished forget job {job}"));
             }
         }
         Ok(())

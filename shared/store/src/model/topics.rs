@@ -142,10 +142,10 @@ pub const GROUPS_MAX: usize = 1000;
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum TopicsError {
     /// No such topic.
-    #[error("there is no such topic")]
+    #[error("topic not found")]
     NotFound,
     /// `If-Match` names another version.
-    #[error("the topic is at {current}")]
+    #[error("version mismatch: the current version is {current}")]
     VersionDiffers {
         /// What it is now; version 0 = no such topic.
         current: TopicTag,
@@ -157,13 +157,13 @@ pub enum TopicsError {
         setting: &'static str,
     },
     /// Records of it may still live.
-    #[error("records may still live in {homes:?}")]
+    #[error("unexpired records may still exist in homes {homes:?}")]
     InUse {
         /// Where.
         homes: Vec<String>,
     },
     /// Entities of the machine are in states in which the change leaves none.
-    #[error("entities are in states that the change gives up, or leaves with fewer ways out: {homes:?}")]
+    #[error("the change removes or restricts states that still have entities: {homes:?}")]
     EntitiesIn {
         /// How many in which state, by home.
         homes: BTreeMap<String, BTreeMap<String, i64>>,
@@ -172,7 +172,7 @@ pub enum TopicsError {
     #[error(transparent)]
     Machine(#[from] MachineError),
     /// So many groups were forgotten that only the whole topic can be.
-    #[error("{GROUPS_MAX} groups of the topic were forgotten before")]
+    #[error("cannot be forgotten because the topic has reached the limit of {GROUPS_MAX} forgotten groups")]
     TooManyGroups,
     /// Not enough homes could be reached.
     #[error(transparent)]

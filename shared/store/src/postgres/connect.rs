@@ -28,16 +28,16 @@ pub struct PgTarget {
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectError {
     /// The connection string cannot be understood.
-    #[error("the connection string is not valid")]
+    #[error("invalid Postgres connection string")]
     Parse(#[source] tokio_postgres::Error),
     /// The connection could not be made.
-    #[error("no connection to Postgres")]
+    #[error("failed to connect to Postgres")]
     Connect(#[source] tokio_postgres::Error),
     /// The login asks for a password, and there is none.
-    #[error("Postgres asks for a password of {0}, and none is configured")]
+    #[error("Postgres requires a password for user {0}, but none is configured")]
     NoPassword(String),
     /// It is another one.
-    #[error("Postgres refused the password of {user}")]
+    #[error("Postgres rejected the password for user {user}")]
     PasswordRefused {
         /// Whose.
         user: String,
@@ -46,7 +46,7 @@ pub enum ConnectError {
         source: tokio_postgres::Error,
     },
     /// It took too long.
-    #[error("no connection to Postgres within {0:?}")]
+    #[error("failed to connect to Postgres within {0:?}")]
     TimedOut(Duration),
 }
 

@@ -42,10 +42,10 @@ pub struct Hello {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum HomeProblem {
     /// Never migrated.
-    #[error("the database has no dedup schema, or this role may not use it: run `dedup migrate`, and grant dedup_service to the role")]
+    #[error("schema dedup does not exist, or this role has no access to it; run `dedup migrate` and grant dedup_service to the role")]
     NotMigrated,
     /// Somebody else's database.
-    #[error("the database is the home {found:?} of region {region:?}; the table of homes expects {expected:?}")]
+    #[error("the database belongs to home {found:?} in region {region:?}, which does not match the [[homes]] entry {expected:?}")]
     WrongHome {
         /// Its name.
         found: String,
@@ -55,7 +55,7 @@ pub enum HomeProblem {
         expected: String,
     },
     /// The prefixes differ.
-    #[error("the database owns the prefixes {found:?}; the table of homes says {expected:?}: run `dedup migrate` with the new table")]
+    #[error("the database has prefixes {found:?}, but [[homes]] lists {expected:?}; run `dedup migrate` with the new configuration")]
     Prefixes {
         /// What it owns.
         found: Vec<String>,
@@ -63,16 +63,16 @@ pub enum HomeProblem {
         expected: Vec<String>,
     },
     /// Another deployment's secret.
-    #[error("the database was made with another secret")]
+    #[error("the database was initialized with a different secret; DEDUP_SECRET must be the same for all homes")]
     OtherSecret,
     /// Newer than this program.
-    #[error("the database needs a program of client version {needed} or newer; this is {CLIENT_VERSION}")]
+    #[error("the database requires client version {needed} or newer, but this binary has {CLIENT_VERSION}; upgrade dedup")]
     ProgramTooOld {
         /// `min_client`.
         needed: i32,
     },
     /// Older than this program can use.
-    #[error("the database offers schema {found}, this program needs {needed}: run `dedup migrate`")]
+    #[error("the database has schema version {found}, but this binary requires {needed}; run `dedup migrate`")]
     SchemaTooOld {
         /// Offered.
         found: i32,
@@ -81,17 +81,18 @@ pub enum HomeProblem {
     },
     /// Of the same number, and yet not the same.
     #[error(
-        "the database's functions are not those of this program, though both are of schema {SCHEMA_VERSION}: run `dedup migrate` of the program that is to count"
+        "the SQL functions in the database differ from this binary's, although both have schema version {SCHEMA_VERSION}; \
+         run `dedup migrate` with the binary you want to use"
     )]
     OtherFunctions,
     /// A standby.
-    #[error("the database is a standby; only a primary answers")]
+    #[error("the database is a standby; connect to the primary")]
     Standby,
     /// It may forget what it acknowledged.
-    #[error("the database is not durable: {0} (allow_weak_durability = true starts all the same)")]
+    #[error("the database is not durable: {0} (set allow_weak_durability = true to start anyway)")]
     WeakDurability(String),
     /// Two primaries could both be confirmed by standbys.
-    #[error("{0} (allow_weak_durability = true starts all the same)")]
+    #[error("{0} (set allow_weak_durability = true to start anyway)")]
     Splits(String),
     /// Keys could be garbled.
     #[error("the database's encoding is {0}, not UTF8")]

@@ -23,21 +23,22 @@ pub enum MigrateError {
     #[error(transparent)]
     Connect(#[from] ConnectError),
     /// A statement failed.
-    #[error("a statement of the migration failed")]
+    #[error("SQL statement failed during migration")]
     Postgres(#[from] tokio_postgres::Error),
     /// A migration failed, or what was applied differs from what this program has.
     #[error("a migration failed")]
     Refinery(#[from] refinery::Error),
     /// Somebody migrated it with a newer program.
     #[error(
-        "the home is at schema {found}, and this program brings {SCHEMA_VERSION}: run `dedup migrate` of the newer program (instances of this one may go on, if the home's min_client allows them)"
+        "the database has schema version {found}, newer than this binary's {SCHEMA_VERSION}; run `dedup migrate` with the newer binary \
+         (instances of this version can keep running if the home's min_client allows it)"
     )]
     NewerHome {
         /// Of the home.
         found: i32,
     },
     /// The home has no secret yet and none was given.
-    #[error("the home is new and no secret was given: set DEDUP_SECRET to 64 hexadecimal digits (the same in all homes)")]
+    #[error("a new home requires a secret; set DEDUP_SECRET to 64 hexadecimal digits (the same for all homes)")]
     NoSecret,
     /// An application's database cannot hold a home. The text includes the remedy.
     #[error("{0}")]
@@ -185,7 +186,7 @@ pub async fn migrate(target: &PgTarget, home: &HomeSpec, secret: Option<&Secret>
     .await?;
     let mut applied = plan.pending;
     if plan.functions {
-        applied.push(format!("functions of schema {SCHEMA_VERSION}"));
+        applied.push(format!("SQL functions of schema version {SCHEMA_VERSION}"));
     }
     Ok(Migrated { applied, new_home: plan.new_home })
 }

@@ -21,7 +21,7 @@ pub enum Cause {
     #[error(transparent)]
     Postgres(#[from] tokio_postgres::Error),
     /// An answer of another shape. The call may well have committed.
-    #[error("the home's answer cannot be read")]
+    #[error("failed to decode the database response")]
     Unreadable(#[source] tokio_postgres::Error),
     /// A filter that may not be used.
     #[error(transparent)]
@@ -47,10 +47,10 @@ impl From<String> for Cause {
 #[derive(Debug, thiserror::Error)]
 pub enum CallError {
     /// Nothing reached the home.
-    #[error("the home could not be reached")]
+    #[error("the home database is unreachable")]
     NotSent(#[source] Cause),
     /// The home refused; nothing was changed. `again`: worth asking once more at once.
-    #[error("the home refused ({code}): {message}")]
+    #[error("the home database rejected the call (SQLSTATE {code}): {message}")]
     NotApplied {
         /// SQLSTATE.
         code: String,
@@ -63,7 +63,7 @@ pub enum CallError {
     #[error("not a read-write primary")]
     WrongNode,
     /// The statement may have been committed.
-    #[error("the outcome is not known")]
+    #[error("the call may or may not have committed")]
     Unknown(#[source] Cause),
 }
 

@@ -23,11 +23,11 @@ pub(crate) fn parse(setting: &str) -> Result<Option<Quorum>, String> {
     if let (Some(n), Some(Token::Open)) = (number(tokens.get(at)), tokens.get(at + 1)) {
         k = n;
         if tokens.pop() != Some(Token::Close) {
-            return Err(String::from("a bracket is not closed"));
+            return Err(String::from("missing closing parenthesis"));
         }
         tokens.drain(..at + 2);
     } else if has_method {
-        return Err(String::from("the number is not followed by a bracket"));
+        return Err(String::from("expected an opening parenthesis after the number"));
     }
     let mut names = Vec::new();
     for (i, token) in tokens.into_iter().enumerate() {
@@ -39,7 +39,7 @@ pub(crate) fn parse(setting: &str) -> Result<Option<Quorum>, String> {
                 }
             }
             (1, Token::Comma) => {}
-            _ => return Err(String::from("names are to be separated by commas")),
+            _ => return Err(String::from("expected names separated by commas")),
         }
     }
     Ok(Some(Quorum { k, names }))
@@ -53,17 +53,23 @@ pub(crate) fn parse(setting: &str) -> Result<Option<Quorum>, String> {
 pub(crate) fn splits(setting: &str, own: &str) -> Option<String> {
     let quorum = match parse(setting) {
         Ok(quorum) => quorum?,
-        Err(why) => return Some(format!("synchronous_standby_names is {setting:?}, which cannot be understood: {why}")),
+        Err(why) => return Some(format!("cannot parse synchronous_standby_names {setting:?}: {why}")),
     };
     if quorum.names.iter().any(|name| name == "*") {
         return Some(format!(
-            "synchronous_standby_names is {setting:?}: with * any number of standbys may be there, so two primaries could both be confirmed; name them"
+            "synchronous_standby_names is {setting:?}: * matches any number of standbys, so two primaries could both commit \
+             (split brain); list the standbys by name"
         ));
     }
     let n = quorum.names.iter().filter(|name| **name != own.to_lowercase()).count();
     (2 * quorum.k < n).then(|| {
         let needed = n.div_ceil(2);
-        format!("synchronous_standby_names is {setting:?}: {} of {n} standbys could confirm one primary and others another; ANY {needed} ({}) cannot", quorum.k, quorum.names.join(", "))
+        format!(
+            "synchronous_standby_names is {setting:?}: with a quorum of {} out of {n} standbys, two primaries could both commit \
+             (split brain); use ANY {needed} ({})",
+            quorum.k,
+            quorum.names.join(", ")
+        )
     })
 }
 
@@ -91,7 +97,7 @@ fn tokens(text: &str) -> Result<Vec<Token>, String> {
                         Some('"') if chars.peek() == Some(&'"') => name.extend(chars.next()),
                         Some('"') => break,
                         Some(c) => name.push(c),
-                        None => return Err(String::from("a quotation mark is missing")),
+                        None => return Err(String::from("missing closing quotation mark")),
                     }
                 }
                 tokens.push(Token::Name(name));

@@ -30,7 +30,7 @@ pub async fn watched(name: &'static str, task: impl Future<Output = ()>) {
     know(name);
     if AssertUnwindSafe(task).catch_unwind().await.is_err() {
         count(name);
-        tracing::error!(task = name, "a background task panicked; the process ends");
+        tracing::error!(task = name, "background task panicked; shutting down");
         BROKEN.send_replace(Some(name));
     }
 }
@@ -53,7 +53,7 @@ async fn counted<T>(name: &'static str, task: impl Future<Output = T>) -> Option
     let ended = AssertUnwindSafe(task).catch_unwind().await;
     if ended.is_err() {
         count(name);
-        tracing::error!(task = name, "a task of one call panicked; what it held is given back");
+        tracing::error!(task = name, "request task panicked; its resources were released");
     }
     ended.ok()
 }
@@ -99,7 +99,7 @@ pub fn point(name: &str) {
         && wanted == name
         && file.exists()
     {
-        panic!("as DEDUP_PANIC wants it");
+        panic!("panic injected by DEDUP_PANIC");
     }
 }
 

@@ -60,7 +60,7 @@ impl Topics {
                 }
                 let opened = home.direct(soon, async |client, _| call_open_topic(client, &topic, closing.id, true).await).await;
                 if opened.unwrap_or(false) {
-                    tracing::info!(home = %home.spec.name, topic = %topic, "opened a topic that was closed for too long");
+                    tracing::info!(home = %home.spec.name, topic = %topic, "reopened a topic left locked by an unfinished change");
                 }
             }
         }
@@ -79,7 +79,10 @@ impl Topics {
                 if lags && home.refusal().is_none() && home.topics_loaded() {
                     let kept = offer(home, &newest, None, Instant::now() + Duration::from_secs(2)).await;
                     let applied = kept.is_ok_and(|kept| kept >= newest.rank());
-                    tracing::info!(home = %home.spec.name, topic = %name, version = newest.policy.version, applied, "repaired a topic that lagged");
+                    tracing::info!(
+                        home = %home.spec.name, topic = %name, version = newest.policy.version, applied,
+                        "sent the latest topic definition to an outdated home"
+                    );
                 }
             }
         }

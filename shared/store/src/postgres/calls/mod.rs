@@ -66,7 +66,7 @@ const PREPARE_TIMEOUT: Duration = Duration::from_secs(2);
 
 async fn prepare(client: &Client, sql: &str) -> Result<Statement, CallError> {
     let prepared = tokio::time::timeout(PREPARE_TIMEOUT, client.prepare_cached(sql)).await;
-    prepared.map_err(|_| CallError::NotSent("no reply to the preparation of a statement".into()))?.map_err(|e| match classify(e) {
+    prepared.map_err(|_| CallError::NotSent("timed out preparing a statement".into()))?.map_err(|e| match classify(e) {
         // Preparing changes nothing.
         CallError::Unknown(why) => CallError::NotSent(why),
         other => other,
@@ -82,7 +82,7 @@ async fn one(client: &Client, sql: &str, params: &[&(dyn ToSql + Sync)]) -> Resu
 fn confirmed(row: Row) -> Result<Row, CallError> {
     match row.try_get("confirmed").map_err(unreadable)? {
         true => Ok(row),
-        false => Err(CallError::Unknown("no standby has confirmed this primary of late".into())),
+        false => Err(CallError::Unknown("no synchronous standby has recently confirmed this primary".into())),
     }
 }
 
@@ -101,5 +101,5 @@ fn place<T: PartialEq>(list: &mut Vec<T>, wanted: T) -> i32 {
 
 /// An answer that does not speak of what was asked. What became of that nobody knows.
 fn not_ours() -> CallError {
-    CallError::Unknown("the home's answer is to another question".into())
+    CallError::Unknown("the database response does not match the request".into())
 }

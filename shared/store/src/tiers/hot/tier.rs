@@ -202,7 +202,7 @@ impl Inner {
     fn failed(&self, why: &str) {
         self.metrics.hot_error();
         if self.breaker.open(why) {
-            tracing::warn!(why, "Redis is not used until it takes writes again");
+            tracing::warn!(why, "bypassing Redis until it accepts writes again");
         }
     }
 
@@ -211,7 +211,7 @@ impl Inner {
         match tokio::time::timeout(RECONNECT_TIMEOUT, self.place.connect()).await {
             Ok(Ok(line)) => self.line.store(Some(Arc::new(line))),
             Ok(Err(error)) => self.failed(&chain(&error)),
-            Err(_) => self.failed("nobody says in time where it is"),
+            Err(_) => self.failed("timed out connecting to Redis"),
         }
     }
 }
@@ -242,7 +242,7 @@ async fn probe(inner: Arc<Inner>, stop: CancellationToken) {
         let lost = match tokio::time::timeout(PROBE_TIMEOUT, line.ask::<()>(&command)).await {
             Ok(Ok(())) => {
                 if inner.breaker.close() {
-                    tracing::info!("Redis is used again");
+                    tracing::info!("Redis is available");
                 }
                 false
             }
@@ -251,7 +251,7 @@ async fn probe(inner: Arc<Inner>, stop: CancellationToken) {
                 takes_no_writes(&error) || inner.place.moves()
             }
             Err(_) => {
-                inner.failed("no answer in time");
+                inner.failed("timed out waiting for Redis");
                 inner.place.moves()
             }
         };
@@ -302,9 +302,9 @@ async fn ask(inner: &Inner, batch: &[LookUp]) -> Vec<Option<Cached>> {
         Ok(Ok(values)) if values.len() == digests.len() => values,
         other => {
             let why = match other {
-                Ok(Ok(_)) => "it answers something else than was asked for".to_owned(),
+                Ok(Ok(_)) => "Redis returned an unexpected number of values".to_owned(),
                 Ok(Err(error)) => chain(&error),
-                Err(_) => "no answer in time".to_owned(),
+                Err(_) => "timed out waiting for Redis".to_owned(),
             };
             inner.failed(&why);
             return vec![None; digests.len()];
