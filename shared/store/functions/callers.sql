@@ -199,13 +199,13 @@ BEGIN
   CASE w.verdict
     WHEN 'first' THEN RETURN true;
     WHEN 'duplicate' THEN RETURN false;
-    WHEN 'mismatch' THEN RAISE EXCEPTION USING ERRCODE = 'DD013', MESSAGE = 'mismatch: the key was used with another fingerprint';
+    WHEN 'mismatch' THEN RAISE EXCEPTION USING ERRCODE = 'DD013', MESSAGE = 'mismatch: the key was already used with a different fingerprint';
     WHEN 'in_progress' THEN
       RAISE EXCEPTION USING ERRCODE = 'DD014', MESSAGE = 'in_progress: a claim holds this key, and its outcome is not known yet', HINT = 'Roll back and try again later.';
     WHEN 'outside_window' THEN
-      RAISE EXCEPTION USING ERRCODE = 'DD015', MESSAGE = 'outside_window: nothing is remembered of this key, and it is too old to be told first';
-    WHEN 'exhausted' THEN RAISE EXCEPTION USING ERRCODE = 'DD016', MESSAGE = 'exhausted: the topic allows no further attempt';
-    ELSE RAISE EXCEPTION USING ERRCODE = 'DD017', MESSAGE = 'in_doubt: the last owner died at work, and somebody has to resolve what became of it';
+      RAISE EXCEPTION USING ERRCODE = 'DD015', MESSAGE = 'outside_window: the key has no record and is too old to be accepted as first';
+    WHEN 'exhausted' THEN RAISE EXCEPTION USING ERRCODE = 'DD016', MESSAGE = 'exhausted: the key has used all attempts that the topic allows';
+    ELSE RAISE EXCEPTION USING ERRCODE = 'DD017', MESSAGE = 'in_doubt: the last lease expired with an unknown outcome; an operator must resolve the key';
   END CASE;
 END $$;
 
@@ -275,9 +275,9 @@ BEGIN
   PERFORM dedup.steady(d.timeline);
   PERFORM dedup.need_common(d.topic_id, d.revision, topic, grp, window_ms);
   IF keys IS NULL THEN PERFORM dedup.refuse('keys', 'is missing'); END IF;
-  IF n > 1000 OR array_ndims(keys) > 1 THEN PERFORM dedup.refuse('keys', 'must be at most 1000 in one dimension'); END IF;
-  IF fingerprints IS NOT NULL AND coalesce(array_length(fingerprints, 1), 0) <> n THEN PERFORM dedup.refuse('fingerprints', 'must be as many as keys'); END IF;
-  IF sent_at IS NOT NULL AND coalesce(array_length(sent_at, 1), 0) <> n THEN PERFORM dedup.refuse('sent_at', 'must be as many as keys'); END IF;
+  IF n > 1000 OR array_ndims(keys) > 1 THEN PERFORM dedup.refuse('keys', 'must be a one-dimensional array of at most 1000 elements'); END IF;
+  IF fingerprints IS NOT NULL AND coalesce(array_length(fingerprints, 1), 0) <> n THEN PERFORM dedup.refuse('fingerprints', 'must have the same length as keys'); END IF;
+  IF sent_at IS NOT NULL AND coalesce(array_length(sent_at, 1), 0) <> n THEN PERFORM dedup.refuse('sent_at', 'must have the same length as keys'); END IF;
   IF n = 0 THEN RETURN; END IF;
   v_now := dedup.now_ms();
   v_full := ARRAY(SELECT dedup.stored_key('key', k, d.default_region, d.pinned_region, d.prefixes) FROM unnest(keys) k);
@@ -407,7 +407,7 @@ BEGIN
   IF p_op = 'extend' THEN
     v_most := greatest(least(coalesce(d.lease_max_ms, 86400000), 86400000), 1000);
     IF p_lease NOT BETWEEN 1000 AND v_most THEN PERFORM dedup.refuse('lease_ms', format('must be between 1000 and %s', v_most)); END IF;
-    IF p_lease IS NULL AND d.topic_id IS NULL THEN PERFORM dedup.refuse('lease_ms', 'is missing, and its topic is deleted'); END IF;
+    IF p_lease IS NULL AND d.topic_id IS NULL THEN PERFORM dedup.refuse('lease_ms', 'is required because the claim''s topic was deleted'); END IF;
   ELSIF p_op = 'complete' AND NOT (p_status IS NULL AND p_media IS NULL AND p_headers IS NULL AND p_body IS NULL) THEN
     IF p_status NOT BETWEEN 100 AND 599 THEN PERFORM dedup.refuse('result_status', 'must be between 100 and 599'); END IF;
     PERFORM dedup.need_text('result_media_type', p_media, 1048576, false);
@@ -425,18 +425,18 @@ BEGIN
   IF r.outcome = 'busy' THEN
     PERFORM dedup.key_busy();
   ELSIF r.outcome = 'already-completed' THEN
-    RAISE EXCEPTION USING ERRCODE = 'DD021', MESSAGE = 'already-completed: the claim was completed before with another outcome or result, which stands',
+    RAISE EXCEPTION USING ERRCODE = 'DD021', MESSAGE = 'already-completed: the claim was already completed with a different outcome or result; nothing was changed',
       DETAIL = format('outcome %s, fence %s', dedup.outcome_name(f.meta), dedup.fence_text(f.fence));
   ELSIF r.outcome = 'lease-lost' THEN
-    RAISE EXCEPTION USING ERRCODE = 'DD020', MESSAGE = 'lease-lost: ' || CASE WHEN f.digest IS NULL THEN 'the key has no record any more; nothing was changed'
-        WHEN f.fence <> t.fence THEN 'the fence of this claim token is not the current one; nothing was changed'
-        WHEN dedup.is_done(f.meta) THEN 'the claim is completed, so it can neither be released nor extended; nothing was changed'
-        ELSE 'the claim was given back, so it can neither be completed nor extended; nothing was changed' END,
+    RAISE EXCEPTION USING ERRCODE = 'DD020', MESSAGE = 'lease-lost: ' || CASE WHEN f.digest IS NULL THEN 'the key no longer has a record; nothing was changed'
+        WHEN f.fence <> t.fence THEN 'the fence of this claim token is outdated; nothing was changed'
+        WHEN dedup.is_done(f.meta) THEN 'the claim is already completed and cannot be released or extended; nothing was changed'
+        ELSE 'the claim was released and cannot be completed or extended; nothing was changed' END,
       DETAIL = CASE WHEN f.digest IS NULL AND (dedup.is_claim_floored(t.topic, t.grp, t.digest, t.fence) OR EXISTS (SELECT 1 FROM dedup.forget_log g WHERE g.digest = t.digest)) THEN 'state forgotten'
                     WHEN f.digest IS NULL THEN 'state expired'
                     ELSE format('state %s, attempt %s, fence %s', dedup.state_name(f.meta), dedup.attempt_of(f.meta), dedup.fence_text(f.fence)) END,
-      HINT = CASE WHEN f.fence = t.fence AND dedup.is_done(f.meta) THEN 'Roll back, and leave the completed claim alone.'
-                  ELSE 'Roll back: whoever claims next, or did, owns the work. Claim again and follow that verdict.' END;
+      HINT = CASE WHEN f.fence = t.fence AND dedup.is_done(f.meta) THEN 'Roll back. The completed claim needs no further action.'
+                  ELSE 'Roll back: you no longer own this key. Claim it again and act on the new verdict.' END;
   END IF;
   IF p_op = 'extend' AND f.ends > f.expires AND d.topic_id IS NOT NULL THEN PERFORM dedup.topic_used(d.topic_id, f.ends, f.at_ms); END IF;
   w.state := dedup.state_name(f.meta);

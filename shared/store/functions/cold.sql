@@ -47,7 +47,7 @@ BEGIN
     IF NOT v_past AND (dedup.row_precedence(o.meta), r.fence) < (dedup.row_precedence(r.meta), o.fence) THEN RETURN true; END IF;
     DELETE FROM dedup.claims c WHERE c.segment_id = p_current AND c.digest = p_digest AND c.fence = o.fence;
   END LOOP;
-  RAISE EXCEPTION 'the record changed under three looks' USING ERRCODE = 'lock_not_available';
+  RAISE EXCEPTION 'the record kept changing concurrently; gave up after 3 attempts' USING ERRCODE = 'lock_not_available';
 END $$;
 
 -- Carries records of a sealed segment on, as any claimer would change them. held: left where they are, since somebody has them locked.

@@ -55,20 +55,20 @@ BEGIN
   PERFORM dedup.steady(d.timeline);
   IF d.machine IS NULL THEN
     IF machine IS NULL THEN PERFORM dedup.refuse('machine', 'is missing'); END IF;
-    RAISE EXCEPTION USING ERRCODE = 'DD010', COLUMN = 'machine', MESSAGE = format('there is no machine "%s" in this home', left(machine, 249)), HINT = 'Machines are made by REST: PUT /v1/machines/{machine}.';
+    RAISE EXCEPTION USING ERRCODE = 'DD010', COLUMN = 'machine', MESSAGE = format('state machine "%s" does not exist in this home', left(machine, 249)), HINT = 'Create it with PUT /v1/machines/{machine}.';
   END IF;
   PERFORM dedup.need_common(d.topic_id, d.revision, v_topic, 'default', NULL);
   entity := dedup.stored_key('entity', entity, NULL, d.pinned_region, d.prefixes);
   IF event IS NULL THEN PERFORM dedup.refuse('event', 'is missing'); END IF;
   -- What the machine does not know (any more) may have been told before: that is asked, with a version that no entity has, so that nothing new is taken in.
   v_is_known := dedup.knows_event(d.machine, event);
-  IF NOT v_is_known AND event COLLATE "C" !~ '^[A-Za-z0-9._-]{1,64}$' THEN PERFORM dedup.refuse('event', 'is none of the machine''s'); END IF;
+  IF NOT v_is_known AND event COLLATE "C" !~ '^[A-Za-z0-9._-]{1,64}$' THEN PERFORM dedup.refuse('event', 'is not an event of this machine'); END IF;
   IF event_id = '' THEN PERFORM dedup.refuse('event_id', 'must not be empty'); END IF;
   PERFORM dedup.need_text('event_id', event_id, 256, false);
   PERFORM dedup.need_text('owner', owner, 128, false);
   IF d.machine ->> 'order' = 'event_time' THEN
-    IF occurred_at IS NULL THEN PERFORM dedup.refuse('occurred_at', 'is missing: the machine goes by event time'); END IF;
-    IF event_id IS NULL THEN PERFORM dedup.refuse('event_id', 'is missing: the machine goes by event time'); END IF;
+    IF occurred_at IS NULL THEN PERFORM dedup.refuse('occurred_at', 'is required because the machine orders events by event time'); END IF;
+    IF event_id IS NULL THEN PERFORM dedup.refuse('event_id', 'is required because the machine orders events by event time'); END IF;
   END IF;
   IF expected_version < 0 THEN PERFORM dedup.refuse('expected_version', 'must be at least 0'); END IF;
   IF lease_ms NOT BETWEEN 1000 AND greatest(d.lease_max_ms, 1000) THEN PERFORM dedup.refuse('lease_ms', format('must be between 1000 and %s', greatest(d.lease_max_ms, 1000))); END IF;
@@ -80,8 +80,8 @@ BEGIN
   v.occurred_ms := floor(date_part('epoch', occurred_at) * 1000)::bigint;
   t := dedup.apply_single_event(d.machine, d.topic_id, d.window_ms, dedup.digest_of(d.outer_pad, d.inner_pad, v_topic, d.generation, 'default', 0, entity), entity, v,
     dedup.live_segments('{}'), coalesce(d.archives, '{}'), d.segment, d.origin, d.next);
-  IF t.verdict = 'conflict' AND NOT v_is_known THEN PERFORM dedup.refuse('event', 'is none of the machine''s'); END IF;
-  IF t.verdict = 'ahead' THEN PERFORM dedup.refuse('occurred_at', 'is more than a day ahead of the home''s time'); END IF;
+  IF t.verdict = 'conflict' AND NOT v_is_known THEN PERFORM dedup.refuse('event', 'is not an event of this machine'); END IF;
+  IF t.verdict = 'ahead' THEN PERFORM dedup.refuse('occurred_at', 'is more than one day ahead of the database clock'); END IF;
   IF (t.f).kind = 1 THEN
     PERFORM dedup.topic_used(d.topic_id, (t.f).expires, (t.f).at_ms);
     IF lease_ms IS NOT NULL THEN
@@ -105,7 +105,7 @@ BEGIN
   home_ms := dedup.now_ms();
   incarnation := dedup.incarnation();
   IF v_home.home_id <> p_home OR v_home.secret_id <> p_secret THEN status := 'wrong-home'; RETURN; END IF;
-  IF incarnation = 0 THEN RAISE EXCEPTION 'a standby does not answer' USING ERRCODE = '25006'; END IF;
+  IF incarnation = 0 THEN RAISE EXCEPTION 'this server is a standby; connect to the primary' USING ERRCODE = '25006'; END IF;
   status := 'ok';
   SELECT e.version, e.state, e.changed_ms, e.settled_state, array_agg(h.version ORDER BY h.version), array_agg(h.event ORDER BY h.version), array_agg(h.event_id ORDER BY h.version),
          array_agg(h.from_state ORDER BY h.version), array_agg(h.to_state ORDER BY h.version), array_agg(h.at_ms ORDER BY h.version), array_agg(h.occurred_ms ORDER BY h.version)

@@ -71,7 +71,7 @@ DECLARE
   v_cursor refcursor := 'dedup_export';
 BEGIN
   IF NOT EXISTS (SELECT FROM dedup.table_catalog_v1() c WHERE c.name = p_table AND c.key IS NOT NULL) THEN
-    RAISE EXCEPTION 'the table % is not exported as rows', p_table;
+    RAISE EXCEPTION 'table % cannot be exported as rows', p_table;
   END IF;
   -- Topic and segment numbers are local to a database.
   OPEN v_cursor NO SCROLL FOR EXECUTE format($sql$

@@ -206,7 +206,7 @@ BEGIN
   incarnation := dedup.incarnation();
   IF v_layout.home_id <> p_home OR v_layout.secret_id <> p_secret THEN status := 'wrong-home'; RETURN; END IF;
   IF home_ms > p_not_after THEN status := 'too-late'; RETURN; END IF;
-  IF incarnation = 0 THEN RAISE EXCEPTION 'a standby does not answer' USING ERRCODE = '25006'; END IF;
+  IF incarnation = 0 THEN RAISE EXCEPTION 'this server is a standby; connect to the primary' USING ERRCODE = '25006'; END IF;
   as_of := v_layout.pos;
   SELECT r.outcomes, r.facts INTO outcome, v_facts
     FROM dedup.finish_rows(p_op, p_topic, p_group, p_digest, p_fence, p_failed, p_lease, p_note, p_hash, p_status, p_omitted, p_media, p_headers, p_body,

@@ -7,13 +7,13 @@ BEGIN
   SELECT * INTO h FROM dedup.home;
   IF FOUND THEN
     IF h.name <> p_name OR h.region <> p_region THEN
-      RAISE EXCEPTION 'this database is the home "%" of region "%", not "%" of "%"', h.name, h.region, p_name, p_region;
+      RAISE EXCEPTION 'this database belongs to home "%" in region "%", but the configuration expects "%" in "%"', h.name, h.region, p_name, p_region;
     END IF;
     IF p_secret IS NOT NULL AND h.secret <> p_secret THEN
-      RAISE EXCEPTION 'this home was made with another secret';
+      RAISE EXCEPTION 'this database was initialized with a different secret; DEDUP_SECRET must be the same for all homes';
     END IF;
     IF NOT h.prefixes <@ p_prefixes THEN
-      RAISE EXCEPTION 'this home owns the prefixes %; the configuration leaves some out (%)', h.prefixes, p_prefixes;
+      RAISE EXCEPTION 'prefixes cannot be removed: this home has %, but the configuration lists %', h.prefixes, p_prefixes;
     END IF;
     UPDATE dedup.home SET prefixes = p_prefixes, schema = p_schema, min_client = p_min_client, functions = p_functions;
   ELSE
@@ -47,7 +47,7 @@ DECLARE
   v_timeline int := dedup.timeline();
 BEGIN
   IF v_timeline < 1 OR v_timeline > 2047 THEN
-    RAISE EXCEPTION 'no fence can be granted on timeline %', v_timeline USING ERRCODE = 'DD002';
+    RAISE EXCEPTION 'cannot issue a fence on Postgres timeline %; the timeline must be between 1 and 2047', v_timeline USING ERRCODE = 'DD002';
   END IF;
   RETURN dedup.fence_prefix((SELECT epoch FROM dedup.home), v_timeline);
 END $$;
@@ -92,7 +92,7 @@ CREATE OR REPLACE FUNCTION dedup.raise_epoch_v1(p_reason text) RETURNS int LANGU
 DECLARE
   v_epoch int;
 BEGIN
-  IF coalesce(p_reason, '') = '' THEN RAISE EXCEPTION 'a reason is needed'; END IF;
+  IF coalesce(p_reason, '') = '' THEN RAISE EXCEPTION 'a reason is required'; END IF;
   -- (Claims under way go on with the old epoch, whose fences are lower. One that takes a key over reads it anew.)
   UPDATE dedup.home SET epoch = epoch + 1 RETURNING epoch INTO v_epoch;
   INSERT INTO dedup.audit (at_ms, actor, action, topic, grp, digest, reason)

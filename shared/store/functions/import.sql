@@ -41,7 +41,7 @@ BEGIN
       ON CONFLICT DO NOTHING;
     IF FOUND THEN RETURN true; END IF;
   END LOOP;
-  RAISE EXCEPTION 'the record changed under five looks' USING ERRCODE = 'lock_not_available';
+  RAISE EXCEPTION 'the record kept changing concurrently; gave up after 5 attempts' USING ERRCODE = 'lock_not_available';
 END $$;
 
 -- Some keys of an import into the open segment, sorted by digest; they are done records, as if a check of nobody's request had been granted, so no

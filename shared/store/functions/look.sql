@@ -118,14 +118,14 @@ END $$;
 -- What the archive holds cannot be read, so nobody can say whether the key was there.
 CREATE OR REPLACE FUNCTION dedup.archive_unreadable() RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-  RAISE EXCEPTION USING ERRCODE = 'data_corrupted', MESSAGE = 'an archive of this home cannot be read, so there is no verdict for this key',
-    HINT = 'Nothing was changed. Roll back; the home needs its operator.';
+  RAISE EXCEPTION USING ERRCODE = 'data_corrupted', MESSAGE = 'cannot check this key: an archive in this home is unreadable',
+    HINT = 'Nothing was changed. Roll back and contact the operator of this database.';
 END $$;
 
 -- Undoes what was done for a key that cannot be decided now: what was removed to make room for a new owner must not stay removed without one.
 CREATE OR REPLACE FUNCTION dedup.changed_too_often() RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-  RAISE EXCEPTION 'the record changed under five looks' USING ERRCODE = 'lock_not_available';
+  RAISE EXCEPTION 'the record kept changing concurrently; retry the call' USING ERRCODE = 'lock_not_available';
 END $$;
 
 GRANT EXECUTE ON FUNCTION dedup.look_cold(uuid, int[], bigint) TO dedup_janitor;

@@ -19,7 +19,7 @@ BEGIN
   home_ms := dedup.now_ms();
   incarnation := dedup.incarnation();
   IF NOT EXISTS (SELECT 1 FROM dedup.home h WHERE h.home_id = p_home AND h.secret_id = p_secret) THEN status := 'wrong-home'; RETURN; END IF;
-  IF incarnation = 0 THEN RAISE EXCEPTION 'a standby does not answer' USING ERRCODE = '25006'; END IF;
+  IF incarnation = 0 THEN RAISE EXCEPTION 'this server is a standby; connect to the primary' USING ERRCODE = '25006'; END IF;
   status := 'ok';
   v_segments := dedup.live_segments('{}');
   FOR v_topic IN SELECT t.topic_id, t.name, t.rules FROM dedup.topics t WHERE t.name = ANY (p_topics) AND t.topic_id >= p_after_topic ORDER BY t.topic_id LOOP
@@ -113,7 +113,7 @@ BEGIN
     outcome := 'released'; state := 'released';
     RETURN;
   END LOOP;
-  RAISE EXCEPTION 'the record changed under five looks' USING ERRCODE = '55P03';
+  RAISE EXCEPTION 'the record kept changing concurrently; gave up after 5 attempts' USING ERRCODE = '55P03';
 END $$;
 
 -- Says what became of work that nobody can or may end any more: done, with an outcome and a result, or free again with its attempts from 1 (p_as: succeeded · failed ·
@@ -166,7 +166,7 @@ BEGIN
     state := CASE p_as WHEN 'retry' THEN 'released' ELSE 'done' END;
     RETURN;
   END LOOP;
-  RAISE EXCEPTION 'the record changed under five looks' USING ERRCODE = '55P03';
+  RAISE EXCEPTION 'the record kept changing concurrently; gave up after 5 attempts' USING ERRCODE = '55P03';
 END $$;
 GRANT EXECUTE ON FUNCTION dedup.resolve_v1(uuid, bytea, uuid, text, uuid, int, boolean, text, text, bytea, text, text, text, text) TO dedup_service;
 
@@ -221,7 +221,7 @@ CREATE OR REPLACE FUNCTION dedup.audit_v1(p_home uuid, p_secret bytea, p_topic t
   LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
 BEGIN
   IF NOT EXISTS (SELECT 1 FROM dedup.home h WHERE h.home_id = p_home AND h.secret_id = p_secret) THEN
-    RAISE EXCEPTION 'another home' USING ERRCODE = 'DD001';
+    RAISE EXCEPTION 'wrong home: the home ID or secret does not match this database' USING ERRCODE = 'DD001';
   END IF;
   IF p_topic IS NULL THEN
     RETURN QUERY SELECT a.id, a.at_ms, a.actor, a.action, a.topic, a.grp, a.digest, a.reason FROM dedup.audit a

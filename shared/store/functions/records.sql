@@ -16,7 +16,7 @@ BEGIN
   incarnation := dedup.incarnation();
   as_of := v_home.pos;
   IF v_home.home_id <> p_home OR v_home.secret_id <> p_secret THEN status := 'wrong-home'; RETURN; END IF;
-  IF incarnation = 0 THEN RAISE EXCEPTION 'a standby does not answer' USING ERRCODE = '25006'; END IF;
+  IF incarnation = 0 THEN RAISE EXCEPTION 'this server is a standby; connect to the primary' USING ERRCODE = '25006'; END IF;
   status := 'ok';
   SELECT l.*, s.state INTO r FROM dedup.look(ARRAY[p_digest], dedup.live_segments('{}'), '{}', '{}') l JOIN dedup.segments s ON s.segment_id = l.segment_id
     WHERE NOT dedup.is_reservation(l.fence)   -- no reservation (`reserve`)
@@ -24,7 +24,7 @@ BEGIN
              dedup.row_precedence(l.meta), l.fence DESC LIMIT 1;
   IF NOT FOUND OR (home_ms >= dedup.present_until(r.meta, r.expires, r.ends)) THEN
     SELECT z.* INTO k FROM dedup.look_cold(p_digest, coalesce(dedup.live_archives('{}'), '{}'), home_ms) z;
-    IF k.hit = 2 THEN RAISE EXCEPTION 'an archive of this home cannot be read' USING ERRCODE = 'data_corrupted'; END IF;
+    IF k.hit = 2 THEN RAISE EXCEPTION 'an archive in this home is unreadable' USING ERRCODE = 'data_corrupted'; END IF;
     IF k.hit = 1 THEN
       segment_id := -k.archive; segment_state := 'cold'; digest := p_digest; fence := 0; request_hash := 0; fingerprint := 0;
       first_seen := k.from_ms; expires := k.expires; ends := k.to_ms; meta := dedup.archived_meta(k.flags);
@@ -57,7 +57,7 @@ BEGIN
     SELECT l.* INTO r FROM dedup.look(ARRAY[p_digest], dedup.live_segments('{}'), '{}', '{}') l LIMIT 1;
     EXIT WHEN NOT FOUND;
     v_rounds := v_rounds + 1;
-    IF v_rounds > 20 THEN RAISE EXCEPTION 'the record changed under twenty looks' USING ERRCODE = '55P03'; END IF;
+    IF v_rounds > 20 THEN RAISE EXCEPTION 'the record kept changing concurrently; gave up after 20 attempts' USING ERRCODE = '55P03'; END IF;
     IF r.frozen THEN
       INSERT INTO dedup.tombstones (digest, place) VALUES (p_digest, r.segment_id) ON CONFLICT DO NOTHING;
     ELSE

@@ -20,8 +20,8 @@ BEGIN
       RETURN ('x' || encode(substring(v_raw FOR 6), 'hex'))::bit(48)::bigint;
     END IF;
   END IF;
-  RAISE EXCEPTION USING ERRCODE = 'DD018', COLUMN = 'key', MESSAGE = format('token-unknown: topic "%s" takes issued keys only, and this is none of them (any more)', p_topic),
-    HINT = 'Issue one: SELECT key FROM dedup.issue_tokens(…), or POST /v1/topics/{topic}/tokens.';
+  RAISE EXCEPTION USING ERRCODE = 'DD018', COLUMN = 'key', MESSAGE = format('token-unknown: topic "%s" accepts only issued keys; this key was not issued for it or is no longer valid', p_topic),
+    HINT = 'Issue a key with SELECT key FROM dedup.issue_tokens(…) or POST /v1/topics/{topic}/tokens.';
 END $$;
 
 -- Issues keys of this home. lifetime_ms: how long one may be used for the first time; the topic's if null.
@@ -35,7 +35,7 @@ BEGIN
   SELECT o.*, h.prefixes[1] AS prefix, h.issued_outer, h.issued_inner INTO t FROM dedup.home h LEFT JOIN dedup.topics o ON o.name = topic AND NOT o.deleted AND NOT dedup.is_machine(o.rules);
   PERFORM dedup.need_common(t.topic_id, t.revision, topic, 'default', NULL);
   IF NOT dedup.takes_issued_keys(t.rules) THEN
-    RAISE EXCEPTION USING ERRCODE = 'DD019', COLUMN = 'topic', MESSAGE = format('keys-not-issued: topic "%s" takes any key', topic), HINT = 'Give it the policy keys: issued.';
+    RAISE EXCEPTION USING ERRCODE = 'DD019', COLUMN = 'topic', MESSAGE = format('keys-not-issued: topic "%s" does not use issued keys', topic), HINT = 'Set the topic policy "keys" to "issued".';
   END IF;
   IF count IS NULL OR count NOT BETWEEN 1 AND 1000 THEN PERFORM dedup.refuse('count', 'must be between 1 and 1000'); END IF;
   lifetime_ms := coalesce(lifetime_ms, (t.policies ->> 'token_lifetime_ms')::bigint, 1800000);

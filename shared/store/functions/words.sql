@@ -45,20 +45,20 @@ DECLARE
 BEGIN
   PERFORM dedup.need_key(argument, k);
   IF v_colon > 0 AND v_prefix = ANY (own) THEN
-    IF dedup.is_blank(substr(k, v_colon + 1)) THEN PERFORM dedup.refuse(argument, 'must have something behind the region prefix'); END IF;
+    IF dedup.is_blank(substr(k, v_colon + 1)) THEN PERFORM dedup.refuse(argument, 'must not be empty after the region prefix'); END IF;
     RETURN k;
   END IF;
   IF v_colon > 0 AND v_prefix COLLATE "C" ~ '^[A-Za-z0-9._-]{1,32}$' THEN
     RAISE EXCEPTION USING ERRCODE = 'DD012', COLUMN = argument,
       MESSAGE = format('%s begins with "%s:", which is not a prefix of this home (%s)', argument, v_prefix, array_to_string(own, ', ')),
-      HINT = CASE WHEN default_region IS NULL THEN 'Ask the home that owns the prefix, or the service by REST, which asks for you.'
-             ELSE format('If it is meant as a key without a prefix, write it in full: %s:%s', default_region, left(k, 80)) END;
+      HINT = CASE WHEN default_region IS NULL THEN 'Connect to the database that owns the prefix, or use the REST API.'
+             ELSE format('If that is part of the key, add the default prefix: %s:%s', default_region, left(k, 80)) END;
   END IF;
   IF default_region IS NULL THEN PERFORM dedup.refuse(argument, 'must be <region>:<rest>, because the topic has no default_region or pinned_region'); END IF;
   IF NOT default_region = ANY (own) THEN
     RAISE EXCEPTION USING ERRCODE = 'DD012', COLUMN = argument,
       MESSAGE = format('the topic''s default region "%s" is not a prefix of this home (%s)', default_region, array_to_string(own, ', ')),
-      HINT = 'Ask the home that owns the prefix, or the service by REST, which asks for you.';
+      HINT = 'Connect to the database that owns the prefix, or use the REST API.';
   END IF;
   v_full := default_region || ':' || k;
   IF octet_length(v_full) > 512 THEN PERFORM dedup.refuse(argument, format('must be at most 512 bytes, has %s', octet_length(v_full))); END IF;
@@ -105,11 +105,11 @@ CREATE OR REPLACE VIEW dedup.desk AS
 CREATE OR REPLACE FUNCTION dedup.steady(timeline int) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
   PERFORM dedup.guard_snapshot();
-  IF timeline = 0 THEN RAISE EXCEPTION 'a standby does not answer' USING ERRCODE = '25006'; END IF;
+  IF timeline = 0 THEN RAISE EXCEPTION 'this server is a standby; connect to the primary' USING ERRCODE = '25006'; END IF;
   IF timeline > 2047 THEN PERFORM dedup.fence_base(); END IF;   -- which says why not
   IF NOT dedup.confirmed_v1() THEN
-    RAISE EXCEPTION USING ERRCODE = 'DD003', MESSAGE = 'no standby has confirmed this primary of late, so its answers do not count',
-      HINT = 'Nothing was changed. Try again in a moment; if it lasts, another server may be the primary now.';
+    RAISE EXCEPTION USING ERRCODE = 'DD003', MESSAGE = 'no synchronous standby has recently confirmed this primary, so its results cannot be trusted',
+      HINT = 'Nothing was changed. Retry shortly. If the error persists, another server may have become the primary.';
   END IF;
   IF current_setting('synchronous_commit') NOT IN ('on', 'remote_apply') THEN
     PERFORM set_config('synchronous_commit', 'on', true);
@@ -121,11 +121,11 @@ CREATE OR REPLACE FUNCTION dedup.need_common(topic_id int, revision bigint, topi
 BEGIN
   IF topic_id IS NULL THEN
     IF topic IS NULL THEN PERFORM dedup.refuse('topic', 'is missing'); END IF;
-    RAISE EXCEPTION USING ERRCODE = 'DD010', COLUMN = 'topic', MESSAGE = format('there is no topic "%s" in this home', left(topic, 249)),
-      HINT = 'Topics are made by REST (PUT /v1/topics/{topic}) or `dedup topics apply`.';
+    RAISE EXCEPTION USING ERRCODE = 'DD010', COLUMN = 'topic', MESSAGE = format('topic "%s" does not exist in this home', left(topic, 249)),
+      HINT = 'Create it with PUT /v1/topics/{topic} or `dedup topics apply`.';
   END IF;
   IF revision < 0 THEN
-    RAISE EXCEPTION USING ERRCODE = '55P03', MESSAGE = format('"%s" is closed for a moment: it is being changed, forgotten or deleted', topic),
+    RAISE EXCEPTION USING ERRCODE = '55P03', MESSAGE = format('"%s" is temporarily locked while it is being updated, forgotten or deleted', topic),
       HINT = 'Nothing was changed. Roll back and try again.';
   END IF;
   IF grp IS NULL OR grp = '' THEN PERFORM dedup.refuse('grp', 'must not be empty'); END IF;
@@ -179,8 +179,8 @@ BEGIN
       IF substring(v_raw FROM octet_length(v_raw) - 11) = substring(sha256(h.token_outer || sha256(h.token_inner || v_body)) FOR 12) THEN
         v_home := convert_from(substring(v_body FROM 26 FOR get_byte(v_body, 24)), 'UTF8');
         IF v_home <> h.name THEN
-          RAISE EXCEPTION USING ERRCODE = 'DD012', COLUMN = 'claim_token', MESSAGE = format('the claim token is of the home "%s"; this is "%s"', v_home, h.name),
-            HINT = 'Ask that home, or the service by REST, which asks for you.';
+          RAISE EXCEPTION USING ERRCODE = 'DD012', COLUMN = 'claim_token', MESSAGE = format('the claim token belongs to home "%s", but this database is home "%s"', v_home, h.name),
+            HINT = 'Connect to the database of that home, or use the REST API.';
         END IF;
         v_at := 25 + get_byte(v_body, 24);   -- of the topic's length, counted from 0
         SELECT * INTO topic, grp FROM dedup.token_scope(substring(v_body FROM v_at + 1));
@@ -190,13 +190,13 @@ BEGIN
       END IF;
     END IF;
   END IF;
-  PERFORM dedup.refuse('claim_token', 'is not a claim token of this deployment');
+  PERFORM dedup.refuse('claim_token', 'is malformed or was not issued by this deployment');
 END $$;
 
 -- Another transaction holds the key, or changes it as fast as we look.
 CREATE OR REPLACE FUNCTION dedup.key_busy() RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-  RAISE EXCEPTION USING ERRCODE = 'lock_not_available', MESSAGE = 'key-busy: another open transaction holds this key or entity (or the home is overloaded), so there is no verdict yet',
+  RAISE EXCEPTION USING ERRCODE = 'lock_not_available', MESSAGE = 'key-busy: another open transaction has locked this key or entity, or the database is overloaded',
     HINT = 'Nothing was changed. Roll back and try again in a moment.';
 END $$;
 
@@ -317,10 +317,10 @@ BEGIN
     PERFORM dedup.refuse('result_headers', 'must be an object of strings');
   END IF;
   IF EXISTS (SELECT 1 FROM jsonb_object_keys(headers) k WHERE k !~ '^[!#$%&''*+.^_`|~0-9A-Za-z-]+$') THEN
-    PERFORM dedup.refuse('result_headers', 'has a name that is no header field''s');
+    PERFORM dedup.refuse('result_headers', 'contains an invalid HTTP header name');
   END IF;
   IF EXISTS (SELECT 1 FROM jsonb_object_keys(headers) k GROUP BY lower(k) HAVING count(*) > 1) THEN
-    PERFORM dedup.refuse('result_headers', 'has one name twice; upper and lower case are the same');
+    PERFORM dedup.refuse('result_headers', 'contains a duplicate header name (names are case-insensitive)');
   END IF;
   PERFORM dedup.need_text('result_headers', e.value, 1048576, false) FROM jsonb_each_text(headers) e;
   RETURN (SELECT '{' || coalesce(string_agg(to_json(e.key)::text || ':' || to_json(e.value)::text, ',' ORDER BY e.key COLLATE "C"), '') || '}' FROM jsonb_each_text(headers) e);
