@@ -114,16 +114,16 @@ const steps = {
     const [one, two] = eu.instances;
     const { claim_token } = await claim(one.url, 'eu:charge-1', { owner: 'charge-7f9c' });
     await post(`${one.url}/v1/claims/complete`, { claim_token, outcome: 'succeeded', result: { status: 201, media_type: 'application/json', body: '{"charge":"ch_1"}' } });
-    assert.match(await find(page, one.url, 'eu:charge-1'), /duplicate by the memory of eu-1/);
+    assert.match(await find(page, one.url, 'eu:charge-1'), /duplicate from memory on eu-1/);
     await look(page, 'key');
-    await until('Redis has it', async () => /duplicate by the Redis of eu/.test(await find(page, two.url, 'eu:charge-1')));
-    assert.match(await find(page, us.url, 'eu:charge-1'), /duplicate by the home eu/);
+    await until('Redis has it', async () => /duplicate from Redis in eu/.test(await find(page, two.url, 'eu:charge-1')));
+    assert.match(await find(page, us.url, 'eu:charge-1'), /duplicate from Postgres in home eu/);
     const keys = path.join(tools, 'keys');
     fs.writeFileSync(keys, 'eu:long-ago\n');
     const args = ['import', '--config', path.join(folder, 'eu', 'eu-janitor.toml'), '--topic', 'payments', keys];
     const imported = spawnSync(dedup, args, { env: passwords(), encoding: 'utf8' });
     assert.equal(imported.status, 0, imported.stderr);
-    await until('the archive has it', async () => /duplicate by the archive of eu/.test(await find(page, one.url, 'eu:long-ago')));
+    await until('the archive has it', async () => /duplicate from the archive in home eu/.test(await find(page, one.url, 'eu:long-ago')));
   },
 
   async 'a link leads to a key, which stands in no request\'s address'({ browser }) {
@@ -188,11 +188,11 @@ const steps = {
     await page.goto(`${us.url}/console/conflicts?topic=newsletters&open=true`);
     await page.getByText('mailer-7').waitFor();
     await page.getByText('Acknowledge us-').click();
-    await page.getByLabel('What was done').fill('apologised');
+    await page.getByLabel('Note on the action taken').fill('apologised');
     await look(page, 'conflicts');
     await page.keyboard.press('Enter');
     await page.getByRole('status').getByText('Acknowledged').waitFor();
-    await page.getByText('There are none').waitFor();
+    await page.getByText('No conflicts found').waitFor();
   },
 
   async 'hostile content is shown and does nothing'({ page }) {
@@ -216,7 +216,7 @@ const steps = {
       await page.goto(`${url}/console`);
       await look(page, 'sign-in');
       await signIn('wrong');
-      await page.getByRole('alert').getByText('No caller has this token').waitFor();
+      await page.getByRole('alert').getByText('Invalid token').waitFor();
       await signIn('use-token');
       await page.getByRole('button', { name: 'Sign out' }).waitFor();
       await claim(eu.url, 'eu:held', { owner: 'worker-8', lease_ms: 3_600_000 });

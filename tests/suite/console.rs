@@ -123,7 +123,7 @@ fn a_session_is_its_callers_alone() {
         for path in ["/console", "/console/live", "/console/hour", "/console/key"] {
             let page = stranger.open(path).await;
             assert_eq!(page.status, 401, "{page:?}");
-            page.has("Token of a caller").has("action=\"/console/sign-in\"");
+            page.has("API token").has("action=\"/console/sign-in\"");
         }
         assert_eq!(stranger.send("/console/sign-in", &[("token", "wrong")], &[]).await.status, 401);
         let cross = [("sec-fetch-site", "cross-site")];
@@ -177,7 +177,7 @@ fn a_session_is_its_callers_alone() {
         operator.post("/console/key/confirm", &release).await.has("Force-release <bdi>eu:stuck</bdi>?").has("name=\"reason\"");
         let page = operator.send("/console/key/do", &own, &[("sec-fetch-site", "same-origin")]).await;
         assert_eq!(page.status, 200);
-        page.has("the next one to ask is the first").has("Given back");
+        page.has("The next request gets the verdict first").has(">Released<");
         call(Method::POST, &url, "/v1/topics/payments/claims", Some(body), &bearer).await.unwrap().is("first");
         let audit = call(Method::GET, &url, "/v1/audit", None, &bearer).await.unwrap();
         assert_eq!(audit.body["entries"][0]["actor"], json!("operate"), "{audit:?}");
@@ -267,7 +267,7 @@ fn what_callers_sent_is_shown_and_never_run() {
         // What is done about it takes the very same key.
         let fields = [("topic", t.as_str()), ("group", &group), ("key", &key), ("deed", "forget"), ("reason", markup)];
         visitor.post("/console/key/confirm", &fields).await.lacks("<img").has("Forget <bdi>");
-        visitor.post("/console/key/do", &fields).await.has("Forgotten").has("Never seen");
+        visitor.post("/console/key/do", &fields).await.has("Forgotten").has("No record");
 
         let claimed = claim(&visitor.url, &t, json!({"key": "eu:bytes"})).await.is("first");
         let result = json!({"body_base64": "/zxzY3JpcHQ+"});
@@ -277,7 +277,7 @@ fn what_callers_sent_is_shown_and_never_run() {
             json!({"claim_token": claimed.text("claim_token"), "outcome": "failed", "result": result}),
         )
         .await;
-        visitor.find(&t, "eu:bytes").await.has("ff 3c 73 63 72 69 70 74 3e").has(".&lt;script&gt;").has("Failed for good");
+        visitor.find(&t, "eu:bytes").await.has("ff 3c 73 63 72 69 70 74 3e").has(".&lt;script&gt;").has("Failed permanently");
         for (key, status) in [("", 400), ("eu:\u{7}", 400), ("mars:1", 422), (&*format!("eu:{}", "x".repeat(600)), 400)] {
             let page = visitor.find(&t, key).await;
             assert_eq!(page.status, status, "{page:?}");
@@ -296,14 +296,14 @@ fn a_key_is_explained_as_it_is_then_answered() {
         let t = topic_with(&visitor.url, "console-key", json!({"window_ms": 86_400_000, "max_attempts": 2, "on_lapse": "hold"})).await;
         let expect = async |visitor: &Visitor, key: &str, verdict: &str, place: &str| {
             let page = visitor.find(&t, key).await;
-            page.has(&format!("would be told <strong>{verdict}</strong> by {place}"));
+            page.has(&format!("would get <strong>{verdict}</strong> from {place}"));
             page
         };
-        expect(&visitor, "eu:a", "first", "the home eu").await.has("Never seen");
+        expect(&visitor, "eu:a", "first", "Postgres in home eu").await.has("No record");
         let claimed = claim(&visitor.url, &t, json!({"key": "eu:a", "owner": "charge-7f9c", "lease_ms": 60_000})).await.is("first");
-        expect(&visitor, "eu:a", "in_progress", "the home eu").await.has("charge-7f9c has had it since");
+        expect(&visitor, "eu:a", "in_progress", "Postgres in home eu").await.has("charge-7f9c claimed it on").has("lease expires in");
         crate::api::release(&visitor.url, &claimed.text("claim_token")).await;
-        expect(&visitor, "eu:a", "first", "the home eu").await.has("Given back").has("this would be attempt 2");
+        expect(&visitor, "eu:a", "first", "Postgres in home eu").await.has(">Released<").has("this would be attempt 2");
         let claimed = claim(&visitor.url, &t, json!({"key": "eu:a", "lease_ms": 1_000})).await.is("first");
         wait_until("the lease has ended", Duration::from_secs(20), || async {
             let page = visitor.find(&t, "eu:a").await;
@@ -312,13 +312,13 @@ fn a_key_is_explained_as_it_is_then_answered() {
         .await;
         claim(&visitor.url, &t, json!({"key": "eu:a"})).await.is("in_doubt");
         let resolve = [("topic", t.as_str()), ("key", "eu:a"), ("deed", "resolve"), ("as", "succeeded"), ("reason", "the charge is there")];
-        visitor.post("/console/key/do", &resolve).await.has("Resolved. It was done.").has("<strong>duplicate</strong>");
+        visitor.post("/console/key/do", &resolve).await.has("Resolved. The work succeeded.").has("<strong>duplicate</strong>");
         assert_eq!(crate::api::complete(&visitor.url, &claimed.text("claim_token")).await.code(), "lease-lost");
         claim(&visitor.url, &t, json!({"key": "eu:a"})).await.is("duplicate");
-        expect(&visitor, "eu:a", "duplicate", "the memory of eu-1").await;
+        expect(&visitor, "eu:a", "duplicate", "memory on eu-1").await;
         wait_until("Redis has it", Duration::from_secs(10), || async {
             let page = other.find(&t, "eu:a").await;
-            if page.html.contains("<strong>duplicate</strong> by the Redis of eu") { Ok(()) } else { Err(page.html) }
+            if page.html.contains("<strong>duplicate</strong> from Redis in eu") { Ok(()) } else { Err(page.html) }
         })
         .await;
         assert_eq!(claim(&other.url, &t, json!({"key": "eu:a"})).await.is("duplicate").body["tier"], json!("hot"));
@@ -340,7 +340,7 @@ fn lists_say_what_rest_says() {
             [1, 3, 5].map(|n| page.html.find(&format!("<bdi>eu:open-{n}</bdi>")).unwrap_or_else(|| panic!("{page:?}"))).into();
         assert!(at.is_sorted(), "{page:?}");
         page.lacks("<bdi>eu:open-2</bdi>");
-        visitor.open(&format!("/console/claims?topic={t}&state=released")).await.has("There are none.");
+        visitor.open(&format!("/console/claims?topic={t}&state=released")).await.has("No claims found.");
         assert_eq!(visitor.open("/console/claims?state=x").await.status, 400);
 
         check(&visitor.url, &t, json!({"key": "eu:twice"})).await.is("first");
@@ -355,7 +355,7 @@ fn lists_say_what_rest_says() {
         assert_eq!(post(&visitor.url, &format!("/v1/machines/{machine}/events"), event).await.verdict(), "applied");
         visitor.open("/console/machines").await.has(&machine);
         let page = visitor.post("/console/machines", &[("machine", &machine), ("entity", "eu:order-1")]).await;
-        page.has("<b>pay</b>").has("What can come next: ship.");
+        page.has("<b>pay</b>").has("Allowed next events: ship.");
         assert_eq!(visitor.post("/console/machines", &[("machine", "none"), ("entity", "eu:order-1")]).await.status, 404);
 
         visitor.open("/console/storage").await.has("Home eu").has("Home us").has("segment 1");
@@ -380,7 +380,7 @@ fn conflicts_are_counted_until_somebody_has_seen_to_them() {
         let overview = async |what: &str, counted: bool| {
             wait_until(what, Duration::from_secs(20), || async {
                 let page = us.open("/console").await;
-                if page.html.contains("1 key of us granted in two places.") == counted { Ok(page) } else { Err(page.html) }
+                if page.html.contains("1 key of home us accepted in two regions") == counted { Ok(page) } else { Err(page.html) }
             })
             .await
         };
@@ -390,14 +390,14 @@ fn conflicts_are_counted_until_somebody_has_seen_to_them() {
         let list = format!("/console/conflicts?topic={}&open=true", cut.topic);
         let page = visitor.open(&list).await;
         page.has("<bdi>us:both</bdi>").has("&lt;b&gt;w1&lt;/b&gt;").has("in <b>eu</b>").has("in <b>us</b>").lacks(owner);
-        visitor.open("/console/conflicts?topic=another").await.has("There are none.");
+        visitor.open("/console/conflicts?topic=another").await.has("No conflicts found.");
         let id = cut.conflicts("").await[0]["id"].as_str().unwrap().to_owned();
         let fields = [("id", id.as_str()), ("note", "apologised to <i>them</i>")];
         assert_eq!(visitor.send(&list, &fields, &[]).await.status, 403, "a form without a proof");
         assert_eq!(cut.conflicts("&open=true").await.len(), 1);
         assert_eq!(visitor.post(&list, &[("id", "us-999")]).await.status, 404);
-        visitor.post(&list, &fields).await.has(&format!("Acknowledged: {id}.")).has("There are none.");
-        visitor.open("/console/conflicts").await.has("apologised to &lt;i&gt;them&lt;/i&gt;").has("Seen to").lacks("name=\"note\"");
+        visitor.post(&list, &fields).await.has(&format!("Acknowledged: {id}.")).has("No conflicts found.");
+        visitor.open("/console/conflicts").await.has("apologised to &lt;i&gt;them&lt;/i&gt;").has(">Acknowledged<").lacks("name=\"note\"");
         assert_eq!(cut.conflicts("").await[0]["note"], json!(fields[1].1));
         overview("it is counted no more", false).await;
         cut.testbed.stop().await.unwrap();
@@ -414,7 +414,7 @@ fn the_overview_moves() {
         for _ in 0..40 {
             check(&visitor.url, &t, json!({"key": "us:again"})).await;
         }
-        visitor.open("/console").await.has(&t).has("97.5 %").has("Home us");
+        visitor.open("/console").await.has(&t).has("97.5%").has("Home us");
     });
 }
 
@@ -446,7 +446,7 @@ fn slow_fifty_visitors_and_a_hundred_topics_are_cheap() {
             page = visitor.open("/console").await;
             took = took.min(waited(begun));
         }
-        page.has("276 more had less to do");
+        page.has("Showing the 24 busiest of 300.");
         let mut bytes = page.html.len();
         for part in page.html.split("\"/console/assets/").skip(1) {
             bytes += visitor.open(&format!("/console/assets/{}", part.split('"').next().unwrap())).await.html.len();
@@ -483,11 +483,11 @@ fn a_form_that_is_sent_again_ends_no_later_claim() {
         let seen = page.html.split("name=\"seen\" value=\"").nth(1).and_then(|rest| rest.split('"').next()).unwrap().to_owned();
         let deed = [&key[..], &[("deed", "force-release"), ("reason", "test"), ("seen", seen.as_str())]].concat();
         visitor.post("/console/key/confirm", &deed).await.has(&seen);
-        visitor.post("/console/key/do", &deed).await.has("the next one to ask is the first");
+        visitor.post("/console/key/do", &deed).await.has("The next request gets the verdict first");
         claimed().await.is("first");
         let again = visitor.post("/console/key/do", &deed).await;
         assert_eq!(again.status, 412, "{again:?}");
-        again.has("Nothing was done");
+        again.has("No action was taken");
         claimed().await.is("in_progress");
     });
 }

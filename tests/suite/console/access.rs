@@ -95,7 +95,7 @@ fn lists_and_counts_are_filtered_before_paging() {
             assert_eq!((topics, &page["next_cursor"]), (vec![&json!("mine")], &Value::Null), "{page}");
         }
         for (name, conflicts, claims) in
-            [("admin", "121 keys of eu", "4 claims in eu in doubt"), ("mine", ">1 key of eu", "1 claim in eu in doubt")]
+            [("admin", "121 keys of home eu", "4 claims in doubt in home eu"), ("mine", ">1 key of home eu", "1 claim in doubt in home eu")]
         {
             let visitor = Visitor::signed_in(&eu.url(0), &format!("{name}-token")).await;
             wait_until("the overview counts them", Duration::from_secs(40), || async {

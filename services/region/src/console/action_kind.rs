@@ -31,12 +31,11 @@ impl Kind {
     pub fn means(self) -> &'static str {
         match self {
             Self::ForceRelease => {
-                "Whoever has it loses the claim, and the next one to ask is the first. The work may be done twice: make sure that it has stopped."
+                "The owner loses the claim, and the next request gets the verdict first. \
+                 Make sure that the owner has stopped, or the work may run twice."
             }
-            Self::Resolve => "You say what became of the work. Whoever still has the claim loses it.",
-            Self::Forget => {
-                "The service forgets that it has seen this key, in every region. The next one to ask is the first, so the work is done again."
-            }
+            Self::Resolve => "Record the outcome of the work manually. If the key is still claimed, its owner loses the claim.",
+            Self::Forget => "The key is removed in every region. The next request gets the verdict first, so the work runs again.",
         }
     }
 

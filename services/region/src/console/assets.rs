@@ -37,7 +37,7 @@ pub fn url(name: &str) -> String {
 /// One of them.
 pub async fn file(name: Path<String>) -> Result<HttpResponse, Problem> {
     let found = FILES.iter().find(|(known, _, _)| *known == name.as_str());
-    let (_, media_type, bytes) = found.ok_or_else(|| Problem::new(Code::NotFound, "the console has no such part"))?;
+    let (_, media_type, bytes) = found.ok_or_else(|| Problem::new(Code::NotFound, "console asset not found"))?;
     let mut response = HttpResponse::Ok();
     response.insert_header((CACHE_CONTROL, "public, max-age=31536000, immutable")).insert_header((X_CONTENT_TYPE_OPTIONS, "nosniff"));
     Ok(response.content_type(*media_type).body(*bytes))

@@ -25,9 +25,9 @@ pub async fn page(request: HttpRequest, service: Data<Service>) -> Result<HttpRe
     let found = list_deeds(&service, &request, &visitor.caller, &params, SHOWN).await?;
     let content = html! {
         h1 { "Audit" }
-        @if !found.incomplete.is_empty() { p.notice.bad { "Missing, as they do not answer: " (found.incomplete.join(", ")) } }
+        @if !found.incomplete.is_empty() { p.notice.bad { "Incomplete list. No response from: " (found.incomplete.join(", ")) } }
         section {
-            @if found.entries.is_empty() { p { "Nobody has forgotten, released or resolved anything." } }
+            @if found.entries.is_empty() { p { "No audit entries found." } }
             table.deeds {
                 @for deed in &found.entries {
                     tr {
@@ -43,8 +43,8 @@ pub async fn page(request: HttpRequest, service: Data<Service>) -> Result<HttpRe
                 }
             }
         }
-        p.hint { "Keys are not kept here, so that what was forgotten stays forgotten. The page of a key names its record." }
-        @if let Some(next) = &found.next_cursor { p { a href={ "/console/audit?cursor=" (next) } { "Older ones" } } }
+        p.hint { "The audit log stores record IDs, not keys, so it cannot reveal a forgotten key. Look up a key to see its record ID." }
+        @if let Some(next) = &found.next_cursor { p { a href={ "/console/audit?cursor=" (next) } { "Older entries" } } }
     };
     Ok(layout::ok(layout::page(&service, &visitor, Tab::Audit, &content)))
 }

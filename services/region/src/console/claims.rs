@@ -37,15 +37,15 @@ pub async fn page(request: HttpRequest, service: Data<Service>) -> Result<HttpRe
     let content = html! {
         h1 { "Open claims" }
         (filters(&service, &visitor, &params))
-        @if !found.incomplete.is_empty() { p.notice.bad { "Missing, as they do not answer: " (found.incomplete.join(", ")) } }
+        @if !found.incomplete.is_empty() { p.notice.bad { "Incomplete list. No response from: " (found.incomplete.join(", ")) } }
         @if claims.is_empty() {
-            section { p { @if read == 0 { "There are none." } @else { "None of them is this owner's." } } }
+            section { p { @if read == 0 { "No claims found." } @else { "No claims match this owner." } } }
         } @else {
             section { table.claims { @for claim in claims.iter().take(SHOWN) { (row(&visitor, claim)) } } }
         }
-        @if more > 0 { p.hint { (more) " younger ones are not shown." } }
+        @if more > 0 { p.hint { (more) " newer claims are not shown." } }
         @if let Some(next) = &found.next_cursor {
-            p { "These are the oldest of the " (read) " that were read. " a href=(further(&params, next)) { "Read the next ones" } }
+            p { "Showing the oldest in a batch of " (read) " claims. " a href=(further(&params, next)) { "Next batch" } }
         }
     };
     Ok(layout::ok(layout::page(&service, &visitor, Tab::Claims, &content)))
@@ -68,12 +68,12 @@ fn filters(service: &Service, visitor: &Visitor, params: &Params) -> Markup {
             div {
                 label for="state" { "State" }
                 select #state name="state" {
-                    option value="" { "all but given back" }
+                    option value="" { "all except released" }
                     @for state in OpenState::ALL { option value=(state.as_str()) selected[selected("state", state.as_str())] { (words(state.as_str())) } }
                 }
             }
             div {
-                label for="owner" { "Owner has" }
+                label for="owner" { "Owner contains" }
                 input #owner name="owner" value=(params.get("owner").unwrap_or_default()) autocomplete="off" spellcheck="false";
             }
             button.main type="submit" { "Show" }
@@ -84,11 +84,11 @@ fn filters(service: &Service, visitor: &Visitor, params: &Params) -> Markup {
 /// A state as the page of a key calls it.
 fn words(state: &str) -> &'static str {
     match state {
-        "in_progress" => "somebody is at it",
-        "lapsed" => "left behind",
+        "in_progress" => "in progress",
+        "lapsed" => "lease expired",
         "in_doubt" => "in doubt",
         "exhausted" => "exhausted",
-        _ => "given back",
+        _ => "released",
     }
 }
 
@@ -110,7 +110,7 @@ fn row(visitor: &Visitor, claim: &OpenClaimBody) -> Markup {
                 small {
                     (span(claim.age_ms)) " old"
                     @if claim.attempt > 1 { ", attempt " (claim.attempt) }
-                    @if let Some(left) = claim.lease_ms_left.filter(|left| *left > 0) { ", " (span(left)) " of its lease left" }
+                    @if let Some(left) = claim.lease_ms_left.filter(|left| *left > 0) { ", lease expires in " (span(left)) }
                 }
             }
         }

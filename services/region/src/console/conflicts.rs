@@ -47,16 +47,16 @@ async fn shown(request: &HttpRequest, service: &Service, visitor: &Visitor, done
         h1 { "Conflicts" }
         @if let Some(id) = done { p.notice.good role="status" { "Acknowledged: " (id) "." } }
         p {
-            "Keys that two homes granted while one could not hear of the other: their work may have been done twice. "
-            "It happens only in topics that let another home decide while a key's own is away."
+            "These keys were accepted in two regions, so their work may have run twice. "
+            "Conflicts occur only in topics whose consistency is available or eventual."
         }
         (filters(service, visitor, &params))
-        @if !found.incomplete.is_empty() { p.notice.bad { "Missing, as they do not answer: " (found.incomplete.join(", ")) } }
+        @if !found.incomplete.is_empty() { p.notice.bad { "Incomplete list. No response from: " (found.incomplete.join(", ")) } }
         section {
-            @if found.conflicts.is_empty() { p { "There are none." } }
+            @if found.conflicts.is_empty() { p { "No conflicts found." } }
             table.claims { @for conflict in &found.conflicts { (row(visitor, conflict, &address(&params, params.get("cursor")))) } }
         }
-        @if let Some(next) = &found.next_cursor { p { a href=(address(&params, Some(next))) { "Older ones" } } }
+        @if let Some(next) = &found.next_cursor { p { a href=(address(&params, Some(next))) { "Older conflicts" } } }
     };
     Ok(layout::ok(layout::page(service, visitor, Tab::Conflicts, &content)))
 }
@@ -77,10 +77,10 @@ fn filters(service: &Service, visitor: &Visitor, params: &Params) -> Markup {
                 }
             }
             div {
-                label for="open" { "Which" }
+                label for="open" { "Status" }
                 select #open name="open" {
                     option value="" { "all" }
-                    option value="true" selected[params.get("open") == Some("true")] { "nobody has seen to" }
+                    option value="true" selected[params.get("open") == Some("true")] { "unacknowledged" }
                 }
             }
             button.main type="submit" { "Show" }
@@ -93,13 +93,13 @@ fn row(visitor: &Visitor, conflict: &ConflictBody, here: &str) -> Markup {
         tr {
             th scope="row" {
                 (linked(visitor, &conflict.topic, &conflict.group, conflict.key.as_deref()))
-                small { (conflict.topic) " · " bdi { (inert(&conflict.group)) } " · found " (clock_text(conflict.found_at.as_deref())) }
+                small { (conflict.topic) " · " bdi { (inert(&conflict.group)) } " · detected " (clock_text(conflict.found_at.as_deref())) }
             }
             td {
                 @for (n, side) in conflict.sides.iter().enumerate() { (granted(side, n == 0)) }
                 @match &conflict.acknowledged_by {
                     Some(who) => p {
-                        span.mark.good { "Seen to" } " by " (who)
+                        span.mark.good { "Acknowledged" } " by " (who)
                         @if let Some(note) = &conflict.note { ": “" bdi { (inert(note)) } "”" }
                         small { (clock_text(conflict.acknowledged_at.as_deref())) }
                     },
@@ -116,12 +116,12 @@ fn granted(side: &GrantedBody, counts: bool) -> Markup {
         ("done", Some("failed")) => ("bad", "Failed"),
         ("done", _) => ("good", "Done"),
         ("in_progress", _) => ("busy", "In progress"),
-        _ => ("none", "Given back"),
+        _ => ("none", "Released"),
     };
     html! {
         p {
             span.mark.(mark) { (state) } " in " b { (side.decided_in) } " by " bdi { (inert(side.owner.as_deref().unwrap_or("no owner"))) }
-            small { "granted " (clock_text(side.first_seen_at.as_deref())) @if counts { "; this one counts" } }
+            small { "accepted " (clock_text(side.first_seen_at.as_deref())) @if counts { "; this record takes precedence" } }
         }
     }
 }
@@ -134,7 +134,7 @@ fn acknowledging(visitor: &Visitor, conflict: &ConflictBody, here: &str) -> Mark
             form.stack method="post" action=(here) {
                 input type="hidden" name="proof" value=(visitor.proof);
                 input type="hidden" name="id" value=(conflict.id);
-                label for=(field) { "What was done about it, for others" }
+                label for=(field) { "Note on the action taken (optional)" }
                 input id=(field) name="note" maxlength="1024" autocomplete="off";
                 button.main type="submit" { "Acknowledge" }
             }

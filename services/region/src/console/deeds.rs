@@ -21,9 +21,9 @@ use crate::service::Service;
 use crate::wire::{ForceReleaseRequest, ForgetRequest, LookupRequest, ResolveAs, ResolveRequest};
 
 const OUTCOMES: [(&str, ResolveAs, &str); 3] = [
-    ("succeeded", ResolveAs::Succeeded, "It was done. Repeats are told duplicate."),
-    ("failed", ResolveAs::Failed, "It has failed for good. Repeats are told duplicate, with the outcome failed."),
-    ("retry", ResolveAs::Retry, "It is to be tried again. The next one to ask is the first, with attempt 1."),
+    ("succeeded", ResolveAs::Succeeded, "The work succeeded. Later requests get the verdict duplicate."),
+    ("failed", ResolveAs::Failed, "The work failed permanently. Later requests get the verdict duplicate with the outcome failed."),
+    ("retry", ResolveAs::Retry, "The work should be retried. The next request gets the verdict first, as attempt 1."),
 ];
 
 /// The page that asks once more.
@@ -47,19 +47,19 @@ fn question(visitor: &Visitor, kind: Kind, meant: &Meant<'_>, seen: &str) -> Mar
                 input type="hidden" name="seen" value=(seen);
                 @if kind == Kind::Resolve {
                     fieldset {
-                        legend { "What became of it" }
+                        legend { "Outcome" }
                         @for (word, _, means) in OUTCOMES {
                             label.choice { input type="radio" name="as" value=(word) required; span { (means) } }
                         }
                     }
                 }
-                label for="reason" { "Reason, for the audit" }
+                label for="reason" { "Reason (saved in the audit log)" }
                 input #reason name="reason" required maxlength="1024" autocomplete="off" autofocus;
                 button.danger type="submit" { (kind.title()) " " bdi { (inert(meant.key)) } }
             }
             form method="post" action="/console/key" {
                 (hidden(visitor, meant))
-                button.link type="submit" { "No, back to the key" }
+                button.link type="submit" { "Cancel" }
             }
         }
     }
@@ -88,7 +88,8 @@ async fn still_there(request: &HttpRequest, service: &Service, visitor: &Visitor
     let asked = LookupRequest { key: meant.key.to_owned(), group: meant.group() };
     let opened = Opened::by(service, visitor.caller.clone(), Role::Use, meant.topic, asked).await?;
     let now = seen(&look_up(service, request, &opened).await?.looked);
-    let changed = || Problem::new(Code::VersionDiffers, "Nothing was done: the key has gone on since you looked at it. Look again.");
+    let changed =
+        || Problem::new(Code::VersionDiffers, "No action was taken: the key changed after you loaded the page. Look it up again.");
     if now == then { Ok(()) } else { Err(changed()) }
 }
 
@@ -99,7 +100,7 @@ async fn done(service: &Service, visitor: &Visitor, kind: Kind, meant: &Meant<'_
         Kind::ForceRelease => {
             let opened = Opened::by(service, caller, Role::Operate, meant.topic, ForceReleaseRequest { key, group, reason }).await?;
             let released = force_release_key(service, &opened).await?;
-            Ok(format!("Released: attempt {} has ended, and the next one to ask is the first.", released.attempt))
+            Ok(format!("Released attempt {}. The next request gets the verdict first.", released.attempt))
         }
         Kind::Resolve => {
             let word = form.get("as");
@@ -116,9 +117,9 @@ async fn done(service: &Service, visitor: &Visitor, kind: Kind, meant: &Meant<'_
             let late: Vec<String> = forgotten.regions.into_iter().filter(|(_, state)| *state != "done").map(|(region, _)| region).collect();
             Ok(match (forgotten.removed, late.as_slice()) {
                 (false, _) => "There was nothing to forget.".into(),
-                (true, []) => "Forgotten, in every region.".into(),
+                (true, []) => "Forgotten in every region.".into(),
                 (true, late) => {
-                    format!("Forgotten. Not heard yet in: {}. Until they hear it, they may still say duplicate.", late.join(", "))
+                    format!("Forgotten. These regions have not confirmed yet and may still return duplicate: {}.", late.join(", "))
                 }
             })
         }

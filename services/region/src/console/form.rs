@@ -23,11 +23,11 @@ impl Form {
         refuse_other_sites(request)?;
         let media = request.headers().get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
         if !media.starts_with("application/x-www-form-urlencoded") {
-            return Err(Problem::new(Code::UnsupportedMediaType, "This is for the console's own forms; programs ask /v1."));
+            return Err(Problem::new(Code::UnsupportedMediaType, "This URL accepts only console forms. Use /v1 for API requests."));
         }
         let body = body::collect(request, payload, BYTES_MAX).await?;
         let fields = std::str::from_utf8(&body).ok().and_then(|text| Query::<Vec<(String, String)>>::from_query(text).ok());
-        let fields = fields.ok_or_else(|| Problem::new(Code::MalformedRequest, "The form cannot be read."))?.into_inner();
+        let fields = fields.ok_or_else(|| Problem::new(Code::MalformedRequest, "The form data is malformed."))?.into_inner();
         Ok(Self { fields })
     }
 
@@ -56,7 +56,7 @@ fn refuse_other_sites(request: &HttpRequest) -> Result<(), Problem> {
         }
         (None, None) => true,
     };
-    if own { Ok(()) } else { Err(foreign("The form was sent by a page of another site. Nothing was done.")) }
+    if own { Ok(()) } else { Err(foreign("The form was submitted from another site. Nothing was changed.")) }
 }
 
 /// Refuses a form that is not of a page made for this visitor.
@@ -64,7 +64,7 @@ fn refuse_unproven(visitor: &Visitor, proof: &str) -> Result<(), Problem> {
     if bool::from(visitor.proof.as_bytes().ct_eq(proof.as_bytes())) {
         Ok(())
     } else {
-        Err(foreign("The form belongs to another session. Nothing was done. Open the page anew and try again."))
+        Err(foreign("The form belongs to another session. Nothing was changed. Reload the page and try again."))
     }
 }
 

@@ -70,16 +70,16 @@ pub fn result(view: &View<'_>, meant: &Meant<'_>, done: Option<&Markup>) -> Mark
                     p.standing { span.mark.(standing.mark) { (standing.word) } }
                     (story(home))
                     @if let Some(stand_in) = home.decided_in {
-                        p { span.mark.busy { "Provisional" } " " (name(view, stand_in)) " has decided this in place of the key's own home." }
+                        p { span.mark.busy { "Provisional" } " " (name(view, stand_in)) " decided this instead of the key's home." }
                     }
                 }
                 Err(refusal) => {
-                    p.standing { span.mark.bad { "Its home cannot be asked" } }
-                    p { (inert(&Problem::refusal(*refusal).detail)) ". What the caches of this region know is below." }
+                    p.standing { span.mark.bad { "Home unavailable" } }
+                    p { (inert(&Problem::refusal(*refusal).detail)) ". This region's cached copies are shown below." }
                 }
             }
-            section.told aria-label="A question now" {
-                p { "A question now would be told " strong { (told.word) } @if let Some(tier) = told.tier { " by " (place(view, tier)) } ":" }
+            section.told aria-label="Expected verdict" {
+                p { "A new request would get " strong { (told.word) } @if let Some(tier) = told.tier { " from " (place(view, tier)) } ":" }
                 p { (told.why) "." }
             }
             (actions(view))
@@ -89,7 +89,7 @@ pub fn result(view: &View<'_>, meant: &Meant<'_>, done: Option<&Markup>) -> Mark
             (stored(result))
         }
         (details(view))
-        h2 { "Another key" }
+        h2 { "Find another key" }
         (asking(view.service, view.visitor, meant))
     }
 }
@@ -103,10 +103,10 @@ fn place(view: &View<'_>, tier: Tier) -> String {
     let stand_in = view.looked.home.as_ref().ok().and_then(|home| home.decided_in);
     let home = name(view, stand_in.unwrap_or(view.key.home()));
     match tier {
-        Tier::Local => format!("the memory of {}", view.service.instance),
-        Tier::Hot => format!("the Redis of {}", view.service.region),
-        Tier::Warm => format!("the home {home}"),
-        Tier::Cold => format!("the archive of {home}"),
+        Tier::Local => format!("memory on {}", view.service.instance),
+        Tier::Hot => format!("Redis in {}", view.service.region),
+        Tier::Warm => format!("Postgres in home {home}"),
+        Tier::Cold => format!("the archive in home {home}"),
     }
 }
 
@@ -122,22 +122,22 @@ fn tiers(view: &View<'_>) -> Markup {
     };
     let segment = view.looked.home.as_ref().ok().and_then(|home| home.segment.as_ref());
     let in_home = |tier: Tier| match (&view.looked.home, segment) {
-        (Err(_), _) => row(tier, "bad", "No answer", ""),
+        (Err(_), _) => row(tier, "bad", "Unavailable", ""),
         (Ok(_), Some((place, state))) if (*place < 0) == (tier == Tier::Cold) => {
             let kind = if *place < 0 { "archive" } else { "segment" };
-            row(tier, "good", "Has it", &format!("in {kind} {} ({state})", place.unsigned_abs()))
+            row(tier, "good", "Found", &format!("in {kind} {} ({state})", place.unsigned_abs()))
         }
-        (Ok(_), _) => row(tier, "none", "No", ""),
+        (Ok(_), _) => row(tier, "none", "Not found", ""),
     };
     html! {
         section {
-            h2 { "What each tier knows" }
+            h2 { "Lookup by tier" }
             table {
                 @for report in &view.looked.caches {
                     @match report.state {
-                        "absent" => (row(report.tier, "none", "No", "")),
-                        "believed" => (row(report.tier, "good", "Has it", "and would answer")),
-                        doubt => (row(report.tier, "busy", "Not believed", doubt)),
+                        "absent" => (row(report.tier, "none", "Not found", "")),
+                        "believed" => (row(report.tier, "good", "Found", "and valid")),
+                        doubt => (row(report.tier, "busy", "Ignored", doubt)),
                     }
                 }
                 (in_home(Tier::Warm))
@@ -153,7 +153,7 @@ fn stored(result: &StoredResult) -> Markup {
         section {
             h2 { "Stored result" }
             @if result.omitted {
-                p { "There was one, and it is not kept (any more): duplicates are told the outcome alone." }
+                p { "The result was not stored or has expired. Duplicates get only the outcome." }
             } @else {
                 p.of {
                     @if let Some(status) = result.status { "Status " (status) " · " }
@@ -162,11 +162,11 @@ fn stored(result: &StoredResult) -> Markup {
                 }
                 @if result.headers != "{}" && !result.headers.is_empty() { pre tabindex="0" aria-label="Headers" { (inert(&result.headers)) } }
                 @match result.body.as_deref().map(|body| (body, std::str::from_utf8(body))) {
-                    None | Some(([], _)) => p { "It has no body." },
+                    None | Some(([], _)) => p { "No body." },
                     Some((_, Ok(text))) => pre tabindex="0" aria-label="Body" dir="ltr" { (inert(text)) },
                     Some((body, Err(_))) => {
                         pre tabindex="0" aria-label="Body, as bytes" { (dump(&body[..body.len().min(DUMPED)])) }
-                        @if body.len() > DUMPED { p.hint { "The first " (DUMPED) " bytes." } }
+                        @if body.len() > DUMPED { p.hint { "Showing the first " (DUMPED) " bytes." } }
                     }
                 }
             }
@@ -225,7 +225,7 @@ pub fn linked(visitor: &Visitor, topic: &str, group: &str, key: Option<&str>) ->
                 (hidden(visitor, &Meant { topic, group, key }))
                 button.link type="submit" { bdi { (inert(key)) } }
             },
-            None => "(key not kept, or forgotten)",
+            None => "(key not stored, or forgotten)",
         }
     }
 }
@@ -235,15 +235,16 @@ fn details(view: &View<'_>) -> Markup {
     let record = view.looked.home.as_ref().ok().filter(|home| !is_archived(home)).and_then(|home| home.record.as_ref());
     html! {
         details {
-            summary { "For reports" }
+            summary { "Technical details" }
             dl {
                 dt { "Home" } dd { (view.service.ladder.table().get(view.key.home()).name) }
-                dt { "Record, as the audit names it" } dd { code { (digest.0) } }
+                dt { "Record ID in the audit log" } dd { code { (digest.0) } }
                 @if let Some(record) = record {
                     dt { "Fence" } dd { code { (record.fence) } }
-                    dt { "Fingerprint" } dd { @if record.fingerprint.is_some() { "given" } @else { "none" } }
+                    dt { "Fingerprint" } dd { @if record.fingerprint.is_some() { "present" } @else { "none" } }
                 }
-                dt { "Link to this page" } dd { a href=(link(view)) { "/console/key#…" } " (the key is behind the #: no server sees it)" }
+                dt { "Link to this page" }
+                dd { a href=(link(view)) { "/console/key#…" } " (the key is in the URL fragment, so it is not logged)" }
             }
         }
     }

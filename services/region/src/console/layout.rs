@@ -75,7 +75,7 @@ pub fn page(service: &Service, visitor: &Visitor, tab: Tab, content: &Markup) ->
         html lang="en" {
             (head(tab.title(), &format!("{} · {}", service.region, service.instance), tab == Tab::Overview))
             body {
-                a.skip href="#main" { "To the content" }
+                a.skip href="#main" { "Skip to content" }
                 header.top {
                     a.brand href="/console" { "dedup" }
                     span.place { (service.region) " · " (service.instance) }

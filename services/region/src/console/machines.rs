@@ -27,7 +27,7 @@ pub async fn page(request: HttpRequest, service: Data<Service>) -> Result<HttpRe
     let all = list_machines(&service, &request, &visitor.caller).await?;
     let content = html! {
         h1 { "Machines" }
-        @if all.machines.is_empty() { section { p { "There are none. A machine moves orders, payments or devices along, each event once." } } } @else {
+        @if all.machines.is_empty() { section { p { "No state machines yet. Create one with PUT /v1/machines/{machine}." } } } @else {
             (asking(&visitor, &all, "", ""))
             @for machine in &all.machines { (definition(machine)) }
         }
@@ -48,7 +48,7 @@ pub async fn entity(request: HttpRequest, payload: Payload, service: Data<Servic
             Ok(entity) => (path(entity, machine, all.machines.iter().find(|known| known.machine == machine))),
             Err(problem) => p.notice.bad role="alert" { (inert(&problem.detail)) },
         }
-        h2 { "Another entity" }
+        h2 { "Find another entity" }
         (asking(&visitor, &all, machine, key))
     };
     let page = layout::page(&service, &visitor, Tab::Machines, &content);
@@ -90,11 +90,11 @@ fn definition(machine: &MachineBody) -> Markup {
             h2 { (machine.machine) }
             table { @for (state, events) in &machine.transitions {
                 tr {
-                    th scope="row" { span.mark { (state) } @if *state == machine.initial { small { "begins here" } } }
+                    th scope="row" { span.mark { (state) } @if *state == machine.initial { small { "initial state" } } }
                     td { @for (event, to) in events { div { (event) " → " b { (to) } } } }
                 }
             } }
-            @if !finals.is_empty() { p.hint { "Ends in: " (finals) "." } }
+            @if !finals.is_empty() { p.hint { "Final states: " (finals) "." } }
         }
     }
 }
@@ -107,20 +107,25 @@ fn path(entity: &EntityBody, machine: &str, known: Option<&MachineBody>) -> Mark
             p.of { (machine) " · home " (entity.home_region) }
             h1 { bdi { (inert(&entity.entity)) } }
             @match &entity.state {
-                None => p { "There is no such entity: no event of it was taken in, or it was removed after its end." },
+                None => p { "Entity not found. It has no accepted events, or it was removed after reaching a final state." },
                 Some(state) => {
-                    p.standing { span.mark.(if entity.is_final { "good" } else { "busy" }) { (state) } @if entity.is_final { " It has ended." } }
+                    p.standing {
+                        span.mark.(if entity.is_final { "good" } else { "busy" }) { (state) }
+                        @if entity.is_final { " (final state)" }
+                    }
                     ol.path {
                         @if let Some(first) = entity.events.first() { li { span.mark { (first.from) } } }
                         @for event in &entity.events {
                             li {
                                 span.by { b { (event.event) } small { (clock_text(event.occurred_at.as_deref().or(event.at.as_deref()))) } }
-                                @match &event.to { Some(to) => span.mark { (to) }, None => span.mark.bad { "skipped: not allowed there" } }
+                                @match &event.to { Some(to) => span.mark { (to) }, None => span.mark.bad { "skipped: invalid transition" } }
                             }
                         }
                     }
-                    @if entity.version > entity.events.len() as i64 { p.hint { "The latest " (entity.events.len()) " of " (entity.version) " events." } }
-                    @if let Some(next) = next { p { "What can come next: " (next.keys().cloned().collect::<Vec<_>>().join(", ")) "." } }
+                    @if entity.version > entity.events.len() as i64 {
+                        p.hint { "Showing the last " (entity.events.len()) " of " (entity.version) " events." }
+                    }
+                    @if let Some(next) = next { p { "Allowed next events: " (next.keys().cloned().collect::<Vec<_>>().join(", ")) "." } }
                 }
             }
         }

@@ -33,7 +33,7 @@ impl Refused {
         let query = request.query_string();
         let why = match query {
             _ if had_one => Some("Your session has ended."),
-            "signed-in" => Some("This browser did not keep the session: beyond this machine it does so over HTTPS only."),
+            "signed-in" => Some("The browser did not store the session cookie. HTTPS is required except on localhost."),
             _ => None,
         };
         let next = if *request.method() == Method::GET { layout::own_path(request.path()) } else { "/console" };
@@ -55,7 +55,7 @@ impl From<Problem> for Refused {
 impl std::fmt::Display for Refused {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::SignIn { .. } => f.write_str("nobody is signed in"),
+            Self::SignIn { .. } => f.write_str("not signed in"),
             Self::Problem(problem) => problem.fmt(f),
         }
     }
@@ -84,14 +84,14 @@ pub fn with_status_of(problem: &Problem, page: Markup) -> HttpResponse {
 
 /// The path is there, the method is not.
 pub async fn other_method() -> Result<HttpResponse, Refused> {
-    Err(Problem::new(Code::MethodNotAllowed, "This page is not asked for in this way.").into())
+    Err(Problem::new(Code::MethodNotAllowed, "This page does not support this HTTP method.").into())
 }
 
 fn told(problem: &Problem) -> Markup {
     html! {
         h1 { (problem.code.title()) }
         p { (inert(&problem.detail)) }
-        p { a href="/console" { "To the console" } }
+        p { a href="/console" { "Back to the console" } }
     }
 }
 
@@ -103,9 +103,9 @@ fn sign_in_form(next: &str, why: Option<&str>, ask_again: bool) -> Markup {
         }
         form.stack method="post" action="/console/sign-in" data-keep-fragment data-ask-again=[ask_again.then_some(next)] {
             input type="hidden" name="next" value=(next);
-            label for="token" { "Token of a caller" }
+            label for="token" { "API token" }
             input #token type="password" name="token" required autocomplete="current-password" autofocus spellcheck="false";
-            p.hint { "The bearer token that programs use, too. What you may see and do is what its role may." }
+            p.hint { "Enter a caller's bearer token. Its role determines what you can see and do." }
             button.main type="submit" { "Sign in" }
         }
     }

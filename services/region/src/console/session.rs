@@ -83,7 +83,7 @@ pub async fn sign_in(request: HttpRequest, payload: Payload, service: Data<Servi
     let form = Form::read(&request, payload).await?;
     let token: [u8; 32] = Sha256::digest(form.get("token").trim().as_bytes()).into();
     let Some(caller) = service.live.load().callers.with_digest(&token) else {
-        return Err(Refused::sign_in_again(form.get("next"), "No caller has this token."));
+        return Err(Refused::sign_in_again(form.get("next"), "Invalid token."));
     };
     let caller = admit(&request, caller, Kind::Question)?;
     let name = caller.name();

@@ -23,13 +23,16 @@ pub async fn page(request: HttpRequest, service: Data<Service>) -> Result<HttpRe
     drop(turn);
     let content = html! {
         h1 { "Segments and archives" }
-        p { "Keys lie in segments, a day in each. After a week a segment becomes an archive, which keeps little of each key; archives are merged as they grow old." }
+        p {
+            "Keys are stored in daily segments. By default, a segment is compacted into an archive after a week. "
+            "Archives keep fewer details per key and are merged as they age."
+        }
         @for (home, found) in &homes {
             section {
                 h2 { "Home " (home) }
                 @match found {
                     Ok(found) => (timeline(found)),
-                    Err(_) => p.notice.bad { "It does not answer." },
+                    Err(_) => p.notice.bad { "This home is not responding." },
                 }
             }
         }
@@ -50,7 +53,7 @@ fn timeline(found: &[(SegmentInfo, bool)]) -> Markup {
     let prepared = found.len() - timed.len();
     html! {
         table.segments {
-            thead { tr { th scope="col" { "Place" } th scope="col" { "When its keys came" } th scope="col" { "Keys" } } }
+            thead { tr { th scope="col" { "Location" } th scope="col" { "Time range" } th scope="col" { "Keys" } } }
             tbody {
                 @for (segment, loaded) in timed {
                     @let from = at(segment.from_ms.unwrap_or(begin));
@@ -67,7 +70,10 @@ fn timeline(found: &[(SegmentInfo, bool)]) -> Markup {
                             }
                             small {
                                 (clock_text(segment.from_ms.and_then(time_text).as_deref()))
-                                @match segment.to_ms { Some(to) => { " and " (span(to - segment.from_ms.unwrap_or(to))) " on" } None => " until now" }
+                                @match segment.to_ms {
+                                    Some(to) => { " for " (span(to - segment.from_ms.unwrap_or(to))) }
+                                    None => " until now"
+                                }
                             }
                         }
                         td.n {
@@ -81,6 +87,6 @@ fn timeline(found: &[(SegmentInfo, bool)]) -> Markup {
                 }
             }
         }
-        p.hint { (prepared) " prepared for what comes." }
+        p.hint { "Spare segments: " (prepared) }
     }
 }

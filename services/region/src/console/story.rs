@@ -18,16 +18,16 @@ pub struct Standing {
 
 /// How the record of a home stands at its time of now.
 pub fn standing(looked: &Looked) -> Standing {
-    let Some(record) = &looked.record else { return Standing { word: "Never seen", mark: "none" } };
+    let Some(record) = &looked.record else { return Standing { word: "No record", mark: "none" } };
     let lapsed = looked.home_ms >= record.ends_ms;
     let (word, mark) = match record.state {
-        _ if is_over(record, looked.home_ms) => ("Forgotten", "none"),
-        State::InProgress if !lapsed => ("Somebody is at it", "busy"),
-        State::InProgress => ("Left behind", "bad"),
+        _ if is_over(record, looked.home_ms) => ("Expired", "none"),
+        State::InProgress if !lapsed => ("In progress", "busy"),
+        State::InProgress => ("Lease expired", "bad"),
         State::InDoubt => ("In doubt", "bad"),
-        State::Done if record.outcome == Outcome::Failed => ("Failed for good", "bad"),
+        State::Done if record.outcome == Outcome::Failed => ("Failed permanently", "bad"),
         State::Done => ("Done", "good"),
-        State::Released => ("Given back", "busy"),
+        State::Released => ("Released", "busy"),
         State::Issued => ("Issued, not used yet", "none"),
     };
     Standing { word, mark }
@@ -47,24 +47,28 @@ pub fn is_over(record: &Record, now_ms: i64) -> bool {
 pub fn story(looked: &Looked) -> Markup {
     let now = looked.home_ms;
     let Some(record) = looked.record.as_deref() else {
-        return html! { p { "Its home remembers nothing of this key: it never came, its window has ended long ago, or it was forgotten." } };
+        return html! { p { "The home has no record of this key. It was never seen, has expired, or was forgotten." } };
     };
-    let who = looked.owner.as_deref().map_or_else(|| "Somebody".into(), inert);
+    let who = looked.owner.as_deref().map_or_else(|| "An unnamed owner".into(), inert);
     let took = span(record.ends_ms - record.first_seen_ms);
     let at = |ms| when(ms, now);
     html! {
         p {
             @match record.state {
                 _ if is_archived(looked) => { "First seen between " (at(record.first_seen_ms)) " and " (at(record.ends_ms)) "; " (record.outcome.as_str()) "." }
-                State::Issued => { "It was issued on " (at(record.first_seen_ms)) "." }
+                State::Issued => { "Issued on " (at(record.first_seen_ms)) "." }
                 State::Done if record.one_shot => { "First seen on " (at(record.first_seen_ms)) " by a check, which marks a key as done at once." }
-                State::Done => { (who) " claimed it on " (at(record.first_seen_ms)) " and ended it " (took) " later: " b { (record.outcome.as_str()) } "." }
-                State::Released => { (who) " claimed it on " (at(record.first_seen_ms)) " and gave it back " (took) " later." }
+                State::Done => {
+                    (who) " claimed it on " (at(record.first_seen_ms)) " and completed it " (took) " later: "
+                    b { (record.outcome.as_str()) } "."
+                }
+                State::Released => { (who) " claimed it on " (at(record.first_seen_ms)) ". It was released " (took) " later." }
                 State::InProgress if now < record.ends_ms => {
-                    (who) " has had it since " (at(record.first_seen_ms)) ". The lease lasts for " b { (span(record.ends_ms - now)) } " more."
+                    (who) " claimed it on " (at(record.first_seen_ms)) ". The lease expires in " b { (span(record.ends_ms - now)) } "."
                 }
                 State::InProgress | State::InDoubt => {
-                    (who) " claimed it on " (at(record.first_seen_ms)) " and was not heard of again: the lease ended " b { (span(now - record.ends_ms)) " ago" } "."
+                    (who) " claimed it on " (at(record.first_seen_ms)) " and did not complete it. "
+                    "The lease expired " b { (span(now - record.ends_ms)) " ago" } "."
                 }
             }
             @if record.attempt > 1 { " This was attempt " (record.attempt) "." }
@@ -73,7 +77,7 @@ pub fn story(looked: &Looked) -> Markup {
             p { "Note: “" (inert(note)) "”" }
         }
         p {
-            @if is_over(record, now) { "It was remembered until " } @else { "It is remembered until " }
+            @if is_over(record, now) { "The record expired: " } @else { "Retained until: " }
             (at(record.expires_ms)) "."
         }
     }
@@ -95,12 +99,12 @@ pub fn told(looked: &LookedUp, policy: &TopicPolicy, key: &Key<'_>, secret: &Sec
         IssuedKeys::new(secret, &policy.topic, policy.generation, prefix).expiry(key.as_str())
     });
     let mut told = match issued {
-        Some(None) => no_verdict("token-unknown", "the topic takes issued keys only, and this is none of them"),
+        Some(None) => no_verdict("token-unknown", "the topic accepts only issued keys, and this key was not issued for it"),
         Some(Some(first_until_ms)) => enforced(looked, policy, first_until_ms),
         None => enforced(looked, policy, i64::MAX),
     };
     if policy.policies.mode == Mode::Observe && told.tier.is_some() {
-        told.why = format!("the topic only observes; enforced, it would be told {}: {}", told.word, told.why);
+        told.why = format!("the topic is in observe mode; in enforce mode the verdict would be {}: {}", told.word, told.why);
         told.word = Verdict::First.as_str();
     }
     told
@@ -118,10 +122,10 @@ fn enforced(looked: &LookedUp, policy: &TopicPolicy, first_until_ms: i64) -> Tol
             let may_stand_in = policy.policies.consistency != Consistency::Strong;
             let why = match refusal.kind {
                 RefusalKind::HomeUnavailable if may_stand_in => {
-                    "its home cannot be reached; where another home stands in, it decides for now"
+                    "the key's home is unreachable; a fallback home, if there is one, decides provisionally"
                 }
-                RefusalKind::HomeUnavailable => "its home cannot be reached, and no other region may decide in its place",
-                _ => "its home cannot answer now",
+                RefusalKind::HomeUnavailable => "the key's home is unreachable, and the topic requires strong consistency",
+                _ => "the key's home cannot serve requests right now",
             };
             return no_verdict("no verdict", why);
         }
@@ -129,7 +133,7 @@ fn enforced(looked: &LookedUp, policy: &TopicPolicy, first_until_ms: i64) -> Tol
     match home.record.as_deref() {
         _ if looked.at_once && home.decided_in.is_none() => Told {
             word: Verdict::First.as_str(),
-            why: "this region decides by what it knows itself, and it knows nothing of the key".into(),
+            why: "the topic is eventually consistent, and this region has no record of the key".into(),
             tier: Some(Tier::Warm),
         },
         None if home.home_ms >= first_until_ms => Told {
@@ -137,7 +141,7 @@ fn enforced(looked: &LookedUp, policy: &TopicPolicy, first_until_ms: i64) -> Tol
             why: "the key was issued too long ago to be used for the first time".into(),
             tier: Some(Tier::Warm),
         },
-        None => Told { word: Verdict::First.as_str(), why: "nothing is remembered of it".into(), tier: Some(Tier::Warm) },
+        None => Told { word: Verdict::First.as_str(), why: "there is no record of the key".into(), tier: Some(Tier::Warm) },
         Some(record) => judged(record, policy, home.home_ms, if is_archived(home) { Tier::Cold } else { Tier::Warm }),
     }
 }
@@ -150,17 +154,17 @@ fn judged(record: &Record, policy: &TopicPolicy, now_ms: i64, tier: Tier) -> Tol
     let question = Question { claim: true, request: None, fingerprint: None, rules: policy.rules() };
     let next = record.attempt + 1;
     let (verdict, why) = match judge(record, &question, now_ms) {
-        Judgement::FirstAfterWindow => (Verdict::First, "its window has ended".into()),
-        Judgement::FirstAfterRelease => (Verdict::First, format!("it was given back; this would be attempt {next}")),
-        Judgement::TakeOver => (Verdict::First, format!("the lease has ended, so the next one takes over with attempt {next}")),
+        Judgement::FirstAfterWindow => (Verdict::First, "the key's window has expired".into()),
+        Judgement::FirstAfterRelease => (Verdict::First, format!("the claim was released; this would be attempt {next}")),
+        Judgement::TakeOver => (Verdict::First, format!("the lease has expired, so the next claim takes over as attempt {next}")),
         Judgement::Duplicate if record.fingerprint.is_some() => {
-            (Verdict::Duplicate, "it is done; a message with another fingerprint than the first one would be told mismatch".into())
+            (Verdict::Duplicate, "the key is already completed; a request with a different fingerprint would get mismatch".into())
         }
-        Judgement::Duplicate => (Verdict::Duplicate, "it is done".into()),
-        Judgement::InProgress => (Verdict::InProgress, "somebody's lease on it is alive".into()),
-        Judgement::InDoubt => (Verdict::InDoubt, "nobody knows whether the work was done, and the topic wants a person to say so".into()),
+        Judgement::Duplicate => (Verdict::Duplicate, "the key is already completed".into()),
+        Judgement::InProgress => (Verdict::InProgress, "the key is claimed, and the lease is still active".into()),
+        Judgement::InDoubt => (Verdict::InDoubt, "the outcome of the work is unknown, so an operator must resolve the key".into()),
         Judgement::Exhausted => {
-            (Verdict::Exhausted, format!("the topic allows {} attempts, and they are used up", policy.policies.max_attempts))
+            (Verdict::Exhausted, format!("the key has reached the topic's max_attempts of {}", policy.policies.max_attempts))
         }
         // (Not without a request id or a fingerprint.)
         Judgement::Again | Judgement::Renew | Judgement::Mismatch => (Verdict::Mismatch, String::new()),

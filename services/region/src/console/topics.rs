@@ -24,17 +24,17 @@ pub async fn page(request: HttpRequest, service: Data<Service>) -> Result<HttpRe
     topics.retain(|(policy, _)| policy.topic.machine().is_none() && visitor.caller.may_use(&policy.topic));
     let content = html! {
         h1 { "Topics" }
-        @if topics.is_empty() { section { p { "There are none yet." } } }
+        @if topics.is_empty() { section { p { "No topics yet." } } }
         @for (policy, homes) in &topics {
             section.topic {
                 h2 { (policy.topic) }
                 p { (rules(policy)) }
                 @let behind: Vec<&str> = homes.iter().filter(|(_, version)| *version < policy.version).map(|(home, _)| home.as_str()).collect();
-                @if !behind.is_empty() { p { span.mark.bad { "Not yet as it should be" } " in " (behind.join(", ")) } }
+                @if !behind.is_empty() { p { span.mark.bad { "Policy out of date" } " in " (behind.join(", ")) } }
                 (ages(policy.window, &service.decisions.missed(&policy.topic)))
             }
         }
-        p.hint { "Ages are of the duplicates that " (service.instance) " told since its start." }
+        p.hint { "Duplicate statistics cover requests served by " (service.instance) " since it started." }
     };
     Ok(layout::ok(layout::page(&service, &visitor, Tab::Topics, &content)))
 }
@@ -42,10 +42,10 @@ pub async fn page(request: HttpRequest, service: Data<Service>) -> Result<HttpRe
 /// A policy in words; what is as usual goes without saying.
 fn rules(policy: &TopicPolicy) -> String {
     let mut text = match policy.window {
-        Window::Ms(ms) => format!("Keys are remembered for {}", span(ms)),
-        Window::Forever => "Keys are remembered for ever".into(),
+        Window::Ms(ms) => format!("Keys are retained for {}", span(ms)),
+        Window::Forever => "Keys are retained forever".into(),
     };
-    text.push_str(&format!("; a claim has {} unless it asks for more.", span(policy.lease_ms)));
+    text.push_str(&format!(". The default lease is {}.", span(policy.lease_ms)));
     let policies = &policy.policies;
     if let Some(region) = &policies.pinned_region {
         text.push_str(&format!(" Pinned to {region}: keys need no prefix."));
@@ -54,23 +54,23 @@ fn rules(policy: &TopicPolicy) -> String {
         text.push_str(&format!(" At most {} attempts.", policies.max_attempts));
     }
     if policies.on_lapse == OnLapse::Hold {
-        text.push_str(" What its owner leaves behind is held in doubt.");
+        text.push_str(" Claims with an expired lease are held in doubt.");
     }
     if policies.mode == Mode::Observe {
-        text.push_str(" It only observes: everybody is told first.");
+        text.push_str(" Observe mode: every request gets the verdict first.");
     }
     match policies.consistency {
         Consistency::Strong => {}
-        Consistency::Available => text.push_str(" While a home is away, another one decides in its place."),
-        Consistency::Eventual => text.push_str(" The region that is asked decides at once, and tells the key's home after."),
+        Consistency::Available => text.push_str(" If a key's home is unreachable, a fallback home decides."),
+        Consistency::Eventual => text.push_str(" The receiving region decides immediately and updates the key's home later."),
     }
     if policies.keys == dedup_core::Keys::Issued {
-        text.push_str(" It takes issued keys only.");
+        text.push_str(" Only issued keys are accepted.");
     }
     match policy.keep_key {
         KeepKey::Open => {}
-        KeepKey::Always => text.push_str(" The text of all keys is kept."),
-        KeepKey::Never => text.push_str(" No text of a key is kept."),
+        KeepKey::Always => text.push_str(" Key text is always stored."),
+        KeepKey::Never => text.push_str(" Key text is never stored."),
     }
     text
 }
@@ -94,9 +94,9 @@ fn ages(window: Window, missed: &Missed) -> Markup {
                 @match enough { Some(at) => { ", all within " b { (text(rows[at].0)) } " of the first." } None => "." }
             }
             details {
-                summary { "What a shorter window would have missed" }
+                summary { "Duplicates that a shorter window would miss" }
                 table { @for (seconds, n) in rows.iter().take(enough.map_or(rows.len(), |at| at + 1)).rev() {
-                    tr { th scope="row" { "a window of " (text(*seconds)) } td.n { (grouped(*n)) " (" (percent(Some(share(*n)))) ")" } }
+                    tr { th scope="row" { (text(*seconds)) " window" } td.n { (grouped(*n)) " (" (percent(Some(share(*n)))) ")" } }
                 } }
             }
         }
