@@ -85,7 +85,7 @@ impl Asker {
         let batch = Batch::new(items.iter().map(request).collect());
         let answers = self.0.check_batch(topic.name(), &batch).await?.results;
         if answers.len() != items.len() {
-            return Err(Undecided::for_good(format!("{} answers to {} questions", answers.len(), items.len())));
+            return Err(Undecided::for_good(format!("the response has {} results for {} items", answers.len(), items.len())));
         }
         Ok(answers.iter().map(item).collect())
     }
@@ -149,7 +149,7 @@ fn understood(wire: &Wire) -> Result<Answer, Undecided> {
         WireVerdict::First => Verdict::First { replayed: wire.replayed, grant: grant(wire) },
         WireVerdict::Duplicate => Verdict::Duplicate,
         WireVerdict::InProgress => Verdict::InProgress { retry_after: wire.retry_after_ms.map_or(AGAIN_AFTER, Duration::from_millis) },
-        other => return Err(Undecided::for_good(format!("verdict {other}"))),
+        other => return Err(Undecided::for_good(format!("unexpected verdict {other}"))),
     };
     let tier = match wire.tier {
         Some(WireTier::Local) => Some(Tier::Local),

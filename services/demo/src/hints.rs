@@ -11,7 +11,7 @@ use crate::topics::Topic;
 /// Where the regions are, and three things to try.
 pub fn print(testbed: &Testbed, stays: bool) {
     if let Some(region) = testbed.regions().first() {
-        say(&format!("Look at it here:   {}/console\n", region.instances[0].url()));
+        say(&format!("Web console: {}/console\n", region.instances[0].url()));
     }
     for region in testbed.regions() {
         say(&format!("{}   {}/docs", region.name, region.instances[0].url()));
@@ -23,20 +23,20 @@ pub fn print(testbed: &Testbed, stays: bool) {
     let [home, .., other] = testbed.regions() else {
         return;
     };
-    say("\nTry, in another terminal:\n");
-    say("1. Am I the first to handle this key? Ask once, ask again, ask in another region:");
+    say("\nTry these in another terminal:\n");
+    say("1. Check a key, repeat the check, then repeat it in another region. Only the first call returns `first`:");
     for region in [home, home, other] {
         say(&format!("   {}", question(region, &format!("{}:hello-1", home.name))));
     }
     let Some(redis) = &home.redis else {
         return;
     };
-    say(&format!("2. Take the Redis of {} away. Its repeats are then told by memory and Postgres; no answer changes:", home.name));
+    say(&format!("2. Kill Redis in {}. Memory and Postgres then detect the duplicates, and no verdict changes:", home.name));
     say(&format!("   kill -9 {}", redis.pid()));
-    say(&format!("3. Take the Postgres of {0} away. Keys of {0} get 503, but for known duplicates; all other keys go on:", other.name));
+    say(&format!("3. Kill Postgres in {0}. Keys of {0} get 503, except cached duplicates and clicks. Other keys still work:", other.name));
     say(&format!("   kill -9 {}", other.postgres.pid()));
     if !stays {
-        say("(The demo ends after a while; with --seconds 0 it goes on until Ctrl-C.)");
+        say("(To keep the demo running until Ctrl-C, pass --seconds 0.)");
     }
     say("");
 }
@@ -51,10 +51,10 @@ fn question(region: &Region, key: &str) -> String {
 
 /// What to try next.
 pub fn afterwards() {
-    say("\nThree things to try next:");
-    say("  make run                          three regions that keep their data, on ports 8080 to 8082");
-    say("  make demo ARGS=\"--incident\"      clients that retry heavily for a minute, and the alert that fires");
-    say("  make chaos                        everything is broken once; was any key first twice?\n");
+    say("\nNext steps:");
+    say("  make run                          start three persistent regions on ports 8080 to 8082");
+    say("  make demo ARGS=\"--incident\"       simulate a retry storm and watch the alert fire");
+    say("  make chaos                        inject each fault once and check that no key is accepted twice\n");
 }
 
 /// Says from time to time that it takes unusually long; never ends.
@@ -65,7 +65,7 @@ pub async fn while_it_takes_long() -> Infallible {
         tokio::time::sleep(AFTER).await;
         let folder = std::env::temp_dir();
         say(&format!(
-            "  ... {} s so far, where five are usual: is the processor busy, or the disk of {} slow? (TMPDIR=… names another folder.)",
+            "  Still starting after {} s (usually 5 s). The CPU may be busy or {} may be slow; set TMPDIR to use another directory.",
             waited.as_secs(),
             folder.display()
         ));
@@ -79,14 +79,15 @@ pub fn remedy(error: Error) -> anyhow::Error {
     let has = |words: &[&str]| words.iter().any(|word| text.contains(word));
     let folder = std::env::temp_dir();
     let advice = if has(&["No space left on device"]) {
-        Some(format!("there is too little room in {}: make some (1 GB is enough), or name another folder by TMPDIR=…", folder.display()))
+        Some(format!("not enough disk space in {}; free 1 GB or set TMPDIR to another directory", folder.display()))
     } else if has(&["Permission denied", "permission denied"]) {
         Some(format!(
-            "{} must be a folder that other users may enter, since Postgres runs as the user `postgres` where you are root; TMPDIR=… names another",
+            "{} must be accessible to other users, because a demo started by root runs Postgres as the user `postgres`; \
+             change its permissions or set TMPDIR to another directory",
             folder.display()
         ))
     } else if has(&["Cannot allocate memory", "could not map anonymous shared memory", "out of memory"]) {
-        Some("there is too little memory: 1 GB is enough, and --instances 1 takes less".to_owned())
+        Some("not enough memory; free 1 GB, or pass --instances 1 to use less".to_owned())
     } else {
         None
     };

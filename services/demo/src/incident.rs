@@ -40,7 +40,7 @@ impl Drop for Cut<'_> {
 pub async fn happen(world: &World, testbed: &Testbed) {
     let region = &testbed.regions()[REGION].name;
     tokio::time::sleep(AFTER).await;
-    say(&format!("Incident: from now on the clients of {region} deliver every message {REPEATS} times again, for {} s", LENGTH.as_secs()));
+    say(&format!("Incident: retry storm in {region} for {} s. Clients redeliver every message {REPEATS} times.", LENGTH.as_secs()));
     world.storm(Some(REGION));
     tokio::time::sleep(LENGTH).await;
     world.storm(None);
@@ -53,14 +53,12 @@ async fn outage(testbed: &Testbed) {
     let Some((home, line)) = testbed.regions().last().and_then(|region| Some((&region.name, region.proxy.as_ref()?))) else { return };
     let topic = Topic::Clicks.name();
     say(&format!(
-        "Incident: nobody reaches the home {home} for {} s. Its {topic} are decided by other regions, all else waits",
+        "Incident: home {home} is unreachable for {} s. Other regions decide its {topic}; its other topics wait.",
         OUTAGE.as_secs()
     ));
     let cut = Cut::new(line);
     tokio::time::sleep(OUTAGE).await;
     drop(cut);
     let url = testbed.regions()[REGION].instances[0].url();
-    say(&format!(
-        "Incident: {home} is back and hears what was decided. What two regions said to be first: {url}/v1/conflicts?topic={topic}"
-    ));
+    say(&format!("Incident: {home} is reachable again and catching up. Keys accepted in two regions: {url}/v1/conflicts?topic={topic}"));
 }

@@ -41,21 +41,22 @@ impl Ledger {
     /// They do not.
     pub fn judge(&self) -> anyhow::Result<()> {
         let all = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        say("\nWas each order that was paid and cancelled, or sent back, refunded once?\n");
+        say("\nOrder ledger (an order that was paid and then cancelled or returned must be refunded once):\n");
         for (by, sums) in By::ALL.into_iter().zip(&all) {
             let Sums { completed, refunded, unknown, wrong } = sums;
             let name = by.word();
             say(&format!("{:>10}  orders by {name} completed, {} refunded once", grouped(*completed), grouped(*refunded)));
             if *unknown > 0 {
-                say(&format!("{:>10}  with an event that was never answered (nothing is claimed of these)", grouped(*unknown)));
+                say(&format!("{:>10}  orders not verified because an event got no response", grouped(*unknown)));
             }
             if *wrong > 0 {
-                say(&format!("{:>10}  BROKEN: not refunded, refunded twice, or not where their events lead", grouped(*wrong)));
+                say(&format!("{:>10}  VIOLATION: not refunded, refunded twice, or in the wrong state", grouped(*wrong)));
             }
         }
         let wrong: u64 = all.iter().map(|sums| sums.wrong).sum();
-        ensure!(wrong == 0, "the books of {wrong} orders do not balance");
-        say("\nYes: the books balance.");
+        ensure!(wrong == 0, "FAIL: {} orders have the wrong state or number of refunds.", grouped(wrong));
+        let verified: u64 = all.iter().map(|sums| sums.completed + sums.refunded).sum();
+        say(&format!("\nPASS: {} orders, all in the expected state and none refunded twice.", grouped(verified)));
         Ok(())
     }
 }

@@ -30,22 +30,22 @@ use self::stop::Stop;
 /// What `dedup demo` takes.
 #[derive(Debug, clap::Args)]
 pub struct DemoArgs {
-    /// Start the regions and wait for Ctrl-C; send nothing.
+    /// Start the regions without sample traffic and wait for Ctrl-C.
     #[arg(long)]
     no_traffic: bool,
-    /// Write addresses, connection strings and process ids to this file (JSON) once all is ready.
+    /// Write addresses, connection strings and process IDs to this JSON file once the demo is ready.
     #[arg(long, value_name = "FILE")]
     ready_file: Option<PathBuf>,
-    /// Service instances per region; what one was told, the others find in the region's Redis.
+    /// Service instances per region. They share the region's Redis cache.
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u16).range(1..=16))]
     instances: u16,
-    /// Seconds of traffic; 0 goes on until Ctrl-C. Default 60, with an incident 140.
+    /// Duration of the traffic in seconds; 0 runs until Ctrl-C [default: 60, or 140 with --incident]
     #[arg(long)]
     seconds: Option<u64>,
-    /// After a while, let the clients of one region retry heavily for a minute; the alert for it fires in Prometheus. Then cut one home off for some seconds.
+    /// After 45 s, simulate a 60 s retry storm in one region, which fires a Prometheus alert, then a 12 s outage of one home.
     #[arg(long, conflicts_with = "no_traffic")]
     incident: bool,
-    /// Deliveries per second, over all regions and topics.
+    /// Total deliveries per second across all regions and topics.
     #[arg(long, default_value_t = 600, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     rate: u32,
 }
@@ -69,14 +69,14 @@ async fn with_testbed(args: &DemoArgs, stop: &Stop) -> anyhow::Result<()> {
     options.instances = usize::from(args.instances);
     options.janitor = true;
     options.proxies = args.incident;
-    let services = if args.instances == 1 { "one instance".into() } else { format!("{} instances", args.instances) };
-    say(&format!("Starting the regions eu, us and ap, each with a Postgres, a Redis, {services} of the service and a janitor:"));
+    let services = if args.instances == 1 { "1 service instance".into() } else { format!("{} service instances", args.instances) };
+    say(&format!("Starting regions eu, us and ap, each with Postgres, Redis, {services} and a janitor:"));
     options.steps = |step| say(&format!("  {step}"));
     let begun = Instant::now();
     let mut testbed = tokio::select! {
         // Dropping the start half-way ends what it had started.
         () = stop.asked() => {
-            say("Stopped before it was ready.");
+            say("Interrupted during startup.");
             return Ok(());
         }
         never = hints::while_it_takes_long() => match never {},
@@ -90,7 +90,7 @@ async fn with_testbed(args: &DemoArgs, stop: &Stop) -> anyhow::Result<()> {
     let outcome = outcome.await;
     say("Stopping ...");
     testbed.stop().await.context("cannot stop the regions")?;
-    say("All processes have ended and the folder is removed.");
+    say("Stopped all processes and removed the data directory.");
     outcome
 }
 

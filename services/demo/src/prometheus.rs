@@ -28,7 +28,7 @@ pub async fn start(testbed: &mut Testbed, incident: bool) -> anyhow::Result<Opti
 /// Says where it is.
 pub fn print(url: Option<&str>) {
     say(&match url {
-        Some(url) => format!("Prometheus: {url}/alerts (its rules run {FASTER} times faster here: five minutes are 2.5 s)\n"),
-        None => "Prometheus is not installed (`make setup` does that), so nobody watches.\n".to_owned(),
+        Some(url) => format!("Prometheus: {url}/alerts (alert rules run {FASTER} times faster in the demo: 5 min takes 2.5 s)\n"),
+        None => "Prometheus is not installed, so no alerts will fire. Run `make setup` to install it.\n".to_owned(),
     });
 }

@@ -64,13 +64,13 @@ impl Demo {
 /// Whether a file could be made there, and is not another demo's that runs; asked before anything is started.
 pub fn check(path: &Path) -> anyhow::Result<()> {
     let folder = path.parent().filter(|p| !p.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    anyhow::ensure!(folder.is_dir(), "cannot write {}: there is no folder {}", path.display(), folder.display());
+    anyhow::ensure!(folder.is_dir(), "cannot write {}: directory {} does not exist", path.display(), folder.display());
     if path.is_file()
         && let Ok(text) = std::fs::read_to_string(path)
         && let Ok(Written { demo }) = serde_json::from_str(&text)
     {
         let runs = demo.start.is_some() && demo == Demo::of(demo.pid);
-        anyhow::ensure!(!runs, "{} belongs to a demo that runs (process {}): give another file", path.display(), demo.pid);
+        anyhow::ensure!(!runs, "{} is in use by a running demo (process {}); pass another --ready-file", path.display(), demo.pid);
     }
     Ok(())
 }

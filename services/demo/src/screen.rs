@@ -10,7 +10,7 @@ use crate::stats::Counts;
 use crate::topics::Topic;
 
 /// At most 79 columns: a line that wraps could not be redrawn in place.
-const HEADER: &str = "region topic    answers/s   dupl. local  hot warm cold p50 ms  p99 ms undecided";
+const HEADER: &str = "region topic   verdicts/s   dupl. local  hot warm cold p50 ms  p99 ms    errors";
 
 /// Prints a line. A reader that went away (`| head`) is no reason to fail: cleaning up comes first.
 pub fn say(line: &str) {
@@ -44,7 +44,7 @@ impl Screen {
         let up = if self.drawn_lines > 0 { format!("\x1b[{}A", self.drawn_lines) } else { String::new() };
         let names = self.regions.iter().flat_map(|region| Topic::ALL.map(|topic| (region, topic)));
         let rows = names.zip(counts).map(|((region, topic), counts)| row(region, topic, seconds, counts));
-        let title = format!("second {at}; Ctrl-C ends it");
+        let title = format!("Running for {at} s. Press Ctrl-C to stop.");
         let lines: Vec<String> = [title, HEADER.into()].into_iter().chain(rows).collect();
         self.drawn_lines = lines.len();
         // One write, each line cleared as it is overwritten: no flicker.
@@ -56,8 +56,8 @@ impl Screen {
     /// Shows the whole run.
     pub fn summary(&self, seconds: f64, counts: &[Counts]) {
         let answers: u64 = counts.iter().map(Counts::decisions).sum();
-        say(&format!("\n{seconds:.0} s of traffic, {} answers. Duplicates by tier (local, hot, warm, cold):\n", grouped(answers)));
-        say("region    answers  duplicates    memory   Redis  Postgres   archive     p50 ms   p99 ms");
+        say(&format!("\n{seconds:.0} s of traffic, {} verdicts. Duplicates by tier (local, hot, warm, cold):\n", grouped(answers)));
+        say("region   verdicts  duplicates    memory   Redis  Postgres   archive     p50 ms   p99 ms");
         for (region, counts) in self.by_region(counts) {
             let [memory, redis, home, archive] = shares(&counts);
             say(&format!(
@@ -84,7 +84,8 @@ fn shares(counts: &Counts) -> [f64; 4] {
 fn line(at: f64, region: &str, seconds: f64, counts: &Counts) -> String {
     let [memory, redis, home, archive] = shares(counts);
     format!(
-        "{at:>4} s  {region:<6} {:>6.0} answers/s  {:>5.1} % duplicates (memory {memory:.0} %, Redis {redis:.0} %, Postgres {home:.0} %, archive {archive:.0} %)  p50 {:.2} ms  p99 {:.2} ms  {} undecided",
+        "{at:>4} s  {region:<6} {:>6.0} verdicts/s  {:>5.1}% duplicates \
+         (memory {memory:.0}%, Redis {redis:.0}%, Postgres {home:.0}%, archive {archive:.0}%)  p50 {:.2} ms  p99 {:.2} ms  {} errors",
         counts.decisions() as f64 / seconds,
         counts.duplicate_rate() * 100.0,
         counts.latency_ms(0.5),

@@ -108,7 +108,7 @@ async fn everywhere(put: impl AsyncFn() -> dedup_client::Result<PutTopic>) -> an
         if put.is_everywhere() {
             return Ok(());
         }
-        ensure!(Instant::now() < deadline, "not in every home after {EVERYWHERE_WITHIN:?}: {:?}", put.homes);
+        ensure!(Instant::now() < deadline, "not replicated to every home after {EVERYWHERE_WITHIN:?}: {:?}", put.homes);
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }

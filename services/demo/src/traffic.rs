@@ -53,7 +53,7 @@ pub async fn run(testbed: &Testbed, rate: u32, length: Option<Duration>, inciden
     screen.summary(seconds, &totals);
     if let Some(why) = world.last_trouble() {
         let undecided: u64 = totals.iter().map(|counts| counts.undecided).sum();
-        say(&format!("\n{} questions got no answer at first, and were asked again; the last one: {why}", grouped(undecided)));
+        say(&format!("\n{} requests got no verdict and were retried where possible. Last error: {why}", grouped(undecided)));
     }
     judge(&world.oracle.close(), totals.iter().map(|counts| counts.replays).sum())?;
     world.ledger.judge()
@@ -124,26 +124,27 @@ async fn show(world: &World, screen: &mut Screen) {
 /// Was any key first twice?
 fn judge(found: &Findings, replays: u64) -> anyhow::Result<()> {
     let Findings { keys, firsts, takeovers, completed, unknown, provisional_twice, .. } = found;
-    say("\nWas any key first twice? What the consumers wrote down themselves:\n");
+    say("\nDeduplication results, as recorded by the consumers:\n");
     let count = |number: &u64, what: &str| say(&format!("{:>10}  {what}", grouped(*number)));
     count(keys, "keys");
-    count(firsts, "firsts");
-    count(takeovers, "of these taken over, in order, from a worker that had died");
+    count(firsts, "`first` verdicts");
+    count(takeovers, "of these were takeovers from a crashed worker");
     count(completed, "payments completed");
-    count(&replays, "grants whose reply was lost, told again to the same request id");
+    count(&replays, "lost responses replayed for the same request ID");
     if *unknown > 0 {
-        count(unknown, "keys with a question that was never answered (nothing is claimed of these)");
+        count(unknown, "keys not fully verified because a request got no verdict");
     }
     if *provisional_twice > 0 {
-        count(provisional_twice, "clicks that two regions said to be first while their home was away, as their topic allows");
+        count(provisional_twice, "clicks accepted in two regions while their home was unreachable, as their topic allows");
     }
     if found.violations() > 0 {
-        count(&found.double_firsts, "BROKEN: granted twice for one attempt");
-        count(&found.unordered_fences, "BROKEN: a later attempt whose fence is not higher");
-        count(&found.phantoms, "BROKEN: refused although nobody was first");
-        count(&found.double_completions, "BROKEN: completed by two attempts");
+        count(&found.double_firsts, "VIOLATION: accepted twice for the same attempt");
+        count(&found.unordered_fences, "VIOLATION: fence did not increase on a later attempt");
+        count(&found.phantoms, "VIOLATION: reported as duplicate or in progress but never accepted");
+        count(&found.double_completions, "VIOLATION: completed by two attempts");
     }
-    ensure!(found.violations() == 0, "{} promises were broken", found.violations());
-    say("\nNo: one first for each key and attempt.");
+    ensure!(found.violations() == 0, "FAIL: {} keys, {} guarantee violations.", grouped(*keys), grouped(found.violations()));
+    let except = if *provisional_twice > 0 { " except the clicks listed above" } else { "" };
+    say(&format!("\nPASS: {} keys, none accepted twice{except}.", grouped(*keys)));
     Ok(())
 }

@@ -39,7 +39,7 @@ pub enum Error {
         log_tail: String,
     },
     /// A helper program (initdb, cp, `dedup migrate`) failed.
-    #[error("{name} failed ({why}); it said:\n{log_tail}")]
+    #[error("{name} failed ({why}); its output ends with:\n{log_tail}")]
     Tool {
         /// Which program.
         name: String,

@@ -97,7 +97,7 @@ impl Janitor {
         if !self.slot.launch(&spec).await? {
             return Ok(());
         }
-        let up = || async { if self.said("the janitor starts") > before { Ok(()) } else { Err("it has not said that it starts".into()) } };
+        let up = || async { if self.said("the janitor starts") > before { Ok(()) } else { Err("no startup message in its log".into()) } };
         match self.slot.until_ready(&spec, START_TIMEOUT, up).await {
             // A failpoint may lie very early on its way.
             Err(_) if self.said("the janitor starts") > before => Ok(()),

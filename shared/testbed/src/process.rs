@@ -76,7 +76,7 @@ impl Process {
         }
         let mut child = command.spawn().map_err(Error::io(failed()))?;
         let mut gate = child.stdin.take().ok_or(Error::Watchdog("has no gate"))?;
-        let pid = child.id().ok_or(Error::Watchdog("was given a process that is gone"))?;
+        let pid = child.id().ok_or(Error::Watchdog("was given a process that has already exited"))?;
         watchdog.add(pid, spec.kind)?;
         gate.write_all(b"go\n").await.map_err(Error::io(failed()))?;
         Ok(Self { child, pid, watchdog: Arc::clone(watchdog) })
@@ -95,7 +95,7 @@ impl Process {
 
     /// How it ended, if it did.
     pub(crate) fn ended(&mut self) -> Result<Option<ExitStatus>, Error> {
-        let status = self.child.try_wait().map_err(Error::io("look at a process"))?;
+        let status = self.child.try_wait().map_err(Error::io("check the status of a process"))?;
         if status.is_some() {
             self.watchdog.remove(self.pid);
         }

@@ -49,7 +49,7 @@ impl Prometheus {
         watchdog: &Arc<Watchdog>,
     ) -> Result<Self, Error> {
         let dir = dir.join("prometheus");
-        std::fs::create_dir(&dir).map_err(Error::io(format!("make the folder {}", dir.display())))?;
+        std::fs::create_dir(&dir).map_err(Error::io(format!("create the directory {}", dir.display())))?;
         let new = Self { slot: Slot::new("Prometheus", watchdog), program: programs::prometheus()?, port: AtomicU16::new(0), dir };
         for rules in rules {
             new.write(rules.name, rules.text)?;
@@ -105,7 +105,7 @@ impl Prometheus {
         stream.read_to_string(&mut answer).await.map_err(|e| e.to_string())?;
         match answer.split(' ').nth(1) {
             Some("200") => Ok(()),
-            _ => Err(format!("/-/ready says {answer}")),
+            _ => Err(format!("/-/ready returned {answer}")),
         }
     }
 }

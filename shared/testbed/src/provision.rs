@@ -41,7 +41,7 @@ pub(crate) fn homes(regions: &[Region], options: &Options) -> Vec<Home> {
 /// Starts a region's Postgres and Redis.
 pub(crate) async fn stores(name: &str, options: &Options, watchdog: &Arc<Watchdog>) -> Result<Region, Error> {
     let dir = watchdog.dir().join(name);
-    std::fs::create_dir(&dir).map_err(Error::io(format!("make the folder {}", dir.display())))?;
+    std::fs::create_dir(&dir).map_err(Error::io(format!("create the directory {}", dir.display())))?;
     // A primary that waits for standbys cannot even be set up before there are any.
     let (later, settings): (Vec<_>, Vec<_>) =
         options.postgres_settings.iter().cloned().partition(|(name, _)| options.standbys > 0 && name == "synchronous_standby_names");

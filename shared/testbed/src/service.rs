@@ -174,7 +174,7 @@ impl Service {
         stream.read_to_string(&mut answer).await.map_err(|e| e.to_string())?;
         match answer.split(' ').nth(1) {
             Some("200") => Ok(()),
-            _ => Err(format!("/readyz says {answer}")),
+            _ => Err(format!("/readyz returned {answer}")),
         }
     }
 

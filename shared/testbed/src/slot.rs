@@ -68,15 +68,15 @@ impl Slot {
         Fut: Future<Output = Result<(), String>>,
     {
         let deadline = Instant::now() + timeout;
-        let mut last = String::from("no answer");
+        let mut last = String::from("no response");
         while Instant::now() < deadline {
             if let Some(status) = self.ended().await? {
-                return Err(Error::start(&self.name, format!("it ended: {status}"), &spec.log));
+                return Err(Error::start(&self.name, format!("the process exited: {status}"), &spec.log));
             }
             match tokio::time::timeout(Duration::from_secs(5), answers()).await {
                 Ok(Ok(())) => return Ok(()),
                 Ok(Err(why)) => last = why,
-                Err(_) => last = "no answer for 5 s".into(),
+                Err(_) => last = "no response for 5 s".into(),
             }
             tokio::time::sleep(POLL).await;
         }
@@ -94,7 +94,7 @@ impl Slot {
         process.signal(signal).and_then(|()| process.signal("CONT")).unwrap_or_else(|e| panic!("{}: {e}", self.name));
         tokio::time::timeout(timeout, process.wait())
             .await
-            .unwrap_or_else(|_| panic!("{} (process {pid}) did not end within {timeout:?} of SIG{signal}", self.name))
+            .unwrap_or_else(|_| panic!("{} (process {pid}) did not exit within {timeout:?} of SIG{signal}", self.name))
             .unwrap_or_else(|e| panic!("{}: {e}", self.name))
     }
 

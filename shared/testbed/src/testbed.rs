@@ -68,20 +68,20 @@ impl Testbed {
     /// # Errors
     /// The first failure; by then everything that had been started is gone again.
     pub async fn start(options: Options) -> Result<Self, Error> {
-        (options.steps)("the stores: Postgres and Redis");
+        (options.steps)("starting Postgres and Redis");
         let mut new = Self::start_stores(options.clone()).await?;
-        (options.steps)("the schema of each home");
+        (options.steps)("migrating the schemas");
         let homes = provision::homes(&new.regions, &options);
         let deployment = Deployment { homes: &homes, secret_hex: &new.secret_hex, options: &options, watchdog: &new.watchdog };
         try_join_all(new.regions.iter().map(|region| deployment.migrate(region))).await?;
-        (options.steps)("the instances");
+        (options.steps)("starting the service instances");
         let instances = new.regions.iter().map(|region| deployment.serve(region));
         let instances = try_join_all(instances).await?;
         for (region, instances) in new.regions.iter_mut().zip(instances) {
             region.instances = instances;
         }
         if options.janitor {
-            (options.steps)("the janitors");
+            (options.steps)("starting the janitors");
             let janitors = try_join_all(new.regions.iter().map(|region| deployment.janitor(region))).await?;
             for (region, janitor) in new.regions.iter_mut().zip(janitors) {
                 region.janitor = Some(janitor);
@@ -139,7 +139,7 @@ impl Testbed {
     /// # Errors
     /// If it cannot be looked at.
     pub fn takes_along(&self, file: &Path) -> Result<(), Error> {
-        let file = std::path::absolute(file).map_err(Error::io("find the file that goes with the testbed"))?;
+        let file = std::path::absolute(file).map_err(Error::io("find a file registered for cleanup"))?;
         if file.is_file() { self.watchdog.add_file(&file) } else { Ok(()) }
     }
 

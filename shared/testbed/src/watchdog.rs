@@ -60,7 +60,7 @@ impl Watchdog {
         BufReader::new(stdout).read_line(&mut dir).map_err(Error::io("read from the watchdog"))?;
         let dir = PathBuf::from(dir.trim_end_matches('\n'));
         if dir.as_os_str().is_empty() {
-            return Err(Error::Watchdog("could not make a folder for temporary files"));
+            return Err(Error::Watchdog("could not create a temporary directory"));
         }
         Ok(Self { dir, script: Mutex::new(Some((child, stdin))) })
     }
@@ -72,7 +72,7 @@ impl Watchdog {
 
     /// From now on the process ends with us.
     pub(crate) fn add(&self, pid: u32, kind: Kind) -> Result<(), Error> {
-        let start = proc::start_ticks(pid).ok_or(Error::Watchdog("was given a process that is gone"))?;
+        let start = proc::start_ticks(pid).ok_or(Error::Watchdog("was given a process that has already exited"))?;
         self.tell(&format!("add {pid} {start} {}\n", kind.word()))
     }
 
@@ -88,7 +88,7 @@ impl Watchdog {
 
     /// The file goes with us, too, if it is still the same one. One file at most.
     pub(crate) fn add_file(&self, path: &Path) -> Result<(), Error> {
-        let inode = path.metadata().map_err(Error::io("look at the file that goes with the testbed"))?.ino();
+        let inode = path.metadata().map_err(Error::io("inspect a file registered for cleanup"))?.ino();
         self.tell(&format!("file {inode} {}\n", path.display()))
     }
 
@@ -100,7 +100,7 @@ impl Watchdog {
         };
         drop(stdin);
         let status = child.wait().map_err(Error::io("wait for the watchdog"))?;
-        if status.success() { Ok(()) } else { Err(Error::Watchdog("could not remove its folder")) }
+        if status.success() { Ok(()) } else { Err(Error::Watchdog("could not remove its temporary directory")) }
     }
 
     fn tell(&self, line: &str) -> Result<(), Error> {

@@ -13,7 +13,10 @@ fn slow_the_books_of_the_demos_orders_balance() {
             .output();
         let output = tokio::time::timeout(std::time::Duration::from_secs(120), demo).await.expect("the demo ends").unwrap();
         let (told, complaint) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-        assert!(output.status.success() && told.contains("Yes: the books balance."), "{told}\n{complaint}");
+        assert!(
+            output.status.success() && told.contains(" orders, all in the expected state and none refunded twice."),
+            "{told}\n{complaint}"
+        );
         for by in ["arrival", "event_time"] {
             let line = told.lines().find(|line| line.contains(&format!("orders by {by} "))).unwrap_or_else(|| panic!("{told}"));
             let counts: Vec<u32> = line.split_whitespace().filter_map(|word| word.parse().ok()).collect();
