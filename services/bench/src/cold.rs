@@ -20,10 +20,10 @@ use crate::warm::{FIRSTS, SQL_DIGEST, TOPIC, fill_rows, make_topic, rotate, unti
 /// What `dedup bench cold` takes.
 #[derive(Debug, clap::Args)]
 pub struct ColdArgs {
-    /// Keys that are archived, and as many that never were there
+    /// Number of keys to archive; the same number of unseen keys tests for false positives
     #[arg(long, default_value_t = 4_000_000, value_parser = clap::value_parser!(u64).range(10_000..=100_000_000))]
     keys: u64,
-    /// Keys of each kind that the home's exact look is asked for (default: all)
+    /// Number of archived keys, and of unseen keys, to verify by exact lookup [default: same as --keys]
     #[arg(long)]
     exact: Option<u64>,
 }
@@ -43,7 +43,7 @@ pub async fn measure(args: &ColdArgs) -> anyhow::Result<Vec<Extra>> {
     options.redis = false;
     options.janitor = true;
     options.extra_tables = "[janitor]\nwarm_ms = 0\npause_ms = 20\nlayout_pause_ms = 20\nsegment_rows = 1000000000\n".into();
-    let testbed = Testbed::start(options).await.context("the benchmark's servers did not start")?;
+    let testbed = Testbed::start(options).await.context("cannot start the benchmark servers")?;
     let outcome = with(&testbed, args).await;
     testbed.stop().await?;
     outcome
@@ -66,7 +66,7 @@ async fn with(testbed: &Testbed, args: &ColdArgs) -> anyhow::Result<Vec<Extra>> 
     let postgres = &testbed.region("eu").postgres;
     let owner = postgres.connect("postgres").await;
     extras.push(fill(&owner, args.keys).await?);
-    let janitor = testbed.region("eu").janitor.as_ref().context("there is a janitor")?;
+    let janitor = testbed.region("eu").janitor.as_ref().context("no janitor is running")?;
     let began = Instant::now();
     // The janitor has it sealed, filtered, frozen and archived, one after the other.
     let rotated: String = postgres.connect("dedup_jan").await.query_one("CALL dedup.rotate_v1(NULL)", &[]).await?.get(0);
@@ -77,7 +77,7 @@ async fn with(testbed: &Testbed, args: &ColdArgs) -> anyhow::Result<Vec<Extra>> 
         "filter_build_keys_per_s",
         args.keys,
         filtered,
-        "rotation included, from Postgres over one connection, stored and published",
+        "includes rotation, reading from Postgres over one connection, storing and publishing",
     ));
     until(&owner, "SELECT EXISTS (SELECT 1 FROM dedup.archives WHERE state = 'live')").await?;
     extras.push(rate(
@@ -118,7 +118,7 @@ async fn with(testbed: &Testbed, args: &ColdArgs) -> anyhow::Result<Vec<Extra>> 
 /// `dedup import` of keys from a file, as operators run it, from its start to its end.
 async fn import(testbed: &Testbed, keys: u64) -> anyhow::Result<Extra> {
     let region = testbed.region("eu");
-    let config = region.janitor.as_ref().context("there is a janitor")?.config_path();
+    let config = region.janitor.as_ref().context("no janitor is running")?.config_path();
     let file = testbed.dir().join("keys.txt");
     let mut rates = Vec::new();
     for round in 0..3 {
@@ -172,13 +172,13 @@ async fn beside_the_janitor(testbed: &Testbed, owner: &Client, keys: u64) -> any
             format!("SELECT NOT EXISTS (SELECT 1 FROM dedup.segments WHERE segment_id = {segment} AND state IN ('sealed', 'frozen'))");
         ensure!(
             !owner.query_one(&archived, &[]).await?.get::<_, bool>(0),
-            "the janitor was done before the measurement was: take more keys than {keys}"
+            "the janitor finished before the measurement ended; set --keys higher than {keys}"
         );
         until(owner, &archived).await?;
         rates.push(busy.keys_per_s / idle.keys_per_s);
         let p99 = |outcome: &load::Outcome| outcome.latency_us.value_at_quantile(0.99) as f64;
         p99s.push(p99(&busy) / p99(&idle));
-        say(format!("round {round}: {:.0} keys/s idle, {:.0} beside the janitor", idle.keys_per_s, busy.keys_per_s));
+        say(format!("round {round}: {:.0} keys/s idle, {:.0} keys/s while archiving", idle.keys_per_s, busy.keys_per_s));
     }
     let note = |what: &str| format!("{what}; batches of 256, 16 connections, medians of 3 × {SECONDS} s each");
     Ok(vec![
@@ -186,9 +186,14 @@ async fn beside_the_janitor(testbed: &Testbed, owner: &Client, keys: u64) -> any
             name: "archiving_over_idle",
             value: median(&mut rates),
             unit: "×",
-            note: note("first claims a second while the janitor filters and archives, over idle"),
+            note: note("new-key throughput while the janitor builds filters and archives, relative to idle"),
         },
-        Extra { name: "archiving_p99_over_idle", value: median(&mut p99s), unit: "×", note: note("the same for p99") },
+        Extra {
+            name: "archiving_p99_over_idle",
+            value: median(&mut p99s),
+            unit: "×",
+            note: note("p99 latency while archiving, relative to idle"),
+        },
     ])
 }
 
@@ -227,7 +232,7 @@ fn look_up_16(keys: u64) -> Extra {
         name: "lookup_16_filters_us",
         value: times[2],
         unit: "µs",
-        note: format!("a key, median of 5; {each} keys a filter, {maybe} \"maybe\" of {}", unseen.len() * 16),
+        note: format!("per key, median of 5; {each} keys per filter, {maybe} false positives in {} lookups", unseen.len() * 16),
     }
 }
 
@@ -235,7 +240,7 @@ fn look_up_16(keys: u64) -> Extra {
 async fn fill(owner: &Client, keys: u64) -> anyhow::Result<Extra> {
     let began = Instant::now();
     fill_rows(owner, 1, 0, keys).await?;
-    say(format!("{keys} rows in {:.1} s", began.elapsed().as_secs_f64()));
+    say(format!("inserted {keys} rows in {:.1} s", began.elapsed().as_secs_f64()));
     owner.batch_execute("VACUUM ANALYZE dedup.claims_s1").await?;
     let bytes: i64 = owner.query_one("SELECT pg_table_size('dedup.claims_s1') + pg_indexes_size('dedup.claims_s1')", &[]).await?.get(0);
     Ok(Extra {
@@ -257,13 +262,13 @@ async fn false_positives(owner: &Client, keys: u64) -> anyhow::Result<Extra> {
         );
     }
     let filter = Filter::parse(&head, &body)?;
-    ensure!((0..keys).all(|n| filter.may_hold(&digest(n))), "the filter denies a key");
+    ensure!((0..keys).all(|n| filter.may_hold(&digest(n))), "the filter returned a false negative");
     let hits = (keys..2 * keys).filter(|n| filter.may_hold(&digest(*n))).count();
     Ok(Extra {
         name: "measured_fpr_over_target",
         value: hits as f64 / keys as f64 / FPR,
         unit: "",
-        note: format!("{hits} of {keys} unseen keys; every archived key is held"),
+        note: format!("{hits} false positives in {keys} unseen keys; no false negatives"),
     })
 }
 
@@ -286,7 +291,7 @@ async fn exact(owner: &Client, args: &ColdArgs) -> anyhow::Result<Vec<Extra>> {
             name: "false_firsts",
             value: false_firsts as f64,
             unit: "",
-            note: format!("of {n} archived keys, by the home's exact look ({us:.1} µs each)"),
+            note: format!("of {n} archived keys, by exact lookup in Postgres ({us:.1} µs each)"),
         },
         Extra {
             name: "false_duplicates",

@@ -26,10 +26,10 @@ use crate::workload::{Keys, Load};
 /// What `dedup bench edge` takes.
 #[derive(Debug, clap::Args)]
 pub struct EdgeArgs {
-    /// Seconds of each measurement
+    /// Duration of each measurement in seconds
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=120))]
     seconds: u64,
-    /// Pairs, with and without in turn
+    /// Number of measurement pairs, each with and without TLS and JWT
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=101))]
     pairs: u64,
 }
@@ -59,7 +59,7 @@ pub async fn measure(args: &EdgeArgs) -> anyhow::Result<Vec<Extra>> {
         ("DEDUP_JWT__JWKS", path("keys.json")),
     ];
     options.instance_env = settings.map(|(name, value)| ("eu-2".to_owned(), name.to_owned(), value)).to_vec();
-    let testbed = Testbed::start(options).await.context("the benchmark's servers did not start")?;
+    let testbed = Testbed::start(options).await.context("cannot start the benchmark servers")?;
     let [plain, guarded] = [0, 1].map(|n| testbed.region("eu").instances[n].port());
     make_topic(&testbed.region("eu").instances[0].url()).await?;
     let guarded = Door { port: guarded, tls: Some(connector), more: format!("authorization: Bearer {token}\r\n") };
@@ -87,7 +87,7 @@ async fn compare(plain: &Door, guarded: &Door, args: &EdgeArgs) -> anyhow::Resul
         }
         let [plain, guarded] = &mut rates;
         let note = format!(
-            "keys a second with TLS and JWT over those without: {:.0} and {:.0}; medians of {} pairs of {} s in turn",
+            "{:.0} keys/s with TLS and JWT, {:.0} keys/s without; medians of {} interleaved pairs of {} s",
             median(guarded),
             median(plain),
             args.pairs,
@@ -101,7 +101,7 @@ async fn compare(plain: &Door, guarded: &Door, args: &EdgeArgs) -> anyhow::Resul
 }
 
 fn openssl(folder: &Path, args: &[&str]) -> anyhow::Result<Vec<u8>> {
-    let output = Command::new("openssl").args(args).current_dir(folder).output().context("openssl cannot be run")?;
+    let output = Command::new("openssl").args(args).current_dir(folder).output().context("cannot run openssl")?;
     ensure!(output.status.success(), "openssl {}: {}", args[0], String::from_utf8_lossy(&output.stderr));
     Ok(output.stdout)
 }
@@ -119,7 +119,7 @@ fn identity(folder: &Path) -> anyhow::Result<(TlsConnector, String)> {
 
     openssl(folder, &["genpkey", "-algorithm", "RSA", "-pkeyopt", "rsa_keygen_bits:2048", "-out", "issuer.pem"])?;
     let modulus = String::from_utf8(openssl(folder, &["rsa", "-in", "issuer.pem", "-noout", "-modulus"])?)?;
-    let digits = modulus.trim().strip_prefix("Modulus=").context("openssl tells no modulus")?;
+    let digits = modulus.trim().strip_prefix("Modulus=").context("no modulus in the output of openssl")?;
     let byte = |at: usize| u8::from_str_radix(&digits[at..at + 2], 16);
     let modulus = (0..digits.len()).step_by(2).map(byte).collect::<Result<Vec<u8>, _>>()?;
     let base64 = |bytes: &[u8]| URL_SAFE_NO_PAD.encode(bytes);

@@ -13,16 +13,16 @@ use crate::workload::{Keys, Load};
 /// What `dedup bench eventual` takes.
 #[derive(Debug, clap::Args)]
 pub struct EventualArgs {
-    /// Round trip to the home of the keys, ms
+    /// Simulated round-trip time to the remote home, in milliseconds
     #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u64).range(2..=2000))]
     rtt_ms: u64,
-    /// Seconds of each measurement
+    /// Duration of each measurement in seconds
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=120))]
     seconds: u64,
-    /// Rounds, own and foreign keys in turn; medians count
+    /// Number of rounds, alternating local and remote keys; the median is reported
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=50))]
     rounds: u64,
-    /// Grants that the home does not know, to be told to it
+    /// Journal entries to accumulate before measuring how fast the remote home catches up
     #[arg(long, default_value_t = 300_000, value_parser = clap::value_parser!(u64).range(1_000..=10_000_000))]
     entries: u64,
 }
@@ -37,7 +37,7 @@ pub async fn measure(args: &EventualArgs) -> anyhow::Result<Vec<Extra>> {
     options.regions = vec!["eu".into(), "us".into()];
     options.proxies = true;
     options.extra_tables = "[log]\nlevel = \"warn\"\n".into();
-    let testbed = Testbed::start(options).await.context("the benchmark's servers did not start")?;
+    let testbed = Testbed::start(options).await.context("cannot start the benchmark servers")?;
     let outcome = with(&testbed, args).await;
     testbed.stop().await?;
     outcome
@@ -46,7 +46,7 @@ pub async fn measure(args: &EventualArgs) -> anyhow::Result<Vec<Extra>> {
 async fn with(testbed: &Testbed, args: &EventualArgs) -> anyhow::Result<Vec<Extra>> {
     let service = &testbed.region("eu").instances[0];
     let policy = TopicPolicy { window_ms: Some(Window::Ms(86_400_000)), consistency: Some("eventual".into()), ..TopicPolicy::default() };
-    Client::new(&service.url())?.put_topic(TOPIC, &policy).await.context("the topic could not be made")?;
+    Client::new(&service.url())?.put_topic(TOPIC, &policy).await.context("cannot create the topic")?;
     testbed.region("us").proxy.as_ref().context("no proxy")?.set_delay(Duration::from_micros(args.rtt_ms * 500));
     let single = Load { keys: Keys::New, batch: 1, connections: 16 };
     let batches = Load { keys: Keys::New, batch: BATCH, connections: 16 };
@@ -64,13 +64,13 @@ async fn with(testbed: &Testbed, args: &EventualArgs) -> anyhow::Result<Vec<Extr
     }
     let [own_ms, foreign_ms] = p99.map(|mut all| median(&mut all));
     let [own, foreign] = keys.map(|mut all| median(&mut all));
-    let in_turn = format!("medians of {} × {} s in turn, {} ms round trip", args.rounds, args.seconds, args.rtt_ms);
+    let in_turn = format!("medians of {} × {} s, interleaved, {} ms round trip", args.rounds, args.seconds, args.rtt_ms);
     let latency = Extra {
         name: "eventual_p99_over_own",
         value: foreign_ms / own_ms,
         unit: "",
         note: format!(
-            "single first claims, 16 connections: p99 {foreign_ms:.2} ms for keys of the other region, {own_ms:.2} ms for own ones; {in_turn}"
+            "single first claims, 16 connections: p99 {foreign_ms:.2} ms for remote keys, {own_ms:.2} ms for local keys; {in_turn}"
         ),
     };
     say_extra(&latency);
@@ -79,7 +79,8 @@ async fn with(testbed: &Testbed, args: &EventualArgs) -> anyhow::Result<Vec<Extr
         value: foreign / own,
         unit: "",
         note: format!(
-            "first claims, {BATCH} keys a request: {foreign:.0} keys/s of the other region, {own:.0} own ones; {in_turn}; both homes on this machine, and the other one hears of its keys meanwhile"
+            "first claims, {BATCH} keys per request: {foreign:.0} remote keys/s, {own:.0} local keys/s; {in_turn}; \
+             both homes run on this machine, and the remote home catches up during the measurement"
         ),
     };
     say_extra(&throughput);
@@ -112,14 +113,14 @@ async fn drain(testbed: &Testbed, args: &EventualArgs) -> anyhow::Result<Extra> 
         if now == 0 {
             break;
         }
-        ensure!(waited.elapsed() < Duration::from_secs(600), "{now} of {all} grants are left after ten minutes");
+        ensure!(waited.elapsed() < Duration::from_secs(600), "{now} of {all} journal entries are still pending after 10 minutes");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    let (since, first) = began.context("the journal was empty at once")?;
+    let (since, first) = began.context("the journal drained too quickly to measure")?;
     Ok(Extra {
         name: "eventual_told_per_s",
         value: first as f64 / since.elapsed().as_secs_f64(),
         unit: "/s",
-        note: format!("{all} grants that their home did not know, told to it over {} ms", args.rtt_ms),
+        note: format!("{all} journal entries sent to their home at {} ms round trip", args.rtt_ms),
     })
 }

@@ -44,7 +44,8 @@ async fn idle_latency(world: &World) -> anyhow::Result<Vec<Extra>> {
         bare.record(u64::try_from(began.elapsed().as_micros())?)?;
     }
     let ms = |h: &Histogram<u64>, q: f64| h.value_at_quantile(q) as f64 / 1000.0;
-    let note = |q: f64| format!("idle single claim {:.2} ms, bare INSERT {:.2} ms, in turn, {IDLE_ASKS} each", ms(&ours, q), ms(&bare, q));
+    let note =
+        |q: f64| format!("idle single claim {:.2} ms, bare INSERT {:.2} ms, interleaved, {IDLE_ASKS} each", ms(&ours, q), ms(&bare, q));
     Ok(vec![
         Extra { name: "idle_claim_minus_insert_p50", value: ms(&ours, 0.5) - ms(&bare, 0.5), unit: "ms", note: note(0.5) },
         Extra { name: "idle_claim_over_insert_p99", value: ms(&ours, 0.99) / ms(&bare, 0.99), unit: "×", note: note(0.99) },
@@ -73,7 +74,8 @@ async fn sql_check(world: &World) -> anyhow::Result<Vec<Extra>> {
         }
         let (ours, hand) = (median(&mut ours), median(&mut hand));
         let note = format!(
-            "transaction with one more insert, {sessions} session(s): {ours:.2} ms with dedup.check, {hand:.2} ms with a table, in turn, {SQL_ROUNDS} × {TRANSACTIONS} each"
+            "transaction with one more insert, {sessions} session(s): {ours:.2} ms with dedup.check, \
+             {hand:.2} ms with a hand-written dedup table; interleaved, {SQL_ROUNDS} × {TRANSACTIONS} each"
         );
         extras.push(Extra { name, value: ours / hand, unit: "×", note });
     }
@@ -90,7 +92,7 @@ async fn transactions(world: &World, sessions: u64, check: &str) -> anyhow::Resu
         for _ in 0..TRANSACTIONS / sessions {
             let key = format!("eu:{:032x}", rand::random::<u128>());
             client.batch_execute("BEGIN").await?;
-            ensure!(client.query_one(&check, &[&world.topic, &key]).await?.get::<_, bool>(0), "a new key is not the first");
+            ensure!(client.query_one(&check, &[&world.topic, &key]).await?.get::<_, bool>(0), "a new key did not get the verdict first");
             client.execute(&business, &[&key]).await?;
             client.batch_execute("COMMIT").await?;
         }
@@ -138,7 +140,7 @@ async fn bytes_per_claim(world: &World) -> anyhow::Result<Extra> {
     let row = owner.query_one(&sizes, &[]).await?;
     let (bytes, rows): (i64, i64) = (row.get(0), row.get(1));
     ensure!(rows > 0, "no completed claims");
-    let note = format!("{rows} claims, each completed, with their index and what their completion left behind");
+    let note = format!("{rows} completed claims, including their index and dead rows");
     Ok(Extra { name: "warm_bytes_per_completed_claim", value: bytes as f64 / rows as f64, unit: "B", note })
 }
 
@@ -166,13 +168,13 @@ async fn memory(world: &World) -> anyhow::Result<Vec<Extra>> {
     ensure!(entries > 0.9 * CACHED as f64, "only {entries} records are cached");
     let grown = (full - idle) as f64;
     Ok(vec![
-        Extra { name: "idle_memory", value: idle as f64 / 1048576.0, unit: "MiB", note: "resident, just started".into() },
+        Extra { name: "idle_memory", value: idle as f64 / 1048576.0, unit: "MiB", note: "resident, after startup".into() },
         Extra {
             name: "cached_record_bytes",
             value: grown / entries,
             unit: "B",
             note: format!(
-                "{entries:.0} records grew resident memory by {:.0} MiB; the budget counts {:.0} MiB",
+                "{entries:.0} records grew resident memory by {:.0} MiB; the cache reports {:.0} MiB",
                 grown / 1048576.0,
                 told / 1048576.0
             ),
@@ -181,7 +183,7 @@ async fn memory(world: &World) -> anyhow::Result<Vec<Extra>> {
             name: "cache_budget_error",
             value: (grown / told - 1.0) * 100.0,
             unit: "%",
-            note: "resident growth against the budget's own count".into(),
+            note: "growth of resident memory relative to the size that the cache reports".into(),
         },
     ])
 }

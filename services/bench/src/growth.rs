@@ -23,10 +23,10 @@ pub struct GrowthArgs {
     /// Warm rows of the small home
     #[arg(long, default_value_t = 200_000, value_parser = clap::value_parser!(u64).range(1_000..=500_000_000))]
     few: u64,
-    /// Seconds of each measurement
+    /// Duration of each measurement in seconds
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=120))]
     seconds: u64,
-    /// Rounds, small and large in turn; medians count
+    /// Number of rounds, alternating the small and the large home; the median is reported
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=50))]
     rounds: u64,
 }
@@ -42,7 +42,7 @@ pub async fn measure(args: &GrowthArgs) -> anyhow::Result<Vec<Extra>> {
     options.extra_tables = "[janitor]\npause_ms = 50\nlayout_pause_ms = 20\nsegment_rows = 1000000000\n".into();
     options.postgres_settings =
         [("max_wal_size", "4GB"), ("wal_compression", "on")].map(|(name, value)| (name.to_owned(), value.to_owned())).to_vec();
-    let testbed = Testbed::start(options).await.context("the benchmark's servers did not start")?;
+    let testbed = Testbed::start(options).await.context("cannot start the benchmark servers")?;
     let outcome = with(&testbed, args).await;
     testbed.stop().await?;
     outcome
@@ -81,7 +81,8 @@ async fn with(testbed: &Testbed, args: &GrowthArgs) -> anyhow::Result<Vec<Extra>
         value: many / few,
         unit: "",
         note: format!(
-            "first claims: {many:.0} keys/s beside {} warm rows in {SEGMENTS} segments with filters, {few:.0} keys/s beside {}; medians of {} × {} s in turn",
+            "first claims: {many:.0} keys/s with {} warm rows in {SEGMENTS} segments with filters, {few:.0} keys/s with {} rows; \
+             medians of {} × {} s, interleaved",
             args.rows, args.few, args.rounds, args.seconds
         ),
     };

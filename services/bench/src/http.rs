@@ -59,7 +59,7 @@ impl Connection {
     async fn ask(&mut self, method: &str, path: &str, body: &[u8]) -> anyhow::Result<&[u8]> {
         let (status, start) = self.exchange(method, path, body).await?;
         if !(200..300).contains(&status) {
-            bail!("the service answered {}", String::from_utf8_lossy(&self.answer[..self.answer.len().min(500)]));
+            bail!("the service returned {}", String::from_utf8_lossy(&self.answer[..self.answer.len().min(500)]));
         }
         Ok(&self.answer[start..])
     }
@@ -94,14 +94,14 @@ impl Connection {
             }
             let Some(head_end) = find(&self.answer, b"\r\n\r\n") else { continue };
             let head = &self.answer[..head_end];
-            let length = content_length(head).context("no content-length in the answer")?;
+            let length = content_length(head).context("no content-length in the response")?;
             let start = head_end + 4;
             if self.answer.len() < start + length {
                 continue;
             }
             let status = head.get(9..12).and_then(|digits| std::str::from_utf8(digits).ok()).and_then(|digits| digits.parse().ok());
             self.answer.truncate(start + length);
-            return Ok((status.context("no status in the answer")?, start));
+            return Ok((status.context("no status in the response")?, start));
         }
     }
 }

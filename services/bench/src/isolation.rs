@@ -17,16 +17,16 @@ use crate::warm::{TOPIC, make_topic};
 /// What `dedup bench isolation` takes.
 #[derive(Debug, clap::Args)]
 pub struct IsolationArgs {
-    /// Seconds of each measurement
+    /// Duration of each measurement in seconds
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(2..=120))]
     seconds: u64,
-    /// Rounds, whole and broken in turn; medians count
+    /// Number of rounds, alternating healthy and failed; the median is reported
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=50))]
     rounds: u64,
-    /// Calls a second for keys of the region's own home
+    /// Requests per second for keys of the local home
     #[arg(long, default_value_t = 300, value_parser = clap::value_parser!(u64).range(1..=5000))]
     pace: u64,
-    /// How often each instance is restarted
+    /// Number of restarts per instance
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=100))]
     restarts: u64,
 }
@@ -45,7 +45,7 @@ pub async fn measure(args: &IsolationArgs) -> anyhow::Result<Vec<Extra>> {
     options.proxies = true;
     options.extra_tables = "[log]\nlevel = \"warn\"\n".into();
     options.extra_config = format!("request_deadline_ms = {}\n", DEADLINE.as_millis());
-    let testbed = Testbed::start(options).await.context("the benchmark's servers did not start")?;
+    let testbed = Testbed::start(options).await.context("cannot start the benchmark servers")?;
     let outcome = with(&testbed, args).await;
     testbed.stop().await?;
     outcome
@@ -57,8 +57,8 @@ async fn with(testbed: &Testbed, args: &IsolationArgs) -> anyhow::Result<Vec<Ext
     let mut all = Vec::new();
     all.push(redis_loss(eu, args).await?);
     for (name, p99, told, mode) in [
-        ("dead home", "dead_home_others_p99", "dead_home_deadline_share", Mode::Refuse),
-        ("silent home", "silent_home_others_p99", "silent_home_deadline_share", Mode::LoseBoth),
+        ("home that refuses connections", "dead_home_others_p99", "dead_home_deadline_share", Mode::Refuse),
+        ("home that drops packets", "silent_home_others_p99", "silent_home_deadline_share", Mode::LoseBoth),
     ] {
         all.extend(home_loss(eu, us, args, (name, p99, told), mode).await?);
     }
@@ -193,7 +193,7 @@ async fn redis_loss(eu: &Region, args: &IsolationArgs) -> anyhow::Result<Extra> 
         redis.start().await?;
         tokio::time::sleep(Duration::from_secs(2)).await;
         for calls in [&whole, &broken] {
-            ensure!(calls.decided == calls.total(), "{} of {} calls were not decided", calls.total() - calls.decided, calls.total());
+            ensure!(calls.decided == calls.total(), "{} of {} requests got no verdict", calls.total() - calls.decided, calls.total());
         }
         with.push(whole.ms(0.99));
         without.push(broken.ms(0.99));
@@ -204,7 +204,8 @@ async fn redis_loss(eu: &Region, args: &IsolationArgs) -> anyhow::Result<Extra> 
         value: without - with,
         unit: "ms",
         note: format!(
-            "p99 {without:.1} ms with Redis killed half a second after the beginning, {with:.1} ms with it; {} checks/s, half of them repeats, all decided; medians of {} × {} s in turn",
+            "p99 {without:.1} ms with Redis killed after 0.5 s, {with:.1} ms with Redis up; \
+             {} checks/s, half of them duplicates, no errors; medians of {} × {} s, interleaved",
             args.pace, args.rounds, args.seconds
         ),
     };
@@ -234,8 +235,8 @@ async fn home_loss(
         let (hit, lost) = tokio::try_join!(own.run(), others.run())?;
         line.set_mode(Mode::Pass);
         tokio::time::sleep(Duration::from_secs(6)).await;
-        ensure!(hit.decided == hit.total(), "{} of {} calls for the other keys were not decided", hit.total() - hit.decided, hit.total());
-        ensure!(lost.failed == 0, "{} calls for keys of the {what} were not answered", lost.failed);
+        ensure!(hit.decided == hit.total(), "{} of {} requests for local keys got no verdict", hit.total() - hit.decided, hit.total());
+        ensure!(lost.failed == 0, "{} requests for keys of the {what} got no response", lost.failed);
         whole.push(calm.ms(0.99));
         broken.push(hit.ms(0.99));
         longest = longest.max(lost.ms(1.0));
@@ -243,21 +244,20 @@ async fn home_loss(
         asked += lost.total();
     }
     let (whole, broken) = (median(&mut whole), median(&mut broken));
-    let how =
-        format!("{} checks/s for this home, {OTHERS}/s for the other; medians of {} × {} s in turn", args.pace, args.rounds, args.seconds);
+    let how = format!("{} local and {OTHERS} remote checks/s; medians of {} × {} s, interleaved", args.pace, args.rounds, args.seconds);
     let extras = [
         Extra {
             name: p99,
             value: broken / whole,
             unit: "×",
-            note: format!("p99 {broken:.1} ms beside a {what}, {whole:.1} ms otherwise; {how}"),
+            note: format!("local p99 {broken:.1} ms with a remote {what}, {whole:.1} ms otherwise; {how}"),
         },
         Extra {
             name: told,
             value: longest / DEADLINE.as_secs_f64() / 1000.0,
             unit: "of the deadline",
             note: format!(
-                "the longest of {asked} calls for keys of the {what} took {longest:.0} ms, {refused} of them were told 503; deadline {} ms",
+                "the slowest of {asked} requests for keys of the {what} took {longest:.0} ms; {refused} got 503; deadline {} ms",
                 DEADLINE.as_millis()
             ),
         },
@@ -283,7 +283,7 @@ async fn rolling_restart(eu: &Region, args: &IsolationArgs) -> anyhow::Result<Ex
             for instance in &eu.instances {
                 tokio::time::sleep(Duration::from_millis(700)).await;
                 let ended = instance.sigterm_and_wait(Duration::from_secs(20)).await;
-                ensure!(ended.success(), "an instance ended with {ended}");
+                ensure!(ended.success(), "an instance exited with {ended}");
                 instance.start().await?;
             }
         }
@@ -296,7 +296,8 @@ async fn rolling_restart(eu: &Region, args: &IsolationArgs) -> anyhow::Result<Ex
         value: all.failed as f64,
         unit: "calls",
         note: format!(
-            "of {} while each of two instances was restarted {} times in turn; {} were made a second time, at the other instance with the same request id",
+            "of {} while each of two instances was restarted {} times, one at a time; \
+             {} were retried on the other instance with the same request ID",
             all.total(),
             args.restarts,
             all.retried

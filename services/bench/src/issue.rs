@@ -20,7 +20,7 @@ pub async fn measure(world: &World) -> anyhow::Result<Vec<Extra>> {
     client.put_topic(topic, &policy).await?;
     let tokens = rate(world, format!("/v1/topics/{topic}/tokens"), 1_000, b"\"key\":").await?;
     let ids = rate(world, "/v1/ids".to_owned(), 10_000, b"\"eu:").await?;
-    let note = |n: usize| format!("{CALLERS} callers, {n} a call, {SECONDS} s");
+    let note = |n: usize| format!("{CALLERS} callers, {n} per request, {SECONDS} s");
     Ok(vec![
         Extra { name: "tokens_per_s", value: tokens, unit: "/s", note: note(1_000) },
         Extra { name: "ids_per_s", value: ids, unit: "/s", note: note(10_000) },
@@ -38,7 +38,7 @@ async fn rate(world: &World, path: String, n: usize, each: &'static [u8]) -> any
             let mut got = 0;
             while Instant::now() < until {
                 let found = count(connection.post(&path, body.as_bytes()).await?, each);
-                ensure!(found == n, "{found} of {n}");
+                ensure!(found == n, "expected {n} items in the response, got {found}");
                 got += n;
             }
             anyhow::Ok(got)

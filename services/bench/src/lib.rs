@@ -40,31 +40,31 @@ use world::World;
 /// What `dedup bench` takes.
 #[derive(Debug, clap::Args)]
 pub struct BenchArgs {
-    /// Without one: the hot path beside its peers
+    /// Benchmark to run; by default, compare throughput with redis-benchmark and pgbench
     #[command(subcommand)]
     part: Option<Part>,
-    /// Seconds of each measurement
+    /// Duration of each measurement in seconds
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=120))]
     seconds: u64,
-    /// Rounds; ours and the peer's alternate, medians count
+    /// Number of rounds, alternating dedup and the baseline tool; the median is reported
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=50))]
     rounds: u64,
-    /// Only these rows (names as in the table)
+    /// Run only these rows of the result table (comma-separated names)
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     only: Vec<String>,
-    /// Connections, ours and the peers', in place of each row's own; a row for each number
+    /// Connection counts for dedup and the baseline tool (comma-separated); each row runs once per count
     #[arg(long, value_name = "N", value_delimiter = ',', value_parser = clap::value_parser!(u16).range(1..=1024))]
     connections: Vec<u16>,
-    /// Draw how rates grow with connections (SVG)
+    /// Write an SVG chart of throughput by connection count
     #[arg(long, value_name = "FILE")]
     plot: Option<PathBuf>,
-    /// Leave out idle latency, bytes per key and memory
+    /// Skip the extra measurements, such as idle latency, bytes per key and memory use
     #[arg(long)]
     no_extras: bool,
-    /// Measure the service of this executable, in place of this one's own
+    /// Benchmark another dedup executable instead of this one
     #[arg(long, value_name = "FILE")]
     service: Option<PathBuf>,
-    /// Write the rows to this file (JSON)
+    /// Write the results to this JSON file
     #[arg(long, value_name = "FILE", global = true)]
     json: Option<PathBuf>,
 }
@@ -72,23 +72,23 @@ pub struct BenchArgs {
 /// Another part of the service.
 #[derive(Debug, clap::Subcommand)]
 enum Part {
-    /// Long memory: bytes a key, speed of filters and archive, and that neither errs
+    /// Measure the cold tier: bytes per key, and speed and accuracy of filters and archives
     Cold(cold::ColdArgs),
-    /// First claims beside 20 million warm rows and beside few
+    /// Compare new-key throughput on a large and a small warm tier
     Growth(growth::GrowthArgs),
-    /// A home at the end of a long line beside one next door
+    /// Compare throughput for a high-latency remote home and a local home
     Remote(remote::RemoteArgs),
-    /// Keys of another region, decided where they are asked, beside own ones
+    /// Compare remote and local keys in a topic with eventual consistency
     Eventual(eventual::EventualArgs),
-    /// What is still done when three times as much is asked as can be done
+    /// Measure goodput when the offered load exceeds peak throughput
     Overload(overload::OverloadArgs),
-    /// What callers notice of a Redis or another home that dies, and of rolling restarts
+    /// Measure latency and errors during a Redis failure, a remote home failure and rolling restarts
     Isolation(isolation::IsolationArgs),
-    /// The service by TLS and with signed tokens beside the same without
+    /// Compare throughput with and without TLS and JWT authentication
     Edge(edge::EdgeArgs),
-    /// A backend with and without `dedup proxy` before it
+    /// Compare a backend's throughput with and without `dedup proxy`
     Proxy(proxy::ProxyArgs),
-    /// Processor time with all telemetry on and off
+    /// Compare CPU time with telemetry on and off
     Telemetry(telemetry::TelemetryArgs),
 }
 
@@ -96,7 +96,7 @@ enum Part {
 pub async fn run(args: BenchArgs) -> anyhow::Result<ExitCode> {
     if let Some(part) = &args.part {
         if cfg!(debug_assertions) {
-            dedup_stdio::output::say("DEBUG build: figures mean nothing");
+            dedup_stdio::output::say("DEBUG build: results are not representative");
         }
         let extras = match part {
             Part::Cold(cold) => cold::measure(cold).await?,
@@ -114,10 +114,10 @@ pub async fn run(args: BenchArgs) -> anyhow::Result<ExitCode> {
     }
     let known: Vec<&str> = rows::ROWS.iter().map(|r| r.name).collect();
     if let Some(unknown) = args.only.iter().find(|name| !known.contains(&name.as_str())) {
-        bail!("there is no row {unknown}; there are {}", known.join(", "));
+        bail!("unknown row {unknown} in --only; valid rows: {}", known.join(", "));
     }
     let chosen = |name: &str| args.only.is_empty() || args.only.iter().any(|only| only == name);
-    let world = World::start(args.service.as_deref()).await.context("the benchmark's servers did not start")?;
+    let world = World::start(args.service.as_deref()).await.context("cannot start the benchmark servers")?;
     let mut report = Report::new(&args.seconds, &args.rounds, world.versions().await?);
     for row in rows::ROWS.iter().filter(|row| chosen(row.name)) {
         let connections: Vec<Option<usize>> =

@@ -47,7 +47,7 @@ pub async fn run(door: impl Into<Door>, topic: &str, home: &'static str, load: L
         latency.add(histogram)?;
     }
     let took = began.elapsed().as_secs_f64();
-    ensure!(keys > 0, "no request was answered");
+    ensure!(keys > 0, "no request got a response");
     let own = (cpu::of_process(std::process::id()) - before).total();
     Ok(Outcome { keys_per_s: keys as f64 / took, latency_us: latency, generator_us_per_key: own * 1e6 / keys as f64 })
 }

@@ -19,13 +19,13 @@ use crate::workload::{Keys, Load};
 /// What `dedup bench overload` takes.
 #[derive(Debug, clap::Args)]
 pub struct OverloadArgs {
-    /// Seconds of each measurement
+    /// Duration of each measurement in seconds
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=120))]
     seconds: u64,
-    /// Rounds, peak and overload in turn; medians count
+    /// Number of rounds, alternating peak load and overload; the median is reported
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=50))]
     rounds: u64,
-    /// How many times the peak is offered
+    /// Offered load as a multiple of peak throughput
     #[arg(long, default_value_t = 3.0)]
     times: f64,
 }
@@ -46,7 +46,7 @@ pub async fn measure(args: &OverloadArgs) -> anyhow::Result<Vec<Extra>> {
     options.redis = false;
     options.extra_tables = "[log]\nlevel = \"warn\"\n".into();
     options.extra_config = format!("request_deadline_ms = {}\n", DEADLINE.as_millis());
-    let testbed = Testbed::start(options).await.context("the benchmark's servers did not start")?;
+    let testbed = Testbed::start(options).await.context("cannot start the benchmark servers")?;
     let outcome = with(&testbed, args).await;
     testbed.stop().await?;
     outcome
@@ -88,7 +88,9 @@ async fn with(testbed: &Testbed, args: &OverloadArgs) -> anyhow::Result<Vec<Extr
         value: good / peak,
         unit: "",
         note: format!(
-            "{good:.0} claims/s within {} ms (p99 {:.0} ms) at {} times the peak of {peak:.0}; of {offered} calls {refused} were refused, {late} late, for {unsent} none of {CONNECTIONS} connections was free; service and generator pinned to one core each (Postgres on both); medians of {} × {} s in turn",
+            "{good:.0} claims/s within {} ms (p99 {:.0} ms) at {} times the peak of {peak:.0}; \
+             of {offered} requests, {refused} were rejected, {late} late and {unsent} not sent (all {CONNECTIONS} connections busy); \
+             service and generator pinned to one core each (Postgres on both); medians of {} × {} s, interleaved",
             DEADLINE.as_millis(),
             median(&mut p99),
             args.times,
@@ -185,7 +187,7 @@ async fn caller(
             }
             200 => _ = counts.late.fetch_add(1, Ordering::Relaxed),
             503 => _ = counts.refused.fetch_add(1, Ordering::Relaxed),
-            other => anyhow::bail!("the service answered {other}"),
+            other => anyhow::bail!("the service returned {other}"),
         }
     }
 }

@@ -60,7 +60,7 @@ pub async fn connection(
         if batch {
             ends.extend_from_slice(b"]}");
         }
-        ensure!(tokens == load.batch, "{tokens} of {} new keys were granted", load.batch);
+        ensure!(tokens == load.batch, "{tokens} of {} new keys were accepted", load.batch);
         let answer = connection.post(&complete, &ends).await?;
         ensure!(crate::http::count(answer, b"\"state\":\"done\"") == load.batch, "unexpected: {}", String::from_utf8_lossy(answer));
         latency.record(u64::try_from(sent.elapsed().as_micros()).unwrap_or(u64::MAX).max(1))?;

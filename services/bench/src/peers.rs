@@ -9,16 +9,16 @@ use crate::world::World;
 
 /// Requests of one run of `redis-benchmark`, for about five seconds.
 async fn redis_benchmark(world: &World, clients: usize, pipeline: usize, requests: u64) -> anyhow::Result<f64> {
-    let redis = world.region().redis.as_ref().context("the benchmark's region has a Redis")?;
+    let redis = world.region().redis.as_ref().context("the benchmark region has no Redis")?;
     let mut command = Command::new("redis-benchmark");
     command.args(["-h", "127.0.0.1", "-p", &redis.port().to_string(), "-a", redis.password(), "-c", &clients.to_string(), "--csv"]);
     command.args(["-n", &requests.to_string(), "-P", &pipeline.to_string(), "-r", "10000"]);
     command.args(["SET", "peer:order-__rand_int__", "1", "NX", "EX", "86400"]);
-    let out = command.output().await.context("redis-benchmark cannot be run; it comes with the package redis-tools")?;
+    let out = command.output().await.context("cannot run redis-benchmark; install the redis-tools package")?;
     let text = String::from_utf8_lossy(&out.stdout);
     let line = text.lines().last().context("redis-benchmark printed nothing")?;
     let rate = line.split("\",\"").nth(1).and_then(|f| f.trim_matches('"').parse().ok());
-    rate.with_context(|| format!("redis-benchmark printed {text}"))
+    rate.with_context(|| format!("unexpected output from redis-benchmark: {text}"))
 }
 
 /// Keys per second of SET NX EX for about `seconds`.
@@ -59,13 +59,13 @@ async fn pgbench_rate(world: &World, clients: usize, sql: &str, seconds: u64) ->
     let mut command = Command::new(pgbench());
     command.args(["-n", "-M", "prepared", "-c", &clients.to_string(), "-j", "2", "-T", &seconds.to_string(), "-f"]).arg(&script);
     command.args(["-h", "127.0.0.1", "-p", &postgres.port().to_string(), "-U", "postgres", "dedup"]).env("PGPASSWORD", postgres.password());
-    let out = command.output().await.context("pgbench cannot be run; it comes with the package postgresql")?;
+    let out = command.output().await.context("cannot run pgbench; install the postgresql package")?;
     std::fs::remove_file(&script).ok();
     let text = String::from_utf8_lossy(&out.stdout);
     let tps = text.lines().find_map(|l| l.strip_prefix("tps = ")).and_then(|l| l.split(' ').next()?.parse().ok());
     match tps {
         Some(tps) => Ok(tps),
-        None => bail!("pgbench failed: {}", String::from_utf8_lossy(&out.stderr).lines().next().unwrap_or("it did nothing in its time")),
+        None => bail!("pgbench failed: {}", String::from_utf8_lossy(&out.stderr).lines().next().unwrap_or("no transactions completed")),
     }
 }
 

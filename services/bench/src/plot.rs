@@ -9,7 +9,7 @@ use crate::report::Row;
 const WIDTH: u32 = 900;
 const HEIGHT: u32 = 300;
 
-/// One chart a row, as SVG: ours and the peer's keys a second.
+/// One chart a row, as SVG: ours and the peer's keys per second.
 pub fn draw(rows: &[Row]) -> anyhow::Result<String> {
     let mut names: Vec<&str> = rows.iter().map(|row| row.name).collect();
     names.dedup();
@@ -20,12 +20,12 @@ pub fn draw(rows: &[Row]) -> anyhow::Result<String> {
         let rows: Vec<&Row> = rows.iter().filter(|row| row.name == *name).collect();
         let top = rows.iter().map(|row| row.ours.max(row.peer)).fold(1.0, f64::max) * 1.1;
         let mut chart = ChartBuilder::on(area)
-            .caption(format!("{name}: the service, and {}", rows[0].peer_is), ("sans-serif", 16))
+            .caption(format!("{name}: dedup vs. {}", rows[0].peer_is), ("sans-serif", 16))
             .margin(12)
             .x_label_area_size(36)
             .y_label_area_size(72)
             .build_cartesian_2d(width(&rows).log_scale(), 0.0..top)?;
-        chart.configure_mesh().x_desc("connections").y_desc("keys a second").x_label_formatter(&|x| format!("{x:.0}")).draw()?;
+        chart.configure_mesh().x_desc("connections").y_desc("keys per second").x_label_formatter(&|x| format!("{x:.0}")).draw()?;
         for (label, colour, rate) in [("dedup", BLUE, (|row| row.ours) as fn(&Row) -> f64), ("peer", RED, |row| row.peer)] {
             let points = rows.iter().map(|row| (row.connections as f64, rate(row)));
             chart

@@ -17,13 +17,13 @@ use crate::world::World;
 /// What `dedup bench proxy` takes.
 #[derive(Debug, clap::Args)]
 pub struct ProxyArgs {
-    /// Seconds of each measurement
+    /// Duration of each measurement in seconds
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=120))]
     seconds: u64,
-    /// Rounds, bare, new and repeated in turn; medians count
+    /// Number of rounds, alternating direct requests, new keys and duplicates; the median is reported
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=50))]
     rounds: u64,
-    /// Connections that ask
+    /// Number of client connections
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u64).range(1..=64))]
     connections: u64,
 }
@@ -44,7 +44,7 @@ const KNOWN: u64 = 100;
 
 /// Measures; what it starts is gone afterwards.
 pub async fn measure(args: &ProxyArgs) -> anyhow::Result<Vec<Extra>> {
-    let world = World::start(None).await.context("the benchmark's servers did not start")?;
+    let world = World::start(None).await.context("cannot start the benchmark servers")?;
     let outcome = with(&world, args).await;
     world.stop().await?;
     outcome
@@ -70,14 +70,14 @@ async fn with(world: &World, args: &ProxyArgs) -> anyhow::Result<Vec<Extra>> {
     let (bare, new, repeated) = (median(&mut bare), median(&mut new), median(&mut repeated));
     let extra = |name: &'static str, rate: f64, what: &str| {
         let note = format!(
-            "{what}: {rate:.0} requests/s, bare {bare:.0}; {} connections, medians of {} × {} s in turn",
+            "{what}: {rate:.0} requests/s, {bare:.0} without the proxy; {} connections, medians of {} × {} s, interleaved",
             args.connections, args.rounds, args.seconds
         );
         let extra = Extra { name, value: rate / bare, unit: "", note };
         say_extra(&extra);
         extra
     };
-    Ok(vec![extra("proxy_new_over_bare", new, "new keys"), extra("proxy_repeated_over_bare", repeated, "repeats")])
+    Ok(vec![extra("proxy_new_over_bare", new, "new keys"), extra("proxy_repeated_over_bare", repeated, "duplicates")])
 }
 
 /// Requests a second.

@@ -15,19 +15,19 @@ use crate::workload::{Keys, Load};
 /// What `dedup bench remote` takes.
 #[derive(Debug, clap::Args)]
 pub struct RemoteArgs {
-    /// Round trip to the remote home, ms
+    /// Simulated round-trip time to the remote home, in milliseconds
     #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u64).range(2..=2000))]
     rtt_ms: u64,
-    /// Seconds of each measurement
+    /// Duration of each measurement in seconds
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=120))]
     seconds: u64,
-    /// Rounds, local and remote in turn; medians count
+    /// Number of rounds, alternating local and remote keys; the median is reported
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=50))]
     rounds: u64,
-    /// Connections that ask for keys of the local home
+    /// Client connections for keys of the local home
     #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u64).range(1..=1000))]
     connections: u64,
-    /// Connections that ask for keys of the remote home: enough to keep its line full, and less than its queue takes
+    /// Client connections for keys of the remote home; use enough to saturate the link without overflowing the home's queue
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u64).range(1..=1000))]
     remote_connections: u64,
 }
@@ -41,7 +41,7 @@ pub async fn measure(args: &RemoteArgs) -> anyhow::Result<Vec<Extra>> {
     options.regions = vec!["eu".into(), "us".into()];
     options.proxies = true;
     options.extra_tables = "[log]\nlevel = \"warn\"\n".into();
-    let testbed = Testbed::start(options).await.context("the benchmark's servers did not start")?;
+    let testbed = Testbed::start(options).await.context("cannot start the benchmark servers")?;
     let outcome = with(&testbed, args).await;
     testbed.stop().await?;
     outcome
@@ -73,7 +73,8 @@ async fn with(testbed: &Testbed, args: &RemoteArgs) -> anyhow::Result<Vec<Extra>
         value: remote / local,
         unit: "",
         note: format!(
-            "first claims, 256 keys a request: {remote:.0} keys/s at {} ms round trip ({} connections, p50 {:.0} ms), {local:.0} keys/s at the local home ({} connections); both through a proxy; medians of {} × {} s in turn",
+            "first claims, 256 keys per request: {remote:.0} keys/s at {} ms round trip ({} connections, p50 {:.0} ms), \
+             {local:.0} keys/s at the local home ({} connections); both through a proxy; medians of {} × {} s, interleaved",
             args.rtt_ms,
             args.remote_connections,
             median(&mut p50),
@@ -109,6 +110,6 @@ async fn duplicates(port: u16) -> anyhow::Result<Extra> {
         name: "remote_duplicate_p99",
         value: ms(0.99),
         unit: "ms",
-        note: format!("repeats of remote keys, one at a time, {ASKS}: p50 {:.2} ms", ms(0.5)),
+        note: format!("{ASKS} duplicates of remote keys, one at a time: p50 {:.2} ms", ms(0.5)),
     })
 }

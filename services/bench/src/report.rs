@@ -45,7 +45,7 @@ impl Row {
     /// Prints the row as soon as it is known.
     pub fn print(&self) {
         say(format!(
-            "\n{}: {:.0} keys/s, peer {:.0} keys/s, ratio {:.2} (at least {}, stretch {})",
+            "\n{}: {:.0} keys/s, baseline {:.0} keys/s, ratio {:.2} (target {}, stretch goal {})",
             self.name,
             self.ours,
             self.peer,
@@ -54,13 +54,13 @@ impl Row {
             self.stretch
         ));
         say(format!(
-            "  ours: {} key(s) a request, {} connections, latency p50 {:.2} ms, p99 {:.2} ms",
+            "  dedup: {} key(s) per request, {} connections, latency p50 {:.2} ms, p99 {:.2} ms",
             self.batch, self.connections, self.p50_ms, self.p99_ms
         ));
-        say(format!("  peer: {}, {} connections", self.peer_is, self.clients));
-        let split = |time: Time| format!("{:.1} µs ({:.1} of it in the kernel)", time.total(), time.kernel);
+        say(format!("  baseline: {}, {} connections", self.peer_is, self.clients));
+        let split = |time: Time| format!("{:.1} µs ({:.1} µs kernel)", time.total(), time.kernel);
         say(format!(
-            "  processor time per key: service {}, Postgres {}, load generator {:.1} µs",
+            "  CPU time per key: service {}, Postgres {}, load generator {:.1} µs",
             split(self.service_us_per_key),
             split(self.postgres_us_per_key),
             self.generator_us_per_key
@@ -94,8 +94,8 @@ pub struct Report {
 impl Report {
     pub fn new(seconds: &u64, rounds: &u64, versions: String) -> Self {
         let cores = std::thread::available_parallelism().map_or(0, usize::from);
-        let build = if cfg!(debug_assertions) { "DEBUG build: figures mean nothing" } else { "release build" };
-        let conditions = format!("{cores} cores for everything; {rounds} rounds of {seconds} s, interleaved, medians; {versions}; {build}");
+        let build = if cfg!(debug_assertions) { "DEBUG build: results are not representative" } else { "release build" };
+        let conditions = format!("{cores} shared cores; medians of {rounds} interleaved rounds of {seconds} s; {versions}; {build}");
         say(&conditions);
         Self { conditions, rows: Vec::new(), extras: Vec::new() }
     }
@@ -116,7 +116,7 @@ impl Report {
     /// Prints the table of ratios.
     pub fn print_end(&self) {
         say("");
-        let mut table = vec![["row", "connections", "ours/s", "peer/s", "ratio", "at least", "stretch"].map(str::to_owned)];
+        let mut table = vec![["row", "connections", "dedup/s", "baseline/s", "ratio", "target", "stretch"].map(str::to_owned)];
         for r in &self.rows {
             let cell = |v: f64| format!("{v:.2}");
             table.push([

@@ -20,10 +20,10 @@ use crate::workload::{Keys, Load};
 /// What `dedup bench telemetry` takes.
 #[derive(Debug, clap::Args)]
 pub struct TelemetryArgs {
-    /// Seconds of each measurement
+    /// Duration of each measurement in seconds
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=120))]
     seconds: u64,
-    /// Pairs, telemetry on and off in turn
+    /// Number of measurement pairs, each with telemetry on and off
     #[arg(long, default_value_t = 11, value_parser = clap::value_parser!(u64).range(1..=101))]
     pairs: u64,
 }
@@ -42,7 +42,7 @@ pub async fn measure(args: &TelemetryArgs) -> anyhow::Result<Vec<Extra>> {
     options.extra_tables = format!(
         "[log]\nlevel = \"warn\"\n[telemetry]\nprometheus = true\notlp_endpoint = \"http://127.0.0.1:{collector}\"\notlp_interval_ms = 5000\ntrace_ratio = 1.0\n"
     );
-    let testbed = Testbed::start(options).await.context("the benchmark's servers did not start")?;
+    let testbed = Testbed::start(options).await.context("cannot start the benchmark servers")?;
     let outcome = with(testbed.region("eu"), args).await;
     testbed.stop().await?;
     outcome
@@ -79,7 +79,8 @@ async fn with(region: &Region, args: &TelemetryArgs) -> anyhow::Result<Vec<Extra
         }
         let cost = median(&mut costs);
         let note = format!(
-            "service {:.3} µs a key with a scrape and OTLP metrics every 5 s and up to 50 traces a second, {:.3} without; medians of {} pairs of {} s in turn, from {:.1} to {:.1} %",
+            "service {:.3} µs of CPU per key with a scrape and OTLP metrics every 5 s and up to 50 traces per second, {:.3} µs without; \
+             medians of {} interleaved pairs of {} s, ranging from {:.1} to {:.1} %",
             median(&mut cost_on),
             median(&mut cost_off),
             args.pairs,

@@ -22,7 +22,7 @@ const PATIENCE: Duration = Duration::from_secs(900);
 pub async fn make_topic(url: &str) -> anyhow::Result<()> {
     let policy = TopicPolicy { window_ms: Some(Window::Ms(86_400_000)), ..TopicPolicy::default() };
     let client = Client::new(url)?.with_timeout(Duration::from_secs(30));
-    client.put_topic(TOPIC, &policy).await.context("the topic could not be made")?;
+    client.put_topic(TOPIC, &policy).await.context("cannot create the topic")?;
     Ok(())
 }
 
@@ -43,7 +43,7 @@ pub async fn fill_rows(owner: &Postgres, segment: i32, first: u64, rows: u64) ->
 pub async fn until(owner: &Postgres, sql: &str) -> anyhow::Result<()> {
     let began = Instant::now();
     while !owner.query_one(sql, &[]).await?.get::<_, bool>(0) {
-        ensure!(began.elapsed() < PATIENCE, "it takes too long: {sql}");
+        ensure!(began.elapsed() < PATIENCE, "timed out waiting for: {sql}");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     Ok(())

@@ -28,7 +28,7 @@ impl World {
         let world = Self { testbed, topic: "bench" };
         let client = Client::new(&world.region().instances[0].url())?.with_timeout(Duration::from_secs(30));
         let policy = TopicPolicy { window_ms: Some(Window::Ms(86_400_000)), ..TopicPolicy::default() };
-        client.put_topic(world.topic, &policy).await.context("the topic could not be made")?;
+        client.put_topic(world.topic, &policy).await.context("cannot create the topic")?;
         let owner = world.region().postgres.connect("postgres").await;
         owner
             .batch_execute(
