@@ -48,7 +48,7 @@ impl Backend {
         let url = Url::parse(&settings.upstream).map_err(|error| error.to_string())?;
         let more = url.query().is_some() || url.fragment().is_some() || !url.username().is_empty() || url.password().is_some();
         if !matches!(url.scheme(), "http" | "https") || more {
-            return Err("it is http:// or https://, a host, and perhaps a port and a path".to_owned());
+            return Err("expected http(s)://host[:port][/path] without credentials, query or fragment".to_owned());
         }
         let pool = || connect::pool(url.scheme() == "https").map_err(|error| chain(&error));
         Ok(Self {
@@ -106,7 +106,7 @@ impl Backend {
         let bad = |why: &str| idempotency::Reply::problem(BAD_TARGET, why);
         let target = request.uri().path_and_query().map_or("", |target| target.as_str());
         if !target.starts_with('/') || has_dots(request.uri().path()) {
-            return Err(bad("a path begins with / and has no . or .. between slashes, and no backslash"));
+            return Err(bad("the path must start with / and must not contain a backslash or a . or .. segment"));
         }
         let forwarded = hyper::Request::builder().method(request.method().as_str()).uri(format!("{}{target}", self.base)).body(());
         let mut forwarded = forwarded.map_err(|error| bad(&error.to_string()))?;

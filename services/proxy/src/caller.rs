@@ -31,8 +31,8 @@ impl Caller {
     pub fn of(&self, headers: &HeaderMap) -> Result<String, Reply> {
         let told = idempotency::caller(headers.get_all(self.header()).map(HeaderValue::as_bytes));
         let (caller, needs) = match self {
-            Self::Header(name) => (told, format!("one header {name}")),
-            Self::Claim(name) => (told.and_then(|token| claim(&token, name)), format!("one bearer token with the claim {name}")),
+            Self::Header(name) => (told, format!("exactly one {name} header")),
+            Self::Claim(name) => (told.and_then(|token| claim(&token, name)), format!("exactly one bearer token with the claim {name}")),
         };
         caller.ok_or_else(|| Reply::problem(Reason::CALLER_MISSING, &format!("a request with an Idempotency-Key needs {needs}")))
     }

@@ -121,8 +121,8 @@ impl Claims {
     fn heard(&self, error: Option<&Error>) {
         if self.up.swap(error.is_none(), Ordering::Relaxed) != error.is_none() {
             match error {
-                Some(error) => tracing::warn!(error = chain(error), "the service gives no verdict"),
-                None => tracing::info!("the service gives verdicts again"),
+                Some(error) => tracing::warn!(error = chain(error), "dedup service unavailable"),
+                None => tracing::info!("dedup service available again"),
             }
         }
     }
@@ -137,7 +137,7 @@ impl Claims {
             pause = match self.client.extend(&grant.claim_token, None, None).await {
                 Ok(_) => third,
                 Err(error) => {
-                    tracing::warn!(error = chain(&error), "a lease was not extended; the backend is still at work");
+                    tracing::warn!(error = chain(&error), "failed to extend the lease of a running request");
                     if is_refused(&error) {
                         return pending().await;
                     }
@@ -173,7 +173,7 @@ impl Claims {
                 // It does not take the answer: that it was done counts more.
                 End::Done(_, result) if is_refused(&error) && !stands && result.is_some() => *result = None,
                 _ if is_refused(&error) || Instant::now() >= until => {
-                    tracing::warn!(error = chain(&error), "how a request ended could not be recorded");
+                    tracing::warn!(error = chain(&error), "failed to record a request's outcome");
                     return false;
                 }
                 _ => tokio::time::sleep(PAUSE).await,
@@ -185,7 +185,7 @@ impl Claims {
     pub async fn afterwards<T>(&self, work: impl Future<Output = T>) {
         match self.afterwards.try_acquire() {
             Ok(_place) => _ = work.await,
-            Err(_) => tracing::warn!("the service is not told how a request ended: too many wait for that"),
+            Err(_) => tracing::warn!("request outcome not recorded: too many pending updates"),
         }
     }
 

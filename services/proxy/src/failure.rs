@@ -12,7 +12,7 @@ use crate::outcome::{BACKEND_LOST, BACKEND_SILENT, BACKEND_UNREACHABLE};
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 #[derive(Debug, thiserror::Error)]
-#[error("the client's body broke off")]
+#[error("the request body was cut short")]
 pub struct BrokenOff;
 
 #[derive(Debug, thiserror::Error)]
@@ -25,7 +25,7 @@ pub enum Failed {
     Lost(String),
     #[error("the backend timed out")]
     Silent,
-    #[error("the client's body broke off")]
+    #[error("the request body was cut short")]
     Broken,
 }
 

@@ -48,7 +48,8 @@ async fn answer(request: &HttpRequest, payload: Payload, proxy: &Data<Proxy>) ->
     };
     let caller = settings.caller.as_ref().map(|caller| caller.of(headers)).transpose()?;
     let place = proxy.places.clone().try_acquire_owned();
-    let place = place.map_err(|_| full(&format!("{} requests with a key are under way", settings.in_flight)))?;
+    let place =
+        place.map_err(|_| full(&format!("the limit of {} concurrent requests with an idempotency key is reached", settings.in_flight)))?;
 
     let keyed = KeyedRequest::new(rules, source, &head, &body, caller.as_deref(), &key);
     let asked = Asked { keyed, request: backend.buffered_request(request, body)? };
@@ -63,7 +64,7 @@ async fn answer(request: &HttpRequest, payload: Payload, proxy: &Data<Proxy>) ->
     }
     response
         .await
-        .map_err(|_| idempotency::Reply::problem(Reason::INTERNAL, "see the log; whether the request was carried out is not known"))
+        .map_err(|_| idempotency::Reply::problem(Reason::INTERNAL, "the request may or may not have taken effect; see the proxy's log"))
 }
 
 /// The body, and the room it takes.
@@ -75,7 +76,7 @@ async fn whole(request: &HttpRequest, mut payload: Payload, proxy: &Proxy) -> Re
     }
     let take = |bytes: usize| {
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
-        proxy.room.clone().try_acquire_many_owned(bytes).map_err(|_| full("there is no room for more bodies"))
+        proxy.room.clone().try_acquire_many_owned(bytes).map_err(|_| full("the proxy's buffer for request bodies is full"))
     };
     let (mut body, mut room) = (BytesMut::new(), take(0)?);
     let read = async {
@@ -89,7 +90,7 @@ async fn whole(request: &HttpRequest, mut payload: Payload, proxy: &Proxy) -> Re
         }
         Ok(())
     };
-    let slow = |_| idempotency::Reply::problem(SLOW_BODY, &format!("it did not arrive within {} s", BODY_TIMEOUT.as_secs()));
+    let slow = |_| idempotency::Reply::problem(SLOW_BODY, &format!("the body did not arrive within {} s", BODY_TIMEOUT.as_secs()));
     tokio::time::timeout(BODY_TIMEOUT, read).await.map_err(slow)??;
     Ok((body.freeze(), room))
 }

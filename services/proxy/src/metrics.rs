@@ -34,12 +34,12 @@ const BACKEND_SECONDS: [f64; 12] = [0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.
 impl Instruments {
     pub fn new(meter: &Meter, region: &str) -> Self {
         let region = KeyValue::new("region", Arc::<str>::from(region));
-        let requests = meter.u64_counter("dedup_proxy_requests_total").with_description("Requests, by how they ended").build();
+        let requests = meter.u64_counter("dedup_proxy_requests_total").with_description("Requests by outcome").build();
         for outcome in Outcome::all() {
             requests.add(0, &[region.clone(), KeyValue::new("outcome", outcome.as_str())]);
         }
         let backend = meter.f64_histogram("dedup_proxy_backend_seconds").with_unit("s").with_boundaries(BACKEND_SECONDS.to_vec());
-        let backend = backend.with_description("How long the backend worked on requests with a key").build();
+        let backend = backend.with_description("Backend processing time of requests with an idempotency key, in seconds").build();
         Self { region, requests, backend }
     }
 

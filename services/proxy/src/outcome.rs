@@ -27,14 +27,14 @@ const fn reason(code: &'static str, status: u16, title: &'static str) -> Reason 
     Reason { code, status, title }
 }
 
-pub const BAD_TARGET: Reason = reason("bad-target", 400, "The path cannot be sent on");
-pub const SLOW_BODY: Reason = reason("slow-body", 408, "The body took too long");
+pub const BAD_TARGET: Reason = reason("bad-target", 400, "The request path cannot be forwarded");
+pub const SLOW_BODY: Reason = reason("slow-body", 408, "Timed out reading the request body");
 /// Nothing was sent.
 pub const BACKEND_UNREACHABLE: Reason = reason("backend-unreachable", 502, "The backend cannot be reached");
 /// Something was sent.
 pub const BACKEND_LOST: Reason = reason("backend-lost", 502, "The connection to the backend was lost");
-pub const BACKEND_SILENT: Reason = reason("backend-silent", 504, "The backend did not answer in time");
-pub const OVERLOADED: Reason = reason("overloaded", 503, "Too many requests are under way");
+pub const BACKEND_SILENT: Reason = reason("backend-silent", 504, "The backend did not respond in time");
+pub const OVERLOADED: Reason = reason("overloaded", 503, "Too many requests are in progress");
 
 /// Reasons that only a proxy has.
 const OWN: [Reason; 6] = [BAD_TARGET, SLOW_BODY, BACKEND_UNREACHABLE, BACKEND_LOST, BACKEND_SILENT, OVERLOADED];

@@ -49,7 +49,7 @@ impl Responder {
     pub fn start_stream(&mut self, head: &Reply) {
         let (chunks, mut received) = mpsc::channel(CHUNKS);
         let (end, ended) = oneshot::channel();
-        let broken = |_| Err(Failed::Lost("the event stream broke off".to_owned()));
+        let broken = |_| Err(Failed::Lost("the event stream was interrupted".to_owned()));
         let ending = stream::once(ended).filter_map(move |ended| std::future::ready(ended.err().map(broken)));
         let body = stream::poll_fn(move |context| received.poll_recv(context)).map(Ok).chain(ending).boxed();
         self.finish(Reply { outcome: head.outcome, status: head.status, headers: head.headers.clone(), body: Body::Flowing(body) });

@@ -42,13 +42,13 @@ pub enum ServeError {
     #[error("--upstream: {0}")]
     Upstream(String),
     /// The header that says who calls.
-    #[error("--caller-header: {0:?} is no name of a header")]
+    #[error("--caller-header: {0:?} is not a valid header name")]
     CallerHeader(String),
     /// Nothing says which home the keys have.
     #[error("--region: {0}")]
     Region(String),
     /// The topic cannot be used.
-    #[error("the topic {topic} cannot be used: {why}")]
+    #[error("cannot use topic {topic}: {why}")]
     Topic {
         /// Which.
         topic: String,
@@ -65,7 +65,7 @@ pub enum ServeError {
         source: std::io::Error,
     },
     /// Metrics.
-    #[error("metrics cannot start")]
+    #[error("cannot initialize metrics")]
     Metrics(#[from] MetricsError),
     /// Anything of the operating system.
     #[error(transparent)]
@@ -135,7 +135,7 @@ async fn run(mut settings: Settings) -> Result<i32, ServeError> {
     _ = server.await;
     proxy.works.close();
     if tokio::time::timeout_at(until.into(), proxy.works.wait()).await.is_err() {
-        tracing::warn!(left = proxy.works.len(), "requests were left at work: their leases end by themselves");
+        tracing::warn!(left = proxy.works.len(), "shutdown timed out with requests in progress; their leases will expire");
     }
     admin_handle.stop(false).await;
     _ = admin.await;
@@ -153,12 +153,13 @@ async fn resolve_region(settings: &mut Settings) -> Result<String, ServeError> {
             return Err(ServeError::Topic { topic: rules.topic.clone(), why });
         }
         Err(error) => {
-            tracing::warn!(error = chain(&error), "the service cannot be asked about the topic");
+            tracing::warn!(error = chain(&error), "failed to fetch the topic from the dedup service");
             None
         }
     };
     if topic.as_ref().is_some_and(|topic| topic.keys.as_deref() == Some("issued")) {
-        return Err(ServeError::Topic { topic: rules.topic.clone(), why: "it takes issued keys only; clients make their own here".into() });
+        let why = "it accepts only issued keys, but clients of the proxy generate their own".into();
+        return Err(ServeError::Topic { topic: rules.topic.clone(), why });
     }
     if settings.key_source.is_webhook() && topic.as_ref().is_some_and(|topic| topic.max_attempts.is_some_and(|limit| limit > 0)) {
         let why = "rejected webhook deliveries would use up its max_attempts; remove that setting".into();
@@ -177,9 +178,9 @@ async fn resolve_region(settings: &mut Settings) -> Result<String, ServeError> {
         return Ok(pinned.to_owned());
     }
     let default = || match topic {
-        Some(topic) => topic.default_region.ok_or("it is needed, since the topic has no default_region or pinned_region"),
+        Some(topic) => topic.default_region.ok_or("required because the topic has no default_region or pinned_region"),
         None => Err(
-            "it is needed, since the service cannot be asked for the topic's default_region; for a pinned topic, start the service first instead",
+            "required because the topic's default_region could not be fetched; for a pinned topic, start the dedup service first instead",
         ),
     };
     let region = rules.region.clone().map_or_else(default, Ok).map_err(|why| ServeError::Region(why.to_owned()))?;
@@ -208,7 +209,7 @@ fn bind(
             if let Some(stream) = connection.downcast_ref::<TcpStream>()
                 && let Err(error) = unread::bound(stream, STALLED)
             {
-                tracing::debug!(%error, "a connection is without bounds");
+                tracing::debug!(%error, "failed to set socket limits on a connection");
             }
         })
         .tcp_nodelay(true)
@@ -235,7 +236,7 @@ async fn scrape(metrics: Data<Metrics>) -> HttpResponse {
     match metrics.render() {
         Ok(text) => HttpResponse::Ok().content_type(CONTENT_TYPE).body(text),
         Err(error) => {
-            tracing::error!(error = chain(&error), "metrics could not be written");
+            tracing::error!(error = chain(&error), "failed to encode metrics");
             HttpResponse::InternalServerError().finish()
         }
     }

@@ -9,7 +9,7 @@ pub(crate) const HOLD: Duration = Duration::from_secs(1);
 
 /// What becomes of the message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[must_use = "the broker waits for it"]
+#[must_use = "pass this advice to the broker"]
 pub enum Advice {
     /// It is done: acknowledge it, commit its offset.
     Ack,

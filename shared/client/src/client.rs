@@ -92,7 +92,7 @@ impl Client {
     /// [`Error::Argument`] if it holds characters no header can carry.
     pub fn with_token(self, token: &str) -> Result<Self> {
         let mut value = HeaderValue::from_str(&format!("Bearer {token}"))
-            .map_err(|_| Error::Argument("token: it holds characters no header can carry".to_owned()))?;
+            .map_err(|_| Error::Argument("token: contains characters that are not allowed in an HTTP header".to_owned()))?;
         // Keeps the token out of Debug.
         value.set_sensitive(true);
         Ok(Self { authorization: Some(value), ..self })

@@ -19,7 +19,7 @@ use crate::{Advice, Answer, Verdict, broker};
 /// # }
 /// ```
 #[derive(Clone, Debug, PartialEq)]
-#[must_use = "only the first may do the work"]
+#[must_use = "do the work only if the decision is `First`"]
 pub enum Decision<F = Box<Answer>> {
     /// Nobody handled the key: it is yours. A claim gives a [`Grant`].
     First(F),
@@ -63,7 +63,7 @@ impl AsRef<Answer> for Grant {
 
 /// Why the work is not yours.
 #[derive(Clone, Debug, PartialEq)]
-#[must_use = "it says whether the message may be acknowledged"]
+#[must_use = "check this to decide whether to acknowledge the message"]
 pub enum Refusal {
     /// It was done; [`Answer::result`] is what it ended with, if that was kept.
     Duplicate(Box<Answer>),

@@ -11,16 +11,16 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// No reply arrived (refused, cut, too slow). Whether the call was applied is unknown; ask again with the same request id.
-    #[error("no reply from the service")]
+    #[error("no response from the service")]
     Http(#[from] reqwest::Error),
     /// The service replied that it cannot or will not do this.
-    #[error("the service answered {}: {}", .0.status, .0.code)]
+    #[error("the service returned {}: {}", .0.status, .0.code)]
     Problem(Box<Problem>),
     /// A reply arrived that cannot be understood.
-    #[error("the reply cannot be understood: {0}")]
+    #[error("invalid response: {0}")]
     Decode(String),
     /// The call cannot be made with these arguments; nothing was sent.
-    #[error("bad argument: {0}")]
+    #[error("invalid argument: {0}")]
     Argument(String),
 }
 

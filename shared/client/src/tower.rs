@@ -83,7 +83,7 @@ impl IdempotencyKeyLayer {
         let body = match Limited::new(body, rules.request_bytes).collect().await {
             Ok(body) => body.to_bytes(),
             Err(error) if error.is::<LengthLimitError>() => return Ok(response(Reply::body_too_large(rules.request_bytes))),
-            Err(_) => return Ok(response(Reply::problem(Reason::BROKEN_BODY, "nothing was done"))),
+            Err(_) => return Ok(response(Reply::problem(Reason::BROKEN_BODY, "the request was not processed"))),
         };
         let identified = self.0.identify(&parts, &head(&parts), &body);
         let request = Request::from_parts(parts, body.into());

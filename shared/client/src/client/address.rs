@@ -34,7 +34,7 @@ impl Address {
     fn read(base_url: &str, verified: bool) -> Result<Self> {
         let base = Url::parse(base_url).map_err(|error| Error::Argument(format!("base_url: {error}")))?;
         if !matches!(base.scheme(), "http" | "https") || base.cannot_be_a_base() {
-            return Err(Error::Argument("base_url: it begins with http:// or https://".to_owned()));
+            return Err(Error::Argument("base_url: must start with http:// or https://".to_owned()));
         }
         Ok(Self { http: http_client(&base, verified)?, base, away_until: Mutex::new(None) })
     }

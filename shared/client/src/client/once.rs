@@ -28,7 +28,7 @@ impl From<StoredResult> for End {
 
 /// What became of a message. [`Advice`](crate::Advice) says what to tell the broker.
 #[derive(Debug)]
-#[must_use = "it says whether the message may be acknowledged"]
+#[must_use = "check this to decide whether to acknowledge the message"]
 pub enum Processed<E> {
     /// The handler ran, and how it ended is recorded.
     Done(End),

@@ -72,12 +72,16 @@ impl Client {
     pub(super) fn call(&self, method: Method, path: &[&str], repeat: Repeat) -> Result<Call> {
         // A URL swallows such segments, and the call would land elsewhere.
         if let Some(bad) = path.iter().find(|segment| matches!(**segment, "" | "." | "..")) {
-            return Err(Error::Argument(format!("{bad:?} is no name")));
+            return Err(Error::Argument(format!("{bad:?} is not a valid name")));
         }
         let mut target = self.addresses[0].base.clone();
         target.set_path("");
         target.set_query(None);
-        target.path_segments_mut().map_err(|()| Error::Argument("base_url: it takes no path".to_owned()))?.pop_if_empty().extend(path);
+        target
+            .path_segments_mut()
+            .map_err(|()| Error::Argument("base_url: cannot be used as a base URL".to_owned()))?
+            .pop_if_empty()
+            .extend(path);
         Ok(Call { method, target, body: None, waits: Duration::ZERO, repeat, only_if_absent: false })
     }
 

@@ -54,5 +54,5 @@ pub async fn read_response<T, E>(lease: &mut Lease, body: impl Future<Output = R
 
 /// The reply when the application's response body fails after its head.
 pub fn broken_response() -> Reply {
-    Reply::problem(Reason::INTERNAL, "the application's response broke off; the outcome of the request is unknown")
+    Reply::problem(Reason::INTERNAL, "the application's response was cut short; the outcome of the request is unknown")
 }

@@ -28,8 +28,8 @@ macro_rules! reasons {
 reasons! {
     KEY_MISSING = "key-missing", 400, "Idempotency-Key is missing";
     KEY_INVALID = "key-invalid", 400, "Idempotency-Key is not valid";
-    CALLER_MISSING = "caller-missing", 400, "It is not said who calls";
-    BROKEN_BODY = "broken-body", 400, "The body broke off";
+    CALLER_MISSING = "caller-missing", 400, "The caller is not identified";
+    BROKEN_BODY = "broken-body", 400, "The request body is incomplete";
     ENCODING_NOT_ACCEPTED = "encoding-not-accepted", 406, "The stored response has an encoding that the request does not accept";
     IN_PROGRESS = "in-progress", 409, "A request is outstanding for this Idempotency-Key";
     IN_DOUBT = "in-doubt", 409, "Whether the first request was carried out is being looked into";
@@ -37,6 +37,6 @@ reasons! {
     BODY_TOO_LARGE = "body-too-large", 413, "The body is too large for a request with an Idempotency-Key";
     KEY_REUSED = "key-reused", 422, "Idempotency-Key is already used";
     EXHAUSTED = "exhausted", 422, "Idempotency-Key cannot be used any more";
-    INTERNAL = "internal", 500, "Something broke that should not";
-    SERVICE_AWAY = "service-away", 503, "Whether this is a repeat cannot be said now";
+    INTERNAL = "internal", 500, "Internal error";
+    SERVICE_AWAY = "service-away", 503, "The idempotency service is unavailable";
 }

@@ -29,15 +29,17 @@ impl Reply {
         match refusal {
             Refusal::Duplicate(answer) => {
                 let stored = answer.result.as_ref().and_then(|result| Self::replayed(result, answer.outcome.as_ref()));
-                let detail = "it was too large, or is kept no longer; the request is not carried out again";
+                let detail = "the first response was too large to store or has expired; the request will not run again";
                 stored.unwrap_or_else(|| Self::problem(Reason::ANSWER_NOT_KEPT, detail))
             }
             Refusal::Mismatch(_) => Self::key_reused(),
             Refusal::Exhausted(_) | Refusal::OutsideWindow(_) => {
                 Self::problem(Reason::EXHAUSTED, "too many requests with this key have failed")
             }
-            Refusal::InDoubt(_) => later(Reason::IN_DOUBT, "its outcome was lost, and somebody has to say what became of it"),
-            Refusal::InProgress(_) | Refusal::Other(_) => later(Reason::IN_PROGRESS, "the first request with this key is still at work"),
+            Refusal::InDoubt(_) => later(Reason::IN_DOUBT, "the outcome of the first request is unknown; an operator must resolve the key"),
+            Refusal::InProgress(_) | Refusal::Other(_) => {
+                later(Reason::IN_PROGRESS, "the first request with this key is still in progress")
+            }
         }
     }
 
@@ -47,7 +49,7 @@ impl Reply {
         match error.advice() {
             Advice::DeadLetter => {
                 let detail = error.problem().and_then(|problem| problem.detail.as_deref());
-                Self::problem(Reason::KEY_INVALID, detail.unwrap_or("the service does not take it"))
+                Self::problem(Reason::KEY_INVALID, detail.unwrap_or("the idempotency service rejected the key"))
             }
             Advice::Hold(after) => Self::away(after),
             Advice::Ack | Advice::Stop => Self::away(HOLD),
@@ -57,19 +59,19 @@ impl Reply {
     /// There was no verdict in time, so the request was not carried out; it may be repeated after this.
     #[must_use]
     pub fn away(after: Duration) -> Self {
-        Self::problem(Reason::SERVICE_AWAY, "nothing was done; repeat the request with the same Idempotency-Key").after(after)
+        Self::problem(Reason::SERVICE_AWAY, "the request was not processed; retry with the same Idempotency-Key").after(after)
     }
 
     /// The work was stopped, as somebody else may be at it.
     #[must_use]
     pub fn lost() -> Self {
-        Self::problem(Reason::IN_PROGRESS, "this attempt was stopped; another one may be at work").after(HOLD)
+        Self::problem(Reason::IN_PROGRESS, "this attempt was stopped; another attempt may be in progress").after(HOLD)
     }
 
     /// The request's body is longer than this: [`Rules::request_bytes`](super::Rules::request_bytes).
     #[must_use]
     pub fn body_too_large(max: usize) -> Self {
-        Self::problem(Reason::BODY_TOO_LARGE, &format!("it has at most {max} bytes"))
+        Self::problem(Reason::BODY_TOO_LARGE, &format!("the body must not exceed {max} bytes"))
     }
 
     /// A problem (RFC 9457). `detail`: what exactly, for people.

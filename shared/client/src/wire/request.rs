@@ -118,7 +118,7 @@ impl Serialize for Window {
 impl<'de> Deserialize<'de> for Window {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         #[derive(Deserialize)]
-        #[serde(untagged, expecting = "neither milliseconds nor \"forever\"")]
+        #[serde(untagged, expecting = "expected milliseconds or \"forever\"")]
         enum Raw {
             Ms(u64),
             Word(String),
