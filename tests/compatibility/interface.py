@@ -35,7 +35,7 @@ def flags(executable: Path, *command: str) -> Iterator[str]:
     for names in re.findall(r"^  (?:(-\w), |    )(--[\w-]+)", text, re.MULTILINE):
         if "--help" not in names:
             yield from (" ".join([*command, name]) for name in names if name)
-    section = text.partition("Commands:\n")[2].partition("\n\n")[0]
+    section = "".join(re.findall(r"[Cc]ommands:\n((?:.+\n)+)", text))
     for name in re.findall(r"^  ([\w-]+)", section, re.MULTILINE):
         if name != "help":
             yield " ".join([*command, name])

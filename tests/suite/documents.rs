@@ -259,7 +259,7 @@ fn every_option_is_on_a_page() {
         for line in help.lines() {
             if !line.starts_with(' ') {
                 section = line;
-            } else if section == "Commands:" && line.starts_with("  ") && !line.starts_with("   ") {
+            } else if section.to_lowercase().ends_with("commands:") && line.starts_with("  ") && !line.starts_with("   ") {
                 let name = line.split_whitespace().next().unwrap();
                 if name != "help" {
                     asked.push(command.iter().cloned().chain([name.to_owned()]).collect());

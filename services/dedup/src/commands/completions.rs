@@ -2,7 +2,6 @@
 
 use std::process::ExitCode;
 
-use clap::CommandFactory;
 use clap_complete::Shell;
 
 use dedup_stdio::output::say;
@@ -18,9 +17,9 @@ pub struct CompletionsArgs {
 ///
 /// # Errors
 /// Never; as the other commands.
-pub fn run(args: &CompletionsArgs) -> anyhow::Result<ExitCode> {
+pub fn run(args: &CompletionsArgs, mut definition: clap::Command) -> anyhow::Result<ExitCode> {
     let mut script = Vec::new();
-    clap_complete::generate(args.shell, &mut crate::Cli::command(), "dedup", &mut script);
+    clap_complete::generate(args.shell, &mut definition, "dedup", &mut script);
     say(String::from_utf8(script)?.trim_end());
     Ok(ExitCode::SUCCESS)
 }

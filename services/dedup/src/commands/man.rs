@@ -4,7 +4,6 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::Context;
-use clap::CommandFactory;
 
 use dedup_stdio::output::say;
 
@@ -22,9 +21,9 @@ pub struct ManArgs {
 ///
 /// # Errors
 /// If there is no such command, or a page cannot be written.
-pub fn run(args: &ManArgs) -> anyhow::Result<ExitCode> {
+pub fn run(args: &ManArgs, definition: clap::Command) -> anyhow::Result<ExitCode> {
     // Built: each command then knows its full name.
-    let mut all = crate::Cli::command().disable_help_subcommand(true);
+    let mut all = definition.disable_help_subcommand(true);
     all.build();
     if let Some(folder) = &args.to {
         std::fs::create_dir_all(folder).with_context(|| format!("cannot create {}", folder.display()))?;
