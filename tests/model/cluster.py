@@ -136,7 +136,7 @@ class Cluster:
             try:
                 return [run(self.deployment.executable, *arguments, "--config", config)]
             except RuntimeError as error:
-                if "no connection to Postgres" not in str(error):
+                if "failed to connect to Postgres" not in str(error):
                     raise
                 return []
 

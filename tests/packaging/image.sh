@@ -74,7 +74,7 @@ done
 run --rm eu topics
 answer=$(curl -sS -m 30 -H 'Authorization: Bearer local' -H 'Content-Type: application/json' -d '{"key":"us:1"}' http://127.0.0.1:18080/v1/topics/orders/checks)
 case $answer in *'"verdict":"first"'*) ;; *) fail "$answer" ;; esac
-podman logs "$janitor" 2>&1 | grep -q '"leads"' || { podman logs "$janitor"; fail 'the janitor does not lead'; }
+podman logs "$janitor" 2>&1 | grep -q '"became leader"' || { podman logs "$janitor"; fail 'the janitor does not lead'; }
 if inside /bin/sh -c true 2>/dev/null; then fail 'there is a shell in it'; fi
 [ "$(stat -c %u "/proc/$(podman inspect --format '{{.State.Pid}}' "$serve")")" = 65534 ] || fail 'it does not run as nobody'
 podman stop --time 45 "$serve" >/dev/null

@@ -40,7 +40,7 @@ quietly 60 "$root/usr/bin/dedup" check-config --config "$root/etc/dedup/dedup.to
 bash -n "$root/usr/share/bash-completion/completions/dedup"
 
 if has man; then
-    man -l "$root/usr/share/man/man1/dedup-serve.1.gz" | grep -q 'Serve one region' ||
+    man -l "$root/usr/share/man/man1/dedup-serve.1.gz" | grep -q 'Run one region' ||
         fail 'the dedup-serve man page lacks its description'
 else
     skip 'man pages: man is not installed'

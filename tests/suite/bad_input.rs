@@ -181,7 +181,7 @@ fn requests_that_miss_the_api_get_problems_too() {
         header(&[("idempotency-key", "eu:h")], r#"{"key":"eu:other"}"#).await.fails(400, "invalid-field");
         header(&[("idempotency-key", "\"eu:h")], "{}").await.fails(400, "invalid-field");
         let problem = get(&url, "/problems/lease-lost").await;
-        assert!(problem.status == 200 && problem.body.as_str().unwrap().contains("stop the work"));
+        assert!(problem.status == 200 && problem.body.as_str().unwrap().contains("Stop the work"));
         let all = get(&url, "/problems").await;
         for entry in all.body["problems"].as_array().unwrap() {
             let page = get(&url, &format!("/problems/{}", entry["code"].as_str().unwrap())).await;

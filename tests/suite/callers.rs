@@ -166,7 +166,7 @@ fn slow_a_wrong_password_is_named_at_the_start() {
         let listen = format!("127.0.0.1:{}", testbed.region("eu").instances[0].port());
         let file = testbed.dir().join("no-password.toml");
         std::fs::write(&file, text.replacen(&listen, "127.0.0.1:0", 1)).unwrap();
-        for (password, why) in [(None, "none is configured"), (Some("wrong-secret"), "refused the password of dedup_svc")] {
+        for (password, why) in [(None, "none is configured"), (Some("wrong-secret"), "rejected the password for user dedup_svc")] {
             for secret in [None, Some(testbed.secret_hex())] {
                 let mut serve = tokio::process::Command::new("timeout");
                 serve.arg("3").arg(dedup_bin()).args(["serve", "--config"]).arg(&file).env_remove("DEDUP_SECRET");

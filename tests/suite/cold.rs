@@ -114,7 +114,7 @@ impl Cold {
     pub async fn settled(&self) {
         wait_until("nothing is due", Duration::from_secs(60), || async {
             let plan = self.plan().await;
-            if plan.trim() == "eu: nothing is due" { Ok(()) } else { Err(plan) }
+            if plan.trim() == "eu: no maintenance is due" { Ok(()) } else { Err(plan) }
         })
         .await;
     }

@@ -49,7 +49,7 @@ fn homes_of_another_secret_or_a_newer_schema_are_refused() {
             (row.get(0), row.get(1), row.get(2))
         };
         for (change, says) in [
-            ("UPDATE dedup.home SET secret_id = decode('0102030405060708', 'hex')", "another secret"),
+            ("UPDATE dedup.home SET secret_id = decode('0102030405060708', 'hex')", "a different secret"),
             ("UPDATE dedup.home SET min_client = 99", "99"),
             ("UPDATE dedup.home SET name = 'mars'", "mars"),
             ("UPDATE dedup.home SET prefixes = '{us,ca}'", "prefixes"),
@@ -63,7 +63,7 @@ fn homes_of_another_secret_or_a_newer_schema_are_refused() {
             assert!(seen.body["homes"][1]["state"] == json!("down") && why.contains(says), "{change}: {seen:?}");
             check(&url, &t, json!({"key": "us:k"})).await.fails(503, "home-unavailable");
             check(&url, &t, json!({"key": format!("eu:{says}")})).await.is("first");
-            if says == "another secret" {
+            if says == "a different secret" {
                 // The instance of that home has no secret of its own: it takes the home's.
                 let restore = "UPDATE dedup.home SET secret_id = $1";
                 owner.execute(restore, &[&kept.0]).await.unwrap();
@@ -257,7 +257,11 @@ fn slow_quorums_that_can_split_are_refused() {
             .await
         };
         answers(200).await;
-        for (setting, why) in [("ANY 1 (standby_1, standby_2, standby_3)", "could confirm"), ("*", "with *"), ("2 (*)", "with *")] {
+        for (setting, why) in [
+            ("ANY 1 (standby_1, standby_2, standby_3)", "standbys, two primaries could both commit"),
+            ("*", "* matches any number"),
+            ("2 (*)", "* matches any number"),
+        ] {
             // ALTER SYSTEM waits for no standby.
             root.batch_execute(&format!("ALTER SYSTEM SET synchronous_standby_names = '{setting}'")).await.unwrap();
             root.batch_execute("SELECT pg_reload_conf()").await.unwrap();

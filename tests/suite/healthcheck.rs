@@ -36,7 +36,7 @@ fn an_instance_that_takes_no_questions_is_not_healthy() {
         wait_until("its home is missed", Duration::from_secs(20), || async {
             let (code, said, _) = of_file(config, &[]);
             assert_eq!(code, 0, "{said}");
-            if said == "ready, without home eu" { Ok(()) } else { Err(said) }
+            if said == "ready; unavailable homes: eu" { Ok(()) } else { Err(said) }
         })
         .await;
 

@@ -64,7 +64,7 @@ fn slow_p6_a_failover_of_redis_costs_time_and_no_verdict() {
         let region = testbed.region("eu");
         let urls: Vec<String> = region.instances.iter().map(|i| i.url()).collect();
         let said = doctor(&testbed).await;
-        assert!(said.contains("the primary mymaster of the sentinels") && said.contains("0 to mend"), "{said}");
+        assert!(said.contains("Sentinel primary mymaster") && said.contains("0 errors"), "{said}");
         let normal = script(&urls, 0).await;
         let t = topic(&urls[0], "failover").await;
         for k in 0..30 {
@@ -121,7 +121,7 @@ fn slow_p6_a_cluster_that_moves_slots_and_loses_a_server_costs_time_and_no_verdi
         let region = testbed.region("eu");
         let urls: Vec<String> = region.instances.iter().map(|i| i.url()).collect();
         let said = doctor(&testbed).await;
-        assert!(said.contains("a cluster of 3 primaries") && said.contains("0 to mend"), "{said}");
+        assert!(said.contains("a cluster of 3 primaries") && said.contains("0 errors"), "{said}");
         let normal = script(&urls, 0).await;
         let t = topic(&urls[0], "cluster").await;
         for k in 0..200 {

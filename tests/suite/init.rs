@@ -50,9 +50,9 @@ fn nothing_is_written_over() {
     let folder = tempfile::tempdir().unwrap();
     for (args, why) in [
         (&["--region", "EU=pg"][..], "EU"),
-        (&["--region", "eu=pg", "--region", "eu=pg2"], "name of its own"),
-        (&["--region", "eu=pg:port"], "no port"),
-        (&["--region", "eu=pg", "--redis", "us=redis://r"], "no region us"),
+        (&["--region", "eu=pg", "--region", "eu=pg2"], "give each region a unique name"),
+        (&["--region", "eu=pg:port"], "not a valid port"),
+        (&["--region", "eu=pg", "--redis", "us=redis://r"], "unknown region us"),
         (&["--region", "eu=pg", "--redis", "eu=r:6379"], "redis.url"),
         (&[], "--region"),
     ] {
@@ -188,7 +188,7 @@ fn the_steps_lead_to_three_regions() {
         for region in REGIONS {
             wait_until("its janitor leads", Duration::from_secs(20), || async {
                 let log = fs::read_to_string(format!("{etc}/dedup-janitor@{region}.log")).unwrap();
-                if log.contains("\"leads\"") { Ok(()) } else { Err(log) }
+                if log.contains("\"became leader\"") { Ok(()) } else { Err(log) }
             })
             .await;
         }

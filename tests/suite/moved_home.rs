@@ -104,7 +104,7 @@ fn claims_results_and_entities_survive_two_imports() {
         let (text, damaged) = (std::fs::read_to_string(&last).unwrap(), old.testbed.dir().join("damaged"));
         let lines: Vec<&str> = text.lines().collect();
         std::fs::write(&damaged, [&lines[..3], &lines[4..]].concat().join("\n")).unwrap();
-        error_of(new.command("import", &[]).arg(&damaged), &["something is missing"]).await;
+        error_of(new.command("import", &[]).arg(&damaged), &["the export is incomplete"]).await;
         let written =
             "SELECT (SELECT count(*) FROM dedup.topics) + (SELECT count(*) FROM dedup.claims) + (SELECT epoch - 1 FROM dedup.home)";
         assert_eq!(new.owner().await.query_one(written, &[]).await.unwrap().get::<_, i64>(0), 0);

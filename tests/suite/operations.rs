@@ -335,7 +335,7 @@ fn a_ready_file_belongs_to_one_demo_and_goes_with_it() {
         let text = std::fs::read_to_string(&file).unwrap();
         let second = demo().output().await.unwrap();
         let why = String::from_utf8_lossy(&second.stderr).into_owned();
-        assert!(second.status.code() == Some(1) && why.contains("belongs to a demo that runs"), "{why}");
+        assert!(second.status.code() == Some(1) && why.contains("is in use by a running demo"), "{why}");
         assert_eq!(std::fs::read_to_string(&file).unwrap(), text, "it is as it was");
         first.start_kill().unwrap();
         first.wait().await.unwrap();

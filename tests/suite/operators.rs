@@ -365,7 +365,7 @@ fn keys_lookup_tells_of_caches_without_the_home() {
             std::process::Command::new(dedup_bin()).args(["keys", "lookup", "--topic", &t, "eu:k", "--url", &url]).output().unwrap();
         let (text, error) = (String::from_utf8_lossy(&looked.stdout), String::from_utf8_lossy(&looked.stderr));
         assert!(looked.status.code() == Some(1) && error.contains("home-unavailable"), "{text}{error}");
-        assert!(text.contains("local") && text.contains("answers duplicate from its copy"), "{text}{error}");
+        assert!(text.contains("local") && text.contains("cached: returns duplicate"), "{text}{error}");
         testbed.stop().await.unwrap();
     });
 }
@@ -389,7 +389,7 @@ fn the_commands_list_and_end_claims() {
         let (code, text, more) = dedup(&["claims", "list", "--topic", &t, "--limit", "2"]);
         assert!(code == Some(0) && text.lines().count() == 3 && more.contains("--limit"), "{text}{more}");
         let (code, text, error) = dedup(&["keys", "force-release", "--topic", &t, "--reason", "stuck", "eu:cli-1"]);
-        assert!(code == Some(0) && text.contains("attempt 1 of batch-7"), "{text}{error}");
+        assert!(code == Some(0) && text.contains("attempt 1 by batch-7"), "{text}{error}");
         let (code, _, error) = dedup(&["keys", "force-release", "--topic", &t, "--reason", "stuck", "eu:cli-1"]);
         assert!(code == Some(1) && error.contains("record-not-found"), "{error}");
         let (_, text, _) = dedup(&["claims", "list", "--topic", &t, "--state", "released"]);

@@ -285,7 +285,7 @@ fn migrations_can_run_twice_and_at_once() {
         at_once(config).await;
         let out = migrate(config, &"0".repeat(64)).await.unwrap();
         assert!(
-            !out.status.success() && String::from_utf8_lossy(&out.stderr).contains("another secret"),
+            !out.status.success() && String::from_utf8_lossy(&out.stderr).contains("a different secret"),
             "{}",
             String::from_utf8_lossy(&out.stderr)
         );

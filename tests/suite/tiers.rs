@@ -377,7 +377,7 @@ fn slow_a_redis_that_takes_no_writes_is_left_and_found_again() {
         up(1.0, "there again").await;
         assert_eq!(script(&urls, 3).await, normal, "there again");
         let log = std::fs::read_to_string(testbed.region("eu").instances[0].log_path()).unwrap();
-        let (left, found) = (log.matches("Redis is not used until").count(), log.matches("Redis is used again").count());
+        let (left, found) = (log.matches("bypassing Redis until").count(), log.matches("Redis is available").count());
         assert!((3..20).contains(&left) && (3..20).contains(&found), "a line for each change, not for each try: {left} and {found}");
         testbed.stop().await.unwrap();
     });

@@ -101,7 +101,7 @@ fn a_home_that_was_away_is_repaired() {
         };
         for did in ["created", "unchanged"] {
             let (code, told, complaint) = apply().await;
-            assert!(told.contains(did) && told.contains("us pending") && complaint.contains("goes on trying"), "{told}{complaint}");
+            assert!(told.contains(did) && told.contains("us pending") && complaint.contains("keeps retrying"), "{told}{complaint}");
             assert_eq!(code, Some(5), "{told}{complaint}");
         }
         us.proxy.as_ref().unwrap().set_mode(Mode::Pass);

@@ -43,7 +43,7 @@ fn functions_are_replaced_at_once_under_load() {
         owner.batch_execute("UPDATE dedup.home SET schema = schema - 1, functions = 'older'").await.unwrap();
 
         let planned = migrate(region, testbed.secret_hex(), &["--dry-run"]).await;
-        assert!(planned.status.success() && said(&planned).contains("would replace all functions"), "{}", said(&planned));
+        assert!(planned.status.success() && said(&planned).contains("would atomically replace all SQL functions"), "{}", said(&planned));
         let functions: String = owner.query_one("SELECT functions FROM dedup.home", &[]).await.unwrap().get(0);
         assert_eq!(functions, "older");
 
@@ -78,7 +78,7 @@ fn functions_are_replaced_at_once_under_load() {
         }
         tokio::time::sleep(Duration::from_millis(500)).await;
         let done = migrate(region, testbed.secret_hex(), &[]).await;
-        assert!(done.status.success() && said(&done).contains("applied functions of schema"), "{}", said(&done));
+        assert!(done.status.success() && said(&done).contains("applied SQL functions of schema"), "{}", said(&done));
         tokio::time::sleep(Duration::from_millis(500)).await;
         stop.store(true, Ordering::Relaxed);
         for (n, caller) in callers.into_iter().enumerate() {
@@ -122,7 +122,7 @@ fn a_newer_home_is_left_alone_and_a_migration_leaves_no_error() {
         for more in [&[][..], &["--dry-run"][..]] {
             let refused = migrate(region, testbed.secret_hex(), more).await;
             assert!(
-                refused.status.code() == Some(1) && said(&refused).contains("run `dedup migrate` of the newer program"),
+                refused.status.code() == Some(1) && said(&refused).contains("run `dedup migrate` with the newer binary"),
                 "{}",
                 said(&refused)
             );

@@ -156,9 +156,9 @@ fn slow_a_sweep_beside_an_open_transaction_holds_nothing() {
         let verdict: String = tx.query_one("SELECT verdict FROM dedup.check($1, 'eu:100')", &[&t]).await.unwrap().get(0);
         assert_eq!(verdict, "first");
         cold.janitor().start().await.unwrap();
-        let leads = cold.janitor().said("leads");
+        let leads = cold.janitor().said("became leader");
         wait_until("it leads", Duration::from_secs(10), || async {
-            if cold.janitor().said("leads") >= leads.max(1) { Ok(()) } else { Err(String::from("not yet")) }
+            if cold.janitor().said("became leader") >= leads.max(1) { Ok(()) } else { Err(String::from("not yet")) }
         })
         .await;
         // (It sweeps what it can at once; then all others are asked for.)
@@ -201,7 +201,7 @@ fn slow_a_janitor_that_rests_is_not_ended() {
         .await;
         tx.rollback().await.unwrap();
         cold.settled().await;
-        assert_eq!(cold.janitor().said("stopped short"), 0);
+        assert_eq!(cold.janitor().said("janitor failed"), 0);
         assert_eq!(cold.archives().await, 1);
         cold.testbed.stop().await.unwrap();
     });
@@ -222,7 +222,7 @@ fn a_caller_that_is_waited_for_too_long_is_ended() {
         tx.query_one("SELECT dedup.check($1, 'eu:open')", &[&t]).await.unwrap();
         cold.forward(Duration::from_secs(86_400)).await;
         wait_until("it may not", Duration::from_secs(20), || async {
-            if cold.janitor().said("GRANT pg_signal_backend") > 0 { Ok(()) } else { Err(String::from("nothing said")) }
+            if cold.janitor().said("grant pg_signal_backend") > 0 { Ok(()) } else { Err(String::from("nothing said")) }
         })
         .await;
         check(&url, &t, json!({"key": "eu:2"})).await.is("first");

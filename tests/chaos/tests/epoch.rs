@@ -46,7 +46,7 @@ fn a_raised_epoch_lifts_fences_after_a_restore() {
             .env("DEDUP_OWNER_PASSWORD", eu.postgres.password())
             .output()
             .unwrap();
-        assert!(ran.status.success() && String::from_utf8_lossy(&ran.stdout).contains("epoch is 2"), "{ran:?}");
+        assert!(ran.status.success() && String::from_utf8_lossy(&ran.stdout).contains("raised the epoch to 2"), "{ran:?}");
         let next = wait_until("the instance has noticed", Duration::from_secs(10), || async {
             let (status, body) = post(&url, "/v1/topics/t/claims", json!({"key": "eu:k", "lease_ms": 60_000, "request_id": "next"})).await;
             if status == 200 { Ok(body) } else { Err(body.to_string()) }

@@ -48,7 +48,7 @@ impl Cut {
         janitor.start().await.unwrap();
         wait_until("nothing is due", TIMEOUT, || async {
             let plan = stdout_of(&mut self.janitor_command(region, &["janitor", "--dry-run"])).await;
-            if plan.contains("nothing is due") { Ok(()) } else { Err(plan) }
+            if plan.contains("no maintenance is due") { Ok(()) } else { Err(plan) }
         })
         .await;
         janitor.sigterm_and_wait(TIMEOUT).await;

@@ -81,7 +81,7 @@ fn entities_move_with_their_home() {
         event(&old, "eu:1", "pay").await.is("applied");
         event(&old, "eu:2", "cancel").await.is("applied");
         let told = carry().await;
-        assert!(told.contains("2 entities (2 taken in)"), "{told}");
+        assert!(told.contains("2 entities (2 imported)"), "{told}");
         for entity in ["eu:1", "eu:2"] {
             assert_eq!(look(&new, entity).await, look(&old, entity).await);
         }
@@ -89,10 +89,10 @@ fn entities_move_with_their_home() {
         event(&new, "eu:2", "pay").await.is("rejected");
         event(&old, "eu:1", "ship").await.is("applied");
         let told = carry().await;
-        assert!(told.contains("2 entities (1 taken in)"), "{told}");
+        assert!(told.contains("2 entities (1 imported)"), "{told}");
         assert_eq!(look(&new, "eu:1").await, look(&old, "eu:1").await);
         let next = event(&new, "eu:1", "deliver").await.is("applied");
         assert_eq!(next.body["version"], json!(3), "{next:?}");
-        assert!(carry().await.contains("2 entities (0 taken in)"), "the later version stays");
+        assert!(carry().await.contains("2 entities (0 imported)"), "the later version stays");
     });
 }

@@ -114,7 +114,7 @@ fn what_is_exported_counts_elsewhere() {
         release(&old.url(), &released.text("claim_token")).await;
         old.forward(Duration::from_secs(2)).await;
         let (file, told) = export(&old, "all", &["--format", "1"]).await;
-        assert!(told.contains("left out: 2 open, released or issued"), "{told}");
+        assert!(told.contains("skipped 2 open, released or issued"), "{told}");
         let text = std::fs::read_to_string(&file).unwrap();
         assert!(!text.contains("-forgotten") && !text.contains("-short") && !text.contains("eu:open"), "left out");
         assert!(text.contains("\"key\":\"eu:a-7\"") && !text.contains("eu:a-299"), "keys are kept beside archived records too");
@@ -127,7 +127,7 @@ fn what_is_exported_counts_elsewhere() {
             std::fs::write(&cut, lines.join("\n")).unwrap();
             for into in ["cold", "warm"] {
                 let error = import(&new, into, &cut).await.expect_err(what);
-                assert!(error.contains("Nothing of it counts") || error.contains("18 digits"), "{error}");
+                assert!(error.contains("Nothing was imported; copy or export") || error.contains("(18-digit)"), "{error}");
             }
         }
         // Rows need whole digests.
@@ -136,7 +136,7 @@ fn what_is_exported_counts_elsewhere() {
         nothing_there(&new).await;
 
         let done = import(&new, "cold", &file).await.unwrap();
-        assert!(done.contains("different keys are remembered"), "{done}");
+        assert!(done.contains(" distinct keys ("), "{done}");
         for lot in ["b", "c"] {
             remembered(&new, lot, &["kept", "plain", "ever"]).await;
         }
@@ -176,7 +176,7 @@ fn digests_need_their_secret_and_keys_none() {
         old.forward(Duration::from_secs(2)).await;
         let (all, _) = export(&old, "all", &["--format", "1"]).await;
         let (kept, told) = export(&old, "kept", &["--topic", "kept"]).await;
-        assert!(told.contains("only records whose key text is kept"), "{told}");
+        assert!(told.contains("only records whose key text is stored"), "{told}");
         let (group, _) = export(&old, "group", &["--topic", "kept", "--group", "g \"\u{e4}"]).await;
         assert_eq!(std::fs::read_to_string(&group).unwrap().lines().count(), 3);
 
@@ -185,7 +185,7 @@ fn digests_need_their_secret_and_keys_none() {
         let open = claim(&new.url(), "plain", json!({"key": "eu:a-300"})).await.is("first");
         let mine = claim(&new.url(), "kept", json!({"key": "eu:a-7"})).await.is("first");
         let done = import(&new, "warm", &all).await.unwrap();
-        assert!(done.contains("905 of 906 keys are new"), "{done}");
+        assert!(done.contains("imported 905 of 906 keys"), "{done}");
         let again = claim(&new.url(), "kept", json!({"key": "eu:a-7"})).await.is("in_progress");
         assert_eq!(again.text("fence"), mine.text("fence"));
         for claimed in [open, mine] {
@@ -198,7 +198,7 @@ fn digests_need_their_secret_and_keys_none() {
         topics(&other).await;
         for into in ["cold", "warm"] {
             let error = import(&other, into, &all).await.expect_err("another secret");
-            assert!(error.contains("another secret") && error.contains("Nothing was imported"), "{error}");
+            assert!(error.contains("a different secret") && error.contains("Nothing was imported"), "{error}");
         }
         nothing_there(&other).await;
         import(&other, "cold", &group).await.unwrap();
@@ -227,11 +227,11 @@ fn a_forgotten_topic_stays_forgotten() {
         assert_eq!(gone.status, 200, "{gone:?}");
         check(&old.url(), "kept", json!({"key": "eu:a-0"})).await.is("first");
         let (file, told) = export(&old, "all", &["--format", "1"]).await;
-        assert!(told.contains("(1 keys") && told.contains("302 of topics that were"), "{told}");
+        assert!(told.contains("(1 keys") && told.contains("302 of deleted or forgotten topics"), "{told}");
         let new = Cold::with_secret(secret, WARM).await;
         topics(&new).await;
         let error = import(&new, "cold", &file).await.expect_err("another generation");
-        assert!(error.contains("the topic kept or one of its groups has another generation"), "{error}");
+        assert!(error.contains("topic kept or one of its groups has a different generation"), "{error}");
         nothing_there(&new).await;
         old.testbed.stop().await.unwrap();
         new.testbed.stop().await.unwrap();
@@ -271,7 +271,7 @@ fn slow_an_export_is_one_moment() {
         out.read_line(&mut text).await.unwrap();
         cold.forward(DAY).await;
         wait_until("the janitor waits for the reader", Duration::from_secs(60), || async {
-            let waits = ["the detaching of", "a change waits"].iter().any(|w| cold.janitor().said(w) > 0);
+            let waits = ["detaching partition", "maintenance postponed"].iter().any(|w| cold.janitor().said(w) > 0);
             if waits && cold.archives().await == 1 { Ok(()) } else { Err(format!("{:?}", cold.segments().await)) }
         })
         .await;

@@ -48,7 +48,7 @@ fn slow_p3_a_janitor_killed_at_every_point_forgets_nothing_and_leaves_nothing() 
                     break;
                 }
                 let plan = cold.plan().await;
-                if plan.trim() == "eu: nothing is due" && cold.janitor().fail_no_more() {
+                if plan.trim() == "eu: no maintenance is due" && cold.janitor().fail_no_more() {
                     pending.push_back(point);
                     break;
                 }
@@ -126,10 +126,10 @@ fn slow_long_readers_and_writers_delay_the_janitor_and_nobody_else() {
         // The writer keeps the rotation lock: nothing changes, and nobody waits.
         let (slowest, next) = asked(0, Duration::from_secs(2)).await;
         assert!(slowest < Duration::from_millis(500), "a claim waited {slowest:?} for the writer");
-        assert!(cold.plan().await.contains("rotate"), "{}", cold.plan().await);
+        assert!(cold.plan().await.contains("rotat"), "{}", cold.plan().await);
         writing.commit().await.unwrap();
         wait_until("the rotation", Duration::from_secs(5), || async {
-            if cold.plan().await.contains("rotate") { Err(String::from("still due")) } else { Ok(()) }
+            if cold.plan().await.contains("rotat") { Err(String::from("still due")) } else { Ok(()) }
         })
         .await;
         cold.forward(Duration::from_secs(2 * 86_400)).await;
@@ -180,7 +180,7 @@ fn without_a_janitor_claims_go_on_and_two_are_as_good_as_one() {
         for _ in 0..3 {
             cold.next_day().await;
         }
-        assert_eq!(cold.janitor().said("stopped short"), 0);
+        assert_eq!(cold.janitor().said("janitor failed"), 0);
         all_are(&check_all(&url, &t, (0..20).map(|k| format!("eu:{k}"))).await, "duplicate");
         complete(&url, &held.text("claim_token")).await;
         check(&url, &t, json!({"key": "eu:held"})).await.is("duplicate");
@@ -200,12 +200,12 @@ fn slow_a_clock_that_steps_stops_the_janitor() {
             let mut cold = Cold::start("warm_ms = 0\n").await;
             let config = std::fs::read_to_string(cold.janitor().config_path()).unwrap();
             std::fs::write(cold.janitor().config_path(), config.replace("clock_hold_ms = 0", "clock_hold_ms = 600000")).unwrap();
-            said(cold.janitor(), "leads", 1).await;
+            said(cold.janitor(), "became leader", 1).await;
             cold.janitor().kill9().await;
             cold.janitor().start().await.unwrap();
             let t = topic_with(&cold.url(), "step", json!({"window_ms": 2 * 86_400_000_i64})).await;
             check(&cold.url(), &t, json!({"key": "eu:1"})).await.is("first");
-            said(cold.janitor(), "leads", 2).await;
+            said(cold.janitor(), "became leader", 2).await;
             let owner = cold.owner().await;
             wait_until("it has looked at the clock", Duration::from_secs(10), || async {
                 let noted: i64 = owner.query_one("SELECT count(*) FROM dedup.janitor_clock", &[]).await.unwrap().get(0);
@@ -228,10 +228,10 @@ fn slow_a_clock_that_steps_stops_the_janitor() {
                 }
                 _ => cold.forward(Duration::from_secs(10 * 86_400)).await,
             }
-            said(cold.janitor(), "clock stepped", 1).await;
+            said(cold.janitor(), "clock jumped", 1).await;
             // Rounds are 20 ms apart.
             tokio::time::sleep(Duration::from_millis(500)).await;
-            assert!(cold.plan().await.contains("rotate"), "{way}: {}", cold.plan().await);
+            assert!(cold.plan().await.contains("rotat"), "{way}: {}", cold.plan().await);
             let segments = cold.segments().await;
             assert!(segments.iter().all(|s| s["state"] == "open" || s["state"] == "prepared"), "{way}: {segments:?}");
             cold.testbed.stop().await.unwrap();

@@ -33,19 +33,19 @@ fn imported_keys_are_remembered() {
         lines += "{\"key\":\"eu:\\u00e4\"}\n\neu:0\neu:held";
         std::fs::write(&file, format!("{lines}\nno prefix\n")).unwrap();
         let failed = import(&cold, &t, &file).await;
-        assert!(!failed.status.success() && String::from_utf8_lossy(&failed.stderr).contains("must be <region>:<rest>"), "{failed:?}");
+        assert!(!failed.status.success() && String::from_utf8_lossy(&failed.stderr).contains("as <region>:<key>"), "{failed:?}");
         check(&url, &t, json!({"key": "eu:1"})).await.is("first");
         let ahead = cold.testbed.dir().join("ahead");
         std::fs::write(&ahead, format!("{{\"key\":\"eu:ahead\",\"first_seen_ms\":{}}}\n", now + 86_400_000)).unwrap();
         let failed = import(&cold, &t, &ahead).await;
-        assert!(!failed.status.success() && String::from_utf8_lossy(&failed.stderr).contains("lies in the future"), "{failed:?}");
+        assert!(!failed.status.success() && String::from_utf8_lossy(&failed.stderr).contains("an hour in the future"), "{failed:?}");
         // Two chunks are staged; the repetition goes on behind them.
         let again = import(&cold, &t, &file).await;
-        assert!(String::from_utf8_lossy(&again.stdout).contains("goes on at byte"), "{again:?}");
+        assert!(String::from_utf8_lossy(&again.stdout).contains("resuming at byte"), "{again:?}");
         std::fs::write(&file, lines).unwrap();
         let done = import(&cold, &t, &file).await;
         assert!(done.status.success(), "{done:?}");
-        assert!(String::from_utf8_lossy(&done.stdout).contains("120003 different keys are remembered"), "{done:?}");
+        assert!(String::from_utf8_lossy(&done.stdout).contains("imported 120003 distinct keys"), "{done:?}");
         all_are(&check_all(&url, &t, (0..120_000).step_by(17).map(|k| format!("eu:{k}"))).await, "duplicate");
         for key in ["eu:old", "eu:ä", "eu:119999"] {
             cold_duplicate(&url, &t, key).await;
@@ -136,7 +136,7 @@ fn slow_rows_are_loaded_beside_claims() {
         let done = import.wait_with_output().await.unwrap();
         let told = String::from_utf8_lossy(&done.stdout).into_owned();
         // (The janitor may have archived `other` meanwhile; then the file's memory of it lasts longer, and is new.)
-        let new = ["5003 of 5008 keys are new", "5004 of 5008 keys are new"];
+        let new = ["imported 5003 of 5008 keys", "imported 5004 of 5008 keys"];
         assert!(done.status.success() && new.iter().any(|new| told.contains(new)), "{told}");
         all_are(&check_all(&url, &t, (0..5_000).map(|k| format!("eu:{k}"))).await, "duplicate");
         all_are(&check_all(&url, &t, ["archived", "other", "past", "granted"].map(|k| format!("eu:{k}")).into_iter()).await, "duplicate");
@@ -148,7 +148,7 @@ fn slow_rows_are_loaded_beside_claims() {
         }
         assert_eq!(claim(&url, &t, json!({"key": "eu:released"})).await.is("first").body["attempt"], json!(2));
         let again = cold.run("import", &args).await;
-        assert!(String::from_utf8_lossy(&again.stdout).contains(" 0 of 5008 keys are new"), "{again:?}");
+        assert!(String::from_utf8_lossy(&again.stdout).contains("imported 0 of 5008 keys"), "{again:?}");
         let used = "SELECT max(live_until_ms) - dedup.now_ms() FROM dedup.topic_use JOIN dedup.topics USING (topic_id) WHERE name = $1";
         let used: i64 = cold.owner().await.query_one(used, &[&t]).await.unwrap().get(0);
         assert!(used > 29 * 86_400_000, "{used}");

@@ -66,7 +66,7 @@ fn slow_each_kind_of_input_is_read_once_and_counted() {
                 let text = said(&done);
                 assert!(done.status.success(), "{into} {lot}: {text}");
                 assert!(
-                    text.contains("3002 lines read: 3000 keys, 2 left out (0 of other homes, 1 past their window, 1 blank"),
+                    text.contains("3002 lines read: 3000 keys, 2 skipped (0 for other homes, 1 expired, 1 blank"),
                     "{into} {lot}: {text}"
                 );
                 all_are(&check_all(&url, &t, keys(lot).into_iter()).await, "duplicate");
@@ -75,10 +75,10 @@ fn slow_each_kind_of_input_is_read_once_and_counted() {
             }
             // The same again from a pipe is the same import.
             let again = in_shell(&cold, "cat f | import -", &args).await;
-            assert!(again.status.success() && (into == "cold" || said(&again).contains(" 0 of 3000 keys are new")), "{}", said(&again));
+            assert!(again.status.success() && (into == "cold" || said(&again).contains("imported 0 of 3000 keys")), "{}", said(&again));
             std::fs::write(dir.join("f"), "\u{feff}marked\r\nsecond\r\n").unwrap();
             let done = in_shell(&cold, "import f", &args).await;
-            assert!(said(&done).contains("2 lines read: 2 keys, 0 left out"), "{}", said(&done));
+            assert!(said(&done).contains("2 lines read: 2 keys, 0 skipped"), "{}", said(&done));
             all_are(&check_all(&url, &t, ["marked", "second", "eu:marked"].map(str::to_owned).into_iter()).await, "duplicate");
             for script in ["import /dev/null", ": > f; import f", "true | import -"] {
                 let done = in_shell(&cold, script, &args).await;
@@ -92,13 +92,13 @@ fn slow_each_kind_of_input_is_read_once_and_counted() {
             assert!(said(&done).contains("1 lines read: 1 keys"), "{}", said(&done));
             std::fs::write(dir.join("long"), "x".repeat(100_000)).unwrap();
             for (script, why) in [
-                ("import .", "is a folder"),
+                ("import .", "is a directory"),
                 ("printf 'eu:zipped\\n' | gzip | import -", "zcat"),
                 ("printf 'eu:zipped\\n' | gzip > f.gz; import f.gz", "zcat"),
-                ("import missing", "cannot be read"),
+                ("import missing", "cannot read missing"),
                 ("import - <&-", "closed"),
                 ("import f >&-", "closed"),
-                ("import long", "longer than"),
+                ("import long", "exceeds the limit"),
                 ("printf 'a\\xff' | import -", "UTF-8"),
                 ("printf '\\xff\\xfea\\0' | import -", "UTF-8"),
             ] {
@@ -124,7 +124,7 @@ fn slow_each_kind_of_input_is_read_once_and_counted() {
             tokio::time::sleep(Duration::from_millis(30)).await;
         }
         let failed = import.wait_with_output().await.unwrap();
-        assert!(!failed.status.success() && said(&failed).contains("somebody wrote to it"), "{failed:?}");
+        assert!(!failed.status.success() && said(&failed).contains("the file changed during the import"), "{failed:?}");
         all_are(&check_all(&url, &t, ["eu:0", "eu:149", "eu:1499999"].map(str::to_owned).into_iter()).await, "first");
         cold.testbed.stop().await.unwrap();
     });

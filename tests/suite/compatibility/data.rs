@@ -158,7 +158,7 @@ fn the_upgrade_of_the_first_release_is_atomic_and_keeps_its_key_rule() {
         let migrate = || deployment.dedup(&["migrate", "--owner", "dedup_owner"]);
         assert!(stdout_of(migrate().arg("--dry-run")).await.contains("would apply the upgrade from release 21d8ba1"));
         // The secret is checked by the last statement of the upgrade.
-        error_of(migrate().env("DEDUP_SECRET", "77".repeat(32)), &["another secret"]).await;
+        error_of(migrate().env("DEDUP_SECRET", "77".repeat(32)), &["a different secret"]).await;
         assert_eq!(describe_schema(deployment.eu()).await, before);
 
         let _instance = deployment.migrate_and_serve().await;

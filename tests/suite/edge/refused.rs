@@ -28,7 +28,7 @@ fn refusals_are_counted_and_some_are_told() {
         assert_eq!((count("unauthenticated").await, count("role-not-permitted").await), (200.0, 1.0));
         assert_eq!(count("quota-exceeded").await, refused as f64);
         let log = eu.log();
-        let lines: Vec<Value> = log.lines().filter(|l| l.contains("refused: ")).map(|l| serde_json::from_str(l).unwrap()).collect();
+        let lines: Vec<Value> = log.lines().filter(|l| l.contains("rejected: ")).map(|l| serde_json::from_str(l).unwrap()).collect();
         let of = |code: &str| lines.iter().filter(|line| line["code"] == code).collect::<Vec<_>>();
         let role = of("role-not-permitted");
         assert_eq!(

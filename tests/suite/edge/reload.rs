@@ -32,40 +32,43 @@ fn what_may_change_does_without_a_restart() {
         eu.check(&t, &new, &key()).await.fails(401, "unauthenticated");
 
         let both = format!("[\"{old}\", \"{new_digest}\"]");
-        eu.reload(|text| text.replace(&format!("\"{old}\""), &both), "was taken up").await;
+        eu.reload(|text| text.replace(&format!("\"{old}\""), &both), "configuration reloaded").await;
         for token in ["a-token", &new] {
             eu.check(&t, token, &key()).await.is("first");
         }
-        eu.reload(|text| text.replace(&both, &format!("\"{new_digest}\"")), "was taken up").await;
+        eu.reload(|text| text.replace(&both, &format!("\"{new_digest}\"")), "configuration reloaded").await;
         eu.check(&t, "a-token", &key()).await.fails(401, "unauthenticated");
         eu.check(&t, &new, &key()).await.is("first");
 
         // Nothing of a file with a mistake counts.
-        eu.reload(|text| text.replace("role = \"use\"", "role = \"usr\"") + "[limits]\nkey_bytes = 10\n", "everything stays as it is")
-            .await;
-        assert!(eu.log().contains("callers[0].role: \\\"usr\\\" is not allowed"), "{}", eu.log());
+        eu.reload(
+            |text| text.replace("role = \"use\"", "role = \"usr\"") + "[limits]\nkey_bytes = 10\n",
+            "configuration; keeping the current one",
+        )
+        .await;
+        assert!(eu.log().contains("callers[0].role: \\\"usr\\\" is not a valid role"), "{}", eu.log());
         eu.check(&t, &new, &key()).await.is("first");
-        eu.reload(|text| text.replace("\"usr\"", "\"use\"") + "stalled_ms = 9000\n", "needs a restart").await;
+        eu.reload(|text| text.replace("\"usr\"", "\"use\"") + "stalled_ms = 9000\n", "restart required").await;
         assert!(eu.log().contains("\"settings\":\"limits.stalled_ms\""), "{}", eu.log());
         assert_eq!(eu.check(&t, &new, &key()).await.fails(400, "invalid-field").body["max"], 10);
 
         // Open to everybody, or not, is decided at the start: it may listen beyond loopback. Until there are callers again, nobody gets in, and no token of before.
         let callers = std::fs::read_to_string(eu.dir.join("config.toml")).unwrap();
         let jwt = "[jwt]\nissuer = \"i\"\naudience = \"a\"\njwks = \"keys.json\"\n";
-        eu.reload(|text| text.split("[[callers]]").next().unwrap().to_owned() + jwt, "was taken up").await;
+        eu.reload(|text| text.split("[[callers]]").next().unwrap().to_owned() + jwt, "configuration reloaded").await;
         eu.check(&t, "", &key()).await.fails(401, "unauthenticated");
-        eu.reload(|text| text.split("[jwt]").next().unwrap().to_owned(), "needs a restart").await;
+        eu.reload(|text| text.split("[jwt]").next().unwrap().to_owned(), "restart required").await;
         for token in ["", "a-token"] {
             eu.check(&t, token, &key()).await.fails(401, "unauthenticated");
         }
-        eu.reload(|_| callers, "was taken up").await;
+        eu.reload(|_| callers, "configuration reloaded").await;
         eu.check(&t, &new, "eu:again").await.is("first");
         let text = metrics(&eu.admin()).await;
         let reloads = |result: &str| series(&text, "dedup_config_reloads_total", &[&format!("result=\"{result}\"")]);
         assert_eq!((reloads("taken"), reloads("refused")), (6.0, 1.0));
 
         assert!(!eu.log().contains("\"level\":\"TRACE\""), "{}", eu.log());
-        eu.reload(|text| text + "[log]\nlevel = \"trace\"\n", "was taken up").await;
+        eu.reload(|text| text + "[log]\nlevel = \"trace\"\n", "configuration reloaded").await;
         wait_until("a line of the new level", Duration::from_secs(20), || async {
             eu.check(&t, &new, "eu:more").await;
             if eu.log().contains("\"level\":\"TRACE\"") { Ok(()) } else { Err(String::new()) }
@@ -95,17 +98,17 @@ fn the_identity_provider_changes_without_a_restart() {
             }
         };
         counts([true, false, false, true]).await;
-        eu.reload(|text| text.replace("audience = \"dedup\"", "audience = \"pay\""), "was taken up").await;
+        eu.reload(|text| text.replace("audience = \"dedup\"", "audience = \"pay\""), "configuration reloaded").await;
         counts([false, true, false, true]).await;
         let back = |text: String| text.replace("audience = \"pay\"", "audience = \"dedup\"").replace(&one.url, &other.url);
-        eu.reload(back, "was taken up").await;
+        eu.reload(back, "configuration reloaded").await;
         counts([false, false, true, true]).await;
-        eu.reload(|text| text.replace("\naudience = \"dedup\"", ""), "everything stays as it is").await;
+        eu.reload(|text| text.replace("\naudience = \"dedup\"", ""), "configuration; keeping the current one").await;
         counts([false, false, true, true]).await;
-        eu.reload(|text| text.split("[jwt]").next().unwrap().to_owned(), "was taken up").await;
+        eu.reload(|text| text.split("[jwt]").next().unwrap().to_owned(), "configuration reloaded").await;
         counts([false, false, false, true]).await;
-        eu.reload(|text| text + &one.table(), "was taken up").await;
+        eu.reload(|text| text + &one.table(), "configuration reloaded").await;
         counts([true, false, false, true]).await;
-        assert!(!eu.log().contains("needs a restart"), "{}", eu.log());
+        assert!(!eu.log().contains("restart required"), "{}", eu.log());
     });
 }

@@ -51,7 +51,7 @@ fn a_new_certificate_drops_no_connection() {
         assert!(fresh(&new).await.is_err());
         std::fs::write(eu.dir.join("certificate.pem"), "-----BEGIN CERT").unwrap();
         wait_until("a complaint", Duration::from_secs(20), || async {
-            if eu.log().contains("the certificates stay as they were") { Ok(()) } else { Err(eu.log()) }
+            if eu.log().contains("TLS certificates; keeping the current ones") { Ok(()) } else { Err(eu.log()) }
         })
         .await;
         assert_eq!(fresh(&old).await.unwrap().status(), 200);
@@ -128,8 +128,8 @@ fn health_and_doctor_know_the_certificate() {
             if said.trim() == "ready" { Ok(()) } else { Err(said) }
         })
         .await;
-        assert!(ask("doctor").contains("ok    tls: the certificate is good for "), "{}", ask("doctor"));
+        assert!(ask("doctor").contains("ok    tls: the certificate is valid for "), "{}", ask("doctor"));
         std::fs::write(eu.dir.join("key.pem"), ours.certificate("localhost").1).unwrap();
-        assert!(ask("doctor").contains("key.pem: does not belong to the certificate"), "{}", ask("doctor"));
+        assert!(ask("doctor").contains("key.pem: private key does not match the certificate"), "{}", ask("doctor"));
     });
 }

@@ -57,7 +57,11 @@ fn slow_a_service_that_dies_and_comes_back_changes_nothing() {
         let ended = watched.end().await;
         assert_eq!(ended.code, Some(0), "{}", ended.err);
         assert!(ended.out == expected, "{} bytes instead of {}: {}", ended.out.len(), expected.len(), ended.err);
-        assert!(ended.err.contains("no answer yet") && ended.err.contains("answers again"), "the faults hit something: {}", ended.err);
+        assert!(
+            ended.err.contains("retrying for up to") && ended.err.contains("is available again"),
+            "the faults hit something: {}",
+            ended.err
+        );
         testbed.stop().await.unwrap();
     });
 }
@@ -80,7 +84,7 @@ fn a_service_that_stays_away_is_exit_code_4_and_can_be_resumed() {
         assert_eq!(gone.code, Some(4), "{}", gone.err);
         assert!(expected.starts_with(&gone.out) && gone.out.ends_with('\n') && gone.out.len() < expected.len());
         let run_id = run_id(&gone.err);
-        assert!(gone.err.contains(&format!("to go on: the same command and input with --resume {run_id}")), "{}", gone.err);
+        assert!(gone.err.contains(&format!("to resume, run the same command on the same input with --resume {run_id}")), "{}", gone.err);
         // Nobody there from the start is the same.
         let nobody = Watched::start(&testbed, &topic, &path, &args).end().await;
         assert_eq!((nobody.code, nobody.out.as_str()), (Some(4), ""), "{}", nobody.err);

@@ -52,10 +52,10 @@ fn slow_every_input_is_read_and_no_output_is_lost() {
         for (script, why) in [
             ("filter <&-", "closed"),
             ("echo a | filter >&-", "closed"),
-            ("echo a | filter > /dev/full", "cannot be written"),
-            ("filter /", "is a folder"),
+            ("echo a | filter > /dev/full", "cannot write the output"),
+            ("filter /", "is a directory"),
             ("echo a | gzip | filter", "zcat"),
-            ("filter /no/such/file", "cannot be read"),
+            ("filter /no/such/file", "cannot read /no/such/file"),
         ] {
             let ended = in_shell(&url, &topic("refused"), script).await;
             assert!(ended.code == Some(1) && ended.err.contains(why), "{script}: {ended:?}");
@@ -64,6 +64,6 @@ fn slow_every_input_is_read_and_no_output_is_lost() {
         assert_eq!(ended.code, Some(0), "{}", ended.err);
         let long = in_shell(&url, &topic("long"), "(echo a; head -c 20000000 /dev/zero | tr '\\0' x) | filter").await;
         assert_eq!((long.code, long.out.as_str()), (Some(1), "a\n"), "{}", long.err);
-        assert!(long.err.contains("line 2") && !long.err.contains("to go on"), "{}", long.err);
+        assert!(long.err.contains("line 2") && !long.err.contains("to resume"), "{}", long.err);
     });
 }

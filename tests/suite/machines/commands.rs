@@ -60,10 +60,10 @@ fn an_operator_sees_what_the_client_told() {
         let verdicts: Vec<_> = told.results.iter().map(|item| item.as_result().unwrap().verdict.clone()).collect();
         assert_eq!(verdicts, [EventVerdict::Duplicate, EventVerdict::Rejected, EventVerdict::Applied]);
         let seen = dedup(&url, &["entities", "lookup", "--machine", &name, &entity]).await.unwrap();
-        assert!(seen.starts_with(&format!("{entity} of machine {name}: shipped, version 2 since ")), "{seen}");
+        assert!(seen.starts_with(&format!("{entity} in machine {name}: shipped, version 2 since ")), "{seen}");
         let events: Vec<Vec<&str>> = seen.lines().skip(2).map(|line| line.split_whitespace().take(4).collect()).collect();
         assert_eq!(events, [["1", "pay", "created", "paid"], ["2", "ship", "paid", "shipped"]], "{seen}");
         let unknown = dedup(&url, &["entities", "lookup", "--machine", &name, "us:nobody"]).await.unwrap();
-        assert!(unknown.contains("is not known"), "{unknown}");
+        assert!(unknown.contains("was not found"), "{unknown}");
     });
 }

@@ -118,7 +118,7 @@ fn advice_fits_the_call() {
             }
         }
         let lookup = post(&url, "/v1/machines/nobodys/entities/lookup", json!({"entity": "eu:1"})).await;
-        assert_eq!(lookup.fails(404, "machine-not-found").body["detail"], json!("there is no machine nobodys"));
+        assert_eq!(lookup.fails(404, "machine-not-found").body["detail"], json!("state machine nobodys does not exist"));
         let told = event(&url, "nobodys", json!({"entity": "eu:1", "event": "pay"})).await.fails(404, "machine-not-found");
         assert!(told.text("put").starts_with("PUT /v1/machines/nobodys "), "{told:?}");
         let asked = crate::api::check(&url, "nobodys", json!({"key": "eu:1"})).await.fails(404, "topic-not-found");

@@ -62,8 +62,8 @@ fn a_rejected_restart_leaves_the_data_alone() {
         for (file, replacement, phrase) in [
             ("data/eu/postgres/data/PG_VERSION", Some("9.6\n"), "install Postgres 9.6"),
             ("data/eu/postgres/data", None, "is missing; restore"),
-            ("data/start.toml", Some("owner_password ="), "is damaged"),
-            ("data/start.toml", None, "without a start.toml"),
+            ("data/start.toml", Some("owner_password ="), "is corrupt"),
+            ("data/start.toml", None, "has no start.toml"),
         ] {
             fs::rename(sandbox.path(file), sandbox.path("saved")).unwrap();
             if let Some(text) = replacement {
