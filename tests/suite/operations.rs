@@ -264,6 +264,7 @@ fn the_doctor_finds_what_is_wrong() {
         let well = doctor(region.postgres.password().to_owned()).await.unwrap();
         let text = String::from_utf8_lossy(&well.stdout).into_owned();
         assert!(well.status.success() && !text.contains("FAIL"), "{text}");
+        assert!(text.contains("each instance needs 7"), "4 for requests, and one each for notifications, operators and journals: {text}");
         let sick = doctor("wrong".into()).await.unwrap();
         let text = String::from_utf8_lossy(&sick.stdout).into_owned();
         assert!(sick.status.code() == Some(1) && text.contains("FAIL") && text.contains("eu"), "{text}");

@@ -268,7 +268,8 @@ impl Facts {
             )
         };
         let free = self.connections_max - self.connections_reserved - self.connections_used;
-        let needed = probe.connections + 2;
+        // One more each for notifications, operator requests and journal delivery.
+        let needed = probe.connections + 3;
         let room = format!("connections: {free} free (max_connections is {}); each instance needs {needed}", self.connections_max);
         let room = if usize::try_from(free).is_ok_and(|free| free >= needed) {
             Finding::ok(room)
