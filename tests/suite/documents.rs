@@ -12,8 +12,9 @@ use crate::start::Sandbox;
 const PAGE_LINES: usize = 300;
 const README_LINES: usize = 200;
 /// Pages whose examples are run, in this order, against one `dedup start`.
-const WITH_EXAMPLES: [&str; 9] = [
+const WITH_EXAMPLES: [&str; 10] = [
     "README.md",
+    "docs/tutorial.md",
     "docs/guides/consumers.md",
     "docs/guides/topic-policies.md",
     "docs/reference/rest.md",
@@ -257,7 +258,7 @@ fn every_option_is_on_a_page() {
         let help = String::from_utf8(help.stdout).unwrap();
         let mut section = "";
         for line in help.lines() {
-            if !line.starts_with(' ') {
+            if !line.is_empty() && !line.starts_with(' ') {
                 section = line;
             } else if section.to_lowercase().ends_with("commands:") && line.starts_with("  ") && !line.starts_with("   ") {
                 let name = line.split_whitespace().next().unwrap();
@@ -265,7 +266,7 @@ fn every_option_is_on_a_page() {
                     asked.push(command.iter().cloned().chain([name.to_owned()]).collect());
                 }
             } else if section == "Options:" {
-                let option = line.split_whitespace().find(|word| word.starts_with("--")).map(|word| word.trim_end_matches(','));
+                let option = line.split_whitespace().take(2).find(|word| word.starts_with("--")).map(|word| word.trim_end_matches(','));
                 if let Some(option) = option.filter(|option| !["--help", "--version"].contains(option))
                     && !text.contains(option)
                 {

@@ -14,10 +14,8 @@ const GROUPS: [(&str, &[&str]); 6] = [
     ("Reference", &["openapi", "completions", "man"]),
 ];
 
-/// Arguments of example calls. Each appears in the help of the command that it starts with.
-const EXAMPLES: [&str; 30] = [
-    "start",
-    "start --regions eu,us,ap",
+/// Arguments of example calls. Each appears in the help of the command that it starts with. `start` defines its own.
+const EXAMPLES: [&str; 28] = [
     "serve --config eu.toml",
     "janitor --config eu.toml",
     "janitor --config eu.toml --dry-run",

@@ -93,14 +93,14 @@ impl Janitor {
             user: None,
             log: self.log.clone(),
         };
-        let before = self.said("the janitor starts");
+        let before = self.said("janitor started");
         if !self.slot.launch(&spec).await? {
             return Ok(());
         }
-        let up = || async { if self.said("the janitor starts") > before { Ok(()) } else { Err("no startup message in its log".into()) } };
+        let up = || async { if self.said("janitor started") > before { Ok(()) } else { Err("no startup message in its log".into()) } };
         match self.slot.until_ready(&spec, START_TIMEOUT, up).await {
             // A failpoint may lie very early on its way.
-            Err(_) if self.said("the janitor starts") > before => Ok(()),
+            Err(_) if self.said("janitor started") > before => Ok(()),
             other => other,
         }
     }

@@ -39,7 +39,7 @@ pub async fn run(args: JanitorArgs) -> anyhow::Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     }
     dedup_runtime::logs::init(&config.log);
-    tracing::info!(version = env!("CARGO_PKG_VERSION"), region = %config.process.region, "the janitor starts");
+    tracing::info!(version = env!("CARGO_PKG_VERSION"), region = %config.process.region, "janitor started");
     dedup_janitor::tend(&config, reached).await?;
     Ok(ExitCode::SUCCESS)
 }

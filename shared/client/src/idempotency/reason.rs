@@ -28,15 +28,15 @@ macro_rules! reasons {
 reasons! {
     KEY_MISSING = "key-missing", 400, "Idempotency-Key is missing";
     KEY_INVALID = "key-invalid", 400, "Idempotency-Key is not valid";
-    CALLER_MISSING = "caller-missing", 400, "The caller is not identified";
+    CALLER_MISSING = "caller-missing", 400, "The request does not identify its caller";
     BROKEN_BODY = "broken-body", 400, "The request body is incomplete";
     ENCODING_NOT_ACCEPTED = "encoding-not-accepted", 406, "The stored response has an encoding that the request does not accept";
     IN_PROGRESS = "in-progress", 409, "A request is outstanding for this Idempotency-Key";
-    IN_DOUBT = "in-doubt", 409, "Whether the first request was carried out is being looked into";
-    ANSWER_NOT_KEPT = "answer-not-kept", 410, "The request was carried out before; its answer is not kept";
+    IN_DOUBT = "in-doubt", 409, "The outcome of the first request is unknown";
+    ANSWER_NOT_KEPT = "answer-not-kept", 410, "The request was already processed, but its response is not stored";
     BODY_TOO_LARGE = "body-too-large", 413, "The body is too large for a request with an Idempotency-Key";
     KEY_REUSED = "key-reused", 422, "Idempotency-Key is already used";
     EXHAUSTED = "exhausted", 422, "Idempotency-Key cannot be used any more";
     INTERNAL = "internal", 500, "Internal error";
-    SERVICE_AWAY = "service-away", 503, "The idempotency service is unavailable";
+    SERVICE_AWAY = "service-away", 503, "The request could not be processed; retry later";
 }
