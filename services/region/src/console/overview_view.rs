@@ -28,7 +28,7 @@ pub fn shown(console: &Console, service: &Service, reading: &Reading, needs: &[N
         (attention(needs))
         dl.figures {
             div { dt { "Duplicate rate now" } dd { (percent(share(duplicate, first + duplicate))) } }
-            div { dt { "Duplicate rate, past hour" } dd { (percent(hour.duplicate_rate())) } }
+            div { dt { "Duplicate rate, 1 h" } dd { (percent(hour.duplicate_rate())) } }
             div { dt { "Verdicts per second" } dd { (a_second(rate(sum(|t| t.all() - t.undecided)))) } }
             div { dt { "Failed with 503" } dd { (percent(share(sum(|t| t.undecided), sum(Tally::all)))) } }
         }
