@@ -1,5 +1,6 @@
--- The roles and the database of a home. For psql, as a superuser, once. The roles have the passwords in the variables `owner`, `service` and `janitor`
--- (psql -v owner=…), or none.
+-- Creates the roles and the database of a home. Run it once with psql as a superuser.
+-- The psql variables `owner`, `service` and `janitor` hold the passwords (psql -v owner=…).
+-- If they are unset, the roles have no password.
 \set ON_ERROR_STOP on
 \if :{?owner}
 \else
@@ -7,7 +8,7 @@
 \set service ''
 \set janitor ''
 \endif
--- CREATEROLE: the migration makes the group roles that are missing.
+-- CREATEROLE: the migration creates any missing group roles.
 CREATE ROLE dedup_owner LOGIN CREATEROLE PASSWORD :'owner';
 CREATE ROLE dedup_service;
 CREATE ROLE dedup_janitor;

@@ -133,7 +133,7 @@ pub async fn probe_home(probe: &HomeProbe<'_>) -> HomeReport {
     let spec = probe.spec;
     let problems = check_home(&hello, &spec.name, &spec.region, &spec.prefixes, probe.secret_id, false);
     let id = hello.secret_id.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
-    let compared = if probe.secret_id.is_some() { "matches the deployment secret" } else { "not compared (no other secret is known)" };
+    let compared = if probe.secret_id.is_some() { "matches the deployment secret" } else { "the reference for the other homes" };
     let fine = [
         ("identity", format!("home {} in region {}, id {}", hello.name, hello.region, hello.home_id)),
         ("prefixes", hello.prefixes.join(", ")),

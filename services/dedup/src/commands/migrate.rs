@@ -175,8 +175,8 @@ fn report(home: &HomeConfig, migrated: &Migrated, other_owner: bool) {
     if migrated.new_home {
         say(format!("{}: created a new home in region {} with prefixes {}", home.name, home.region, home.prefixes.join(", ")));
         if other_owner {
-            say("  The user in the home's `postgres` setting needs the role dedup_service. If it is missing, run as the owner: \
-                 GRANT dedup_service TO <user>");
+            say("  The user in the home's `postgres` setting needs the role dedup_service. bootstrap.sql grants it; without that file, \
+                 run as the owner: GRANT dedup_service TO <user>");
         }
     }
 }

@@ -169,7 +169,7 @@ impl Problem {
                 100,
             ),
             RefusalKind::HomeUnavailable | RefusalKind::NotHere => {
-                (Code::HomeUnavailable, "the home region is unreachable, and no fallback home can serve this request", 500)
+                (Code::HomeUnavailable, "the key's home region is unreachable; retry when it has recovered", 500)
             }
             RefusalKind::StoreUnavailable => {
                 (Code::StoreUnavailable, "the home region's database returned an error; see the service log", 1000)

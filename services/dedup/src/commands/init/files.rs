@@ -66,7 +66,7 @@ fn config(region: &Region, homes: &str, token: &str) -> String {
         "region = \"{}\"\n\
          # instance = \"\"                 # set a unique name on each machine if the region has several\n\
          listen = \"0.0.0.0:8080\"\n\
-         admin_listen = \"0.0.0.0:9090\"   # health checks and metrics, without authentication\n\
+         admin_listen = \"0.0.0.0:9090\"   # console, and unauthenticated health checks and metrics\n\
          {homes}{redis}\n\
          [[callers]]\nname = \"ops\"\nrole = \"admin\"\ntoken_sha256 = \"{digest}\"   # SHA-256 of the token in ops.token\n",
         region.name

@@ -28,7 +28,7 @@ pub fn of(folder: &Path, regions: &[Region]) -> Vec<String> {
         lines.push(format!("   systemctl enable --now dedup@{name} dedup-janitor@{name}"));
     }
     let step = 3 + regions.len();
-    lines.push(format!("{step}. Create the topics. Copy ops.token and topics.toml to one of these machines, then run:"));
+    lines.push(format!("{step}. Create the topics. Copy {folder}/ops.token and {folder}/topics.toml to one of these machines, then run:"));
     lines.push(format!("   DEDUP_TOKEN=$(cat {folder}/ops.token) dedup topics apply --url http://127.0.0.1:8080 {folder}/topics.toml"));
     lines.push(format!("{}. Move {folder} to your secret store and delete all other copies.", step + 1));
     lines
