@@ -132,7 +132,10 @@ def archive(world: World) -> str:
     # The janitor rotates only a segment that is old enough.
     world.clock.tick(ARCHIVE_ROUNDING_MS)
     config = cluster.restart_janitor(home, archiving=True)
-    wait_for("archiving", lambda: "no maintenance is due" in cluster.dedup(config, "janitor", "--dry-run"))
+    wait_for(
+        "archiving",
+        lambda: "no maintenance is due" in cluster.dedup(config, "janitor", "--dry-run"),
+    )
     cluster.restart_janitor(home)
     mark_archived(world, home)
     return "archive"
