@@ -1,9 +1,8 @@
 //! Which of standard input and output were closed when the process was started (`dedup export >&-`).
 //!
-//! Before `main` Rust's runtime opens `/dev/null` in place of a stream that is closed, so that no file comes to sit there by accident. From
-//! then on nobody can tell whoever closed it from whoever wants no output: what should be read is missing, what is written is lost, and all
-//! went well. So it is looked at before that, by a function that the loader calls. That takes an attribute that can break a program in other
-//! hands, so this crate allows the only line of the workspace that says `unsafe` (decision note 0017).
+//! Before `main`, Rust's runtime replaces a closed standard stream with `/dev/null`. A command would then lose its output and still
+//! succeed. The loader therefore calls a function that inspects the streams first. Registering it needs the workspace's only `unsafe`
+//! attribute (decision 0017).
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

@@ -2,7 +2,7 @@
 
 use super::form::Form;
 
-/// Which record somebody means.
+/// The record that a form refers to.
 pub struct Meant<'a> {
     pub topic: &'a str,
     /// Empty: `default`.

@@ -77,7 +77,7 @@ async fn run(config: Config, reread: Reread, ready_file: Option<PathBuf>) -> Res
     }
     watched::spawn("issuer", reload::issuer(service.clone()));
     watched::spawn("reload", reload::on_hangup(hangup, config.clone(), reread, service.clone()));
-    // What the process cannot do without is gone: whoever manages it starts it again.
+    // Exit when an essential task fails, so that the process manager restarts the service.
     watched::spawn("watch", {
         let shutdown = shutdown.clone();
         async move {
@@ -110,7 +110,7 @@ struct Telemetry {
 }
 
 impl Telemetry {
-    /// Pushes what is left. A collector that is away is neither waited for long nor a reason for a bad exit code.
+    /// Flushes pending telemetry. An unreachable collector delays the exit only briefly and does not change the exit code.
     async fn goodbye(self) {
         let pushed = tokio::task::spawn_blocking(move || {
             if let Some(traces) = &self.traces {
