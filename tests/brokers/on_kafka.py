@@ -14,7 +14,7 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 
 import consumer
 import producer
-from servers import kafka as server
+from local_brokers import kafka as server
 
 __all__ = ["Broker", "server"]
 

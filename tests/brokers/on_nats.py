@@ -13,7 +13,7 @@ from nats.js.errors import NotFoundError
 
 import consumer
 import producer
-from servers import nats as server
+from local_brokers import nats as server
 
 __all__ = ["Broker", "server"]
 T = TypeVar("T")

@@ -10,7 +10,7 @@ import pika
 
 import consumer
 import producer
-from servers import rabbitmq as server
+from local_brokers import rabbitmq as server
 
 __all__ = ["Broker", "server"]
 

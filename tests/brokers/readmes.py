@@ -17,7 +17,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-import servers
+import local_brokers
 
 EXAMPLES = Path(__file__).parents[2] / "infra" / "examples"
 DEDUP = os.environ.get("DEDUP_BIN", str(Path(__file__).parents[2] / "target" / "debug" / "dedup"))
@@ -72,7 +72,7 @@ def main() -> None:
     args = parser.parse_args()
     for example in args.examples:
         with ExitStack() as running:
-            urls = {ADDRESSES[broker]: running.enter_context(getattr(servers, broker)()) for broker in BROKERS[example]}
+            urls = {ADDRESSES[broker]: running.enter_context(getattr(local_brokers, broker)()) for broker in BROKERS[example]}
             service = running.enter_context(dedup_start())
             follow(example, urls | service)
 

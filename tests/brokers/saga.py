@@ -23,7 +23,7 @@ import pika
 import psycopg
 from dedup_client import Client
 
-import servers
+import local_brokers
 from crashes import Life, die, keep_running
 from effects import kill_primary
 from ways import mind_the_ack, start, surrounded
@@ -189,7 +189,7 @@ def main() -> None:
     with Client(regions["eu"]["url"]) as client:
         for service in ("orders", "payments", "stock"):
             client.put_topic(service, {"window_ms": 86_400_000})
-    with servers.rabbitmq() as rabbitmq, servers.nats() as nats:
+    with local_brokers.rabbitmq() as rabbitmq, local_brokers.nats() as nats:
         saga = Saga(regions, rabbitmq, nats)
         began, died = time.monotonic(), Counter[str]()
         while not died or time.monotonic() < began + 60 * args.minutes:

@@ -26,7 +26,7 @@ import psycopg
 from dedup_client import Advice, Check, Client, Complete, First, Grant, sql
 from psycopg_pool import ConnectionPool
 
-import servers
+import local_brokers
 
 EXAMPLES = Path(__file__).parents[2] / "infra" / "examples"
 BATCH = 100
@@ -104,7 +104,7 @@ WAYS = {
 
 
 class RabbitMQ:
-    server = staticmethod(servers.rabbitmq)
+    server = staticmethod(local_brokers.rabbitmq)
 
     def __init__(self, url: str, queue: str) -> None:
         import consumer
@@ -140,7 +140,7 @@ class RabbitMQ:
 
 
 class Kafka:
-    server = staticmethod(servers.kafka)
+    server = staticmethod(local_brokers.kafka)
 
     def __init__(self, url: str, topic: str) -> None:
         import consumer
