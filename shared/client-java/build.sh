@@ -1,11 +1,11 @@
 #!/bin/sh
-# Builds the jar by the JDK alone, where Maven or its plugins cannot be had: sh build.sh [FOLDER]        (default: target)
+# Builds DIRECTORY/dedup-client.jar without running tests: sh build.sh [DIRECTORY]
+# DIRECTORY is relative to this script (default: target). Needs a JDK and access to Maven Central.
 set -eu
 cd "$(dirname "$0")"
 out=${1:-target}
-rm -rf "$out/classes"
-mkdir -p "$out/classes/META-INF"
-cp ../../LICENSE "$out/classes/META-INF"
-javac --release 17 -Xlint:all -Werror -Xdoclint:all,-missing -d "$out/classes" src/main/java/dedup/client/*.java
-printf 'Automatic-Module-Name: dedup.client\n' >"$out/MANIFEST.MF"
-jar --create --file "$out/dedup-client.jar" --manifest "$out/MANIFEST.MF" -C "$out/classes" .
+sh maven.sh --batch-mode --quiet -Dmaven.test.skip=true package
+# The POM's own version is the only one at this indentation.
+version=$(sed -n 's|^  <version>\(.*\)</version>.*|\1|p' pom.xml)
+mkdir -p -- "$out"
+cp -- "target/dedup-client-$version.jar" "$out/dedup-client.jar"

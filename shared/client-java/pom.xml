@@ -17,40 +17,55 @@
   <properties>
     <maven.compiler.release>17</maven.compiler.release>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
-    <compiler.version>3.14.1</compiler.version>
-    <jar.version>3.5.0</jar.version>
-    <resources.version>3.4.0</resources.version>
-    <surefire.version>3.5.4</surefire.version>
   </properties>
 
-  <!-- No dependencies, in tests neither: Surefire runs the methods test… of classes …Test by itself. -->
+  <dependencies>
+    <!-- Shaded into the jar, and removed from the installed POM. -->
+    <dependency>
+      <groupId>com.fasterxml.jackson.core</groupId>
+      <artifactId>jackson-core</artifactId>
+      <version>2.22.4</version>
+    </dependency>
+    <dependency>
+      <groupId>org.junit.jupiter</groupId>
+      <artifactId>junit-jupiter</artifactId>
+      <version>5.14.5</version>
+      <scope>test</scope>
+    </dependency>
+  </dependencies>
+
   <build>
-    <resources>
-      <resource>
-        <directory>../..</directory>
-        <includes>
-          <include>LICENSE</include>
-        </includes>
-        <targetPath>META-INF</targetPath>
-      </resource>
-    </resources>
     <plugins>
       <plugin>
         <artifactId>maven-compiler-plugin</artifactId>
-        <version>${compiler.version}</version>
+        <version>3.14.1</version>
+        <configuration>
+          <showWarnings>true</showWarnings>
+          <failOnWarning>true</failOnWarning>
+          <compilerArgs>
+            <arg>-Xlint:all</arg>
+            <arg>-Xdoclint:all,-missing</arg>
+          </compilerArgs>
+        </configuration>
+      </plugin>
+      <plugin>
+        <artifactId>maven-install-plugin</artifactId>
+        <version>3.1.4</version>
       </plugin>
       <plugin>
         <artifactId>maven-resources-plugin</artifactId>
-        <version>${resources.version}</version>
+        <version>3.4.0</version>
       </plugin>
       <plugin>
         <artifactId>maven-surefire-plugin</artifactId>
-        <version>${surefire.version}</version>
+        <version>3.5.4</version>
       </plugin>
       <plugin>
         <artifactId>maven-jar-plugin</artifactId>
-        <version>${jar.version}</version>
+        <version>3.5.0</version>
         <configuration>
+          <!-- Otherwise a second build would shade the jar that is already shaded. -->
+          <forceCreation>true</forceCreation>
           <archive>
             <manifestEntries>
               <Automatic-Module-Name>dedup.client</Automatic-Module-Name>
@@ -58,6 +73,166 @@
           </archive>
         </configuration>
       </plugin>
+      <plugin>
+        <artifactId>maven-shade-plugin</artifactId>
+        <version>3.6.1</version>
+        <executions>
+          <execution>
+            <goals>
+              <goal>shade</goal>
+            </goals>
+            <configuration>
+              <relocations>
+                <relocation>
+                  <pattern>com.fasterxml.jackson.core</pattern>
+                  <shadedPattern>dedup.client.internal.jackson</shadedPattern>
+                </relocation>
+                <!-- Moves Jackson's licences and notice. The transformer below then adds the client's licence. -->
+                <relocation>
+                  <rawString>true</rawString>
+                  <pattern>^META-INF/(.*LICENSE|NOTICE)$</pattern>
+                  <shadedPattern>META-INF/licenses/jackson-core/$1</shadedPattern>
+                </relocation>
+              </relocations>
+              <transformers>
+                <transformer implementation="org.apache.maven.plugins.shade.resource.IncludeResourceTransformer">
+                  <resource>META-INF/LICENSE</resource>
+                  <file>${project.basedir}/../../LICENSE</file>
+                </transformer>
+              </transformers>
+              <filters>
+                <!-- A copy left in target/classes by an earlier version would displace Jackson's licence. -->
+                <filter>
+                  <artifact>dedup:dedup-client</artifact>
+                  <excludes>
+                    <exclude>META-INF/LICENSE</exclude>
+                  </excludes>
+                </filter>
+                <!-- META-INF/maven stays, so that vulnerability scanners find Jackson's version. -->
+                <filter>
+                  <artifact>com.fasterxml.jackson.core:jackson-core</artifact>
+                  <excludes>
+                    <exclude>META-INF/MANIFEST.MF</exclude>
+                    <exclude>META-INF/services/**</exclude>
+                    <exclude>META-INF/versions/**</exclude>
+                  </excludes>
+                </filter>
+              </filters>
+            </configuration>
+          </execution>
+        </executions>
+      </plugin>
+      <plugin>
+        <groupId>com.diffplug.spotless</groupId>
+        <artifactId>spotless-maven-plugin</artifactId>
+        <version>3.11.0</version>
+        <configuration>
+          <java>
+            <palantirJavaFormat>
+              <version>2.103.0</version>
+            </palantirJavaFormat>
+            <!-- These files predate the formatter. Do not add to this list. -->
+            <excludes>
+              <exclude>**/Advice.java</exclude>
+              <exclude>**/AdviceIT.java</exclude>
+              <exclude>**/Attempts.java</exclude>
+              <exclude>**/AttemptsTest.java</exclude>
+              <exclude>**/Batches.java</exclude>
+              <exclude>**/Check.java</exclude>
+              <exclude>**/CheckDecision.java</exclude>
+              <exclude>**/Claim.java</exclude>
+              <exclude>**/ClaimDecision.java</exclude>
+              <exclude>**/ContentEncoding.java</exclude>
+              <exclude>**/Correlation.java</exclude>
+              <exclude>**/Credentials.java</exclude>
+              <exclude>**/DedupClient.java</exclude>
+              <exclude>**/DedupException.java</exclude>
+              <exclude>**/Deferred.java</exclude>
+              <exclude>**/End.java</exclude>
+              <exclude>**/EndpointIT.java</exclude>
+              <exclude>**/Event.java</exclude>
+              <exclude>**/EventAnswer.java</exclude>
+              <exclude>**/FailedForGoodException.java</exclude>
+              <exclude>**/Failures.java</exclude>
+              <exclude>**/Faulty.java</exclude>
+              <exclude>**/Fields.java</exclude>
+              <exclude>**/First.java</exclude>
+              <exclude>**/Fixture.java</exclude>
+              <exclude>**/Grant.java</exclude>
+              <exclude>**/Handler.java</exclude>
+              <exclude>**/HandlerOutcome.java</exclude>
+              <exclude>**/HttpClaimIT.java</exclude>
+              <exclude>**/HttpRules.java</exclude>
+              <exclude>**/IdempotentEndpoint.java</exclude>
+              <exclude>**/IssuedKey.java</exclude>
+              <exclude>**/Item.java</exclude>
+              <exclude>**/JsonTest.java</exclude>
+              <exclude>**/JsonValues.java</exclude>
+              <exclude>**/KeySource.java</exclude>
+              <exclude>**/KilledWorker.java</exclude>
+              <exclude>**/Lease.java</exclude>
+              <exclude>**/LeaseLostException.java</exclude>
+              <exclude>**/LiveIT.java</exclude>
+              <exclude>**/LossyLineIT.java</exclude>
+              <exclude>**/MachinesIT.java</exclude>
+              <exclude>**/MessageKey.java</exclude>
+              <exclude>**/Multipart.java</exclude>
+              <exclude>**/Once.java</exclude>
+              <exclude>**/OutcomeUnknownException.java</exclude>
+              <exclude>**/OutcomesIT.java</exclude>
+              <exclude>**/Problem.java</exclude>
+              <exclude>**/Processed.java</exclude>
+              <exclude>**/Question.java</exclude>
+              <exclude>**/ReadmeIT.java</exclude>
+              <exclude>**/Refusal.java</exclude>
+              <exclude>**/Requests.java</exclude>
+              <exclude>**/RequestsIT.java</exclude>
+              <exclude>**/Responses.java</exclude>
+              <exclude>**/ResultsIT.java</exclude>
+              <exclude>**/SerialForm.java</exclude>
+              <exclude>**/Settings.java</exclude>
+              <exclude>**/Settled.java</exclude>
+              <exclude>**/StoredHeaders.java</exclude>
+              <exclude>**/StoredResult.java</exclude>
+              <exclude>**/Work.java</exclude>
+            </excludes>
+          </java>
+        </configuration>
+      </plugin>
     </plugins>
   </build>
+
+  <profiles>
+    <!-- `mvn -Pintegration verify` needs DEDUP_DEMO, the path given to the demo as its ready file. -->
+    <profile>
+      <id>integration</id>
+      <build>
+        <plugins>
+          <plugin>
+            <artifactId>maven-failsafe-plugin</artifactId>
+            <version>3.5.4</version>
+            <configuration>
+              <!-- Tests see only the shaded jar, as users do. The JSON tests run again to check the relocation. -->
+              <classpathDependencyExcludes>
+                <exclude>com.fasterxml.jackson.core:jackson-core</exclude>
+              </classpathDependencyExcludes>
+              <includes>
+                <include>**/*IT.java</include>
+                <include>**/Json*Test.java</include>
+              </includes>
+              <failIfNoTests>true</failIfNoTests>
+            </configuration>
+            <executions>
+              <execution>
+                <goals>
+                  <goal>integration-test</goal>
+                  <goal>verify</goal>
+                </goals>
+              </execution>
+            </executions>
+          </plugin>
+        </plugins>
+      </build>
+    </profile>
+  </profiles>
 </project>

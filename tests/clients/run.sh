@@ -13,12 +13,8 @@ test_java() (
     out=$tools/java
     rm -rf "$out"
     cd shared/client-java
-    quietly 120 sh build.sh "$out"
-    quietly 120 javac --release 17 -Xlint:all -Werror -cp "$out/dedup-client.jar" -d "$out/test" \
-        src/test/java/dedup/client/*.java
-    quietly 300 java -ea -cp "$out/dedup-client.jar:$out/test" dedup.client.Runner \
-        JsonTest AttemptsTest AdviceIT RequestsIT LiveIT LossyLineIT MachinesIT ReadmeIT \
-        OutcomesIT ResultsIT HttpClaimIT EndpointIT
+    quietly 400 sh build.sh "$out"
+    quietly 600 sh maven.sh --batch-mode -Pintegration verify
     echo 'Java client: OK'
 )
 

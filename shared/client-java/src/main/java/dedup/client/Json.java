@@ -1,5 +1,17 @@
 package dedup.client;
 
+import com.fasterxml.jackson.core.JsonFactory;
+import com.fasterxml.jackson.core.JsonFactoryBuilder;
+import com.fasterxml.jackson.core.JsonGenerator;
+import com.fasterxml.jackson.core.JsonParser;
+import com.fasterxml.jackson.core.JsonToken;
+import com.fasterxml.jackson.core.StreamReadConstraints;
+import com.fasterxml.jackson.core.StreamWriteConstraints;
+import com.fasterxml.jackson.core.json.JsonWriteFeature;
+import com.fasterxml.jackson.core.util.JsonRecyclerPools;
+import java.io.IOException;
+import java.io.StringWriter;
+import java.io.UncheckedIOException;
 import java.math.BigDecimal;
 import java.util.ArrayList;
 import java.util.Collections;
@@ -7,24 +19,44 @@ import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 
-/** JSON (RFC 8259) as maps, lists, strings, numbers, booleans and null. Strict: what is no JSON, or has a member twice, is refused. */
+/** Converts between strict JSON (RFC 8259) and maps, lists, strings, numbers, booleans and null. */
 final class Json {
     private static final int DEPTH_MAX = 100;
     private static final int PAYLOAD_DEPTH_MAX = 1_000;
+    private static final int LONG_LENGTH_MAX = 18;
+
+    private static final JsonFactory FACTORY = new JsonFactoryBuilder()
+            // The text is already in memory, and this class limits the depth itself.
+            .streamReadConstraints(StreamReadConstraints.builder()
+                    .maxNestingDepth(Integer.MAX_VALUE)
+                    .maxNameLength(Integer.MAX_VALUE)
+                    .maxNumberLength(Integer.MAX_VALUE)
+                    .maxStringLength(Integer.MAX_VALUE)
+                    .build())
+            .streamWriteConstraints(StreamWriteConstraints.builder()
+                    .maxNestingDepth(Integer.MAX_VALUE)
+                    .build())
+            // Keep no names or buffers between calls: payloads are untrusted, and threads belong to the application.
+            .disable(JsonFactory.Feature.CANONICALIZE_FIELD_NAMES)
+            .recyclerPool(JsonRecyclerPools.nonRecyclingPool())
+            // With ASCII output, a lone surrogate reaches the service, which rejects it, instead of becoming "?".
+            .enable(JsonWriteFeature.ESCAPE_NON_ASCII)
+            .disable(JsonWriteFeature.WRITE_HEX_UPPER_CASE)
+            .characterEscapes(new JsonEscapes())
+            .build();
 
     /** A number exactly as it was written. */
     record Numeral(String text) {}
 
-    private final String text;
+    private final JsonParser parser;
     private final boolean payload;
-    private int at;
 
-    private Json(String text, boolean payload) {
-        this.text = text;
+    private Json(JsonParser parser, boolean payload) {
+        this.parser = parser;
         this.payload = payload;
     }
 
-    /** Whole numbers become {@link Long}, others {@link BigDecimal}. */
+    /** Integers of up to 18 characters become {@link Long}, other numbers {@link BigDecimal}. Rejects repeated members. */
     static Object read(String text) {
         return read(text, false);
     }
@@ -34,159 +66,105 @@ final class Json {
         return read(text, true);
     }
 
-    private static Object read(String text, boolean payload) {
-        Json json = new Json(text, payload);
-        Object value = json.value(0);
-        if (json.peek() != 0 || json.at < text.length()) throw json.wrong("the end of the input");
-        return value;
-    }
-
     static String write(Object value) {
-        StringBuilder out = new StringBuilder();
-        write(value, out);
-        return out.toString();
+        StringWriter text = new StringWriter();
+        try (JsonGenerator generator = FACTORY.createGenerator(text)) {
+            write(value, generator);
+        } catch (IOException error) {
+            throw new UncheckedIOException(error);
+        }
+        return text.toString();
     }
 
-    private Object value(int depth) {
-        if (depth > (payload ? PAYLOAD_DEPTH_MAX : DEPTH_MAX)) throw wrong("less nesting");
-        char first = peek();
-        switch (first) {
-            case '{': return object(depth);
-            case '[': return array(depth);
-            case '"': return string();
-            case 't': return word("true", true);
-            case 'f': return word("false", false);
-            case 'n': return word("null", null);
-            default: return number();
+    private static Object read(String text, boolean payload) {
+        try (JsonParser parser = FACTORY.createParser(JsonEscapes.prepare(text).toCharArray())) {
+            return new Json(parser, payload).document();
+        } catch (IOException error) {
+            throw new UncheckedIOException(error);
         }
     }
 
-    private Map<String, Object> object(int depth) {
+    private Object document() {
+        try {
+            if (parser.nextToken() == null) throw invalid("expected a value");
+            Object value = value(0);
+            if (parser.nextToken() != null) throw invalid("expected the end of the input");
+            return value;
+        } catch (IOException malformed) {
+            // Jackson's messages quote the input, so neither they nor the cause may reach a log.
+            throw invalid("syntax error");
+        }
+    }
+
+    private Object value(int depth) throws IOException {
+        if (depth > (payload ? PAYLOAD_DEPTH_MAX : DEPTH_MAX)) throw invalid("expected less nesting");
+        return switch (parser.currentToken()) {
+            case START_OBJECT -> object(depth);
+            case START_ARRAY -> array(depth);
+            case VALUE_STRING -> parser.getText();
+            case VALUE_NUMBER_INT, VALUE_NUMBER_FLOAT -> number();
+            case VALUE_TRUE -> true;
+            case VALUE_FALSE -> false;
+            case VALUE_NULL -> null;
+            default -> throw invalid("expected a value");
+        };
+    }
+
+    private Map<String, Object> object(int depth) throws IOException {
         Map<String, Object> members = new LinkedHashMap<>();
-        at++;
-        if (peek() == '}') {
-            at++;
-            return members;
-        }
-        do {
-            if (peek() != '"') throw wrong("a name");
-            String name = string();
-            take(':');
-            if (!payload && members.containsKey(name)) throw wrong("a unique member name");
+        while (parser.nextToken() != JsonToken.END_OBJECT) {
+            String name = parser.currentName();
+            if (!payload && members.containsKey(name)) throw invalid("expected a unique member name");
+            parser.nextToken();
             members.put(name, value(depth + 1));
-        } while (more('}'));
-        return Collections.unmodifiableMap(members);
+        }
+        return members.isEmpty() ? members : Collections.unmodifiableMap(members);
     }
 
-    private List<Object> array(int depth) {
+    private List<Object> array(int depth) throws IOException {
         List<Object> items = new ArrayList<>();
-        at++;
-        if (peek() == ']') {
-            at++;
-            return items;
+        while (parser.nextToken() != JsonToken.END_ARRAY) items.add(value(depth + 1));
+        return items.isEmpty() ? items : Collections.unmodifiableList(items);
+    }
+
+    private Object number() throws IOException {
+        if (payload) return new Numeral(parser.getText());
+        if (parser.hasToken(JsonToken.VALUE_NUMBER_INT) && parser.getTextLength() <= LONG_LENGTH_MAX) {
+            return parser.getLongValue();
         }
-        do {
-            items.add(value(depth + 1));
-        } while (more(']'));
-        return Collections.unmodifiableList(items);
+        return new BigDecimal(parser.getText());
     }
 
-    private boolean more(char end) {
-        char next = peek();
-        if (next != ',' && next != end) throw wrong("',' or '" + end + "'");
-        at++;
-        return next == ',';
+    private IllegalArgumentException invalid(String reason) {
+        return invalid(reason, parser.currentLocation().getCharOffset());
     }
 
-    private String string() {
-        StringBuilder out = new StringBuilder();
-        for (at++; ; at++) {
-            if (at >= text.length() || text.charAt(at) < ' ') throw wrong("the end of a string");
-            char next = text.charAt(at);
-            if (next == '"') {
-                at++;
-                return out.toString();
-            }
-            out.append(next == '\\' ? escape() : next);
-        }
+    static IllegalArgumentException invalid(String reason, long position) {
+        return new IllegalArgumentException("invalid JSON: " + reason + " at position " + position);
     }
 
-    private char escape() {
-        at++;
-        int known = at < text.length() ? "\"\\/bfnrt".indexOf(text.charAt(at)) : -1;
-        if (known >= 0) return "\"\\/\b\f\n\r\t".charAt(known);
-        String digits = at + 5 <= text.length() ? text.substring(at, at + 5) : "";
-        if (!digits.matches("u[0-9a-fA-F]{4}")) throw wrong("an escape sequence");
-        at += 4;
-        return (char) Integer.parseInt(digits.substring(1), 16);
-    }
-
-    private Object word(String word, Object value) {
-        if (!text.startsWith(word, at)) throw wrong("a value");
-        at += word.length();
-        return value;
-    }
-
-    private Object number() {
-        int begin = at;
-        while (at < text.length() && "+-.0123456789eE".indexOf(text.charAt(at)) >= 0) at++;
-        String digits = text.substring(begin, at);
-        if (!digits.matches("-?(0|[1-9][0-9]*)(\\.[0-9]+)?([eE][+-]?[0-9]+)?")) throw wrong("a value");
-        if (payload) return new Numeral(digits);
-        // (18 digits always fit.)
-        if (digits.length() <= 18 && digits.matches("-?[0-9]+")) return Long.valueOf(digits);
-        return new BigDecimal(digits);
-    }
-
-    /** The next character behind white space; 0 at the end. */
-    private char peek() {
-        while (at < text.length() && " \t\r\n".indexOf(text.charAt(at)) >= 0) at++;
-        return at < text.length() ? text.charAt(at) : 0;
-    }
-
-    private void take(char expected) {
-        if (peek() != expected) throw wrong("'" + expected + "'");
-        at++;
-    }
-
-    private IllegalArgumentException wrong(String expected) {
-        return new IllegalArgumentException("invalid JSON: expected " + expected + " at position " + at);
-    }
-
-    private static void write(Object value, StringBuilder out) {
+    private static void write(Object value, JsonGenerator generator) throws IOException {
         if (value instanceof Map<?, ?> members) {
-            String separator = "{";
+            generator.writeStartObject();
             for (Map.Entry<?, ?> member : members.entrySet()) {
-                out.append(separator);
-                write(String.valueOf(member.getKey()), out);
-                write(member.getValue(), out.append(':'));
-                separator = ",";
+                generator.writeFieldName(String.valueOf(member.getKey()));
+                write(member.getValue(), generator);
             }
-            out.append(members.isEmpty() ? "{}" : "}");
+            generator.writeEndObject();
         } else if (value instanceof Iterable<?> items) {
-            String separator = "[";
-            for (Object item : items) {
-                write(item, out.append(separator));
-                separator = ",";
-            }
-            out.append(separator.equals("[") ? "[]" : "]");
-        } else if (value instanceof CharSequence characters) {
-            write(characters, out);
-        } else if (value == null || value instanceof Boolean || value instanceof Number number && Double.isFinite(number.doubleValue())) {
-            out.append(value);
+            generator.writeStartArray();
+            for (Object item : items) write(item, generator);
+            generator.writeEndArray();
+        } else if (value instanceof CharSequence text) {
+            generator.writeString(text.toString());
+        } else if (value instanceof Boolean flag) {
+            generator.writeBoolean(flag);
+        } else if (value instanceof Number number && Double.isFinite(number.doubleValue())) {
+            generator.writeNumber(number.toString());
+        } else if (value == null) {
+            generator.writeNull();
         } else {
             throw new IllegalArgumentException(value.getClass().getName() + " cannot be encoded as JSON");
         }
-    }
-
-    /** In ASCII alone: half a character stays what it is, and is refused by the service instead of becoming a question mark. */
-    private static void write(CharSequence text, StringBuilder out) {
-        out.append('"');
-        text.chars().forEach(next -> {
-            if (next == '"' || next == '\\') out.append('\\').append((char) next);
-            else if (next < ' ' || next > '~') out.append(String.format("\\u%04x", next));
-            else out.append((char) next);
-        });
-        out.append('"');
     }
 }

@@ -3,6 +3,10 @@ package dedup.client;
 import static dedup.client.Faulty.LOSE_REPLY;
 import static dedup.client.Faulty.LOSE_REQUEST;
 import static dedup.client.Faulty.reply;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertInstanceOf;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dedup.client.Faulty.Step;
 import java.time.Duration;
@@ -10,6 +14,7 @@ import java.time.Instant;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
+import org.junit.jupiter.api.Test;
 
 /** The rules of repeats, against a server that fails as told. */
 public class AttemptsTest {
@@ -27,90 +32,99 @@ public class AttemptsTest {
     }
 
     /** Seen to fail with a new request id for each attempt. */
+    @Test
     public void testARepeatIsTheVerySameCall() throws Exception {
         try (Faulty server = new Faulty(null, LOSE_REPLY, LOSE_REQUEST, busy("unknown", 1), FIRST)) {
-            Expect.kind(Grant.class, DedupClient.of(server.url).claim("payments", Claim.of("eu:a").lease(Duration.ofSeconds(2))));
-            Expect.equal(4, server.seen.size());
-            Expect.equal(1, new HashSet<>(server.seen.stream().map(Faulty.Request::body).toList()).size());
-            Expect.equal(32, server.requestIds().get(0).toString().length());
+            assertInstanceOf(Grant.class, DedupClient.of(server.url).claim("payments", Claim.of("eu:a").lease(Duration.ofSeconds(2))));
+            assertEquals(4, server.seen.size());
+            assertEquals(1, new HashSet<>(server.seen.stream().map(Faulty.Request::body).toList()).size());
+            assertEquals(32, server.requestIds().get(0).toString().length());
         }
     }
 
+    @Test
     public void testEachCallHasARequestIdOfItsOwn() throws Exception {
         try (Faulty server = new Faulty(null, FIRST)) {
             Check question = Check.of("eu:a");
             DedupClient.of(server.url).check("emails", question);
             DedupClient.of(server.url).check("emails", question);
-            Expect.equal(2, new HashSet<>(server.requestIds()).size());
+            assertEquals(2, new HashSet<>(server.requestIds()).size());
         }
     }
 
     /** Seen to fail with the last attempt's word taken for all. */
+    @Test
     public void testWhatMayHaveBeenAppliedStaysUnknown() throws Exception {
         try (Faulty server = new Faulty(null, LOSE_REPLY, BUSY); Faulty other = new Faulty(null, BUSY)) {
             Claim claim = Claim.of("eu:a");
-            Problem unknown = Expect.thrown(DedupException.class, () -> within(1_000, server).claim("payments", claim)).problem();
-            Expect.equal(List.of("key-busy", true), List.of(unknown.code(), unknown.applied()));
-            Problem no = Expect.thrown(DedupException.class, () -> within(1_000, other).claim("payments", claim)).problem();
-            Expect.equal(List.of("key-busy", false), List.of(no.code(), no.applied()));
+            Problem unknown = assertThrows(DedupException.class, () -> within(1_000, server).claim("payments", claim)).problem();
+            assertEquals(List.of("key-busy", true), List.of(unknown.code(), unknown.applied()));
+            Problem no = assertThrows(DedupException.class, () -> within(1_000, other).claim("payments", claim)).problem();
+            assertEquals(List.of("key-busy", false), List.of(no.code(), no.applied()));
         }
     }
 
     /** Seen to fail with a fixed pause. */
+    @Test
     public void testTheServiceSaysWhenToComeBack() throws Exception {
         try (Faulty server = new Faulty(null, busy("no", 300), FIRST)) {
             long began = System.nanoTime();
             DedupClient.of(server.url).check("emails", Check.of("eu:a"));
-            Expect.equal(true, System.nanoTime() - began > 300_000_000);
+            assertTrue(System.nanoTime() - began > 300_000_000);
         }
         // By header alone; and there is no time for that.
         try (Faulty server = new Faulty(null, (self, request) -> Faulty.message(503, "retry-after: 7\r\n", "<html>"))) {
-            Problem problem = Expect.thrown(DedupException.class, () -> within(2_000, server).check("emails", Check.of("eu:a"))).problem();
-            Expect.equal(List.of(1, Duration.ofSeconds(7)), List.of(server.seen.size(), problem.retryAfter()));
+            Problem problem = assertThrows(DedupException.class, () -> within(2_000, server).check("emails", Check.of("eu:a"))).problem();
+            assertEquals(List.of(1, Duration.ofSeconds(7)), List.of(server.seen.size(), problem.retryAfter()));
         }
     }
 
     /** Seen to fail with attempts that may take longer than is left. */
+    @Test
     public void testTheDeadlineEndsIt() throws Exception {
         try (Faulty server = new Faulty(null, Faulty.late(5_000, FIRST))) {
             long began = System.nanoTime();
-            Problem problem = Expect.thrown(DedupException.class, () -> within(1_000, server).check("emails", Check.of("eu:a"))).problem();
+            Problem problem = assertThrows(DedupException.class, () -> within(1_000, server).check("emails", Check.of("eu:a"))).problem();
             long tookMs = (System.nanoTime() - began) / 1_000_000;
-            Expect.equal(true, tookMs > 800 && tookMs < 4_000);
-            Expect.equal(List.of("no-reply", true, 2), List.of(problem.code(), problem.applied(), server.seen.size()));
+            assertTrue(tookMs > 800 && tookMs < 4_000);
+            assertEquals(List.of("no-reply", true, 2), List.of(problem.code(), problem.applied(), server.seen.size()));
             // The service is told to give up before we do.
-            Expect.equal("450", server.seen.get(0).headers().get("dedup-deadline-ms"));
+            assertEquals("450", server.seen.get(0).headers().get("dedup-deadline-ms"));
         }
     }
 
+    @Test
     public void testCallersMistakesAreNotRepeated() throws Exception {
         try (Faulty server = new Faulty(null, reply(403, Map.of("code", "topic-not-permitted", "status", 403)))) {
-            Problem problem = Expect.thrown(DedupException.class, () -> within(2_000, server).check("emails", Check.of("eu:a"))).problem();
-            Expect.equal(List.of(1, Advice.STOP), List.of(server.seen.size(), problem.advice()));
+            Problem problem = assertThrows(DedupException.class, () -> within(2_000, server).check("emails", Check.of("eu:a"))).problem();
+            assertEquals(List.of(1, Advice.STOP), List.of(server.seen.size(), problem.advice()));
         }
     }
 
     /** Seen to fail with every call begun at the first address. */
+    @Test
     public void testTheNextAddressAfterAFailure() throws Exception {
         try (Faulty own = new Faulty(null, LOSE_REPLY); Faulty other = new Faulty(null, FIRST)) {
             DedupClient client = DedupClient.of(own.url, other.url);
             client.check("emails", Check.of("eu:a"));
             client.check("emails", Check.of("eu:b"));
             // The second call does not begin with the one that gave no reply.
-            Expect.equal(List.of(1, 2), List.of(own.seen.size(), other.seen.size()));
-            Expect.equal(own.requestIds().get(0), other.requestIds().get(0));
+            assertEquals(List.of(1, 2), List.of(own.seen.size(), other.seen.size()));
+            assertEquals(own.requestIds().get(0), other.requestIds().get(0));
         }
     }
 
     /** Seen to fail with a refused connection taken for a lost reply. */
+    @Test
     public void testNobodyThereIsKnownToHaveDoneNothing() throws Exception {
         Faulty gone = new Faulty(null, FIRST);
         gone.close();
-        Problem problem = Expect.thrown(DedupException.class, () -> within(300, gone).check("emails", Check.of("eu:a"))).problem();
-        Expect.equal(List.of("no-reply", false, Advice.HOLD), List.of(problem.code(), problem.applied(), problem.advice()));
+        Problem problem = assertThrows(DedupException.class, () -> within(300, gone).check("emails", Check.of("eu:a"))).problem();
+        assertEquals(List.of("no-reply", false, Advice.HOLD), List.of(problem.code(), problem.applied(), problem.advice()));
     }
 
     /** Seen to fail with {@code of_index} left as it came. */
+    @Test
     public void testUndecidedItemsAreAskedAgainByThemselves() throws Exception {
         Map<String, Object> bad = Map.of("problem", Map.of("code", "invalid-field", "status", 400, "pointer", "/key"));
         Map<String, Object> first = Map.of("verdict", "first");
@@ -118,66 +132,71 @@ public class AttemptsTest {
                 reply(200, Map.of("results", List.of(first, Map.of("verdict", "duplicate", "of_index", 0)))))) {
             List<Item<CheckDecision>> answers = DedupClient.of(server.url)
                 .checkBatch("emails", List.of(Check.of("eu:a"), Check.of("us:b"), Check.of("bad"), Check.of("us:b")));
-            Expect.equal(List.of("First", "First", "DEAD_LETTER", "1"), answers.stream().map(item -> item.either(
+            assertEquals(List.of("First", "First", "DEAD_LETTER", "1"), answers.stream().map(item -> item.either(
                 answer -> answer.whenFirst(mine -> "First", refusal -> refusal.raw().get("of_index").toString()),
                 problem -> problem.advice().toString())).toList());
             List<?> asked = new Fields(server.seen.get(0).json()).list("items");
-            Expect.equal(List.of(asked.get(1), asked.get(3)), server.seen.get(2).json().get("items"));
-            Expect.equal(server.seen.get(1).body(), server.seen.get(2).body());
+            assertEquals(List.of(asked.get(1), asked.get(3)), server.seen.get(2).json().get("items"));
+            assertEquals(server.seen.get(1).body(), server.seen.get(2).body());
         }
     }
 
     /** Seen to fail with the whole batch given up. */
+    @Test
     public void testItemsThatWereDecidedSurviveTheEndOfTheOthers() throws Exception {
         Map<String, Object> granted = Map.of("verdict", "first", "claim_token", "x");
         try (Faulty server = new Faulty(null, reply(200, Map.of("results", List.of(UNDECIDED, granted))), LOSE_REPLY)) {
             List<Item<ClaimDecision>> answers = within(1_000, server).claimBatch("emails", List.of(Claim.of("us:b"), Claim.of("eu:a")));
-            Expect.kind(Grant.class, answers.get(1).either(answer -> answer, problem -> problem));
-            Problem problem = Expect.kind(Problem.class, answers.get(0).either(answer -> answer, other -> other));
-            Expect.equal(List.of(true, Advice.HOLD), List.of(problem.applied(), problem.advice()));
+            assertInstanceOf(Grant.class, answers.get(1).either(answer -> answer, problem -> problem));
+            Problem problem = assertInstanceOf(Problem.class, answers.get(0).either(answer -> answer, other -> other));
+            assertEquals(List.of(true, Advice.HOLD), List.of(problem.applied(), problem.advice()));
         }
     }
 
+    @Test
     public void testTheTraceAndTheTokenArePassedOn() throws Exception {
         String trace = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
         try (Faulty server = new Faulty(null, FIRST)) {
             DedupClient.of(server.url).withToken("secret").withTraceparent(() -> trace).check("emails", Check.of("eu:a"));
             Map<String, String> headers = server.seen.get(0).headers();
-            Expect.equal(List.of(trace, "Bearer secret"), List.of(headers.get("traceparent"), headers.get("authorization")));
+            assertEquals(List.of(trace, "Bearer secret"), List.of(headers.get("traceparent"), headers.get("authorization")));
         }
     }
 
     /** Seen to fail with an unknown verdict read as duplicate, and with a grant without a token. */
+    @Test
     public void testWordsOfANewerService() throws Exception {
         Instant until = Instant.parse("2026-01-02T03:04:05.678Z");
         try (Faulty server = new Faulty(null, reply(200, Map.of("verdict", "postponed")), reply(200, Map.of("verdict", "first")),
                 reply(200, Map.of("verdict", "outside_window", "first_until", until.toString())),
                 reply(200, Map.of("verdict", "first", "enforced", false, "would_be", "duplicate")))) {
             DedupClient client = DedupClient.of(server.url);
-            Refusal other = Expect.kind(Refusal.OtherVerdict.class, client.check("emails", Check.of("eu:a").sentAt(until)));
-            Expect.equal(List.of("postponed", Advice.HOLD), List.of(other.verdict(), other.advice()));
+            Refusal other = assertInstanceOf(Refusal.OtherVerdict.class, client.check("emails", Check.of("eu:a").sentAt(until)));
+            assertEquals(List.of("postponed", Advice.HOLD), List.of(other.verdict(), other.advice()));
             // A first without a token is nothing to work under.
-            Expect.kind(Refusal.OtherVerdict.class, client.claim("emails", Claim.of("eu:a")));
-            Refusal.OutsideWindow old = Expect.kind(Refusal.OutsideWindow.class, client.check("emails", Check.of("eu:a")));
-            Expect.equal(List.of(until, Advice.DEAD_LETTER), List.of(old.firstUntil().get(), old.advice()));
-            Expect.equal("duplicate", Expect.kind(First.class, client.check("emails", Check.of("eu:a"))).wouldBe());
-            Expect.equal(until.toEpochMilli(), server.seen.get(0).json().get("sent_at"));
+            assertInstanceOf(Refusal.OtherVerdict.class, client.claim("emails", Claim.of("eu:a")));
+            Refusal.OutsideWindow old = assertInstanceOf(Refusal.OutsideWindow.class, client.check("emails", Check.of("eu:a")));
+            assertEquals(List.of(until, Advice.DEAD_LETTER), List.of(old.firstUntil().get(), old.advice()));
+            assertEquals("duplicate", assertInstanceOf(First.class, client.check("emails", Check.of("eu:a"))).wouldBe());
+            assertEquals(until.toEpochMilli(), server.seen.get(0).json().get("sent_at"));
         }
     }
 
     /** Seen to fail with a new request id for each question. */
+    @Test
     public void testAClaimWaitsAsLongAsItsCallerChose() throws Exception {
         Step progress = reply(200, Map.of("verdict", "in_progress", "retry_after_ms", 50));
         try (Faulty server = new Faulty(null, progress, progress, FIRST); Faulty other = new Faulty(null, progress)) {
-            Expect.kind(Grant.class, DedupClient.of(server.url).claim("payments", Claim.of("eu:a").waitFor(Duration.ofMinutes(1))));
-            Expect.equal(List.of(20_000L, 20_000L, 20_000L), server.seen.stream().map(request -> request.json().get("wait_ms")).toList());
-            Expect.equal(1, new HashSet<>(server.requestIds()).size());
-            Expect.kind(Refusal.InProgress.class, DedupClient.of(other.url).claim("payments", Claim.of("eu:a")));
-            Expect.equal(1, other.seen.size());
+            assertInstanceOf(Grant.class, DedupClient.of(server.url).claim("payments", Claim.of("eu:a").waitFor(Duration.ofMinutes(1))));
+            assertEquals(List.of(20_000L, 20_000L, 20_000L), server.seen.stream().map(request -> request.json().get("wait_ms")).toList());
+            assertEquals(1, new HashSet<>(server.requestIds()).size());
+            assertInstanceOf(Refusal.InProgress.class, DedupClient.of(other.url).claim("payments", Claim.of("eu:a")));
+            assertEquals(1, other.seen.size());
         }
     }
 
     /** Seen to fail with a lease of which nothing is said taken for 0 ms. */
+    @Test
     public void testAnObserversLeaseIsNotExtendedWithoutEnd() throws Exception {
         Map<String, Object> granted = Map.of("verdict", "first", "claim_token", "x", "lease_ms_left", 300);
         try (Faulty server = new Faulty(null, reply(200, granted), reply(200, Map.of("state", "in_progress", "enforced", false)))) {
@@ -186,19 +205,20 @@ public class AttemptsTest {
                 return null;
             });
             List<String> paths = List.of("/v1/topics/payments/claims", "/v1/claims/extend", "/v1/claims/complete");
-            Expect.equal(paths, server.seen.stream().map(Faulty.Request::path).toList());
+            assertEquals(paths, server.seen.stream().map(Faulty.Request::path).toList());
         }
     }
 
+    @Test
     public void testIssuedKeysAndIds() throws Exception {
         Map<String, Object> token = Map.of("key", "eu:dt1.x", "expires_at", "2026-01-02T03:04:05Z");
         Map<String, Object> ids = Map.of("ids", List.of("eu:1", "eu:2"));
         try (Faulty server = new Faulty(null, reply(201, Map.of("tokens", List.of(token))), reply(200, ids))) {
             DedupClient client = DedupClient.of(server.url);
-            Expect.equal("eu:dt1.x", client.issueKeys("orders", 1, Duration.ofMinutes(1), null).get(0).key());
-            Expect.equal(List.of("eu:1", "eu:2"), client.newIds(2, "eu"));
-            Expect.equal(List.of("/v1/topics/orders/tokens", "/v1/ids"), server.seen.stream().map(Faulty.Request::path).toList());
-            Expect.equal(Map.of("count", 1L, "lifetime_ms", 60_000L), server.seen.get(0).json());
+            assertEquals("eu:dt1.x", client.issueKeys("orders", 1, Duration.ofMinutes(1), null).get(0).key());
+            assertEquals(List.of("eu:1", "eu:2"), client.newIds(2, "eu"));
+            assertEquals(List.of("/v1/topics/orders/tokens", "/v1/ids"), server.seen.stream().map(Faulty.Request::path).toList());
+            assertEquals(Map.of("count", 1L, "lifetime_ms", 60_000L), server.seen.get(0).json());
         }
     }
 }

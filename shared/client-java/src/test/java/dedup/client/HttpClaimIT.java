@@ -4,12 +4,15 @@ import static dedup.client.Fixture.TOPIC;
 import static dedup.client.Fixture.process;
 import static dedup.client.Fixture.replay;
 import static dedup.client.Fixture.waitUntil;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.atomic.AtomicBoolean;
+import org.junit.jupiter.api.Test;
 
 /** The rules of docs/reference/http-idempotency.md for {@code Claim.ofRequest}. */
 public class HttpClaimIT {
@@ -27,40 +30,46 @@ public class HttpClaimIT {
         return "--" + boundary + "\r\n\r\n1\r\n--" + boundary + "--\r\n";
     }
 
+    @Test
     public void testReleaseStatuses() {
         for (int status : List.of(307, 308, 401, 403, 408, 425, 429, 503, 500)) {
-            Expect.equal(status, process(request("").owner("me"), work -> response(status, Map.of())).response().status());
+            assertEquals(status, process(request("").owner("me"), work -> response(status, Map.of())).response().status());
         }
-        Expect.equal(500, replay(request("")).status());
+        assertEquals(500, replay(request("")).status());
     }
 
+    @Test
     public void testReplayHeaders() {
         StoredResult first = response(201, Map.of("Set-Cookie", "s=1", "Connection", "X-Hop", "X-Hop", "1", "X-Name", "a\t\u00e9"));
-        Expect.equal(first, process(request(""), work -> first).response());
-        Expect.equal(response(201, Map.of("X-Name", "a\t\u00e9", "idempotent-replayed", "true")), replay(request("")));
+        assertEquals(first, process(request(""), work -> first).response());
+        assertEquals(response(201, Map.of("X-Name", "a\t\u00e9", "idempotent-replayed", "true")), replay(request("")));
     }
 
+    @Test
     public void testRecordsOfOtherWritersAreFilteredAndDecoded() {
         Map<String, Object> wire = request("").write();
         // A record without a fingerprint behaves like one from the cold tier.
         process(Claim.of((String) wire.get("key")), work -> response(201,
             Map.of("set-cookie", "s=1", "dedup-base64-x-name", "6Q==", "dedup-fingerprint", (String) wire.get("fingerprint"))));
-        Expect.equal(Map.of("x-name", "\u00e9", "idempotent-replayed", "true"), replay(request("")).headers());
-        Expect.equal(422, replay(request("another body")).status());
+        assertEquals(Map.of("x-name", "\u00e9", "idempotent-replayed", "true"), replay(request("")).headers());
+        assertEquals(422, replay(request("another body")).status());
     }
 
+    @Test
     public void testAMultipartRetryMayUseANewBoundary() {
         process(request(multipart("a")), work -> "saved");
-        Expect.equal("saved", replay(request(multipart("bb"))).text());
-        Expect.equal(422, replay(request(multipart("bb").replace('1', '2'))).status());
+        assertEquals("saved", replay(request(multipart("bb"))).text());
+        assertEquals(422, replay(request(multipart("bb").replace('1', '2'))).status());
     }
 
+    @Test
     public void testALegacyMultipartRecordReplays() {
         String legacy = Requests.fingerprint("POST", "/pay", multipart("a").getBytes(StandardCharsets.UTF_8));
         process(Claim.of(Requests.key("eu", "acme", id)).fingerprint(legacy), work -> "saved");
-        Expect.equal("saved", replay(request(multipart("a"))).text());
+        assertEquals("saved", replay(request(multipart("a"))).text());
     }
 
+    @Test
     public void testRecordingContinuesAfterTheResponse() throws Exception {
         AtomicBoolean down = new AtomicBoolean();
         try (Faulty link = new Faulty(LiveIT.url("eu"), (server, request) -> down.get() ? null : Faulty.PASS_ON.reply(server, request))) {
@@ -69,13 +78,14 @@ public class HttpClaimIT {
                 waitUntil(() -> work.lost().isPresent());
                 return "paid";
             });
-            Expect.equal("paid", first.response().text());
+            assertEquals("paid", first.response().text());
             down.set(false);
             waitUntil(() -> replay(request("")).text().equals("paid"));
         }
     }
 
+    @Test
     public void testAMissingKeyIsInvalid() {
-        Expect.thrown(IllegalArgumentException.class, () -> Claim.ofRequest("eu", "acme", null, "POST", "/", new byte[0]));
+        assertThrows(IllegalArgumentException.class, () -> Claim.ofRequest("eu", "acme", null, "POST", "/", new byte[0]));
     }
 }

@@ -1,5 +1,11 @@
 package dedup.client;
 
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertInstanceOf;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
 import java.io.IOException;
 import java.net.URI;
 import java.net.http.HttpClient;
@@ -19,6 +25,7 @@ import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
 import java.util.concurrent.atomic.AtomicInteger;
+import org.junit.jupiter.api.Test;
 
 /** Against running regions, whose addresses are in the file that DEDUP_DEMO names ({@code dedup demo --ready-file}). */
 public class LiveIT {
@@ -42,54 +49,57 @@ public class LiveIT {
     }
 
     private Grant grant(Claim claim) {
-        return Expect.kind(Grant.class, client.claim("payments", claim));
+        return assertInstanceOf(Grant.class, client.claim("payments", claim));
     }
 
     private Refusal.Duplicate duplicate() {
-        return Expect.kind(Refusal.Duplicate.class, client.claim("payments", Claim.of(key)));
+        return assertInstanceOf(Refusal.Duplicate.class, client.claim("payments", Claim.of(key)));
     }
 
     private void forceRelease() throws Exception {
         URI uri = URI.create(eu + "/v1/topics/payments/records/force-release");
         HttpRequest request = HttpRequest.newBuilder(uri).header("content-type", "application/json")
             .POST(HttpRequest.BodyPublishers.ofString(Json.write(Map.of("key", key, "reason", "test")))).build();
-        Expect.equal(200, HttpClient.newHttpClient().send(request, HttpResponse.BodyHandlers.discarding()).statusCode());
+        assertEquals(200, HttpClient.newHttpClient().send(request, HttpResponse.BodyHandlers.discarding()).statusCode());
     }
 
+    @Test
     public void testAllCalls() {
-        Expect.kind(First.class, client.check("emails", Check.of(key).fingerprint("a")));
-        Expect.equal(Advice.ACK, Expect.kind(Refusal.Duplicate.class, client.check("emails", Check.of(key).fingerprint("a"))).advice());
-        Expect.kind(Refusal.Mismatch.class, client.check("emails", Check.of(key).fingerprint("b")));
-        Expect.equal("done", Fields.of(client.lookup("emails", key, null).get("home")).text("state"));
+        assertInstanceOf(First.class, client.check("emails", Check.of(key).fingerprint("a")));
+        assertEquals(Advice.ACK, assertInstanceOf(Refusal.Duplicate.class, client.check("emails", Check.of(key).fingerprint("a"))).advice());
+        assertInstanceOf(Refusal.Mismatch.class, client.check("emails", Check.of(key).fingerprint("b")));
+        assertEquals("done", Fields.of(client.lookup("emails", key, null).get("home")).text("state"));
 
         Grant first = grant(Claim.of(key).owner("me").lease(SECOND));
-        Expect.kind(Refusal.InProgress.class, client.claim("payments", Claim.of(key)));
+        assertInstanceOf(Refusal.InProgress.class, client.claim("payments", Claim.of(key)));
         Settled extended = client.extend(first.claimToken(), Duration.ofMinutes(1), "half way");
-        Expect.equal(true, extended.leaseLeft().toSeconds() > 50);
-        Expect.equal("released", client.release(first.claimToken(), "not today").state());
+        assertTrue(extended.leaseLeft().toSeconds() > 50);
+        assertEquals("released", client.release(first.claimToken(), "not today").state());
         Grant second = grant(Claim.of(key));
         Grant.Previous previous = second.previous().get();
-        Expect.equal(List.of(2L, "not today", "me"), List.of(second.attempt(), previous.note(), previous.owner()));
+        assertEquals(List.of(2L, "not today", "me"), List.of(second.attempt(), previous.note(), previous.owner()));
         StoredResult result = new StoredResult(new byte[] {-1, 0}, "image/x", 201, Map.of("location", "/charges/1"));
-        Expect.equal(true, client.complete(second.claimToken(), result).resultStored());
-        Expect.equal(result, duplicate().result().get());
+        assertTrue(client.complete(second.claimToken(), result).resultStored());
+        assertEquals(result, duplicate().result().get());
     }
 
+    @Test
     public void testBatches() {
         List<Claim> claims = List.of(Claim.of(key), Claim.of("bad"), Claim.of(key.replace("eu:", "us:")), Claim.of(key));
         List<String> told = client.claimBatch("payments", claims).stream().map(item -> item.either(
             decision -> decision.whenGranted(grant -> "granted", Refusal::verdict), Problem::code)).toList();
-        Expect.equal(List.of("granted", "invalid-field", "granted", "in_progress"), told);
+        assertEquals(List.of("granted", "invalid-field", "granted", "in_progress"), told);
         Grant grant = grant(Claim.of(key + "/2"));
         List<Item<Settled>> ends = client.endBatch(List.of(new End.Release(grant.claimToken(), null), new End.Release("dc1.x", null)));
-        Expect.equal(List.of("released", "invalid-field"), ends.stream().map(item -> item.either(Settled::state, Problem::code)).toList());
+        assertEquals(List.of("released", "invalid-field"), ends.stream().map(item -> item.either(Settled::state, Problem::code)).toList());
     }
 
+    @Test
     public void testTopics() {
         String topic = "t" + Question.newRequestId();
-        Expect.equal(Advice.STOP, Expect.thrown(DedupException.class, () -> client.getTopic(topic)).problem().advice());
+        assertEquals(Advice.STOP, assertThrows(DedupException.class, () -> client.getTopic(topic)).problem().advice());
         client.putTopic(topic, Map.of("window_ms", 60_000));
-        Expect.equal(60_000L, client.getTopic(topic).get("window_ms"));
+        assertEquals(60_000L, client.getTopic(topic).get("window_ms"));
     }
 
     private String topic(Map<String, Object> policy) {
@@ -100,43 +110,46 @@ public class LiveIT {
         return topic;
     }
 
+    @Test
     public void testVerdictsOfPolicies() {
         Check late = Check.of(key).sentAt(Instant.now().minusSeconds(100));
-        Expect.kind(Refusal.OutsideWindow.class, client.check(topic(Map.of()), late));
+        assertInstanceOf(Refusal.OutsideWindow.class, client.check(topic(Map.of()), late));
 
         String few = topic(Map.of("max_attempts", 1));
-        client.release(Expect.kind(Grant.class, client.claim(few, Claim.of(key))).claimToken(), null);
-        Expect.kind(Refusal.Exhausted.class, client.claim(few, Claim.of(key)));
+        client.release(assertInstanceOf(Grant.class, client.claim(few, Claim.of(key))).claimToken(), null);
+        assertInstanceOf(Refusal.Exhausted.class, client.claim(few, Claim.of(key)));
 
         String hold = topic(Map.of("on_lapse", "hold"));
-        Expect.kind(Grant.class, client.claim(hold, Claim.of(key).lease(SECOND)));
-        Expect.kind(Refusal.InDoubt.class, client.claim(hold, Claim.of(key).waitFor(Duration.ofSeconds(20))));
+        assertInstanceOf(Grant.class, client.claim(hold, Claim.of(key).lease(SECOND)));
+        assertInstanceOf(Refusal.InDoubt.class, client.claim(hold, Claim.of(key).waitFor(Duration.ofSeconds(20))));
 
         String watch = topic(Map.of("mode", "observe"));
         Handler<String> handler = work -> work.grant().wouldBe();
-        Expect.equal("first", Expect.kind(Processed.Done.class, client.processOnce(watch, key, handler)).value());
-        Expect.equal("duplicate", Expect.kind(Processed.Done.class, client.processOnce(watch, key, handler)).value());
+        assertEquals("first", assertInstanceOf(Processed.Done.class, client.processOnce(watch, key, handler)).value());
+        assertEquals("duplicate", assertInstanceOf(Processed.Done.class, client.processOnce(watch, key, handler)).value());
     }
 
+    @Test
     public void testAHandlerRunsOnceAndItsResultIsKept() {
         Processed<Map<String, Integer>> done = client.processOnce("payments", key, work -> Map.of("charge", 7));
-        Expect.equal(Map.of("charge", 7), Expect.kind(Processed.Done.class, done).value());
-        Expect.equal(Map.of("charge", 7L), duplicate().result().get().json());
+        assertEquals(Map.of("charge", 7), assertInstanceOf(Processed.Done.class, done).value());
+        assertEquals(Map.of("charge", 7L), duplicate().result().get().json());
     }
 
     /** Seen to fail with keys that are not given back. */
+    @Test
     public void testFailures() {
         Processed<Object> released = client.processOnce("payments", key, work -> {
             throw new IOException("the bank is closed");
         });
-        Expect.kind(Processed.Released.class, released);
-        Expect.equal(Advice.HOLD, released.advice());
+        assertInstanceOf(Processed.Released.class, released);
+        assertEquals(Advice.HOLD, released.advice());
         Processed<Object> failed = client.processOnce("payments", key, work -> {
-            Expect.equal(2L, work.grant().attempt());
+            assertEquals(2L, work.grant().attempt());
             throw new FailedForGoodException("no such account");
         });
-        Expect.kind(Processed.Failed.class, failed);
-        Expect.equal(List.of(Advice.DEAD_LETTER, "no such account"), List.of(duplicate().advice(), duplicate().result().get().text()));
+        assertInstanceOf(Processed.Failed.class, failed);
+        assertEquals(List.of(Advice.DEAD_LETTER, "no such account"), List.of(duplicate().advice(), duplicate().result().get().text()));
     }
 
     private int pay(String body) {
@@ -146,39 +159,43 @@ public class LiveIT {
     }
 
     /** Seen to fail with {@code in_progress} acknowledged. */
+    @Test
     public void testAnApiWithIdempotencyKeys() {
-        Expect.equal(List.of(201, 201, 422), List.of(pay("5"), pay("5"), pay("6")));
+        assertEquals(List.of(201, 201, 422), List.of(pay("5"), pay("5"), pay("6")));
         grant(Claim.of(key + "/2"));
         StoredResult busy = client.processOnce("payments", key + "/2", work -> "never").response();
-        Expect.equal(List.of(409, Map.of("retry-after", "1")), List.of(busy.status(), busy.headers()));
-        Expect.equal(400, client.processOnce("payments", "bad", work -> "never").response().status());
-        Expect.equal(503, client.processOnce("no-topic", key, work -> "never").response().status());
+        assertEquals(List.of(409, Map.of("retry-after", "1")), List.of(busy.status(), busy.headers()));
+        assertEquals(400, client.processOnce("payments", "bad", work -> "never").response().status());
+        assertEquals(503, client.processOnce("no-topic", key, work -> "never").response().status());
     }
 
     /** Seen to fail with the refusal told to the caller. */
+    @Test
     public void testAResultThatTheServiceRefusesDoesNotUndoTheWork() {
-        Expect.kind(Processed.Done.class, client.processOnce("payments", key, work -> "x".repeat(2_000_000)));
+        assertInstanceOf(Processed.Done.class, client.processOnce("payments", key, work -> "x".repeat(2_000_000)));
         duplicate();
     }
 
+    @Test
     public void testAnInterruptedWorkerKeepsTheKey() {
         Processed<Object> interrupted = client.processOnce("payments", key, work -> {
             Thread.currentThread().interrupt();
             Thread.sleep(10_000);
             return null;
         });
-        Expect.equal(true, Thread.interrupted());
-        Expect.kind(Processed.Unsettled.class, interrupted);
-        Expect.kind(Refusal.InProgress.class, client.claim("payments", Claim.of(key)));
+        assertTrue(Thread.interrupted());
+        assertInstanceOf(Processed.Unsettled.class, interrupted);
+        assertInstanceOf(Refusal.InProgress.class, client.claim("payments", Claim.of(key)));
         // What was done is recorded all the same.
         Processed<String> done = client.processOnce("payments", key + "/2", work -> {
             Thread.currentThread().interrupt();
             return "receipt";
         });
-        Expect.equal(true, Thread.interrupted());
-        Expect.kind(Processed.Done.class, done);
+        assertTrue(Thread.interrupted());
+        assertInstanceOf(Processed.Done.class, done);
     }
 
+    @Test
     public void testOfFiftyAtOnceOneRuns() throws Exception {
         AtomicInteger ran = new AtomicInteger();
         CountDownLatch start = new CountDownLatch(50);
@@ -192,31 +209,33 @@ public class LiveIT {
                 return client.processOnce("payments", claim, work -> "receipt " + ran.incrementAndGet());
             }));
         }
-        for (Future<Processed<String>> delivery : deliveries) Expect.equal(Advice.ACK, delivery.get().advice());
+        for (Future<Processed<String>> delivery : deliveries) assertEquals(Advice.ACK, delivery.get().advice());
         threads.shutdown();
-        Expect.equal(1, ran.get());
+        assertEquals(1, ran.get());
     }
 
     /** Seen to fail with a lease that is never extended. */
+    @Test
     public void testTheLeaseIsKeptWhileTheHandlerRuns() {
-        Expect.kind(Processed.Done.class, client.processOnce("payments", Claim.of(key).lease(Duration.ofSeconds(2)), work -> {
+        assertInstanceOf(Processed.Done.class, client.processOnce("payments", Claim.of(key).lease(Duration.ofSeconds(2)), work -> {
             Thread.sleep(2_500);
-            return Expect.kind(Refusal.InProgress.class, client.claim("payments", Claim.of(key))).verdict();
+            return assertInstanceOf(Refusal.InProgress.class, client.claim("payments", Claim.of(key))).verdict();
         }));
     }
 
     /** Seen to fail with no interrupt, and with one that outlives the handler. */
+    @Test
     public void testALostLeaseInterruptsTheHandler() {
         Processed<String> result = client.processOnce("payments", Claim.of(key).lease(SECOND), work -> {
             forceRelease();
             while (work.lost().isEmpty()) Thread.onSpinWait();
-            Expect.equal(true, Thread.currentThread().isInterrupted());
+            assertTrue(Thread.currentThread().isInterrupted());
             return "too late";
         });
-        Processed.Unsettled<?> lost = Expect.kind(Processed.Unsettled.class, result);
-        Expect.equal(List.of("lease-lost", true, Advice.HOLD), List.of(lost.problem().code(), lost.ran(), lost.advice()));
+        Processed.Unsettled<?> lost = assertInstanceOf(Processed.Unsettled.class, result);
+        assertEquals(List.of("lease-lost", true, Advice.HOLD), List.of(lost.problem().code(), lost.ran(), lost.advice()));
         // That was for the handler alone.
-        Expect.equal(false, Thread.interrupted());
+        assertFalse(Thread.interrupted());
     }
 
     /** How often a message takes effect whose first worker is killed. */
@@ -224,12 +243,12 @@ public class LiveIT {
         String java = Path.of(System.getProperty("java.home"), "bin", "java").toString();
         Process worker = new ProcessBuilder(java, "-cp", System.getProperty("java.class.path"), KilledWorker.class.getName(), eu, key)
             .redirectError(ProcessBuilder.Redirect.INHERIT).start();
-        Expect.equal("at work", worker.inputReader().readLine());
+        assertEquals("at work", worker.inputReader().readLine());
         worker.destroyForcibly().waitFor();
         AtomicInteger effects = new AtomicInteger();
         for (int delivery = 0; delivery < 100; delivery++) {
             Processed<Integer> result = client.processOnce("payments", key, work -> {
-                Expect.equal("killed", work.grant().previous().get().owner());
+                assertEquals("killed", work.grant().previous().get().owner());
                 return effects.incrementAndGet();
             });
             String kind = result instanceof Processed.Refused<?> refused ? refused.refusal().verdict() : "";
@@ -240,9 +259,10 @@ public class LiveIT {
     }
 
     /** Seen to fail with {@code in_progress} acknowledged. */
+    @Test
     public void testAKilledWorkersMessageIsDoneByTheNext() throws Exception {
-        Expect.equal(1, effectsAfterAKill(key, Set.of()));
+        assertEquals(1, effectsAfterAKill(key, Set.of()));
         // The same with a consumer that acknowledges what is in progress: this test would catch it.
-        Expect.equal(0, effectsAfterAKill(key + "/2", Set.of("in_progress")));
+        assertEquals(0, effectsAfterAKill(key + "/2", Set.of("in_progress")));
     }
 }

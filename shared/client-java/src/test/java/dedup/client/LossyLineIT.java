@@ -1,5 +1,9 @@
 package dedup.client;
 
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertInstanceOf;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
@@ -7,6 +11,7 @@ import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
 import java.util.concurrent.atomic.AtomicInteger;
+import org.junit.jupiter.api.Test;
 
 /** Consumers behind a line that loses a fifth of all calls and a fifth of all replies. One that breaks a rule is caught. */
 public class LossyLineIT {
@@ -31,7 +36,7 @@ public class LossyLineIT {
             }
             List<Integer> effects = new ArrayList<>();
             for (Future<Integer> message : messages) effects.add(message.get());
-            Expect.equal(true, line.seen.size() > MESSAGES * 1.2);
+            assertTrue(line.seen.size() > MESSAGES * 1.2);
             return List.of(effects.stream().filter(n -> n == 0).count(), effects.stream().filter(n -> n > 1).count());
         } finally {
             workers.shutdown();
@@ -43,16 +48,17 @@ public class LossyLineIT {
     }
 
     /** Seen to fail with a new request id for each attempt. */
+    @Test
     public void testChecks() throws Exception {
-        Expect.equal(List.of(0L, 0L), lostAndDoubled(Faulty.LOSSY, LossyLineIT::check));
+        assertEquals(List.of(0L, 0L), lostAndDoubled(Faulty.LOSSY, LossyLineIT::check));
         // The same with a client that makes a new request id for each repetition: this test would catch it.
-        Expect.equal(true, lostAndDoubled(Faulty.withNewId(Faulty.LOSSY), LossyLineIT::check).get(0) > 0);
+        assertTrue(lostAndDoubled(Faulty.withNewId(Faulty.LOSSY), LossyLineIT::check).get(0) > 0);
     }
 
     /** A claim whose first worker dies at once; its message is delivered again until it is acknowledged. */
     private static Consumer claim(boolean acknowledgesProgress) {
         return (client, key, effect) -> {
-            Expect.kind(Grant.class, client.claim("payments", Claim.of(key).lease(Duration.ofSeconds(1))));
+            assertInstanceOf(Grant.class, client.claim("payments", Claim.of(key).lease(Duration.ofSeconds(1))));
             while (true) {
                 Processed<Object> result = client.processOnce("payments", key, work -> {
                     effect.run();
@@ -66,9 +72,10 @@ public class LossyLineIT {
     }
 
     /** Seen to fail with {@code in_progress} acknowledged. */
+    @Test
     public void testClaimsWhoseFirstWorkerDies() throws Exception {
-        Expect.equal(List.of(0L, 0L), lostAndDoubled(Faulty.LOSSY, claim(false)));
+        assertEquals(List.of(0L, 0L), lostAndDoubled(Faulty.LOSSY, claim(false)));
         // The same with a consumer that acknowledges what is in progress: this test would catch it.
-        Expect.equal(true, lostAndDoubled(Faulty.LOSSY, claim(true)).get(0) > 0);
+        assertTrue(lostAndDoubled(Faulty.LOSSY, claim(true)).get(0) > 0);
     }
 }

@@ -7,6 +7,11 @@ import static dedup.client.Fixture.nextVerdict;
 import static dedup.client.Fixture.process;
 import static dedup.client.Fixture.replay;
 import static dedup.client.Fixture.throwing;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertInstanceOf;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.io.IOException;
 import java.net.SocketTimeoutException;
@@ -29,6 +34,7 @@ import java.util.concurrent.TimeoutException;
 import java.util.function.Supplier;
 import java.util.stream.IntStream;
 import java.util.stream.Stream;
+import org.junit.jupiter.api.Test;
 
 /** The rules of docs/reference/handler-outcomes.md for Java's exceptions, interrupts and futures. */
 public class OutcomesIT {
@@ -36,9 +42,10 @@ public class OutcomesIT {
         Claim claim = newClaim();
         Processed<?> result = process(claim, handler);
         Thread.interrupted();
-        Expect.equal(List.of(advice, verdict), List.of(result.advice(), nextVerdict(claim)));
+        assertEquals(List.of(advice, verdict), List.of(result.advice(), nextVerdict(claim)));
     }
 
+    @Test
     public void testTimeoutsAndInterruptsNeverRelease() {
         for (Exception error : List.of(new TimeoutException(), new SocketTimeoutException(), new HttpTimeoutException(""),
                 new SQLTimeoutException(), new InterruptedException(), new ClosedByInterruptException(), new CancellationException())) {
@@ -52,20 +59,23 @@ public class OutcomesIT {
         });
     }
 
+    @Test
     public void testAHandlerCanReportAnUnknownOutcome() {
         Exception error = new OutcomeUnknownException("no confirmation");
         expect(Advice.HOLD, "in_progress", throwing(error));
-        Processed.Unsettled<?> result = Expect.kind(Processed.Unsettled.class, process(newClaim(), throwing(error)));
-        Expect.equal(List.of(true, false, Optional.of(error)), List.of(result.ran(), result.finished(), result.error()));
+        Processed.Unsettled<?> result = assertInstanceOf(Processed.Unsettled.class, process(newClaim(), throwing(error)));
+        assertEquals(List.of(true, false, Optional.of(error)), List.of(result.ran(), result.finished(), result.error()));
     }
 
+    @Test
     public void testAMissingIdIsNeverAKey() {
-        Expect.equal("eu:0", MessageKey.of("eu", 0));
+        assertEquals("eu:0", MessageKey.of("eu", 0));
         for (Object id : Arrays.asList(null, "", " ", Optional.empty(), new byte[1])) {
-            Expect.thrown(IllegalArgumentException.class, () -> MessageKey.of("eu", id));
+            assertThrows(IllegalArgumentException.class, () -> MessageKey.of("eu", id));
         }
     }
 
+    @Test
     public void testAnyErrorTextReleases() {
         for (String text : List.of("\0\033\u0085", "\ud800", "\ud83d\ude00".repeat(900), "x" + "\ud83d\ude00".repeat(900), "timeout")) {
             expect(Advice.HOLD, "first", throwing(new IOException(text)));
@@ -83,18 +93,20 @@ public class OutcomesIT {
         }));
     }
 
+    @Test
     public void testALostLeaseNeverReleases() throws Exception {
         Faulty.Step noRenewals = (server, request) -> request.path().endsWith("/extend") ? null : Faulty.PASS_ON.reply(server, request);
         try (Faulty link = new Faulty(LiveIT.url("eu"), noRenewals)) {
             Claim claim = newClaim().lease(Duration.ofSeconds(1));
             DedupClient.of(link.url).processOnce(TOPIC, claim, work -> {
-                Expect.thrown(InterruptedException.class, () -> new CountDownLatch(1).await(30, TimeUnit.SECONDS));
+                assertThrows(InterruptedException.class, () -> new CountDownLatch(1).await(30, TimeUnit.SECONDS));
                 throw new IOException("stopped");
             });
-            Expect.equal("in_doubt", nextVerdict(claim.waitFor(Duration.ofSeconds(20))));
+            assertEquals("in_doubt", nextVerdict(claim.waitFor(Duration.ofSeconds(20))));
         }
     }
 
+    @Test
     public void testInterruptsDoNotStopACompletion() throws Exception {
         Thread caller = Thread.currentThread();
         Faulty.Step interrupt = (server, request) -> {
@@ -104,17 +116,18 @@ public class OutcomesIT {
         try (Faulty link = new Faulty(LiveIT.url("eu"), Faulty.PASS_ON, interrupt, interrupt, Faulty.PASS_ON)) {
             Claim claim = newClaim();
             DedupClient.of(link.url).processOnce(TOPIC, claim, work -> "paid");
-            Expect.equal(true, Thread.interrupted());
-            Expect.equal("paid", replay(claim).text());
+            assertTrue(Thread.interrupted());
+            assertEquals("paid", replay(claim).text());
         }
     }
 
+    @Test
     public void testAnInterruptedThreadCompletesButDoesNotClaim() {
-        Grant grant = Expect.kind(Grant.class, CLIENT.claim(TOPIC, newClaim()));
+        Grant grant = assertInstanceOf(Grant.class, CLIENT.claim(TOPIC, newClaim()));
         Thread.currentThread().interrupt();
         try {
-            Expect.equal("done", CLIENT.complete(grant.claimToken(), null).state());
-            Expect.equal(false, Expect.thrown(DedupException.class, () -> CLIENT.claim(TOPIC, newClaim())).problem().applied());
+            assertEquals("done", CLIENT.complete(grant.claimToken(), null).state());
+            assertFalse(assertThrows(DedupException.class, () -> CLIENT.claim(TOPIC, newClaim())).problem().applied());
         } finally {
             Thread.interrupted();
         }
@@ -124,16 +137,18 @@ public class OutcomesIT {
         return CompletableFuture.supplyAsync(() -> "paid", CompletableFuture.delayedExecutor(100, TimeUnit.MILLISECONDS));
     }
 
+    @Test
     public void testFuturesAreAwaited() {
         for (Handler<?> handler : List.<Handler<?>>of(work -> later(), work -> later().minimalCompletionStage(),
                 work -> CompletableFuture.completedFuture(later()), work -> ForkJoinPool.commonPool().submit(() -> later().get()))) {
             Claim claim = newClaim();
-            Expect.equal("paid", process(claim, handler).response().text());
-            Expect.equal("paid", replay(claim).text());
+            assertEquals("paid", process(claim, handler).response().text());
+            assertEquals("paid", replay(claim).text());
         }
-        Expect.equal("[\"paid\"]", process(newClaim(), work -> List.of(later())).response().text());
+        assertEquals("[\"paid\"]", process(newClaim(), work -> List.of(later())).response().text());
     }
 
+    @Test
     public void testFailedFuturesCountAsExceptions() {
         Object failed = CompletableFuture.failedFuture(new IOException());
         expect(Advice.HOLD, "first", work -> failed);
@@ -142,6 +157,7 @@ public class OutcomesIT {
         expect(Advice.DEAD_LETTER, "duplicate", work -> CompletableFuture.failedFuture(new FailedForGoodException("declined")));
     }
 
+    @Test
     public void testLazyValuesAreRejected() {
         for (Object lazy : List.of(Stream.of(1), IntStream.of(1), List.of(1).iterator(), new SubmissionPublisher<>(), new Thread(),
                 (Callable<?>) () -> 1, (Supplier<?>) () -> 1, (Handler<?>) work -> 1, CompletableFuture.completedFuture(Stream.of(1)))) {
@@ -149,12 +165,14 @@ public class OutcomesIT {
         }
     }
 
+    @Test
     public void testPartlyRunResultsHaveAnUnknownOutcome() {
         expect(Advice.HOLD, "in_progress", work -> Thread.currentThread());
         expect(Advice.HOLD, "in_progress", work -> List.of("paid", Stream.of(1)));
         expect(Advice.HOLD, "in_progress", work -> (Iterable<Integer>) Stream.of("x").map(Integer::valueOf)::iterator);
     }
 
+    @Test
     public void testAResponseForAnotherKeyIsAnError() throws Exception {
         CLIENT.putMachine(TOPIC, Map.of("initial", "new", "transitions", Map.of("new", Map.of("pay", "paid")), "final", List.of("paid"),
             "window_ms", 60_000));
@@ -165,11 +183,11 @@ public class OutcomesIT {
             Event event = Event.of("eu:mine", "pay", "1");
             for (Callable<?> call : List.<Callable<?>>of(() -> client.claim(TOPIC, Claim.of("eu:mine")), () -> client.event(TOPIC, event),
                     () -> client.check(TOPIC, Check.of("mine")), () -> client.lookup(TOPIC, "eu:mine", null))) {
-                Expect.equal("wrong-response", Expect.thrown(DedupException.class, call).problem().code());
+                assertEquals("wrong-response", assertThrows(DedupException.class, call::call).problem().code());
             }
-            Expect.kind(Item.Refused.class, client.eventBatch(TOPIC, List.of(event)).get(0));
+            assertInstanceOf(Item.Refused.class, client.eventBatch(TOPIC, List.of(event)).get(0));
             List<Item<ClaimDecision>> items = client.claimBatch(TOPIC, List.of(Claim.of("eu:mine"), Claim.of("bare"), Claim.of("bare")));
-            Expect.equal(List.of("wrong-response", "ok", "ok"), items.stream().map(item -> item.either(any -> "ok", Problem::code)).toList());
+            assertEquals(List.of("wrong-response", "ok", "ok"), items.stream().map(item -> item.either(any -> "ok", Problem::code)).toList());
         }
     }
 }

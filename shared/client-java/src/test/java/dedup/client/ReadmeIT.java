@@ -1,5 +1,8 @@
 package dedup.client;
 
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -10,6 +13,7 @@ import java.util.Deque;
 import java.util.Iterator;
 import java.util.List;
 import java.util.Map;
+import org.junit.jupiter.api.Test;
 
 /** The examples of the README, run. */
 public class ReadmeIT {
@@ -73,6 +77,7 @@ public class ReadmeIT {
         log.add(status + " " + headers.keySet() + " " + new String(body));
     }
 
+    @Test
     public void testTheConsumer() {
         Queue queue = new Queue();
         Message one = new Message(Question.newRequestId());
@@ -86,11 +91,12 @@ public class ReadmeIT {
                 case DEAD_LETTER -> queue.reject(message);
                 case STOP -> throw new IllegalStateException(result.toString()); // a bug or a configuration error
             };
-            Expect.equal(log.get(log.size() - 1), action);
+            assertEquals(log.get(log.size() - 1), action);
         }
-        Expect.equal(List.of("charged", "again in 1000", "ack", "reject", "ack"), log);
+        assertEquals(List.of("charged", "again in 1000", "ack", "reject", "ack"), log);
     }
 
+    @Test
     public void testThePaymentApi() {
         String customer = Question.newRequestId();
         String idempotencyKey = "k";
@@ -100,13 +106,14 @@ public class ReadmeIT {
             StoredResult response = client.processOnce("payments", claim, work -> charge(body)).response();
             send(response.status(), response.mediaType(), response.headers(), response.body());
         }
-        Expect.equal(List.of("charged 5", "201 [] 5", "201 [idempotent-replayed] 5"), log);
+        assertEquals(List.of("charged 5", "201 [] 5", "201 [idempotent-replayed] 5"), log);
     }
 
     private IdempotentEndpoint.Response pay(byte[] body) {
         return IdempotentEndpoint.Response.of(charge(body));
     }
 
+    @Test
     public void testTheEndpoint() throws Exception {
         String customer = Question.newRequestId();
         Map<String, List<String>> headers = Map.of("Idempotency-Key", List.of("k"));
@@ -117,25 +124,27 @@ public class ReadmeIT {
             IdempotentEndpoint.Response response = endpoint.handle(request, customer, () -> pay(body));
             log.add(response.status());
         }
-        Expect.equal(List.of("charged 5", 201, 201), log);
+        assertEquals(List.of("charged 5", 201, 201), log);
     }
 
+    @Test
     public void testAnOrdersLife() {
         Message message = new Message("1");
         client.putMachine("order", Map.of("initial", "created", "transitions", Map.of("created", Map.of("pay", "paid")), "final", List.of("paid"),
             "window_ms", 60_000));
         EventAnswer answer = client.event("order", Event.of("eu:order-1", "pay", message.id()));
-        Expect.equal(Advice.ACK, answer.advice());
+        assertEquals(Advice.ACK, answer.advice());
     }
 
     /** Each line of the README's examples is in this file. */
+    @Test
     public void testTheyAreWhatTheReadmeSays() throws IOException {
         List<String> here = Files.readAllLines(Path.of("src/test/java/dedup/client/ReadmeIT.java")).stream().map(String::strip).toList();
         boolean example = false;
         for (String line : Files.readAllLines(Path.of("README.md"))) {
             boolean fence = line.startsWith("```");
             example = fence ? line.equals("```java") : example;
-            if (example && !fence && !line.contains("DedupClient.of(")) Expect.equal(true, here.contains(line.strip()));
+            if (example && !fence && !line.contains("DedupClient.of(")) assertTrue(here.contains(line.strip()));
         }
     }
 }

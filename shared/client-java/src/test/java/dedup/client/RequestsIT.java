@@ -1,5 +1,7 @@
 package dedup.client;
 
+import static org.junit.jupiter.api.Assertions.assertEquals;
+
 import java.io.IOException;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
@@ -7,6 +9,7 @@ import java.nio.file.Path;
 import java.util.List;
 import java.util.Map;
 import java.util.function.Consumer;
+import org.junit.jupiter.api.Test;
 
 /** How requests with {@code Idempotency-Key} are claimed and answered, by the table that all clients are held to. */
 public class RequestsIT {
@@ -22,20 +25,22 @@ public class RequestsIT {
         }
     }
 
+    @Test
     public void testClaims() throws IOException {
-        each("values", row -> Expect.equal(row.get(1), read((String) row.get(0))));
-        each("keys", row -> Expect.equal(row.get(3), Requests.key((String) row.get(0), (String) row.get(1), (String) row.get(2))));
+        each("values", row -> assertEquals(row.get(1), read((String) row.get(0))));
+        each("keys", row -> assertEquals(row.get(3), Requests.key((String) row.get(0), (String) row.get(1), (String) row.get(2))));
         each("fingerprints", row -> {
             byte[] body = ((String) row.get(2)).getBytes(StandardCharsets.UTF_8);
-            Expect.equal(row.get(3), Requests.fingerprint((String) row.get(0), (String) row.get(1), body));
+            assertEquals(row.get(3), Requests.fingerprint((String) row.get(0), (String) row.get(1), body));
         });
     }
 
+    @Test
     public void testAnswers() throws IOException {
         each("answers", row -> {
             Refusal refusal = Refusal.read(Fields.of(Map.of("verdict", row.get(0))));
             StoredResult answer = new Processed.Refused<>(refusal).response();
-            Expect.equal(row, List.of(row.get(0), (long) answer.status(), Fields.of(answer.json()).text("code")));
+            assertEquals(row, List.of(row.get(0), (long) answer.status(), Fields.of(answer.json()).text("code")));
         });
     }
 }

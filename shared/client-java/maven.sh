@@ -1,0 +1,41 @@
+#!/bin/sh
+# Runs Maven on the client: sh maven.sh ARGUMENT...
+# If mvn is not installed, downloads a pinned distribution from Maven Central into target/.
+set -eu
+cd "$(dirname "$0")"
+
+has() { command -v "$1" >/dev/null 2>&1; }
+fail() {
+    echo "error: $*" >&2
+    exit 1
+}
+
+if has mvn; then exec mvn "$@"; fi
+
+version=3.9.16
+sha512=831a8591fe20c8243b1dbe7d71e3244f31d1665b0804b2e825e38cbbe5ce0cafb8338851f90780735568773e0a6cd07bbec107cda0b896b008b861075358b6f6
+name=apache-maven-$version
+url=https://repo.maven.apache.org/maven2/org/apache/maven/apache-maven/$version/$name-bin.tar.gz
+
+install_maven() (
+    mkdir -p target
+    download=$(mktemp -d target/download.XXXXXX)
+    trap 'rm -rf "$download"' EXIT
+    trap 'exit 1' INT TERM HUP
+    archive=$download/maven.tar.gz
+    if has curl; then
+        curl --fail --silent --show-error --location --max-time 300 --output "$archive" "$url"
+    elif has wget; then
+        wget --quiet --timeout 60 --tries 3 --output-document "$archive" "$url"
+    else
+        fail 'install Maven, or curl or wget to download it'
+    fi || fail "cannot download $url"
+    if has sha512sum; then actual=$(sha512sum "$archive"); else actual=$(shasum -a 512 "$archive"); fi
+    [ "${actual%% *}" = "$sha512" ] || fail "$url does not have the pinned SHA-512 checksum"
+    # Move only a complete distribution into place.
+    tar -xzf "$archive" -C "$download"
+    mv "$download/$name" target
+)
+
+[ -d "target/$name" ] || install_maven
+exec "target/$name/bin/mvn" "$@"
