@@ -125,6 +125,11 @@ public final class DedupClient {
         }).toList();
     }
 
+    /** Claims up to 1,000 keys in one request, and renews their leases until the caller completes, releases or closes them. */
+    public OpenClaims openClaims(String topic, List<Claim> claims) {
+        return new OpenClaims(this, settings, topic, List.copyOf(claims));
+    }
+
     /** The work is done; {@code result} is what duplicates get back, or null. */
     public Settled complete(String claimToken, StoredResult result) {
         return end(settings, new End.Complete(claimToken, result, false), settings.deadline);

@@ -18,7 +18,8 @@ public final class FailedForGoodException extends Exception {
         this.result = result;
     }
 
-    Optional<StoredResult> result() {
+    /** What duplicates receive. */
+    public Optional<StoredResult> result() {
         return Optional.ofNullable(result).or(() -> StoredResult.of(getMessage()));
     }
 }

@@ -1,0 +1,148 @@
+package dedup.client;
+
+import java.lang.System.Logger.Level;
+import java.time.Duration;
+import java.util.List;
+import java.util.NavigableMap;
+import java.util.Optional;
+import java.util.concurrent.Callable;
+import java.util.concurrent.ConcurrentSkipListMap;
+
+/**
+ * The claims of one batch request. Their leases are renewed until they are completed, released or closed. Unlike
+ * {@link DedupClient#processOnce}, this lets the caller choose when to complete, for example after a commit.
+ */
+public final class OpenClaims implements AutoCloseable {
+    private static final Duration RELEASE_DEADLINE = Duration.ofSeconds(5);
+    /** The highest {@code limits.result_bytes}. Uploading a larger result would only delay the completion. */
+    private static final int RESULT_BYTES_MAX = 1 << 20;
+
+    private static final System.Logger LOG = System.getLogger("dedup.client");
+
+    private final DedupClient client;
+    private final DedupClient releaseClient;
+    private final List<Item<ClaimDecision>> decisions;
+    /** The grants that are still open, by their index in the request. */
+    private final NavigableMap<Integer, Grant> grants = new ConcurrentSkipListMap<>();
+
+    private final BatchLease lease;
+
+    OpenClaims(DedupClient client, Settings settings, String topic, List<Claim> claims) {
+        this.client = client;
+        this.releaseClient = client.withTimes(settings.timeout, RELEASE_DEADLINE);
+        this.decisions = client.claimBatch(topic, claims);
+        for (int index = 0; index < decisions.size(); index++) {
+            if (decisions.get(index) instanceof Item.Answered<ClaimDecision> item
+                    && item.answer() instanceof Grant grant) {
+                grants.put(index, grant);
+            }
+        }
+        this.lease = new BatchLease(client, settings.timeout, claims, grants);
+    }
+
+    /**
+     * Runs a handler and waits for any futures in its result, as {@link DedupClient#processOnce} does.
+     *
+     * @param <T> the handler's result
+     * @throws Exception the handler's or a future's exception, or one for which {@link #isLazyResult} is true
+     */
+    public static <T> T finish(Callable<T> handler) throws Exception {
+        try {
+            return Deferred.finish(handler.call());
+        } catch (InterruptedException interrupt) {
+            Thread.currentThread().interrupt();
+            throw interrupt;
+        }
+    }
+
+    /** Whether {@link #finish} threw this because the handler returned a stream or similar value that has not run. */
+    public static boolean isLazyResult(Throwable error) {
+        return error instanceof Deferred.LazyResultException;
+    }
+
+    /** One decision per claim, in request order. */
+    public List<Item<ClaimDecision>> decisions() {
+        return decisions;
+    }
+
+    /**
+     * Completes all open claims in one request.
+     *
+     * @param result what duplicates receive, or null
+     * @param failed whether the work failed permanently
+     * @return a problem for each completion that was not recorded
+     */
+    public List<Problem> complete(StoredResult result, boolean failed) {
+        if (result != null && result.body().length > RESULT_BYTES_MAX) {
+            LOG.log(Level.WARNING, "the result is too large and is not stored");
+            return complete(null, failed);
+        }
+        List<Problem> problems = send(
+                client,
+                grants.values().stream()
+                        .map(grant -> new End.Complete(grant.claimToken(), result, failed))
+                        .toList());
+        if (result != null && isRejected(problems)) return complete(null, failed);
+        close();
+        return problems;
+    }
+
+    /**
+     * Releases the open claims from an index of the request onwards. Earlier ones stay open.
+     *
+     * @param note shown to the next attempt, or null
+     */
+    public void releaseFrom(int index, String note) {
+        NavigableMap<Integer, Grant> tail = grants.tailMap(index, true);
+        List<Grant> released = List.copyOf(tail.values());
+        tail.clear();
+        List<Problem> problems = release(released, note);
+        // The service can be configured with lower limits for notes and requests.
+        if (note != null && isRejected(problems)) problems = release(released, null);
+        if (!problems.isEmpty()) {
+            LOG.log(
+                    Level.WARNING,
+                    "{0} claims were not released and will expire: {1}",
+                    problems.size(),
+                    problems.get(0).code());
+        }
+    }
+
+    /** Releases all open claims after the handler threw, or lets them expire if its outcome is unknown. */
+    public void fail(Throwable error) {
+        boolean unknown = lease.isLost() || Thread.currentThread().isInterrupted() || Failures.isOutcomeUnknown(error);
+        if (!unknown) releaseFrom(0, Failures.note(error));
+        close();
+    }
+
+    /** Stops renewing. Claims that are still open expire with their leases. */
+    @Override
+    public void close() {
+        grants.clear();
+        lease.close();
+    }
+
+    private List<Problem> release(List<Grant> released, String note) {
+        return send(
+                releaseClient,
+                released.stream()
+                        .map(grant -> new End.Release(grant.claimToken(), note))
+                        .toList());
+    }
+
+    private static List<Problem> send(DedupClient client, List<? extends End> ends) {
+        try {
+            return client.endBatch(ends).stream()
+                    .<Optional<Problem>>map(item -> item.either(settled -> Optional.empty(), Optional::of))
+                    .flatMap(Optional::stream)
+                    .toList();
+        } catch (RuntimeException error) {
+            Problem problem = Problem.of(error);
+            return ends.stream().map(end -> problem).toList();
+        }
+    }
+
+    private static boolean isRejected(List<Problem> problems) {
+        return problems.stream().anyMatch(problem -> problem.advice() == Advice.STOP);
+    }
+}
