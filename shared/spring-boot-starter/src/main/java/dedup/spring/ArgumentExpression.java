@@ -1,0 +1,127 @@
+package dedup.spring;
+
+import java.lang.reflect.Method;
+import java.util.ArrayList;
+import java.util.HashSet;
+import java.util.List;
+import java.util.Set;
+import java.util.TreeSet;
+import org.springframework.core.DefaultParameterNameDiscoverer;
+import org.springframework.expression.EvaluationContext;
+import org.springframework.expression.Expression;
+import org.springframework.expression.ParseException;
+import org.springframework.expression.spel.SpelEvaluationException;
+import org.springframework.expression.spel.SpelMessage;
+import org.springframework.expression.spel.SpelNode;
+import org.springframework.expression.spel.ast.Literal;
+import org.springframework.expression.spel.ast.OpPlus;
+import org.springframework.expression.spel.ast.VariableReference;
+import org.springframework.expression.spel.standard.SpelExpression;
+import org.springframework.expression.spel.standard.SpelExpressionParser;
+import org.springframework.util.Assert;
+
+/** A SpEL expression over a method's parameters. */
+final class ArgumentExpression {
+    private static final SpelExpressionParser PARSER = new SpelExpressionParser();
+
+    /** These errors would affect every message, so rejecting messages for them would empty the queue. */
+    private static final Set<SpelMessage> PROGRAMMING_ERRORS = Set.of(
+            SpelMessage.PROPERTY_OR_FIELD_NOT_READABLE,
+            SpelMessage.METHOD_NOT_FOUND,
+            SpelMessage.MULTIPLE_POSSIBLE_METHODS,
+            SpelMessage.CONSTRUCTOR_NOT_FOUND,
+            SpelMessage.TYPE_NOT_FOUND,
+            SpelMessage.FUNCTION_NOT_DEFINED,
+            SpelMessage.EXCEPTION_DURING_BEAN_RESOLUTION,
+            SpelMessage.INDEXING_NOT_SUPPORTED_FOR_TYPE,
+            SpelMessage.PROJECTION_NOT_SUPPORTED_ON_TYPE,
+            SpelMessage.OPERATOR_NOT_SUPPORTED_BETWEEN_TYPES);
+
+    private final String description;
+    private final SpelExpression expression;
+    /** The operands of a concatenation. SpEL renders null as "null", which would give unrelated messages one key. */
+    private final List<Expression> operands = new ArrayList<>();
+
+    ArgumentExpression(String attribute, String source, Method method) {
+        description = attribute + " expression \"" + source + "\"";
+        Assert.hasText(source, () -> attribute + " must be a SpEL expression such as #order.id");
+        try {
+            expression = PARSER.parseRaw(source);
+        } catch (ParseException | IllegalStateException invalid) {
+            throw new IllegalArgumentException("cannot parse the " + description + ": " + invalid.getMessage());
+        }
+        Set<String> variables = new TreeSet<>();
+        collectVariables(expression.getAST(), variables);
+        Set<String> known = new HashSet<>(Set.of("this"));
+        variableNames(method).forEach(known::addAll);
+        for (String variable : variables) {
+            Assert.isTrue(
+                    known.contains(variable),
+                    () -> "the " + description + " uses #" + variable + ", which is not a parameter;"
+                            + " check the name, and compile with -parameters or use #p0");
+        }
+        Assert.notEmpty(variables, () -> "the " + description + " uses no parameter; write it like #order.id");
+        if (expression.getAST() instanceof OpPlus) collectOperands(expression.getAST());
+    }
+
+    /** Returns the variable names of each parameter. */
+    static List<List<String>> variableNames(Method method) {
+        String[] declared = new DefaultParameterNameDiscoverer().getParameterNames(method);
+        List<List<String>> names = new ArrayList<>();
+        for (int position = 0; position < method.getParameterCount(); position++) {
+            List<String> aliases = new ArrayList<>(List.of("p" + position, "a" + position));
+            if (declared != null) aliases.add(declared[position]);
+            names.add(aliases);
+        }
+        return names;
+    }
+
+    /**
+     * Returns null if the value, or a concatenated part of it, is null.
+     *
+     * @throws MessageRejectedException if this message's content causes an error
+     * @throws RetryLaterException if the expression is wrong
+     */
+    Object evaluate(EvaluationContext context) {
+        try {
+            for (Expression operand : operands) {
+                if (operand.getValue(context) == null) return null;
+            }
+            return expression.getValue(context);
+        } catch (RuntimeException error) {
+            String message = "the " + description + " failed: " + error.getMessage();
+            if (error instanceof SpelEvaluationException spel && isProgrammingError(spel)) {
+                throw Verdicts.misconfigured(message, error);
+            }
+            throw new MessageRejectedException(MessageRejectedException.Reason.INVALID_KEY, message, null, error);
+        }
+    }
+
+    @Override
+    public String toString() {
+        return description;
+    }
+
+    private static boolean isProgrammingError(SpelEvaluationException error) {
+        // Spring Kafka passes KafkaNull for a tombstone, which has none of the payload's properties.
+        return PROGRAMMING_ERRORS.contains(error.getMessageCode())
+                && !error.getMessage().contains("KafkaNull");
+    }
+
+    private static void collectVariables(SpelNode node, Set<String> variables) {
+        if (node instanceof VariableReference) variables.add(node.toStringAST().substring(1));
+        for (int child = 0; child < node.getChildCount(); child++) {
+            collectVariables(node.getChild(child), variables);
+        }
+    }
+
+    private void collectOperands(SpelNode node) {
+        if (node instanceof OpPlus) {
+            for (int child = 0; child < node.getChildCount(); child++) {
+                collectOperands(node.getChild(child));
+            }
+        } else if (!(node instanceof Literal)) {
+            operands.add(PARSER.parseRaw(node.toStringAST()));
+        }
+    }
+}

@@ -1,0 +1,112 @@
+package dedup.spring;
+
+import dedup.client.OpenClaims;
+import dedup.client.StoredResult;
+import dedup.spring.IdempotencyObserver.Outcome;
+import java.util.ArrayList;
+import java.util.List;
+import org.springframework.transaction.support.TransactionSynchronization;
+import org.springframework.transaction.support.TransactionSynchronizationManager;
+
+/** Completes or releases claims once the outcome of the method, and of any enclosing transaction, is known. */
+final class ClaimAttempt implements KeyStore.Attempt {
+    private final OpenClaims claims;
+    private final List<Verdict> verdicts;
+    private final ThreadClaims own;
+    private final MethodTransaction transaction;
+    private final Reporter reporter;
+
+    ClaimAttempt(
+            OpenClaims claims,
+            List<Verdict> verdicts,
+            ThreadClaims own,
+            MethodTransaction transaction,
+            Reporter reporter) {
+        this.claims = claims;
+        this.verdicts = verdicts;
+        this.own = own;
+        this.transaction = transaction;
+        this.reporter = reporter;
+    }
+
+    @Override
+    public List<Verdict> verdicts() {
+        return verdicts;
+    }
+
+    @Override
+    public void succeed(int count, StoredResult result) {
+        own.removeFrom(count);
+        claims.releaseFrom(count, "the batch failed at or before this message");
+        if (own.size() > 0 && transaction.commitsWithCaller()) {
+            own.finish(result);
+            TransactionSynchronizationManager.registerSynchronization(new AfterTransaction(result));
+        } else {
+            complete(result, Outcome.PROCESSED);
+        }
+    }
+
+    @Override
+    public void failPermanently(StoredResult result) {
+        complete(result, Outcome.FAILED);
+    }
+
+    @Override
+    public void fail(Throwable error) {
+        int keys = forget();
+        if (DatabaseErrors.isRaisedWhileConnecting(error)) {
+            // The client would treat a connection timeout as an unknown outcome, but no statement was sent.
+            claims.releaseFrom(0, "the application's database was unreachable");
+            claims.close();
+        } else if (DatabaseErrors.isConnectionLost(error)) {
+            // The commit may have succeeded.
+            claims.close();
+        } else {
+            claims.fail(error);
+        }
+        reporter.outcome(Outcome.FAILED, keys);
+    }
+
+    private void complete(StoredResult result, Outcome outcome) {
+        int keys = forget();
+        reporter.unrecorded(claims.complete(result, outcome == Outcome.FAILED));
+        reporter.outcome(outcome, keys);
+    }
+
+    private int forget() {
+        int keys = own.size();
+        own.removeFrom(0);
+        return keys;
+    }
+
+    private final class AfterTransaction implements TransactionSynchronization {
+        private final StoredResult result;
+        private final List<Object> laterSavepoints = new ArrayList<>();
+
+        AfterTransaction(StoredResult result) {
+            this.result = result;
+        }
+
+        @Override
+        public void savepoint(Object savepoint) {
+            laterSavepoints.add(savepoint);
+        }
+
+        @Override
+        public void savepointRollback(Object savepoint) {
+            if (!laterSavepoints.contains(savepoint)) afterCompletion(STATUS_ROLLED_BACK);
+        }
+
+        /** Does nothing after a rollback to an earlier savepoint, because no claim is open then. */
+        @Override
+        public void afterCompletion(int status) {
+            if (status == STATUS_COMMITTED) {
+                complete(result, Outcome.PROCESSED);
+                return;
+            }
+            reporter.outcome(Outcome.FAILED, forget());
+            if (status == STATUS_ROLLED_BACK) claims.releaseFrom(0, "the transaction was rolled back");
+            claims.close();
+        }
+    }
+}

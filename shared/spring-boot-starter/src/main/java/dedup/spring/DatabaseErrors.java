@@ -1,0 +1,83 @@
+package dedup.spring;
+
+import java.sql.SQLException;
+import java.sql.SQLTransientConnectionException;
+import java.util.Optional;
+import java.util.regex.Pattern;
+import org.springframework.transaction.CannotCreateTransactionException;
+
+/** Recognizes database errors that say nothing about the message being processed. */
+final class DatabaseErrors {
+    /** SQLSTATEs: connection exception, and server shutting down. */
+    private static final Pattern CONNECTION_LOST = Pattern.compile("08...|57P0.");
+    /** Insufficient resources, a read-only standby, and a primary that no standby has confirmed. */
+    private static final Pattern UNAVAILABLE = Pattern.compile("53...|25006|DD003");
+    /** Invalid authorization, unknown database, and insufficient privilege. */
+    private static final Pattern MISCONFIGURED = Pattern.compile("28...|3D000|42501");
+    /** Serialization failure, deadlock, lock timeout and cancelled statement. */
+    private static final Pattern CONTENTION = Pattern.compile("40001|40P01|55P03|57014");
+
+    private DatabaseErrors() {}
+
+    /** Returns the exception to hold a message with, if the error is an outage or a configuration error. */
+    static Optional<RetryLaterException> retryLater(Throwable error) {
+        if (hasState(error, MISCONFIGURED)) {
+            return Optional.of(Verdicts.misconfigured("the database denied access: " + describe(error), error));
+        }
+        if (!isRaisedWhileConnecting(error) && !isConnectionLost(error) && !hasState(error, UNAVAILABLE)) {
+            return Optional.empty();
+        }
+        return Optional.of(new RetryLaterException(
+                RetryLaterException.Reason.UNAVAILABLE,
+                Verdicts.RETRY_DELAY,
+                "the database is unavailable: " + describe(error),
+                error));
+    }
+
+    /** Classifies an error of dedup's own SQL functions, none of which is the message's fault. */
+    static RetryLaterException ofFunction(Throwable error) {
+        if (hasState(error, CONTENTION)) {
+            return new RetryLaterException(
+                    RetryLaterException.Reason.IN_PROGRESS,
+                    Verdicts.RETRY_DELAY,
+                    "another transaction holds the key: " + describe(error),
+                    error);
+        }
+        return retryLater(error)
+                .orElseGet(() -> Verdicts.misconfigured(
+                        "cannot record the key; TRANSACTIONAL mode needs the key's home Postgres, the topic, and a login"
+                                + " with the role dedup_app: " + describe(error),
+                        error));
+    }
+
+    /** Whether retrying inside the same transaction cannot succeed. */
+    static boolean needsNewTransaction(Throwable error) {
+        return isConnectionLost(error) || hasState(error, UNAVAILABLE) || hasState(error, Pattern.compile("40..."));
+    }
+
+    static boolean isRaisedWhileConnecting(Throwable error) {
+        return Causes.of(error)
+                .anyMatch(cause -> cause.getClass() == CannotCreateTransactionException.class
+                        || cause instanceof SQLTransientConnectionException
+                        // By name, because spring-jdbc is optional.
+                        || cause.getClass().getSimpleName().equals("CannotGetJdbcConnectionException"));
+    }
+
+    static boolean isConnectionLost(Throwable error) {
+        return hasState(error, CONNECTION_LOST);
+    }
+
+    private static boolean hasState(Throwable error, Pattern states) {
+        return Causes.of(error)
+                .anyMatch(cause -> cause instanceof SQLException sql
+                        && sql.getSQLState() != null
+                        && states.matcher(sql.getSQLState()).matches());
+    }
+
+    private static String describe(Throwable error) {
+        Throwable described = Causes.find(error, SQLException.class)
+                .map(Throwable.class::cast)
+                .orElse(error);
+        return String.valueOf(described.getMessage()).lines().findFirst().orElse("");
+    }
+}

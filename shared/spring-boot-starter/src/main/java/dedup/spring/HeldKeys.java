@@ -1,0 +1,28 @@
+package dedup.spring;
+
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
+
+/**
+ * Keys at which a batch had to wait. The next attempt checks such a key alone. Otherwise, every retry would claim and
+ * release the messages behind it, and use up their {@code max_attempts}.
+ */
+final class HeldKeys {
+    private static final int SIZE_MAX = 1_000;
+
+    private final Set<String> keys = ConcurrentHashMap.newKeySet();
+
+    void add(String key) {
+        // Entries are left behind when a message moves to another consumer.
+        if (keys.size() >= SIZE_MAX) keys.clear();
+        keys.add(key);
+    }
+
+    void remove(String key) {
+        keys.remove(key);
+    }
+
+    boolean contains(String key) {
+        return keys.contains(key);
+    }
+}

@@ -1,0 +1,76 @@
+package dedup.spring;
+
+import dedup.client.DedupClient;
+import java.lang.reflect.Method;
+import java.time.Duration;
+import java.util.List;
+import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
+import org.springframework.boot.convert.DurationStyle;
+import org.springframework.util.Assert;
+import org.springframework.util.ClassUtils;
+
+/** The validated settings and collaborators of one {@link Idempotent} method. */
+final class IdempotentMethod {
+    final Signature signature;
+    final MessageReader reader;
+    final ResultCodec codec;
+    final MethodTransaction transaction;
+    final KeyStore store;
+    final Waiter waiter;
+    final Reporter reporter;
+    final HeldKeys heldKeys = new HeldKeys();
+
+    private final String topic;
+    private final Idempotent.Mode mode;
+
+    IdempotentMethod(Method method, Class<?> type, Idempotent annotation, ConfigurableListableBeanFactory beans) {
+        DedupProperties defaults = beans.getBean(DedupProperties.class);
+        topic = resolve(beans, annotation.topic(), "");
+        Assert.isTrue(topic.matches(".*[^.].*"), "topic must be the name of a dedup topic");
+        mode = annotation.mode();
+        String group = resolve(beans, annotation.group(), defaults.group());
+        String region = resolve(beans, annotation.region(), defaults.region());
+        String leaseText = resolve(beans, annotation.lease(), null);
+        Duration lease = leaseText == null ? null : DurationStyle.detectAndParse(leaseText);
+        Assert.isTrue(lease == null || lease.toSeconds() >= 1, "lease must be at least 1s");
+
+        signature = new Signature(method, annotation);
+        reader = new MessageReader(method, annotation, region, beans);
+        codec = new ResultCodec(method, type);
+        transaction = new MethodTransaction(method, type, beans);
+        waiter = beans.getBean(Waiter.class);
+        List<IdempotencyObserver> observers =
+                beans.getBeanProvider(IdempotencyObserver.class).orderedStream().toList();
+        reporter = new Reporter(ClassUtils.getQualifiedMethodName(method, type), topic, mode, observers);
+
+        if (mode == Idempotent.Mode.CLAIM) {
+            DedupClient client = beans.getBeanProvider(DedupClient.class).getIfAvailable();
+            Assert.notNull(client, "set dedup.url to the address of the dedup service");
+            store = new ServiceKeyStore(client, topic, group, lease, transaction, reporter);
+        } else {
+            Assert.isNull(lease, "lease has no effect in TRANSACTIONAL mode; remove it");
+            Assert.isTrue(
+                    ClassUtils.isPresent(
+                            "org.springframework.jdbc.datasource.ConnectionHolder",
+                            getClass().getClassLoader()),
+                    "TRANSACTIONAL mode needs spring-boot-starter-jdbc or spring-boot-starter-data-jpa");
+            transaction.requireJoinable();
+            store = new SqlKeyStore(new SqlFunctions(topic, group, codec.storesResult()), transaction, reporter);
+        }
+    }
+
+    String topic() {
+        return topic;
+    }
+
+    Idempotent.Mode mode() {
+        return mode;
+    }
+
+    private static String resolve(ConfigurableListableBeanFactory beans, String attribute, String fallback) {
+        String value = beans.resolveEmbeddedValue(attribute);
+        if (value == null || value.isBlank()) return fallback;
+        Assert.isTrue(!value.contains("${"), () -> "cannot resolve the placeholder in '" + attribute + "'");
+        return value;
+    }
+}

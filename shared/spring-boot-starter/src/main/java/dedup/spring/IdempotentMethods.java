@@ -1,0 +1,88 @@
+package dedup.spring;
+
+import java.lang.reflect.Method;
+import java.util.Map;
+import java.util.Set;
+import java.util.TreeSet;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.stream.Collectors;
+import org.aopalliance.intercept.MethodInvocation;
+import org.springframework.aop.ProxyMethodInvocation;
+import org.springframework.aop.support.AopUtils;
+import org.springframework.beans.factory.SmartInitializingSingleton;
+import org.springframework.beans.factory.config.BeanPostProcessor;
+import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
+import org.springframework.core.MethodClassKey;
+import org.springframework.core.annotation.AnnotatedElementUtils;
+import org.springframework.core.annotation.AnnotationUtils;
+import org.springframework.util.ClassUtils;
+import org.springframework.util.ReflectionUtils;
+
+/** Finds the application's {@link Idempotent} methods and validates them at startup. */
+public final class IdempotentMethods implements BeanPostProcessor, SmartInitializingSingleton {
+    private record Target(Method method, Class<?> type) {}
+
+    private final ConfigurableListableBeanFactory beans;
+    private final Set<Class<?>> scanned = ConcurrentHashMap.newKeySet();
+    private final Set<Target> found = ConcurrentHashMap.newKeySet();
+    private final Map<MethodClassKey, IdempotentMethod> methods = new ConcurrentHashMap<>();
+
+    IdempotentMethods(ConfigurableListableBeanFactory beans) {
+        this.beans = beans;
+    }
+
+    /** The topics that methods claim through the service. */
+    public Set<String> claimTopics() {
+        return methods.values().stream()
+                .filter(method -> method.mode() == Idempotent.Mode.CLAIM)
+                .map(IdempotentMethod::topic)
+                .collect(Collectors.toCollection(TreeSet::new));
+    }
+
+    @Override
+    public Object postProcessBeforeInitialization(Object bean, String name) {
+        Class<?> type = ClassUtils.getUserClass(bean);
+        if (AnnotationUtils.isCandidateClass(type, Idempotent.class) && scanned.add(type)) {
+            ReflectionUtils.doWithMethods(
+                    type,
+                    method -> found.add(new Target(method, type)),
+                    method -> !method.isBridge() && annotation(method, type) != null);
+        }
+        return bean;
+    }
+
+    /** Waits until now, because looking up a transaction manager earlier could cause circular references. */
+    @Override
+    public void afterSingletonsInstantiated() {
+        found.forEach(target -> lookUp(target.method(), target.type()));
+    }
+
+    static Idempotent annotation(Method method, Class<?> type) {
+        if (!AnnotationUtils.isCandidateClass(type, Idempotent.class)) return null;
+        return AnnotatedElementUtils.findMergedAnnotation(
+                AopUtils.getMostSpecificMethod(method, type), Idempotent.class);
+    }
+
+    Object invoke(MethodInvocation invocation) throws Throwable {
+        IdempotentMethod method = lookUp(invocation.getMethod(), AopUtils.getTargetClass(invocation.getThis()));
+        return new IdempotentCall(method, (ProxyMethodInvocation) invocation).execute();
+    }
+
+    private IdempotentMethod lookUp(Method invoked, Class<?> type) {
+        MethodClassKey key = new MethodClassKey(invoked, type);
+        IdempotentMethod known = methods.get(key);
+        if (known != null) return known;
+
+        // Not computeIfAbsent: this creates beans, which may call other idempotent methods.
+        Method method = AopUtils.getMostSpecificMethod(invoked, type);
+        try {
+            methods.putIfAbsent(key, new IdempotentMethod(method, type, annotation(method, type), beans));
+        } catch (RuntimeException invalid) {
+            throw new IllegalStateException(
+                    "Invalid @Idempotent on " + ClassUtils.getQualifiedMethodName(method, type) + ": "
+                            + invalid.getMessage(),
+                    invalid);
+        }
+        return methods.get(key);
+    }
+}

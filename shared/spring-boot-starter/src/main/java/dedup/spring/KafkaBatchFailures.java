@@ -1,0 +1,37 @@
+package dedup.spring;
+
+import java.util.List;
+import java.util.OptionalInt;
+import java.util.stream.IntStream;
+import java.util.stream.Stream;
+import org.apache.kafka.clients.consumer.ConsumerRecord;
+import org.springframework.kafka.listener.BatchListenerFailedException;
+
+/** Reads and creates the exception that names one failed record. Spring Kafka commits all records before it. */
+final class KafkaBatchFailures {
+    private KafkaBatchFailures() {}
+
+    /** Returns the position of the message that the error names, among those that the method received. */
+    static OptionalInt position(Throwable error, List<Object[]> messages) {
+        BatchListenerFailedException failure =
+                Causes.find(error, BatchListenerFailedException.class).orElse(null);
+        if (failure == null) return OptionalInt.empty();
+        ConsumerRecord<?, ?> record = failure.getRecord();
+        return IntStream.range(0, messages.size())
+                .filter(position -> record == null
+                        ? position == failure.getIndex()
+                        : Stream.of(messages.get(position)).anyMatch(argument -> argument == record))
+                .findFirst();
+    }
+
+    /** @param index the message's position in the unfiltered batch */
+    static RuntimeException at(int index, Object[] message, Throwable cause) {
+        // A record is exact even if a RecordFilterStrategy has shifted the positions.
+        for (Object argument : message) {
+            if (argument instanceof ConsumerRecord<?, ?> record) {
+                return new BatchListenerFailedException(String.valueOf(cause.getMessage()), cause, record);
+            }
+        }
+        return new BatchListenerFailedException(String.valueOf(cause.getMessage()), cause, index);
+    }
+}

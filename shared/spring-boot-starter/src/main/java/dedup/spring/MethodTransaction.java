@@ -1,0 +1,105 @@
+package dedup.spring;
+
+import java.lang.reflect.Method;
+import org.springframework.beans.factory.annotation.BeanFactoryAnnotationUtils;
+import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
+import org.springframework.transaction.PlatformTransactionManager;
+import org.springframework.transaction.TransactionDefinition;
+import org.springframework.transaction.TransactionManager;
+import org.springframework.transaction.TransactionStatus;
+import org.springframework.transaction.annotation.AnnotationTransactionAttributeSource;
+import org.springframework.transaction.annotation.TransactionManagementConfigurer;
+import org.springframework.transaction.interceptor.BeanFactoryTransactionAttributeSourceAdvisor;
+import org.springframework.transaction.interceptor.TransactionAttribute;
+import org.springframework.transaction.support.TransactionSynchronizationManager;
+import org.springframework.util.Assert;
+import org.springframework.util.StringUtils;
+
+/** How a method takes part in transactions, according to its {@code @Transactional} annotation, if it has one. */
+final class MethodTransaction {
+    private final TransactionAttribute attribute;
+    /** Null if the application has no transaction manager, or several without a primary one. */
+    private final PlatformTransactionManager manager;
+    /** Whether the application has ordered the transaction advice outside of ours. */
+    private final boolean opensFirst;
+
+    private volatile boolean databaseWasDown;
+
+    MethodTransaction(Method method, Class<?> type, ConfigurableListableBeanFactory beans) {
+        attribute = new AnnotationTransactionAttributeSource(false).getTransactionAttribute(method, type);
+        manager = findManager(type, beans) instanceof PlatformTransactionManager found ? found : null;
+        opensFirst = beans.getBeanProvider(BeanFactoryTransactionAttributeSourceAdvisor.class).stream()
+                .anyMatch(advisor -> advisor.getOrder() < DedupAutoConfiguration.ADVISOR_ORDER);
+    }
+
+    /** Checks that the method's writes will be in a transaction that the starter opens or joins. */
+    void requireJoinable() {
+        Assert.notNull(manager, "TRANSACTIONAL mode needs one transaction manager; name it in @Transactional");
+        if (attribute == null) return;
+        int propagation = attribute.getPropagationBehavior();
+        Assert.isTrue(
+                propagation == TransactionDefinition.PROPAGATION_REQUIRED
+                        || propagation == TransactionDefinition.PROPAGATION_MANDATORY,
+                "TRANSACTIONAL mode needs the propagation REQUIRED or MANDATORY");
+        Assert.isTrue(!attribute.isReadOnly(), "TRANSACTIONAL mode cannot record keys in a read-only transaction");
+    }
+
+    PlatformTransactionManager manager() {
+        return manager;
+    }
+
+    TransactionStatus begin() {
+        return manager.getTransaction(attribute);
+    }
+
+    /** Whether the method's writes are still uncommitted when it returns. */
+    boolean commitsWithCaller() {
+        return isActive() && (opensFirst || !isIndependent());
+    }
+
+    /** Whether the method's writes were, or will be, undone because it threw this. */
+    boolean rollsBackOn(Throwable error) {
+        return commitsWithCaller() || attribute != null && attribute.rollbackOn(error);
+    }
+
+    static boolean isActive() {
+        return TransactionSynchronizationManager.isActualTransactionActive()
+                && TransactionSynchronizationManager.isSynchronizationActive();
+    }
+
+    void noteDatabaseDown() {
+        databaseWasDown = manager != null;
+    }
+
+    /** Tries the database after an outage, because every claim that fails counts towards {@code max_attempts}. */
+    void probeAfterOutage() {
+        if (!databaseWasDown || isActive()) return;
+        manager.rollback(manager.getTransaction(TransactionDefinition.withDefaults()));
+        databaseWasDown = false;
+    }
+
+    private boolean isIndependent() {
+        return attribute != null
+                && (attribute.getPropagationBehavior() == TransactionDefinition.PROPAGATION_REQUIRES_NEW
+                        || attribute.getPropagationBehavior() == TransactionDefinition.PROPAGATION_NOT_SUPPORTED);
+    }
+
+    /** Uses the same order of precedence as Spring's transaction interceptor. */
+    private TransactionManager findManager(Class<?> type, ConfigurableListableBeanFactory beans) {
+        if (attribute != null && StringUtils.hasText(attribute.getQualifier())) {
+            String qualifier = beans.resolveEmbeddedValue(attribute.getQualifier());
+            return BeanFactoryAnnotationUtils.qualifiedBeanOfType(beans, TransactionManager.class, qualifier);
+        }
+        String typeQualifier = BeanFactoryAnnotationUtils.getQualifierValue(type);
+        if (StringUtils.hasText(typeQualifier)) {
+            var qualified =
+                    BeanFactoryAnnotationUtils.qualifiedBeansOfType(beans, TransactionManager.class, typeQualifier);
+            if (qualified.size() == 1) return qualified.values().iterator().next();
+        }
+        TransactionManagementConfigurer configurer =
+                beans.getBeanProvider(TransactionManagementConfigurer.class).getIfUnique();
+        return configurer != null
+                ? configurer.annotationDrivenTransactionManager()
+                : beans.getBeanProvider(TransactionManager.class).getIfUnique();
+    }
+}

@@ -1,0 +1,98 @@
+package dedup.spring;
+
+import dedup.client.Claim;
+import dedup.client.ClaimDecision;
+import dedup.client.DedupClient;
+import dedup.client.DedupException;
+import dedup.client.Item;
+import dedup.client.OpenClaims;
+import dedup.client.Refusal;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Optional;
+
+/** Claims keys through the REST API. */
+final class ServiceKeyStore implements KeyStore {
+    private final DedupClient client;
+    private final String topic;
+    private final String group;
+    private final Duration lease;
+    private final MethodTransaction transaction;
+    private final Reporter reporter;
+
+    /** The group and lease are null for the service's defaults. */
+    ServiceKeyStore(
+            DedupClient client,
+            String topic,
+            String group,
+            Duration lease,
+            MethodTransaction transaction,
+            Reporter reporter) {
+        this.client = client;
+        this.topic = topic;
+        this.group = group;
+        this.lease = lease;
+        this.transaction = transaction;
+        this.reporter = reporter;
+    }
+
+    @Override
+    public Attempt begin(List<Message> messages) {
+        ThreadClaims own = new ThreadClaims(topic, group);
+        Optional<Verdict> repeated = own.verdict(messages.get(0));
+        if (repeated.isPresent()) {
+            return new ClaimAttempt(open(List.of()), List.of(repeated.get()), own, transaction, reporter);
+        }
+        List<Message> claimed = messages.stream()
+                .takeWhile(message -> own.verdict(message).isEmpty())
+                .toList();
+        OpenClaims claims = open(claimed);
+
+        List<Verdict> verdicts = new ArrayList<>();
+        for (Message message : claimed) {
+            Verdict verdict = verdict(message.key(), claims.decisions().get(verdicts.size()));
+            if (verdict instanceof Verdict.Run) own.add(verdicts.size(), message);
+            verdicts.add(verdict);
+            if (verdict instanceof Verdict.Hold) break;
+        }
+        // Keeping the later claims while waiting could deadlock two consumers, and running them would reorder messages.
+        claims.releaseFrom(verdicts.size(), "not started: an earlier message of the batch had to wait");
+        return new ClaimAttempt(claims, verdicts, own, transaction, reporter);
+    }
+
+    private OpenClaims open(List<Message> messages) {
+        try {
+            return client.openClaims(topic, messages.stream().map(this::claim).toList());
+        } catch (DedupException error) {
+            throw Verdicts.retryLater(error.problem(), error);
+        } catch (RuntimeException error) {
+            throw Verdicts.misconfigured("cannot call the dedup service; check dedup.url: " + error, error);
+        }
+    }
+
+    private Claim claim(Message message) {
+        Claim claim = Claim.of(message.key());
+        if (group != null) claim = claim.group(group);
+        if (lease != null) claim = claim.lease(lease);
+        if (message.fingerprint() != null) claim = claim.fingerprint(message.fingerprint());
+        return message.sentAt() == null ? claim : claim.sentAt(message.sentAt());
+    }
+
+    private static Verdict verdict(String key, Item<ClaimDecision> item) {
+        return item.either(
+                decision -> decision.whenGranted(grant -> Verdict.RUN, refusal -> verdict(key, refusal)),
+                problem -> Verdicts.of(key, problem));
+    }
+
+    private static Verdict verdict(String key, Refusal refusal) {
+        return refusal instanceof Refusal.Duplicate duplicate
+                ? Verdicts.of(
+                        key,
+                        "duplicate",
+                        duplicate.outcome(),
+                        duplicate.result().orElse(null),
+                        Duration.ZERO)
+                : Verdicts.of(key, refusal.verdict(), null, null, refusal.retryAfter());
+    }
+}

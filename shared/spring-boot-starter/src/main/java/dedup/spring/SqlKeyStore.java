@@ -1,0 +1,165 @@
+package dedup.spring;
+
+import dedup.client.StoredResult;
+import dedup.spring.IdempotencyObserver.Outcome;
+import java.sql.Connection;
+import java.sql.SQLException;
+import java.sql.Savepoint;
+import java.util.List;
+import javax.sql.DataSource;
+import org.springframework.jdbc.datasource.ConnectionHolder;
+import org.springframework.transaction.TransactionStatus;
+import org.springframework.transaction.support.ResourceTransactionManager;
+import org.springframework.transaction.support.TransactionSynchronizationManager;
+
+/** Records keys on the connection of the method's transaction, so that they commit or roll back with its writes. */
+final class SqlKeyStore implements KeyStore {
+    private final SqlFunctions functions;
+    private final MethodTransaction transaction;
+    private final Reporter reporter;
+
+    SqlKeyStore(SqlFunctions functions, MethodTransaction transaction, Reporter reporter) {
+        this.functions = functions;
+        this.transaction = transaction;
+        this.reporter = reporter;
+    }
+
+    @Override
+    public Attempt begin(List<Message> messages) {
+        SqlAttempt attempt = new SqlAttempt(transaction.begin());
+        try {
+            attempt.decide(messages);
+        } catch (SQLException | RuntimeException error) {
+            attempt.undo(error);
+            return afterError(messages, error);
+        }
+        List<Verdict> verdicts = attempt.verdicts();
+        for (int index = 0; index < verdicts.size() - 1; index++) {
+            if (verdicts.get(index) instanceof Verdict.Hold hold) {
+                // The later keys are already recorded, but their messages must not overtake this one.
+                attempt.undo(hold.error());
+                return begin(messages.subList(0, index + 1));
+            }
+        }
+        return attempt;
+    }
+
+    private Attempt afterError(List<Message> messages, Exception error) {
+        if (error instanceof RetryLaterException retryLater) throw retryLater;
+        if (!(error instanceof SQLException sql) || !isInvalidKey(sql)) throw DatabaseErrors.ofFunction(error);
+        // One invalid key fails the whole call, so narrow the batch down to it.
+        if (messages.size() > 1) return begin(messages.subList(0, messages.size() / 2));
+        String detail = sql.getMessage().lines().findFirst().orElse("");
+        SqlAttempt empty = new SqlAttempt(transaction.begin());
+        empty.decisions = new SqlFunctions.Decisions(
+                List.of(Verdicts.ofInvalidKey(messages.get(0).key(), detail)), null);
+        return empty;
+    }
+
+    /** DD018 is a key that was not issued. DD011 is an invalid argument, whose name starts the message. */
+    private static boolean isInvalidKey(SQLException error) {
+        return "DD018".equals(error.getSQLState())
+                || "DD011".equals(error.getSQLState()) && error.getMessage().matches("(?s)[^:]*: key\\b.*");
+    }
+
+    /** Never borrows from the pool: on another connection, the key would commit without the method's writes. */
+    private Connection transactionConnection() {
+        if (transaction.manager() instanceof ResourceTransactionManager manager
+                && manager.getResourceFactory() instanceof DataSource dataSource
+                && TransactionSynchronizationManager.getResource(dataSource) instanceof ConnectionHolder holder) {
+            return holder.getConnection();
+        }
+        List<Connection> bound = TransactionSynchronizationManager.getResourceMap().values().stream()
+                .filter(ConnectionHolder.class::isInstance)
+                .map(holder -> ((ConnectionHolder) holder).getConnection())
+                .toList();
+        if (bound.size() == 1) return bound.get(0);
+        throw Verdicts.misconfigured(
+                "TRANSACTIONAL mode needs a transaction with exactly one JDBC connection, but "
+                        + transaction.manager().getClass().getSimpleName() + " has " + bound.size(),
+                null);
+    }
+
+    private final class SqlAttempt implements Attempt {
+        private final TransactionStatus status;
+        private Connection connection;
+        /** Set in a caller's transaction, which a failed check would otherwise abort. */
+        private Savepoint savepoint;
+
+        private SqlFunctions.Decisions decisions;
+
+        SqlAttempt(TransactionStatus status) {
+            this.status = status;
+        }
+
+        void decide(List<Message> messages) throws SQLException {
+            connection = transactionConnection();
+            if (connection.getAutoCommit()) {
+                throw Verdicts.misconfigured("the transaction's connection is in auto-commit mode", null);
+            }
+            if (!status.isNewTransaction()) savepoint = connection.setSavepoint();
+            decisions = functions.decide(connection, messages);
+        }
+
+        /** Takes back the check, and leaves a caller's transaction usable if possible. */
+        void undo(Exception cause) {
+            try {
+                if (savepoint != null) {
+                    connection.rollback(savepoint);
+                    connection.releaseSavepoint(savepoint);
+                    transaction.manager().commit(status);
+                }
+            } catch (SQLException | RuntimeException error) {
+                cause.addSuppressed(error);
+            }
+            rollBack(cause);
+        }
+
+        @Override
+        public List<Verdict> verdicts() {
+            return decisions.verdicts();
+        }
+
+        @Override
+        public void succeed(int count, StoredResult result) {
+            try {
+                if (decisions.claimToken() != null) functions.complete(connection, decisions.claimToken(), result);
+            } catch (SQLException error) {
+                fail(error);
+                throw DatabaseErrors.ofFunction(error);
+            }
+            boolean committed = false;
+            try {
+                transaction.manager().commit(status);
+                committed = true;
+            } finally {
+                report(committed ? Outcome.PROCESSED : Outcome.FAILED);
+            }
+        }
+
+        @Override
+        public void failPermanently(StoredResult result) {
+            fail(new IllegalStateException("the method failed permanently"));
+        }
+
+        /** Rolls back for checked exceptions too. A commit would record the key of a message that is redelivered. */
+        @Override
+        public void fail(Throwable error) {
+            rollBack(error);
+            report(Outcome.FAILED);
+        }
+
+        private void rollBack(Throwable cause) {
+            try {
+                if (!status.isCompleted()) transaction.manager().rollback(status);
+            } catch (RuntimeException error) {
+                cause.addSuppressed(error);
+            }
+        }
+
+        private void report(Outcome outcome) {
+            reporter.outcome(outcome, (int)
+                    verdicts().stream().filter(Verdict.Run.class::isInstance).count());
+        }
+    }
+}

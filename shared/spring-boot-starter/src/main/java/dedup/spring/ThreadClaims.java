@@ -1,0 +1,74 @@
+package dedup.spring;
+
+import dedup.client.StoredResult;
+import java.time.Duration;
+import java.util.Map;
+import java.util.NavigableMap;
+import java.util.Objects;
+import java.util.Optional;
+import java.util.TreeMap;
+import java.util.concurrent.ConcurrentHashMap;
+
+/**
+ * One attempt's entries in the current thread's open claims. The service would report such a key as in progress, and
+ * the thread would wait for itself forever.
+ */
+final class ThreadClaims {
+    private record Id(String topic, String group, String key) {}
+
+    private record Entry(String fingerprint, ThreadClaims owner) {}
+
+    /** Concurrent, because a JTA transaction can complete on another thread. */
+    private static final ThreadLocal<Map<Id, Entry>> OPEN = ThreadLocal.withInitial(ConcurrentHashMap::new);
+
+    private final Map<Id, Entry> open = OPEN.get();
+    private final NavigableMap<Integer, Id> added = new TreeMap<>();
+    private final String topic;
+    private final String group;
+    private boolean finished;
+    private StoredResult result;
+
+    ThreadClaims(String topic, String group) {
+        this.topic = topic;
+        this.group = Objects.requireNonNullElse(group, "default");
+    }
+
+    /** Returns a verdict if this thread has already claimed the key. */
+    Optional<Verdict> verdict(Message message) {
+        Entry entry = open.get(new Id(topic, group, message.key()));
+        if (entry == null) return Optional.empty();
+        if (!entry.owner().finished) {
+            return Optional.of(new Verdict.Hold(Verdicts.misconfigured(
+                    "key " + message.key() + " is claimed by a method that is calling this one;"
+                            + " give one of them another topic or group",
+                    null)));
+        }
+        boolean mismatch = entry.fingerprint() != null
+                && message.fingerprint() != null
+                && !entry.fingerprint().equals(message.fingerprint());
+        return Optional.of(Verdicts.of(
+                message.key(), mismatch ? "mismatch" : "duplicate", "succeeded", entry.owner().result, Duration.ZERO));
+    }
+
+    void add(int index, Message message) {
+        Id id = new Id(topic, group, message.key());
+        added.put(index, id);
+        open.put(id, new Entry(message.fingerprint(), this));
+    }
+
+    /** Makes the keys duplicates for the rest of the caller's transaction. */
+    void finish(StoredResult stored) {
+        finished = true;
+        result = stored;
+    }
+
+    void removeFrom(int index) {
+        Map<Integer, Id> removed = added.tailMap(index, true);
+        removed.values().forEach(open::remove);
+        removed.clear();
+    }
+
+    int size() {
+        return added.size();
+    }
+}

@@ -1,0 +1,79 @@
+package dedup.spring;
+
+import dedup.client.Advice;
+import dedup.client.Problem;
+import dedup.client.StoredResult;
+import java.time.Duration;
+
+/** Maps the verdicts and errors of the REST API and the SQL functions to actions. */
+final class Verdicts {
+    static final Duration RETRY_DELAY = Duration.ofSeconds(1);
+
+    private Verdicts() {}
+
+    /** @param result null if none is stored */
+    static Verdict of(String key, String verdict, String outcome, StoredResult result, Duration retryAfter) {
+        return switch (verdict) {
+            case "first" -> Verdict.RUN;
+            case "duplicate" ->
+                "failed".equals(outcome)
+                        ? reject(MessageRejectedException.Reason.FAILED, key, "failed permanently before", result)
+                        : new Verdict.Skip(result);
+            case "mismatch" ->
+                reject(MessageRejectedException.Reason.MISMATCH, key, "was used with another fingerprint", null);
+            case "outside_window" ->
+                reject(MessageRejectedException.Reason.OUTSIDE_WINDOW, key, "is older than the topic's window", null);
+            case "exhausted" ->
+                reject(MessageRejectedException.Reason.EXHAUSTED, key, "has reached the topic's max_attempts", null);
+            case "in_doubt" ->
+                hold(
+                        RetryLaterException.Reason.IN_DOUBT,
+                        RETRY_DELAY,
+                        "key " + key + " is in doubt; an operator must run `dedup keys resolve`");
+            // A verdict that this version does not know must not acknowledge the message either.
+            default -> hold(RetryLaterException.Reason.IN_PROGRESS, retryAfter, "key " + key + " is " + verdict);
+        };
+    }
+
+    static Verdict of(String key, Problem problem) {
+        if (problem.advice() == Advice.DEAD_LETTER && !problem.code().equals("unknown-region")) {
+            return ofInvalidKey(key, problem.detail());
+        }
+        return new Verdict.Hold(retryLater(problem, null));
+    }
+
+    /** A missing region prefix usually affects every message, so it holds them instead of rejecting them all. */
+    static Verdict ofInvalidKey(String key, String detail) {
+        return isMissingPrefix(detail)
+                ? new Verdict.Hold(misconfigured("key " + key + " has no region prefix; set dedup.region", null))
+                : reject(MessageRejectedException.Reason.INVALID_KEY, key, "is invalid: " + detail, null);
+    }
+
+    static boolean isMissingPrefix(String detail) {
+        return detail.contains("default_region");
+    }
+
+    static RetryLaterException retryLater(Problem problem, Throwable cause) {
+        String message = problem.code() + ": " + problem.detail();
+        if (problem.advice() != Advice.HOLD) return misconfigured("the dedup service returned " + message, cause);
+        return new RetryLaterException(
+                problem.code().equals("key-busy")
+                        ? RetryLaterException.Reason.IN_PROGRESS
+                        : RetryLaterException.Reason.UNAVAILABLE,
+                RETRY_DELAY,
+                "the call to the dedup service failed with " + message,
+                cause);
+    }
+
+    static RetryLaterException misconfigured(String message, Throwable cause) {
+        return new RetryLaterException(RetryLaterException.Reason.MISCONFIGURED, RETRY_DELAY, message, cause);
+    }
+
+    private static Verdict hold(RetryLaterException.Reason reason, Duration retryAfter, String message) {
+        return new Verdict.Hold(new RetryLaterException(reason, retryAfter, message, null));
+    }
+
+    private static Verdict reject(MessageRejectedException.Reason reason, String key, String why, StoredResult result) {
+        return new Verdict.Reject(new MessageRejectedException(reason, "key " + key + " " + why, result, null));
+    }
+}

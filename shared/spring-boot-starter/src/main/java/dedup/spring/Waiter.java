@@ -1,0 +1,70 @@
+package dedup.spring;
+
+import java.time.Duration;
+import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.TimeUnit;
+import org.springframework.context.SmartLifecycle;
+
+/**
+ * Decides how a call waits for its next attempt. Listeners wait without a limit, because a container counts every
+ * exception as a failed delivery, and drops or dead-letters the message after a few.
+ */
+final class Waiter implements SmartLifecycle {
+    private static final long DELAY_MS_MIN = 50;
+    private static final long DELAY_MS_MAX = 1_000;
+
+    private final Duration applicationWait;
+    private volatile CountDownLatch stopped = new CountDownLatch(1);
+
+    Waiter(Duration applicationWait) {
+        this.applicationWait = applicationWait;
+    }
+
+    static long delayMs(RetryLaterException error) {
+        return Math.max(DELAY_MS_MIN, Math.min(error.retryAfter().toMillis(), DELAY_MS_MAX));
+    }
+
+    /** Returns when the call should be attempted again, or throws the error. */
+    void awaitRetry(RetryLaterException error, Duration waited) {
+        if (MethodTransaction.isActive() && DatabaseErrors.needsNewTransaction(error)) throw error;
+        long delayMs = delayMs(error);
+        Caller caller = Caller.current();
+        if (caller == Caller.APPLICATION) {
+            delayMs = Math.min(delayMs, applicationWait.minus(waited).toMillis());
+            if (delayMs <= 0 || needsOperator(error)) throw error;
+        }
+        if (caller == Caller.KAFKA && KafkaContainers.takesMessageBack()) throw error;
+        try {
+            if (stopped.await(delayMs, TimeUnit.MILLISECONDS)) throw error;
+        } catch (InterruptedException interrupt) {
+            Thread.currentThread().interrupt();
+            throw error;
+        }
+    }
+
+    @Override
+    public void start() {
+        stopped = new CountDownLatch(1);
+    }
+
+    @Override
+    public void stop() {
+        stopped.countDown();
+    }
+
+    @Override
+    public boolean isRunning() {
+        return stopped.getCount() > 0;
+    }
+
+    /** Stops after the listener containers, which could otherwise still discard a message that stops waiting. */
+    @Override
+    public int getPhase() {
+        return 0;
+    }
+
+    private static boolean needsOperator(RetryLaterException error) {
+        return error.reason() == RetryLaterException.Reason.IN_DOUBT
+                || error.reason() == RetryLaterException.Reason.MISCONFIGURED;
+    }
+}
