@@ -1,0 +1,141 @@
+package dedup.relay;
+
+import dedup.client.Check;
+import dedup.client.CheckDecision;
+import dedup.client.DedupClient;
+import dedup.client.DedupException;
+import dedup.client.Item;
+import dedup.client.Problem;
+import dedup.client.Refusal;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.Collections;
+import java.util.Iterator;
+import java.util.List;
+import java.util.Map;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
+
+/** Checks batches of records with the dedup service, and turns each verdict into an {@link Action}. Thread-safe. */
+final class Checker {
+    private static final Logger LOG = LoggerFactory.getLogger(Checker.class);
+    private static final Duration ATTEMPT_TIMEOUT = Duration.ofSeconds(5);
+    /** After this, undecided records return to their partition's queue, and the wait is logged. */
+    private static final Duration CALL_TIMEOUT = Duration.ofSeconds(10);
+
+    private final Options options;
+    private final DedupClient client;
+    private volatile boolean needsPrefix;
+
+    /** @param token the bearer token; null or empty for none */
+    Checker(Options options, String token) {
+        this.options = options;
+        DedupClient anonymous =
+                DedupClient.of(options.urls.toArray(String[]::new)).withTimes(ATTEMPT_TIMEOUT, CALL_TIMEOUT);
+        // The HTTP client would quote an invalid token in its error.
+        if (token != null && !token.matches("[!-~]*")) {
+            throw new IllegalArgumentException("DEDUP_TOKEN must be printable ASCII, without spaces or line breaks");
+        }
+        this.client = token == null || token.isEmpty() ? anonymous : anonymous.withToken(token);
+    }
+
+    /** Reads the dedup topic's policy. Throws {@link DedupException} during an outage. */
+    void inspectTopic() {
+        Map<String, Object> policy;
+        try {
+            policy = client.getTopic(options.topic);
+        } catch (DedupException error) {
+            throw error.problem().mayRepeat() ? error : rejected(error.problem());
+        } catch (IllegalArgumentException error) {
+            throw new FatalException("--url or --topic is invalid: %s", error.getMessage());
+        }
+        needsPrefix = policy.get("default_region") == null && policy.get("pinned_region") == null;
+        if ("observe".equals(policy.get("mode"))) {
+            LOG.warn("The dedup topic {} is in observe mode, so duplicates are forwarded too", options.topic);
+        }
+        if (!"strong".equals(policy.get("consistency"))) {
+            LOG.warn("The dedup topic {} is not strongly consistent, so a key can be forwarded twice", options.topic);
+        }
+    }
+
+    /** Returns one action per record, in order. Throws {@link FatalException} for a configuration error. */
+    List<Action> check(List<Pending> records, RequestIds ids) {
+        List<Check> checks = new ArrayList<>(records.size());
+        for (Pending pending : records) {
+            if (pending.key() != null) {
+                String id =
+                        ids.of(pending.record().partition(), pending.record().offset());
+                checks.add(Check.of(pending.key()).group(options.group()).requestId(id));
+            }
+        }
+        Iterator<Item<CheckDecision>> results = call(checks).iterator();
+        List<Action> actions = new ArrayList<>(records.size());
+        for (Pending pending : records) {
+            actions.add(
+                    pending.key() == null ? Action.unusableKey(pending.keyError()) : decide(pending, results.next()));
+        }
+        return actions;
+    }
+
+    /** The service gives equal keys in one request the same problem, so the client's retries keep their order. */
+    private List<Item<CheckDecision>> call(List<Check> checks) {
+        try {
+            return checks.isEmpty() ? List.of() : client.checkBatch(options.topic, checks);
+        } catch (DedupException error) {
+            if (!error.problem().mayRepeat()) {
+                throw rejected(error.problem());
+            }
+            return Collections.nCopies(checks.size(), new Item.Refused<>(error.problem()));
+        }
+    }
+
+    private Action decide(Pending pending, Item<CheckDecision> result) {
+        if (result instanceof Item.Answered<CheckDecision> answered) {
+            return answered.answer() instanceof Refusal refusal ? decide(refusal) : Action.FORWARD;
+        }
+        Problem problem = ((Item.Refused<CheckDecision>) result).problem();
+        if (problem.mayRepeat()) {
+            return Action.waitFor(problem.code() + ": " + problem.detail());
+        }
+        boolean invalidKey = problem.code().equals("invalid-field")
+                && "/key".equals(problem.raw().get("pointer"));
+        if (problem.code().equals("unknown-region")
+                || (invalidKey && needsPrefix && pending.key().indexOf(':') < 1)) {
+            throw new FatalException(
+                    "The key of %s has no known region prefix (%s). Pass a valid --region, or use a dedup topic with a pinned_region.",
+                    pending.origin(), problem.detail());
+        }
+        if (invalidKey || problem.code().equals("token-unknown")) {
+            return Action.unusableKey(problem.detail());
+        }
+        throw rejected(problem);
+    }
+
+    private Action decide(Refusal refusal) {
+        if (!(refusal instanceof Refusal.Duplicate)) {
+            return switch (refusal.advice()) {
+                case DEAD_LETTER -> Action.deadLetter(refusal.verdict(), "the service returned " + refusal.verdict());
+                default -> Action.waitFor("its key is " + refusal.verdict());
+            };
+        }
+        // The archive stores no request ids, so this "duplicate" may be the record's own earlier check.
+        if (!"cold".equals(refusal.raw().get("tier"))) {
+            return Action.DROP;
+        }
+        return options.deadLetterArchived
+                ? Action.deadLetter("archived", "the key is archived, so the target may or may not have it")
+                : Action.ARCHIVED;
+    }
+
+    private FatalException rejected(Problem problem) {
+        String remedy = switch (problem.status()) {
+            case 401, 403 -> "Check DEDUP_TOKEN and its access to the topic.";
+            case 404 -> "Check --url, and create the topic with `dedup topics create`.";
+            case 413 -> "Lower --batch-size.";
+            default -> "Check --url, --topic and --group.";
+        };
+        return new FatalException(
+                "The dedup service rejected a request for the topic %s (%s: %s). %s",
+                options.topic, problem.code(), problem.detail(), remedy);
+    }
+}

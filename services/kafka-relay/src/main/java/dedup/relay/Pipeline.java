@@ -1,0 +1,120 @@
+package dedup.relay;
+
+import java.time.Duration;
+import java.util.List;
+import java.util.concurrent.CompletionService;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.Executor;
+import java.util.concurrent.ExecutorCompletionService;
+import java.util.concurrent.Future;
+import java.util.concurrent.TimeUnit;
+import java.util.function.Function;
+import org.apache.kafka.clients.consumer.ConsumerRecord;
+import org.apache.kafka.clients.consumer.OffsetAndMetadata;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
+
+/**
+ * Moves one assignment's records from the {@link Backlog} to the {@link Writer}. Checks run on other threads, so they
+ * overlap with polls, writes and commits. A rebalance discards the pipeline, together with its unfinished checks.
+ */
+final class Pipeline {
+    static final int CHECKS_IN_FLIGHT_MAX = 4;
+
+    private static final Logger LOG = LoggerFactory.getLogger(Pipeline.class);
+    private static final Duration RETRY_DELAY = Duration.ofMillis(500);
+
+    private record Checked(Backlog.Batch batch, List<Action> actions) {}
+
+    private final Backlog backlog;
+    private final Function<List<Pending>, List<Action>> check;
+    private final Writer writer;
+    private final CompletionService<Checked> checks;
+    private final RateLimitedLog waitLog = new RateLimitedLog(LOG);
+    private int inFlight;
+    private Pending archived;
+
+    Pipeline(Backlog backlog, Function<List<Pending>, List<Action>> check, Executor executor, Writer writer) {
+        this.backlog = backlog;
+        this.check = check;
+        this.writer = writer;
+        this.checks = new ExecutorCompletionService<>(executor);
+    }
+
+    boolean isChecking() {
+        return inFlight > 0;
+    }
+
+    /** Returns a record at which the relay must stop, or null. */
+    Pending archived() {
+        return archived;
+    }
+
+    void startChecks() {
+        while (inFlight < CHECKS_IN_FLIGHT_MAX) {
+            Backlog.Batch batch = backlog.nextBatch(System.nanoTime());
+            if (batch == null) {
+                return;
+            }
+            checks.submit(() -> new Checked(batch, check.apply(batch.records())));
+            inFlight++;
+        }
+    }
+
+    /** Writes the records of all finished checks, waiting up to {@code timeout} for the first. */
+    void writeChecked(Duration timeout) throws InterruptedException {
+        Future<Checked> finished = isChecking() ? checks.poll(timeout.toNanos(), TimeUnit.NANOSECONDS) : null;
+        for (; finished != null; finished = checks.poll()) {
+            inFlight--;
+            try {
+                write(finished.get());
+            } catch (ExecutionException error) {
+                throw error.getCause() instanceof RuntimeException cause ? cause : new IllegalStateException(error);
+            }
+        }
+        backlog.takeDrainedPositions().forEach(writer::advance);
+    }
+
+    /** Writes each partition's records up to the first undecided one. The rest are checked again later. */
+    private void write(Checked checked) {
+        List<Pending> records = checked.batch().records();
+        int start = 0;
+        for (Backlog.Slice slice : checked.batch().slices()) {
+            int done = 0;
+            while (done < slice.size()
+                    && apply(records.get(start + done), checked.actions().get(start + done))) {
+                done++;
+            }
+            if (done > 0) {
+                ConsumerRecord<?, ?> last = records.get(start + done - 1).record();
+                writer.advance(
+                        slice.lane().partition, new OffsetAndMetadata(last.offset() + 1, last.leaderEpoch(), ""));
+            }
+            backlog.finish(slice, done, System.nanoTime() + RETRY_DELAY.toNanos());
+            start += slice.size();
+        }
+    }
+
+    /** Returns whether the record is done. */
+    private boolean apply(Pending pending, Action action) {
+        return switch (action.kind()) {
+            case FORWARD -> {
+                writer.forward(pending.record());
+                yield true;
+            }
+            case DROP -> true;
+            case DEAD_LETTER -> {
+                writer.deadLetter(pending, action);
+                yield true;
+            }
+            case WAIT -> {
+                waitLog.warn("Waiting at {}: {}", pending.origin(), action.detail());
+                yield false;
+            }
+            case ARCHIVED -> {
+                archived = pending;
+                yield false;
+            }
+        };
+    }
+}
