@@ -85,9 +85,13 @@ final class ArgumentExpression {
     Object evaluate(EvaluationContext context) {
         try {
             for (Expression operand : operands) {
-                if (operand.getValue(context) == null) return null;
+                Object part = operand.getValue(context);
+                if (part == null) return null;
+                requireStableText(part);
             }
             return expression.getValue(context);
+        } catch (RetryLaterException misconfigured) {
+            throw misconfigured;
         } catch (RuntimeException error) {
             String message = "the " + description + " failed: " + error.getMessage();
             if (error instanceof SpelEvaluationException spel && isProgrammingError(spel)) {
@@ -100,6 +104,17 @@ final class ArgumentExpression {
     @Override
     public String toString() {
         return description;
+    }
+
+    /** The default text of an array or object differs for each delivery, so no duplicate would be found. */
+    private void requireStableText(Object part) {
+        if (part instanceof CharSequence || part instanceof Number) return;
+        if (part.toString().startsWith(part.getClass().getName() + "@")) {
+            throw Verdicts.misconfigured(
+                    "the " + description + " concatenates a " + part.getClass().getTypeName()
+                            + ", which has no text; use a string",
+                    null);
+        }
     }
 
     private static boolean isProgrammingError(SpelEvaluationException error) {

@@ -38,11 +38,11 @@ final class ClaimAttempt implements KeyStore.Attempt {
     public void succeed(int count, StoredResult result) {
         own.removeFrom(count);
         claims.releaseFrom(count, "the batch failed at or before this message");
+        own.finish(result);
         if (own.size() > 0 && transaction.commitsWithCaller()) {
-            own.finish(result);
             TransactionSynchronizationManager.registerSynchronization(new AfterTransaction(result));
         } else {
-            complete(result, Outcome.PROCESSED);
+            afterTransaction(TransactionSynchronization.STATUS_COMMITTED, result);
         }
     }
 
@@ -65,6 +65,20 @@ final class ClaimAttempt implements KeyStore.Attempt {
             claims.fail(error);
         }
         reporter.outcome(Outcome.FAILED, keys);
+    }
+
+    private void afterTransaction(int status, StoredResult result) {
+        if (status != TransactionSynchronization.STATUS_COMMITTED) {
+            reporter.outcome(Outcome.FAILED, forget());
+            if (status == TransactionSynchronization.STATUS_ROLLED_BACK) {
+                claims.releaseFrom(0, "the transaction was rolled back");
+            }
+            claims.close();
+        } else if (transaction.commitsWithContainer()) {
+            ContainerTransaction.afterCompletion(kafkaStatus -> afterTransaction(kafkaStatus, result));
+        } else {
+            complete(result, Outcome.PROCESSED);
+        }
     }
 
     private void complete(StoredResult result, Outcome outcome) {
@@ -100,13 +114,7 @@ final class ClaimAttempt implements KeyStore.Attempt {
         /** Does nothing after a rollback to an earlier savepoint, because no claim is open then. */
         @Override
         public void afterCompletion(int status) {
-            if (status == STATUS_COMMITTED) {
-                complete(result, Outcome.PROCESSED);
-                return;
-            }
-            reporter.outcome(Outcome.FAILED, forget());
-            if (status == STATUS_ROLLED_BACK) claims.releaseFrom(0, "the transaction was rolled back");
-            claims.close();
+            afterTransaction(status, result);
         }
     }
 }

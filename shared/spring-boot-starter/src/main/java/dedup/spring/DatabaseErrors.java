@@ -8,8 +8,8 @@ import org.springframework.transaction.CannotCreateTransactionException;
 
 /** Recognizes database errors that say nothing about the message being processed. */
 final class DatabaseErrors {
-    /** SQLSTATEs: connection exception, and server shutting down. */
-    private static final Pattern CONNECTION_LOST = Pattern.compile("08...|57P0.");
+    /** SQLSTATEs: connection exception, server shutting down, and idle transaction timeout. */
+    private static final Pattern CONNECTION_LOST = Pattern.compile("08...|57P0.|25P03");
     /** Insufficient resources, a read-only standby, and a primary that no standby has confirmed. */
     private static final Pattern UNAVAILABLE = Pattern.compile("53...|25006|DD003");
     /** Invalid authorization, unknown database, and insufficient privilege. */

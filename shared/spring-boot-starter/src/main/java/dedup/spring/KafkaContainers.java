@@ -10,8 +10,10 @@ import org.springframework.kafka.config.KafkaListenerEndpointRegistry;
 import org.springframework.kafka.event.ConsumerStartingEvent;
 import org.springframework.kafka.listener.AbstractMessageListenerContainer;
 import org.springframework.kafka.listener.CommonErrorHandler;
+import org.springframework.kafka.listener.ContainerProperties;
 import org.springframework.kafka.listener.DefaultErrorHandler;
 import org.springframework.kafka.listener.ExceptionClassifier;
+import org.springframework.kafka.transaction.KafkaAwareTransactionManager;
 
 /** Installs {@link KafkaHoldHandler} in the {@code @KafkaListener} containers, and tracks each thread's container. */
 final class KafkaContainers implements SmartLifecycle, ApplicationListener<ConsumerStartingEvent> {
@@ -75,6 +77,11 @@ final class KafkaContainers implements SmartLifecycle, ApplicationListener<Consu
     }
 
     private static void install(AbstractMessageListenerContainer<?, ?> container) {
+        ContainerProperties properties = container.getContainerProperties();
+        KafkaAwareTransactionManager<?, ?> manager = properties.getKafkaAwareTransactionManager();
+        if (manager != null && !(manager instanceof ObservedKafkaTransactions<?, ?>)) {
+            properties.setKafkaAwareTransactionManager(new ObservedKafkaTransactions<>(manager));
+        }
         // A transactional container relies on exceptions reaching its AfterRollbackProcessor.
         if (container.getCommonErrorHandler() instanceof KafkaHoldHandler || isTransactional(container)) return;
         CommonErrorHandler handler =

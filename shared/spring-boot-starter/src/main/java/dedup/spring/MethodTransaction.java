@@ -57,6 +57,11 @@ final class MethodTransaction {
         return isActive() && (opensFirst || !isIndependent());
     }
 
+    /** Whether the records that the method sends are still uncommitted when its own transaction has ended. */
+    boolean commitsWithContainer() {
+        return ContainerTransaction.isActive() && !isIndependent();
+    }
+
     /** Whether the method's writes were, or will be, undone because it threw this. */
     boolean rollsBackOn(Throwable error) {
         return commitsWithCaller() || attribute != null && attribute.rollbackOn(error);

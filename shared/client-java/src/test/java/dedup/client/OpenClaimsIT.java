@@ -1,0 +1,73 @@
+package dedup.client;
+
+import static dedup.client.Fixture.CLIENT;
+import static dedup.client.Fixture.TOPIC;
+import static dedup.client.Fixture.newClaim;
+import static dedup.client.Fixture.nextVerdict;
+import static dedup.client.Fixture.waitUntil;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+
+import java.io.IOException;
+import java.time.Duration;
+import java.util.List;
+import java.util.concurrent.TimeoutException;
+import org.junit.jupiter.api.Test;
+
+class OpenClaimsIT {
+    private static final Duration SHORT_LEASE = Duration.ofSeconds(3);
+
+    @Test
+    void completesThePrefixAndReleasesTheRest() {
+        List<Claim> claims = List.of(newClaim(), newClaim(), newClaim());
+        try (OpenClaims open = CLIENT.openClaims(TOPIC, claims)) {
+            open.releaseFrom(2, "not started");
+            assertEquals(List.of(), open.complete(null, false));
+        }
+        assertEquals(
+                List.of("duplicate", "duplicate", "first"),
+                claims.stream().map(Fixture::nextVerdict).toList());
+    }
+
+    @Test
+    void leavesAnotherWorkersClaimAlone() {
+        Claim foreign = newClaim();
+        Claim own = newClaim();
+        assertEquals("first", nextVerdict(foreign));
+        try (OpenClaims open = CLIENT.openClaims(TOPIC, List.of(foreign, own))) {
+            open.fail(new IOException("declined"));
+        }
+        assertEquals("in_progress", nextVerdict(foreign));
+        assertEquals("first", nextVerdict(own));
+    }
+
+    @Test
+    void renewsEveryLeaseUntilItIsClosed() throws InterruptedException {
+        List<Claim> claims = List.of(newClaim().lease(SHORT_LEASE), newClaim().lease(SHORT_LEASE));
+        try (OpenClaims open = CLIENT.openClaims(TOPIC, claims)) {
+            assertEquals(2, open.decisions().size());
+            Claim notRenewed = newClaim().lease(SHORT_LEASE);
+            assertEquals("first", nextVerdict(notRenewed));
+            waitUntil(() -> nextVerdict(notRenewed).equals("in_doubt"));
+            claims.forEach(claim -> assertEquals("in_progress", nextVerdict(claim)));
+        }
+        waitUntil(() -> claims.stream().map(Fixture::nextVerdict).allMatch("in_doubt"::equals));
+    }
+
+    @Test
+    void letsTheLeaseExpireAfterATimeout() throws InterruptedException {
+        Claim claim = newClaim().lease(SHORT_LEASE);
+        try (OpenClaims open = CLIENT.openClaims(TOPIC, List.of(claim))) {
+            open.fail(new IllegalStateException(new TimeoutException()));
+        }
+        waitUntil(() -> nextVerdict(claim).equals("in_doubt"));
+    }
+
+    @Test
+    void completesWithoutAResultThatIsTooLarge() {
+        Claim claim = newClaim();
+        try (OpenClaims open = CLIENT.openClaims(TOPIC, List.of(claim))) {
+            assertEquals(List.of(), open.complete(new StoredResult(new byte[1_000_000], null), false));
+        }
+        assertEquals("duplicate", nextVerdict(claim));
+    }
+}

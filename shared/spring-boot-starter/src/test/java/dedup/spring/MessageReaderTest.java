@@ -1,0 +1,113 @@
+package dedup.spring;
+
+import static org.assertj.core.api.Assertions.assertThat;
+import static org.assertj.core.api.Assertions.assertThatExceptionOfType;
+
+import java.nio.charset.StandardCharsets;
+import java.time.Instant;
+import java.time.LocalDateTime;
+import java.util.LinkedHashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.UUID;
+import org.junit.jupiter.api.Test;
+import org.springframework.beans.factory.support.DefaultListableBeanFactory;
+import org.springframework.core.annotation.AnnotationUtils;
+import org.springframework.kafka.support.KafkaNull;
+import org.springframework.util.ReflectionUtils;
+
+class MessageReaderTest {
+    record Order(Object id, String kind) {}
+
+    void listener(Object order, Object extra) {}
+
+    private static Message read(Map<String, Object> attributes, Object order, Object extra) {
+        Map<String, Object> all = new LinkedHashMap<>(Map.of("topic", "t", "key", "#order.id"));
+        all.putAll(attributes);
+        return new MessageReader(
+                        ReflectionUtils.findMethod(MessageReaderTest.class, "listener", Object.class, Object.class),
+                        AnnotationUtils.synthesizeAnnotation(all, Idempotent.class, null),
+                        "eu",
+                        new DefaultListableBeanFactory())
+                .read(new Object[] {order, extra});
+    }
+
+    private static String key(String expression, Object order) {
+        return read(Map.of("key", expression), order, null).key();
+    }
+
+    private static void assertRejected(String expression, Object order, String message) {
+        assertThatExceptionOfType(MessageRejectedException.class)
+                .isThrownBy(() -> key(expression, order))
+                .withMessageContaining(message);
+    }
+
+    private static void assertMisconfigured(Runnable read, String message) {
+        assertThatExceptionOfType(RetryLaterException.class)
+                .isThrownBy(read::run)
+                .withMessageContaining(message)
+                .matches(error -> error.reason() == RetryLaterException.Reason.MISCONFIGURED);
+    }
+
+    @Test
+    void keepsKeysAsTheyAre() {
+        UUID id = UUID.randomUUID();
+        assertThat(key("#order.id", new Order("007", null))).isEqualTo("eu:007");
+        assertThat(key("#p0.id", new Order(7L, null))).isEqualTo("eu:7");
+        assertThat(key("#order.id", new Order(id, null))).isEqualTo("eu:" + id);
+        assertThat(key("#order", "größe".getBytes(StandardCharsets.UTF_8))).isEqualTo("eu:größe");
+        assertThat(key("#order.kind + '/' + (#order.id ?: 'it''s')", new Order(null, "pay")))
+                .isEqualTo("eu:pay/it's");
+        assertThat(key("'k' + #order['a'].substring(1) + #order['b']", Map.of("a", "xy", "b", 2)))
+                .isEqualTo("eu:ky2");
+    }
+
+    @Test
+    void rejectsMessagesWithoutAValidKey() {
+        assertRejected("#order.id", new Order(null, null), "is null");
+        assertRejected("#order.kind + '/' + #order.id", new Order(null, "pay"), "is null");
+        assertRejected("#order.id", null, "failed");
+        assertRejected("#order.id", KafkaNull.INSTANCE, "failed");
+        assertRejected("#order", " \u00a0", "is blank");
+        assertRejected("#order", "a\nb", "control character");
+        assertRejected("#order", "a\ud800", "surrogate");
+        assertRejected("#order", new byte[] {(byte) 0xff}, "UTF-8");
+        assertRejected("#order", "é".repeat(255), "512 bytes");
+    }
+
+    @Test
+    void holdsMessagesIfTheExpressionIsWrong() {
+        assertMisconfigured(() -> key("#order.idd", new Order("1", null)), "idd");
+        assertMisconfigured(() -> key("#order", new Order("1", null)), "must return a string");
+        assertMisconfigured(() -> key("#order", List.of("1")), "must return a string");
+        assertMisconfigured(() -> key("#order", 1.5), "must return a string");
+    }
+
+    @Test
+    void rejectsPartsWhoseTextIsTheirIdentity() {
+        assertMisconfigured(() -> key("'pay-' + #order", new byte[] {65}), "concatenates");
+        assertMisconfigured(() -> key("'pay-' + #order", new Object()), "concatenates");
+    }
+
+    @Test
+    void readsTimes() {
+        Map<String, Object> attributes = Map.of("sentAt", "#extra");
+        Order order = new Order("1", null);
+        assertThat(read(attributes, order, 1_700_000_000_000L).sentAt())
+                .isEqualTo(Instant.ofEpochSecond(1_700_000_000));
+        assertThat(read(attributes, order, -1L).sentAt()).isNull();
+        assertMisconfigured(() -> read(attributes, order, 1_700_000_000L), "looks like seconds");
+        assertMisconfigured(() -> read(attributes, order, LocalDateTime.of(2026, 1, 1, 0, 0)), "zoned time");
+    }
+
+    @Test
+    void fingerprintsIgnoreTheOrderOfMapEntries() {
+        Map<String, Object> attributes = Map.of("fingerprint", "#extra");
+        Order order = new Order("1", null);
+        Map<String, Integer> reversed = new LinkedHashMap<>(Map.of("b", 2));
+        reversed.put("a", 1);
+        // The SHA-256 of {"a":1,"b":2}. Stored keys depend on this format.
+        assertThat(read(attributes, order, reversed).fingerprint())
+                .isEqualTo("sha256:43258cff783fe7036d8a43033f830adfc60ec037382473548ac742b888292777");
+    }
+}

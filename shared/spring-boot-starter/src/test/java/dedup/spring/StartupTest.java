@@ -1,0 +1,169 @@
+package dedup.spring;
+
+import static org.assertj.core.api.Assertions.assertThat;
+import static org.junit.jupiter.params.provider.Arguments.arguments;
+
+import dedup.client.DedupClient;
+import java.util.List;
+import java.util.concurrent.CompletableFuture;
+import java.util.stream.Stream;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.Arguments;
+import org.junit.jupiter.params.provider.MethodSource;
+import org.springframework.boot.autoconfigure.AutoConfigurations;
+import org.springframework.boot.test.context.runner.ApplicationContextRunner;
+import org.springframework.jdbc.datasource.DataSourceTransactionManager;
+import org.springframework.jdbc.datasource.DriverManagerDataSource;
+import org.springframework.kafka.support.Acknowledgment;
+import org.springframework.transaction.annotation.Propagation;
+import org.springframework.transaction.annotation.Transactional;
+
+/** Mistakes that would lose or repeat messages must stop the application from starting. No server is contacted. */
+class StartupTest {
+    private final ApplicationContextRunner withoutUrl =
+            new ApplicationContextRunner().withConfiguration(AutoConfigurations.of(DedupAutoConfiguration.class));
+    private final ApplicationContextRunner runner = withoutUrl
+            .withPropertyValues("dedup.url=http://127.0.0.1:1")
+            .withBean(
+                    DataSourceTransactionManager.class,
+                    () -> new DataSourceTransactionManager(new DriverManagerDataSource()));
+
+    static class Valid {
+        @Idempotent(topic = "${shop.topic:payments}", key = "#id")
+        public void pay(String id) {}
+    }
+
+    static class SyntaxError {
+        @Idempotent(topic = "t", key = "#id +")
+        public void pay(String id) {}
+    }
+
+    static class UnknownVariable {
+        @Idempotent(topic = "t", key = "'pay-' + #oder.id")
+        public void pay(String order) {}
+    }
+
+    static class ConstantKey {
+        @Idempotent(topic = "t", key = "'id'")
+        public void pay(String id) {}
+    }
+
+    static class PrivateMethod {
+        @Idempotent(topic = "t", key = "#id")
+        private void pay(String id) {}
+    }
+
+    static class FinalMethod {
+        @Idempotent(topic = "t", key = "#id")
+        public final void pay(String id) {}
+    }
+
+    static class LazyResult {
+        @Idempotent(topic = "t", key = "#id")
+        public Stream<String> pay(String id) {
+            return Stream.of(id);
+        }
+    }
+
+    static class ManualAcknowledgment {
+        @Idempotent(topic = "t", key = "#id")
+        public void pay(String id, Acknowledgment acknowledgment) {}
+    }
+
+    static class BatchWithoutList {
+        @Idempotent(topic = "t", key = "#id", batch = true)
+        public void pay(String id) {}
+    }
+
+    static class BatchWithResult {
+        @Idempotent(topic = "t", key = "#ids", batch = true)
+        public int pay(List<String> ids) {
+            return ids.size();
+        }
+    }
+
+    static class SeparateTransaction {
+        @Idempotent(topic = "t", key = "#id", mode = Idempotent.Mode.TRANSACTIONAL)
+        @Transactional(propagation = Propagation.REQUIRES_NEW)
+        public void pay(String id) {}
+    }
+
+    static class FutureInTransaction {
+        @Idempotent(topic = "t", key = "#id", mode = Idempotent.Mode.TRANSACTIONAL)
+        public CompletableFuture<String> pay(String id) {
+            return CompletableFuture.completedFuture(id);
+        }
+    }
+
+    static class UnresolvedTopic {
+        @Idempotent(topic = "${shop.topic}", key = "#id")
+        public void pay(String id) {}
+    }
+
+    static class RegionWithColon {
+        @Idempotent(topic = "t", key = "#id", region = "eu:")
+        public void pay(String id) {}
+    }
+
+    static class ShortLease {
+        @Idempotent(topic = "t", key = "#id", lease = "30")
+        public void pay(String id) {}
+    }
+
+    static Stream<Arguments> mistakes() {
+        return Stream.of(
+                arguments(SyntaxError.class, "cannot parse the key expression"),
+                arguments(UnknownVariable.class, "uses #oder, which is not a parameter"),
+                arguments(ConstantKey.class, "uses no parameter"),
+                arguments(PrivateMethod.class, "cannot intercept"),
+                arguments(FinalMethod.class, "cannot intercept"),
+                arguments(LazyResult.class, "lazy or reactive"),
+                arguments(ManualAcknowledgment.class, "would not be acknowledged"),
+                arguments(BatchWithoutList.class, "needs a List parameter"),
+                arguments(BatchWithResult.class, "needs a void method"),
+                arguments(SeparateTransaction.class, "REQUIRED or MANDATORY"),
+                arguments(FutureInTransaction.class, "cannot be part of the transaction"),
+                arguments(UnresolvedTopic.class, "placeholder"),
+                arguments(RegionWithColon.class, "without the colon"),
+                arguments(ShortLease.class, "at least 1s"));
+    }
+
+    @ParameterizedTest
+    @MethodSource("mistakes")
+    void namesTheMethodAndTheMistake(Class<?> bean, String message) {
+        runner.withBean(bean)
+                .run(context -> assertThat(context)
+                        .getFailure()
+                        .hasMessageContaining(bean.getSimpleName() + ".pay")
+                        .hasMessageContaining(message));
+    }
+
+    @Test
+    void resolvesPlaceholders() {
+        runner.withBean(Valid.class)
+                .run(context -> assertThat(
+                                context.getBean(IdempotentMethods.class).claimTopics())
+                        .containsExactly("payments"));
+    }
+
+    @Test
+    void claimModeNeedsTheUrl() {
+        withoutUrl.run(context -> assertThat(context).hasNotFailed().doesNotHaveBean(DedupClient.class));
+        withoutUrl
+                .withBean(Valid.class)
+                .run(context -> assertThat(context).getFailure().hasMessageContaining("set dedup.url"));
+    }
+
+    @Test
+    void bindsAListOfUrlsAndTheWait() {
+        withoutUrl
+                .withPropertyValues("dedup.url[0]=http://127.0.0.1:1", "dedup.wait=2s", "dedup.token=s3cret")
+                .run(context -> {
+                    assertThat(context).hasSingleBean(DedupClient.class);
+                    DedupProperties properties = context.getBean(DedupProperties.class);
+                    assertThat(properties.waitTime()).hasSeconds(2);
+                    assertThat(properties.toString()).doesNotContain("s3cret");
+                });
+    }
+}
