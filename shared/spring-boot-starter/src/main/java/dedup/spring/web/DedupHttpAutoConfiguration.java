@@ -1,0 +1,58 @@
+package dedup.spring.web;
+
+import dedup.client.DedupClient;
+import dedup.client.IdempotentEndpoint;
+import dedup.spring.IdempotencyObserver;
+import jakarta.servlet.DispatcherType;
+import jakarta.servlet.Filter;
+import org.springframework.beans.factory.ObjectProvider;
+import org.springframework.boot.autoconfigure.AutoConfiguration;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnProperty;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnWebApplication;
+import org.springframework.boot.context.properties.EnableConfigurationProperties;
+import org.springframework.boot.web.servlet.FilterRegistrationBean;
+import org.springframework.context.annotation.Bean;
+import org.springframework.core.env.Environment;
+import org.springframework.util.Assert;
+import org.springframework.util.StringUtils;
+import org.springframework.web.multipart.MultipartResolver;
+
+/** Registers the {@code Idempotency-Key} filter if {@code dedup.http.topic} is set. */
+@AutoConfiguration
+@ConditionalOnWebApplication(type = ConditionalOnWebApplication.Type.SERVLET)
+@ConditionalOnProperty("dedup.http.topic")
+@EnableConfigurationProperties(DedupHttpProperties.class)
+public class DedupHttpAutoConfiguration {
+    @Bean
+    FilterRegistrationBean<Filter> dedupIdempotencyFilter(
+            DedupHttpProperties properties,
+            Environment environment,
+            ObjectProvider<DedupClient> clients,
+            ObjectProvider<MultipartResolver> multipartResolver,
+            ObjectProvider<IdempotencyObserver> observers) {
+        DedupClient client = clients.getIfAvailable();
+        Assert.state(client != null, "dedup.http.topic is set, but dedup.url is not");
+        FilterRegistrationBean<Filter> registration = new FilterRegistrationBean<>(new IdempotencyFilter(
+                properties,
+                endpoint(client, environment.getProperty("dedup.region"), properties),
+                new RequestReader((int) properties.maxRequestSize().toBytes(), multipartResolver.getIfUnique()),
+                new RequestEvents(properties, observers)));
+        // The filter matches paths itself, because it must also see dispatches to other paths.
+        registration.setDispatcherTypes(
+                DispatcherType.REQUEST, DispatcherType.FORWARD, DispatcherType.ASYNC, DispatcherType.ERROR);
+        // Running last lets every authentication filter see a retry before it is replayed.
+        registration.setMatchAfter(true);
+        return registration;
+    }
+
+    private static IdempotentEndpoint endpoint(DedupClient client, String region, DedupHttpProperties properties) {
+        // Always requiring the key tells the filter when a JSON body has none, so it need not buffer the response.
+        IdempotentEndpoint endpoint = IdempotentEndpoint.of(
+                        client, properties.topic(), StringUtils.hasText(region) ? region : null)
+                .requireKey()
+                .waitFor(properties.waitTime())
+                .releaseOn(properties.releaseOn());
+        if (properties.keyHeader() != null) return endpoint.keyHeader(properties.keyHeader());
+        return properties.keyJson() == null ? endpoint : endpoint.keyJson(properties.keyJson());
+    }
+}

@@ -1,0 +1,119 @@
+package dedup.spring.web;
+
+import dedup.client.IdempotentEndpoint.Response;
+import dedup.client.OutcomeUnknownException;
+import jakarta.servlet.DispatcherType;
+import jakarta.servlet.FilterChain;
+import jakarta.servlet.ServletException;
+import jakarta.servlet.http.HttpServletRequest;
+import jakarta.servlet.http.HttpServletResponse;
+import java.io.IOException;
+import java.time.Duration;
+
+/**
+ * Follows a claimed request through its dispatches, and ends the claim. A response is stored only if its end was seen
+ * here. In every other case the outcome is unknown, and the lease expires.
+ */
+final class Exchange {
+    /** Where Spring MVC leaves an exception that it turned into a response. */
+    private static final String HANDLED_EXCEPTION = "org.springframework.web.servlet.DispatcherServlet.EXCEPTION";
+    /** No dispatch follows {@code sendError} if there is no error page, or if an earlier filter blocks it. */
+    private static final Duration ERROR_PAGE_WAIT = Duration.ofSeconds(10);
+
+    private final Admission admission;
+    private final DedupHttpProperties properties;
+    private volatile RecordedResponse recorded;
+    private volatile boolean asyncStarted;
+    /** The result if the error page does not render. Null until the application calls {@code sendError}. */
+    private volatile Response withoutErrorPage;
+
+    Exchange(Admission admission, HttpServletResponse response, DedupHttpProperties properties) {
+        this.admission = admission;
+        this.properties = properties;
+        this.recorded = new RecordedResponse(
+                response, (int) properties.maxResponseSize().toBytes());
+    }
+
+    void start(HttpServletRequest request, FilterChain chain) throws IOException, ServletException {
+        dispatch(new AsyncTrackingRequest(request, recorded, this), recorded, chain);
+    }
+
+    /** Continues in a later dispatch. Only an error dispatch has lost the wrappers. */
+    void resume(HttpServletRequest request, HttpServletResponse response, FilterChain chain)
+            throws IOException, ServletException {
+        if (admission.hasEnded()) {
+            chain.doFilter(request, response);
+        } else if (request.getDispatcherType() == DispatcherType.FORWARD) {
+            // Tomcat 11 ignores all output after a forward, so none can be held back.
+            recorded.body().stopHolding();
+            chain.doFilter(request, response);
+        } else if (request.getDispatcherType() == DispatcherType.ASYNC) {
+            recorded.body().holdIfUnused();
+            dispatch(request, response, chain);
+        } else if (withoutErrorPage != null) {
+            recorded = recorded.forErrorPage(response);
+            dispatch(request, recorded, chain);
+        } else {
+            chain.doFilter(request, response);
+        }
+    }
+
+    /** Output from other threads is a stream, which the client expects as it is written. */
+    void onAsyncStart() throws IOException {
+        asyncStarted = true;
+        recorded.body().stopHolding();
+    }
+
+    /** The container ended the request. The application's work may still be running. */
+    void onAsyncEnd(String reason) {
+        if (withoutErrorPage == null) admission.fail(new OutcomeUnknownException(reason));
+    }
+
+    /** Records the finished response, and then sends the part that is still buffered. */
+    void finish(HttpServletRequest request) throws IOException {
+        if (!admission.hasEnded()) {
+            record(request.getAttribute(HANDLED_EXCEPTION) instanceof Throwable handled ? handled : null);
+        }
+        recorded.body().stopHolding();
+    }
+
+    private void dispatch(HttpServletRequest request, HttpServletResponse response, FilterChain chain)
+            throws IOException, ServletException {
+        asyncStarted = false;
+        try {
+            chain.doFilter(request, response);
+            if (!asyncStarted) finish(request);
+        } catch (Throwable error) {
+            if (withoutErrorPage != null) {
+                admission.finish(withoutErrorPage);
+            } else if (asyncStarted || recorded.body().hasStarted()) {
+                admission.fail(new OutcomeUnknownException("the request failed after its response started", error));
+            } else {
+                admission.fail(error);
+            }
+            throw error;
+        }
+    }
+
+    private void record(Throwable handled) {
+        int status = recorded.getStatus();
+        if (withoutErrorPage != null) {
+            store(recorded.isError() || recorded.isTruncated() ? withoutErrorPage : recorded.toResponse());
+        } else if (recorded.isTruncated()
+                || (handled != null && (recorded.body().wasSent() || recorded.isBlank()))) {
+            admission.fail(new OutcomeUnknownException("the response is incomplete", handled));
+        } else if (handled != null && status >= 500 && properties.releases(status)) {
+            // The exception decides, because a timeout that became a 503 must not release the key.
+            admission.fail(handled);
+        } else if (recorded.isError() && !properties.releases(status)) {
+            withoutErrorPage = Replies.notStored(status);
+            admission.finishAfter(ERROR_PAGE_WAIT, withoutErrorPage);
+        } else {
+            store(recorded.toResponse());
+        }
+    }
+
+    private void store(Response response) {
+        if (!admission.finish(response)) recorded.setHeader(Replies.ENFORCED, "false");
+    }
+}

@@ -1,0 +1,155 @@
+package dedup.spring.web;
+
+import dedup.client.IdempotentEndpoint;
+import dedup.client.IdempotentEndpoint.Request;
+import dedup.client.IdempotentEndpoint.Response;
+import jakarta.servlet.DispatcherType;
+import jakarta.servlet.FilterChain;
+import jakarta.servlet.ServletException;
+import jakarta.servlet.http.HttpFilter;
+import jakarta.servlet.http.HttpServletRequest;
+import jakarta.servlet.http.HttpServletResponse;
+import java.io.IOException;
+import java.security.Principal;
+import java.util.Collections;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Locale;
+import java.util.Map;
+import java.util.Objects;
+import java.util.Optional;
+import java.util.Set;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.Executors;
+import java.util.regex.Pattern;
+import org.springframework.http.server.PathContainer;
+import org.springframework.http.server.RequestPath;
+import org.springframework.scheduling.concurrent.CustomizableThreadFactory;
+import org.springframework.web.util.pattern.PathPattern;
+import org.springframework.web.util.pattern.PathPatternParser;
+
+/** Decides whether a request passes through, gets a replay or a problem, or runs under a claim. */
+@SuppressWarnings("serial")
+final class IdempotencyFilter extends HttpFilter {
+    private static final Set<String> METHODS = Set.of("POST", "PATCH");
+    private static final String EXCHANGE = Exchange.class.getName();
+    /** A stored key starts like this if it belongs to a caller. */
+    private static final Pattern CALLER_PREFIX = Pattern.compile("\\s*\"?[0-9a-f]{32}/");
+
+    private final DedupHttpProperties properties;
+    private final IdempotentEndpoint endpoint;
+    private final RequestReader reader;
+    private final RequestEvents events;
+    private final List<PathPattern> paths;
+    /** Has one thread for each open request with a key, so the server's connection limit bounds it. */
+    private final ExecutorService claims;
+
+    IdempotencyFilter(
+            DedupHttpProperties properties, IdempotentEndpoint endpoint, RequestReader reader, RequestEvents events) {
+        this.properties = properties;
+        this.endpoint = endpoint;
+        this.reader = reader;
+        this.events = events;
+        this.paths = properties.paths().stream()
+                .map(PathPatternParser.defaultInstance::parse)
+                .toList();
+        CustomizableThreadFactory threads = new CustomizableThreadFactory("dedup-http-");
+        threads.setDaemon(true);
+        this.claims = Executors.newCachedThreadPool(threads);
+    }
+
+    @Override
+    protected void doFilter(HttpServletRequest request, HttpServletResponse response, FilterChain chain)
+            throws IOException, ServletException {
+        if (request.getAttribute(EXCHANGE) instanceof Exchange exchange) {
+            exchange.resume(request, response, chain);
+        } else if (applies(request)) {
+            deduplicate(request, response, chain);
+        } else {
+            chain.doFilter(request, response);
+        }
+    }
+
+    @Override
+    public void destroy() {
+        claims.shutdown();
+    }
+
+    private boolean applies(HttpServletRequest request) {
+        if (request.getDispatcherType() != DispatcherType.REQUEST || !METHODS.contains(request.getMethod())) {
+            return false;
+        }
+        if (lacksKeyHeader(request) && !properties.required()) return false;
+        PathContainer path = RequestPath.parse(request.getRequestURI(), request.getContextPath())
+                .pathWithinApplication();
+        return paths.stream().anyMatch(pattern -> pattern.matches(path));
+    }
+
+    private boolean lacksKeyHeader(HttpServletRequest request) {
+        String name = Objects.requireNonNullElse(properties.keyHeader(), DedupHttpProperties.IDEMPOTENCY_KEY);
+        return properties.keyJson() == null && request.getHeader(name) == null;
+    }
+
+    private void deduplicate(HttpServletRequest request, HttpServletResponse response, FilterChain chain)
+            throws IOException, ServletException {
+        RequestReader.Content content;
+        Optional<String> caller;
+        try {
+            caller = caller(request);
+            content = lacksKeyHeader(request) ? new RequestReader.Content(request, new byte[0]) : reader.read(request);
+        } catch (RejectedRequestException rejected) {
+            events.onRefused(rejected.response());
+            Replies.send(rejected.response(), response);
+            return;
+        }
+        Request described = describe(request, content.body());
+        Admission admission = new Admission(
+                claims,
+                events,
+                application -> caller.isPresent()
+                        ? endpoint.handle(described, caller.get(), application)
+                        : endpoint.handle(described, application));
+        long startNs = System.nanoTime();
+        Optional<Response> refusal = admission.await();
+        if (refusal.isEmpty()) {
+            events.onCheck(startNs);
+            Exchange exchange = new Exchange(admission, response, properties);
+            request.setAttribute(EXCHANGE, exchange);
+            exchange.start(content.request(), chain);
+        } else if (!properties.required() && Replies.problemCode(refusal.get()).equals("key-missing")) {
+            chain.doFilter(content.request(), response);
+        } else {
+            // The endpoint finds most causes of a 400 without calling the service.
+            if (refusal.get().status() != 400 || Replies.isReplay(refusal.get())) events.onCheck(startNs);
+            events.onRefused(refusal.get());
+            Replies.send(refusal.get(), response);
+        }
+    }
+
+    /** Returns empty for an anonymous request, and a blank caller if the configured header is missing. */
+    private Optional<String> caller(HttpServletRequest request) throws RejectedRequestException {
+        if (properties.callerHeader() != null) {
+            // A gateway may append its value to one that the client sent.
+            return Optional.of(String.join(",", Collections.list(request.getHeaders(properties.callerHeader()))));
+        }
+        Principal principal = request.getUserPrincipal();
+        if (principal != null) return Optional.of(Objects.requireNonNullElse(principal.getName(), ""));
+        // Anonymous and authenticated clients share the topic, so such a key could name another client's record.
+        String key = request.getHeader(DedupHttpProperties.IDEMPOTENCY_KEY);
+        if (!properties.isWebhook() && key != null && CALLER_PREFIX.matcher(key).lookingAt()) {
+            throw new RejectedRequestException(
+                    400, "key-invalid", "An anonymous key must not start with 32 hexadecimal digits and a slash");
+        }
+        return Optional.empty();
+    }
+
+    private static Request describe(HttpServletRequest request, byte[] body) {
+        Map<String, List<String>> headers = new HashMap<>();
+        for (String name : Collections.list(request.getHeaderNames())) {
+            headers.putIfAbsent(name.toLowerCase(Locale.ROOT), Collections.list(request.getHeaders(name)));
+        }
+        String query = request.getQueryString();
+        String target = request.getRequestURI() + (query == null ? "" : "?" + query);
+        return new Request(request.getMethod(), target, headers, body);
+    }
+}

@@ -1,0 +1,57 @@
+package dedup.tests.web;
+
+import static org.assertj.core.api.Assertions.assertThat;
+import static org.awaitility.Awaitility.await;
+
+import java.net.http.HttpResponse;
+import java.net.http.HttpResponse.BodyHandlers;
+import java.time.Duration;
+import java.util.stream.Stream;
+import org.junit.jupiter.api.Test;
+
+/** Settings that need an application of their own. */
+class SettingsIT {
+    @Test
+    void pathsAreRelativeToTheContextAndMatchDecoded() {
+        try (App app = new App(
+                "server.servlet.context-path=/shop",
+                "dedup.http.paths=/hooks/**,/private",
+                "dedup.http.required=true",
+                "dedup.http.caller-header=X-Tenant")) {
+            app.call("/shop/pay").header("Idempotency-Key", null).expectFresh(201);
+            Call call = app.call("/shop/h%6Foks/a");
+            call.expectProblem(400, "caller-missing");
+            HttpResponse<String> first = call.header("X-Tenant", "a").expectFresh(201);
+            call.header("X-Login", "ann").expectReplayOf(first);
+            call.header("X-Tenant", "b").expectFresh(201);
+            call.header("Idempotency-Key", null).expectProblem(400, "key-missing");
+        }
+    }
+
+    @Test
+    void aWebhookWithoutAnIdGetsItsBodyAndIsNotBuffered() {
+        try (App app = new App("dedup.http.key-json=/id")) {
+            Call call = app.call("/hooks/a");
+            HttpResponse<String> first = call.json("{\"id\":1}").expectFresh(201);
+            call.json("{\"id\":1,\"attempt\":2}").expectReplayOf(first);
+            assertThat(call.json("[42]").expectFresh(201).body()).contains("[42]");
+            try (Stream<String> lines =
+                    app.call("/flush").start(BodyHandlers.ofLines()).join().body()) {
+                assertThat(lines.iterator().next()).isEqualTo("run 3");
+            }
+        }
+    }
+
+    @Test
+    void anErrorWithoutAnErrorPageCompletesTheKeyWithoutAResult() {
+        // Spring Boot 4 moved the class. An unknown name is ignored.
+        try (App app = new App("spring.autoconfigure.exclude="
+                + "org.springframework.boot.autoconfigure.web.servlet.error.ErrorMvcAutoConfiguration,"
+                + "org.springframework.boot.webmvc.autoconfigure.error.ErrorMvcAutoConfiguration")) {
+            Call call = app.call("/send-error?status=402");
+            call.expectFresh(402);
+            await().atMost(Duration.ofMinutes(1)).until(() -> app.state(call), "done"::equals);
+            call.expectProblem(410, "answer-not-kept");
+        }
+    }
+}
