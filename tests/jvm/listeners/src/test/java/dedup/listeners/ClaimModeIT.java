@@ -1,0 +1,105 @@
+package dedup.listeners;
+
+import static org.assertj.core.api.Assertions.assertThat;
+import static org.assertj.core.api.Assertions.assertThatThrownBy;
+
+import dedup.spring.IdempotencyObserver.Outcome;
+import dedup.spring.Idempotent;
+import java.io.IOException;
+import java.io.UncheckedIOException;
+import java.net.SocketTimeoutException;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Map;
+import java.util.stream.Stream;
+import org.junit.jupiter.api.Test;
+import org.springframework.transaction.support.TransactionSynchronization;
+import org.springframework.transaction.support.TransactionSynchronizationManager;
+
+class ClaimModeIT extends TransactionContract {
+    @Override
+    Idempotent.Mode mode() {
+        return Idempotent.Mode.CLAIM;
+    }
+
+    @Override
+    void failWithCheckedException(String body) throws IOException {
+        accounts.failWithClaim(body);
+    }
+
+    @Test
+    void theClaimCompletesOnlyAfterTheCommit() {
+        start();
+        List<String> verdicts = new ArrayList<>();
+        work.during(
+                "own",
+                () -> TransactionSynchronizationManager.registerSynchronization(new TransactionSynchronization() {
+                    @Override
+                    public void beforeCompletion() {
+                        verdicts.add(verdict("own"));
+                    }
+                }));
+
+        deposit("own");
+        transaction.executeWithoutResult(status -> {
+            deposit("callers");
+            verdicts.add(verdict("callers"));
+        });
+
+        assertThat(verdicts).containsExactly("in_progress", "in_progress");
+        assertThat(Stream.of("own", "callers").map(this::verdict)).containsOnly("duplicate");
+    }
+
+    @Test
+    void requiresNewCompletesDespiteTheCallersRollback() {
+        start();
+
+        transaction.executeWithoutResult(status -> {
+            accounts.depositIndependently("a");
+            assertThat(verdict("a")).isEqualTo("duplicate");
+            status.setRollbackOnly();
+        });
+
+        assertThat(rows()).containsExactly("a");
+        assertThat(verdict("a")).isEqualTo("duplicate");
+    }
+
+    @Test
+    void theLeaseIsRenewedUntilTheCallerCommits() {
+        createTopic(Map.of("lease_ms", 6_000));
+        start();
+
+        transaction.executeWithoutResult(status -> {
+            deposit("a");
+            eventually(() -> assertThat(service.count("POST /v1/claims/extend")).isGreaterThan(3));
+            assertThat(verdict("a")).isEqualTo("in_progress");
+        });
+
+        assertThat(verdict("a")).isEqualTo("duplicate");
+    }
+
+    @Test
+    void aTimeoutLeavesTheKeyClaimed() {
+        start();
+        work.during("a", () -> {
+            throw new UncheckedIOException(new SocketTimeoutException());
+        });
+
+        assertThatThrownBy(() -> deposit("a")).isInstanceOf(UncheckedIOException.class);
+
+        assertThat(verdict("a")).isEqualTo("in_progress");
+    }
+
+    @Test
+    void anUnrecordedCompletionStillReturnsTheValue() {
+        prepareForOutages();
+        properties.put("dedup.wait", PATIENCE.toMillis());
+        start();
+        work.during("a", service::cut);
+
+        assertThat(deposit("a")).isNotNull();
+
+        assertThat(rows()).containsExactly("a");
+        assertThat(events.count(Outcome.UNRECORDED)).isEqualTo(1);
+    }
+}

@@ -1,0 +1,82 @@
+package dedup.listeners;
+
+import static org.assertj.core.api.Assertions.assertThat;
+import static org.assertj.core.api.Assertions.assertThatThrownBy;
+
+import dedup.spring.Idempotent;
+import jakarta.persistence.Entity;
+import jakarta.persistence.EntityManager;
+import jakarta.persistence.Id;
+import jakarta.persistence.PersistenceContext;
+import jakarta.persistence.Table;
+import java.util.concurrent.atomic.AtomicLong;
+import java.util.function.BiFunction;
+import org.junit.jupiter.api.Test;
+import org.springframework.beans.factory.annotation.Value;
+import org.springframework.dao.DataAccessException;
+import org.springframework.transaction.annotation.Transactional;
+
+/** An application with every auto-configuration, so JPA manages its transactions. */
+class JpaIT extends ApplicationTest {
+    @Test
+    void keysCommitAndRollBackWithEntities() {
+        createTopic();
+        Orders orders = startApplication("\\w+", Orders.class).getBean(Orders.class);
+
+        assertOnceDespiteAFailedFlush("sql", orders::placeWithSql);
+        assertOnceDespiteAFailedFlush("claim", orders::placeWithClaim);
+
+        assertThat(rows()).containsExactly("sql", "claim");
+    }
+
+    private void assertOnceDespiteAFailedFlush(String key, BiFunction<String, String, Long> place) {
+        // Hibernate inserts at the commit, and Postgres rejects text with a zero byte.
+        assertThatThrownBy(() -> place.apply(key, "\0")).isInstanceOf(DataAccessException.class);
+        assertThat(verdict(key)).isEqualTo("first");
+
+        Long id = place.apply(key, key);
+
+        assertThat(place.apply(key, key)).isEqualTo(id);
+    }
+
+    @Entity(name = "Effect")
+    @Table(schema = "listeners", name = "effects")
+    static class Effect {
+        @Id
+        long id;
+
+        String test;
+        String body;
+    }
+
+    static class Orders {
+        private static final AtomicLong IDS = new AtomicLong();
+
+        @PersistenceContext
+        EntityManager entities;
+
+        @Value(NAME)
+        String name;
+
+        @Idempotent(topic = NAME, key = "#key", mode = Idempotent.Mode.TRANSACTIONAL)
+        @Transactional
+        public long placeWithSql(String key, String body) {
+            return persist(body);
+        }
+
+        @Idempotent(topic = NAME, key = "#key")
+        @Transactional
+        public long placeWithClaim(String key, String body) {
+            return persist(body);
+        }
+
+        private long persist(String body) {
+            Effect effect = new Effect();
+            effect.id = IDS.incrementAndGet();
+            effect.test = name;
+            effect.body = body;
+            entities.persist(effect);
+            return effect.id;
+        }
+    }
+}

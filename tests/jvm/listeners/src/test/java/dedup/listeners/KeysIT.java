@@ -1,0 +1,116 @@
+package dedup.listeners;
+
+import static org.assertj.core.api.Assertions.assertThat;
+import static org.assertj.core.api.Assertions.assertThatThrownBy;
+
+import dedup.spring.Idempotent;
+import dedup.spring.MessageRejectedException;
+import dedup.spring.RetryLaterException;
+import java.nio.charset.StandardCharsets;
+import org.assertj.core.api.ThrowableAssert.ThrowingCallable;
+import org.junit.jupiter.api.Test;
+import org.springframework.beans.factory.annotation.Autowired;
+
+class KeysIT extends ApplicationTest {
+    @Test
+    void invalidKeysAreRejectedWithoutRunningTheMethod() {
+        Keyed keyed = start();
+
+        assertInvalid(() -> keyed.concatenated(new Order("acme", null)), "null");
+        assertInvalid(() -> keyed.concatenated(new Order(null, 1L)), "null");
+        assertInvalid(() -> keyed.concatenated(null), "#order.tenant");
+        assertInvalid(() -> keyed.withClaim(null), "null");
+        assertInvalid(() -> keyed.withClaim(""), "blank");
+        assertInvalid(() -> keyed.withSql(" "), "blank");
+        assertInvalid(() -> keyed.withSql("a\0b"), "control character");
+        assertInvalid(() -> keyed.withClaim("\u00e9".repeat(255)), "512 bytes");
+        assertInvalid(() -> keyed.withClaim(new byte[] {-1}), "UTF-8");
+
+        assertThat(work.attempts).isEmpty();
+    }
+
+    @Test
+    void equalKeysMatchAcrossTypesAndModes() {
+        Keyed keyed = start();
+        String longest = "x".repeat(509);
+
+        keyed.concatenated(new Order("acme", 1L));
+        keyed.withClaim("acme-1".getBytes(StandardCharsets.UTF_8));
+        keyed.withSql("acme-1");
+        keyed.withSql(42L);
+        keyed.withClaim("42");
+        keyed.withClaim(longest);
+        keyed.withSql(longest);
+
+        assertThat(work.attempts).containsExactly("acme-1", "42", longest);
+    }
+
+    @Test
+    void aKeyWithoutAKnownRegionIsAConfigurationError() {
+        properties.remove("dedup.region");
+        Keyed keyed = start();
+
+        assertMisconfigured(() -> keyed.withClaim("order:1"), "region");
+        assertMisconfigured(() -> keyed.withSql("order:1"), "not a prefix");
+
+        assertThat(work.attempts).isEmpty();
+    }
+
+    @Test
+    void aWrongExpressionIsAConfigurationError() {
+        Keyed keyed = start();
+
+        assertMisconfigured(() -> keyed.misspelled(new Order("acme", 1L)), "#order.number");
+        assertMisconfigured(() -> keyed.withClaim(new Order("acme", 1L)), "must return");
+
+        assertThat(work.attempts).isEmpty();
+    }
+
+    private Keyed start() {
+        createTopic();
+        return startApplication(JDBC, Keyed.class).getBean(Keyed.class);
+    }
+
+    private static void assertInvalid(ThrowingCallable call, String explanation) {
+        assertThatThrownBy(call)
+                .hasMessageContaining(explanation)
+                .isInstanceOfSatisfying(
+                        MessageRejectedException.class,
+                        error -> assertThat(error.reason()).isEqualTo(MessageRejectedException.Reason.INVALID_KEY));
+    }
+
+    private static void assertMisconfigured(ThrowingCallable call, String explanation) {
+        assertThatThrownBy(call)
+                .hasMessageContaining(explanation)
+                .isInstanceOfSatisfying(
+                        RetryLaterException.class,
+                        error -> assertThat(error.reason()).isEqualTo(RetryLaterException.Reason.MISCONFIGURED));
+    }
+
+    public record Order(String tenant, Long id) {}
+
+    static class Keyed {
+        @Autowired
+        Work work;
+
+        @Idempotent(topic = NAME, key = "#order.tenant + '-' + #order.id")
+        public void concatenated(Order order) {
+            work.process(order.tenant() + "-" + order.id());
+        }
+
+        @Idempotent(topic = NAME, key = "#order.number")
+        public void misspelled(Order order) {
+            work.process(order.toString());
+        }
+
+        @Idempotent(topic = NAME, key = "#key")
+        public void withClaim(Object key) {
+            work.process(key.toString());
+        }
+
+        @Idempotent(topic = NAME, key = "#key", mode = Idempotent.Mode.TRANSACTIONAL)
+        public void withSql(Object key) {
+            work.process(key.toString());
+        }
+    }
+}

@@ -1,0 +1,53 @@
+package dedup.listeners;
+
+import java.net.URI;
+import java.util.ArrayList;
+import java.util.List;
+import org.springframework.amqp.core.QueueBuilder;
+import org.springframework.amqp.rabbit.connection.CachingConnectionFactory;
+import org.springframework.amqp.rabbit.core.RabbitAdmin;
+import org.springframework.amqp.rabbit.core.RabbitTemplate;
+
+/** A quorum queue that dead-letters a message after three deliveries. */
+final class RabbitBroker implements Broker {
+    private static final CachingConnectionFactory CONNECTIONS =
+            new CachingConnectionFactory(URI.create(Servers.variable("RABBITMQ_URL")));
+    private static final RabbitTemplate TEMPLATE = new RabbitTemplate(CONNECTIONS);
+    private static final RabbitAdmin ADMIN = new RabbitAdmin(CONNECTIONS);
+
+    static {
+        // A commit waits until the broker has the message.
+        TEMPLATE.setChannelTransacted(true);
+    }
+
+    private final String queue;
+    private final List<String> deadLetters = new ArrayList<>();
+
+    RabbitBroker(String queue) {
+        this.queue = queue;
+        ADMIN.declareQueue(QueueBuilder.durable(queue + "-dlq").build());
+        ADMIN.declareQueue(QueueBuilder.durable(queue)
+                .quorum()
+                .deliveryLimit(2)
+                .deadLetterExchange("")
+                .deadLetterRoutingKey(queue + "-dlq")
+                .build());
+    }
+
+    @Override
+    public void send(String... bodies) {
+        for (String body : bodies) TEMPLATE.convertAndSend(queue, body);
+    }
+
+    @Override
+    public List<String> deadLetters() {
+        for (Object body; (body = TEMPLATE.receiveAndConvert(queue + "-dlq")) != null; ) deadLetters.add((String) body);
+        return List.copyOf(deadLetters);
+    }
+
+    @Override
+    public void close() {
+        ADMIN.deleteQueue(queue);
+        ADMIN.deleteQueue(queue + "-dlq");
+    }
+}
