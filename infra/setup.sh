@@ -7,7 +7,7 @@
 #   run     building and running: Postgres, Redis, a C compiler, CA certificates and curl
 #   test    run, plus the tools of `make test` and `make demo`
 #   slow    test, plus the tools of `make test-slow`
-#   lint, openapi, clients, console, brokers, packaging, pooler, ha, image: the tools of that suite
+#   lint, openapi, clients, console, brokers, jvm, packaging, pooler, ha, image: the tools of that suite
 set -eu
 PATH=$PATH:/usr/sbin
 
@@ -32,6 +32,11 @@ check() {
         venv) python3 -c 'import ensurepip' 2>/dev/null || need python3 python3-venv ;;
         npm) has npm || need npm ;;
         jdk) has javac || need default-jdk-headless ;;
+        maven)
+            check jdk
+            has mvn || need maven
+            ;;
+        rabbitmq) [ -x /usr/lib/rabbitmq/bin/rabbitmq-server ] || need rabbitmq-server ;;
         run)
             check compiler
             ls /usr/lib/postgresql/*/bin/initdb >/dev/null 2>&1 || has initdb || need postgresql
@@ -48,22 +53,25 @@ check() {
             ls /usr/lib/*/faketime/libfaketime.so.1 >/dev/null 2>&1 || need faketime
             /usr/bin/python3 -c 'import psycopg2' 2>/dev/null || need python3 python3-psycopg2
             ;;
-        slow) check openapi clients console brokers packaging ;;
+        slow) check openapi clients console brokers jvm packaging ;;
         lint)
-            check compiler venv
+            check compiler venv maven
             has ps || need procps
             has shellcheck || need shellcheck
             ;;
         openapi) check venv npm ;;
-        clients) check test venv npm jdk ;;
+        clients) check test venv npm maven ;;
         console)
             check test npm
             has chromium || need chromium
             ;;
         brokers)
-            check test venv
-            [ -x /usr/lib/rabbitmq/bin/rabbitmq-server ] || need rabbitmq-server
+            check test venv maven rabbitmq
             has nats-server || need nats-server
+            ;;
+        jvm)
+            check test venv maven rabbitmq
+            has mariadbd || need mariadb-server-core
             ;;
         packaging)
             check test venv
@@ -73,7 +81,7 @@ check() {
             has systemd-analyze || need systemd
             ;;
         pooler)
-            check test venv npm jdk
+            check test venv npm maven
             [ -f /usr/share/java/postgresql.jar ] || need libpostgresql-jdbc-java
             ;;
         ha)
