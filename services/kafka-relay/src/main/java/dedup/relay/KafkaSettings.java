@@ -31,7 +31,7 @@ final class KafkaSettings {
             "group.protocol",
             "classic",
             "partition.assignment.strategy",
-            RangeAssignor.class,
+            RangeAssignor.class.getName(),
             "key.deserializer",
             ByteArrayDeserializer.class,
             "value.deserializer",

@@ -1,0 +1,1 @@
+"""Black-box tests, a fault run and a benchmark for services/kafka-relay."""

@@ -1,0 +1,147 @@
+"""One source, target and dead-letter topic, and the relays that connect them."""
+
+import os
+import re
+import signal
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+from servers import Dedup, JavaProcess, Kafka, wait_until, work_dir
+
+from .topics import TIMEOUT_S, Cluster, Record
+
+BUILT_JAR = Path(__file__).parents[3] / "services/kafka-relay/target/dedup-kafka-relay.jar"
+JAR = Path(os.environ.get("RELAY_JAR", BUILT_JAR))
+WINDOW_MS = 86_400_000
+SHORT_TIMEOUTS = {
+    "session.timeout.ms": 3000,
+    "heartbeat.interval.ms": 300,
+    "transaction.timeout.ms": 4000,
+}
+
+
+@dataclass
+class Stack:
+    kafka: Kafka
+    dedup: Dedup
+    cluster: Cluster
+    directory: Path
+
+
+@contextmanager
+def start_stack() -> Iterator[Stack]:
+    assert JAR.is_file(), f"{JAR} is missing; build it with `mvn package`"
+    with work_dir() as directory, Kafka() as kafka, Dedup() as dedup:
+        yield Stack(kafka, dedup, Cluster(kafka.address), directory)
+
+
+class Relay:
+    def __init__(self, process: JavaProcess) -> None:
+        self.process = process
+        self.output = process.output
+
+    def wait(self, condition: Callable[[], object], what: str) -> None:
+        """Waits for the condition, and fails early if the relay exits."""
+
+        def holds() -> bool:
+            running = self.process.running
+            result = bool(condition())
+            assert result or running, f"the relay exited before {what}:\n{self.output()[-3000:]}"
+            return result
+
+        try:
+            wait_until(holds, TIMEOUT_S, what=what)
+        except TimeoutError as error:
+            error.add_note(self.output()[-3000:])
+            raise
+
+    def wait_for_log(self, pattern: str) -> None:
+        self.wait(lambda: re.search(pattern, self.output()), f"it logged {pattern!r}")
+
+    def expect_exit(self, status: int, *messages: str) -> None:
+        self.wait(lambda: not self.process.running, "it exits")
+        output = self.output()
+        assert self.process.returncode == status, (self.process.returncode, output[-3000:])
+        for message in messages:
+            assert message in output, f"{message!r} is not in:\n{output[-3000:]}"
+
+    @contextmanager
+    def frozen(self) -> Iterator[None]:
+        self.process.send_signal(signal.SIGSTOP)
+        try:
+            yield
+        finally:
+            self.process.send_signal(signal.SIGCONT)
+
+    def stop(self) -> None:
+        self.process.stop()
+        self.expect_exit(0, "Stopped")
+
+
+class Route(ExitStack):
+    """Creates the topics, including a dedup topic called `name`. Kills its relays on exit."""
+
+    def __init__(self, stack: Stack, name: str, partitions: int = 1) -> None:
+        super().__init__()
+        self.stack, self.cluster = stack, stack.cluster
+        self.name, self.partitions = name, partitions
+        self.source, self.target, self.dead = f"{name}.in", f"{name}.out", f"{name}.dead"
+        self.group = f"dedup-relay:{self.source}:{self.target}"
+        self.started = 0
+        self.cluster.create(self.source, partitions, {"max.message.bytes": "4000000"})
+        self.cluster.create(self.target, partitions)
+        self.cluster.create(self.dead, 1)
+        stack.dedup.create_topic(name, window_ms=WINDOW_MS)
+
+    def start(
+        self,
+        *flags: str,
+        properties: dict[str, object] | None = None,
+        env: dict[str, str] | None = None,
+        optimize: bool = False,
+        **overrides: str,
+    ) -> Relay:
+        """Starts a relay. Each keyword argument replaces or adds an option."""
+        self.started += 1
+        base = self.stack.directory / f"{self.name}-{self.started}"
+        config, log = base.with_suffix(".properties"), base.with_suffix(".log")
+        settings = SHORT_TIMEOUTS | (properties or {})
+        config.write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
+        options = {
+            "bootstrap_server": self.cluster.address,
+            "source": self.source,
+            "target": self.target,
+            "dead_letter": self.dead,
+            "url": self.stack.dedup.url,
+            "topic": self.name,
+            "key": "record",
+            "kafka_config": str(config),
+        } | overrides
+        arguments = [f"--{name.replace('_', '-')}={value}" for name, value in options.items()]
+        command = ["-jar", str(JAR), *arguments, *flags]
+        process = JavaProcess(command, log, heap_mb=512, env=env, optimize=optimize)
+        process.start()
+        self.callback(process.kill)
+        return Relay(process)
+
+    def write(self, *records: Record) -> None:
+        self.cluster.write(self.source, records)
+
+    def committed(self) -> list[int]:
+        return self.cluster.committed(self.group, self.source, self.partitions)
+
+    def catch_up(self, relay: Relay) -> None:
+        """Waits until everything that is in the source now has been committed."""
+        ends = self.cluster.ends(self.source, self.partitions)
+        relay.wait(
+            lambda: all(done >= end for done, end in zip(self.committed(), ends, strict=True)),
+            f"{self.group} reaches the offsets {ends}",
+        )
+
+    def forwarded(self) -> list[Record]:
+        return self.cluster.read(self.target, self.partitions)
+
+    def dead_letters(self) -> list[Record]:
+        return self.cluster.read(self.dead, 1)

@@ -1,0 +1,107 @@
+"""Tests of the errors that stop the relay, and of continuing after them."""
+
+import hashlib
+import secrets
+from functools import partial
+
+import httpx
+from confluent_kafka import TopicPartition
+
+from servers import Dedup, Process
+
+from .delivery import record
+from .route import WINDOW_MS, Route, Stack
+from .topics import TIMEOUT_S
+
+
+def test_an_archived_key_stops_the_relay_until_it_may_dead_letter(stack: Stack) -> None:
+    with Route(stack, "cold") as route:
+        keys = stack.directory / "archived.txt"
+        keys.write_text("archived\n")
+        dedup = stack.dedup
+        command = [str(dedup.binary), "import", f"--config={dedup.config}", "--into=cold"]
+        command += [f"--topic={route.name}", f"--group={route.target}", str(keys)]
+        Process(command, stack.directory / "import.log", dedup.env).run()
+        route.write(record("before"), record("archived"), record("after"))
+
+        route.start().expect_exit(1, "cold.in partition 0 offset 1", "--dead-letter-archived")
+        assert route.committed() == [1]
+        assert (route.forwarded(), route.dead_letters()) == ([record("before")], [])
+
+        route.catch_up(route.start("--dead-letter-archived"))
+        assert route.forwarded() == [record("before"), record("after")]
+        (letter,) = route.dead_letters()
+        assert letter.key == b"archived" and ("dedup-reason", b"archived") in letter.headers
+
+
+def test_service_misconfiguration_commits_nothing(stack: Stack) -> None:
+    token = secrets.token_hex(32)
+    digest = hashlib.sha256(token.encode()).hexdigest()
+    settings = {
+        "DEDUP_CALLERS": f"[{{ name = 'relay', role = 'admin', token_sha256 = '{digest}' }}]",
+        "DEDUP_PIN_NEW_TOPICS": "false",
+    }
+    with Route(stack, "config") as route, Dedup(settings) as guarded:
+        httpx.put(
+            f"{guarded.url}/v1/topics/{route.name}",
+            json={"window_ms": WINDOW_MS},
+            headers={"authorization": f"Bearer {token}"},
+            timeout=TIMEOUT_S,
+        ).raise_for_status()
+        route.write(record(None), record("bare"))
+        start = partial(route.start, url=guarded.url, env={"DEDUP_TOKEN": token})
+
+        start(env={"DEDUP_TOKEN": "wrong"}).expect_exit(1, "Check DEDUP_TOKEN")
+        start(topic="absent").expect_exit(1, "topic-not-found")
+        start().expect_exit(1, "config.in partition 0 offset 1", "--region")
+        start(region="mars").expect_exit(1, "known prefixes: eu", "--region")
+        assert (route.committed(), route.forwarded(), route.dead_letters()) == ([0], [], [])
+
+        route.catch_up(start(region="eu"))
+        assert route.forwarded() == [record("bare")] and len(route.dead_letters()) == 1
+
+
+def test_unsuitable_targets_are_rejected(stack: Stack) -> None:
+    with Route(stack, "unsuitable", partitions=2) as route:
+        stack.cluster.create("append-time", 2, {"message.timestamp.type": "LogAppendTime"})
+        stack.cluster.create("narrow", 1)
+        route.start(target="append-time").expect_exit(1, "message.timestamp.type")
+        route.start(target="narrow").expect_exit(1, "Add partitions to the target")
+        route.start(target="absent").expect_exit(1, "absent does not exist")
+        route.start(target=route.source).expect_exit(2, "three different topics")
+
+
+def test_a_record_that_is_too_large_is_named_and_not_lost(stack: Stack) -> None:
+    with Route(stack, "large") as route:
+        records = [record("small"), record("large", bytes(2_000_000))]
+        stack.cluster.write(route.source, records, **{"message.max.bytes": 4_000_000})
+        route.start().expect_exit(1, "large.in partition 0 offset 1", "max.message.bytes")
+
+        route.catch_up(route.start(properties={"compression.type": "lz4"}))
+        assert route.forwarded() == records
+
+
+def test_deleted_records_and_a_recreated_source_stop_the_relay(stack: Stack) -> None:
+    cluster = stack.cluster
+    with Route(stack, "gone") as route:
+        route.write(record("deleted"), record("a"))
+        cluster.set_offset(route.group, route.source, 0)
+        for deletion in cluster.admin.delete_records([TopicPartition(route.source, 0, 1)]).values():
+            deletion.result(TIMEOUT_S)
+        route.start().expect_exit(1, "gone.in partition 0 offset 0 is out of range")
+
+        cluster.set_offset(route.group, route.source, 1)
+        relay = route.start()
+        route.catch_up(relay)
+
+        # The frozen relay misses the deletion. "a" has its old offset again, but is a duplicate.
+        with relay.frozen():
+            cluster.admin.delete_topics([route.source])[route.source].result(TIMEOUT_S)
+            cluster.create(route.source, 1)
+            route.write(record("b"), record("a"), record("c"))
+        relay.expect_exit(1, "gone.in was deleted and recreated")
+
+        # A commit that was in flight during the deletion would leave this offset behind.
+        cluster.set_offset(route.group, route.source, 2, "topic-id=old")
+        route.catch_up(route.start())
+        assert route.forwarded() == [record("a"), record("b"), record("c")]
