@@ -15,6 +15,7 @@ The exit code is 0 if the books are right.
 import argparse
 import os
 import random
+import re
 import signal
 import socket
 import sys
@@ -27,9 +28,10 @@ except ImportError:
     sys.exit("psycopg2 is missing: apt-get install python3-psycopg2, and run this with /usr/bin/python3")
 
 AMOUNT = 100
-CRASHED, BUSY = 9, 2
-# Try again later: the key is held by another open transaction; or snapshots and locks of concurrent transactions collided.
-RETRYABLE = {"55P03", "57014", "40001", "40P01"}
+CRASHED, HELD = 9, 2
+# SQLSTATE prefixes that hold the message: a lost connection, a standby, contention, overload, a shutdown, an unconfirmed primary,
+# a key in progress or in doubt. Any other error stops the run.
+TEMPORARY = ("08", "25006", "40", "53", "55P03", "57", "DD003", "DD014", "DD017")
 
 
 def handle(connection, message, topic, step):
@@ -37,8 +39,8 @@ def handle(connection, message, topic, step):
     key, account = message
     with connection.cursor() as cursor:
         step("begin")
-        cursor.execute("SELECT verdict FROM dedup.check(%s, %s)", (topic, key))
-        first = cursor.fetchone()[0] == "first"
+        cursor.execute("SELECT dedup.is_first(%s, %s)", (topic, key))
+        first = cursor.fetchone()[0]
         step("asked")
         if first:
             cursor.execute("INSERT INTO ledger_entries (message, account, amount) VALUES (%s, %s, %s)", (key, account, AMOUNT))
@@ -54,8 +56,8 @@ def handle_wrongly(connection, message, topic, step):
     key, account = message
     with connection.cursor() as cursor:
         step("begin")
-        cursor.execute("SELECT verdict FROM dedup.check(%s, %s)", (topic, key))
-        first = cursor.fetchone()[0] == "first"
+        cursor.execute("SELECT dedup.is_first(%s, %s)", (topic, key))
+        first = cursor.fetchone()[0]
         connection.commit()
         step("asked")
         if first:
@@ -71,9 +73,15 @@ def connect(args):
     return psycopg2.connect(args.dsn, options=f"-csearch_path={args.schema}", application_name="ledger")
 
 
+def is_temporary(error):
+    if error.pgcode:
+        return error.pgcode.startswith(TEMPORARY)
+    # A lost connection has no SQLSTATE, and neither has a rejected login.
+    return not re.search("authentication failed|does not exist|pg_hba.conf|permission denied|not permitted", str(error))
+
+
 def work(args, message, crash):
     """One delivery in a process of its own. Exit code 0 is the acknowledgement."""
-    connection = connect(args)
     kind, where = crash
 
     def step(name):
@@ -84,13 +92,17 @@ def work(args, message, crash):
         # The network goes away; the next statement, or the commit, fails.
         socket.socket(fileno=os.dup(connection.fileno())).shutdown(socket.SHUT_RDWR)
 
-    if kind == "kill":
-        # At any moment, also inside the commit: the default action of the alarm ends the process.
-        signal.setitimer(signal.ITIMER_REAL, where)
     try:
+        connection = connect(args)
+        if kind == "kill":
+            # At any moment, also inside the commit: the default action of the alarm ends the process.
+            signal.setitimer(signal.ITIMER_REAL, where)
         (handle_wrongly if args.two_transactions else handle)(connection, message, args.topic, step)
     except psycopg2.Error as error:
-        os._exit(BUSY if error.pgcode in RETRYABLE else CRASHED if crash[0] else 1)
+        if not is_temporary(error):
+            print(f"stopping: {error}", file=sys.stderr, flush=True)
+            os._exit(1)
+        os._exit(CRASHED if kind == "cut" and not error.pgcode else HELD)
     os._exit(0)
 
 
@@ -132,7 +144,7 @@ def run(args):
         code = os.waitstatus_to_exitcode(status)
         if code == 0:
             unacknowledged.discard(message)
-        elif code == BUSY:
+        elif code == HELD:
             time.sleep(0.01)
         elif code == CRASHED or code == -signal.SIGALRM:
             crashes += 1

@@ -5,8 +5,10 @@ python consumer.py localhost:9092 http://eu.dedup:8080
 
 import json
 import logging
+import re
 import sys
 import time
+from collections import Counter
 from contextlib import closing
 from datetime import datetime, timezone
 from hashlib import sha256
@@ -16,9 +18,12 @@ from dedup_client import Advice, Claim, Client
 
 TOPIC = "orders"
 PAUSE_S = 1
-# A partition is held so often for a message; then it goes on in the retry topic, and the others pass it.
+# After this many tries, a message moves to the retry topic so that its partition can continue.
 HELD_MAX = 3
-TRIES_MAX = 20
+# A message is dead-lettered after this many exceptions. Holds do not count.
+FAILURES_MAX = 20
+# The header with the message's original time, in Unix milliseconds. Unlike the timestamp, no topic overwrites it.
+SENT_AT = "sent-at"
 SETTINGS = {"group.id": "charge", "enable.auto.commit": False, "auto.offset.reset": "earliest"}
 
 
@@ -45,7 +50,7 @@ def consume(servers, handle):
     producer = Producer({"bootstrap.servers": servers, "enable.idempotence": True})
     # (In the end it leaves its group, so that others need not wait for it.)
     with closing(Consumer({"bootstrap.servers": servers, **SETTINGS})) as consumer:
-        # How often each partition was held for its next message.
+        # The tries and failures of the message at which each paused partition waits.
         held = {}
 
         def let_go(_, partitions):
@@ -67,10 +72,10 @@ def consume(servers, handle):
                 logging.error("%s", message.error())
                 continue
             partition = TopicPartition(message.topic(), message.partition(), message.offset())
-            tries = held.pop(partition, 0) + 1
-            advice = ask(handle, message, tries)
-            if advice is Advice.HOLD and (tries < HELD_MAX or message.topic() != TOPIC):
-                held[partition] = tries
+            counts = held.pop(partition, Counter())
+            advice = ask(handle, message, counts)
+            if advice is Advice.HOLD and (counts["tries"] < HELD_MAX or message.topic() != TOPIC):
+                held[partition] = counts
                 consumer.pause([partition])
                 consumer.seek(partition)
             else:
@@ -78,13 +83,21 @@ def consume(servers, handle):
                 consumer.commit(message)
 
 
-def ask(handle, message, tries):
+def sent_at_ms(message):
+    header = dict(message.headers() or []).get(SENT_AT) or b""
+    timestamp = message.timestamp()[1]
+    return min(int(header), timestamp) if re.fullmatch(rb"\d{1,19}", header) else timestamp
+
+
+def ask(handle, message, counts):
+    counts["tries"] += 1
     try:
-        return handle(message.value(), datetime.fromtimestamp(message.timestamp()[1] / 1000, timezone.utc))
+        return handle(message.value(), datetime.fromtimestamp(sent_at_ms(message) / 1000, timezone.utc))
     except Exception:
-        # Nothing is recorded of it, so it is counted here.
+        # The service has recorded no attempt, so the consumer counts.
         logging.exception("the work failed")
-        return Advice.HOLD if tries < TRIES_MAX else Advice.DEAD_LETTER
+        counts["failures"] += 1
+        return Advice.HOLD if counts["failures"] < FAILURES_MAX else Advice.DEAD_LETTER
 
 
 def settle(producer, message, advice):
@@ -95,13 +108,16 @@ def settle(producer, message, advice):
         case Advice.DEAD_LETTER:
             copy(producer, message, f"{TOPIC}.dead")
         case Advice.STOP:
-            sys.exit("stopping: check the topic, token and request fields")
+            sys.exit("stopping: fix the configuration error logged above")
 
 
 def copy(producer, message, topic):
-    """Returns once the broker has it."""
+    """Returns once the broker has the copy. Without the original time, a message older than the window would look new."""
     errors = []
-    producer.produce(topic, message.value(), message.key(), on_delivery=lambda error, _: errors.append(error))
+    sent_at = sent_at_ms(message)
+    headers = [header for header in message.headers() or [] if header[0] != SENT_AT] + [(SENT_AT, str(sent_at))]
+    original = {"key": message.key(), "timestamp": sent_at, "headers": headers}
+    producer.produce(topic, message.value(), **original, on_delivery=lambda error, _: errors.append(error))
     producer.flush()
     if errors != [None]:
         raise KafkaException(*errors)

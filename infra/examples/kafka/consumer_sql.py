@@ -7,9 +7,11 @@ import json
 import sys
 from hashlib import sha256
 
+import psycopg
 from dedup_client import Advice, Check, First, sql
 from psycopg_pool import ConnectionPool
 
+import database
 from consumer import consume
 
 
@@ -20,16 +22,19 @@ def charge(connection, order):
 def in_one_transaction(pool):
     def handle(body, sent_at):
         order = json.loads(body)
-        with pool.connection() as connection:
-            question = Check(order["id"], fingerprint=sha256(body).hexdigest(), sent_at=sent_at)
-            decision = sql.run_once(connection, "orders", question, lambda: charge(connection, order))
+        question = Check(order["id"], fingerprint=sha256(body).hexdigest(), sent_at=sent_at)
+        try:
+            with pool.connection() as connection:
+                decision = sql.run_once(connection, "orders", question, lambda: charge(connection, order))
+        except psycopg.Error as error:
+            return database.advise(error, pool.conninfo)
         return Advice.ACK if isinstance(decision, First) else decision.advice
 
     return handle
 
 
 def main(servers, home):
-    with ConnectionPool(home, min_size=1, max_size=1) as pool:
+    with ConnectionPool(home, min_size=1, max_size=1, timeout=database.WAIT_S, reconnect_timeout=database.RECONNECT_S) as pool:
         consume(servers, in_one_transaction(pool))
 
 

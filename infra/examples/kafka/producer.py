@@ -16,7 +16,10 @@ PARTITIONS = 3
 
 def declare(servers):
     """Makes the topics that are not there yet."""
-    topics = [NewTopic(consumer.TOPIC + kind, PARTITIONS) for kind in ("", ".retry", ".dead")]
+    # Retention goes by timestamp. With the original one, Kafka could delete the copy of an old message at once.
+    on_arrival = {"message.timestamp.type": "LogAppendTime"}
+    topics = [NewTopic(consumer.TOPIC, PARTITIONS)]
+    topics += [NewTopic(consumer.TOPIC + kind, PARTITIONS, config=on_arrival) for kind in (".retry", ".dead")]
     admin = AdminClient({"bootstrap.servers": servers})
     for made in admin.create_topics(topics).values():
         try:

@@ -11,14 +11,16 @@ from hashlib import sha256
 
 import nats
 from dedup_client import Advice, AsyncClient, Claim
-from nats.errors import TimeoutError as NothingNew
+from nats.errors import NoRespondersError, NoServersError
 from nats.js.api import ConsumerConfig
+from nats.js.errors import NoStreamResponseError, ServiceUnavailableError
 
 STREAM = "orders"
 WORKERS = 8
 ACK_WAIT_S = 30
 PAUSE_S = 1
-DELIVERIES_MAX = 20
+# A message is dead-lettered after this many exceptions in a row.
+FAILURES_MAX = 20
 
 
 async def charge(order, fence):
@@ -50,15 +52,28 @@ async def keep(message):
         await message.in_progress()
 
 
+async def ask(handle, body):
+    """Retries failures in place. The server's `num_delivered` cannot limit them, because it also counts holds."""
+    for _ in range(FAILURES_MAX):
+        try:
+            return await handle(body)
+        except Exception:
+            logging.exception("the work failed")
+            await asyncio.sleep(PAUSE_S)
+    return Advice.DEAD_LETTER
+
+
+def headers_with_time(message):
+    """The server's own headers are renamed: with the same Nats-Msg-Id, it would drop the copy as a duplicate."""
+    headers = {f"Original-{name}" if name.startswith("Nats-") else name: value for name, value in (message.headers or {}).items()}
+    return {"Sent-At": message.metadata.timestamp.isoformat()} | headers
+
+
 async def settle(stream, message, handle):
-    """Gives the message's body to `handle`, and does with the message what that advises."""
+    """Passes the message's body to `handle` and follows the advice that it returns."""
     keeper = asyncio.create_task(keep(message))
     try:
-        advice = await handle(message.data)
-    except Exception:
-        # Nothing is recorded of it, so the broker's count has to bound it.
-        logging.exception("the work failed")
-        advice = Advice.HOLD if message.metadata.num_delivered < DELIVERIES_MAX else Advice.DEAD_LETTER
+        advice = await ask(handle, message.data)
     finally:
         keeper.cancel()
     match advice:
@@ -69,10 +84,14 @@ async def settle(stream, message, handle):
             await message.nak(delay=PAUSE_S)
         case Advice.DEAD_LETTER:
             # Returns once it is stored.
-            await stream.publish(f"{STREAM}.dead", message.data)
+            await stream.publish(f"{STREAM}.dead", message.data, headers=headers_with_time(message))
             await message.term()
         case Advice.STOP:
-            sys.exit("stopping: check the topic, token and request fields")
+            sys.exit("stopping: fix the configuration error logged above")
+
+
+def is_outage(error):
+    return isinstance(error, asyncio.TimeoutError | NoServersError | NoRespondersError | NoStreamResponseError | ServiceUnavailableError)
 
 
 async def consume(url, handle):
@@ -85,10 +104,13 @@ async def consume(url, handle):
         subscription = await stream.pull_subscribe(f"{STREAM}.new", durable="charge", config=config)
         while True:
             try:
-                [message] = await subscription.fetch(1, timeout=30)
-            except NothingNew:
-                continue
-            await settle(stream, message, handle)
+                [message] = await subscription.fetch(1, timeout=5)
+                await settle(stream, message, handle)
+            except Exception as error:
+                # A timeout may also mean that no message came. The client reconnects, and the server redelivers.
+                if not is_outage(error):
+                    raise
+                await asyncio.sleep(0 if isinstance(error, asyncio.TimeoutError) else PAUSE_S)
 
     await asyncio.gather(*(work() for _ in range(WORKERS)))
 

@@ -8,9 +8,11 @@ import json
 import sys
 from hashlib import sha256
 
+import psycopg
 from dedup_client import Advice, Check, First, sql
 from psycopg_pool import AsyncConnectionPool
 
+import database
 from consumer import WORKERS, consume
 
 
@@ -21,16 +23,21 @@ async def charge(connection, order):
 def in_one_transaction(pool):
     async def handle(body):
         order = json.loads(body)
-        async with pool.connection() as connection:
-            question = Check(order["id"], fingerprint=sha256(body).hexdigest())
-            decision = await sql.run_once_async(connection, "orders", question, lambda: charge(connection, order))
+        question = Check(order["id"], fingerprint=sha256(body).hexdigest())
+        try:
+            async with pool.connection() as connection:
+                decision = await sql.run_once_async(connection, "orders", question, lambda: charge(connection, order))
+        except psycopg.Error as error:
+            return await asyncio.to_thread(database.advise, error, pool.conninfo)
         return Advice.ACK if isinstance(decision, First) else decision.advice
 
     return handle
 
 
 async def main(url, home):
-    async with AsyncConnectionPool(home, min_size=1, max_size=WORKERS, open=False) as pool:
+    async with AsyncConnectionPool(
+        home, min_size=1, max_size=WORKERS, open=False, timeout=database.WAIT_S, reconnect_timeout=database.RECONNECT_S
+    ) as pool:
         await consume(url, in_one_transaction(pool))
 
 

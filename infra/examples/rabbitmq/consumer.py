@@ -5,7 +5,9 @@ python consumer.py amqp://guest:guest@localhost http://eu.dedup:8080
 
 import json
 import logging
+import re
 import sys
+import time
 from concurrent.futures import Future, ThreadPoolExecutor
 from hashlib import sha256
 
@@ -47,9 +49,26 @@ def declare(channel):
     channel.queue_declare(QUEUE, durable=True, arguments=moved_safely | work)
 
 
+def is_outage(error):
+    rejected = re.search("ACCESS_REFUSED|NOT_ALLOWED", repr(error))
+    return isinstance(error, pika.exceptions.AMQPConnectionError | OSError) and not rejected
+
+
 def consume(url, handle):
-    """Gives each message's body to `handle`, and does with the message what that advises."""
-    connection = pika.BlockingConnection(pika.URLParameters(url))
+    """Passes each message's body to `handle` and follows the advice that it returns. Reconnects after an outage."""
+    while True:
+        try:
+            with pika.BlockingConnection(pika.URLParameters(url)) as connection:
+                consume_until_stopped(connection, handle)
+            sys.exit("stopping: fix the configuration error logged above")
+        except Exception as error:
+            if not is_outage(error):
+                raise
+            logging.warning("reconnecting: %r", error)
+            time.sleep(PAUSE_MS / 1000)
+
+
+def consume_until_stopped(connection, handle):
     channel = connection.channel()
     declare(channel)
     channel.confirm_delivery()
@@ -57,21 +76,23 @@ def consume(url, handle):
 
     def settle(tag, properties, body, handled: Future):
         if handled.exception():
-            # Nothing is recorded of it. The queue counts how often it comes back, up to its delivery limit.
+            # The service has recorded no attempt, so the queue's delivery limit applies. From RabbitMQ 4.3, a nack does not count.
             logging.error("the work failed", exc_info=handled.exception())
-            connection.call_later(PAUSE_MS / 1000, lambda: channel.basic_nack(tag))
+            connection.call_later(PAUSE_MS / 1000, lambda: channel.basic_reject(tag, requeue=True))
             return
+        if handled.result() is Advice.STOP:
+            channel.stop_consuming()
         match handled.result():
             case Advice.ACK:
                 channel.basic_ack(tag)
-            case Advice.HOLD:
-                # Returns once the broker has confirmed it.
+            case Advice.HOLD | Advice.STOP:
+                # With this header, RabbitMQ would take a replayed dead letter for a cycle and never return it.
+                (properties.headers or {}).pop("x-death", None)
+                # A copy does not use up the delivery limit, as a requeue or an exit would. The call waits for the broker's confirm.
                 channel.basic_publish("", f"{QUEUE}.delay", body, properties, mandatory=True)
                 channel.basic_ack(tag)
             case Advice.DEAD_LETTER:
                 channel.basic_reject(tag, requeue=False)
-            case Advice.STOP:
-                sys.exit("stopping: check the topic, token and request fields")
 
     with ThreadPoolExecutor(WORKERS) as workers:
         # They work while this thread answers the broker's heartbeats.
@@ -83,6 +104,8 @@ def consume(url, handle):
 
         channel.basic_consume(QUEUE, deliver)
         channel.start_consuming()
+    # Settles the messages that the other workers had.
+    connection.sleep(PAUSE_MS / 1000)
 
 
 def main(url, *services):

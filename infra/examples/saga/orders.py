@@ -6,17 +6,19 @@ PYTHONPATH=../rabbitmq python orders.py orders amqp://guest:guest@localhost "hos
 import json
 import sys
 
+import psycopg
 from dedup_client import Advice, First, sql
 from psycopg.types.json import Jsonb
 from psycopg_pool import ConnectionPool
 
 import consumer
+import database
 
 HOMES = {"orders": "eu", "stock": "eu", "payments": "us"}
 
 
 class TooEarlyError(Exception):
-    """It overtook another message: it has to come again."""
+    """The message overtook another one. It is held, which does not count as a failure."""
 
 
 def tell(db, service, event, step):
@@ -51,12 +53,19 @@ def stock(db, event):
 
 def main(service, url, home):
     react = {"orders": orders, "stock": stock}[service]
-    with ConnectionPool(home, min_size=1, max_size=consumer.WORKERS) as pool:
+    with ConnectionPool(
+        home, min_size=1, max_size=consumer.WORKERS, timeout=database.WAIT_S, reconnect_timeout=database.RECONNECT_S
+    ) as pool:
 
         def handle(body):
             event = json.loads(body)
-            with pool.connection() as db:
-                decision = sql.run_once(db, service, event["id"], lambda: react(db, event))
+            try:
+                with pool.connection() as db:
+                    decision = sql.run_once(db, service, event["id"], lambda: react(db, event))
+            except TooEarlyError:
+                return Advice.HOLD
+            except psycopg.Error as error:
+                return database.advise(error, home)
             return Advice.ACK if isinstance(decision, First) else decision.advice
 
         consumer.QUEUE = service

@@ -7,11 +7,13 @@ import asyncio
 import json
 import sys
 
+import psycopg
 from dedup_client import Advice, First, sql
 from psycopg.types.json import Jsonb
 from psycopg_pool import AsyncConnectionPool
 
 import consumer
+import database
 
 
 async def move(db, event, payer, payee):
@@ -37,12 +39,17 @@ async def payments(db, event):
 
 
 async def main(url, home):
-    async with AsyncConnectionPool(home, min_size=1, max_size=consumer.WORKERS, open=False) as pool:
+    async with AsyncConnectionPool(
+        home, min_size=1, max_size=consumer.WORKERS, open=False, timeout=database.WAIT_S, reconnect_timeout=database.RECONNECT_S
+    ) as pool:
 
         async def handle(body):
             event = json.loads(body)
-            async with pool.connection() as db:
-                decision = await sql.run_once_async(db, "payments", event["id"], lambda: payments(db, event))
+            try:
+                async with pool.connection() as db:
+                    decision = await sql.run_once_async(db, "payments", event["id"], lambda: payments(db, event))
+            except psycopg.Error as error:
+                return await asyncio.to_thread(database.advise, error, home)
             return Advice.ACK if isinstance(decision, First) else decision.advice
 
         consumer.STREAM = "payments"

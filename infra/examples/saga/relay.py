@@ -5,12 +5,14 @@ PYTHONPATH=../nats python relay.py payments nats://localhost "host=… dbname=de
 
 import asyncio
 import inspect
+import logging
 import sys
 import time
 
 import psycopg
 
 import consumer
+import database
 import producer
 
 TAKE = """
@@ -19,8 +21,7 @@ TAKE = """
 """
 
 
-def main(service, url, home):
-    consumer.QUEUE = consumer.STREAM = service
+def forward(service, url, home):
     with psycopg.connect(home) as db:
         while True:
             with db.transaction():
@@ -32,6 +33,18 @@ def main(service, url, home):
                         asyncio.run(sent)
             if not events:
                 time.sleep(0.05)
+
+
+def main(service, url, home):
+    consumer.QUEUE = consumer.STREAM = service
+    while True:
+        try:
+            forward(service, url, home)
+        except Exception as error:
+            if not (database.is_outage(error) or consumer.is_outage(error)):
+                raise
+            logging.warning("reconnecting: %r", error)
+            time.sleep(1)
 
 
 if __name__ == "__main__":
