@@ -148,7 +148,8 @@ class EveryAnswer(Way):
             effects = self.charges.books().effects
             for claim in reply.json()["claims"]:
                 self.operate("records/resolve", key=claim["key"], **{"as": "succeeded" if claim["key"] in effects else "retry"})
-        elif {order["id"] for order in self.outages} <= self.charges.books().effects.keys():
+        elif {f"handled {order['id']}" for order in self.outages} <= noted:
+            # Waiting for their effects could take for ever: one of them may itself be in doubt, or held behind such an order.
             self.outages.append(self.order(f"outage-{len(self.outages)}"))
             self.broker.send(self.outages[-1:])
 
@@ -160,9 +161,10 @@ class EveryAnswer(Way):
         with (self.folder / "notes").open("a") as notes:
             notes.write(" ".join(map(str, words)) + "\n")
 
-    def note_result(self, result: Any, *_: object) -> None:
+    def note_result(self, result: Any, _topic: str, question: Any, *_: object) -> None:
         more = result.problem.code if isinstance(result, Unsettled) else result.outcome if isinstance(result, Duplicate) else None
         self.note(type(result).__name__, *([more] if more else []))
+        self.note("handled", question.key)
 
     def note_reply(self, reply: Any, step: Any) -> None:
         call = step.url.rpartition("/")[2]

@@ -10,17 +10,20 @@ import sys
 import time
 import traceback
 from collections import Counter
-from collections.abc import Callable, Sequence
-from typing import NoReturn, TypeAlias
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from typing import NoReturn, TypeAlias, TypeVar
 
-POINTS = ("before the effect", "after the effect", "before the ack", "without its home")
+POINTS = ("before the effect", "after the effect", "before the ack")
 AT_ANY_MOMENT = "at any moment"
 # Exit codes from here on name a point.
 FIRST_CODE = 100
 CHANCE = 0.25
 LOOK_S = 0.5
+WAIT_S = 90
 PR_SET_PDEATHSIG = 1
 
+T = TypeVar("T")
 Consume: TypeAlias = "Callable[[Life], object]"
 
 
@@ -74,10 +77,31 @@ def keep_running(consumers: Sequence[Consume], crashes: int, left: Callable[[], 
             os.waitpid(pid, 0)
 
 
-def end_of(consume: Consume) -> int:
-    """The exit code of a consumer that ends by itself."""
-    _, status = os.waitpid(_fork(consume, False), 0)
-    return os.waitstatus_to_exitcode(status)
+def wait_until(condition: Callable[[], T], what: str) -> T:
+    deadline = time.monotonic() + WAIT_S
+    while not (found := condition()):
+        assert time.monotonic() < deadline, f"timed out waiting for {what}"
+        time.sleep(0.1)
+    return found
+
+
+@contextmanager
+def running(consume: Consume) -> Iterator[int]:
+    """Runs a consumer without injected crashes, and yields its process id."""
+    pid = _fork(consume, False)
+    try:
+        yield pid
+    finally:
+        os.kill(pid, signal.SIGKILL)
+        os.waitpid(pid, 0)
+
+
+def end_of(consume: Consume, check: Callable[[], None] = lambda: None) -> int:
+    """Returns the exit code of a consumer that exits by itself. Calls `check` while it waits."""
+    with running(consume) as pid:
+        return wait_until(
+            lambda: check() or os.waitid(os.P_PID, pid, os.WEXITED | os.WNOHANG | os.WNOWAIT), "the consumer's exit"
+        ).si_status
 
 
 def _where(code: int) -> str:

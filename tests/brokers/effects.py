@@ -6,13 +6,17 @@ import os
 import signal
 import threading
 import time
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
 import psycopg
+from psycopg.conninfo import make_conninfo
+
+from link import Link
 
 # Ids with this word are under a unique key, the others under none.
 UNIQUE = "/unique-"
@@ -64,6 +68,15 @@ class Charges:
         kill_primary(self._admin)
         # A dead connection would fail the next charge, and use up an attempt of its order.
         self._mine = threading.local()
+
+
+@contextmanager
+def linked(dsn: str) -> Iterator[tuple[Link, str]]:
+    """Yields a link to the home's primary, and a connection string that goes through it."""
+    with psycopg.connect(dsn) as connection:
+        port = connection.info.port
+    with Link(port) as link:
+        yield link, make_conninfo(dsn, host="127.0.0.1", port=link.port)
 
 
 def kill_primary(home: str) -> None:

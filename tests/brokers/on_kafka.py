@@ -1,4 +1,4 @@
-"""What the harness needs to know of Kafka. All of it runs in processes that end: a client's threads would not survive the forks of ours."""
+"""The tests' access to Apache Kafka. Clients run in short-lived processes, because their threads would not survive a fork."""
 
 from __future__ import annotations
 
@@ -10,7 +10,8 @@ import traceback
 from collections.abc import Callable
 from typing import Any
 
-from confluent_kafka import Consumer, Producer, TopicPartition
+from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
+from confluent_kafka.admin import AdminClient, NewTopic, OffsetSpec
 
 import consumer
 import producer
@@ -18,7 +19,9 @@ from local_brokers import kafka as server
 
 __all__ = ["Broker", "server"]
 
-QUIET_S = 0.5
+TIMEOUT_S = 60
+# Older than the tests' window of one day, but within Kafka's default retention.
+OUTDATED_MS = 2 * 86_400_000
 
 
 class Broker:
@@ -27,32 +30,48 @@ class Broker:
         producer.PARTITIONS = 10
         self.topics: list[str] = []
         self._consume(name)
-        consumer.WORKERS, consumer.PAUSE_S, consumer.TRIES_MAX = 1, 0.2, tries
-        # A dead member is missed after so long. (Apache Kafka takes no less than 6,000.)
-        consumer.SETTINGS |= {"session.timeout.ms": 1500, "heartbeat.interval.ms": 300, "fetch.wait.max.ms": 100}
+        consumer.WORKERS, consumer.PAUSE_S, consumer.FAILURES_MAX = 1, 0.2, tries
+        # A new group does not wait for the killed members of an earlier test.
+        consumer.SETTINGS |= {"group.id": name, "session.timeout.ms": 1500, "heartbeat.interval.ms": 300, "fetch.wait.max.ms": 100}
 
     def _consume(self, topic: str) -> None:
         consumer.TOPIC = topic
         self.topics.append(topic)
 
+    def create_topics(self, timestamp_types: dict[str, str]) -> None:
+        """Creates topics before the example does. The keys are suffixes such as ".retry"."""
+        elsewhere(create_topics, self.url, timestamp_types)
+
     def send(self, orders: list[dict[str, Any]]) -> None:
         elsewhere(producer.send, self.url, orders)
 
     def send_much_later(self, orders: list[dict[str, Any]]) -> None:
-        """As after a move to a mirror: the same messages in another topic, where other offsets are theirs."""
+        """As after a move to a mirror: the same messages in another topic, at other offsets."""
         self._consume(f"{self.topics[0]}.mirror")
         self.send(orders)
 
     def send_outdated(self, orders: list[dict[str, Any]]) -> None:
-        """As if they had been there for a month."""
-        elsewhere(produce_outdated, self.url, orders)
+        for order in orders:
+            self.send_with_headers(order, {})
+
+    def send_with_headers(self, order: dict[str, Any], headers: dict[str, str]) -> dict[str, str]:
+        """Sends an outdated order. Returns the headers that a copy must have."""
+        sent_at = int(time.time() * 1000) - OUTDATED_MS
+        elsewhere(produce, self.url, order, headers, sent_at)
+        return headers | {"sent-at": str(sent_at)}
 
     def left(self, stopped: bool = False) -> int:
         """Messages that are not settled."""
-        return int(elsewhere(behind, self.url, [consumer.TOPIC, f"{consumer.TOPIC}.retry"]))
+        return int(elsewhere(lag, self.url))
 
     def dead(self) -> list[dict[str, Any]]:
+        return [letter["order"] for letter in self.dead_letters()]
+
+    def dead_letters(self) -> list[dict[str, Any]]:
         return list(elsewhere(read, self.url, [f"{topic}.dead" for topic in self.topics]))
+
+    def retried(self) -> list[dict[str, Any]]:
+        return list(elsewhere(read, self.url, [f"{consumer.TOPIC}.retry"]))
 
 
 def elsewhere(function: Callable[..., Any], *args: Any) -> Any:
@@ -72,25 +91,45 @@ def elsewhere(function: Callable[..., Any], *args: Any) -> Any:
     return json.loads(text)
 
 
-def produce_outdated(url: str, orders: list[dict[str, Any]]) -> None:
-    client = Producer({"bootstrap.servers": url})
-    for order in orders:
-        client.produce(consumer.TOPIC, json.dumps(order), order["id"], timestamp=int((time.time() - 30 * 86_400) * 1000))
-    client.flush()
+def create_topics(url: str, timestamp_types: dict[str, str]) -> None:
+    admin = AdminClient({"bootstrap.servers": url})
+    topics = [
+        NewTopic(consumer.TOPIC + suffix, producer.PARTITIONS, config={"message.timestamp.type": kind})
+        for suffix, kind in timestamp_types.items()
+    ]
+    for created in admin.create_topics(topics).values():
+        created.result()
+
+
+def produce(url: str, order: dict[str, Any], headers: dict[str, str], sent_at: int) -> None:
+    producer.declare(url)
+    client = Producer({"bootstrap.servers": url, "enable.idempotence": True})
+    client.produce(consumer.TOPIC, json.dumps(order), order["id"], timestamp=sent_at, headers=headers)
+    assert client.flush(TIMEOUT_S) == 0, "the order was not sent"
 
 
 def read(url: str, topics: list[str]) -> list[dict[str, Any]]:
-    """All that is there. (The broker of the tests does not tell the end of a partition, so a silence does.)"""
-    reader = Consumer({"bootstrap.servers": url, "group.id": "reader", "enable.auto.commit": False})
-    reader.assign([TopicPartition(topic, n, 0) for topic in topics for n in range(producer.PARTITIONS)])
+    reader = Consumer({"bootstrap.servers": url, "group.id": "reader", "enable.auto.commit": False, "enable.partition.eof": True})
+    unread = {(topic, n) for topic in topics for n in range(producer.PARTITIONS)}
+    reader.assign([TopicPartition(topic, n, 0) for topic, n in unread])
     found = []
-    while (message := reader.poll(QUIET_S if found else 2 * QUIET_S)) is not None:
+    while unread:
+        message = reader.poll(TIMEOUT_S)
+        assert message is not None, f"these partitions were not read to their end: {unread}"
         if not message.error():
-            found.append(json.loads(message.value()))
+            headers = {name: value.decode() for name, value in message.headers() or []}
+            found.append({"order": json.loads(message.value()), "headers": headers, "timestamp": message.timestamp()[1]})
+        elif message.error().code() == KafkaError._PARTITION_EOF:
+            unread.discard((message.topic(), message.partition()))
+        else:
+            raise KafkaException(message.error())
     return found
 
 
-def behind(url: str, topics: list[str]) -> int:
-    group = Consumer({"bootstrap.servers": url, **consumer.SETTINGS})
-    committed = group.committed([TopicPartition(topic, n) for topic in topics for n in range(producer.PARTITIONS)])
-    return len(read(url, topics)) - sum(max(partition.offset, 0) for partition in committed)
+def lag(url: str) -> int:
+    partitions = [TopicPartition(consumer.TOPIC + suffix, n) for suffix in ("", ".retry") for n in range(producer.PARTITIONS)]
+    # Commits are read first. Otherwise, a message that moves to the retry topic in between would be missed.
+    committed = Consumer({"bootstrap.servers": url, **consumer.SETTINGS}).committed(partitions, TIMEOUT_S)
+    admin = AdminClient({"bootstrap.servers": url})
+    ends = admin.list_offsets(dict.fromkeys(partitions, OffsetSpec.latest()), request_timeout=TIMEOUT_S)
+    return sum(end.result().offset for end in ends.values()) - sum(max(partition.offset, 0) for partition in committed)

@@ -26,6 +26,16 @@ class Broker:
 
     send_much_later = send
 
+    def send_with_headers(self, order: dict[str, Any], headers: dict[str, str]) -> dict[str, Any]:
+        """Returns the headers that a copy must have, and its timestamp as one of them."""
+        properties = pika.BasicProperties(headers=headers, timestamp=int(time.time()) - 86_400)
+        with pika.BlockingConnection(pika.URLParameters(self.url)) as connection:
+            channel = connection.channel()
+            consumer.declare(channel)
+            channel.confirm_delivery()
+            channel.basic_publish("", consumer.QUEUE, json.dumps(order).encode(), properties, mandatory=True)
+        return headers | {"timestamp": properties.timestamp}
+
     def left(self, stopped: bool = False) -> int:
         """Messages that are not settled; without those that consumers have, unless these are stopped."""
         with pika.BlockingConnection(pika.URLParameters(self.url)) as connection:
@@ -40,9 +50,13 @@ class Broker:
         raise TimeoutError("RabbitMQ still lists consumers that were killed")
 
     def dead(self) -> list[dict[str, Any]]:
+        return [letter["order"] for letter in self.dead_letters()]
+
+    def dead_letters(self) -> list[dict[str, Any]]:
         found = []
         with pika.BlockingConnection(pika.URLParameters(self.url)) as connection:
             channel = connection.channel()
             while (message := channel.basic_get(f"{consumer.QUEUE}.dead", auto_ack=True))[0]:
-                found.append(json.loads(message[2]))
+                _, properties, body = message
+                found.append({"order": json.loads(body), "headers": {**(properties.headers or {}), "timestamp": properties.timestamp}})
         return found

@@ -23,8 +23,8 @@ EXAMPLES = Path(__file__).parents[2] / "infra" / "examples"
 DEDUP = os.environ.get("DEDUP_BIN", str(Path(__file__).parents[2] / "target" / "debug" / "dedup"))
 BROKERS = {"rabbitmq": ["rabbitmq"], "nats": ["nats"], "kafka": ["kafka"], "saga": ["rabbitmq", "nats"]}
 ADDRESSES = {"rabbitmq": "amqp://guest:guest@localhost", "nats": "nats://localhost:4223", "kafka": "localhost:9092"}
-# When a reader would press Ctrl-C. (The broker that stands in for Kafka takes its time to form a group.)
-CONSUMES_S = {"rabbitmq": 6, "nats": 6, "kafka": 40}
+# When a reader would press Ctrl-C.
+CONSUMES_S = {"rabbitmq": 6, "nats": 6, "kafka": 20}
 
 
 @contextmanager

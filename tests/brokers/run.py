@@ -17,12 +17,14 @@ from pathlib import Path
 
 from dedup_client import Client
 
+import faults
 from answers import EveryAnswer
 from ways import Load, OneTransaction, ThreePhases, WithoutTheService
 
 EXAMPLES = Path(__file__).parents[2] / "infra" / "examples"
 # A home for each, so that they can run beside each other.
 HOMES = {"rabbitmq": "eu", "nats": "us", "kafka": "ap"}
+WAYS = ThreePhases, OneTransaction, EveryAnswer, WithoutTheService
 # (Each rebalance costs a group a second, however many of its members died.)
 FEW, MANY = Load(consumers=3, tries=12), Load(consumers=10, tries=60)
 
@@ -33,6 +35,7 @@ def main() -> None:
     parser.add_argument("--demo", type=Path, required=True, help="the file that `dedup-chaos --stand` wrote")
     parser.add_argument("--crashes", type=int, default=40, help="in all, at least")
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 30))
+    parser.add_argument("--only", nargs="+", metavar="TEST", help="the names of the tests to run")
     args = parser.parse_args()
     print(f"{args.broker}: seed {args.seed}", flush=True)
     random.seed(args.seed)
@@ -50,13 +53,16 @@ def main() -> None:
         client.put_topic("orders", {"window_ms": 86_400_000, "lease_ms": 1000, "max_attempts": load.tries})
     sys.path.insert(0, str(EXAMPLES / args.broker))
     broker = importlib.import_module(f"on_{args.broker}")
+    known = [test.__name__ for test in [*faults.TESTS[args.broker], *WAYS]]
+    if set(args.only or ()) - set(known):
+        parser.error(f"--only takes: {' '.join(known)}")
     with broker.server() as url:
+        tests = [test for test in faults.TESTS[args.broker] if not args.only or test.__name__ in args.only]
+        faults.run(tests, broker.Broker, url, regions, region)
         half = args.crashes // 2
-        ways = [(ThreePhases, half), (OneTransaction, half)]
-        if half > 1:
-            # (Where few are asked for, time is short.)
-            ways += [(EveryAnswer, 0), (WithoutTheService, 4)]
-        for way, crashes in ways:
+        for way, crashes in zip(WAYS, (half, half, 0, 4), strict=True):
+            if args.only and way.__name__ not in args.only:
+                continue
             began = time.monotonic()
             figures = way(broker.Broker, url, region, services, home, crashes, load).run()
             print(f"  {way.__name__} ({time.monotonic() - began:.0f} s): {figures}", flush=True)

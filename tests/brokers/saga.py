@@ -16,6 +16,7 @@ import time
 import uuid
 from collections import Counter
 from collections.abc import Callable
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
@@ -24,12 +25,14 @@ import psycopg
 from dedup_client import Client
 
 import local_brokers
-from crashes import Life, die, keep_running
-from effects import kill_primary
+from crashes import Life, keep_running, running, wait_until
+from effects import kill_primary, linked
 from ways import mind_the_ack, start, surrounded
 
 EXAMPLES = Path(__file__).parents[2] / "infra" / "examples"
 CUSTOMERS, PRICE = 10, 70
+# No message may fail this often, or be in a crashing consumer this often by chance.
+LIMIT = 30
 FINAL = ("refused", "refunded", "shipped")
 
 
@@ -78,12 +81,37 @@ class Saga:
         self.customers_say(new)
         return died + keep_running(self.processes(), 0, self.left, lambda: None)
 
+    def early_cancellation(self) -> None:
+        """A cancellation waits for its order for more deliveries than the limit, and through an outage of the database."""
+        order = {"order": uuid.uuid4().hex[:8], "customer": "c0", "item": "chair", "price": PRICE}
+        self.orders.append(order)
+        with linked(self.homes["eu"]) as (link, eu), ExitStack() as processes:
+
+            def cancellations() -> int:
+                assert not self.dead_letters(), "the cancellation was dead-lettered"
+                return link.sent.count(f"{order['order']}/cancel".encode())
+
+            self.say([order | {"id": f"eu:{order['order']}/cancel", "step": "cancel"}])
+            processes.enter_context(running(process("rabbitmq", "orders", "orders", "orders", self.rabbitmq, eu)))
+            processes.enter_context(running(process("rabbitmq", "relay", None, "orders", self.rabbitmq, eu)))
+            # The relay sends two copies.
+            wait_until(lambda: cancellations() > 2 * (LIMIT + 2), "more deliveries than the limit")
+            link.cut()
+            self.say([order | {"id": f"eu:{order['order']}/place", "step": "place"}])
+            wait_until(lambda: link.refused > 2, "attempts to reconnect")
+            link.restore()
+            with psycopg.connect(self.homes["eu"], autocommit=True) as reader:
+                wait_until(lambda: reader.execute("SELECT 1 FROM shop.orders WHERE cancelled").fetchone(), "the cancelled order")
+
     def customers_say(self, orders: list[dict[str, Any]]) -> None:
         """Every order twice, a third of them cancelled; in any order, so a cancellation may come first."""
         placed = [order | {"id": f"eu:{order['order']}/place", "step": "place"} for order in orders]
         cancelled = [order | {"id": f"eu:{order['order']}/cancel", "step": "cancel"} for order in orders[::3]]
         said = placed * 2 + cancelled * 2
         random.shuffle(said)
+        self.say(said)
+
+    def say(self, said: list[dict[str, Any]]) -> None:
         with psycopg.connect(self.homes["eu"]) as eu, eu.cursor() as cursor:
             cursor.executemany("INSERT INTO shop.outbox (service, body) VALUES ('orders', %s)", [(json.dumps(event),) for event in said])
 
@@ -110,7 +138,13 @@ class Saga:
             # A home is failing over.
             return 1
         with pika.BlockingConnection(pika.URLParameters(self.rabbitmq)) as connection:
-            return int(count + connection.channel().queue_declare("orders", passive=True).method.message_count)
+            channel = connection.channel()
+            return int(count + sum(channel.queue_declare(name, passive=True).method.message_count for name in ("orders", "orders.delay")))
+
+    def dead_letters(self) -> int:
+        with pika.BlockingConnection(pika.URLParameters(self.rabbitmq)) as connection:
+            channel = connection.channel()
+            return sum(channel.queue_declare(f"{name}.dead", passive=True).method.message_count for name in ("orders", "stock"))
 
     def books(self) -> dict[str, Any]:
         with psycopg.connect(self.homes["eu"]) as eu, psycopg.connect(self.homes["us"]) as us:
@@ -128,12 +162,13 @@ class Saga:
         balanced = (
             len(states) == len(self.orders)
             and not wrong
+            and not self.dead_letters()
             and self.pieces - books["pieces"] == counted["shipped"]
             and books["balances"]["shop"] == PRICE * counted["shipped"]
             and sum(books["balances"].values()) == self.funds * CUSTOMERS
         )
         if not balanced:
-            sys.exit(f"THE BOOKS ARE WRONG: {said}; wrong entries for {len(wrong)} orders")
+            sys.exit(f"THE BOOKS ARE WRONG: {said}; wrong entries for {len(wrong)} orders; {self.dead_letters()} dead letters")
         return said
 
 
@@ -142,7 +177,8 @@ def example(broker: str, module: str) -> Any:
     sys.path[:0] = [str(EXAMPLES / "saga"), str(EXAMPLES / broker)]
     consumer = importlib.import_module("consumer")
     consumer.WORKERS, consumer.PAUSE_MS, consumer.PAUSE_S, consumer.ACK_WAIT_S = 2, 300, 0.3, 1
-    consumer.DELIVERIES_MAX = 60
+    consumer.DELIVERIES_MAX = consumer.FAILURES_MAX = LIMIT
+    importlib.import_module("database").WAIT_S = 0.5
     return importlib.import_module(module)
 
 
@@ -165,11 +201,7 @@ def process(broker: str, module: str, react: str | None, *args: str) -> Callable
                 return send(url, events)
 
             service.producer.send = surrounded(send, send_some_twice, after=lambda *_: life.point("before the ack"))
-        try:
-            start(service.main(*args))
-        except psycopg.OperationalError:
-            # Whoever runs it starts it again.
-            die("without its home")
+        start(service.main(*args))
 
     return run
 
@@ -191,6 +223,7 @@ def main() -> None:
             client.put_topic(service, {"window_ms": 86_400_000})
     with local_brokers.rabbitmq() as rabbitmq, local_brokers.nats() as nats:
         saga = Saga(regions, rabbitmq, nats)
+        saga.early_cancellation()
         began, died = time.monotonic(), Counter[str]()
         while not died or time.monotonic() < began + 60 * args.minutes:
             died += saga.day(max(args.crashes // 4, 30), args.crashes)

@@ -147,8 +147,8 @@ class Kafka:
 
         self.url, self.example = url, consumer
         consumer.TOPIC = topic
-        # A group of its own: one whose member has just died would wait for that. How long one takes to form goes by the session's timeout.
-        consumer.SETTINGS |= {"group.id": topic, "session.timeout.ms": 1500, "heartbeat.interval.ms": 300}
+        # A new group does not wait for the previous run's member, which exits without leaving.
+        consumer.SETTINGS |= {"group.id": topic}
 
     def send(self, orders: list[Order]) -> None:
         import producer

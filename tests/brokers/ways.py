@@ -47,7 +47,7 @@ class Way:
         self.poison = [
             {"id": f"{self.name}/poison", "amount": POISON},
             {"id": f"{self.name}/hopeless", "amount": HOPELESS},
-            {"id": f"nowhere:{self.name}", "amount": 1},
+            {"id": f"{self.name}/invalid\n", "amount": 1},
         ]
         # The id of another order, by mistake.
         self.forged = [{"id": self.good[0]["id"], "amount": 1_000_000}]

@@ -1,0 +1,230 @@
+"""Tests that outages, configuration errors and holds never cost a good message, and that failures reach a limit."""
+
+import importlib
+import tempfile
+import time
+import uuid
+from contextlib import contextmanager
+from pathlib import Path
+from urllib.parse import urlsplit
+
+import psycopg
+from dedup_client import Advice, Client
+from psycopg.conninfo import make_conninfo
+
+from crashes import end_of, running, wait_until
+from effects import Charges, linked
+from link import Link
+from ways import start, surrounded
+
+# The limit for failures, and RabbitMQ's delivery limit.
+LIMIT = 3
+HEADERS = {"trace-id": "4bf92f35"}
+
+
+class Case:
+    """One test's own queue, table and order."""
+
+    def __init__(self, broker, url, regions, region, journal):
+        self.consumer, self.in_sql = importlib.import_module("consumer"), importlib.import_module("consumer_sql")
+        importlib.import_module("database").WAIT_S = 0.5
+        name = uuid.uuid4().hex[:8]
+        self.broker = broker(url, f"faults-{name}", LIMIT)
+        self.service, self.admin = regions[region]["url"], regions[region]["postgres"]
+        self.other_home = next(other["postgres"] for other in regions.values() if other["name"] != region)
+        self.charges = Charges(self.admin)
+        self.order = {"id": f"{region}:{name}", "amount": 1}
+        self.journal = journal
+
+    def note(self, *_):
+        with self.journal.open("a") as journal:
+            journal.write(".")
+
+    def calls(self):
+        """How often the handler has been called, in any process."""
+        return self.journal.stat().st_size
+
+    def sql_consumer(self, dsn):
+        def consume(_):
+            plain = self.in_sql.consume
+            self.in_sql.consume = lambda url, handle: plain(url, surrounded(handle, handle, before=self.note))
+            start(self.in_sql.main(self.broker.url, dsn))
+
+        return consume
+
+    def scripted_consumer(self, script, url=None):
+        """Its handler returns or raises the items of the script in turn, and repeats the last."""
+
+        def handle(*_):
+            step = script[min(self.calls(), len(script) - 1)]
+            self.note()
+            if isinstance(step, Exception):
+                raise step
+            return step
+
+        return lambda _: start(self.consumer.consume(url or self.broker.url, surrounded(self.consumer.charge, handle)))
+
+    def dead_letters(self):
+        return wait_until(self.broker.dead_letters, "a dead letter")
+
+    def expect_charges(self, *orders):
+        expected = {order["id"]: 1 for order in orders}
+        wait_until(lambda: self.expect_no_dead_letter() or self.charges.books().effects == expected, f"the charges {expected}")
+
+    def expect_no_dead_letter(self):
+        assert not self.broker.dead(), "a good order was dead-lettered"
+
+    def expect_calls(self, count):
+        wait_until(lambda: self.expect_no_dead_letter() or self.calls() >= count, f"{count} calls of the handler")
+
+    @contextmanager
+    def linked_broker(self):
+        port = urlsplit(self.broker.url).port
+        with Link(port) as link:
+            yield link, self.broker.url.replace(f":{port}", f":{link.port}")
+
+
+def configuration_errors_stop(case):
+    """There are more stops than RabbitMQ's delivery limit allows, as under a supervisor that restarts the consumer."""
+    orders = [{"id": f"{case.order['id']}/{n}", "amount": 1} for n in range(3)]
+    case.broker.send(orders)
+    with psycopg.connect(case.admin, autocommit=True) as admin:
+        role = f"outsider_{uuid.uuid4().hex[:8]}"
+        admin.execute(f"CREATE ROLE {role} LOGIN PASSWORD 'test'")
+        admin.execute("ALTER TABLE shop.charges RENAME TO missing")
+        for error, dsn in {
+            "a login without dedup_app": make_conninfo(case.admin, user=role, password="test"),
+            "a wrong password": make_conninfo(case.charges.dsn, password="wrong"),
+            "an unknown database": make_conninfo(case.charges.dsn, dbname="unknown"),
+            "the database of another home": case.other_home,
+            "a missing table": case.charges.dsn,
+        }.items():
+            before = case.calls()
+            assert end_of(case.sql_consumer(dsn), case.expect_no_dead_letter) == 1, error
+            assert case.calls() > before, f"the consumer exited before it met {error}"
+        admin.execute("ALTER TABLE shop.missing RENAME TO charges")
+    with running(case.sql_consumer(case.charges.dsn)):
+        case.expect_charges(*orders)
+
+
+def a_database_outage_holds(case):
+    earlier = {"id": f"{case.order['id']}/earlier", "amount": 1}
+    case.broker.send([earlier])
+    with linked(case.charges.dsn) as (link, dsn), running(case.sql_consumer(dsn)):
+        case.expect_charges(earlier)
+        link.cut()
+        case.broker.send([case.order])
+        case.expect_calls(case.calls() + 2 * LIMIT + 1)
+        link.restore()
+        case.expect_charges(earlier, case.order)
+
+
+def holds_do_not_count_as_failures(case):
+    script = [Advice.HOLD] * (2 * LIMIT) + [ValueError()] * (LIMIT - 1) + [Advice.ACK]
+    case.broker.send([case.order])
+    with running(case.scripted_consumer(script)):
+        case.expect_calls(len(script))
+
+
+def failures_reach_a_dead_letter_with_time_and_headers(case):
+    expected = case.broker.send_with_headers(case.order, HEADERS)
+    with running(case.scripted_consumer([Advice.HOLD, ValueError()])):
+        [letter] = case.dead_letters()
+    assert LIMIT < case.calls() <= 2 * LIMIT, f"{case.calls()} calls"
+    assert letter["order"] == case.order and expected.items() <= letter["headers"].items(), f"{letter} lacks {expected}"
+
+
+def a_lost_broker_connection_is_restored(case):
+    case.broker.send([case.order])
+    with case.linked_broker() as (link, url), running(case.scripted_consumer([Advice.HOLD], url)):
+        case.expect_calls(1)
+        link.cut()
+        wait_until(lambda: link.refused, "an attempt to reconnect")
+        before = case.calls()
+        link.restore()
+        case.expect_calls(before + 2)
+
+
+def a_rejected_broker_login_stops(case):
+    from pika.exceptions import ProbableAuthenticationError
+
+    def consume(life):
+        try:
+            case.scripted_consumer([Advice.ACK], case.broker.url.replace(":guest@", ":wrong@"))(life)
+        except ProbableAuthenticationError:
+            case.note()
+
+    assert end_of(consume) == 1 and case.calls() == 1
+
+
+def failures_are_returned_with_basic_reject(case):
+    """RabbitMQ 4.3 does not count basic.nack towards the delivery limit. The tested version counts both, so this reads the frames."""
+    from pika import frame, spec
+
+    case.broker.send([case.order])
+    with case.linked_broker() as (link, url), running(case.scripted_consumer([ValueError()], url)):
+        case.dead_letters()
+    data, returns = bytes(link.sent), []
+    while (decoded := frame.decode_frame(data))[0]:
+        data, method = data[decoded[0] :], getattr(decoded[1], "method", None)
+        if isinstance(method, spec.Basic.Nack | spec.Basic.Reject):
+            returns.append((method.NAME, method.requeue))
+    assert set(returns) == {("Basic.Reject", True)}, returns
+
+
+def a_replayed_dead_letter_can_be_held(case):
+    """Its x-death header names the work queue, which RabbitMQ can take for a dead-letter cycle."""
+    case.broker.send([case.order])
+    with running(case.scripted_consumer([ValueError()] * (LIMIT + 1) + [Advice.HOLD, Advice.ACK])):
+        [letter] = case.dead_letters()
+        case.broker.send_with_headers(case.order, letter["headers"])
+        case.expect_calls(LIMIT + 3)
+
+
+def an_old_message_stays_old_in_the_retry_topic(case):
+    """The retry topic overwrites timestamps, and the dead-letter topic does not."""
+    case.broker.create_topics({".retry": "LogAppendTime", ".dead": "CreateTime"})
+    expected = case.broker.send_with_headers(case.order, HEADERS)
+
+    def consume(_):
+        case.consumer.charge = case.charges.charge
+        client = Client(f"http://127.0.0.1:{link.port}", deadline_ms=200)
+        case.consumer.consume(case.broker.url, case.consumer.in_three_phases(client))
+
+    with Link(urlsplit(case.service).port) as link:
+        link.cut()
+        with running(consume):
+            wait_until(case.broker.retried, "the move to the retry topic")
+            link.restore()
+            wait_until(lambda: not case.broker.left(), "the end of the retry topic")
+    assert not case.charges.books().effects, "an order older than the window was charged"
+    [retried], [letter] = case.broker.retried(), case.dead_letters()
+    assert retried["timestamp"] != int(expected["sent-at"]), "the retry topic kept the timestamp"
+    assert letter["headers"] == expected and letter["timestamp"] == int(expected["sent-at"]), letter
+
+
+COMMON = [
+    configuration_errors_stop,
+    a_database_outage_holds,
+    holds_do_not_count_as_failures,
+    failures_reach_a_dead_letter_with_time_and_headers,
+]
+TESTS = {
+    "rabbitmq": [
+        *COMMON,
+        a_lost_broker_connection_is_restored,
+        failures_are_returned_with_basic_reject,
+        a_replayed_dead_letter_can_be_held,
+        a_rejected_broker_login_stops,
+    ],
+    "nats": [*COMMON, a_lost_broker_connection_is_restored],
+    "kafka": [*COMMON, an_old_message_stays_old_in_the_retry_topic],
+}
+
+
+def run(tests, broker, url, regions, region):
+    for test in tests:
+        began = time.monotonic()
+        with tempfile.NamedTemporaryFile() as journal:
+            test(Case(broker, url, regions, region, Path(journal.name)))
+        print(f"  {test.__name__} ({time.monotonic() - began:.0f} s): passed", flush=True)

@@ -1,0 +1,54 @@
+"""Tests that infra/examples/ledger.py outlasts a database outage and stops on a missing privilege.
+
+ledger.py --demo FILE
+"""
+
+import argparse
+import json
+import subprocess
+from pathlib import Path
+
+import psycopg
+from dedup_client import Client
+from psycopg.conninfo import make_conninfo
+
+from crashes import wait_until
+from effects import linked
+
+LEDGER = Path(__file__).parents[2] / "infra" / "examples" / "ledger.py"
+
+
+def start(dsn):
+    command = ["timeout", "120", LEDGER, "--dsn", dsn, "--schema", "ledger", "--topic", "ledger", "--crashes", "10"]
+    return subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
+    parser.add_argument("--demo", type=Path, required=True, help="the file that `dedup-chaos --stand` wrote")
+    [eu] = (region for region in json.loads(parser.parse_args().demo.read_text())["regions"] if region["name"] == "eu")
+    with Client(eu["url"]) as client:
+        client.put_topic("ledger", {"window_ms": 86_400_000})
+    with psycopg.connect(eu["postgres"]) as admin:
+        admin.execute("DROP SCHEMA IF EXISTS ledger CASCADE; DROP ROLE IF EXISTS bookkeeper")
+        admin.execute("CREATE ROLE bookkeeper LOGIN PASSWORD 'test'; CREATE SCHEMA ledger AUTHORIZATION bookkeeper")
+    dsn = make_conninfo(eu["postgres"], user="bookkeeper", password="test")
+
+    with start(dsn) as ledger:
+        output = ledger.communicate()[0]
+    assert ledger.returncode == 1 and "stopping: permission denied" in output, output
+
+    with psycopg.connect(eu["postgres"]) as admin:
+        admin.execute("GRANT dedup_app TO bookkeeper")
+    with linked(dsn) as (link, linked_dsn), start(linked_dsn) as ledger:
+        wait_until(lambda: link.accepted > 2 or ledger.poll() is not None, "the first deliveries")
+        link.cut()
+        wait_until(lambda: link.refused > 30 or ledger.poll() is not None, "attempts to reconnect")
+        link.restore()
+        output = ledger.communicate()[0]
+    assert ledger.returncode == 0 and link.refused > 30, output
+    print("ledger: stops on a missing privilege and outlasts an outage")
+
+
+if __name__ == "__main__":
+    main()
