@@ -1,0 +1,128 @@
+"""What the test needs from each broker: topics, short timings, offsets and dead letters."""
+
+import json
+import re
+import socket
+import struct
+from contextlib import closing
+from typing import Any, Protocol
+
+from confluent_kafka import Consumer, TopicPartition
+
+from servers import Kafka, RocketMq
+
+TOPIC = "shop-events"
+PARTITIONS = 4
+
+# Codes of RocketMQ's remoting protocol.
+QUERY_CONSUMER_OFFSET = 14
+GET_MAX_OFFSET = 30
+GET_ROUTE = 105
+NOT_FOUND = 22
+
+
+class Broker(Protocol):
+    name: str
+
+    @property
+    def server(self) -> Kafka | RocketMq: ...
+
+    def settings(self) -> dict[str, str]: ...
+
+    def create_topics(self, groups: list[str]) -> None: ...
+
+    def is_drained(self, group: str) -> bool: ...
+
+    def dead_letters(self, group: str) -> int: ...
+
+
+class KafkaBroker:
+    name = "kafka"
+
+    def __init__(self) -> None:
+        self.server = Kafka()
+
+    def settings(self) -> dict[str, str]:
+        return {
+            "KAFKA_BOOTSTRAP_SERVERS": self.server.address,
+            "spring.kafka.consumer.properties.session.timeout.ms": "2500",
+            "spring.kafka.consumer.heartbeat-interval": "300ms",
+        }
+
+    def create_topics(self, groups: list[str]) -> None:
+        for topic in (TOPIC, f"{TOPIC}-dlt"):
+            self.server.create_topic(topic, PARTITIONS)
+
+    def is_drained(self, group: str) -> bool:
+        with self._client(group) as client:
+            committed = client.committed(self._partitions(TOPIC), timeout=60)
+            return all(max(each.offset, 0) == self._end(client, each) for each in committed)
+
+    def dead_letters(self, group: str) -> int:
+        """Counts the dead letters of all groups, which share one topic."""
+        with self._client(group) as client:
+            return sum(self._end(client, each) for each in self._partitions(f"{TOPIC}-dlt"))
+
+    def _client(self, group: str) -> closing[Consumer]:
+        settings = {"bootstrap.servers": self.server.address, "group.id": group}
+        return closing(Consumer(settings | {"enable.auto.commit": "false"}))
+
+    @staticmethod
+    def _partitions(topic: str) -> list[TopicPartition]:
+        return [TopicPartition(topic, number) for number in range(PARTITIONS)]
+
+    @staticmethod
+    def _end(client: Consumer, partition: TopicPartition) -> int:
+        return client.get_watermark_offsets(partition, timeout=60)[1]
+
+
+class RocketMqBroker:
+    name = "rocketmq"
+
+    def __init__(self) -> None:
+        self.server = RocketMq()
+
+    def settings(self) -> dict[str, str]:
+        return {"ROCKETMQ_NAME_SERVER": self.server.address}
+
+    def create_topics(self, groups: list[str]) -> None:
+        self.server.create_topic(TOPIC, PARTITIONS)
+        # Otherwise, consumers only find their retry topic at the next route refresh, after 30 s.
+        for group in groups:
+            self.server.create_topic(f"%RETRY%{group}", 1)
+
+    def is_drained(self, group: str) -> bool:
+        queues = [(TOPIC, number) for number in range(PARTITIONS)] + [(f"%RETRY%{group}", 0)]
+        return all(self._committed(group, *queue) >= self._end(*queue) for queue in queues)
+
+    def dead_letters(self, group: str) -> int:
+        return self._end(f"%DLQ%{group}", 0)
+
+    def _committed(self, group: str, topic: str, queue: int) -> int:
+        return self._offset(QUERY_CONSUMER_OFFSET, consumerGroup=group, topic=topic, queueId=queue)
+
+    def _end(self, topic: str, queue: int) -> int:
+        return self._offset(GET_MAX_OFFSET, topic=topic, queueId=queue)
+
+    def _offset(self, code: int, **fields: object) -> int:
+        _, route = _request(self.server.address, GET_ROUTE, {"topic": TOPIC})
+        response, _ = _request(re.findall(r"127\.0\.0\.1:\d+", route)[0], code, fields)
+        return 0 if response["code"] == NOT_FOUND else int(response["extFields"]["offset"])
+
+
+def _request(address: str, code: int, fields: dict[str, object]) -> tuple[dict[str, Any], str]:
+    """Returns the header and the body of RocketMQ's response."""
+    host, port = address.split(":")
+    texts = {name: str(value) for name, value in fields.items()}
+    header = json.dumps({"code": code, "language": "OTHER", "extFields": texts}).encode()
+    with socket.create_connection((host, int(port)), 60) as link, link.makefile("rb") as stream:
+        link.sendall(struct.pack(">II", 4 + len(header), len(header)) + header)
+        length, header_length = struct.unpack(">II", stream.read(8))
+        frame = stream.read(length - 4)
+    response = json.loads(frame[:header_length])
+    if response["code"] not in (0, NOT_FOUND):
+        raise RuntimeError(f"RocketMQ rejected request {code}: {response.get('remark')}")
+    return response, frame[header_length:].decode()
+
+
+BROKERS: dict[str, type[Broker]] = {"kafka": KafkaBroker, "rocketmq": RocketMqBroker}
