@@ -68,7 +68,7 @@ final class Batch {
     }
 
     void hold(Entry entry) {
-        if (method.signature.isBatch()) method.heldKeys.add(entry.message().key());
+        method.heldKeys.add(entry.message().key());
     }
 
     void reject(Entry entry, MessageRejectedException error) {
@@ -79,6 +79,7 @@ final class Batch {
     /** Leaves this message and the later ones to the container's redelivery. */
     void endAt(Entry entry, Exception error) {
         end = entries.indexOf(entry);
+        hold(entry);
         noteFailure(entry, error);
     }
 

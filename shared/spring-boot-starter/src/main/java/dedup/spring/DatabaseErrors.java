@@ -1,5 +1,6 @@
 package dedup.spring;
 
+import java.net.SocketTimeoutException;
 import java.sql.SQLException;
 import java.sql.SQLTransientConnectionException;
 import java.util.Optional;
@@ -48,6 +49,13 @@ final class DatabaseErrors {
                         "cannot record the key; TRANSACTIONAL mode needs the key's home Postgres, the topic, and a login"
                                 + " with the role dedup_app: " + describe(error),
                         error));
+    }
+
+    /** A slow statement and a row-level security violation share their SQLSTATEs with outages and missing privileges. */
+    static boolean mayDependOnMessage(Throwable error) {
+        return !isRaisedWhileConnecting(error)
+                && (Causes.find(error, SocketTimeoutException.class).isPresent()
+                        || describe(error).contains("row-level security"));
     }
 
     /** Whether retrying inside the same transaction cannot succeed. */

@@ -4,11 +4,11 @@ import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 
 /**
- * Keys at which a batch had to wait. The next attempt checks such a key alone. Otherwise, every retry would claim and
+ * Keys at which a batch had to wait or failed. The next attempt checks such a key alone. Otherwise, every retry would claim and
  * release the messages behind it, and use up their {@code max_attempts}.
  */
 final class HeldKeys {
-    private static final int SIZE_MAX = 1_000;
+    private static final int SIZE_MAX = 10_000;
 
     private final Set<String> keys = ConcurrentHashMap.newKeySet();
 

@@ -10,6 +10,7 @@ import java.util.List;
 import java.util.Optional;
 import java.util.OptionalInt;
 import org.springframework.aop.ProxyMethodInvocation;
+import org.springframework.transaction.UnexpectedRollbackException;
 import org.springframework.util.ClassUtils;
 
 /**
@@ -56,6 +57,7 @@ final class IdempotentCall {
         if (OpenClaims.isLazyResult(error)) return Optional.of(Verdicts.misconfigured(error.getMessage(), error));
         Optional<RetryLaterException> hold = Causes.find(error, RetryLaterException.class);
         if (hold.isPresent()) return hold;
+        if (invoked && DatabaseErrors.mayDependOnMessage(error)) return Optional.empty();
         hold = DatabaseErrors.retryLater(error);
         if (hold.isPresent()) method.transaction.noteDatabaseDown();
         return hold;
@@ -82,6 +84,15 @@ final class IdempotentCall {
     }
 
     private KeyStore.Attempt begin(List<Batch.Entry> slice) {
+        if (method.signature.isBatch()
+                && method.mode() == Idempotent.Mode.CLAIM
+                && method.transaction.commitsWithContainer()) {
+            // One rejected record would abort the transaction, and repeat the others' effects on every redelivery.
+            throw Verdicts.misconfigured(
+                    "in a container with a Kafka transaction manager, batch = true needs TRANSACTIONAL mode or"
+                            + " @Transactional(propagation = REQUIRES_NEW)",
+                    null);
+        }
         method.transaction.probeAfterOutage();
         long startNs = System.nanoTime();
         try {
@@ -112,6 +123,7 @@ final class IdempotentCall {
     private int run(KeyStore.Attempt attempt, List<Batch.Entry> slice, List<Batch.Entry> fresh) throws Exception {
         List<Object[]> messages = fresh.stream().map(Batch.Entry::arguments).toList();
         invoked = true;
+        RollbackWatcher.reset();
         try {
             returnValue = OpenClaims.finish(() -> proceed(messages));
         } catch (Exception error) {
@@ -127,7 +139,11 @@ final class IdempotentCall {
             attempt.fail(error);
             throw error;
         }
-        attempt.succeed(slice.size(), method.codec.encode(returnValue));
+        if (method.transaction.wasRolledBack()) {
+            attempt.fail(new UnexpectedRollbackException("the method marked its transaction as rollback-only"));
+        } else {
+            attempt.succeed(slice.size(), method.codec.encode(returnValue));
+        }
         return slice.size();
     }
 

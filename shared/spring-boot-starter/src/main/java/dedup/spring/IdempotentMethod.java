@@ -46,7 +46,7 @@ final class IdempotentMethod {
         if (mode == Idempotent.Mode.CLAIM) {
             DedupClient client = beans.getBeanProvider(DedupClient.class).getIfAvailable();
             Assert.notNull(client, "set dedup.url to the address of the dedup service");
-            store = new ServiceKeyStore(client, topic, group, lease, transaction, reporter);
+            store = new ServiceKeyStore(client, topic, group, lease, transaction, reporter, heldKeys);
         } else {
             Assert.isNull(lease, "lease has no effect in TRANSACTIONAL mode; remove it");
             Assert.isTrue(

@@ -15,7 +15,7 @@ import org.springframework.kafka.listener.DefaultErrorHandler;
 import org.springframework.kafka.listener.ExceptionClassifier;
 import org.springframework.kafka.transaction.KafkaAwareTransactionManager;
 
-/** Installs {@link KafkaHoldHandler} in the {@code @KafkaListener} containers, and tracks each thread's container. */
+/** Makes the {@code @KafkaListener} containers redeliver held records, and tracks each thread's container. */
 final class KafkaContainers implements SmartLifecycle, ApplicationListener<ConsumerStartingEvent> {
     private static final ThreadLocal<AbstractMessageListenerContainer<?, ?>> CURRENT = new ThreadLocal<>();
 
@@ -31,12 +31,13 @@ final class KafkaContainers implements SmartLifecycle, ApplicationListener<Consu
         return CURRENT.get();
     }
 
-    /** Whether this thread's container would redeliver its records after a {@link RetryLaterException}. */
+    /** Whether this thread's container should get the {@link RetryLaterException}, and redeliver its records. */
     static boolean takesMessageBack() {
         AbstractMessageListenerContainer<?, ?> container = CURRENT.get();
         if (container == null) return false;
+        // Redelivery would release the claims of enclosing or earlier calls, and repeat their effects.
         return !container.isRunning()
-                || container.getCommonErrorHandler() instanceof KafkaHoldHandler handler && !handler.isDelegating();
+                || container.getAfterRollbackProcessor() instanceof KafkaHoldProcessor<?, ?> && !ThreadClaims.anyOpen();
     }
 
     @Override
@@ -76,20 +77,27 @@ final class KafkaContainers implements SmartLifecycle, ApplicationListener<Consu
         return Integer.MIN_VALUE;
     }
 
-    private static void install(AbstractMessageListenerContainer<?, ?> container) {
+    private static <K, V> void install(AbstractMessageListenerContainer<K, V> container) {
+        if (container.getAfterRollbackProcessor() instanceof KafkaHoldProcessor<?, ?>) return;
         ContainerProperties properties = container.getContainerProperties();
         KafkaAwareTransactionManager<?, ?> manager = properties.getKafkaAwareTransactionManager();
-        if (manager != null && !(manager instanceof ObservedKafkaTransactions<?, ?>)) {
-            properties.setKafkaAwareTransactionManager(new ObservedKafkaTransactions<>(manager));
-        }
-        // A transactional container relies on exceptions reaching its AfterRollbackProcessor.
-        if (container.getCommonErrorHandler() instanceof KafkaHoldHandler || isTransactional(container)) return;
-        CommonErrorHandler handler =
-                Objects.requireNonNullElseGet(container.getCommonErrorHandler(), DefaultErrorHandler::new);
+        if (manager != null) properties.setKafkaAwareTransactionManager(new ObservedKafkaTransactions<>(manager));
+
+        skipRetriesOfRejections(container.getAfterRollbackProcessor());
+        container.setAfterRollbackProcessor(new KafkaHoldProcessor<>(container.getAfterRollbackProcessor()));
+
+        // These are Spring's defaults. A transactional container has no error handler, so that exceptions roll back.
+        CommonErrorHandler handler = container.getCommonErrorHandler();
+        if (handler == null && isTransactional(container)) return;
+        handler = Objects.requireNonNullElseGet(handler, DefaultErrorHandler::new);
+        skipRetriesOfRejections(handler);
+        container.setCommonErrorHandler(new KafkaHoldHandler(handler));
+    }
+
+    private static void skipRetriesOfRejections(Object handler) {
         if (handler instanceof ExceptionClassifier classifier) {
             classifier.addNotRetryableExceptions(MessageRejectedException.class);
         }
-        container.setCommonErrorHandler(new KafkaHoldHandler(handler));
     }
 
     private static boolean isTransactional(AbstractMessageListenerContainer<?, ?> container) {

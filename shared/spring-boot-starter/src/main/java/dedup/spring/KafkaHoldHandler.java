@@ -1,13 +1,8 @@
 package dedup.spring;
 
 import java.util.Collection;
-import java.util.HashMap;
 import java.util.List;
-import java.util.Map;
 import java.util.Optional;
-import java.util.Set;
-import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.TimeUnit;
 import org.apache.kafka.clients.consumer.Consumer;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.ConsumerRecords;
@@ -23,16 +18,22 @@ import org.springframework.util.ReflectionUtils;
  * handler sees only other exceptions, so waiting never uses up its retries.
  */
 final class KafkaHoldHandler implements CommonErrorHandler {
+    /** Leaves the delegate's own retry loop for batches, which counts every {@code Exception} as a failure. */
+    private static final class LeaveRetries extends Error {
+        private static final long serialVersionUID = 1;
+
+        private final RetryLaterException hold;
+
+        LeaveRetries(RetryLaterException hold) {
+            super(null, null, false, false);
+            this.hold = hold;
+        }
+    }
+
     private final CommonErrorHandler delegate;
-    /** Set while the delegate retries a batch itself. An exception would not reach this handler then. */
-    private final ThreadLocal<Boolean> delegating = ThreadLocal.withInitial(() -> false);
 
     KafkaHoldHandler(CommonErrorHandler delegate) {
         this.delegate = delegate;
-    }
-
-    boolean isDelegating() {
-        return delegating.get();
     }
 
     @Override
@@ -41,8 +42,11 @@ final class KafkaHoldHandler implements CommonErrorHandler {
             List<ConsumerRecord<?, ?>> records,
             Consumer<?, ?> consumer,
             MessageListenerContainer container) {
-        Optional<RetryLaterException> hold = findHold(error);
-        if (hold.isPresent()) throw redeliver(hold.get(), records, Set.of(partition(records.get(0))), consumer);
+        Optional<RetryLaterException> hold = KafkaRedelivery.findHold(error);
+        if (hold.isPresent()) {
+            KafkaRedelivery.holdFirst(hold.get(), records, consumer);
+            throw preventCommit(hold.get());
+        }
         delegate.handleRemaining(error, records, consumer, container);
     }
 
@@ -53,16 +57,20 @@ final class KafkaHoldHandler implements CommonErrorHandler {
             Consumer<?, ?> consumer,
             MessageListenerContainer container,
             Runnable listener) {
-        Optional<RetryLaterException> hold = findHold(error);
-        if (hold.isPresent()) throw redeliver(hold.get(), records, records.partitions(), consumer);
-        delegate.handleBatch(error, records, consumer, container, waitingInPlace(listener));
+        try {
+            leaveIfHeld(error);
+            delegate.handleBatch(error, records, consumer, container, leavingIfHeld(listener));
+        } catch (LeaveRetries left) {
+            KafkaRedelivery.holdAll(left.hold, records, consumer);
+            throw preventCommit(left.hold);
+        }
     }
 
     /** Without seeks, the container keeps the unhandled records and presents them again after its next poll. */
     @Override
     public boolean handleOne(
             Exception error, ConsumerRecord<?, ?> record, Consumer<?, ?> consumer, MessageListenerContainer container) {
-        return findHold(error).isEmpty() && delegate.handleOne(error, record, consumer, container);
+        return KafkaRedelivery.findHold(error).isEmpty() && delegate.handleOne(error, record, consumer, container);
     }
 
     @Override
@@ -73,8 +81,12 @@ final class KafkaHoldHandler implements CommonErrorHandler {
             Consumer<?, ?> consumer,
             MessageListenerContainer container,
             Runnable listener) {
-        if (findHold(error).isPresent()) return (ConsumerRecords<K, V>) records;
-        return delegate.handleBatchAndReturnRemaining(error, records, consumer, container, waitingInPlace(listener));
+        try {
+            leaveIfHeld(error);
+            return delegate.handleBatchAndReturnRemaining(error, records, consumer, container, leavingIfHeld(listener));
+        } catch (LeaveRetries left) {
+            return (ConsumerRecords<K, V>) records;
+        }
     }
 
     @Override
@@ -127,44 +139,24 @@ final class KafkaHoldHandler implements CommonErrorHandler {
         delegate.onPartitionsAssigned(consumer, partitions, publishPause);
     }
 
-    private Runnable waitingInPlace(Runnable listener) {
+    private static Runnable leavingIfHeld(Runnable listener) {
         return () -> {
-            delegating.set(true);
             try {
                 listener.run();
-            } finally {
-                delegating.remove();
+            } catch (RuntimeException error) {
+                leaveIfHeld(error);
+                throw error;
             }
         };
     }
 
-    /** Returns an exception to throw, because the container commits the offsets if a handler returns normally. */
-    private static KafkaException redeliver(
-            RetryLaterException hold,
-            Iterable<? extends ConsumerRecord<?, ?>> records,
-            Set<TopicPartition> held,
-            Consumer<?, ?> consumer) {
-        Map<TopicPartition, Long> firstOffsets = new HashMap<>();
-        records.forEach(record -> firstOffsets.putIfAbsent(partition(record), record.offset()));
-        firstOffsets.keySet().retainAll(consumer.assignment());
-        firstOffsets.forEach(consumer::seek);
+    private static void leaveIfHeld(Exception error) {
+        Optional<RetryLaterException> hold = KafkaRedelivery.findHold(error);
+        if (hold.isPresent()) throw new LeaveRetries(hold.get());
+    }
 
-        // The parent container's methods take a lock that is held during shutdown, so use this thread's own.
-        MessageListenerContainer container = KafkaContainers.current();
-        for (TopicPartition partition : held) {
-            if (container == null || container.isPartitionPauseRequested(partition)) continue;
-            container.pausePartition(partition);
-            CompletableFuture.delayedExecutor(Waiter.delayMs(hold), TimeUnit.MILLISECONDS, Runnable::run)
-                    .execute(() -> container.resumePartition(partition));
-        }
+    /** The container commits the offsets if a handler returns normally. */
+    private static KafkaException preventCommit(RetryLaterException hold) {
         return new KafkaException("Records are held for redelivery", KafkaException.Level.DEBUG, hold);
-    }
-
-    private static Optional<RetryLaterException> findHold(Exception error) {
-        return Causes.find(error, RetryLaterException.class);
-    }
-
-    private static TopicPartition partition(ConsumerRecord<?, ?> record) {
-        return new TopicPartition(record.topic(), record.partition());
     }
 }

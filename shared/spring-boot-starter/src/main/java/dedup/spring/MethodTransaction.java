@@ -11,12 +11,18 @@ import org.springframework.transaction.annotation.AnnotationTransactionAttribute
 import org.springframework.transaction.annotation.TransactionManagementConfigurer;
 import org.springframework.transaction.interceptor.BeanFactoryTransactionAttributeSourceAdvisor;
 import org.springframework.transaction.interceptor.TransactionAttribute;
+import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 import org.springframework.util.Assert;
+import org.springframework.util.ClassUtils;
 import org.springframework.util.StringUtils;
 
 /** How a method takes part in transactions, according to its {@code @Transactional} annotation, if it has one. */
 final class MethodTransaction {
+    /** Marks a transaction in which the SQL functions have locked a key. */
+    private static final TransactionSynchronization HOLDS_KEYS = new TransactionSynchronization() {};
+
+    private final String name;
     private final TransactionAttribute attribute;
     /** Null if the application has no transaction manager, or several without a primary one. */
     private final PlatformTransactionManager manager;
@@ -26,8 +32,10 @@ final class MethodTransaction {
     private volatile boolean databaseWasDown;
 
     MethodTransaction(Method method, Class<?> type, ConfigurableListableBeanFactory beans) {
+        name = ClassUtils.getQualifiedMethodName(method, type);
         attribute = new AnnotationTransactionAttributeSource(false).getTransactionAttribute(method, type);
         manager = findManager(type, beans) instanceof PlatformTransactionManager found ? found : null;
+        if (attribute != null) RollbackWatcher.watch(manager);
         opensFirst = beans.getBeanProvider(BeanFactoryTransactionAttributeSourceAdvisor.class).stream()
                 .anyMatch(advisor -> advisor.getOrder() < DedupAutoConfiguration.ADVISOR_ORDER);
     }
@@ -65,6 +73,20 @@ final class MethodTransaction {
     /** Whether the method's writes were, or will be, undone because it threw this. */
     boolean rollsBackOn(Throwable error) {
         return commitsWithCaller() || attribute != null && attribute.rollbackOn(error);
+    }
+
+    /** Whether the method's own transaction was rolled back since {@link RollbackWatcher#reset}. */
+    boolean wasRolledBack() {
+        return RollbackWatcher.sawRollbackOf(name);
+    }
+
+    static void noteKeysHeld() {
+        if (isActive()) TransactionSynchronizationManager.registerSynchronization(HOLDS_KEYS);
+    }
+
+    static boolean holdsKeys() {
+        return isActive()
+                && TransactionSynchronizationManager.getSynchronizations().contains(HOLDS_KEYS);
     }
 
     static boolean isActive() {

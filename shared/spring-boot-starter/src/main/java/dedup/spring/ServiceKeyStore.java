@@ -20,6 +20,7 @@ final class ServiceKeyStore implements KeyStore {
     private final Duration lease;
     private final MethodTransaction transaction;
     private final Reporter reporter;
+    private final HeldKeys heldKeys;
 
     /** The group and lease are null for the service's defaults. */
     ServiceKeyStore(
@@ -28,13 +29,15 @@ final class ServiceKeyStore implements KeyStore {
             String group,
             Duration lease,
             MethodTransaction transaction,
-            Reporter reporter) {
+            Reporter reporter,
+            HeldKeys heldKeys) {
         this.client = client;
         this.topic = topic;
         this.group = group;
         this.lease = lease;
         this.transaction = transaction;
         this.reporter = reporter;
+        this.heldKeys = heldKeys;
     }
 
     @Override
@@ -55,6 +58,10 @@ final class ServiceKeyStore implements KeyStore {
             if (verdict instanceof Verdict.Run) own.add(verdicts.size(), message);
             verdicts.add(verdict);
             if (verdict instanceof Verdict.Hold) break;
+        }
+        for (int index = verdicts.size(); index < claimed.size(); index++) {
+            String key = claimed.get(index).key();
+            if (verdict(key, claims.decisions().get(index)) instanceof Verdict.Hold) heldKeys.add(key);
         }
         // Keeping the later claims while waiting could deadlock two consumers, and running them would reorder messages.
         claims.releaseFrom(verdicts.size(), "not started: an earlier message of the batch had to wait");

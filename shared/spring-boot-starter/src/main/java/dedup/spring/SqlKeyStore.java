@@ -99,6 +99,7 @@ final class SqlKeyStore implements KeyStore {
             }
             if (!status.isNewTransaction()) savepoint = connection.setSavepoint();
             decisions = functions.decide(connection, messages);
+            if (verdicts().contains(Verdict.RUN)) MethodTransaction.noteKeysHeld();
         }
 
         /** Takes back the check, and leaves a caller's transaction usable if possible. */

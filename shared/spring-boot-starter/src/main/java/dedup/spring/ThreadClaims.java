@@ -33,6 +33,10 @@ final class ThreadClaims {
         this.group = Objects.requireNonNullElse(group, "default");
     }
 
+    static boolean anyOpen() {
+        return !OPEN.get().isEmpty();
+    }
+
     /** Returns a verdict if this thread has already claimed the key. */
     Optional<Verdict> verdict(Message message) {
         Entry entry = open.get(new Id(topic, group, message.key()));

@@ -2,6 +2,7 @@ package dedup.spring;
 
 import java.time.Duration;
 import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.TimeUnit;
 import org.springframework.context.SmartLifecycle;
 
@@ -12,6 +13,8 @@ import org.springframework.context.SmartLifecycle;
 final class Waiter implements SmartLifecycle {
     private static final long DELAY_MS_MIN = 50;
     private static final long DELAY_MS_MAX = 1_000;
+    /** By default, waiting out a crashed worker's lease of 30 seconds does not count as a deadlock. */
+    private static final int DEADLOCK_WAITS = 12;
 
     private final Duration applicationWait;
     private volatile CountDownLatch stopped = new CountDownLatch(1);
@@ -27,6 +30,7 @@ final class Waiter implements SmartLifecycle {
     /** Returns when the call should be attempted again, or throws the error. */
     void awaitRetry(RetryLaterException error, Duration waited) {
         if (MethodTransaction.isActive() && DatabaseErrors.needsNewTransaction(error)) throw error;
+        if (mayBeDeadlocked(error, waited)) throw error;
         long delayMs = delayMs(error);
         Caller caller = Caller.current();
         if (caller == Caller.APPLICATION) {
@@ -61,6 +65,16 @@ final class Waiter implements SmartLifecycle {
     @Override
     public int getPhase() {
         return 0;
+    }
+
+    /** Two threads can each hold a key that the other waits for. The jitter lets one of them give up first. */
+    private boolean mayBeDeadlocked(RetryLaterException error, Duration waited) {
+        double limitMs = Math.max(applicationWait.toMillis(), DELAY_MS_MAX)
+                * DEADLOCK_WAITS
+                * ThreadLocalRandom.current().nextDouble(2.0 / 3, 1);
+        return error.reason() == RetryLaterException.Reason.IN_PROGRESS
+                && waited.toMillis() > limitMs
+                && (ThreadClaims.anyOpen() || MethodTransaction.holdsKeys());
     }
 
     private static boolean needsOperator(RetryLaterException error) {
