@@ -67,13 +67,12 @@
       <plugin>
         <artifactId>maven-failsafe-plugin</artifactId>
         <configuration>
-          <argLine>-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Xmx256m</argLine>
+          <argLine>-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Xmx256m "-Djava.io.tmpdir=${project.build.directory}"</argLine>
           <failIfNoTests>true</failIfNoTests>
           <forkedProcessTimeoutInSeconds>600</forkedProcessTimeoutInSeconds>
           <redirectTestOutputToFile>true</redirectTestOutputToFile>
           <systemPropertyVariables>
             <expected.boot.version>${spring-boot.version}</expected.boot.version>
-            <server.tomcat.basedir>${project.build.directory}/tomcat</server.tomcat.basedir>
           </systemPropertyVariables>
         </configuration>
         <executions>

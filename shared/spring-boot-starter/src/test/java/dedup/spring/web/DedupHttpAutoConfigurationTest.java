@@ -24,7 +24,7 @@ class DedupHttpAutoConfigurationTest {
 
     @Test
     void theFilterNeedsAUrl() {
-        runner.withPropertyValues("dedup.http.topic=t")
+        runner.withPropertyValues("dedup.http.topic=t", "dedup.url=")
                 .run(context -> assertThat(context).getFailure().hasMessageContaining("dedup.url"));
     }
 

@@ -34,6 +34,14 @@ class HealthIT {
     }
 
     @Test
+    void checksOnlyTheServiceWithoutTopics() {
+        // The bean with the annotated method is never created.
+        try (App app = new App("dedup.http.topic=false", "spring.main.lazy-initialization=true")) {
+            assertThat(health(app, 200)).contains("\"service\":\"ok\"", "\"topics\":{}");
+        }
+    }
+
+    @Test
     void canBeDisabled() {
         try (App app = new App("management.health.dedup.enabled=false", "dedup.http.topic=missing")) {
             assertThat(app.call("/actuator/health")
