@@ -35,9 +35,11 @@ test_conformance() {
     if has javac; then
         quietly 120 javac --release 17 -Xlint:all -Werror -cp "$tools/java/dedup-client.jar" -d "$tools/java/adapter" \
             tests/clients/conformance/adapters/java/*.java
+        quietly 600 sh shared/client-java/maven.sh --batch-mode -f "$PWD/tests/jvm/pom.xml" \
+            -pl :dedup-conformance-spring -am -DskipTests package
     else
-        skip 'Java conformance: javac is not installed'
-        selection='not java-'
+        skip 'Java and Spring conformance: javac is not installed'
+        selection='not java- and not spring-'
     fi
     within 600 "$venv/bin/python" -m pytest -q -p no:cacheprovider tests/clients/conformance -k "$selection"
 }

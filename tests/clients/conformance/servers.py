@@ -32,13 +32,13 @@ def wait_until(condition, description, timeout_s=TIMEOUT_S):
     return value
 
 
-def connect(url):
-    return HTTPConnection(url.removeprefix("http://"), timeout=TIMEOUT_S)
+def connect(url, timeout_s=TIMEOUT_S):
+    return HTTPConnection(url.removeprefix("http://"), timeout=timeout_s)
 
 
-def call(url, method, path, body=None):
+def call(url, method, path, body=None, timeout_s=TIMEOUT_S):
     """Sends JSON and returns the status and the decoded response."""
-    with closing(connect(url)) as connection:
+    with closing(connect(url, timeout_s)) as connection:
         connection.request(method, path, body and json.dumps(body).encode(), {"content-type": "application/json"})
         response = connection.getresponse()
         return response.status, json.load(response)

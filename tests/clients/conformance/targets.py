@@ -10,15 +10,22 @@ from pathlib import Path
 
 from effects import Effects
 from relay import Relay
-from servers import ROOT, process, start_proxy
+from servers import ROOT, START_TIMEOUT_S, call, process, start_proxy
 from steps import Run, substitute
 
 JAVA_CLASSPATH = f"{ROOT}/target/clients/java/dedup-client.jar:{ROOT}/target/clients/java/adapter"
+SPRING_BUILD = Path(os.environ.get("DEDUP_CONFORMANCE_SPRING", Path(__file__).parent / "adapters/spring/target"))
 COMMANDS = {
     "python": [sys.executable, Path(__file__).parent / "adapters/python/main.py"],
     "java": ["java", "-XX:TieredStopAtLevel=1", "-cp", os.environ.get("DEDUP_CONFORMANCE_CLASSPATH", JAVA_CLASSPATH), "Adapter"],
     "rust": [os.environ.get("DEDUP_CONFORMANCE_BIN", ROOT / "target/debug/dedup-conformance")],
 }
+
+
+def spring_command(directory):
+    classpath = f"{SPRING_BUILD / 'classes'}:{(SPRING_BUILD / 'classpath.txt').read_text()}"
+    options = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx256m", f"-Djava.io.tmpdir={directory}"]
+    return ["java", *options, "-cp", classpath, "dedup.conformance.Launcher"]
 
 
 def proxy_flags(config):
@@ -37,6 +44,8 @@ class Target:
         self.executor = ThreadPoolExecutor(1)
         self.resources = ExitStack()
         self.config = None
+        # A Spring target keeps its JVM when the settings change.
+        self.jvm, self.launcher = ExitStack(), None
 
     def submit(self, kind, config, scenario):
         return self.executor.submit(self.run, kind, config, scenario)
@@ -67,10 +76,20 @@ class Target:
     @contextmanager
     def start_adapter(self, config):
         language, mode = self.name.split("-", 1)
-        command = [*COMMANDS[language], mode, json.dumps(config)]
+        if language == "spring":
+            self.launcher = self.launcher or self.jvm.enter_context(self.listen([*spring_command(self.log.parent), mode]))
+            _, port = call(self.launcher, "POST", "/", config, START_TIMEOUT_S)
+            yield f"http://127.0.0.1:{port}"
+        else:
+            with self.listen([*COMMANDS[language], mode, json.dumps(config)]) as url:
+                yield url
+
+    @contextmanager
+    def listen(self, command):
         with process(command, self.log, lambda: re.search(r"(?m)^(\d+)\n", self.log.read_text())) as port:
             yield f"http://127.0.0.1:{port[1]}"
 
     def close(self):
         self.executor.shutdown(cancel_futures=True)
+        self.jvm.close()
         self.resources.close()

@@ -1,0 +1,103 @@
+package dedup.conformance;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import dedup.client.FailedForGoodException;
+import dedup.client.OutcomeUnknownException;
+import dedup.client.StoredResult;
+import dedup.spring.Idempotent;
+import dedup.spring.MessageRejectedException;
+import java.io.IOException;
+import java.util.Map;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.TimeoutException;
+import java.util.stream.Stream;
+import org.springframework.web.bind.annotation.PostMapping;
+import org.springframework.web.bind.annotation.RequestBody;
+import org.springframework.web.bind.annotation.RestController;
+
+/** Passes each delivery to an {@link Idempotent} method, and reports what a listener container would do. */
+@RestController
+class MethodTarget {
+    record Delivery(String delivery, String key) {}
+
+    record Report(String advice, String value, String detail) {}
+
+    record Receipt(String receipt) {}
+
+    static class Handler {
+        private final Driver driver;
+
+        Handler(Driver driver) {
+            this.driver = driver;
+        }
+
+        @Idempotent(topic = "${conformance.topic}", key = "#message.key")
+        public Object handle(Delivery message) throws Exception {
+            return act(driver.report(Map.of("delivery", message.delivery())));
+        }
+    }
+
+    private final Handler handler;
+
+    MethodTarget(Handler handler) {
+        this.handler = handler;
+    }
+
+    @PostMapping("/")
+    Report deliver(@RequestBody Delivery delivery) {
+        try {
+            return new Report("ack", text(handler.handle(delivery)), null);
+        } catch (MessageRejectedException rejected) {
+            // The key is done. As in the Python decorator, only its result is missing.
+            boolean done = rejected.reason() == MessageRejectedException.Reason.RESULT_UNAVAILABLE;
+            String value = rejected.result().map(StoredResult::text).orElse(null);
+            return new Report(done ? "ack" : "dead_letter", value, rejected.toString());
+        } catch (Exception error) {
+            return new Report("hold", null, error.toString());
+        } catch (AssertionError error) {
+            return new Report("raised", null, error.toString());
+        } finally {
+            // A pending interrupt would close the connection to the driver.
+            Thread.interrupted();
+        }
+    }
+
+    private static Object act(JsonNode action) throws Exception {
+        String text = action.get("text").asText();
+        return switch (action.get("action").asText()) {
+            case "return" -> text;
+            case "return_nothing" -> null;
+            case "fail_permanently" -> throw new FailedForGoodException(text);
+            case "raise" -> throw new IOException(text);
+            case "panic" -> throw new AssertionError(text);
+            case "timeout" -> throw new TimeoutException(text);
+            case "wrapped_timeout" -> throw new IllegalStateException(text, new TimeoutException());
+            case "unknown" -> throw new OutcomeUnknownException(text);
+            case "cancel" -> {
+                new Thread(Thread.currentThread()::interrupt).start();
+                yield new CompletableFuture<>().get();
+            }
+            case "return_cancelled" -> {
+                Thread.currentThread().interrupt();
+                yield text;
+            }
+            case "return_record" -> new Receipt(text);
+            case "return_unencodable" ->
+                new Object() {
+                    @Override
+                    public String toString() {
+                        return text;
+                    }
+                };
+            case "failed_future" -> CompletableFuture.failedFuture(new IOException(text));
+            case "lazy" -> Stream.of(text);
+            default -> throw new AssertionError("unknown action " + action);
+        };
+    }
+
+    private static String text(Object value) {
+        return value == null
+                ? null
+                : StoredResult.of(value).map(StoredResult::text).orElseGet(value::toString);
+    }
+}
