@@ -1,0 +1,160 @@
+package example;
+
+import dedup.client.DedupClient;
+import dedup.client.Processed;
+import dedup.client.Work;
+import java.lang.System.Logger.Level;
+import java.time.Duration;
+import java.util.List;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.locks.ReadWriteLock;
+import java.util.concurrent.locks.ReentrantReadWriteLock;
+import org.apache.rocketmq.client.consumer.DefaultMQPushConsumer;
+import org.apache.rocketmq.client.consumer.listener.ConsumeConcurrentlyContext;
+import org.apache.rocketmq.client.consumer.listener.ConsumeConcurrentlyStatus;
+import org.apache.rocketmq.client.consumer.listener.MessageListenerConcurrently;
+import org.apache.rocketmq.common.message.MessageExt;
+
+/**
+ * Runs a handler once per message key.
+ *
+ * <p>RocketMQ counts every returned message against the group's retries. This listener therefore returns a message
+ * only if the handler failed, and waits on its own thread for other claims and for outages.
+ */
+public final class IdempotentListener implements MessageListenerConcurrently {
+    /** Throw {@link dedup.client.FailedForGoodException} if a retry cannot help. */
+    @FunctionalInterface
+    public interface MessageHandler {
+        Object handle(MessageExt message, Work work) throws Exception;
+    }
+
+    /** The delay level that makes the broker dead-letter a message without retries. */
+    private static final int DEAD_LETTER_LEVEL = -1;
+
+    private static final Duration DRAIN_TIMEOUT = Duration.ofSeconds(25);
+    private static final System.Logger LOG = System.getLogger(IdempotentListener.class.getName());
+
+    private final DedupClient dedup;
+    private final String topic;
+    private final MessageHandler handler;
+    /** Each attempt holds the read lock. Shutdown takes the write lock and keeps it. */
+    private final ReadWriteLock attempts = new ReentrantReadWriteLock(true);
+
+    private IdempotentListener(DedupClient dedup, String topic, MessageHandler handler) {
+        this.dedup = dedup;
+        this.topic = topic;
+        this.handler = handler;
+    }
+
+    /** Configures a consumer that has not started yet. {@code topic} is the dedup topic. */
+    public static void register(
+            DefaultMQPushConsumer consumer, DedupClient dedup, String topic, MessageHandler handler) {
+        IdempotentListener listener = new IdempotentListener(dedup, topic, handler);
+        consumer.setConsumeMessageBatchMaxSize(1);
+        // By default, the client returns a message to the broker after 15 minutes, which uses a retry.
+        consumer.setConsumeTimeout(Integer.MAX_VALUE);
+        consumer.registerMessageListener(listener);
+        // consumer.shutdown() would interrupt the waiting threads, and each of their messages would use a retry.
+        Runtime.getRuntime().addShutdownHook(new Thread(listener::drain));
+    }
+
+    @Override
+    public ConsumeConcurrentlyStatus consumeMessage(List<MessageExt> messages, ConsumeConcurrentlyContext context) {
+        MessageExt message = messages.get(0);
+        String key = message.getKeys();
+        if (key == null || key.isBlank()) {
+            return deadLetter(message, "it has no key", context);
+        }
+        String previousReason = null;
+        while (true) {
+            Processed<Object> result = attempt(key, message);
+            String reason = describe(result);
+            switch (result.advice()) {
+                case ACK -> {
+                    return ConsumeConcurrentlyStatus.CONSUME_SUCCESS;
+                }
+                case DEAD_LETTER -> {
+                    return deadLetter(message, reason, context);
+                }
+                case STOP -> {
+                    LOG.log(Level.ERROR, "stopping at {0}: {1}", key, reason);
+                    // This call never returns, so the message is neither acknowledged nor retried.
+                    System.exit(1);
+                }
+                case HOLD -> {
+                    if (handlerFailed(result)) {
+                        return ConsumeConcurrentlyStatus.RECONSUME_LATER;
+                    }
+                    if (!reason.equals(previousReason)) {
+                        LOG.log(Level.INFO, "waiting for {0}: {1}", key, reason);
+                    }
+                    previousReason = reason;
+                    if (!sleep(result.retryAfter())) {
+                        return ConsumeConcurrentlyStatus.RECONSUME_LATER;
+                    }
+                }
+            }
+        }
+    }
+
+    private Processed<Object> attempt(String key, MessageExt message) {
+        attempts.readLock().lock();
+        try {
+            return dedup.processOnce(topic, key, work -> handler.handle(message, work));
+        } finally {
+            attempts.readLock().unlock();
+        }
+    }
+
+    /** Lets running handlers finish before the process exits, and starts no others. */
+    private void drain() {
+        try {
+            if (!attempts.writeLock().tryLock(DRAIN_TIMEOUT.toMillis(), TimeUnit.MILLISECONDS)) {
+                LOG.log(Level.WARNING, "exiting with running handlers; their leases will expire");
+            }
+        } catch (InterruptedException interrupt) {
+            Thread.currentThread().interrupt();
+        }
+    }
+
+    /** A lost lease or an unrecorded completion is not the handler's failure, but a timeout inside it is. */
+    private static boolean handlerFailed(Processed<?> result) {
+        return result instanceof Processed.Released<?>
+                || result instanceof Processed.Unsettled<?> unsettled
+                        && unsettled.problem().code().equals("outcome-unknown");
+    }
+
+    private static ConsumeConcurrentlyStatus deadLetter(
+            MessageExt message, String reason, ConsumeConcurrentlyContext context) {
+        LOG.log(Level.WARNING, "dead-lettering message {0}: {1}", message.getMsgId(), reason);
+        context.setDelayLevelWhenNextConsume(DEAD_LETTER_LEVEL);
+        return ConsumeConcurrentlyStatus.RECONSUME_LATER;
+    }
+
+    /** The result's own text could include the claim token. */
+    private static String describe(Processed<?> result) {
+        if (result instanceof Processed.Refused<?> refused) {
+            return refused.refusal().verdict();
+        }
+        if (result instanceof Processed.Unsettled<?> unsettled) {
+            return unsettled.problem().code() + " (" + unsettled.problem().detail() + ")";
+        }
+        if (result instanceof Processed.Failed<?> failed) {
+            return failed.error().toString();
+        }
+        return result instanceof Processed.Released<?> released
+                ? released.error().toString()
+                : "done";
+    }
+
+    /** Returns false if the thread was interrupted. */
+    private static boolean sleep(Duration duration) {
+        try {
+            Thread.sleep(duration.toMillis());
+            return true;
+        } catch (InterruptedException interrupt) {
+            Thread.currentThread().interrupt();
+            return false;
+        }
+    }
+}

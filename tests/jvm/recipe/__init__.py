@@ -1,0 +1,1 @@
+"""Tests infra/examples/rocketmq on a real broker. Build the example's jar first."""

@@ -1,0 +1,151 @@
+"""The scenarios overlap, because two of them must outlast a message's 16 retries."""
+
+from contextlib import ExitStack
+from pathlib import Path
+
+import httpx
+
+from servers import Dedup, JavaProcess, RocketMq, wait_until, work_dir
+from servers.host import ROOT
+
+JAR = ROOT / "infra/examples/rocketmq/target/rocketmq-example.jar"
+TOPICS = ["orders", "control", "failing", "outage", "refunds"]
+OBSERVED = [f"%{kind}%{topic}-billing" for topic in TOPICS for kind in ("RETRY", "DLQ")]
+
+
+def post(dedup: Dedup, path: str, **body: object) -> httpx.Response:
+    response = httpx.post(f"{dedup.url}/v1/{path}", json=body, timeout=60, trust_env=False)
+    assert response.is_success, response.text
+    return response
+
+
+def wait_for(process: JavaProcess, text: str) -> None:
+    process.wait_until_ready(lambda: text in process.output())
+
+
+def lines(process: JavaProcess, prefix: str) -> list[str]:
+    return sorted(line for line in process.output().splitlines() if line.startswith(prefix))
+
+
+def passed(name: str) -> None:
+    print(f"ok: {name}", flush=True)
+
+
+class Scenarios:
+    def __init__(self, stack: ExitStack) -> None:
+        self.stack = stack
+        self.directory = stack.enter_context(work_dir())
+        self.dedup = stack.enter_context(Dedup())
+        self.unreachable = stack.enter_context(Dedup())
+        self.rocket = stack.enter_context(RocketMq())
+        # Clients notice a topic that appears later only after 30 s.
+        for topic in TOPICS + OBSERVED:
+            self.rocket.create_topic(topic)
+        self.dedup.create_topic("orders")
+        self.dedup.create_topic("failing", lease_ms=2000)
+        self.unreachable.create_topic("outage")
+        self.unreachable.kill()
+        claim = post(self.dedup, "topics/orders/claims", key="held", lease_ms=3_600_000)
+        self.foreign_claim = claim.json()["claim_token"]
+
+        source = str(Path(__file__).with_name("Probe.java"))
+        self.probe = self.java("probe", source, self.rocket.address, self.dedup.url, *OBSERVED)
+        self.orders = self.consumer("orders", self.dedup)
+        self.outage = self.consumer("outage", self.unreachable)
+        self.refunds = self.consumer("refunds", self.dedup)
+
+    def java(self, name: str, *arguments: str) -> JavaProcess:
+        process = JavaProcess(["-cp", JAR, *arguments], self.directory / f"{name}.log")
+        return self.stack.enter_context(process)
+
+    def consumer(self, topic: str, dedup: Dedup) -> JavaProcess:
+        return self.java(topic, "example.OrderConsumer", self.rocket.address, topic, dedup.url)
+
+    def resend(self) -> None:
+        wait_for(self.orders, "charged resent: 1")
+        arguments = [self.rocket.address, "orders", "resent", "1"]
+        producer = self.java("producer", "example.OrderProducer", *arguments)
+        assert producer.wait(240) == 0, producer.output()
+
+        def was_skipped() -> bool:
+            metrics = httpx.get(f"{self.dedup.url}/metrics", timeout=60, trust_env=False).text
+            labels = ('topic="orders"', 'verdict="duplicate"')
+            return any(all(label in line for label in labels) for line in metrics.splitlines())
+
+        wait_until(was_skipped, what="the verdict duplicate")
+        assert lines(self.orders, "charged") == ["charged resent: 1"]
+        passed("a resend is skipped")
+
+    def poison(self) -> None:
+        wait_for(self.probe, "%DLQ%orders-billing poison web t1 many")
+        wait_for(self.probe, "%DLQ%orders-billing null web t1 3")
+        passed("poison and keyless messages are dead-lettered with their key, tag and properties")
+
+    def stop(self) -> None:
+        assert self.refunds.wait(240) == 1
+        assert "stopping at doubtful: unknown-topic" in self.refunds.output()
+        self.dedup.create_topic("refunds", on_lapse="hold")
+        post(self.dedup, "topics/refunds/claims", key="doubtful", lease_ms=1000)
+        self.refunds.start()
+        wait_for(self.refunds, "waiting for doubtful: in_doubt")
+        passed("a configuration error stops the consumer, and its message is delivered again")
+
+    def failures(self) -> None:
+        for key in ("throws", "times-out"):
+            wait_for(self.probe, f"%DLQ%failing-billing {key} web t1 4")
+            assert len(lines(self.probe, f"ran {key}")) == 3, self.probe.output()
+        passed("each failure of the handler uses one retry")
+
+    def control(self) -> None:
+        wait_for(self.orders, "waiting for held: in_progress")
+        wait_for(self.probe, "%DLQ%control-billing held")
+        wait_until(lambda: len(lines(self.probe, "%RETRY%control")) == 16, what="16 retries")
+        passed("control: a consumer that returns held messages dead-letters them unprocessed")
+
+    def expired_lease(self) -> None:
+        assert not lines(self.orders, "charged held")
+        post(self.dedup, "claims/extend", claim_token=self.foreign_claim, lease_ms=1000)
+        wait_for(self.orders, "charged held: 2")
+        passed("a message outwaits a foreign claim, and runs when the lease expires")
+
+    def end_of_outage(self) -> None:
+        wait_for(self.outage, "waiting for during-outage: no-reply")
+        self.unreachable.start()
+        wait_for(self.outage, "charged during-outage: 5")
+        passed("a message outwaits an outage")
+
+    def resolved_key(self) -> None:
+        self.refunds.stop()
+        assert not lines(self.refunds, "charged")
+        resolution = {"key": "doubtful", "as": "retry", "reason": "never charged"}
+        post(self.dedup, "topics/refunds/records/resolve", **resolution)
+        self.refunds.start()
+        wait_for(self.refunds, "charged doubtful: 6")
+        passed("an in-doubt message survives SIGTERM, and runs once the key is resolved")
+
+    def totals(self) -> None:
+        assert lines(self.orders, "charged") == ["charged held: 2", "charged resent: 1"]
+        for topic, dead_letters in {"orders": 2, "outage": 0, "refunds": 0}.items():
+            assert not lines(self.probe, f"%RETRY%{topic}"), self.probe.output()
+            assert len(lines(self.probe, f"%DLQ%{topic}")) == dead_letters, self.probe.output()
+        passed("no wait, stop or poison message used a retry")
+
+
+def main() -> None:
+    if not JAR.is_file():
+        raise SystemExit(f"{JAR} does not exist; run `mvn -f tests/jvm/pom.xml package`")
+    with ExitStack() as stack:
+        scenarios = Scenarios(stack)
+        scenarios.resend()
+        scenarios.poison()
+        scenarios.stop()
+        scenarios.failures()
+        scenarios.resolved_key()
+        scenarios.control()
+        scenarios.expired_lease()
+        scenarios.end_of_outage()
+        scenarios.totals()
+
+
+if __name__ == "__main__":
+    main()
