@@ -84,7 +84,7 @@ public final class Probe {
         failing.subscribe("failing", "*");
         failing.setMaxReconsumeTimes(2);
         IdempotentListener.register(failing, dedup, "failing", (message, work) -> {
-            System.out.println("ran " + message.getKeys());
+            System.out.println("ran " + message.getKeys() + " " + message.getReconsumeTimes());
             throw message.getKeys().equals("throws") ? new IllegalStateException() : new TimeoutException();
         });
         failing.start();

@@ -83,7 +83,8 @@ class Scenarios:
 
     def stop(self) -> None:
         assert self.refunds.wait(240) == 1
-        assert "stopping at doubtful: unknown-topic" in self.refunds.output()
+        output = self.refunds.output()
+        assert "stopping at doubtful: topic-not-found" in output, output
         self.dedup.create_topic("refunds", on_lapse="hold")
         post(self.dedup, "topics/refunds/claims", key="doubtful", lease_ms=1000)
         self.refunds.start()
@@ -93,7 +94,8 @@ class Scenarios:
     def failures(self) -> None:
         for key in ("throws", "times-out"):
             wait_for(self.probe, f"%DLQ%failing-billing {key} web t1 4")
-            assert len(lines(self.probe, f"ran {key}")) == 3, self.probe.output()
+            runs = {f"ran {key} {retry}" for retry in range(3)}
+            assert set(lines(self.probe, f"ran {key}")) == runs, self.probe.output()
         passed("each failure of the handler uses one retry")
 
     def control(self) -> None:
