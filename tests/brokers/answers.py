@@ -16,7 +16,7 @@ from typing import Any
 
 import httpx
 import psycopg
-from dedup_client import AsyncClient, Client, Duplicate, FailedForGood, Unsettled, Work
+from dedup_client import AsyncClient, Client, Duplicate, FailedForGood, StoredResult, Unsettled, Work
 
 from crashes import Life, die, end_of
 from ways import Way, names, start, surrounded
@@ -122,7 +122,8 @@ class EveryAnswer(Way):
             die("after the effect")
         if name == "overruled":
             with Client(*self.services) as somebody:
-                somebody.complete(work.grant.claim_token, failed=True)
+                # Not as failed, because a redelivery would then be dead-lettered.
+                somebody.complete(work.grant.claim_token, StoredResult.of("another result"))
         if name.startswith("outage"):
             self.charges.kill_home()
 
