@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
 from servers import Dedup, JavaProcess, Kafka, wait_until, work_dir
 
@@ -51,11 +52,7 @@ class Relay:
             assert result or running, f"the relay exited before {what}:\n{self.output()[-3000:]}"
             return result
 
-        try:
-            wait_until(holds, TIMEOUT_S, what=what)
-        except TimeoutError as error:
-            error.add_note(self.output()[-3000:])
-            raise
+        wait_until(holds, TIMEOUT_S, what=what)
 
     def wait_for_log(self, pattern: str) -> None:
         self.wait(lambda: re.search(pattern, self.output()), f"it logged {pattern!r}")
@@ -89,7 +86,7 @@ class Route(ExitStack):
         self.name, self.partitions = name, partitions
         self.source, self.target, self.dead = f"{name}.in", f"{name}.out", f"{name}.dead"
         self.group = f"dedup-relay:{self.source}:{self.target}"
-        self.started = 0
+        self.processes: list[JavaProcess] = []
         self.cluster.create(self.source, partitions, {"max.message.bytes": "4000000"})
         self.cluster.create(self.target, partitions)
         self.cluster.create(self.dead, 1)
@@ -104,8 +101,7 @@ class Route(ExitStack):
         **overrides: str,
     ) -> Relay:
         """Starts a relay. Each keyword argument replaces or adds an option."""
-        self.started += 1
-        base = self.stack.directory / f"{self.name}-{self.started}"
+        base = self.stack.directory / f"{self.name}-{len(self.processes)}"
         config, log = base.with_suffix(".properties"), base.with_suffix(".log")
         settings = SHORT_TIMEOUTS | (properties or {})
         config.write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
@@ -124,7 +120,22 @@ class Route(ExitStack):
         process = JavaProcess(command, log, heap_mb=512, env=env, optimize=optimize)
         process.start()
         self.callback(process.kill)
+        self.processes.append(process)
         return Relay(process)
+
+    def explain(self, error: BaseException | None) -> None:
+        """Adds the logs of the running relays and the broker to a failure."""
+        if error is None:
+            return
+        for process in (*self.processes, self.stack.kafka.process):
+            if process.running:
+                lines = [line[:400] for line in process.output().splitlines()]
+                relevant = [line for line in lines if "NetworkClient" not in line]
+                error.add_note("\n".join([f"--- {process.log.name}", *relevant[-40:]]))
+
+    def __exit__(self, *details: Any) -> None:
+        self.explain(details[1])
+        self.close()
 
     def write(self, *records: Record) -> None:
         self.cluster.write(self.source, records)
