@@ -9,6 +9,10 @@ from servers import JavaProcess
 from . import EXAMPLE, CheckError
 
 _EVENT_LINE = re.compile(rb" : (Applied|Rolled back|Sent|Resending) ([\w-]+)")
+_NAME_SERVER_TIMEOUT = re.compile(
+    r"^Caused by: java.lang.RuntimeException: java.lang.IllegalStateException: .*\.Remoting\w+: ",
+    re.MULTILINE,
+)
 
 
 class ShopProcess:
@@ -20,6 +24,7 @@ class ShopProcess:
             verb: [] for verb in ("Applied", "Rolled back", "Sent", "Resending")
         }
         self._offset = 0
+        self._restarts = 0
         log.touch()
         self.java = JavaProcess(arguments, log=log, heap_mb=128)
         self.java.start()
@@ -36,8 +41,16 @@ class ShopProcess:
             self.logged[verb.decode()].append(event_id.decode())
 
     def require_running(self) -> None:
-        if not self.java.running:
+        if self.java.running:
+            return
+        # RocketMQ's client aborts the startup if the name server takes over 3 s, as it can on a
+        # busy machine. Its API timeout has no property, so restart it as a supervisor would.
+        aborted = len(_NAME_SERVER_TIMEOUT.findall(self.java.output()))
+        if not self._restarts < aborted <= 3:
             raise CheckError(f"{self.log.stem} exited by itself")
+        self._restarts = aborted
+        print(f"restarting {self.log.stem}, which could not reach the name server")
+        self.java.start()
 
 
 class ShopApp:

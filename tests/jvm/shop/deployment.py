@@ -1,5 +1,7 @@
 """The shop in one mode: a consumer group and its tables."""
 
+import signal
+
 from .app import ShopApp, ShopProcess
 from .database import Database
 
@@ -31,7 +33,9 @@ class Deployment:
         self.kills += bool(consumer.logged["Applied"])
 
     def leave(self, consumer: ShopProcess) -> None:
-        consumer.java.stop()
+        consumer.java.send_signal(signal.SIGTERM)
+        # Writing the class data archive can take minutes on a busy machine.
+        consumer.java.wait(timeout=600)
         self._remove(consumer)
         self.leaves += 1
 

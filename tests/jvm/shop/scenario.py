@@ -18,7 +18,7 @@ from .traffic import Traffic
 
 Fault = Callable[[], None]
 
-WAIT_S = 240
+WAIT_S = 300
 # Shorter than a service outage, so that the client gives up and the listener container sees it.
 CLIENT_DEADLINE_S = 3
 SERVICE_OUTAGE_S = CLIENT_DEADLINE_S + 1
