@@ -135,7 +135,7 @@ class Route(ExitStack):
 
     def __exit__(self, *details: Any) -> None:
         self.explain(details[1])
-        self.close()
+        super().__exit__(*details)
 
     def write(self, *records: Record) -> None:
         self.cluster.write(self.source, records)
