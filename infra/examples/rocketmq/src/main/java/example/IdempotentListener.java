@@ -60,7 +60,15 @@ public final class IdempotentListener implements MessageListenerConcurrently {
 
     @Override
     public ConsumeConcurrentlyStatus consumeMessage(List<MessageExt> messages, ConsumeConcurrentlyContext context) {
-        MessageExt message = messages.get(0);
+        try {
+            return consume(messages.get(0), context);
+        } finally {
+            // With the interrupt flag set, RocketMQ commits a returned message's offset without scheduling its retry.
+            Thread.interrupted();
+        }
+    }
+
+    private ConsumeConcurrentlyStatus consume(MessageExt message, ConsumeConcurrentlyContext context) {
         String key = message.getKeys();
         if (key == null || key.isBlank()) {
             return deadLetter(message, "it has no key", context);

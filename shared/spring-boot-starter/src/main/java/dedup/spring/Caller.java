@@ -11,6 +11,7 @@ import org.springframework.amqp.AmqpRejectAndDontRequeueException;
 enum Caller {
     KAFKA,
     RABBITMQ,
+    ROCKETMQ,
     OTHER_LISTENER,
     APPLICATION;
 
@@ -18,7 +19,7 @@ enum Caller {
             "org.springframework.kafka.listener.", KAFKA,
             "org.springframework.amqp.rabbit.listener.", RABBITMQ,
             "org.springframework.jms.listener.", OTHER_LISTENER,
-            "org.apache.rocketmq.client.impl.consumer.", OTHER_LISTENER,
+            "org.apache.rocketmq.client.impl.consumer.", ROCKETMQ,
             "org.apache.rocketmq.client.java.impl.consumer.", OTHER_LISTENER);
 
     static Caller current() {

@@ -67,6 +67,12 @@ public class DedupAutoConfiguration {
     }
 
     @Bean
+    @Role(BeanDefinition.ROLE_INFRASTRUCTURE)
+    static RocketMqContainers dedupRocketMqContainers() {
+        return new RocketMqContainers();
+    }
+
+    @Bean
     Waiter dedupWaiter(DedupProperties properties) {
         return new Waiter(properties.waitTime());
     }

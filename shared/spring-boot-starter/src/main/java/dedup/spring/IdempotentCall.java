@@ -35,7 +35,18 @@ final class IdempotentCall {
         this.invocation = invocation;
     }
 
-    Object execute() throws Throwable {
+    Object execute() throws Exception {
+        try {
+            return processAll();
+        } catch (Exception | Error error) {
+            // RocketMQ interrupts its listeners at shutdown. If the flag is still set when one fails, the consumer
+            // skips the message's retry and commits its offset.
+            if (Thread.currentThread().isInterrupted() && Caller.current() == Caller.ROCKETMQ) Thread.interrupted();
+            throw error;
+        }
+    }
+
+    private Object processAll() throws Exception {
         while (batch == null || !batch.isFinished()) {
             invoked = false;
             try {

@@ -59,7 +59,7 @@ final class KafkaHoldHandler implements CommonErrorHandler {
             Runnable listener) {
         try {
             leaveIfHeld(error);
-            delegate.handleBatch(error, records, consumer, container, leavingIfHeld(listener));
+            delegate.handleBatch(error, records, consumer, container, waiting(listener, records, consumer, container));
         } catch (LeaveRetries left) {
             KafkaRedelivery.holdAll(left.hold, records, consumer);
             throw preventCommit(left.hold);
@@ -83,7 +83,8 @@ final class KafkaHoldHandler implements CommonErrorHandler {
             Runnable listener) {
         try {
             leaveIfHeld(error);
-            return delegate.handleBatchAndReturnRemaining(error, records, consumer, container, leavingIfHeld(listener));
+            return delegate.handleBatchAndReturnRemaining(
+                    error, records, consumer, container, waiting(listener, records, consumer, container));
         } catch (LeaveRetries left) {
             return (ConsumerRecords<K, V>) records;
         }
@@ -139,13 +140,26 @@ final class KafkaHoldHandler implements CommonErrorHandler {
         delegate.onPartitionsAssigned(consumer, partitions, publishPause);
     }
 
-    private static Runnable leavingIfHeld(Runnable listener) {
+    /**
+     * Waits out holds within one of the delegate's retries. A redelivery would reset its count, so a batch that always
+     * times out, and then waits for its own leases, would never be recovered.
+     */
+    private static Runnable waiting(
+            Runnable listener,
+            ConsumerRecords<?, ?> records,
+            Consumer<?, ?> consumer,
+            MessageListenerContainer container) {
         return () -> {
-            try {
-                listener.run();
-            } catch (RuntimeException error) {
-                leaveIfHeld(error);
-                throw error;
+            while (true) {
+                try {
+                    listener.run();
+                    return;
+                } catch (RuntimeException error) {
+                    RetryLaterException hold = KafkaRedelivery.findHold(error).orElseThrow(() -> error);
+                    if (!container.isRunning() || !KafkaRedelivery.pollWhilePaused(hold, records, consumer)) {
+                        throw new LeaveRetries(hold);
+                    }
+                }
             }
         };
     }

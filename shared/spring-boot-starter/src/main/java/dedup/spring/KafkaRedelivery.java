@@ -1,5 +1,6 @@
 package dedup.spring;
 
+import java.time.Duration;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
@@ -11,6 +12,8 @@ import org.apache.kafka.clients.consumer.Consumer;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.ConsumerRecords;
 import org.apache.kafka.common.TopicPartition;
+import org.apache.kafka.common.errors.InterruptException;
+import org.apache.kafka.common.errors.WakeupException;
 import org.springframework.kafka.listener.MessageListenerContainer;
 
 /** Seeks back to held records, and pauses their partitions until the next attempt. */
@@ -31,6 +34,18 @@ final class KafkaRedelivery {
     static void holdAll(RetryLaterException hold, ConsumerRecords<?, ?> records, Consumer<?, ?> consumer) {
         seekBack(records, consumer);
         pause(records.partitions(), hold);
+    }
+
+    /** Stays in the group until the next attempt. Returns false if the records have to be redelivered instead. */
+    static boolean pollWhilePaused(RetryLaterException hold, ConsumerRecords<?, ?> records, Consumer<?, ?> consumer) {
+        if (!consumer.paused().containsAll(consumer.assignment())) return false;
+        try {
+            // A rebalance can add partitions that are not paused.
+            seekBack(consumer.poll(Duration.ofMillis(Waiter.delayMs(hold))), consumer);
+        } catch (WakeupException | InterruptException stopping) {
+            return false;
+        }
+        return consumer.assignment().containsAll(records.partitions());
     }
 
     private static void seekBack(Iterable<? extends ConsumerRecord<?, ?>> records, Consumer<?, ?> consumer) {

@@ -5,6 +5,8 @@ import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.TimeUnit;
 import org.springframework.context.SmartLifecycle;
+import org.springframework.transaction.support.TransactionSynchronization;
+import org.springframework.transaction.support.TransactionSynchronizationManager;
 
 /**
  * Decides how a call waits for its next attempt. Listeners wait without a limit, because a container counts every
@@ -30,7 +32,10 @@ final class Waiter implements SmartLifecycle {
     /** Returns when the call should be attempted again, or throws the error. */
     void awaitRetry(RetryLaterException error, Duration waited) {
         if (MethodTransaction.isActive() && DatabaseErrors.needsNewTransaction(error)) throw error;
-        if (mayBeDeadlocked(error, waited)) throw error;
+        if (mayBeDeadlocked(error, waited)) {
+            yieldAfterRollback();
+            throw error;
+        }
         long delayMs = delayMs(error);
         Caller caller = Caller.current();
         if (caller == Caller.APPLICATION) {
@@ -38,12 +43,7 @@ final class Waiter implements SmartLifecycle {
             if (delayMs <= 0 || needsOperator(error)) throw error;
         }
         if (caller == Caller.KAFKA && KafkaContainers.takesMessageBack()) throw error;
-        try {
-            if (stopped.await(delayMs, TimeUnit.MILLISECONDS)) throw error;
-        } catch (InterruptedException interrupt) {
-            Thread.currentThread().interrupt();
-            throw error;
-        }
+        if (!sleep(delayMs)) throw error;
     }
 
     @Override
@@ -75,6 +75,27 @@ final class Waiter implements SmartLifecycle {
         return error.reason() == RetryLaterException.Reason.IN_PROGRESS
                 && waited.toMillis() > limitMs
                 && (ThreadClaims.anyOpen() || MethodTransaction.holdsKeys());
+    }
+
+    /** Lets the other thread take the released keys before this one's message is redelivered. */
+    private void yieldAfterRollback() {
+        if (!MethodTransaction.isActive()) return;
+        TransactionSynchronizationManager.registerSynchronization(new TransactionSynchronization() {
+            @Override
+            public void afterCompletion(int status) {
+                sleep(2 * DELAY_MS_MAX);
+            }
+        });
+    }
+
+    /** Returns false if the application is stopping or the thread is interrupted. */
+    private boolean sleep(long ms) {
+        try {
+            return !stopped.await(ms, TimeUnit.MILLISECONDS);
+        } catch (InterruptedException interrupt) {
+            Thread.currentThread().interrupt();
+            return false;
+        }
     }
 
     private static boolean needsOperator(RetryLaterException error) {
