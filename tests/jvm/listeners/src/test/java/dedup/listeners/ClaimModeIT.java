@@ -93,6 +93,8 @@ class ClaimModeIT extends TransactionContract {
     @Test
     void anUnrecordedCompletionStillReturnsTheValue() {
         prepareForOutages();
+        // The database stays up, and a slow first connection would fail the call.
+        properties.remove("spring.datasource.hikari.connection-timeout");
         properties.put("dedup.wait", PATIENCE.toMillis());
         start();
         work.during("a", service::cut);

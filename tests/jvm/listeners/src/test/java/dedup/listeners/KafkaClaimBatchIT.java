@@ -6,6 +6,7 @@ import static org.junit.jupiter.api.Assertions.assertTimeout;
 import dedup.spring.IdempotencyObserver.Outcome;
 import dedup.spring.Idempotent;
 import dedup.spring.RetryLaterException;
+import java.io.UncheckedIOException;
 import java.net.SocketTimeoutException;
 import java.time.Duration;
 import java.util.List;
@@ -69,9 +70,7 @@ class KafkaClaimBatchIT extends KafkaBatchContract {
     void stoppingWhileTheLastRetryWaitsDiscardsNothing() {
         createTopic();
         properties.put("test.retries", 1);
-        work.during("a", () -> {
-            throw new UnsupportedOperationException("a failure that names no message", new SocketTimeoutException());
-        });
+        work.during("a", KafkaClaimBatchIT::timeOut);
         // After the timeout, the retry has to wait for the leases of the first attempt.
         startWith("a", "b");
         events.await(RetryLaterException.Reason.IN_PROGRESS, 2);
@@ -80,6 +79,19 @@ class KafkaClaimBatchIT extends KafkaBatchContract {
 
         assertThat(kafka.deadLetters()).isEmpty();
         assertThat(kafka.committedOffset()).isZero();
+    }
+
+    @Test
+    void aBatchThatAlwaysTimesOutIsDeadLetteredAfterItsRetries() {
+        createTopic(Map.of("lease_ms", 3_000));
+        properties.put("test.retries", 1);
+        for (int attempt = 0; attempt < 3; attempt++) work.during("a", KafkaClaimBatchIT::timeOut);
+
+        startWith("a");
+
+        awaitOffset(1);
+        assertThat(kafka.deadLetters()).containsExactly("a");
+        assertThat(work.attempts).hasSize(2);
     }
 
     @Test
@@ -98,6 +110,10 @@ class KafkaClaimBatchIT extends KafkaBatchContract {
 
         awaitOffset(4);
         assertThat(rows()).containsExactly("x", "y", "z", "a");
+    }
+
+    private static void timeOut() {
+        throw new UncheckedIOException(new SocketTimeoutException());
     }
 
     static class RecordListener {

@@ -57,6 +57,23 @@ class KeysIT extends ApplicationTest {
     }
 
     @Test
+    void aKeyWithoutAPrefixIsAConfigurationError() {
+        // This service pins every topic that REST creates without a region, so store one as a second region would.
+        Servers.ADMIN.queryForList(
+                "SELECT * FROM dedup.put_topic_v1(?, 1, gen_random_uuid(), 0, '{}', false, 3600000, 30000, 86400000,"
+                        + " 'open', NULL, -1, false, NULL)",
+                name);
+        properties.remove("dedup.region");
+        Keyed keyed = startApplication(JDBC, Keyed.class).getBean(Keyed.class);
+
+        eventually(() -> assertMisconfigured(() -> keyed.withClaim("42"), "set dedup.region"));
+        assertMisconfigured(() -> keyed.withSql("42"), "set dedup.region");
+
+        keyed.withClaim("eu:42");
+        assertThat(work.attempts).containsExactly("eu:42");
+    }
+
+    @Test
     void aWrongExpressionIsAConfigurationError() {
         Keyed keyed = start();
 

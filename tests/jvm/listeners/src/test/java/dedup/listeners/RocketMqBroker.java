@@ -25,7 +25,9 @@ final class RocketMqBroker implements Broker {
     static {
         PRODUCER.setNamesrvAddr(Servers.variable("ROCKETMQ_NAME_SERVER"));
         PRODUCER.setSendMsgTimeout(60_000);
+        PRODUCER.setMqClientApiTimeout(60_000);
         PRODUCER.setDefaultTopicQueueNums(1);
+        READER.setMqClientApiTimeout(60_000);
         READER.setNamesrvAddr(Servers.variable("ROCKETMQ_NAME_SERVER"));
         assertDoesNotThrow(() -> PRODUCER.start());
         assertDoesNotThrow(READER::start);
