@@ -1,12 +1,12 @@
 # Run `make help` to list the targets.
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help run demo setup build package sbom test test-slow test-all lint deny doc
-.PHONY: model openapi clients console brokers pooler speed python-speed matrix chaos ha soak schemathesis image
+.PHONY: help run demo setup build package sbom test test-jvm test-slow test-all lint deny doc
+.PHONY: model openapi clients console brokers pooler speed jvm-speed python-speed matrix chaos ha soak schemathesis image
 .PHONY: setup-run debug debug-workspace
 
 RUN_SUITES := sh tests/support/run.sh
-SLOW_SUITES := rust-slow model openapi clients console brokers package install compose charts
+SLOW_SUITES := rust-slow model openapi clients console brokers jvm package install compose charts
 
 help: ## Show this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-13s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -35,14 +35,17 @@ sbom: ## Write a CycloneDX software bill of materials to target/dedup.cdx.json
 test: setup ## Run the unit and black-box tests on real Postgres and Redis; ARGS="windows::"
 	@$(RUN_SUITES) rust -- $(ARGS)
 
-test-slow: debug-workspace tools-slow ## Run the long Rust tests and the client, browser, broker and packaging suites
+test-jvm: tools-jvm debug ## Test the Spring Boot starter and the Kafka relay on real brokers; ARGS="shop --kills 200"
+	@$(RUN_SUITES) jvm -- $(ARGS)
+
+test-slow: debug-workspace tools-slow ## Run the long Rust tests and the client, browser, broker, JVM and packaging suites
 	@$(RUN_SUITES) $(SLOW_SUITES)
 
 test-all: debug-workspace tools-slow ## Run test and test-slow with one summary
 	@$(RUN_SUITES) rust $(SLOW_SUITES)
 
-lint: tools-lint ## Check formatting and lint the Rust, shell and Python code
-	@$(RUN_SUITES) rustfmt clippy scripts
+lint: tools-lint ## Check formatting and lint the Rust, Java, shell and Python code
+	@$(RUN_SUITES) rustfmt clippy java scripts
 
 deny: ## Check licences and dependency rules with cargo-deny
 	@$(RUN_SUITES) deny
@@ -70,6 +73,9 @@ pooler: tools-pooler debug-workspace ## Test SQL callers and drivers behind PgBo
 
 speed: tools-brokers build ## Measure consumer throughput with and without the service
 	@env DEDUP_BIN=target/release/dedup $(RUN_SUITES) brokers-speed -- $(ARGS)
+
+jvm-speed: tools-jvm build ## Measure the starter's batch listener and the Kafka relay
+	@env DEDUP_BIN=target/release/dedup $(RUN_SUITES) jvm -- $(or $(ARGS),speed)
 
 python-speed: build ## Compare the Python client's throughput with AWS Lambda Powertools
 	@env DEDUP_BIN=target/release/dedup $(RUN_SUITES) python-speed -- $(ARGS)

@@ -19,12 +19,14 @@ look_up() {
     python-speed) minutes=20 command='sh tests/clients/speed/run.sh' ;;
     console) minutes=15 command='sh tests/console/run.sh' ;;
     brokers) minutes=15 command='sh tests/brokers/run.sh smoke' ;;
+    jvm) minutes=60 command='sh tests/jvm/run.sh' ;;
     package) minutes=10 command='sh tests/packaging/package.sh' ;;
     install) minutes=30 command='sh tests/packaging/install.sh' ;;
     compose) minutes=10 command='sh tests/packaging/compose.sh' ;;
     charts) minutes=10 command='sh tests/packaging/charts.sh' ;;
     rustfmt) minutes=5 command='cargo fmt --all --check' ;;
     clippy) minutes=30 command='cargo clippy --locked --workspace --all-targets -- -D warnings' ;;
+    java) minutes=15 command='sh tests/lint/java.sh' ;;
     scripts) minutes=10 command='sh tests/lint/scripts.sh' ;;
     deny) minutes=10 command='sh tests/lint/deny.sh' ;;
     doc) minutes=30 command='env RUSTDOCFLAGS=-Dwarnings cargo doc --locked --workspace --no-deps' ;;

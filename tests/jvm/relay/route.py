@@ -32,9 +32,9 @@ class Stack:
 
 
 @contextmanager
-def start_stack() -> Iterator[Stack]:
+def start_stack(optimize: bool = False) -> Iterator[Stack]:
     assert JAR.is_file(), f"{JAR} is missing; build it with `mvn package`"
-    with work_dir() as directory, Kafka() as kafka, Dedup() as dedup:
+    with work_dir() as directory, Kafka(optimize=optimize) as kafka, Dedup() as dedup:
         yield Stack(kafka, dedup, Cluster(kafka.address), directory)
 
 

@@ -36,9 +36,10 @@ SETTINGS = {
 class Kafka(Server):
     """`settings` override the broker's. A write is in the page cache before it is acknowledged."""
 
-    def __init__(self, settings: dict[str, object] | None = None) -> None:
+    def __init__(self, settings: dict[str, object] | None = None, optimize: bool = False) -> None:
         self.address = f"127.0.0.1:{free_port()}"
         self._settings = settings or {}
+        self._optimize = optimize
         self._starts = 0
 
     def create_topic(
@@ -79,7 +80,7 @@ class Kafka(Server):
         JavaProcess([*java, *map(str, storage)], self.directory / "format.log").run()
         log = self.directory / "kafka.log"
         log.touch()
-        return JavaProcess([*java, "kafka.Kafka", config], log, heap_mb=512)
+        return JavaProcess([*java, "kafka.Kafka", config], log, heap_mb=512, optimize=self._optimize)
 
     def _is_ready(self) -> bool:
         # The port opens before the broker has recovered its logs.

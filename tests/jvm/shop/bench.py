@@ -121,7 +121,7 @@ def main() -> int:
     arguments = parse_arguments()
     if not (TARGET / "classpath.txt").exists():
         raise CheckError(f"{TARGET} is not built; run `mvn -f tests/jvm/pom.xml package`")
-    with Kafka() as kafka, Dedup() as dedup, work_dir() as directory:
+    with Kafka(optimize=True) as kafka, Dedup() as dedup, work_dir() as directory:
         kafka.create_topic("payments", arguments.concurrency)
         for topic in ("claim", "transactional"):
             dedup.create_topic(topic)
