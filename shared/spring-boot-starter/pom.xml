@@ -132,6 +132,8 @@
         <configuration>
           <!-- Its auto-configurations cannot run on Spring Boot 3. -->
           <classpathDependencyExcludes>org.springframework.boot:spring-boot-health</classpathDependencyExcludes>
+          <!-- Users of the command line set these, and Spring would bind them to dedup.url and dedup.token. -->
+          <excludedEnvironmentVariables>DEDUP_URL,DEDUP_TOKEN</excludedEnvironmentVariables>
         </configuration>
       </plugin>
     </plugins>

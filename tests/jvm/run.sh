@@ -19,12 +19,13 @@ lint() (
     quietly 300 "$venv/bin/mypy" --cache-dir "$venv/../mypy" servers shop relay recipe
 )
 
-# The same starter jar is tested on both Spring Boot versions.
+# The same starter jar is tested on both Spring Boot versions. The unit tests have already run.
 test_starter() {
     # shellcheck disable=SC2016  # the inner shell expands its own variables
     quietly 1500 "$python" -m servers kafka rocketmq rabbitmq dedup -- sh -ec '
         for profile in "" -Pboot4; do
-            mvn --batch-mode --file tests/jvm/pom.xml --projects listeners,web --also-make $profile verify "$@"
+            mvn --batch-mode --file tests/jvm/pom.xml --projects listeners,web --also-make $profile \
+                -Dtest=none -Dsurefire.failIfNoSpecifiedTests=false verify "$@"
         done' sh "$@"
     echo 'PASS: the starter on Spring Boot 3 and 4'
 }

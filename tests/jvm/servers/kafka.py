@@ -1,7 +1,8 @@
-"""Apache Kafka as a single KRaft node."""
+"""Apache Kafka as one broker and one KRaft controller."""
 
 import base64
 import uuid
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
 from .host import free_port, wait_until
@@ -10,8 +11,6 @@ from .process import JavaProcess, Process
 from .server import Server
 
 SETTINGS = {
-    "process.roles": "broker,controller",
-    "node.id": 1,
     "controller.listener.names": "CONTROLLER",
     "offsets.topic.num.partitions": 2,
     "offsets.topic.replication.factor": 1,
@@ -21,7 +20,6 @@ SETTINGS = {
     "transaction.abort.timed.out.transaction.cleanup.interval.ms": 1000,
     "group.initial.rebalance.delay.ms": 0,
     "group.min.session.timeout.ms": 1000,
-    # After a kill, the controller rejects the new process until the old session has expired.
     "broker.session.timeout.ms": 4000,
     "broker.heartbeat.interval.ms": 250,
     "log.cleaner.dedupe.buffer.size": 8 << 20,
@@ -41,6 +39,7 @@ class Kafka(Server):
         self._settings = settings or {}
         self._optimize = optimize
         self._starts = 0
+        self._expired_sessions: int | None = None
 
     def create_topic(
         self, name: str, partitions: int = 1, config: dict[str, str] | None = None
@@ -58,29 +57,58 @@ class Kafka(Server):
 
         wait_until(has_leaders, what=f"the leaders of {name}")
 
+    def kill(self) -> None:
+        self._expired_sessions = self._count_expired_sessions()
+        super().kill()
+
     def start(self) -> None:
+        # A broker that restarts within its old session briefly coordinates transactions while no
+        # partition has a reachable leader. Kafka 4.4 then ends them without writing their markers,
+        # and the producer's next commit exposes the aborted records.
+        if (expired := self._expired_sessions) is not None:
+            wait_until(lambda: self._count_expired_sessions() > expired, what="the session's end")
+            self._expired_sessions = None
         self._starts = self._count_starts()
         super().start()
 
     def _prepare(self, cleanup: ExitStack) -> Process:
-        controller = f"127.0.0.1:{free_port()}"
+        voter = f"127.0.0.1:{free_port()}"
+        cluster = base64.urlsafe_b64encode(uuid.uuid4().bytes).decode().rstrip("=")
+        controller = {"node.id": 0, "listeners": f"CONTROLLER://{voter}"}
+        broker = {"node.id": 1, "listeners": f"PLAINTEXT://{self.address}"}
+        with ThreadPoolExecutor() as pool:
+            self._controller, process = pool.map(
+                lambda role, settings: self._format(role, settings, voter, cluster),
+                ("controller", "broker"),
+                (controller, broker),
+            )
+        cleanup.enter_context(self._controller)
+        return process
+
+    def _format(self, role: str, own: dict[str, object], voter: str, cluster: str) -> Process:
+        """Formats a node's storage, and returns its unstarted process."""
         settings = {
             **SETTINGS,
-            "listeners": f"PLAINTEXT://{self.address},CONTROLLER://{controller}",
-            "advertised.listeners": f"PLAINTEXT://{self.address}",
-            "controller.quorum.voters": f"1@{controller}",
-            "log.dirs": self.directory / "data",
+            **own,
+            "process.roles": role,
+            "controller.quorum.voters": f"0@{voter}",
+            "log.dirs": self.directory / role,
             **self._settings,
         }
-        config = self.directory / "server.properties"
+        config = self.directory / f"{role}.properties"
         config.write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
         java = ["-cp", class_path("kafka"), "-Dorg.slf4j.simpleLogger.showDateTime=true"]
-        cluster = base64.urlsafe_b64encode(uuid.uuid4().bytes).decode().rstrip("=")
         storage = ["kafka.tools.StorageTool", "format", f"--cluster-id={cluster}", "-c", config]
-        JavaProcess([*java, *map(str, storage)], self.directory / "format.log").run()
-        log = self.directory / "kafka.log"
+        JavaProcess([*java, *map(str, storage)], self.directory / f"format-{role}.log").run()
+        log = self.directory / f"{role}.log"
         log.touch()
-        return JavaProcess([*java, "kafka.Kafka", config], log, heap_mb=512, optimize=self._optimize)
+        command = [*java, "kafka.Kafka", str(config)]
+        if role == "controller":
+            return JavaProcess(command, log, heap_mb=192)
+        return JavaProcess(command, log, heap_mb=512, optimize=self._optimize)
+
+    def _count_expired_sessions(self) -> int:
+        return self._controller.output().count("because its session has timed out")
 
     def _is_ready(self) -> bool:
         # The port opens before the broker has recovered its logs.
