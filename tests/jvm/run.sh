@@ -24,8 +24,8 @@ test_starter() {
     # shellcheck disable=SC2016  # the inner shell expands its own variables
     quietly 1500 "$python" -m servers kafka rocketmq rabbitmq dedup -- sh -ec '
         for profile in "" -Pboot4; do
-            mvn --batch-mode --file tests/jvm/pom.xml --projects listeners,web --also-make $profile \
-                -Dtest=none -Dsurefire.failIfNoSpecifiedTests=false verify "$@"
+            mvn --batch-mode --file tests/jvm/pom.xml --projects listeners,web --also-make \
+                $profile --threads 2 -Dtest=none -Dsurefire.failIfNoSpecifiedTests=false verify "$@"
         done' sh "$@"
     echo 'PASS: the starter on Spring Boot 3 and 4'
 }

@@ -1,7 +1,8 @@
 package dedup.relay;
 
 import java.io.IOException;
-import java.io.Reader;
+import java.io.StringReader;
+import java.nio.charset.CharacterCodingException;
 import java.nio.file.Files;
 import java.util.HashMap;
 import java.util.Map;
@@ -74,8 +75,15 @@ final class KafkaSettings {
     static KafkaSettings load(Options options) {
         Properties file = new Properties();
         if (options.kafkaConfig != null) {
-            try (Reader reader = Files.newBufferedReader(options.kafkaConfig)) {
-                file.load(reader);
+            try {
+                // A byte order mark would become part of the first name, and Kafka ignores unknown names.
+                String text = Files.readString(options.kafkaConfig).replace("\uFEFF", "");
+                if (text.contains("\0")) {
+                    throw new CharacterCodingException();
+                }
+                file.load(new StringReader(text));
+            } catch (CharacterCodingException error) {
+                throw new IllegalArgumentException("--kafka-config must be saved as UTF-8", error);
             } catch (IOException error) {
                 throw new IllegalArgumentException("cannot read --kafka-config: " + error, error);
             }

@@ -8,11 +8,18 @@ import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import java.io.IOException;
+import java.nio.charset.Charset;
+import java.nio.charset.StandardCharsets;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.util.List;
 import java.util.Properties;
 import org.apache.kafka.common.KafkaException;
 import org.apache.kafka.common.errors.ProducerFencedException;
 import org.apache.kafka.common.errors.TopicAuthorizationException;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
@@ -61,6 +68,19 @@ class SettingsTest {
         assertEquals("SASL_SSL", kafka.consumer().get("security.protocol"));
         assertEquals("SASL_SSL", kafka.producer(1_000).get("security.protocol"));
         assertEquals("60000", kafka.producer(1_000).get("transaction.timeout.ms"));
+    }
+
+    @Test
+    void readsAFileWithAByteOrderMarkAndNamesAWrongEncoding(@TempDir Path directory) throws IOException {
+        Path path = directory.resolve("kafka.properties");
+        Options options = options("--kafka-config=" + path);
+        Files.writeString(path, "\uFEFFsecurity.protocol=SSL\r\n");
+        assertEquals("SSL", KafkaSettings.load(options).admin().get("security.protocol"));
+        for (Charset charset : List.of(StandardCharsets.UTF_16, StandardCharsets.UTF_16LE)) {
+            Files.writeString(path, "security.protocol=SSL\n", charset);
+            Exception error = assertThrows(IllegalArgumentException.class, () -> KafkaSettings.load(options));
+            assertTrue(error.getMessage().contains("UTF-8"), error.getMessage());
+        }
     }
 
     @Test
