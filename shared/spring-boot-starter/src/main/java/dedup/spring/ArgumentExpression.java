@@ -6,19 +6,24 @@ import java.util.HashSet;
 import java.util.List;
 import java.util.Set;
 import java.util.TreeSet;
+import org.springframework.beans.BeanUtils;
 import org.springframework.core.DefaultParameterNameDiscoverer;
+import org.springframework.core.ResolvableType;
 import org.springframework.expression.EvaluationContext;
 import org.springframework.expression.Expression;
 import org.springframework.expression.ParseException;
 import org.springframework.expression.spel.SpelEvaluationException;
 import org.springframework.expression.spel.SpelMessage;
 import org.springframework.expression.spel.SpelNode;
+import org.springframework.expression.spel.ast.CompoundExpression;
 import org.springframework.expression.spel.ast.Literal;
 import org.springframework.expression.spel.ast.OpPlus;
+import org.springframework.expression.spel.ast.PropertyOrFieldReference;
 import org.springframework.expression.spel.ast.VariableReference;
 import org.springframework.expression.spel.standard.SpelExpression;
 import org.springframework.expression.spel.standard.SpelExpressionParser;
 import org.springframework.util.Assert;
+import org.springframework.util.ClassUtils;
 
 /** A SpEL expression over a method's parameters. */
 final class ArgumentExpression {
@@ -42,7 +47,7 @@ final class ArgumentExpression {
     /** The operands of a concatenation. SpEL renders null as "null", which would give unrelated messages one key. */
     private final List<Expression> operands = new ArrayList<>();
 
-    ArgumentExpression(String attribute, String source, Method method) {
+    ArgumentExpression(String attribute, String source, Method method, boolean batch) {
         description = attribute + " expression \"" + source + "\"";
         Assert.hasText(source, () -> attribute + " must be a SpEL expression such as #order.id");
         try {
@@ -61,6 +66,7 @@ final class ArgumentExpression {
                             + " check the name, and compile with -parameters or use #p0");
         }
         Assert.notEmpty(variables, () -> "the " + description + " uses no parameter; write it like #order.id");
+        requireRecordComponents(expression.getAST(), method, batch);
         if (expression.getAST() instanceof OpPlus) collectOperands(expression.getAST());
     }
 
@@ -95,7 +101,7 @@ final class ArgumentExpression {
         } catch (RuntimeException error) {
             String message = "the " + description + " failed: " + error.getMessage();
             if (error instanceof SpelEvaluationException spel && isProgrammingError(spel)) {
-                throw Verdicts.misconfigured(message, error);
+                throw Verdicts.misconfigured(message + "; fix the expression and restart", error);
             }
             throw new MessageRejectedException(MessageRejectedException.Reason.INVALID_KEY, message, null, error);
         }
@@ -121,6 +127,33 @@ final class ArgumentExpression {
         // Spring Kafka passes KafkaNull for a tombstone, which has none of the payload's properties.
         return PROGRAMMING_ERRORS.contains(error.getMessageCode())
                 && !error.getMessage().contains("KafkaNull");
+    }
+
+    /** Checks {@code #parameter.name} if the parameter is a record. Another class could get the name from a subclass. */
+    private void requireRecordComponents(SpelNode node, Method method, boolean batch) {
+        if (node instanceof CompoundExpression && node.getChild(1) instanceof PropertyOrFieldReference property) {
+            Class<?> type = variableType(node.getChild(0).toStringAST(), method, batch);
+            String name = property.getName();
+            Assert.isTrue(
+                    !type.isRecord()
+                            || ClassUtils.hasMethod(type, name)
+                            || BeanUtils.getPropertyDescriptor(type, name) != null,
+                    () -> "the " + description + " uses '" + name + "', which " + type.getSimpleName()
+                            + " does not have");
+        }
+        for (int child = 0; child < node.getChildCount(); child++) {
+            requireRecordComponents(node.getChild(child), method, batch);
+        }
+    }
+
+    private static Class<?> variableType(String reference, Method method, boolean batch) {
+        List<List<String>> names = variableNames(method);
+        for (int position = 0; position < names.size(); position++) {
+            if (names.get(position).stream().noneMatch(name -> reference.equals("#" + name))) continue;
+            ResolvableType type = ResolvableType.forMethodParameter(method, position);
+            return (batch && type.toClass() == List.class ? type.getGeneric(0) : type).toClass();
+        }
+        return Object.class;
     }
 
     private static void collectVariables(SpelNode node, Set<String> variables) {

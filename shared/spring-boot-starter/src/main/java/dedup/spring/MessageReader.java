@@ -37,9 +37,9 @@ final class MessageReader {
                 region == null || region.matches("[\\w.-]{1,32}"),
                 () -> "the region '" + region + "' must be a prefix such as eu, without the colon");
         prefix = region == null ? "" : region + ":";
-        key = new ArgumentExpression("key", annotation.key(), method);
-        fingerprint = optional("fingerprint", annotation.fingerprint(), method);
-        sentAt = optional("sentAt", annotation.sentAt(), method);
+        key = new ArgumentExpression("key", annotation.key(), method, annotation.batch());
+        fingerprint = optional("fingerprint", annotation.fingerprint(), method, annotation.batch());
+        sentAt = optional("sentAt", annotation.sentAt(), method, annotation.batch());
         variableNames = ArgumentExpression.variableNames(method);
         template.setBeanResolver(new BeanFactoryResolver(beans));
         template.setTypeLocator(new StandardTypeLocator(beans.getBeanClassLoader()));
@@ -135,7 +135,7 @@ final class MessageReader {
                 null);
     }
 
-    private static ArgumentExpression optional(String attribute, String source, Method method) {
-        return source.isEmpty() ? null : new ArgumentExpression(attribute, source, method);
+    private static ArgumentExpression optional(String attribute, String source, Method method, boolean batch) {
+        return source.isEmpty() ? null : new ArgumentExpression(attribute, source, method, batch);
     }
 }

@@ -44,6 +44,13 @@ class StartupTest {
         public void pay(String order) {}
     }
 
+    record Order(String id) {}
+
+    static class UnknownComponent {
+        @Idempotent(topic = "t", key = "#orders.id + #orders.idd", batch = true)
+        public void pay(List<Order> orders) {}
+    }
+
     static class ConstantKey {
         @Idempotent(topic = "t", key = "'id'")
         public void pay(String id) {}
@@ -115,6 +122,7 @@ class StartupTest {
         return Stream.of(
                 arguments(SyntaxError.class, "cannot parse the key expression"),
                 arguments(UnknownVariable.class, "uses #oder, which is not a parameter"),
+                arguments(UnknownComponent.class, "uses 'idd', which Order does not have"),
                 arguments(ConstantKey.class, "uses no parameter"),
                 arguments(PrivateMethod.class, "cannot intercept"),
                 arguments(FinalMethod.class, "cannot intercept"),

@@ -116,7 +116,7 @@ class KeysIT extends ApplicationTest {
         }
 
         @Idempotent(topic = NAME, key = "#order.number")
-        public void misspelled(Order order) {
+        public void misspelled(Object order) {
             work.process(order.toString());
         }
 
