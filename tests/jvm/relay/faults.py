@@ -99,6 +99,7 @@ def inject(stack: Stack, pair: Pair, kills: int, rng: random.Random) -> Counter[
             server = stack.kafka if victim == "broker" else stack.dedup
             server.kill()
             server.start()
+            stack.cluster.connect()
         faults[victim] += 1
     return faults
 

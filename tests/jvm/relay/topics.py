@@ -43,6 +43,10 @@ class Cluster:
             "logger": QUIET,
             "reconnect.backoff.max.ms": 500,
         }
+        self.connect()
+
+    def connect(self) -> None:
+        """Call again after a broker restart, when librdkafka's admin requests can hang."""
         self.admin = AdminClient(self.settings)
         self.observer = Consumer(
             {**self.settings, "group.id": "unused", "isolation.level": "read_uncommitted"}
