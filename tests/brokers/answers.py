@@ -121,9 +121,9 @@ class EveryAnswer(Way):
         if name == "dies":
             die("after the effect")
         if name == "overruled":
-            with Client(*self.services) as somebody:
+            with Client(*self.services) as other_worker:
                 # Not as failed, because a redelivery would then be dead-lettered.
-                somebody.complete(work.grant.claim_token, StoredResult.of("another result"))
+                other_worker.complete(work.grant.claim_token, StoredResult.of("another result"))
         if name.startswith("outage"):
             self.charges.kill_home()
 

@@ -12,11 +12,7 @@ import java.util.stream.Stream;
 
 /** Renews the open claims of a batch in a background thread, with one request per renewal. */
 final class BatchLease implements AutoCloseable {
-    /** Topics in observe mode may report no lease. */
-    private static final Duration DEFAULT = Duration.ofSeconds(30);
-
     private static final long PAUSE_NS_MIN = 200_000_000;
-    private static final long DEADLINE_NS_MIN = 1_000_000_000;
 
     private final DedupClient client;
     private final Duration timeout;
@@ -63,7 +59,7 @@ final class BatchLease implements AutoCloseable {
                 .toList();
         List<Item<Settled>> results;
         try {
-            Duration deadline = Duration.ofNanos(Math.max(leftNs(), DEADLINE_NS_MIN));
+            Duration deadline = Duration.ofNanos(Math.max(leftNs(), Lease.RENEWAL_NS_MIN));
             results = client.withTimes(timeout, deadline)
                     .endBatch(open.stream().map(this::renewal).toList());
         } catch (RuntimeException unreachable) {
@@ -94,7 +90,7 @@ final class BatchLease implements AutoCloseable {
 
     private void expireAfterShortest(Stream<Duration> leases) {
         Duration shortest =
-                leases.filter(left -> !left.isZero()).min(Duration::compareTo).orElse(DEFAULT);
+                leases.filter(left -> !left.isZero()).min(Duration::compareTo).orElse(Lease.DEFAULT);
         expiresAtNs = System.nanoTime() + shortest.toNanos();
     }
 

@@ -8,8 +8,8 @@ import java.util.concurrent.TimeUnit;
 /** Renews a claim in a background thread until it is closed or lost. */
 final class Lease implements AutoCloseable {
     /** Topics in observe mode may report no lease. */
-    private static final Duration DEFAULT = Duration.ofSeconds(30);
-    private static final long RENEWAL_NS_MIN = 1_000_000_000;
+    static final Duration DEFAULT = Duration.ofSeconds(30);
+    static final long RENEWAL_NS_MIN = 1_000_000_000;
 
     private final Settings settings;
     private final Work work;

@@ -8,11 +8,11 @@ import java.util.Optional;
 
 /** Claims a key, runs the handler and applies the rules of docs/reference/handler-outcomes.md. */
 final class Once<T> {
-    private static final Duration RELEASE_MAX = Duration.ofSeconds(5);
+    static final Duration RELEASE_MAX = Duration.ofSeconds(5);
     /** How long an HTTP response waits for its completion. */
     private static final Duration RESPONSE_DELAY_MAX = Duration.ofSeconds(5);
     /** The highest {@code limits.result_bytes}. Uploading a larger result would only delay the completion. */
-    private static final int RESULT_BYTES_MAX = 1 << 20;
+    static final int RESULT_BYTES_MAX = 1 << 20;
     private static final System.Logger LOG = System.getLogger("dedup.client");
 
     private final Settings settings;

@@ -1,7 +1,6 @@
 package dedup.client;
 
 import java.lang.System.Logger.Level;
-import java.time.Duration;
 import java.util.List;
 import java.util.NavigableMap;
 import java.util.Optional;
@@ -13,10 +12,6 @@ import java.util.concurrent.ConcurrentSkipListMap;
  * {@link DedupClient#processOnce}, this lets the caller choose when to complete, for example after a commit.
  */
 public final class OpenClaims implements AutoCloseable {
-    private static final Duration RELEASE_DEADLINE = Duration.ofSeconds(5);
-    /** The highest {@code limits.result_bytes}. Uploading a larger result would only delay the completion. */
-    private static final int RESULT_BYTES_MAX = 1 << 20;
-
     private static final System.Logger LOG = System.getLogger("dedup.client");
 
     private final DedupClient client;
@@ -29,7 +24,7 @@ public final class OpenClaims implements AutoCloseable {
 
     OpenClaims(DedupClient client, Settings settings, String topic, List<Claim> claims) {
         this.client = client;
-        this.releaseClient = client.withTimes(settings.timeout, RELEASE_DEADLINE);
+        this.releaseClient = client.withTimes(settings.timeout, Once.RELEASE_MAX);
         this.decisions = client.claimBatch(topic, claims);
         for (int index = 0; index < decisions.size(); index++) {
             if (decisions.get(index) instanceof Item.Answered<ClaimDecision> item
@@ -73,7 +68,7 @@ public final class OpenClaims implements AutoCloseable {
      * @return a problem for each completion that was not recorded
      */
     public List<Problem> complete(StoredResult result, boolean failed) {
-        if (result != null && result.body().length > RESULT_BYTES_MAX) {
+        if (result != null && result.body().length > Once.RESULT_BYTES_MAX) {
             LOG.log(Level.WARNING, "the result is too large and is not stored");
             return complete(null, failed);
         }
