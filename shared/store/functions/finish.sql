@@ -33,6 +33,7 @@ BEGIN
     f := NULL;
     f.at_ms := dedup.now_ms();
     SELECT l.*, EXISTS (SELECT 1 FROM dedup.floors) AS floors INTO r FROM dedup.look(ARRAY[p_digest], p_segments, '{}', '{}') l
+      WHERE NOT dedup.is_reservation(l.fence)
       ORDER BY (l.fence = p_fence) DESC, dedup.row_precedence(l.meta), l.fence DESC LIMIT 1;
     IF NOT FOUND THEN
       outcome := 'lease-lost';
@@ -110,7 +111,7 @@ BEGIN
          array_agg((0, e.digest, e.fence, e.request_hash, e.fingerprint, dedup.t_out(p_origin, e.first_seen), dedup.t_out(p_origin, e.expires), v_now, e.meta, v_now)::dedup.fact)
     INTO done, facts FROM (SELECT * FROM ended ORDER BY n) e;
   IF done IS NULL THEN RETURN; END IF;
-  IF EXISTS (SELECT 1 FROM unnest(p_hash) h(hash) WHERE h.hash IS NOT NULL) THEN
+  IF array_remove(p_hash, NULL) <> '{}' THEN
     WITH given AS (
       SELECT d.i, f.digest, f.fence, f.expires, o.keep_results_ms AS ms
         FROM unnest(done, facts) d(i, kind, digest, fence, request_hash, fingerprint, first_seen, expires, ends, meta, at_ms) CROSS JOIN LATERAL (SELECT d.digest, d.fence, d.expires) f
@@ -125,8 +126,11 @@ BEGIN
              ORDER BY d.o) INTO facts
       FROM unnest(done, facts) WITH ORDINALITY d(i, kind, digest, fence, request_hash, fingerprint, first_seen, expires, ends, meta, at_ms, o) LEFT JOIN given g ON g.i = d.i;
   END IF;
-  DELETE FROM dedup.claim_texts t USING unnest(facts) f, dedup.topics o
-    WHERE t.digest = f.digest AND t.fence = f.fence AND o.topic_id = t.topic_id AND o.keep_key <> 'always';
+  -- No joins (IS TRUE prevents one): a join planned on a small table reads all of a topic's texts.
+  DELETE FROM dedup.claim_texts t
+   WHERE t.digest = ANY (p_digest)
+     AND ((t.digest, t.fence) IN (SELECT p_digest[i], p_fence[i] FROM unnest(done) i)) IS TRUE
+     AND (SELECT o.keep_key FROM dedup.topics o WHERE o.topic_id = t.topic_id) <> 'always';
 END $$;
 
 -- All (false) or one at a time (true: held keys come back as `busy`).

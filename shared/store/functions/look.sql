@@ -18,69 +18,177 @@ CREATE OR REPLACE FUNCTION dedup.look(p_digest uuid[], segments int[], maybe_ite
      OR s.state IN ('frozen', 'cold') AND dedup.is_done(c.meta) AND NOT EXISTS (SELECT 1 FROM dedup.tombstones t WHERE t.digest = c.digest AND t.place = c.segment_id)
   OFFSET 0 $$;
 
+-- Returns the class of a digest in an intact block, -1 if the block does not hold the digest, or
+-- null if the format is unknown. `dedup_core::cold::block` describes the bytes.
+CREATE OR REPLACE FUNCTION dedup.class_in_block(p_data bytea, p_digest uuid) RETURNS int
+  LANGUAGE plpgsql IMMUTABLE STRICT AS $$
+DECLARE
+  v_skip  int := get_byte(p_data, 1);
+  v_len   int := 9 - v_skip;
+  v_count int := (octet_length(p_data) - 4 - v_skip) / (v_len + get_byte(p_data, 2));
+  v_tail  bytea := substring(uuid_send(p_digest) FROM v_skip + 1 FOR v_len);
+  v_low   int := 0;
+  v_size  int := v_count;
+  v_at    int;
+BEGIN
+  IF get_byte(p_data, 0) <> 1 THEN RETURN NULL; END IF;
+  -- Bisect only until position() is cheaper than another interpreted step.
+  WHILE v_size > 128 LOOP
+    v_size := (v_size + 1) / 2;
+    IF substring(p_data FROM 5 + v_skip + (v_low + v_size - 1) * v_len FOR v_len) < v_tail THEN
+      v_low := least(v_low + v_size, v_count - v_size);
+    END IF;
+  END LOOP;
+  LOOP
+    v_at := position(v_tail IN substring(p_data FROM 5 + v_skip + v_low * v_len FOR v_size * v_len));
+    IF v_at = 0 THEN RETURN -1; END IF;
+    EXIT WHEN (v_at - 1) % v_len = 0;
+    -- The match straddles two entries, so resume at the second one.
+    v_low := v_low + (v_at - 1) / v_len + 1;
+    v_size := v_size - (v_at - 1) / v_len - 1;
+  END LOOP;
+  IF substring(p_data FROM 5 FOR v_skip) <> substring(uuid_send(p_digest) FOR v_skip) THEN
+    RETURN -1;
+  END IF;
+  v_at := 4 + v_skip + v_count * v_len + (v_low + (v_at - 1) / v_len) * get_byte(p_data, 2);
+  IF get_byte(p_data, 2) = 1 THEN RETURN get_byte(p_data, v_at); END IF;
+  RETURN get_byte(p_data, v_at) * 256 + get_byte(p_data, v_at + 1);
+END $$;
+
+-- Reads one block. Returns no row if the archive does not hold the digest, and a null class if the
+-- block is damaged or missing. The first block starts at zero, so a digest beyond the end of the
+-- nearest block means that a block is missing.
+--
+-- This function and archived_record are inlined, so their callers must disable sequential and
+-- bitmap scans. OFFSET 0 keeps the planner from repeating the lookup wherever `class` is used.
+CREATE OR REPLACE FUNCTION dedup.archived_class(p_digest uuid, p_archive int)
+  RETURNS TABLE (class int) LANGUAGE sql STABLE AS $$
+  SELECT k.class
+    FROM (SELECT (
+            SELECT CASE WHEN (b.until IS NULL OR p_digest < b.until)
+                         AND b.sum = substring(sha256(int4send(p_archive) || uuid_send(b.first)
+                               || coalesce(uuid_send(b.until), ''::bytea) || b.data) FOR 8)
+                        THEN dedup.class_in_block(b.data, p_digest) END
+              FROM dedup.blocks b
+             WHERE b.archive_id = p_archive AND b.first <= p_digest
+             ORDER BY b.first DESC
+             LIMIT 1) AS class
+          OFFSET 0) k
+   WHERE k.class IS DISTINCT FROM -1 $$;
+
+-- Turns a row of archived_class into a record, with `hit` as in look_cold. Returns no row if the
+-- record has expired or was forgotten. The tombstones of an archive's source segment also apply,
+-- until the janitor has moved them.
+CREATE OR REPLACE FUNCTION dedup.archived_record(p_digest uuid, p_archive int, p_class int,
+    p_now bigint)
+  RETURNS TABLE (hit int, expires bigint, flags int, from_ms bigint, to_ms bigint)
+  LANGUAGE sql STABLE AS $$
+  SELECT CASE WHEN a.expires IS NULL THEN 2 ELSE 1 END, a.expires, a.flags, a.from_ms, a.to_ms
+    FROM (SELECT) one
+    LEFT JOIN (SELECT x.class_expires[p_class + 1] AS expires, x.class_flags[p_class + 1] AS flags,
+                      x.from_ms, x.to_ms, CASE WHEN x.level = 0 THEN x.inputs[1] END AS segment
+                 FROM dedup.archives x
+                WHERE x.archive_id = p_archive
+                LIMIT 1) a ON true
+   WHERE a.expires IS NULL
+      OR p_now < a.expires AND NOT EXISTS (
+           SELECT FROM dedup.tombstones t
+            WHERE t.digest = p_digest AND (t.place = -p_archive OR t.place = a.segment)) $$;
+
 -- The exact look into the cold tier: one indexed read per archive. hit: 0 nothing that still counts · 1 found · 2 not found, and an
 -- archive cannot be read, so nothing can be said. A key found is found, whatever the state of other archives.
 CREATE OR REPLACE FUNCTION dedup.look_cold(p_digest uuid, p_archives int[], p_now bigint, OUT hit int, OUT archive int, OUT expires bigint, OUT flags int, OUT from_ms bigint, OUT to_ms bigint)
   LANGUAGE plpgsql STABLE SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_bitmapscan = off AS $$
 DECLARE
-  b       record;
   a       record;
-  v_key   bytea := substring(uuid_send(p_digest) FOR 9);
-  v_tail  bytea;
-  v_skip  int;
-  v_width int;
-  v_len   int;
-  v_n     int;
-  v_low   int;
-  v_high  int;
-  v_mid   int;
-  v_seen  bytea;
-  v_at    int;
   v_class int;
   v_bad   boolean := false;
   i       int;
 BEGIN
   hit := 0;
   FOREACH i IN ARRAY p_archives LOOP
-    SELECT x.* INTO b FROM dedup.blocks x WHERE x.archive_id = i AND x.first <= p_digest ORDER BY x.first DESC LIMIT 1;
-    -- The first block's `first` is zero, so there is always one; a digest beyond its end means that the next one is missing.
-    IF NOT FOUND OR p_digest >= b.until
-       OR b.sum <> substring(sha256(int4send(i) || uuid_send(b.first) || coalesce(uuid_send(b.until), ''::bytea) || b.data) FOR 8) THEN
+    SELECT k.class INTO v_class FROM dedup.archived_class(p_digest, i) k;
+    CONTINUE WHEN NOT FOUND;
+    SELECT r.* INTO a FROM dedup.archived_record(p_digest, i, v_class, p_now) r;
+    CONTINUE WHEN NOT FOUND;
+    IF a.hit = 2 THEN
       v_bad := true;
-      CONTINUE;
-    END IF;
-    v_skip := get_byte(b.data, 1);
-    v_width := get_byte(b.data, 2);
-    v_len := 9 - v_skip;
-    v_n := (octet_length(b.data) - 4 - v_skip) / (v_len + v_width);
-    IF get_byte(b.data, 0) <> 1 THEN
-      v_bad := true;
-      CONTINUE;
-    END IF;
-    CONTINUE WHEN substring(b.data FROM 5 FOR v_skip) <> substring(v_key FOR v_skip);
-    v_tail := substring(v_key FROM v_skip + 1);
-    v_low := 0;
-    v_high := v_n;
-    WHILE v_low < v_high LOOP
-      v_mid := (v_low + v_high) / 2;
-      IF substring(b.data FROM 5 + v_skip + v_mid * v_len FOR v_len) < v_tail THEN v_low := v_mid + 1; ELSE v_high := v_mid; END IF;
-    END LOOP;
-    CONTINUE WHEN v_low = v_n OR substring(b.data FROM 5 + v_skip + v_low * v_len FOR v_len) <> v_tail;
-    v_at := 4 + v_skip + v_n * v_len + v_low * v_width;
-    v_class := CASE v_width WHEN 1 THEN get_byte(b.data, v_at) ELSE get_byte(b.data, v_at) * 256 + get_byte(b.data, v_at + 1) END;
-    SELECT x.class_expires[v_class + 1] AS expires, x.class_flags[v_class + 1] AS flags, x.from_ms, x.to_ms,
-           CASE WHEN x.level = 0 THEN x.inputs[1] END AS segment INTO a FROM dedup.archives x WHERE x.archive_id = i;
-    IF a.expires IS NULL THEN
-      v_bad := true;
-      CONTINUE;
-    END IF;
-    -- (What was forgotten of the segment that it was made of is forgotten here, too, until those tombstones have moved on.)
-    CONTINUE WHEN p_now >= a.expires OR EXISTS (SELECT 1 FROM dedup.tombstones t WHERE t.digest = p_digest AND t.place IN (-i, a.segment));
-    IF hit = 0 OR a.expires > expires THEN
+    ELSIF hit = 0 OR a.expires > expires THEN
       hit := 1; archive := i; expires := a.expires; flags := a.flags; from_ms := a.from_ms; to_ms := a.to_ms;
     END IF;
   END LOOP;
   IF hit = 0 AND v_bad THEN hit := 2; END IF;
+END $$;
+
+-- The archives that a filter's "maybe" can refer to. A merged archive stays readable until it is
+-- swept, for callers that read the layout before the merge.
+CREATE OR REPLACE FUNCTION dedup.readable_archives() RETURNS TABLE (archive_id int)
+  LANGUAGE sql STABLE AS $$
+  SELECT x.archive_id
+    FROM dedup.archives x
+   WHERE x.state IN ('live', 'dead') AND NOT x.swept
+     AND x.archive_id > 0 $$;   -- always true, but allows an index scan where others are disabled
+
+-- Checks the (item, place) pairs for which a Bloom filter said "maybe". Items count from 1.
+--   unresolved  items that need decide_rows: they may have a row, or a block is unreadable
+--   archived    items that are duplicates by an archive alone; the other arrays describe them
+-- Any other item is a false positive. The function is STABLE, so that all of its statements share
+-- one snapshot and cannot miss a record that moves between two places.
+CREATE OR REPLACE FUNCTION dedup.resolve_maybes(p_digest uuid[], p_item int[], p_place int[],
+    p_current int, p_now bigint,
+    OUT unresolved int[], OUT archived int[], OUT digest uuid[], OUT from_ms bigint[],
+    OUT expires bigint[], OUT to_ms bigint[], OUT meta int[], OUT has_results boolean)
+  LANGUAGE plpgsql STABLE SET plan_cache_mode = force_generic_plan SET enable_seqscan = off
+  SET enable_bitmapscan = off AS $$
+DECLARE
+  v_segment int[];
+  v_item    int[];
+  v_archive int[];
+  v_class   int[];
+BEGIN
+  IF 0 < ANY (p_place) THEN
+    SELECT array_agg(m.item), array_agg(m.place)
+      INTO unresolved, v_segment
+      FROM (SELECT unnest(p_item) AS item, unnest(p_place) AS place) m
+     WHERE m.place > 0;
+    -- If a third of the keys have a "maybe", most are duplicates, which decide_rows reads anyway.
+    IF cardinality(unresolved) * 3 < cardinality(p_digest) THEN
+      unresolved := ARRAY(
+        SELECT m.item
+          FROM (SELECT unnest(unresolved) AS item, unnest(v_segment) AS segment) m
+         CROSS JOIN LATERAL (SELECT FROM dedup.claims c
+                              WHERE c.segment_id = m.segment AND c.digest = p_digest[m.item]
+                              LIMIT 1) c);
+    END IF;
+  END IF;
+  IF 0 > ANY (p_place) THEN
+    SELECT array_agg(m.item), array_agg(-m.place), array_agg(k.class)
+      INTO v_item, v_archive, v_class
+      FROM (SELECT unnest(p_item) AS item, unnest(p_place) AS place) m
+     CROSS JOIN LATERAL dedup.archived_class(p_digest[m.item], -m.place) k
+     WHERE m.place < 0;
+  END IF;
+  -- False positives end here, without the start-up cost of the larger statement below.
+  IF v_item IS NULL THEN RETURN; END IF;
+  -- A row takes precedence over an archive, and the open segment has no filter.
+  SELECT unresolved || array_agg(h.item) FILTER (WHERE NOT h.final),
+         array_agg(h.item) FILTER (WHERE h.final),
+         array_agg(p_digest[h.item]) FILTER (WHERE h.final),
+         array_agg(h.from_ms) FILTER (WHERE h.final),
+         array_agg(h.expires) FILTER (WHERE h.final),
+         array_agg(h.to_ms) FILTER (WHERE h.final),
+         array_agg(dedup.archived_meta(h.flags)) FILTER (WHERE h.final),
+         bool_or(dedup.has_result(dedup.archived_meta(h.flags))) FILTER (WHERE h.final)
+    INTO unresolved, archived, digest, from_ms, expires, to_ms, meta, has_results
+    FROM (SELECT DISTINCT ON (m.item) m.item, r.*,
+                 r.hit = 1 AND m.item NOT IN (SELECT unnest(unresolved))
+                   AND (SELECT true FROM dedup.claims c
+                         WHERE c.segment_id = p_current AND c.digest = p_digest[m.item]) IS NULL
+                   AS final
+            FROM unnest(v_item, v_archive, v_class) WITH ORDINALITY m(item, archive, class, n)
+           CROSS JOIN LATERAL dedup.archived_record(p_digest[m.item], m.archive, m.class, p_now) r
+           WHERE m.archive = ANY (ARRAY(SELECT a.archive_id FROM dedup.readable_archives() a))
+           ORDER BY m.item, r.hit, r.expires DESC, m.n) h;
 END $$;
 
 -- Archives to look into: those whose filter the caller did not use; null: none.
@@ -128,4 +236,5 @@ BEGIN
   RAISE EXCEPTION 'the record kept changing concurrently; retry the call' USING ERRCODE = 'lock_not_available';
 END $$;
 
-GRANT EXECUTE ON FUNCTION dedup.look_cold(uuid, int[], bigint) TO dedup_janitor;
+GRANT EXECUTE ON FUNCTION dedup.look_cold(uuid, int[], bigint), dedup.class_in_block(bytea, uuid),
+  dedup.archived_class(uuid, int), dedup.archived_record(uuid, int, int, bigint) TO dedup_janitor;

@@ -112,7 +112,7 @@ pub const SABOTAGES: &[Sabotage] = &[
         what: "nobody looks into archives",
         fault: "cold",
         // (The janitor looks itself, before it publishes one.)
-        edits: &[("look_cold", "hit := 0;", "hit := 0; IF session_user = 'dedup_svc' THEN RETURN; END IF;")],
+        edits: &[("class_in_block", "IF get_byte(p_data, 0) <> 1 THEN RETURN NULL; END IF;", "IF session_user = 'dedup_svc' THEN RETURN -1; END IF;")],
     },
     Sabotage {
         name: "forgotten-group-counts",
