@@ -110,3 +110,46 @@ END $$;
 
 GRANT EXECUTE ON FUNCTION dedup.import_topics_v1(), dedup.import_used_v1(int, bigint),
   dedup.import_warm_v1(int, bigint, uuid[], bigint[], bigint[], boolean[], int[], bigint[]) TO dedup_janitor;
+
+-- Creates the table in which an import sorts its keys, and returns the import's summary.
+-- janitor/staging.rs describes the pages.
+CREATE OR REPLACE FUNCTION dedup.create_staging_v1(p_import int) RETURNS text
+  LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+  v_table text := 'dedup.import_s' || p_import;
+BEGIN
+  PERFORM FROM dedup.imports i WHERE i.number = p_import FOR UPDATE;
+  IF to_regclass(v_table) IS NULL THEN
+    EXECUTE format('CREATE UNLOGGED TABLE %s (first uuid NOT NULL, data bytea NOT NULL)', v_table);
+    EXECUTE format('ALTER TABLE %s ALTER data SET STORAGE PLAIN, SET (autovacuum_enabled = off)', v_table);
+    EXECUTE format('CREATE INDEX ON %s (first)', v_table);
+    -- The janitor's role owns dedup.claims, unless the home has no separate roles.
+    EXECUTE format('GRANT SELECT, INSERT ON %s TO %s', v_table,
+      (SELECT relowner::regrole FROM pg_class WHERE oid = 'dedup.claims'::regclass));
+  END IF;
+  RETURN (SELECT i.summary FROM dedup.imports i WHERE i.number = p_import);
+END $$;
+
+-- Frees the space of imports that have ended. A table that is in use waits for the next call.
+CREATE OR REPLACE FUNCTION dedup.drop_unused_staging_v1() RETURNS void
+  LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '200ms' AS $$
+DECLARE
+  v_table name;
+BEGIN
+  FOR v_table IN
+    SELECT c.relname FROM pg_class c
+     WHERE c.relnamespace = 'dedup'::regnamespace AND c.relname ~ '^import_s[0-9]+$'
+       AND NOT EXISTS (SELECT FROM dedup.imports i WHERE 'import_s' || i.number = c.relname)
+  LOOP
+    EXECUTE format('DROP TABLE IF EXISTS dedup.%I', v_table);
+  END LOOP;
+  -- Earlier versions stage their keys here, and can leave empty pages behind.
+  IF pg_relation_size('dedup.import_rows') > 0 THEN
+    LOCK TABLE dedup.import_rows;
+    IF NOT EXISTS (SELECT FROM dedup.import_rows) THEN TRUNCATE dedup.import_rows; END IF;
+  END IF;
+EXCEPTION WHEN lock_not_available THEN
+  NULL;
+END $$;
+
+GRANT EXECUTE ON FUNCTION dedup.create_staging_v1(int), dedup.drop_unused_staging_v1() TO dedup_janitor;

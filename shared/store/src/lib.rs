@@ -21,7 +21,7 @@ pub use doctor::{Finding, Grade, HomeProbe, HomeReport, home_secret, probe_home,
 pub use home::{Around, Figures, HomeHealth, HomeSettings, Homes, TopicCopy};
 pub use janitor::{
     ClockGuard, ExportScope, Exported, ExportedHome, ExportedId, ExportedRecord, HomeTopic, Import, ImportRow, Janitor, JanitorError,
-    JanitorSettings, KeptKey, Loaded, RecordRow, Restore, RestoreBegun, RestoreRefused, Round, TableScope,
+    JanitorSettings, KeptKey, Loaded, RecordRow, Restore, RestoreBegun, RestoreRefused, Round, Staging, TableScope,
 };
 pub use ladder::{Issued, Ladder, LookedUp, TierReport};
 pub use metrics::{LATENCY_SECONDS, StoreMetrics};

@@ -9,15 +9,56 @@ use serde_json::json;
 
 use super::{Cold, all_are, check_all, cold_duplicate};
 use crate::api::{check, claim, complete, post, release, topic_with};
-use crate::harness::run;
+use crate::harness::{run, stdout_of};
 
 async fn import(cold: &Cold, topic: &str, file: &Path) -> Output {
     cold.run("import", &["--topic", topic, file.to_str().unwrap()]).await
 }
 
+async fn staged_bytes(cold: &Cold) -> i64 {
+    let sql = "SELECT coalesce(sum(pg_total_relation_size(oid)), 0)::bigint FROM pg_class WHERE relname ~ '^import_(s[0-9]+|rows)$'";
+    cold.owner().await.query_one(sql, &[]).await.unwrap().get(0)
+}
+
+#[test]
+fn an_interrupted_import_resumes_and_returns_its_scratch_space() {
+    run(async {
+        let mut cold = Cold::start("").await;
+        let url = cold.url();
+        let t = topic_with(&url, "resume", json!({"window_ms": 30 * 86_400_000_i64})).await;
+        let owner = cold.owner().await;
+        // The import fails when it reaches this table, after staging every key.
+        owner.batch_execute("ALTER TABLE dedup.blocks ADD CONSTRAINT full_disk CHECK (false)").await.unwrap();
+        let (resumed, abandoned) = (cold.testbed.dir().join("resumed"), cold.testbed.dir().join("abandoned"));
+        // Repeated keys lie in different runs.
+        std::fs::write(&resumed, (0..300_000).map(|k| format!("eu:{}\n", k % 250_000)).collect::<String>()).unwrap();
+        std::fs::write(&abandoned, "eu:abandoned\n").unwrap();
+        assert!(!import(&cold, &t, &abandoned).await.status.success());
+        let other = staged_bytes(&cold).await;
+        assert!(!import(&cold, &t, &resumed).await.status.success());
+        let per_key = (staged_bytes(&cold).await - other) / 300_000;
+        assert!((16..20).contains(&per_key), "{per_key} bytes per key");
+
+        owner.batch_execute("ALTER TABLE dedup.blocks DROP CONSTRAINT full_disk").await.unwrap();
+        let done = stdout_of(&mut cold.command("import", &["--topic", &t, resumed.to_str().unwrap()])).await;
+        assert!(done.contains("resuming at byte") && done.contains("imported 250000 distinct keys (0 staged"), "{done}");
+        all_are(&check_all(&url, &t, (0..250_000).step_by(97).map(|k| format!("eu:{k}"))).await, "duplicate");
+        assert_eq!(staged_bytes(&cold).await, other, "only the abandoned import keeps its space");
+
+        cold.forward(Duration::from_secs(8 * 86_400)).await;
+        wait_until("the abandoned import is removed", Duration::from_secs(20), || async {
+            let left = staged_bytes(&cold).await;
+            if left == 0 { Ok(()) } else { Err(left.to_string()) }
+        })
+        .await;
+        check(&url, &t, json!({"key": "eu:abandoned"})).await.is("first");
+        cold.testbed.stop().await.unwrap();
+    });
+}
+
 /// Imported keys are duplicates from the moment the import ends, until their own windows end, in every form of a line; what is claimed
-/// meanwhile is not disturbed; broken off and repeated it goes on; a bad line ends it with nothing counting.
-/// Seen to fail with what is staged before a bad line counting, and with an import that begins anew each time.
+/// meanwhile is not disturbed; a bad line ends it with nothing counting.
+/// Seen to fail with what is staged before a bad line counting.
 #[test]
 fn imported_keys_are_remembered() {
     run(async {
@@ -39,9 +80,7 @@ fn imported_keys_are_remembered() {
         std::fs::write(&ahead, format!("{{\"key\":\"eu:ahead\",\"first_seen_ms\":{}}}\n", now + 86_400_000)).unwrap();
         let failed = import(&cold, &t, &ahead).await;
         assert!(!failed.status.success() && String::from_utf8_lossy(&failed.stderr).contains("an hour in the future"), "{failed:?}");
-        // Two chunks are staged; the repetition goes on behind them.
-        let again = import(&cold, &t, &file).await;
-        assert!(String::from_utf8_lossy(&again.stdout).contains("resuming at byte"), "{again:?}");
+        assert_eq!(staged_bytes(&cold).await, 0, "rejected input leaves nothing behind");
         std::fs::write(&file, lines).unwrap();
         let done = import(&cold, &t, &file).await;
         assert!(done.status.success(), "{done:?}");
@@ -56,24 +95,9 @@ fn imported_keys_are_remembered() {
         claim(&url, &t, json!({"key": "eu:held"})).await.is("in_progress");
         assert_eq!(complete(&url, &held.text("claim_token")).await.body["state"], json!("done"));
         check(&url, &t, json!({"key": "eu:held"})).await.is("duplicate");
-        let left = cold.owner().await.query_one("SELECT count(*) FROM dedup.imports", &[]).await.unwrap();
-        assert_eq!(left.get::<_, i64>(0), 2, "what was broken off");
         cold.forward(Duration::from_secs(3 * 86_400)).await;
         check(&url, &t, json!({"key": "eu:old"})).await.is("first");
         check(&url, &t, json!({"key": "eu:5"})).await.is("duplicate");
-        cold.forward(Duration::from_secs(5 * 86_400)).await;
-        wait_until("what was broken off is given up", Duration::from_secs(20), || async {
-            let left = cold
-                .owner()
-                .await
-                .query_one("SELECT (SELECT count(*) FROM dedup.imports) + (SELECT count(*) FROM dedup.import_rows)", &[])
-                .await
-                .unwrap();
-            let left: i64 = left.get(0);
-            if left == 0 { Ok(()) } else { Err(left.to_string()) }
-        })
-        .await;
-        check(&url, &t, json!({"key": "eu:6"})).await.is("duplicate");
         cold.testbed.stop().await.unwrap();
     });
 }

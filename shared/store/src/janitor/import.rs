@@ -4,13 +4,11 @@
 use std::collections::BTreeMap;
 
 use dedup_core::Digest;
-use futures_util::pin_mut;
-use tokio_postgres::binary_copy::BinaryCopyInWriter;
-use tokio_postgres::types::Type;
 use uuid::Uuid;
 
-use super::archive::{self, CLASSES_MAX, Plan};
-use super::source::{Class, Source};
+use super::archive::{self, Plan};
+use super::source::Source;
+use super::staging::{Sorted, Staging};
 use super::{Janitor, JanitorError, Restore, Round};
 use crate::postgres::is_lock_timeout;
 
@@ -36,7 +34,7 @@ pub struct HomeTopic {
 /// An import that was begun.
 #[derive(Debug, Clone, Copy)]
 pub struct Import {
-    number: i32,
+    pub(super) number: i32,
     /// How many bytes of its input are done.
     pub bytes: i64,
 }
@@ -93,32 +91,6 @@ impl Janitor {
         Ok(Import { number: row.try_get(0)?, bytes: row.try_get(1)? })
     }
 
-    /// Stages some keys; `bytes` of the input are done with them.
-    ///
-    /// # Errors
-    /// The connection failed; then none of them is staged.
-    pub async fn import_some(&mut self, import: Import, rows: &[ImportRow], bytes: i64) -> Result<(), JanitorError> {
-        let tx = self.client.transaction().await?;
-        let sink = tx
-            .copy_in("COPY dedup.import_rows (digest, expires_ms, first_seen_ms, import, topic_id, flags) FROM STDIN (FORMAT binary)")
-            .await?;
-        let writer = BinaryCopyInWriter::new(sink, &[Type::UUID, Type::INT8, Type::INT8, Type::INT4, Type::INT4, Type::INT2]);
-        pin_mut!(writer);
-        for row in rows {
-            let (topic, flags) = (row.topic.unwrap_or(0), i16::try_from(Class::flags(row.failed, row.has_result)).expect("two low bits"));
-            writer.as_mut().write(&[&row.digest.0, &row.expires_ms, &row.first_seen_ms, &import.number, &topic, &flags]).await?;
-        }
-        writer.finish().await?;
-        tx.execute(
-            "UPDATE dedup.imports SET bytes = $2, touched_ms = dedup.now_ms() WHERE number = $1 /* dedup: import */",
-            &[&import.number, &bytes],
-        )
-        .await?;
-        tx.commit().await?;
-        (self.reached)("import.staged");
-        Ok(())
-    }
-
     /// Loads some different keys, sorted by digest, into the open segment, where they count at once; what counts already is left alone. `bytes` of
     /// the input are done with them (`None`: it goes on).
     ///
@@ -152,13 +124,17 @@ impl Janitor {
         })
     }
 
-    /// Nothing is left to be done for it.
+    /// Ends an import and frees what it has staged.
     ///
     /// # Errors
     /// The connection failed.
     pub async fn import_over(&self, import: Import) -> Result<(), JanitorError> {
         self.client.execute("DELETE FROM dedup.imports WHERE number = $1 /* dedup: import */", &[&import.number]).await?;
-        Ok(())
+        self.drop_unused_staging().await
+    }
+
+    pub(super) async fn drop_unused_staging(&self) -> Result<(), JanitorError> {
+        Ok(self.client.batch_execute("SELECT dedup.drop_unused_staging_v1() /* dedup: import */").await?)
     }
 
     /// Makes an archive of what is staged and lets it count; answers how many keys it has. `None`: nothing that still counts was staged.
@@ -168,78 +144,41 @@ impl Janitor {
     /// What failed; the import can be taken up again.
     pub async fn import_end(
         &mut self,
-        import: Import,
+        mut staging: Staging,
         seen_ms: Option<i64>,
         restore: Option<Restore>,
     ) -> Result<Option<u64>, JanitorError> {
+        self.store_run(&mut staging).await?;
         let (whose, reached, mut rounding) = (self.whose(), self.reached, self.rounding().await?);
-        if restore.is_none() {
-            rounding.horizon_ms = rounding.now_ms;
-        } else if rounding.horizon_ms < rounding.now_ms {
+        let summary = &staging.summary;
+        rounding.horizon_ms = match restore {
+            None => rounding.now_ms,
             // A new home's horizon is a week back. The export's is usually later, and allows finer rounding.
-            let sql = "SELECT greatest($2::bigint, least(min(expires_ms) - 1, $3::bigint)) FROM dedup.import_rows WHERE import = $1 /* dedup: import */";
-            rounding.horizon_ms =
-                self.client.query_one(sql, &[&import.number, &rounding.horizon_ms, &rounding.now_ms]).await?.try_get(0)?;
-        }
-        let as_of = rounding.horizon_ms;
-        let tx = self.client.transaction().await?;
-        tx.batch_execute("SET LOCAL work_mem = '64MB' /* dedup: import */").await?;
-        let (rows, classes) = loop {
-            let sql = format!(
-                "SELECT {}, r.flags::int, r.topic_id, count(*), min(r.first_seen_ms), max(r.first_seen_ms), max(r.expires_ms) \
-                 FROM dedup.import_rows r WHERE r.import = $1 AND r.expires_ms > $2 GROUP BY 1, 2, 3 /* dedup: import classes */",
-                rounding.sql("r.expires_ms")
-            );
-            let rows = tx.query(&sql, &[&import.number, &as_of]).await?;
-            let mut classes = Vec::with_capacity(rows.len());
-            for row in &rows {
-                classes.push(Class { expires_ms: row.try_get(0)?, flags: row.try_get(1)? });
-            }
-            classes.sort_unstable();
-            classes.dedup();
-            if classes.len() <= CLASSES_MAX {
-                break (rows, classes);
-            }
-            // As in `archive_segment`: more classes than a block can number.
-            rounding = rounding.coarser();
+            Some(_) => (summary.earliest_expiry_ms - 1).clamp(rounding.horizon_ms.min(rounding.now_ms), rounding.now_ms),
         };
+        let tx = self.client.transaction().await?;
+        let (classes, rounding) = staging.classes(&tx, rounding).await?;
         let mut built = None;
-        if !rows.is_empty() {
+        if !classes.is_empty() {
             let archive: i32 = tx.query_one("SELECT nextval('dedup.archive_counter')::int /* dedup: archive */", &[]).await?.get(0);
-            let mut plan = Plan { archive, level: 0, inputs: Vec::new(), keys: 0, classes, from_ms: i64::MAX, to_ms: i64::MIN };
-            let mut used: BTreeMap<i32, i64> = BTreeMap::new();
-            for row in &rows {
-                plan.keys += u64::try_from(row.try_get::<_, i64>(3)?).unwrap_or_default();
-                plan.from_ms = plan.from_ms.min(row.try_get(4)?);
-                plan.to_ms = plan.to_ms.max(row.try_get(5)?);
-                let until = used.entry(row.try_get(2)?).or_insert(i64::MIN);
-                *until = (*until).max(row.try_get(6)?);
+            let (from_ms, to_ms) = summary.first_seen_ms;
+            let to_ms = to_ms.max(seen_ms.unwrap_or(i64::MIN).min(rounding.now_ms));
+            let plan = Plan { archive, level: 0, inputs: Vec::new(), keys: summary.keys, classes, from_ms, to_ms };
+            for (topic, until) in &summary.used_until_ms {
+                tx.execute("SELECT dedup.import_used_v1($1, $2) /* dedup: import */", &[topic, &rounding.apply(*until)]).await?;
             }
-            plan.to_ms = plan.to_ms.max(seen_ms.unwrap_or(i64::MIN).min(rounding.now_ms));
-            for (topic, until) in used.into_iter().filter(|(topic, _)| *topic != 0) {
-                tx.execute("SELECT dedup.import_used_v1($1, $2) /* dedup: import */", &[&topic, &rounding.apply(until)]).await?;
-            }
-            let mut source = Source::staged(&tx, import.number, rounding).await?;
-            let written = archive::write(&tx, &mut source, &plan, whose, reached).await?;
-            source.rewind().await?;
-            archive::verify(&tx, &mut source, &plan, &written, as_of).await?;
-            source.close().await?;
+            let source = async || Sorted::open(&tx, &staging, rounding).await.map(Source::Staged);
+            let written = archive::write(&tx, &mut source().await?, &plan, whose, reached).await?;
+            archive::verify(&tx, &mut source().await?, &plan, &written, rounding.horizon_ms).await?;
             if let Some(Restore { source, run }) = restore {
                 let sql = "UPDATE dedup.archives SET import_source = $2, import_run = $3 WHERE archive_id = $1 /* dedup: import */";
                 tx.execute(sql, &[&archive, &source, &run]).await?;
             }
             built = Some((written.archive, written.keys));
         }
-        // Whoever else stages anything has a row in `imports` before, so behind this lock the look is sure.
-        tx.batch_execute("LOCK TABLE dedup.import_rows IN ACCESS EXCLUSIVE MODE /* dedup: import */").await?;
-        let others = tx.query_opt("SELECT 1 FROM dedup.imports WHERE number <> $1 LIMIT 1 /* dedup: import */", &[&import.number]).await?;
-        if others.is_none() {
-            tx.batch_execute("TRUNCATE dedup.import_rows /* dedup: import */").await?;
-        } else {
-            tx.execute("DELETE FROM dedup.import_rows WHERE import = $1 /* dedup: import */", &[&import.number]).await?;
-        }
-        tx.execute("DELETE FROM dedup.imports WHERE number = $1 /* dedup: import */", &[&import.number]).await?;
+        tx.execute("DELETE FROM dedup.imports WHERE number = $1 /* dedup: import */", &[&staging.import.number]).await?;
         tx.commit().await?;
+        self.drop_unused_staging().await?;
         reached("import.built");
         let Some((archive, keys)) = built else { return Ok(None) };
         // Whoever dies here leaves the rest to the janitor, which publishes what is built.

@@ -83,7 +83,8 @@ impl Input {
         // In format 2, `--into cold` stages other lines than the default does.
         let is_full = self.export.as_ref().is_some_and(|(header, _)| header.source.is_some());
         let mode = if is_full { format!("{into:?}") } else { (into == Some(Into::Warm)).to_string() };
-        let about = format!("{topic:?}\0{mode}{options}\0{}\0{}", self.identity, self.bytes);
+        // The leading 2 is the staging format. Keys that an earlier version staged are in another table.
+        let about = format!("2{topic:?}\0{mode}{options}\0{}\0{}", self.identity, self.bytes);
         let sum = Sha256::digest(about);
         Uuid::from_u64_pair(u64::from_be_bytes(first_8(&sum[..8])), u64::from_be_bytes(first_8(&sum[8..16])))
     }

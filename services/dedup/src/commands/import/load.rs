@@ -78,14 +78,15 @@ pub async fn cold(
     restore: Option<Restore>,
 ) -> anyhow::Result<Counts> {
     let (began, mut counts, mut progress) = (Instant::now(), Counts::default(), Progress::new("keys staged"));
+    let mut staging = janitor.staging(import).await?;
     while let Some(chunk) = chunks.recv().await {
-        let chunk = chunk?;
+        let chunk = discard_if_rejected(janitor, import, chunk).await?;
         counts.left_out(&chunk);
         counts.write_state(janitor, restore, &chunk).await?;
         if chunk.rows.is_empty() {
             continue;
         }
-        janitor.import_some(import, &chunk.rows, i64::try_from(chunk.at)?).await?;
+        janitor.stage(&mut staging, &chunk.rows, i64::try_from(chunk.at)?).await?;
         let before = counts.taken;
         counts.taken += chunk.rows.len() as u64;
         progress.add(chunk.rows.len() as u64);
@@ -94,9 +95,17 @@ pub async fn cold(
         }
     }
     progress.end();
-    input.is_unchanged()?;
-    counts.kept = janitor.import_end(import, seen_ms, restore).await?.unwrap_or(0);
+    discard_if_rejected(janitor, import, input.is_unchanged()).await?;
+    counts.kept = janitor.import_end(staging, seen_ms, restore).await?.unwrap_or(0);
     Ok(counts)
+}
+
+/// Rejected input has to change, which starts a new import. Its staged keys would never be used.
+async fn discard_if_rejected<T>(janitor: &Janitor, import: Import, read: anyhow::Result<T>) -> anyhow::Result<T> {
+    if read.is_err() {
+        janitor.import_over(import).await.ok();
+    }
+    read
 }
 
 /// Rows of the open segment, some at a time. A key that somebody's open transaction holds is asked for again later; the file counts as done

@@ -45,7 +45,7 @@ impl KeyArgs {
         Ok(())
     }
 
-    /// Describes the options that decide which keys a file yields. Empty without any, so that older imports can resume.
+    /// Describes the options that decide which keys a file yields. Empty without any.
     pub fn identity(&self) -> String {
         let describe = |args: &Self| format!("{:?}", Self { group: None, whole_lines: false, ..args.clone() });
         Some(describe(self)).filter(|text| *text != describe(&Self::default())).unwrap_or_default()
