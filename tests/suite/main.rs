@@ -56,6 +56,7 @@ mod repeats;
 mod results;
 mod rotation;
 mod rows;
+mod shards;
 mod sql_callers;
 mod start;
 mod telemetry;

@@ -1,4 +1,4 @@
-//! A prefix moves to another home, by the steps of `docs/operate/import-export.md`.
+//! A prefix moves to another home, by export and import. Scripts that predate `dedup reshard` rely on these steps.
 
 use std::path::Path;
 use std::time::Duration;

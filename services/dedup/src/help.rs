@@ -8,14 +8,14 @@ use clap::Command;
 const GROUPS: [(&str, &[&str]); 6] = [
     ("Server", &["start", "serve", "janitor", "proxy"]),
     ("Topic and key", &["topics", "keys", "claims", "conflicts", "machines", "entities", "tokens"]),
-    ("Data", &["filter", "import", "export"]),
+    ("Data", &["filter", "import", "export", "reshard"]),
     ("Setup and maintenance", &["init", "migrate", "token", "check-config", "doctor", "healthcheck", "segments", "raise-epoch"]),
     ("Evaluation", &["demo", "bench"]),
     ("Reference", &["openapi", "completions", "man"]),
 ];
 
 /// Arguments of example calls. Each appears in the help of the command that it starts with. `start` defines its own.
-const EXAMPLES: [&str; 28] = [
+const EXAMPLES: [&str; 29] = [
     "serve --config eu.toml",
     "janitor --config eu.toml",
     "janitor --config eu.toml --dry-run",
@@ -33,6 +33,7 @@ const EXAMPLES: [&str; 28] = [
     "filter --region eu --key /id events.jsonl",
     "import --config eu.toml --topic payments keys.txt",
     "export --config eu.toml --output eu.jsonl",
+    "reshard --config eu.toml --owner dedup_owner --prefix eu",
     "init --region eu=pg-eu.example.net --region us=pg-us.example.net",
     "migrate --config eu.toml",
     "token new",

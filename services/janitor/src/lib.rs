@@ -102,8 +102,16 @@ pub async fn tend(config: &Config, reached: fn(&'static str)) -> Result<(), Tend
 /// # Errors
 /// No connection, or another home.
 pub async fn connect(config: &Config, home: &HomeConfig) -> Result<Janitor, TendError> {
+    connect_to(&target(home, &config.janitor)?, config, home, |_| {}).await
+}
+
+/// The same with another login. `reached` is told of each named point on the way.
+///
+/// # Errors
+/// No connection, or another home.
+pub async fn connect_to(target: &PgTarget, config: &Config, home: &HomeConfig, reached: fn(&'static str)) -> Result<Janitor, TendError> {
     let failed = |source| TendError::Home { home: home.name.clone(), source };
-    Janitor::connect(&target(home, &config.janitor)?, &home.name, &home.region, settings(config), |_| {}).await.map_err(failed)
+    Janitor::connect(target, &home.name, &home.region, settings(config), reached).await.map_err(failed)
 }
 
 /// What would be done at each home now.

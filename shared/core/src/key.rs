@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use crate::routing::{HomeId, HomeTable, RouteError};
+use crate::routing::{HomeId, HomeTable, RouteError, RouteGuard};
 
 /// A full key (`<prefix>:<rest>`, or any text in a pinned topic), compared byte for byte; nothing is trimmed, folded or normalised.
 /// Borrows the text it was parsed from where it can.
@@ -10,6 +10,7 @@ use crate::routing::{HomeId, HomeTable, RouteError};
 pub struct Key<'a> {
     text: Cow<'a, str>,
     home: HomeId,
+    guard: RouteGuard,
 }
 
 /// How a topic maps the text of a key to its home.
@@ -90,21 +91,21 @@ impl<'a> Key<'a> {
             return Err(KeyError::Control { at });
         }
         let split = text.split_once(':');
-        let home = split.map(|(prefix, _)| homes.home_of(prefix));
-        let (text, home) = match (home, routing) {
-            (_, KeyRouting::Pinned(prefix)) => (Cow::Borrowed(text), homes.home_of(prefix)?),
-            (Some(Ok(home)), _) => {
+        let route = split.map(|(prefix, _)| homes.route(prefix));
+        let (text, route) = match (route, routing) {
+            (_, KeyRouting::Pinned(prefix)) => (Cow::Borrowed(text), homes.route(prefix)?),
+            (Some(Ok(route)), _) => {
                 if split.is_some_and(|(_, rest)| rest.trim().is_empty()) {
                     return Err(KeyError::EmptyRest);
                 }
-                (Cow::Borrowed(text), home)
+                (Cow::Borrowed(text), route)
             }
             (Some(Err(unknown)), KeyRouting::Default(default)) if split.is_some_and(|(word, _)| could_be_a_prefix(word)) => {
                 let found = split.map_or_else(String::new, |(word, _)| word.to_owned());
                 return Err(KeyError::LooksPrefixed { found, default: default.to_owned(), known: unknown.known });
             }
             (_, KeyRouting::Default(prefix) | KeyRouting::LegacyDefault(prefix)) => {
-                (Cow::Owned(format!("{prefix}:{text}")), homes.home_of(prefix)?)
+                (Cow::Owned(format!("{prefix}:{text}")), homes.route(prefix)?)
             }
             (None, KeyRouting::Prefixed) => return Err(KeyError::NoPrefix),
             (Some(Err(_)), KeyRouting::Prefixed) if split.is_some_and(|(prefix, _)| prefix.is_empty()) => return Err(KeyError::NoPrefix),
@@ -118,12 +119,19 @@ impl<'a> Key<'a> {
         if text.len() > max_bytes {
             return Err(KeyError::TooLong { max: max_bytes, len: text.len() });
         }
-        Ok(Self { text, home })
+        let (home, guard) = route.home_of(&text);
+        Ok(Self { text, home, guard })
     }
 
     /// The same, owning its text.
     pub fn into_owned(self) -> Key<'static> {
-        Key { text: Cow::Owned(self.text.into_owned()), home: self.home }
+        Key { text: Cow::Owned(self.text.into_owned()), home: self.home, guard: self.guard }
+    }
+
+    /// Places the key in another shard, for a record that is not stored under the hash of this text.
+    #[must_use]
+    pub fn in_home(self, home: HomeId) -> Self {
+        Self { home, ..self }
     }
 
     /// The full key, prefix included.
@@ -131,7 +139,7 @@ impl<'a> Key<'a> {
         &self.text
     }
 
-    /// The home its prefix names.
+    /// The home its prefix names, or its shard.
     pub fn home(&self) -> HomeId {
         self.home
     }

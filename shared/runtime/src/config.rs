@@ -18,12 +18,14 @@ mod otel;
 mod process;
 mod redis;
 mod secret;
+mod shards;
 mod telemetry;
 mod tls;
 
 use std::fmt;
 use std::path::Path;
 
+use dedup_core::{HomeSpec, HomeTable, ShardMap};
 use serde::Deserialize;
 
 pub use callers::{CallerConfig, QuotaConfig, Role, TokenDigest, TopicPattern};
@@ -60,6 +62,8 @@ pub struct Config {
     pub janitor: JanitorConfig,
     /// `[[homes]]`: every home of the deployment, the same table in all regions. At least one is of the own region.
     pub homes: Vec<HomeConfig>,
+    /// `[shards]`: the homes of each sharded prefix, the same in all regions.
+    pub shards: ShardMap,
     /// `[redis]`: this region's hot tier; `None` without the table.
     pub redis: Option<RedisConfig>,
     /// `[tls]`: how the listeners speak TLS; `None` without the table: plain HTTP.
@@ -96,6 +100,7 @@ struct RawConfig {
     filters: cold::RawFilters,
     janitor: cold::RawJanitor,
     homes: Vec<homes::RawHome>,
+    shards: ShardMap,
     redis: Option<redis::RawRedis>,
     tls: Option<tls::RawTls>,
     callers: Vec<callers::RawCaller>,
@@ -130,8 +135,10 @@ impl Config {
         let env = |name: &str| env.get(name);
         let mut check = Checker::default();
         let process = process::check(&raw, &mut check);
-        let homes = homes::check(raw.homes, &process.region, &env, &mut check);
+        let homes = homes::check(raw.homes, &raw.shards, &process.region, &env, &mut check);
+        shards::check(&raw.shards, &homes, &mut check);
         let config = Self {
+            shards: raw.shards,
             log: raw.log.check(&mut check),
             limits: raw.limits.check(&mut check),
             local: raw.local.check(&mut check),
@@ -165,8 +172,18 @@ impl Config {
 
     /// Returns the prefix that `pin_new_topics` pins to: the first one of this region.
     #[must_use]
-    pub fn pinned_prefix(&self) -> Option<&str> {
-        self.own_homes().next()?.prefixes.first().filter(|_| self.process.pin_new_topics).map(String::as_str)
+    pub fn pinned_prefix(&self) -> Option<String> {
+        self.home_table().first_prefix_in(&self.process.region).filter(|_| self.process.pin_new_topics).map(str::to_owned)
+    }
+
+    /// Returns the table that routes keys to homes.
+    ///
+    /// # Panics
+    /// If `homes` or `shards` was changed to an invalid value after it was read.
+    #[must_use]
+    pub fn home_table(&self) -> HomeTable {
+        let spec = |home: &HomeConfig| HomeSpec { name: home.name.clone(), region: home.region.clone(), prefixes: home.prefixes.clone() };
+        HomeTable::with_shards(self.homes.iter().map(spec).collect(), &self.shards).expect("checked when the configuration was read")
     }
 
     /// Whether callers have to say who they are; otherwise whoever gets to the service is an administrator.

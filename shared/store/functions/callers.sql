@@ -10,7 +10,7 @@
 --   DD003  no synchronous standby has confirmed this primary of late (it was cut off, or has just become the primary): try again
 --   DD010  there is no such topic in this home
 --   DD011  an argument is missing or not valid (COLUMN names it)
---   DD012  the key or claim token belongs to another home: only its own prefixes are served here
+--   DD012  the key or claim token belongs to another home or shard (DETAIL names the shard)
 --   DD013  is_first alone: mismatch, the key was used with another fingerprint
 --   DD014  is_first alone: in_progress, a claim holds the key; try again later
 --   DD015  is_first alone: outside_window
@@ -123,6 +123,7 @@ BEGIN
     PERFORM dedup.need_common(d.topic_id, d.revision, p_topic, p_group, p_window);
   END IF;
   p_key := dedup.stored_key('key', p_key, d.default_region, d.pinned_region, d.prefixes);
+  IF d.shards IS NOT NULL THEN PERFORM dedup.need_shard('key', dedup.shard_of(d.shards, p_key, d.pinned_region), d.home); END IF;
   IF p_claim THEN
     PERFORM dedup.need_text('owner', p_owner, 128, false);
     IF p_lease NOT BETWEEN 1000 AND greatest(d.lease_max_ms, 1000) THEN
@@ -291,6 +292,9 @@ BEGIN
   IF n = 0 THEN RETURN; END IF;
   v_now := dedup.now_ms();
   v_full := ARRAY(SELECT dedup.stored_key('key', k, d.default_region, d.pinned_region, d.prefixes) FROM unnest(keys) k);
+  IF d.shards IS NOT NULL THEN
+    PERFORM dedup.need_shard('key', dedup.shard_of(d.shards, k, d.pinned_region), d.home) FROM unnest(v_full) k;
+  END IF;
   v_digest := ARRAY(SELECT dedup.digest_of(d.outer_pad, d.inner_pad, d.topic, d.generation, grp, d.group_generation, k) FROM unnest(v_full) k);
   IF fingerprints IS NULL THEN v_fp := array_fill(0, ARRAY[n]);
   ELSE v_fp := ARRAY(SELECT dedup.fingerprint_of(d.fingerprint_outer, d.fingerprint_inner, p) FROM unnest(fingerprints) p);
@@ -416,6 +420,7 @@ BEGIN
   PERFORM pg_advisory_xact_lock_shared(1684366453, 1);
   SELECT k.*, o.topic_id, o.rules, o.lease_ms, o.lease_max_ms, o.keep_results_ms INTO d FROM dedup.desk k LEFT JOIN dedup.topics o ON o.name = t.topic AND NOT o.deleted;
   PERFORM dedup.steady(d.timeline);
+  IF d.shards IS NOT NULL THEN PERFORM dedup.need_unmoved_claim(t.digest, t.fence); END IF;
   PERFORM dedup.need_text('note', p_note, 4096, true);
   IF p_op = 'extend' THEN
     v_most := greatest(least(coalesce(d.lease_max_ms, 86400000), 86400000), 1000);

@@ -77,7 +77,8 @@ END $$;
 -- (Until this is settled, those who read of it before may still take done records out.) Answers frozen | not-sealed.
 CREATE OR REPLACE FUNCTION dedup.freeze_v1(p_segment int) RETURNS text LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '1s' AS $$
 BEGIN
-  UPDATE dedup.segments s SET state = 'frozen', settled = false, waits_for = NULL WHERE s.segment_id = p_segment AND s.state = 'sealed' AND s.settled;
+  UPDATE dedup.segments s SET state = 'frozen', settled = false, waits_for = NULL WHERE s.segment_id = p_segment AND s.state = 'sealed' AND s.settled
+    AND NOT dedup.is_moving_v1();
   IF NOT FOUND THEN RETURN 'not-sealed'; END IF;
   UPDATE dedup.layout SET generation = generation + 1;
   PERFORM dedup.changed('segments');

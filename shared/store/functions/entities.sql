@@ -59,6 +59,7 @@ BEGIN
   END IF;
   PERFORM dedup.need_common(d.topic_id, d.revision, v_topic, 'default', NULL);
   entity := dedup.stored_key('entity', entity, NULL, d.pinned_region, d.prefixes);
+  IF d.shards IS NOT NULL THEN PERFORM dedup.need_shard('entity', dedup.shard_of(d.shards, entity, d.pinned_region), d.home); END IF;
   IF event IS NULL THEN PERFORM dedup.refuse('event', 'is missing'); END IF;
   -- What the machine does not know (any more) may have been told before: that is asked, with a version that no entity has, so that nothing new is taken in.
   v_is_known := dedup.knows_event(d.machine, event);

@@ -64,6 +64,7 @@ DECLARE
   t     record;
 BEGIN
   PERFORM pg_advisory_xact_lock_shared(1684366453, 1);   -- ROTATION
+  IF dedup.is_receiving() THEN RETURN 0; END IF;
   FOR t IN SELECT o.topic_id, o.policies, o.policies -> 'machine' AS machine FROM dedup.topics o
             WHERE dedup.is_machine(o.rules) AND NOT o.deleted LOOP
     v_due := ARRAY(SELECT e.digest FROM dedup.entities e

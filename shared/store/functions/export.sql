@@ -47,6 +47,8 @@ CREATE OR REPLACE FUNCTION dedup.table_catalog_v1()
     ('janitor_clock',   'local',      NULL, 'about the clock of this server'),
     ('entity_pass',     'local',      NULL, 'the janitor starts a new pass'),
     ('id_flushes',      'local',      NULL, 'always empty'),
+    ('moves',           'local',      NULL, 'progress of dedup reshard'),
+    ('move_changes',    'local',      NULL, 'progress of dedup reshard'),
     ('imports',         'local',      NULL, 'progress of imports into this database'),
     ('import_rows',     'local',      NULL, 'progress of imports into this database'),
     ('import_sources',  'local',      NULL, 'history of imports into this database'),
@@ -64,6 +66,27 @@ CREATE OR REPLACE FUNCTION dedup.export_home_v1(OUT home_id uuid, OUT epoch int,
        FROM dedup.topics t)
     FROM dedup.home h $$;
 
+-- The line of a table row. Topic and segment numbers are local to a database.
+CREATE OR REPLACE FUNCTION dedup.row_line(p_table text, j jsonb) RETURNS text LANGUAGE plpgsql STABLE AS $$
+BEGIN
+  IF j ? 'topic_id' THEN
+    j := j || coalesce((SELECT jsonb_build_object('topic_name', t.name) FROM dedup.topics t
+                         WHERE t.topic_id = (j ->> 'topic_id')::int), '{}');
+  END IF;
+  RETURN '{"table":"' || p_table || '","row":' || (j - 'topic_id' - 'segment_id')::text || '}';
+END $$;
+
+-- The line of an entity with its events. p_topic is the machine's topic.
+CREATE OR REPLACE FUNCTION dedup.entity_line(e dedup.entities, p_topic text) RETURNS text
+  LANGUAGE plpgsql STABLE AS $$
+BEGIN
+  RETURN json_build_object(
+    'machine', substr(p_topic, 9),
+    'entity', jsonb_strip_nulls(to_jsonb(e) - 'topic_id'),
+    'events', (SELECT jsonb_agg(jsonb_strip_nulls(to_jsonb(h)) ORDER BY h.version)
+                 FROM dedup.entity_events h WHERE h.entity = e.digest))::text;
+END $$;
+
 -- Opens a cursor over the lines of one table. p_segment selects a partition of dedup.results.
 CREATE OR REPLACE FUNCTION dedup.export_rows_v1(p_table text, p_segment int) RETURNS text
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -73,14 +96,7 @@ BEGIN
   IF NOT EXISTS (SELECT FROM dedup.table_catalog_v1() c WHERE c.name = p_table AND c.key IS NOT NULL) THEN
     RAISE EXCEPTION 'table % cannot be exported as rows', p_table;
   END IF;
-  -- Topic and segment numbers are local to a database.
-  OPEN v_cursor NO SCROLL FOR EXECUTE format($sql$
-    SELECT '{"table":"%s","row":'
-      || (j - 'topic_id' - 'segment_id' || coalesce(
-           (SELECT jsonb_build_object('topic_name', o.name) FROM dedup.topics o
-             WHERE o.topic_id = (j ->> 'topic_id')::int), '{}'))::text
-      || '}'
-      FROM dedup.%I t CROSS JOIN LATERAL to_jsonb(t) j %s $sql$,
+  OPEN v_cursor NO SCROLL FOR EXECUTE format('SELECT dedup.row_line(%L, to_jsonb(t)) FROM dedup.%I t %s',
     p_table, p_table || coalesce('_s' || p_segment, ''),
     CASE p_table
       WHEN 'forget_log' THEN 'WHERE NOT t.here_only ORDER BY t.pos'
@@ -93,11 +109,7 @@ END $$;
 CREATE OR REPLACE FUNCTION dedup.export_entities_v1(p_after uuid, p_limit int)
   RETURNS TABLE (digest uuid, line text)
   LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-  SELECT e.digest, json_build_object(
-      'machine', substr(t.name, 9),
-      'entity', jsonb_strip_nulls(to_jsonb(e) - 'topic_id'),
-      'events', (SELECT jsonb_agg(jsonb_strip_nulls(to_jsonb(h)) ORDER BY h.version)
-                   FROM dedup.entity_events h WHERE h.entity = e.digest))::text
+  SELECT e.digest, dedup.entity_line(e, t.name)
     FROM dedup.entities e JOIN dedup.topics t USING (topic_id)
    WHERE e.digest > p_after AND NOT t.deleted
    ORDER BY e.digest LIMIT p_limit $$;

@@ -81,7 +81,7 @@ CREATE OR REPLACE FUNCTION dedup.commits_wait_v1() RETURNS boolean LANGUAGE sql 
      AND coalesce(dedup.login_setting('synchronous_commit'), 'on') IN ('on', 'remote_apply', 'true', 'yes', '1') $$;
 GRANT EXECUTE ON FUNCTION dedup.commits_wait_v1() TO dedup_service;
 
--- Who this home is, without its secret.
+-- Who this home is, without its secret. home_id is the one that its filters carry.
 CREATE OR REPLACE FUNCTION dedup.home_v1(OUT home_id uuid, OUT name text, OUT region text, OUT secret_id bytea, OUT schema int, OUT min_client int, OUT in_recovery boolean, OUT home_ms bigint, OUT functions text)
   LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -90,7 +90,7 @@ BEGIN
   IF starts_with(current_query(), 'SELECT home_id, name, region, secret_id, schema, in_recovery FROM') THEN
     RAISE EXCEPTION 'this database was migrated by a newer version of dedup; upgrade this program';
   END IF;
-  SELECT h.home_id, h.name, h.region, h.secret_id, h.schema, h.min_client, pg_is_in_recovery(), dedup.now_ms(), h.functions
+  SELECT coalesce(h.first_home_id, h.home_id), h.name, h.region, h.secret_id, h.schema, h.min_client, pg_is_in_recovery(), dedup.now_ms(), h.functions
     INTO home_id, name, region, secret_id, schema, min_client, in_recovery, home_ms, functions
     FROM dedup.home h;
 END $$;

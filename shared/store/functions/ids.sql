@@ -29,10 +29,13 @@ GRANT EXECUTE ON FUNCTION dedup.ids_v1(uuid, bytea, int) TO dedup_service;
 CREATE OR REPLACE FUNCTION dedup.next_ids(n int DEFAULT 1) RETURNS SETOF text LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
 DECLARE
   v_first text;
+  h       dedup.home := (SELECT o FROM dedup.home o);
 BEGIN
   PERFORM dedup.steady(dedup.timeline());
   IF n IS NULL OR n NOT BETWEEN 1 AND 10000 THEN PERFORM dedup.refuse('n', 'must be between 1 and 10000'); END IF;
+  -- Ids must be unique and rise across all shards, so only the first shard issues them.
+  PERFORM dedup.need_shard('id sequence', h.shards -> dedup.first_prefix(h.prefixes) ->> 0, h.name);
   v_first := (dedup.id_calls(1))[1];
-  RETURN QUERY SELECT h.prefixes[1] || ':' || left(v_first, 21) || lpad(i::text, 4, '0') FROM dedup.home h, generate_series(0, n - 1) i;
+  RETURN QUERY SELECT h.prefixes[1] || ':' || left(v_first, 21) || lpad(i::text, 4, '0') FROM generate_series(0, n - 1) i;
 END $$;
 GRANT EXECUTE ON FUNCTION dedup.next_ids(int) TO dedup_app;

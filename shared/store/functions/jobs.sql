@@ -116,6 +116,7 @@ DECLARE
   v_looked bigint := 0;
 BEGIN
   PERFORM pg_advisory_xact_lock_shared(1684366453, 1);   -- ROTATION
+  IF dedup.is_receiving() THEN RETURN; END IF;
   SELECT o.* INTO j FROM dedup.jobs o WHERE o.state <> 'done'
    ORDER BY o.created_ms, o.job_id LIMIT 1 FOR UPDATE;
   IF NOT FOUND THEN RETURN; END IF;

@@ -411,7 +411,8 @@ BEGIN
   PERFORM 1 FROM dedup.journal j WHERE j.digest = p_digest FOR UPDATE;
   IF NOT FOUND THEN
     -- What is not known here is not forgotten: caches of the region may know it from its home, which has not forgotten it yet.
-    IF NOT EXISTS (SELECT 1 FROM dedup.sides s WHERE s.at_once) THEN RETURN 'ok'; END IF;
+    -- `dedup reshard` also leaves copies of other homes' records.
+    IF NOT EXISTS (SELECT 1 FROM dedup.sides s WHERE s.at_once) AND NOT EXISTS (SELECT FROM dedup.moves) THEN RETURN 'ok'; END IF;
     v_archives := coalesce(dedup.live_archives('{}'), '{}');
     IF NOT EXISTS (SELECT 1 FROM dedup.look(ARRAY[p_digest], dedup.live_segments('{}'), '{}', '{}'))
       AND (v_archives = '{}' OR (SELECT k.hit FROM dedup.look_cold(p_digest, v_archives, dedup.now_ms()) k) = 0) THEN RETURN 'ok'; END IF;

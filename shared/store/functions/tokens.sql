@@ -31,8 +31,9 @@ CREATE OR REPLACE FUNCTION dedup.issue_tokens(topic text, count int DEFAULT 1, l
 DECLARE
   t         record;
   v_expires bigint;
+  v_issued  int;
 BEGIN
-  SELECT o.*, h.prefixes[1] AS prefix, h.issued_outer, h.issued_inner INTO t FROM dedup.home h LEFT JOIN dedup.topics o ON o.name = topic AND NOT o.deleted AND NOT dedup.is_machine(o.rules);
+  SELECT o.*, dedup.first_prefix(h.prefixes) AS prefix, h.name AS home, h.shards, h.issued_outer, h.issued_inner INTO t FROM dedup.home h LEFT JOIN dedup.topics o ON o.name = topic AND NOT o.deleted AND NOT dedup.is_machine(o.rules);
   PERFORM dedup.need_common(t.topic_id, t.revision, topic, 'default', NULL);
   IF NOT dedup.takes_issued_keys(t.rules) THEN
     RAISE EXCEPTION USING ERRCODE = 'DD019', COLUMN = 'topic', MESSAGE = format('keys-not-issued: topic "%s" does not use issued keys', topic), HINT = 'Set the topic policy "keys" to "issued".';
@@ -41,11 +42,18 @@ BEGIN
   lifetime_ms := coalesce(lifetime_ms, (t.policies ->> 'token_lifetime_ms')::bigint, 1800000);
   IF lifetime_ms NOT BETWEEN 1000 AND 31536000000 THEN PERFORM dedup.refuse('lifetime_ms', 'must be between 1000 and 31536000000'); END IF;
   v_expires := dedup.now_ms() + lifetime_ms;
-  RETURN QUERY SELECT t.prefix || ':dt1.' || translate(encode(b.body || dedup.issued_mac(t.issued_outer, t.issued_inner, t.name, t.generation, t.prefix, b.body), 'base64'), E'+/=\n', '-_'),
-      dedup.at(v_expires)
-    FROM generate_series(1, count) n
-    -- (Of a random UUID the bytes without its version and variant. It names n, so that it is made for each.)
-    CROSS JOIN LATERAL (SELECT uuid_send(gen_random_uuid()) AS random WHERE n > 0) r
-    CROSS JOIN LATERAL (SELECT substring(int8send(v_expires) FROM 3) || substring(r.random FOR 6) || substring(r.random FROM 11 FOR 4) AS body) b;
+  -- A shard discards the keys that belong to other shards, so that its caller can use each one here.
+  WHILE count > 0 LOOP
+    RETURN QUERY SELECT k.text, dedup.at(v_expires) FROM (
+      SELECT t.prefix || ':dt1.' || translate(encode(b.body || dedup.issued_mac(t.issued_outer, t.issued_inner, t.name, t.generation, t.prefix, b.body), 'base64'), E'+/=\n', '-_') AS text
+        FROM generate_series(1, count) n
+        -- (Of a random UUID the bytes without its version and variant. It names n, so that it is made for each.)
+        CROSS JOIN LATERAL (SELECT uuid_send(gen_random_uuid()) AS random WHERE n > 0) r
+        CROSS JOIN LATERAL (SELECT substring(int8send(v_expires) FROM 3) || substring(r.random FOR 6) || substring(r.random FROM 11 FOR 4) AS body) b
+      OFFSET 0) k
+     WHERE t.shards IS NULL OR coalesce(dedup.shard_of(t.shards, k.text, NULL), t.home) = t.home;
+    GET DIAGNOSTICS v_issued = ROW_COUNT;
+    count := count - v_issued;
+  END LOOP;
 END $$;
 GRANT EXECUTE ON FUNCTION dedup.issue_tokens(text, int, bigint) TO dedup_app;

@@ -93,13 +93,18 @@ CREATE OR REPLACE FUNCTION dedup.stored_key(argument text, k text, default_regio
 
 -- What a question needs of the home. Read in the statement after the rotation lock was taken.
 CREATE OR REPLACE VIEW dedup.desk AS
-  SELECT h.name AS home, h.prefixes, h.inner_pad, h.outer_pad, h.request_inner, h.request_outer, h.fingerprint_inner, h.fingerprint_outer,
+  SELECT h.name AS home,
+         -- A key of a prefix that has left gets an error that names its new home.
+         CASE WHEN h.shards IS NULL THEN h.prefixes
+              ELSE ARRAY(SELECT unnest(h.prefixes) UNION SELECT jsonb_object_keys(h.shards)) END AS prefixes,
+         h.inner_pad, h.outer_pad, h.request_inner, h.request_outer, h.fingerprint_inner, h.fingerprint_outer,
          h.timeline, dedup.fence_prefix(h.epoch, h.timeline) AS fence, l.current_segment AS segment, l.next_segment AS next, s.origin_ms AS origin,
          (SELECT pos FROM dedup.forget_position) AS pos, pg_sequence_last_value('dedup.forgotten') AS forgotten,
          ARRAY(SELECT o.segment_id FROM dedup.segments o WHERE o.state IN ('next', 'sealed', 'frozen')) AS others,   -- with the open one: dedup.live_segments
-         (SELECT array_agg(a.archive_id) FROM dedup.archives a WHERE a.state = 'live') AS archives            -- as dedup.live_archives
+         (SELECT array_agg(a.archive_id) FROM dedup.archives a WHERE a.state = 'live') AS archives,           -- as dedup.live_archives
+         h.shards
     FROM dedup.layout l JOIN dedup.segments s ON s.segment_id = l.current_segment
-   CROSS JOIN (SELECT name, prefixes, inner_pad, outer_pad, request_inner, request_outer, fingerprint_inner, fingerprint_outer, epoch,
+   CROSS JOIN (SELECT name, prefixes, inner_pad, outer_pad, request_inner, request_outer, fingerprint_inner, fingerprint_outer, epoch, shards,
                       dedup.timeline_of(timeline, timeline_boot, timeline_boot IS NULL) AS timeline
                  FROM dedup.home) h;
 

@@ -6,7 +6,7 @@ mod redis;
 
 use std::time::{Duration, Instant, SystemTime};
 
-use dedup_core::{HomeSpec, Secret};
+use dedup_core::{HomeId, HomeTable, Ownership, Secret};
 use tokio::time::timeout;
 use tokio_postgres::Client;
 
@@ -59,8 +59,10 @@ impl Finding {
 pub struct HomeProbe<'a> {
     /// Where it is and who logs in.
     pub target: &'a PgTarget,
-    /// What the table of homes says of it.
-    pub spec: &'a HomeSpec,
+    /// The table of homes.
+    pub table: &'a HomeTable,
+    /// Its place in that table.
+    pub home: HomeId,
     /// The environment variable that holds its password, for advice.
     pub password_env: &'a str,
     /// Id of the deployment's secret, if known.
@@ -135,7 +137,7 @@ pub async fn probe_home(probe: &HomeProbe<'_>) -> HomeReport {
         }
         Err(why) => {
             report.findings.push(if why.contains("dedup raise-epoch") {
-                Finding::fail(format!("fences: {why}"), format!("dedup raise-epoch --home {} --reason …", probe.spec.name))
+                Finding::fail(format!("fences: {why}"), format!("dedup raise-epoch --home {} --reason …", probe.table.get(probe.home).name))
             } else {
                 Finding::fail(
                     format!("schema: cannot read the home's identity: {why}"),
@@ -146,16 +148,14 @@ pub async fn probe_home(probe: &HomeProbe<'_>) -> HomeReport {
         }
     };
     report.secret_id = hello.secret_id.as_slice().try_into().ok();
-    let spec = probe.spec;
-    let problems =
-        check_home(&hello, &spec.name, &spec.region, &spec.prefixes, probe.secret_id, Durability { allow_weak: false, ..probe.durability });
+    let problems = check_home(&hello, probe.table, probe.home, probe.secret_id, Durability { allow_weak: false, ..probe.durability });
     let id = hello.secret_id.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
     let compared = if probe.secret_id.is_some() { "matches the deployment secret" } else { "the reference for the other homes" };
     let storage =
         if probe.durability.durable_storage { "provided by the storage (durable_storage)" } else { "fsync on, full_page_writes on" };
     let fine = [
         ("identity", format!("home {} in region {}, id {}", hello.name, hello.region, hello.home_id)),
-        ("prefixes", hello.prefixes.join(", ")),
+        ("prefixes", describe_prefixes(&hello.shards.ownership)),
         ("secret", format!("id {id}, {compared}")),
         (
             "schema",
@@ -188,6 +188,14 @@ pub async fn probe_home(probe: &HomeProbe<'_>) -> HomeReport {
     report
 }
 
+fn describe_prefixes(ownership: &Ownership) -> String {
+    let describe = |prefix: &String| match ownership.shards.get(prefix) {
+        Some(homes) => format!("{prefix} (sharded over {})", homes.join(", ")),
+        None => prefix.clone(),
+    };
+    if ownership.prefixes.is_empty() { "none".into() } else { ownership.prefixes.iter().map(describe).collect::<Vec<_>>().join(", ") }
+}
+
 fn aspect_and_mend(problem: &HomeProblem) -> (&'static str, &'static str) {
     match problem {
         HomeProblem::WrongHome { .. } => {
@@ -196,6 +204,7 @@ fn aspect_and_mend(problem: &HomeProblem) -> (&'static str, &'static str) {
         HomeProblem::Prefixes { .. } => {
             ("prefixes", "use the same [[homes]] in every configuration, and run `dedup migrate` to apply new prefixes")
         }
+        HomeProblem::Shards(_) => ("prefixes", "use the same [shards], in the same order, in every configuration"),
         HomeProblem::OtherSecret => (
             "secret",
             "set DEDUP_SECRET to the deployment secret; if this home is new and empty, drop it and migrate again with that secret",

@@ -21,7 +21,7 @@ pub use doctor::{Finding, Grade, HomeProbe, HomeReport, home_secret, probe_home,
 pub use home::{Around, Figures, HomeHealth, HomeSettings, Homes, TopicCopy};
 pub use janitor::{
     ClockGuard, ExportScope, Exported, ExportedHome, ExportedId, ExportedRecord, HomeTopic, Import, ImportRow, Janitor, JanitorError,
-    JanitorSettings, KeptKey, Loaded, RecordRow, Restore, RestoreBegun, RestoreRefused, Round, Staging, TableScope,
+    JanitorSettings, KeptKey, Loaded, RecordRow, Reshard, ReshardStep, Restore, RestoreBegun, RestoreRefused, Round, Staging, TableScope,
 };
 pub use ladder::{Issued, Ladder, LookedUp, TierReport};
 pub use metrics::{LATENCY_SECONDS, StoreMetrics};
@@ -39,9 +39,9 @@ pub use model::refusal::{Applied, Refusal, RefusalKind};
 pub use model::segments::SegmentInfo;
 pub use model::topics::{DeleteOutcome, ForgotAll, PutOutcome, PutTopic, TopicSpec, TopicTag, TopicsError};
 pub use postgres::{
-    Access, CLIENT_VERSION, ConnectError, Durability, Hello, HomeProblem, MigrateError, Migrated, PgTarget, Plan, SCHEMA_VERSION, ask_home,
-    check_home, connect_once, create_database, create_default_topic, migrate, plan_migration, raise_epoch, separate_roles,
-    uses_separate_roles,
+    Access, CLIENT_VERSION, ConnectError, Durability, Hello, HomeProblem, MigrateError, Migrated, PgTarget, Plan, SCHEMA_VERSION,
+    ShardState, ask_home, check_home, connect_once, create_database, create_default_topic, migrate, plan_migration, raise_epoch,
+    separate_roles, uses_separate_roles,
 };
 pub use tiers::hot::{HotFigures, HotHealth, HotKind, HotSettings, HotTier};
 pub use tiers::local::{LocalHealth, LocalTier};

@@ -5,8 +5,9 @@ use std::fmt::Write;
 /// A home as every instance's configuration names it.
 #[derive(Debug, Clone)]
 pub(crate) struct Home {
-    /// Name and only prefix at once.
     pub(crate) name: String,
+    /// Its name, or none.
+    pub(crate) prefixes: Vec<String>,
     /// Where it lies.
     pub(crate) region: String,
     /// Host and port of its nodes.
@@ -35,11 +36,11 @@ pub(crate) fn text(instance: &Instance, listen_port: u16, homes: &[Home], keys: 
     let Instance { region, name, redis } = instance;
     let mut text = format!("region = \"{region}\"\ninstance = \"{name}\"\nlisten = \"127.0.0.1:{listen_port}\"\ndrain_ms = 0\n{keys}\n");
     let mut line = |args: std::fmt::Arguments<'_>| text.write_fmt(args).expect("a string takes all that is written");
-    for Home { name, region, nodes, .. } in homes {
+    for Home { name, prefixes, region, nodes, .. } in homes {
         let hosts = nodes.iter().map(|(host, _)| host.as_str()).collect::<Vec<_>>().join(",");
         let ports = nodes.iter().map(|(_, port)| port.to_string()).collect::<Vec<_>>().join(",");
         line(format_args!(
-            "\n[[homes]]\nname = \"{name}\"\nregion = \"{region}\"\nprefixes = [\"{name}\"]\n\
+            "\n[[homes]]\nname = \"{name}\"\nregion = \"{region}\"\nprefixes = {prefixes:?}\n\
              postgres = \"host={hosts} port={ports} user=dedup_svc dbname=dedup\"\n"
         ));
     }

@@ -64,7 +64,7 @@ impl Janitor {
         let file = |suffix: &str| dir.join(format!("{name}.{suffix}"));
         let failpoint = file("failpoint");
         env.push(("DEDUP_FAILPOINT_FILE".into(), failpoint.display().to_string()));
-        let instance = Instance { region: region.into(), name: name.clone(), redis: None };
+        let instance = Instance { region: options.region_of(region).into(), name: name.clone(), redis: None };
         let text = config::text(&instance, 0, homes, &options.extra_config, &options.extra_tables);
         let new = Self {
             slot: Slot::new(&name, watchdog),

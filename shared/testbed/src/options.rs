@@ -11,6 +11,8 @@ pub struct Options {
     pub regions: Vec<String>,
     /// Of these the ones that are no region but a second home of another one, with its name: they have no instances.
     pub homes_of: Vec<(String, String)>,
+    /// The homes that do not list their name as a prefix; see [`Options::shard`].
+    pub without_prefix: Vec<String>,
     /// The deployment's secret, 64 hex digits; `None`: a random one.
     pub secret_hex: Option<String>,
     /// `dedup serve` processes per region.
@@ -63,6 +65,7 @@ impl Options {
         Self {
             regions: ["eu", "us", "ap"].map(String::from).to_vec(),
             homes_of: Vec::new(),
+            without_prefix: Vec::new(),
             secret_hex: None,
             instances: 1,
             janitor: false,
@@ -84,6 +87,22 @@ impl Options {
             instance_env: Vec::new(),
             steps: |_| (),
         }
+    }
+
+    /// Spreads a region's prefix over these homes, and adds the new ones to that region. Call it after setting `extra_tables`.
+    pub fn shard(&mut self, region: &str, homes: &[&str]) {
+        self.prepare_reshard(region, homes);
+        self.without_prefix.push(region.into());
+    }
+
+    /// The same, but the prefix stays in the region's first home until `dedup reshard` moves it.
+    pub fn prepare_reshard(&mut self, region: &str, homes: &[&str]) {
+        for home in homes.iter().filter(|home| **home != region).map(ToString::to_string) {
+            self.homes_of.push((home.clone(), region.into()));
+            self.without_prefix.push(home.clone());
+            self.regions.push(home);
+        }
+        self.extra_tables += &format!("\n[shards]\n{region} = {homes:?}\n");
     }
 
     /// The region that a home lies in.

@@ -26,6 +26,7 @@ pub(crate) struct Deployment<'a> {
 pub(crate) fn homes(regions: &[Region], options: &Options) -> Vec<Home> {
     let home = |region: &Region| Home {
         name: region.name.clone(),
+        prefixes: Some(region.name.clone()).into_iter().filter(|name| !options.without_prefix.contains(name)).collect(),
         region: options.region_of(&region.name).into(),
         nodes: std::iter::once(match &region.proxy {
             Some(proxy) => ("127.0.0.1".into(), proxy.port()),

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use anyhow::{Context, anyhow};
-use dedup_core::{HomeSpec, Secret};
+use dedup_core::{HomeId, Secret};
 use dedup_runtime::config::HomeConfig;
 use dedup_runtime::{Config, ConfigErrors, Environment};
 use dedup_store::PgTarget;
@@ -37,9 +37,9 @@ pub fn secret(config: &Config) -> Option<Secret> {
     Some(Secret::new(*secret.expose_bytes()))
 }
 
-/// What the table of homes says of a home.
-pub fn spec(home: &HomeConfig) -> HomeSpec {
-    HomeSpec { name: home.name.clone(), region: home.region.clone(), prefixes: home.prefixes.clone() }
+/// Returns a home's place in the table of homes.
+pub fn home_id(config: &Config, home: &HomeConfig) -> HomeId {
+    config.home_table().id_of(&home.name).expect("the table has every configured home")
 }
 
 /// The home's Postgres, as the service logs in.

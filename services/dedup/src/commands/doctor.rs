@@ -60,10 +60,11 @@ async fn homes(config: &Config, list: &mut Checklist) -> anyhow::Result<()> {
     let own = |home: &&HomeConfig| home.region == config.process.region;
     let others = config.homes.iter().filter(|home| !own(home));
     for home in config.own_homes().chain(others) {
-        let (target, spec) = (config::target(home)?, config::spec(home));
+        let (target, table) = (config::target(home)?, config.home_table());
         let probe = HomeProbe {
             target: &target,
-            spec: &spec,
+            table: &table,
+            home: config::home_id(config, home),
             password_env: &home.password_env(),
             secret_id,
             connections: home.connections,

@@ -47,7 +47,7 @@ pub async fn run(args: JanitorArgs) -> anyhow::Result<ExitCode> {
 /// Told of each named point on the janitor's way. In the laboratory the file that `DEDUP_FAILPOINT_FILE` names may hold the name of one:
 /// there the process dies at once, as by `kill -9`.
 #[cfg(feature = "lab")]
-fn reached(point: &'static str) {
+pub(super) fn reached(point: &'static str) {
     let Some(file) = dedup_runtime::variable("DEDUP_FAILPOINT_FILE") else { return };
     if std::fs::read_to_string(&file).is_ok_and(|wanted| wanted.trim() == point) {
         // Once: whoever starts the janitor again gets past it.
@@ -57,4 +57,4 @@ fn reached(point: &'static str) {
 }
 
 #[cfg(not(feature = "lab"))]
-fn reached(_: &'static str) {}
+pub(super) fn reached(_: &'static str) {}

@@ -2,16 +2,18 @@
 
 use std::process::ExitCode;
 
-use anyhow::{Context, bail};
-use dedup_core::Secret;
+use anyhow::{Context, bail, ensure};
+use dedup_core::{Ownership, Secret};
 use dedup_runtime::config::{HomeConfig, SECRET_ENV};
 use dedup_runtime::{Config, variable};
-use dedup_store::{Access, MigrateError, Migrated, PgTarget, Plan, SCHEMA_VERSION, home_secret, migrate, plan_migration, separate_roles};
+use dedup_store::{
+    Access, MigrateError, Migrated, PgTarget, Plan, SCHEMA_VERSION, ask_home, home_secret, migrate, plan_migration, separate_roles,
+};
 use secrecy::SecretString;
 
 use super::config::{self, ConfigArgs};
 use super::fresh;
-use dedup_stdio::output::say;
+use dedup_stdio::output::{note, say};
 
 const OWNER_PASSWORD_ENV: &str = "DEDUP_OWNER_PASSWORD";
 
@@ -41,10 +43,20 @@ pub struct MigrateArgs {
 pub async fn run(args: MigrateArgs) -> anyhow::Result<ExitCode> {
     let config = args.config.load()?;
     let mut secret = config::secret(&config);
-    for home in chosen(&config, args.home.as_deref())? {
+    let (homes, table) = (chosen(&config, args.home.as_deref())?, config.home_table());
+    // A new shard must not start serving a prefix whose keys an existing home still holds.
+    for home in homes.iter().filter(|_| !config.shards.is_empty()) {
+        let plan = plan_migration(&owner_target(home, args.owner.as_deref())?, &table, config::home_id(&config, home)).await;
+        let plan = plan.with_context(|| format!("home {}", home.name))?;
+        for prefix in plan.new_prefixes.iter().filter(|prefix| config.shards.contains_key(*prefix)) {
+            check_unused(&config, home, prefix, args.owner.as_deref()).await?;
+        }
+    }
+    for home in homes {
         let target = owner_target(home, args.owner.as_deref())?;
         if args.dry_run {
-            let plan = plan_migration(&target, &config::spec(home)).await.with_context(|| format!("home {}", home.name))?;
+            let plan =
+                plan_migration(&target, &table, config::home_id(&config, home)).await.with_context(|| format!("home {}", home.name))?;
             tell(home, &plan);
             continue;
         }
@@ -56,6 +68,29 @@ pub async fn run(args: MigrateArgs) -> anyhow::Result<ExitCode> {
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Fails if another home holds keys of a prefix that `new` would start to serve with an empty database.
+async fn check_unused(config: &Config, new: &HomeConfig, prefix: &String, owner: Option<&str>) -> anyhow::Result<()> {
+    for home in config.homes.iter().filter(|home| home.name != new.name) {
+        let name = &home.name;
+        // Each region can have its own owner password.
+        let hello = match ask_home(&owner_target(home, owner)?).await {
+            Err(_) if owner.is_some() => ask_home(&config::target(home)?).await,
+            hello => hello,
+        };
+        match hello.map(|hello| hello.map(|hello| hello.shards.ownership).unwrap_or_default()) {
+            Ok(Ownership { prefixes, shards }) => ensure!(
+                !prefixes.contains(prefix) || shards.get(prefix) == config.shards.get(prefix),
+                "home {name} holds the keys of prefix {prefix}; keep the prefix in its `prefixes` until `dedup reshard` has moved it"
+            ),
+            Err(error) if home.region == new.region => {
+                return Err(error).with_context(|| format!("cannot check that home {name} has no keys of prefix {prefix}"));
+            }
+            Err(_) => note(&format!("cannot reach home {name}; assuming that it has no keys of prefix {prefix}")),
+        }
+    }
+    Ok(())
 }
 
 fn chosen<'a>(config: &'a Config, name: Option<&str>) -> anyhow::Result<Vec<&'a HomeConfig>> {
@@ -82,8 +117,8 @@ pub(super) fn owner_target(home: &HomeConfig, owner: Option<&str>) -> anyhow::Re
 
 /// Migrates a home. A new one gets the given secret, or that of a home made before, or, as the first of all, a fresh one.
 async fn one(config: &Config, home: &HomeConfig, target: &PgTarget, secret: &mut Option<Secret>) -> anyhow::Result<Migrated> {
-    let spec = config::spec(home);
-    let apply = async |secret: Option<&Secret>| migrate(target, &spec, secret, Access::SeparateRoles).await;
+    let (table, id) = (config.home_table(), config::home_id(config, home));
+    let apply = async |secret: Option<&Secret>| migrate(target, &table, id, secret, Access::SeparateRoles).await;
     let made = match home_secret(target).await {
         Ok(made) => made,
         Err(error @ MigrateError::Connect(_)) => return Err(error.into()),
@@ -179,7 +214,11 @@ fn report(home: &HomeConfig, migrated: &Migrated, other_owner: bool) {
         ));
     }
     if migrated.new_home {
-        say(format!("{}: created a new home in region {} with prefixes {}", home.name, home.region, home.prefixes.join(", ")));
+        let prefixes = match migrated.prefixes.as_slice() {
+            [] => "that serves no keys until `dedup reshard` has run".to_owned(),
+            prefixes => format!("with prefixes {}", prefixes.join(", ")),
+        };
+        say(format!("{}: created a new home in region {} {prefixes}", home.name, home.region));
         if other_owner {
             say("  The user in the home's `postgres` setting needs the role dedup_service. bootstrap.sql grants it; without that file, \
                  run as the owner: GRANT dedup_service TO <user>");

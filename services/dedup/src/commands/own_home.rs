@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use anyhow::{Context, bail, ensure};
-use dedup_core::{Digest, DigestScope, Group, HomeTable, Key, KeyError, Secret, Topic};
+use dedup_core::{Digest, DigestScope, Group, HomeId, HomeTable, Key, KeyError, Secret, Topic};
 use dedup_store::{HomeTopic, Janitor, home_secret};
 
 use super::config;
@@ -29,8 +29,6 @@ impl OwnHome {
         let config = config.load()?;
         let own: Vec<_> = config.own_homes().filter(|h| name.is_none_or(|name| name == h.name)).collect();
         let [home] = own.as_slice() else { bail!("pass --home with the name of one of this region's homes") };
-        let table = HomeTable::new(config.homes.iter().map(config::spec).collect())
-            .map_err(|p| anyhow::anyhow!("the prefix {p:?} belongs to two homes; remove it from one in [[homes]]"))?;
         let secret = match config::secret(&config) {
             Some(secret) => secret,
             None => {
@@ -44,9 +42,16 @@ impl OwnHome {
         let janitor = dedup_janitor::connect(&config, home).await.with_context(why)?;
         ensure!(janitor.secret_id() == secret.id(), "DEDUP_SECRET does not match the home's secret; correct it, or unset it");
         let (topics, home_ms) = janitor.topics().await?;
-        let scopes = Scopes::new(secret, table, home.name.clone(), topics)?;
+        let (table, id, recorded) = (config.home_table(), config::home_id(&config, home), janitor.ownership().await?);
+        table.ownership(id, &recorded).with_context(|| format!("home {}", home.name))?;
+        table.follow_moves(id, &recorded);
+        let scopes = Scopes::new(secret, table, id, topics)?;
         Ok(Self { name: home.name.clone(), janitor, home_ms, scopes })
     }
+}
+
+fn prefix_of<'a>(topic: &'a HomeTopic, key: &'a str) -> &'a str {
+    topic.policies.pinned_region.as_deref().or_else(|| key.split(':').next()).unwrap_or_default()
 }
 
 /// Where a password comes from, for whoever was refused.
@@ -58,6 +63,7 @@ fn login(is_set: bool, variable: &str) -> String {
 pub struct Scopes {
     secret: Secret,
     table: HomeTable,
+    id: HomeId,
     home: String,
     topics: HashMap<String, (HomeTopic, Topic)>,
     /// By topic and group.
@@ -65,8 +71,8 @@ pub struct Scopes {
 }
 
 impl Scopes {
-    fn new(secret: Secret, table: HomeTable, home: String, topics: Vec<HomeTopic>) -> anyhow::Result<Self> {
-        let mut new = Self { secret, table, home, topics: HashMap::new(), made: HashMap::new() };
+    fn new(secret: Secret, table: HomeTable, id: HomeId, topics: Vec<HomeTopic>) -> anyhow::Result<Self> {
+        let mut new = Self { secret, home: table.get(id).name.clone(), table, id, topics: HashMap::new(), made: HashMap::new() };
         new.renew(topics)?;
         Ok(new)
     }
@@ -91,14 +97,19 @@ impl Scopes {
         self.topics.get(topic).map(|(known, _)| known.generation == generation && same_groups(known))
     }
 
-    /// Whether a stored key or entity name belongs to this home. Only its prefix matters, so it may have any length.
+    /// Whether a stored key or entity name belongs to this home. It may have any length.
     pub fn owns(&self, topic: &HomeTopic, key: &str) -> bool {
-        let prefix = topic.policies.pinned_region.as_deref().or_else(|| key.split(':').next()).unwrap_or_default();
-        self.table.home_of(prefix).is_ok_and(|home| self.table.get(home).name == self.home)
+        self.table.home_of_key(prefix_of(topic, key), key) == Ok(self.id)
+    }
+
+    /// Whether the key of a listed claim may belong to this home. That of an event does not determine its shard.
+    pub fn may_own_claim(&self, topic: &HomeTopic, key: &str) -> bool {
+        let shares_prefix = || self.table.homes_of(prefix_of(topic, key)).is_ok_and(|homes| homes.contains(&self.id));
+        self.owns(topic, key) || topic.policies.machine.is_some() && shares_prefix()
     }
 
     fn own_prefix(&self) -> &str {
-        self.table.iter().find(|(_, home)| home.name == self.home).and_then(|(_, home)| home.prefixes.first()).map_or("", String::as_str)
+        self.table.prefixes_of(self.id).next().unwrap_or_default()
     }
 
     /// Returns the number of groups that [`Scopes::digest`] has seen for a topic.
@@ -121,7 +132,7 @@ impl Scopes {
             KeyError::NoPrefix => anyhow::anyhow!("key has no region prefix; pass `--region {}` to add one", self.own_prefix()),
             error => anyhow::Error::from(error).context("invalid key"),
         })?;
-        if self.table.get(key.home()).name != self.home {
+        if key.home() != self.id {
             return Ok(None);
         }
         if let Some(scope) = self.made.get(topic).and_then(|groups| groups.get(group)) {

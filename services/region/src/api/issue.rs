@@ -85,9 +85,7 @@ fn count(asked: Option<u64>, max: usize) -> Result<usize, Problem> {
 /// The prefix that is asked for, or the first one of the serving region.
 fn prefix(service: &Service, asked: Option<&str>) -> Result<(HomeId, String), Problem> {
     let table = service.ladder.table();
-    let own =
-        || table.iter().find(|(_, home)| home.region == service.region).and_then(|(_, home)| home.prefixes.first()).map(String::as_str);
-    let Some(prefix) = asked.or_else(own) else {
+    let Some(prefix) = asked.or_else(|| table.first_prefix_in(&service.region)) else {
         return Err(Problem::field("/region", "is required because the serving region has no home database"));
     };
     match table.home_of(prefix) {

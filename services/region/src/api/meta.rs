@@ -50,11 +50,11 @@ pub async fn regions(request: HttpRequest, service: Data<Service>) -> Result<Htt
 
 fn homes(service: &Service, why: bool) -> Value {
     let table = service.ladder.table();
-    let homes = service.ladder.homes().health().into_iter().zip(table.iter()).map(|(health, (_, spec))| {
+    let homes = service.ladder.homes().health().into_iter().zip(table.iter()).map(|(health, (id, spec))| {
         let mut home = json!({
             "name": health.name,
             "region": spec.region,
-            "prefixes": spec.prefixes,
+            "prefixes": table.prefixes_of(id).collect::<Vec<_>>(),
             "state": if health.up { "up" } else { "down" },
             "since_ms": u64::try_from(health.since.elapsed().as_millis()).unwrap_or(u64::MAX),
             "queued": health.queued,

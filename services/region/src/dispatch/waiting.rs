@@ -131,7 +131,11 @@ impl Line {
             *looked = Instant::now();
             match ask().await {
                 Err(refusal) if refusal.applied == Applied::No && Instant::now() >= until => return Ok(answer),
-                Err(refusal) => return Err(refusal),
+                Err(refusal) => {
+                    // The others would otherwise find out one pause after another.
+                    self.changes.send_modify(|n| *n += 1);
+                    return Err(refusal);
+                }
                 Ok(newer) if newer.verdict == Verdict::InProgress => {
                     *self.seen.lock().expect("no panic while held") = Some(Arc::new(newer.clone()));
                     answer = newer;

@@ -9,9 +9,6 @@ use dedup_store::ConnectError;
 /// Why the service did not start, or did not end well.
 #[derive(Debug, thiserror::Error)]
 pub enum ServeError {
-    /// The table of homes contradicts itself.
-    #[error("prefix {0:?} is assigned to more than one home")]
-    Prefix(String),
     /// A home's connection string.
     #[error("homes.{home}.postgres is not valid")]
     Target {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use dedup_core::{HomeSpec, HomeTable, Secret};
+use dedup_core::Secret;
 use dedup_runtime::config::{Config, HomeConfig, RedisConfig};
 use dedup_runtime::metrics::{Identity, Metrics, MetricsError, SERIES_MAX_DEFAULT};
 use dedup_runtime::traces::Traces;
@@ -26,14 +26,15 @@ use crate::telemetry::metrics::{Decisions, Edge, Sources, watch_edges, watch_tie
 pub async fn own_secret(config: &Config, stop: &CancellationToken) -> Result<Option<Secret>, ServeError> {
     let configured = config.secret.as_ref().map(|s| Secret::new(*s.expose_bytes()));
     let home = config.own_homes().next().expect("checked when the configuration was read");
-    let target = target(home)?;
+    let (target, table) = (target(home)?, config.home_table());
+    let id = table.id_of(&home.name).expect("the table has every home");
     loop {
         let ours = configured.as_ref().map(Secret::id);
         match dedup_store::ask_home(&target).await {
             Ok(hello) => {
                 let problems = match &hello {
                     None => vec![dedup_store::HomeProblem::NotMigrated],
-                    Some(hello) => dedup_store::check_home(hello, &home.name, &home.region, &home.prefixes, ours, durability(config, home)),
+                    Some(hello) => dedup_store::check_home(hello, &table, id, ours, durability(config, home)),
                 };
                 if let Some(problem) = problems.first() {
                     return Err(ServeError::OwnHome { home: home.name.clone(), why: problem.to_string() });
@@ -91,9 +92,7 @@ pub fn build(config: &Config, secret: Secret, stop: &CancellationToken) -> Resul
     let metrics = Metrics::new(identity, &config.telemetry, series)?;
     let traces = Traces::start(identity, &config.telemetry).map_err(MetricsError::from)?;
     let meter = metrics.meter("dedup");
-    let specs =
-        config.homes.iter().map(|h| HomeSpec { name: h.name.clone(), region: h.region.clone(), prefixes: h.prefixes.clone() }).collect();
-    let table = Arc::new(HomeTable::new(specs).map_err(ServeError::Prefix)?);
+    let table = Arc::new(config.home_table());
     let settings = config.homes.iter().map(|h| {
         let target = target(h)?;
         for why in target.warnings() {
@@ -148,7 +147,7 @@ pub fn build(config: &Config, secret: Secret, stop: &CancellationToken) -> Resul
     let service = Service::new(Parts {
         region: config.process.region.clone(),
         instance: config.process.instance.clone(),
-        pin_new_topics: config.pinned_prefix().map(str::to_owned),
+        pin_new_topics: config.pinned_prefix(),
         ladder: Ladder::new(homes, topics, local, hot, secret),
         live: ArcSwap::from_pointee(Live::new(config, None)?),
         deadline: Duration::from_millis(config.process.request_deadline_ms),

@@ -1,5 +1,6 @@
 //! The settings as they count, in the shape of the file: for people to look at, and to compare two of them. No secret is in it.
 
+use dedup_core::ShardMap;
 use serde::{Serialize, Serializer};
 use toml::{Table, Value};
 
@@ -37,6 +38,7 @@ struct Shown<'a> {
     filters: &'a FiltersConfig,
     janitor: &'a JanitorConfig,
     homes: &'a [HomeConfig],
+    shards: Option<&'a ShardMap>,
     redis: Option<&'a RedisConfig>,
     tls: Option<&'a TlsConfig>,
     callers: &'a [CallerConfig],
@@ -46,7 +48,7 @@ struct Shown<'a> {
 
 impl Config {
     fn shown(&self) -> Shown<'_> {
-        let Self { process, log, limits, local, filters, janitor, homes, redis, tls, callers, jwt, telemetry, secret: _ } = self;
+        let Self { process, log, limits, local, filters, janitor, homes, shards, redis, tls, callers, jwt, telemetry, secret: _ } = self;
         Shown {
             process,
             log,
@@ -55,6 +57,7 @@ impl Config {
             filters,
             janitor,
             homes,
+            shards: Some(shards).filter(|shards| !shards.is_empty()),
             redis: redis.as_ref(),
             tls: tls.as_ref(),
             callers,

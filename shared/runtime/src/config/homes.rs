@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use dedup_core::ConnectionString;
+use dedup_core::{ConnectionString, ShardMap};
 use secrecy::SecretString;
 use serde::{Deserialize, Serialize};
 
@@ -15,7 +15,8 @@ pub struct HomeConfig {
     pub name: String,
     /// `region`: the region it stands in, `[a-z0-9-]{1,32}`. Required.
     pub region: String,
-    /// `prefixes`: what its keys begin with, before the colon; each `[A-Za-z0-9._-]{1,32}`, unique over all homes, at least one.
+    /// `prefixes`: what its keys begin with, before the colon; each `[A-Za-z0-9._-]{1,32}`, unique over all homes.
+    /// Required, unless `[shards]` lists the home. `[]` keeps a home whose prefixes have all moved.
     pub prefixes: Vec<String>,
     /// `postgres`: `host=… port=… user=… dbname=…` or a `postgres://` URL; never with a password. Required.
     pub postgres: String,
@@ -49,14 +50,20 @@ impl HomeConfig {
 pub(super) struct RawHome {
     name: String,
     region: String,
-    prefixes: Vec<String>,
+    prefixes: Option<Vec<String>>,
     postgres: String,
     connections: Option<i64>,
     queue_items: Option<i64>,
     durable_storage: bool,
 }
 
-pub(super) fn check(raw: Vec<RawHome>, own_region: &str, env: &impl Fn(&str) -> Option<String>, check: &mut Checker) -> Vec<HomeConfig> {
+pub(super) fn check(
+    raw: Vec<RawHome>,
+    shards: &ShardMap,
+    own_region: &str,
+    env: &impl Fn(&str) -> Option<String>,
+    check: &mut Checker,
+) -> Vec<HomeConfig> {
     let mut names = BTreeMap::new();
     let mut prefixes = BTreeMap::new();
     let mut homes = Vec::with_capacity(raw.len());
@@ -65,7 +72,10 @@ pub(super) fn check(raw: Vec<RawHome>, own_region: &str, env: &impl Fn(&str) -> 
         if let Some(first) = names.insert(raw.name.clone(), at) {
             check.note(format!("{path}.name"), format!("{:?} is already used by homes[{first}]; names must be unique", raw.name));
         }
-        for prefix in &raw.prefixes {
+        if raw.prefixes.is_none() && !shards.values().flatten().any(|name| *name == raw.name) {
+            check.note(format!("{path}.prefixes"), "is required; list at least one prefix of 1 to 32 characters from A-Z a-z 0-9 . _ -");
+        }
+        for prefix in raw.prefixes.iter().flatten() {
             if let Some(first) = prefixes.insert(prefix.clone(), at) {
                 check.note(format!("{path}.prefixes"), format!("{prefix:?} is already used by homes[{first}]; prefixes must be unique"));
             }
@@ -85,16 +95,13 @@ impl RawHome {
     fn check(self, path: &str, env: &impl Fn(&str) -> Option<String>, check: &mut Checker) -> HomeConfig {
         check.name(&format!("{path}.name"), &self.name, 32, REGION);
         check.name(&format!("{path}.region"), &self.region, 32, REGION);
-        if self.prefixes.is_empty() {
-            check.note(format!("{path}.prefixes"), "is required; list at least one prefix of 1 to 32 characters from A-Z a-z 0-9 . _ -");
-        }
-        for prefix in &self.prefixes {
+        for prefix in self.prefixes.iter().flatten() {
             check.name(&format!("{path}.prefixes"), prefix, 32, LABEL);
         }
         let mut home = HomeConfig {
             name: self.name,
             region: self.region,
-            prefixes: self.prefixes,
+            prefixes: self.prefixes.unwrap_or_default(),
             postgres: self.postgres,
             password: None,
             connections: check.number(&format!("{path}.connections"), self.connections, 4, 1..=32),

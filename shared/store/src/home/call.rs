@@ -40,6 +40,8 @@ pub async fn call<W: Work>(home: &Arc<Home>, entries: Vec<Entry<Item<W>>>, held_
         failed(home, entries, &error, left);
         return;
     }
+    // Read while the requests still wait, so that none gets an identity from after its key has moved.
+    let who = home.identity();
     let (entries, gone): (Vec<_>, Vec<_>) = entries.into_iter().partition(|e| e.leader.job.sending(e.leader.index));
     for entry in gone {
         home.queued.fetch_sub(1, Ordering::Relaxed);
@@ -58,7 +60,6 @@ pub async fn call<W: Work>(home: &Arc<Home>, entries: Vec<Entry<Item<W>>>, held_
     }
     let warnings = home.lines.warnings();
     let filters = home.filters.load_full();
-    let who = home.identity();
     let called = match &who {
         Some(who) => {
             let call = W::call(line.client(), &who.identity, home.clock.not_after_ms(time), &asks, &filters);

@@ -16,11 +16,11 @@ use super::distance::{BULK_ROUND_TRIPS, DISTANT};
 use super::forgets::FORGETS_MOST;
 use super::lines::LOCAL_ROUND_TRIP;
 use super::status::Learnt;
-use super::{Home, Known};
+use super::{Home, Known, epoch_of};
 use crate::postgres::quorum::splits;
 use crate::postgres::{
-    Cause, Feed, Identity, Pulse, call_feed_gone, call_feed_seen, call_forgets, call_heartbeat, call_hello, call_pulse, call_sides,
-    check_home, open_feed,
+    Cause, Feed, Identity, Pulse, ShardState, call_feed_gone, call_feed_seen, call_forgets, call_heartbeat, call_hello, call_pulse,
+    call_sides, check_home, open_feed,
 };
 use crate::tiers::hot::HotTier;
 use crate::tiers::local::LocalTier;
@@ -46,6 +46,7 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
 const CONFIRM_PAUSE: Duration = Duration::from_millis(100);
 /// Measurements of a home's round-trip time, at most.
 const PINGS: usize = 5;
+const STALE_KEYS_PAUSE: Duration = Duration::from_millis(5);
 const NO_RESPONSE: &str = "timed out waiting for Postgres";
 const UNCONFIRMED: &str = "no synchronous standby has recently confirmed this primary, so its results cannot be trusted";
 
@@ -152,19 +153,26 @@ async fn connect(home: &Home) -> Result<Feed, Cause> {
 async fn identify(home: &Home, feed: &Feed) -> Result<(), Cause> {
     let hello = within(home, call_hello(&feed.client)).await?.ok_or("schema dedup does not exist, or this role has no access to it")?;
     let ours = home.secret_id.load_full().map(|id| *id);
-    let problems = check_home(&hello, &home.spec.name, &home.spec.region, &home.spec.prefixes, ours, home.settings.durability);
+    let problems = check_home(&hello, &home.table, home.id, ours, home.settings.durability);
     if !problems.is_empty() {
         let texts: Vec<String> = problems.iter().map(ToString::to_string).collect();
         return Err(texts.join("; ").into());
     }
     let secret_id = hello.secret_id.as_slice().try_into().map_err(|_| "the home's secret ID is not 8 bytes long")?;
     let identity = Identity { home_id: hello.home_id, secret_id };
+    let ShardState { ownership, handovers, first_home_id } = hello.shards;
+    home.table.follow_moves(home.id, &ownership);
+    // The home rejects its old identity after a hand-over. Requests that were routed before it must not get the new one.
+    while home.table.has_stale_keys(home.id) {
+        home.set_down("a prefix has moved; waiting for earlier requests to end");
+        tokio::time::sleep(STALE_KEYS_PAUSE).await;
+    }
     if home.known.load().as_ref().is_some_and(|k| k.identity != identity || k.epoch != hello.epoch) {
         tracing::warn!(home = %home.spec.name, "home identity or epoch changed; cached records invalidated");
         home.lines.drop_all();
         home.forgets.reset();
     }
-    home.known.store(Some(Arc::new(Known { identity, epoch: hello.epoch })));
+    home.known.store(Some(Arc::new(Known { identity, epoch: hello.epoch, first_home_id, handovers })));
     Ok(())
 }
 
@@ -284,6 +292,10 @@ async fn pulse(home: &Home, feed: &Feed, caches: &Caches, topics_seen: Option<i6
     home.round_trip_us.fetch_min(micros(sent.elapsed()), Ordering::Relaxed);
     if !home.learn(&Learnt { home_ms, incarnation, sent }) {
         return Err("response came from an outdated primary".into());
+    }
+    // A hand-over raises the epoch. Reconnecting reads the new shard map.
+    if home.identity().is_some_and(|known| known.epoch != epoch_of(incarnation)) {
+        return Err("the home's epoch has changed".into());
     }
     if topics_seen != Some(topics_change) {
         within_bulk(home, home.follow_topics(&feed.client, topics_seen.is_none())).await?;

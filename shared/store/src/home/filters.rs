@@ -125,7 +125,7 @@ async fn load_one(home: &Home, row: &FilterRow) -> Result<Filter, Cause> {
     if (filter_id, place, load.head().body_bytes()) != (row.filter_id, row.place, row.bytes) {
         return Err("filter header does not match its segment or archive".into());
     }
-    if home_id != known.identity.home_id || secret_id != known.identity.secret_id {
+    if home_id != known.first_home_id || secret_id != known.identity.secret_id {
         return Err("filter belongs to a different home".into());
     }
     let client = connect_once(&home.settings.target).await?;

@@ -68,12 +68,14 @@ impl Homes {
         let reader = Arc::new(feed::Reader { process: Uuid::new_v4(), instance: instance.clone(), region: region.clone() });
         let secret_id: Arc<ArcSwapOption<[u8; 8]>> = Arc::new(ArcSwapOption::from_pointee(secret.id()));
         let (segments_changed, forgotten) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
-        let start = |((_, spec), settings): ((HomeId, &HomeSpec), HomeSettings)| {
+        let start = |((id, spec), settings): ((HomeId, &HomeSpec), HomeSettings)| {
             let (asks, asked) = mpsc::unbounded_channel();
             let (ends, ended) = mpsc::unbounded_channel();
             let (events, happened) = mpsc::unbounded_channel();
             let home = Arc::new(Home {
                 spec: spec.clone(),
+                id,
+                table: Arc::clone(&table),
                 secret_id: Arc::clone(&secret_id),
                 operators: tokio::sync::Semaphore::new(OPERATORS_MAX),
                 ids: IdCalls::default(),

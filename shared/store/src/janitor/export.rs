@@ -6,15 +6,15 @@
 //! through the parent, so nobody's detaching waits for an export.
 
 use std::collections::{HashSet, VecDeque};
-use std::io;
 
 use dedup_core::{Digest, Key72, Outcome, Record, State, decode_time};
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{IsolationLevel, Portal, Row, Transaction};
 use uuid::Uuid;
 
+use super::class::Class;
 use super::import::{HomeTopic, TOPICS, topic};
-use super::source::{Class, Input};
+use super::source::Input;
 use super::{Janitor, JanitorError};
 
 /// Rows read at a time.
@@ -122,8 +122,10 @@ pub struct ExportedRecord {
     pub row: Option<RecordRow>,
 }
 
-/// What is done with it.
-type Take<'t> = &'t mut dyn FnMut(Exported) -> io::Result<()>;
+/// Receives an export, piece by piece.
+pub trait Take: AsyncFnMut(Exported) -> Result<(), JanitorError> {}
+
+impl<T: AsyncFnMut(Exported) -> Result<(), JanitorError>> Take for T {}
 
 /// The layout at the moment of the export.
 struct Layout {
@@ -139,7 +141,7 @@ impl Janitor {
     ///
     /// # Errors
     /// What failed; then what was handed out is not all.
-    pub async fn export(&mut self, scope: &ExportScope, take: Take<'_>) -> Result<(), JanitorError> {
+    pub async fn export(&mut self, scope: &ExportScope, take: &mut impl Take) -> Result<(), JanitorError> {
         let reached = self.reached;
         let horizon_ms = if scope.full { self.drop_horizon_ms().await? } else { i64::MAX };
         for tries in 1.. {
@@ -191,12 +193,18 @@ async fn lock(tx: &Transaction<'_>, layout: &Layout) -> Result<(), tokio_postgre
 }
 
 /// Records that expired by `since_ms` are left out.
-async fn export_all(tx: &Transaction<'_>, layout: &Layout, since_ms: i64, scope: &ExportScope, take: Take<'_>) -> Result<(), JanitorError> {
+async fn export_all(
+    tx: &Transaction<'_>,
+    layout: &Layout,
+    since_ms: i64,
+    scope: &ExportScope,
+    take: &mut impl Take,
+) -> Result<(), JanitorError> {
     let topics = tx.query(TOPICS, &[]).await?.iter().map(topic).collect::<Result<_, _>>()?;
     let about = tx.query_one("SELECT home_id, epoch, topics FROM dedup.export_home_v1() /* dedup: export */", &[]).await?;
     let json = serde_json::value::RawValue::from_string(about.try_get(2)?).expect("Postgres writes valid JSON");
     let home = ExportedHome { id: about.try_get(0)?, epoch: about.try_get(1)?, topics: json };
-    take(Exported::Begins { at_ms: layout.at_ms, topics, home: scope.full.then_some(home) }).map_err(JanitorError::Taker)?;
+    take(Exported::Begins { at_ms: layout.at_ms, topics, home: scope.full.then_some(home) }).await?;
     // An import writes in this order. Replacing a record appends to the forget log, and no record may be visible without its result.
     if scope.full {
         export_rows(tx, "forget_log", None, take).await?;
@@ -224,25 +232,25 @@ async fn export_all(tx: &Transaction<'_>, layout: &Layout, since_ms: i64, scope:
     Ok(())
 }
 
-async fn export_rows(tx: &Transaction<'_>, table: &str, segment: Option<i32>, take: Take<'_>) -> Result<(), JanitorError> {
+async fn export_rows(tx: &Transaction<'_>, table: &str, segment: Option<i32>, take: &mut impl Take) -> Result<(), JanitorError> {
     let cursor: String = tx.query_one("SELECT dedup.export_rows_v1($1, $2) /* dedup: export */", &[&table, &segment]).await?.try_get(0)?;
     loop {
         let rows = tx.query(&format!("FETCH {TABLE_ROWS} FROM {cursor} /* dedup: export */"), &[]).await?;
         if rows.is_empty() {
             return Ok(tx.batch_execute(&format!("CLOSE {cursor}")).await?);
         }
-        take(Exported::Rows(rows.iter().map(|row| row.try_get(0)).collect::<Result<_, _>>()?)).map_err(JanitorError::Taker)?;
+        take(Exported::Rows(rows.iter().map(|row| row.try_get(0)).collect::<Result<_, _>>()?)).await?;
     }
 }
 
-async fn export_entities(tx: &Transaction<'_>, take: Take<'_>) -> Result<(), JanitorError> {
+async fn export_entities(tx: &Transaction<'_>, take: &mut impl Take) -> Result<(), JanitorError> {
     let mut after = Uuid::nil();
     loop {
         let rows = tx.query("SELECT digest, line FROM dedup.export_entities_v1($1, $2) /* dedup: export */", &[&after, &ENTITIES]).await?;
         let Some(last) = rows.last() else { return Ok(()) };
         after = last.try_get(0)?;
         let lines = rows.iter().map(|row| row.try_get(1)).collect::<Result<_, _>>()?;
-        take(Exported::Entities(lines)).map_err(JanitorError::Taker)?;
+        take(Exported::Entities(lines)).await?;
     }
 }
 
@@ -254,7 +262,7 @@ async fn export_segment(
     frozen: bool,
     counted: std::ops::Range<i64>,
     scope: &ExportScope,
-    take: Take<'_>,
+    take: &mut impl Take,
 ) -> Result<(), JanitorError> {
     // As `dedup.look`: in a frozen segment only what is done counts, unless it was forgotten. A digest has one key, whichever of its records
     // the text was kept for.
@@ -304,7 +312,7 @@ async fn export_segment(
                 });
             }
         }
-        take(Exported::Records(records)).map_err(JanitorError::Taker)?;
+        take(Exported::Records(records)).await?;
     }
 }
 
@@ -322,7 +330,7 @@ async fn export_archive(
     classes: Vec<Class>,
     as_of: i64,
     scope: &ExportScope,
-    take: Take<'_>,
+    take: &mut impl Take,
 ) -> Result<(), JanitorError> {
     // Tombstones of the archive's segment apply too, until the janitor has moved them.
     let forgotten = "SELECT t.digest FROM dedup.archives a JOIN dedup.tombstones t \
@@ -352,7 +360,7 @@ async fn export_archive(
                 });
             }
         }
-        take(Exported::Records(records)).map_err(JanitorError::Taker)?;
+        take(Exported::Records(records)).await?;
     }
 }
 

@@ -81,8 +81,13 @@ impl Janitor {
     /// Begins an import or takes up one that was begun.
     ///
     /// # Errors
-    /// The connection failed.
+    /// The connection failed, or the home takes part in `dedup reshard`.
     pub async fn import_begin(&self, import: Uuid) -> Result<Import, JanitorError> {
+        self.exclude_reshard().await?;
+        self.register_import(import).await
+    }
+
+    pub(super) async fn register_import(&self, import: Uuid) -> Result<Import, JanitorError> {
         self.client
             .execute("INSERT INTO dedup.imports (import_id, bytes, touched_ms) VALUES ($1, 0, dedup.now_ms()) ON CONFLICT DO NOTHING /* dedup: import */", &[&import])
             .await?;

@@ -77,6 +77,7 @@ impl Janitor {
         exported_ms: i64,
         dry_run: bool,
     ) -> Result<Result<RestoreBegun, RestoreRefused>, JanitorError> {
+        self.exclude_reshard().await?;
         let tx = self.client.transaction().await?;
         let sql = "SELECT status, source, run, kept FROM dedup.restore_begin_v1($1, $2, $3, $4, $5) /* dedup: import */";
         let row = tx.query_one(sql, &[&home.id, &name, &exported_ms, &home.epoch, &home.topics.get()]).await?;
@@ -134,7 +135,7 @@ impl Janitor {
         Ok(removed)
     }
 
-    async fn query_when_free(&self, sql: &str, params: &[&(dyn ToSql + Sync)]) -> Result<Row, JanitorError> {
+    pub(super) async fn query_when_free(&self, sql: &str, params: &[&(dyn ToSql + Sync)]) -> Result<Row, JanitorError> {
         let give_up = Instant::now() + HELD_PATIENCE;
         loop {
             match self.client.query_one(sql, params).await {

@@ -6,6 +6,7 @@ mod first_until;
 mod following;
 mod issue;
 mod operators;
+mod shards;
 mod stand_in;
 
 use std::sync::Arc;
@@ -315,13 +316,13 @@ impl Ladder {
         if ends.iter().any(|(token, _)| token.decided_in.is_some()) {
             return self.finish_provisional(ends, deadline).await;
         }
-        self.finish_by_home(ends, deadline).await
+        self.finish_with_successors(ends, deadline).await
     }
 
-    async fn finish_by_home(&self, ends: Vec<(ClaimToken, FinishOp)>, deadline: Instant) -> Vec<Result<FinishAnswer, Refusal>> {
+    async fn finish_by_home(&self, ends: &[(ClaimToken, FinishOp)], deadline: Instant) -> Vec<Result<FinishAnswer, Refusal>> {
         let mut by_home: Vec<(HomeId, Vec<usize>, Vec<Finish>)> = Vec::new();
         let n = ends.len();
-        for (i, (token, op)) in ends.into_iter().enumerate() {
+        for (i, (token, op)) in ends.iter().cloned().enumerate() {
             let home = token.decided_in.unwrap_or(token.home);
             let topic_lease_ms = self.inner.homes.get(home).topic(&token.topic).map_or(30_000, |c| c.policy.lease_ms);
             let finish = Finish { token, op, topic_lease_ms };

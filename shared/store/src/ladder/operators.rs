@@ -40,6 +40,7 @@ impl Ladder {
         let (digest, (removed, pos)) =
             at_home.await.map_err(|refusal: Refusal| if elsewhere.begun { Refusal::unknown() } else { refusal })?;
         self.inner.local.forget(&digest);
+        self.forget_copies(key.home(), digest, deed, deadline).await;
         let rows = home.await_spread(pos, self.spread_wait(), deadline).await;
         let regions = self.table().iter().map(|(_, home)| home.region.clone());
         Ok(Forgotten { removed: removed || elsewhere.removed, regions: spread(regions, rows.as_deref()) })

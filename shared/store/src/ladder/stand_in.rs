@@ -168,7 +168,7 @@ impl Ladder {
         mut ends: Vec<(ClaimToken, FinishOp)>,
         deadline: Instant,
     ) -> Vec<Result<FinishAnswer, Refusal>> {
-        let mut answers = self.finish_by_home(ends.clone(), deadline).await;
+        let mut answers = self.finish_with_successors(ends.clone(), deadline).await;
         let moved = |(end, answer): (&(ClaimToken, FinishOp), &Result<FinishAnswer, Refusal>)| {
             end.0.decided_in.is_some() && (is_not_here(answer) || is_away(answer))
         };
@@ -191,7 +191,7 @@ impl Ladder {
                 Err(answer) => answers[at] = answer,
             }
         }
-        let found = self.finish_by_home(again.iter().map(|at| ends[*at].clone()).collect(), deadline).await;
+        let found = self.finish_with_successors(again.iter().map(|at| ends[*at].clone()).collect(), deadline).await;
         for (at, answer) in again.into_iter().zip(found) {
             answers[at] = answer;
         }

@@ -1,15 +1,17 @@
 //! Is this the right home, and is it fit to answer?
 
+use dedup_core::{HomeId, HomeSpec, HomeTable, ShardMismatch};
 use tokio_postgres::GenericClient;
 use uuid::Uuid;
 
 use super::connect::{ConnectError, connect_once};
 use super::functions::{SCHEMA_VERSION, functions_digest};
 use super::quorum::splits;
+use super::shards::{SHARDS_SINCE, ShardState, call_shards};
 use super::target::PgTarget;
 
 /// What this program is, in the numbering of the homes' `min_client`.
-pub const CLIENT_VERSION: i32 = 1;
+pub const CLIENT_VERSION: i32 = 2;
 
 /// What a home says of itself.
 #[derive(Debug, Clone)]
@@ -37,6 +39,8 @@ pub struct Hello {
     pub node: String,
     /// Digest of the functions it has.
     pub functions: String,
+    /// Its shard map and hand-overs.
+    pub shards: ShardState,
 }
 
 /// Which durability checks the configuration waives for a home.
@@ -72,6 +76,9 @@ pub enum HomeProblem {
         /// What the configuration says.
         expected: Vec<String>,
     },
+    /// The shard maps differ.
+    #[error(transparent)]
+    Shards(ShardMismatch),
     /// Another deployment's secret.
     #[error("the database was initialized with a different secret; DEDUP_SECRET must be the same for all homes")]
     OtherSecret,
@@ -134,7 +141,12 @@ pub(crate) async fn call_hello(client: &impl GenericClient) -> Result<Option<Hel
         }
         Err(e) => return Err(e),
     };
+    let shards = match row.try_get("schema")? {
+        SHARDS_SINCE.. => call_shards(client).await?,
+        _ => ShardState::unsharded(row.try_get("prefixes")?, row.try_get("home_id")?),
+    };
     Ok(Some(Hello {
+        shards,
         home_id: row.try_get("home_id")?,
         name: row.try_get("name")?,
         region: row.try_get("region")?,
@@ -170,16 +182,10 @@ pub(crate) fn serves(schema: i32, functions: &str) -> bool {
 }
 
 /// Everything that is wrong with a home, against what the table of homes says. `secret_id`: ours, if known.
-pub fn check_home(
-    hello: &Hello,
-    name: &str,
-    region: &str,
-    prefixes: &[String],
-    secret_id: Option<[u8; 8]>,
-    durability: Durability,
-) -> Vec<HomeProblem> {
+pub fn check_home(hello: &Hello, table: &HomeTable, home: HomeId, secret_id: Option<[u8; 8]>, durability: Durability) -> Vec<HomeProblem> {
+    let HomeSpec { name, region, .. } = table.get(home);
     let mut problems = Vec::new();
-    if hello.name != name || hello.region != region {
+    if hello.name != *name || hello.region != *region {
         problems.push(HomeProblem::WrongHome { found: hello.name.clone(), region: hello.region.clone(), expected: name.to_owned() });
     }
     let sorted = |p: &[String]| {
@@ -187,8 +193,11 @@ pub fn check_home(
         p.sort();
         p
     };
-    if sorted(&hello.prefixes) != sorted(prefixes) {
-        problems.push(HomeProblem::Prefixes { found: hello.prefixes.clone(), expected: prefixes.to_vec() });
+    let recorded = &hello.shards.ownership;
+    match table.ownership(home, recorded) {
+        Ok(wanted) if sorted(&wanted.prefixes) == sorted(&recorded.prefixes) => {}
+        Ok(wanted) => problems.push(HomeProblem::Prefixes { found: recorded.prefixes.clone(), expected: wanted.prefixes }),
+        Err(mismatch) => problems.push(HomeProblem::Shards(mismatch)),
     }
     if secret_id.is_some_and(|ours| ours[..] != hello.secret_id[..]) {
         problems.push(HomeProblem::OtherSecret);

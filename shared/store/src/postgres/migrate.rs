@@ -1,6 +1,6 @@
 //! Migrations: run by the owner only, one runner at a time. Tables change by numbered migrations, functions as a whole ([`super::functions`]).
 
-use dedup_core::{HomeSpec, Secret};
+use dedup_core::{HomeId, HomeTable, Ownership, Secret, ShardMismatch};
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, Transaction};
 
@@ -8,6 +8,7 @@ use super::connect::{ConnectError, connect_once};
 use super::functions::{self, SCHEMA_VERSION, functions_digest};
 use super::preflight::obstacle;
 use super::roles::{Access, RESTORE_DEFAULT_PRIVILEGES};
+use super::shards::{SHARDS_SINCE, call_shards};
 use super::tables;
 use super::target::PgTarget;
 
@@ -40,6 +41,12 @@ pub enum MigrateError {
         /// Of the home.
         found: i32,
     },
+    /// The configuration would move keys.
+    #[error(transparent)]
+    Shards(#[from] ShardMismatch),
+    /// The prefixes may be changing.
+    #[error("`dedup reshard` is running in this home; wait until it has ended")]
+    Resharding,
     /// The home has no secret yet and none was given.
     #[error("a new home requires a secret; set DEDUP_SECRET to 64 hexadecimal digits (the same for all homes)")]
     NoSecret,
@@ -61,6 +68,8 @@ pub struct Migrated {
     pub applied: Vec<String>,
     /// The home had no identity before.
     pub new_home: bool,
+    /// The prefixes that it serves.
+    pub prefixes: Vec<String>,
     /// The server refuses the WAL functions, so fences count its restarts instead of its timelines.
     pub counts_restarts: bool,
 }
@@ -78,6 +87,7 @@ pub struct Plan {
     pub functions: bool,
     /// Prefixes that the home would own from then on.
     pub new_prefixes: Vec<String>,
+    ownership: Ownership,
     tables: Tables,
 }
 
@@ -103,9 +113,9 @@ impl Plan {
 ///
 /// # Errors
 /// No connection, a statement that fails, or a home that is newer than this program.
-pub async fn plan_migration(target: &PgTarget, home: &HomeSpec) -> Result<Plan, MigrateError> {
+pub async fn plan_migration(target: &PgTarget, table: &HomeTable, home: HomeId) -> Result<Plan, MigrateError> {
     let client = connect_once(target).await?;
-    plan(&client, home).await
+    plan(&client, table, home).await
 }
 
 /// Reads only the catalog: a query of a missing table would leave an error in the server's log.
@@ -122,7 +132,7 @@ async fn inspect_tables(client: &Client) -> Result<Tables, tokio_postgres::Error
     })
 }
 
-async fn plan(client: &Client, home: &HomeSpec) -> Result<Plan, MigrateError> {
+async fn plan(client: &Client, table: &HomeTable, home: HomeId) -> Result<Plan, MigrateError> {
     let tables = inspect_tables(client).await?;
     let mut pending = Vec::new();
     let (applied, found): (i32, _) = match tables {
@@ -138,14 +148,28 @@ async fn plan(client: &Client, home: &HomeSpec) -> Result<Plan, MigrateError> {
     };
     pending.extend(tables::migrations().iter().filter(|m| m.version() > applied).map(|m| format!("V{} {}", m.version(), m.name())));
     let Some(found) = found else {
-        return Ok(Plan { new_home: true, schema: 0, pending, functions: true, new_prefixes: home.prefixes.clone(), tables });
+        let ownership = table.ownership(home, &Ownership::default())?;
+        return Ok(Plan {
+            new_home: true,
+            schema: 0,
+            pending,
+            functions: true,
+            new_prefixes: ownership.prefixes.clone(),
+            ownership,
+            tables,
+        });
     };
     let (schema, functions, prefixes): (i32, String, Vec<String>) = (found.get(0), found.get(1), found.get(2));
     if schema > SCHEMA_VERSION {
         return Err(MigrateError::NewerHome { found: schema });
     }
-    let new_prefixes = home.prefixes.iter().filter(|prefix| !prefixes.contains(prefix)).cloned().collect();
-    Ok(Plan { new_home: false, schema, pending, functions: functions != functions_digest(), new_prefixes, tables })
+    let recorded = match schema {
+        SHARDS_SINCE.. => call_shards(client).await?.ownership,
+        _ => Ownership { prefixes, ..Ownership::default() },
+    };
+    let ownership = table.ownership(home, &recorded)?;
+    let new_prefixes = ownership.prefixes.iter().filter(|prefix| !recorded.prefixes.contains(prefix)).cloned().collect();
+    Ok(Plan { new_home: false, schema, pending, functions: functions != functions_digest(), new_prefixes, ownership, tables })
 }
 
 /// Brings one home up to [`SCHEMA_VERSION`] and gives it its identity. Two at once are safe: the second waits.
@@ -153,9 +177,21 @@ async fn plan(client: &Client, home: &HomeSpec) -> Result<Plan, MigrateError> {
 ///
 /// # Errors
 /// No connection, a statement that fails, or a home that is newer than this program.
-pub async fn migrate(target: &PgTarget, home: &HomeSpec, secret: Option<&Secret>, access: Access) -> Result<Migrated, MigrateError> {
+pub async fn migrate(
+    target: &PgTarget,
+    table: &HomeTable,
+    home: HomeId,
+    secret: Option<&Secret>,
+    access: Access,
+) -> Result<Migrated, MigrateError> {
     let mut client = connect_exclusively(target).await?;
-    let plan = plan(&client, home).await?;
+    // A switch between the plan and its commit would be undone.
+    if !client.query_one("SELECT pg_try_advisory_lock_shared(1684366453, 31) /* dedup: migrate */", &[]).await?.try_get::<_, bool>(0)? {
+        return Err(MigrateError::Resharding);
+    }
+    let plan = plan(&client, table, home).await?;
+    let (home, Ownership { prefixes, shards }) = (table.get(home), &plan.ownership);
+    let shards = serde_json::to_string(shards).expect("names can be written as JSON");
     if plan.new_home && secret.is_none() {
         return Err(MigrateError::NoSecret);
     }
@@ -189,7 +225,8 @@ pub async fn migrate(target: &PgTarget, home: &HomeSpec, secret: Option<&Secret>
             tx.batch_execute(FIRST_RELEASE_DATA).await?;
         }
         let sql = "SELECT dedup.init_home($1, $2, $3, $4, $5, $6, $7) /* dedup: identity */";
-        tx.execute(sql, &[&home.name, &home.region, &home.prefixes, &secret, &SCHEMA_VERSION, &MIN_CLIENT, &functions_digest()]).await?;
+        tx.execute(sql, &[&home.name, &home.region, prefixes, &secret, &SCHEMA_VERSION, &MIN_CLIENT, &functions_digest()]).await?;
+        tx.execute("SELECT dedup.record_shards($1::text::jsonb) /* dedup: identity */", &[&shards]).await?;
         Ok(())
     })
     .await?;
@@ -201,7 +238,7 @@ pub async fn migrate(target: &PgTarget, home: &HomeSpec, secret: Option<&Secret>
         applied.push(format!("`{RESTORE_DEFAULT_PRIVILEGES}`, the Postgres default, which an earlier version had revoked for the owner"));
     }
     let counts_restarts = client.query_one("SELECT dedup.counts_restarts_v1() /* dedup: plan */", &[]).await?.try_get(0)?;
-    Ok(Migrated { applied, new_home: plan.new_home, counts_restarts })
+    Ok(Migrated { applied, new_home: plan.new_home, prefixes: plan.ownership.prefixes, counts_restarts })
 }
 
 /// Returns whether the database has a home with [`Access::SeparateRoles`].

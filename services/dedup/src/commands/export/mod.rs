@@ -84,11 +84,11 @@ pub async fn run(args: ExportArgs) -> anyhow::Result<ExitCode> {
     let writing = std::thread::spawn(move || writer.write_all(&receiver));
     let mut progress = Progress::new("records");
     let exported = janitor
-        .export(&scope, &mut |some| {
+        .export(&scope, &mut async |some| {
             if let dedup_store::Exported::Records(records) = &some {
                 progress.add(records.len() as u64);
             }
-            sender.send(Told::Some(some)).map_err(|_| io::Error::from(io::ErrorKind::BrokenPipe))
+            sender.send(Told::Some(some)).map_err(|_| dedup_store::JanitorError::Taker(io::ErrorKind::BrokenPipe.into()))
         })
         .await;
     progress.end();

@@ -249,7 +249,7 @@ impl Lines {
         // A home also holds the keys that it decided for other homes, and keeps them when it moves.
         Ok(match (scope, topic.zip(key)) {
             (TableScope::SameHome, _) if !full.is_same_home => Read::HomeBound(table.to_owned()),
-            (_, Some((topic, key))) if !full.is_same_home && !self.scopes.owns(topic, &key) => Read::Foreign,
+            (_, Some((topic, key))) if !full.is_same_home && !self.scopes.may_own_claim(topic, &key) => Read::Foreign,
             _ => Read::State { table: table.to_owned(), row: row.get().to_owned() },
         })
     }

@@ -40,11 +40,13 @@ pub async fn prepare(config: &Config) -> anyhow::Result<()> {
     let (first, others) = config.homes.split_first().expect("a configuration has a home");
     let routing = if others.is_empty() { KeyRouting::Pinned(&first.name) } else { KeyRouting::Default(&first.name) };
     let failed = |home: &HomeConfig| format!("cannot set up schema dedup ({})", home.postgres);
-    let secret = migrate_first(first, config::secret(config)).await.with_context(|| failed(first))?;
+    let secret = migrate_first(config, first).await.with_context(|| failed(first))?;
     try_join_all(config.homes.iter().map(async |home| {
         let target = config::target(home)?;
         if home.name != first.name {
-            migrate(&target, &config::spec(home), Some(&secret), Access::OwnerOnly).await.with_context(|| failed(home))?;
+            migrate(&target, &config.home_table(), config::home_id(config, home), Some(&secret), Access::OwnerOnly)
+                .await
+                .with_context(|| failed(home))?;
         }
         create_default_topic(&target, routing).await.with_context(|| failed(home))
     }))
@@ -53,9 +55,9 @@ pub async fn prepare(config: &Config) -> anyhow::Result<()> {
 }
 
 /// Migrates the first home and returns its secret, which all homes share.
-async fn migrate_first(home: &HomeConfig, configured: Option<Secret>) -> anyhow::Result<Secret> {
-    let (target, spec) = (config::target(home)?, config::spec(home));
-    let apply = async |secret: Option<&Secret>| migrate(&target, &spec, secret, Access::OwnerOnly).await;
+async fn migrate_first(config: &Config, home: &HomeConfig) -> anyhow::Result<Secret> {
+    let (target, table, configured) = (config::target(home)?, config.home_table(), config::secret(config));
+    let apply = async |secret: Option<&Secret>| migrate(&target, &table, config::home_id(config, home), secret, Access::OwnerOnly).await;
     let migrated = match apply(configured.as_ref()).await {
         Err(MigrateError::NoSecret) => match apply(Some(&Secret::new(fresh::bytes()?))).await {
             // Another instance may have created the home meanwhile, with its own secret.

@@ -1,0 +1,108 @@
+//! `dedup reshard`: moves a prefix from its home to the homes that `[shards]` lists.
+
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, ensure};
+use dedup_runtime::Config;
+use dedup_runtime::config::HomeConfig;
+use dedup_stdio::output::say;
+use dedup_store::{Janitor, Reshard, ReshardStep};
+
+use super::config::{self, ConfigArgs};
+use super::migrate::owner_target;
+
+/// The time between two lines of progress.
+const PROGRESS_EVERY: Duration = Duration::from_secs(5);
+
+/// Options of `dedup reshard`.
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "First add the new homes to [[homes]], without `prefixes`, and list the prefix's future homes under [shards]. Leave the
+prefix in its current home's `prefixes`. Run `dedup migrate`, and restart all instances and janitors with that configuration.
+
+The service keeps running. Repeat the command to continue after an interruption.
+
+Environment:
+  DEDUP_OWNER_PASSWORD        password of --owner, in the current home and the new ones
+  DEDUP_HOME_<NAME>_PASSWORD  password of the service user in each other home"
+)]
+pub struct ReshardArgs {
+    #[command(flatten)]
+    config: ConfigArgs,
+    /// Key prefix to move, without the colon
+    #[arg(long)]
+    prefix: String,
+    /// Connect as this Postgres user, which must own the schema (default: the user in the home's `postgres` setting)
+    #[arg(long, value_name = "USER")]
+    owner: Option<String>,
+    /// Longest time for which the switch may block requests to the current home. A slower attempt is undone and retried
+    #[arg(long, value_name = "MS", default_value_t = 2_000, value_parser = clap::value_parser!(u64).range(50..=60_000))]
+    max_pause_ms: u64,
+    /// Stop an unfinished move, and empty the new homes
+    #[arg(long)]
+    cancel: bool,
+}
+
+/// Runs, continues or cancels the move.
+pub async fn run(args: ReshardArgs) -> anyhow::Result<ExitCode> {
+    let (config, prefix) = (args.config.load()?, &args.prefix);
+    let homes = config.shards.get(prefix).with_context(|| format!("[shards] does not list the prefix {prefix}; add its future homes"))?;
+    let source = config.homes.iter().find(|home| home.prefixes.contains(prefix));
+    let source =
+        source.with_context(|| format!("no home has {prefix} in its `prefixes`; keep it in its current home until it has moved"))?;
+    ensure!(*homes != [source.name.as_str()], "[shards] lists only {}, which already holds the prefix {prefix}", source.name);
+
+    let (mut targets, mut others) = (Vec::new(), Vec::new());
+    for home in config.homes.iter().filter(|home| home.name != source.name) {
+        if homes.contains(&home.name) {
+            targets.push(connect(&args, &config, home).await?);
+        } else {
+            others.push((home.name.clone(), config::target(home)?));
+        }
+    }
+    let reshard = Reshard {
+        prefix: prefix.clone(),
+        homes: homes.clone(),
+        source: connect(&args, &config, source).await?,
+        targets,
+        others,
+        pause_max: Duration::from_millis(args.max_pause_ms),
+        report: Box::new(progress()),
+    };
+    if args.cancel {
+        reshard.cancel().await?;
+        say(format!("{prefix}: cancelled; home {} holds all its keys", source.name));
+    } else {
+        reshard.run().await?;
+        say(format!("{prefix}: served by {}; you can now remove it from the `prefixes` of home {}", homes.join(", "), source.name));
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn connect(args: &ReshardArgs, config: &Config, home: &HomeConfig) -> anyhow::Result<(String, Janitor)> {
+    let target = owner_target(home, args.owner.as_deref())?;
+    let advice = "cannot connect as the schema's owner; check --owner and DEDUP_OWNER_PASSWORD, and run `dedup migrate` for new homes";
+    let janitor = dedup_janitor::connect_to(&target, config, home, super::janitor::reached).await.context(advice)?;
+    config
+        .home_table()
+        .ownership(config::home_id(config, home), &janitor.ownership().await?)
+        .with_context(|| format!("home {}", home.name))?;
+    Ok((home.name.clone(), janitor))
+}
+
+fn progress() -> impl FnMut(ReshardStep) {
+    let mut last: Option<Instant> = None;
+    move |step| {
+        let is_due = last.is_none_or(|at| at.elapsed() >= PROGRESS_EVERY);
+        say(match step {
+            ReshardStep::Copied(_) | ReshardStep::Behind(_) if !is_due => return,
+            ReshardStep::Copied(records) => format!("copying: {records} records so far"),
+            ReshardStep::Behind(changes) => format!("catching up: about {changes} changes left"),
+            ReshardStep::Resumed => "resuming after the copy of an earlier run".to_owned(),
+            ReshardStep::Postponed(why) => format!("waiting: {why}"),
+            ReshardStep::Switched(pause) => format!("switched; requests were blocked for {} ms", pause.as_millis()),
+        });
+        last = Some(Instant::now());
+    }
+}

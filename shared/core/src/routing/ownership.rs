@@ -1,0 +1,141 @@
+//! Compares the prefixes that a home has recorded with the configuration.
+
+use super::{HomeId, HomeTable, Route, ShardMap};
+
+/// What a home's database records about its prefixes.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Ownership {
+    /// The prefixes of which it holds all or some keys.
+    pub prefixes: Vec<String>,
+    /// The homes of each prefix that it shares or has handed over.
+    pub shards: ShardMap,
+}
+
+/// A home and the configuration disagree about where the keys of a prefix are.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the database places the prefix {prefix:?} in the homes {recorded:?}, but the configuration places it in {configured:?}; \
+     correct [shards], or keep the prefix in its old home's `prefixes` until `dedup reshard` has moved it"
+)]
+pub struct ShardMismatch {
+    prefix: String,
+    recorded: Vec<String>,
+    configured: Vec<String>,
+}
+
+impl Ownership {
+    /// Returns the homes of a prefix according to the home `name`, if it knows them.
+    fn homes_of(&self, prefix: &str, name: &str) -> Option<Vec<String>> {
+        self.shards.get(prefix).cloned().or_else(|| self.prefixes.iter().any(|own| own == prefix).then(|| vec![name.to_owned()]))
+    }
+}
+
+impl HomeTable {
+    /// Returns what a home must record under this configuration, given what it records now.
+    /// A new prefix is added. Only `dedup reshard` changes the homes of an existing one.
+    pub fn ownership(&self, home: HomeId, recorded: &Ownership) -> Result<Ownership, ShardMismatch> {
+        let name = &self.get(home).name;
+        let mut wanted = Ownership { prefixes: Vec::new(), shards: recorded.shards.clone() };
+        for route in &self.routes {
+            let source = route.moving.as_ref().map(|moving| moving.source);
+            let (is_source, is_shard) = (source == Some(home), route.homes.contains(&home));
+            let configured = self.names(route);
+            let holds_keys = match recorded.homes_of(&route.prefix, name) {
+                _ if !is_source && !is_shard => false,
+                Some(homes) if homes == configured => is_shard,
+                Some(homes) if is_source && homes == [name.as_str()] => true,
+                Some(recorded) => return Err(ShardMismatch { prefix: route.prefix.clone(), recorded, configured }),
+                None if source.is_some() => is_source,
+                None => {
+                    wanted.shards.extend((configured.len() > 1).then(|| (route.prefix.clone(), configured)));
+                    true
+                }
+            };
+            wanted.prefixes.extend(holds_keys.then(|| route.prefix.clone()));
+        }
+        // SQL callers get ids and issued keys with a home's first prefix, which sharding must not change.
+        let is_listed = |prefix: &String| self.get(home).prefixes.contains(prefix);
+        if !wanted.prefixes.iter().all(is_listed) {
+            wanted.prefixes.sort_by_key(|prefix| recorded.prefixes.iter().position(|old| old == prefix).unwrap_or(usize::MAX));
+        }
+        Ok(wanted)
+    }
+
+    /// Switches the prefixes that have moved according to this home.
+    pub fn follow_moves(&self, home: HomeId, recorded: &Ownership) {
+        for (route, moving) in self.routes.iter().filter_map(|route| Some((route, route.moving.as_ref()?))) {
+            if recorded.homes_of(&route.prefix, &self.get(home).name) == Some(self.names(route)) {
+                moving.switch();
+            }
+        }
+    }
+
+    /// Whether a key that was routed to this home before its prefix moved is still in use.
+    pub fn has_stale_keys(&self, home: HomeId) -> bool {
+        self.routes.iter().filter_map(|route| route.moving.as_ref()).any(|moving| moving.source == home && moving.has_stale_keys())
+    }
+
+    fn names(&self, route: &Route) -> Vec<String> {
+        route.homes.iter().map(|id| self.get(*id).name.clone()).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{HomeSpec, Key};
+
+    const A: HomeId = HomeId(0);
+    const B: HomeId = HomeId(1);
+
+    fn texts(texts: &[&str]) -> Vec<String> {
+        texts.iter().map(|text| (*text).to_owned()).collect()
+    }
+
+    fn map(shards: &[&str]) -> ShardMap {
+        (!shards.is_empty()).then(|| ("eu".to_owned(), texts(shards))).into_iter().collect()
+    }
+
+    fn table(listed_by_a: &[&str], shards: &[&str]) -> HomeTable {
+        let home = |name: &str, prefixes| HomeSpec { name: name.into(), region: "eu".into(), prefixes };
+        HomeTable::with_shards(vec![home("a", texts(listed_by_a)), home("b", Vec::new())], &map(shards)).expect("a valid table")
+    }
+
+    fn owns(prefixes: &[&str], shards: &[&str]) -> Ownership {
+        Ownership { prefixes: texts(prefixes), shards: map(shards) }
+    }
+
+    #[test]
+    fn only_a_move_changes_the_homes_of_a_prefix() {
+        let (empty, whole, shard) = (owns(&[], &[]), owns(&["eu"], &[]), owns(&["eu"], &["a", "b"]));
+        let (sharded, moving) = (table(&[], &["a", "b"]), table(&["eu"], &["a", "b"]));
+        assert_eq!(sharded.ownership(B, &empty), Ok(shard.clone()));
+        assert_eq!(moving.ownership(B, &empty), Ok(empty.clone()));
+        assert_eq!(moving.ownership(A, &whole), Ok(whole.clone()));
+        assert_eq!(moving.ownership(A, &shard), Ok(shard.clone()));
+        let departed = owns(&[], &["b"]);
+        assert_eq!(table(&["eu"], &["b"]).ownership(A, &departed), Ok(departed.clone()));
+
+        assert!(sharded.ownership(A, &whole).is_err(), "its keys were not copied");
+        assert!(moving.ownership(B, &whole).is_err(), "two homes own the prefix");
+        assert!(table(&[], &["b", "a"]).ownership(A, &shard).is_err(), "the order differs");
+        assert!(table(&["eu"], &[]).ownership(A, &shard).is_err(), "the configuration is outdated");
+        assert!(table(&["eu"], &[]).ownership(A, &departed).is_err(), "the prefix has left");
+    }
+
+    #[test]
+    fn a_key_that_was_routed_before_the_switch_is_tracked() {
+        let table = table(&["eu"], &["b"]);
+        let route = || Key::parse("eu:1", 512, None, &table).expect("a valid key");
+        table.follow_moves(A, &owns(&["eu"], &[]));
+        table.follow_moves(B, &owns(&[], &[]));
+        let early = route().into_owned();
+        assert_eq!((early.home(), table.has_stale_keys(A)), (A, false));
+
+        table.follow_moves(B, &owns(&["eu"], &[]));
+        let late = route();
+        assert_eq!((late.home(), table.has_stale_keys(A)), (B, true));
+        drop(early);
+        assert!(!table.has_stale_keys(A));
+    }
+}

@@ -1,0 +1,126 @@
+-- `dedup reshard` in a home that receives keys. It serves no keys before the source has switched,
+-- so the source's state can replace whatever it holds.
+
+CREATE OR REPLACE FUNCTION dedup.incoming_move() RETURNS dedup.moves LANGUAGE plpgsql STABLE AS $$
+DECLARE
+  m dedup.moves;
+BEGIN
+  SELECT o.* INTO m FROM dedup.moves o WHERE o.state = 'receiving';
+  IF NOT FOUND THEN RAISE EXCEPTION 'this home is not receiving keys'; END IF;
+  RETURN m;
+END $$;
+
+-- Discards what an earlier attempt has copied. Returns why this home cannot be a target, or null.
+CREATE OR REPLACE FUNCTION dedup.reset_target_v1(p_prefix text, p_source text) RETURNS text
+  LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '200ms' AS $$
+BEGIN
+  IF EXISTS (SELECT FROM dedup.home h WHERE h.prefixes <> '{}' OR h.shards IS NOT NULL)
+    OR EXISTS (SELECT FROM dedup.moves m WHERE (m.prefix, m.source, m.state) <> (p_prefix, p_source, 'receiving'))
+    OR EXISTS (SELECT FROM dedup.journal)
+  THEN
+    RETURN 'it holds or has held other keys; list only new homes, without `prefixes`, as the new shards';
+  END IF;
+  DELETE FROM dedup.moves;
+  DELETE FROM dedup.imports;
+  UPDATE dedup.archives a SET state = 'dead', settled = false, waits_for = NULL WHERE a.state <> 'dead';
+  TRUNCATE dedup.claims, dedup.results, dedup.claim_texts, dedup.event_decisions, dedup.entities,
+    dedup.entity_events;
+  PERFORM dedup.changed('segments');
+  RETURN NULL;
+END $$;
+
+-- Takes the source's topics and floors. Returns the name of a topic that still differs, or null.
+CREATE OR REPLACE FUNCTION dedup.receive_topics_v1(p_topics text, p_floors text, p_epoch int) RETURNS text
+  LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET jit = off SET lock_timeout = '200ms' AS $$
+DECLARE
+  v_topics jsonb := p_topics;
+BEGIN
+  PERFORM dedup.incoming_move();
+  PERFORM dedup.changed('topics');   -- before the topics' rows, as put_topic_v2 does
+  -- restore_topic updates only a copy with the same stamp.
+  UPDATE dedup.topics t SET stamp = i.stamp FROM jsonb_populate_recordset(NULL::dedup.topics, v_topics) i
+   WHERE t.name = i.name AND (t.version, t.stamp) < (i.version, i.stamp) AND t.closing IS NULL;
+  PERFORM dedup.restore_topic(NULL, t) FROM jsonb_array_elements(v_topics) t;
+  -- Floors that were raised here lie above every fence of the source, and would void its newer claims.
+  DELETE FROM dedup.floors;
+  INSERT INTO dedup.floors (topic_id, grp, fence)
+    SELECT t.topic_id, f.grp, f.fence
+      FROM jsonb_to_recordset(p_floors::jsonb) f(topic text, grp text, fence bigint)
+      JOIN dedup.topics t ON t.name = f.topic;
+  -- Fences and ids must exceed those of the source, whose epoch rises once more at the switch.
+  UPDATE dedup.home h SET epoch = p_epoch + 2 WHERE h.epoch < p_epoch + 2;
+  RETURN (
+    SELECT t.name FROM jsonb_populate_recordset(NULL::dedup.topics, v_topics) i JOIN dedup.topics t USING (name)
+     WHERE (t.stamp, t.generation, t.groups) <> (i.stamp, i.generation, i.groups) OR t.revision < 0 AND NOT t.deleted
+     LIMIT 1);
+END $$;
+
+-- The rows of one table among lines of an export, as a JSON array.
+CREATE OR REPLACE FUNCTION dedup.rows_of(p_lines jsonb[], p_table text) RETURNS jsonb LANGUAGE sql STABLE AS $$
+  SELECT coalesce(jsonb_agg(l -> 'row'), '[]') FROM unnest(p_lines) l WHERE l ->> 'table' = p_table $$;
+
+-- Stores lines of an export, in place of the state of the digests that take_changes_v1 lists.
+-- Most records have no key text, so every target keeps them.
+-- Unfinished claims and entities go to their own shard only.
+CREATE OR REPLACE FUNCTION dedup.receive_lines_v1(p_replaced uuid[], p_records uuid[], p_forgotten uuid[],
+    p_lines text[])
+  RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET jit = off
+  SET enable_seqscan = off SET lock_timeout = '200ms' AS $$
+DECLARE
+  m        dedup.moves := dedup.incoming_move();
+  v_lines  jsonb[] := p_lines;
+  v_now    bigint := dedup.now_ms();
+  v_layout record;
+  v_texts  uuid[];
+BEGIN
+  PERFORM pg_advisory_xact_lock_shared(1684366453, 1);   -- ROTATION
+  SELECT l.current_segment AS segment, s.origin_ms AS origin INTO v_layout
+    FROM dedup.layout l JOIN dedup.segments s ON s.segment_id = l.current_segment;
+  PERFORM dedup.forget_one(d, v_now) FROM unnest(p_forgotten) d;
+  -- No segment is frozen during a move, so every row can be deleted.
+  DELETE FROM dedup.claims c WHERE c.digest = ANY (p_records);
+  DELETE FROM dedup.results r WHERE r.digest = ANY (p_replaced);
+  DELETE FROM dedup.claim_texts x WHERE x.digest = ANY (p_replaced);
+  DELETE FROM dedup.event_decisions d WHERE d.record = ANY (p_replaced);
+  PERFORM dedup.delete_entities(p_replaced);
+
+  INSERT INTO dedup.claims (digest, fence, request_hash, segment_id, fingerprint, first_seen, expires, ends, meta)
+    SELECT f.digest, f.fence, f.request_hash, v_layout.segment, f.fingerprint,
+           dedup.t_in(v_layout.origin, f.first_seen), dedup.t_in(v_layout.origin, f.expires),
+           dedup.t_in(v_layout.origin, f.ends), f.meta
+      FROM jsonb_populate_recordset(NULL::dedup.fact, dedup.rows_of(v_lines, 'claims')) f
+     WHERE v_now < dedup.present_until(f.meta, f.expires, f.ends)
+    ON CONFLICT DO NOTHING;
+  INSERT INTO dedup.results
+    SELECT r.* FROM jsonb_array_elements(dedup.rows_of(v_lines, 'results')) j,
+      jsonb_populate_record(NULL::dedup.results, j || jsonb_build_object('segment_id', v_layout.segment)) r
+    ON CONFLICT DO NOTHING;
+  INSERT INTO dedup.event_decisions
+    SELECT * FROM jsonb_populate_recordset(NULL::dedup.event_decisions, dedup.rows_of(v_lines, 'event_decisions'));
+  WITH stored AS (
+    INSERT INTO dedup.claim_texts
+      SELECT x.* FROM jsonb_array_elements(dedup.rows_of(v_lines, 'claim_texts')) j
+        JOIN dedup.topics t ON t.name = j ->> 'topic_name',
+        jsonb_populate_record(NULL::dedup.claim_texts, j || jsonb_build_object('topic_id', t.topic_id)) x
+      RETURNING digest)
+  SELECT array_agg(s.digest) INTO v_texts FROM stored s;
+  PERFORM dedup.remove_foreign_claims(m, v_texts);
+  PERFORM dedup.import_entities_v2(NULL, array_agg(t.topic_id), array_agg(l::text))
+    FROM unnest(v_lines) l JOIN dedup.topics t ON t.name = 'machine/' || (l ->> 'machine')
+   WHERE dedup.home_after(m, l -> 'entity' ->> 'name', t.policies ->> 'pinned_region') = (SELECT h.name FROM dedup.home h)
+  HAVING count(*) > 0;
+END $$;
+
+-- Records that this home serves the prefix, after the source has switched. Instances notice the new epoch.
+CREATE OR REPLACE FUNCTION dedup.activate_target_v1(p_run uuid) RETURNS boolean LANGUAGE plpgsql AS $$
+DECLARE
+  m dedup.moves;
+BEGIN
+  UPDATE dedup.moves o SET state = 'received' WHERE o.run = p_run AND o.state = 'receiving' RETURNING o.* INTO m;
+  IF FOUND THEN
+    UPDATE dedup.home h SET prefixes = ARRAY[m.prefix], epoch = h.epoch + 1;
+    IF cardinality(m.homes) > 1 THEN PERFORM dedup.record_shards(jsonb_build_object(m.prefix, m.homes)); END IF;
+    PERFORM pg_notify('dedup_forget', '');
+  END IF;
+  RETURN EXISTS (SELECT FROM dedup.moves o WHERE o.run = p_run);
+END $$;

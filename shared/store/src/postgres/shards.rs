@@ -1,0 +1,56 @@
+//! Reads what a home records about sharded and moved prefixes.
+
+use dedup_core::Ownership;
+use tokio_postgres::GenericClient;
+use tokio_postgres::types::{FromSql, Type};
+use uuid::Uuid;
+
+/// The first schema version with shards.
+pub(super) const SHARDS_SINCE: i32 = 46;
+
+/// A home's prefixes and their history.
+#[derive(Debug, Clone)]
+pub struct ShardState {
+    /// Its prefixes and shard map.
+    pub ownership: Ownership,
+    pub(crate) handovers: Vec<Handover>,
+    /// The home id in its filters.
+    pub(crate) first_home_id: Uuid,
+}
+
+/// A prefix that a home has handed over with `dedup reshard`.
+#[derive(Debug, Clone, serde::Deserialize)]
+pub(crate) struct Handover {
+    /// Claims of this epoch and earlier ones may have moved.
+    pub epoch: i32,
+    pub homes: Vec<String>,
+}
+
+impl ShardState {
+    /// Returns the state of a home whose schema predates shards.
+    pub(super) fn unsharded(prefixes: Vec<String>, home_id: Uuid) -> Self {
+        Self { ownership: Ownership { prefixes, ..Ownership::default() }, handovers: Vec::new(), first_home_id: home_id }
+    }
+}
+
+struct JsonText<T>(T);
+
+impl<T: serde::de::DeserializeOwned> FromSql<'_> for JsonText<T> {
+    fn from_sql(_: &Type, raw: &[u8]) -> Result<Self, Box<dyn std::error::Error + Sync + Send>> {
+        Ok(Self(serde_json::from_slice(raw)?))
+    }
+
+    fn accepts(kind: &Type) -> bool {
+        *kind == Type::TEXT
+    }
+}
+
+pub(crate) async fn call_shards(client: &impl GenericClient) -> Result<ShardState, tokio_postgres::Error> {
+    let row = client.query_typed_one("SELECT * FROM dedup.shards_v1() /* dedup: hello */", &[]).await?;
+    let (JsonText(shards), JsonText(handovers)) = (row.try_get("shards")?, row.try_get("handovers")?);
+    Ok(ShardState {
+        ownership: Ownership { prefixes: row.try_get("prefixes")?, shards },
+        handovers,
+        first_home_id: row.try_get("first_home_id")?,
+    })
+}
