@@ -10,6 +10,7 @@ mod network;
 mod operators;
 mod patroni;
 mod processes;
+mod shards;
 mod stores;
 
 use std::path::Path;
@@ -20,6 +21,7 @@ use futures_util::future::BoxFuture;
 use rand::rngs::StdRng;
 
 pub use self::failovers::fail_over;
+pub(crate) use self::shards::SHARDS;
 use crate::rig::Rig;
 use crate::work::{Mix, World};
 
@@ -67,6 +69,8 @@ pub struct Fault {
     pub(crate) decided_elsewhere: bool,
     /// A janitor archives what was granted so long ago.
     pub(crate) archived_after_ms: Option<u64>,
+    /// The first prefix ends up in [`SHARDS`], and all topics are `strong`.
+    pub(crate) is_sharded: bool,
     pub(crate) fronts: Fronts,
     pub(crate) prepare: fn(&mut Options, &Path) -> anyhow::Result<()>,
     pub(crate) mix: fn(&mut Mix),
@@ -88,6 +92,7 @@ const fn row(name: &'static str, row: &'static str, what: &'static str, strike: 
         deciders_well: false,
         decided_elsewhere: false,
         archived_after_ms: None,
+        is_sharded: false,
         fronts: Fronts::None,
         prepare: |_, _| Ok(()),
         mix: |_| {},
@@ -362,6 +367,30 @@ pub const FAULTS: &[Fault] = &[
     })
     .on(away::two_with_standbys)
     .elsewhere(),
+    Fault {
+        is_sharded: true,
+        ..row("shard-failover", "–", "one of four shards fails over", |rig, rng, _| shards::failover(rig, rng).boxed()).on(shards::four)
+    },
+    Fault {
+        is_sharded: true,
+        archived_after_ms: Some(layout::WARM_MS),
+        ..row(
+            "reshard",
+            "–",
+            "a home with archives becomes four shards, the command is killed on the way, and shards fail over",
+            |rig, rng, strike| shards::convert_and_fail_over(rig, rng, strike).boxed(),
+        )
+        .on(shards::unconverted)
+        .mixed(|mix| mix.late = 25)
+    },
+    Fault {
+        is_sharded: true,
+        ..row("reshard-cached", "–", "the same conversion with caches, waiting claims and a second region", |rig, rng, strike| {
+            shards::convert_and_fail_over(rig, rng, strike).boxed()
+        })
+        .on(shards::unconverted_with_caches)
+        .mixed(|mix| mix.waits = 10)
+    },
     row("batches", "F35", "batches with repeated keys meet each other", |rig, _, _| callers::round(rig).boxed())
         .mixed(|mix| (mix.batches, mix.claims, mix.checks, mix.share) = (90, 10, 10, 3)),
     row("hot-key", "F36", "hundreds ask for one key at once", |rig, _, _| callers::round(rig).boxed())

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 use dedup_testbed::{Postgres, Proxy, Region, Service, Testbed};
 use rand::RngExt;
@@ -19,8 +18,8 @@ pub struct Rig {
     pub recorder: Arc<Recorder>,
     pub dedup: PathBuf,
     pub scratch: PathBuf,
-    /// Index of the first home's primary among its nodes.
-    primary: AtomicUsize,
+    /// Index of the primary among the nodes of each home that has failed over.
+    primaries: Mutex<BTreeMap<String, usize>>,
     /// How far each home's clock was moved, ms.
     shifts: Mutex<BTreeMap<String, i64>>,
     pub evidence: Mutex<BTreeMap<&'static str, u64>>,
@@ -35,7 +34,7 @@ impl Rig {
             recorder,
             dedup,
             scratch,
-            primary: AtomicUsize::new(0),
+            primaries: Mutex::default(),
             shifts: Mutex::default(),
             evidence: Mutex::default(),
             fronts,
@@ -49,15 +48,27 @@ impl Rig {
 
     /// The home's nodes: the first primary, then its standbys.
     pub fn nodes(&self) -> Vec<&Postgres> {
-        std::iter::once(&self.home().postgres).chain(&self.home().standbys).collect()
+        Self::nodes_of(self.home())
+    }
+
+    pub fn nodes_of(home: &Region) -> Vec<&Postgres> {
+        std::iter::once(&home.postgres).chain(&home.standbys).collect()
     }
 
     pub fn primary_index(&self) -> usize {
-        self.primary.load(Ordering::SeqCst)
+        self.primary_index_of(self.home())
+    }
+
+    pub fn primary_index_of(&self, home: &Region) -> usize {
+        self.primaries.lock().expect("no panic while held").get(&home.name).copied().unwrap_or(0)
     }
 
     pub fn set_primary(&self, n: usize) {
-        self.primary.store(n, Ordering::SeqCst);
+        self.set_primary_of(self.home(), n);
+    }
+
+    pub fn set_primary_of(&self, home: &Region, n: usize) {
+        self.primaries.lock().expect("no panic while held").insert(home.name.clone(), n);
     }
 
     /// The node that takes writes now.
@@ -67,7 +78,7 @@ impl Rig {
 
     /// The same of any region.
     pub fn primary_of<'a>(&'a self, region: &'a Region) -> &'a Postgres {
-        if region.name == self.home().name { self.primary() } else { &region.postgres }
+        Self::nodes_of(region)[self.primary_index_of(region)]
     }
 
     pub fn proxy(&self) -> &Proxy {

@@ -13,7 +13,7 @@ use rand::{RngExt, SeedableRng};
 use tokio::time::sleep;
 
 use crate::caller::Net;
-use crate::faults::Fault;
+use crate::faults::{Fault, SHARDS};
 use crate::record::{Recorder, write};
 use crate::report::{Gates, Report};
 use crate::rig::Rig;
@@ -85,12 +85,12 @@ pub async fn run(plan: &Plan) -> anyhow::Result<Report> {
     report
 }
 
-async fn make_topics(testbed: &Testbed) -> anyhow::Result<()> {
+async fn make_topics(testbed: &Testbed, fault: Fault) -> anyhow::Result<()> {
     let http = {
         dedup_client::Client::new("http://127.0.0.1:1")?;
         reqwest::Client::builder().no_proxy().build()?
     };
-    for (name, put) in topics::all() {
+    for (name, put) in topics::all().into_iter().filter(|(_, put)| !fault.is_sharded || put["consistency"].is_null()) {
         let url = format!("{}/v1/{name}", testbed.regions()[0].instances[0].url());
         let body = put.to_string();
         let put = || http.put(&url).header("content-type", "application/json").body(body.clone()).send();
@@ -108,12 +108,12 @@ async fn make_topics(testbed: &Testbed) -> anyhow::Result<()> {
 
 async fn with_servers(plan: &Plan, testbed: Testbed, recorder: Arc<Recorder>, scratch: PathBuf, began: Instant) -> anyhow::Result<Report> {
     let fault = plan.fault;
-    make_topics(&testbed).await?;
+    make_topics(&testbed, fault).await?;
     let instances: Vec<_> = testbed.regions().iter().flat_map(|r| &r.instances).collect();
     let mut nodes: Vec<(String, String)> = instances.iter().map(|i| (i.name().to_owned(), i.url())).collect();
     let fronts = fronts::make(fault, &testbed, &mut nodes).await?;
     let net = Net::new(nodes, Arc::clone(&recorder), 1500)?;
-    let homes = testbed.regions().iter().map(|r| r.name.clone()).collect();
+    let homes = testbed.regions().iter().filter(|r| !r.instances.is_empty()).map(|r| r.name.clone()).collect();
     let all: Vec<_> = std::iter::once(&testbed.regions()[0].postgres).chain(&testbed.regions()[0].standbys).collect();
     let ports = all.iter().map(|p| p.port().to_string()).collect::<Vec<_>>().join(",");
     let hosts = all.iter().map(|p| p.host()).collect::<Vec<_>>().join(",");
@@ -121,7 +121,7 @@ async fn with_servers(plan: &Plan, testbed: Testbed, recorder: Arc<Recorder>, sc
     let dsn = format!(
         "host={hosts} port={ports} user=dedup_caller password={password} dbname=dedup target_session_attrs=read-write connect_timeout=2"
     );
-    let callers = sql::Callers::new(dsn, testbed.regions()[0].name.clone());
+    let callers = sql::Callers::new(dsn, testbed.regions()[0].name.clone(), if fault.is_sharded { SHARDS.len() } else { 1 });
     let mut mix = Mix::default();
     (fault.mix)(&mut mix);
     let world = Arc::new(World::new(net.clone(), mix, homes, plan.seed, callers));
@@ -167,7 +167,7 @@ async fn with_servers(plan: &Plan, testbed: Testbed, recorder: Arc<Recorder>, sc
         Ok(()) => read_all(&rig, &world).await,
         failed => failed,
     };
-    let schemes = world.schemes.read(&world, &rig.primary().connect("dedup_owner").await).await?;
+    let schemes = world.schemes.read(&world, &rig).await?;
     if read.is_ok() && unsettled == 0 {
         recorder.end();
     }
@@ -243,8 +243,10 @@ async fn read_all(rig: &Rig, world: &World) -> anyhow::Result<()> {
     let keys: Vec<Place> = world.keys.lock().expect("no panic while held").iter().cloned().collect();
     for region in rig.testbed.regions() {
         let owner = rig.primary_of(region).connect("dedup_owner").await;
-        let prefix = format!("{}:", region.name);
-        let own: Vec<&Place> = keys.iter().filter(|place| place.key.starts_with(&prefix)).collect();
+        let sql = "SELECT split_part(k, ':', 1) = ANY (h.prefixes) AND coalesce(dedup.shard_of(h.shards, k, NULL), h.name) = h.name
+                   FROM dedup.home h, unnest($1::text[]) WITH ORDINALITY x(k, n) ORDER BY n";
+        let is_own = owner.query(sql, &[&keys.iter().map(|place| &place.key).collect::<Vec<_>>()]).await?;
+        let own: Vec<&Place> = keys.iter().zip(is_own).filter(|(_, row)| row.get(0)).map(|(place, _)| place).collect();
         for chunk in own.chunks(500) {
             read_chunk(&owner, &world.net.recorder, chunk, &region.name).await?;
         }

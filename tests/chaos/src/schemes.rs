@@ -13,6 +13,7 @@ use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 
 use crate::clock::ms_of;
+use crate::rig::Rig;
 use crate::topics::{HELD, ISSUED, MACHINES, OBSERVED};
 use crate::work::{World, pause};
 
@@ -34,9 +35,14 @@ pub struct Seen {
 impl Seen {
     /// Everything, with the entities as their home keeps them: what it answers, and the states that it has written down (by event time an answer is worked
     /// out anew from the events).
-    pub async fn read(&self, world: &World, owner: &tokio_postgres::Client) -> anyhow::Result<Schemes> {
-        let rows = owner.query("SELECT name, state FROM dedup.entities", &[]).await.context("the entities' states")?;
-        let states: HashMap<String, String> = rows.iter().map(|row| (row.get(0), row.get(1))).collect();
+    pub async fn read(&self, world: &World, rig: &Rig) -> anyhow::Result<Schemes> {
+        let mut states: HashMap<String, String> = HashMap::new();
+        for home in rig.testbed.regions() {
+            let owner = rig.primary_of(home).connect("dedup_owner").await;
+            for row in owner.query("SELECT name, state FROM dedup.entities", &[]).await.context("the entities' states")? {
+                anyhow::ensure!(states.insert(row.get(0), row.get(1)).is_none(), "{} is in two homes", row.get::<_, &str>(0));
+            }
+        }
         let mut all = std::mem::take(&mut *self.told.lock().expect("no panic while held"));
         all.initial = "off".into();
         let entities = std::mem::take(&mut *self.asked.lock().expect("no panic while held"));

@@ -1,6 +1,7 @@
 //! Callers in SQL: the question inside a transaction of their own, which they commit, roll back or keep open.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dedup_checker::{Answer, Out, Verdict};
@@ -20,12 +21,14 @@ pub struct Callers {
     pub dsn: String,
     /// Name of the home.
     pub home: String,
+    /// The home is the first of this many shards.
+    shards: usize,
     idle: Arc<Mutex<Vec<Client>>>,
 }
 
 impl Callers {
-    pub fn new(dsn: String, home: String) -> Self {
-        Self { dsn, home, idle: Arc::default() }
+    pub fn new(dsn: String, home: String, shards: usize) -> Self {
+        Self { dsn, home, shards, idle: Arc::default() }
     }
 
     async fn take(&self) -> Option<Client> {
@@ -54,6 +57,10 @@ pub async fn call(world: &World, rng: &mut StdRng, me: u32) {
     if !question.place.key.starts_with(&format!("{}:", world.sql.home)) {
         question.place = Place { key: format!("{}:s-{}", world.sql.home, rng.random_range(0..u32::MAX)), ..question.place };
         world.note(&question.place);
+    }
+    // Until all is healed, callers also try keys of other shards.
+    if world.healed.load(Ordering::Relaxed) && dedup_core::shard_index(&question.place.key, world.sql.shards) != 0 {
+        return;
     }
     let lingers = rng.random_range(0..100) < world.mix.lingering;
     let hold = if lingers { rng.random_range(100..700) } else { rng.random_range(0..8) };

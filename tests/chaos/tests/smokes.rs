@@ -88,6 +88,11 @@ fn slow_p1_rotation_beside_long_transactions() {
     passes("rotation-long", 5);
 }
 
+#[test]
+fn slow_a_home_becomes_four_shards_under_load() {
+    passes("reshard", 13);
+}
+
 /// The rig bites: a home whose fences go down is noticed.
 #[test]
 fn slow_a_broken_home_is_noticed() {
