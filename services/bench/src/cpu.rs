@@ -51,9 +51,14 @@ fn times(pid: u32) -> [Time; 2] {
 
 /// The same over a process and its children, those that ended too: a Postgres with its backends.
 pub fn of_family(pid: u32) -> Time {
-    let children = std::fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());
     let [own, ended] = times(pid);
-    children.filter(|child| parent(*child) == Some(pid)).map(of_process).fold(own + ended, Time::add)
+    children(pid).map(of_process).fold(own + ended, Time::add)
+}
+
+/// Returns the running children of a process.
+pub fn children(pid: u32) -> impl Iterator<Item = u32> {
+    let all = std::fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+    all.filter(move |child| parent(*child) == Some(pid))
 }
 
 fn parent(pid: u32) -> Option<u32> {
@@ -63,7 +68,16 @@ fn parent(pid: u32) -> Option<u32> {
 
 /// Resident memory of a process, bytes.
 pub fn resident(pid: u32) -> u64 {
+    status_bytes(pid, "VmRSS:")
+}
+
+/// The most resident memory that a process has had, bytes.
+pub fn resident_peak(pid: u32) -> u64 {
+    status_bytes(pid, "VmHWM:")
+}
+
+fn status_bytes(pid: u32, field: &str) -> u64 {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
-    let line = status.lines().find_map(|l| l.strip_prefix("VmRSS:"));
+    let line = status.lines().find_map(|l| l.strip_prefix(field));
     line.and_then(|l| l.trim().trim_end_matches(" kB").trim().parse::<u64>().ok()).unwrap_or(0) * 1024
 }

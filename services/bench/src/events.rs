@@ -11,7 +11,7 @@ use crate::workload::Load;
 use crate::world::World;
 
 /// Entities that are asked for; the table has a million.
-const ENTITIES: u64 = 50_000;
+pub const ENTITIES: u64 = 50_000;
 const MACHINE: &str = r#"{"window_ms":86400000,"history":1,"initial":"off","transitions":{"off":{"flip":"on"},"on":{"flip":"off"}}}"#;
 
 /// Makes the machine and its entities, and the peer's table with as many rows.

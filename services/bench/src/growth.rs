@@ -3,16 +3,15 @@
 //! Two regions of one deployment, each with its own Postgres: one holds few rows, the other many in several segments. They are asked in
 //! turn, so that whatever else this machine does meets both.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use anyhow::{Context, ensure};
-use dedup_client::Client;
+use anyhow::Context;
 use dedup_stdio::output::say;
 use dedup_testbed::{Options, Testbed};
 
 use crate::load;
 use crate::report::{Extra, median, say_extra};
-use crate::warm::{FIRSTS, TOPIC, fill_rows, make_topic, rotate, until};
+use crate::warm::{FIRSTS, TOPIC, fill_rows, make_topic, rotate, until, wait_for_filters};
 
 /// What `dedup bench growth` takes.
 #[derive(Debug, clap::Args)]
@@ -66,7 +65,7 @@ async fn with(testbed: &Testbed, args: &GrowthArgs) -> anyhow::Result<Vec<Extra>
     }
     // Writing all that back is nobody's figure.
     owner.batch_execute("CHECKPOINT").await?;
-    loaded(&large.instances[0].url(), "us").await?;
+    wait_for_filters(&large.instances[0].url()).await?;
     let (mut few, mut many) = (Vec::new(), Vec::new());
     for home in [(small, "eu"), (large, "us")] {
         load::run(home.0.instances[0].port(), TOPIC, home.1, FIRSTS, 1, rand::random()).await?;
@@ -88,20 +87,4 @@ async fn with(testbed: &Testbed, args: &GrowthArgs) -> anyhow::Result<Vec<Extra>
     };
     say_extra(&extra);
     Ok(vec![extra])
-}
-
-/// Until the instance has the filters of every sealed segment of the home.
-async fn loaded(url: &str, home: &str) -> anyhow::Result<()> {
-    let client = Client::new(url)?.with_timeout(Duration::from_secs(10));
-    let began = Instant::now();
-    loop {
-        let answer = client.segments().await?;
-        let sealed = answer["segments"].as_array().into_iter().flatten().filter(|s| s["home_region"] == home && s["state"] == "sealed");
-        let (all, without) = sealed.fold((0, 0), |(all, without), s| (all + 1, without + u64::from(s["loaded"] != true)));
-        if all >= SEGMENTS && without == 0 {
-            return Ok(());
-        }
-        ensure!(began.elapsed() < Duration::from_secs(120), "{without} of {all} filters are not loaded");
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
 }

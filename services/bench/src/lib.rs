@@ -24,6 +24,10 @@ mod proxy;
 mod remote;
 mod report;
 mod rows;
+mod scale;
+mod shards;
+mod steady;
+mod table;
 mod telemetry;
 mod warm;
 mod workload;
@@ -35,12 +39,12 @@ use std::process::ExitCode;
 use anyhow::{Context, bail};
 
 use report::Report;
-use world::World;
+use world::{State, World};
 
 /// What `dedup bench` takes.
 #[derive(Debug, clap::Args)]
 pub struct BenchArgs {
-    /// Benchmark to run; by default, compare throughput with redis-benchmark and pgbench
+    /// Benchmark to run; by default, compare throughput with plain Redis and Postgres
     #[command(subcommand)]
     part: Option<Part>,
     /// Duration of each measurement in seconds
@@ -49,6 +53,9 @@ pub struct BenchArgs {
     /// Number of rounds, alternating dedup and the baseline tool; the median is reported
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=50))]
     rounds: u64,
+    /// Keys stored before the rows whose names end in `_steady` are measured
+    #[arg(long, default_value_t = 5_600_000, value_parser = clap::value_parser!(u64).range(1_000..=500_000_000))]
+    steady_keys: u64,
     /// Run only these rows of the result table (comma-separated names)
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     only: Vec<String>,
@@ -76,6 +83,10 @@ enum Part {
     Cold(cold::ColdArgs),
     /// Compare new-key throughput on a large and a small warm tier
     Growth(growth::GrowthArgs),
+    /// Grow one home to a billion keys beside a plain table; takes about an hour and 45 GB of disk
+    Scale(scale::ScaleArgs),
+    /// Compare Postgres CPU time per key in one home and in four shards
+    Shards(shards::ShardsArgs),
     /// Compare throughput for a high-latency remote home and a local home
     Remote(remote::RemoteArgs),
     /// Compare remote and local keys in a topic with eventual consistency
@@ -92,6 +103,8 @@ enum Part {
     Telemetry(telemetry::TelemetryArgs),
 }
 
+const STATES: [State; 2] = [State::Empty, State::Steady];
+
 /// Runs the benchmark; everything it starts is gone afterwards.
 pub async fn run(args: BenchArgs) -> anyhow::Result<ExitCode> {
     if let Some(part) = &args.part {
@@ -101,6 +114,8 @@ pub async fn run(args: BenchArgs) -> anyhow::Result<ExitCode> {
         let extras = match part {
             Part::Cold(cold) => cold::measure(cold).await?,
             Part::Growth(growth) => growth::measure(growth).await?,
+            Part::Scale(scale) => scale::measure(scale).await?,
+            Part::Shards(shards) => shards::measure(shards).await?,
             Part::Remote(remote) => remote::measure(remote).await?,
             Part::Eventual(eventual) => eventual::measure(eventual).await?,
             Part::Overload(overload) => overload::measure(overload).await?,
@@ -112,26 +127,15 @@ pub async fn run(args: BenchArgs) -> anyhow::Result<ExitCode> {
         report::write_extras(&extras, args.json.as_deref())?;
         return Ok(ExitCode::SUCCESS);
     }
-    let known: Vec<&str> = rows::ROWS.iter().map(|r| r.name).collect();
-    if let Some(unknown) = args.only.iter().find(|name| !known.contains(&name.as_str())) {
+    let known: Vec<String> = STATES.iter().flat_map(|state| rows::ROWS.iter().map(|row| state.row_name(row.name))).collect();
+    if let Some(unknown) = args.only.iter().find(|name| !known.contains(name)) {
         bail!("unknown row {unknown} in --only; valid rows: {}", known.join(", "));
     }
-    let chosen = |name: &str| args.only.is_empty() || args.only.iter().any(|only| only == name);
-    let world = World::start(args.service.as_deref()).await.context("cannot start the benchmark servers")?;
-    let mut report = Report::new(&args.seconds, &args.rounds, world.versions().await?);
-    for row in rows::ROWS.iter().filter(|row| chosen(row.name)) {
-        let connections: Vec<Option<usize>> =
-            if args.connections.is_empty() { vec![None] } else { args.connections.iter().map(|n| Some((*n).into())).collect() };
-        for connections in connections {
-            report.add_row(rows::measure(row, &world, args.seconds, args.rounds, connections).await?);
-        }
+    let mut report = None;
+    for state in STATES {
+        measure_rows(&args, state, &mut report).await?;
     }
-    if !args.no_extras && args.only.is_empty() {
-        for extra in extras::measure(&world).await? {
-            report.add_extra(extra);
-        }
-    }
-    world.stop().await?;
+    let report = report.context("no row was measured")?;
     report.print_end();
     if let Some(file) = &args.plot {
         dedup_runtime::whole_file::write(file, &plot::draw(report.rows())?)?;
@@ -140,4 +144,30 @@ pub async fn run(args: BenchArgs) -> anyhow::Result<ExitCode> {
         report.write(file)?;
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Measures the chosen rows of one state on servers of their own.
+async fn measure_rows(args: &BenchArgs, state: State, report: &mut Option<Report>) -> anyhow::Result<()> {
+    let rows: Vec<_> = rows::ROWS.iter().filter(|row| args.only.is_empty() || args.only.contains(&state.row_name(row.name))).collect();
+    if rows.is_empty() {
+        return Ok(());
+    }
+    let service = args.service.as_deref().map_or_else(std::env::current_exe, std::path::absolute)?;
+    let world = World::start(&service, state).await.context("cannot start the benchmark servers")?;
+    let versions = world.versions().await?;
+    let report = report.get_or_insert_with(|| Report::new(&args.seconds, &args.rounds, versions));
+    if state == State::Steady {
+        steady::fill(&world, &service, args.steady_keys).await?;
+    }
+    let connections: Vec<Option<usize>> =
+        if args.connections.is_empty() { vec![None] } else { args.connections.iter().map(|n| Some((*n).into())).collect() };
+    for row in rows {
+        for connections in &connections {
+            report.add_row(rows::measure(row, &world, args.seconds, args.rounds, *connections).await?);
+        }
+    }
+    if state == State::Empty && !args.no_extras && args.only.is_empty() {
+        extras::measure(&world).await?.into_iter().for_each(|extra| report.add_extra(extra));
+    }
+    world.stop().await
 }

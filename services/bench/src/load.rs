@@ -1,12 +1,13 @@
 //! Load on the service: some connections, each asking as soon as it was answered.
 
+use std::io::Write;
 use std::time::{Duration, Instant};
 
 use anyhow::{bail, ensure};
 use hdrhistogram::Histogram;
 
 use crate::http::{Connection, Door, count};
-use crate::workload::{Keys, Load, key};
+use crate::workload::{Keys, Load, key, scattered_key};
 use crate::{cpu, events, pairs};
 
 /// Keys there are for [`Keys::Known`].
@@ -35,7 +36,7 @@ pub async fn run(door: impl Into<Door>, topic: &str, home: &'static str, load: L
             match load.keys {
                 Keys::Pairs => pairs::connection(door.port, &topic, load, until, (salt, c as u64)).await,
                 Keys::Events => events::connection(door.port, load, until, (salt, c as u64)).await,
-                Keys::New | Keys::Known => connection(door, topic, home, load, until, salt, c as u64).await,
+                Keys::New | Keys::Known | Keys::Archived(_) => connection(door, topic, home, load, until, salt, c as u64).await,
             }
         })
     });
@@ -82,6 +83,7 @@ async fn connection(
             let n = if load.keys == Keys::Known { state % KNOWN } else { asked + i as u64 };
             match load.keys {
                 Keys::Known => key(&mut body, home, 0, 0, n),
+                Keys::Archived(stored) => write!(body, r#"{{"key":"{}"}}"#, scattered_key(state % stored))?,
                 Keys::New | Keys::Pairs | Keys::Events => key(&mut body, home, salt, c + 1, n),
             }
         }

@@ -42,14 +42,6 @@ pub async fn insert_and_update(world: &World, clients: usize, seconds: u64) -> a
     pgbench_rate(world, clients, &format!("{KEY}{sql}"), seconds).await
 }
 
-/// Rows per second whose state is changed if it is the one that was read, by some clients.
-pub async fn compare_and_set(world: &World, clients: usize, seconds: u64) -> anyhow::Result<f64> {
-    let sql = "\\set a random(1, 1000000)\n\
-               UPDATE peer_entities SET state = CASE state WHEN 'on' THEN 'off' ELSE 'on' END, version = version + 1
-                 WHERE key = 'eu_order-' || :a::text AND state IN ('on', 'off');\n";
-    pgbench_rate(world, clients, sql, seconds).await
-}
-
 async fn pgbench_rate(world: &World, clients: usize, sql: &str, seconds: u64) -> anyhow::Result<f64> {
     let script = world_file("script.sql");
     std::fs::write(&script, sql)?;

@@ -11,7 +11,7 @@ const HEIGHT: u32 = 300;
 
 /// One chart a row, as SVG: ours and the peer's keys per second.
 pub fn draw(rows: &[Row]) -> anyhow::Result<String> {
-    let mut names: Vec<&str> = rows.iter().map(|row| row.name).collect();
+    let mut names: Vec<&str> = rows.iter().map(|row| row.name.as_str()).collect();
     names.dedup();
     let mut text = String::new();
     let root = SVGBackend::with_string(&mut text, (WIDTH, HEIGHT * names.len() as u32)).into_drawing_area();

@@ -12,7 +12,7 @@ use tokio_postgres::NoTls;
 
 use crate::http::{Connection, content_length, find};
 use crate::report::{Extra, median, say_extra};
-use crate::world::World;
+use crate::world::{State, World};
 
 /// What `dedup bench proxy` takes.
 #[derive(Debug, clap::Args)]
@@ -44,7 +44,7 @@ const KNOWN: u64 = 100;
 
 /// Measures; what it starts is gone afterwards.
 pub async fn measure(args: &ProxyArgs) -> anyhow::Result<Vec<Extra>> {
-    let world = World::start(None).await.context("cannot start the benchmark servers")?;
+    let world = World::start(&std::env::current_exe()?, State::Empty).await.context("cannot start the benchmark servers")?;
     let outcome = with(&world, args).await;
     world.stop().await?;
     outcome

@@ -11,7 +11,7 @@ use crate::cpu::Time;
 /// A measured row.
 #[derive(Debug)]
 pub struct Row {
-    pub name: &'static str,
+    pub name: String,
     pub peer_is: &'static str,
     pub ours: f64,
     pub peer: f64,
@@ -120,7 +120,7 @@ impl Report {
         for r in &self.rows {
             let cell = |v: f64| format!("{v:.2}");
             table.push([
-                r.name.into(),
+                r.name.clone(),
                 r.connections.to_string(),
                 format!("{:.0}", r.ours),
                 format!("{:.0}", r.peer),

@@ -4,21 +4,22 @@ use crate::cpu::Time;
 use crate::load::{self, Outcome};
 use crate::peers;
 use crate::report::{Row, median};
+use crate::table::{self, Work};
 use crate::workload::{Keys, Load};
 use crate::world::World;
 use crate::{cpu, events};
 
-/// A peer.
+/// A baseline. Each has the batch size, connections and durability of its row.
 #[derive(Debug, Clone, Copy)]
 enum Peer {
-    /// `redis-benchmark` SET NX EX with this pipeline.
-    Redis(usize),
+    /// `redis-benchmark` SET NX EX.
+    Redis,
     /// `pgbench` INSERT … ON CONFLICT DO NOTHING.
     Postgres,
     /// `pgbench` INSERT and UPDATE, each a transaction.
     PostgresPairs,
-    /// `pgbench` compare-and-set UPDATE.
-    PostgresUpdate,
+    /// One statement per batch.
+    Table(Work),
 }
 
 /// A row of the table.
@@ -44,7 +45,7 @@ pub const ROWS: [Spec; 7] = [
     Spec {
         name: "duplicates_single",
         load: load(Keys::Known, 1, 64),
-        peer: Peer::Redis(1),
+        peer: Peer::Redis,
         peer_is: "redis-benchmark SET NX EX, no pipelining",
         at_least: 0.8,
         stretch: 1.0,
@@ -52,8 +53,8 @@ pub const ROWS: [Spec; 7] = [
     Spec {
         name: "duplicates_batch",
         load: load(Keys::Known, 256, 8),
-        peer: Peer::Redis(64),
-        peer_is: "redis-benchmark -P 64 SET NX EX",
+        peer: Peer::Redis,
+        peer_is: "redis-benchmark -P 256 SET NX EX",
         at_least: 2.0,
         stretch: 5.0,
     },
@@ -68,45 +69,43 @@ pub const ROWS: [Spec; 7] = [
     Spec {
         name: "first_batch",
         load: load(Keys::New, 256, 16),
-        peer: Peer::Postgres,
-        peer_is: "pgbench INSERT … ON CONFLICT DO NOTHING, fsync on",
-        at_least: 4.0,
-        stretch: 7.0,
+        peer: Peer::Table(Work::Insert),
+        peer_is: "256-row INSERT … ON CONFLICT DO NOTHING RETURNING of random text keys, fsync on",
+        at_least: 0.7,
+        stretch: 1.0,
     },
     Spec {
         name: "pairs_single",
         load: load(Keys::Pairs, 1, 64),
         peer: Peer::PostgresPairs,
         peer_is: "pgbench INSERT and UPDATE of a text key in two transactions, fsync on",
-        at_least: 1.0,
+        at_least: 1.3,
         stretch: 1.5,
     },
     Spec {
         name: "pairs_batch",
         load: load(Keys::Pairs, 256, 16),
-        peer: Peer::PostgresPairs,
-        peer_is: "pgbench INSERT and UPDATE of a text key in two transactions, fsync on",
-        at_least: 2.5,
-        stretch: 4.0,
+        peer: Peer::Table(Work::Pairs),
+        peer_is: "256-row INSERT and UPDATE of random text keys in two transactions, fsync on",
+        at_least: 0.5,
+        stretch: 1.0,
     },
     Spec {
         name: "events_batch",
         load: load(Keys::Events, 256, 16),
-        peer: Peer::PostgresUpdate,
-        peer_is: "pgbench compare-and-set UPDATE of a row by text key, a million rows, fsync on",
-        at_least: 2.0,
-        stretch: 3.0,
+        peer: Peer::Table(Work::Events(events::ENTITIES)),
+        peer_is: "256-row INSERT of event ids and UPDATE of their entities, a million entities, fsync on",
+        at_least: 0.3,
+        stretch: 1.0,
     },
 ];
 
-/// Connections of a peer, where none are asked for.
-const PEERS: usize = 64;
-
 /// Measures a row: ours and the peer's in turn, `rounds` times; with the row's own connections, or both with as many as are asked for.
 pub async fn measure(spec: &Spec, world: &World, seconds: u64, rounds: u64, connections: Option<usize>) -> anyhow::Result<Row> {
-    let (load, clients) = (Load { connections: connections.unwrap_or(spec.load.connections), ..spec.load }, connections.unwrap_or(PEERS));
+    let clients = connections.unwrap_or(spec.load.connections);
+    let load = Load { connections: clients, ..spec.load };
     load::prepare_known(world.port(), world.topic).await?;
-    if matches!(spec.peer, Peer::PostgresUpdate) {
+    if load.keys == Keys::Events {
         events::prepare(world).await?;
     }
     // What is not warm yet (connections, plans, caches) is nobody's figure.
@@ -124,15 +123,15 @@ pub async fn measure(spec: &Spec, world: &World, seconds: u64, rounds: u64, conn
         ours.push(outcome.keys_per_s);
         last = Some(outcome);
         peers.push(match spec.peer {
-            Peer::Redis(pipeline) => peers::set_nx(world, clients, pipeline, seconds).await?,
+            Peer::Redis => peers::set_nx(world, clients, load.batch, seconds).await?,
             Peer::Postgres => peers::insert(world, clients, seconds).await?,
-            Peer::PostgresUpdate => peers::compare_and_set(world, clients, seconds).await?,
+            Peer::Table(work) => table::run(&world.region().postgres.dsn("postgres"), work, load, seconds).await?,
             Peer::PostgresPairs => peers::insert_and_update(world, clients, seconds).await?,
         });
     }
     let last = last.expect("there is at least one round");
     let row = Row {
-        name: spec.name,
+        name: world.state.row_name(spec.name),
         peer_is: spec.peer_is,
         ours: median(&mut ours),
         peer: median(&mut peers),

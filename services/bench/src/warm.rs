@@ -1,12 +1,17 @@
 //! Warm rows in bulk, and their rotation: what the benchmarks of many rows begin with.
 
+use std::fs::File;
+use std::io::{BufWriter, Write};
+use std::ops::Range;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use dedup_client::{Client, TopicPolicy, Window};
+use tokio::process::Command;
 use tokio_postgres::Client as Postgres;
 
-use crate::workload::{Keys, Load};
+use crate::workload::{Keys, Load, scattered_key};
 
 /// First claims as these benchmarks ask for them.
 pub const FIRSTS: Load = Load { keys: Keys::New, batch: 256, connections: 16 };
@@ -54,5 +59,40 @@ pub async fn rotate(owner: &Postgres, janitor: &Postgres) -> anyhow::Result<()> 
     until(owner, "SELECT count(*) > 1 FROM dedup.segments WHERE state IN ('prepared', 'open')").await?;
     let rotated: String = janitor.query_one("CALL dedup.rotate_v1(NULL)", &[]).await?.get(0);
     ensure!(rotated == "rotated", "the segment was not rotated: {rotated}");
+    Ok(())
+}
+
+/// Writes the scattered keys with these numbers to `file`, runs an import command on it, and returns the time that the command took.
+/// A file that an interrupted call left is reused, so that the import resumes.
+pub async fn import_keys(mut import: Command, file: &Path, numbers: Range<u64>) -> anyhow::Result<Duration> {
+    if !file.exists() {
+        let part = file.with_extension("part");
+        let mut lines = BufWriter::with_capacity(1 << 20, File::create(&part)?);
+        numbers.into_iter().try_for_each(|n| writeln!(lines, "{}", scattered_key(n)))?;
+        lines.into_inner()?.sync_all()?;
+        std::fs::rename(part, file)?;
+    }
+    let began = Instant::now();
+    let done = import.arg(file).kill_on_drop(true).output().await?;
+    ensure!(done.status.success(), "the import failed: {}", String::from_utf8_lossy(&done.stderr));
+    let took = began.elapsed();
+    std::fs::remove_file(file)?;
+    Ok(took)
+}
+
+/// Returns the number of sealed segments and archives whose filters an instance has not loaded.
+pub async fn missing_filters(url: &str) -> anyhow::Result<usize> {
+    let listed = Client::new(url)?.with_timeout(Duration::from_secs(10)).segments().await?;
+    let places = listed["segments"].as_array().into_iter().flatten();
+    Ok(places.filter(|place| (place["state"] == "sealed" || place["state"] == "cold") && place["loaded"] != true).count())
+}
+
+/// Waits until an instance has loaded every filter.
+pub async fn wait_for_filters(url: &str) -> anyhow::Result<()> {
+    let began = Instant::now();
+    while missing_filters(url).await? > 0 {
+        ensure!(began.elapsed() < PATIENCE, "timed out waiting for the filters to load");
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
     Ok(())
 }

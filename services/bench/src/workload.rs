@@ -1,5 +1,7 @@
 //! The shape of a load and the keys that it sends.
 
+use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
+
 /// What is asked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Keys {
@@ -7,6 +9,8 @@ pub enum Keys {
     New,
     /// One of a known set of done keys: every answer must be `duplicate`.
     Known,
+    /// One of the first so many scattered keys, which are archived: every answer must be `duplicate`.
+    Archived(u64),
     /// Keys never asked before, claimed and then completed.
     Pairs,
     /// New events of entities that are there.
@@ -28,4 +32,11 @@ pub struct Load {
 pub fn key(body: &mut Vec<u8>, home: &str, salt: u64, c: u64, n: u64) {
     use std::io::Write;
     write!(body, "{{\"key\":\"{home}:order-{salt:x}-{c}-{n}\"}}").expect("a vector takes all that is written");
+}
+
+/// Returns a key that looks random and differs for each number.
+pub fn scattered_key(n: u64) -> String {
+    // Each step is reversible.
+    let mixed = (n ^ n >> 31).wrapping_mul(0x9E37_79B9_7F4A_7C15);
+    BASE64_URL_SAFE_NO_PAD.encode((mixed ^ mixed >> 29).wrapping_mul(0xD6E8_FEB8_6659_FD93).to_be_bytes())
 }

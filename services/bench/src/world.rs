@@ -8,35 +8,63 @@ use dedup_client::{Client, TopicPolicy, Window};
 use dedup_testbed::{Options, Region, Testbed};
 use tokio::process::Command;
 
+use crate::table;
+
+/// What the stores hold before a row is measured.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum State {
+    Empty,
+    /// A week of sealed segments and several archives. The baseline's tables hold as many keys.
+    Steady,
+}
+
+impl State {
+    /// Returns the name of a row in this state.
+    pub fn row_name(self, name: &str) -> String {
+        if self == Self::Steady { format!("{name}_steady") } else { name.to_owned() }
+    }
+}
+
 /// One region, and a table for the peer.
 pub struct World {
     testbed: Testbed,
     /// Topic of all questions.
     pub topic: &'static str,
+    pub state: State,
 }
 
 impl World {
     /// Starts everything, with the service of this executable or of another.
-    pub async fn start(service: Option<&Path>) -> anyhow::Result<Self> {
-        let mut options = Options::new(service.map_or_else(std::env::current_exe, std::path::absolute)?);
+    pub async fn start(service: &Path, state: State) -> anyhow::Result<Self> {
+        let mut options = Options::new(service.to_owned());
         options.regions = vec!["eu".into()];
         // Room for the peer's own connections.
         options.postgres_settings.push(("max_connections".into(), "1200".into()));
         // Room for a million records beside what the rows need.
         options.extra_tables = "[local]\nbytes = 536870912\n[log]\nlevel = \"warn\"\n".into();
+        // Rotations would differ from round to round.
+        options.extra_tables += "[janitor]\npause_ms = 200\nlayout_pause_ms = 20\nsegment_rows = 1000000000\n";
+        options.janitor = state == State::Steady;
         let testbed = Testbed::start(options).await?;
-        let world = Self { testbed, topic: "bench" };
+        let world = Self { testbed, topic: "bench", state };
         let client = Client::new(&world.region().instances[0].url())?.with_timeout(Duration::from_secs(30));
         let policy = TopicPolicy { window_ms: Some(Window::Ms(86_400_000)), ..TopicPolicy::default() };
         client.put_topic(world.topic, &policy).await.context("cannot create the topic")?;
         let owner = world.region().postgres.connect("postgres").await;
         owner
             .batch_execute(
-                "CREATE TABLE peer (key text PRIMARY KEY); CREATE TABLE peer_idle (key text PRIMARY KEY);
+                "CREATE TABLE peer_idle (key text PRIMARY KEY);
                       CREATE TABLE peer_pairs (key text PRIMARY KEY, done boolean NOT NULL, at timestamptz NOT NULL)",
             )
             .await?;
+        owner.batch_execute(table::CREATE_KEYS).await?;
+        table::fill(&owner, 0..0).await?;
         Ok(world)
+    }
+
+    /// The directory of its servers.
+    pub fn dir(&self) -> &Path {
+        self.testbed.dir()
     }
 
     /// The region.

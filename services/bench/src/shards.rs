@@ -1,0 +1,81 @@
+//! `dedup bench shards`: Postgres CPU time per key with one home and with several shards, and how evenly keys spread.
+
+use anyhow::Context;
+use dedup_testbed::{Options, Testbed};
+
+use crate::cpu::{self, Time};
+use crate::load;
+use crate::report::{Extra, median, say_extra};
+use crate::warm::{TOPIC, make_topic};
+use crate::workload::{Keys, Load};
+
+const SHARDS: [&str; 4] = ["eu", "eu2", "eu3", "eu4"];
+/// A request may have at most 1,000 keys.
+const KEYS_PER_SHARD: usize = 250;
+
+/// Options of `dedup bench shards`.
+#[derive(Debug, clap::Args)]
+pub struct ShardsArgs {
+    /// Duration of each measurement in seconds
+    #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u64).range(1..=120))]
+    seconds: u64,
+    /// Number of rounds, alternating one home and four shards; the median is reported
+    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=50))]
+    rounds: u64,
+}
+
+/// Runs the prefix `us` in one home, and `eu` in four shards.
+pub async fn measure(args: &ShardsArgs) -> anyhow::Result<Vec<Extra>> {
+    let mut options = Options::new(std::env::current_exe()?);
+    options.regions = vec!["eu".into(), "us".into()];
+    options.redis = false;
+    options.shard("eu", &SHARDS);
+    let testbed = Testbed::start(options).await.context("cannot start the benchmark servers")?;
+    let outcome = with(&testbed, args).await;
+    testbed.stop().await?;
+    outcome
+}
+
+async fn with(testbed: &Testbed, args: &ShardsArgs) -> anyhow::Result<Vec<Extra>> {
+    make_topic(&testbed.region("eu").instances[0].url()).await?;
+    let (mut single, mut sharded) = (Vec::new(), Vec::new());
+    for _ in 0..args.rounds {
+        single.push(postgres_us_per_key(testbed, &["us"], args.seconds).await?);
+        sharded.push(postgres_us_per_key(testbed, &SHARDS, args.seconds).await?);
+    }
+    let mut rows = Vec::new();
+    for shard in SHARDS {
+        let owner = testbed.region(shard).postgres.connect("postgres").await;
+        rows.push(owner.query_one("SELECT count(*)::float8 FROM dedup.claims", &[]).await?.get::<_, f64>(0));
+    }
+    let mean = rows.iter().sum::<f64>() / rows.len() as f64;
+    let (single, sharded) = (median(&mut single), median(&mut sharded));
+    let extras = vec![
+        Extra {
+            name: "sharded_cpu_over_single",
+            value: sharded / single,
+            unit: "×",
+            note: format!(
+                "Postgres CPU time per new key: {sharded:.1} µs in 4 shards, {single:.1} µs in one home; {KEYS_PER_SHARD} keys per home and request"
+            ),
+        },
+        Extra {
+            name: "shard_imbalance",
+            value: rows.iter().map(|count| (count / mean - 1.0).abs() * 100.0).fold(0.0, f64::max),
+            unit: "%",
+            note: format!("largest deviation from the mean; keys per shard: {rows:?}"),
+        },
+    ];
+    extras.iter().for_each(say_extra);
+    Ok(extras)
+}
+
+/// One connection, so that the service does not combine requests into larger calls.
+async fn postgres_us_per_key(testbed: &Testbed, homes: &[&'static str], seconds: u64) -> anyhow::Result<f64> {
+    let used = || homes.iter().map(|home| cpu::of_family(testbed.region(home).postgres.pid())).fold(Time::default(), std::ops::Add::add);
+    let (port, load) =
+        (testbed.region(homes[0]).instances[0].port(), Load { keys: Keys::New, batch: KEYS_PER_SHARD * homes.len(), connections: 1 });
+    let before = used();
+    let outcome = load::run(port, TOPIC, homes[0], load, seconds, rand::random()).await?;
+    Ok((used() - before).us_per(outcome.keys_per_s * seconds as f64).total())
+}

@@ -1,0 +1,44 @@
+//! Fills the stores as a month of traffic would: sealed segments and archives, all with filters.
+
+use std::path::Path;
+
+use anyhow::Context;
+use dedup_stdio::output::say;
+use tokio::process::Command;
+
+use crate::table;
+use crate::warm::{fill_rows, import_keys, rotate, until, wait_for_filters};
+use crate::world::World;
+
+const SEGMENTS: u64 = 7;
+/// The janitor merges four of these, which leaves four archives.
+const IMPORTS: u64 = 7;
+
+/// Stores `keys` keys in the service, a quarter of them as rows, and as many in each of the baseline's tables.
+pub async fn fill(world: &World, service: &Path, keys: u64) -> anyhow::Result<()> {
+    let region = world.region();
+    let (owner, janitor) = (region.postgres.connect("postgres").await, region.postgres.connect("dedup_jan").await);
+    let (rows, archived) = (keys / 4 / SEGMENTS, keys * 3 / 4 / IMPORTS);
+    say(format!("\nsteady state: storing {SEGMENTS} segments of {rows} rows and {IMPORTS} imports of {archived} keys"));
+    for n in 0..SEGMENTS {
+        let segment: i32 = owner.query_one("SELECT current_segment FROM dedup.layout", &[]).await?.get(0);
+        fill_rows(&owner, segment, n * rows, rows).await?;
+        rotate(&owner, &janitor).await?;
+    }
+    for n in 0..IMPORTS {
+        let mut import = Command::new(service);
+        import.args(["import", "--topic", world.topic, "--region", "eu", "--config"]);
+        import.arg(region.janitor.as_ref().context("no janitor is running")?.config_path());
+        import.envs(["DEDUP_JANITOR_PASSWORD", "DEDUP_HOME_EU_PASSWORD"].map(|name| (name, region.postgres.password())));
+        import_keys(import, &world.dir().join("keys.txt"), n * archived..(n + 1) * archived).await?;
+    }
+    table::fill(&owner, 0..keys).await?;
+    owner.batch_execute("INSERT INTO peer_pairs SELECT key, true, now() FROM peer ORDER BY key").await?;
+    // As in `table::fill`, the index should have the free space of one that grew by random inserts.
+    owner.batch_execute("ALTER INDEX peer_pairs_pkey SET (fillfactor = 70); REINDEX TABLE peer_pairs").await?;
+    until(&owner, "SELECT count(*) = 4 AND bool_and(state = 'live') FROM dedup.archives").await?;
+    for statement in ["VACUUM ANALYZE", "CHECKPOINT"] {
+        owner.batch_execute(statement).await?;
+    }
+    wait_for_filters(&region.instances[0].url()).await
+}
