@@ -246,10 +246,14 @@ impl fmt::Display for Summary<'_> {
             let space = if at == 0 { "" } else { " " };
             write!(f, "{space}{}({}: {})", home.name, home.region, home.prefixes.join(","))?;
         }
+        write!(f, "]")?;
+        for (prefix, names) in &self.0.shards {
+            write!(f, " shards.{prefix}=[{}]", names.join(" "))?;
+        }
         let hot = if redis.is_some() { "on" } else { "off" };
         let jwt = if jwt.is_some() { "on" } else { "off" };
         let tls = if tls.is_some() { "on" } else { "off" };
         let secret = if self.0.secret.is_some() { "environment" } else { "database" };
-        write!(f, "] hot={hot} local_bytes={} tls={tls} callers={} jwt={jwt} secret={secret}", local.bytes, callers.len())
+        write!(f, " hot={hot} local_bytes={} tls={tls} callers={} jwt={jwt} secret={secret}", local.bytes, callers.len())
     }
 }

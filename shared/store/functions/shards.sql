@@ -26,6 +26,10 @@ BEGIN
   END IF;
 END $$;
 
+-- A home's prefixes, for error messages.
+CREATE OR REPLACE FUNCTION dedup.prefix_list(p_prefixes text[]) RETURNS text LANGUAGE sql STABLE AS $$
+  SELECT coalesce(nullif(array_to_string(p_prefixes, ', '), ''), 'it serves none') $$;
+
 -- The prefix of the ids and keys that a home issues to SQL callers.
 CREATE OR REPLACE FUNCTION dedup.first_prefix(p_prefixes text[]) RETURNS text LANGUAGE plpgsql AS $$
 BEGIN

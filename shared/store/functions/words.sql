@@ -50,14 +50,14 @@ BEGIN
   END IF;
   IF v_colon > 0 AND v_prefix COLLATE "C" ~ '^[A-Za-z0-9._-]{1,32}$' THEN
     RAISE EXCEPTION USING ERRCODE = 'DD012', COLUMN = argument,
-      MESSAGE = format('%s begins with "%s:", which is not a prefix of this home (%s)', argument, v_prefix, array_to_string(own, ', ')),
+      MESSAGE = format('%s begins with "%s:", which is not a prefix of this home (%s)', argument, v_prefix, dedup.prefix_list(own)),
       HINT = CASE WHEN default_region IS NULL THEN 'Connect to the database that owns the prefix, or use the REST API.'
              ELSE format('If that is part of the key, add the default prefix: %s:%s', default_region, left(k, 80)) END;
   END IF;
   IF default_region IS NULL THEN PERFORM dedup.refuse(argument, 'must be <region>:<rest>, because the topic has no default_region or pinned_region'); END IF;
   IF NOT default_region = ANY (own) THEN
     RAISE EXCEPTION USING ERRCODE = 'DD012', COLUMN = argument,
-      MESSAGE = format('the topic''s default region "%s" is not a prefix of this home (%s)', default_region, array_to_string(own, ', ')),
+      MESSAGE = format('the topic''s default region "%s" is not a prefix of this home (%s)', default_region, dedup.prefix_list(own)),
       HINT = 'Connect to the database that owns the prefix, or use the REST API.';
   END IF;
   v_full := default_region || ':' || k;
@@ -73,7 +73,7 @@ BEGIN
   IF NOT pinned_region = ANY (own) THEN
     RAISE EXCEPTION USING ERRCODE = 'DD012', COLUMN = argument,
       MESSAGE = format('the topic is pinned to "%s", which is not a prefix of this home (%s)',
-                       pinned_region, array_to_string(own, ', ')),
+                       pinned_region, dedup.prefix_list(own)),
       HINT = 'Connect to the database of that region, or use the REST API.';
   END IF;
   RETURN k;

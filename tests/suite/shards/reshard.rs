@@ -232,6 +232,24 @@ fn a_prefix_moves_to_one_other_home() {
 }
 
 #[test]
+fn a_new_sharded_prefix_needs_confirmation() {
+    run(async {
+        let testbed = prepared(&SHARDS, 1).await;
+        let migrate = || dedup(&testbed, &["migrate", "--owner", "dedup_owner"]);
+        configure(&testbed, "[shards]\neu =", "[shards]\nue =");
+        error_of(&mut migrate(), &["adds the new prefix ue to the existing home eu", "--new-prefix ue"]).await;
+        configure(&testbed, "[shards]\nue =", "[shards]\neu =");
+        stdout_of(&mut reshard(&testbed)).await;
+
+        configure(&testbed, "[shards]\n", "[shards]\npay = [\"eu2\", \"eu3\"]\n");
+        assert!(stdout_of(&mut dedup(&testbed, &["check-config"])).await.contains("shards.pay=[eu2 eu3]"));
+        assert!(stdout_of(migrate().args(["--new-prefix", "pay"])).await.contains("eu2: applied the new prefix pay"));
+        assert!(stdout_of(&mut migrate()).await.contains("eu2: up to date"));
+        testbed.stop().await.unwrap();
+    });
+}
+
+#[test]
 fn a_cancelled_conversion_leaves_nothing_behind() {
     run(async {
         let testbed = prepared(&SHARDS, 1).await;

@@ -37,6 +37,9 @@ pub struct MigrateArgs {
     /// Switch a database created by `dedup start` to separate roles for the service, the janitor and SQL callers
     #[arg(long, conflicts_with = "dry_run")]
     separate_roles: bool,
+    /// Confirm that this prefix under [shards] is new and may be added to existing homes, which cannot be undone (repeatable)
+    #[arg(long, value_name = "PREFIX")]
+    new_prefix: Vec<String>,
 }
 
 /// Migrates one home after the other: two at once could each make a secret.
@@ -50,6 +53,13 @@ pub async fn run(args: MigrateArgs) -> anyhow::Result<ExitCode> {
         let plan = plan.with_context(|| format!("home {}", home.name))?;
         for prefix in plan.new_prefixes.iter().filter(|prefix| config.shards.contains_key(*prefix)) {
             check_unused(&config, home, prefix, args.owner.as_deref()).await?;
+            // A misspelled prefix would stay for good, and bar its homes from `dedup reshard`.
+            ensure!(
+                plan.new_home || args.dry_run || args.new_prefix.contains(prefix),
+                "[shards] adds the new prefix {prefix} to the existing home {}, which cannot be undone; \
+                 check its spelling, then pass --new-prefix {prefix}. Nothing was changed",
+                home.name
+            );
         }
     }
     for home in homes {

@@ -1,6 +1,6 @@
 //! A home of the own region, as import and export open it: logged in as the janitor, with the secret that its digests are made with.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 
 use anyhow::{Context, bail, ensure};
 use dedup_core::{Digest, DigestScope, Group, HomeId, HomeTable, Key, KeyError, Secret, Topic};
@@ -65,14 +65,14 @@ pub struct Scopes {
     table: HomeTable,
     id: HomeId,
     home: String,
-    topics: HashMap<String, (HomeTopic, Topic)>,
+    topics: BTreeMap<String, (HomeTopic, Topic)>,
     /// By topic and group.
-    made: HashMap<String, HashMap<String, DigestScope>>,
+    made: BTreeMap<String, BTreeMap<String, DigestScope>>,
 }
 
 impl Scopes {
     fn new(secret: Secret, table: HomeTable, id: HomeId, topics: Vec<HomeTopic>) -> anyhow::Result<Self> {
-        let mut new = Self { secret, home: table.get(id).name.clone(), table, id, topics: HashMap::new(), made: HashMap::new() };
+        let mut new = Self { secret, home: table.get(id).name.clone(), table, id, topics: BTreeMap::new(), made: BTreeMap::new() };
         new.renew(topics)?;
         Ok(new)
     }
@@ -114,7 +114,7 @@ impl Scopes {
 
     /// Returns the number of groups that [`Scopes::digest`] has seen for a topic.
     pub fn groups(&self, topic: &str) -> usize {
-        self.made.get(topic).map_or(0, HashMap::len)
+        self.made.get(topic).map_or(0, BTreeMap::len)
     }
 
     /// Returns a valid key as the topic stores it, which can add the default region.

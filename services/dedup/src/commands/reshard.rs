@@ -47,10 +47,14 @@ pub struct ReshardArgs {
 /// Runs, continues or cancels the move.
 pub async fn run(args: ReshardArgs) -> anyhow::Result<ExitCode> {
     let (config, prefix) = (args.config.load()?, &args.prefix);
+    ensure!(!prefix.contains(':'), "--prefix {prefix}: omit the colon");
     let homes = config.shards.get(prefix).with_context(|| format!("[shards] does not list the prefix {prefix}; add its future homes"))?;
     let source = config.homes.iter().find(|home| home.prefixes.contains(prefix));
-    let source =
-        source.with_context(|| format!("no home has {prefix} in its `prefixes`; keep it in its current home until it has moved"))?;
+    let source = source.with_context(|| {
+        format!(
+            "no home has {prefix} in its `prefixes`. If one home holds all its keys, list it there. A sharded prefix cannot be resharded"
+        )
+    })?;
     ensure!(*homes != [source.name.as_str()], "[shards] lists only {}, which already holds the prefix {prefix}", source.name);
 
     let (mut targets, mut others) = (Vec::new(), Vec::new());
@@ -82,7 +86,7 @@ pub async fn run(args: ReshardArgs) -> anyhow::Result<ExitCode> {
 
 async fn connect(args: &ReshardArgs, config: &Config, home: &HomeConfig) -> anyhow::Result<(String, Janitor)> {
     let target = owner_target(home, args.owner.as_deref())?;
-    let advice = "cannot connect as the schema's owner; check --owner and DEDUP_OWNER_PASSWORD, and run `dedup migrate` for new homes";
+    let advice = "cannot use a home; run `dedup migrate` if it is new, and check --owner and DEDUP_OWNER_PASSWORD";
     let janitor = dedup_janitor::connect_to(&target, config, home, super::janitor::reached).await.context(advice)?;
     config
         .home_table()
@@ -92,9 +96,9 @@ async fn connect(args: &ReshardArgs, config: &Config, home: &HomeConfig) -> anyh
 }
 
 fn progress() -> impl FnMut(ReshardStep) {
-    let mut last: Option<Instant> = None;
+    let mut last = Instant::now();
     move |step| {
-        let is_due = last.is_none_or(|at| at.elapsed() >= PROGRESS_EVERY);
+        let is_due = last.elapsed() >= PROGRESS_EVERY;
         say(match step {
             ReshardStep::Copied(_) | ReshardStep::Behind(_) if !is_due => return,
             ReshardStep::Copied(records) => format!("copying: {records} records so far"),
@@ -103,6 +107,6 @@ fn progress() -> impl FnMut(ReshardStep) {
             ReshardStep::Postponed(why) => format!("waiting: {why}"),
             ReshardStep::Switched(pause) => format!("switched; requests were blocked for {} ms", pause.as_millis()),
         });
-        last = Some(Instant::now());
+        last = Instant::now();
     }
 }

@@ -73,7 +73,10 @@ pub(super) fn check(
             check.note(format!("{path}.name"), format!("{:?} is already used by homes[{first}]; names must be unique", raw.name));
         }
         if raw.prefixes.is_none() && !shards.values().flatten().any(|name| *name == raw.name) {
-            check.note(format!("{path}.prefixes"), "is required; list at least one prefix of 1 to 32 characters from A-Z a-z 0-9 . _ -");
+            check.note(
+                format!("{path}.prefixes"),
+                "is required; list at least one prefix of 1 to 32 characters from A-Z a-z 0-9 . _ -, or list the home under [shards]",
+            );
         }
         for prefix in raw.prefixes.iter().flatten() {
             if let Some(first) = prefixes.insert(prefix.clone(), at) {

@@ -192,7 +192,8 @@ impl<'a> Sorted<'a> {
                 self.pending.extend(entries(page.try_get(0)?));
                 last_first = self.pending.get(start).copied();
             }
-            self.pending.sort_unstable();
+            // The stable sort merges the pages, which are sorted already.
+            self.pending.sort();
             let complete = self.pending.partition_point(|entry| last_first.is_none_or(|first| *entry <= first));
             let keys: Vec<_> =
                 self.pending.drain(..complete).filter_map(|entry| Some((entry.key(), entry.class(self.rounding)?))).collect();

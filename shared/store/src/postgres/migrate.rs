@@ -237,6 +237,9 @@ pub async fn migrate(
     if restores_defaults {
         applied.push(format!("`{RESTORE_DEFAULT_PRIVILEGES}`, the Postgres default, which an earlier version had revoked for the owner"));
     }
+    if !plan.new_home {
+        applied.extend(plan.new_prefixes.iter().map(|prefix| format!("the new prefix {prefix}")));
+    }
     let counts_restarts = client.query_one("SELECT dedup.counts_restarts_v1() /* dedup: plan */", &[]).await?.try_get(0)?;
     Ok(Migrated { applied, new_home: plan.new_home, prefixes: plan.ownership.prefixes, counts_restarts })
 }
