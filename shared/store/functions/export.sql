@@ -67,7 +67,9 @@ CREATE OR REPLACE FUNCTION dedup.export_home_v1(OUT home_id uuid, OUT epoch int,
     FROM dedup.home h $$;
 
 -- The line of a table row. Topic and segment numbers are local to a database.
-CREATE OR REPLACE FUNCTION dedup.row_line(p_table text, j jsonb) RETURNS text LANGUAGE plpgsql STABLE AS $$
+-- It runs as its owner because the janitor, which fetches from the cursor, cannot read the topics.
+CREATE OR REPLACE FUNCTION dedup.row_line(p_table text, j jsonb) RETURNS text
+  LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
   IF j ? 'topic_id' THEN
     j := j || coalesce((SELECT jsonb_build_object('topic_name', t.name) FROM dedup.topics t
