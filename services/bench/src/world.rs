@@ -41,7 +41,9 @@ impl World {
         // Room for the peer's own connections.
         options.postgres_settings.push(("max_connections".into(), "1200".into()));
         // Room for a million records beside what the rows need.
-        options.extra_tables = "[local]\nbytes = 536870912\n[log]\nlevel = \"warn\"\n".into();
+        options.extra_tables = "[local]\nbytes = 536870912\n".into();
+        // The testbed waits for the janitor's startup message.
+        options.extra_tables += "[log]\nlevel = \"warn,dedup::commands::janitor=info\"\n";
         // Rotations would differ from round to round.
         options.extra_tables += "[janitor]\npause_ms = 200\nlayout_pause_ms = 20\nsegment_rows = 1000000000\n";
         options.janitor = state == State::Steady;
