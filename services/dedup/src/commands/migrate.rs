@@ -37,7 +37,7 @@ pub struct MigrateArgs {
     /// Switch a database created by `dedup start` to separate roles for the service, the janitor and SQL callers
     #[arg(long, conflicts_with = "dry_run")]
     separate_roles: bool,
-    /// Confirm that this prefix under [shards] is new and may be added to existing homes, which cannot be undone (repeatable)
+    /// Confirm that this sharded prefix is new and may be added to existing homes, which cannot be undone (repeatable)
     #[arg(long, value_name = "PREFIX")]
     new_prefix: Vec<String>,
 }
