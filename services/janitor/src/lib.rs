@@ -105,7 +105,7 @@ pub async fn connect(config: &Config, home: &HomeConfig) -> Result<Janitor, Tend
     connect_to(&target(home, &config.janitor)?, config, home, |_| {}).await
 }
 
-/// The same with another login. `reached` is told of each named point on the way.
+/// Connects to a home with the given login. `reached` is called with the name of each failpoint.
 ///
 /// # Errors
 /// No connection, or another home.

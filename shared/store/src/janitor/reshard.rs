@@ -33,7 +33,7 @@ pub struct Reshard {
     pub others: Vec<(String, PgTarget)>,
     /// The longest time for which the source may block requests.
     pub pause_max: Duration,
-    /// Is told the progress.
+    /// Progress callback.
     pub report: Box<dyn FnMut(ReshardStep)>,
 }
 
