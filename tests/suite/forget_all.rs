@@ -205,6 +205,30 @@ fn p9_a_forgetting_whose_reply_is_lost_is_not_called_undone() {
     });
 }
 
+/// The topic is locked while a forget-all waits for open transactions. The lock must not outlast
+/// that wait if the request times out first.
+#[test]
+fn a_forget_all_that_times_out_unlocks_its_topic() {
+    run(async {
+        let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();
+        let eu = testbed.region("eu");
+        let url = eu.instances[0].url();
+        let t = topic(&url, "forget-timeout").await;
+        let within = async |path: &str, body: Value, deadline_ms: &str| {
+            let (path, body) = (format!("/v1/topics/{t}/{path}"), body.to_string().into_bytes());
+            crate::api::call(reqwest::Method::POST, &url, &path, Some(body), &[("dedup-deadline-ms", deadline_ms)]).await.unwrap()
+        };
+        let mut app = eu.postgres.connect("dedup_caller").await;
+        let open = app.transaction().await.unwrap();
+        open.execute("SELECT dedup.check($1, 'eu:held')", &[&t]).await.unwrap();
+        within("records/forget-all", json!({"reason": "times out"}), "400").await.fails(503, "claim-outcome-unknown");
+        // An abandoned lock lasts 5 s.
+        within("checks", json!({"key": "eu:other"}), "4000").await.is("first");
+        open.commit().await.unwrap();
+        testbed.stop().await.unwrap();
+    });
+}
+
 /// A home that is away is said to be pending, and forgets as soon as it is back, with a trace of it; the others have forgotten at once. A long
 /// transaction of a SQL caller makes its home pending, too, and its record is not lost: it was made under the old generation.
 /// Seen to fail without the repair of generations, and with homes that take questions asked with an older copy of the topic.

@@ -1,5 +1,6 @@
 //! All keys of a topic or group are forgotten: each home raises the generation that its digests are made with.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use dedup_core::{Topic, TopicPolicy};
@@ -10,7 +11,7 @@ use super::{AWAY, BUSY, CLOSED_WAITS_MS, Topics};
 use crate::home::Home;
 use crate::model::topics::{ForgotAll, GROUPS_MAX, TopicsError};
 use crate::postgres::{call_await_closed, call_close_topic, call_open_topic, call_raise_generation};
-use crate::{Applied, Refusal};
+use crate::{Applied, Refusal, watched};
 
 /// A topic that is closed to be forgotten opens again after so long, whatever became of whoever closed it.
 const FORGET_CLOSES: Duration = Duration::from_secs(5);
@@ -45,7 +46,6 @@ impl Topics {
             }
         };
         let (policy, group) = (&policy, group.unwrap_or_default());
-        // (If the caller hangs up, what is closed opens again when its time is over.)
         let raised = join_all(self.homes.iter().zip(fresh).map(|(home, fresh)| async move {
             // A home whose copy could not be read may have this generation already, and would forget nothing: it is left to the repair.
             if fresh { raise(home, policy, actor, group, reason, deadline).await } else { Err(AWAY) }
@@ -62,25 +62,30 @@ impl Topics {
 }
 
 /// Raises the generations in one home; its position in the forget log.
-pub async fn raise(home: &Home, policy: &TopicPolicy, actor: &str, group: &str, reason: &str, deadline: Instant) -> Result<i64, Refusal> {
-    let topic = &policy.topic;
+pub async fn raise(
+    home: &Arc<Home>,
+    policy: &TopicPolicy,
+    actor: &str,
+    group: &str,
+    reason: &str,
+    deadline: Instant,
+) -> Result<i64, Refusal> {
     loop {
-        if home.topic(topic).is_none_or(|c| c.row.deleted) {
+        if home.topic(&policy.topic).is_none_or(|c| c.row.deleted) {
             return Err(AWAY);
         }
-        let closing = Uuid::new_v4();
-        let raised = home.direct(deadline, async |client, who| {
-            let ms = i32::try_from(FORGET_CLOSES.as_millis()).unwrap_or(i32::MAX);
-            if call_close_topic(client, topic, closing, false, ms).await?.is_none() {
-                return Ok(None);
-            }
-            if call_await_closed(client, topic, closing, CLOSED_WAITS_MS).await?.is_none() {
-                call_open_topic(client, topic, closing, false).await?;
-                return Ok(None);
-            }
-            call_raise_generation(client, who, policy, closing, actor, group, reason).await
+        // The attempt has its own task and deadline. If it ended with a request that times out or
+        // disconnects, the topic would stay closed to all callers for `FORGET_CLOSES`.
+        let attempt = watched::spawn_call("forget-all", {
+            let (home, policy) = (Arc::clone(home), policy.clone());
+            let [actor, group, reason] = [actor, group, reason].map(str::to_owned);
+            let deadline = deadline.max(Instant::now() + FORGET_CLOSES);
+            async move { try_raise(&home, &policy, &actor, &group, &reason, deadline).await }
         });
-        match raised.await? {
+        let Ok(Ok(Some(raised))) = tokio::time::timeout_at(deadline.into(), attempt).await else {
+            return Err(Refusal::unknown());
+        };
+        match raised? {
             Some(pos) => {
                 home.topics_as_of(Instant::now()).await;
                 return Ok(pos);
@@ -89,4 +94,29 @@ pub async fn raise(home: &Home, policy: &TopicPolicy, actor: &str, group: &str, 
             None => return Err(BUSY),
         }
     }
+}
+
+/// Closes the topic, raises its generations and reopens it. Returns `None` if an open transaction or
+/// another change of the topic prevents that.
+async fn try_raise(
+    home: &Home,
+    policy: &TopicPolicy,
+    actor: &str,
+    group: &str,
+    reason: &str,
+    deadline: Instant,
+) -> Result<Option<i64>, Refusal> {
+    let (topic, closing) = (&policy.topic, Uuid::new_v4());
+    home.direct(deadline, async |client, who| {
+        let ms = i32::try_from(FORGET_CLOSES.as_millis()).unwrap_or(i32::MAX);
+        if call_close_topic(client, topic, closing, false, ms).await?.is_none() {
+            return Ok(None);
+        }
+        if call_await_closed(client, topic, closing, CLOSED_WAITS_MS).await?.is_none() {
+            call_open_topic(client, topic, closing, false).await?;
+            return Ok(None);
+        }
+        call_raise_generation(client, who, policy, closing, actor, group, reason).await
+    })
+    .await
 }

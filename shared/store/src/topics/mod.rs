@@ -162,7 +162,7 @@ fn tag(row: &TopicRow) -> TopicTag {
 
 /// Gives a home a copy; what it has afterwards, as (version, stamp). `next`: it shall take it only if its version is higher, and, if that says so,
 /// only in the place of a certain stamp.
-async fn offer(home: &Home, row: &TopicRow, next: Option<Option<Uuid>>, deadline: Instant) -> Result<(i64, Uuid), Refusal> {
+async fn offer(home: &Arc<Home>, row: &TopicRow, next: Option<Option<Uuid>>, deadline: Instant) -> Result<(i64, Uuid), Refusal> {
     // What was forgotten elsewhere is forgotten here by its own call, which sees to the claims under way.
     let here = home.topic(&row.policy.topic).filter(|c| !c.row.deleted && !row.deleted);
     if here.as_ref().is_some_and(|c| c.policy.is_behind(&row.policy)) {
