@@ -4,6 +4,7 @@ mod damage;
 mod entities;
 mod export;
 mod faults;
+mod filter_memory;
 mod import;
 mod inputs;
 mod jobs;

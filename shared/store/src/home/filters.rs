@@ -22,7 +22,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 struct Listed {
     change: i64,
     rows: Vec<FilterRow>,
-    /// All that should be here is here.
+    /// All chosen filters are loaded.
     complete: bool,
 }
 
@@ -46,10 +46,10 @@ pub async fn run(homes: Vec<Arc<Home>>, region: String, budget: u64, changed: Ar
             }
         }
         let chosen = choose(&homes, &listed, &region, budget);
+        // All homes share the budget, so all release their filters before any loads one.
+        homes.iter().zip(&chosen).for_each(|(home, chosen)| release_others(home, chosen));
         for ((home, listed), chosen) in homes.iter().zip(&mut listed).zip(chosen) {
-            if let Some(listed) = listed
-                && !listed.complete
-            {
+            if let Some(listed) = listed {
                 listed.complete = load(home, &chosen).await;
             }
         }
@@ -90,15 +90,25 @@ async fn list(home: &Home) -> Result<Vec<FilterRow>, Cause> {
     Ok(call_filters(&client).await?)
 }
 
-/// Brings a home's set in line; `true`: all of it is there.
+/// Returns the chosen filters that are loaded.
+fn loaded(home: &Home, chosen: &[FilterRow]) -> Vec<Arc<Filter>> {
+    let set = home.filters.load();
+    chosen.iter().filter_map(|row| set.get(row.filter_id).cloned()).collect()
+}
+
+/// Drops the filters that are not chosen. Their memory is freed when the calls in flight have ended.
+fn release_others(home: &Home, chosen: &[FilterRow]) {
+    let kept = loaded(home, chosen);
+    if kept.len() < home.filters.load().size().0 {
+        home.filters.store(Arc::new(FilterSet::new(kept)));
+    }
+}
+
+/// Loads the chosen filters that are missing. Returns whether all are loaded now.
 async fn load(home: &Home, chosen: &[FilterRow]) -> bool {
-    let old = home.filters.load_full();
-    let mut kept: Vec<Arc<Filter>> = chosen.iter().filter_map(|row| old.get(row.filter_id).cloned()).collect();
-    let missing: Vec<&FilterRow> = chosen.iter().filter(|row| old.get(row.filter_id).is_none()).collect();
-    // Those that are gone leave at once: their memory is needed for the new ones.
-    home.filters.store(Arc::new(FilterSet::new(kept.clone())));
+    let mut kept = loaded(home, chosen);
     let mut complete = true;
-    for row in missing {
+    for row in chosen.iter().filter(|row| !home.filters.load().has(row.filter_id)) {
         match load_one(home, row).await {
             Ok(filter) => {
                 tracing::debug!(home = %home.spec.name, place = row.place, bytes = row.bytes, "filter loaded");
