@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use dedup_testbed::{Testbed, wait_until};
 use serde_json::{Value, json};
 
-use crate::api::{check, claim, metrics, post, release, series, settled, topic};
+use crate::api::{check, claim, metrics, post, put, release, series, settled, topic};
 use crate::harness::{alone, clocked, dedup_bin, options, run, shared, url};
 use crate::pace::waited;
 
@@ -88,19 +88,23 @@ fn slow_a_held_key_costs_only_itself() {
 #[test]
 fn rows_are_narrow() {
     run(async {
-        let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();
-        let url = testbed.region("eu").instances[0].url();
-        let t = topic(&url, "narrow").await;
+        // How full the index pages end up depends on the digests, so their inputs are fixed.
+        let mut options = options(&["eu"], 1);
+        options.secret_hex = Some("07".repeat(32));
+        let testbed = Testbed::start(options).await.unwrap();
+        let (url, t) = (testbed.region("eu").instances[0].url(), "narrow");
+        assert_eq!(put(&url, &format!("/v1/topics/{t}"), json!({"window_ms": 86_400_000})).await.status, 200);
         let owner = testbed.region("eu").postgres.connect("dedup_owner").await;
         let row = owner
             .query_one("SELECT sum(attlen)::bigint, bool_and(attnotnull) FROM pg_attribute WHERE attrelid = 'dedup.claims'::regclass AND attnum > 0", &[])
             .await
             .unwrap();
         assert_eq!((row.get::<_, i64>(0), row.get::<_, bool>(1)), (56, true));
-        for batch in 0..60 {
-            let items: Vec<Value> = (0..1000).map(|k| json!({"key": format!("eu:{batch}-{k}")})).collect();
+        // A larger batch becomes several concurrent calls, for which Postgres preallocates pages at random.
+        for batch in 0..240 {
+            let items: Vec<Value> = (0..250).map(|k| json!({"key": format!("eu:{batch}-{k}")})).collect();
             let done = post(&url, &format!("/v1/topics/{t}/checks/batch"), json!({"detail": "verdict", "items": items})).await;
-            assert_eq!(done.body["counts"]["first"], json!(1000));
+            assert_eq!(done.body["counts"]["first"], json!(250));
         }
         let size: i64 =
             owner.query_one("SELECT pg_table_size('dedup.claims_s1') + pg_indexes_size('dedup.claims_s1')", &[]).await.unwrap().get(0);
