@@ -8,6 +8,7 @@
 mod api;
 mod away;
 mod bad_input;
+mod benchmarks;
 mod bounds;
 mod callers;
 mod claims;

@@ -40,5 +40,9 @@ pub async fn fill(world: &World, service: &Path, keys: u64) -> anyhow::Result<()
     for statement in ["VACUUM ANALYZE", "CHECKPOINT"] {
         owner.batch_execute(statement).await?;
     }
+    // After a checkpoint, the first change of a page writes the whole page to the WAL. A short round would
+    // measure only that burst, so nearly every page of the baseline's indexes is changed once now.
+    owner.batch_execute("INSERT INTO peer SELECT key || '+' FROM peer TABLESAMPLE BERNOULLI (4)").await?;
+    owner.batch_execute("INSERT INTO peer_pairs SELECT key || '+', done, at FROM peer_pairs TABLESAMPLE BERNOULLI (4)").await?;
     wait_for_filters(&region.instances[0].url()).await
 }

@@ -1,0 +1,43 @@
+//! The benchmarks run to their end at a small size. No test judges their speeds.
+
+use serde_json::Value;
+use tokio::process::Command;
+
+use crate::harness::{alone, dedup_bin, error_of, stdout_of};
+
+fn bench(args: &[&str]) -> Command {
+    let mut command = Command::new(dedup_bin());
+    command.arg("bench").args(args).args(["--seconds", "1", "--rounds", "1"]).kill_on_drop(true);
+    command
+}
+
+/// Returns the rows of a benchmark's JSON report.
+async fn rows_of(command: &mut Command) -> Vec<Value> {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("report.json");
+    stdout_of(command.arg("--json").arg(&file)).await;
+    serde_json::from_slice::<Value>(&std::fs::read(file).unwrap()).unwrap()["rows"].as_array().unwrap().clone()
+}
+
+#[test]
+fn slow_steady_rows_are_measured_beside_their_baselines() {
+    alone(async {
+        let names = ["duplicates_batch_steady", "first_single_steady", "first_batch_steady", "pairs_batch_steady"];
+        let rows = rows_of(&mut bench(&["--steady-keys", "20000", "--only", &names.join(",")])).await;
+        assert_eq!(rows.iter().map(|row| &row["name"]).collect::<Vec<_>>(), names);
+        assert!(rows.iter().all(|row| row["ours"].as_f64() > Some(0.0) && row["peer"].as_f64() > Some(0.0)), "{rows:?}");
+    });
+}
+
+#[test]
+fn slow_the_scale_benchmark_resumes_only_with_its_own_size() {
+    alone(async {
+        let dir = tempfile::tempdir().unwrap();
+        let scale = |keys, stop_at| bench(&["scale", "--keys", keys, "--stop-at", stop_at, "--dir", dir.path().to_str().unwrap()]);
+        let before = rows_of(&mut scale("100000", "0")).await;
+        error_of(&mut scale("200000", "0"), &["belongs to a run with --keys 100000"]).await;
+        let after = rows_of(&mut scale("100000", "1000")).await;
+        assert_eq!(after[0]["note"], before[0]["note"], "the empty home is not measured again");
+        assert!(after.iter().any(|row| row["name"] == "archived_over_new" && row["value"].as_f64() > Some(0.0)), "{after:?}");
+    });
+}
