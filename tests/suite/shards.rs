@@ -118,7 +118,8 @@ fn a_dead_shard_affects_only_its_own_keys() {
     run(async {
         let testbed = sharded().await;
         let url = testbed.region("eu").instances[0].url();
-        let t = topic(&url, "dead").await;
+        let (t, m) = (topic(&url, "dead").await, machine(&url, "lamp", switch()).await);
+        let token = claim(&url, &t, json!({"key": key_in("eu", "open")})).await.text("claim_token");
         testbed.region("eu").postgres.kill9().await;
         wait_until("the shard is reported down", Duration::from_secs(10), || async {
             let homes = get(&url, "/v1/regions").await;
@@ -130,6 +131,17 @@ fn a_dead_shard_affects_only_its_own_keys() {
         for (key, result) in keys("k", 60).zip(batch.body["results"].as_array().unwrap()) {
             let is_unavailable = result.to_string().contains("home-unavailable");
             assert_eq!((is_unavailable, result["verdict"] == "first"), (shard_of(&key) == "eu", shard_of(&key) != "eu"), "{key}: {result}");
+            assert!(!is_unavailable || result["problem"]["home_region"] == "eu", "{result}");
+        }
+        let key = key_in("eu", "k");
+        for reply in [
+            complete(&url, &token).await,
+            event(&url, &m, json!({"entity": key, "event": "on"})).await,
+            post(&url, &format!("/v1/topics/{t}/records/lookup"), json!({"key": key})).await,
+            post(&url, &format!("/v1/topics/{t}/records/forget"), json!({"key": key, "reason": "test"})).await,
+            post(&url, &format!("/v1/topics/{t}/records/force-release"), json!({"key": key, "reason": "test"})).await,
+        ] {
+            assert_eq!(reply.fails(503, "home-unavailable").body["home_region"], "eu");
         }
         testbed.stop().await.unwrap();
     });

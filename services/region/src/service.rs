@@ -255,6 +255,11 @@ impl Service {
             _ => Problem::refusal(refusal),
         }
     }
+
+    /// Adds a key's home to `home-unavailable`. A caller cannot tell it from the prefix if that is sharded.
+    pub fn name_home(&self, problem: Problem, home: HomeId) -> Problem {
+        if problem.code == Code::HomeUnavailable { problem.with("home_region", self.home_name(home)) } else { problem }
+    }
 }
 
 /// Admits a caller that REST or the console has identified: names it for the log of rejections, and applies its request quota.

@@ -305,7 +305,7 @@ fn shape(
     let count = |counted| service.decisions.count(&token.topic, token.home, counted_op, counted, Tier::Warm);
     match answer {
         Err(refusal) => {
-            let problem = Problem::refusal(refusal);
+            let problem = service.name_home(Problem::refusal(refusal), token.home);
             service.undecided(&token.topic, token.home, counted_op, problem.code);
             Err(problem)
         }

@@ -125,7 +125,7 @@ fn refused(
     query: &EventQuery<'_>,
     refusal: Refusal,
 ) -> Problem {
-    let problem = service.refused(caller, &policy.topic, refusal);
+    let problem = service.name_home(service.refused(caller, &policy.topic, refusal), query.entity.home());
     match refusal.kind {
         RefusalKind::EventUnknown => unknown_event(machine, problem),
         kind if kind.is_mistake() => problem,
@@ -210,7 +210,7 @@ pub async fn look_at(
     let key = parse_key(entity, &service.limits(), policy, service.ladder.table()).map_err(|p| p.at("/entity"))?;
     let _turn = service.lookups.take(request, deadline).await?;
     let found = service.ladder.entity(&policy.topic, &key, deadline).await;
-    let found = found.map_err(|refusal| service.refused(caller, &policy.topic, refusal))?;
+    let found = found.map_err(|refusal| service.name_home(service.refused(caller, &policy.topic, refusal), key.home()))?;
     let found = if machine.order == Order::EventTime { found.map(|entity| entity.in_event_time(machine)) } else { found };
     let state = found.as_ref().map(|entity| machine.stands_in(Some(&entity.state), "").unwrap_or(&entity.state).to_owned());
     Ok(EntityBody {

@@ -51,7 +51,7 @@ pub async fn force_release_key(service: &Service, opened: &Opened<ForceReleaseRe
     let deed = Deed { actor: caller.name(), reason, topic: &policy.topic, group: &group };
     let refused = |refusal| service.refused(caller, &policy.topic, refusal);
     let key = ladder.locate_claim(policy, key, *deadline).await.map_err(refused)?;
-    let done = ladder.force_release(&key, &deed, *deadline).await.map_err(refused)?;
+    let done = ladder.force_release(&key, &deed, *deadline).await.map_err(|refusal| service.name_home(refused(refusal), key.home()))?;
     let EndedAnywhere { ended, decided_in, incomplete } = done;
     let decided_in = decided_in.map(|id| service.home_name(id));
     let incomplete = incomplete.into_iter().map(|id| service.home_name(id)).collect();

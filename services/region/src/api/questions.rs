@@ -286,7 +286,7 @@ fn undecided(
     question: &Question<'_>,
     refusal: Refusal,
 ) -> Result<(), Problem> {
-    let problem = service.refused(caller, &policy.topic, refusal);
+    let problem = service.name_home(service.refused(caller, &policy.topic, refusal), question.query.key.home());
     service.undecided(&policy.topic, question.query.key.home(), op, problem.code);
     if policy.policies.mode == Mode::Observe && !refusal.kind.is_mistake() {
         return Ok(());
