@@ -302,6 +302,10 @@ fn slow_the_switch_waits_for_open_transactions_and_outdated_instances() {
         let mut wait_for = async |text: &str| while !lines.next_line().await.unwrap().expect(text).contains(text) {};
         wait_for("instance eu-2 is not connected to home eu2").await;
         outdated.sigterm_and_wait(Duration::from_secs(10)).await;
+        std::fs::write(outdated.config_path(), config.replace(r#"["eu", "eu2", "eu3"]"#, r#"["eu", "eu3", "eu2"]"#)).unwrap();
+        outdated.start().await.unwrap();
+        wait_for("instance eu-2 lists other [shards] for prefix eu").await;
+        outdated.sigterm_and_wait(Duration::from_secs(10)).await;
         wait_for("an open transaction blocks the switch").await;
         assert_eq!(check(&url, &t, json!({"key": key_in("eu3", "k")})).await.is("first").text("home_region"), "eu");
         caller.batch_execute("COMMIT").await.unwrap();

@@ -70,6 +70,11 @@ impl HomeTable {
         }
     }
 
+    /// Returns the future homes of each prefix that is configured to move.
+    pub fn planned_shards(&self) -> ShardMap {
+        self.routes.iter().filter(|route| route.moving.is_some()).map(|route| (route.prefix.clone(), self.names(route))).collect()
+    }
+
     /// Whether a key that was routed to this home before its prefix moved is still in use.
     pub fn has_stale_keys(&self, home: HomeId) -> bool {
         self.routes.iter().filter_map(|route| route.moving.as_ref()).any(|moving| moving.source == home && moving.has_stale_keys())

@@ -267,7 +267,8 @@ async fn tell_seen(home: &Home, feed: &Feed, reader: &Reader, seen: &mut Option<
     if seen.is_some_and(|(told, at)| told == read && at.elapsed() < SEEN_AGAIN) {
         return;
     }
-    match within(home, call_feed_seen(&feed.client, reader.process, &reader.instance, &reader.region, read)).await {
+    let planned_shards = home.table.planned_shards();
+    match within(home, call_feed_seen(&feed.client, reader.process, &reader.instance, &reader.region, read, &planned_shards)).await {
         Ok(()) => *seen = Some((read, Instant::now())),
         Err(why) => tracing::debug!(home = %home.spec.name, why = chain(&why), "failed to report the forget log position"),
     }

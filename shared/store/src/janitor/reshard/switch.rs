@@ -123,7 +123,7 @@ impl Reshard {
         Ok(None)
     }
 
-    /// The switch would lock out an instance that does not know the targets.
+    /// The switch would lock out an instance that does not know the targets, or has them in another order.
     async fn unprepared_instance(&self) -> Result<Option<String>, JanitorError> {
         let sql = "SELECT process, instance FROM dedup.feeds WHERE heard_ms > dedup.now_ms() - 10000 /* dedup: reshard */";
         let live = async |home: &Janitor| -> Result<Vec<(Uuid, String)>, JanitorError> {
@@ -136,7 +136,14 @@ impl Reshard {
                 return Ok(Some(format!("instance {instance} is not connected to home {name}; restart it with the new configuration")));
             }
         }
-        Ok(None)
+        let sql = "SELECT instance FROM dedup.feeds
+                    WHERE heard_ms > dedup.now_ms() - 10000
+                      AND planned_shards -> $1::text IS DISTINCT FROM to_jsonb($2::text[])
+                    LIMIT 1 /* dedup: reshard */";
+        let prefix = &self.prefix;
+        let Some(row) = self.source.1.client.query_opt(sql, &[prefix, &self.homes]).await? else { return Ok(None) };
+        let instance: &str = row.try_get(0)?;
+        Ok(Some(format!("instance {instance} lists other [shards] for prefix {prefix}; restart it with this configuration")))
     }
 
     /// A journal that arrived after the switch would go to the source instead of the key's shard.
