@@ -101,9 +101,21 @@ impl Model {
         let (fence, now) = (row.get(1), self.now_ms);
         let until_ms = now + if claim { LEASE_MS } else { WINDOW_MS };
         let grant = Grant { key: key.to_owned(), place, fence, at_home: (place == "eu").then_some(fence), from_ms: now, until_ms };
-        let heard = if place == "us" { &mut self.untold } else { &mut self.known };
-        heard.push(self.grants.len());
         self.grants.push(grant);
+        let at = self.grants.len() - 1;
+        if place == "us" { self.untold.push(at) } else { self.record_at_home(at) }
+    }
+
+    /// Expects a conflict with each overlapping grant that the home knows. That includes its own new
+    /// grants, because a claim that lost a conflict can outlast the winner.
+    fn record_at_home(&mut self, at: usize) {
+        let grant = &self.grants[at];
+        for other in self.known.iter().map(|other| &self.grants[*other]) {
+            if other.key == grant.key && other.from_ms < grant.until_ms && grant.from_ms < other.until_ms {
+                *self.met.entry(pair(grant, other)).or_default() += 1;
+            }
+        }
+        self.known.push(at);
     }
 
     async fn end(&mut self, at: usize, op: &str) {
@@ -165,13 +177,8 @@ impl Model {
                 self.untold.push(at);
                 continue;
             }
-            for other in self.known.iter().map(|other| &self.grants[*other]) {
-                if other.key == grant.key && other.from_ms < grant.until_ms && grant.from_ms < other.until_ms {
-                    *self.met.entry(pair(grant, other)).or_default() += 1;
-                }
-            }
             self.grants[at].at_home = taken.get(1);
-            self.known.push(at);
+            self.record_at_home(at);
         }
     }
 
@@ -211,7 +218,8 @@ async fn at_random(consistency: &str) {
     }
     let now_ms = eu.query_one("SELECT dedup.now_ms() + 60000", &[]).await.unwrap().get(0);
     let mut model = Model { eu, us, now_ms, apart: at_once, at_once, grants: vec![], known: vec![], untold: vec![], met: BTreeMap::new() };
-    let seed = std::env::var("DEDUP_MODEL_SEED").map_or_else(|_| rand::random(), |seed| seed.parse().unwrap());
+    // With the default seed, a new grant of the home overlaps a claim that has lost a conflict.
+    let seed = std::env::var("DEDUP_MODEL_SEED").map_or(11_132_603_723_997_110_232, |seed| seed.parse().unwrap());
     let mut rng = StdRng::seed_from_u64(seed);
     for step in 0..1_000 {
         model.forward([1, 10, 500, 5_000, 20_000][rng.random_range(0..5)]).await;
