@@ -205,26 +205,47 @@ fn p9_a_forgetting_whose_reply_is_lost_is_not_called_undone() {
     });
 }
 
-/// The topic is locked while a forget-all waits for open transactions. The lock must not outlast
-/// that wait if the request times out first.
+async fn within(deadline_ms: &str, method: reqwest::Method, url: &str, path: &str, body: Option<Value>) -> Reply {
+    let body = body.map(|body| body.to_string().into_bytes());
+    crate::api::call(method, url, path, body, &[("dedup-deadline-ms", deadline_ms)]).await.unwrap()
+}
+
 #[test]
-fn a_forget_all_that_times_out_unlocks_its_topic() {
+fn an_open_transaction_is_reported_as_the_cause_and_leaves_the_topic_usable() {
     run(async {
         let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();
-        let eu = testbed.region("eu");
-        let url = eu.instances[0].url();
-        let t = topic(&url, "forget-timeout").await;
-        let within = async |path: &str, body: Value, deadline_ms: &str| {
-            let (path, body) = (format!("/v1/topics/{t}/{path}"), body.to_string().into_bytes());
-            crate::api::call(reqwest::Method::POST, &url, &path, Some(body), &[("dedup-deadline-ms", deadline_ms)]).await.unwrap()
-        };
-        let mut app = eu.postgres.connect("dedup_caller").await;
+        let url = testbed.region("eu").instances[0].url();
+        let t = topic(&url, "forget-blocked").await;
+        let (path, reason) = (format!("/v1/topics/{t}"), Some(json!({"reason": "blocked"})));
+        let mut app = testbed.region("eu").postgres.connect("dedup_caller").await;
         let open = app.transaction().await.unwrap();
         open.execute("SELECT dedup.check($1, 'eu:held')", &[&t]).await.unwrap();
-        within("records/forget-all", json!({"reason": "times out"}), "400").await.fails(503, "claim-outcome-unknown");
-        // An abandoned lock lasts 5 s.
-        within("checks", json!({"key": "eu:other"}), "4000").await.is("first");
+        within("2400", reqwest::Method::POST, &url, &format!("{path}/records/forget-all"), reason).await.fails(503, "key-busy");
+        within("1000", reqwest::Method::DELETE, &url, &path, None).await.fails(503, "key-busy");
+        check(&url, &t, json!({"key": "eu:other"})).await.is("first");
         open.commit().await.unwrap();
+        testbed.stop().await.unwrap();
+    });
+}
+
+/// A forget-all closes its topic first. It must finish even if the request times out after that step.
+#[test]
+fn a_forget_all_that_times_out_reopens_its_topic() {
+    run(async {
+        let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();
+        let url = testbed.region("eu").instances[0].url();
+        let t = topic(&url, "forget-timeout").await;
+        check(&url, &t, json!({"key": "eu:a"})).await.is("first");
+        let owner = testbed.region("eu").postgres.connect("dedup_owner").await;
+        owner.batch_execute("BEGIN; SELECT FROM dedup.changes WHERE what = 'topics' FOR UPDATE").await.unwrap();
+        let (path, reason) = (format!("/v1/topics/{t}/records/forget-all"), Some(json!({"reason": "times out"})));
+        within("400", reqwest::Method::POST, &url, &path, reason).await.fails(503, "claim-outcome-unknown");
+        owner.batch_execute("COMMIT").await.unwrap();
+        wait_until("the key is forgotten", Duration::from_secs(20), || async {
+            let reply = check(&url, &t, json!({"key": "eu:a"})).await;
+            if reply.body["verdict"] == "first" { Ok(()) } else { Err(format!("{reply:?}")) }
+        })
+        .await;
         testbed.stop().await.unwrap();
     });
 }

@@ -141,7 +141,8 @@ fn a_dead_shard_affects_only_its_own_keys() {
             post(&url, &format!("/v1/topics/{t}/records/forget"), json!({"key": key, "reason": "test"})).await,
             post(&url, &format!("/v1/topics/{t}/records/force-release"), json!({"key": key, "reason": "test"})).await,
         ] {
-            assert_eq!(reply.fails(503, "home-unavailable").body["home_region"], "eu");
+            let reply = reply.fails(503, "home-unavailable");
+            assert!(reply.text("home_region") == "eu" && reply.text("detail").contains("home, eu, is unreachable"), "{reply:?}");
         }
         testbed.stop().await.unwrap();
     });

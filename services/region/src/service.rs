@@ -257,8 +257,13 @@ impl Service {
     }
 
     /// Adds a key's home to `home-unavailable`. A caller cannot tell it from the prefix if that is sharded.
-    pub fn name_home(&self, problem: Problem, home: HomeId) -> Problem {
-        if problem.code == Code::HomeUnavailable { problem.with("home_region", self.home_name(home)) } else { problem }
+    pub fn name_home(&self, mut problem: Problem, home: HomeId) -> Problem {
+        if problem.code != Code::HomeUnavailable {
+            return problem;
+        }
+        let name = self.home_name(home);
+        problem.detail = format!("the key's home, {name}, is unreachable; retry when it has recovered");
+        problem.with("home_region", name)
     }
 }
 

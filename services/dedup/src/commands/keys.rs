@@ -32,7 +32,7 @@ pub enum KeysCommand {
     },
     /// Forget all keys of a topic or consumer group in every tier and region (audited)
     ///
-    /// Exits with code 5 if a home is unreachable. That home forgets the keys automatically later.
+    /// Exits with code 5 if a home is unreachable or blocked by an open transaction. That home forgets the keys automatically later.
     ForgetAll {
         #[command(flatten)]
         connect: ConnectArgs,
@@ -192,9 +192,10 @@ async fn forget_all(client: &Client, topic: &str, what: &ForgetAll) -> anyhow::R
     let done = client.forget_all(topic, what).await.map_err(explained)?;
     let of = what.group.as_ref().map_or_else(|| format!("topic {topic}"), |group| format!("group {group} of topic {topic}"));
     let homes: Vec<String> = done.homes.iter().map(|(home, state)| format!("{home} {state}")).collect();
-    say(format!("{of}: all keys forgotten (generation {}; homes: {})", done.generation, homes.join(", ")));
-    say_regions(&done.regions, &done.unheard);
     let pending = done.homes.values().any(|state| state != "applied");
+    let outcome = if pending { "keys forgotten in some homes; the others will follow" } else { "all keys forgotten" };
+    say(format!("{of}: {outcome} (generation {}; homes: {})", done.generation, homes.join(", ")));
+    say_regions(&done.regions, &done.unheard);
     Ok(if pending { ExitCode::from(PENDING) } else { ExitCode::SUCCESS })
 }
 

@@ -69,7 +69,10 @@ pub enum HomeProblem {
         expected: String,
     },
     /// The prefixes differ.
-    #[error("the database has prefixes {found:?}, but [[homes]] lists {expected:?}; run `dedup migrate` with the new configuration")]
+    #[error(
+        "the database has prefixes {found:?}, but the configuration gives this home {expected:?}; add a missing prefix to \
+         [[homes]] or [shards], or record a new one with `dedup migrate`"
+    )]
     Prefixes {
         /// What it owns.
         found: Vec<String>,

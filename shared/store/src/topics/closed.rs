@@ -9,7 +9,7 @@ use dedup_core::{Topic, TopicPolicy};
 use futures_util::future::join_all;
 use uuid::Uuid;
 
-use super::{AWAY, BUSY, CLOSED_WAITS_MS, Topics, applied, tag};
+use super::{AWAY, BUSY, Topics, applied, closed_wait_ms, tag};
 use crate::home::Home;
 use crate::model::topics::{DeleteOutcome, PutOutcome, TopicTag, TopicsError};
 use crate::postgres::{Closing, TopicRow, call_await_closed, call_close_topic, call_entities_in, call_open_topic};
@@ -103,7 +103,8 @@ impl Topics {
         .await;
         let versions: Vec<i64> = closed.into_iter().collect::<Result<_, _>>()?;
         let looked = join_all(self.homes.iter().map(|h| async move {
-            let used = h.direct(deadline, async |client, _| call_await_closed(client, topic, closing, CLOSED_WAITS_MS).await).await;
+            let used =
+                h.direct(deadline, async |client, _| call_await_closed(client, topic, closing, closed_wait_ms(deadline)).await).await;
             let used = used.map_err(|refusal| Refusal::not_applied(refusal.kind)).and_then(|used| used.ok_or(BUSY));
             used.map(|used| (h.spec.name.clone(), used))
         }))

@@ -7,7 +7,7 @@ use dedup_core::{Topic, TopicPolicy};
 use futures_util::future::join_all;
 use uuid::Uuid;
 
-use super::{AWAY, BUSY, CLOSED_WAITS_MS, Topics};
+use super::{AWAY, BUSY, Topics, closed_wait_ms};
 use crate::home::Home;
 use crate::model::topics::{ForgotAll, GROUPS_MAX, TopicsError};
 use crate::postgres::{call_await_closed, call_close_topic, call_open_topic, call_raise_generation};
@@ -17,6 +17,8 @@ use crate::{Applied, Refusal, watched};
 const FORGET_CLOSES: Duration = Duration::from_secs(5);
 /// Between two tries to raise a generation: claims of the topic go on meanwhile.
 const RAISE_PAUSE: Duration = Duration::from_secs(1);
+/// With less time left, another attempt would time out instead of reporting the open transaction.
+const ATTEMPT_TIME_MIN: Duration = Duration::from_millis(500);
 
 impl Topics {
     /// Forgets all keys of a topic, or of one of its groups (`None`: all of them), in all homes that can be reached; the others follow as soon
@@ -74,12 +76,11 @@ pub async fn raise(
         if home.topic(&policy.topic).is_none_or(|c| c.row.deleted) {
             return Err(AWAY);
         }
-        // The attempt has its own task and deadline. If it ended with a request that times out or
+        // The attempt can outlive the request. If it ended with a request that times out or
         // disconnects, the topic would stay closed to all callers for `FORGET_CLOSES`.
         let attempt = watched::spawn_call("forget-all", {
             let (home, policy) = (Arc::clone(home), policy.clone());
             let [actor, group, reason] = [actor, group, reason].map(str::to_owned);
-            let deadline = deadline.max(Instant::now() + FORGET_CLOSES);
             async move { try_raise(&home, &policy, &actor, &group, &reason, deadline).await }
         });
         let Ok(Ok(Some(raised))) = tokio::time::timeout_at(deadline.into(), attempt).await else {
@@ -90,7 +91,7 @@ pub async fn raise(
                 home.topics_as_of(Instant::now()).await;
                 return Ok(pos);
             }
-            None if Instant::now() + RAISE_PAUSE < deadline => tokio::time::sleep(RAISE_PAUSE).await,
+            None if Instant::now() + RAISE_PAUSE + ATTEMPT_TIME_MIN < deadline => tokio::time::sleep(RAISE_PAUSE).await,
             None => return Err(BUSY),
         }
     }
@@ -107,12 +108,12 @@ async fn try_raise(
     deadline: Instant,
 ) -> Result<Option<i64>, Refusal> {
     let (topic, closing) = (&policy.topic, Uuid::new_v4());
-    home.direct(deadline, async |client, who| {
+    home.direct(deadline.max(Instant::now() + FORGET_CLOSES), async |client, who| {
         let ms = i32::try_from(FORGET_CLOSES.as_millis()).unwrap_or(i32::MAX);
         if call_close_topic(client, topic, closing, false, ms).await?.is_none() {
             return Ok(None);
         }
-        if call_await_closed(client, topic, closing, CLOSED_WAITS_MS).await?.is_none() {
+        if call_await_closed(client, topic, closing, closed_wait_ms(deadline)).await?.is_none() {
             call_open_topic(client, topic, closing, false).await?;
             return Ok(None);
         }

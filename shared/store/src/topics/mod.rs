@@ -149,12 +149,17 @@ impl Topics {
 const AWAY: Refusal = Refusal { kind: RefusalKind::HomeUnavailable, applied: Applied::No };
 /// What is said while somebody's transaction, or somebody else's change, is in the way.
 const BUSY: Refusal = Refusal { kind: RefusalKind::KeyBusy, applied: Applied::No };
-/// How long those who read a topic before it was closed are waited for, ms, before it is opened again.
-const CLOSED_WAITS_MS: i32 = 1000;
 /// What the audit of a home says that heard of it later.
-const LATER: (&str, &str) = ("repair", "forgotten while this home was away");
+const LATER: (&str, &str) = ("repair", "forgotten earlier in another home");
 /// No such topic.
 const NO_TOPIC: TopicTag = TopicTag { version: 0, stamp: None };
+
+/// Returns how long a closed topic waits for open transactions: up to a second, but with time left to
+/// reopen it and report the cause before the deadline.
+fn closed_wait_ms(deadline: Instant) -> i32 {
+    let left = deadline.saturating_duration_since(Instant::now());
+    i32::try_from(left.as_millis() * 3 / 4).unwrap_or(i32::MAX).min(1000)
+}
 
 fn tag(row: &TopicRow) -> TopicTag {
     TopicTag { version: row.policy.version, stamp: Some(row.stamp) }
