@@ -202,7 +202,7 @@ fn aspect_and_mend(problem: &HomeProblem) -> (&'static str, &'static str) {
             ("identity", "correct this home's host, port and dbname, or its name and region, in the configuration")
         }
         HomeProblem::Prefixes { .. } => {
-            ("prefixes", "use the same [[homes]] in every configuration, and run `dedup migrate` to apply new prefixes")
+            ("prefixes", "use the same [[homes]] and [shards] in every configuration, and run `dedup migrate` to apply new prefixes")
         }
         HomeProblem::Shards(_) => ("prefixes", "use the same [shards], in the same order, in every configuration"),
         HomeProblem::OtherSecret => (
