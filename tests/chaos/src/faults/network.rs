@@ -43,9 +43,6 @@ pub async fn long_and_cut(rig: &Rig, rng: &mut StdRng) -> anyhow::Result<()> {
     rig.proxy().set_delay(Duration::from_millis(100));
     sleep(Duration::from_millis(rng.random_range(1500..2500))).await;
     rig.proxy().set_delay(Duration::ZERO);
-    if rng.random_bool(0.5) {
-        return Ok(());
-    }
     let mode = [Mode::LoseBoth, Mode::LoseRequests, Mode::LoseReplies][rng.random_range(0..3)];
     cut(rig, rng, mode).await;
     Ok(())
