@@ -63,3 +63,14 @@ fn a_damaged_configuration_is_read_or_refused() {
         assert!(!shown.contains(SECRET), "DEDUP_FUZZ_SEED={seed}, {n}: {shown}\n{text}");
     }
 }
+
+#[test]
+fn a_string_of_the_wrong_type_is_not_repeated() {
+    let dsn = format!("host=db password={SECRET}");
+    let misplaced = Config::parse(&format!("{SAMPLE}\n[shards]\npostgres = {dsn:?}"), &Environment::default());
+    let variable = Config::parse(SAMPLE, &[("DEDUP_HOMES__0__CONNECTIONS".to_owned(), dsn)].into_iter().collect());
+    for errors in [misplaced, variable] {
+        let shown = errors.unwrap_err().to_string();
+        assert!(shown.contains("invalid type: string, expected") && !shown.contains(SECRET), "{shown}");
+    }
+}

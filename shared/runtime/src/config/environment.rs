@@ -98,7 +98,7 @@ fn value_at(path: &[Part], value: &str) -> Result<Value, String> {
             Part::Named(name) => Value::Table(Table::from_iter([(name.clone(), inner)])),
         };
         let whole = path.iter().rev().fold(value.clone(), wrap);
-        RawConfig::deserialize(whole).map(drop).map_err(|error| error.message().trim().to_owned())
+        RawConfig::deserialize(whole).map(drop).map_err(|error| super::errors::message_without_value(&error))
     };
     let written = toml::de::ValueDeserializer::parse(value).and_then(Value::deserialize).ok();
     if let Some(written) = written.filter(|written| fits(written).is_ok()) {

@@ -43,6 +43,15 @@ impl ConfigErrors {
     pub(super) fn syntax(text: &str, path: &str, error: &toml::de::Error) -> Self {
         let line = error.span().map_or(1, |span| 1 + text[..span.start.min(text.len())].matches('\n').count());
         let field = if path.is_empty() || path == "." { format!("line {line}") } else { format!("{path} (line {line})") };
-        Self::one(field, error.message().trim())
+        Self::one(field, message_without_value(error))
+    }
+}
+
+/// Returns the parser's message without the string that had the wrong type. A misplaced line can hold a password.
+pub(super) fn message_without_value(error: &toml::de::Error) -> String {
+    let message = error.message().trim();
+    match message.strip_prefix("invalid type: string ").and_then(|rest| rest.rsplit_once(", expected ")) {
+        Some((_, expected)) => format!("invalid type: string, expected {expected}"),
+        None => message.to_owned(),
     }
 }
