@@ -70,7 +70,7 @@ fn a_string_of_the_wrong_type_is_not_repeated() {
     let misplaced = Config::parse(&format!("{SAMPLE}\n[shards]\npostgres = {dsn:?}"), &Environment::default());
     let variable = Config::parse(SAMPLE, &[("DEDUP_HOMES__0__CONNECTIONS".to_owned(), dsn)].into_iter().collect());
     for errors in [misplaced, variable] {
-        let shown = errors.unwrap_err().to_string();
+        let shown = errors.expect_err("the type is wrong").to_string();
         assert!(shown.contains("invalid type: string, expected") && !shown.contains(SECRET), "{shown}");
     }
 }
