@@ -6,9 +6,6 @@ ALTER TABLE dedup.home
   -- A hand-over replaces home_id, to reject calls that were routed before it. Filters keep the first id.
   ADD COLUMN first_home_id uuid;
 
--- The homes that an instance expects for each prefix that is about to move; null if there is none.
-ALTER TABLE dedup.feeds ADD COLUMN planned_shards jsonb;
-
 -- A prefix that moves, or has moved, from or to this home.
 CREATE TABLE dedup.moves (
   prefix     text   NOT NULL,
