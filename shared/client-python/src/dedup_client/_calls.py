@@ -10,7 +10,7 @@ from typing import Any, TypeVar
 from urllib.parse import quote
 
 from ._attempts import Attempts, Settings, Sleep, Steps, ask_batch, encode_json
-from .decisions import CheckDecision, ClaimDecision, Grant, InProgress, Mismatch, Settled, read_check, read_claim
+from .decisions import CheckDecision, ClaimDecision, Grant, InProgress, Mismatch, Refusal, Settled, read_check, read_claim
 from .errors import DedupError, Problem
 from .machines import Event, EventAnswer
 from .questions import Check, Claim, Complete, Detail, Extend, IssuedKey, Release, as_question
@@ -49,10 +49,29 @@ def check_batch(settings: Settings, topic: str, questions: Iterable[Check | str]
 
 def claim(settings: Settings, topic: str, question: Claim | str) -> Steps[ClaimDecision]:
     question = as_question(Claim, question)
+    if refusal := (yield from earlier_refusal(settings, topic, question)):
+        return refusal
     decision = yield from send_claim(settings, topic, question.write())
     if isinstance(decision, Mismatch) and (fallback := question._fallback(needs_caller=True)):
         decision = yield from send_claim(settings, topic, fallback.write())
     return decision if isinstance(decision, Grant) else question._review(decision)
+
+
+def earlier_refusal(settings: Settings, topic: str, question: Claim) -> Steps[Refusal | None]:
+    key = question._earlier_key()
+    return None if key is None else question._review_earlier((yield from lookup(settings, topic, key, question.group)))
+
+
+def earlier_refusals(settings: Settings, topic: str, claims: Iterable[Claim]) -> Steps[dict[int, Refusal | Problem]]:
+    """Returns the items of a batch that must not be claimed, by index."""
+    refusals: dict[int, Refusal | Problem] = {}
+    for n, question in enumerate(claims):
+        try:
+            if refusal := (yield from earlier_refusal(settings, topic, question)):
+                refusals[n] = refusal
+        except DedupError as error:
+            refusals[n] = error.problem
+    return refusals
 
 
 def send_claim(settings: Settings, topic: str, wire: dict[str, Any]) -> Steps[ClaimDecision]:
@@ -71,6 +90,18 @@ def send_claim(settings: Settings, topic: str, wire: dict[str, Any]) -> Steps[Cl
 
 def claim_batch(settings: Settings, topic: str, questions: Iterable[Claim | str], detail: Detail) -> Steps[list[ClaimDecision | Problem]]:
     claims = [as_question(Claim, item) for item in questions]
+    refusals = yield from earlier_refusals(settings, topic, claims)
+    indexes = [n for n in range(len(claims)) if n not in refusals]
+    answers = yield from _claim_with_fallbacks(settings, topic, [claims[n] for n in indexes], detail)
+    merged: dict[int, ClaimDecision | Problem] = {**refusals}
+    for n, answer in zip(indexes, answers, strict=True):
+        if refusals and not isinstance(answer, Problem) and answer.of_index is not None:
+            answer = replace(answer, of_index=indexes[answer.of_index])
+        merged[n] = answer
+    return [merged[n] for n in range(len(claims))]
+
+
+def _claim_with_fallbacks(settings: Settings, topic: str, claims: Sequence[Claim], detail: Detail) -> Steps[list[ClaimDecision | Problem]]:
     answers = yield from _send_claims(settings, topic, claims, detail)
     retries = {n: old for n, one in enumerate(claims) if isinstance(answers[n], Mismatch) and (old := one._fallback(needs_caller=True))}
     try:

@@ -64,6 +64,9 @@ class Single(Claiming):
 
     def claim(self) -> Steps[None]:
         try:
+            if refusal := (yield from calls.earlier_refusal(self._settings, self._topic, self._claim)):
+                self.refusal = refusal
+                return
             decision = yield from self._send(self._claim)
             if isinstance(decision, Mismatch) and (fallback := self._claim._fallback()):
                 decision = yield from self._send(fallback)
@@ -106,6 +109,10 @@ class Batch(Claiming, Generic[M]):
                 self._entries[n] = Unsettled(problem, ran=False, error=error)
 
     def claim(self) -> Steps[None]:
+        refusals = yield from calls.earlier_refusals(self._settings, self._topic, [claim for _, claim, _ in self._claims])
+        for at, refusal in refusals.items():
+            self._entries[self._claims[at][0]] = Unsettled(refusal, ran=False) if isinstance(refusal, Problem) else refusal
+        self._claims = [one for at, one in enumerate(self._claims) if at not in refusals]
         items = [item for _, _, item in self._claims]
         self._unanswered = items
         sent = time.monotonic()
@@ -143,7 +150,7 @@ class Batch(Claiming, Generic[M]):
                 result, request = next(of_runs), entry.outcome.request
                 if isinstance(result, (Done, Failed)) and isinstance(request, Complete):
                     finished[result.grant.key, result.grant.fence, groups[n]] = offset + n, request
-            elif isinstance(entry, InProgress) and (first := finished.get((entry.key, entry.fence, groups[n]))):
+            elif isinstance(entry, InProgress) and (first := finished.get((entry.key, entry.fence, groups.get(n, "")))):
                 result = _duplicate(entry, *first)
             else:
                 # The service's index counts only the items of one request.

@@ -78,6 +78,14 @@ class Claim(Question):
 
     # The claim of an HTTP request overrides these hooks.
 
+    def _earlier_key(self) -> str | None:
+        """A key under which an earlier release may have stored this request. It is looked up before the claim."""
+        return None
+
+    def _review_earlier(self, lookup: Mapping[str, Any]) -> Refusal | None:
+        """The verdict that follows from the earlier key's record, or None to claim."""
+        return None
+
     def _fallback(self, *, needs_caller: bool = False) -> Claim | None:
         """A second claim to try after a `Mismatch`. With `needs_caller`, a request without a caller has none."""
         return None
