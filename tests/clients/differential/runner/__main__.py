@@ -1,0 +1,95 @@
+"""Runs Python applications with and without dedup, and compares the results."""
+
+import argparse
+import re
+import subprocess
+import sys
+import tempfile
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from celery import Celery
+
+from .comparison import Comparison, create_tables, group_by_process
+from .frameworks import FRAMEWORKS, Setup, all_setups, subset
+from .gateway import start_gateway
+from .journal import Journal
+from .properties import Result
+from .table import with_table
+from .workers import Environment
+
+ROOT = Path(__file__).resolve().parents[4]
+PAGE = ROOT / "docs/reference/supported-setups.md"
+CLIENT_SOURCE = "shared/client-python/src"
+GROUPS_AT_ONCE = 4
+
+
+def parse_arguments() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(prog="run.sh", description=__doc__)
+    parser.add_argument("--all", action="store_true", help="run every set-up instead of the CI subset")
+    parser.add_argument("--write-table", action="store_true", help=f"run every set-up, and update {PAGE.name} if none fails")
+    parser.add_argument("--only", metavar="REGEX", help="run the set-ups whose name or options match")
+    parser.add_argument("--client", metavar="CHECKOUT_OR_COMMIT", help="test another version of the client")
+    for name in ("--service", "--broker", "--logs"):
+        parser.add_argument(name, required=True, help=argparse.SUPPRESS)
+    arguments = parser.parse_args()
+    if arguments.write_table and (arguments.only or arguments.client):
+        parser.error("the table needs every set-up and this checkout's client; remove --only and --client")
+    return arguments
+
+
+def find_client(version: str | None, scratch: Path) -> Path:
+    source = Path(version or ROOT).resolve() / CLIENT_SOURCE
+    if version is None or source.is_dir():
+        return source
+    archive = subprocess.run(["git", "archive", version, CLIENT_SOURCE], cwd=ROOT, stdout=subprocess.PIPE)
+    if archive.returncode:
+        sys.exit(f"error: --client {version} is neither a checkout nor a commit that contains {CLIENT_SOURCE}")
+    subprocess.run(["tar", "-x"], cwd=scratch, input=archive.stdout, check=True)
+    return scratch / CLIENT_SOURCE
+
+
+def run(setups: list[Setup], arguments: argparse.Namespace) -> list[Result]:
+    create_tables()
+    with (
+        tempfile.TemporaryDirectory(prefix="dedup-differential.") as scratch,
+        start_gateway(arguments.service) as gateway,
+        Celery(broker=arguments.broker) as producer,
+        ThreadPoolExecutor(GROUPS_AT_ONCE) as pool,
+    ):
+        client = find_client(arguments.client, Path(scratch))
+        environment = Environment(client, gateway.url, arguments.broker, Journal(Path(scratch)), Path(arguments.logs))
+        results = []
+        for group in pool.map(Comparison(environment, gateway, producer).run, group_by_process(setups)):
+            for result in group:
+                report(result)
+            results += group
+        return results
+
+
+def report(result: Result) -> None:
+    if result.refusal is not None:
+        print(f"REFUSED {result.setup}\n    {result.refusal}", flush=True)
+    elif result.violations:
+        print(f"FAIL {result.setup}", *result.violations, sep="\n    ", flush=True)
+
+
+def main() -> None:
+    arguments = parse_arguments()
+    generate = all_setups if arguments.all or arguments.write_table else subset
+    setups = [setup for framework in FRAMEWORKS for setup in generate(framework) if re.search(arguments.only or "", str(setup))]
+    if not setups:
+        sys.exit(f"error: no set-up matches {arguments.only}")
+    results = run(setups, arguments)
+    failed = sum(bool(result.violations) for result in results)
+    refused = sum(result.refusal is not None for result in results)
+    print(f"{len(results)} set-ups: {len(results) - failed - refused} passed, {refused} refused at startup, {failed} failed")
+    if failed:
+        sys.exit(f"The workers' logs are in {arguments.logs}.")
+    if arguments.write_table:
+        PAGE.write_text(with_table(PAGE.read_text(), results))
+    elif arguments.all and not (arguments.only or arguments.client) and with_table(PAGE.read_text(), results) != PAGE.read_text():
+        sys.exit(f"error: {PAGE.name} differs from these results; run again with --write-table")
+
+
+main()

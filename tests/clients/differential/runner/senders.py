@@ -1,0 +1,64 @@
+"""Delivers one copy of a message, and waits for its end. Returns None if the end does not come."""
+
+import json
+import time
+from contextlib import closing
+from http.client import HTTPConnection, HTTPException
+from typing import Any
+
+from celery import Celery
+
+from .gateway import KeyState
+from .journal import Journal
+from .script import Reply
+
+# Only a failing set-up waits this long.
+DELIVERY_TIMEOUT_S = 120
+HTTP_ATTEMPTS = 3
+
+Order = dict[str, Any]
+
+
+def post(address: str, path: str, order: Order, state: KeyState) -> Reply | None:
+    """Retries like an HTTP client whose backoff outlasts outages: an attempt that had to wait for dedup does not count."""
+    deadline = time.monotonic() + DELIVERY_TIMEOUT_S
+    key, failures = order["id"], 0
+    while time.monotonic() < deadline:
+        waits = state.waits
+        try:
+            status, replayed, content = _request(address, path, order, key)
+        except TimeoutError:
+            return None
+        except (OSError, HTTPException) as error:
+            status, replayed, content = 502, False, repr(error)
+        if status < 500 and status not in (409, 429):
+            return Reply(status < 400, content, key != order["id"])
+        if state.waits > waits:
+            time.sleep(0.5)
+        elif status == 500 and replayed:
+            # `Idempotency-Key` makes a stored error final. The protocol's way to try again is a new key.
+            key += "-again"
+        elif (failures := failures + 1) == HTTP_ATTEMPTS:
+            return Reply(False, content)
+    return None
+
+
+def _request(address: str, path: str, order: Order, key: str) -> tuple[int, bool, str]:
+    headers = {"content-type": "application/json", "idempotency-key": key, "x-api-key": "customer"}
+    with closing(HTTPConnection(address, timeout=DELIVERY_TIMEOUT_S)) as connection:
+        connection.request("POST", path, json.dumps(order).encode(), headers)
+        response = connection.getresponse()
+        content = [response.status, response.getheader("content-type"), response.getheader("location"), response.read().decode()]
+        return response.status, response.getheader("idempotent-replayed") == "true", " ".join(str(part) for part in content if part)
+
+
+def publish(producer: Celery, queue: str, task: str, order: Order, journal: Journal) -> Reply | None:
+    """Sends the task once. All retries are the worker's."""
+    earlier = len(journal.read(order["ref"], "ends"))
+    producer.send_task(task, [order], queue=queue)
+    deadline = time.monotonic() + DELIVERY_TIMEOUT_S
+    while len(ends := journal.read(order["ref"], "ends")) == earlier:
+        if time.monotonic() > deadline:
+            return None
+        time.sleep(0.1)
+    return Reply(*json.loads(ends[earlier]))

@@ -1,0 +1,80 @@
+"""Adds dedup to the application, as the guides describe. In the plain variant, every function returns its argument."""
+
+import inspect
+
+from .orders import RejectedError, RequeueError
+from .settings import SETTINGS, journal
+
+TOPIC = "orders"
+ENABLED = SETTINGS["dedup"] is not None
+
+if ENABLED:
+    import dedup_client as dedup
+    from dedup_client import asgi, wsgi
+
+    client = dedup.Client(SETTINGS["dedup"]["url"], deadline_ms=SETTINGS["dedup"]["deadline_ms"])
+    async_client = dedup.AsyncClient(SETTINGS["dedup"]["url"], deadline_ms=SETTINGS["dedup"]["deadline_ms"])
+
+
+def middleware(options, *, is_asgi):
+    """Returns the middleware's class and options, or None."""
+    if not ENABLED or "middleware" not in options["integration"]:
+        return None
+    module = asgi if is_asgi else wsgi
+    arguments = {
+        "middleware": {"caller": module.header("x-api-key")},
+        "middleware with 500 in release_on": {"caller": module.header("x-api-key"), "release_on": (429, 500, 503)},
+        "webhook middleware": {"key_json": "/id"},
+    }[options["integration"]]
+    return module.IdempotencyMiddleware, {"client": async_client if is_asgi else client, "topic": TOPIC, **arguments}
+
+
+def wrap_application(options, application, *, is_asgi=False):
+    if found := middleware(options, is_asgi=is_asgi):
+        return found[0](application, **found[1])
+    return application
+
+
+def wrap_entry(options, entry, key):
+    """Wraps a view or task."""
+    if ENABLED and options["integration"] in ("decorator on the view", "decorator on the task"):
+        return _idempotent(entry, key)
+    return entry
+
+
+def wrap_service(options, place):
+    """Wraps `place(order, db)`."""
+    style = options["integration"] if ENABLED else None
+    if style == "decorator on a service function":
+        return _idempotent(place, "order.id")
+    if style not in ("process_once", "process_batch"):
+        return place
+
+    def process(caller, order, db):
+        if style == "process_once":
+            return caller.process_once(TOPIC, order["id"], lambda work: place(order, db))
+        return caller.process_batch(TOPIC, [order], lambda work, each: place(each, db), key=lambda each: each["id"])
+
+    async def place_async(order, db):
+        return _follow_advice(order, await process(async_client, order, db))
+
+    return place_async if inspect.iscoroutinefunction(place) else lambda order, db: _follow_advice(order, process(client, order, db))
+
+
+def _idempotent(function, key):
+    return dedup.idempotent(TOPIC, key=key, client=async_client if inspect.iscoroutinefunction(function) else client)(function)
+
+
+def _follow_advice(order, result):
+    if isinstance(result, list):
+        [result] = result
+    if isinstance(result, dedup.Released):
+        raise result.error
+    match result.advice:
+        case dedup.Advice.ACK:
+            return result.result.json() if isinstance(result, dedup.Duplicate) else result.value
+        case dedup.Advice.HOLD:
+            raise RequeueError(str(result))
+        case dedup.Advice.STOP:
+            journal.append(order["ref"], "stops")
+    raise RejectedError(str(result))
