@@ -3,10 +3,13 @@
 import gzip
 import json
 import pickle
+import re
 import zlib
 from dataclasses import replace
 from decimal import Decimal
+from hashlib import sha256
 from pathlib import Path
+from types import SimpleNamespace
 
 import flask
 import httpx
@@ -16,7 +19,8 @@ from web_support import KEY, code, new_topic, post_asgi, post_wsgi
 
 from dedup_client import AsyncClient, Claim, Client, Duplicate, FailedForGood, StoredResult, asgi, http_claim, http_response, wsgi
 
-REQUESTS = json.loads((Path(__file__).parents[3] / "tests/clients/idempotency.json").read_text())["requests"]
+VECTORS = json.loads((Path(__file__).parents[3] / "tests/clients/idempotency.json").read_text())
+REQUESTS = VECTORS["requests"]
 middlewares = pytest.mark.parametrize("api", ["asgi", "wsgi"], indirect=True)
 
 
@@ -69,8 +73,37 @@ def test_shared_vectors(api, client, row):
     api.caller, api.options = row["caller"], {name: row.get(name) for name in ("key_header", "key_json")}
     api.post(row["target"], headers=row["headers"], content=row["body"])
     stored = client.claim(api.topic, Claim(row["key"], fingerprint=row["fingerprint"]))
-    assert stored.result.headers == {"dedup-fingerprint": row["fingerprint"]}
+    scoped = {"dedup-scoped": "1"} if row["caller"] or any(api.options.values()) else {}
+    assert stored.result.headers == {"dedup-fingerprint": row["fingerprint"], **scoped}
     assert api.effects == [row["body"].encode()]
+
+
+def test_anonymous_key_vectors():
+    for region, key, claimed in VECTORS["anonymous_keys"]:
+        assert http_claim(region, None, key, "POST", "/", b"", headers={}).key == claimed
+
+
+@middlewares
+def test_delivery_id_vectors(api, client):
+    api.caller = None
+    for n, row in enumerate(VECTORS["delivery_ids"]):
+        api.options = {"required": True} | {name: row[name] or None for name in ("key_header", "key_json", "key_form")}
+        response = api.post(f"/{n}", headers=row["headers"], content=row["body"])
+        if row["problem"]:
+            assert code(response) == (400, row["problem"]), row["name"]
+        else:
+            key = f"eu:{sha256(b'POST /%d' % n).hexdigest()[:32]}/{row['id']}"
+            assert client.lookup(api.topic, key)["home"]["state"] == "done", row["name"]
+
+
+@pytest.mark.parametrize(("required", "consequence"), [(False, "is not deduplicated"), (True, "was rejected")])
+def test_deliveries_without_an_id_are_logged_once_a_minute(client, caplog, monkeypatch, required, consequence):
+    app = Api("wsgi", None, None).wsgi
+    app = wsgi.IdempotencyMiddleware(app, client, "hooks", key_header="x-id", key_form="Sid", required=required)
+    for now in (0, 1, 59, 60):
+        monkeypatch.setattr("dedup_client._web.missing_ids.time", SimpleNamespace(monotonic=lambda now=now: now))
+        post_wsgi(app, headers={"x-id": "1"})
+    assert [re.search(rf"no form field Sid and {consequence} \((\d)", message)[1] for message in caplog.messages] == ["1", "4"]
 
 
 @pytest.mark.parametrize("row", [row for row in REQUESTS if row["legacy_fingerprint"]], ids=lambda row: row["name"])
@@ -129,9 +162,9 @@ def test_an_uncompared_record_is_not_replayed_without_a_caller(api, client):
 def test_replayed_headers(api, second):
     api.options = {"first_only": ["X-Once"]}
     api.headers = [(b"Set-Cookie", b"s=1"), (b"x-once", b"1"), (b"connection", b"x-hop"), (b"x-hop", b"1"), (b"x-tab", b"a\tb")]
-    api.headers += [(b"dedup-fingerprint", b"wrong"), (b"dedup-base64-x-added", b"YQ==")]
+    api.headers += [(b"dedup-fingerprint", b"wrong"), (b"dedup-base64-x-added", b"YQ=="), (b"dedup-scoped", b"1")]
     first = api.post()
-    assert (first.headers["set-cookie"], first.headers.get("dedup-fingerprint")) == ("s=1", None)
+    assert (first.headers["set-cookie"], [name for name in first.headers if name.startswith("dedup-")]) == ("s=1", [])
     api.kind = second
     assert dict(api.post().headers) == {"x-tab": "a\tb", "idempotent-replayed": "true", "content-length": "4"}
 
@@ -232,7 +265,10 @@ def test_cors_headers_on_replays_and_errors(api, allowed, expected):
         {"allow_origins": ["shop.example"], "caller": None},
         {"key_json": "id"},
         {"key_header": ""},
-        {"key_json": "/id", "key_header": "id"},
+        {"key_json": ["/id", "source"]},
+        {"key_header": []},
+        {"key_form": ""},
+        {"key_form": {"a", "b"}},
     ],
 )
 def test_invalid_options(client, options):

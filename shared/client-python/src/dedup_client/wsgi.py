@@ -29,7 +29,9 @@ class IdempotencyMiddleware(Middleware[App, Client, Environ]):
     def __call__(self, environ: Environ, start_response: StartResponse) -> Iterable[bytes]:
         if not self._covers(environ["REQUEST_METHOD"], to_bytes(environ.get("PATH_INFO", "")).decode(errors="replace")):
             return self._app(environ, start_response)
-        request = _restore_key_header(read_request(environ), self._key_header.lower().encode())
+        request = read_request(environ)
+        for name in self._source.headers:
+            request = _restore_key_header(request, name.lower().encode())
         try:
             body = read_body(environ, request, self._body_bytes_max) if self._needs_body(request) else None
             claim = None if body is None else self._claim(request, body, environ)

@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager
 from enum import Enum
 from typing import Generic, TypeVar
 
 from .._attempts import traceparent
-from . import keys
 from .claims import FIRST_ONLY, RELEASE_ON, HttpClaim, Policy
 from .cors import Cors
+from .keys import KeySource, MissingKey
 from .messages import BODY_TOO_LARGE, Headers, Rejected, Request, content_length, problem, values
-from .storage import HEADER_NAME
+from .missing_ids import MissingIds
 
 AppT = TypeVar("AppT")
 ClientT = TypeVar("ClientT")
@@ -34,8 +34,9 @@ class Middleware(Generic[AppT, ClientT, ScopeT]):
         caller: Callable[[ScopeT], str | None] | _Omitted | None = _Omitted.CALLER,
         *,
         region: str | None = None,
-        key_header: str | None = None,
-        key_json: str | None = None,
+        key_header: str | Sequence[str] | None = None,
+        key_json: str | Sequence[str] | None = None,
+        key_form: str | Sequence[str] | None = None,
         required: bool = False,
         wait_ms: int = 5_000,
         methods: Collection[str] = ("POST", "PATCH"),
@@ -53,25 +54,21 @@ class Middleware(Generic[AppT, ClientT, ScopeT]):
             region: The prefix of all keys. Use the same one wherever the application runs.
             key_header: The header with a webhook delivery id.
             key_json: A JSON Pointer to a webhook delivery id in the body.
+            key_form: The form field with a webhook delivery id. These three options take lists too; all parts together form the id.
             required: Whether a request without a key gets 400.
             wait_ms: How long a retry waits for the first request before it gets 409.
             methods: The methods to deduplicate.
             paths: The exact paths to deduplicate, or None for all.
-            release_on: Statuses after which a retry runs. 307 and 308 always release; for webhooks, so does every status but 2xx.
+            release_on: Statuses after which a retry runs. 307 and 308 always release; for webhooks, all but 2xx, 502 and 504 do.
             first_only: Response headers to omit from replays.
             allow_origins: Browser origins that may read replays and errors. Not needed inside a CORS middleware.
             body_bytes_max: A larger request gets 413.
             response_bytes_max: A larger response is streamed and not stored.
         """
-        if key_header is not None and key_json is not None:
-            raise ValueError("pass either key_header or key_json, not both")
-        if key_header is not None and not HEADER_NAME.fullmatch(key_header.encode()):
-            raise ValueError(f"key_header must be a header name, not {key_header!r}")
         if isinstance(paths, str):
             raise TypeError(f"paths must be a collection, such as [{paths!r}]")
-        self._key_header = key_header or "Idempotency-Key"
-        self._pointer = None if key_json is None else keys.parse_pointer(key_json)
-        webhook = key_json is not None or key_header is not None
+        self._source = KeySource(key_header, key_json, key_form)
+        webhook = self._source.is_webhook
         if caller is _Omitted.CALLER and not webhook:
             raise TypeError("caller is required: pass a function such as header('x-api-key'), or None to compare credential headers")
         self._app = app
@@ -79,6 +76,7 @@ class Middleware(Generic[AppT, ClientT, ScopeT]):
         self._topic = topic
         self._caller = None if caller is _Omitted.CALLER else caller
         self._required = required
+        self._missing_ids = MissingIds(topic, rejected=required)
         self._methods = methods.upper() if isinstance(methods, str) else {method.upper() for method in methods}
         self._paths = paths
         self._cors = Cors(allow_origins)
@@ -91,7 +89,7 @@ class Middleware(Generic[AppT, ClientT, ScopeT]):
 
     def _needs_body(self, request: Request) -> bool:
         """Returns False if the headers show that the request has no key. May raise `Rejected`."""
-        if self._pointer is None and self._key(request, b"") is None:
+        if not self._source.needs_body and self._key(request, b"") is None:
             return False
         if (content_length(request.headers) or 0) > self._body_bytes_max:
             raise Rejected(BODY_TOO_LARGE)
@@ -107,10 +105,14 @@ class Middleware(Generic[AppT, ClientT, ScopeT]):
         return self._policy.claim(request, body, caller, key)
 
     def _key(self, request: Request, body: bytes) -> str | None:
-        key = keys.json_key(body, self._pointer) if self._pointer else keys.header_key(request.headers, self._key_header)
-        if key is None and self._required:
-            raise Rejected(problem(400, "key-missing", f"{'The delivery id' if self._pointer else self._key_header} is missing"))
-        return key
+        try:
+            return self._source.read(request.headers, body)
+        except MissingKey as missing:
+            if self._source.is_webhook:
+                self._missing_ids.report(str(missing))
+            if self._required:
+                raise Rejected(problem(400, "key-missing", f"The {missing} is missing")) from None
+            return None
 
 
 def header_caller(headers: Headers, name: str) -> str | None:

@@ -76,6 +76,8 @@ class Capture:
 
     def ending(self) -> Ending:
         """Returns what to do with the claim once the response is complete."""
+        if self._claim.context.policy.is_unknown(self.status):
+            return Ending.EXPIRE
         if not self._claim.context.policy.releases(self.status):
             return Ending.COMPLETE
         return Ending.EXPIRE if self._outcome_unknown and self.status >= 500 else Ending.RELEASE

@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any
 
 from .._frameworks import tuple_status
-from ..decisions import Duplicate, Mismatch, Refusal
+from ..decisions import Duplicate, InDoubt, InProgress, Mismatch, Refusal
 from ..errors import FailedForGood
-from ..questions import Claim, Complete, Release
+from ..questions import Claim, Complete, Release, time_of
 from ..results import StoredResult
-from . import fingerprints, replies, storage
+from . import fingerprints, replies, scopes, storage
 from .encoding import negotiate
 from .messages import Request, Response, tokens
 
@@ -31,44 +31,87 @@ class Policy:
 
     def releases(self, status: int) -> bool:
         if self.webhook:
-            return not 200 <= status < 300
+            return not 200 <= status < 300 and not self.is_unknown(status)
         return status in (307, 308) or status in self.release_on
+
+    def is_unknown(self, status: int) -> bool:
+        """Whether a gateway may have sent this status while its backend still works."""
+        return self.webhook and status in (502, 504) and status not in self.release_on
 
     def claim(self, request: Request, body: bytes, caller: str | None, key: str) -> HttpClaim:
         if not isinstance(caller, str | None):
             raise TypeError(f"the caller must be a string, not {type(caller).__name__}; convert the id with str()")
         # A blank caller is usually a missing id that many users share, so their credentials are compared.
         has_caller = bool(caller and caller.strip())
-        # The caller may be a secret, and operators can see keys.
-        parts = [] if caller is None else [fingerprints.short_digest(caller.encode())]
+        prefix = (f"{self.region}:" if self.region else "") + ("" if caller is None else scopes.of_caller(caller))
+        context = _Context(self, has_caller, tokens(request.headers, b"accept-encoding"))
         if self.webhook:
-            parts.append(fingerprints.short_digest(request.method.encode() + b" " + request.path))
-            current = legacy = fingerprints.webhook_fingerprint(request, has_caller=has_caller)
-        else:
-            current = fingerprints.fingerprint(request, body, has_caller=has_caller)
-            legacy = fingerprints.legacy_fingerprint(request, body, has_caller=caller is not None)
-        context = _Context(self, has_caller, None if legacy == current else legacy, tokens(request.headers, b"accept-encoding"))
-        prefix = f"{self.region}:" if self.region else ""
-        return HttpClaim(prefix + "/".join([*parts, key]), fingerprint=current, wait_ms=self.wait_ms, context=context)
+            # The claim has no fingerprint, because a `mismatch` would hide whether the first delivery has finished.
+            context = replace(context, webhook_fingerprint=fingerprints.webhook_fingerprint(request, has_caller=has_caller))
+            return HttpClaim(prefix + scopes.of_webhook(request) + key, wait_ms=self.wait_ms, context=context)
+        key = prefix + key
+        current = fingerprints.fingerprint(request, body, has_caller=has_caller)
+        legacy = fingerprints.legacy_fingerprint(request, body, has_caller=caller is not None)
+        if caller is None and (escaped := scopes.escape(key)) != key:
+            context = replace(context, unescaped_key=key, has_credentials=fingerprints.has_credentials(request))
+            key = escaped
+        elif legacy != current:
+            context = replace(context, legacy_fingerprint=legacy)
+        return HttpClaim(key, fingerprint=current, wait_ms=self.wait_ms, context=context)
 
 
 @dataclass(frozen=True)
 class _Context:
     policy: Policy
     has_caller: bool
-    legacy_fingerprint: str | None
     accept_encoding: list[bytes]
+    legacy_fingerprint: str | None = None
+    webhook_fingerprint: str | None = None
+    unescaped_key: str | None = None
+    has_credentials: bool = False
 
 
 @dataclass(frozen=True, kw_only=True)
 class HttpClaim(Claim):
     context: _Context = field(repr=False, compare=False)
 
+    @property
+    def _stored_fingerprint(self) -> str | None:
+        return self.context.webhook_fingerprint or self.fingerprint
+
     def write(self) -> dict[str, Any]:
         return {name: value for name, value in super().write().items() if name != "context"}
 
     def store(self, response: Response) -> StoredResult:
-        return storage.store(response, self.fingerprint, self.context.policy.first_only)
+        context = self.context
+        scoped = context.has_caller or context.policy.webhook or context.unescaped_key is not None
+        return storage.store(response, self._stored_fingerprint, context.policy.first_only, scoped=scoped)
+
+    def _earlier_key(self) -> str | None:
+        return self.context.unescaped_key
+
+    def _review_earlier(self, lookup: Mapping[str, Any]) -> Refusal | None:
+        home = lookup.get("home") or {}
+        state, record = home.get("state"), home.get("record") or {}
+        if state == "in_doubt":
+            return InDoubt(key=self.key, verdict=state)
+        if state == "in_progress":
+            # An expired lease keeps this state until the key is claimed, which may never happen.
+            ends_at, now = time_of(record.get("ends_at")), time_of(home.get("at"))
+            return None if ends_at and now and ends_at <= now else InProgress(key=self.key, verdict=state)
+        if state != "done":
+            return None
+        duplicate = Duplicate.read({"key": self.key, "verdict": "duplicate", "outcome": record.get("outcome")})
+        headers = StoredResult.read(record["result"]).headers if record.get("result") else {}
+        if storage.SCOPED in headers:
+            return None
+        recorded = headers.get(storage.FINGERPRINT)
+        if recorded not in (None, self.fingerprint):
+            return Mismatch(key=self.key, verdict="mismatch")
+        # A caller's fingerprint has no credentials, so only an equal one with credentials rules out a caller's record.
+        if recorded and self.context.has_credentials:
+            duplicate = Duplicate.read({**duplicate.raw, "result": record["result"]})
+        return self._review(duplicate)
 
     def _fallback(self, *, needs_caller: bool = False) -> Claim | None:
         # `complete` stores no fingerprint header, so its records look like legacy ones, which only Authorization protects.
@@ -81,9 +124,10 @@ class HttpClaim(Claim):
         if not isinstance(refusal, Duplicate):
             return refusal
         recorded = refusal.result.headers.get(storage.FINGERPRINT) if refusal.result else None
-        if recorded not in (None, self.fingerprint):
+        differs = recorded not in (None, self._stored_fingerprint)
+        if differs and not self.context.policy.webhook:
             return Mismatch(key=refusal.key, verdict="mismatch")
-        may_replay = recorded or self.context.has_caller or refusal.raw.get("fingerprint_checked")
+        may_replay = not differs and (recorded or self.context.has_caller or refusal.raw.get("fingerprint_checked"))
         first = replies.stored_response(refusal) if may_replay else None
         if first and (accepted := negotiate(first, self.context.accept_encoding)):
             response = accepted.with_header(*replies.REPLAYED)

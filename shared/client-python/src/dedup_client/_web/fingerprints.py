@@ -16,8 +16,8 @@ _EXEMPT = re.compile(rb"csrf|idempotency|nonce|sec-fetch|signature|timestamp|use
 _PARAMETER = re.compile(rb';\s*([^=;\s]+)\s*=\s*(?:"([^"]*)"|([^;\s]*))')
 
 
-def short_digest(value: bytes) -> str:
-    return sha256(value).hexdigest()[:32]
+def has_credentials(request: Request) -> bool:
+    return bool(_credentials(request.headers))
 
 
 def fingerprint(request: Request, body: bytes, *, has_caller: bool) -> str:

@@ -1,16 +1,65 @@
-"""Reads a request's key from a header or a JSON field."""
+"""Reads a request's key from headers, JSON fields and form fields."""
 
 from __future__ import annotations
 
 import json
 import re
+from collections.abc import Sequence
+from urllib.parse import unquote_to_bytes
 
 from .messages import Headers, Rejected, problem, values
+from .storage import HEADER_NAME
 
 _QUOTED = re.compile(r'"((?:[^"\\]|\\["\\])*)"\s*(?:;.*)?', re.DOTALL)
 _POINTER = re.compile(r"(?:/(?:[^/~]|~[01])*)+")
 _ARRAY_INDEX = re.compile(r"0|[1-9][0-9]{0,17}")
 _SURROGATE = re.compile(r"[\ud800-\udfff]")
+
+
+class KeySource:
+    """The parts of a webhook's delivery id. Without any, the key is `Idempotency-Key`."""
+
+    def __init__(
+        self, headers: str | Sequence[str] | None, pointers: str | Sequence[str] | None, fields: str | Sequence[str] | None
+    ) -> None:
+        self.is_webhook = any(option is not None for option in (headers, pointers, fields))
+        self.headers = _names("key_header", headers) if self.is_webhook else ["Idempotency-Key"]
+        self._pointers = [(pointer, parse_pointer(pointer)) for pointer in _names("key_json", pointers)]
+        self._fields = _names("key_form", fields)
+        self.needs_body = bool(self._pointers or self._fields)
+        for name in self.headers:
+            if not HEADER_NAME.fullmatch(name.encode()):
+                raise ValueError(f"key_header must be a header name, not {name!r}")
+
+    def read(self, headers: Headers, body: bytes) -> str:
+        """Raises `Rejected` if a part is invalid, and otherwise `MissingKey` if a part is absent."""
+        parts = [
+            *((f"header {name}", header_key(headers, name)) for name in self.headers),
+            *((f"JSON field {pointer}", json_key(body, steps)) for pointer, steps in self._pointers),
+            *((f"form field {name}", form_key(headers, body, name)) for name in self._fields),
+        ]
+        found = []
+        for source, value in parts:
+            if value is None:
+                raise MissingKey(source)
+            found.append(value)
+        return found[0] if len(found) == 1 else "/".join(value.replace("%", "%25").replace("/", "%2F") for value in found)
+
+
+class MissingKey(Exception):
+    """Its message names the absent header or field."""
+
+
+def _names(option: str, value: str | Sequence[str] | None) -> list[str]:
+    if value is None:
+        return []
+    # The order is part of the stored key, and a set has another one in each process.
+    if not isinstance(value, Sequence):
+        raise TypeError(f"{option} must be a string or a list, not {type(value).__name__}")
+    names = [value] if isinstance(value, str) else list(value)
+    if not names or not all(isinstance(name, str) and name for name in names):
+        raise ValueError(f"{option} must be a non-empty string or a list of them, not {value!r}")
+    return names
 
 
 def read_key(value: bytes) -> str | None:
@@ -60,6 +109,21 @@ def json_key(body: bytes, steps: list[str]) -> str | None:
             return None
     if not isinstance(value, str) or not value.strip() or _SURROGATE.search(value):
         raise _invalid("The delivery id must be a non-blank string or an integer")
+    return value
+
+
+def form_key(headers: Headers, body: bytes, name: str) -> str | None:
+    """Returns None if the field is absent or the body is not a form. Raises `Rejected` if the field is invalid."""
+    media_type = next(iter(values(headers, b"content-type")), b"").partition(b";")[0]
+    if media_type.strip().lower() != b"application/x-www-form-urlencoded":
+        return None
+    fields = (field.partition(b"=") for field in body.replace(b"+", b" ").split(b"&"))
+    found = [unquote_to_bytes(value) for other, _, value in fields if unquote_to_bytes(other) == name.encode()]
+    if not found:
+        return None
+    value = found[0].decode(errors="surrogateescape")
+    if len(found) > 1 or not value.strip() or _SURROGATE.search(value):
+        raise _invalid(f"The form field {name} must appear once, as non-blank UTF-8 text")
     return value
 
 

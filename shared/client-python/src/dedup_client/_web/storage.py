@@ -12,6 +12,7 @@ from ..results import StoredResult
 from .messages import Headers, Response, tokens, without
 
 FINGERPRINT = "dedup-fingerprint"
+SCOPED = "dedup-scoped"
 HEADER_NAME = re.compile(rb"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
 
 _BASE64 = b"dedup-base64-"
@@ -25,14 +26,16 @@ _ILLEGAL_IN_HEADER = re.compile(rb"[\0\r\n]")
 
 
 def is_internal(name: bytes) -> bool:
-    return name.lower() == FINGERPRINT.encode() or name.lower().startswith(_BASE64)
+    return name.lower() in (FINGERPRINT.encode(), SCOPED.encode()) or name.lower().startswith(_BASE64)
 
 
-def store(response: Response, fingerprint: str | None, first_only: Collection[str]) -> StoredResult:
+def store(response: Response, fingerprint: str | None, first_only: Collection[str], *, scoped: bool) -> StoredResult:
     joined: dict[bytes, list[bytes]] = {}
     for name, value in without(_replayable(response.headers), [name.lower().encode() for name in first_only]):
         joined.setdefault(name.lower(), []).append(value)
     headers = {FINGERPRINT: fingerprint} if fingerprint else {}
+    if scoped:
+        headers[SCOPED] = "1"
     for name, parts in joined.items():
         value = b", ".join(parts)
         if _NEEDS_BASE64.search(value.decode(errors="surrogateescape")):
