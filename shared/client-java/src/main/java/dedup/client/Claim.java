@@ -34,12 +34,12 @@ public final class Claim extends Question<Claim> {
     public static Claim ofRequest(String region, String caller, String idempotencyKey, String method, String target, byte[] body) {
         String key = Requests.key(region, Objects.requireNonNull(caller, "caller"), Requests.read(idempotencyKey));
         String legacy = Requests.fingerprint(method, target, body);
-        HttpRules rules = new HttpRules(legacy, true, HttpRules.RELEASE_STATUSES::contains, StandardCharsets.UTF_8);
+        HttpRules rules = new HttpRules(legacy, null, true, !caller.isBlank(), HttpRules.RELEASE_STATUSES::contains, StandardCharsets.UTF_8);
         return ofHttp(key, Requests.fingerprint(method, Requests.withoutTrailingSlash(target), Multipart.normalize(body)), rules);
     }
 
     static Claim ofHttp(String key, String fingerprint, HttpRules rules) {
-        return new Claim(Map.of("key", key, "fingerprint", fingerprint), rules);
+        return new Claim(Fields.write("key", key, "fingerprint", fingerprint), rules);
     }
 
     @Override

@@ -11,26 +11,38 @@ import java.util.function.Predicate;
  * The additional rules for the claim of an HTTP request; see docs/reference/http-idempotency.md.
  *
  * @param legacyFingerprint the fingerprint that release 0ba50d2 computed, or null if none applies
+ * @param webhookFingerprint the fingerprint of a webhook, whose claim has none; null for other requests
  * @param hasCaller whether the key is private to one caller
+ * @param scoped whether the key begins with a scope that its sender did not choose
  * @param releases whether a response status releases the key
  * @param headerCharset how the application's header values map to bytes
  */
-record HttpRules(String legacyFingerprint, boolean hasCaller, Predicate<Integer> releases, Charset headerCharset) {
+record HttpRules(String legacyFingerprint, String webhookFingerprint, boolean hasCaller, boolean scoped, Predicate<Integer> releases,
+        Charset headerCharset) {
     static final Set<Integer> RELEASE_STATUSES = Set.of(307, 308, 401, 403, 408, 425, 429, 503);
 
     HttpRules withoutLegacyFingerprint() {
-        return new HttpRules(null, hasCaller, releases, headerCharset);
+        return new HttpRules(null, webhookFingerprint, hasCaller, scoped, releases, headerCharset);
+    }
+
+    StoredResult store(StoredResult response, String claimFingerprint) {
+        return StoredHeaders.encode(response, fingerprint(claimFingerprint), scoped, headerCharset);
     }
 
     /** Withholds a stored response that may belong to another request. */
-    ClaimDecision review(ClaimDecision decision, String fingerprint) {
+    ClaimDecision review(ClaimDecision decision, String claimFingerprint) {
         if (!(decision instanceof Refusal.Duplicate duplicate)) return decision;
-        Object stored = Fields.object(Fields.object(duplicate.raw().get("result")).get("headers")).get(StoredHeaders.FINGERPRINT);
+        String fingerprint = fingerprint(claimFingerprint);
+        Object stored = StoredHeaders.of(duplicate.raw()).get(StoredHeaders.FINGERPRINT);
         boolean verified = stored != null ? stored.equals(fingerprint) : hasCaller || new Fields(duplicate.raw()).flag("fingerprint_checked");
         if (verified || fingerprint == null) return decision;
         Map<String, Object> raw = new LinkedHashMap<>(duplicate.raw());
         raw.remove("result");
-        if (stored != null) raw.put("verdict", "mismatch");
+        if (stored != null && webhookFingerprint == null) raw.put("verdict", "mismatch");
         return ClaimDecision.read(Collections.unmodifiableMap(raw));
+    }
+
+    private String fingerprint(String claimFingerprint) {
+        return webhookFingerprint == null ? claimFingerprint : webhookFingerprint;
     }
 }

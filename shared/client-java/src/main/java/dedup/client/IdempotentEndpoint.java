@@ -14,6 +14,7 @@ import java.util.Optional;
 import java.util.Set;
 import java.util.TreeMap;
 import java.util.concurrent.Callable;
+import java.util.concurrent.atomic.AtomicReference;
 import java.util.stream.Stream;
 
 /**
@@ -30,6 +31,7 @@ public final class IdempotentEndpoint {
     private final boolean required;
     private final Duration wait;
     private final Set<Integer> releaseOn;
+    private final MissingIds missingIds = new MissingIds();
 
     /**
      * A buffered request. Header names are converted to lowercase.
@@ -110,14 +112,22 @@ public final class IdempotentEndpoint {
 
     /** Uses the webhook delivery id in this header instead of {@code Idempotency-Key}. */
     public IdempotentEndpoint keyHeader(String name) {
-        if (!name.matches("[-!#$%&'*+.^`|~\\w]+")) throw new IllegalArgumentException("'" + name + "' is not a header name");
-        return new IdempotentEndpoint(client, topic, region, new KeySource(name.toLowerCase(Locale.ROOT), null), required, wait, releaseOn);
+        return keyParts(List.of(name), List.of(), List.of());
     }
 
     /** Uses the webhook delivery id at this JSON Pointer (RFC 6901) instead of {@code Idempotency-Key}. */
     public IdempotentEndpoint keyJson(String pointer) {
-        if (!pointer.matches("/([^~]|~[01])*")) throw new IllegalArgumentException("'" + pointer + "' is not a JSON Pointer such as /id");
-        return new IdempotentEndpoint(client, topic, region, new KeySource(null, pointer), required, wait, releaseOn);
+        return keyParts(List.of(), List.of(pointer), List.of());
+    }
+
+    /** Uses the webhook delivery id in this field of a form-encoded body instead of {@code Idempotency-Key}. */
+    public IdempotentEndpoint keyForm(String name) {
+        return keyParts(List.of(), List.of(), List.of(name));
+    }
+
+    /** Uses a webhook delivery id that consists of all these parts. Like the three methods for one part, it replaces earlier choices. */
+    public IdempotentEndpoint keyParts(List<String> headers, List<String> jsonPointers, List<String> formFields) {
+        return new IdempotentEndpoint(client, topic, region, new KeySource(headers, jsonPointers, formFields), required, wait, releaseOn);
     }
 
     /** Responds with 400 to a request without a key. By default it runs without deduplication. */
@@ -130,13 +140,17 @@ public final class IdempotentEndpoint {
         return new IdempotentEndpoint(client, topic, region, source, required, time, releaseOn);
     }
 
-    /** Replaces the statuses that release an {@code Idempotency-Key}. 307 and 308 always release it. */
+    /**
+     * Replaces the statuses that release an {@code Idempotency-Key}. 307 and 308 always release it. A webhook's key is released by every
+     * status but 2xx, except that 502 and 504 are unknown outcomes unless they are listed here.
+     */
     public IdempotentEndpoint releaseOn(Collection<Integer> statuses) {
         return new IdempotentEndpoint(client, topic, region, source, required, wait, Set.copyOf(statuses));
     }
 
     /**
-     * Returns the application's response, a replay or a problem. Each caller has its own keys.
+     * Returns the application's response, a replay or a problem. Each caller has its own keys. The key completes when the application
+     * returns, so begin and commit any transaction inside it.
      *
      * @param caller the authenticated client; if it is null or blank, a request with a key gets 400
      * @throws Exception the application's own exception
@@ -152,20 +166,54 @@ public final class IdempotentEndpoint {
 
     private Response admit(Request request, String caller, Callable<Response> application) throws Exception {
         if (!METHODS.contains(request.method())) return application.call();
-        Optional<Claim> claim;
+        KeySource.Reading reading;
         try {
-            claim = claim(request, caller);
+            reading = source.read(request);
         } catch (IllegalArgumentException invalid) {
-            return problem(400, "key-invalid", source + " is not a valid key");
+            return problem(400, "key-invalid", invalid.getMessage());
         }
-        if (claim.isEmpty()) return required ? problem(400, "key-missing", source + " is missing") : application.call();
+        if (reading.key() == null) {
+            if (source.isWebhook()) missingIds.report(topic, reading.missing());
+            return required ? problem(400, "key-missing", "The " + reading.missing() + " is missing") : application.call();
+        }
         if (caller != null && caller.isBlank()) return problem(400, "caller-missing", "The request does not identify its caller");
-        return respond(request, client.processOnce(topic, claim.get(), work -> application.call()));
+        Claim claim = claim(request, caller, reading.key());
+        Optional<Processed<Response>> earlier =
+            caller == null && !source.isWebhook() ? findUnescaped(request, reading.key(), claim) : Optional.empty();
+        return earlier.isPresent() ? respond(request, earlier.get()) : run(request, claim, application);
     }
 
-    Optional<Claim> claim(Request request, String caller) {
-        return source.read(request).map(id -> source.isWebhook() ? Requests.webhookClaim(region, caller, id, request)
-            : Requests.claim(region, caller, id, request, releaseOn)).map(claim -> claim.waitFor(wait));
+    Claim claim(Request request, String caller, String key) {
+        Claim claim = source.isWebhook() ? Requests.webhookClaim(region, caller, key, request) : Requests.claim(region, caller, key, request, releaseOn);
+        return claim.waitFor(wait);
+    }
+
+    /** Looks for a record that an earlier release may have stored for a key that is now escaped. */
+    private Optional<Processed<Response>> findUnescaped(Request request, String key, Claim claim) {
+        String unescaped = Requests.key(region, null, key);
+        if (Requests.escape(unescaped).equals(unescaped)) return Optional.empty();
+        try {
+            return UnescapedRecord.review(client.lookup(topic, unescaped, null), claim.fingerprint(), !Credentials.line(request).isEmpty())
+                .map(Processed.Refused::new);
+        } catch (DedupException error) {
+            return Optional.of(new Processed.Unsettled<>(error.problem(), false));
+        }
+    }
+
+    private Response run(Request request, Claim claim, Callable<Response> application) throws Exception {
+        AtomicReference<Response> fromGateway = new AtomicReference<>();
+        Processed<Response> result = client.processOnce(topic, claim, work -> {
+            Response response = application.call();
+            if (response == null || !isUnknown(response.status())) return response;
+            fromGateway.set(response);
+            throw new OutcomeUnknownException("the webhook's response had status " + response.status());
+        });
+        return fromGateway.get() != null ? fromGateway.get() : respond(request, result);
+    }
+
+    /** Whether a gateway may have sent this status while its backend still works. */
+    private boolean isUnknown(int status) {
+        return source.isWebhook() && (status == 502 || status == 504) && !releaseOn.contains(status);
     }
 
     private Response respond(Request request, Processed<Response> result) throws Exception {

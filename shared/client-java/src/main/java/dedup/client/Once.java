@@ -112,7 +112,7 @@ final class Once<T> {
     private StoredResult encode(Object value) {
         try {
             StoredResult result = StoredResult.encode(value);
-            return claim.http == null ? result : StoredHeaders.encode(result, claim.fingerprint(), claim.http.headerCharset());
+            return claim.http == null ? result : claim.http.store(result, claim.fingerprint());
         } catch (Exception | Error error) {
             LOG.log(Level.WARNING, "the result cannot be encoded and is not stored; return a record, a map or a StoredResult", error);
             return null;

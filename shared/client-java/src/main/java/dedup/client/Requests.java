@@ -14,6 +14,9 @@ final class Requests {
     private static final Pattern QUOTED = Pattern.compile("\"((?:[^\"\\\\]|\\\\[\"\\\\])*+)\"\\s*(?:;.*)?", Pattern.DOTALL);
     /** Of a caller's digest, in a key: 128 bits. */
     private static final int CALLER_DIGITS = 32;
+    private static final Pattern WEBHOOK_SCOPE = Pattern.compile("(?:GET|POST|PUT|PATCH|DELETE) /");
+    private static final Pattern SCOPED_KEY = Pattern.compile("([^:/]*:)?(?=[0-9a-f]{32}/)");
+    private static final String ANONYMOUS_SCOPE = "0".repeat(CALLER_DIGITS) + "/";
 
     private Requests() {}
 
@@ -31,7 +34,14 @@ final class Requests {
     /** The caller's name may be a secret, and keys are shown to operators. */
     static String key(String region, String caller, String key) {
         String prefix = region == null ? "" : region + ":";
-        return prefix + (caller == null ? "" : scope(caller)) + key;
+        if (caller == null) return prefix + key;
+        return prefix + scope(WEBHOOK_SCOPE.matcher(caller).lookingAt() ? caller + "\n" : caller) + key;
+    }
+
+    /** Moves an anonymous key that looks like a caller's or a webhook's into a scope of its own. */
+    static String escape(String key) {
+        Matcher start = SCOPED_KEY.matcher(key);
+        return start.lookingAt() ? start.group() + ANONYMOUS_SCOPE + key.substring(start.end()) : key;
     }
 
     /** @param caller null to compare credentials instead */
@@ -41,14 +51,19 @@ final class Requests {
         String current = fingerprint(request.method(), target, caller == null ? Credentials.line(request) : "", body);
         String legacy = fingerprint(request.method(), request.target(), caller == null ? request.first("authorization") : "", request.body());
         Predicate<Integer> releases = status -> status == 307 || status == 308 || releaseOn.contains(status);
-        return Claim.ofHttp(key(region, caller, key), current, new HttpRules(legacy, caller != null, releases, StandardCharsets.ISO_8859_1));
+        String plain = key(region, caller, key);
+        String stored = caller == null ? escape(plain) : plain;
+        boolean escaped = !stored.equals(plain);
+        return Claim.ofHttp(stored, current,
+            new HttpRules(escaped ? null : legacy, null, caller != null, caller != null || escaped, releases, StandardCharsets.ISO_8859_1));
     }
 
+    /** The claim has no fingerprint, because a mismatch would hide whether the first delivery has finished. */
     static Claim webhookClaim(String region, String caller, String id, IdempotentEndpoint.Request request) {
         String path = request.target().split("\\?", 2)[0];
         String fingerprint = fingerprint(request.method(), path, caller == null ? Credentials.line(request) : "", new byte[0]);
-        HttpRules rules = new HttpRules(null, caller != null, status -> status / 100 != 2, StandardCharsets.ISO_8859_1);
-        return Claim.ofHttp(key(region, caller, scope(request.method() + " " + path) + id), fingerprint, rules);
+        HttpRules rules = new HttpRules(null, fingerprint, caller != null, true, status -> status / 100 != 2, StandardCharsets.ISO_8859_1);
+        return Claim.ofHttp(key(region, caller, scope(request.method() + " " + path) + id), null, rules);
     }
 
     static String fingerprint(String method, String target, byte[] body) {

@@ -14,6 +14,7 @@ import java.util.TreeMap;
 /** Converts response headers to and from the storage format of docs/reference/http-idempotency.md. */
 final class StoredHeaders {
     static final String FINGERPRINT = "dedup-fingerprint";
+    static final String SCOPED = "dedup-scoped";
     private static final String BASE64 = "dedup-base64-";
     private static final Set<String> NEVER_REPLAYED = Set.of("set-cookie", "date", "content-length", "connection", "keep-alive",
         "proxy-authenticate", "proxy-authorization", "proxy-connection", "te", "trailer", "transfer-encoding", "upgrade");
@@ -28,11 +29,18 @@ final class StoredHeaders {
         });
         for (String name : kept.getOrDefault("connection", "").split(",")) kept.remove(name.strip());
         NEVER_REPLAYED.forEach(kept::remove);
-        kept.keySet().removeIf(name -> name.equalsIgnoreCase(FINGERPRINT) || name.toLowerCase(Locale.ROOT).startsWith(BASE64));
+        kept.remove(FINGERPRINT);
+        kept.remove(SCOPED);
+        kept.keySet().removeIf(name -> name.toLowerCase(Locale.ROOT).startsWith(BASE64));
         return kept;
     }
 
-    static StoredResult encode(StoredResult response, String fingerprint, Charset charset) {
+    /** Returns the headers, including internal ones, of the result in a response of the service. */
+    static Map<String, Object> of(Map<String, Object> record) {
+        return Fields.object(Fields.object(record.get("result")).get("headers"));
+    }
+
+    static StoredResult encode(StoredResult response, String fingerprint, boolean scoped, Charset charset) {
         Map<String, String> stored = new TreeMap<>();
         replayable(response.headers()).forEach((name, value) -> put(stored, name, value, charset));
         String mediaType = response.mediaType();
@@ -41,17 +49,18 @@ final class StoredHeaders {
             mediaType = null;
         }
         if (fingerprint != null) stored.put(FINGERPRINT, fingerprint);
+        if (scoped) stored.put(SCOPED, "1");
         return new StoredResult(response.body(), mediaType, response.status(), stored);
     }
 
-    /** Decodes base64 headers and removes the fingerprint. Values that are not valid in the charset are read as Latin-1. */
+    /** Decodes base64 headers and removes internal ones. Values that are not valid in the charset are read as Latin-1. */
     static Map<String, String> decode(Map<String, Object> stored, Charset charset) {
         Map<String, String> headers = new TreeMap<>();
         stored.forEach((name, value) -> {
             byte[] bytes = String.valueOf(value).getBytes(StandardCharsets.UTF_8);
             try {
                 if (name.startsWith(BASE64)) headers.put(name.substring(BASE64.length()), text(Base64.getDecoder().decode(bytes), charset));
-                else if (!name.equals(FINGERPRINT)) headers.put(name, text(bytes, charset));
+                else if (!name.equals(FINGERPRINT) && !name.equals(SCOPED)) headers.put(name, text(bytes, charset));
             } catch (IllegalArgumentException notBase64) {
                 // One malformed header must not make the whole result unreadable.
             }

@@ -24,23 +24,64 @@ public class EndpointIT {
     private final IdempotentEndpoint endpoint = IdempotentEndpoint.of(CLIENT, TOPIC, "eu");
     private final Request request = new Request("POST", "/", Map.of("Idempotency-Key", List.of(Question.newRequestId())), new byte[0]);
 
+    private static List<?> vectors(String section) throws IOException {
+        List<?> vectors = Fields.of(Json.read(Files.readString(Path.of("../../tests/clients/idempotency.json")))).list(section);
+        assertFalse(vectors.isEmpty());
+        return vectors;
+    }
+
+    private static Request request(Fields vector, String target) {
+        Map<String, List<String>> headers = new LinkedHashMap<>();
+        for (Object header : vector.list("headers")) {
+            List<?> pair = (List<?>) header;
+            headers.computeIfAbsent((String) pair.get(0), name -> new ArrayList<>()).add((String) pair.get(1));
+        }
+        return new Request("POST", target, headers, vector.text("body").getBytes(StandardCharsets.UTF_8));
+    }
+
+    private static List<String> names(Fields vector, String option) {
+        return vector.raw().get(option) instanceof String name ? List.of(name) : vector.list(option).stream().map(String::valueOf).toList();
+    }
+
+    private static KeySource source(Fields vector) {
+        if (!vector.has("key_header") && !vector.has("key_json")) return KeySource.DEFAULT;
+        return new KeySource(names(vector, "key_header"), names(vector, "key_json"), names(vector, "key_form"));
+    }
+
     @Test
     public void testRequestVectors() throws IOException {
-        List<?> vectors = Fields.of(Json.read(Files.readString(Path.of("../../tests/clients/idempotency.json")))).list("requests");
-        assertFalse(vectors.isEmpty());
-        for (Fields vector : vectors.stream().map(Fields::of).toList()) {
-            Map<String, List<String>> headers = new LinkedHashMap<>();
-            for (Object header : vector.list("headers")) {
-                List<?> pair = (List<?>) header;
-                headers.computeIfAbsent((String) pair.get(0), name -> new ArrayList<>()).add((String) pair.get(1));
-            }
-            IdempotentEndpoint configured = endpoint;
-            if (vector.has("key_header")) configured = endpoint.keyHeader(vector.text("key_header"));
-            if (vector.has("key_json")) configured = endpoint.keyJson(vector.text("key_json"));
-            Request sent = new Request("POST", vector.text("target"), headers, vector.text("body").getBytes(StandardCharsets.UTF_8));
-            Claim claim = configured.claim(sent, (String) vector.raw().get("caller")).orElseThrow();
+        for (Fields vector : vectors("requests").stream().map(Fields::of).toList()) {
+            KeySource source = source(vector);
+            Request sent = request(vector, vector.text("target"));
+            Claim claim = endpoint.keyParts(source.headers(), source.pointers(), source.formFields())
+                .claim(sent, (String) vector.raw().get("caller"), source.read(sent).key());
+            String stored = claim.http.store(new StoredResult(new byte[0], null), claim.fingerprint()).headers().get(StoredHeaders.FINGERPRINT);
             assertEquals(Stream.of("key", "fingerprint", "legacy_fingerprint").map(vector::text).toList(),
-                List.of(claim.members.get("key"), claim.fingerprint(), claim.legacy().map(legacy -> legacy.fingerprint()).orElse("")));
+                List.of(claim.members.get("key"), stored, claim.legacy().map(legacy -> legacy.fingerprint()).orElse("")));
+            assertEquals(source.isWebhook() ? null : stored, claim.fingerprint());
+        }
+    }
+
+    @Test
+    public void testAnonymousKeyVectors() throws IOException {
+        for (Object vector : vectors("anonymous_keys")) {
+            List<?> row = (List<?>) vector;
+            Claim claim = IdempotentEndpoint.of(CLIENT, TOPIC, (String) row.get(0)).claim(request, null, (String) row.get(1));
+            assertEquals(row.get(2), claim.members.get("key"));
+        }
+    }
+
+    @Test
+    public void testDeliveryIdVectors() throws Exception {
+        for (Fields vector : vectors("delivery_ids").stream().map(Fields::of).toList()) {
+            KeySource source = source(vector);
+            Request sent = request(vector, "/hook");
+            if (vector.has("id")) {
+                assertEquals(vector.text("id"), source.read(sent).key(), vector.text("name"));
+            } else {
+                Response response = endpoint.keyParts(source.headers(), source.pointers(), source.formFields()).requireKey().handle(sent, () -> null);
+                assertEquals(vector.text("problem"), Fields.of(response.toResult().json()).text("code"), vector.text("name"));
+            }
         }
     }
 
@@ -63,5 +104,7 @@ public class EndpointIT {
         assertEquals(400, endpoint.keyJson("/id").requireKey().handle(deep, () -> null).status());
         assertThrows(IllegalArgumentException.class, () -> endpoint.keyJson("id"));
         assertThrows(IllegalArgumentException.class, () -> endpoint.keyHeader("X-Id:"));
+        assertThrows(IllegalArgumentException.class, () -> endpoint.keyForm(""));
+        assertThrows(IllegalArgumentException.class, () -> endpoint.keyParts(List.of(), List.of(), List.of()));
     }
 }
