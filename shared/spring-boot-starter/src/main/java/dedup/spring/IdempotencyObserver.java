@@ -25,4 +25,7 @@ public interface IdempotencyObserver {
 
     /** Called after each claim request or SQL check, whether or not it succeeded. */
     default void onCheck(String topic, Idempotent.Mode mode, Duration elapsed) {}
+
+    /** Called by the servlet filter for each webhook delivery without an id. */
+    default void onMissingId(String topic) {}
 }

@@ -49,6 +49,15 @@ final class DedupMetrics implements IdempotencyObserver {
                 .record(elapsed);
     }
 
+    @Override
+    public void onMissingId(String topic) {
+        Counter.builder("dedup.client.missing.ids")
+                .description("Webhook deliveries without an id")
+                .tags("topic", topic)
+                .register(registry.get())
+                .increment();
+    }
+
     /** Starts all counters of a topic at zero, so that an alert on a rate sees the first rare event. */
     private Counters register(String topic) {
         return new Counters(

@@ -8,6 +8,7 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Executor;
 import java.util.concurrent.TimeUnit;
+import java.util.function.IntPredicate;
 
 /**
  * Holds the claim of one request. The endpoint keeps a claim for the length of one call, but a servlet response can
@@ -21,8 +22,12 @@ final class Admission {
     private final CompletableFuture<Void> granted = new CompletableFuture<>();
     private final CompletableFuture<Response> produced = new CompletableFuture<>();
     private final CompletableFuture<Response> returned = new CompletableFuture<>();
+    private final IntPredicate completes;
+    private volatile CompletableFuture<Void> committed = CompletableFuture.completedFuture(null);
 
-    Admission(Executor executor, RequestEvents events, EndpointCall call) {
+    /** @param completes whether a response with this status completes the key */
+    Admission(Executor executor, RequestEvents events, IntPredicate completes, EndpointCall call) {
+        this.completes = completes;
         executor.execute(() -> {
             try {
                 Response response = call.handle(this::awaitApplication);
@@ -41,9 +46,23 @@ final class Admission {
         return granted.isDone() ? Optional.empty() : Optional.of(returned.join());
     }
 
-    /** Ends the claim with a response, and returns whether the service recorded that. */
+    /** Holds back the completion until {@link #endTransaction}. Call it before the application starts. */
+    void beginTransaction() {
+        committed = new CompletableFuture<>();
+    }
+
+    /** @param error null after a commit */
+    void endTransaction(RuntimeException error) {
+        if (error == null) committed.complete(null);
+        else committed.completeExceptionally(error);
+        if (hasEnded()) awaitEnd();
+    }
+
+    /** Ends the claim with a response. Returns false if the service did not record that. */
     boolean finish(Response response) {
         produced.complete(response);
+        // The transaction ends later on this same thread, so waiting for it would never end.
+        if (!committed.isDone()) return true;
         return returned.handle((sent, error) -> error == null && !sent.headers().containsKey(Replies.ENFORCED))
                 .join();
     }
@@ -51,7 +70,7 @@ final class Admission {
     /** Releases the key, unless the error means that the outcome is unknown. */
     void fail(Throwable error) {
         produced.completeExceptionally(error);
-        returned.exceptionally(rethrown -> null).join();
+        if (committed.isDone()) awaitEnd();
     }
 
     /** Ends the claim with this response, unless it ends in another way before the delay has passed. */
@@ -63,10 +82,16 @@ final class Admission {
         return produced.isDone();
     }
 
+    private void awaitEnd() {
+        returned.exceptionally(rethrown -> null).join();
+    }
+
     private Response awaitApplication() throws Exception {
         granted.complete(null);
         try {
-            return produced.get();
+            Response response = produced.get();
+            if (completes.test(response.status())) committed.get();
+            return response;
         } catch (ExecutionException failed) {
             throw failed.getCause() instanceof Exception cause ? cause : failed;
         }

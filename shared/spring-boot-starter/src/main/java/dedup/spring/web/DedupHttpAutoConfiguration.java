@@ -35,7 +35,7 @@ public class DedupHttpAutoConfiguration {
         FilterRegistrationBean<Filter> registration = new FilterRegistrationBean<>(new IdempotencyFilter(
                 properties,
                 endpoint(client, environment.getProperty("dedup.region"), properties),
-                new RequestReader((int) properties.maxRequestSize().toBytes(), multipartResolver.getIfUnique()),
+                new RequestReader(properties, multipartResolver.getIfUnique()),
                 new RequestEvents(properties, observers)));
         // The filter matches paths itself, because it must also see dispatches to other paths.
         registration.setDispatcherTypes(
@@ -46,13 +46,14 @@ public class DedupHttpAutoConfiguration {
     }
 
     private static IdempotentEndpoint endpoint(DedupClient client, String region, DedupHttpProperties properties) {
-        // Always requiring the key tells the filter when a JSON body has none, so it need not buffer the response.
+        // Always requiring the key tells the filter when a request has none, so it need not buffer the response.
         IdempotentEndpoint endpoint = IdempotentEndpoint.of(
                         client, properties.topic(), StringUtils.hasText(region) ? region : null)
                 .requireKey()
                 .waitFor(properties.waitTime())
                 .releaseOn(properties.releaseOn());
-        if (properties.keyHeader() != null) return endpoint.keyHeader(properties.keyHeader());
-        return properties.keyJson() == null ? endpoint : endpoint.keyJson(properties.keyJson());
+        return properties.isWebhook()
+                ? endpoint.keyParts(properties.keyHeaders(), properties.keyPointers(), properties.keyFields())
+                : endpoint;
     }
 }

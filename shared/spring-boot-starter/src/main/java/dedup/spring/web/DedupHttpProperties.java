@@ -4,6 +4,7 @@ import java.time.Duration;
 import java.util.List;
 import java.util.Set;
 import org.springframework.boot.context.properties.ConfigurationProperties;
+import org.springframework.boot.context.properties.bind.ConstructorBinding;
 import org.springframework.boot.context.properties.bind.DefaultValue;
 import org.springframework.boot.context.properties.bind.Name;
 import org.springframework.util.Assert;
@@ -17,8 +18,9 @@ import org.springframework.util.unit.DataSize;
  * @param paths Spring path patterns to deduplicate, relative to the context path.
  * @param required Whether a POST or PATCH request without a key gets 400.
  * @param callerHeader Header that identifies the client. By default, the authenticated principal does.
- * @param keyHeader Header with a webhook's delivery id, used instead of Idempotency-Key.
- * @param keyJson JSON Pointer to a webhook's delivery id, used instead of Idempotency-Key.
+ * @param keyHeaders Headers with the parts of a webhook's delivery id, used instead of Idempotency-Key.
+ * @param keyPointers JSON Pointers to the parts of a webhook's delivery id, used instead of Idempotency-Key.
+ * @param keyFields Form fields with the parts of a webhook's delivery id, used instead of Idempotency-Key.
  * @param releaseOn Response statuses after which a retry runs again. 307 and 308 always apply.
  * @param waitTime How long a duplicate waits for the first request before it gets 409.
  * @param maxRequestSize Largest request body that the filter reads. A larger request gets 413.
@@ -30,8 +32,9 @@ public record DedupHttpProperties(
         @DefaultValue("/**") List<String> paths,
         @DefaultValue("false") boolean required,
         String callerHeader,
-        String keyHeader,
-        String keyJson,
+        @Name("key-header") List<String> keyHeaders,
+        @Name("key-json") List<String> keyPointers,
+        @Name("key-form") List<String> keyFields,
 
         @DefaultValue({"401", "403", "408", "425", "429", "503"})
         Set<Integer> releaseOn,
@@ -41,6 +44,7 @@ public record DedupHttpProperties(
         @DefaultValue("1MB") DataSize maxResponseSize) {
     static final String IDEMPOTENCY_KEY = "Idempotency-Key";
 
+    @ConstructorBinding
     public DedupHttpProperties {
         Assert.hasText(topic, "dedup.http.topic must not be blank");
         Assert.isTrue(
@@ -49,8 +53,9 @@ public record DedupHttpProperties(
         Assert.isTrue(
                 callerHeader == null || StringUtils.hasText(callerHeader),
                 "dedup.http.caller-header must not be blank");
-        Assert.isTrue(
-                keyHeader == null || keyJson == null, "set only one of dedup.http.key-header and dedup.http.key-json");
+        keyHeaders = orEmpty(keyHeaders, "dedup.http.key-header");
+        keyPointers = rejoin(orEmpty(keyPointers, "dedup.http.key-json"));
+        keyFields = orEmpty(keyFields, "dedup.http.key-form");
         Assert.isTrue(
                 releaseOn.stream().allMatch(status -> status >= 300 && status <= 599),
                 "dedup.http.release-on must list statuses from 300 to 599");
@@ -59,13 +64,71 @@ public record DedupHttpProperties(
         requireBufferSize(maxResponseSize, "dedup.http.max-response-size");
     }
 
+    /** Settings with at most one header and one JSON Pointer, either of which may be null. */
+    public DedupHttpProperties(
+            String topic,
+            List<String> paths,
+            boolean required,
+            String callerHeader,
+            String keyHeader,
+            String keyJson,
+            Set<Integer> releaseOn,
+            Duration waitTime,
+            DataSize maxRequestSize,
+            DataSize maxResponseSize) {
+        this(
+                topic,
+                paths,
+                required,
+                callerHeader,
+                keyHeader == null ? null : List.of(keyHeader),
+                keyJson == null ? null : List.of(keyJson),
+                null,
+                releaseOn,
+                waitTime,
+                maxRequestSize,
+                maxResponseSize);
+    }
+
+    /** Returns the first of {@link #keyHeaders}, or null. */
+    public String keyHeader() {
+        return keyHeaders.isEmpty() ? null : keyHeaders.get(0);
+    }
+
+    /** Returns the first of {@link #keyPointers}, or null. */
+    public String keyJson() {
+        return keyPointers.isEmpty() ? null : keyPointers.get(0);
+    }
+
+    boolean hasKeyInBody() {
+        return !keyPointers.isEmpty() || !keyFields.isEmpty();
+    }
+
     boolean isWebhook() {
-        return keyJson != null || (keyHeader != null && !keyHeader.equalsIgnoreCase(IDEMPOTENCY_KEY));
+        return hasKeyInBody()
+                || keyHeaders.size() > 1
+                || (keyHeader() != null && !keyHeader().equalsIgnoreCase(IDEMPOTENCY_KEY));
     }
 
     /** Whether the client releases the key after a response with this status. */
     boolean releases(int status) {
-        return isWebhook() ? status / 100 != 2 : status == 307 || status == 308 || releaseOn.contains(status);
+        if (status == 307 || status == 308 || releaseOn.contains(status)) return true;
+        return isWebhook() && status / 100 != 2 && status != 502 && status != 504;
+    }
+
+    /** Whether the client completes the key. A status that neither completes nor releases is an unknown outcome. */
+    boolean completes(int status) {
+        return isWebhook() ? status / 100 == 2 : !releases(status);
+    }
+
+    private static List<String> orEmpty(List<String> values, String name) {
+        Assert.isTrue(values == null || !values.isEmpty(), name + " must not be empty");
+        return values == null ? List.of() : List.copyOf(values);
+    }
+
+    /** Spring splits a value at each comma, but a JSON Pointer may contain one. Only a slash begins the next pointer. */
+    private static List<String> rejoin(List<String> pieces) {
+        return pieces.isEmpty() ? pieces : List.of(String.join(",", pieces).split(",(?=/)"));
     }
 
     private static void requireBufferSize(DataSize size, String name) {

@@ -105,7 +105,7 @@ final class Exchange {
         } else if (handled != null && status >= 500 && properties.releases(status)) {
             // The exception decides, because a timeout that became a 503 must not release the key.
             admission.fail(handled);
-        } else if (recorded.isError() && !properties.releases(status)) {
+        } else if (recorded.isError() && properties.completes(status)) {
             withoutErrorPage = Replies.notStored(status);
             admission.finishAfter(ERROR_PAGE_WAIT, withoutErrorPage);
         } else {

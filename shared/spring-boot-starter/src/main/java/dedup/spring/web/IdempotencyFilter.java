@@ -10,7 +10,6 @@ import jakarta.servlet.http.HttpFilter;
 import jakarta.servlet.http.HttpServletRequest;
 import jakarta.servlet.http.HttpServletResponse;
 import java.io.IOException;
-import java.security.Principal;
 import java.util.Collections;
 import java.util.HashMap;
 import java.util.List;
@@ -21,7 +20,6 @@ import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
-import java.util.regex.Pattern;
 import org.springframework.http.server.PathContainer;
 import org.springframework.http.server.RequestPath;
 import org.springframework.scheduling.concurrent.CustomizableThreadFactory;
@@ -33,8 +31,6 @@ import org.springframework.web.util.pattern.PathPatternParser;
 final class IdempotencyFilter extends HttpFilter {
     private static final Set<String> METHODS = Set.of("POST", "PATCH");
     private static final String EXCHANGE = Exchange.class.getName();
-    /** A stored key starts like this if it belongs to a caller. */
-    private static final Pattern CALLER_PREFIX = Pattern.compile("\\s*\"?[0-9a-f]{32}/");
 
     private final DedupHttpProperties properties;
     private final IdempotentEndpoint endpoint;
@@ -79,33 +75,36 @@ final class IdempotencyFilter extends HttpFilter {
         if (request.getDispatcherType() != DispatcherType.REQUEST || !METHODS.contains(request.getMethod())) {
             return false;
         }
-        if (lacksKeyHeader(request) && !properties.required()) return false;
+        // The endpoint must see a webhook without an id, in order to report it.
+        if (lacksKeyHeader(request) && !properties.required() && !properties.isWebhook()) return false;
         PathContainer path = RequestPath.parse(request.getRequestURI(), request.getContextPath())
                 .pathWithinApplication();
         return paths.stream().anyMatch(pattern -> pattern.matches(path));
     }
 
+    /** Whether the headers alone show that the request has no key. */
     private boolean lacksKeyHeader(HttpServletRequest request) {
-        String name = Objects.requireNonNullElse(properties.keyHeader(), DedupHttpProperties.IDEMPOTENCY_KEY);
-        return properties.keyJson() == null && request.getHeader(name) == null;
+        if (!properties.isWebhook()) return request.getHeader(DedupHttpProperties.IDEMPOTENCY_KEY) == null;
+        return !properties.hasKeyInBody()
+                && properties.keyHeaders().stream().anyMatch(name -> request.getHeader(name) == null);
     }
 
     private void deduplicate(HttpServletRequest request, HttpServletResponse response, FilterChain chain)
             throws IOException, ServletException {
         RequestReader.Content content;
-        Optional<String> caller;
         try {
-            caller = caller(request);
             content = lacksKeyHeader(request) ? new RequestReader.Content(request, new byte[0]) : reader.read(request);
         } catch (RejectedRequestException rejected) {
             events.onRefused(rejected.response());
             Replies.send(rejected.response(), response);
             return;
         }
+        Optional<String> caller = caller(request);
         Request described = describe(request, content.body());
         Admission admission = new Admission(
                 claims,
                 events,
+                properties::completes,
                 application -> caller.isPresent()
                         ? endpoint.handle(described, caller.get(), application)
                         : endpoint.handle(described, application));
@@ -113,10 +112,12 @@ final class IdempotencyFilter extends HttpFilter {
         Optional<Response> refusal = admission.await();
         if (refusal.isEmpty()) {
             events.onCheck(startNs);
+            OuterTransaction.join(admission);
             Exchange exchange = new Exchange(admission, response, properties);
             request.setAttribute(EXCHANGE, exchange);
             exchange.start(content.request(), chain);
         } else if (!properties.required() && Replies.problemCode(refusal.get()).equals("key-missing")) {
+            events.onMissingKey();
             chain.doFilter(content.request(), response);
         } else {
             // The endpoint finds most causes of a 400 without calling the service.
@@ -127,20 +128,13 @@ final class IdempotencyFilter extends HttpFilter {
     }
 
     /** Returns empty for an anonymous request, and a blank caller if the configured header is missing. */
-    private Optional<String> caller(HttpServletRequest request) throws RejectedRequestException {
+    private Optional<String> caller(HttpServletRequest request) {
         if (properties.callerHeader() != null) {
             // A gateway may append its value to one that the client sent.
             return Optional.of(String.join(",", Collections.list(request.getHeaders(properties.callerHeader()))));
         }
-        Principal principal = request.getUserPrincipal();
-        if (principal != null) return Optional.of(Objects.requireNonNullElse(principal.getName(), ""));
-        // Anonymous and authenticated clients share the topic, so such a key could name another client's record.
-        String key = request.getHeader(DedupHttpProperties.IDEMPOTENCY_KEY);
-        if (!properties.isWebhook() && key != null && CALLER_PREFIX.matcher(key).lookingAt()) {
-            throw new RejectedRequestException(
-                    400, "key-invalid", "An anonymous key must not start with 32 hexadecimal digits and a slash");
-        }
-        return Optional.empty();
+        return Optional.ofNullable(request.getUserPrincipal())
+                .map(principal -> Objects.requireNonNullElse(principal.getName(), ""));
     }
 
     private static Request describe(HttpServletRequest request, byte[] body) {

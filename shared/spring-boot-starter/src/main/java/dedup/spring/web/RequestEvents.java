@@ -43,12 +43,20 @@ final class RequestEvents {
                         + "' failed. Check that dedup.url is reachable, dedup.token is valid and the topic exists.");
                 retry(Reason.UNAVAILABLE);
             }
+            case "key-missing" -> {
+                onMissingKey();
+                outcome(Outcome.REJECTED);
+            }
             default -> outcome(Outcome.REJECTED);
         }
     }
 
+    void onMissingKey() {
+        if (properties.isWebhook()) publish(observer -> observer.onMissingId(properties.topic()));
+    }
+
     void onResponse(Response response) {
-        if (properties.releases(response.status())) {
+        if (!properties.completes(response.status())) {
             onFailure();
             return;
         }

@@ -6,13 +6,18 @@ import jakarta.servlet.http.Part;
 import java.io.ByteArrayOutputStream;
 import java.io.IOException;
 import java.io.InputStream;
+import java.net.URLDecoder;
 import java.net.URLEncoder;
 import java.nio.charset.StandardCharsets;
+import java.util.ArrayList;
 import java.util.Collection;
+import java.util.Collections;
+import java.util.List;
 import java.util.Optional;
 import java.util.StringJoiner;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
+import java.util.stream.Stream;
 import org.springframework.util.StringUtils;
 import org.springframework.web.multipart.MultipartResolver;
 
@@ -25,11 +30,13 @@ final class RequestReader {
     record Content(HttpServletRequest request, byte[] body) {}
 
     private final int bytesMax;
+    private final boolean webhook;
     private final MultipartResolver multipartResolver;
 
     /** @param multipartResolver null if the application has none */
-    RequestReader(int bytesMax, MultipartResolver multipartResolver) {
-        this.bytesMax = bytesMax;
+    RequestReader(DedupHttpProperties properties, MultipartResolver multipartResolver) {
+        this.bytesMax = (int) properties.maxRequestSize().toBytes();
+        this.webhook = properties.isWebhook();
         this.multipartResolver = multipartResolver;
     }
 
@@ -89,11 +96,26 @@ final class RequestReader {
 
     private byte[] encodeParameters(HttpServletRequest request) throws RejectedRequestException {
         StringJoiner form = new StringJoiner("&");
-        request.getParameterMap().forEach((name, values) -> {
-            for (String value : values) form.add(escape(name) + "=" + escape(value));
-        });
+        // The container lists the query's values first. They are no part of a delivery id.
+        List<String> inQuery = webhook ? queryNames(request) : List.of();
+        request.getParameterMap()
+                .forEach((name, values) -> Stream.of(values)
+                        .skip(Collections.frequency(inQuery, name))
+                        .forEach(value -> form.add(escape(name) + "=" + escape(value))));
         if (request.getContentLengthLong() < 0) requireFits(form.length());
         return utf8(form.toString());
+    }
+
+    private static List<String> queryNames(HttpServletRequest request) {
+        List<String> names = new ArrayList<>();
+        for (String field : StringUtils.delimitedListToStringArray(request.getQueryString(), "&")) {
+            try {
+                names.add(URLDecoder.decode(field.split("=", 2)[0], StandardCharsets.UTF_8));
+            } catch (IllegalArgumentException malformed) {
+                // The container has also skipped a field with a broken escape.
+            }
+        }
+        return names;
     }
 
     private void requireFits(long bytes) throws RejectedRequestException {

@@ -28,6 +28,22 @@ class DedupHttpAutoConfigurationTest {
                 .run(context -> assertThat(context).getFailure().hasMessageContaining("dedup.url"));
     }
 
+    @Test
+    void theKeyPropertiesTakeLists() {
+        withUrl.withPropertyValues(
+                        "dedup.http.topic=t",
+                        "dedup.http.key-header[0]=a",
+                        "dedup.http.key-header[1]=b",
+                        "dedup.http.key-json=/last,first,/id",
+                        "dedup.http.key-form=c,d")
+                .run(context -> {
+                    DedupHttpProperties properties = context.getBean(DedupHttpProperties.class);
+                    assertThat(properties.keyHeaders()).containsExactly("a", "b");
+                    assertThat(properties.keyPointers()).containsExactly("/last,first", "/id");
+                    assertThat(properties.keyFields()).containsExactly("c", "d");
+                });
+    }
+
     @ParameterizedTest
     @CsvSource({
         "topic=, dedup.http.topic",
@@ -35,7 +51,8 @@ class DedupHttpAutoConfigurationTest {
         "caller-header=, dedup.http.caller-header",
         "key-json=id, JSON Pointer",
         "key-header=a:b, header name",
-        "key-header=a key-json=/id, only one",
+        "key-header=, dedup.http.key-header",
+        "key-form=, dedup.http.key-form",
         "release-on=200, dedup.http.release-on",
         "wait=-1s, dedup.http.wait",
         "max-request-size=0, dedup.http.max-request-size",

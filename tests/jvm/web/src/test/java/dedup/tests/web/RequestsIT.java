@@ -1,6 +1,7 @@
 package dedup.tests.web;
 
 import static org.assertj.core.api.Assertions.assertThat;
+import static org.awaitility.Awaitility.await;
 
 import dedup.client.IdempotentEndpoint;
 import java.net.http.HttpResponse;
@@ -115,10 +116,30 @@ class RequestsIT {
     @Test
     void anAnonymousKeyCannotNameTheRecordOfACaller() {
         Call call = APP.call("/pay").header("X-Login", "acme");
-        call.expectStored(201);
-        call.header("X-Login", null)
-                .header("Idempotency-Key", "822b33ad87c148a0a20a5ba7cd5ebcaa/" + call.key)
-                .expectProblem(400, "key-invalid");
+        HttpResponse<String> first = call.expectStored(201);
+        Call anonymous = APP.call("/pay").header("Idempotency-Key", "822b33ad87c148a0a20a5ba7cd5ebcaa/" + call.key);
+        assertThat(anonymous.expectStored(201).body()).isNotEqualTo(first.body());
+        call.expectReplayOf(first);
+    }
+
+    @ParameterizedTest
+    @CsvSource({"/pay, 201", "/send-error?status=402, 402", "/throw?kind=handled, 500"})
+    void aKeyCompletesOnlyIfTheTransactionOfAnEarlierFilterCommits(String target, int status) {
+        Call call = APP.call(target).header("X-Transaction", "rollback");
+        call.expectFresh(status);
+        await().until(() -> APP.state(call), state -> !state.equals("in_progress"));
+        assertThat(APP.state(call)).isEqualTo("released");
+        HttpResponse<String> first = call.header("X-Transaction", "commit").expectFresh(status);
+        await().until(() -> APP.state(call), "done"::equals);
+        call.expectReplayOf(first);
+        assertThat(APP.runs().count()).isEqualTo(2);
+    }
+
+    @Test
+    void aFailedCommitOfAnEarlierFilterIsAnUnknownOutcome() {
+        Call call = APP.call("/pay").header("X-Transaction", "fail");
+        call.send();
+        call.header("X-Transaction", null).expectProblem(409, "in-progress");
     }
 
     private static String upload(String boundary, String content) {

@@ -3,6 +3,7 @@ package dedup.tests.web;
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.awaitility.Awaitility.await;
 
+import io.micrometer.core.instrument.MeterRegistry;
 import java.net.http.HttpResponse;
 import java.net.http.HttpResponse.BodyHandlers;
 import java.time.Duration;
@@ -39,6 +40,30 @@ class SettingsIT {
                     app.call("/flush").start(BodyHandlers.ofLines()).join().body()) {
                 assertThat(lines.iterator().next()).isEqualTo("run 3");
             }
+        }
+    }
+
+    @Test
+    void aWebhookIdComesFromAFormThatAnEarlierFilterHasReadAndMissingIdsAreCounted() {
+        try (App app = new App("dedup.http.key-form=item,state")) {
+            String form = "application/x-www-form-urlencoded";
+            Call call = app.call("/form?item=query").header("X-Read-Early", "yes");
+            HttpResponse<String> first =
+                    call.body(form, "item=a%2Fb&state=sent").expectFresh(200);
+            assertThat(first.body()).isEqualTo("run 1 [query, a/b]");
+            call.header("X-Read-Early", null).expectReplayOf(first);
+            call.header("X-Read-Early", "yes").body(form, "state=sent").expectFresh(200);
+            call.expectFresh(200);
+            assertThat(app.bean(MeterRegistry.class)
+                            .get("dedup.client.missing.ids")
+                            .tags("topic", app.topic)
+                            .counter()
+                            .count())
+                    .isEqualTo(2);
+
+            Call gateway = app.call("/send-error?status=504").body(form, "item=a&state=sent");
+            gateway.expectFresh(504);
+            gateway.expectProblem(409, "in-progress");
         }
     }
 

@@ -19,7 +19,7 @@ import org.springframework.web.cors.CorsConfiguration;
 /** A Spring MVC application with Spring Security, CORS and a filter of its own. */
 @SpringBootConfiguration(proxyBeanMethods = false)
 @EnableAutoConfiguration
-@Import({Runs.class, SyncController.class, AsyncController.class})
+@Import({Runs.class, SyncController.class, AsyncController.class, TransactionFilter.class})
 class TestApplication {
     /** The header X-Login names the user. Only /private needs one. */
     @Bean
