@@ -32,6 +32,43 @@
       <version>5.14.5</version>
       <scope>test</scope>
     </dependency>
+    <!-- ConnectionErrorsTest classifies the real exceptions of these HTTP clients. -->
+    <dependency>
+      <groupId>com.squareup.okhttp3</groupId>
+      <artifactId>okhttp</artifactId>
+      <version>4.12.0</version>
+      <scope>test</scope>
+    </dependency>
+    <dependency>
+      <groupId>io.projectreactor.netty</groupId>
+      <artifactId>reactor-netty-http</artifactId>
+      <version>1.2.10</version>
+      <scope>test</scope>
+    </dependency>
+    <dependency>
+      <groupId>org.apache.httpcomponents</groupId>
+      <artifactId>httpclient</artifactId>
+      <version>4.5.14</version>
+      <scope>test</scope>
+    </dependency>
+    <dependency>
+      <groupId>org.apache.httpcomponents.client5</groupId>
+      <artifactId>httpclient5</artifactId>
+      <version>5.5.2</version>
+      <scope>test</scope>
+    </dependency>
+    <dependency>
+      <groupId>org.springframework</groupId>
+      <artifactId>spring-context</artifactId>
+      <version>6.2.19</version>
+      <scope>test</scope>
+    </dependency>
+    <dependency>
+      <groupId>org.springframework</groupId>
+      <artifactId>spring-webflux</artifactId>
+      <version>6.2.19</version>
+      <scope>test</scope>
+    </dependency>
   </dependencies>
 
   <build>
@@ -43,7 +80,8 @@
           <showWarnings>true</showWarnings>
           <failOnWarning>true</failOnWarning>
           <compilerArgs>
-            <arg>-Xlint:all</arg>
+            <!-- The excluded category reports on third-party jars. -->
+            <arg>-Xlint:all,-classfile</arg>
             <arg>-Xdoclint:all,-missing</arg>
           </compilerArgs>
         </configuration>
@@ -170,7 +208,6 @@
               <exclude>**/JsonValues.java</exclude>
               <exclude>**/KeySource.java</exclude>
               <exclude>**/KilledWorker.java</exclude>
-              <exclude>**/Lease.java</exclude>
               <exclude>**/LeaseLostException.java</exclude>
               <exclude>**/LiveIT.java</exclude>
               <exclude>**/LossyLineIT.java</exclude>

@@ -38,7 +38,7 @@ public enum Advice {
             case "already-completed" -> ACK;
             case "lease-lost" -> HOLD;
             case "unknown-region", "token-unknown" -> DEAD_LETTER;
-            default -> code.equals("invalid-field") && pointer.equals("/key") ? DEAD_LETTER : mayRepeat(status) ? HOLD : STOP;
+            default -> code.equals("invalid-field") && MessageFields.contains(pointer) ? DEAD_LETTER : mayRepeat(status) ? HOLD : STOP;
         };
     }
 

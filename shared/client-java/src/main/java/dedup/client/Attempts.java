@@ -11,6 +11,7 @@ import java.time.Duration;
 import java.util.ArrayDeque;
 import java.util.Deque;
 import java.util.Map;
+import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.ExecutionException;
@@ -53,20 +54,31 @@ final class Attempts {
 
     /** The JSON of a success. */
     Map<String, Object> ask(String method, String path, Map<String, Object> body) {
+        Optional<Problem> unsendable = MessageFields.findUnsendable(Fields.object(body));
+        if (unsendable.isPresent()) throw new DedupException(unsendable.get());
         String sent = body == null ? "" : Json.write(body);
+        // The owner of a claim waits for a new token, because giving up would repeat its work.
+        boolean holdsClaim = path.startsWith("/v1/claims/");
+        boolean tokenReplaced = false;
         uninterruptible = path.startsWith("/v1/claims/complete") || path.startsWith("/v1/claims/release");
         while (true) {
             // Sending now could use up a key without the caller learning the verdict.
             if (!uninterruptible && Thread.currentThread().isInterrupted()) throw new DedupException(Problem.noReply(unknown, "interrupted"));
             int at = untried.remove();
-            Object answer = attempt(method, settings.urls.get(at) + path, sent);
+            String token = settings.tokens.current();
+            Object answer = attempt(method, settings.urls.get(at) + path, sent, token);
             if (!(answer instanceof Problem told)) {
                 if (!Correlation.matches(Fields.object(body), Fields.object(answer))) throw new DedupException(Correlation.WRONG_RESPONSE);
                 return Fields.object(answer);
             }
             if (told.status() == 0) settings.shun(at);
+            if (told.isUnauthenticated() && settings.tokens.refresh(token) && !tokenReplaced) {
+                tokenReplaced = true;
+                untried.addFirst(at);
+                continue;
+            }
             Problem problem = unknown ? told.afterUnknown() : told;
-            if (!problem.mayRepeat()) throw DedupException.of(problem);
+            if (!problem.mayRepeat() && !(holdsClaim && problem.isUnauthenticated())) throw DedupException.of(problem);
             unknown = problem.applied();
             pause(problem);
         }
@@ -113,13 +125,13 @@ final class Attempts {
     }
 
     /** A {@link Problem}, or what the JSON of a success says. */
-    private Object attempt(String method, String url, String body) {
+    private Object attempt(String method, String url, String body, String token) {
         long ms = Math.max(Math.min(timeoutMs, leftMs()), ATTEMPT_MS_MIN);
         HttpRequest.Builder request = HttpRequest.newBuilder(URI.create(url)).header("content-type", "application/json")
             // The service gives up before we do, and can then say what became of the call.
             .header("dedup-deadline-ms", String.valueOf(Math.max(ms * 9 / 10, 1)))
             .method(method, body.isEmpty() ? HttpRequest.BodyPublishers.noBody() : HttpRequest.BodyPublishers.ofString(body));
-        if (settings.token != null) request.header("authorization", "Bearer " + settings.token);
+        if (token != null) request.header("authorization", "Bearer " + token);
         String trace = settings.traceparent.get();
         if (trace != null) request.header("traceparent", trace);
 

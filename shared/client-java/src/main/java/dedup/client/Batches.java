@@ -34,13 +34,16 @@ final class Batches {
     }
 
     private void ask() {
-        List<Integer> asked = IntStream.range(0, items.size()).boxed().toList();
+        for (int n = 0; n < items.size(); n++) {
+            answers.set(n, MessageFields.findUnsendable(items.get(n)).map(problem -> Map.of("problem", problem.raw())).orElse(null));
+        }
+        List<Integer> asked = IntStream.range(0, items.size()).filter(n -> answers.get(n) == null).boxed().toList();
         while (!asked.isEmpty()) {
             Map<String, Object> reply;
             try {
                 reply = attempts.ask("POST", path, Map.of("items", asked.stream().map(items::get).toList()));
             } catch (DedupException error) {
-                if (asked.size() == items.size() && answers.get(0) == null) throw error;
+                if (answers.get(asked.get(0)) == null) throw error;
                 // The others have their answers, and some of them a claim.
                 asked.forEach(n -> answers.set(n, Map.of("problem", told(error.problem(), unknown.contains(n)))));
                 return;

@@ -3,10 +3,10 @@ package dedup.client;
 import java.net.URLEncoder;
 import java.net.http.HttpClient;
 import java.nio.charset.StandardCharsets;
+import java.nio.file.Path;
 import java.time.Duration;
 import java.util.LinkedHashMap;
 import java.util.List;
-import java.util.Locale;
 import java.util.Map;
 import java.util.Optional;
 import java.util.function.Supplier;
@@ -33,7 +33,17 @@ public final class DedupClient {
 
     /** Calls with this bearer token. */
     public DedupClient withToken(String token) {
-        return new DedupClient(settings.with(copy -> copy.token = token));
+        return new DedupClient(settings.with(copy -> copy.tokens = Tokens.fixed(token)));
+    }
+
+    /** Gets the bearer token on first use and after each 401. Other calls may wait for the supplier, so give it a timeout. */
+    public DedupClient withTokenSupplier(Supplier<String> supplier) {
+        return new DedupClient(settings.with(copy -> copy.tokens = Tokens.from(supplier)));
+    }
+
+    /** Reads the bearer token from this file on first use, after each 401, and when the last read is 30 seconds old. */
+    public DedupClient withTokenFile(Path file) {
+        return new DedupClient(settings.with(copy -> copy.tokens = Tokens.from(file)));
     }
 
     /**
@@ -59,7 +69,7 @@ public final class DedupClient {
 
     /**
      * Claims the key, runs the handler in this thread while renewing the lease, and records the outcome. An exception releases the key,
-     * except that {@link FailedForGoodException} completes it as failed. After a timeout, an interrupt, a lost lease or an
+     * except that {@link FailedForGoodException} completes it as failed. After a timeout, an interrupt, a lost connection or lease, or an
      * {@link OutcomeUnknownException}, the lease is left to expire.
      */
     public <T> Processed<T> processOnce(String topic, Claim claim, Handler<T> handler) {
@@ -132,28 +142,28 @@ public final class DedupClient {
 
     /** The work is done; {@code result} is what duplicates get back, or null. */
     public Settled complete(String claimToken, StoredResult result) {
-        return end(settings, new End.Complete(claimToken, result, false), settings.deadline);
+        return end(new End.Complete(claimToken, result, false));
     }
 
     /** The work failed for good: the key is done, and duplicates are told so. */
     public Settled fail(String claimToken, StoredResult result) {
-        return end(settings, new End.Complete(claimToken, result, true), settings.deadline);
+        return end(new End.Complete(claimToken, result, true));
     }
 
     /** The work was not done; the next attempt is shown the note, if there is one. */
     public Settled release(String claimToken, String note) {
-        return end(settings, new End.Release(claimToken, note), settings.deadline);
+        return end(new End.Release(claimToken, note));
     }
 
     /** The work takes longer: {@code lease} from now on; null: the topic's. The note is for the next owner, should this one die. */
     public Settled extend(String claimToken, Duration lease, String note) {
-        return end(settings, new End.Extend(claimToken, lease, note), settings.deadline);
+        return end(new End.Extend(claimToken, lease, note));
     }
 
-    /** Ends of one kind. */
+    /** Sends elements of one type as they are. Unlike the single calls, it does not drop a rejected result or note. */
     public <E extends End> List<Item<Settled>> endBatch(List<E> ends) {
         if (ends.isEmpty()) return List.of();
-        return Batches.ask(settings, path(ends.get(0)) + "/batch", ends.stream().map(End::write).toList(), Settled::read);
+        return Batches.ask(settings, Ends.path(ends.get(0)) + "/batch", ends.stream().map(End::write).toList(), Settled::read);
     }
 
     /** What each tier knows of a key; claims nothing. */
@@ -216,12 +226,10 @@ public final class DedupClient {
         return new Attempts(settings).ask("PUT", machinePath(machine, ""), definition);
     }
 
-    static Settled end(Settings settings, End end, Duration deadline) {
-        return Settled.read(new Attempts(settings, deadline, Duration.ZERO).ask("POST", path(end), end.write()));
-    }
-
-    private static String path(End end) {
-        return "/v1/claims/" + end.getClass().getSimpleName().toLowerCase(Locale.ROOT);
+    private Settled end(End end) {
+        return Ends.single(settings).send(List.of(end), settings.deadline).get(0).either(settled -> settled, problem -> {
+            throw DedupException.of(problem);
+        });
     }
 
     private static String path(String topic, String call) {

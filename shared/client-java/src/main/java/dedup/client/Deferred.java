@@ -1,5 +1,6 @@
 package dedup.client;
 
+import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.Collection;
@@ -20,13 +21,15 @@ import java.util.stream.Stream;
 final class Deferred {
     /** Matched by name, so that the client does not depend on these libraries. */
     private static final Pattern LAZY_TYPES = Pattern.compile(String.join("|",
-        "java\\.lang\\.Runnable",
-        "java\\.util\\.(Iterator|Enumeration|Spliterator|stream\\.BaseStream|function\\.\\w+|concurrent\\.(Callable|Flow\\$Publisher))",
+        "java\\.util\\.(stream\\.BaseStream|concurrent\\.Flow\\$Publisher)",
         "org\\.reactivestreams\\.Publisher",
         "io\\.reactivex\\..*(Observable|Single|Maybe|Completable)Source",
         "io\\.smallrye\\.mutiny\\.Uni",
-        "kotlin\\.(Function|sequences\\.Sequence)",
+        "kotlin\\.sequences\\.Sequence",
         "kotlinx\\.coroutines\\.flow\\.Flow"));
+    /** Ordinary results implement these too: Spring Data's {@code Page} is a {@code Supplier}. */
+    private static final Pattern FUNCTION_TYPES = Pattern.compile(
+        "java\\.lang\\.Runnable|java\\.util\\.(Iterator|Enumeration|Spliterator|function\\.\\w+|concurrent\\.Callable)|kotlin\\.Function");
     /** Futures that are already running, but offer no JDK interface to wait on. */
     private static final Pattern FOREIGN_FUTURES =
         Pattern.compile("io\\.vertx\\.core\\.Future|scala\\.concurrent\\.Future|kotlinx\\.coroutines\\.Job");
@@ -36,9 +39,13 @@ final class Deferred {
     private static final ClassValue<Kind> KINDS = new ClassValue<>() {
         @Override
         protected Kind computeValue(Class<?> type) {
-            if (Enum.class.isAssignableFrom(type)) return Kind.VALUE;
             if (inherits(type, FOREIGN_FUTURES)) return Kind.RUNNING;
-            return type.isSynthetic() || inherits(type, LAZY_TYPES) ? Kind.LAZY : Kind.VALUE;
+            if (Enum.class.isAssignableFrom(type) || type.isRecord()) return Kind.VALUE;
+            if (inherits(type, LAZY_TYPES)) return Kind.LAZY;
+            if (Iterable.class.isAssignableFrom(type) || Map.class.isAssignableFrom(type)) return Kind.VALUE;
+            boolean lambda = type.isSynthetic() && type.getSuperclass() == Object.class;
+            boolean onlyAFunction = type.isAnonymousClass() || type.getName().startsWith("java.");
+            return lambda || onlyAFunction && inherits(type, FUNCTION_TYPES) ? Kind.LAZY : Kind.VALUE;
         }
     };
 
@@ -47,6 +54,16 @@ final class Deferred {
 
         LazyResultException(Object value) {
             super("the handler returned a " + value.getClass().getName() + " that has not run; run it in the handler or return a future");
+        }
+    }
+
+    /** The outcome is unknown, and would be again on every redelivery, so the advice is to stop. */
+    static final class UnawaitableException extends DedupException {
+        private static final long serialVersionUID = 1;
+
+        UnawaitableException(Object future) {
+            super(new Problem("outcome-unknown", 400, "the handler returned a " + future.getClass().getName()
+                + " that cannot be awaited; return a CompletionStage", true, Duration.ZERO, Map.of()));
         }
     }
 
@@ -102,9 +119,7 @@ final class Deferred {
         while (!pending.isEmpty()) {
             try {
                 Object value = unwrap(pending.remove(pending.size() - 1));
-                if (kind(value) != Kind.VALUE) {
-                    throw new OutcomeUnknownException("the result has a " + value.getClass().getName() + " that cannot be awaited");
-                }
+                if (kind(value) == Kind.RUNNING) throw new UnawaitableException(value);
                 if (seen.add(value)) pending.addAll(elements(value));
             } catch (Exception error) {
                 if (Failures.isOutcomeUnknown(error)) throw error;
@@ -118,9 +133,7 @@ final class Deferred {
         try {
             if (value instanceof Collection<?> items) return new ArrayList<>(items);
             if (value instanceof Map<?, ?> map) return new ArrayList<>(map.values());
-            if (value instanceof Record record) {
-                return JsonValues.components(record).values().stream().filter(component -> kind(component) != Kind.LAZY).toList();
-            }
+            if (value instanceof Record record) return new ArrayList<>(JsonValues.components(record).values());
         } catch (RuntimeException | Error unreadable) {
             // The handler has finished. The encoder reports the unreadable result.
         }
@@ -144,8 +157,7 @@ final class Deferred {
     }
 
     private static Kind kind(Object value) {
-        if (value instanceof Process process) return process.isAlive() ? Kind.RUNNING : Kind.VALUE;
-        if (value instanceof Thread thread && thread.getState() != Thread.State.NEW) return thread.isAlive() ? Kind.RUNNING : Kind.VALUE;
+        if (value instanceof Thread thread) return thread.getState() == Thread.State.NEW ? Kind.LAZY : Kind.VALUE;
         return value == null || value instanceof Future<?> ? Kind.VALUE : KINDS.get(value.getClass());
     }
 

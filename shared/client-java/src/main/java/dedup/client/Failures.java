@@ -2,6 +2,7 @@ package dedup.client;
 
 import java.util.Collections;
 import java.util.IdentityHashMap;
+import java.util.Objects;
 import java.util.Set;
 import java.util.regex.Pattern;
 import java.util.stream.Stream;
@@ -22,12 +23,23 @@ final class Failures {
     }
 
     private static boolean isOutcomeUnknown(Throwable error, Set<Throwable> seen) {
-        if (error == null || !seen.add(error)) return false;
-        if (error instanceof DedupException call && call.problem().applied()) return true;
-        for (Class<?> type = error.getClass(); type != null; type = type.getSuperclass()) {
-            if (UNKNOWN.matcher(type.getSimpleName()).find()) return true;
+        boolean lost = false;
+        for (Throwable cause = error; cause != null && seen.add(cause); cause = cause.getCause()) {
+            if (cause instanceof DedupException call && call.problem().applied()) return true;
+            // Libraries that retry attach their earlier attempts as suppressed exceptions.
+            if (Stream.of(cause.getSuppressed()).anyMatch(each -> isOutcomeUnknown(each, seen))) return true;
+            // Nothing was sent, even if a timeout or a reset is what made the connection fail.
+            if (ConnectionErrors.isConnectFailure(cause)) return false;
+            if (hasType(cause, UNKNOWN)) return true;
+            lost |= ConnectionErrors.isLost(cause);
         }
-        return isOutcomeUnknown(error.getCause(), seen) || Stream.of(error.getSuppressed()).anyMatch(each -> isOutcomeUnknown(each, seen));
+        return lost;
+    }
+
+    /** Whether the pattern occurs in the simple name of the error's class or of a superclass. */
+    static boolean hasType(Throwable error, Pattern names) {
+        return Stream.<Class<?>>iterate(error.getClass(), Objects::nonNull, Class::getSuperclass)
+            .anyMatch(type -> names.matcher(type.getSimpleName()).find());
     }
 
     /** Returns the error's text, shortened and without characters that the service rejects. */

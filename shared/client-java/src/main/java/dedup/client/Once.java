@@ -4,6 +4,7 @@ import java.lang.System.Logger.Level;
 import java.time.Duration;
 import java.util.Collections;
 import java.util.List;
+import java.util.Map;
 import java.util.Optional;
 
 /** Claims a key, runs the handler and applies the rules of docs/reference/handler-outcomes.md. */
@@ -11,11 +12,10 @@ final class Once<T> {
     static final Duration RELEASE_MAX = Duration.ofSeconds(5);
     /** How long an HTTP response waits for its completion. */
     private static final Duration RESPONSE_DELAY_MAX = Duration.ofSeconds(5);
-    /** The highest {@code limits.result_bytes}. Uploading a larger result would only delay the completion. */
-    static final int RESULT_BYTES_MAX = 1 << 20;
     private static final System.Logger LOG = System.getLogger("dedup.client");
 
     private final Settings settings;
+    private final Ends ends;
     private final Claim claim;
     private final Grant grant;
     private final Work work;
@@ -25,8 +25,9 @@ final class Once<T> {
         this.settings = settings;
         this.claim = claim;
         this.grant = grant;
-        this.work = new Work(grant, claim.http == null);
-        this.lease = new Lease(settings, work, claim.members.get("lease_ms") instanceof Long ms ? Duration.ofMillis(ms) : null);
+        this.ends = Ends.single(settings);
+        this.lease = new Lease(ends, List.of(claim), Map.of(0, grant));
+        this.work = new Work(grant, lease, claim.http == null);
     }
 
     static <T> Processed<T> process(DedupClient client, Settings settings, String topic, Claim claim, Handler<T> handler) {
@@ -46,6 +47,7 @@ final class Once<T> {
     }
 
     private Processed<T> run(Handler<T> handler) {
+        lease.start(work::lose);
         try (lease) {
             T value;
             try {
@@ -81,7 +83,7 @@ final class Once<T> {
 
     /** Releases the key, or returns the reason why the outcome is unknown. */
     private Optional<Problem> fail(Throwable error) {
-        Optional<Problem> unknown = lease.lost();
+        Optional<Problem> unknown = error instanceof Deferred.UnawaitableException unawaitable ? Optional.of(unawaitable.problem()) : lease.lost();
         if (unknown.isEmpty() && (Thread.currentThread().isInterrupted() || Failures.isOutcomeUnknown(error))) {
             unknown = Optional.of(Problem.local("outcome-unknown", Failures.note(error)));
         }
@@ -101,11 +103,7 @@ final class Once<T> {
             if (lost.isEmpty()) release("the response had status " + status);
             return lost;
         }
-        Optional<Problem> problem = complete(result, failed, Collections.min(List.of(settings.deadline, RESPONSE_DELAY_MAX)));
-        if (problem.filter(Problem::mayRepeat).isPresent()) {
-            inBackground("dedup-complete", () -> complete(result, failed, settings.deadline));
-        }
-        return problem;
+        return complete(result, failed, Collections.min(List.of(settings.deadline, RESPONSE_DELAY_MAX)));
     }
 
     /** Returns null if the value cannot be encoded. */
@@ -120,30 +118,16 @@ final class Once<T> {
     }
 
     private Optional<Problem> complete(StoredResult result, boolean failed, Duration deadline) {
-        if (result != null && result.body().length > RESULT_BYTES_MAX) {
-            LOG.log(Level.WARNING, "the result is too large and is not stored");
-            return complete(null, failed, deadline);
-        }
-        Optional<Problem> problem = send(new End.Complete(grant.claimToken(), result, failed), deadline);
-        return result != null && isRejected(problem) ? complete(null, failed, deadline) : problem;
+        return report("result", ends.complete(List.of(new End.Complete(grant.claimToken(), result, failed)), deadline));
     }
 
     private void release(String note) {
-        // The service can be configured with a lower limit for notes.
-        if (isRejected(send(new End.Release(grant.claimToken(), note), RELEASE_MAX)) && note != null) release(null);
+        report("release", ends.send(List.of(new End.Release(grant.claimToken(), note)), RELEASE_MAX));
     }
 
-    private static boolean isRejected(Optional<Problem> problem) {
-        return problem.isPresent() && problem.get().advice() == Advice.STOP;
-    }
-
-    private Optional<Problem> send(End end, Duration deadline) {
-        try {
-            DedupClient.end(settings, end, deadline);
-            return Optional.empty();
-        } catch (RuntimeException error) {
-            LOG.log(Level.WARNING, "the service did not record the " + (end instanceof End.Release ? "release" : "result"), error);
-            return Optional.of(Problem.of(error));
-        }
+    private static Optional<Problem> report(String subject, List<Item<Settled>> items) {
+        Optional<Problem> problem = Ends.problems(items).stream().findAny();
+        problem.ifPresent(cause -> LOG.log(Level.WARNING, "the service did not record the " + subject, DedupException.of(cause)));
+        return problem;
     }
 }

@@ -1,9 +1,9 @@
 package dedup.client;
 
 import java.lang.System.Logger.Level;
+import java.time.Duration;
 import java.util.List;
 import java.util.NavigableMap;
-import java.util.Optional;
 import java.util.concurrent.Callable;
 import java.util.concurrent.ConcurrentSkipListMap;
 
@@ -14,17 +14,17 @@ import java.util.concurrent.ConcurrentSkipListMap;
 public final class OpenClaims implements AutoCloseable {
     private static final System.Logger LOG = System.getLogger("dedup.client");
 
-    private final DedupClient client;
-    private final DedupClient releaseClient;
+    private final Ends ends;
+    private final Duration deadline;
     private final List<Item<ClaimDecision>> decisions;
     /** The grants that are still open, by their index in the request. */
     private final NavigableMap<Integer, Grant> grants = new ConcurrentSkipListMap<>();
 
-    private final BatchLease lease;
+    private final Lease lease;
 
     OpenClaims(DedupClient client, Settings settings, String topic, List<Claim> claims) {
-        this.client = client;
-        this.releaseClient = client.withTimes(settings.timeout, Once.RELEASE_MAX);
+        this.ends = Ends.batch(settings);
+        this.deadline = settings.deadline;
         this.decisions = client.claimBatch(topic, claims);
         for (int index = 0; index < decisions.size(); index++) {
             if (decisions.get(index) instanceof Item.Answered<ClaimDecision> item
@@ -32,7 +32,8 @@ public final class OpenClaims implements AutoCloseable {
                 grants.put(index, grant);
             }
         }
-        this.lease = new BatchLease(client, settings.timeout, claims, grants);
+        this.lease = new Lease(ends, claims, grants);
+        lease.start(loss -> {});
     }
 
     /**
@@ -65,19 +66,14 @@ public final class OpenClaims implements AutoCloseable {
      *
      * @param result what duplicates receive, or null
      * @param failed whether the work failed permanently
-     * @return a problem for each completion that was not recorded
+     * @return a problem for each completion that was not recorded; after an outage or a 401, it is retried in the
+     *     background
      */
     public List<Problem> complete(StoredResult result, boolean failed) {
-        if (result != null && result.body().length > Once.RESULT_BYTES_MAX) {
-            LOG.log(Level.WARNING, "the result is too large and is not stored");
-            return complete(null, failed);
-        }
-        List<Problem> problems = send(
-                client,
-                grants.values().stream()
-                        .map(grant -> new End.Complete(grant.claimToken(), result, failed))
-                        .toList());
-        if (result != null && isRejected(problems)) return complete(null, failed);
+        List<End.Complete> completions = grants.values().stream()
+                .map(grant -> new End.Complete(grant.claimToken(), result, failed))
+                .toList();
+        List<Problem> problems = Ends.problems(ends.complete(completions, deadline));
         close();
         return problems;
     }
@@ -89,11 +85,11 @@ public final class OpenClaims implements AutoCloseable {
      */
     public void releaseFrom(int index, String note) {
         NavigableMap<Integer, Grant> tail = grants.tailMap(index, true);
-        List<Grant> released = List.copyOf(tail.values());
+        List<End.Release> releases = tail.values().stream()
+                .map(grant -> new End.Release(grant.claimToken(), note))
+                .toList();
         tail.clear();
-        List<Problem> problems = release(released, note);
-        // The service can be configured with lower limits for notes and requests.
-        if (note != null && isRejected(problems)) problems = release(released, null);
+        List<Problem> problems = Ends.problems(ends.send(releases, Once.RELEASE_MAX));
         if (!problems.isEmpty()) {
             LOG.log(
                     Level.WARNING,
@@ -105,7 +101,8 @@ public final class OpenClaims implements AutoCloseable {
 
     /** Releases all open claims after the handler threw, or lets them expire if its outcome is unknown. */
     public void fail(Throwable error) {
-        boolean unknown = lease.isLost() || Thread.currentThread().isInterrupted() || Failures.isOutcomeUnknown(error);
+        boolean unknown =
+                lease.lost().isPresent() || Thread.currentThread().isInterrupted() || Failures.isOutcomeUnknown(error);
         if (!unknown) releaseFrom(0, Failures.note(error));
         close();
     }
@@ -115,29 +112,5 @@ public final class OpenClaims implements AutoCloseable {
     public void close() {
         grants.clear();
         lease.close();
-    }
-
-    private List<Problem> release(List<Grant> released, String note) {
-        return send(
-                releaseClient,
-                released.stream()
-                        .map(grant -> new End.Release(grant.claimToken(), note))
-                        .toList());
-    }
-
-    private static List<Problem> send(DedupClient client, List<? extends End> ends) {
-        try {
-            return client.endBatch(ends).stream()
-                    .<Optional<Problem>>map(item -> item.either(settled -> Optional.empty(), Optional::of))
-                    .flatMap(Optional::stream)
-                    .toList();
-        } catch (RuntimeException error) {
-            Problem problem = Problem.of(error);
-            return ends.stream().map(end -> problem).toList();
-        }
-    }
-
-    private static boolean isRejected(List<Problem> problems) {
-        return problems.stream().anyMatch(problem -> problem.advice() == Advice.STOP);
     }
 }

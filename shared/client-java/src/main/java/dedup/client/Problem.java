@@ -24,10 +24,6 @@ public record Problem(String code, int status, String detail, boolean applied, D
         return new Problem(code, 0, detail, true, Duration.ZERO, Map.of());
     }
 
-    static Problem of(Exception error) {
-        return error instanceof DedupException call ? call.problem() : noReply(true, Failures.note(error));
-    }
-
     /** From the service's JSON; an object of somebody else (a proxy's page) becomes a problem without much to say. */
     static Problem read(Map<String, Object> raw, int replied, Duration header) {
         Fields fields = new Fields(raw);
@@ -50,7 +46,15 @@ public record Problem(String code, int status, String detail, boolean applied, D
 
     /** The same, after an earlier attempt that may have been applied: only what is said of the record itself settles that. */
     Problem afterUnknown() {
-        boolean settled = code.equals("lease-lost") || code.equals("already-completed");
-        return settled ? this : new Problem(code, status, detail, true, retryAfter, raw);
+        return endsClaim() ? this : new Problem(code, status, detail, true, retryAfter, raw);
+    }
+
+    /** Whether the claim token no longer holds its key. */
+    boolean endsClaim() {
+        return code.equals("lease-lost") || code.equals("already-completed");
+    }
+
+    boolean isUnauthenticated() {
+        return status == 401;
     }
 }

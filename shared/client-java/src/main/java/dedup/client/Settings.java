@@ -17,7 +17,7 @@ final class Settings {
     final List<String> urls;
     private final AtomicLongArray shunnedAt;
     HttpClient http;
-    String token;
+    Tokens tokens = Tokens.fixed(null);
     Duration timeout = Duration.ofSeconds(10);
     Duration deadline = Duration.ofSeconds(30);
     Supplier<String> traceparent = () -> null;
@@ -42,7 +42,7 @@ final class Settings {
     Settings with(Consumer<Settings> change) {
         Settings copy = new Settings(urls, shunnedAt);
         copy.http = http;
-        copy.token = token;
+        copy.tokens = tokens;
         copy.timeout = timeout;
         copy.deadline = deadline;
         copy.traceparent = traceparent;

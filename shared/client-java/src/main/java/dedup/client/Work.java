@@ -5,13 +5,15 @@ import java.util.Optional;
 /** What a handler is given: the claim it works under. */
 public final class Work {
     private final Grant grant;
+    private final Lease lease;
     private final boolean interruptOnLoss;
     private Thread worker = Thread.currentThread();
-    private Problem lost;
+    private Problem loss;
     private boolean interruptedByLoss;
 
-    Work(Grant grant, boolean interruptOnLoss) {
+    Work(Grant grant, Lease lease, boolean interruptOnLoss) {
         this.grant = grant;
+        this.lease = lease;
         this.interruptOnLoss = interruptOnLoss;
     }
 
@@ -20,9 +22,12 @@ public final class Work {
         return grant;
     }
 
-    /** Present once the lease is lost. The handler's thread is then interrupted, unless it serves an HTTP request. */
+    /**
+     * Present while the lease is expired, until a renewal succeeds. Once the service reports the loss, it stays present and the handler's
+     * thread is interrupted, unless it serves an HTTP request.
+     */
     public synchronized Optional<Problem> lost() {
-        return Optional.ofNullable(lost);
+        return worker == null ? Optional.ofNullable(loss) : Optional.ofNullable(loss).or(lease::expiry);
     }
 
     /** Call it before each step that must not be done twice at once. */
@@ -34,7 +39,7 @@ public final class Work {
 
     synchronized void lose(Problem problem) {
         if (worker == null) return;
-        lost = problem;
+        loss = problem;
         interruptedByLoss = interruptOnLoss && !worker.isInterrupted();
         if (interruptedByLoss) worker.interrupt();
     }

@@ -111,14 +111,14 @@ public class LiveIT {
     }
 
     @Test
-    public void testATimeInTheWrongUnitStopsTheConsumer() {
+    public void testATimeInTheWrongUnitRejectsTheMessage() {
         String topic = topic(Map.of());
         long seconds = Instant.now().getEpochSecond();
         Map.of(seconds, "looks like seconds", seconds * 1_000_000, "microseconds").forEach((number, message) -> {
             Claim claim = Claim.of(key).sentAt(Instant.ofEpochMilli(number));
             Processed.Unsettled<?> result = assertInstanceOf(Processed.Unsettled.class, client.processOnce(topic, claim, work -> "ran"));
             assertFalse(result.ran());
-            assertEquals(Advice.STOP, result.advice());
+            assertEquals(Advice.DEAD_LETTER, result.advice());
             assertTrue(result.problem().detail().contains(message), result.problem().detail());
         });
     }

@@ -26,7 +26,6 @@ import java.util.Optional;
 import java.util.concurrent.Callable;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.ForkJoinPool;
 import java.util.concurrent.SubmissionPublisher;
 import java.util.concurrent.TimeUnit;
@@ -99,7 +98,7 @@ public class OutcomesIT {
         try (Faulty link = new Faulty(LiveIT.url("eu"), noRenewals)) {
             Claim claim = newClaim().lease(Duration.ofSeconds(1));
             DedupClient.of(link.url).processOnce(TOPIC, claim, work -> {
-                assertThrows(InterruptedException.class, () -> new CountDownLatch(1).await(30, TimeUnit.SECONDS));
+                Fixture.waitUntil(() -> work.lost().isPresent());
                 throw new IOException("stopped");
             });
             assertEquals("in_doubt", nextVerdict(claim.waitFor(Duration.ofSeconds(20))));
@@ -165,10 +164,34 @@ public class OutcomesIT {
         }
     }
 
+    private static class Receipt implements Supplier<String>, Runnable {
+        @Override
+        public String get() {
+            return "paid";
+        }
+
+        @Override
+        public void run() {}
+    }
+
+    private interface Page extends Iterable<String>, Supplier<Stream<String>> {
+        @Override
+        default Stream<String> get() {
+            return Stream.of("paid");
+        }
+    }
+
+    @Test
+    public void testAResultThatOnlyResemblesUnfinishedWorkCompletes() {
+        Page page = List.of("paid")::iterator;
+        for (Object result : List.of(new Receipt(), page, Optional.of(page), List.of(new Receipt()), List.of("paid", Stream.of(1)),
+                Map.of("format", (Supplier<?>) () -> 1), Thread.currentThread())) {
+            expect(Advice.ACK, "duplicate", work -> result);
+        }
+    }
+
     @Test
     public void testPartlyRunResultsHaveAnUnknownOutcome() {
-        expect(Advice.HOLD, "in_progress", work -> Thread.currentThread());
-        expect(Advice.HOLD, "in_progress", work -> List.of("paid", Stream.of(1)));
         expect(Advice.HOLD, "in_progress", work -> (Iterable<Integer>) Stream.of("x").map(Integer::valueOf)::iterator);
     }
 

@@ -1,0 +1,156 @@
+package dedup.client;
+
+import java.lang.System.Logger.Level;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Locale;
+import java.util.concurrent.Semaphore;
+import java.util.function.Predicate;
+import java.util.stream.IntStream;
+import java.util.stream.Stream;
+
+/** Sends completions, releases and extensions. A result or note that the service rejects never keeps a claim open. */
+final class Ends {
+    /** The highest {@code limits.result_bytes}. Uploading a larger result would only delay the completion. */
+    private static final int RESULT_BYTES_MAX = 1 << 20;
+    /** A server may reject a larger upload by closing the connection, which looks like an outage. */
+    private static final int UPLOAD_BYTES_SAFE = 64 << 10;
+
+    private static final String CLIENT_ERROR = "client-error";
+    private static final Duration BACKGROUND_TIME_MAX = Duration.ofMinutes(10);
+    private static final Semaphore BACKGROUND_THREADS = new Semaphore(256);
+    private static final System.Logger LOG = System.getLogger("dedup.client");
+
+    private final Settings settings;
+    private final boolean batch;
+
+    private Ends(Settings settings, boolean batch) {
+        this.settings = settings;
+        this.batch = batch;
+    }
+
+    /** Takes lists of one element. */
+    static Ends single(Settings settings) {
+        return new Ends(settings, false);
+    }
+
+    static Ends batch(Settings settings) {
+        return new Ends(settings, true);
+    }
+
+    static String path(End end) {
+        return "/v1/claims/" + end.getClass().getSimpleName().toLowerCase(Locale.ROOT);
+    }
+
+    static List<Problem> problems(List<Item<Settled>> items) {
+        return items.stream()
+                .flatMap(item -> item.<Stream<Problem>>either(settled -> Stream.empty(), Stream::of))
+                .toList();
+    }
+
+    /** Returns one item per element, even if the whole request fails. All elements have the same type. */
+    List<Item<Settled>> send(List<? extends End> ends, Duration deadline) {
+        List<End> sent = ends.stream().map(Ends::withoutOversizedResult).toList();
+        boolean large = sent.stream().mapToLong(Ends::payloadSize).sum() > UPLOAD_BYTES_SAFE;
+        Duration attempt = large ? deadline.dividedBy(2) : deadline;
+        List<Item<Settled>> items = new ArrayList<>(request(sent, attempt));
+
+        List<Integer> rejected = indexes(items, problem -> mayBeCausedByPayload(problem, large)).stream()
+                .filter(index -> !sent.get(index).equals(withoutPayload(sent.get(index))))
+                .toList();
+        if (rejected.isEmpty()) return items;
+        String code = items.get(rejected.get(0)).either(settled -> "", Problem::code);
+        LOG.log(Level.WARNING, "a result or note was not accepted ({0}); repeating the call without it", code);
+        List<Item<Settled>> repeated = request(
+                rejected.stream().map(sent::get).map(Ends::withoutPayload).toList(), attempt);
+        for (int position = 0; position < rejected.size(); position++) {
+            items.set(rejected.get(position), repeated.get(position));
+        }
+        return items;
+    }
+
+    /** Like {@link #send}, but goes on in the background after an outage or a 401, so that the work is not repeated. */
+    List<Item<Settled>> complete(List<End.Complete> completions, Duration deadline) {
+        List<Item<Settled>> items = send(completions, deadline);
+        List<End.Complete> unrecorded =
+                indexes(items, problem -> problem.mayRepeat() || problem.isUnauthenticated()).stream()
+                        .map(completions::get)
+                        .toList();
+        if (!unrecorded.isEmpty() && BACKGROUND_THREADS.tryAcquire()) {
+            Once.inBackground("dedup-complete", () -> {
+                try {
+                    problems(send(unrecorded, BACKGROUND_TIME_MAX)).stream()
+                            .filter(problem -> problem.advice() != Advice.ACK)
+                            .findAny()
+                            .ifPresent(
+                                    problem -> LOG.log(Level.WARNING, "gave up on a completion: {0}", problem.code()));
+                } finally {
+                    BACKGROUND_THREADS.release();
+                }
+            });
+        }
+        return items;
+    }
+
+    private List<Item<Settled>> request(List<End> ends, Duration deadline) {
+        if (ends.isEmpty()) return List.of();
+        Settings limited = settings.with(copy -> copy.deadline = deadline);
+        String path = path(ends.get(0));
+        try {
+            if (batch) {
+                return Batches.ask(
+                        limited, path + "/batch", ends.stream().map(End::write).toList(), Settled::read);
+            }
+            return List.of(new Item.Answered<>(Settled.read(
+                    new Attempts(limited).ask("POST", path, ends.get(0).write()))));
+        } catch (RuntimeException error) {
+            Problem problem = error instanceof DedupException call
+                    ? call.problem()
+                    : Problem.local(CLIENT_ERROR, Failures.note(error));
+            return ends.stream()
+                    .<Item<Settled>>map(end -> new Item.Refused<>(problem))
+                    .toList();
+        }
+    }
+
+    private static List<Integer> indexes(List<Item<Settled>> items, Predicate<Problem> selected) {
+        return IntStream.range(0, items.size())
+                .filter(index -> items.get(index).either(settled -> false, selected::test))
+                .boxed()
+                .toList();
+    }
+
+    private static boolean mayBeCausedByPayload(Problem problem, boolean large) {
+        if (problem.endsClaim() || problem.isUnauthenticated()) return false;
+        return large && problem.applied() || problem.advice() == Advice.STOP || problem.code().equals(CLIENT_ERROR);
+    }
+
+    private static End withoutOversizedResult(End end) {
+        if (payloadSize(end) <= RESULT_BYTES_MAX) return end;
+        LOG.log(Level.WARNING, "a result or note is too large and is not stored");
+        return withoutPayload(end);
+    }
+
+    private static End withoutPayload(End end) {
+        if (end instanceof End.Complete complete) {
+            return new End.Complete(complete.claimToken(), null, complete.failed());
+        }
+        if (end instanceof End.Extend extend) return new End.Extend(extend.claimToken(), extend.lease(), null);
+        return new End.Release(((End.Release) end).claimToken(), null);
+    }
+
+    private static long payloadSize(End end) {
+        if (end instanceof End.Complete complete) {
+            StoredResult result = complete.result();
+            if (result == null) return 0;
+            return result.body().length
+                    + result.headers().values().stream().mapToLong(Ends::length).sum();
+        }
+        return length(end instanceof End.Extend extend ? extend.note() : ((End.Release) end).note());
+    }
+
+    private static long length(String text) {
+        return text == null ? 0 : text.length();
+    }
+}
