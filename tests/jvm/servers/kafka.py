@@ -10,24 +10,23 @@ from .jars import class_path
 from .process import JavaProcess, Process
 from .server import Server
 
+# Everything else keeps Kafka's default, because other values can hide faults that users would meet.
 SETTINGS = {
+    # A cluster with one broker needs these.
     "controller.listener.names": "CONTROLLER",
-    "offsets.topic.num.partitions": 2,
     "offsets.topic.replication.factor": 1,
-    "transaction.state.log.num.partitions": 2,
     "transaction.state.log.replication.factor": 1,
     "transaction.state.log.min.isr": 1,
+    "share.coordinator.state.topic.replication.factor": 1,
+    "share.coordinator.state.topic.min.isr": 1,
+    # Shortened periods.
     "transaction.abort.timed.out.transaction.cleanup.interval.ms": 1000,
     "group.initial.rebalance.delay.ms": 0,
     "group.min.session.timeout.ms": 1000,
     "broker.session.timeout.ms": 4000,
     "broker.heartbeat.interval.ms": 250,
-    "log.cleaner.dedupe.buffer.size": 8 << 20,
-    "log.index.size.max.bytes": 1 << 20,
-    # Tests may use old timestamps, which must not expire.
-    "log.retention.ms": -1,
-    "num.network.threads": 2,
-    "num.io.threads": 4,
+    "log.initial.task.delay.ms": 1000,
+    "log.retention.check.interval.ms": 1000,
 }
 
 
