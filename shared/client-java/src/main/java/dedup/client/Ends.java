@@ -123,7 +123,9 @@ final class Ends {
 
     private static boolean mayBeCausedByPayload(Problem problem, boolean large) {
         if (problem.endsClaim() || problem.isUnauthenticated()) return false;
-        return large && problem.applied() || problem.advice() == Advice.STOP || problem.code().equals(CLIENT_ERROR);
+        return large && problem.applied()
+                || problem.advice() == Advice.STOP
+                || problem.code().equals(CLIENT_ERROR);
     }
 
     private static End withoutOversizedResult(End end) {
