@@ -63,6 +63,34 @@ def test_another_users_cold_record_is_not_replayed(client, send):
     assert isinstance(send(other), Mismatch)
 
 
+def anonymous(key, body=b"5", **headers):
+    return http_claim("eu", None, key, "POST", "/pay/", body, headers=headers)
+
+
+def test_an_anonymous_key_cannot_name_a_callers_record(client, send):
+    private = payment()
+    client.process_once("payments", private, lambda _: "secret")
+    guess = anonymous(private.key.removeprefix("eu:"))
+    result = send(guess)
+    assert getattr(result, "grant", result).key == guess.key != private.key
+
+
+def test_a_record_under_the_unescaped_key_replays_only_to_its_owner(client, send):
+    key = f"{new_request_id()}/k"
+    fingerprint = anonymous(key, cookie="a").fingerprint
+    grant = client.claim("payments", Claim(f"eu:{key}", fingerprint=fingerprint))
+    assert http_response(send(anonymous(key, cookie="a"))).status == 409
+    client.complete(grant.claim_token, StoredResult(b"old", headers={"dedup-fingerprint": fingerprint}))
+    assert http_response(send(anonymous(key, cookie="a"))).text == "old"
+    assert isinstance(send(anonymous(key, cookie="b")), Mismatch)
+
+
+def test_a_failed_lookup_affects_only_its_own_item(demo, connect):
+    with Faulty(reply(503, {"retry_after_ms": 60_000}), pass_on, upstream=demo.eu) as service:
+        failed, grant, repeat = connect(service.url).claim_batch("payments", [anonymous(f"{new_request_id()}/k"), *[demo.key()] * 2])
+    assert (failed.advice, bool(grant.claim_token), repeat.of_index) == (Advice.HOLD, True, 1)
+
+
 @pytest.mark.parametrize(
     ("value", "status", "body"),
     [
