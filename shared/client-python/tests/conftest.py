@@ -13,6 +13,9 @@ from typing import Any
 
 import psycopg
 import pytest
+from psycopg.conninfo import conninfo_to_dict
+from sqlalchemy import NullPool, create_engine
+from sqlalchemy.ext.asyncio import create_async_engine
 
 from dedup_client import AsyncClient, Client
 
@@ -54,6 +57,46 @@ def connection(demo: Demo) -> Iterator[psycopg.Connection[Any]]:
         connection.execute("CREATE TABLE shop.accounts AS SELECT 0 AS balance")
         connection.commit()
         yield connection
+
+
+@pytest.fixture
+def rows(connection):
+    """Returns the committed keys in `shop.ledger`."""
+
+    def read():
+        with connection.transaction():
+            return [key for (key,) in connection.execute("SELECT key FROM shop.ledger")]
+
+    return read
+
+
+@pytest.fixture
+def failing_once(connection):
+    """Makes the first commit with a new row in `shop.ledger` fail."""
+    connection.execute("""
+        CREATE SEQUENCE shop.commits MINVALUE 0;
+        CREATE FUNCTION shop.fail() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM 1 / nextval(''shop.commits''); RETURN NULL; END';
+        CREATE CONSTRAINT TRIGGER fail AFTER INSERT ON shop.ledger INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION shop.fail()
+    """)
+    connection.commit()
+
+
+def database_url(demo, driver):
+    return "postgresql+{driver}://{user}:{password}@{host}:{port}/{dbname}".format(driver=driver, **conninfo_to_dict(demo.dsn))
+
+
+@pytest.fixture
+def engine(demo, connection):
+    return create_engine(database_url(demo, "psycopg"), poolclass=NullPool)
+
+
+@pytest.fixture
+def async_engine(demo, connection):
+    return create_async_engine(database_url(demo, "asyncpg"), poolclass=NullPool)
+
+
+def state(client, key, topic="payments"):
+    return client.lookup(topic, key)["home"]["state"]
 
 
 class Blocking:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import sys
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 import anyio
@@ -12,9 +13,11 @@ import anyio
 from . import _outcomes
 from ._cancellation import cancel_and_wait, despite_cancellation
 from ._claiming import Claiming
+from ._control_flow import means_success
 from ._deferred import resolve_async
 from ._outcomes import Ended, Run, must_propagate
-from ._renewal import AsyncRenewal, extend
+from ._renewal import Renewal, extend
+from ._transactions.watch import has_written
 from .errors import LeaseLost
 from .once import RELEASE_S_MAX, Work
 
@@ -56,20 +59,21 @@ async def claim(client: AsyncClient, claiming: Claiming) -> None:
         raise
 
 
-async def run_all(
-    client: AsyncClient, runs: Sequence[Run], handler: Callable[[Work, Any], object], messages: Sequence[object]
-) -> list[Ended]:
+async def run_all(client: AsyncClient, claiming: Claiming, handler: Callable[[Work, Any], object]) -> list[Ended]:
     """Calls the handler for each claim in order, then records all outcomes, also after a cancellation."""
+    runs = claiming.runs
     if not runs:
         return []
     works = [run.work for run in runs]
-    renewal = AsyncRenewal(client._settings, works, client._run)
+    renewal = Renewal(client, works)
     try:
-        for run, message in zip(runs, messages, strict=True):
+        for run, message in claiming.startable():
             if run.work._is_overdue():
                 await client._run(extend(client._settings, works))
             if run.work._is_held():
+                run.prepare(client)
                 await _call(run, handler, message)
+                run.follow_transactions()
     except GeneratorExit:
         # A coroutine that is being destroyed cannot await anything.
         raise
@@ -101,7 +105,13 @@ async def _call(run: Run, handler: Callable[[Work, Any], object], message: objec
 
     task = asyncio.create_task(call())
     task.add_done_callback(lambda _: None if waiter.done() else waiter.set_result(None))
-    work._on_lost = task.cancel
+
+    def cancel_from_renewal_thread() -> None:
+        # The loop may have closed.
+        with suppress(RuntimeError):
+            task.get_loop().call_soon_threadsafe(task.cancel)
+
+    work._on_lost = cancel_from_renewal_thread
     try:
         await waiter
     except asyncio.CancelledError:
@@ -118,9 +128,13 @@ async def _invoke(run: Run, handler: Callable[[Work, Any], object], message: obj
         return
     run.start(sys.exc_info()[1])
     try:
-        value = await resolve_async(handler(run.work, message))
+        with run.watch:
+            value = await resolve_async(handler(run.work, message), has_written)
     except BaseException as error:
-        if isinstance(error, asyncio.CancelledError) and run.work.lost is not None:
+        if isinstance(error, Exception) and means_success(error):
+            run.signalled_success(error)
+            return
+        if isinstance(error, asyncio.CancelledError) and run.work.lost is not None and not run.work._renewed:
             run.raised(LeaseLost(run.work.lost))
             return
         # A handler may turn its cancellation into another exception. Python 3.10 cannot tell whether it has seen one yet.

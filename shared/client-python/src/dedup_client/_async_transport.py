@@ -4,37 +4,66 @@ from __future__ import annotations
 
 import asyncio
 import ssl
-from collections.abc import AsyncGenerator
-from typing import Any
+from collections.abc import AsyncGenerator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextvars import copy_context
+from functools import cache
+from typing import Any, TypeVar
 
 import httpx
 
 from . import _http
-from ._attempts import NoReply, Reply, Send
+from ._attempts import NoReply, Reply, Send, Steps
 from ._process import PerProcess
+from ._transport import Transport, run_blocking
 
+T = TypeVar("T")
 _Pools = dict[asyncio.AbstractEventLoop, tuple[httpx.AsyncClient, AsyncGenerator[None, None]]]
 
 
 class AsyncTransport:
-    def __init__(self, supplied: httpx.AsyncClient | None) -> None:
+    def __init__(self, urls: Sequence[str], supplied: httpx.AsyncClient | None) -> None:
+        self._blocking = cache(lambda: Transport(urls, None))
         self._supplied = supplied
         self._template = template = supplied or httpx.AsyncClient(**_http.options())
         self._owned = PerProcess(lambda: _http.with_new_pools(template), first=template)
         self._pools: PerProcess[_Pools] = PerProcess(dict)
 
     async def send(self, step: Send) -> Reply | NoReply:
-        http = await self._for_this_loop()
+        return await _send(await self._for_this_loop(), step)
+
+    def run_anywhere(self, steps: Steps[T], origin: asyncio.AbstractEventLoop | None) -> T:
+        """Carries out the steps without the application's event loop, which may be blocked."""
+        if self._supplied is None:
+            return self._blocking().run_anywhere(steps)
+        if asyncio._get_running_loop() is None:
+            return run_blocking(steps, lambda step: self._send_from_thread(step, origin))
+        with ThreadPoolExecutor(1) as thread:
+            return thread.submit(copy_context().run, self.run_anywhere, steps, origin).result()
+
+    def _send_from_thread(self, step: Send, origin: asyncio.AbstractEventLoop | None) -> Reply | NoReply:
         try:
-            reply = await http.request(step.method, step.url, **_http.arguments(step))
-        except (httpx.RequestError, ssl.SSLError) as error:  # httpcore does not wrap every TLS error.
-            return _http.no_reply(error)
-        return Reply(reply.status_code, reply.headers, reply.content)
+            return asyncio.run(self._send_on_new_connection(step))
+        except RuntimeError:
+            # A third-party transport or authentication hook may be bound to the application's loop.
+            if origin is None or not origin.is_running():
+                raise
+            return asyncio.run_coroutine_threadsafe(self.send(step), origin).result(step.timeout_s)
+
+    async def _send_on_new_connection(self, step: Send) -> Reply | NoReply:
+        created: list[Any] = []
+        try:
+            return await _send(_http.reopened(self._template, created), step)
+        finally:
+            for pool in created:
+                await pool.aclose()
 
     async def aclose(self) -> None:
         """The pools of other loops close when those loops shut down."""
         if pool := self._pools.get().get(asyncio.get_running_loop()):
             await pool[1].aclose()
+        if self._blocking.cache_info().currsize:
+            self._blocking().close()
         if self._supplied is not None:
             await self._owned.get().aclose()
 
@@ -55,6 +84,14 @@ class AsyncTransport:
             # The application may have refreshed its credentials since the copy was made.
             http._auth, http._headers = self._supplied.auth, self._supplied.headers
         return http
+
+
+async def _send(http: httpx.AsyncClient, step: Send) -> Reply | NoReply:
+    try:
+        reply = await http.request(step.method, step.url, **_http.arguments(step))
+    except (httpx.RequestError, ssl.SSLError) as error:  # httpcore does not wrap every TLS error.
+        return _http.no_reply(error)
+    return Reply(reply.status_code, reply.headers, reply.content)
 
 
 async def _close_at_shutdown(pools: _Pools, loop: asyncio.AbstractEventLoop, created: list[Any]) -> AsyncGenerator[None, None]:

@@ -14,6 +14,7 @@ from contextvars import ContextVar
 from dataclasses import dataclass
 from typing import Any, TypeAlias, TypeVar
 
+from ._tokens import Token
 from .errors import DedupError, LeaseLost, Problem
 
 T = TypeVar("T")
@@ -65,13 +66,14 @@ Steps: TypeAlias = Generator[Send | Sleep, Reply | NoReply | None, T]
 class Settings:
     """Where a client calls, as whom, how patiently; and which addresses gave no reply of late."""
 
-    def __init__(self, urls: Sequence[str], token: str | None, timeout_ms: int, deadline_ms: int) -> None:
+    def __init__(self, urls: Sequence[str], token: Token, timeout_ms: int, deadline_ms: int) -> None:
         if not urls or not all(url.startswith(("http://", "https://")) for url in urls):
             raise ValueError("pass at least one base URL; each must start with http:// or https://")
         self.urls = [url.rstrip("/") for url in urls]
         self.token = token
         self.timeout_s = timeout_ms / 1000
         self.deadline_s = deadline_ms / 1000
+        self.attempt_limits: dict[str, tuple[bool, float]] = {}
         self._shunned_until = [0.0] * len(urls)
 
     def order(self) -> list[int]:
@@ -88,8 +90,10 @@ class Settings:
 class Attempts:
     """All attempts of one call."""
 
-    def __init__(self, settings: Settings, *, wait_ms: int = 0, deadline_s: float | None = None) -> None:
+    def __init__(self, settings: Settings, *, wait_ms: int = 0, deadline_s: float | None = None, await_token: bool = False) -> None:
+        """With `await_token`, a 401 is retried like an outage, because the token may be replaced meanwhile."""
         self._settings = settings
+        self._await_token = await_token
         deadline_s = settings.deadline_s if deadline_s is None else deadline_s
         # A second attempt must fit in.
         self._timeout_s = min(settings.timeout_s, deadline_s / 2) + wait_ms / 1000
@@ -102,10 +106,12 @@ class Attempts:
     def ask(self, method: str, path: str, body: object = None) -> Steps[dict[str, Any]]:
         """The JSON of a success, or `DedupError`."""
         sent = None if body is None else encode_json(body).encode()
+        token_replaced = False
         while True:
+            token = self._settings.token.get()
             at = self._untried.pop(0)
             timeout_s = max(min(self._timeout_s, self._ends - time.monotonic()), ATTEMPT_S_MIN)
-            reply = yield Send(method, self._settings.urls[at] + path, self._headers(timeout_s), sent, timeout_s)
+            reply = yield Send(method, self._settings.urls[at] + path, self._headers(timeout_s, token), sent, timeout_s)
             answer = _read(reply)
             if not isinstance(answer, Problem):
                 if method == "POST" and isinstance(body, dict) and not _belongs_to(body, answer):
@@ -114,6 +120,13 @@ class Attempts:
             if answer.status == 0:
                 self._settings.shun(at)
             problem = answer.after_unknown() if self.unknown else answer
+            if problem.status == 401 and self._settings.token.replace(token) and not token_replaced:
+                token_replaced = True
+                self._untried.insert(0, at)
+                continue
+            if problem.status == 401 and self._await_token:
+                yield from self.pause(problem)
+                continue
             if not problem.may_repeat:
                 raise (LeaseLost if problem.code == "lease-lost" else DedupError)(problem)
             self.unknown = problem.applied == "unknown"
@@ -133,11 +146,11 @@ class Attempts:
         if wait_s > 0:
             yield Sleep(wait_s)
 
-    def _headers(self, timeout_s: float) -> dict[str, str]:
+    def _headers(self, timeout_s: float, token: str | None) -> dict[str, str]:
         # The service gives up before we do, and can then say what became of the call.
         headers = {"content-type": "application/json", "dedup-deadline-ms": str(max(int(timeout_s * 900), 1))}
-        if self._settings.token is not None:
-            headers["authorization"] = f"Bearer {self._settings.token}"
+        if token is not None:
+            headers["authorization"] = f"Bearer {token}"
         if (trace := traceparent.get()) and trace.isascii() and trace.isprintable():
             headers["traceparent"] = trace
         return headers
@@ -185,10 +198,11 @@ def ask_batch(
     items: Sequence[Mapping[str, Any]],
     deadline_s: float | None = None,
     retry_items: bool = True,
+    await_token: bool = False,
     **common: str,
 ) -> Steps[list[dict[str, Any]]]:
     """One answer per item. Items that could not be decided are asked again, by themselves, as they were."""
-    attempts = Attempts(settings, deadline_s=deadline_s)
+    attempts = Attempts(settings, deadline_s=deadline_s, await_token=await_token)
     answers: list[dict[str, Any]] = [{} for _ in items]
     unknown: set[int] = set()
     asked = list(range(len(items)))

@@ -22,6 +22,8 @@ WAIT_MS_MAX = 20_000
 # The service's default limits for one request, less the JSON around the items.
 BATCH_ITEMS_MAX = 1000
 BODY_BYTES_MAX = 1024 * 1024 - 16
+POLICY_WAIT_S = 2.0
+POLICY_CACHE_S = 10.0
 
 
 @lru_cache(maxsize=256)
@@ -131,34 +133,42 @@ def end_batch(settings: Settings, kind: type[End], ends: Iterable[End]) -> Steps
 
 
 def end_all(
-    settings: Settings, ends: Sequence[End], deadline_s: float, *, retry_items: bool = True
+    settings: Settings, ends: Sequence[Complete | Release | Extend], deadline_s: float, *, retry_items: bool = True
 ) -> Steps[list[dict[str, Any] | Problem]]:
-    """Ends any number of claims in as few requests as possible. Errors are returned per claim."""
+    """Ends any number of claims, all in the same way, in as few requests as possible. Errors are returned per claim."""
     if not ends:
         return []
     path = f"/v1/claims/{type(ends[0]).__name__.lower()}"
+    await_token = isinstance(ends[0], Complete)
     if len(ends) > 1:
-        return (yield from send_all(settings, f"{path}/batch", [one.write() for one in ends], deadline_s, retry_items=retry_items))
+        items = [one.write() for one in ends]
+        return (yield from send_all(settings, f"{path}/batch", items, deadline_s, retry_items=retry_items, await_token=await_token))
     try:
-        return [(yield from Attempts(settings, deadline_s=deadline_s).ask("POST", path, ends[0].write()))]
+        return [(yield from Attempts(settings, deadline_s=deadline_s, await_token=await_token).ask("POST", path, ends[0].write()))]
     except DedupError as error:
         return [error.problem]
 
 
 def send_all(
-    settings: Settings, path: str, items: Sequence[Mapping[str, Any]], deadline_s: float | None, *, retry_items: bool
+    settings: Settings,
+    path: str,
+    items: Sequence[Mapping[str, Any]],
+    deadline_s: float | None,
+    *,
+    retry_items: bool,
+    await_token: bool = False,
 ) -> Steps[list[dict[str, Any] | Problem]]:
     """Sends a batch, halving it until it fits the service's limits. Errors are returned per item."""
     if len(items) <= 1 or len(encode_json(items)) <= BODY_BYTES_MAX:
         try:
-            answers = yield from ask_batch(settings, path, items, deadline_s, retry_items)
+            answers = yield from ask_batch(settings, path, items, deadline_s, retry_items, await_token)
             return [Problem.read(answer["problem"]) if "problem" in answer else answer for answer in answers]
         except DedupError as error:
             if len(items) == 1 or not (error.problem.status == 413 or error.code == "malformed-request"):
                 return [error.problem] * len(items)
     half = len(items) // 2
-    first = yield from send_all(settings, path, items[:half], deadline_s, retry_items=retry_items)
-    return first + (yield from send_all(settings, path, items[half:], deadline_s, retry_items=retry_items))
+    first = yield from send_all(settings, path, items[:half], deadline_s, retry_items=retry_items, await_token=await_token)
+    return first + (yield from send_all(settings, path, items[half:], deadline_s, retry_items=retry_items, await_token=await_token))
 
 
 def lookup(settings: Settings, topic: str, key: str, group: str | None) -> Steps[Mapping[str, Any]]:
@@ -168,6 +178,20 @@ def lookup(settings: Settings, topic: str, key: str, group: str | None) -> Steps
 
 def get_topic(settings: Settings, topic: str) -> Steps[Mapping[str, Any]]:
     return (yield from Attempts(settings).ask("GET", topic_path(topic)))
+
+
+def limits_attempts(settings: Settings, topic: str) -> Steps[bool]:
+    """Whether the topic has `max_attempts`, or its policy cannot be read. The result is cached."""
+    limits, expires = settings.attempt_limits.get(topic, (True, 0.0))
+    if time.monotonic() < expires:
+        return limits
+    try:
+        policy = yield from Attempts(settings, deadline_s=min(settings.deadline_s, POLICY_WAIT_S)).ask("GET", topic_path(topic))
+    except DedupError:
+        return True
+    limits = bool(policy.get("max_attempts"))
+    settings.attempt_limits[topic] = limits, time.monotonic() + POLICY_CACHE_S
+    return limits
 
 
 def put_topic(settings: Settings, topic: str, policy: Mapping[str, Any]) -> Steps[Mapping[str, Any]]:

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import json
 import re
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
+from datetime import datetime
 from itertools import islice
 from typing import Any, Generic, TypeAlias, TypeVar
 from uuid import UUID
@@ -13,18 +15,22 @@ from uuid import UUID
 from . import _calls as calls
 from ._attempts import Settings, Steps
 from ._outcomes import Run, record
+from ._shared_keys import note_handler
+from ._transactions import enclosing, pending
+from .broker import Advice
 from .decisions import Duplicate, Grant, InProgress, Mismatch, Refusal, read_claim
 from .errors import DedupError, Problem, describe
-from .once import RELEASE_S_MAX, Done, Failed, Processed, Unsettled, Work, log
+from .once import RELEASE_S_MAX, Done, Failed, Processed, Released, Unsettled, Work, log
 from .questions import Claim, Complete, NaiveTime, as_question
 
 M = TypeVar("M")
 MessageKey: TypeAlias = Claim | str | int | UUID | bytes
 
-# The service enforces its own, lower limit, but only for a key that fits in a request.
-KEY_BYTES_MAX = 64 * 1024
+# The service enforces its own, lower limit, but only for a value that fits in a request.
+FIELD_BYTES_MAX = 64 * 1024
 # The result of formatting a missing id, as in f"eu:{message.id}".
 _MISSING_ID = re.compile(r"(?:[^:]*:)?None")
+_BEHIND_A_RETRY = Unsettled(Problem(code="not-started", detail="an earlier message must be retried first", applied="no"), ran=False)
 
 
 class Claiming:
@@ -38,12 +44,20 @@ class Claiming:
     def claim(self) -> Steps[None]:
         raise NotImplementedError
 
+    def startable(self) -> Iterator[tuple[Run, Any]]:
+        """Yields each run and its message. The runs that it omits are released."""
+        return ((run, None) for run in self.runs)
+
     def withdraw(self) -> Steps[None]:
         """Releases the keys before any handler has run. Repeating an unanswered request is the only way to learn its claim token."""
         answers = yield from self._claim_all([_without_wait(item) for item in self._unanswered], RELEASE_S_MAX)
-        self.runs += [Run(Work(answer)) for answer in answers if isinstance(answer, Grant)]
+        self.runs += [Run(Work(answer), self._topic) for answer in answers if isinstance(answer, Grant)]
         self._unanswered = []
         yield from record(self._settings, self.runs)
+
+    def _repeat(self, claim: Claim) -> Refusal | None:
+        verdict = pending.find_repeat(self._settings, self._topic, claim, enclosing)
+        return verdict and claim._review(verdict)
 
     def _claim_all(self, items: Sequence[dict[str, Any]], deadline_s: float | None = None) -> Steps[list[Grant | Refusal | Problem]]:
         # Retrying the keys of an unreachable region would use up the leases of the others.
@@ -55,14 +69,31 @@ class Claiming:
 class Single(Claiming):
     """One key. `refusal` is set if it was not granted."""
 
-    def __init__(self, settings: Settings, topic: str, key: Claim | str) -> None:
+    def __init__(self, settings: Settings, topic: str, key: Claim | str, handler: object = None) -> None:
+        """A middleware passes no handler. Its request never continues an earlier request's transaction."""
         super().__init__(settings, topic)
         self._claim = as_question(Claim, key)
         self.refusal: Refusal | Unsettled | None = None
+        if problem := _unsendable(self._claim):
+            self.refusal = Unsettled(problem, ran=False)
+        elif handler is not None:
+            self.refusal = self._repeat(self._claim)
+            if self._claim.group is None and type(self._claim) is Claim:
+                note_handler(topic, handler)
         if _MISSING_ID.fullmatch(str(self._claim.key)):
             log.warning("the key %r looks like a missing id; all messages with this key are duplicates of the first", self._claim.key)
 
+    def result(self, recorded: Sequence[Processed[Any]]) -> Processed[Any]:
+        """Raises the exception with which the handler signalled success, because its framework waits for it."""
+        if self.refusal is not None:
+            return self.refusal
+        if (signal := self.runs[0].success_signal) is not None:
+            raise signal
+        return recorded[0]
+
     def claim(self) -> Steps[None]:
+        if self.refusal is not None:
+            return
         try:
             if refusal := (yield from calls.earlier_refusal(self._settings, self._topic, self._claim)):
                 self.refusal = refusal
@@ -74,7 +105,7 @@ class Single(Claiming):
             self.refusal = Unsettled(error.problem, ran=False)
         else:
             if isinstance(decision, Grant):
-                self.runs.append(Run(Work(decision, self._claim)))
+                self.runs.append(Run(Work(decision, self._claim), self._topic))
             else:
                 self.refusal = self._claim._review(decision)
         self._unanswered = []
@@ -85,28 +116,48 @@ class Single(Claiming):
 
 
 class Batch(Claiming, Generic[M]):
-    """As many messages as fit in one request. `granted` holds the message of each run."""
+    """As many messages as fit in one request."""
 
-    def __init__(self, settings: Settings, topic: str, messages: Sequence[M], key: Callable[[M], MessageKey]) -> None:
+    def __init__(self, settings: Settings, topic: str, messages: Sequence[M], key: Callable[[M], MessageKey], ordered: bool) -> None:
         super().__init__(settings, topic)
+        self._ordered = ordered
         self._messages = messages
         self._claims: list[tuple[int, Claim, dict[str, Any]]] = []
         self._entries: dict[int, Run | Refusal | Unsettled] = {}
-        self.granted: list[M] = []
         for n, message in enumerate(messages):
             try:
                 claim = as_question(Claim, _id_as_text(key(message)))
                 if not isinstance(claim.key, str) or _MISSING_ID.fullmatch(claim.key):
                     raise ValueError("the message has no id, or its id is not a string")
-                if len(claim.key.encode()) > KEY_BYTES_MAX:
-                    raise ValueError("the key is too long")
-                self._claims.append((n, claim, _without_wait(claim.write())))
+                item = _without_wait(claim.write())
             except Exception as error:
-                # A wrong time is the consumer's error. Reported as a wrong key, it would dead-letter every message.
                 field = "sent_at" if isinstance(error, NaiveTime) else "key"
                 log.warning("message %d of the batch has no usable %s", n, field, exc_info=error)
                 problem = Problem(code="invalid-field", status=400, pointer=f"/{field}", applied="no", detail=describe(error))
                 self._entries[n] = Unsettled(problem, ran=False, error=error)
+                continue
+            if unsendable := _unsendable(claim):
+                self._entries[n] = Unsettled(unsendable, ran=False)
+            elif repeat := self._repeat(claim):
+                self._entries[n] = repeat
+            else:
+                self._claims.append((n, claim, item))
+
+    @property
+    def has_default_group(self) -> bool:
+        return any(claim.group is None for _, claim, _ in self._claims)
+
+    def startable(self) -> Iterator[tuple[Run, Any]]:
+        own = {(run.work.grant.key, run.work.grant.fence) for run in self.runs}
+        for n, message in enumerate(self._messages):
+            entry = self._entries[n]
+            if isinstance(entry, Run):
+                yield entry, message
+            result = entry.outcome.result if isinstance(entry, Run) else entry
+            # A repeat of an earlier message in this batch is in progress only until the batch is recorded.
+            is_repeat = isinstance(result, InProgress) and (result.key, result.fence) in own
+            if self._ordered and _must_wait(result) and not is_repeat:
+                return
 
     def claim(self) -> Steps[None]:
         refusals = yield from calls.earlier_refusals(self._settings, self._topic, [claim for _, claim, _ in self._claims])
@@ -131,12 +182,15 @@ class Batch(Claiming, Generic[M]):
                 answers[at] = answer
         for (n, claim, _), answer in zip(self._claims, answers, strict=True):
             if isinstance(answer, Grant):
-                self._entries[n] = run = Run(Work(answer, claim, sent), store_none=False)
+                self._entries[n] = run = Run(Work(answer, claim, sent), self._topic, store_none=False)
                 self.runs.append(run)
-                self.granted.append(self._messages[n])
             else:
                 self._entries[n] = Unsettled(answer, ran=False) if isinstance(answer, Problem) else claim._review(answer)
         self._unanswered = []
+
+    def pending_runs(self) -> list[tuple[int, Run]]:
+        """Returns the runs that joined a transaction, with the indexes of their messages."""
+        return [(n, entry) for n, entry in self._entries.items() if isinstance(entry, Run) and entry.pending is not None]
 
     def results(self, recorded: Sequence[Processed[Any]], offset: int) -> list[Processed[Any]]:
         """Returns one result per message, given one per run. `offset` is the number of messages in earlier batches."""
@@ -159,12 +213,70 @@ class Batch(Claiming, Generic[M]):
         return results
 
 
-def batches(settings: Settings, topic: str, messages: Iterable[M], key: Callable[[M], MessageKey]) -> Iterator[Batch[M]]:
-    if not callable(key):
-        raise TypeError("key must be a function that returns the key of a message")
-    remaining = iter(messages)
-    while part := list(islice(remaining, calls.BATCH_ITEMS_MAX)):
-        yield Batch(settings, topic, part, key)
+class Poll(Generic[M]):
+    """The messages of one `process_batch` call, divided into batches."""
+
+    def __init__(
+        self, settings: Settings, topic: str, messages: Iterable[M], key: Callable[[M], MessageKey], handler: object, ordered: bool
+    ) -> None:
+        if not callable(key):
+            raise TypeError("key must be a function that returns the key of a message")
+        self._settings, self._topic, self._key, self._handler, self._ordered = settings, topic, key, handler, ordered
+        self._remaining = iter(messages)
+        self._batch_size = calls.BATCH_ITEMS_MAX
+        self._results: list[Processed[Any]] = []
+        self._in_transaction: list[tuple[int, Run]] = []
+        self._stopped = False
+
+    def choose_batch_size(self) -> Steps[None]:
+        """A release counts as an attempt. Claimed in advance, the messages behind a failing one would be exhausted without ever running."""
+        if self._ordered and (yield from calls.limits_attempts(self._settings, self._topic)):
+            self._batch_size = 1
+
+    def batches(self) -> Iterator[Batch[M]]:
+        while not self._stopped and (part := list(islice(self._remaining, self._batch_size))):
+            batch = Batch(self._settings, self._topic, part, self._key, self._ordered)
+            if batch.has_default_group:
+                note_handler(self._topic, self._handler)
+            yield batch
+
+    def add(self, batch: Batch[M], recorded: Sequence[Processed[Any]]) -> None:
+        results = batch.results(recorded, len(self._results))
+        self._in_transaction += [(len(self._results) + n, run) for n, run in batch.pending_runs()]
+        self._results += results
+        self._stopped = self._ordered and any(map(_must_wait, results))
+
+    def results(self) -> list[Processed[Any]]:
+        # A later handler may have rolled back the work of an earlier batch.
+        for n, run in self._in_transaction:
+            self._results[n] = run.outcome.result
+        if self._ordered:
+            first = next((n for n, result in enumerate(self._results) if _must_wait(result)), len(self._results))
+            for n in range(first + 1, len(self._results)):
+                if not isinstance(self._results[n], (Done, Failed, Released)) and not getattr(self._results[n], "ran", False):
+                    self._results[n] = _BEHIND_A_RETRY
+        return self._results + [_BEHIND_A_RETRY for _ in self._remaining]
+
+
+def _must_wait(result: Processed[Any]) -> bool:
+    return result.advice in (Advice.HOLD, Advice.STOP)
+
+
+def _unsendable(claim: Claim) -> Problem | None:
+    """Finds message data for which the service would reject the whole request instead of one field."""
+    for field in "key", "fingerprint", "sent_at":
+        value = getattr(claim, field)
+        if value is None or isinstance(value, datetime):
+            continue
+        try:
+            text = value if isinstance(value, str) else json.dumps(value, allow_nan=False)
+            if len(text.encode()) <= FIELD_BYTES_MAX:
+                continue
+            detail = f"{field} is too long"
+        except (TypeError, ValueError):
+            detail = f"{field} is not valid Unicode, or has an unsupported type or value"
+        return Problem(code="invalid-field", status=400, pointer=f"/{field}", applied="no", detail=detail)
+    return None
 
 
 def _id_as_text(key: MessageKey) -> object:

@@ -20,9 +20,11 @@ def get(topic: str, *, asynchronous: bool) -> Any:
     """Reads the environment at every call, because applications and tests often set it after their imports."""
     if prepare_topic:
         prepare_topic(topic)
-    return _cached(asynchronous, os.environ.get("DEDUP_URL") or DEFAULT_URL, os.environ.get("DEDUP_TOKEN") or None)
+    token = os.environ.get("DEDUP_TOKEN") or None
+    token_file = None if token else os.environ.get("DEDUP_TOKEN_FILE") or None
+    return _cached(asynchronous, os.environ.get("DEDUP_URL") or DEFAULT_URL, token, token_file)
 
 
 @lru_cache(maxsize=8)
-def _cached(asynchronous: bool, urls: str, token: str | None) -> Client | AsyncClient:
-    return (AsyncClient if asynchronous else Client)(*(url.strip() for url in urls.split(",")), token=token)
+def _cached(asynchronous: bool, urls: str, token: str | None, token_file: str | None) -> Client | AsyncClient:
+    return (AsyncClient if asynchronous else Client)(*(url.strip() for url in urls.split(",")), token=token, token_file=token_file)

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future
+from itertools import chain, islice
 from typing import Any
+
+READ_AHEAD_ITEMS_MAX = 100_000
 
 _SCALARS = frozenset((type(None), bool, int, float, str, bytes))
 _CONTAINERS = frozenset((list, tuple, set, dict))
@@ -21,8 +24,11 @@ class StillRunning(NotAResult):
     """The returned work has already started, so its outcome is unknown."""
 
 
-def resolve(value: Any) -> Any:
-    """Returns a handler's final result, waiting for a thread or process pool if needed. Raises `NotAResult` for other deferred work."""
+def resolve(value: Any, has_effect: Callable[[], bool] = lambda: False) -> Any:
+    """Returns a handler's final result, waiting for a thread or process pool if needed. Raises `NotAResult` for other deferred work.
+
+    If the handler is known to have had an effect, it must not run again, so a lazy iterator is read into a list instead.
+    """
     if type(value) in _SCALARS:
         return value
     while isinstance(value, Future) or (isinstance(value, asyncio.Future) and value.done()):
@@ -32,11 +38,13 @@ def resolve(value: Any) -> Any:
         items = value.values() if type(value) is dict else value
         _reject([item for item in items if type(item) not in _PLAIN and _is_unfinished(item)])
     elif _is_deferred(value):
+        if isinstance(value, Iterator) and has_effect():
+            return _read_ahead(value)
         _reject([value])
     return value
 
 
-async def resolve_async(value: Any) -> Any:
+async def resolve_async(value: Any, has_effect: Callable[[], bool] = lambda: False) -> Any:
     """Like `resolve`, but awaits any awaitable."""
     while isinstance(value, Future) or inspect.isawaitable(value):
         result = await (asyncio.wrap_future(value) if isinstance(value, Future) else value)
@@ -44,7 +52,14 @@ async def resolve_async(value: Any) -> Any:
         if result is value:
             return value
         value = result
-    return resolve(value)
+    if inspect.isasyncgen(value) and has_effect():
+        return value
+    return resolve(value, has_effect)
+
+
+def _read_ahead(iterator: Iterator[Any]) -> Iterable[Any]:
+    items = list(islice(iterator, READ_AHEAD_ITEMS_MAX))
+    return items if len(items) < READ_AHEAD_ITEMS_MAX else chain(items, iterator)
 
 
 def _is_unfinished(value: Any) -> bool:
@@ -56,10 +71,10 @@ def _is_unfinished(value: Any) -> bool:
 def _is_deferred(value: Any) -> bool:
     if inspect.isawaitable(value) or type(value).__module__ == "multiprocessing.pool":
         return True
-    # Database cursors, files and iterators over a collection only read the output of finished work.
-    return isinstance(value, (Iterator, AsyncIterator)) and not any(
-        hasattr(value, name) for name in ("fetchone", "read", "__length_hint__")
-    )
+    # Other iterators, such as cursors, query results and files, only read the output of finished work.
+    is_generator = inspect.isgenerator(value) or inspect.isasyncgen(value)
+    is_adapter = type(value) in (map, filter, zip, enumerate) or type(value).__module__.startswith(("itertools", "asyncio."))
+    return is_generator or (is_adapter and isinstance(value, Iterator))
 
 
 def _has_started(value: Any) -> bool:

@@ -50,6 +50,13 @@ def with_new_pools(http: H, created: list[Any] | None = None) -> H:
     return new
 
 
+def reopened(http: H, created: list[Any]) -> H:
+    """Like `with_new_pools`, for a client that may have been closed."""
+    new = with_new_pools(http, created)
+    new._state = type(http._state).UNOPENED
+    return new
+
+
 def _renew(part: Any, created: list[Any]) -> Any:
     """Replaces the pools in a transport and in the transports that it wraps. Returns anything without a pool unchanged."""
     if isinstance(part, (httpcore.ConnectionPool, httpcore.AsyncConnectionPool)):

@@ -2,15 +2,12 @@
 
 from __future__ import annotations
 
-import asyncio
 import sys
-import threading
 from typing import TYPE_CHECKING, Any, cast
 
-from . import _async_runner, _outcomes, _runner
-from ._cancellation import despite_cancellation
+from . import _async_runner, _runner
 from ._outcomes import NO_RESULT, Ended, Run
-from ._renewal import AsyncRenewal, Renewal
+from ._renewal import Renewal
 from .once import Done, Unsettled
 
 if TYPE_CHECKING:
@@ -19,20 +16,19 @@ if TYPE_CHECKING:
 
 
 class Lease:
-    """Extended in the background until one of its methods ends it. Call `abandon` in a `finally` block."""
+    """Extended in the background until one of its methods ends it. Run the work inside `watch`, and call `abandon` in a `finally` block."""
 
     def __init__(self, client: Client, run: Run) -> None:
         self._client, self._run, self.work = client, run, run.work
-        self._renewal = Renewal(client._settings, [run.work], client._send)
+        self._renewal = Renewal(client, [run.work])
+        run.prepare(client)
+        self.watch = run.watch
         run.start(sys.exc_info()[1])
 
     def complete(self, value: object, failed: bool = False, *, deadline_s: float | None = None) -> Done[Any] | Unsettled:
-        """Records the result; None stores nothing. After `deadline_s`, retries continue in the background for the client's deadline."""
+        """Records the result; None stores nothing. After `deadline_s`, retries continue in the background."""
         self._run.returned(NO_RESULT if value is None else value, "failed" if failed else "succeeded")
-        result = self._end(deadline_s)
-        if deadline_s is not None and _may_retry(result):
-            threading.Thread(target=self._end, name="dedup-complete", daemon=True).start()
-        return cast("Done[Any] | Unsettled", result)
+        return cast("Done[Any] | Unsettled", self._end(deadline_s))
 
     def release(self, note: str) -> None:
         """Reports that the work had no effect. Does nothing after a lost lease."""
@@ -60,23 +56,14 @@ class AsyncLease:
 
     def __init__(self, client: AsyncClient, run: Run) -> None:
         self._client, self._run, self.work = client, run, run.work
-        self._renewal = AsyncRenewal(client._settings, [run.work], client._run)
+        self._renewal = Renewal(client, [run.work])
+        run.prepare(client)
+        self.watch = run.watch
         run.start(sys.exc_info()[1])
 
     async def complete(self, value: object, failed: bool = False, *, deadline_s: float | None = None) -> Done[Any] | Unsettled:
         self._run.returned(NO_RESULT if value is None else value, "failed" if failed else "succeeded")
-        client = self._client
-
-        async def record() -> Ended:
-            (result,) = await client._run(_outcomes.record(client._settings, [self._run], deadline_s))
-            if deadline_s is not None and _may_retry(result):
-                client._in_background(asyncio.create_task(client._run(_outcomes.record(client._settings, [self._run]))))
-            return result
-
-        try:
-            return cast("Done[Any] | Unsettled", await despite_cancellation(record))
-        finally:
-            self.abandon()
+        return cast("Done[Any] | Unsettled", await self._end(deadline_s))
 
     async def release(self, note: str) -> None:
         self._run.declined(note)
@@ -89,12 +76,8 @@ class AsyncLease:
     def abandon(self) -> None:
         self._renewal.stop()
 
-    async def _end(self) -> Ended:
+    async def _end(self, deadline_s: float | None = None) -> Ended:
         try:
-            return (await _async_runner.record(self._client, [self._run]))[0]
+            return (await _async_runner.record(self._client, [self._run], deadline_s))[0]
         finally:
             self.abandon()
-
-
-def _may_retry(result: Ended) -> bool:
-    return isinstance(result, Unsettled) and result.problem.may_repeat

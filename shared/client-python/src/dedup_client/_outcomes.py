@@ -4,19 +4,19 @@ from __future__ import annotations
 
 import json
 import re
-import time
 from collections.abc import Sequence
-from concurrent.futures import BrokenExecutor, CancelledError
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Any, Literal, TypeAlias
 
-from . import _calls as calls
+from . import _endings
 from ._attempts import Settings, Steps
-from ._deferred import NotAResult, StillRunning
-from .broker import Advice
+from ._deferred import NotAResult
+from ._renewal import SLOW_RETRY_S, Renewal, Sender
+from ._transactions import Watch, enclosing, pending
+from ._uncertainty import is_unknown
 from .decisions import NONE_RESULT
-from .errors import FailedForGood, LeaseLost, OutcomeUnknown, Problem, describe
-from .once import NOTE_CHARACTERS_MAX, RELEASE_S_MAX, Done, Failed, Released, Unsettled, Work, log
+from .errors import FailedForGood, LeaseLost, Problem, describe
+from .once import NOTE_CHARACTERS_MAX, Done, Failed, Released, Unsettled, Work, log
 from .questions import Complete, Release
 from .results import StoredResult
 
@@ -25,10 +25,11 @@ Ended: TypeAlias = Done[Any] | Failed | Released | Unsettled
 NO_RESULT: Any = object()
 """A return value for which nothing is stored. Duplicates see a dropped result."""
 
-# Matching names covers libraries that the client does not import.
-_TIMEOUT = re.compile("Timeout|TimeOut|TimedOut|TimeLimitExceeded|DeadlineExceeded")
-_UNKNOWN = (OutcomeUnknown, LeaseLost, StillRunning, CancelledError, BrokenExecutor)
 _NOT_IN_NOTES = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\ud800-\udfff]")
+
+
+class RolledBack(RuntimeError):
+    """The `error` of a handler that returned, but whose transaction was rolled back before the call ended."""
 
 
 @dataclass
@@ -42,15 +43,28 @@ class Outcome:
 class Run:
     """One handler call under a claim. `outcome` is valid at every moment, because an interrupt can arrive at any moment."""
 
-    def __init__(self, work: Work, *, store_none: bool = True) -> None:
+    def __init__(self, work: Work, topic: str, *, store_none: bool = True) -> None:
         self.work = work
+        self.watch = Watch([])
+        """The handler runs inside this."""
+        self.pending: pending.PendingClaim | None = None
+        """Set if the handler has finished and the claim ends with its transactions."""
+        self.success_signal: Exception | None = None
+        """The exception, if any, with which the handler told its framework that it had finished."""
+        self._topic = topic
         self._store_none = store_none
+        self._client: Sender | None = None
         self._outcome: Outcome | None = None
         self._ambient: BaseException | None = None
         self._started = False
 
     @property
     def outcome(self) -> Outcome:
+        fate = self.pending and self.pending.fate
+        if fate == "rolled back":
+            return Outcome(None, Released(RolledBack("the handler's transaction was rolled back"), self.work.grant))
+        if fate == "unknown":
+            return Outcome(None, Unsettled(Problem(code="outcome-unknown", detail="the handler's commit was interrupted"), ran=True))
         if self._outcome is not None:
             return self._outcome
         if self._started:
@@ -60,12 +74,36 @@ class Run:
         )
         return Outcome(Release(self.work.grant.claim_token, "the handler did not start"), Unsettled(problem, ran=False))
 
+    def prepare(self, client: Sender) -> None:
+        """Call it in the caller's own thread or task, whose transactions enclose the handler."""
+        self._client, self.watch = client, Watch(enclosing())
+
     def start(self, ambient: BaseException | None = None) -> None:
         """`ambient` is the exception that the caller is already handling. It says nothing about this handler."""
         self._started, self._ambient = True, ambient
 
     def returned(self, value: object, outcome: Literal["succeeded", "failed"] = "succeeded") -> None:
-        self._finish(Done(value, self.work.grant), outcome, value, value)
+        try:
+            self._finish(Done(value, self.work.grant), outcome, value, value)
+        finally:
+            self._join_transactions()
+
+    def signalled_success(self, signal: Exception) -> None:
+        self.success_signal = signal
+        try:
+            self._finish(Done(None, self.work.grant), "succeeded", NO_RESULT, NO_RESULT)
+        finally:
+            self._join_transactions()
+
+    def follow_transactions(self) -> None:
+        """Call it after the handler, in the same thread or task as `prepare`."""
+        pending.record(self.watch.settle_doomed())
+        if self.pending is not None:
+            pending.note_use(self.pending.waiting_for)
+
+    def complete_later(self, completion: Complete) -> None:
+        if self._client is not None:
+            Renewal(self._client, [self.work]).end(completion, after_s=SLOW_RETRY_S)
 
     def raised(self, error: BaseException, *, cancelled: bool = False) -> None:
         if isinstance(error, FailedForGood):
@@ -86,6 +124,14 @@ class Run:
     def declined(self, note: str) -> None:
         """The handler reported that it had no effect."""
         self._outcome = Outcome(self._release(note), Released(RuntimeError(note), self.work.grant))
+
+    def _join_transactions(self) -> None:
+        request = self.outcome.request
+        # A permanent failure does not depend on the transaction, which it usually rolls back.
+        if not (self._client and self.work._claim.join_transaction and isinstance(request, Complete) and request.outcome == "succeeded"):
+            return
+        if transactions := self.watch.open_transactions():
+            self.pending = pending.PendingClaim(self._client, self._topic, self.work, request, transactions)
 
     def _release(self, note: str) -> Release | None:
         return Release(self.work.grant.claim_token, _note(note)) if self.work._is_held() else None
@@ -117,64 +163,19 @@ def must_propagate(error: BaseException) -> bool:
     return not isinstance(error, Exception) or isinstance(error, NotAResult)
 
 
-def is_unknown(error: BaseException, ambient: BaseException | None = None) -> bool:
-    """Whether the exception, or one that led to it, means that the effect may have happened."""
-    pending: list[object] = [error]
-    seen: set[int] = set()
-    while pending:
-        one = pending.pop()
-        if not isinstance(one, BaseException) or id(one) in seen:
-            continue
-        seen.add(id(one))
-        names = " ".join(kind.__name__ for kind in type(one).__mro__)
-        # urllib3 derives its error for a refused connection from ConnectTimeoutError.
-        if not isinstance(one, Exception) or isinstance(one, _UNKNOWN) or (_TIMEOUT.search(names) and "NewConnectionError" not in names):
-            return True
-        pending += one.__cause__, *one.args
-        if "ExceptionGroup" in names:
-            # Its context is only the task group cancelling itself.
-            pending += getattr(one, "exceptions", ())
-        elif one.__context__ is not ambient:
-            pending.append(one.__context__)
-    return False
-
-
 def record(settings: Settings, runs: Sequence[Run], deadline_s: float | None = None) -> Steps[list[Ended]]:
-    """Sends the completions, then the releases. It is safe to start again after an interrupt."""
+    """Ends the claims that do not wait for a transaction. It is safe to start again after an interrupt."""
     outcomes = [run.outcome for run in runs]
     results = [outcome.result for outcome in outcomes]
-    completions = {n: one.request for n, one in enumerate(outcomes) if isinstance(one.request, Complete)}
-    deadline = time.monotonic() + (deadline_s or settings.deadline_s)
-    while completions:
-        answers = yield from calls.end_all(settings, list(completions.values()), max(deadline - time.monotonic(), 1))
-        sent, completions = completions, {}
-        for (n, request), answer in zip(sent.items(), answers, strict=True):
-            if not isinstance(answer, Problem):
-                continue
-            if _retry_without_result(request, answer):
-                completions[n] = replace(request, result=None)
-            else:
-                error, value = getattr(results[n], "error", None), getattr(results[n], "value", None)
-                results[n] = Unsettled(answer, ran=True, finished=True, error=error, value=value)
-    if releases := [one.request for one in outcomes if isinstance(one.request, Release)]:
-        answers = yield from calls.end_all(settings, releases, RELEASE_S_MAX)
-        # The service may be configured with a lower limit for notes.
-        rejected = [one for one, answer in zip(releases, answers, strict=True) if isinstance(answer, Problem) and answer.status == 400]
-        yield from calls.end_all(settings, [Release(one.claim_token) for one in rejected], RELEASE_S_MAX)
+    endings = {n: one.request for n, one in enumerate(outcomes) if one.request is not None and runs[n].pending is None}
+    problems = yield from _endings.send(settings, list(endings.values()), deadline_s or settings.deadline_s)
+    for (n, ending), problem in zip(endings.items(), problems, strict=True):
+        if problem is not None and isinstance(ending, Complete):
+            error, value = getattr(results[n], "error", None), getattr(results[n], "value", None)
+            results[n] = Unsettled(problem, ran=True, finished=True, error=error, value=value)
+            if _endings.may_pass(problem):
+                runs[n].complete_later(ending)
     return results
-
-
-def _retry_without_result(request: Complete, problem: Problem) -> bool:
-    if request.result is None:
-        return False
-    if request.result == NONE_RESULT and problem.code == "already-completed":
-        # The handler may have completed the claim itself, with sql.complete.
-        return True
-    # A server that rejects a large body may reset the connection before its 413 arrives.
-    if problem.advice is Advice.STOP or (problem.status == 0 and len(request.result.body or b"") > calls.BODY_BYTES_MAX):
-        log.warning("the service rejected a result (%s); duplicates will not get it", problem.code)
-        return True
-    return False
 
 
 def _note(text: str) -> str:

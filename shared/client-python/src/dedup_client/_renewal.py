@@ -1,162 +1,217 @@
-"""Extends leases while handlers run."""
+"""The renewal loop: extends the leases of every client in the process, and retries completions that could not be recorded.
+
+It runs on operating system threads, so a blocked asyncio or gevent loop cannot delay it.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import os
-import threading
 import time
-from collections.abc import Callable, Coroutine, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Sequence
 from contextvars import copy_context
-from typing import Any
+from typing import Any, Protocol, TypeVar
 
 from . import _calls as calls
-from ._attempts import NoReply, Reply, Send, Settings, Sleep, Steps, drive
+from . import _endings, _threads
+from ._attempts import Settings, Steps
+from ._endings import Ending
 from ._process import PerProcess
 from .errors import Problem
-from .once import Work, log
-from .questions import Extend
+from .once import RELEASE_S_MAX, Work, log
+from .questions import Complete, Extend
+
+T = TypeVar("T")
 
 RETRY_S = 0.1
+SLOW_RETRY_S = 1.0
+ENDING_RETRY_S_MAX = 600.0
 # The shortest lease is one second, and its first extension is due after a third of that.
 TICK_S = 0.05
 IDLE_TICKS_MAX = 20
+# Further leases wait for a free thread, and then share its request.
+SENDERS_MAX = 32
+
+
+class Sender(Protocol):
+    """What the loop needs from `Client` and `AsyncClient`."""
+
+    _settings: Settings
+    _http: Any
+
+    def _run_anywhere(self, steps: Steps[T], origin: asyncio.AbstractEventLoop | None) -> T:
+        """Blocks the calling thread, which may be any. `origin` is the event loop that made the claim."""
 
 
 def extend(settings: Settings, works: Sequence[Work]) -> Steps[None]:
-    """Extends the leases together. A lease is lost if the service rejects the extension, or if it expires first."""
+    """Extends the leases together. Only the service's word that a claim has ended stops its renewal."""
     works = [work for work in works if work._renewed]
     sent = time.monotonic()
     left_s = min((work._expires - sent for work in works if work._expires > sent), default=2.0)
     requests = [Extend(work.grant.claim_token, work._claim.lease_ms) for work in works]
     answers = yield from calls.end_all(settings, requests, min(max(left_s, 1), settings.deadline_s), retry_items=False)
     for work, answer in zip(works, answers, strict=True):
+        if not work._renewed:
+            continue
         if not isinstance(answer, Problem):
             work._start_lease(sent, answer.get("lease_ms_left", 0))
-        elif work._renewed:
-            now = time.monotonic()
-            # Keep trying after the expiry: the service accepts an extension until another worker takes over.
-            work._renewed = answer.may_repeat
-            work._due = now + min(max((answer.retry_after_ms or 0) / 1000, RETRY_S), work._lease_s / 6)
-            if not answer.may_repeat or now >= work._expires:
-                work._lose(answer)
-
-
-def keep(settings: Settings, works: Sequence[Work]) -> Steps[None]:
-    """Extends the leases whenever one is due, until none needs it."""
-    pid = os.getpid()
-    # Greenlets, unlike threads, continue in a forked child.
-    while (works := [work for work in works if work._renewed]) and pid == os.getpid():
-        if (wait_s := min(work._due for work in works) - time.monotonic()) > 0:
-            yield Sleep(wait_s)
+        elif answer.code in ("lease-lost", "already-completed"):
+            work._lose(answer)
         else:
-            yield from extend(settings, works)
+            _retry_extension(work, answer)
+
+
+def _retry_extension(work: Work, problem: Problem) -> None:
+    """Also after the expiry: the service accepts an extension until another worker takes over."""
+    now = time.monotonic()
+    wait_s = max((problem.retry_after_ms or 0) / 1000, RETRY_S) if problem.may_repeat else SLOW_RETRY_S
+    work._due = now + min(wait_s, work._lease_s / 6)
+    if now >= work._expires:
+        work.lost = problem
 
 
 class Renewal:
-    """Extends leases from a thread, which starts only when the first extension is due."""
+    """Keeps leases until `stop` or `end`. It takes them over from any earlier `Renewal`.
 
-    def __init__(self, settings: Settings, works: Sequence[Work], send: Callable[[Send], Reply | NoReply]) -> None:
-        self._settings, self._works, self._send = settings, works, send
-        self._context = copy_context()
-        self._wake: threading.Event | None = None
-        self.due = min(work._due for work in works)
+    While `is_wanted` returns False, the leases are not extended.
+    """
+
+    def __init__(self, client: Sender, works: Sequence[Work], is_wanted: Callable[[], bool] = lambda: True) -> None:
+        self.client, self.works, self._is_wanted = client, works, is_wanted
+        self.context = copy_context()
+        self.origin = asyncio._get_running_loop()
+        self.ending: Ending | None = None
+        self.sending = False
+        self._ending_due = self._ending_deadline = 0.0
+        for work in works:
+            work._renewal = self
         self._timer = _timer.get()
         self._timer.add(self)
 
-    def start(self) -> None:
-        self._wake = threading.Event()
-        threading.Thread(target=self._context.run, args=(self._keep, self._wake), name="dedup-lease", daemon=True).start()
-
     def stop(self) -> None:
-        self._timer.waiting.discard(self)
-        for work in self._works:
-            work._renewed = False
-        if self._wake is not None:
-            self._wake.set()
+        self._timer.renewals.discard(self)
+        for work in self.works:
+            if work._renewal is self:
+                work._renewed, work._renewal = False, None
 
-    def _keep(self, wake: threading.Event) -> None:
-        def carry_out(step: Send | Sleep) -> Reply | NoReply | None:
-            if wake.wait(step.seconds if isinstance(step, Sleep) else 0):
-                raise _Stopped
-            return self._send(step) if isinstance(step, Send) else None
+    def end(self, ending: Ending, after_s: float = 0) -> None:
+        """Sends `ending` instead of extensions, until it is recorded. For a single lease. Takes no lock, so finalizers may call it."""
+        self._ending_due = time.monotonic() + after_s
+        self._ending_deadline = self._ending_due + ENDING_RETRY_S_MAX
+        self.ending = ending
+        self.works[0]._renewed = False
 
+    def is_due(self, now: float) -> bool:
+        if self.ending is not None:
+            return now >= self._ending_due
+        return any(work._due <= now and work._renewed and work._renewal is self for work in self.works) and self._is_wanted()
+
+    def note_attempt(self, problem: Problem | None) -> None:
+        """Takes the result of sending `ending`."""
+        now = time.monotonic()
+        if problem and _endings.may_pass(problem) and now < self._ending_deadline:
+            self._ending_due = now + SLOW_RETRY_S
+            return
+        if problem and isinstance(self.ending, Complete) and problem.code != "already-completed":
+            log.warning("a handler finished, but its completion was not recorded (%s); a duplicate may run it again", problem.code)
+        self.stop()
+
+
+def send_endings(renewals: Sequence[Renewal]) -> None:
+    """Makes one attempt in the calling thread. The loop retries what fails."""
+    for group in _by_client([renewal for renewal in renewals if renewal.ending is not None]):
+        client, endings = group[0].client, [renewal.ending for renewal in group if renewal.ending is not None]
+        problems: Sequence[Problem | None]
         try:
-            drive(keep(self._settings, self._works), carry_out)
-        except _Stopped:
-            pass
+            steps = _endings.send(client._settings, endings, min(RELEASE_S_MAX, client._settings.deadline_s))
+            problems = client._run_anywhere(steps, group[0].origin)
         except Exception as error:
-            _give_up(self._works, error)
+            problems = [_unexpected(error)] * len(group)
+        for renewal, problem in zip(group, problems, strict=True):
+            renewal.note_attempt(problem)
 
 
-class AsyncRenewal:
-    """Extends leases from a task, which starts only when the first extension is due."""
-
-    def __init__(self, settings: Settings, works: Sequence[Work], run: Callable[[Steps[None]], Coroutine[Any, Any, None]]) -> None:
-        self._settings, self._works, self._run = settings, works, run
-        wait_s = min(work._due for work in works) - time.monotonic()
-        self._pending: asyncio.TimerHandle | asyncio.Task[None] = asyncio.get_running_loop().call_later(wait_s, self._start)
-
-    def stop(self) -> None:
-        for work in self._works:
-            work._renewed = False
-        self._pending.cancel()
-
-    def _start(self) -> None:
-        self._pending = asyncio.create_task(self._keep())
-
-    async def _keep(self) -> None:
-        try:
-            await self._run(keep(self._settings, self._works))
-        except Exception as error:
-            _give_up(self._works, error)
+def _send_extensions(group: Sequence[Renewal]) -> None:
+    client = group[0].client
+    works = [work for renewal in group for work in renewal.works if work._renewal is renewal]
+    try:
+        client._run_anywhere(extend(client._settings, works), group[0].origin)
+    except Exception as error:
+        problem = _unexpected(error)
+        for work in works:
+            _retry_extension(work, problem)
 
 
-def _give_up(works: Sequence[Work], error: Exception) -> None:
-    log.warning("failed to extend leases", exc_info=error)
-    for work in works:
-        work._lose(Problem(code="no-reply", detail=f"the lease extension raised {type(error).__name__}"))
+def _unexpected(error: Exception) -> Problem:
+    log.warning("a background request to the service failed", exc_info=error)
+    return Problem(code="no-reply", detail=f"the request raised {type(error).__name__}", retry_after_ms=int(SLOW_RETRY_S * 1000))
 
 
-class _Stopped(Exception):
-    """The handlers have ended."""
+def _by_client(renewals: Sequence[Renewal]) -> list[list[Renewal]]:
+    groups: dict[tuple[int, bool], list[Renewal]] = {}
+    for renewal in renewals:
+        groups.setdefault((id(renewal.client), renewal.ending is None), []).append(renewal)
+    return list(groups.values())
 
 
 class _Timer:
-    """One thread per process that starts renewals. It polls, so that a short handler never pays for waking it, and exits when idle."""
+    """Polls, so that a short handler never pays for waking it, and exits when idle. A slow request never delays the next tick."""
 
     def __init__(self) -> None:
-        self.waiting: set[Renewal] = set()
-        self._lock = threading.Lock()
+        self.renewals: set[Renewal] = set()
+        self._lock = _threads.new_lock()
         self._running = False
         self._idle_ticks = 0
+        self._senders: set[int] = set()
 
     def add(self, renewal: Renewal) -> None:
         with self._lock:
             if not self._running:
-                threading.Thread(target=self._run, name="dedup-lease-timer", daemon=True).start()
+                _threads.start("dedup-lease-timer", self._run)
                 self._running = True
             self._idle_ticks = 0
-            self.waiting.add(renewal)
+            self.renewals.add(renewal)
 
     def _run(self) -> None:
-        pid = os.getpid()
-        # Not time.sleep, which the application's tests may have replaced.
-        pause = threading.Event().wait
+        # Not time.sleep, which gevent or the application's tests may have replaced.
+        pause, pid = _threads.new_lock(), os.getpid()
+        pause.acquire()
+        # Green threads of other libraries continue in a forked child.
         while pid == os.getpid():
             with self._lock:
-                self._idle_ticks = 0 if self.waiting else self._idle_ticks + 1
+                self._idle_ticks = 0 if self.renewals else self._idle_ticks + 1
                 if self._idle_ticks > IDLE_TICKS_MAX:
                     self._running = False
                     return
-                for renewal in self.waiting.copy():
-                    if renewal.due <= time.monotonic():
-                        # If no thread can start now, the next tick tries again.
-                        with suppress(RuntimeError):
-                            renewal.start()
-                            self.waiting.discard(renewal)
-            pause(TICK_S)
+            self._tick()
+            pause.acquire(timeout=TICK_S)
+
+    def _tick(self) -> None:
+        now = time.monotonic()
+        due = [renewal for renewal in self.renewals.copy() if not renewal.sending and renewal.is_due(now)]
+        for group in _by_client(due)[: SENDERS_MAX - len(self._senders)]:
+            self._start_sender(group)
+
+    def _start_sender(self, group: list[Renewal]) -> None:
+        def finish() -> None:
+            self._senders.discard(id(group))
+            for renewal in group:
+                renewal.sending = False
+
+        def send() -> None:
+            try:
+                group[0].context.copy().run(_send_extensions if group[0].ending is None else send_endings, group)
+            finally:
+                finish()
+
+        self._senders.add(id(group))
+        for renewal in group:
+            renewal.sending = True
+        try:
+            _threads.start("dedup-lease", send)
+        except RuntimeError:
+            # The next tick tries again.
+            finish()
 
 
 _timer = PerProcess(_Timer)

@@ -9,9 +9,11 @@ from typing import TYPE_CHECKING, Any
 
 from . import _outcomes
 from ._claiming import Claiming
+from ._control_flow import means_success
 from ._deferred import resolve
 from ._outcomes import Ended, Run, must_propagate
 from ._renewal import Renewal, extend
+from ._transactions.watch import has_written
 from .once import RELEASE_S_MAX, Work
 
 if TYPE_CHECKING:
@@ -27,18 +29,21 @@ def claim(client: Client, claiming: Claiming) -> None:
         raise
 
 
-def run_all(client: Client, runs: Sequence[Run], handler: Callable[[Work, Any], object], messages: Sequence[object]) -> list[Ended]:
+def run_all(client: Client, claiming: Claiming, handler: Callable[[Work, Any], object]) -> list[Ended]:
     """Calls the handler for each claim in order, then records all outcomes, also after an interrupt."""
+    runs = claiming.runs
     if not runs:
         return []
     works, renewal = [run.work for run in runs], None
     try:
-        renewal = Renewal(client._settings, works, client._send)
-        for run, message in zip(runs, messages, strict=True):
+        renewal = Renewal(client, works)
+        for run, message in claiming.startable():
             if run.work._is_overdue():
                 client._run(extend(client._settings, works))
             if run.work._is_held():
+                run.prepare(client)
                 _call(run, handler, message)
+                run.follow_transactions()
                 # Celery kills the worker soon after this exception, which would lose the whole batch's completions.
                 if type(getattr(run.outcome.result, "error", None)).__name__ == "SoftTimeLimitExceeded":
                     break
@@ -64,8 +69,12 @@ def record(client: Client, runs: Sequence[Run], deadline_s: float | None = None)
 def _call(run: Run, handler: Callable[[Work, Any], object], message: object) -> None:
     run.start(sys.exc_info()[1])
     try:
-        value = resolve(handler(run.work, message))
+        with run.watch:
+            value = resolve(handler(run.work, message), has_written)
     except BaseException as error:
+        if isinstance(error, Exception) and means_success(error):
+            run.signalled_success(error)
+            return
         run.raised(error)
         if must_propagate(error):
             raise

@@ -2,18 +2,23 @@
 
 from __future__ import annotations
 
+import threading
 import weakref
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
+from copy import copy
+from typing import Any, TypeVar
 from urllib.request import getproxies
 
 import httpx
 
-from . import _http
-from ._attempts import NoReply, Reply, Send
+from . import _http, _threads
+from ._attempts import NoReply, Reply, Send, Sleep, Steps, drive
 from ._connection import Connection
 from ._process import PerProcess
+
+T = TypeVar("T")
 
 
 class Transport:
@@ -38,11 +43,39 @@ class Transport:
             return _http.no_reply(error)
         return Reply(reply.status_code, reply.headers, reply.content)
 
+    def run_anywhere(self, steps: Steps[T]) -> T:
+        """Carries out the steps in the calling thread, which may be any, and also after `close`."""
+        http = self._httpx and self._httpx.get()
+        if not _threads.uses_greenlets() and not (http and http.is_closed):
+            return run_blocking(steps, self.send)
+        # gevent's sockets belong to the thread that opened them.
+        own, created = copy(self), list[Any]()
+        own._pools = PerProcess(lambda: [pool.without_connections() for pool in self._pools.get()])
+        own._httpx = PerProcess(lambda: _http.reopened(http, created)) if http else None
+        try:
+            return run_blocking(steps, own.send)
+        finally:
+            for pool in own._pools.get():
+                _close_all(pool.idle)
+            for httpx_pool in created:
+                httpx_pool.close()
+
     def close(self) -> None:
         for pool in self._pools.get():
             _close_all(pool.idle)
         if self._httpx is not None:
             self._httpx.get().close()
+
+
+def run_blocking(steps: Steps[T], send: Callable[[Send], Reply | NoReply]) -> T:
+    def carry_out(step: Send | Sleep) -> Reply | NoReply | None:
+        if isinstance(step, Send):
+            return send(step)
+        # Not time.sleep, which the application's tests may have replaced.
+        threading.Event().wait(step.seconds)
+        return None
+
+    return drive(steps, carry_out)
 
 
 def _is_direct(url: httpx.URL) -> bool:
@@ -79,6 +112,11 @@ class _Pool:
         else:
             connection.close()
         return reply
+
+    def without_connections(self) -> _Pool:
+        pool = copy(self)
+        pool.idle = deque()
+        return pool
 
     def _take(self) -> Connection | None:
         try:

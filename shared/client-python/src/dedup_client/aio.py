@@ -10,12 +10,14 @@ import httpx
 
 from . import _async_runner as runner
 from . import _calls as calls
+from . import _transactions
 from ._async_transport import AsyncTransport
 from ._attempts import NoReply, Reply, Send, Settings, Sleep, Steps
-from ._claiming import MessageKey, Single, batches
+from ._claiming import MessageKey, Poll, Single
 from ._copying import Copyable
 from ._lease import AsyncLease
 from ._process import PerProcess
+from ._tokens import Token, TokenFile, TokenSource
 from ._work_parameter import AsyncDecorator, WorkParameter
 from .decisions import CheckDecision, ClaimDecision, Refusal, Settled
 from .errors import Problem
@@ -34,23 +36,25 @@ class AsyncClient(Copyable):
     A lost lease cancels the handler. The key of a cancelled handler is not released, because its effect may have happened. If the handler
     has finished, a cancellation waits until the completion is recorded, for at most `deadline_ms`.
 
-    A handler that blocks the event loop keeps its lease from being extended.
+    A thread extends the leases, so a handler that blocks the event loop keeps its lease. A token function must not be async.
     """
 
     def __init__(
         self,
         *urls: str,
-        token: str | None = None,
+        token: TokenSource = None,
+        token_file: TokenFile = None,
         timeout_ms: int = 10_000,
         deadline_ms: int = 30_000,
         http: httpx.AsyncClient | None = None,
     ) -> None:
-        self._settings = Settings(urls, token, timeout_ms, deadline_ms)
+        self._settings = Settings(urls, Token(token, token_file), timeout_ms, deadline_ms)
         self._connect(http)
 
     def _connect(self, http: httpx.AsyncClient | None) -> None:
+        _transactions.install()
         self._http = http
-        self._transport = AsyncTransport(http)
+        self._transport = AsyncTransport(self._settings.urls, http)
         self._background: PerProcess[set[asyncio.Task[Any]]] = PerProcess(set)
 
     async def check(self, topic: str, question: Check | str) -> CheckDecision:
@@ -122,13 +126,13 @@ class AsyncClient(Copyable):
 
     def process_once(self, topic: str, key: Any, handler: Callable[[Work], Awaitable[Any]] | None = None) -> Any:
         if handler is not None:
-            return self._process(topic, key, handler)
+            return self._process(topic, key, handler, handler)
 
         def decorate(handler: Callable[..., Awaitable[Any]]) -> Callable[..., Any]:
             parameter = WorkParameter(handler)
 
             async def once_only(*args: Any, **kwargs: Any) -> Any:
-                return await self._process(topic, key(*args, **kwargs), lambda work: parameter.call(work, args, kwargs))
+                return await self._process(topic, key(*args, **kwargs), lambda work: parameter.call(work, args, kwargs), handler)
 
             parameter.hide_from(once_only)
             return once_only
@@ -136,18 +140,26 @@ class AsyncClient(Copyable):
         return decorate
 
     async def process_batch(
-        self, topic: str, messages: Iterable[M], handler: Callable[[Work, M], Awaitable[T]], *, key: Callable[[M], MessageKey]
+        self,
+        topic: str,
+        messages: Iterable[M],
+        handler: Callable[[Work, M], Awaitable[T]],
+        *,
+        key: Callable[[M], MessageKey],
+        ordered: bool = False,
     ) -> list[Processed[T]]:
-        results: list[Processed[T]] = []
-        for batch in batches(self._settings, topic, messages, key):
+        poll = Poll(self._settings, topic, messages, key, handler, ordered)
+        await self._run(poll.choose_batch_size())
+        for batch in poll.batches():
             await runner.claim(self, batch)
-            results += batch.results(await runner.run_all(self, batch.runs, handler, batch.granted), len(results))
-        return results
+            poll.add(batch, await runner.run_all(self, batch, handler))
+        return poll.results()
 
-    async def _process(self, topic: str, key: Claim | str, handler: Callable[[Work], Awaitable[T]]) -> Processed[T]:
-        single = Single(self._settings, topic, key)
+    async def _process(self, topic: str, key: Claim | str, call: Callable[[Work], Awaitable[T]], handler: object) -> Processed[T]:
+        """`handler` is the application's function, which `call` may wrap."""
+        single = Single(self._settings, topic, key, handler)
         await runner.claim(self, single)
-        return single.refusal or (await runner.run_all(self, single.runs, lambda work, _: handler(work), [None]))[0]
+        return single.result(await runner.run_all(self, single, lambda work, _: call(work)))
 
     async def _begin(self, topic: str, key: Claim | str) -> AsyncLease | Refusal | Unsettled:
         single = Single(self._settings, topic, key)
@@ -167,6 +179,9 @@ class AsyncClient(Copyable):
                 answer = None
             else:
                 answer = await self._send(step)
+
+    def _run_anywhere(self, steps: Steps[T], origin: asyncio.AbstractEventLoop | None) -> T:
+        return self._transport.run_anywhere(steps, origin)
 
     async def _send(self, step: Send) -> Reply | NoReply:
         return await self._transport.send(step)

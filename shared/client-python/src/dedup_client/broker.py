@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from enum import Enum
 
+# An invalid value in one of these concerns only its own message.
+_MESSAGE_FIELDS = ("/key", "/fingerprint", "/sent_at", "/entity", "/event", "/event_id", "/occurred_at")
+
 
 class Advice(Enum):
     """What becomes of the message."""
@@ -54,7 +57,7 @@ def of_problem(code: str, status: int, pointer: str | None) -> Advice:
             return Advice.HOLD
         case "unknown-region" | "token-unknown":
             return Advice.DEAD_LETTER
-        case "invalid-field" if pointer == "/key":
+        case "invalid-field" if pointer in _MESSAGE_FIELDS:
             return Advice.DEAD_LETTER
         case _:
             return Advice.HOLD if may_repeat(status) else Advice.STOP

@@ -10,10 +10,12 @@ import httpx
 
 from . import _calls as calls
 from . import _runner as runner
+from . import _transactions
 from ._attempts import NoReply, Reply, Send, Settings, Sleep, Steps, drive
-from ._claiming import MessageKey, Single, batches
+from ._claiming import MessageKey, Poll, Single
 from ._copying import Copyable
 from ._lease import Lease
+from ._tokens import Token, TokenFile, TokenSource
 from ._transport import Transport
 from ._work_parameter import Decorator, WorkParameter
 from .decisions import CheckDecision, ClaimDecision, Refusal, Settled
@@ -32,20 +34,24 @@ class Client(Copyable):
 
     Give the address of your own region first; the others are asked while it does not answer. `timeout_ms` is for one attempt, `deadline_ms`
     for a whole call; what a claim waits for others comes on top. `http` is a client of your own making (for TLS, proxies and the like).
+
+    `token` is a string or a function that returns one. The function, or `token_file`, is read on first use and again after a 401.
     """
 
     def __init__(
         self,
         *urls: str,
-        token: str | None = None,
+        token: TokenSource = None,
+        token_file: TokenFile = None,
         timeout_ms: int = 10_000,
         deadline_ms: int = 30_000,
         http: httpx.Client | None = None,
     ) -> None:
-        self._settings = Settings(urls, token, timeout_ms, deadline_ms)
+        self._settings = Settings(urls, Token(token, token_file), timeout_ms, deadline_ms)
         self._connect(http)
 
     def _connect(self, http: httpx.Client | None) -> None:
+        _transactions.install()
         self._http = http
         self._transport = Transport(self._settings.urls, http)
 
@@ -134,18 +140,19 @@ class Client(Copyable):
 
         The handler's result is stored for duplicates. If the handler raises, the key is released; `FailedForGood` completes it as failed.
         After a timeout, an interrupt, a lost lease (`Work.lost`) or `OutcomeUnknown`, the lease expires and the topic's `on_lapse` applies.
+        Inside a Django or SQLAlchemy transaction, the claim completes on commit and is released on rollback.
         A returned `concurrent.futures.Future` is waited for. A coroutine, generator or lazy iterator raises TypeError.
 
         Without a handler this is a decorator, and `key` is a function of the arguments, including a method's `self`.
         """
         if handler is not None:
-            return self._process(topic, key, handler)
+            return self._process(topic, key, handler, handler)
 
         def decorate(handler: Callable[..., Any]) -> Callable[..., Any]:
             parameter = WorkParameter(handler)
 
             def once_only(*args: Any, **kwargs: Any) -> Any:
-                return self._process(topic, key(*args, **kwargs), lambda work: parameter.call(work, args, kwargs))
+                return self._process(topic, key(*args, **kwargs), lambda work: parameter.call(work, args, kwargs), handler)
 
             parameter.hide_from(once_only)
             return once_only
@@ -153,25 +160,29 @@ class Client(Copyable):
         return decorate
 
     def process_batch(
-        self, topic: str, messages: Iterable[M], handler: Callable[[Work, M], T], *, key: Callable[[M], MessageKey]
+        self, topic: str, messages: Iterable[M], handler: Callable[[Work, M], T], *, key: Callable[[M], MessageKey], ordered: bool = False
     ) -> list[Processed[T]]:
         """Like `process_once` for the messages of one poll. Returns one result per message, in order.
 
         Each 1,000 messages are claimed in one request. `handler(work, message)` then runs for each new one in order, and one request
         completes them. A failed handler or an invalid key affects only its own message. `Claim.wait_ms` is ignored.
 
+        With `ordered`, no handler runs after the first message that gets `HOLD` or `STOP`. The later messages get `HOLD`.
+
         After an interrupt, finished messages are completed, unstarted ones are released, and the current one's lease expires.
         """
-        results: list[Processed[T]] = []
-        for batch in batches(self._settings, topic, messages, key):
+        poll = Poll(self._settings, topic, messages, key, handler, ordered)
+        self._run(poll.choose_batch_size())
+        for batch in poll.batches():
             runner.claim(self, batch)
-            results += batch.results(runner.run_all(self, batch.runs, handler, batch.granted), len(results))
-        return results
+            poll.add(batch, runner.run_all(self, batch, handler))
+        return poll.results()
 
-    def _process(self, topic: str, key: Claim | str, handler: Callable[[Work], T]) -> Processed[T]:
-        single = Single(self._settings, topic, key)
+    def _process(self, topic: str, key: Claim | str, call: Callable[[Work], T], handler: object) -> Processed[T]:
+        """`handler` is the application's function, which `call` may wrap."""
+        single = Single(self._settings, topic, key, handler)
         runner.claim(self, single)
-        return single.refusal or runner.run_all(self, single.runs, lambda work, _: handler(work), [None])[0]
+        return single.result(runner.run_all(self, single, lambda work, _: call(work)))
 
     def _begin(self, topic: str, key: Claim | str) -> Lease | Refusal | Unsettled:
         single = Single(self._settings, topic, key)
@@ -180,6 +191,9 @@ class Client(Copyable):
 
     def _run(self, steps: Steps[T]) -> T:
         return drive(steps, self._carry_out)
+
+    def _run_anywhere(self, steps: Steps[T], origin: object) -> T:
+        return self._transport.run_anywhere(steps)
 
     def _carry_out(self, step: Send | Sleep) -> Reply | NoReply | None:
         if isinstance(step, Send):

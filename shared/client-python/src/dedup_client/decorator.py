@@ -10,6 +10,7 @@ from functools import wraps
 from typing import Any, Literal, TypeVar
 
 from . import _default_client, _deferred
+from ._outcomes import RolledBack
 from ._replay import Replayer, log
 from ._selectors import Selector, compile_key, compile_selector
 from .aio import AsyncClient
@@ -49,6 +50,7 @@ def idempotent(
     window_ms: int | Literal["forever"] | None = None,
     serializer: Serializer | None = None,
     on_replay: Callable[[Any, Duplicate], Any] | None = None,
+    join_transaction: bool = True,
 ) -> Callable[[F], F]:
     """Makes a function or method, sync or async, run once for each key. Duplicates return the first call's result.
 
@@ -58,7 +60,7 @@ def idempotent(
         topic: An existing topic.
         key: An expression over the parameters, such as `"order.id"` or `"tenant, order.id"`, or a function of the arguments.
         payload: Selects data in the same way. A duplicate with different data raises `PayloadMismatch`.
-        client: An `AsyncClient` for an async function, otherwise a `Client`. The default uses DEDUP_URL and DEDUP_TOKEN.
+        client: An `AsyncClient` for an async function, otherwise a `Client`. The default uses DEDUP_URL and DEDUP_TOKEN(_FILE).
         region: The key's home region, added as a prefix.
         group: The consumer group. Functions that must each run for the same topic and key need different groups.
         wait_ms: How long to wait for a concurrent call before raising `RetryLater`. The default is not to wait.
@@ -66,6 +68,7 @@ def idempotent(
         window_ms: Overrides how long the topic retains the key.
         serializer: An object with `dumps` and `loads`, for result types that the default does not support.
         on_replay: Called with each replayed value and its `Duplicate`. A return value other than None replaces the value.
+        join_transaction: Whether the claim waits for a surrounding Django or SQLAlchemy transaction, and is released if it rolls back.
     """
 
     def decorate(function: Any) -> Any:
@@ -85,7 +88,15 @@ def idempotent(
                 digest = fingerprint(select_payload(call)) if select_payload else None
             except (LookupError, AttributeError) as error:
                 raise Rejected(f"the payload is missing: {error!r}") from error
-            return Claim(text, group=group, fingerprint=digest, wait_ms=wait_ms, lease_ms=lease_ms, window_ms=window_ms)
+            return Claim(
+                text,
+                group=group,
+                fingerprint=digest,
+                wait_ms=wait_ms,
+                lease_ms=lease_ms,
+                window_ms=window_ms,
+                join_transaction=join_transaction,
+            )
 
         runner = _Runner(function, topic, client, claim, Replayer(function, topic, group, serializer), on_replay)
 
@@ -170,6 +181,9 @@ class _Runner:
             case Duplicate():
                 value = self.replayer.replay(result)
                 return value, self.on_replay(value, result) if self.on_replay else None
+            case Released(error=RolledBack()):
+                # The application asked for the rollback, or learns of it when it commits.
+                return value, None
             case Failed() | Released():
                 raise result.error
             case Unsettled(error=LeaseLost() as lost):

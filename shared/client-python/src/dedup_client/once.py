@@ -31,38 +31,43 @@ class Work:
         self.grant = grant
         """Its `fence` keeps late former owners out of other stores; `previous` tells of the attempt before."""
         self.lost: Problem | None = None
-        """Set once somebody else may be at it: stop."""
+        """Set while another worker may hold the key: stop. It is cleared if the lease is extended after an outage."""
         self._claim = _claim or Claim(grant.key)
         self._renewed = True
         """Whether the client still extends the lease."""
+        self._renewal: object = None
+        """The `Renewal` that extends it."""
         self._on_lost: Callable[[], object] | None = None
         self._start_lease(_since or time.monotonic(), grant.lease_ms_left)
 
     def raise_if_lost(self) -> None:
         """Call it before each step that must not be done twice at once."""
-        if self.lost is not None:
-            raise LeaseLost(self.lost)
+        if lost := self.lost:
+            raise LeaseLost(lost)
 
     def _start_lease(self, since: float, lease_ms: int) -> None:
         # A topic that only observes reports no lease.
         self._lease_s = (lease_ms or LEASE_MS) / 1000
         self._due = since + self._lease_s / 3
         self._expires = since + self._lease_s
+        if self._renewed:
+            self.lost = None
 
     def _is_held(self) -> bool:
         return self.lost is None and time.monotonic() < self._expires
 
     def _is_overdue(self) -> bool:
         """Whether the background extension is so late that the handler should not start without a new one."""
-        return self.lost is None and time.monotonic() > self._due + self._lease_s / 6
+        return self._renewed and self.lost is None and time.monotonic() > self._due + self._lease_s / 6
 
     def _lose(self, problem: Problem) -> None:
-        first, self.lost = self.lost is None, problem
-        if first and self._on_lost is not None:
-            self._on_lost()
+        """The service has ended the claim."""
+        self._renewed, self.lost = False, problem
+        if on_lost := self._on_lost:
+            on_lost()
 
     def __getstate__(self) -> dict[str, Any]:
-        return {**vars(self), "_on_lost": None}
+        return {**vars(self), "_on_lost": None, "_renewal": None}
 
 
 class _WithError:
@@ -84,7 +89,7 @@ class _WithError:
 
 @dataclass(frozen=True)
 class Done(Generic[T]):
-    """The handler ran, and that is recorded."""
+    """The handler ran. That is recorded, or will be when its database transaction commits."""
 
     value: T
     grant: Grant
@@ -104,7 +109,7 @@ class Failed(_WithError):
 
 @dataclass(frozen=True)
 class Released(_WithError):
-    """The handler raised; the key was given back, and the next delivery tries again."""
+    """The handler raised, or its transaction was rolled back. The key was released, so the next delivery runs the handler."""
 
     error: Exception
     grant: Grant

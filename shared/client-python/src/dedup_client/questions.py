@@ -28,7 +28,7 @@ class NaiveTime(ValueError):
 
 def asked(what: Any) -> dict[str, Any]:
     """The members that are set, as the service's JSON; with a request id, so that each repetition is the same question."""
-    wire = {name: value for name, value in vars(what).items() if value is not None}
+    wire = {name: value for name, value in vars(what).items() if value is not None and name != "join_transaction"}
     for name, value in wire.items():
         if isinstance(value, datetime):
             if value.tzinfo is None:
@@ -75,6 +75,8 @@ class Claim(Question):
     """How long the claim is held unless extended."""
     wait_ms: int | None = None
     """How long to wait while somebody else is at it; as long as you like."""
+    join_transaction: bool = True
+    """Whether a handler's claim waits for the surrounding Django or SQLAlchemy transaction. Use False if no rollback undoes the work."""
 
     # The claim of an HTTP request overrides these hooks.
 
@@ -109,7 +111,7 @@ def as_question(kind: type[Q], key: object) -> Q:
     if isinstance(key, kind):
         return key
     if isinstance(key, Question):
-        return kind(**{name: value for name, value in vars(key).items() if value is not None})
+        return kind(**{name: value for name, value in vars(key).items() if value is not None and name != "join_transaction"})
     raise TypeError(f"the key must be a string or a {kind.__name__}, not {type(key).__name__}")
 
 

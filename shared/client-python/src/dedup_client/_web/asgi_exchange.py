@@ -66,7 +66,7 @@ class Exchange:
         if extensions := scope.get("extensions"):
             scope["extensions"] = {name: value for name, value in extensions.items() if name not in _FILE_EXTENSIONS}
         try:
-            with observe_errors(self._capture):
+            with observe_errors(self._capture), self._lease.watch:
                 await with_error_handler(app, scope)(scope, with_body(body, self._receive), self._send)
         except BaseException as error:
             if self._capture.status:

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from enum import Enum, auto
 
-from .._outcomes import NO_RESULT, is_unknown
+from .._outcomes import NO_RESULT
+from .._uncertainty import is_unknown
 from .claims import HttpClaim
 from .messages import BODILESS_STATUSES, Headers, Response, content_length, values
 from .storage import is_internal

@@ -67,7 +67,7 @@ class Exchange:
         environ["wsgi.file_wrapper"] = FileWrapper
         self._chunks = chunks()
         try:
-            with observe_errors(self._capture):
+            with observe_errors(self._capture), self._lease.watch:
                 while not self._ended and not self._capture.must_stream:
                     self._advance()
             self._send_head()

@@ -1,0 +1,59 @@
+"""Exceptions with which frameworks end a handler successfully. The client does not import those frameworks."""
+
+from __future__ import annotations
+
+import sys
+from typing import Any
+
+from ._frameworks import read_response
+from ._values import extends
+
+_CELERY = "celery.exceptions"
+_WERKZEUG = "werkzeug.exceptions"
+_STARLETTE = "starlette.exceptions"
+
+
+def means_success(error: BaseException) -> bool:
+    """True for Celery's `Ignore`, and for an HTTP exception that is a success or a redirect after the work."""
+    if extends(type(error), _CELERY, "Ignore"):
+        return True
+    status = _status(error)
+    # After 307 and 308, the client repeats the request elsewhere.
+    return isinstance(status, int) and 200 <= status < 400 and status not in (307, 308)
+
+
+def to_data(error: Any) -> list[Any]:
+    """Describes an exception that means success, without its cookies."""
+    if extends(type(error), _CELERY, "Ignore"):
+        return ["celery"]
+    if extends(type(error), _STARLETTE, "HTTPException"):
+        return ["starlette", error.status_code, error.detail, _without_cookies(error.headers or {})]
+    response = read_response(error.get_response())
+    assert response is not None
+    body, status, headers = response
+    return ["werkzeug", status, body.decode("latin-1"), _without_cookies(headers)]
+
+
+def from_data(data: list[Any]) -> Exception:
+    error: Exception
+    match data:
+        case ["celery"]:
+            error = sys.modules[_CELERY].Ignore()
+        case ["starlette", status, detail, headers]:
+            error = sys.modules.get("fastapi.exceptions", sys.modules[_STARLETTE]).HTTPException(status, detail, headers)
+        case ["werkzeug", status, body, headers]:
+            response = sys.modules["werkzeug.wrappers"].Response(body.encode("latin-1"), status, headers)
+            error = sys.modules[_WERKZEUG].HTTPException(response=response)
+        case _:
+            raise TypeError("unknown kind of stored exception")
+    return error
+
+
+def _status(error: Any) -> object:
+    if extends(type(error), _WERKZEUG, "HTTPException"):
+        return getattr(error.response, "status_code", error.code)
+    return error.status_code if extends(type(error), _STARLETTE, "HTTPException") else None
+
+
+def _without_cookies(headers: Any) -> dict[str, str]:
+    return {name: value for name, value in headers.items() if name.lower() != "set-cookie"}
