@@ -54,8 +54,9 @@ pip_install "$venv" -r "$suite/requirements.txt" || skip_suite 'the Python frame
 lint
 
 make_work_dir
+mkdir "$work/runner"
 start_service
 start_postgres
 start_broker
 within 1800 env PYTHONPATH="$PWD/$suite" "$venv/bin/python" -m runner \
-    --service "$service" --broker "redis+socket://$work/redis.sock" --logs "$tools/logs" "$@"
+    --service "$service" --broker "redis+socket://$work/redis.sock" --logs "$tools/logs" --scratch "$work/runner" "$@"

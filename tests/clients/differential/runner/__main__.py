@@ -2,10 +2,10 @@
 
 import argparse
 import re
+import signal
 import subprocess
 import sys
-import tempfile
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, as_completed
 from pathlib import Path
 
 from celery import Celery
@@ -30,7 +30,7 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--write-table", action="store_true", help=f"run every set-up, and update {PAGE.name} if none fails")
     parser.add_argument("--only", metavar="REGEX", help="run the set-ups whose name or options match")
     parser.add_argument("--client", metavar="CHECKOUT_OR_COMMIT", help="test another version of the client")
-    for name in ("--service", "--broker", "--logs"):
+    for name in ("--service", "--broker", "--logs", "--scratch"):
         parser.add_argument(name, required=True, help=argparse.SUPPRESS)
     arguments = parser.parse_args()
     if arguments.write_table and (arguments.only or arguments.client):
@@ -50,20 +50,20 @@ def find_client(version: str | None, scratch: Path) -> Path:
 
 
 def run(setups: list[Setup], arguments: argparse.Namespace) -> list[Result]:
+    scratch = Path(arguments.scratch)
+    client = find_client(arguments.client, scratch)
     create_tables()
     with (
-        tempfile.TemporaryDirectory(prefix="dedup-differential.") as scratch,
         start_gateway(arguments.service) as gateway,
         Celery(broker=arguments.broker) as producer,
         ThreadPoolExecutor(GROUPS_AT_ONCE) as pool,
     ):
-        client = find_client(arguments.client, Path(scratch))
-        environment = Environment(client, gateway.url, arguments.broker, Journal(Path(scratch)), Path(arguments.logs))
-        results = []
-        for group in pool.map(Comparison(environment, gateway, producer).run, group_by_process(setups)):
-            for result in group:
+        environment = Environment(client, gateway.url, arguments.broker, Journal(scratch), Path(arguments.logs))
+        comparison, results = Comparison(environment, gateway, producer), []
+        for group in as_completed(pool.submit(comparison.run, group) for group in group_by_process(setups)):
+            for result in group.result():
                 report(result)
-            results += group
+                results.append(result)
         return results
 
 
@@ -75,6 +75,8 @@ def report(result: Result) -> None:
 
 
 def main() -> None:
+    # KeyboardInterrupt would wait for every running group.
+    signal.signal(signal.SIGINT, signal.SIG_DFL)
     arguments = parse_arguments()
     generate = all_setups if arguments.all or arguments.write_table else subset
     setups = [setup for framework in FRAMEWORKS for setup in generate(framework) if re.search(arguments.only or "", str(setup))]

@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
+from threading import Semaphore
 
 import psycopg
 from celery import Celery
@@ -15,6 +16,8 @@ from .script import Event, Reply, play
 from .workers import Environment, Worker, start_worker
 
 SETUPS_AT_ONCE = 16
+# More would only queue for the CPU, and make calls to the service time out on a slow machine.
+BUSY_SETUPS_MAX = 2
 
 # The deferred constraint lets a commit fail after the handler has returned.
 SCHEMA = """
@@ -57,8 +60,11 @@ class Comparison:
 
     def _run_variant(self, setups: Sequence[Setup], variant: str) -> list[Outcomes | str]:
         """Returns each set-up's outcomes, or the error with which the client refused it."""
+        turn = Semaphore(BUSY_SETUPS_MAX)
         with start_worker(self.environment, setups, variant) as worker, ThreadPoolExecutor(SETUPS_AT_ONCE) as pool:
-            played = {setup.name: pool.submit(self._play, worker, setup, variant) for setup in setups if setup.name not in worker.refusals}
+            played = {
+                setup.name: pool.submit(self._play, worker, setup, variant, turn) for setup in setups if setup.name not in worker.refusals
+            }
         with psycopg.connect() as connection:
             rows: dict[str, int] = dict(connection.execute("SELECT ref, count(*) FROM orders GROUP BY ref").fetchall())
 
@@ -73,16 +79,16 @@ class Comparison:
             for setup in setups
         ]
 
-    def _play(self, worker: Worker, setup: Setup, variant: str) -> dict[Event, list[Reply | None]]:
+    def _play(self, worker: Worker, setup: Setup, variant: str, turn: Semaphore) -> dict[Event, list[Reply | None]]:
         def deliver(event: Event) -> Reply | None:
             ref = _ref(setup, variant, event)
             state = self.gateway.watch(ref, event.fault)
             order = {"id": event.unusable_key or ref, "ref": ref, "failure": event.failure}
             if "pool" in setup.options:
                 return senders.publish(self.producer, worker.name, setup.name, order, self.environment.journal)
-            return senders.post(worker.address, f"/{setup.name}", order, state)
+            return senders.post(worker.address, f"/{setup.name}", order, state, self.environment.journal)
 
-        return play(deliver)
+        return play(deliver, turn)
 
 
 def _ref(setup: Setup, variant: str, event: Event) -> str:

@@ -3,6 +3,7 @@
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
+from threading import Semaphore
 
 from .gateway import Fault
 
@@ -46,15 +47,16 @@ SCRIPT = (
 )
 
 
-def play(deliver: Callable[[Event], Reply | None]) -> dict[Event, list[Reply | None]]:
-    """Returns the end of each copy, or None for a copy that never ended."""
+def play(deliver: Callable[[Event], Reply | None], turn: Semaphore) -> dict[Event, list[Reply | None]]:
+    """Returns the end of each copy, or None for a copy that never ended. `turn` limits the set-ups that are busy at once."""
 
     def deliver_copies(event: Event) -> list[Reply | None]:
         return [deliver(event) for _ in range(event.copies)]
 
-    # Faults last for seconds, so their messages overlap with the others.
+    # Faults last for seconds, so their messages overlap with the others, and with the next set-ups.
     with ThreadPoolExecutor(len(SCRIPT)) as pool:
-        waiting = {event: pool.submit(deliver_copies, event) for event in SCRIPT if event.fault}
-        replies = {event: deliver_copies(event) for event in SCRIPT if not event.fault and event != LAST}
+        with turn:
+            waiting = {event: pool.submit(deliver_copies, event) for event in SCRIPT if event.fault}
+            replies = {event: deliver_copies(event) for event in SCRIPT if not event.fault and event != LAST}
         replies |= {event: future.result() for event, future in waiting.items()}
     return replies | {LAST: deliver_copies(LAST)}

@@ -8,7 +8,7 @@ from typing import Any
 
 from celery import Celery
 
-from .gateway import KeyState
+from .gateway import CLIENT_DEADLINE_MS, KeyState
 from .journal import Journal
 from .script import Reply
 
@@ -19,12 +19,12 @@ HTTP_ATTEMPTS = 3
 Order = dict[str, Any]
 
 
-def post(address: str, path: str, order: Order, state: KeyState) -> Reply | None:
-    """Retries like an HTTP client whose backoff outlasts outages: an attempt that had to wait for dedup does not count."""
+def post(address: str, path: str, order: Order, state: KeyState, journal: Journal) -> Reply | None:
+    """Retries like an HTTP client whose backoff outlasts outages: an attempt that only waited for dedup does not count."""
     deadline = time.monotonic() + DELIVERY_TIMEOUT_S
     key, failures = order["id"], 0
     while time.monotonic() < deadline:
-        waits = state.waits
+        waits, runs, started = state.waits, journal.read(order["ref"], "runs"), time.monotonic()
         try:
             status, replayed, content = _request(address, path, order, key)
         except TimeoutError:
@@ -33,7 +33,9 @@ def post(address: str, path: str, order: Order, state: KeyState) -> Reply | None
             status, replayed, content = 502, False, repr(error)
         if status < 500 and status not in (409, 429):
             return Reply(status < 400, content, key != order["id"])
-        if state.waits > waits:
+        # An overloaded machine causes outages of its own.
+        waited = state.waits > waits or time.monotonic() - started > CLIENT_DEADLINE_MS / 2000
+        if waited and journal.read(order["ref"], "runs") == runs:
             time.sleep(0.5)
         elif status == 500 and replayed:
             # `Idempotency-Key` makes a stored error final. The protocol's way to try again is a new key.

@@ -56,7 +56,8 @@ def start_worker(environment: Environment, setups: Sequence[Setup], variant: str
     variables = os.environ | {"SHOP_SETTINGS": json.dumps(settings), "PYTHONPATH": os.pathsep.join(map(str, path))}
     log = environment.logs / f"{name}.log"
     with socket.create_server(("127.0.0.1", 0), backlog=1024) as listener, log.open("w") as output:
-        command = [sys.executable, "-m", *_command(setups[0], name, listener.fileno())]
+        # The worker must not outlive a runner that is killed.
+        command = ["setpriv", "--pdeathsig=KILL", sys.executable, "-m", *_command(setups[0], name, listener.fileno())]
         process = subprocess.Popen(
             command, env=variables, stdout=output, stderr=output, pass_fds=[listener.fileno()], start_new_session=True
         )

@@ -2,6 +2,7 @@
 
 import json
 import os
+import sys
 import traceback
 from pathlib import Path
 
@@ -24,6 +25,8 @@ def build_all(build):
                 raise
             refusals[name] = repr(error)
     journal.append(SETTINGS["name"], "refusals", json.dumps(refusals))
+    # Formatting the tracebacks of scripted failures would take longer than handling the requests.
+    sys.tracebacklimit = 0
     return built
 
 
