@@ -19,10 +19,13 @@ def expand(value, field):
     return {field: value} if isinstance(value, str) else value
 
 
+def as_list(value):
+    return value if isinstance(value, list) else [value]
+
+
 def header_pairs(headers):
     """A list repeats a header, and null omits it."""
-    lists = {name: value if isinstance(value, list) else [value] for name, value in headers.items() if value is not None}
-    return [(name, value) for name, values in lists.items() for value in values]
+    return [(name, value) for name, values in headers.items() if values is not None for value in as_list(values)]
 
 
 def repeated(spec, field, default):
@@ -43,7 +46,7 @@ class Delivery:
         self.background_started = self.done = False
         self.response = self.error = None
         self.body = b""
-        plan = expand(runs or {}, "action")
+        self.plan = plan = expand(runs or {}, "action")
         self.action = plan.get("action", self.default_action)
         self.text = repeated(plan, "text", f"receipt {self.id}")
         headers = header_pairs({"content-type": "application/x-receipt", **plan.get("headers", {})})
@@ -85,8 +88,8 @@ class Delivery:
 class Message(Delivery):
     default_action = "return"
 
-    def start(self, url, config, default_key, key=None):
-        body = json.dumps({"delivery": self.id, "topic": config["topic"], "key": key or default_key})
+    def start(self, url, config, default_key, key=None, key_bytes=0, **fields):
+        body = json.dumps({"delivery": self.id, "topic": config["topic"], "key": (key or default_key).ljust(key_bytes, "k"), **fields})
         self.send(url, "POST", "/", [("content-type", "application/json")], body.encode())
 
     def check(self, first, kind, **expected):
@@ -103,9 +106,10 @@ class Message(Delivery):
 class Request(Delivery):
     default_action = "respond"
 
-    def start(self, url, config, default_key, key=None, method="POST", target="/pay", headers=None, body="{}"):
+    def start(self, url, config, default_key, key=None, key_bytes=0, method="POST", target="/pay", headers=None, body="{}"):
         defaults = {"x-delivery": self.id, "x-caller": "acme", "content-type": "application/json"}
-        defaults[(config["key_header"] or "idempotency-key").lower()] = key or default_key
+        key_header, *_ = as_list(config["key_header"] or "idempotency-key")
+        defaults[key_header.lower()] = (key or default_key).ljust(key_bytes, "k")
         self.send(url, method, target, header_pairs(defaults | (headers or {})), body.encode("latin-1"))
 
     def check(self, first, kind, **expected):
@@ -130,5 +134,5 @@ class Request(Delivery):
         for name, wanted in expected.items():
             value = self.response.getheader(name)
             assert wanted == "any" or (value and value.replace(", ", ",")) == wanted, f"{name} is {value!r}, expected {wanted!r}"
-        leaked = [name for name in self.response.headers if name.lower().startswith(("dedup-fingerprint", "dedup-base64-"))]
+        leaked = [name for name in self.response.headers if name.lower().startswith(("dedup-fingerprint", "dedup-scoped", "dedup-base64-"))]
         assert not leaked, f"the response has internal headers: {leaked}"

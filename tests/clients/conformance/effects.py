@@ -1,6 +1,8 @@
 """Counts effects. This server is the callback of every adapter and the backend of the proxy."""
 
 import json
+import socket
+import struct
 from base64 import b64decode, b64encode
 
 from servers import Server
@@ -10,12 +12,33 @@ class Effects(Server):
     def __init__(self):
         super().__init__()
         self.deliveries = {}
+        # A port that is bound but not listening refuses connections, and no other process can take it.
+        self.refusing = socket.socket()
+        self.refusing.bind(("127.0.0.1", 0))
+
+    def server_close(self):
+        super().server_close()
+        self.refusing.close()
 
     def serve_request(self, request):
         if request.path == "/callback":
             self.serve_callback(request)
+        elif request.path.startswith("/provider/"):
+            self.serve_provider(request)
         else:
             self.serve_backend(request)
+
+    def serve_provider(self, request):
+        """Closes or resets the connection without a response, after the request has been read."""
+        request.close_connection = True
+        if request.path == "/provider/reset":
+            request.connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+            request.connection.close()
+
+    def provider_url(self, delivery):
+        if delivery.action == "connection_refused":
+            return f"http://127.0.0.1:{self.refusing.getsockname()[1]}/"
+        return f"{self.url}/provider/{delivery.plan.get('by', 'close')}"
 
     def serve_callback(self, request):
         message = json.loads(request.body)
@@ -28,7 +51,8 @@ class Effects(Server):
             delivery.gate.wait()
         status, headers, body = delivery.planned_response
         response = {"status": status, "headers": headers, "body_base64": b64encode(body).decode()}
-        request.respond_json(200, {"action": delivery.action, "text": delivery.text, **response})
+        plan = {"action": delivery.action, "text": delivery.text, "url": self.provider_url(delivery), "ms": delivery.plan.get("ms", 0)}
+        request.respond_json(200, plan | response)
 
     def serve_backend(self, request):
         delivery = self.deliveries[request.headers["x-delivery"]]

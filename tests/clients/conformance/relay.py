@@ -1,61 +1,122 @@
 """Forwards a target's calls to the real service, records them, and injects faults."""
 
 import json
+import secrets
 from collections import Counter
+from dataclasses import dataclass, field
 
 from servers import Server, call
 
 UNAVAILABLE = {"status": 503, "code": "home-unavailable", "title": "Outage", "applied": "no", "retry": "any", "retry_after_ms": 200}
-FAULTS = {None, "outage", "extensions_fail", "other_key", "cold_tier", "lose_claims_response", "lose_complete_response"}
+FORBIDDEN = {"status": 403, "code": "topic-not-permitted", "title": "Forbidden"}
+UNAUTHENTICATED = {"status": 401, "code": "unauthenticated", "title": "The token has expired"}
+FAULTS = {
+    *(None, "outage", "extensions_fail", "lookups_fail", "other_key", "cold_tier", "reject_result"),
+    *("lose_claims_response", "lose_complete_response"),
+}
+
+
+@dataclass
+class Traffic:
+    """The faults and calls of one scenario's keys."""
+
+    fault: str | None = None
+    # Replaces the lease of new claims. Topics have long leases, so a slow machine cannot expire the other claims.
+    lease_ms: int | None = None
+    claims: list = field(default_factory=list)
+    extensions: Counter = field(default_factory=Counter)
+    refusals: int = 0
+
+    def refuse(self, operation):
+        """Returns the problem that the fault causes, or None."""
+        problems = {("outage", operation): UNAVAILABLE, ("extensions_fail", "extend"): UNAVAILABLE, ("lookups_fail", "lookup"): FORBIDDEN}
+        problem = problems.get((self.fault, operation))
+        self.refusals += problem is not None
+        return problem
 
 
 class Relay(Server):
-    def __init__(self, service):
+    def __init__(self, service, token_file):
+        """With a `token_file`, the relay accepts only its current token."""
         super().__init__()
-        self.service = service
-        self.fault = None
-        # Replaces the lease of new claims. Topics have long leases, so a slow machine cannot expire the other claims.
-        self.lease_ms = None
-        self.claims = []
-        self.extensions = Counter()
-        self.grants = {}
+        self.service, self.token_file = service, token_file
+        self.traffic, self.grants = {}, {}
+        self.token, self.rejected_tokens = None, 0
+        if token_file:
+            self.expire_token()
+            self.replace_token()
+
+    def expire_token(self):
+        self.token, self.rejected_tokens = secrets.token_hex(16), 0
+
+    def replace_token(self):
+        draft = self.token_file.with_suffix(".new")
+        draft.write_text(f"{self.token}\n")
+        draft.replace(self.token_file)
+
+    def watch(self, key):
+        """Returns the traffic of all keys that contain `key`."""
+        return self.traffic.setdefault(key, Traffic())
+
+    def traffic_of(self, item):
+        key = self.grants[item["claim_token"]][0] if "claim_token" in item else item.get("key", "")
+        return next((traffic for part, traffic in self.traffic.copy().items() if part in key), Traffic())
 
     def serve_request(self, request):
-        operation = request.path.removesuffix("/batch").rpartition("/")[2]
-        fault, lease_ms = self.fault, self.lease_ms
-        if fault == "outage" or (fault, operation) == ("extensions_fail", "extend"):
-            request.respond_json(503, UNAVAILABLE)
+        # The service's probes need no token.
+        if self.token and request.path.startswith("/v1/") and request.headers["authorization"] != f"Bearer {self.token}":
+            self.rejected_tokens += 1
+            request.respond_json(401, UNAUTHENTICATED)
             return
+        operation = request.path.removesuffix("/batch").rpartition("/")[2]
         body = json.loads(request.body or b"null")
         items = body.get("items", [body]) if body else []
-        for item in items:
-            if operation == "claims":
-                self.edit_claim(item, fault, lease_ms)
-            elif operation == "extend":
-                self.edit_extension(item)
+        problems = [self.traffic_of(item).refuse(operation) for item in items]
+        if problems and all(problems):
+            request.respond_json(problems[0]["status"], problems[0])
+            return
+        if any(problems):
+            # A client may renew the leases of several scenarios in one batch.
+            body["items"] = items = [item for item, problem in zip(items, problems, strict=True) if not problem]
+        status, response = self.forward(request, operation, body, items)
+        if any(problems) and status == 200:
+            results = iter(response["results"])
+            response["results"] = [{"problem": problem} if problem else next(results) for problem in problems]
+        for traffic in map(self.traffic_of, items):
+            if traffic.fault == f"lose_{operation}_response":
+                traffic.fault, request.close_connection = None, True
+                return
+        request.respond_json(status, response)
+
+    def forward(self, request, operation, body, items):
+        leases_ms = [self.traffic_of(item).lease_ms for item in items]
+        if edit := {"claims": self.edit_claim, "extend": self.edit_extension, "complete": self.edit_completion}.get(operation):
+            for item in items:
+                edit(item, self.traffic_of(item))
         status, response = call(self.service, request.command, request.path, body)
         if operation == "claims" and status == 200:
-            for item, result in zip(items, response.get("results", [response]), strict=True):
+            for item, lease_ms, result in zip(items, leases_ms, response.get("results", [response]), strict=True):
                 if "claim_token" in result:
                     self.grants[result["claim_token"]] = item["key"], lease_ms
-        if fault == f"lose_{operation}_response":
-            self.fault = None
-            request.close_connection = True
-        else:
-            request.respond_json(status, response)
+        return status, response
 
-    def edit_claim(self, claim, fault, lease_ms):
-        self.claims.append(dict(claim))
-        if lease_ms:
-            claim["lease_ms"] = lease_ms
-        if fault == "other_key":
+    def edit_claim(self, claim, traffic):
+        traffic.claims.append(dict(claim))
+        if traffic.lease_ms:
+            claim["lease_ms"] = traffic.lease_ms
+        if traffic.fault == "other_key":
             claim["key"] += "-other"
-        if fault == "cold_tier":
+        if traffic.fault == "cold_tier":
             # The service then responds with `fingerprint_checked: false`, as it does for an archived key.
             claim.pop("fingerprint", None)
 
-    def edit_extension(self, extension):
+    def edit_extension(self, extension, traffic):
         key, lease_ms = self.grants[extension["claim_token"]]
-        self.extensions[key] += 1
+        traffic.extensions[key] += 1
         if lease_ms:
             extension["lease_ms"] = min(lease_ms, extension.get("lease_ms") or lease_ms)
+
+    def edit_completion(self, completion, traffic):
+        if traffic.fault == "reject_result" and completion.get("result"):
+            traffic.refusals += 1
+            completion["result"] = {"body": {"not": "a string"}}

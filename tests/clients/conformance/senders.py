@@ -1,14 +1,19 @@
-"""Signs and verifies webhooks. Every verifier is the sender's own library, except for GitHub, which has none for Python."""
+"""Signs and verifies webhooks. Verifiers are the sender's own library, if it has one for Python."""
 
 import hmac
 import time
 from base64 import b64encode
 from datetime import datetime, timezone
+from urllib.parse import parse_qsl
 
 import standardwebhooks
 import stripe
 import svix.webhooks
 from shopify_app import ShopifyApp
+from twilio.request_validator import RequestValidator
+
+# Parsing and serializing this URL would change its bytes.
+TARGET = "/hooks/a%2fb//%7Ec?shop=it's&x=a+b%20"
 
 
 def timestamp(attempt):
@@ -20,7 +25,14 @@ def mac(secret, body):
     return hmac.digest(secret.encode(), body.encode(), "sha256")
 
 
-class Stripe:
+class Sender:
+    media_type = "application/json"
+
+    def payload(self, delivery_id, attempt):
+        return f'{{\r\n "data": {{"id": "ch_1", "name":"é\\u00e9\\/", "sum": 1.10}}, "id" : "{delivery_id}", "attempt": {attempt}}}\n'
+
+
+class Stripe(Sender):
     def sign(self, secret, delivery_id, attempt, body):
         return {"Stripe-Signature": stripe.WebhookSignature.generate_signature_header(body, secret, timestamp(attempt))}
 
@@ -32,7 +44,7 @@ class Stripe:
         return True
 
 
-class GitHub:
+class GitHub(Sender):
     def sign(self, secret, delivery_id, attempt, body):
         return {
             "X-GitHub-Delivery": delivery_id,
@@ -45,21 +57,24 @@ class GitHub:
         return hmac.compare_digest(headers["x-hub-signature-256"], f"sha256={mac(secret, body).hex()}")
 
 
-class Shopify:
+class Shopify(Sender):
+    def __init__(self, prefix):
+        self.prefix = prefix
+
     def sign(self, secret, delivery_id, attempt, body):
         return {
-            "X-Shopify-Webhook-Id": delivery_id,
-            "X-Shopify-Topic": "orders/create",
-            "X-Shopify-Shop-Domain": "example.myshopify.com",
-            "X-Shopify-Triggered-At": datetime.fromtimestamp(timestamp(attempt), timezone.utc).isoformat(),
-            "X-Shopify-Hmac-Sha256": b64encode(mac(secret, body)).decode(),
+            f"{self.prefix}-Webhook-Id": delivery_id,
+            f"{self.prefix}-Topic": "orders/create",
+            f"{self.prefix}-Shop-Domain": "example.myshopify.com",
+            f"{self.prefix}-Triggered-At": datetime.fromtimestamp(timestamp(attempt), timezone.utc).isoformat(),
+            f"{self.prefix}-Hmac-Sha256": b64encode(mac(secret, body)).decode(),
         }
 
     def verify(self, secret, headers, body):
         return ShopifyApp("app", secret).verify_webhook_req({"method": "POST", "url": "/", "headers": headers, "body": body}).ok
 
 
-class Standard:
+class Standard(Sender):
     def __init__(self, prefix, library):
         self.prefix, self.library = prefix, library
 
@@ -76,11 +91,44 @@ class Standard:
         return True
 
 
+class Twilio(Sender):
+    """Sends status callbacks. In a delivery id, the part after a slash is the status."""
+
+    media_type = "application/x-www-form-urlencoded"
+    url = f"https://shop.example{TARGET}"
+
+    def payload(self, delivery_id, attempt):
+        sid, _, status = delivery_id.partition("/")
+        return f"To=%2B15550100&MessageStatus={status or 'sent'}&Note=caf%C3%A9+{attempt}&MessageSid={sid}"
+
+    def sign(self, secret, delivery_id, attempt, body):
+        return {"X-Twilio-Signature": RequestValidator(secret).compute_signature(self.url, dict(parse_qsl(body)))}
+
+    def verify(self, secret, headers, body):
+        return RequestValidator(secret).validate(self.url, dict(parse_qsl(body)), headers["x-twilio-signature"])
+
+
+class CloudEvents(Sender):
+    """Sends binary mode with a new bearer token for each attempt. In a delivery id, the part after a slash is the source."""
+
+    def sign(self, secret, delivery_id, attempt, body):
+        event_id, _, source = delivery_id.partition("/")
+        attributes = {"ce-specversion": "1.0", "ce-type": "order.created", "ce-source": f"//shop.example/{source}", "ce-id": event_id}
+        return attributes | {"Authorization": f"Bearer {attempt}.{mac(secret, str(attempt)).hex()}"}
+
+    def verify(self, secret, headers, body):
+        attempt, _, signature = headers["authorization"].removeprefix("Bearer ").partition(".")
+        return hmac.compare_digest(signature, mac(secret, attempt).hex())
+
+
 # The keys are the headings of docs/guides/webhooks.md.
 SENDERS = {
     "Stripe": Stripe(),
     "GitHub": GitHub(),
-    "Shopify": Shopify(),
+    "Shopify": Shopify("X-Shopify"),
+    "Shopify Events": Shopify("Shopify"),
     "Standard Webhooks": Standard("webhook", standardwebhooks),
     "Svix": Standard("svix", svix.webhooks),
+    "Twilio": Twilio(),
+    "CloudEvents": CloudEvents(),
 }

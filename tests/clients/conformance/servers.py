@@ -28,7 +28,7 @@ def wait_until(condition, description, timeout_s=TIMEOUT_S):
     while not (value := condition()):
         assert time.monotonic() < deadline, f"timed out waiting for {description}"
         assert not stopping.wait(pause_s), "interrupted"
-        pause_s = min(pause_s * 2, 0.2)
+        pause_s = min(pause_s * 2, 0.3)
     return value
 
 
@@ -143,4 +143,5 @@ def start_proxy(service, flags, log):
     ready.unlink(missing_ok=True)
     addresses = ["--url", service, "--listen", "127.0.0.1:0", "--admin-listen", "127.0.0.1:0", "--ready-file", ready]
     with process([DEDUP_BIN, "proxy", *addresses, *flags], log, ready.exists):
-        yield "http://" + json.loads(ready.read_text())["listen"]
+        addresses = json.loads(ready.read_text())
+        yield f"http://{addresses['listen']}", f"http://{addresses['admin_listen']}"

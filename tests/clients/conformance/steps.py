@@ -7,7 +7,7 @@ from hashlib import sha256
 
 from deliveries import Message, Request, expand
 from relay import FAULTS
-from servers import call_ok, wait_until
+from servers import call, call_ok, wait_until
 
 
 def digest(text):
@@ -20,11 +20,12 @@ def substitute(steps, name, value):
 
 
 class Run:
-    def __init__(self, url, kind, config, relay, effects):
-        self.url, self.config, self.relay, self.effects = url, config, relay, effects
+    def __init__(self, target, kind):
+        self.target, self.config, self.relay, self.effects = target, target.config, target.relay, target.effects
         self.delivery_type = {"handler": Message, "http": Request}[kind]
         # The key is also a JSON integer that does not fit into 64 bits.
         self.key = str(10**29 + secrets.randbelow(10**29))
+        self.traffic = self.relay.watch(self.key)
         self.deliveries = []
         # The latest delivery whose handler ran, and the one that `start` began.
         self.first = self.started = None
@@ -40,7 +41,7 @@ class Run:
                 except AssertionError as error:
                     raise AssertionError(f"step {number}: {error}\n{json.dumps(step)}") from error
         finally:
-            self.relay.fault = None
+            self.traffic.fault = None
             for delivery in self.deliveries:
                 delivery.gate.set()
                 delivery.tail.set()
@@ -49,10 +50,10 @@ class Run:
         delivery = self.delivery_type(runs)
         self.effects.deliveries[delivery.id] = delivery
         self.deliveries.append(delivery)
-        self.relay.lease_ms = lease_ms
+        self.traffic.lease_ms = lease_ms
         if runs is not None:
             self.first = delivery
-        delivery.start(self.url, self.config, self.key, **request)
+        delivery.start(self.target.url, self.config, self.key, **request)
         return delivery
 
     def check(self, delivery, expect, first=None):
@@ -63,14 +64,11 @@ class Run:
     def call_topic(self, path, **body):
         return call_ok(self.relay.service, "POST", f"/v1/topics/{self.config['topic']}/{path}", body)
 
-    def claims(self):
-        return [claim for claim in self.relay.claims if self.key in claim["key"]]
-
     def service_key(self):
-        return self.claims()[-1]["key"]
+        return self.traffic.claims[-1]["key"]
 
-    def state(self):
-        home = self.call_topic("records/lookup", key=self.service_key())["home"]
+    def state(self, key=None):
+        home = self.call_topic("records/lookup", key=key or self.service_key())["home"]
         return "lapsed" if home["state"] == "in_progress" and home["record"]["ends_at"] < home["at"] else home["state"]
 
     def step_send(self, request, expect, runs=None, lease_ms=None):
@@ -96,7 +94,7 @@ class Run:
         self.first = wait_until(lambda: next((racer for racer in racers if racer.effects), None), "a handler to start")
         self.first.expected_effects = 1
         if others == "replay":
-            wait_until(lambda: len({claim["request_id"] for claim in self.claims()}) >= count, "all claims")
+            wait_until(lambda: len({claim["request_id"] for claim in self.traffic.claims}) >= count, "all claims")
         else:
             wait_until(lambda: all(racer.done or racer.effects for racer in racers), "the duplicates' responses")
         for racer in racers:
@@ -117,20 +115,37 @@ class Run:
 
     def step_fault(self, fault):
         assert fault in FAULTS
-        self.relay.fault = fault
+        self.traffic.fault = fault
+
+    def step_token(self, change):
+        {"expire": self.relay.expire_token, "replace": self.relay.replace_token}[change]()
+
+    def step_ready(self, expected):
+        wait_until(lambda: (call(self.target.admin_url, "GET", "/readyz")[0] == 200) == expected, f"readiness to be {expected}")
+
+    def step_logged(self, text):
+        wait_until(lambda: text.lower() in self.target.read_log().lower(), f"{text!r} in the log")
 
     def step_until(self, event):
+        extensions = self.traffic.extensions.total()
         conditions = {
-            "extended_twice": lambda: self.relay.extensions[self.service_key()] >= 2,
-            "fault_used": lambda: self.relay.fault is None,
+            "extended_twice": lambda: self.traffic.extensions[self.service_key()] >= 2,
+            "extended_again": lambda: self.traffic.extensions.total() > extensions,
+            "fault_used": lambda: self.traffic.fault is None,
+            "call_refused": lambda: self.traffic.refusals,
+            "token_rejected": lambda: self.relay.rejected_tokens,
             "first_byte": lambda: self.started.body,
             "background_started": lambda: self.started.background_started,
             "result_expired": lambda: "result" not in self.call_topic("claims", key=self.service_key()),
         }
         wait_until(conditions[event], event)
 
-    def step_state(self, expected):
-        [state] = wait_until(lambda: {self.state()} & {expected, "done", "released"}, f"the state {expected}")
+    def step_state(self, expected, key=None):
+        [state] = wait_until(lambda: {self.state(key)} & {expected, "done", "released"}, f"the state {expected}")
+        assert state == expected, f"the key is {state}"
+
+    def step_next_state(self, expected):
+        [state] = wait_until(lambda: {self.state()} - {"in_progress"}, "the claim to end")
         assert state == expected, f"the key is {state}"
 
     def step_pause_ms(self, duration_ms):
@@ -143,8 +158,10 @@ class Run:
         grant = self.call_topic("claims", key=self.service_key())
         assert text in grant.get("previous", {}).get("note", ""), f"the next claim got {grant}"
 
-    def step_seed(self, key, hashed, result=None, legacy=False):
-        grant = self.call_topic("claims", key=key, fingerprint=digest(hashed))
+    def step_seed(self, key, hashed, result=None, legacy=False, released=False, **claim):
+        grant = self.call_topic("claims", key=key, fingerprint=digest(hashed), **claim)
+        if released:
+            call_ok(self.relay.service, "POST", "/v1/claims/release", {"claim_token": grant["claim_token"]})
         if result:
             self.first = Request({"status": result["status"], "body": result["body"]})
             if not legacy:
@@ -152,9 +169,11 @@ class Run:
             completion = {"claim_token": grant["claim_token"], "outcome": "succeeded", "result": result}
             call_ok(self.relay.service, "POST", "/v1/claims/complete", completion)
 
-    def step_stored(self, key, hashed, headers=None):
+    def step_stored(self, key, hashed, headers=None, compared=True):
         record = self.call_topic("claims", key=key, fingerprint=digest(hashed))
-        assert (record["verdict"], record.get("fingerprint_checked")) == ("duplicate", True), f"the target claimed {self.claims()}"
+        assert (record["verdict"], record.get("fingerprint_checked", False)) == ("duplicate", compared), (
+            f"the target claimed {self.traffic.claims}"
+        )
         result, (status, _, body) = record["result"], self.first.planned_response
         assert (result["status"], result["media_type"], result["body"]) == (status, "application/x-receipt", body.decode()), result
         for name, value in {"dedup-fingerprint": digest(hashed), **(headers or {})}.items():

@@ -4,15 +4,18 @@ import json
 import os
 import re
 import sys
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
+from deliveries import as_list
 from effects import Effects
 from relay import Relay
 from servers import ROOT, START_TIMEOUT_S, call, process, start_proxy
 from steps import Run, substitute
 
+# Scenarios of one target that may wait for leases at the same time.
+OVERLAPPING_MAX = 6
 JAVA_CLASSPATH = f"{ROOT}/target/clients/java/dedup-client.jar:{ROOT}/target/clients/java/adapter"
 SPRING_BUILD = Path(os.environ.get("DEDUP_CONFORMANCE_SPRING", Path(__file__).parent / "adapters/spring/target"))
 COMMANDS = {
@@ -32,45 +35,77 @@ def proxy_flags(config):
     flags = ["--require-key"] if config["required"] else []
     for name, value in config.items():
         if value is not None and name not in ("required", "deadline_ms"):
-            flags += ["--" + name.replace("_", "-"), ",".join(map(str, value)) if isinstance(value, list) else str(value)]
+            for text in [",".join(map(str, value))] if name == "release_on" else map(str, as_list(value)):
+                flags += ["--" + name.replace("_", "-"), text]
     return flags
 
 
+def mostly_waits(scenario):
+    return any("lease_ms" in step or step.get("fault") == "outage" for step in scenario["steps"])
+
+
 class Target:
-    """Runs scenarios one at a time on its own thread. Consecutive scenarios with equal settings share a process."""
+    """Runs scenarios on its own threads. Consecutive scenarios with equal settings share a process."""
 
     def __init__(self, name, service, log):
         self.name, self.service, self.log = name, service, log
-        self.executor = ThreadPoolExecutor(1)
+        self.executor, self.waiting = ThreadPoolExecutor(1), ThreadPoolExecutor(OVERLAPPING_MAX)
+        self.overlapping = []
         self.resources = ExitStack()
         self.config = None
         # A Spring target keeps its JVM when the settings change.
         self.jvm, self.launcher = ExitStack(), None
 
     def submit(self, kind, config, scenario):
-        return self.executor.submit(self.run, kind, config, scenario)
+        """Returns a function that waits for the scenario, and returns its failure message or None."""
+        started = self.executor.submit(self.start, kind, config, scenario)
+        return lambda: started.result()()
 
-    def run(self, kind, config, scenario):
-        """Returns the failure message, or None if the scenario passes."""
+    def start(self, kind, config, scenario):
+        if config != self.config or scenario.get("alone"):
+            wait(self.overlapping)
         try:
             if config != self.config:
                 self.restart(config)
-            for value in scenario.get("each", [None]):
-                Run(self.url, kind, config, self.relay, self.effects).execute(substitute(scenario["steps"], "EACH", value))
         except (AssertionError, OSError) as error:
+            failure = self.describe(error)
+            return lambda: failure
+        if mostly_waits(scenario) and not scenario.get("alone"):
+            self.overlapping.append(self.waiting.submit(self.run, kind, scenario))
+            return self.overlapping[-1].result
+        if failure := self.run(kind, scenario):
+            # The failure may have left the process unusable.
+            wait(self.overlapping)
             self.config = None
-            return f"{error}\nEnd of the target's log:\n{self.log.read_text(errors='replace')[-1500:]}"
+        return lambda: failure
+
+    def run(self, kind, scenario):
+        try:
+            for value in scenario.get("each", [None]):
+                Run(self, kind).execute(substitute(scenario["steps"], "EACH", value))
+        except (AssertionError, OSError) as error:
+            return self.describe(error)
         return None
 
+    def describe(self, error):
+        return f"{error}\nEnd of the target's log:\n{self.read_log()[-1500:]}"
+
+    def read_log(self):
+        return self.log.read_text(errors="replace")
+
     def restart(self, config):
+        self.config = None
         self.resources.close()
-        self.relay = self.resources.enter_context(Relay(self.service))
+        token_file = self.log.with_suffix(".token") if config["token_file"] else None
+        self.relay = self.resources.enter_context(Relay(self.service, token_file))
         self.effects = self.resources.enter_context(Effects())
+        settings = config | {"token_file": token_file and str(token_file)}
         if self.name == "proxy":
-            server = start_proxy(self.relay.url, ["--upstream", self.effects.url, *proxy_flags(config)], self.log)
+            proxy = start_proxy(self.relay.url, ["--upstream", self.effects.url, *proxy_flags(settings)], self.log)
+            self.url, self.admin_url = self.resources.enter_context(proxy)
         else:
-            server = self.start_adapter(config | {"service": self.relay.url, "callback": f"{self.effects.url}/callback"})
-        self.url = self.resources.enter_context(server)
+            adapter = self.start_adapter(settings | {"service": self.relay.url, "callback": f"{self.effects.url}/callback"})
+            self.url = self.resources.enter_context(adapter)
         self.config = config
 
     @contextmanager
@@ -89,7 +124,11 @@ class Target:
         with process(command, self.log, lambda: re.search(r"(?m)^(\d+)\n", self.log.read_text())) as port:
             yield f"http://127.0.0.1:{port[1]}"
 
+    def cancel(self):
+        self.executor.shutdown(wait=False, cancel_futures=True)
+
     def close(self):
         self.executor.shutdown(cancel_futures=True)
+        self.waiting.shutdown(cancel_futures=True)
         self.jvm.close()
         self.resources.close()

@@ -10,12 +10,10 @@ from contextlib import closing
 
 import pytest
 
-from senders import SENDERS
+from senders import SENDERS, TARGET
 from servers import DEDUP_BIN, ROOT, TIMEOUT_S, Server, call_ok, connect, start_proxy
 
 SECRET, WRONG_SECRET = ("whsec_" + b64encode(byte * 24).decode() for byte in (b"a", b"b"))
-# Parsing and serializing this URL would change its bytes.
-TARGET = "/hooks/a%2fb//%7Ec?shop=it's&x=a+b%20"
 ACCEPTED, REPLAYED, REJECTED = (200, None), (200, "true"), (400, None)
 
 
@@ -25,16 +23,13 @@ def read_recipes():
     return {heading: [shlex.split(line) for line in lines] for heading, lines in commands.items() if lines}
 
 
-def payload(delivery_id, attempt):
-    return f'{{\r\n "data": {{"id": "ch_1", "name":"é\\u00e9\\/", "sum": 1.10}}, "id" : "{delivery_id}", "attempt": {attempt}}}\n'
-
-
 class Endpoint(Server):
     """A backend that verifies signatures and records the deliveries that it accepts."""
 
     def __init__(self, sender):
         super().__init__()
-        self.sender, self.proxy = sender, None
+        self.sender = sender
+        self.proxy = self.admin = self.log = None
         self.accepted, self.failures = [], []
 
     def serve_request(self, request):
@@ -48,8 +43,10 @@ class Endpoint(Server):
             request.respond(200, [], b"ok")
 
     def deliver(self, delivery_id, attempt=1, secret=SECRET):
-        body = payload(delivery_id, attempt)
-        headers = {"Content-Type": "application/json", **self.sender.sign(secret, delivery_id, attempt, body)}
+        body = self.sender.payload(delivery_id, attempt)
+        return self.post({"Content-Type": self.sender.media_type, **self.sender.sign(secret, delivery_id, attempt, body)}, body)
+
+    def post(self, headers, body):
         with closing(connect(self.proxy)) as connection:
             connection.request("POST", TARGET, body.encode(), headers)
             response = connection.getresponse()
@@ -65,7 +62,7 @@ def endpoint(request, service, tmp_path_factory):
     del arguments[index : index + 2]
     log = tmp_path_factory.mktemp("webhooks") / "proxy.log"
     with Endpoint(SENDERS[request.param]) as endpoint, start_proxy(service, [*arguments, "--upstream", endpoint.url], log) as proxy:
-        endpoint.proxy = proxy
+        (endpoint.proxy, endpoint.admin), endpoint.log = proxy, log
         yield endpoint
 
 
@@ -82,23 +79,30 @@ def test_every_recipe_is_tested():
 def test_bad_signature_does_not_use_up_the_id(endpoint, event):
     assert endpoint.deliver(event, 1, WRONG_SECRET) == REJECTED
     assert endpoint.deliver(event, 2) == ACCEPTED
-    assert endpoint.accepted == [(TARGET, payload(event, 2))]
+    assert endpoint.accepted == [(TARGET, endpoint.sender.payload(event, 2))]
 
 
 def test_backend_failure_does_not_use_up_the_id(endpoint, event):
     endpoint.failures = [500]
     assert [endpoint.deliver(event, attempt) for attempt in (1, 2, 3)] == [(500, None), ACCEPTED, REPLAYED]
-    assert endpoint.accepted == [(TARGET, payload(event, 2))]
+    assert endpoint.accepted == [(TARGET, endpoint.sender.payload(event, 2))]
 
 
 def test_redelivery_with_new_signature_and_metadata_is_a_duplicate(endpoint, event):
     assert [endpoint.deliver(event, attempt) for attempt in (1, 1, 2)] == [ACCEPTED, REPLAYED, REPLAYED]
-    assert endpoint.accepted == [(TARGET, payload(event, 1))]
+    assert endpoint.accepted == [(TARGET, endpoint.sender.payload(event, 1))]
 
 
 def test_another_event_is_delivered(endpoint, event):
-    assert [endpoint.deliver(event), endpoint.deliver(f"{event}-2")] == [ACCEPTED, ACCEPTED]
-    assert len(endpoint.accepted) == 2
+    assert [endpoint.deliver(other) for other in (event, f"{event}-2", f"{event}/2")] == [ACCEPTED] * 3
+    assert len(endpoint.accepted) == 3
+
+
+def test_delivery_without_an_id_is_rejected_counted_and_logged(endpoint):
+    assert [endpoint.post({}, "{}") for _ in range(2)] == [REJECTED] * 2
+    with closing(connect(endpoint.admin)) as connection:
+        connection.request("GET", "/metrics")
+        assert re.search(r"(?m)^dedup_proxy_missing_ids_total\S* 2$", connection.getresponse().read().decode())
 
 
 def test_concurrent_deliveries_take_effect_once(endpoint, event):

@@ -9,6 +9,7 @@ import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
 import java.net.http.HttpResponse;
 import java.nio.charset.StandardCharsets;
+import java.nio.file.Path;
 import java.time.Duration;
 import java.util.Map;
 import java.util.concurrent.Executors;
@@ -23,10 +24,11 @@ public final class Adapter {
         Map<?, ?> config = parse(arguments[1].getBytes(StandardCharsets.UTF_8));
         DedupClient client = DedupClient.of((String) config.get("service"))
             .withTimes(Duration.ofSeconds(10), Duration.ofMillis((Long) config.get("deadline_ms")));
+        if (config.get("token_file") instanceof String file) client = client.withTokenFile(Path.of(file));
         HttpServer server = HttpServer.create(new InetSocketAddress("127.0.0.1", 0), 0);
         server.createContext("/", switch (arguments[0]) {
             case "handler" -> new HandlerTarget(client, config);
-            case "http" -> new HttpTarget(client, config);
+            case "http" -> new HttpTarget(HttpTarget.endpoint(client, config), config);
             default -> throw new IllegalArgumentException("unknown mode " + arguments[0]);
         });
         server.setExecutor(Executors.newFixedThreadPool(64));
@@ -36,8 +38,12 @@ public final class Adapter {
 
     /** Reports an effect to the driver and returns the next action. */
     static Map<?, ?> callDriver(Map<?, ?> config, Map<String, ?> effect) throws IOException, InterruptedException {
-        HttpRequest request = HttpRequest.newBuilder(URI.create((String) config.get("callback")))
-            .header("content-type", "application/json").POST(HttpRequest.BodyPublishers.ofByteArray(json(effect))).build();
+        return post((String) config.get("callback"), effect);
+    }
+
+    static Map<?, ?> post(String url, Map<String, ?> message) throws IOException, InterruptedException {
+        HttpRequest request = HttpRequest.newBuilder(URI.create(url))
+            .header("content-type", "application/json").POST(HttpRequest.BodyPublishers.ofByteArray(json(message))).build();
         return parse(HTTP.send(request, HttpResponse.BodyHandlers.ofByteArray()).body());
     }
 

@@ -39,6 +39,11 @@ record HandlerTarget(DedupClient client, Map<?, ?> config) implements HttpHandle
         String text = (String) action.get("text");
         return switch ((String) action.get("action")) {
             case "return" -> text;
+            case "block" -> {
+                Thread.sleep((Long) action.get("ms"));
+                yield text;
+            }
+            case "connection_lost", "connection_refused" -> Adapter.post((String) action.get("url"), Map.of());
             case "return_nothing" -> null;
             case "fail_permanently" -> throw new FailedForGoodException(text);
             case "raise" -> throw new IOException(text);

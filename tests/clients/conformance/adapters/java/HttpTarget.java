@@ -13,9 +13,10 @@ import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.TimeoutException;
+import java.util.stream.Stream;
 
 /** Runs each request through {@code IdempotentEndpoint}. */
-record HttpTarget(DedupClient client, Map<?, ?> config) implements HttpHandler {
+record HttpTarget(IdempotentEndpoint endpoint, Map<?, ?> config) implements HttpHandler {
     @Override
     public void handle(HttpExchange exchange) throws IOException {
         Request request = new Request(exchange.getRequestMethod(), exchange.getRequestURI().toString(), exchange.getRequestHeaders(),
@@ -23,8 +24,8 @@ record HttpTarget(DedupClient client, Map<?, ?> config) implements HttpHandler {
         Response response;
         try {
             response = config.get("caller_header") instanceof String name
-                ? endpoint().handle(request, exchange.getRequestHeaders().getFirst(name), () -> application(request))
-                : endpoint().handle(request, () -> application(request));
+                ? endpoint.handle(request, exchange.getRequestHeaders().getFirst(name), () -> application(request))
+                : endpoint.handle(request, () -> application(request));
         } catch (Exception error) {
             response = new Response(500, Map.of(), error.toString().getBytes(StandardCharsets.UTF_8));
         }
@@ -32,15 +33,20 @@ record HttpTarget(DedupClient client, Map<?, ?> config) implements HttpHandler {
         Adapter.send(exchange, response.status(), response.body());
     }
 
-    private IdempotentEndpoint endpoint() {
+    static IdempotentEndpoint endpoint(DedupClient client, Map<?, ?> config) {
         IdempotentEndpoint endpoint = IdempotentEndpoint.of(client, (String) config.get("topic"), (String) config.get("region"))
             .waitFor(Duration.ofMillis((Long) config.get("wait_ms")));
-        if (config.get("key_header") instanceof String name) endpoint = endpoint.keyHeader(name);
-        if (config.get("key_json") instanceof String pointer) endpoint = endpoint.keyJson(pointer);
+        if (Stream.of("key_header", "key_json", "key_form").anyMatch(option -> config.get(option) != null)) {
+            endpoint = endpoint.keyParts(names(config.get("key_header")), names(config.get("key_json")), names(config.get("key_form")));
+        }
         if (config.get("release_on") instanceof List<?> statuses) {
             endpoint = endpoint.releaseOn(statuses.stream().map(status -> ((Long) status).intValue()).toList());
         }
         return (Boolean) config.get("required") ? endpoint.requireKey() : endpoint;
+    }
+
+    private static List<String> names(Object option) {
+        return (option instanceof List<?> list ? list.stream() : Stream.ofNullable(option)).map(String::valueOf).toList();
     }
 
     private Response application(Request request) throws Exception {
@@ -48,6 +54,10 @@ record HttpTarget(DedupClient client, Map<?, ?> config) implements HttpHandler {
             Map.of("delivery", request.headers().get("x-delivery").get(0), "body_base64", request.body()));
         return switch ((String) action.get("action")) {
             case "respond" -> response(action);
+            case "block" -> {
+                Thread.sleep((Long) action.get("ms"));
+                yield response(action);
+            }
             case "raise" -> throw new IOException("the application failed");
             case "timeout" -> throw new TimeoutException();
             default -> throw new AssertionError("unknown action " + action);

@@ -1,9 +1,11 @@
 """The actions of a message handler."""
 
+import time
 from concurrent.futures import Future
 from dataclasses import dataclass
 
 import dedup_client
+import httpx
 
 
 @dataclass
@@ -28,6 +30,11 @@ def perform(plan):
     match plan["action"]:
         case "return" | "return_cancelled":
             return text
+        case "block":
+            time.sleep(plan["ms"] / 1000)
+            return text
+        case "connection_lost" | "connection_refused":
+            return httpx.post(plan["url"], content=text, timeout=None, trust_env=False).text
         case "return_nothing":
             return None
         case "return_record":

@@ -23,7 +23,7 @@ async def endpoint(request: Request, tasks: BackgroundTasks):
         response.headers.append(name, value)
     if plan["action"] == "background":
         tasks.add_task(background_task, delivery)
-    return return_or_raise(plan["action"], response)
+    return return_or_raise(plan, response)
 
 
 @app.exception_handler(Exception)

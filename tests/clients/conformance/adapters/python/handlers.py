@@ -20,22 +20,22 @@ loop = asyncio.new_event_loop()
 loop.set_default_executor(ThreadPoolExecutor(32))
 
 
-def invoke(topic, key, handler):
+def invoke(topic, key, handler, after):
     if MODE.endswith("decorator"):
         return dedup_client.idempotent(topic=topic, key=lambda *_: key, client=client)(handler)()
     if MODE.endswith("batch"):
-        return client.process_batch(topic, [key], handler, key=str)
+        return client.process_batch(topic, [*after, key], handler, key=str)
     return client.process_once(topic, key, handler)
 
 
-def deliver(delivery, topic, key):
+def deliver(delivery, topic, key, after=()):
     def handler(*_):
         return perform(call_back(delivery))
 
-    return invoke(topic, key, handler)
+    return invoke(topic, key, handler, after)
 
 
-async def deliver_async(delivery, topic, key):
+async def deliver_async(delivery, topic, key, after=()):
     caller = asyncio.current_task()
 
     async def handler(*_):
@@ -46,15 +46,15 @@ async def deliver_async(delivery, topic, key):
             await loop.create_future()
         return perform(plan)
 
-    return await invoke(topic, key, handler)
+    return await invoke(topic, key, handler, after)
 
 
 def describe(result):
     if MODE.endswith("decorator"):
         return "ack", json.dumps(asdict(result)) if is_dataclass(result) else result
     match result:
-        case [only]:
-            return describe(only)
+        case [*_, last]:
+            return describe(last)
         case Done(value=value) | Failed(error=value):
             return result.advice.name, value
         case Duplicate(result=stored) if stored:

@@ -2,6 +2,7 @@
 
 import json
 import sys
+import time
 from base64 import b64decode, b64encode
 from urllib.request import ProxyHandler, build_opener
 
@@ -21,19 +22,24 @@ def call_back(delivery, body=b""):
     return plan | {"body": b64decode(plan["body_base64"])}
 
 
+def configured(*names):
+    return {name: CONFIG[name] for name in names if CONFIG[name] is not None}
+
+
 def connect(client_type):
-    return client_type(CONFIG["service"], deadline_ms=CONFIG["deadline_ms"])
+    return client_type(CONFIG["service"], **configured("deadline_ms", "token_file"))
 
 
 def wrap(module, app, client):
-    names = ("region", "required", "wait_ms", "release_on", "key_header", "key_json")
-    options = {name: CONFIG[name] for name in names if CONFIG[name] is not None}
+    options = configured("region", "required", "wait_ms", "release_on", "key_header", "key_json", "key_form")
     caller = CONFIG["caller_header"] and module.header(CONFIG["caller_header"])
     return module.IdempotencyMiddleware(app, client, CONFIG["topic"], caller, **options)
 
 
-def return_or_raise(action, response):
-    match action:
+def return_or_raise(plan, response):
+    match plan["action"]:
+        case "block":
+            time.sleep(plan["ms"] / 1000)
         case "raise":
             raise RuntimeError("the application failed")
         case "timeout":

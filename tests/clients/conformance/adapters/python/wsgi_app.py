@@ -25,7 +25,7 @@ def endpoint(path):
     response = Response(body, plan["status"], plan["headers"])
     if plan["action"] == "background":
         response.call_on_close(lambda: background_task(delivery))
-    return return_or_raise(plan["action"], response)
+    return return_or_raise(plan, response)
 
 
 def serve(listener):

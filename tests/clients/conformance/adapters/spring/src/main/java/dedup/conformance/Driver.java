@@ -24,8 +24,12 @@ final class Driver {
 
     /** Reports an effect and returns the next action. */
     JsonNode report(Map<String, ?> effect) throws IOException, InterruptedException {
-        HttpRequest request = HttpRequest.newBuilder(callback)
-                .POST(HttpRequest.BodyPublishers.ofByteArray(JSON.writeValueAsBytes(effect)))
+        return post(callback, effect);
+    }
+
+    static JsonNode post(URI url, Map<String, ?> message) throws IOException, InterruptedException {
+        HttpRequest request = HttpRequest.newBuilder(url)
+                .POST(HttpRequest.BodyPublishers.ofByteArray(JSON.writeValueAsBytes(message)))
                 .build();
         return JSON.readTree(
                 HTTP.send(request, HttpResponse.BodyHandlers.ofByteArray()).body());

@@ -24,6 +24,10 @@ class FilterTarget {
         JsonNode action = driver.report(Map.of("delivery", request.getHeader("x-delivery"), "body_base64", body));
         switch (action.get("action").asText()) {
             case "respond" -> respond(action, response);
+            case "block" -> {
+                Thread.sleep(action.get("ms").asLong());
+                respond(action, response);
+            }
             case "raise" -> throw new IOException("the application failed");
             case "timeout" -> throw new TimeoutException();
             case "break_off" -> {

@@ -71,7 +71,7 @@ public final class Launcher {
                 "spring.servlet.multipart.enabled", false,
                 "logging.level.root", "warn"));
         Map<String, String> names = new HashMap<>(
-                Map.of("service", "dedup.url", "deadline_ms", "dedup.deadline", "callback", "conformance.callback"));
+                Map.of("service", "dedup.url", "deadline_ms", "dedup.deadline", "token_file", "dedup.token-file", "callback", "conformance.callback"));
         names.putAll(
                 filter
                         ? Map.of(
@@ -82,6 +82,7 @@ public final class Launcher {
                                 "caller_header", "dedup.http.caller-header",
                                 "key_header", "dedup.http.key-header",
                                 "key_json", "dedup.http.key-json",
+                                "key_form", "dedup.http.key-form",
                                 "release_on", "dedup.http.release-on")
                         : Map.of("topic", "conformance.topic", "wait_ms", "dedup.wait"));
         names.forEach((field, name) -> {

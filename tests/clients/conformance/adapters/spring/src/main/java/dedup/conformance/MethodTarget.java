@@ -7,6 +7,7 @@ import dedup.client.StoredResult;
 import dedup.spring.Idempotent;
 import dedup.spring.MessageRejectedException;
 import java.io.IOException;
+import java.net.URI;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.TimeoutException;
@@ -66,6 +67,11 @@ class MethodTarget {
         String text = action.get("text").asText();
         return switch (action.get("action").asText()) {
             case "return" -> text;
+            case "block" -> {
+                Thread.sleep(action.get("ms").asLong());
+                yield text;
+            }
+            case "connection_lost", "connection_refused" -> Driver.post(URI.create(action.get("url").asText()), Map.of());
             case "return_nothing" -> null;
             case "fail_permanently" -> throw new FailedForGoodException(text);
             case "raise" -> throw new IOException(text);
