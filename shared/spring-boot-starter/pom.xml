@@ -68,7 +68,13 @@
     </dependency>
     <dependency>
       <groupId>org.springframework.amqp</groupId>
-      <artifactId>spring-amqp</artifactId>
+      <artifactId>spring-rabbit</artifactId>
+      <optional>true</optional>
+    </dependency>
+    <dependency>
+      <groupId>org.apache.rocketmq</groupId>
+      <artifactId>rocketmq-client</artifactId>
+      <version>5.3.2</version>
       <optional>true</optional>
     </dependency>
     <dependency>
@@ -133,7 +139,7 @@
           <!-- Its auto-configurations cannot run on Spring Boot 3. -->
           <classpathDependencyExcludes>org.springframework.boot:spring-boot-health</classpathDependencyExcludes>
           <!-- Users of the command line set these, and Spring would bind them to dedup.url and dedup.token. -->
-          <excludedEnvironmentVariables>DEDUP_URL,DEDUP_TOKEN</excludedEnvironmentVariables>
+          <excludedEnvironmentVariables>DEDUP_URL,DEDUP_TOKEN,DEDUP_TOKEN_FILE</excludedEnvironmentVariables>
         </configuration>
       </plugin>
     </plugins>

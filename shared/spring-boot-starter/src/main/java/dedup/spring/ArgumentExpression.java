@@ -7,6 +7,8 @@ import java.util.List;
 import java.util.Set;
 import java.util.TreeSet;
 import org.springframework.beans.BeanUtils;
+import java.util.function.Function;
+import org.springframework.beans.factory.BeanFactory;
 import org.springframework.core.DefaultParameterNameDiscoverer;
 import org.springframework.core.ResolvableType;
 import org.springframework.expression.EvaluationContext;
@@ -29,17 +31,15 @@ import org.springframework.util.ClassUtils;
 final class ArgumentExpression {
     private static final SpelExpressionParser PARSER = new SpelExpressionParser();
 
-    /** These errors would affect every message, so rejecting messages for them would empty the queue. */
-    private static final Set<SpelMessage> PROGRAMMING_ERRORS = Set.of(
+    /** These errors affect every message, so rejecting messages for them would empty the queue. */
+    private static final Set<SpelMessage> UNKNOWN_NAMES = Set.of(
+            SpelMessage.TYPE_NOT_FOUND, SpelMessage.FUNCTION_NOT_DEFINED, SpelMessage.EXCEPTION_DURING_BEAN_RESOLUTION);
+
+    /** These do so only if every message has the same types. */
+    private static final Set<SpelMessage> TYPE_ERRORS = Set.of(
             SpelMessage.PROPERTY_OR_FIELD_NOT_READABLE,
             SpelMessage.METHOD_NOT_FOUND,
             SpelMessage.MULTIPLE_POSSIBLE_METHODS,
-            SpelMessage.CONSTRUCTOR_NOT_FOUND,
-            SpelMessage.TYPE_NOT_FOUND,
-            SpelMessage.FUNCTION_NOT_DEFINED,
-            SpelMessage.EXCEPTION_DURING_BEAN_RESOLUTION,
-            SpelMessage.INDEXING_NOT_SUPPORTED_FOR_TYPE,
-            SpelMessage.PROJECTION_NOT_SUPPORTED_ON_TYPE,
             SpelMessage.OPERATOR_NOT_SUPPORTED_BETWEEN_TYPES);
 
     private final String description;
@@ -47,7 +47,11 @@ final class ArgumentExpression {
     /** The operands of a concatenation. SpEL renders null as "null", which would give unrelated messages one key. */
     private final List<Expression> operands = new ArrayList<>();
 
-    ArgumentExpression(String attribute, String source, Method method, boolean batch) {
+    private final boolean typesAreFixed;
+    /** Once one message has had a usable value, the expression is not at fault. */
+    private volatile boolean hasWorked;
+
+    ArgumentExpression(String attribute, String source, Method method, boolean batch, BeanFactory beans) {
         description = attribute + " expression \"" + source + "\"";
         Assert.hasText(source, () -> attribute + " must be a SpEL expression such as #order.id");
         try {
@@ -68,6 +72,10 @@ final class ArgumentExpression {
         Assert.notEmpty(variables, () -> "the " + description + " uses no parameter; write it like #order.id");
         requireRecordComponents(expression.getAST(), method, batch);
         if (expression.getAST() instanceof OpPlus) collectOperands(expression.getAST());
+        typesAreFixed = new DeclaredTypes(reference -> reference.startsWith("@")
+                        ? beanType(reference.substring(1), beans)
+                        : variableType(reference, method, batch))
+                .areFixed(expression.getAST());
     }
 
     /** Returns the variable names of each parameter. */
@@ -83,28 +91,26 @@ final class ArgumentExpression {
     }
 
     /**
-     * Returns null if the value, or a concatenated part of it, is null.
-     *
+     * @param convert receives null if the value, or a concatenated part of it, is null
      * @throws MessageRejectedException if this message's content causes an error
      * @throws RetryLaterException if the expression is wrong
      */
-    Object evaluate(EvaluationContext context) {
-        try {
-            for (Expression operand : operands) {
-                Object part = operand.getValue(context);
-                if (part == null) return null;
-                requireStableText(part);
-            }
-            return expression.getValue(context);
-        } catch (RetryLaterException misconfigured) {
-            throw misconfigured;
-        } catch (RuntimeException error) {
-            String message = "the " + description + " failed: " + error.getMessage();
-            if (error instanceof SpelEvaluationException spel && isProgrammingError(spel)) {
-                throw Verdicts.misconfigured(message + "; fix the expression and restart", error);
-            }
-            throw new MessageRejectedException(MessageRejectedException.Reason.INVALID_KEY, message, null, error);
-        }
+    <T> T evaluate(EvaluationContext context, Function<Object, T> convert) {
+        Object value = value(context);
+        T converted = convert.apply(value);
+        if (value != null && !hasWorked) hasWorked = true;
+        return converted;
+    }
+
+    /** Returns the exception for a value that is wrong whatever the declarations say. */
+    MessageRejectedException unusable(String problem, Throwable cause) {
+        return new MessageRejectedException(
+                MessageRejectedException.Reason.INVALID_KEY, "the " + description + " " + problem, null, cause);
+    }
+
+    /** Returns the exception for a value of the wrong type, which holds all messages only if all must have it. */
+    RuntimeException wrongType(String problem, Throwable cause) {
+        return typesAreFixed && !hasWorked ? misconfigured(problem, cause) : unusable(problem, cause);
     }
 
     @Override
@@ -112,27 +118,48 @@ final class ArgumentExpression {
         return description;
     }
 
+    private Object value(EvaluationContext context) {
+        try {
+            for (Expression operand : operands) {
+                Object part = operand.getValue(context);
+                if (part == null) return null;
+                requireStableText(part);
+            }
+            return expression.getValue(context);
+        } catch (RetryLaterException | MessageRejectedException classified) {
+            throw classified;
+        } catch (RuntimeException | StackOverflowError error) {
+            String problem = "failed: " + error.getMessage();
+            SpelMessage code = error instanceof SpelEvaluationException spel ? spel.getMessageCode() : null;
+            if (code != null && UNKNOWN_NAMES.contains(code) && !hasWorked) throw misconfigured(problem, error);
+            throw code != null && TYPE_ERRORS.contains(code) && !isTombstone(problem)
+                    ? wrongType(problem, error)
+                    : unusable(problem, error);
+        }
+    }
+
+    /** Spring Kafka passes KafkaNull for a tombstone, even if a message's declared payload has another type. */
+    private static boolean isTombstone(String problem) {
+        return problem.contains("KafkaNull");
+    }
+
+    private RetryLaterException misconfigured(String problem, Throwable cause) {
+        return Verdicts.misconfigured(
+                "the " + description + " " + problem + "; fix the expression and restart", cause);
+    }
+
     /** The default text of an array or object differs for each delivery, so no duplicate would be found. */
     private void requireStableText(Object part) {
         if (part instanceof CharSequence || part instanceof Number) return;
         if (part.toString().startsWith(part.getClass().getName() + "@")) {
-            throw Verdicts.misconfigured(
-                    "the " + description + " concatenates a " + part.getClass().getTypeName()
-                            + ", which has no text; use a string",
-                    null);
+            throw wrongType("concatenates a " + part.getClass().getTypeName() + ", which has no text", null);
         }
-    }
-
-    private static boolean isProgrammingError(SpelEvaluationException error) {
-        // Spring Kafka passes KafkaNull for a tombstone, which has none of the payload's properties.
-        return PROGRAMMING_ERRORS.contains(error.getMessageCode())
-                && !error.getMessage().contains("KafkaNull");
     }
 
     /** Checks {@code #parameter.name} if the parameter is a record. Another class could get the name from a subclass. */
     private void requireRecordComponents(SpelNode node, Method method, boolean batch) {
         if (node instanceof CompoundExpression && node.getChild(1) instanceof PropertyOrFieldReference property) {
-            Class<?> type = variableType(node.getChild(0).toStringAST(), method, batch);
+            Class<?> type = variableType(node.getChild(0).toStringAST(), method, batch).toClass();
             String name = property.getName();
             Assert.isTrue(
                     !type.isRecord()
@@ -146,14 +173,18 @@ final class ArgumentExpression {
         }
     }
 
-    private static Class<?> variableType(String reference, Method method, boolean batch) {
+    private static ResolvableType variableType(String reference, Method method, boolean batch) {
         List<List<String>> names = variableNames(method);
         for (int position = 0; position < names.size(); position++) {
             if (names.get(position).stream().noneMatch(name -> reference.equals("#" + name))) continue;
             ResolvableType type = ResolvableType.forMethodParameter(method, position);
-            return (batch && type.toClass() == List.class ? type.getGeneric(0) : type).toClass();
+            return batch && type.toClass() == List.class ? type.getGeneric(0) : type;
         }
-        return Object.class;
+        return ResolvableType.NONE;
+    }
+
+    private static ResolvableType beanType(String name, BeanFactory beans) {
+        return beans.containsBean(name) ? ResolvableType.forClass(beans.getType(name, false)) : ResolvableType.NONE;
     }
 
     private static void collectVariables(SpelNode node, Set<String> variables) {

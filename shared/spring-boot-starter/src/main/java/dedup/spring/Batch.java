@@ -4,34 +4,46 @@ import dedup.spring.IdempotencyObserver.Outcome;
 import java.util.ArrayList;
 import java.util.HashSet;
 import java.util.List;
+import java.util.Optional;
 import java.util.Set;
+import java.util.SortedMap;
+import java.util.TreeMap;
 
-/** The messages of one call, how far they have been processed, and the first failure among them. */
+/** The messages of one call, how far they have been processed, and the failures among them. */
 final class Batch {
     private record Identity(String key, String fingerprint) {}
 
-    /** @param index the position in the caller's list */
-    record Entry(int index, Object[] arguments, Message message) {}
+    /**
+     * @param index the position in the caller's list
+     * @param message null if the method's {@code condition} lets the message through without a key
+     */
+    record Entry(int index, Object[] arguments, Message message) {
+        boolean hasKey() {
+            return message != null;
+        }
+    }
 
     private final IdempotentMethod method;
-    /** The messages with valid keys, without repetitions. */
+    private final List<Object[]> messages;
+    /** The usable messages, without repetitions. */
     private final List<Entry> entries = new ArrayList<>();
 
+    private final SortedMap<Integer, MessageRejectedException> rejections = new TreeMap<>();
     private int next;
     private int end;
-    private Entry failed;
+    /** The method's own failure at {@link #end}, or null. */
     private Exception failure;
 
     /** @throws RetryLaterException if an expression is wrong */
     Batch(IdempotentMethod method, Object[] arguments) {
         this.method = method;
-        List<Object[]> messages = method.signature.split(arguments);
+        messages = method.signature.split(arguments);
         Set<Identity> seen = new HashSet<>();
         int repeated = 0;
         for (int index = 0; index < messages.size(); index++) {
             try {
                 Message message = method.reader.read(messages.get(index));
-                if (seen.add(new Identity(message.key(), message.fingerprint()))) {
+                if (message == null || seen.add(new Identity(message.key(), message.fingerprint()))) {
                     entries.add(new Entry(index, messages.get(index), message));
                 } else {
                     repeated++;
@@ -48,11 +60,19 @@ final class Batch {
         return next >= end;
     }
 
-    /** Returns the next messages to decide together. Their keys are distinct, and a key that was held comes alone. */
+    /**
+     * Returns the next messages to decide together. Either none has a key, or their keys are distinct. A key that was
+     * held comes alone.
+     */
     List<Entry> nextSlice() {
-        Set<String> keys = new HashSet<>();
         int stop = next;
-        while (stop < end && keys.size() < KeyStore.KEYS_MAX) {
+        while (stop < end && !entries.get(stop).hasKey()) stop++;
+        if (stop > next) return entries.subList(next, stop);
+
+        Set<String> keys = new HashSet<>();
+        while (stop < end
+                && keys.size() < KeyStore.KEYS_MAX
+                && entries.get(stop).hasKey()) {
             String key = entries.get(stop).message().key();
             if (method.heldKeys.contains(key)) return entries.subList(next, Math.max(stop, next + 1));
             if (!keys.add(key)) break;
@@ -63,37 +83,61 @@ final class Batch {
 
     /** Entries must be passed in order. */
     void advancePast(Entry entry) {
-        method.heldKeys.remove(entry.message().key());
+        if (entry.hasKey()) method.heldKeys.remove(entry.message().key());
         next++;
     }
 
     void hold(Entry entry) {
-        method.heldKeys.add(entry.message().key());
+        if (entry.hasKey()) method.heldKeys.add(entry.message().key());
+    }
+
+    /** Makes the next slice start with this entry again, under the fingerprint that earlier releases computed. */
+    void useFormerFingerprint(Entry entry) {
+        hold(entry);
+        entries.set(
+                next, new Entry(entry.index(), entry.arguments(), entry.message().withFormerFingerprint()));
     }
 
     void reject(Entry entry, MessageRejectedException error) {
         method.reporter.rejected(error);
-        noteFailure(entry, error);
+        rejections.put(entry.index(), error);
     }
 
-    /** Leaves this message and the later ones to the container's redelivery. */
+    /**
+     * Leaves this message and the later ones to the container's redelivery.
+     *
+     * @param error null if the method has handed the message back itself
+     */
     void endAt(Entry entry, Exception error) {
         end = entries.indexOf(entry);
-        hold(entry);
-        noteFailure(entry, error);
-    }
-
-    void throwFirstFailure() {
-        if (failure == null) return;
-        if (failure instanceof MessageRejectedException rejected && !method.signature.isKafkaBatchListener()) {
-            throw Caller.current().deadLetter(rejected);
-        }
-        throw KafkaBatchFailures.at(failed.index(), failed.arguments(), failure);
-    }
-
-    private void noteFailure(Entry entry, Exception error) {
-        if (failed != null && failed.index() < entry.index()) return;
-        failed = entry;
         failure = error;
+        hold(entry);
+        rejections.tailMap(entry.index()).clear();
+    }
+
+    boolean hasFailed() {
+        return failure != null;
+    }
+
+    Optional<MessageRejectedException> firstRejection() {
+        return rejections.values().stream().findFirst();
+    }
+
+    /** Returns the exception for the first message that was rejected or failed. There must be one. */
+    RuntimeException firstFailure(CallStack stack) {
+        RuntimeException own = failure == null ? null : positioned(entries.get(end).index(), failure);
+        if (rejections.isEmpty()) return own;
+
+        int first = rejections.firstKey();
+        boolean wholeDelivery = method.signature.isBatch() && stack.isListener();
+        RuntimeException error = wholeDelivery && stack.caller() == Caller.KAFKA
+                ? positioned(first, rejections.get(first))
+                : stack.caller().deadLetter(rejections.get(first));
+        if (wholeDelivery) error.addSuppressed(new RejectedMessages(messages.size(), rejections, own, own == null && end < entries.size()));
+        return error;
+    }
+
+    private RuntimeException positioned(int index, Exception error) {
+        return KafkaBatchFailures.at(index, messages.get(index), error);
     }
 }

@@ -1,6 +1,7 @@
 package dedup.spring;
 
 import dedup.client.OpenClaims;
+import dedup.client.Problem;
 import dedup.client.StoredResult;
 import dedup.spring.IdempotencyObserver.Outcome;
 import java.util.ArrayList;
@@ -15,6 +16,7 @@ final class ClaimAttempt implements KeyStore.Attempt {
     private final ThreadClaims own;
     private final MethodTransaction transaction;
     private final Reporter reporter;
+    private boolean recorded = true;
 
     ClaimAttempt(
             OpenClaims claims,
@@ -27,6 +29,7 @@ final class ClaimAttempt implements KeyStore.Attempt {
         this.own = own;
         this.transaction = transaction;
         this.reporter = reporter;
+        own.onAbandon(claims::close);
     }
 
     @Override
@@ -67,6 +70,11 @@ final class ClaimAttempt implements KeyStore.Attempt {
         reporter.outcome(Outcome.FAILED, keys);
     }
 
+    @Override
+    public boolean isRecorded() {
+        return recorded && own.size() == 0;
+    }
+
     private void afterTransaction(int status, StoredResult result) {
         if (status != TransactionSynchronization.STATUS_COMMITTED) {
             reporter.outcome(Outcome.FAILED, forget());
@@ -83,7 +91,9 @@ final class ClaimAttempt implements KeyStore.Attempt {
 
     private void complete(StoredResult result, Outcome outcome) {
         int keys = forget();
-        reporter.unrecorded(claims.complete(result, outcome == Outcome.FAILED));
+        List<Problem> problems = claims.complete(result, outcome == Outcome.FAILED);
+        recorded = problems.isEmpty();
+        reporter.unrecorded(problems);
         reporter.outcome(outcome, keys);
     }
 

@@ -1,16 +1,18 @@
 package dedup.spring;
 
-import java.net.SocketTimeoutException;
+import java.io.IOException;
 import java.sql.SQLException;
 import java.sql.SQLTransientConnectionException;
 import java.util.Optional;
 import java.util.regex.Pattern;
 import org.springframework.transaction.CannotCreateTransactionException;
 
-/** Recognizes database errors that say nothing about the message being processed. */
+/** Classifies database errors. Only those raised before the method starts can make a message wait. */
 final class DatabaseErrors {
     /** SQLSTATEs: connection exception, server shutting down, and idle transaction timeout. */
     private static final Pattern CONNECTION_LOST = Pattern.compile("08...|57P0.|25P03");
+    /** A connection that was never established, and one that the server rejected. */
+    private static final Pattern NOT_CONNECTED = Pattern.compile("0800[14]");
     /** Insufficient resources, a read-only standby, and a primary that no standby has confirmed. */
     private static final Pattern UNAVAILABLE = Pattern.compile("53...|25006|DD003");
     /** Invalid authorization, unknown database, and insufficient privilege. */
@@ -51,24 +53,23 @@ final class DatabaseErrors {
                         error));
     }
 
-    /** A slow statement and a row-level security violation share their SQLSTATEs with outages and missing privileges. */
-    static boolean mayDependOnMessage(Throwable error) {
-        return !isRaisedWhileConnecting(error)
-                && (Causes.find(error, SocketTimeoutException.class).isPresent()
-                        || describe(error).contains("row-level security"));
-    }
-
     /** Whether retrying inside the same transaction cannot succeed. */
     static boolean needsNewTransaction(Throwable error) {
         return isConnectionLost(error) || hasState(error, UNAVAILABLE) || hasState(error, Pattern.compile("40..."));
     }
 
+    /** A transaction can also fail to begin because of its message, for example if that names an unknown tenant. */
     static boolean isRaisedWhileConnecting(Throwable error) {
-        return Causes.of(error)
+        boolean connecting = Causes.of(error)
                 .anyMatch(cause -> cause.getClass() == CannotCreateTransactionException.class
                         || cause instanceof SQLTransientConnectionException
                         // By name, because spring-jdbc is optional.
                         || cause.getClass().getSimpleName().equals("CannotGetJdbcConnectionException"));
+        boolean external = Causes.of(error)
+                .anyMatch(cause -> cause instanceof SQLException
+                        || cause instanceof IOException
+                        || cause.getClass().getSimpleName().contains("Timeout"));
+        return connecting && external || hasState(error, NOT_CONNECTED);
     }
 
     static boolean isConnectionLost(Throwable error) {

@@ -2,12 +2,12 @@ package dedup.spring;
 
 import dedup.client.DedupClient;
 import java.lang.reflect.Method;
+import java.nio.file.Path;
 import org.aopalliance.intercept.MethodInterceptor;
 import org.springframework.aop.Advisor;
 import org.springframework.aop.config.AopConfigUtils;
 import org.springframework.aop.support.DefaultPointcutAdvisor;
 import org.springframework.aop.support.StaticMethodMatcherPointcut;
-import org.springframework.beans.factory.ObjectProvider;
 import org.springframework.beans.factory.config.BeanDefinition;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.beans.factory.support.BeanDefinitionRegistry;
@@ -16,6 +16,7 @@ import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
 import org.springframework.boot.context.properties.EnableConfigurationProperties;
 import org.springframework.boot.context.properties.bind.Binder;
+import org.springframework.context.ApplicationContext;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Condition;
 import org.springframework.context.annotation.ConditionContext;
@@ -28,10 +29,11 @@ import org.springframework.core.Ordered;
 import org.springframework.core.type.AnnotatedTypeMetadata;
 import org.springframework.core.type.AnnotationMetadata;
 import org.springframework.kafka.config.KafkaListenerEndpointRegistry;
+import org.springframework.util.Assert;
 
 /** Provides a {@link DedupClient} and intercepts {@link Idempotent} methods. */
 @AutoConfiguration
-@EnableConfigurationProperties(DedupProperties.class)
+@EnableConfigurationProperties({DedupProperties.class, DedupTokenProperties.class})
 @Import(DedupAutoConfiguration.AutoProxyRegistrar.class)
 public class DedupAutoConfiguration {
     /** Inside method security, so that stored results need authorization, and outside {@code @Transactional}. */
@@ -40,10 +42,12 @@ public class DedupAutoConfiguration {
     @Bean
     @ConditionalOnMissingBean
     @Conditional(OnUrl.class)
-    DedupClient dedupClient(DedupProperties properties) {
-        return DedupClient.of(properties.url().toArray(String[]::new))
-                .withToken(properties.token())
+    DedupClient dedupClient(DedupProperties properties, DedupTokenProperties tokens) {
+        DedupClient client = DedupClient.of(properties.url().toArray(String[]::new))
                 .withTimes(properties.timeout(), properties.deadline());
+        if (tokens.tokenFile() == null) return client.withToken(properties.token());
+        Assert.isNull(properties.token(), "set either dedup.token or dedup.token-file, not both");
+        return client.withTokenFile(Path.of(tokens.tokenFile()));
     }
 
     @Bean
@@ -73,16 +77,25 @@ public class DedupAutoConfiguration {
     }
 
     @Bean
-    Waiter dedupWaiter(DedupProperties properties) {
-        return new Waiter(properties.waitTime());
+    Shutdown dedupShutdown(ApplicationContext context) {
+        return new Shutdown(context);
     }
 
     @Configuration(proxyBeanMethods = false)
     @ConditionalOnClass(KafkaListenerEndpointRegistry.class)
     static class Kafka {
         @Bean
-        KafkaContainers dedupKafkaContainers(ObjectProvider<KafkaListenerEndpointRegistry> registries) {
-            return new KafkaContainers(registries);
+        KafkaContainers dedupKafkaContainers(ApplicationContext context) {
+            return new KafkaContainers(context);
+        }
+    }
+
+    @Configuration(proxyBeanMethods = false)
+    @ConditionalOnClass(name = "org.springframework.amqp.rabbit.listener.RabbitListenerEndpointRegistry")
+    static class Rabbit {
+        @Bean
+        RabbitContainers dedupRabbitContainers(ApplicationContext context) {
+            return new RabbitContainers(context);
         }
     }
 

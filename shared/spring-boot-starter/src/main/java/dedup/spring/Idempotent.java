@@ -11,7 +11,7 @@ import java.lang.annotation.Target;
  *
  * <pre>{@code
  * @KafkaListener(topics = "orders")
- * @Idempotent(topic = "payments", key = "#order.id")
+ * @Idempotent(topic = "payments", group = "billing", key = "#order.id")
  * public void charge(Order order) { ... }
  * }</pre>
  *
@@ -28,7 +28,13 @@ public @interface Idempotent {
     /** A SpEL expression over the parameters. It must return a string, integer, UUID, enum or UTF-8 bytes. */
     String key();
 
-    /** Each group processes a key independently. Defaults to {@code dedup.group}. */
+    /**
+     * A SpEL expression. A message for which it is false needs no key, and runs the method on every delivery. For
+     * example, {@code #order != null} lets tombstones through.
+     */
+    String condition() default "";
+
+    /** Each group processes a key independently, so give each listener its own. Defaults to {@code dedup.group}. */
     String group() default "";
 
     /** The home region, which is prepended to the key as {@code region:}. Defaults to {@code dedup.region}. */

@@ -1,7 +1,6 @@
 package dedup.spring;
 
 import dedup.client.FailedForGoodException;
-import dedup.client.OpenClaims;
 import dedup.client.StoredResult;
 import dedup.spring.IdempotencyObserver.Outcome;
 import java.time.Duration;
@@ -9,6 +8,7 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Optional;
 import java.util.OptionalInt;
+import java.util.concurrent.CompletableFuture;
 import org.springframework.aop.ProxyMethodInvocation;
 import org.springframework.transaction.UnexpectedRollbackException;
 import org.springframework.util.ClassUtils;
@@ -16,7 +16,7 @@ import org.springframework.util.ClassUtils;
 /**
  * One intercepted call. A single message is a batch of one. Messages are processed in order, usually in one slice. A
  * held message stops the batch. A rejected one is skipped and reported last, because some containers discard the whole
- * batch for it.
+ * batch for it. Only a slice that has not reached the method ever waits.
  */
 final class IdempotentCall {
     private static final boolean HAS_KAFKA = ClassUtils.isPresent(
@@ -24,52 +24,78 @@ final class IdempotentCall {
 
     private final IdempotentMethod method;
     private final ProxyMethodInvocation invocation;
+    private final ManualAcks acks;
     private final long startedNs = System.nanoTime();
     private Batch batch;
     private Object returnValue;
-    /** Whether the current attempt has reached the method. */
-    private boolean invoked;
+    /** Whether the current slice has reached the method's body. */
+    private boolean started;
+    /** Whether the method has returned for any slice. Its future may still have failed. */
+    private boolean returned;
+    /** Whether a redelivery would skip everything that this call has processed, and undo none of it. */
+    private boolean repeatable = true;
 
     IdempotentCall(IdempotentMethod method, ProxyMethodInvocation invocation) {
         this.method = method;
         this.invocation = invocation;
+        acks = new ManualAcks(method, invocation.getArguments());
     }
 
     Object execute() throws Exception {
         try {
-            return processAll();
+            processAll();
+            return finish();
         } catch (Exception | Error error) {
-            // RocketMQ interrupts its listeners at shutdown. If the flag is still set when one fails, the consumer
-            // skips the message's retry and commits its offset.
-            if (Thread.currentThread().isInterrupted() && Caller.current() == Caller.ROCKETMQ) Thread.interrupted();
+            CallStack stack = new CallStack();
+            if (stack.caller() == Caller.ROCKETMQ) {
+                RocketMqDelivery.noteFailure(error);
+                // RocketMQ interrupts its listeners at shutdown. If the flag is still set when one fails, the consumer
+                // skips the message's retry and commits its offset.
+                Thread.interrupted();
+            }
+            if (belongsInFuture(error, stack)) return CompletableFuture.failedFuture(error);
+            if (stack.caller() == Caller.KAFKA && error instanceof MessageRejectedException) {
+                KafkaHoldHandler.expectRejection();
+            }
             throw error;
         }
     }
 
-    private Object processAll() throws Exception {
+    /** A container acknowledges such a listener's message when the future ends, and may never after an exception. */
+    private boolean belongsInFuture(Throwable error, CallStack stack) {
+        if (!method.codec.returnsFuture() || !stack.isListener()) return false;
+        return error instanceof MessageRejectedException ? stack.caller().isSpringAmqp() : returned;
+    }
+
+    private void processAll() throws Exception {
         while (batch == null || !batch.isFinished()) {
-            invoked = false;
+            started = false;
             try {
                 if (batch == null) batch = new Batch(method, invocation.getArguments());
                 processSlice(batch.nextSlice());
             } catch (Exception error) {
+                if (started) throw error;
                 RetryLaterException hold = asHold(error).orElseThrow(() -> error);
                 method.reporter.retry(hold);
-                method.waiter.awaitRetry(hold, Duration.ofNanos(System.nanoTime() - startedNs));
+                method.waiter.awaitRetry(hold, Duration.ofNanos(System.nanoTime() - startedNs), repeatable);
             }
         }
-        batch.throwFirstFailure();
-        return returnValue;
     }
 
-    /** Only a listener repeats a method that has started, as its container would. */
+    private Object finish() {
+        Optional<MessageRejectedException> rejection = batch.firstRejection();
+        if (!method.signature.isBatch() && rejection.isPresent()) {
+            if (acks.reject()) return method.codec.nothing();
+        } else if (!batch.hasFailed()) {
+            acks.finish(!returned);
+            if (rejection.isEmpty()) return returnValue;
+        }
+        throw batch.firstFailure(new CallStack());
+    }
+
     private Optional<RetryLaterException> asHold(Exception error) {
-        if (invoked && Caller.current() == Caller.APPLICATION) return Optional.empty();
-        if (OpenClaims.isLazyResult(error)) return Optional.of(Verdicts.misconfigured(error.getMessage(), error));
-        Optional<RetryLaterException> hold = Causes.find(error, RetryLaterException.class);
-        if (hold.isPresent()) return hold;
-        if (invoked && DatabaseErrors.mayDependOnMessage(error)) return Optional.empty();
-        hold = DatabaseErrors.retryLater(error);
+        if (error instanceof RetryLaterException hold) return Optional.of(hold);
+        Optional<RetryLaterException> hold = DatabaseErrors.retryLater(error);
         if (hold.isPresent()) method.transaction.noteDatabaseDown();
         return hold;
     }
@@ -87,24 +113,20 @@ final class IdempotentCall {
             attempt.succeed(0, null);
         } else {
             decided = run(attempt, slice.subList(0, decided), fresh);
+            repeatable &= slice.get(0).hasKey() && attempt.isRecorded() && !ContainerTransaction.isActive();
         }
-        invoked = false;
+        started = false;
         for (int position = 0; position < decided; position++) {
             settle(slice.get(position), verdicts.get(position));
         }
     }
 
     private KeyStore.Attempt begin(List<Batch.Entry> slice) {
-        if (method.signature.isBatch()
-                && method.mode() == Idempotent.Mode.CLAIM
-                && method.transaction.commitsWithContainer()) {
-            // One rejected record would abort the transaction, and repeat the others' effects on every redelivery.
-            throw Verdicts.misconfigured(
-                    "in a container with a Kafka transaction manager, batch = true needs TRANSACTIONAL mode or"
-                            + " @Transactional(propagation = REQUIRES_NEW)",
-                    null);
-        }
         method.transaction.probeAfterOutage();
+        if (!slice.get(0).hasKey()) {
+            return new KeylessAttempt(
+                    slice.size(), method.mode() == Idempotent.Mode.TRANSACTIONAL ? method.transaction : null);
+        }
         long startNs = System.nanoTime();
         try {
             return method.store.begin(slice.stream().map(Batch.Entry::message).toList());
@@ -118,55 +140,90 @@ final class IdempotentCall {
             batch.hold(entry);
             throw hold.error();
         }
+        if (verdict instanceof Verdict.TryFormerFingerprint) {
+            batch.useFormerFingerprint(entry);
+            return;
+        }
         batch.advancePast(entry);
         if (verdict instanceof Verdict.Reject reject) batch.reject(entry, reject.error());
-        if (verdict instanceof Verdict.Skip skip) {
-            try {
-                returnValue = method.codec.decode(skip.result());
-                method.reporter.outcome(Outcome.DUPLICATE, 1);
-            } catch (MessageRejectedException unavailable) {
+        if (verdict instanceof Verdict.Skip skip) skip(entry, skip.result());
+    }
+
+    private void skip(Batch.Entry entry, StoredResult result) {
+        try {
+            returnValue = method.codec.decode(result);
+        } catch (MessageRejectedException unavailable) {
+            // Application code needs the value. A container only sends it as a reply, and sends none for null.
+            if (!new CallStack().isListener() || method.annotations.sendsTo() && method.codec.returnsPrimitive()) {
                 batch.reject(entry, unavailable);
+                return;
             }
+            if (method.annotations.sendsTo()) method.reporter.noReply(unavailable);
+            returnValue = method.codec.nothing();
         }
+        method.reporter.outcome(Outcome.DUPLICATE, 1);
     }
 
     /** Calls the method and ends the attempt. Returns how many of the slice's verdicts still apply. */
     private int run(KeyStore.Attempt attempt, List<Batch.Entry> slice, List<Batch.Entry> fresh) throws Exception {
         List<Object[]> messages = fresh.stream().map(Batch.Entry::arguments).toList();
-        invoked = true;
-        RollbackWatcher.reset();
+        started = true;
+        TransactionWatcher.reset();
+        boolean rolledBack;
         try {
-            returnValue = OpenClaims.finish(() -> proceed(messages));
+            Object value = proceed(messages, fresh);
+            returned = true;
+            rolledBack = method.transaction.wasRolledBack();
+            requireStarted(value);
+            returnValue = Results.await(value);
         } catch (Exception error) {
+            started = !method.transaction.failedToBegin(error);
             OptionalInt failed = HAS_KAFKA && method.signature.isBatch()
                     ? KafkaBatchFailures.position(error, messages)
                     : OptionalInt.empty();
-            if (failed.isPresent() && asHold(error).isEmpty()) {
-                return failAt(attempt, slice, fresh.get(failed.getAsInt()), error);
-            }
+            if (failed.isPresent()) return failAt(attempt, slice, fresh.get(failed.getAsInt()), error);
             failAll(attempt, fresh.get(0), error);
             return slice.size();
         } catch (Error error) {
             attempt.fail(error);
             throw error;
         }
-        if (method.transaction.wasRolledBack()) {
+        Optional<Batch.Entry> refused = acks.takeRefused();
+        if (refused.isPresent()) return refuseAt(attempt, slice, refused.get(), rolledBack);
+        if (rolledBack) {
             attempt.fail(new UnexpectedRollbackException("the method marked its transaction as rollback-only"));
         } else {
-            attempt.succeed(slice.size(), method.codec.encode(returnValue));
+            attempt.succeed(slice.size(), fresh.get(0).hasKey() ? method.codec.encode(returnValue) : null);
         }
         return slice.size();
     }
 
-    private Object proceed(List<Object[]> messages) throws Exception {
+    private Object proceed(List<Object[]> messages, List<Batch.Entry> fresh) throws Exception {
+        Object[] arguments = method.signature.join(invocation.getArguments(), messages);
         try {
             return invocation
-                    .invocableClone(method.signature.join(invocation.getArguments(), messages))
+                    .invocableClone(acks.watch(invocation.getMethod(), arguments, fresh))
                     .proceed();
         } catch (Exception | Error error) {
             throw error;
         } catch (Throwable other) {
             throw new IllegalStateException(other);
+        }
+    }
+
+    /**
+     * A stream does its work after the key would be complete. This is an error only where it can cause no redelivery
+     * and cannot follow a commit.
+     */
+    private void requireStarted(Object value) {
+        if (value != null
+                && method.mode() == Idempotent.Mode.CLAIM
+                && !method.transaction.isDeclared()
+                && !method.annotations.isListener()
+                && Results.isUnstarted(value)
+                && new CallStack().caller() == Caller.APPLICATION) {
+            throw new IllegalArgumentException("the method returned a "
+                    + value.getClass().getName() + " that has not run; run it in the method or return a future");
         }
     }
 
@@ -180,8 +237,8 @@ final class IdempotentCall {
         }
         StoredResult result = permanent.get().result().orElse(null);
         attempt.failPermanently(result);
-        String message = "key " + first.message().key() + " failed permanently: "
-                + permanent.get().getMessage();
+        String message = (first.hasKey() ? "key " + first.message().key() : "a message without a key")
+                + " failed permanently: " + permanent.get().getMessage();
         batch.reject(
                 first, new MessageRejectedException(MessageRejectedException.Reason.FAILED, message, result, error));
     }
@@ -191,12 +248,21 @@ final class IdempotentCall {
      * runs them again.
      */
     private int failAt(KeyStore.Attempt attempt, List<Batch.Entry> slice, Batch.Entry failed, Exception error) {
+        int position = slice.indexOf(failed);
         batch.endAt(failed, error);
         if (method.mode() == Idempotent.Mode.TRANSACTIONAL || method.transaction.rollsBackOn(error)) {
-            attempt.fail(error);
+            attempt.failAt(0, position, error);
             return 0;
         }
-        attempt.succeed(slice.indexOf(failed), null);
-        return slice.indexOf(failed);
+        attempt.failAt(position, position, error);
+        return position;
+    }
+
+    /** The method has handed this message and the later ones back to the broker. */
+    private int refuseAt(KeyStore.Attempt attempt, List<Batch.Entry> slice, Batch.Entry refused, boolean rolledBack) {
+        int finished = rolledBack || method.mode() == Idempotent.Mode.TRANSACTIONAL ? 0 : slice.indexOf(refused);
+        batch.endAt(refused, null);
+        attempt.failAt(finished, finished, new IllegalStateException("the listener handed the message back"));
+        return finished;
     }
 }

@@ -19,6 +19,12 @@ final class IdempotentMethod {
     final Waiter waiter;
     final Reporter reporter;
     final HeldKeys heldKeys = new HeldKeys();
+    final ListenerAnnotations annotations;
+    final SharedKeys.Scope scope;
+    /** Whether the annotation itself sets the group. */
+    final boolean namesGroup;
+    /** Whether the method has been seen to acknowledge messages manually. */
+    volatile boolean acknowledges;
 
     private final String topic;
     private final Idempotent.Mode mode;
@@ -34,19 +40,23 @@ final class IdempotentMethod {
         Duration lease = leaseText == null ? null : DurationStyle.detectAndParse(leaseText);
         Assert.isTrue(lease == null || lease.toSeconds() >= 1, "lease must be at least 1s");
 
+        scope = new SharedKeys.Scope(topic, group, region);
+        namesGroup = !annotation.group().isBlank();
+        annotations = new ListenerAnnotations(method, type);
         signature = new Signature(method, annotation);
         reader = new MessageReader(method, annotation, region, beans);
-        codec = new ResultCodec(method, type);
+        codec = new ResultCodec(method, type, annotations.isListener());
         transaction = new MethodTransaction(method, type, beans);
-        waiter = beans.getBean(Waiter.class);
+        waiter = new Waiter(defaults.waitTime(), beans.getBean(Shutdown.class), annotations);
         List<IdempotencyObserver> observers =
                 beans.getBeanProvider(IdempotencyObserver.class).orderedStream().toList();
         reporter = new Reporter(ClassUtils.getQualifiedMethodName(method, type), topic, mode, observers);
 
+        KeyRouting routing = new KeyRouting(region != null);
         if (mode == Idempotent.Mode.CLAIM) {
             DedupClient client = beans.getBeanProvider(DedupClient.class).getIfAvailable();
             Assert.notNull(client, "set dedup.url to the address of the dedup service");
-            store = new ServiceKeyStore(client, topic, group, lease, transaction, reporter, heldKeys);
+            store = new ServiceKeyStore(client, topic, group, lease, transaction, reporter, heldKeys, routing);
         } else {
             Assert.isNull(lease, "lease has no effect in TRANSACTIONAL mode; remove it");
             Assert.isTrue(
@@ -55,7 +65,7 @@ final class IdempotentMethod {
                             getClass().getClassLoader()),
                     "TRANSACTIONAL mode needs spring-boot-starter-jdbc or spring-boot-starter-data-jpa");
             transaction.requireJoinable();
-            store = new SqlKeyStore(new SqlFunctions(topic, group, codec.storesResult()), transaction, reporter);
+            store = new SqlKeyStore(new SqlFunctions(topic, group, codec.storesResult()), transaction, reporter, routing);
         }
     }
 

@@ -54,7 +54,9 @@ public final class IdempotentMethods implements BeanPostProcessor, SmartInitiali
     /** Waits until now, because looking up a transaction manager earlier could cause circular references. */
     @Override
     public void afterSingletonsInstantiated() {
-        found.forEach(target -> lookUp(target.method(), target.type()));
+        SharedKeys.warn(found.stream()
+                .map(target -> lookUp(target.method(), target.type()))
+                .toList());
     }
 
     static Idempotent annotation(Method method, Class<?> type) {

@@ -3,7 +3,14 @@ package dedup.spring;
 import java.util.Objects;
 import org.springframework.beans.BeanWrapper;
 import org.springframework.beans.BeanWrapperImpl;
-import org.springframework.beans.factory.ObjectProvider;
+import java.util.stream.Stream;
+import org.springframework.context.ApplicationContext;
+import org.springframework.kafka.event.KafkaEvent;
+import org.springframework.kafka.event.ConsumerStoppedEvent;
+import org.springframework.kafka.listener.BatchMessageListener;
+import org.springframework.kafka.listener.KafkaMessageListenerContainer;
+import org.springframework.kafka.listener.MessageListenerContainer;
+import org.springframework.kafka.listener.adapter.AsyncRepliesAware;
 import org.springframework.context.ApplicationListener;
 import org.springframework.context.SmartLifecycle;
 import org.springframework.kafka.config.KafkaListenerEndpointRegistry;
@@ -15,34 +22,44 @@ import org.springframework.kafka.listener.DefaultErrorHandler;
 import org.springframework.kafka.listener.ExceptionClassifier;
 import org.springframework.kafka.transaction.KafkaAwareTransactionManager;
 
-/** Makes the {@code @KafkaListener} containers redeliver held records, and tracks each thread's container. */
-final class KafkaContainers implements SmartLifecycle, ApplicationListener<ConsumerStartingEvent> {
-    private static final ThreadLocal<AbstractMessageListenerContainer<?, ?>> CURRENT = new ThreadLocal<>();
+/** Prepares the application's containers for waits and rejections, and tracks each thread's container. */
+final class KafkaContainers implements SmartLifecycle, ApplicationListener<KafkaEvent> {
+    /** Not only a {@link KafkaMessageListenerContainer}: share consumers have their own. */
+    private static final ThreadLocal<MessageListenerContainer> CURRENT = new ThreadLocal<>();
 
-    private final ObjectProvider<KafkaListenerEndpointRegistry> registries;
+    private final ApplicationContext context;
     private volatile boolean running;
 
-    KafkaContainers(ObjectProvider<KafkaListenerEndpointRegistry> registries) {
-        this.registries = registries;
+    KafkaContainers(ApplicationContext context) {
+        this.context = context;
     }
 
-    /** The container of this consumer thread, or null if it is unknown. */
-    static AbstractMessageListenerContainer<?, ?> current() {
-        return CURRENT.get();
+    /** The container of this consumer thread, or null if it is unknown or of another type. */
+    static KafkaMessageListenerContainer<?, ?> current() {
+        return CURRENT.get() instanceof KafkaMessageListenerContainer<?, ?> container ? container : null;
     }
 
-    /** Whether this thread's container should get the {@link RetryLaterException}, and redeliver its records. */
-    static boolean takesMessageBack() {
-        AbstractMessageListenerContainer<?, ?> container = CURRENT.get();
-        if (container == null) return false;
-        // Redelivery would release the claims of enclosing or earlier calls, and repeat their effects.
-        return !container.isRunning()
-                || container.getAfterRollbackProcessor() instanceof KafkaHoldProcessor<?, ?> && !ThreadClaims.anyOpen();
+    static boolean isKnownHere() {
+        return CURRENT.get() != null;
+    }
+
+    static boolean isRunningHere() {
+        return isKnownHere() && CURRENT.get().isRunning();
+    }
+
+    static boolean acknowledgesRecordsAsynchronously() {
+        if (current() == null) return false;
+        ContainerProperties properties = current().getContainerProperties();
+        Object listener = properties.getMessageListener();
+        return !(listener instanceof BatchMessageListener<?, ?>)
+                && (properties.isAsyncAcks() || listener instanceof AsyncRepliesAware aware && aware.isAsyncReplies());
     }
 
     @Override
-    public void onApplicationEvent(ConsumerStartingEvent event) {
-        if (event.getSource() instanceof AbstractMessageListenerContainer<?, ?> container) CURRENT.set(container);
+    public void onApplicationEvent(KafkaEvent event) {
+        if (!(event.getSource() instanceof MessageListenerContainer container)) return;
+        if (event instanceof ConsumerStartingEvent) CURRENT.set(container);
+        if (event instanceof ConsumerStoppedEvent && CURRENT.get() == container) CURRENT.remove();
     }
 
     /** The event must be handled on the consumer thread, which publishes it. */
@@ -53,11 +70,13 @@ final class KafkaContainers implements SmartLifecycle, ApplicationListener<Consu
 
     @Override
     public void start() {
-        registries.stream()
-                .flatMap(registry -> registry.getListenerContainers().stream())
-                .forEach(container -> {
-                    if (container instanceof AbstractMessageListenerContainer<?, ?> known) install(known);
-                });
+            Stream.concat(
+                            context.getBeanProvider(KafkaListenerEndpointRegistry.class).stream()
+                                    .flatMap(registry -> registry.getListenerContainers().stream()),
+                            context.getBeansOfType(MessageListenerContainer.class, false, false).values().stream())
+                    .forEach(container -> {
+                        if (container instanceof AbstractMessageListenerContainer<?, ?> known) install(known);
+                    });
         running = true;
     }
 
@@ -88,10 +107,12 @@ final class KafkaContainers implements SmartLifecycle, ApplicationListener<Consu
 
         // These are Spring's defaults. A transactional container has no error handler, so that exceptions roll back.
         CommonErrorHandler handler = container.getCommonErrorHandler();
-        if (handler == null && isTransactional(container)) return;
+        if (handler != null || !isTransactional(container)) {
         handler = Objects.requireNonNullElseGet(handler, DefaultErrorHandler::new);
         skipRetriesOfRejections(handler);
         container.setCommonErrorHandler(new KafkaHoldHandler(handler));
+        }
+        KafkaBatchRejections.install(container);
     }
 
     private static void skipRetriesOfRejections(Object handler) {
@@ -100,7 +121,7 @@ final class KafkaContainers implements SmartLifecycle, ApplicationListener<Consu
         }
     }
 
-    private static boolean isTransactional(AbstractMessageListenerContainer<?, ?> container) {
+    static boolean isTransactional(AbstractMessageListenerContainer<?, ?> container) {
         // The older property is deprecated for removal, so it is read by name.
         BeanWrapper properties = new BeanWrapperImpl(container.getContainerProperties());
         return container.getContainerProperties().getKafkaAwareTransactionManager() != null

@@ -9,12 +9,13 @@ import org.apache.kafka.clients.consumer.ConsumerRecords;
 import org.apache.kafka.common.TopicPartition;
 import org.springframework.kafka.KafkaException;
 import org.springframework.kafka.listener.CommonErrorHandler;
+import org.springframework.kafka.listener.DefaultErrorHandler;
 import org.springframework.kafka.listener.MessageListenerContainer;
 import org.springframework.kafka.support.TopicPartitionOffset;
 import org.springframework.util.ReflectionUtils;
 
 /**
- * Redelivers records after a {@link RetryLaterException}, while the consumer keeps polling. The application's own error
+ * Redelivers records after a {@link HeldRecordException}, while the consumer keeps polling. The application's own error
  * handler sees only other exceptions, so waiting never uses up its retries.
  */
 final class KafkaHoldHandler implements CommonErrorHandler {
@@ -30,10 +31,21 @@ final class KafkaHoldHandler implements CommonErrorHandler {
         }
     }
 
+    /** Whether the exception on its way to this thread's handler is a rejection. */
+    private static final ThreadLocal<Boolean> REJECTING = ThreadLocal.withInitial(() -> false);
+
     private final CommonErrorHandler delegate;
 
     KafkaHoldHandler(CommonErrorHandler delegate) {
         this.delegate = delegate;
+    }
+
+    CommonErrorHandler delegate() {
+        return delegate;
+    }
+
+    static void expectRejection() {
+        REJECTING.set(KafkaContainers.acknowledgesRecordsAsynchronously());
     }
 
     @Override
@@ -70,6 +82,7 @@ final class KafkaHoldHandler implements CommonErrorHandler {
     @Override
     public boolean handleOne(
             Exception error, ConsumerRecord<?, ?> record, Consumer<?, ?> consumer, MessageListenerContainer container) {
+        REJECTING.remove();
         return KafkaRedelivery.findHold(error).isEmpty() && delegate.handleOne(error, record, consumer, container);
     }
 
@@ -96,9 +109,10 @@ final class KafkaHoldHandler implements CommonErrorHandler {
         delegate.handleOtherException(error, consumer, container, batchListener);
     }
 
+    /** With asynchronous acknowledgment, the container would wait for ever for the records that were sought past. */
     @Override
     public boolean seeksAfterHandling() {
-        return delegate.seeksAfterHandling();
+        return delegate.seeksAfterHandling() && !(REJECTING.get() && delegate instanceof DefaultErrorHandler);
     }
 
     @Override

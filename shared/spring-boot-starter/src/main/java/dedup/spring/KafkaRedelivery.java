@@ -21,7 +21,7 @@ final class KafkaRedelivery {
     private KafkaRedelivery() {}
 
     static Optional<RetryLaterException> findHold(Throwable error) {
-        return Causes.find(error, RetryLaterException.class);
+        return Causes.find(error, HeldRecordException.class).map(HeldRecordException::reason);
     }
 
     /** Holds the first record. The others are the unprocessed rest of its poll. */

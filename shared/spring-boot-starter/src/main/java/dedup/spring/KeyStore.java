@@ -9,7 +9,7 @@ interface KeyStore {
     int KEYS_MAX = 1_000;
 
     /**
-     * Reserves the new keys among distinct messages, in order, up to the first one that must be held.
+     * Reserves the new keys among distinct messages, in order, up to the first whose verdict ends the slice.
      *
      * @throws RetryLaterException if nothing could be decided
      */
@@ -17,7 +17,7 @@ interface KeyStore {
 
     /** Reserved keys. The caller ends an attempt with exactly one of the methods that return nothing. */
     interface Attempt {
-        /** Verdicts for at least the first message. Only the last one can be a {@link Verdict.Hold}. */
+        /** Verdicts for at least the first message. Only the last one can end the slice. */
         List<Verdict> verdicts();
 
         /**
@@ -31,5 +31,21 @@ interface KeyStore {
         void failPermanently(StoredResult result);
 
         void fail(Throwable error);
+
+        /**
+         * Records the keys of the first {@code finished} messages as processed, and gives up the others.
+         *
+         * @param finished zero, or the same as {@code failed}
+         * @param failed the position of the message that caused the error
+         */
+        default void failAt(int finished, int failed, Throwable error) {
+            if (finished == 0) fail(error);
+            else succeed(finished, null);
+        }
+
+        /** Whether the store has confirmed the keys that {@link #succeed} recorded. */
+        default boolean isRecorded() {
+            return true;
+        }
     }
 }

@@ -28,6 +28,7 @@ final class MessageReader {
     /** The service accepts nothing later. */
     private static final Instant TIME_MAX = Instant.parse("9999-12-31T23:59:59.999999999Z");
 
+    private final ArgumentExpression condition;
     private final ArgumentExpression key;
     private final ArgumentExpression fingerprint;
     private final ArgumentExpression sentAt;
@@ -41,16 +42,19 @@ final class MessageReader {
                 region == null || region.matches("[\\w.-]{1,32}"),
                 () -> "the region '" + region + "' must be a prefix such as eu, without the colon");
         prefix = region == null ? "" : region + ":";
-        key = new ArgumentExpression("key", annotation.key(), method, annotation.batch());
-        fingerprint = optional("fingerprint", annotation.fingerprint(), method, annotation.batch());
-        sentAt = optional("sentAt", annotation.sentAt(), method, annotation.batch());
+        key = new ArgumentExpression("key", annotation.key(), method, annotation.batch(), beans);
+        condition = optional("condition", annotation.condition(), method, annotation.batch(), beans);
+        fingerprint = optional("fingerprint", annotation.fingerprint(), method, annotation.batch(), beans);
+        sentAt = optional("sentAt", annotation.sentAt(), method, annotation.batch(), beans);
         variableNames = ArgumentExpression.variableNames(method);
         template.setBeanResolver(new BeanFactoryResolver(beans));
         template.setTypeLocator(new StandardTypeLocator(beans.getBeanClassLoader()));
     }
 
     /**
-     * @throws MessageRejectedException if the message has no valid key
+     * Returns null if the condition lets the message through without a key.
+     *
+     * @throws MessageRejectedException if the message's data cannot be used
      * @throws RetryLaterException if an expression is wrong
      */
     Message read(Object[] arguments) {
@@ -59,11 +63,21 @@ final class MessageReader {
         for (int position = 0; position < arguments.length; position++) {
             for (String name : variableNames.get(position)) context.setVariable(name, arguments[position]);
         }
-        return new Message(readKey(context), readFingerprint(context), readSentAt(context));
+        if (condition != null && !condition.evaluate(context, this::toBoolean)) return null;
+        String fullKey = key.evaluate(context, this::toKey);
+        Fingerprint digest = fingerprint == null ? Fingerprint.NONE : fingerprint.evaluate(context, this::toFingerprint);
+        Instant time = sentAt == null ? null : sentAt.evaluate(context, this::toSentAt);
+        return new Message(fullKey, digest.current(), digest.former(), time);
     }
 
-    private String readKey(EvaluationContext context) {
-        String text = keyText(key.evaluate(context));
+    private boolean toBoolean(Object value) {
+        if (value == null) throw condition.unusable("is null", null);
+        if (value instanceof Boolean needsKey) return needsKey;
+        throw wrongType(condition, value, "a boolean");
+    }
+
+    private String toKey(Object value) {
+        String text = keyText(value);
         if (text.codePoints().allMatch(next -> Character.isWhitespace(next) || Character.isSpaceChar(next))) {
             throw invalidKey("is blank");
         }
@@ -102,31 +116,32 @@ final class MessageReader {
         throw wrongType(key, value, "a string, integer, UUID, enum or byte array");
     }
 
-    private String readFingerprint(EvaluationContext context) {
-        if (fingerprint == null) return null;
-        Object value = fingerprint.evaluate(context);
+    private Fingerprint toFingerprint(Object value) {
         try {
-            return ResultCodec.digest(value);
+            return Fingerprint.of(value);
         } catch (IllegalArgumentException unencodable) {
-            throw wrongType(fingerprint, value, "a value that Jackson can serialize");
+            String problem = "returned a " + value.getClass().getName() + " that Jackson cannot serialize";
+            throw Fingerprint.isUnsupportedType(value)
+                    ? fingerprint.wrongType(problem, null)
+                    : fingerprint.unusable(problem, null);
         }
     }
 
-    private Instant readSentAt(EvaluationContext context) {
-        Object value = sentAt == null ? null : sentAt.evaluate(context);
+    private Instant toSentAt(Object value) {
         Instant time = value == null ? null : toInstant(value);
         if (time == null) return null;
         // The SQL functions do not check the unit, and would report such a message as older than the window.
         if (time.isBefore(Instant.ofEpochMilli(EPOCH_MS_MIN))
-                && (value instanceof Long || !time.isBefore(SECONDS_MIN))) {
-            throw Verdicts.misconfigured("the " + sentAt + " looks like seconds; it must be milliseconds", null);
+                && (value instanceof Number || !time.isBefore(SECONDS_MIN))) {
+            throw sentAt.unusable("looks like seconds; it must be milliseconds", null);
         }
         if (time.isAfter(TIME_MAX)) {
-            throw Verdicts.misconfigured(
-                    "the " + sentAt + " is after the year 9999; it may be microseconds or nanoseconds read as"
-                            + " milliseconds, or milliseconds read as seconds",
+            throw sentAt.unusable(
+                    "is after the year 9999; it may be microseconds or nanoseconds read as milliseconds, or"
+                            + " milliseconds read as seconds",
                     null);
         }
+        if (time.isBefore(Instant.EPOCH)) throw sentAt.unusable("is before 1970", null);
         return time;
     }
 
@@ -135,23 +150,23 @@ final class MessageReader {
         if (value instanceof OffsetDateTime time) return time.toInstant();
         if (value instanceof ZonedDateTime time) return time.toInstant();
         if (value instanceof Date date) return Instant.ofEpochMilli(date.getTime());
+        // A JSON parser returns a small number, such as the 0 of a missing time, as an integer.
+        if (value instanceof Integer small && small <= 0) return null;
         if (!(value instanceof Long ms)) throw wrongType(sentAt, value, "an Instant, a zoned time or a long");
         // Kafka uses -1, and an unset field 0, for a missing time.
         return ms <= 0 ? null : Instant.ofEpochMilli(ms);
     }
 
     private MessageRejectedException invalidKey(String problem) {
-        return new MessageRejectedException(
-                MessageRejectedException.Reason.INVALID_KEY, "the value of the " + key + " " + problem, null, null);
+        return key.unusable(problem, null);
     }
 
-    private static RetryLaterException wrongType(ArgumentExpression expression, Object value, String expected) {
-        return Verdicts.misconfigured(
-                "the " + expression + " returned a " + value.getClass().getName() + ", but must return " + expected,
-                null);
+    private static RuntimeException wrongType(ArgumentExpression expression, Object value, String expected) {
+        return expression.wrongType("returned a " + value.getClass().getName() + ", but must return " + expected, null);
     }
 
-    private static ArgumentExpression optional(String attribute, String source, Method method, boolean batch) {
-        return source.isEmpty() ? null : new ArgumentExpression(attribute, source, method, batch);
+    private static ArgumentExpression optional(
+            String attribute, String source, Method method, boolean batch, ConfigurableListableBeanFactory beans) {
+        return source.isEmpty() ? null : new ArgumentExpression(attribute, source, method, batch, beans);
     }
 }

@@ -9,7 +9,7 @@ public final class MessageRejectedException extends RuntimeException {
 
     /** Why the call was rejected. */
     public enum Reason {
-        /** The key is null, blank, too long or otherwise invalid. */
+        /** The key is null, blank or otherwise invalid, or another expression cannot use the message. */
         INVALID_KEY,
         /** The key was used with another fingerprint. */
         MISMATCH,

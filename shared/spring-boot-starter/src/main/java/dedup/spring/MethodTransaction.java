@@ -35,7 +35,7 @@ final class MethodTransaction {
         name = ClassUtils.getQualifiedMethodName(method, type);
         attribute = new AnnotationTransactionAttributeSource(false).getTransactionAttribute(method, type);
         manager = findManager(type, beans) instanceof PlatformTransactionManager found ? found : null;
-        if (attribute != null) RollbackWatcher.watch(manager);
+        if (attribute != null) TransactionWatcher.watch(manager);
         opensFirst = beans.getBeanProvider(BeanFactoryTransactionAttributeSourceAdvisor.class).stream()
                 .anyMatch(advisor -> advisor.getOrder() < DedupAutoConfiguration.ADVISOR_ORDER);
     }
@@ -60,6 +60,24 @@ final class MethodTransaction {
         return manager.getTransaction(attribute);
     }
 
+    /** Never throws, so that the cause is not lost. */
+    void rollBack(TransactionStatus status, Throwable cause) {
+        try {
+            if (!status.isCompleted()) manager.rollback(status);
+        } catch (RuntimeException error) {
+            cause.addSuppressed(error);
+        }
+    }
+
+    boolean isDeclared() {
+        return attribute != null;
+    }
+
+    /** Whether this error came from opening the method's own transaction, before its body could start. */
+    boolean failedToBegin(Throwable error) {
+        return isDeclared() && TransactionWatcher.takeFailedBeginOf(name, error);
+    }
+
     /** Whether the method's writes are still uncommitted when it returns. */
     boolean commitsWithCaller() {
         return isActive() && (opensFirst || !isIndependent());
@@ -75,9 +93,9 @@ final class MethodTransaction {
         return commitsWithCaller() || attribute != null && attribute.rollbackOn(error);
     }
 
-    /** Whether the method's own transaction was rolled back since {@link RollbackWatcher#reset}. */
+    /** Whether the method's own transaction was rolled back since {@link TransactionWatcher#reset}. */
     boolean wasRolledBack() {
-        return RollbackWatcher.sawRollbackOf(name);
+        return TransactionWatcher.sawRollbackOf(name);
     }
 
     static void noteKeysHeld() {

@@ -41,6 +41,10 @@ final class Reporter {
         outcome(Outcome.REJECTED, 1);
     }
 
+    void noReply(MessageRejectedException unavailable) {
+        LOG.warn(method + " sends no reply to a duplicate: " + unavailable.getMessage());
+    }
+
     void unrecorded(List<Problem> problems) {
         if (problems.isEmpty()) return;
         LOG.warn(method + " finished, but " + problems.size() + " of its keys were not completed ("

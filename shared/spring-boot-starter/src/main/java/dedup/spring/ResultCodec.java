@@ -8,7 +8,9 @@ import com.fasterxml.jackson.databind.SerializationFeature;
 import com.fasterxml.jackson.databind.json.JsonMapper;
 import dedup.client.StoredResult;
 import java.io.IOException;
+import java.lang.reflect.Array;
 import java.lang.reflect.Method;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.nio.charset.StandardCharsets;
 import java.security.MessageDigest;
 import java.security.NoSuchAlgorithmException;
@@ -27,39 +29,34 @@ final class ResultCodec {
     private static final String TEXT = "text/plain; charset=utf-8";
     private static final String BYTES = "application/octet-stream";
 
-    /** Not the application's mapper: a change to its settings must not affect results that are already stored. */
-    private static final ObjectMapper JSON = JsonMapper.builder()
-            .findAndAddModules()
-            .enable(MapperFeature.SORT_PROPERTIES_ALPHABETICALLY)
-            .enable(DeserializationFeature.USE_BIG_DECIMAL_FOR_FLOATS)
-            .disable(DeserializationFeature.FAIL_ON_UNKNOWN_PROPERTIES)
-            .disable(DeserializationFeature.ADJUST_DATES_TO_CONTEXT_TIME_ZONE)
-            .disable(SerializationFeature.WRITE_DATES_AS_TIMESTAMPS)
-            .enable(SerializationFeature.WRITE_DATES_WITH_ZONE_ID)
-            .build();
+    private static final ObjectMapper JSON = Mappers.RESULTS;
 
     private final JavaType type;
     private final boolean future;
+    private final AtomicBoolean warned = new AtomicBoolean();
+    /** Null unless the method is a listener, whose return value is a reply. */
+    private final ReplyCodec replies;
 
-    ResultCodec(Method method, Class<?> beanType) {
+    ResultCodec(Method method, Class<?> beanType, boolean listener) {
         JavaType declared =
                 JSON.constructType(GenericTypeResolver.resolveType(method.getGenericReturnType(), beanType));
         future = Signature.isFuture(declared.getRawClass());
         type = future ? declared.containedTypeOrUnknown(0) : declared;
+        replies = listener ? new ReplyCodec(beanType, type) : null;
     }
 
-    /** @throws IllegalArgumentException if the value cannot be serialized */
-    static String digest(Object value) {
-        try {
-            byte[] json = JSON.writer()
-                    .with(SerializationFeature.ORDER_MAP_ENTRIES_BY_KEYS)
-                    .writeValueAsBytes(value);
-            return "sha256:"
-                    + HexFormat.of()
-                            .formatHex(MessageDigest.getInstance("SHA-256").digest(json));
-        } catch (IOException | NoSuchAlgorithmException error) {
-            throw new IllegalArgumentException(error);
-        }
+    boolean returnsFuture() {
+        return future;
+    }
+
+    boolean returnsPrimitive() {
+        return storesResult() && type.isPrimitive();
+    }
+
+    /** The value to return to a container when there is no result. */
+    Object nothing() {
+        if (returnsPrimitive()) return Array.get(Array.newInstance(type.getRawClass(), 1), 0);
+        return future ? CompletableFuture.completedFuture(null) : null;
     }
 
     boolean storesResult() {
@@ -70,16 +67,21 @@ final class ResultCodec {
     StoredResult encode(Object returned) {
         if (!storesResult()) return null;
         try {
-            Object value = content(returned);
+            Object value = Results.content(returned);
             if (value instanceof String text) return new StoredResult(text.getBytes(StandardCharsets.UTF_8), TEXT);
             if (value instanceof byte[] bytes) return new StoredResult(bytes, BYTES);
+            if (replies != null && replies.needsTypes(value)) return replies.encode(value);
             // The declared type carries the type ids of polymorphic list elements.
             byte[] json = type.isContainerType() || type.isReferenceType()
                     ? JSON.writerFor(type).writeValueAsBytes(value)
                     : JSON.writeValueAsBytes(value);
             return new StoredResult(json, "application/json");
-        } catch (IOException | RuntimeException | StackOverflowError error) {
-            LOG.warn("Cannot serialize a result of type " + type.toCanonical() + "; duplicates will fail", error);
+        } catch (Exception | Error error) {
+            // Jackson's message can quote the value.
+            if (!warned.getAndSet(true)) {
+                LOG.warn("Cannot serialize a result of type " + type.toCanonical() + " (" + error.getClass().getName()
+                        + "), so duplicates will not get it");
+            }
             return null;
         }
     }
@@ -95,27 +97,13 @@ final class ResultCodec {
         if (TEXT.equals(stored.mediaType()) && type.isTypeOrSuperTypeOf(String.class)) return stored.text();
         if (BYTES.equals(stored.mediaType()) && type.isTypeOrSuperTypeOf(byte[].class)) return stored.body();
         try {
-            return JSON.readValue(stored.body(), type);
-        } catch (IOException unreadable) {
+            if (!ReplyCodec.MEDIA_TYPE.equals(stored.mediaType())) return JSON.readValue(stored.body(), type);
+            if (replies == null) throw new IOException("only a listener can send a stored reply");
+            return replies.decode(stored);
+        } catch (IOException | RuntimeException | LinkageError unreadable) {
             // Jackson's message can quote the stored value.
             throw unavailable("cannot be read as " + type.toCanonical() + " ("
                     + unreadable.getClass().getSimpleName() + ")");
-        }
-    }
-
-    /** Any future has finished by now. */
-    private static Object content(Object value) {
-        if (value instanceof CompletionStage<?> stage) {
-            return content(stage.toCompletableFuture().join());
-        }
-        if (!(value instanceof Future<?> pending)) return value;
-        try {
-            return content(pending.get());
-        } catch (InterruptedException interrupt) {
-            Thread.currentThread().interrupt();
-            throw new IllegalStateException(interrupt);
-        } catch (ExecutionException failed) {
-            throw new IllegalStateException(failed);
         }
     }
 

@@ -1,6 +1,7 @@
 package dedup.spring;
 
 import java.util.stream.Stream;
+import org.apache.commons.logging.LogFactory;
 import org.springframework.aop.support.AopUtils;
 import org.springframework.beans.BeanWrapper;
 import org.springframework.beans.BeanWrapperImpl;
@@ -9,9 +10,10 @@ import org.springframework.beans.factory.config.BeanPostProcessor;
 /**
  * Turns off RocketMQ's consume timeout for {@link Idempotent} listeners. It would redeliver a waiting message every 15
  * minutes, and dead-letter it in the end. A redelivery cannot replace a slow listener, which still holds its key.
+ * Also installs {@link RocketMqDeadLetters}.
  */
 final class RocketMqContainers implements BeanPostProcessor {
-    /** By name, to avoid a dependency for one property. */
+    /** By name, because the library is optional. */
     private static final String CONTAINER = "org.apache.rocketmq.spring.support.DefaultRocketMQListenerContainer";
 
     @Override
@@ -23,6 +25,15 @@ final class RocketMqContainers implements BeanPostProcessor {
                 .map(AopUtils::getTargetClass)
                 .anyMatch(RocketMqContainers::hasIdempotentMethod);
         if (idempotent) container.setPropertyValue("consumer.consumeTimeout", Integer.MAX_VALUE);
+        boolean broadcast = String.valueOf(container.getPropertyValue("messageModel")).equals("BROADCASTING");
+        if (broadcast && idempotent) {
+            LogFactory.getLog(Idempotent.class)
+                    .warn("The RocketMQ consumer " + container.getPropertyValue("consumerGroup") + " uses BROADCASTING."
+                            + " Instances that share a dedup group process each key only once between them: set the"
+                            + " group of @Idempotent to a name for each instance, or use CLUSTERING. A broadcast is"
+                            + " never retried, so a failed message goes to the dead-letter topic at once.");
+        }
+        RocketMqDeadLetters.install(container.getPropertyValue("consumer"), broadcast);
         return bean;
     }
 

@@ -21,6 +21,7 @@ final class ServiceKeyStore implements KeyStore {
     private final MethodTransaction transaction;
     private final Reporter reporter;
     private final HeldKeys heldKeys;
+    private final KeyRouting routing;
 
     /** The group and lease are null for the service's defaults. */
     ServiceKeyStore(
@@ -30,7 +31,8 @@ final class ServiceKeyStore implements KeyStore {
             Duration lease,
             MethodTransaction transaction,
             Reporter reporter,
-            HeldKeys heldKeys) {
+            HeldKeys heldKeys,
+            KeyRouting routing) {
         this.client = client;
         this.topic = topic;
         this.group = group;
@@ -38,6 +40,7 @@ final class ServiceKeyStore implements KeyStore {
         this.transaction = transaction;
         this.reporter = reporter;
         this.heldKeys = heldKeys;
+        this.routing = routing;
     }
 
     @Override
@@ -51,17 +54,18 @@ final class ServiceKeyStore implements KeyStore {
                 .takeWhile(message -> own.verdict(message).isEmpty())
                 .toList();
         OpenClaims claims = open(claimed);
+        if (claims.decisions().stream().anyMatch(Item.Answered.class::isInstance)) routing.noteAccepted();
 
         List<Verdict> verdicts = new ArrayList<>();
         for (Message message : claimed) {
-            Verdict verdict = verdict(message.key(), claims.decisions().get(verdicts.size()));
+            Verdict verdict = verdict(message, claims.decisions().get(verdicts.size()));
             if (verdict instanceof Verdict.Run) own.add(verdicts.size(), message);
             verdicts.add(verdict);
-            if (verdict instanceof Verdict.Hold) break;
+            if (verdict.endsSlice()) break;
         }
         for (int index = verdicts.size(); index < claimed.size(); index++) {
-            String key = claimed.get(index).key();
-            if (verdict(key, claims.decisions().get(index)) instanceof Verdict.Hold) heldKeys.add(key);
+            Message later = claimed.get(index);
+            if (verdict(later, claims.decisions().get(index)).endsSlice()) heldKeys.add(later.key());
         }
         // Keeping the later claims while waiting could deadlock two consumers, and running them would reorder messages.
         claims.releaseFrom(verdicts.size(), "not started: an earlier message of the batch had to wait");
@@ -86,20 +90,20 @@ final class ServiceKeyStore implements KeyStore {
         return message.sentAt() == null ? claim : claim.sentAt(message.sentAt());
     }
 
-    private static Verdict verdict(String key, Item<ClaimDecision> item) {
+    private Verdict verdict(Message message, Item<ClaimDecision> item) {
         return item.either(
-                decision -> decision.whenGranted(grant -> Verdict.RUN, refusal -> verdict(key, refusal)),
-                problem -> Verdicts.of(key, problem));
+                decision -> decision.whenGranted(grant -> Verdict.RUN, refusal -> verdict(message, refusal)),
+                problem -> Verdicts.of(message.key(), problem, routing));
     }
 
-    private static Verdict verdict(String key, Refusal refusal) {
+    private static Verdict verdict(Message message, Refusal refusal) {
         return refusal instanceof Refusal.Duplicate duplicate
                 ? Verdicts.of(
-                        key,
+                        message,
                         "duplicate",
                         duplicate.outcome(),
                         duplicate.result().orElse(null),
                         Duration.ZERO)
-                : Verdicts.of(key, refusal.verdict(), null, null, refusal.retryAfter());
+                : Verdicts.of(message, refusal.verdict(), null, null, refusal.retryAfter());
     }
 }

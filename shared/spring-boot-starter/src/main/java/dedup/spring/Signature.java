@@ -3,31 +3,23 @@ package dedup.spring;
 import java.lang.reflect.Method;
 import java.lang.reflect.Modifier;
 import java.util.ArrayList;
-import java.util.Iterator;
 import java.util.List;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionStage;
-import java.util.concurrent.Flow;
 import java.util.concurrent.Future;
-import java.util.stream.BaseStream;
 import java.util.stream.IntStream;
-import java.util.stream.Stream;
 import org.springframework.core.KotlinDetector;
-import org.springframework.core.ReactiveAdapterRegistry;
-import org.springframework.core.annotation.MergedAnnotations;
 import org.springframework.util.Assert;
 
 /** Validates a method's signature, and converts between a batch's arguments and its messages. */
 final class Signature {
-    /** A skipped duplicate would never be acknowledged, and a batch would be acknowledged with its held messages. */
+    /** The starter cannot tell which delivery such a parameter stands for, or whether the container needs its call. */
     private static final Set<String> MANUAL_ACKNOWLEDGMENT =
             Set.of("org.springframework.kafka.support.Acknowledgment", "com.rabbitmq.client.Channel");
 
     /** The positions of the lists that hold a batch. Empty for a method that takes one message. */
     private final int[] lists;
-
-    private final boolean kafkaListener;
 
     Signature(Method method, Idempotent annotation) {
         Assert.isTrue(
@@ -49,8 +41,6 @@ final class Signature {
             Assert.isTrue(lists.length > 0, "batch = true needs a List parameter");
             Assert.isTrue(method.getReturnType() == void.class, "batch = true needs a void method");
         }
-        kafkaListener = MergedAnnotations.from(method, MergedAnnotations.SearchStrategy.TYPE_HIERARCHY)
-                .isPresent("org.springframework.kafka.annotation.KafkaListener");
     }
 
     static boolean isFuture(Class<?> type) {
@@ -59,11 +49,6 @@ final class Signature {
 
     boolean isBatch() {
         return lists.length > 0;
-    }
-
-    /** Whether positions in the batch are positions in a Kafka poll. */
-    boolean isKafkaBatchListener() {
-        return kafkaListener && isBatch();
     }
 
     /** Returns the arguments of each message. */
@@ -106,10 +91,7 @@ final class Signature {
             Assert.isTrue(type.isAssignableFrom(CompletableFuture.class), "return the future as a CompletableFuture");
             return;
         }
-        boolean lazy = KotlinDetector.isSuspendingFunction(method)
-                || ReactiveAdapterRegistry.getSharedInstance().getAdapter(type) != null
-                || Stream.of(BaseStream.class, Iterator.class, Flow.Publisher.class)
-                        .anyMatch(lazyType -> lazyType.isAssignableFrom(type));
+        boolean lazy = KotlinDetector.isSuspendingFunction(method) || Results.isLazy(type);
         Assert.isTrue(!lazy, "the method must finish its work before it returns, but its result is lazy or reactive");
     }
 }

@@ -45,7 +45,7 @@ final class SqlFunctions {
                 List<Verdict> verdicts = new ArrayList<>();
                 String claimToken = null;
                 while (rows.next()) {
-                    verdicts.add(verdict(messages.get(verdicts.size()).key(), rows));
+                    verdicts.add(verdict(messages.get(verdicts.size()), rows));
                     claimToken = rows.getString("claim_token");
                 }
                 return new Decisions(verdicts, claimToken);
@@ -75,9 +75,9 @@ final class SqlFunctions {
         }
     }
 
-    private static Verdict verdict(String key, ResultSet row) throws SQLException {
+    private static Verdict verdict(Message message, ResultSet row) throws SQLException {
         byte[] body = row.getBytes("result_body");
         StoredResult result = body == null ? null : new StoredResult(body, row.getString("result_media_type"));
-        return Verdicts.of(key, row.getString("verdict"), row.getString("outcome"), result, Verdicts.RETRY_DELAY);
+        return Verdicts.of(message, row.getString("verdict"), row.getString("outcome"), result, Verdicts.RETRY_DELAY);
     }
 }

@@ -7,6 +7,7 @@ import java.sql.SQLException;
 import java.sql.Savepoint;
 import java.util.List;
 import javax.sql.DataSource;
+import org.springframework.jdbc.UncategorizedSQLException;
 import org.springframework.jdbc.datasource.ConnectionHolder;
 import org.springframework.transaction.TransactionStatus;
 import org.springframework.transaction.support.ResourceTransactionManager;
@@ -17,8 +18,10 @@ final class SqlKeyStore implements KeyStore {
     private final SqlFunctions functions;
     private final MethodTransaction transaction;
     private final Reporter reporter;
+    private final KeyRouting routing;
 
-    SqlKeyStore(SqlFunctions functions, MethodTransaction transaction, Reporter reporter) {
+    SqlKeyStore(SqlFunctions functions, MethodTransaction transaction, Reporter reporter, KeyRouting routing) {
+        this.routing = routing;
         this.functions = functions;
         this.transaction = transaction;
         this.reporter = reporter;
@@ -33,11 +36,12 @@ final class SqlKeyStore implements KeyStore {
             attempt.undo(error);
             return afterError(messages, error);
         }
+        routing.noteAccepted();
         List<Verdict> verdicts = attempt.verdicts();
         for (int index = 0; index < verdicts.size() - 1; index++) {
-            if (verdicts.get(index) instanceof Verdict.Hold hold) {
+            if (verdicts.get(index).endsSlice()) {
                 // The later keys are already recorded, but their messages must not overtake this one.
-                attempt.undo(hold.error());
+                attempt.undo(new IllegalStateException("an earlier message is undecided"));
                 return begin(messages.subList(0, index + 1));
             }
         }
@@ -46,20 +50,27 @@ final class SqlKeyStore implements KeyStore {
 
     private Attempt afterError(List<Message> messages, Exception error) {
         if (error instanceof RetryLaterException retryLater) throw retryLater;
-        if (!(error instanceof SQLException sql) || !isInvalidKey(sql)) throw DatabaseErrors.ofFunction(error);
+        if (!(error instanceof SQLException sql) || !mayDependOnMessage(sql)) throw DatabaseErrors.ofFunction(error);
         // One invalid key fails the whole call, so narrow the batch down to it.
         if (messages.size() > 1) return begin(messages.subList(0, messages.size() / 2));
         String detail = sql.getMessage().lines().findFirst().orElse("");
+        String key = messages.get(0).key();
+        Verdict verdict = "DD012".equals(sql.getSQLState())
+                ? routing.unroutable(key, DatabaseErrors.ofFunction(sql))
+                : Verdicts.ofInvalidArgument(key, detail, routing);
         SqlAttempt empty = new SqlAttempt(transaction.begin());
-        empty.decisions = new SqlFunctions.Decisions(
-                List.of(Verdicts.ofInvalidKey(messages.get(0).key(), detail)), null);
+        empty.decisions = new SqlFunctions.Decisions(List.of(verdict), null);
         return empty;
     }
 
-    /** DD018 is a key that was not issued. DD011 is an invalid argument, whose name starts the message. */
-    private static boolean isInvalidKey(SQLException error) {
-        return "DD018".equals(error.getSQLState())
-                || "DD011".equals(error.getSQLState()) && error.getMessage().matches("(?s)[^:]*: key\\b.*");
+    /**
+     * Class 22 is a value that Postgres cannot represent, DD012 a key of another home, and DD018 a key that was not
+     * issued. DD011 is an invalid argument, whose name starts the message.
+     */
+    private static boolean mayDependOnMessage(SQLException error) {
+        String state = String.valueOf(error.getSQLState());
+        return state.matches("22...|DD012|DD018")
+                || state.equals("DD011") && error.getMessage().matches("(?s)[^:]*: (key|sent_at|fingerprint)s?\\b.*");
     }
 
     /** Never borrows from the pool: on another connection, the key would commit without the method's writes. */
@@ -113,7 +124,7 @@ final class SqlKeyStore implements KeyStore {
             } catch (SQLException | RuntimeException error) {
                 cause.addSuppressed(error);
             }
-            rollBack(cause);
+            transaction.rollBack(status, cause);
         }
 
         @Override
@@ -127,7 +138,7 @@ final class SqlKeyStore implements KeyStore {
                 if (decisions.claimToken() != null) functions.complete(connection, decisions.claimToken(), result);
             } catch (SQLException error) {
                 fail(error);
-                throw DatabaseErrors.ofFunction(error);
+                throw new UncategorizedSQLException("cannot record the key; the writes were rolled back", null, error);
             }
             boolean committed = false;
             try {
@@ -146,16 +157,8 @@ final class SqlKeyStore implements KeyStore {
         /** Rolls back for checked exceptions too. A commit would record the key of a message that is redelivered. */
         @Override
         public void fail(Throwable error) {
-            rollBack(error);
+            transaction.rollBack(status, error);
             report(Outcome.FAILED);
-        }
-
-        private void rollBack(Throwable cause) {
-            try {
-                if (!status.isCompleted()) transaction.manager().rollback(status);
-            } catch (RuntimeException error) {
-                cause.addSuppressed(error);
-            }
         }
 
         private void report(Outcome outcome) {

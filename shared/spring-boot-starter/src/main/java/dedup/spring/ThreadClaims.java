@@ -27,6 +27,7 @@ final class ThreadClaims {
     private final String group;
     private boolean finished;
     private StoredResult result;
+    private Runnable abandon;
 
     ThreadClaims(String topic, String group) {
         this.topic = topic;
@@ -37,21 +38,34 @@ final class ThreadClaims {
         return !OPEN.get().isEmpty();
     }
 
+    /** Whether a method has returned, and its claims wait for the end of a transaction. */
+    static boolean anyAwaitsCommit() {
+        return OPEN.get().values().stream().anyMatch(entry -> entry.owner().finished);
+    }
+
+    /** Lets this thread's claims expire, because it will never end them. */
+    static void abandonAll() {
+        OPEN.get().values().forEach(entry -> entry.owner().abandon.run());
+    }
+
+    void onAbandon(Runnable action) {
+        abandon = action;
+    }
+
     /** Returns a verdict if this thread has already claimed the key. */
     Optional<Verdict> verdict(Message message) {
         Entry entry = open.get(new Id(topic, group, message.key()));
         if (entry == null) return Optional.empty();
         if (!entry.owner().finished) {
-            return Optional.of(new Verdict.Hold(Verdicts.misconfigured(
-                    "key " + message.key() + " is claimed by a method that is calling this one;"
-                            + " give one of them another topic or group",
-                    null)));
+            // Waiting could never end, and the calling method has started.
+            throw new IllegalStateException("key " + message.key() + " is claimed by a method that is calling this one;"
+                    + " give one of them another topic or group");
         }
         boolean mismatch = entry.fingerprint() != null
                 && message.fingerprint() != null
                 && !entry.fingerprint().equals(message.fingerprint());
         return Optional.of(Verdicts.of(
-                message.key(), mismatch ? "mismatch" : "duplicate", "succeeded", entry.owner().result, Duration.ZERO));
+                message, mismatch ? "mismatch" : "duplicate", "succeeded", entry.owner().result, Duration.ZERO));
     }
 
     void add(int index, Message message) {

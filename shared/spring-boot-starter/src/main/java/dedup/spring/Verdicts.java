@@ -12,7 +12,9 @@ final class Verdicts {
     private Verdicts() {}
 
     /** @param result null if none is stored */
-    static Verdict of(String key, String verdict, String outcome, StoredResult result, Duration retryAfter) {
+    static Verdict of(Message message, String verdict, String outcome, StoredResult result, Duration retryAfter) {
+        if (verdict.equals("mismatch") && message.formerFingerprint() != null) return new Verdict.TryFormerFingerprint();
+        String key = message.key();
         return switch (verdict) {
             case "first" -> Verdict.RUN;
             case "duplicate" ->
@@ -35,22 +37,20 @@ final class Verdicts {
         };
     }
 
-    static Verdict of(String key, Problem problem) {
-        if (problem.advice() == Advice.DEAD_LETTER && !problem.code().equals("unknown-region")) {
-            return ofInvalidKey(key, problem.detail());
-        }
+    static Verdict of(String key, Problem problem, KeyRouting routing) {
+        if (problem.code().equals("unknown-region")) return routing.unroutable(key, retryLater(problem, null));
+        if (problem.advice() == Advice.DEAD_LETTER) return ofInvalidArgument(key, problem.detail(), routing);
         return new Verdict.Hold(retryLater(problem, null));
     }
 
-    /** A missing region prefix usually affects every message, so it holds them instead of rejecting them all. */
-    static Verdict ofInvalidKey(String key, String detail) {
-        return isMissingPrefix(detail)
-                ? new Verdict.Hold(misconfigured("key " + key + " has no region prefix; set dedup.region", null))
-                : reject(MessageRejectedException.Reason.INVALID_KEY, key, "is invalid: " + detail, null);
+    static Verdict ofInvalidArgument(String key, String detail, KeyRouting routing) {
+        return detail.contains("default_region")
+                ? routing.unroutable(key, misconfigured("key " + key + " has no region prefix; set dedup.region", null))
+                : invalid(key, detail);
     }
 
-    static boolean isMissingPrefix(String detail) {
-        return detail.contains("default_region");
+    static Verdict invalid(String key, String detail) {
+        return reject(MessageRejectedException.Reason.INVALID_KEY, key, "is invalid: " + detail, null);
     }
 
     static RetryLaterException retryLater(Problem problem, Throwable cause) {

@@ -10,6 +10,7 @@ import java.util.Date;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Optional;
 import java.util.UUID;
 import org.junit.jupiter.api.Test;
 import org.springframework.beans.factory.support.DefaultListableBeanFactory;
@@ -18,19 +19,53 @@ import org.springframework.kafka.support.KafkaNull;
 import org.springframework.util.ReflectionUtils;
 
 class MessageReaderTest {
-    record Order(Object id, String kind) {}
+    public record Order(Object id, String kind) {}
 
     void listener(Object order, Object extra) {}
 
-    private static Message read(Map<String, Object> attributes, Object order, Object extra) {
+    public static class Payment {
+        public String getId() {
+            return "1";
+        }
+
+        public double getAmount() {
+            return 1.5;
+        }
+
+        public byte[] getBytes() {
+            return new byte[] {65};
+        }
+
+        public LocalDateTime getCreated() {
+            return LocalDateTime.of(2026, 1, 1, 0, 0);
+        }
+    }
+
+    public static class Refund extends Payment {
+        public String getRefundId() {
+            return "r1";
+        }
+    }
+
+    void typedListener(Payment order, Optional<Payment> extra) {}
+
+    private static MessageReader reader(String method, Map<String, Object> attributes) {
         Map<String, Object> all = new LinkedHashMap<>(Map.of("topic", "t", "key", "#order.id"));
         all.putAll(attributes);
         return new MessageReader(
-                        ReflectionUtils.findMethod(MessageReaderTest.class, "listener", Object.class, Object.class),
-                        AnnotationUtils.synthesizeAnnotation(all, Idempotent.class, null),
-                        "eu",
-                        new DefaultListableBeanFactory())
-                .read(new Object[] {order, extra});
+                ReflectionUtils.findMethod(MessageReaderTest.class, method, (Class<?>[]) null),
+                AnnotationUtils.synthesizeAnnotation(all, Idempotent.class, null),
+                "eu",
+                new DefaultListableBeanFactory());
+    }
+
+    private static Message read(Map<String, Object> attributes, Object order, Object extra) {
+        return reader("listener", attributes).read(new Object[] {order, extra});
+    }
+
+    private static void readTyped(String attribute, String expression) {
+        reader("typedListener", Map.of(attribute, expression))
+                .read(new Object[] {new Payment(), Optional.of(new Payment())});
     }
 
     private static String key(String expression, Object order) {
@@ -42,8 +77,12 @@ class MessageReaderTest {
     }
 
     private static void assertRejected(String expression, Object order, String message) {
+        assertRejected(() -> key(expression, order), message);
+    }
+
+    private static void assertRejected(Runnable read, String message) {
         assertThatExceptionOfType(MessageRejectedException.class)
-                .isThrownBy(() -> key(expression, order))
+                .isThrownBy(read::run)
                 .withMessageContaining(message);
     }
 
@@ -81,17 +120,46 @@ class MessageReaderTest {
     }
 
     @Test
-    void holdsMessagesIfTheExpressionIsWrong() {
-        assertMisconfigured(() -> key("#order.idd", new Order("1", null)), "idd");
-        assertMisconfigured(() -> key("#order", new Order("1", null)), "must return a string");
-        assertMisconfigured(() -> key("#order", List.of("1")), "must return a string");
-        assertMisconfigured(() -> key("#order", 1.5), "must return a string");
+    void holdsMessagesIfTheDeclaredTypesMakeTheExpressionWrongForAll() {
+        assertMisconfigured(() -> readTyped("key", "#order.idd"), "idd");
+        assertMisconfigured(() -> readTyped("key", "#extra.get().idd"), "idd");
+        assertMisconfigured(() -> readTyped("key", "#order"), "must return a string");
+        assertMisconfigured(() -> readTyped("key", "#order.amount"), "must return a string");
+        assertMisconfigured(() -> readTyped("key", "'pay-' + #order.bytes"), "concatenates");
+        assertMisconfigured(() -> readTyped("key", "@missing.of(#order)"), "missing");
+        assertMisconfigured(() -> readTyped("sentAt", "#order.created"), "zoned time");
+        assertMisconfigured(() -> readTyped("condition", "#order.id"), "must return a boolean");
     }
 
     @Test
-    void rejectsPartsWhoseTextIsTheirIdentity() {
-        assertMisconfigured(() -> key("'pay-' + #order", new byte[] {65}), "concatenates");
-        assertMisconfigured(() -> key("'pay-' + #order", new Object()), "concatenates");
+    void rejectsAMessageWhoseOwnTypesDoNotFit() {
+        for (Object id : List.of(12.0, true, List.of("1"), Map.of("a", 1))) {
+            assertRejected("#order['id']", Map.of("id", id), "must return a string");
+            assertRejected("#order.id", new Order(id, null), "must return a string");
+        }
+        assertRejected("#order.id", "not an order", "failed");
+        assertRejected("#order['id'].trim()", Map.of("id", 12), "failed");
+        assertRejected("#order[0]", 12, "failed");
+        assertRejected("'pay-' + #order", new byte[] {65}, "concatenates");
+        assertRejected("'pay-' + #order", new Object(), "concatenates");
+        assertRejected(() -> sentAt("yesterday"), "zoned time");
+        assertRejected(() -> read(Map.of("fingerprint", "#extra"), new Order("1", null), new Object()), "Jackson");
+    }
+
+    @Test
+    void anExpressionThatHasWorkedIsNotAtFault() {
+        MessageReader reader = reader("typedListener", Map.of("key", "#order.refundId"));
+        assertThat(reader.read(new Object[] {new Refund(), null}).key()).isEqualTo("eu:r1");
+
+        assertRejected(() -> reader.read(new Object[] {new Payment(), null}), "refundId");
+    }
+
+    @Test
+    void aFalseConditionNeedsNoKey() {
+        Map<String, Object> attributes = Map.of("condition", "#order != null");
+
+        assertThat(read(attributes, null, null)).isNull();
+        assertThat(read(attributes, new Order("1", null), null).key()).isEqualTo("eu:1");
     }
 
     @Test
@@ -101,26 +169,26 @@ class MessageReaderTest {
         assertThat(read(attributes, order, 1_700_000_000_000L).sentAt())
                 .isEqualTo(Instant.ofEpochSecond(1_700_000_000));
         assertThat(read(attributes, order, -1L).sentAt()).isNull();
-        assertMisconfigured(() -> read(attributes, order, 1_700_000_000L), "looks like seconds");
-        assertMisconfigured(() -> read(attributes, order, LocalDateTime.of(2026, 1, 1, 0, 0)), "zoned time");
+        assertRejected(() -> read(attributes, order, 1_700_000_000L), "looks like seconds");
+        assertRejected(() -> sentAt(Instant.MIN), "before 1970");
     }
 
     @Test
-    void holdsMessagesWithMicrosecondsOrNanoseconds() {
+    void rejectsMessagesWithMicrosecondsOrNanoseconds() {
         for (Object time : List.of(
                 1_700_000_000_000_000L,
                 1_700_000_000_000_000_000L,
                 Instant.ofEpochSecond(1_700_000_000_000L),
                 Instant.MAX)) {
-            assertMisconfigured(() -> sentAt(time), "microseconds");
+            assertRejected(() -> sentAt(time), "microseconds");
         }
         assertThat(sentAt(253_402_300_799_999L)).isEqualTo("9999-12-31T23:59:59.999Z");
     }
 
     @Test
-    void holdsMessagesWhoseDateWasBuiltFromSeconds() {
+    void rejectsMessagesWhoseDateWasBuiltFromSeconds() {
         for (Object time : List.of(Instant.ofEpochMilli(1_700_000_000), new Date(1_700_000_000))) {
-            assertMisconfigured(() -> sentAt(time), "looks like seconds");
+            assertRejected(() -> sentAt(time), "looks like seconds");
         }
         assertThat(sentAt(Instant.EPOCH)).isEqualTo(Instant.EPOCH);
         assertThat(sentAt(100_000_000_000L)).isEqualTo(Instant.ofEpochSecond(100_000_000));

@@ -25,6 +25,7 @@ class KeysIT extends ApplicationTest {
         assertInvalid(() -> keyed.withSql("a\0b"), "control character");
         assertInvalid(() -> keyed.withClaim("\u00e9".repeat(255)), "512 bytes");
         assertInvalid(() -> keyed.withClaim(new byte[] {-1}), "UTF-8");
+        assertInvalid(() -> keyed.withClaim(12.0), "must return");
 
         assertThat(work.attempts).isEmpty();
     }
@@ -74,11 +75,22 @@ class KeysIT extends ApplicationTest {
     }
 
     @Test
+    void aKeyWithAnUnknownRegionAmongGoodOnesIsRejected() {
+        properties.remove("dedup.region");
+        Keyed keyed = start();
+        keyed.withClaim("eu:1");
+        keyed.withSql("eu:2");
+
+        assertInvalid(() -> keyed.withClaim("order:1"), "region");
+        assertInvalid(() -> keyed.withSql("order:1"), "not a prefix");
+    }
+
+    @Test
     void aWrongExpressionIsAConfigurationError() {
         Keyed keyed = start();
 
-        assertMisconfigured(() -> keyed.misspelled(new Order("acme", 1L)), "#order.number");
-        assertMisconfigured(() -> keyed.withClaim(new Order("acme", 1L)), "must return");
+        assertMisconfigured(() -> keyed.misspelled("acme"), "#order.number");
+        assertMisconfigured(() -> keyed.wholePayload(new Order("acme", 1L)), "must return");
 
         assertThat(work.attempts).isEmpty();
     }
@@ -116,7 +128,12 @@ class KeysIT extends ApplicationTest {
         }
 
         @Idempotent(topic = NAME, key = "#order.number")
-        public void misspelled(Object order) {
+        public void misspelled(String order) {
+            work.process(order);
+        }
+
+        @Idempotent(topic = NAME, key = "#order")
+        public void wholePayload(Order order) {
             work.process(order.toString());
         }
 

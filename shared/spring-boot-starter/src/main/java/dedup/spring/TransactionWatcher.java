@@ -5,12 +5,20 @@ import org.springframework.transaction.TransactionExecution;
 import org.springframework.transaction.TransactionExecutionListener;
 import org.springframework.transaction.TransactionManager;
 
-/** Detects a rollback without an exception, which happens when a method marks its own transaction rollback-only. */
-enum RollbackWatcher implements TransactionExecutionListener {
+/**
+ * Sees what happens inside the {@code @Transactional} advice: a transaction that could not begin, so that the method
+ * never started, and a rollback without an exception, when a method marks its own transaction rollback-only.
+ */
+enum TransactionWatcher implements TransactionExecutionListener {
     INSTANCE;
 
     /** The name of this thread's latest transaction, if it was rolled back. */
     private static final ThreadLocal<String> ROLLED_BACK = new ThreadLocal<>();
+
+    private record Begin(String transactionName, Throwable failure) {}
+
+    /** This thread's first attempt to begin a transaction since the last reset. */
+    private static final ThreadLocal<Begin> FIRST_BEGIN = new ThreadLocal<>();
 
     static synchronized void watch(TransactionManager manager) {
         if (manager instanceof ConfigurableTransactionManager configurable
@@ -21,6 +29,19 @@ enum RollbackWatcher implements TransactionExecutionListener {
 
     static void reset() {
         ROLLED_BACK.remove();
+        FIRST_BEGIN.remove();
+    }
+
+    /** A nested call may have reset the watcher, so the result is good for one use. */
+    static boolean takeFailedBeginOf(String transactionName, Throwable error) {
+        Begin first = FIRST_BEGIN.get();
+        FIRST_BEGIN.set(new Begin(null, null));
+        return first != null && first.failure() == error && transactionName.equals(first.transactionName());
+    }
+
+    @Override
+    public void afterBegin(TransactionExecution transaction, Throwable failure) {
+        if (FIRST_BEGIN.get() == null) FIRST_BEGIN.set(new Begin(transaction.getTransactionName(), failure));
     }
 
     static boolean sawRollbackOf(String transactionName) {
@@ -29,7 +50,7 @@ enum RollbackWatcher implements TransactionExecutionListener {
 
     @Override
     public void afterCommit(TransactionExecution transaction, Throwable failure) {
-        reset();
+        ROLLED_BACK.remove();
     }
 
     @Override
