@@ -39,6 +39,7 @@ def test_forwards_firsts_and_dead_letters_unusable_keys(stack: Stack) -> None:
         producer.flush(TIMEOUT_S)
         producer.abort_transaction(TIMEOUT_S)
 
+        started_ms = int(time.time() * 1000)
         relay = route.start(key="json:/id")
         route.catch_up(relay)
         relay.stop()
@@ -46,7 +47,8 @@ def test_forwards_firsts_and_dead_letters_unusable_keys(stack: Stack) -> None:
         assert route.forwarded() == firsts
         letters = zip(route.dead_letters(), unusable, strict=True)
         for offset, (letter, (original, detail)) in enumerate(letters):
-            assert letter._replace(headers=letter.headers[:3]) == original
+            assert (letter.key, letter.value) == (original.key, original.value)
+            assert letter.headers[:3] == original.headers and letter.timestamp >= started_ms
             added = dict(letter.headers[3:])
             assert detail in (added.pop("dedup-detail") or b"")
             assert added == {
@@ -54,6 +56,7 @@ def test_forwards_firsts_and_dead_letters_unusable_keys(stack: Stack) -> None:
                 "dedup-source-topic": b"basic.in",
                 "dedup-source-partition": b"0",
                 "dedup-source-offset": b"%d" % offset,
+                "dedup-source-timestamp": b"%d" % original.timestamp,
             }
 
 

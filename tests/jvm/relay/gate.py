@@ -9,23 +9,31 @@ from .topics import TIMEOUT_S
 
 
 class Gate:
-    """Passes every request to the service, but withholds the verdicts until it is opened."""
+    """Passes every request to the service, but withholds the verdicts until it is opened.
+
+    While `token` is set, it rejects requests with any other bearer token.
+    """
 
     def __init__(self, service_url: str) -> None:
         self.checked = threading.Event()
         self.opened = threading.Event()
+        self.token: str | None = None
         gate = self
 
         class Handler(BaseHTTPRequestHandler):
             def forward(self) -> None:
-                response = httpx.request(
-                    self.command,
-                    service_url + self.path,
-                    content=self.rfile.read(int(self.headers.get("content-length", 0))),
-                    headers={"content-type": "application/json"},
-                    timeout=TIMEOUT_S,
-                    trust_env=False,
-                )
+                body = self.rfile.read(int(self.headers.get("content-length", 0)))
+                if gate.token and self.headers["authorization"] != f"Bearer {gate.token}":
+                    response = httpx.Response(401, json={"code": "unauthenticated"})
+                else:
+                    response = httpx.request(
+                        self.command,
+                        service_url + self.path,
+                        content=body,
+                        headers={"content-type": "application/json"},
+                        timeout=TIMEOUT_S,
+                        trust_env=False,
+                    )
                 if response.json().get("counts", {}).get("first"):
                     gate.checked.set()
                     gate.opened.wait()

@@ -11,6 +11,7 @@ from typing import Any
 
 from servers import Dedup, JavaProcess, Kafka, wait_until, work_dir
 
+from .sasl import Sasl
 from .topics import TIMEOUT_S, Cluster, Record
 
 BUILT_JAR = Path(__file__).parents[3] / "services/kafka-relay/target/dedup-kafka-relay.jar"
@@ -29,13 +30,15 @@ class Stack:
     dedup: Dedup
     cluster: Cluster
     directory: Path
+    sasl: Sasl
 
 
 @contextmanager
 def start_stack(optimize: bool = False) -> Iterator[Stack]:
     assert JAR.is_file(), f"{JAR} is missing; build it with `mvn package`"
-    with work_dir() as directory, Kafka(optimize=optimize) as kafka, Dedup() as dedup:
-        yield Stack(kafka, dedup, Cluster(kafka.address), directory)
+    sasl = Sasl()
+    with work_dir() as directory, sasl.broker(directory, optimize) as kafka, Dedup() as dedup:
+        yield Stack(kafka, dedup, Cluster(kafka.address), directory, sasl)
 
 
 class Relay:
@@ -80,14 +83,20 @@ class Relay:
 class Route(ExitStack):
     """Creates the topics, including a dedup topic called `name`. Kills its relays on exit."""
 
-    def __init__(self, stack: Stack, name: str, partitions: int = 1) -> None:
+    def __init__(
+        self,
+        stack: Stack,
+        name: str,
+        partitions: int = 1,
+        source_config: dict[str, str] | None = None,
+    ) -> None:
         super().__init__()
         self.stack, self.cluster = stack, stack.cluster
         self.name, self.partitions = name, partitions
         self.source, self.target, self.dead = f"{name}.in", f"{name}.out", f"{name}.dead"
         self.group = f"dedup-relay:{self.source}:{self.target}"
         self.processes: list[JavaProcess] = []
-        self.cluster.create(self.source, partitions, {"max.message.bytes": "4000000"})
+        self.cluster.create(self.source, partitions, source_config)
         self.cluster.create(self.target, partitions)
         self.cluster.create(self.dead, 1)
         stack.dedup.create_topic(name, window_ms=WINDOW_MS)

@@ -5,7 +5,6 @@ import secrets
 from functools import partial
 
 import httpx
-from confluent_kafka import TopicPartition
 
 from servers import Dedup, Process
 
@@ -72,7 +71,7 @@ def test_unsuitable_targets_are_rejected(stack: Stack) -> None:
 
 
 def test_a_record_that_is_too_large_is_named_and_not_lost(stack: Stack) -> None:
-    with Route(stack, "large") as route:
+    with Route(stack, "large", source_config={"max.message.bytes": "4000000"}) as route:
         records = [record("small"), record("large", bytes(2_000_000))]
         stack.cluster.write(route.source, records, **{"message.max.bytes": 4_000_000})
         route.start().expect_exit(1, "large.in partition 0 offset 1", "max.message.bytes")
@@ -86,8 +85,7 @@ def test_deleted_records_and_a_recreated_source_stop_the_relay(stack: Stack) -> 
     with Route(stack, "gone") as route:
         route.write(record("deleted"), record("a"))
         cluster.set_offset(route.group, route.source, 0)
-        for deletion in cluster.admin.delete_records([TopicPartition(route.source, 0, 1)]).values():
-            deletion.result(TIMEOUT_S)
+        cluster.delete_records(route.source, 1)
         route.start().expect_exit(1, "gone.in partition 0 offset 0 is out of range")
 
         cluster.set_offset(route.group, route.source, 1)
@@ -96,12 +94,29 @@ def test_deleted_records_and_a_recreated_source_stop_the_relay(stack: Stack) -> 
 
         # The frozen relay misses the deletion. "a" has its old offset again, but is a duplicate.
         with relay.frozen():
-            cluster.admin.delete_topics([route.source])[route.source].result(TIMEOUT_S)
-            cluster.create(route.source, 1)
+            cluster.recreate(route.source)
             route.write(record("b"), record("a"), record("c"))
         relay.expect_exit(1, "gone.in was deleted and recreated")
 
         # A commit that was in flight during the deletion would leave this offset behind.
-        cluster.set_offset(route.group, route.source, 2, "topic-id=old")
+        cluster.set_offset(route.group, route.source, 2, "topic-id=old", epoch=5)
         route.catch_up(route.start())
         assert route.forwarded() == [record("a"), record("b"), record("c")]
+
+
+def test_a_source_that_is_recreated_without_new_offsets_stops_the_relay(stack: Stack) -> None:
+    with Route(stack, "silent") as route:
+        route.write(record("a"))
+        # An operator's offset can also carry the leader epoch of an earlier topic.
+        stack.cluster.set_offset(route.group, route.source, 0, epoch=5)
+        relay = route.start()
+        route.catch_up(relay)
+
+        # The new topic ends at the relay's position, so the consumer returns nothing.
+        with relay.frozen():
+            stack.cluster.recreate(route.source)
+            route.write(record("b"))
+        relay.expect_exit(1, "silent.in was deleted and recreated")
+
+        route.catch_up(route.start())
+        assert route.forwarded() == [record("a"), record("b")]

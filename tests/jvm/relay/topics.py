@@ -16,8 +16,16 @@ from confluent_kafka import (
     Producer,
     TopicPartition,
 )
-from confluent_kafka.admin import AdminClient
+from confluent_kafka.admin import (
+    AdminClient,
+    AlterConfigOpType,
+    ConfigEntry,
+    ConfigResource,
+    ResourceType,
+)
 from confluent_kafka.cimpl import NewTopic
+
+from servers import wait_until
 
 TIMEOUT_S = 120
 T = TypeVar("T")
@@ -55,6 +63,29 @@ class Cluster:
     def create(self, topic: str, partitions: int, config: dict[str, str] | None = None) -> None:
         request = NewTopic(topic, partitions, 1, config=config or {})
         self.admin.create_topics([request])[topic].result(TIMEOUT_S)
+        # The controller responds before the broker has learned of the topic.
+        self.ends(topic, partitions)
+
+    def recreate(self, topic: str) -> None:
+        self.admin.delete_topics([topic])[topic].result(TIMEOUT_S)
+        wait_until(lambda: topic not in self.admin.list_topics(timeout=TIMEOUT_S).topics)
+        self.create(topic, 1)
+
+    def configure(self, topic: str, name: str, value: str) -> None:
+        """Changes a topic's setting, and waits until the broker reports it."""
+        entry = ConfigEntry(name, value, incremental_operation=AlterConfigOpType.SET)
+        resource = ConfigResource(ResourceType.TOPIC, topic, incremental_configs=[entry])
+        self.admin.incremental_alter_configs([resource])[resource].result(TIMEOUT_S)
+        describe = partial(self.admin.describe_configs, [resource])
+        wait_until(lambda: describe()[resource].result(TIMEOUT_S)[name].value == value)
+
+    def delete_records(self, topic: str, before: int) -> None:
+        for deletion in self.admin.delete_records([TopicPartition(topic, 0, before)]).values():
+            deletion.result(TIMEOUT_S)
+
+    def delete_group(self, group: str) -> None:
+        """Removes the group with its offsets, as Kafka does after `offsets.retention.minutes`."""
+        when_ready(lambda: self.admin.delete_consumer_groups([group])[group].result(TIMEOUT_S))
 
     def producer(self, **settings: Any) -> Producer:
         return Producer({**self.settings, "enable.idempotence": True, **settings})
@@ -117,8 +148,10 @@ class Cluster:
         offsets = {each.partition: each.offset for each in found.topic_partitions}
         return [max(offsets[n], 0) for n in range(partitions)]
 
-    def set_offset(self, group: str, topic: str, offset: int, metadata: str = "") -> None:
-        position = TopicPartition(topic, 0, offset, metadata)
+    def set_offset(
+        self, group: str, topic: str, offset: int, metadata: str = "", epoch: int = -1
+    ) -> None:
+        position = TopicPartition(topic, 0, offset, metadata, epoch)
         request = ConsumerGroupTopicPartitions(group, [position])
         result = when_ready(
             lambda: self.admin.alter_consumer_group_offsets([request])[group].result(TIMEOUT_S)

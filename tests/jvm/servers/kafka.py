@@ -2,6 +2,7 @@
 
 import base64
 import uuid
+from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
@@ -33,8 +34,17 @@ SETTINGS = {
 class Kafka(Server):
     """`settings` override the broker's. A write is in the page cache before it is acknowledged."""
 
-    def __init__(self, settings: dict[str, object] | None = None, optimize: bool = False) -> None:
+    def __init__(
+        self,
+        settings: dict[str, object] | None = None,
+        optimize: bool = False,
+        *,
+        listeners: Sequence[str] = (),
+        java_options: Sequence[str] = (),
+    ) -> None:
         self.address = f"127.0.0.1:{free_port()}"
+        self._listeners = ",".join([f"PLAINTEXT://{self.address}", *listeners])
+        self._java_options = java_options
         self._settings = settings or {}
         self._optimize = optimize
         self._starts = 0
@@ -74,7 +84,7 @@ class Kafka(Server):
         voter = f"127.0.0.1:{free_port()}"
         cluster = base64.urlsafe_b64encode(uuid.uuid4().bytes).decode().rstrip("=")
         controller = {"node.id": 0, "listeners": f"CONTROLLER://{voter}"}
-        broker = {"node.id": 1, "listeners": f"PLAINTEXT://{self.address}"}
+        broker = {"node.id": 1, "listeners": self._listeners}
         with ThreadPoolExecutor() as pool:
             self._controller, process = pool.map(
                 lambda role, settings: self._format(role, settings, voter, cluster),
@@ -101,7 +111,7 @@ class Kafka(Server):
         JavaProcess([*java, *map(str, storage)], self.directory / f"format-{role}.log").run()
         log = self.directory / f"{role}.log"
         log.touch()
-        command = [*java, "kafka.Kafka", str(config)]
+        command = [*java, *self._java_options, "kafka.Kafka", str(config)]
         if role == "controller":
             return JavaProcess(command, log, heap_mb=192)
         return JavaProcess(command, log, heap_mb=512, optimize=self._optimize)

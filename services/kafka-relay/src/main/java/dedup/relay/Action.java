@@ -8,13 +8,12 @@ record Action(Kind kind, String reason, String detail) {
         DEAD_LETTER,
         /** Check it again later. Its partition waits. */
         WAIT,
-        /** It may or may not be in the target, so the relay stops in front of it. */
-        ARCHIVED
+        /** Writing or dropping it could lose it, so the relay stops in front of it. */
+        STOP
     }
 
     static final Action FORWARD = new Action(Kind.FORWARD, "", "");
     static final Action DROP = new Action(Kind.DROP, "", "");
-    static final Action ARCHIVED = new Action(Kind.ARCHIVED, "", "");
 
     static Action deadLetter(String reason, String detail) {
         return new Action(Kind.DEAD_LETTER, reason, detail);
@@ -22,6 +21,10 @@ record Action(Kind kind, String reason, String detail) {
 
     static Action unusableKey(String detail) {
         return deadLetter("unusable-key", detail);
+    }
+
+    static Action stop(String message) {
+        return new Action(Kind.STOP, "", message);
     }
 
     static Action waitFor(String detail) {

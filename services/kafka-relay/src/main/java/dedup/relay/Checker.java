@@ -27,11 +27,15 @@ final class Checker {
     private final DedupClient client;
     private volatile boolean needsPrefix;
 
-    /** @param token the bearer token; null or empty for none */
+    /** @param token the bearer token, unless there is a token file; null or empty for none */
     Checker(Options options, String token) {
         this.options = options;
         DedupClient anonymous =
                 DedupClient.of(options.urls.toArray(String[]::new)).withTimes(ATTEMPT_TIMEOUT, CALL_TIMEOUT);
+        if (options.tokenFile != null) {
+            this.client = anonymous.withTokenFile(options.tokenFile);
+            return;
+        }
         // The HTTP client would quote an invalid token in its error.
         if (token != null && !token.matches("[!-~]*")) {
             throw new IllegalArgumentException("DEDUP_TOKEN must be printable ASCII, without spaces or line breaks");
@@ -45,6 +49,10 @@ final class Checker {
         try {
             policy = client.getTopic(options.topic);
         } catch (DedupException error) {
+            if (error.problem().code().equals("token-unavailable")) {
+                throw new FatalException(
+                        "Check --token-file: %s.", error.problem().detail());
+            }
             throw error.problem().mayRepeat() ? error : rejected(error.problem());
         } catch (IllegalArgumentException error) {
             throw new FatalException("--url or --topic is invalid: %s", error.getMessage());
@@ -82,7 +90,7 @@ final class Checker {
         try {
             return checks.isEmpty() ? List.of() : client.checkBatch(options.topic, checks);
         } catch (DedupException error) {
-            if (!error.problem().mayRepeat()) {
+            if (!isTemporary(error.problem())) {
                 throw rejected(error.problem());
             }
             return Collections.nCopies(checks.size(), new Item.Refused<>(error.problem()));
@@ -91,10 +99,10 @@ final class Checker {
 
     private Action decide(Pending pending, Item<CheckDecision> result) {
         if (result instanceof Item.Answered<CheckDecision> answered) {
-            return answered.answer() instanceof Refusal refusal ? decide(refusal) : Action.FORWARD;
+            return answered.answer() instanceof Refusal refusal ? decide(pending, refusal) : Action.FORWARD;
         }
         Problem problem = ((Item.Refused<CheckDecision>) result).problem();
-        if (problem.mayRepeat()) {
+        if (isTemporary(problem)) {
             return Action.waitFor(problem.code() + ": " + problem.detail());
         }
         boolean invalidKey = problem.code().equals("invalid-field")
@@ -111,7 +119,7 @@ final class Checker {
         throw rejected(problem);
     }
 
-    private Action decide(Refusal refusal) {
+    private Action decide(Pending pending, Refusal refusal) {
         if (!(refusal instanceof Refusal.Duplicate)) {
             return switch (refusal.advice()) {
                 case DEAD_LETTER -> Action.deadLetter(refusal.verdict(), "the service returned " + refusal.verdict());
@@ -124,12 +132,22 @@ final class Checker {
         }
         return options.deadLetterArchived
                 ? Action.deadLetter("archived", "the key is archived, so the target may or may not have it")
-                : Action.ARCHIVED;
+                : Action.stop(
+                        ("The key of %s is archived, so the relay cannot tell a duplicate from a record that it checked but "
+                                        + "never wrote. Restart with --dead-letter-archived to send such records to %s.")
+                                .formatted(pending.origin(), options.deadLetter));
+    }
+
+    /** The token in a file has worked at startup, so a 401 means that it has expired and awaits its replacement. */
+    private boolean isTemporary(Problem problem) {
+        return problem.mayRepeat() || (problem.status() == 401 && options.tokenFile != null);
     }
 
     private FatalException rejected(Problem problem) {
         String remedy = switch (problem.status()) {
-            case 401, 403 -> "Check DEDUP_TOKEN and its access to the topic.";
+            case 401, 403 ->
+                "Check %s and its access to the topic."
+                        .formatted(options.tokenFile == null ? "DEDUP_TOKEN" : "--token-file");
             case 404 -> "Check --url, and create the topic with `dedup topics create`.";
             case 413 -> "Lower --batch-size.";
             default -> "Check --url, --topic and --group.";

@@ -34,8 +34,18 @@ final class KafkaErrors {
                 causes(error).anyMatch(cause -> MISCONFIGURED.stream().anyMatch(type -> type.isInstance(cause)));
         if (rejected || (!connectedBefore && isInvalidSetting(error))) {
             throw new FatalException(
-                    "Cannot use Kafka: %s. Check the options, --kafka-config and the ACLs.", describe(error));
+                    "Cannot use Kafka: %s. Check the options, --kafka-config, --plugin-path and the ACLs.",
+                    describe(error));
         }
+    }
+
+    static boolean isAuthenticationFailure(KafkaException error) {
+        return causes(error).anyMatch(AuthenticationException.class::isInstance);
+    }
+
+    /** Recognizes the message of Amazon MSK, which says nothing about the credentials. */
+    static boolean isThrottling(KafkaException error) {
+        return isAuthenticationFailure(error) && describe(error).contains("Too many connects");
     }
 
     static String describe(Throwable error) {

@@ -9,6 +9,7 @@ import java.util.Map;
 import java.util.Properties;
 import java.util.Set;
 import java.util.UUID;
+import java.util.stream.Collectors;
 import org.apache.kafka.clients.consumer.RangeAssignor;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
@@ -88,6 +89,8 @@ final class KafkaSettings {
                 throw new IllegalArgumentException("cannot read --kafka-config: " + error, error);
             }
         }
+        allowOAuthSources(file, "urls", ".url");
+        allowOAuthSources(file, "files", ".file");
         return new KafkaSettings(options, file);
     }
 
@@ -111,6 +114,13 @@ final class KafkaSettings {
         return settings;
     }
 
+    Map<String, Object> inspector() {
+        Map<String, Object> settings = consumer();
+        settings.remove("group.instance.id");
+        settings.computeIfPresent("client.id", (name, id) -> id + "-inspector");
+        return settings;
+    }
+
     /** @param messageBytesMax the largest record batch that both output topics accept */
     Map<String, Object> producer(int messageBytesMax) {
         Map<String, Object> settings = new HashMap<>(common);
@@ -123,6 +133,20 @@ final class KafkaSettings {
         settings.putAll(PRODUCER_FIXED);
         settings.put("transactional.id", transactionalId);
         return settings;
+    }
+
+    /**
+     * Kafka uses only the OAuth endpoints and key files that a system property lists, to protect servers that accept
+     * client settings from their users. Here the operator writes the settings. An explicit list still applies.
+     */
+    private static void allowOAuthSources(Properties file, String list, String suffix) {
+        String sources = file.stringPropertyNames().stream()
+                .filter(name -> name.startsWith("sasl.oauthbearer.") && name.endsWith(suffix))
+                .map(name -> file.getProperty(name).strip())
+                .collect(Collectors.joining(","));
+        if (!sources.isEmpty()) {
+            System.getProperties().putIfAbsent("org.apache.kafka.sasl.oauthbearer.allowed." + list, sources);
+        }
     }
 
     private static void requireAllowed(String name) {

@@ -28,6 +28,7 @@ public final class Main {
                 return;
             }
             options.validate();
+            Plugins.install(options.pluginPaths);
             relay = new Relay(options, System.getenv("DEDUP_TOKEN"));
         } catch (CommandLine.ParameterException | IllegalArgumentException error) {
             System.err.println("error: " + error.getMessage() + "\nRun with --help for the options and an example.");

@@ -1,6 +1,7 @@
 package dedup.relay;
 
 import java.nio.file.Path;
+import java.util.ArrayList;
 import java.util.List;
 import picocli.CommandLine.Command;
 import picocli.CommandLine.Option;
@@ -14,7 +15,7 @@ import picocli.CommandLine.Option;
         requiredOptionMarker = '*',
         usageHelpWidth = 100,
         footer = {
-            "%nOptions marked * are required. DEDUP_TOKEN holds the service's bearer token, if it needs one.",
+            "%nOptions marked * are required. DEDUP_TOKEN holds the service's bearer token, unless --token-file is set.",
             "%nExample:",
             "  java -Xmx512m -jar dedup-kafka-relay.jar --bootstrap-server localhost:9092 \\",
             "    --source orders --target orders.unique --dead-letter orders.dead \\",
@@ -94,6 +95,19 @@ final class Options {
             description = "Kafka client properties, such as TLS and SASL.")
     Path kafkaConfig;
 
+    @Option(
+            names = "--plugin-path",
+            split = ",",
+            paramLabel = "PATH",
+            description = "Jars, or directories of jars, with Kafka client plug-ins such as a login module.")
+    List<Path> pluginPaths = new ArrayList<>();
+
+    @Option(
+            names = "--token-file",
+            paramLabel = "FILE",
+            description = "File with the service's bearer token. It can be replaced while the relay runs.")
+    Path tokenFile;
+
     @Option(names = "--batch-size", paramLabel = "N", description = "Keys per request, 1 to 1000. Default: 1000.")
     int batchSize = BATCH_SIZE_MAX;
 
@@ -101,6 +115,16 @@ final class Options {
             names = "--dead-letter-archived",
             description = "Dead-letter records whose key is archived, instead of stopping.")
     boolean deadLetterArchived;
+
+    @Option(
+            names = "--dead-letter-expired",
+            description = "Dead-letter records that are too old for the target's retention, instead of stopping.")
+    boolean deadLetterExpired;
+
+    @Option(
+            names = "--start-over",
+            description = "Read partitions without a committed offset from the start, even if that repeats records.")
+    boolean startOver;
 
     @Option(
             names = {"-h", "--help"},

@@ -32,7 +32,7 @@ final class Pipeline {
     private final CompletionService<Checked> checks;
     private final RateLimitedLog waitLog = new RateLimitedLog(LOG);
     private int inFlight;
-    private Pending archived;
+    private String stopMessage;
 
     Pipeline(Backlog backlog, Function<List<Pending>, List<Action>> check, Executor executor, Writer writer) {
         this.backlog = backlog;
@@ -45,9 +45,9 @@ final class Pipeline {
         return inFlight > 0;
     }
 
-    /** Returns a record at which the relay must stop, or null. */
-    Pending archived() {
-        return archived;
+    /** Returns why the relay must stop, or null. */
+    String stopMessage() {
+        return stopMessage;
     }
 
     void startChecks() {
@@ -111,8 +111,8 @@ final class Pipeline {
                 waitLog.warn("Waiting at {}: {}", pending.origin(), action.detail());
                 yield false;
             }
-            case ARCHIVED -> {
-                archived = pending;
+            case STOP -> {
+                stopMessage = action.detail();
                 yield false;
             }
         };

@@ -1,6 +1,7 @@
 package dedup.relay;
 
 import dedup.client.DedupException;
+import java.time.Duration;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
 import org.apache.kafka.common.KafkaException;
@@ -22,6 +23,9 @@ final class Relay {
     private final KafkaSettings kafka;
     private final Checker checker;
     private final CountDownLatch stopped = new CountDownLatch(1);
+    private final Reconnects reconnects = new Reconnects();
+    /** Outlives a connection, so that a source that is recreated during an outage also stops the relay. */
+    private Topics.Layout layout;
 
     /** @throws IllegalArgumentException if the options are invalid */
     Relay(Options options, String token) {
@@ -34,19 +38,16 @@ final class Relay {
     /** Returns after {@link #stop}, or throws {@link FatalException}. */
     void run() throws InterruptedException {
         awaitService();
-        boolean connectedBefore = false;
+        if (options.startOver) {
+            LOG.warn("--start-over can repeat records. Remove it once the relay has committed offsets");
+        }
         while (!isStopping()) {
-            try (Topics topics = new Topics(options, kafka)) {
-                Topics.Layout layout = topics.inspect();
-                try (Writer writer = new Writer(options, layout, kafka.producer(layout.messageBytesMax()));
-                        Session session = new Session(options, kafka, topics, layout, keys, checker, writer)) {
-                    connectedBefore = true;
-                    session.run(this::isStopping);
-                }
+            try {
+                connectAndRelay();
             } catch (KafkaException error) {
-                KafkaErrors.throwIfFatal(error, connectedBefore);
+                Duration pause = reconnects.pauseAfter(error, System.nanoTime());
                 LOG.warn("Reconnecting to Kafka: {}", KafkaErrors.describe(error));
-                stopped.await(RETRY_SECONDS, TimeUnit.SECONDS);
+                stopped.await(pause.toNanos(), TimeUnit.NANOSECONDS);
             }
         }
         LOG.info("Stopped");
@@ -54,6 +55,21 @@ final class Relay {
 
     void stop() {
         stopped.countDown();
+    }
+
+    private void connectAndRelay() throws InterruptedException {
+        try (Topics topics = new Topics(options, kafka)) {
+            if (layout != null) {
+                topics.confirmSource(layout, System.nanoTime());
+            }
+            layout = topics.inspect();
+            try (Inspector inspector = new Inspector(kafka);
+                    Writer writer = new Writer(options, layout, kafka.producer(layout.messageBytesMax()));
+                    Session session = new Session(options, kafka, topics, layout, inspector, keys, checker, writer)) {
+                reconnects.connected();
+                session.run(this::isStopping);
+            }
+        }
     }
 
     private boolean isStopping() {

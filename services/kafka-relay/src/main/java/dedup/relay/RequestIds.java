@@ -20,7 +20,7 @@ final class RequestIds {
 
     RequestIds(String clusterId, Uuid topicId) {
         // A cluster id can have any length, and a request id has at most 128 bytes.
-        byte[] digest = sha256(clusterId + "/" + topicId);
+        byte[] digest = sha256().digest((clusterId + "/" + topicId).getBytes(StandardCharsets.UTF_8));
         prefix = Base64.getUrlEncoder().withoutPadding().encodeToString(Arrays.copyOf(digest, DIGEST_BYTES));
     }
 
@@ -28,9 +28,9 @@ final class RequestIds {
         return prefix + ":" + partition + ":" + offset;
     }
 
-    private static byte[] sha256(String text) {
+    static MessageDigest sha256() {
         try {
-            return MessageDigest.getInstance("SHA-256").digest(text.getBytes(StandardCharsets.UTF_8));
+            return MessageDigest.getInstance("SHA-256");
         } catch (NoSuchAlgorithmException error) {
             throw new IllegalStateException("every JDK has SHA-256", error);
         }

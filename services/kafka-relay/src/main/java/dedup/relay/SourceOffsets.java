@@ -1,9 +1,7 @@
 package dedup.relay;
 
-import java.util.Collection;
 import java.util.List;
 import java.util.Map;
-import java.util.Set;
 import org.apache.kafka.clients.consumer.Consumer;
 import org.apache.kafka.clients.consumer.OffsetAndMetadata;
 import org.apache.kafka.clients.consumer.OffsetOutOfRangeException;
@@ -21,20 +19,20 @@ final class SourceOffsets {
         return TAG_PREFIX + topicId;
     }
 
-    /** Rewinds the partitions that have no committed offset for this topic. Waits for open transactions to end. */
-    static void seek(Consumer<?, ?> consumer, Collection<TopicPartition> partitions, Uuid topicId) {
-        Map<TopicPartition, OffsetAndMetadata> committed = consumer.committed(Set.copyOf(partitions));
-        for (TopicPartition partition : partitions) {
-            OffsetAndMetadata offset = committed.get(partition);
-            // An offset that an operator has set has no tag.
-            if (offset == null
-                    || (offset.metadata().startsWith(TAG_PREFIX)
-                            && !offset.metadata().equals(tag(topicId)))) {
-                consumer.seekToBeginning(List.of(partition));
-            } else {
-                consumer.seek(partition, offset);
-            }
+    /** Moves to the committed offset. Without one for this topic, moves to the beginning and returns false. */
+    static boolean resume(Consumer<?, ?> consumer, TopicPartition partition, OffsetAndMetadata offset, Uuid topicId) {
+        if (offset != null && offset.metadata().equals(tag(topicId))) {
+            // The leader epoch lets the consumer detect a truncated log.
+            consumer.seek(partition, offset);
+            return true;
         }
+        if (offset != null && !offset.metadata().startsWith(TAG_PREFIX)) {
+            // An operator has set this offset. Its leader epoch could belong to another topic.
+            consumer.seek(partition, offset.offset());
+            return true;
+        }
+        consumer.seekToBeginning(List.of(partition));
+        return false;
     }
 
     static FatalException outOfRange(OffsetOutOfRangeException error, String consumerGroup) {

@@ -17,7 +17,13 @@ import org.apache.kafka.common.errors.UnknownTopicOrPartitionException;
 final class Topics implements AutoCloseable {
     /** @param messageBytesMax the lower {@code max.message.bytes} of the target and the dead-letter topic */
     record Layout(
-            String clusterId, Uuid sourceId, int targetPartitions, int deadLetterPartitions, int messageBytesMax) {}
+            String clusterId,
+            Uuid sourceId,
+            int sourcePartitions,
+            int targetPartitions,
+            int deadLetterPartitions,
+            int messageBytesMax,
+            Retention retention) {}
 
     private final Options options;
     private final Admin admin;
@@ -42,8 +48,12 @@ final class Topics implements AutoCloseable {
                     "%s has %d partitions, but %s has only %d. Add partitions to the target.",
                     options.source, source.partitions().size(), options.target, targetPartitions);
         }
-        Config target = outputConfig(options.target);
-        Config deadLetter = outputConfig(options.deadLetter);
+        Config target = config(options.target);
+        Config deadLetter = config(options.deadLetter);
+        if (value(target, "message.timestamp.type", "CreateTime").equals("LogAppendTime")) {
+            throw new FatalException(
+                    "%s would overwrite the timestamps. Set its message.timestamp.type to CreateTime.", options.target);
+        }
         if (value(deadLetter, "cleanup.policy", "delete").contains("compact")) {
             throw new FatalException(
                     "%s is compacted, so it rejects records without a key. Set its cleanup.policy to delete.",
@@ -51,7 +61,22 @@ final class Topics implements AutoCloseable {
         }
         String clusterId = await(admin.describeCluster().clusterId());
         int messageBytesMax = Math.min(messageBytesMax(target), messageBytesMax(deadLetter));
-        return new Layout(clusterId, source.topicId(), targetPartitions, deadLetterPartitions, messageBytesMax);
+        return new Layout(
+                clusterId,
+                source.topicId(),
+                source.partitions().size(),
+                targetPartitions,
+                deadLetterPartitions,
+                messageBytesMax,
+                retention(target));
+    }
+
+    /** Throws if the source was recreated, and forces a reconnect if anything else has changed. Thread-safe. */
+    void confirmUnchanged(Layout layout) {
+        confirmSource(layout, System.nanoTime());
+        if (!inspect().equals(layout)) {
+            throw new KafkaException("the partitions or settings of a topic have changed");
+        }
     }
 
     /**
@@ -84,14 +109,15 @@ final class Topics implements AutoCloseable {
         }
     }
 
-    private Config outputConfig(String topic) {
+    private Config config(String topic) {
         ConfigResource resource = new ConfigResource(ConfigResource.Type.TOPIC, topic);
-        Config config = await(admin.describeConfigs(List.of(resource)).values().get(resource));
-        if (value(config, "message.timestamp.type", "CreateTime").equals("LogAppendTime")) {
-            throw new FatalException(
-                    "%s would overwrite the timestamps. Set its message.timestamp.type to CreateTime.", topic);
-        }
-        return config;
+        return await(admin.describeConfigs(List.of(resource)).values().get(resource));
+    }
+
+    private static Retention retention(Config config) {
+        boolean deletes = value(config, "cleanup.policy", "delete").contains("delete");
+        // A broker that does not report the setting is assumed to have Kafka's default of seven days.
+        return new Retention(deletes ? Long.parseLong(value(config, "retention.ms", "604800000")) : -1);
     }
 
     private static int messageBytesMax(Config config) {

@@ -24,6 +24,9 @@ import org.slf4j.LoggerFactory;
 
 /** Writes records, dead letters and the source's offsets in one Kafka transaction. */
 final class Writer implements AutoCloseable {
+    static final String SOURCE_TOPIC = "dedup-source-topic";
+    static final String SOURCE_TIMESTAMP = "dedup-source-timestamp";
+
     private static final Logger LOG = LoggerFactory.getLogger(Writer.class);
     /** A commit costs several round trips, so it is shared by everything written in this time. */
     private static final Duration TRANSACTION_AGE_MAX = Duration.ofMillis(200);
@@ -55,7 +58,8 @@ final class Writer implements AutoCloseable {
             // Reconnecting reads the partition counts again, and stops the relay if the target is too small.
             throw new KafkaException(options.source + " has new partitions");
         }
-        send(options.target, record.partition(), record, record.headers());
+        Long timestamp = record.timestamp() < 0 ? null : record.timestamp();
+        send(options.target, record.partition(), timestamp, record, record.headers());
     }
 
     void deadLetter(Pending pending, Action action) {
@@ -63,11 +67,13 @@ final class Writer implements AutoCloseable {
         Headers headers = new RecordHeaders(record.headers().toArray())
                 .add("dedup-reason", utf8(action.reason()))
                 .add("dedup-detail", utf8(action.detail()))
-                .add("dedup-source-topic", utf8(record.topic()))
+                .add(SOURCE_TOPIC, utf8(record.topic()))
                 .add("dedup-source-partition", utf8(record.partition()))
-                .add("dedup-source-offset", utf8(record.offset()));
+                .add("dedup-source-offset", utf8(record.offset()))
+                .add(SOURCE_TIMESTAMP, utf8(record.timestamp()));
         deadLetterLog.warn("Dead-lettering {}: {}", pending.origin(), action.detail());
-        send(options.deadLetter, record.partition() % layout.deadLetterPartitions(), record, headers);
+        // A dead letter gets the current time, so that it stays for the whole retention of its topic.
+        send(options.deadLetter, record.partition() % layout.deadLetterPartitions(), null, record, headers);
     }
 
     /** Adds the next offset to read to the transaction. Its metadata names the topic that the offset belongs to. */
@@ -111,8 +117,8 @@ final class Writer implements AutoCloseable {
         }
     }
 
-    private void send(String topic, int partition, ConsumerRecord<byte[], byte[]> record, Headers headers) {
-        Long timestamp = record.timestamp() < 0 ? null : record.timestamp();
+    private void send(
+            String topic, int partition, Long timestamp, ConsumerRecord<byte[], byte[]> record, Headers headers) {
         // The callback must not keep the record's bytes in memory.
         int sourcePartition = record.partition();
         long offset = record.offset();
