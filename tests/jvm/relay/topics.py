@@ -64,11 +64,14 @@ class Cluster:
         request = NewTopic(topic, partitions, 1, config=config or {})
         self.admin.create_topics([request])[topic].result(TIMEOUT_S)
         # The controller responds before the broker has learned of the topic.
-        self.ends(topic, partitions)
+        wait_until(lambda: self.exists(topic))
+
+    def exists(self, topic: str) -> bool:
+        return topic in self.admin.list_topics(timeout=TIMEOUT_S).topics
 
     def recreate(self, topic: str) -> None:
         self.admin.delete_topics([topic])[topic].result(TIMEOUT_S)
-        wait_until(lambda: topic not in self.admin.list_topics(timeout=TIMEOUT_S).topics)
+        wait_until(lambda: not self.exists(topic))
         self.create(topic, 1)
 
     def configure(self, topic: str, name: str, value: str) -> None:
