@@ -101,10 +101,21 @@ public final class OpenClaims implements AutoCloseable {
 
     /** Releases all open claims after the handler threw, or lets them expire if its outcome is unknown. */
     public void fail(Throwable error) {
-        boolean unknown =
-                lease.lost().isPresent() || Thread.currentThread().isInterrupted() || Failures.isOutcomeUnknown(error);
-        if (!unknown) releaseFrom(0, Failures.note(error));
+        if (!isOutcomeUnknown(error)) releaseFrom(0, Failures.note(error));
         close();
+    }
+
+    /**
+     * Reports that the handler of one message threw, and that later ones have not started. Releases the later claims,
+     * and this one unless its outcome is unknown. Earlier claims stay open.
+     */
+    public void failAt(int index, Throwable error) {
+        if (isOutcomeUnknown(error)) grants.remove(index);
+        releaseFrom(index, Failures.note(error));
+    }
+
+    private boolean isOutcomeUnknown(Throwable error) {
+        return lease.lost().isPresent() || Thread.currentThread().isInterrupted() || Failures.isOutcomeUnknown(error);
     }
 
     /** Stops renewing. Claims that are still open expire with their leases. */

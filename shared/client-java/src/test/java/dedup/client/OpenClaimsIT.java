@@ -10,6 +10,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.List;
+import java.util.Map;
 import java.util.concurrent.TimeoutException;
 import org.junit.jupiter.api.Test;
 
@@ -26,6 +27,21 @@ class OpenClaimsIT {
         assertEquals(
                 List.of("duplicate", "duplicate", "first"),
                 claims.stream().map(Fixture::nextVerdict).toList());
+    }
+
+    @Test
+    void aFailureInTheMiddleKeepsTheOrder() {
+        Map.of(new IOException("declined"), "first", new TimeoutException(), "in_progress")
+                .forEach((error, verdict) -> {
+                    List<Claim> claims = List.of(newClaim(), newClaim(), newClaim());
+                    try (OpenClaims open = CLIENT.openClaims(TOPIC, claims)) {
+                        open.failAt(1, error);
+                        assertEquals(List.of(), open.complete(null, false));
+                    }
+                    assertEquals(
+                            List.of("duplicate", verdict, "first"),
+                            claims.stream().map(Fixture::nextVerdict).toList());
+                });
     }
 
     @Test
