@@ -15,7 +15,7 @@ from psycopg.conninfo import make_conninfo
 from crashes import end_of, running, wait_until
 from effects import Charges, linked
 from link import Link
-from ways import start, surrounded
+from ways import names, start, surrounded
 
 # The limit for failures, and RabbitMQ's delivery limit.
 LIMIT = 3
@@ -91,20 +91,32 @@ def configuration_errors_stop(case):
     with psycopg.connect(case.admin, autocommit=True) as admin:
         role = f"outsider_{uuid.uuid4().hex[:8]}"
         admin.execute(f"CREATE ROLE {role} LOGIN PASSWORD 'test'")
-        admin.execute("ALTER TABLE shop.charges RENAME TO missing")
         for error, dsn in {
             "a login without dedup_app": make_conninfo(case.admin, user=role, password="test"),
             "a wrong password": make_conninfo(case.charges.dsn, password="wrong"),
             "an unknown database": make_conninfo(case.charges.dsn, dbname="unknown"),
             "the database of another home": case.other_home,
-            "a missing table": case.charges.dsn,
         }.items():
             before = case.calls()
             assert end_of(case.sql_consumer(dsn), case.expect_no_dead_letter) == 1, error
             assert case.calls() > before, f"the consumer exited before it met {error}"
-        admin.execute("ALTER TABLE shop.missing RENAME TO charges")
     with running(case.sql_consumer(case.charges.dsn)):
         case.expect_charges(*orders)
+
+
+def database_errors_of_the_work_reach_a_dead_letter(case):
+    """Before the work starts, the same errors would stop the consumer or hold the message."""
+    states = {1: "42501", 2: "40P01", 3: "57014"}
+    *failing, good = [{"id": f"{case.order['id']}/{amount}", "amount": amount} for amount in (*states, 0)]
+    with psycopg.connect(case.admin) as admin:
+        errors = " ".join(f"IF NEW.amount = {amount} THEN RAISE SQLSTATE '{state}'; END IF;" for amount, state in states.items())
+        admin.execute(f"CREATE FUNCTION shop.fail() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN {errors} RETURN NEW; END$$")
+        admin.execute("CREATE TRIGGER fail BEFORE INSERT ON shop.charges FOR EACH ROW EXECUTE FUNCTION shop.fail()")
+    case.broker.send([*failing, good])
+    with running(case.sql_consumer(case.charges.dsn)):
+        wait_until(lambda: names(case.broker.dead()) == names(failing), "a dead letter for each failing order")
+        wait_until(lambda: case.charges.books().effects == {good["id"]: 1}, "the good order's charge")
+    assert case.calls() <= len(failing) * 2 * LIMIT + 1, f"{case.calls()} calls"
 
 
 def a_database_outage_holds(case):
@@ -203,8 +215,33 @@ def an_old_message_stays_old_in_the_retry_topic(case):
     assert letter["headers"] == expected and letter["timestamp"] == int(expected["sent-at"]), letter
 
 
+def a_partition_keeps_its_order(case):
+    """The first order fails once, the second always, the third has no usable id, and the last is a duplicate."""
+    ids = [f"{case.order['id']}/{step}" for step in ("created", "hopeless", "paid", "cancelled")]
+    orders = [{"id": key, "amount": 1} for key in (*ids[:2], 12.0, *ids[2:], ids[0])]
+    case.broker.send_to_one_partition(orders)
+
+    def charge(order, fence):
+        case.note()
+        if case.calls() == 1 or order["id"] == ids[1]:
+            raise ValueError("the bank is closed")
+        case.charges.charge(order, fence)
+
+    def consume(_):
+        case.consumer.charge = charge
+        importlib.import_module("consumer_ordered").main(case.broker.url, case.service)
+
+    with running(consume):
+        wait_until(lambda: not case.broker.left(), "the end of the topic")
+    with psycopg.connect(case.charges.dsn) as reader:
+        charged = [key for (key,) in reader.execute("SELECT id FROM shop.charges ORDER BY at")]
+    assert charged == [ids[0], *ids[2:]], charged
+    assert names(case.broker.dead()) == names(orders[1:3]) and case.calls() == 4 + LIMIT, f"{case.calls()} calls"
+
+
 COMMON = [
     configuration_errors_stop,
+    database_errors_of_the_work_reach_a_dead_letter,
     a_database_outage_holds,
     holds_do_not_count_as_failures,
     failures_reach_a_dead_letter_with_time_and_headers,
@@ -218,7 +255,7 @@ TESTS = {
         a_rejected_broker_login_stops,
     ],
     "nats": [*COMMON, a_lost_broker_connection_is_restored],
-    "kafka": [*COMMON, an_old_message_stays_old_in_the_retry_topic],
+    "kafka": [*COMMON, an_old_message_stays_old_in_the_retry_topic, a_partition_keeps_its_order],
 }
 
 

@@ -45,6 +45,9 @@ class Broker:
     def send(self, orders: list[dict[str, Any]]) -> None:
         elsewhere(producer.send, self.url, orders)
 
+    def send_to_one_partition(self, orders: list[dict[str, Any]]) -> None:
+        elsewhere(produce_in_order, self.url, orders)
+
     def send_much_later(self, orders: list[dict[str, Any]]) -> None:
         """As after a move to a mirror: the same messages in another topic, at other offsets."""
         self._consume(f"{self.topics[0]}.mirror")
@@ -106,6 +109,14 @@ def produce(url: str, order: dict[str, Any], headers: dict[str, str], sent_at: i
     client = Producer({"bootstrap.servers": url, "enable.idempotence": True})
     client.produce(consumer.TOPIC, json.dumps(order), order["id"], timestamp=sent_at, headers=headers)
     assert client.flush(TIMEOUT_S) == 0, "the order was not sent"
+
+
+def produce_in_order(url: str, orders: list[dict[str, Any]]) -> None:
+    producer.declare(url)
+    client = Producer({"bootstrap.servers": url, "enable.idempotence": True})
+    for order in orders:
+        client.produce(consumer.TOPIC, json.dumps(order), partition=0)
+    assert client.flush(TIMEOUT_S) == 0, "the orders were not sent"
 
 
 def read(url: str, topics: list[str]) -> list[dict[str, Any]]:

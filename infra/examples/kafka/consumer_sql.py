@@ -23,11 +23,12 @@ def in_one_transaction(pool):
     def handle(body, sent_at):
         order = json.loads(body)
         question = Check(order["id"], fingerprint=sha256(body).hexdigest(), sent_at=sent_at)
+        effect = database.Effect(charge)
         try:
             with pool.connection() as connection:
-                decision = sql.run_once(connection, "orders", question, lambda: charge(connection, order))
+                decision = sql.run_once(connection, "orders", question, lambda: effect(connection, order))
         except psycopg.Error as error:
-            return database.advise(error, pool.conninfo)
+            return database.advise(error, pool.conninfo, effect.started)
         return Advice.ACK if isinstance(decision, First) else decision.advice
 
     return handle

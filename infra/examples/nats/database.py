@@ -17,6 +17,19 @@ TEMPORARY = ("08", "25006", "40", "53", "55P03", "57", "58", "XX001", "DD003")
 MISCONFIGURED = ("3F000", "42501", "42703", "42P01", "42601", "DD002", "DD010", "DD011", "DD012")
 # A failed login has no SQLSTATE in libpq.
 LOGIN_REJECTED = re.compile("authentication failed|no password|does not exist|pg_hba.conf|permission denied|not permitted")
+# The arguments that come from the message.
+MESSAGE_FIELDS = ("key", "fingerprint", "sent_at")
+
+
+class Effect:
+    """Wraps the work of one message, and remembers whether it has started."""
+
+    def __init__(self, work):
+        self.work, self.started = work, False
+
+    def __call__(self, *args):
+        self.started = True
+        return self.work(*args)
 
 
 def is_outage(error: Exception) -> bool:
@@ -25,13 +38,16 @@ def is_outage(error: Exception) -> bool:
     return isinstance(error, psycopg.OperationalError) and not LOGIN_REJECTED.search(str(error))
 
 
-def advise(error: psycopg.Error, dsn: str) -> Advice:
+def advise(error: psycopg.Error, dsn: str, started: bool = False) -> Advice:
     """Returns what to tell the broker after a failed transaction. Raises the error if it counts as a failure of the message."""
+    if started:
+        # One message can cause a deadlock or a timeout every time. A real outage costs one failure: later tries fail in the check.
+        raise error
     if isinstance(error, PoolTimeout):
         return diagnose(dsn)
     if is_outage(error):
         advice = Advice.HOLD
-    elif error.sqlstate in ("DD011", "DD018") and error.diag.column_name == "key":
+    elif error.sqlstate in ("DD011", "DD018") and (isinstance(error, ValueError) or error.diag.column_name in MESSAGE_FIELDS):
         advice = Advice.DEAD_LETTER
     elif error.sqlstate in MISCONFIGURED:
         advice = Advice.STOP

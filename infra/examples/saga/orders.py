@@ -59,13 +59,14 @@ def main(service, url, home):
 
         def handle(body):
             event = json.loads(body)
+            effect = database.Effect(react)
             try:
                 with pool.connection() as db:
-                    decision = sql.run_once(db, service, event["id"], lambda: react(db, event))
+                    decision = sql.run_once(db, service, event["id"], lambda: effect(db, event))
             except TooEarlyError:
                 return Advice.HOLD
             except psycopg.Error as error:
-                return database.advise(error, home)
+                return database.advise(error, home, effect.started)
             return Advice.ACK if isinstance(decision, First) else decision.advice
 
         consumer.QUEUE = service

@@ -19,6 +19,8 @@ import database
 async def move(db, event, payer, payee):
     """Two entries that cancel each other out, or none."""
     amount = event["price"]
+    # Locking in a fixed order keeps a payment and a refund from deadlocking.
+    await db.execute("SELECT FROM shop.accounts WHERE name IN (%s, %s) ORDER BY name FOR NO KEY UPDATE", (payer, payee))
     taken = await db.execute("UPDATE shop.accounts SET balance = balance - %s WHERE name = %s AND balance >= %s", (amount, payer, amount))
     if not taken.rowcount:
         return False
@@ -45,11 +47,12 @@ async def main(url, home):
 
         async def handle(body):
             event = json.loads(body)
+            effect = database.Effect(payments)
             try:
                 async with pool.connection() as db:
-                    decision = await sql.run_once_async(db, "payments", event["id"], lambda: payments(db, event))
+                    decision = await sql.run_once_async(db, "payments", event["id"], lambda: effect(db, event))
             except psycopg.Error as error:
-                return await asyncio.to_thread(database.advise, error, home)
+                return await asyncio.to_thread(database.advise, error, home, effect.started)
             return Advice.ACK if isinstance(decision, First) else decision.advice
 
         consumer.STREAM = "payments"

@@ -6,7 +6,11 @@ import time
 from pathlib import Path
 
 from celery import Celery
+from celery.exceptions import Ignore
+from celery.signals import task_postrun
 from doc_examples import GUIDE, run_example
+
+from dedup_client import idempotent
 
 app = Celery(broker=os.environ["REDIS_URL"], backend=os.environ["REDIS_URL"])
 
@@ -32,3 +36,22 @@ def charge(order):
 pay = run_example(GUIDE, "Use Celery", {"payments": os.environ["TOPIC"]}, app=app, charge=charge, __name__="shop")["pay"]
 # Opens a connection before the worker forks.
 pay({"id": "preloaded"})
+
+
+@app.task(name="shop.ship", bind=True, max_retries=0)
+@idempotent(os.environ["TOPIC"], key="name", group="shipping")
+def ship(self, name):
+    record(f"{name}.effects")
+    return self.request.retries
+
+
+@app.task(name="shop.archive")
+@idempotent(os.environ["TOPIC"], key="name", group="archive")
+def archive(name):
+    record(f"{name}.effects")
+    raise Ignore
+
+
+@task_postrun.connect
+def count_endings(state, **_):
+    record(f"{state}.endings")

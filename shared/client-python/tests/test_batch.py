@@ -150,3 +150,48 @@ def test_a_handler_does_not_start_under_an_expired_lease(demo, client, connect):
     with Faulty(service, upstream=demo.eu) as line:
         first, second = connect(line.url).process_batch("payments", keys, handler, key=lambda key: Claim(key, lease_ms=2000))
     assert (type(first), second.ran, second.advice) == (Done, False, Advice.HOLD)
+
+
+def in_order(client, keys, fails=(), topic="payments"):
+    """Returns the keys whose handlers started, and each message's advice."""
+
+    def handler(_, key):
+        started.append(key)
+        if key in fails:
+            raise fails[key]
+
+    started = []
+    return started, [one.advice for one in client.process_batch(topic, keys, handler, key=lambda key: key, ordered=True)]
+
+
+@pytest.mark.parametrize("error", [ValueError(), TimeoutError()], ids=repr)
+def test_an_ordered_batch_stops_at_a_failure_and_releases_the_rest(demo, client, connect, error):
+    created, paid, cancelled, done = (demo.key() for _ in range(4))
+    client.check("payments", done)
+    started, advice = in_order(connect(demo.eu), [created, None, created, paid, done, cancelled], {paid: error})
+    assert (started, advice) == ([created, paid], [Advice.ACK, Advice.DEAD_LETTER, Advice.ACK, *[Advice.HOLD] * 3])
+    assert kinds(client.claim_batch("payments", [created, cancelled])) == [Duplicate, Grant]
+
+
+def test_an_ordered_batch_stops_at_a_key_in_progress(demo, client, connect, monkeypatch):
+    monkeypatch.setattr("dedup_client._calls.BATCH_ITEMS_MAX", 3)
+    keys = [demo.key() for _ in range(5)]
+    client.claim("payments", keys[1])
+    assert in_order(connect(demo.eu), keys) == (keys[:1], [Advice.ACK, *[Advice.HOLD] * 4])
+
+
+def test_messages_behind_a_failing_one_keep_their_attempts(demo, client):
+    client.put_topic(topic := f"limited-{uuid.uuid4().hex}", {"window_ms": 60_000, "max_attempts": 2})
+    hopeless, good = demo.key(), demo.key()
+    polls = [in_order(client, [hopeless, good], {hopeless: ValueError()}, topic) for _ in range(3)]
+    assert polls[-1] == ([good], [Advice.DEAD_LETTER, Advice.ACK])
+
+
+def test_unusable_message_data_rejects_only_its_message(demo, connect):
+    fingerprints = [b"bytes", 7, "\udc80", "\0", "x" * 2000, "x" * 2_000_000]
+    claims = [Claim(demo.key(), fingerprint=one) for one in fingerprints] + [Claim("eu:\udc80"), Claim("eu:" + "x" * 2_000_000)]
+    claims += [Claim(demo.key(), sent_at=one) for one in (float("nan"), "yesterday", {}, object(), 10**30)]
+    client = connect(demo.eu)
+    results = process(client, [(claim, 1) for claim in (*claims, demo.key())])
+    assert [one.advice for one in results] == [Advice.DEAD_LETTER] * len(claims) + [Advice.ACK]
+    assert {client.process_once("payments", claim, pytest.fail).advice for claim in claims} == {Advice.DEAD_LETTER}

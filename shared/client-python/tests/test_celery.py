@@ -15,7 +15,7 @@ import pytest
 from celery import Celery
 from celery.exceptions import SoftTimeLimitExceeded, TimeLimitExceeded
 
-from dedup_client import Client, MissingKey, PayloadMismatch, RetryLater, idempotent
+from dedup_client import Claim, Client, MissingKey, PayloadMismatch, RetryLater, idempotent
 
 TIMEOUT_S = 120
 
@@ -50,7 +50,9 @@ def worker(demo, tmp_path_factory):
         with running(command, cwd=directory, env=environment), Celery(broker=url, backend=url) as app:
             yield SimpleNamespace(
                 pay=lambda order, **options: app.send_task("shop.pay", [order], **options),
-                count=lambda name: len((directory / name).read_text()),
+                send=app.send_task,
+                topic=topic,
+                count=lambda name: len((directory / name).read_text()) if (directory / name).exists() else 0,
             )
             # Results unsubscribe in their finalizers, which need Redis.
             gc.collect()
@@ -98,6 +100,21 @@ def test_redelivery_after_a_crash_does_not_charge_twice(worker):
 def test_errors_reach_the_result_backend(worker, order, error):
     with pytest.raises(error):
         worker.pay(order).get(TIMEOUT_S)
+
+
+def test_waiting_for_a_key_uses_none_of_the_tasks_retries(worker, client):
+    grant = client.claim(worker.topic, Claim("held", group="shipping", lease_ms=60_000))
+    task = worker.send("shop.ship", ["held"])
+    wait_until(lambda: task.state != "PENDING")
+    client.release(grant.claim_token)
+    assert (task.get(TIMEOUT_S), worker.count("held.effects")) == (0, 1)
+
+
+def test_a_task_that_ends_with_ignore_runs_once(worker):
+    for _ in range(2):
+        worker.send("shop.archive", ["ignored"])
+    wait_until(lambda: worker.count("IGNORED.endings") == 2)
+    assert worker.count("ignored.effects") == 1
 
 
 def test_wrong_decorator_order_is_rejected():

@@ -337,3 +337,15 @@ def test_mypy_sees_the_original_types(tmp_path):
     subprocess.run(
         [sys.executable, "-m", "mypy", "--strict", "--follow-imports=silent", "-c", TYPED], cwd=tmp_path, check=True, timeout=300
     )
+
+
+def test_two_functions_without_a_group_get_a_warning_at_import(topic, caplog):
+    idempotent(topic, key="order")(charge)
+    idempotent(topic, key="order")(raising())
+    assert "share the keys" in caplog.text
+
+
+def test_a_selector_that_cannot_read_one_message_rejects_it(once):
+    for options in {"key": lambda order: int(order)}, {"payload": lambda order: order["amount"]}:
+        with pytest.raises(Rejected):
+            once(charge, **options)("12.0")

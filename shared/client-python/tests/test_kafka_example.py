@@ -32,10 +32,10 @@ def deliver(request, demo, client, connection, monkeypatch):
         yield deliver
 
 
-def test_a_time_in_seconds_stops_the_consumer(deliver, caplog):
+def test_a_time_in_seconds_rejects_only_its_message(deliver, caplog):
     now_s = int(time.time())
     assert deliver(now_s * 1000) is Advice.ACK
     assert deliver((now_s - 2 * 86_400) * 1000) is Advice.DEAD_LETTER
-    assert deliver(now_s) is Advice.STOP
-    assert deliver(now_s * 1000, [("sent-at", str(now_s).encode())]) is Advice.STOP
+    assert deliver(now_s) is Advice.DEAD_LETTER
+    assert deliver(now_s * 1000, [("sent-at", str(now_s).encode())]) is Advice.DEAD_LETTER
     assert "looks like seconds" in caplog.text

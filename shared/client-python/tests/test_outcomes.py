@@ -1,7 +1,9 @@
 """The rules of docs/reference/handler-outcomes.md for `process_once`."""
 
 import asyncio
+import csv
 import inspect
+import re
 import socket
 import subprocess
 import threading
@@ -12,7 +14,7 @@ import anyio
 import httpx
 import pytest
 import requests
-from celery.exceptions import SoftTimeLimitExceeded
+from celery.exceptions import Ignore, SoftTimeLimitExceeded
 from conftest import wait_until
 from faulty import Faulty, pass_on, reply
 
@@ -276,3 +278,40 @@ def test_the_decorator_supports_methods(demo, client):
     assert Shop().ship(order=(key := demo.key())).value == [True, True, key]
     assert Shop().work_first(key := demo.key()).value == [True, True, key]
     assert str(inspect.signature(Shop().ship)) == "(order: str)"
+
+
+def test_a_query_result_is_not_lazy_work(demo, client, connect):
+    assert isinstance(connect(demo.eu).process_once("payments", key := demo.key(), lambda _: csv.reader(["a,b"])), Done)
+    assert isinstance(client.claim("payments", key), Duplicate)
+
+
+def test_celerys_ignore_counts_as_finished(demo, client, connect):
+    keys = [demo.key() for _ in range(3)]
+    with pytest.raises(Ignore):
+        connect(demo.eu).process_once("payments", keys[0], raising(Ignore()))
+    connect(demo.eu).process_batch("payments", keys[1:], lambda *_: raising(Ignore())(_), key=str)
+    assert [type(one) for one in client.claim_batch("payments", keys)] == [Duplicate] * 3
+
+
+@pytest.mark.parametrize("status", [400, 403, 413, 422])
+def test_a_rejected_note_still_releases(demo, client, status):
+    with Faulty(pass_on, reply(status, {}), pass_on, upstream=demo.eu) as line:
+        Client(line.url).process_once("payments", key := demo.key(), raising(ValueError()))
+    assert isinstance(client.claim("payments", key), Grant)
+
+
+def test_two_handlers_without_a_group_get_one_warning(demo, client, caplog):
+    def bill(*_):
+        pass
+
+    def ship(*_):
+        pass
+
+    client.put_topic(topic := demo.key("shared").replace(":", "-"), {"window_ms": 60_000})
+    client.process_once(topic, demo.key(), bill)
+    client.process_once(topic, Claim(demo.key(), group="shipping"), ship)
+    assert not caplog.records
+    for _ in range(2):
+        client.process_batch(topic, [demo.key()], ship, key=str)
+    [warning] = caplog.messages
+    assert re.search(f"bill.*ship.*{topic}", warning)

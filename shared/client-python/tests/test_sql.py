@@ -115,3 +115,14 @@ def test_an_effect_that_did_not_happen_is_not_recorded(demo, client, connection)
     with pytest.raises(psycopg.errors.InFailedSqlTransaction):
         sql.run_once(connection, "payments", key, swallow_error)
     assert isinstance(sql.run_once(connection, "payments", key, lambda: connection.execute("SELECT 1")), First)
+
+
+def test_an_effect_that_has_started_is_not_retried(demo, connection):
+    def effect():
+        mails.append("sent")
+        connection.execute("DO $$BEGIN RAISE deadlock_detected; END$$")
+
+    mails = []
+    with pytest.raises(psycopg.errors.DeadlockDetected):
+        sql.run_once(connection, "payments", demo.key(), effect)
+    assert mails == ["sent"]

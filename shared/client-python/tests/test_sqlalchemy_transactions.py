@@ -8,6 +8,7 @@ from contextlib import suppress
 
 import fastapi
 import flask
+import psycopg
 import pytest
 from conftest import state, wait_until
 from fastapi.testclient import TestClient
@@ -103,6 +104,7 @@ def test_a_session_joins_the_transaction_of_its_connection(demo, client, engine)
         add(client, session, key := demo.key())
         session.commit()
         assert state(client, key) == "in_progress"
+        assert isinstance(add(client, session, key), Duplicate)
     assert state(client, key) == "released"
 
 
@@ -124,9 +126,20 @@ def test_a_handler_outside_the_open_transaction_completes_at_once(demo, client, 
 
     with Session(engine) as reader, Session(engine.execution_options(isolation_level="AUTOCOMMIT")) as automatic:
         reader.execute(text("SELECT now()"))
-        for handler in with_own_session, lambda work: WRITES["statement"](automatic, work.grant.key):
+        for handler in with_own_session, lambda work: [WRITES[name](automatic, work.grant.key + name) for name in ("statement", "flush")]:
             client.process_once("payments", key := demo.key(), handler)
             assert state(client, key) == "done"
+
+
+def test_a_handler_that_committed_elsewhere_is_not_part_of_the_block(demo, client, engine):
+    def with_own_session(work):
+        with Session(engine) as own, own.begin():
+            own.add(Entry(key=work.grant.key))
+
+    with suppress(ZeroDivisionError), engine.begin():
+        client.process_once("payments", key := demo.key(), with_own_session)
+        raise ZeroDivisionError
+    assert state(client, key) == "done"
 
 
 def test_the_lease_lasts_until_the_commit_and_other_threads_wait(demo, client, engine):
@@ -243,3 +256,35 @@ def test_fastapi_with_a_dependency_that_commits_after_the_response(demo, engine,
     with TestClient(app, raise_server_exceptions=False) as http:
         assert [http.post(f"/{key}", headers={"idempotency-key": key}).status_code for _ in range(3)][1:] == [201, 201]
     assert rows() == [key]
+
+
+@pytest.mark.parametrize("route", ["sync", "async"])
+def test_fastapi_with_a_dependency_that_commits_a_plain_connection(demo, rows, failing_once, route):
+    def sync_connection():
+        with psycopg.connect(demo.dsn) as connection:
+            yield connection
+
+    async def async_connection():
+        with psycopg.connect(demo.dsn) as connection:
+            yield connection
+
+    app, key = fastapi.FastAPI(), demo.key()
+    app.add_middleware(asgi.IdempotencyMiddleware, client=AsyncClient(demo.eu), topic="payments", caller=None, region="eu")
+
+    @app.post("/")
+    def pay(connection=fastapi.Depends(sync_connection if route == "sync" else async_connection)):  # noqa: B008
+        connection.execute("INSERT INTO shop.ledger VALUES (%s)", [key])
+
+    with TestClient(app, raise_server_exceptions=False) as http:
+        replayed = ["idempotent-replayed" in http.post("/", headers={"idempotency-key": key}).headers for _ in range(3)]
+    assert (replayed, rows()) == ([False, False, True], [key])
+
+
+def test_a_handler_that_wrote_and_returned_a_generator_runs_once(demo, client, engine, rows):
+    def handler(work):
+        with Session(engine) as session, session.begin():
+            session.add(Entry(key=work.grant.key))
+        return (n for n in range(2))
+
+    assert client.process_once("payments", key := demo.key(), handler).value == [0, 1]
+    assert (client.process_once("payments", key, handler).result.json(), rows()) == ([0, 1], [key])

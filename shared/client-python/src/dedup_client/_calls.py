@@ -40,13 +40,24 @@ def _path(kind: str, name: str, *rest: str) -> str:
 
 def check(settings: Settings, topic: str, question: Check | str) -> Steps[CheckDecision]:
     question = as_question(Check, question)
-    return read_check((yield from Attempts(settings).ask("POST", topic_path(topic, "checks"), question.write())))
+    decision = read_check((yield from Attempts(settings).ask("POST", topic_path(topic, "checks"), question.write())))
+    if isinstance(decision, Mismatch) and (earlier := question._with_earlier_fingerprint()):
+        return (yield from check(settings, topic, earlier))
+    return decision
 
 
 def check_batch(settings: Settings, topic: str, questions: Iterable[Check | str], detail: Detail) -> Steps[list[CheckDecision | Problem]]:
-    items = [as_question(Check, item).write() for item in questions]
-    answers = yield from ask_batch(settings, topic_path(topic, "checks", "batch"), items, detail=detail)
-    return [Problem.read(answer["problem"]) if "problem" in answer else read_check(answer) for answer in answers]
+    checks = [as_question(Check, item) for item in questions]
+    answers = yield from ask_batch(settings, topic_path(topic, "checks", "batch"), [one.write() for one in checks], detail=detail)
+    decisions = [Problem.read(answer["problem"]) if "problem" in answer else read_check(answer) for answer in answers]
+    for n, one in enumerate(checks):
+        if isinstance(decisions[n], Mismatch) and (earlier := one._with_earlier_fingerprint()):
+            try:
+                decisions[n] = yield from check(settings, topic, earlier)
+            except DedupError as error:
+                # Raising would lose the verdicts of the other items.
+                decisions[n] = error.problem
+    return decisions
 
 
 def claim(settings: Settings, topic: str, question: Claim | str) -> Steps[ClaimDecision]:

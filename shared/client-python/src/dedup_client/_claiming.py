@@ -13,8 +13,10 @@ from typing import Any, Generic, TypeAlias, TypeVar
 from uuid import UUID
 
 from . import _calls as calls
+from . import _endings
 from ._attempts import Settings, Steps
 from ._outcomes import Run, record
+from ._renewal import unrecorded_completion
 from ._shared_keys import note_handler
 from ._transactions import enclosing, pending
 from .broker import Advice
@@ -59,6 +61,18 @@ class Claiming:
         verdict = pending.find_repeat(self._settings, self._topic, claim, enclosing)
         return verdict and claim._review(verdict)
 
+    def _complete_earlier(self, claims: Iterable[Claim]) -> Steps[dict[int, Problem]]:
+        """Sends this process's unrecorded completions of these keys, whose expired leases a claim would take over and run again.
+
+        Returns the problems of those that are still unrecorded, by index.
+        """
+        renewals = {n: one for n, claim in enumerate(claims) if (one := unrecorded_completion(self._settings, self._topic, claim))}
+        endings = [renewal.ending for renewal in renewals.values() if renewal.ending is not None]
+        problems = dict(zip(renewals, (yield from _endings.send(self._settings, endings, self._settings.deadline_s)), strict=True))
+        for n, problem in problems.items():
+            renewals[n].note_attempt(problem)
+        return {n: problem for n, problem in problems.items() if problem and _endings.may_pass(problem)}
+
     def _claim_all(self, items: Sequence[dict[str, Any]], deadline_s: float | None = None) -> Steps[list[Grant | Refusal | Problem]]:
         # Retrying the keys of an unreachable region would use up the leases of the others.
         path = calls.topic_path(self._topic, "claims", "batch")
@@ -93,6 +107,9 @@ class Single(Claiming):
 
     def claim(self) -> Steps[None]:
         if self.refusal is not None:
+            return
+        if unrecorded := (yield from self._complete_earlier([self._claim])):
+            self.refusal = Unsettled(unrecorded[0], ran=False)
             return
         try:
             if refusal := (yield from calls.earlier_refusal(self._settings, self._topic, self._claim)):
@@ -160,7 +177,9 @@ class Batch(Claiming, Generic[M]):
                 return
 
     def claim(self) -> Steps[None]:
-        refusals = yield from calls.earlier_refusals(self._settings, self._topic, [claim for _, claim, _ in self._claims])
+        claims = [claim for _, claim, _ in self._claims]
+        refusals = yield from calls.earlier_refusals(self._settings, self._topic, claims)
+        refusals |= yield from self._complete_earlier(claims)
         for at, refusal in refusals.items():
             self._entries[self._claims[at][0]] = Unsettled(refusal, ran=False) if isinstance(refusal, Problem) else refusal
         self._claims = [one for at, one in enumerate(self._claims) if at not in refusals]

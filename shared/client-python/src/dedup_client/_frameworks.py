@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 import sys
 from collections.abc import Iterable, Mapping
@@ -12,6 +13,7 @@ from ._values import extends
 
 _WERKZEUG = "werkzeug.wrappers.response"
 _DJANGO = "django.http.response"
+_REST_FRAMEWORK = "rest_framework.response"
 _STARLETTE = "starlette.responses"
 # These describe one connection (RFC 9110, section 7.6.1), or are computed when the response is sent.
 _TRANSPORT_HEADERS = {
@@ -61,12 +63,40 @@ def apply_overrides(status: int | str, headers: list[tuple[str, str]], overrides
 def build_response(cls: Any, body: bytes, status: int, headers: Mapping[str, str]) -> Any:
     """Uses the base class's constructor, because subclasses such as `JSONResponse` would encode the body again."""
     if extends(cls, _DJANGO, "HttpResponseBase"):
+        needs_own_state = hasattr(cls, "render")
         response = sys.modules[_DJANGO].HttpResponse(body, status=status, headers=headers)
     else:
         module = _WERKZEUG if extends(cls, _WERKZEUG, "Response") else _STARLETTE
         response = sys.modules[module].Response(body, status, headers)
-    response.__class__ = cls
+        needs_own_state = cls.__call__ is not type(response).__call__
+    # Template responses would look for their template.
+    if not needs_own_state:
+        response.__class__ = cls
     return response
+
+
+def is_rest_framework_response(cls: type) -> bool:
+    return extends(cls, _REST_FRAMEWORK, "Response")
+
+
+def split_rest_framework_response(response: Any) -> list[Any]:
+    """Django REST framework renders after the view returns, in the format that each request accepts. This keeps the data instead."""
+    data = response.data
+    if not isinstance(data, bytes):
+        data = json.loads(json.dumps(data, cls=sys.modules["rest_framework.utils.encoders"].JSONEncoder))
+    headers = {name: value for name, value in _merge(response.items()).items() if name not in ("content-type", "set-cookie")}
+    return [data, response.status_code, headers, response.content_type, response.template_name]
+
+
+def build_rest_framework_response(data: Any, status: int, headers: Mapping[str, str], content_type: Any, template: Any) -> Any:
+    return sys.modules[_REST_FRAMEWORK].Response(data, status, template, headers, content_type=content_type)
+
+
+def rendered(response: Any) -> Any:
+    """Returns a rendered copy of a Django template response, whose original middleware may still change. Other responses are unchanged."""
+    if getattr(response, "is_rendered", True):
+        return response
+    return sys.modules[_DJANGO].HttpResponse(response.rendered_content, status=response.status_code, headers=dict(response.items()))
 
 
 def _body_and_headers(response: Any) -> tuple[bytes, list[tuple[str, str]]]:

@@ -103,7 +103,7 @@ class Run:
 
     def complete_later(self, completion: Complete) -> None:
         if self._client is not None:
-            Renewal(self._client, [self.work]).end(completion, after_s=SLOW_RETRY_S)
+            Renewal(self._client, [self.work]).end(self._topic, completion, after_s=SLOW_RETRY_S)
 
     def raised(self, error: BaseException, *, cancelled: bool = False) -> None:
         if isinstance(error, FailedForGood):

@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import os
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Hashable, Sequence
 from contextvars import copy_context
 from typing import Any, Protocol, TypeVar
 
@@ -19,7 +19,7 @@ from ._endings import Ending
 from ._process import PerProcess
 from .errors import Problem
 from .once import RELEASE_S_MAX, Work, log
-from .questions import Complete, Extend
+from .questions import Claim, Complete, Extend
 
 T = TypeVar("T")
 
@@ -70,6 +70,17 @@ def _retry_extension(work: Work, problem: Problem) -> None:
         work.lost = problem
 
 
+def identity(settings: Settings, topic: str, claim: Claim) -> Hashable:
+    """Equal for claims of the same key."""
+    return settings.urls[0], topic, str(claim.group or "default"), str(claim.key)
+
+
+def unrecorded_completion(settings: Settings, topic: str, claim: Claim) -> Renewal | None:
+    """Returns the renewal that is still trying to complete this key."""
+    completing = _timer.get().completing
+    return completing.get(identity(settings, topic, claim)) if completing else None
+
+
 class Renewal:
     """Keeps leases until `stop` or `end`. It takes them over from any earlier `Renewal`.
 
@@ -83,6 +94,7 @@ class Renewal:
         self.ending: Ending | None = None
         self.sending = False
         self._ending_due = self._ending_deadline = 0.0
+        self._identity: Hashable = None
         for work in works:
             work._renewal = self
         self._timer = _timer.get()
@@ -90,16 +102,21 @@ class Renewal:
 
     def stop(self) -> None:
         self._timer.renewals.discard(self)
+        if self._timer.completing.get(self._identity) is self:
+            self._timer.completing.pop(self._identity, None)
         for work in self.works:
             if work._renewal is self:
                 work._renewed, work._renewal = False, None
 
-    def end(self, ending: Ending, after_s: float = 0) -> None:
+    def end(self, topic: str, ending: Ending, after_s: float) -> None:
         """Sends `ending` instead of extensions, until it is recorded. For a single lease. Takes no lock, so finalizers may call it."""
         self._ending_due = time.monotonic() + after_s
         self._ending_deadline = self._ending_due + ENDING_RETRY_S_MAX
         self.ending = ending
         self.works[0]._renewed = False
+        if isinstance(ending, Complete):
+            self._identity = identity(self.client._settings, topic, self.works[0]._claim)
+            self._timer.completing[self._identity] = self
 
     def is_due(self, now: float) -> bool:
         if self.ending is not None:
@@ -159,6 +176,7 @@ class _Timer:
 
     def __init__(self) -> None:
         self.renewals: set[Renewal] = set()
+        self.completing: dict[Hashable, Renewal] = {}
         self._lock = _threads.new_lock()
         self._running = False
         self._idle_ticks = 0

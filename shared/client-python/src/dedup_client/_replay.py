@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 import inspect
+import json
 import logging
 from collections.abc import Callable
 from typing import Any
 from urllib.parse import quote, unquote
 from weakref import WeakValueDictionary
 
+from . import _control_flow
 from ._classes import full_name
+from ._shared_keys import note_handler
+from ._views import View
 from .broker import Advice
 from .call_errors import ConfigurationError, IdempotencyError, PayloadMismatch, Rejected, ResultUnavailable, RetryLater
 from .decisions import Duplicate, Refusal
@@ -21,6 +25,8 @@ from .serializers import Serializer, TypedJson
 log = logging.getLogger("dedup_client")
 
 _FUNCTION_HEADER = "dedup-function"
+_RAISED_HEADER = "dedup-raised"
+_INJECTED_HEADER = "dedup-injected-response"
 _ERRORS: dict[Advice, type[IdempotencyError]] = {Advice.DEAD_LETTER: Rejected, Advice.STOP: ConfigurationError}
 _VERDICTS = {
     "in_progress": "another call holds the key; retry later",
@@ -43,12 +49,24 @@ class Replayer:
         self._serializer = serializer or TypedJson(function)
         self._returns_none = inspect.signature(function).return_annotation in (None, "None")
         _functions[topic, self.name] = self
+        if group is None:
+            note_handler(topic, function)
 
-    def store(self, value: object) -> StoredResult:
+    def store_signal(self, signal: Exception) -> StoredResult:
+        """For a function that ended with an exception that means success. Duplicates raise an equal one."""
+        try:
+            body = json.dumps(_control_flow.to_data(signal))
+        except Exception:
+            return StoredResult(headers={_FUNCTION_HEADER: quote(self.name)})
+        return StoredResult(b"null", "application/json", None, {_FUNCTION_HEADER: quote(self.name), _RAISED_HEADER: quote(body)})
+
+    def store(self, value: object, view: View) -> StoredResult:
         """Never raises, because the function has finished. A result without a media type marks a value that could not be encoded."""
         headers = {_FUNCTION_HEADER: quote(self.name)}
         try:
-            data = self._serializer.dumps(value)
+            data = self._serializer.dumps(view.to_store(value) if isinstance(self._serializer, TypedJson) else value)
+            if injected := view.injected_state():
+                headers[_INJECTED_HEADER] = quote(json.dumps(injected))
             body = data.encode() if isinstance(data, str) else bytes(memoryview(data))
         except Exception as error:
             log.warning("cannot encode the result of %s (%s); duplicates will raise ResultUnavailable", self.name, _reason(error))
@@ -57,12 +75,20 @@ class Replayer:
             body, "application/json" if isinstance(self._serializer, TypedJson) else "application/octet-stream", None, headers
         )
 
-    def replay(self, duplicate: Duplicate) -> Any:
+    def replay(self, duplicate: Duplicate, view: View) -> Any:
+        value = self._load(duplicate)
+        injected = duplicate.result.headers.get(_INJECTED_HEADER) if duplicate.result else None
+        view.prepare_replay(value, json.loads(unquote(injected)) if injected else None)
+        return value
+
+    def _load(self, duplicate: Duplicate) -> Any:
         stored = duplicate.result or StoredResult()
         if duplicate.outcome == "failed":
             raise FailedForGood((stored.body or b"").decode(errors="replace"), result=duplicate.result)
         author = unquote(stored.headers.get(_FUNCTION_HEADER, ""))
         self._check_author(author)
+        if raised := stored.headers.get(_RAISED_HEADER):
+            raise self._load_signal(raised)
         if duplicate.returned_none:
             return None
         if stored.media_type is None and not stored.body:
@@ -77,6 +103,12 @@ class Replayer:
         except Exception as error:
             message = f"{self.name} already ran for this key, but its result cannot be decoded ({_reason(error)})"
             raise ResultUnavailable(message, code="duplicate") from error
+
+    def _load_signal(self, text: str) -> Exception:
+        try:
+            return _control_flow.from_data(json.loads(unquote(text)))
+        except Exception:
+            return ResultUnavailable(f"{self.name} already ran for this key, in a framework that is not loaded", code="duplicate")
 
     def error(self, result: Refusal | Unsettled) -> IdempotencyError:
         if isinstance(result, Unsettled):

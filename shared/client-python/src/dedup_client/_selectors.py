@@ -18,6 +18,9 @@ from .call_errors import MissingKey
 Selector: TypeAlias = str | Sequence[str] | Callable[..., object]
 Select: TypeAlias = Callable[[inspect.BoundArguments], Any]
 
+MESSAGE_ERRORS = (LookupError, AttributeError, TypeError, ValueError, ArithmeticError)
+"""What a selector raises when a message lacks the expected shape."""
+
 _VARIADIC = (Parameter.VAR_POSITIONAL, Parameter.VAR_KEYWORD)
 _MISSING_ID = re.compile(r"\s*|(?:[\w-]+:)?None|[\w-]+:\s*")
 # What an f-string makes of None, of an empty id next to a colon, and of an object without `__str__`.
@@ -46,7 +49,7 @@ def compile_key(selector: Selector, signature: inspect.Signature) -> Callable[[i
     def key(call: inspect.BoundArguments) -> str:
         try:
             value = select(call)
-        except (LookupError, AttributeError, TypeError) as error:
+        except MESSAGE_ERRORS as error:
             raise MissingKey(f"the idempotency key is missing: {error!r}") from error
         text = _key_text(value)
         if callable(selector) and isinstance(value, str) and _FORMATTED_MISSING_ID.search(text):

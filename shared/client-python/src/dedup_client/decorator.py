@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 import inspect
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass
 from functools import wraps
 from typing import Any, Literal, TypeVar
 
-from . import _default_client, _deferred
+from . import _celery, _default_client, _deferred, _transactions
+from ._control_flow import means_success
 from ._outcomes import RolledBack
 from ._replay import Replayer, log
-from ._selectors import Selector, compile_key, compile_selector
+from ._selectors import MESSAGE_ERRORS, Selector, compile_key, compile_selector
+from ._transactions.watch import has_written
+from ._views import View
 from .aio import AsyncClient
 from .call_errors import Rejected, RetryLater
 from .client import Client
@@ -20,7 +24,7 @@ from .decisions import Duplicate
 from .errors import LeaseLost
 from .fingerprints import fingerprint
 from .once import Done, Failed, Processed, Released, Unsettled, Work
-from .questions import Claim
+from .questions import Claim, Complete, Release
 from .results import StoredResult
 from .serializers import Serializer
 
@@ -76,6 +80,7 @@ def idempotent(
             return type(function)(decorate(function.__func__))
         asynchronous = inspect.iscoroutinefunction(function) or inspect.iscoroutinefunction(type(function).__call__)
         _validate(function, asynchronous, client, on_replay)
+        _transactions.install()
         signature = inspect.signature(function)
         select_key = compile_key(key, signature)
         select_payload = None if payload is None else compile_selector(payload, signature)
@@ -85,10 +90,14 @@ def idempotent(
             call.apply_defaults()
             text = f"{region}:{select_key(call)}" if region else select_key(call)
             try:
-                digest = fingerprint(select_payload(call)) if select_payload else None
-            except (LookupError, AttributeError) as error:
+                data = select_payload(call) if select_payload else None
+            except MESSAGE_ERRORS as error:
                 raise Rejected(f"the payload is missing: {error!r}") from error
-            return Claim(
+            try:
+                digest = fingerprint(data) if select_payload else None
+            except (LookupError, AttributeError, ValueError, ArithmeticError, RecursionError) as error:
+                raise Rejected(f"the payload has no fingerprint: {type(error).__name__}") from error
+            return _FunctionClaim(
                 text,
                 group=group,
                 fingerprint=digest,
@@ -98,7 +107,7 @@ def idempotent(
                 join_transaction=join_transaction,
             )
 
-        runner = _Runner(function, topic, client, claim, Replayer(function, topic, group, serializer), on_replay)
+        runner = _Decorated(function, topic, client, claim, Replayer(function, topic, group, serializer), on_replay)
 
         # Real functions bind as methods, pickle by name, and show frameworks whether they are async.
         def run(*args: Any, **kwargs: Any) -> Any:
@@ -125,7 +134,7 @@ def _validate(function: Any, asynchronous: bool, client: object, on_replay: obje
 
 
 @dataclass(frozen=True)
-class _Runner:
+class _Decorated:
     """Calls one function through `process_once`, which sees only the serialized result."""
 
     function: Callable[..., Any]
@@ -136,63 +145,92 @@ class _Runner:
     on_replay: Callable[[Any, Duplicate], Any] | None
 
     def run(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
-        value = None
+        call = _Call(self, args, kwargs)
 
-        def handler(work: Work) -> StoredResult:
-            nonlocal value
-            token = _work.set(work)
-            try:
-                value = _deferred.resolve(self.function(*args, **kwargs))
-            finally:
-                _work.reset(token)
-            return self.replayer.store(value)
+        def handler(work: Work) -> object:
+            with call.running(work):
+                call.value = _deferred.resolve(self.function(*args, **kwargs), has_written)
+            return call.to_store()
 
         claim = self.claim(*args, **kwargs)
         client = self.client or _default_client.get(self.topic, asynchronous=False)
-        result = client.process_once(self.topic, claim, handler)
-        value, replacement = self._conclude(result, value)
-        return value if replacement is None else replacement
+        replacement = call.conclude(client.process_once(self.topic, claim, handler))
+        return call.value if replacement is None else replacement
 
     async def run_async(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
-        value = None
+        call = _Call(self, args, kwargs)
 
-        async def handler(work: Work) -> StoredResult:
-            nonlocal value
-            token = _work.set(work)
-            try:
-                value = await _deferred.resolve_async(await self.function(*args, **kwargs))
-            finally:
-                _work.reset(token)
-            return self.replayer.store(value)
+        async def handler(work: Work) -> object:
+            with call.running(work):
+                call.value = await _deferred.resolve_async(await self.function(*args, **kwargs), has_written)
+            return call.to_store()
 
         claim = self.claim(*args, **kwargs)
         client = self.client or _default_client.get(self.topic, asynchronous=True)
-        result = await client.process_once(self.topic, claim, handler)
-        value, replacement = self._conclude(result, value)
+        replacement = call.conclude(await client.process_once(self.topic, claim, handler))
         if inspect.isawaitable(replacement):
             replacement = await replacement
-        return value if replacement is None else replacement
+        return call.value if replacement is None else replacement
 
-    def _conclude(self, result: Processed[StoredResult], value: Any) -> tuple[Any, Any]:
-        """Returns the call's value and the replay hook's return value, or raises the call's exception."""
+
+class _Call:
+    def __init__(self, decorated: _Decorated, args: tuple[Any, ...], kwargs: dict[str, Any]) -> None:
+        self._decorated, self._replayer = decorated, decorated.replayer
+        self._view = View(decorated.function, (*args, *kwargs.values()))
+        self._success_signal: Exception | None = None
+        self.value: Any = None
+
+    @contextmanager
+    def running(self, work: Work) -> Iterator[None]:
+        token = _work.set(work)
+        try:
+            yield
+        except Exception as error:
+            if not means_success(error):
+                raise
+            self._success_signal = error
+        finally:
+            _work.reset(token)
+
+    def to_store(self) -> StoredResult:
+        if self._success_signal is not None:
+            return self._replayer.store_signal(self._success_signal)
+        if status := self._view.releasing_status(self.value):
+            return _NoEffect(status=status)
+        return self._replayer.store(self.value, self._view)
+
+    def conclude(self, result: Processed[object]) -> Any:
+        """Sets `value` and returns the replay hook's return value, or raises the call's exception."""
         match result:
-            case Done():
-                return value, None
+            # After a rollback, the application either asked for it or learns of it when it commits.
+            case Done() | Released(error=RolledBack()):
+                pass
             case Duplicate():
-                value = self.replayer.replay(result)
-                return value, self.on_replay(value, result) if self.on_replay else None
-            case Released(error=RolledBack()):
-                # The application asked for the rollback, or learns of it when it commits.
-                return value, None
+                self.value = self._replayer.replay(result, self._view)
+                return self._decorated.on_replay(self.value, result) if self._decorated.on_replay else None
             case Failed() | Released():
                 raise result.error
             case Unsettled(error=LeaseLost() as lost):
-                message = f"{self.replayer.name} was stopped because its lease was lost"
+                message = f"{self._replayer.name} was stopped because its lease was lost"
                 raise RetryLater(message, code=lost.code, retry_after_ms=result.retry_after_ms) from lost
             case Unsettled(error=Exception() as error):
                 raise error
             case Unsettled(finished=True):
                 # An exception would make the broker redeliver a message whose work is done.
-                log.warning("%s finished, but the completion was not recorded: %s", self.replayer.name, result.problem.code)
-                return value, None
-        raise self.replayer.error(result)
+                log.warning("%s finished, but the completion was not recorded: %s", self._replayer.name, result.problem.code)
+            case _:
+                refusal = self._replayer.error(result)
+                _celery.postpone(self._decorated.function, refusal)
+                raise refusal
+        if self._success_signal is not None:
+            raise self._success_signal
+        return None
+
+
+class _NoEffect(StoredResult):
+    """Stands for a response whose status releases the key."""
+
+
+class _FunctionClaim(Claim):
+    def _end(self, end: Complete, value: object) -> Complete | Release:
+        return Release(end.claim_token, f"HTTP status {value.status}") if isinstance(value, _NoEffect) else end

@@ -16,40 +16,85 @@ from ._classes import field_names
 from ._values import is_model, to_json
 
 
+class _Digest(str):
+    """The digest of a value that earlier releases hashed only in part. After a mismatch, the client also tries `earlier`."""
+
+    earlier: str
+
+
 def fingerprint(value: object) -> str:
     """Returns `sha256:` and the digest of a JSON-like value, or raises `TypeError`.
 
     The digest is the same in every process. It ignores the order of object members and set items, the spelling of numbers (`1`, `1.0`,
     `Decimal("1.00")`) and the time zone of an instant. A dataclass or Pydantic model has the digest of a dict of its fields.
+    Every value of a repeated form field counts.
     """
-    return f"sha256:{sha256(_canonical(value).encode(errors='surrogatepass')).hexdigest()}"
+    form = _CanonicalForm(complete=True)
+    digest = _digest(form.of(value))
+    if not form.differs_from_earlier:
+        return digest
+    both = _Digest(digest)
+    both.earlier = _digest(_CanonicalForm(complete=False).of(value))
+    return both
 
 
-def _canonical(value: Any) -> str:
-    match value:
-        case Enum():
-            return _canonical(value.value)
-        case None | bool() | str():
-            return json.dumps(value, ensure_ascii=False)
-        case int() | float() | Decimal():
-            return _number(Decimal(str(value)))
-        case bytes() | bytearray() | memoryview():
-            return f"0x{value.hex()}"
-        case datetime() if value.utcoffset() is not None:
-            return _canonical(value.astimezone(timezone.utc).isoformat())
-        case Mapping():
-            return "{" + ",".join(sorted(f"{_member_name(key)}:{_canonical(item)}" for key, item in value.items())) + "}"
-        case list() | tuple() | deque():
-            return "[" + ",".join(map(_canonical, value)) + "]"
-        case set() | frozenset():
-            return "[" + ",".join(sorted(map(_canonical, value))) + "]"
-    return _canonical(_simplify(value))
+def _digest(text: str) -> str:
+    return f"sha256:{sha256(text.encode(errors='surrogatepass')).hexdigest()}"
 
 
-def _member_name(key: object) -> str:
-    """Quotes other keys as JSON does, so that a payload keeps its digest after it passes through a broker."""
-    text = _canonical(key)
-    return text if text.startswith('"') else json.dumps(text)
+class _CanonicalForm:
+    def __init__(self, *, complete: bool) -> None:
+        """Without `complete`, this omits the content that earlier releases overlooked."""
+        self._complete = complete
+        self.differs_from_earlier = False
+
+    def of(self, value: Any) -> str:
+        match value:
+            case Enum():
+                return self.of(value.value)
+            case None | bool() | str():
+                return json.dumps(value, ensure_ascii=False)
+            case int() | float() | Decimal():
+                return _number(Decimal(str(value)))
+            case bytes() | bytearray() | memoryview():
+                return f"0x{value.hex()}"
+            case datetime() if value.utcoffset() is not None:
+                return self.of(value.astimezone(timezone.utc).isoformat())
+            case Mapping():
+                members = self._with_overlooked(value, value)
+                return "{" + ",".join(sorted(f"{self._member_name(key)}:{self.of(item)}" for key, item in members.items())) + "}"
+            case list() | tuple() | deque():
+                return "[" + ",".join(map(self.of, value)) + "]"
+            case set() | frozenset():
+                return "[" + ",".join(sorted(map(self.of, value))) + "]"
+        return self.of(self._with_overlooked(value, _simplify(value)))
+
+    def _member_name(self, key: object) -> str:
+        """Quotes other keys as JSON does, so that a payload keeps its digest after it passes through a broker."""
+        text = self.of(key)
+        return text if text.startswith('"') else json.dumps(text)
+
+    def _with_overlooked(self, value: Any, members: Any) -> Any:
+        if type(value) is dict or not self._complete or not (overlooked := _overlooked(value)):
+            return members
+        self.differs_from_earlier = True
+        return dict(members.items()) | overlooked
+
+
+def _overlooked(value: Any) -> dict[Any, Any]:
+    """Returns the content that a mapping's `items` or a class's declared fields do not show."""
+    cls = type(value)
+    if isinstance(value, Mapping):
+        # The multi-valued dicts of Django, Werkzeug and Starlette, of aiohttp, and of httpx.
+        get_all = next((getattr(value, name) for name in ("getlist", "getall", "get_list") if hasattr(cls, name)), None)
+        return {key: values for key in value if len(values := get_all(key)) > 1} if get_all else {}
+    # Pydantic 1 keeps extra fields in the instance's dict, as does an undecorated subclass of a dataclass.
+    is_pydantic_1 = is_model(cls) and not hasattr(cls, "model_fields")
+    if is_pydantic_1 or (dataclasses.is_dataclass(cls) and ("__dataclass_fields__" not in vars(cls) or not field_names(cls))):
+        fields = field_names(cls)
+        members = getattr(value, "__dict__", {}).items()
+        return {name: item for name, item in members if name not in fields and not name.startswith("_") and not hasattr(cls, name)}
+    return {}
 
 
 def _number(number: Decimal) -> str:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Mapping
-from dataclasses import KW_ONLY, dataclass
+from dataclasses import KW_ONLY, dataclass, replace
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Literal, TypeAlias, TypeVar
 
@@ -12,6 +12,8 @@ from .results import StoredResult
 
 if TYPE_CHECKING:
     from .decisions import Refusal
+
+S = TypeVar("S", bound="Question")
 
 Detail: TypeAlias = Literal["full", "token", "verdict"]
 """How much a batch answers for each item. `token`: the verdict, and of a claim its token and fence. A duplicate's outcome: only `full`."""
@@ -59,6 +61,11 @@ class Question:
     def write(self) -> dict[str, Any]:
         return asked(self)
 
+    def _with_earlier_fingerprint(self: S) -> S | None:
+        """The same request with the digest that earlier releases computed for its payload, if that differs."""
+        earlier = getattr(self.fingerprint, "earlier", None)
+        return replace(self, fingerprint=earlier) if earlier else None
+
 
 @dataclass(frozen=True)
 class Check(Question):
@@ -90,7 +97,7 @@ class Claim(Question):
 
     def _fallback(self, *, needs_caller: bool = False) -> Claim | None:
         """A second claim to try after a `Mismatch`. With `needs_caller`, a request without a caller has none."""
-        return None
+        return self._with_earlier_fingerprint()
 
     def _review(self, refusal: Refusal) -> Refusal:
         """The verdict to return when the key was not granted."""

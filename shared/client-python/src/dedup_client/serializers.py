@@ -19,7 +19,7 @@ from uuid import UUID
 from zoneinfo import ZoneInfo
 
 from ._classes import ClassIndex, field_names, kind_of
-from ._frameworks import build_response
+from ._frameworks import build_response, build_rest_framework_response, is_rest_framework_response, rendered, split_rest_framework_response
 from .results import StoredResult
 
 _TAG = "$dedup"
@@ -80,8 +80,10 @@ class TypedJson:
         head = [kind, self._classes.remember(type(value))]
         if kind == "enum":
             return [*head, value.value]
+        if is_rest_framework_response(type(value)):
+            return ["rest-framework-response", *split_rest_framework_response(value)]
         if kind == "response":
-            return [*head, StoredResult.encode(value)]
+            return [*head, StoredResult.encode(rendered(value))]
         fields = {name: getattr(value, name) for name in field_names(type(value))}
         if kind == "model":
             explicit = value.model_fields_set if hasattr(value, "model_fields_set") else value.__fields_set__
@@ -102,6 +104,8 @@ class TypedJson:
                 return _build_model(self._classes.find("model", name, fields), fields, set(explicit), private)
             case ["model-json", name, text]:
                 return self._classes.find("model", name).model_validate_json(text)
+            case ["rest-framework-response", *arguments]:
+                return build_rest_framework_response(*arguments)
             case ["response", name, stored]:
                 headers = stored.headers | ({"content-type": stored.media_type} if stored.media_type else {})
                 return build_response(self._classes.find("response", name), stored.body, stored.status, headers)

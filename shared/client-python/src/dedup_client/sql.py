@@ -1,28 +1,29 @@
-"""For callers whose tables are in the database of a key's home (psycopg 3): ask in the transaction of the effect, and it happens once.
+"""For callers whose tables are in the key's home database: check the key in the transaction of the effect, and the effect happens once.
 
     with psycopg.connect(dsn) as connection:
         run_once(connection, "payments", key, lambda: connection.execute("UPDATE accounts SET …"))
 
-No statement here is prepared, so a transaction pooler is fine; your own statements need `connection.prepare_threshold = None` with one
-that does not follow prepared statements (PgBouncer before 1.21).
+`connection` is a psycopg 3 connection, a SQLAlchemy session or connection, or a Django connection.
+
+On psycopg's own connection, no statement here is prepared, so a transaction pooler is fine. Your own statements need
+`connection.prepare_threshold = None` with a pooler that does not track prepared statements (PgBouncer before 1.21).
 """
 
 from __future__ import annotations
 
 import asyncio
+import json
 import random
 import time
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from typing import Any
 
 import psycopg
-from psycopg.pq import TransactionStatus
-from psycopg.rows import RowMaker
-from psycopg.types.json import Jsonb
 
-from . import _times
+from . import _times, _transactions
 from ._deferred import resolve, resolve_async
-from .decisions import CheckDecision, First, Settled, read_check
+from ._sql_connections import adapt, adapt_async
+from .decisions import CheckDecision, First, Mismatch, Settled, read_check
 from .machines import Event, EventAnswer
 from .questions import Check, as_question
 from .results import StoredResult
@@ -33,95 +34,127 @@ Row = Mapping[str, Any]
 
 # Busy key, old snapshot, deadlock, a primary not confirmed yet: nothing was done, and it may work in a moment.
 RETRYABLE = ("55P03", "40001", "40P01", "DD003")
+# Only a new transaction gets a new snapshot and frees the locks that it already holds.
+_RETRYABLE_IN_SAVEPOINT = ("55P03", "DD003")
 TRIES = 6
 BACKOFF_S = 0.02
 RESULT = frozenset(("result_status", "result_media_type", "result_body"))
+_JSON_COLUMNS = ("result_headers", "previous")
 
 
 class _InvalidTime(psycopg.DataError, ValueError):
-    """Has the SQLSTATE of the functions' own invalid arguments, so that a consumer stops instead of blaming the message."""
+    """Has the SQLSTATE of the functions' own invalid arguments."""
 
     sqlstate = "DD011"
 
 
-def check(connection: Connection, topic: str, question: Check | str) -> CheckDecision:
-    """Asks in the open transaction. `First`: do the work in it too. After any error roll back."""
-    return read_check(_result(_rows(connection, *_check(topic, question))[0]))
+def check(connection: Any, topic: str, question: Check | str) -> CheckDecision:
+    """Checks the key in the open transaction. After `First`, do the work in the same transaction. After any error, roll back."""
+    question = as_question(Check, question)
+    decision = _verdict(adapt(connection).rows(*_check(topic, question))[0])
+    if isinstance(decision, Mismatch) and (earlier := question._with_earlier_fingerprint()):
+        return check(connection, topic, earlier)
+    return decision
 
 
-async def check_async(connection: AsyncConnection, topic: str, question: Check | str) -> CheckDecision:
-    return read_check(_result((await _rows_async(connection, *_check(topic, question)))[0]))
+async def check_async(connection: Any, topic: str, question: Check | str) -> CheckDecision:
+    question = as_question(Check, question)
+    decision = _verdict((await adapt_async(connection).rows(*_check(topic, question)))[0])
+    if isinstance(decision, Mismatch) and (earlier := question._with_earlier_fingerprint()):
+        return await check_async(connection, topic, earlier)
+    return decision
 
 
-def check_many(connection: Connection, topic: str, keys: Iterable[str], group: str = "default") -> list[CheckDecision]:
-    """Checks of at most 1,000 keys, answered in their order; better than many single ones in a transaction."""
-    return [read_check(_result(row)) for row in _rows(connection, *_check_many(topic, keys, group))]
+def check_many(connection: Any, topic: str, keys: Iterable[str], group: str = "default") -> list[CheckDecision]:
+    """Checks at most 1,000 keys and returns their verdicts in order. Prefer it to many single checks in one transaction."""
+    return [_verdict(row) for row in adapt(connection).rows(*_check_many(topic, keys, group))]
 
 
-async def check_many_async(connection: AsyncConnection, topic: str, keys: Iterable[str], group: str = "default") -> list[CheckDecision]:
-    return [read_check(_result(row)) for row in await _rows_async(connection, *_check_many(topic, keys, group))]
+async def check_many_async(connection: Any, topic: str, keys: Iterable[str], group: str = "default") -> list[CheckDecision]:
+    return [_verdict(row) for row in await adapt_async(connection).rows(*_check_many(topic, keys, group))]
 
 
-def complete(connection: Connection, claim_token: str, result: StoredResult | None = None) -> Settled:
-    """Ends a claim together with its effect. Call it first, and leave the effect out if the answer is `replayed`."""
-    return Settled.read(_rows(connection, *_complete(claim_token, result))[0])
+def complete(connection: Any, claim_token: str, result: StoredResult | None = None) -> Settled:
+    """Ends a claim together with its effect. Call it first, and skip the effect if the result is `replayed`."""
+    return Settled.read(adapt(connection).rows(*_complete(claim_token, result))[0])
 
 
-async def complete_async(connection: AsyncConnection, claim_token: str, result: StoredResult | None = None) -> Settled:
-    return Settled.read((await _rows_async(connection, *_complete(claim_token, result)))[0])
+async def complete_async(connection: Any, claim_token: str, result: StoredResult | None = None) -> Settled:
+    return Settled.read((await adapt_async(connection).rows(*_complete(claim_token, result)))[0])
 
 
-def apply_event(connection: Connection, machine: str, event: Event) -> EventAnswer:
-    """Moves an entity in the open transaction, together with rows of yours. After any error roll back."""
-    return _told(_rows(connection, *_apply_event(machine, event))[0])
+def apply_event(connection: Any, machine: str, event: Event) -> EventAnswer:
+    """Applies an event in the open transaction, together with your own changes. After any error, roll back."""
+    return _told(adapt(connection).rows(*_apply_event(machine, event))[0])
 
 
-async def apply_event_async(connection: AsyncConnection, machine: str, event: Event) -> EventAnswer:
-    return _told((await _rows_async(connection, *_apply_event(machine, event)))[0])
+async def apply_event_async(connection: Any, machine: str, event: Event) -> EventAnswer:
+    return _told((await adapt_async(connection).rows(*_apply_event(machine, event)))[0])
 
 
-def run_once(connection: Connection, topic: str, question: Check | str, effect: Callable[[], object]) -> CheckDecision:
-    """The whole transaction: asks, has the effect if it is the first, commits; again where nothing was done. Then tell the broker."""
-    tried = 0
+def run_once(connection: Any, topic: str, question: Check | str, effect: Callable[[], object]) -> CheckDecision:
+    """Checks the key and, if it is new, runs the effect in the same transaction. The effect must not commit or roll back.
+
+    If a SQLAlchemy or Django transaction is open, this joins it with a savepoint, and the caller commits. Otherwise, this commits.
+    A check that meets a busy key is retried. Errors after the effect has started are raised, so that it never runs twice in one call.
+    """
+    database, retries = adapt(connection), _Retries()
     while True:
-        tried += 1
-        _need_none(connection)
+        retries.begin(joining=database.is_joining())
         try:
-            with connection.transaction():
+            with database.transaction():
                 decision = check(connection, topic, question)
                 if isinstance(decision, First):
-                    resolve(effect())
-                    _need_no_error(connection)
+                    retries.effect_started = True
+                    with _watch() as watch:
+                        resolve(effect())
+                    database.prepare_commit(watch)
             return decision
-        except psycopg.Error as error:
-            pause_s = _pause_s(error, tried)
+        except Exception as error:
+            pause_s = retries.pause_s(error)
         time.sleep(pause_s)
 
 
-async def run_once_async(
-    connection: AsyncConnection, topic: str, question: Check | str, effect: Callable[[], Awaitable[object]]
-) -> CheckDecision:
-    tried = 0
+async def run_once_async(connection: Any, topic: str, question: Check | str, effect: Callable[[], Awaitable[object]]) -> CheckDecision:
+    database, retries = adapt_async(connection), _Retries()
     while True:
-        tried += 1
-        _need_none(connection)
+        retries.begin(joining=database.is_joining())
         try:
-            async with connection.transaction():
+            async with database.transaction():
                 decision = await check_async(connection, topic, question)
                 if isinstance(decision, First):
-                    await resolve_async(effect())
-                    _need_no_error(connection)
+                    retries.effect_started = True
+                    with _watch() as watch:
+                        await resolve_async(effect())
+                    await database.prepare_commit(watch)
             return decision
-        except psycopg.Error as error:
-            pause_s = _pause_s(error, tried)
+        except Exception as error:
+            pause_s = retries.pause_s(error)
         await asyncio.sleep(pause_s)
 
 
-def _pause_s(error: psycopg.Error, tried: int) -> float:
-    """Before the next try; raises the error where none would help."""
-    if error.sqlstate not in RETRYABLE or tried == TRIES:
-        raise error
-    return random.uniform(0.5, 1) * BACKOFF_S * (1 << tried)
+def _watch() -> _transactions.Watch:
+    _transactions.install()
+    return _transactions.Watch([])
+
+
+class _Retries:
+    def __init__(self) -> None:
+        self.effect_started = False
+        self._tries = 0
+        self._retryable: tuple[str, ...] = ()
+
+    def begin(self, *, joining: bool) -> None:
+        self._tries += 1
+        self._retryable = _RETRYABLE_IN_SAVEPOINT if joining else RETRYABLE
+
+    def pause_s(self, error: Exception) -> float:
+        """Returns the time until the next try, or raises the error."""
+        # SQLAlchemy and Django wrap the driver's error.
+        states = [getattr(one, name, None) for one in (error, error.__cause__) for name in ("sqlstate", "pgcode")]
+        if self.effect_started or self._tries == TRIES or not any(state in self._retryable for state in states):
+            raise error
+        return random.uniform(0.5, 1) * BACKOFF_S * (1 << self._tries)
 
 
 def _asked(what: Check | Event, moment: str) -> dict[str, Any]:
@@ -167,54 +200,20 @@ def _complete(claim_token: str, result: StoredResult | None) -> tuple[str, Seque
     result = result or StoredResult()
     headers = result.write().get("headers")
     return (
-        "SELECT * FROM dedup.complete(%s, result_media_type => %s, result_status => %s::int, result_headers => %s, result_body => %s)",
-        [claim_token, result.media_type, result.status, Jsonb(headers) if headers else None, result.body],
+        "SELECT * FROM dedup.complete(%s, result_media_type => %s, result_status => %s::int,"
+        " result_headers => %s::text::jsonb, result_body => %s)",
+        [claim_token, result.media_type, result.status, json.dumps(headers) if headers else None, result.body],
     )
 
 
-def _present(cursor: Any) -> RowMaker[Row]:
-    """What is not null of each row: as REST leaves out what does not apply."""
-    names = [column.name for column in cursor.description or ()]
-    return lambda values: {name: value for name, value in zip(names, values, strict=True) if value is not None}
-
-
-def _rows(connection: Connection, statement: str, values: Sequence[Any]) -> list[Row]:
-    _need_transaction(connection)
-    with connection.cursor(row_factory=_present) as cursor:
-        return cursor.execute(statement, values, prepare=False).fetchall()
-
-
-async def _rows_async(connection: AsyncConnection, statement: str, values: Sequence[Any]) -> list[Row]:
-    _need_transaction(connection)
-    async with connection.cursor(row_factory=_present) as cursor:
-        return await (await cursor.execute(statement, values, prepare=False)).fetchall()
-
-
-def _need_transaction(connection: Connection | AsyncConnection) -> None:
-    # The record would be committed at once, and the effect lost if the caller died before it.
-    if connection.autocommit and connection.info.transaction_status == TransactionStatus.IDLE:
-        raise psycopg.ProgrammingError("autocommit is on: open a transaction first, with connection.transaction()")
-
-
-def _need_none(connection: Connection | AsyncConnection) -> None:
-    # In an open one (any earlier SELECT opens it) nothing would be committed here, and the message acknowledged all the same.
-    if connection.info.transaction_status != TransactionStatus.IDLE:
-        raise psycopg.ProgrammingError("a transaction is already open: commit it first, or use check() in it")
-
-
-def _need_no_error(connection: Connection | AsyncConnection) -> None:
-    # Postgres would silently turn the commit into a rollback, and the caller would acknowledge the message.
-    if connection.info.transaction_status == TransactionStatus.INERROR:
-        raise psycopg.errors.InFailedSqlTransaction("the effect caught a database error, so nothing was committed; use a savepoint")
-
-
-def _result(row: Row) -> Row:
-    """The row as REST would say it."""
-    answer = dict(row)
+def _verdict(row: Row) -> CheckDecision:
+    """Converts the row to the form that REST returns."""
+    # Django leaves jsonb as text.
+    answer = {name: json.loads(value) if name in _JSON_COLUMNS and isinstance(value, str) else value for name, value in row.items()}
     if not RESULT.isdisjoint(row):
-        body = row.get("result_body")
-        result = StoredResult(body, row.get("result_media_type"), row.get("result_status"), row.get("result_headers") or {})
+        body = bytes(row["result_body"]) if "result_body" in row else None
+        result = StoredResult(body, row.get("result_media_type"), row.get("result_status"), answer.get("result_headers") or {})
         answer["result"] = result.write()
     if "of_index" in row:
         answer["of_index"] -= 1
-    return answer
+    return read_check(answer)

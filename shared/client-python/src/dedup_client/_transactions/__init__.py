@@ -1,6 +1,8 @@
 """Ties claims to the application's database transactions: a claim completes on commit and is released on rollback.
 
-A handler's claim joins the transactions that are still open when it returns, if it wrote in them or ran inside their `with` block.
+A handler's claim joins the transactions that are still open when it returns, if it wrote in them. If it wrote nowhere,
+the claim joins those whose `with` block it ran in.
+
 `watch` finds those transactions, `pending` holds the claims, and one module for each framework reports its events.
 """
 

@@ -11,7 +11,7 @@ from typing import Literal, TypeAlias
 
 from .._attempts import Settings
 from .._process import PerProcess
-from .._renewal import SLOW_RETRY_S, Renewal, Sender, send_endings
+from .._renewal import SLOW_RETRY_S, Renewal, Sender, identity, send_endings
 from ..decisions import Duplicate, Mismatch
 from ..once import Work, log
 from ..questions import Claim, Complete, Release
@@ -111,9 +111,9 @@ class PendingClaim:
         self.fate: Fate | None = None
         self.waiting_for: list[Transaction] = []
         self.joined: weakref.WeakSet[Transaction] = weakref.WeakSet()
-        self._work, self._completion = work, completion
+        self._topic, self._work, self._completion = topic, work, completion
         self._reported_idle = False
-        self._key = _identity(client._settings, topic, work._claim)
+        self._key = identity(client._settings, topic, work._claim)
         self._index = _by_key.get()
         self._index[self._key] = self
         self.renewal = Renewal(client, [work], self._is_wanted)
@@ -133,7 +133,7 @@ class PendingClaim:
         else:
             release = Release(self._completion.claim_token, "the transaction was rolled back")
             # The delay leaves the first attempt to `record`.
-            self.renewal.end(self._completion if fate == "committed" else release, after_s=SLOW_RETRY_S)
+            self.renewal.end(self._topic, self._completion if fate == "committed" else release, after_s=SLOW_RETRY_S)
         return True
 
     def verdict_for(self, repeat: Claim) -> Duplicate | Mismatch:
@@ -168,7 +168,7 @@ def note_use(transactions: Iterable[Transaction]) -> None:
 def find_repeat(settings: Settings, topic: str, claim: Claim, enclosing: Callable[[], list[Transaction]]) -> Duplicate | Mismatch | None:
     """Returns the verdict for a key that waits for the caller's own transaction. The service would say `in_progress` until it ends."""
     index = _by_key.get()
-    pending = index.get(_identity(settings, topic, claim)) if index else None
+    pending = index.get(identity(settings, topic, claim)) if index else None
     if pending is not None and any(transaction in pending.joined for transaction in (*enclosing(), *_open_here())):
         return pending.verdict_for(claim)
     return None
@@ -176,7 +176,3 @@ def find_repeat(settings: Settings, topic: str, claim: Claim, enclosing: Callabl
 
 def _open_here() -> list[Transaction]:
     return [transaction for reference in _used_here.get() if (transaction := reference()) and transaction.is_open]
-
-
-def _identity(settings: Settings, topic: str, claim: Claim) -> Hashable:
-    return settings.urls[0], topic, str(claim.group or "default"), str(claim.key)

@@ -172,6 +172,8 @@ def _on_flush(session: Any, _: object) -> None:
     if transaction := _transactions.find(session):
         transaction.touch()
         successors = [successor for connection in connections_of(session) if (successor := _transaction_of(connection))]
+        watch.note_flush(transaction)
+        note_use(successors)
         _record(transaction.settle_innermost("committed", successors))
 
 

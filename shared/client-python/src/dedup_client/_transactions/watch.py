@@ -25,7 +25,8 @@ class Watch:
     """Collects the writes of the code in its `with` block, and of the tasks and threads that inherit that code's context."""
 
     def __init__(self, enclosing: list[Transaction]) -> None:
-        self._transactions = dict.fromkeys(enclosing)
+        self._enclosing = enclosing
+        self._transactions: dict[Transaction, None] = {}
         self._parent: Watch | None = None
         self._is_active = False
         self.has_written = False
@@ -43,12 +44,18 @@ class Watch:
         if _current.get() is self:
             _current.set(self._parent)
 
+    def join(self, transaction: Transaction) -> None:
+        self._transactions[transaction] = None
+
     def open_transactions(self) -> list[Transaction]:
-        return [transaction for transaction in list(self._transactions) if transaction.is_open]
+        """A handler that has written elsewhere is not part of the enclosing transactions, whose rollback would not undo its work."""
+        joined = dict.fromkeys(() if self.has_written else self._enclosing) | self._transactions
+        return [transaction for transaction in joined if transaction.is_open]
 
     def settle_doomed(self) -> list[PendingClaim]:
         """Ends the claims that a database error has undone, so that their messages are not acknowledged."""
-        return [claim for one in self.open_transactions() if one.is_doomed() for claim in one.settle_innermost("rolled back")]
+        doomed = [one for one in {*self._enclosing, *self._transactions} if one.is_open and one.is_doomed()]
+        return [claim for one in doomed for claim in one.settle_innermost("rolled back")]
 
 
 def is_watching() -> bool:
@@ -69,7 +76,15 @@ def note_write(find: Callable[[], Transaction | None]) -> None:
         if watch._is_active:
             watch.has_written = True
             if transaction is not None:
-                watch._transactions[transaction] = None
+                watch.join(transaction)
+        watch = watch._parent
+
+
+def note_flush(transaction: Transaction) -> None:
+    """A session's changes have become statements, which were noted for their connections."""
+    watch = _current.get()
+    while watch is not None:
+        watch._transactions.pop(transaction, None)
         watch = watch._parent
 
 

@@ -14,6 +14,7 @@ from .._lease import AsyncLease
 from ..errors import FailedForGood
 from ..once import Unsettled
 from .capture import DRAIN_S_MAX, RECORD_S_MAX, Capture, Ending
+from .dependencies import Dependencies
 from .framework_errors import observe_errors, with_error_handler
 from .messages import NO_RESPONSE, Response
 from .replies import NOT_ENFORCED, failure_response
@@ -62,6 +63,18 @@ class Exchange:
         self._disconnected_at: float | None = None
 
     async def run(self, app: App, scope: Scope, body: bytes) -> None:
+        self._dependencies = Dependencies(scope)
+        try:
+            await self._run(app, scope, body)
+        except GeneratorExit:
+            # A coroutine that is being destroyed cannot await anything.
+            raise
+        except BaseException as error:
+            await self._dependencies.end(error)
+            raise
+        await self._dependencies.end(None)
+
+    async def _run(self, app: App, scope: Scope, body: bytes) -> None:
         # The scope is not copied, because outer middleware reads what the router adds to it.
         if extensions := scope.get("extensions"):
             scope["extensions"] = {name: value for name, value in extensions.items() if name not in _FILE_EXTENSIONS}
@@ -127,6 +140,7 @@ class Exchange:
         self._ended = True
         match Ending.COMPLETE if self._failed_for_good else capture.ending():
             case Ending.COMPLETE:
+                self._dependencies.join(self._lease.watch)
                 recorded = await self._lease.complete(capture.result(), failed=capture.status >= 400, deadline_s=RECORD_S_MAX)
                 self._enforced &= not isinstance(recorded, Unsettled)
             case Ending.RELEASE:
