@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
 import inspect
 import sys
-from collections.abc import Callable, Iterable
+import threading
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from ._frameworks import is_response, tuple_status
@@ -12,13 +14,14 @@ from ._values import extends
 from ._web.claims import FIRST_ONLY, RELEASE_ON
 
 _REPLAYED = "idempotent-replayed"
+_DJANGO_REQUESTS = ("django.http", "HttpRequest"), ("rest_framework.request", "Request")
 
 
 class View:
     """One call of a function that may be a view. For any other function, nothing here has an effect."""
 
-    def __init__(self, function: Callable[..., Any], arguments: Iterable[Any]) -> None:
-        self._function = function
+    def __init__(self, function: Callable[..., Any], arguments: Sequence[Any]) -> None:
+        self._function, self._arguments = function, arguments
         # FastAPI passes a response on which the route can set a status and headers.
         self._injected = next((one for one in arguments if extends(type(one), "starlette.responses", "Response")), None)
         self._headers_before = self._injected.headers.items() if self._injected else []
@@ -44,7 +47,8 @@ class View:
     def prepare_replay(self, value: Any, injected_state: list[Any] | None) -> None:
         response = value[0] if type(value) is tuple and value else value
         if is_response(type(response)):
-            _mark_replayed(response)
+            if self._is_serving():
+                _mark_replayed(response)
         elif self._injected is not None:
             status, headers = injected_state or (None, [])
             self._injected.status_code = status or self._injected.status_code
@@ -66,14 +70,25 @@ class View:
         """Elsewhere, `("order-1", 503)` is data."""
         return type(value) is tuple and len(value) in (2, 3) and (is_response(type(value[0])) or self._is_flask_view())
 
+    def _is_serving(self) -> bool:
+        """False for a direct call, as in a script or unit test, which gets a response equal to the first."""
+        has_django_request = any(extends(type(one), *name) for one in self._arguments for name in _DJANGO_REQUESTS)
+        # FastAPI calls a route in its event loop or its thread pool, and need not pass the request.
+        in_asgi = asyncio._get_running_loop() is not None or threading.current_thread().name.startswith("AnyIO")
+        return has_django_request or in_asgi or _in_flask_request()
+
     def _is_flask_view(self) -> bool:
-        flask: Any = sys.modules.get("flask")
-        if not (hasattr(flask, "has_request_context") and flask.has_request_context()):
+        if not _in_flask_request():
             return False
+        flask = sys.modules["flask"]
         view = flask.current_app.view_functions.get(flask.request.endpoint)
         methods = [getattr(getattr(view, "view_class", None), name, None) for name in (flask.request.method.lower(), "dispatch_request")]
         own = inspect.unwrap(self._function)
         return any(one is not None and inspect.unwrap(one) is own for one in (view, *methods))
+
+
+def _in_flask_request() -> bool:
+    return bool(getattr(sys.modules.get("flask"), "has_request_context", bool)())
 
 
 def _replayable(headers: Any) -> list[tuple[str, str]]:
