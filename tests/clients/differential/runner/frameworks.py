@@ -34,7 +34,7 @@ YES_NO = ("yes", "no")
 
 # These options apply to a whole server or worker.
 PROCESS_OPTIONS = ("server", "ATOMIC_REQUESTS", "pool")
-SUBSET_SIZE = 12
+SUBSET_SIZE = 9
 
 
 @dataclass(frozen=True)

@@ -2,11 +2,23 @@
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
+from enum import Enum
 
 from .frameworks import Setup
 from .script import DUPLICATE, LAST, SCRIPT, Event, Reply
 
 STREAMS = ("StreamingHttpResponse", "StreamingResponse", "generator")
+
+
+class Caveat(Enum):
+    """Documented behaviour that a set-up met. The table shows each as a footnote."""
+
+    STORED_ERROR = (
+        "A 500 is [stored and replayed](http-idempotency.md#key-sources), so the sender has to retry it with a new key. "
+        "To retry with the same key, add 500 to `release_on`."
+    )
+    WEBHOOK_REDIRECT = "Only 2xx acknowledges a webhook. After a redirect, the redelivery runs the handler."
+    STREAM = "The decorator cannot store a streamed response. The duplicate is skipped and gets an error."
 
 
 @dataclass(frozen=True)
@@ -32,34 +44,53 @@ class Result:
     setup: Setup
     refusal: str | None
     violations: list[str]
-    needed_new_key: bool = False
+    caveats: frozenset[Caveat] = frozenset()
 
 
 def compare(setup: Setup, plain: Outcomes, dedup: Outcomes) -> Result:
-    violations = [
-        f"{event.name}: {problem}\n      plain: {plain[event]}\n      dedup: {dedup[event]}"
-        for event in SCRIPT
-        for problem in (*_test_errors(event, plain[event], dedup[event]), *_violations(setup, event, plain[event], dedup[event]))
-    ]
-    return Result(setup, None, violations, any(reply and reply.needed_new_key for each in dedup.values() for reply in each.replies))
+    violations, caveats = [], set()
+    for event in SCRIPT:
+        without, outcome = plain[event], dedup[event]
+        problems = [*_test_errors(event, without, outcome), *_violations(event, without, outcome)]
+        if difference := _replay_difference(event, without, outcome):
+            if caveat := _documented_cause(setup, outcome):
+                caveats.add(caveat)
+            else:
+                problems.append(difference)
+        if any(reply and reply.needed_new_key for reply in outcome.replies):
+            caveats.add(Caveat.STORED_ERROR)
+        if problems:
+            violations.append(f"{event.name}: {'; '.join(problems)}\n      plain: {without}\n      dedup: {outcome}")
+    return Result(setup, None, violations, frozenset(caveats))
 
 
-def _violations(setup: Setup, event: Event, plain: Outcome, dedup: Outcome) -> Iterator[str]:
+def _violations(event: Event, plain: Outcome, dedup: Outcome) -> Iterator[str]:
+    """These three properties have no exceptions."""
     if event.unusable_key is None and plain.rows and not dedup.rows:
         yield "the message was lost"
     if dedup.runs > plain.runs:
         yield "the handler ran more often"
     if None in dedup.replies or dedup.stopped_consumer:
         yield "the consumer did not reach the end"
-    elif event.unusable_key is None and _succeeded(plain) and not _succeeded(dedup):
-        yield "the delivery failed"
-    if event == DUPLICATE:
-        first, second = dedup.replies
-        if (dedup.runs, dedup.rows) != (1, 1):
-            yield "the duplicate was not suppressed"
-        # A stream may not be stored. Its duplicate then gets an error, never another success.
-        elif second != first and not (setup.options.get("response") in STREAMS and second and not second.succeeded):
-            yield "the duplicate got another response"
+
+
+def _replay_difference(event: Event, plain: Outcome, dedup: Outcome) -> str | None:
+    if event == DUPLICATE and (dedup.runs, dedup.rows) != (1, 1):
+        return "the duplicate was not suppressed"
+    if event == DUPLICATE and dedup.replies[0] != dedup.replies[1]:
+        return "the duplicate got another response"
+    if event.unusable_key is None and _succeeded(plain) and not _succeeded(dedup):
+        return "the delivery failed"
+    return None
+
+
+def _documented_cause(setup: Setup, dedup: Outcome) -> Caveat | None:
+    integration, response, last = setup.options["integration"], setup.options.get("response"), dedup.replies[-1]
+    if integration == "decorator on the view" and response in STREAMS and dedup.runs == dedup.rows == 1 and last and not last.succeeded:
+        return Caveat.STREAM
+    if integration == "webhook middleware" and response == "redirect" and last and last.succeeded:
+        return Caveat.WEBHOOK_REDIRECT
+    return None
 
 
 def _succeeded(outcome: Outcome) -> bool:

@@ -3,13 +3,10 @@
 from collections.abc import Iterable, Sequence
 
 from .frameworks import FRAMEWORKS
-from .properties import Result
+from .properties import Caveat, Result
 
 BEGIN, END = "<!-- python:begin -->\n", "<!-- python:end -->"
-NEW_KEY_NOTE = (
-    "† A 500 is [stored and replayed](http-idempotency.md#key-sources), so the sender has to retry it with a new key. "
-    "To retry with the same key, add 500 to the middleware's `release_on`."
-)
+MARKS = dict(zip(Caveat, "¹²³", strict=True))
 
 
 def with_table(page: str, results: Sequence[Result]) -> str:
@@ -29,11 +26,14 @@ def _lines(results: Sequence[Result]) -> Iterable[str]:
                 matching = [result for result in own if result.setup.options[option] == value]
                 refusals = sum(result.refusal is not None for result in matching)
                 if refusals < len(matching):
-                    marked = option == "integration" and any(result.needed_new_key for result in matching)
-                    passed.append(f"{value} †" if marked else value)
+                    passed.append(value + "".join(MARKS[caveat] for caveat in _caveats(matching) if option == "integration"))
                 if refusals:
                     refused.append(value if refusals == len(matching) else f"{value} (in some set-ups)")
             yield f"| {label} | {option} | {'; '.join(passed)} | {'; '.join(refused) or 'none'} |"
             label = ""
-    if any(result.needed_new_key for result in results):
-        yield f"\n{NEW_KEY_NOTE}"
+    for caveat in _caveats(results):
+        yield f"\n{MARKS[caveat]} {caveat.value}"
+
+
+def _caveats(results: Sequence[Result]) -> list[Caveat]:
+    return [caveat for caveat in Caveat if any(caveat in result.caveats for result in results)]
