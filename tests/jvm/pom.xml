@@ -19,6 +19,7 @@
     <module>../../infra/examples/spring-shop</module>
     <module>../clients/conformance/adapters/spring</module>
     <module>bench</module>
+    <module>differential</module>
     <module>listeners</module>
     <module>web</module>
   </modules>

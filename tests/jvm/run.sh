@@ -2,7 +2,8 @@
 # Tests the Java modules on Apache Kafka, Apache RocketMQ and RabbitMQ. See README.md.
 #
 #   sh tests/jvm/run.sh                     everything
-#   sh tests/jvm/run.sh PART [OPTION...]    starter, shop, relay, recipe, shop.bench or relay.bench
+#   sh tests/jvm/run.sh PART [OPTION...]    starter, differential, shop, relay, recipe, shop.bench or relay.bench
+#   sh tests/jvm/run.sh spring              starter and differential, on the same servers
 #   sh tests/jvm/run.sh speed               both benchmarks
 set -eu
 cd "$(dirname "$0")/../.."
@@ -16,25 +17,25 @@ lint() (
     cd tests/jvm
     quietly 120 "$venv/bin/ruff" check --no-cache .
     quietly 120 "$venv/bin/ruff" format --no-cache --check .
-    quietly 300 "$venv/bin/mypy" --cache-dir "$venv/../mypy" servers shop relay recipe
+    quietly 300 "$venv/bin/mypy" --cache-dir "$venv/../mypy" servers differential shop relay recipe
 )
 
-# The same starter jar is tested on both Spring Boot versions. The unit tests have already run.
-test_starter() {
-    # shellcheck disable=SC2016  # the inner shell expands its own variables
-    quietly 1500 "$python" -m servers kafka rocketmq rabbitmq dedup -- sh -ec '
-        for profile in "" -Pboot4; do
-            mvn --batch-mode --file tests/jvm/pom.xml --projects listeners,web --also-make \
-                $profile --threads 2 -Dtest=none -Dsurefire.failIfNoSpecifiedTests=false verify "$@"
-        done' sh "$@"
-    echo 'PASS: the starter on Spring Boot 3 and 4'
+on_servers() { within 3300 "$python" -m servers kafka rocketmq rabbitmq dedup -- "$@"; }
+
+# The main build covers only Spring Boot 3.
+test_differential() {
+    quietly 900 mvn --batch-mode --file tests/jvm/pom.xml --projects differential --also-make \
+        -Pboot4 -DskipTests package
+    within 3300 "$python" -m differential "$@"
 }
 
 run_part() {
     part=$1
     shift
     case $part in
-    starter) test_starter "$@" ;;
+    starter) on_servers sh tests/jvm/starter.sh "$@" ;;
+    differential) test_differential "$@" ;;
+    spring) on_servers sh -ec "sh tests/jvm/starter.sh; '$python' -m differential" ;;
     shop | relay | recipe | shop.bench | relay.bench) within 3300 "$python" -m "$part" "$@" ;;
     speed) run_part shop.bench && run_part relay.bench ;;
     *) fail "unknown part '$part'; the parts are listed at the top of $0" ;;
@@ -51,7 +52,7 @@ if [ $# -gt 0 ]; then
 else
     lint
     quietly 900 mvn --batch-mode --file tests/jvm/pom.xml package
-    for each in starter recipe shop relay; do
+    for each in spring recipe shop relay; do
         began=$(date +%s)
         run_part "$each"
         echo "$each took $(($(date +%s) - began)) s"

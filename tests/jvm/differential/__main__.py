@@ -1,0 +1,110 @@
+"""Runs the same Spring applications with and without dedup, and compares what they do."""
+
+import argparse
+import json
+import os
+import shutil
+import subprocess
+import sys
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from servers.host import ROOT
+
+from . import starter, table
+from .result import Result
+
+OUTPUT = ROOT / "target/jvm/differential"
+BUILDS = {"3": "target", "4": "target/boot4"}
+SERVERS = {
+    "kafka": "KAFKA_BOOTSTRAP_SERVERS",
+    "rocketmq": "ROCKETMQ_NAME_SERVER",
+    "rabbitmq": "RABBITMQ_URL",
+    "dedup": "DEDUP_JDBC_URL",
+}
+
+
+def parse_options() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(prog="run.sh differential", description=__doc__)
+    selection = parser.add_mutually_exclusive_group()
+    selection.add_argument(
+        "--all",
+        action="store_true",
+        help="run every pair of values instead of each value once, and update the documentation",
+    )
+    selection.add_argument("--only", metavar="REGEX", help="run the set-ups with these ids")
+    parser.add_argument("--boot", choices=BUILDS, help="run one Spring Boot version")
+    parser.add_argument(
+        "--starter", metavar="SOURCE", help="test the starter of another commit or checkout"
+    )
+    parser.add_argument("--parallel", type=int, default=16, help="set-ups at once in each JVM")
+    parser.add_argument("--patience", type=int, default=90, help="seconds that one event may take")
+    return parser.parse_args()
+
+
+def compare(boot: str, jars: list[Path], options: argparse.Namespace) -> list[Result]:
+    """Runs one JVM, and prints each failure as it arrives."""
+    directory = OUTPUT / f"boot{boot}"
+    shutil.rmtree(directory, ignore_errors=True)
+    directory.mkdir(parents=True)
+    build = Path(__file__).parent / BUILDS[boot]
+    libraries = starter.replace((build / "classpath.txt").read_text().split(":"), jars)
+    command = [
+        *("setpriv", "--pdeathsig", "KILL", "java", "-Xmx1g", "-XX:+UseSerialGC"),
+        *("-XX:TieredStopAtLevel=1", "-XX:ReservedCodeCacheSize=160m", "-Xms512m"),
+        f"-Duser.home={directory}",
+        f"-Dpatience.seconds={options.patience}",
+        # Applications start concurrently, and each would reset the shared logging system.
+        "-Dorg.springframework.boot.logging.LoggingSystem=none",
+        "-Drocketmq.client.rebalance.waitInterval=500",
+        *("-cp", ":".join([str(build / "classes"), *libraries]), "dedup.differential.Main"),
+        str(directory),
+        str(options.parallel),
+        ".*" if options.all else options.only or "subset",
+    ]
+    results = []
+    log = directory / "applications.log"
+    with (
+        log.open("w") as errors,
+        (directory / "results.jsonl").open("w") as saved,
+        subprocess.Popen(command, stdout=subprocess.PIPE, stderr=errors, text=True) as jvm,
+    ):
+        for line in jvm.stdout or ():
+            if not line.startswith("{"):
+                errors.write(line)
+                continue
+            print(line, end="", file=saved, flush=True)
+            results.append(Result.parse(boot, json.loads(line)))
+            if not results[-1].is_acceptable:
+                print(results[-1].describe(), flush=True)
+    if jvm.returncode != 0:
+        raise SystemExit(f"error: the JVM exited with status {jvm.returncode}; see {log}")
+    return results
+
+
+def main() -> int:
+    options = parse_options()
+    if missing := [name for name, variable in SERVERS.items() if variable not in os.environ]:
+        servers = [sys.executable, "-m", "servers", *missing, "--"]
+        os.execv(sys.executable, [*servers, sys.executable, "-m", "differential", *sys.argv[1:]])
+
+    jars = starter.build(options.starter, OUTPUT / "starter") if options.starter else []
+    boots = [options.boot] if options.boot else list(BUILDS)
+    with ThreadPoolExecutor() as pool:
+        runs = list(pool.map(lambda boot: compare(boot, jars, options), boots))
+    results = [result for run in runs for result in run]
+    if options.all and not options.boot and not options.starter:
+        table.update(ROOT / "docs/reference/supported-setups.md", results)
+
+    counts = Counter(result.verdict.lower() for result in results)
+    summary = ", ".join(f"{count} {verdict}" for verdict, count in counts.most_common())
+    if all(result.is_acceptable for result in results):
+        print(f"PASS: Spring set-ups with and without dedup: {summary}")
+        return 0
+    print(f"FAIL: {summary}. The listeners, results and logs are in {OUTPUT}")
+    return 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,209 @@
+package dedup.differential;
+
+import static dedup.differential.Common.*;
+
+import java.util.ArrayList;
+import java.util.List;
+import java.util.stream.Stream;
+import org.springframework.amqp.core.QueueBuilder;
+import org.springframework.amqp.rabbit.config.AbstractRabbitListenerContainerFactory;
+import org.springframework.amqp.rabbit.config.SimpleRabbitListenerContainerFactory;
+import org.springframework.amqp.rabbit.listener.api.RabbitListenerErrorHandler;
+import org.springframework.beans.factory.config.BeanPostProcessor;
+
+/** The options of {@code @RabbitListener} and its containers, and the application that uses them. */
+final class SpringAmqp implements Framework {
+    private static final String AUTO = "`AUTO`";
+    private static final String MANUAL = "`MANUAL`";
+    private static final String NO_ACKS = "`NONE`";
+    private static final String PARAMETER = "`Channel` parameter";
+    private static final String HEADER = "message header";
+    private static final String REQUEUE = "requeue";
+    private static final String REJECT = "reject";
+    private static final String STATELESS = "stateless retry";
+    private static final String STATEFUL = "stateful retry";
+    private static final String DELIVERY_LIMIT = "quorum queue's delivery limit";
+    private static final String CHANNEL = "transacted channel";
+    private static final String MANAGER = "database transaction manager";
+    private static final String MESSAGE = "`Message`";
+    private static final String AMQP_MESSAGE = "AMQP `Message`";
+
+    private static final Option CONTAINER = new Option("Container", "simple", "direct");
+    private static final Option ACK_MODE = new Option("Acknowledge mode", AUTO, MANUAL, NO_ACKS);
+    private static final Option ACKNOWLEDGES = new Option("Acknowledged through", "container", PARAMETER, HEADER);
+    private static final Option ON_FAILURE =
+            new Option("After a failure", REQUEUE, REJECT, STATELESS, STATEFUL, DELIVERY_LIMIT);
+    private static final Option CONTAINER_TRANSACTION = new Option("Container transaction", NONE, CHANNEL, MANAGER);
+    private static final Option PAYLOAD = new Option("Parameter", "payload", MESSAGE, AMQP_MESSAGE);
+
+    @Override
+    public String id() {
+        return "rabbit";
+    }
+
+    @Override
+    public String title() {
+        return "Spring AMQP";
+    }
+
+    @Override
+    public List<Option> options() {
+        return List.of(
+                CONTAINER,
+                ACK_MODE,
+                ACKNOWLEDGES,
+                ON_FAILURE,
+                LISTENER_ERROR_HANDLER,
+                DELIVERY,
+                LEVEL,
+                PAYLOAD,
+                RETURN_TYPE,
+                CONTAINER_TRANSACTION,
+                TRANSACTIONAL,
+                ANNOTATED,
+                MODE,
+                FAILURE,
+                UNUSABLE_KEY);
+    }
+
+    @Override
+    public List<Rule> impossible() {
+        Option.Condition asynchronous = RETURN_TYPE.is(FUTURE, MONO);
+        Option.Condition byListener = ACKNOWLEDGES.isNot("container");
+        Option.Condition batch = DELIVERY.is(BATCH);
+        List<Rule> rules = new ArrayList<>(IMPOSSIBLE_RETURN_TYPES);
+        rules.addAll(List.of(
+                BATCH_SERVICE_NEEDS_BATCH,
+                new Rule("only MANUAL lets the listener acknowledge", ACK_MODE.isNot(MANUAL), byListener),
+                new Rule(
+                        "nobody would acknowledge",
+                        ACK_MODE.is(MANUAL),
+                        ACKNOWLEDGES.is("container"),
+                        RETURN_TYPE.isNot(FUTURE, MONO)),
+                new Rule("asynchronous results need MANUAL", asynchronous, ACK_MODE.isNot(MANUAL)),
+                new Rule("the container acknowledges asynchronous results", asynchronous, byListener),
+                new Rule(
+                        "a transaction ends before asynchronous work", asynchronous, CONTAINER_TRANSACTION.isNot(NONE)),
+                new Rule(
+                        "retry advice does not see asynchronous failures",
+                        asynchronous,
+                        ON_FAILURE.is(STATELESS, STATEFUL)),
+                new Rule(
+                        "a listener that nacks gives retry advice no exception",
+                        byListener,
+                        ON_FAILURE.is(STATELESS, STATEFUL)),
+                new Rule("headers come with a Message", ACKNOWLEDGES.is(HEADER), PAYLOAD.isNot(MESSAGE)),
+                new Rule("delivery tags come with a message", batch, byListener, PAYLOAD.is("payload")),
+                new Rule("a batch's messages have no channel", batch, ACKNOWLEDGES.is(HEADER)),
+                new Rule(
+                        "NONE never redelivers",
+                        ACK_MODE.is(NO_ACKS),
+                        ON_FAILURE.is(REQUEUE, STATEFUL, DELIVERY_LIMIT)),
+                new Rule("NONE cannot be transacted", ACK_MODE.is(NO_ACKS), CONTAINER_TRANSACTION.isNot(NONE)),
+                new Rule("only the simple container forms batches", batch, CONTAINER.is("direct")),
+                new Rule("a batch has no reply", batch, RETURN_TYPE.is(REPLY)),
+                new Rule("stateful retry needs one message id", batch, ON_FAILURE.is(STATEFUL)),
+                new Rule("handler methods are chosen by one payload", batch, LEVEL.is("class")),
+                new Rule("handler methods are chosen by payload", LEVEL.is("class"), PAYLOAD.is(AMQP_MESSAGE))));
+        return rules;
+    }
+
+    @Override
+    public List<Rule> refused() {
+        Rule channel =
+                new Rule(PARAMETER + " of the annotated method", ACKNOWLEDGES.is(PARAMETER), ANNOTATED.is(LISTENER));
+        return Stream.concat(REFUSED_RETURN_TYPES.stream(), Stream.of(channel)).toList();
+    }
+
+    @Override
+    public boolean retriesForEver(Setup setup) {
+        return setup.has(ON_FAILURE, REQUEUE) && setup.has(ACKNOWLEDGES, "container");
+    }
+
+    @Override
+    public ListenerSource source(Setup setup) {
+        ListenerSource source = new ListenerSource(setup);
+        source.imports.addAll(List.of(
+                "com.rabbitmq.client.Channel",
+                "org.springframework.amqp.rabbit.annotation.*",
+                "org.springframework.amqp.support.AmqpHeaders"));
+        String listener = "@RabbitListener(queues = \"${test.name}\"%s)"
+                .formatted(setup.has(LISTENER_ERROR_HANDLER, NONE) ? "" : ", errorHandler = \"listenerErrorHandler\"");
+        if (setup.has(LEVEL, "class")) {
+            source.classAnnotations.add(listener);
+            // Only the default handler can take a whole Message.
+            source.methodAnnotations.add("@RabbitHandler(isDefault = " + setup.has(PAYLOAD, MESSAGE) + ")");
+        } else {
+            source.methodAnnotations.add(listener);
+        }
+        // Every result is a reply. The broker drops these, because no queue has the name.
+        if (!setup.has(RETURN_TYPE, VOID)) source.methodAnnotations.add("@SendTo(\"replies\")");
+        if (setup.has(PAYLOAD, MESSAGE)) source.payload = ListenerSource.Payload.MESSAGE;
+        if (setup.has(PAYLOAD, AMQP_MESSAGE))
+            source.payload = ListenerSource.Payload.withBytes("org.springframework.amqp.core.Message");
+        if (setup.has(ACKNOWLEDGES, PARAMETER, HEADER)) acknowledgeManually(setup, source);
+        return source;
+    }
+
+    @Override
+    public Destination configure(Setup setup, Application application) {
+        application.autoConfigure(".*\\.RabbitAutoConfiguration");
+        application.set("spring.rabbitmq.addresses", RabbitQueue.URL);
+        application.set("spring.rabbitmq.listener.type", setup.get(CONTAINER));
+        String listener = "spring.rabbitmq.listener." + setup.get(CONTAINER) + ".";
+        application.set(listener + "acknowledge-mode", setup.get(ACK_MODE).replace("`", ""));
+        application.set(listener + "default-requeue-rejected", !setup.has(ON_FAILURE, REJECT));
+        application.set(listener + "retry.enabled", setup.has(ON_FAILURE, STATELESS, STATEFUL));
+        application.set(listener + "retry.stateless", setup.has(ON_FAILURE, STATELESS));
+        application.set(listener + "retry.initial-interval", "20ms");
+        if (setup.has(DELIVERY, BATCH)) {
+            application.set(listener + "consumer-batch-enabled", true);
+            application.set(listener + "batch-size", 100);
+        }
+        RabbitListenerErrorHandler errorHandler = (amqpMessage, channel, message, error) -> {
+            if (setup.has(LISTENER_ERROR_HANDLER, "rethrows")) throw error;
+            return null;
+        };
+        application.addBean("listenerErrorHandler", RabbitListenerErrorHandler.class, beans -> errorHandler);
+        application.addPostProcessor(new FactorySettings(setup, application));
+
+        QueueBuilder queue = QueueBuilder.durable(application.name);
+        if (setup.has(ON_FAILURE, DELIVERY_LIMIT)) queue.quorum().deliveryLimit(Handler.ATTEMPTS - 1);
+        return new RabbitQueue(queue.build(), application.handler);
+    }
+
+    private static void acknowledgeManually(Setup setup, ListenerSource source) {
+        boolean batch = setup.has(DELIVERY, BATCH);
+        String last = batch ? "input.get(input.size() - 1)" : "input";
+        String tag = setup.has(PAYLOAD, AMQP_MESSAGE)
+                ? last + ".getMessageProperties().getDeliveryTag()"
+                : last + ".getHeaders().get(AmqpHeaders.DELIVERY_TAG, Long.class)";
+        String channel = "input.getHeaders().get(AmqpHeaders.CHANNEL, Channel.class)";
+        if (setup.has(ACKNOWLEDGES, PARAMETER)) {
+            channel = "channel";
+            source.extraParameters.add("Channel channel");
+        }
+        if (setup.has(PAYLOAD, "payload")) {
+            tag = "tag";
+            source.extraParameters.add("@Header(AmqpHeaders.DELIVERY_TAG) long tag");
+        }
+        source.acknowledge = "Handler.unchecked(() -> %s.basicAck(%s, %s))".formatted(channel, tag, batch);
+        source.redeliver = "Handler.unchecked(() -> %s.basicNack(%s, %s, %s))"
+                .formatted(channel, tag, batch, !setup.has(ON_FAILURE, REJECT));
+        source.giveUp = "Handler.unchecked(() -> %s.basicNack(%s, %s, false))".formatted(channel, tag, batch);
+    }
+
+    /** The settings for which Spring Boot has no property. */
+    private record FactorySettings(Setup setup, Application application) implements BeanPostProcessor {
+        @Override
+        public Object postProcessBeforeInitialization(Object bean, String name) {
+            if (bean instanceof AbstractRabbitListenerContainerFactory<?> factory) {
+                factory.setChannelTransacted(!setup.has(CONTAINER_TRANSACTION, NONE));
+                if (setup.has(CONTAINER_TRANSACTION, MANAGER)) factory.setTransactionManager(application.database);
+            }
+            if (bean instanceof SimpleRabbitListenerContainerFactory factory)
+                factory.setReceiveTimeout(RabbitQueue.BATCH_GAP_MS);
+            return bean;
+        }
+    }
+}
