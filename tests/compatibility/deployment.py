@@ -10,7 +10,7 @@ import tempfile
 import time
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any
@@ -111,6 +111,12 @@ def postgres_program(name: str) -> Path:
     return found or Path(name)
 
 
+def dump(url: str, *options: str) -> str:
+    lines = run(postgres_program("pg_dump"), *options, url).splitlines(keepends=True)
+    # Older versions of psql do not know these commands.
+    return "".join(line for line in lines if not line.startswith((r"\restrict", r"\unrestrict")))
+
+
 @dataclass
 class Instance:
     """A running `dedup serve`."""
@@ -140,6 +146,7 @@ class Deployment:
     homes: list[str]
     directory: Path
     port: int
+    shards: dict[str, list[str]] = field(default_factory=dict)
 
     def url(self, database: str, user: str = "postgres") -> str:
         return f"postgresql://{user}@127.0.0.1:{self.port}/{database}"
@@ -154,11 +161,7 @@ class Deployment:
         wait_until(condition, lambda: self.sql(f"SELECT {condition}", database) == "t")
 
     def dump(self, home: str) -> str:
-        lines = run(postgres_program("pg_dump"), self.url(home)).splitlines(keepends=True)
-        # Older versions of psql do not know these commands.
-        return "".join(
-            line for line in lines if not line.startswith((r"\restrict", r"\unrestrict"))
-        )
+        return dump(self.url(home))
 
     def reset(self, dumps: Path | None = None) -> None:
         """Recreates every home, empty or from a directory of dumps, and migrates it."""
@@ -182,6 +185,9 @@ class Deployment:
     ) -> Path:
         text = CONFIG.format(region=region, port=port, segment_ms=segment_ms, warm_ms=warm_ms)
         text += "".join(HOME_CONFIG.format(home=home, port=self.port) for home in self.homes)
+        if self.shards:
+            text += "[shards]\n"
+            text += "".join(f"{name} = {homes}\n" for name, homes in self.shards.items())
         path = self.directory / f"{region}-{port}-{segment_ms}-{warm_ms}.toml"
         path.write_text(text)
         return path

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 
 from deployment import DAY_MS, wait_until
-from steps import Recording, pick, token
+from steps import Recording, completion, pick, token
 
 
 def policies(rec: Recording) -> None:
@@ -100,6 +100,45 @@ def fallback_homes(rec: Recording) -> None:
     rec.migrated.complete("complete a claim in the journal", journaled)
 
 
+def pinned_topics(rec: Recording) -> None:
+    rec.topic("pinned", pinned_region="eu")
+    for key in ("order-1", "us:order-1"):
+        rec.check("pinned", {"key": key})
+        rec.expect_verdict(f"pinned key {key}", "pinned", {"key": key}, "duplicate")
+    rec.expect_verdict("pinned key with a prefix", "pinned", {"key": "eu:order-1"}, "first")
+
+
+def shards(rec: Recording) -> None:
+    rec.topic("sharded")
+    homes = set()
+    for key in [f"pay:{number}" for number in range(6)] + ["pay:{customer-7}-order-1"]:
+        home = pick(rec.check("sharded", {"key": key}), "home_region")
+        homes.add(home["home_region"])
+        rec.migrated.check(f"sharded key {key}", "sharded", {"key": key}, "duplicate", **home)
+        claim = rec.claim("sharded", {"key": key, "group": "claims"})
+        rec.migrated.complete(f"complete the claim of {key}", claim)
+    if homes != set(rec.deployment.shards["pay"]):
+        raise RuntimeError(f"the keys reached only the shards {homes}")
+
+
+def full_exports(rec: Recording) -> None:
+    """Export format 2 also carries results, fingerprints and open claims."""
+    rec.topic("exported", keep_results_ms=300 * DAY_MS)
+    body = {"key": "eu:done", "fingerprint": "a"}
+    result = {"status": 201, "body": "paid"}
+    rec.post("/v1/claims/complete", completion(rec.claim("exported", body), result=result))
+    rec.imported.claim("exported result", "exported", body, "duplicate", result=result)
+    rec.imported.claim("exported fingerprint", "exported", body | {"fingerprint": "b"}, "mismatch")
+    claim = rec.claim("exported", {"key": "eu:open"})
+    rec.imported.complete("complete an exported claim", claim)
+
+
+# A function runs if the release has this command or flag.
+BY_COMMAND: dict[str, Callable[[Recording], None]] = {
+    "topics create --pinned-region": pinned_topics,
+    "reshard": shards,
+    "export --format": full_exports,
+}
 # A function runs if the release's OpenAPI document has its route.
 BY_ROUTE: dict[str, Callable[[Recording], None]] = {
     "/v1/topics/{topic}/records/resolve": policies,

@@ -9,6 +9,7 @@ from pathlib import Path
 import features
 import interface
 import scenario
+import start_directory
 from deployment import SECRET, Deployment, Json, deploy, run
 from steps import Recording, replay
 
@@ -21,12 +22,15 @@ def write_names(path: Path, names: Iterable[str]) -> None:
     path.write_text("".join(f"{name}\n" for name in sorted(set(names))))
 
 
-def record_data(deployment: Deployment, routes: Json, output: Path) -> Json:
+def record_data(deployment: Deployment, routes: Json, commands: list[str], output: Path) -> Json:
     """Writes the dumps and the export, and returns the content of expected.json."""
     deployment.reset()
     with deployment.serve() as instance:
-        recording = Recording(deployment, instance)
+        recording = Recording(deployment, instance, "export --format" in commands)
         scenario.store(recording)
+        for command, store in features.BY_COMMAND.items():
+            if command in commands:
+                store(recording)
         for route, store in features.BY_ROUTE.items():
             if route in routes:
                 store(recording)
@@ -38,6 +42,7 @@ def record_data(deployment: Deployment, routes: Json, output: Path) -> Json:
         "secret": SECRET,
         "now_ms": int(deployment.sql("SELECT dedup.now_ms()")) + CLOCK_LEAD_MS,
         "homes": deployment.homes,
+        "shards": deployment.shards,
         "topics": recording.topics,
         "machines": recording.machines,
         "after_migration": recording.migrated.items,
@@ -81,7 +86,8 @@ def main() -> None:
 
     openapi = run(executable, "openapi")
     (output / "openapi.json").write_text(openapi)
-    write_names(output / "flags.txt", interface.flags(executable))
+    commands = list(interface.flags(executable))
+    write_names(output / "flags.txt", commands)
     for name, text in interface.configs(arguments.sample_config.read_text()):
         (output / name).write_text(text)
         run(executable, "check-config", "--config", output / name)
@@ -89,11 +95,15 @@ def main() -> None:
     routes = json.loads(openapi)["paths"]
     homes = ["eu", "us"] if "/v1/conflicts" in routes else ["eu"]
     with deploy(executable, homes) as deployment:
-        expected = record_data(deployment, routes, output)
+        if "reshard" in commands:
+            deployment.shards = {"pay": homes}
+        expected = record_data(deployment, routes, commands, output)
         write_names(output / "sql-functions.txt", interface.sql_functions(deployment))
         write_names(output / "metrics.txt", verify_dumps(deployment, expected, output))
         verify_export(deployment, expected, output)
     (output / "expected.json").write_text(json.dumps(expected, indent=1) + "\n")
+    if "start" in commands:
+        start_directory.record(executable, output / "start")
 
 
 if __name__ == "__main__":

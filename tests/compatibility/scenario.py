@@ -120,7 +120,8 @@ def open_claims(rec: Recording, tier: str) -> None:
         expect.post(f"{name}: extend", "/v1/claims/extend", token(claim), {"state": "in_progress"})
         expect.complete(f"{name}: complete", claim)
         expect.claim(f"{name}: completed", "payments", body, "duplicate", fence=claim["fence"])
-        rec.imported.check(f"{name}: open claims are not exported", "payments", body, "first")
+        verdict = "in_progress" if rec.exports_open_claims else "first"
+        rec.imported.claim(f"{name}: open claim after an import", "payments", body, verdict)
     claim = rec.claim("private", {"key": f"eu:{tier}-claimed"})
     expect.post(f"{tier}: release", "/v1/claims/release", token(claim), {"state": "released"})
 

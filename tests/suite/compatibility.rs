@@ -2,6 +2,7 @@
 
 mod data;
 mod interface;
+mod start_directory;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;

@@ -38,6 +38,10 @@ impl Deployment {
             config += &format!("[[homes]]\nname = '{name}'\nregion = '{name}'\nprefixes = ['{name}']\n");
             config += &format!("postgres = 'host=127.0.0.1 port={port} user=dedup_svc dbname=dedup'\n");
         }
+        if let Some(shards) = expected["shards"].as_object().filter(|shards| !shards.is_empty()) {
+            config += "[shards]\n";
+            config.extend(shards.iter().map(|(prefix, homes)| format!("{prefix} = {homes}\n")));
+        }
         std::fs::write(testbed.dir().join("dedup.toml"), config).unwrap();
         Self { testbed, expected, url: format!("http://{address}") }
     }
@@ -67,7 +71,9 @@ impl Deployment {
     async fn migrate_and_serve(&self) -> Child {
         for region in self.testbed.regions() {
             let mut migrate = self.dedup(&["migrate", "--owner", "dedup_owner", "--home", &region.name]);
-            assert!(stdout_of(&mut migrate).await.contains("applied"));
+            // The newest release may already have the current schema.
+            let first = stdout_of(&mut migrate).await;
+            assert!(first.contains("applied") || first.contains("up to date"), "{first}");
             assert!(stdout_of(&mut migrate).await.contains("up to date"));
             let now_ms = &self.expected["now_ms"];
             let freeze = format!("CREATE OR REPLACE FUNCTION dedup.now() RETURNS timestamptz RETURN to_timestamp({now_ms} / 1000.0)");
