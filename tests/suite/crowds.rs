@@ -6,15 +6,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use dedup_testbed::{Mode, Testbed, wait_until};
+use dedup_testbed::{Testbed, wait_until};
 use futures_util::future::join_all;
 use serde_json::json;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
 use crate::api::{check, claim, complete, metrics, series, topic};
-use crate::harness::{measure, options, run};
-use crate::pace::waited;
+use crate::harness::{measure, options};
 
 /// p99 of single first checks, one after the other: the best of several windows, since whatever else this machine does comes and goes,
 /// while what a test does to the service is there in all of them.
@@ -202,117 +201,6 @@ fn slow_polling_callers_hurt_nobody() {
         println!("all told after {:?}", ended - began);
         assert!(ended - began < Duration::from_millis(2000), "a question a second, then a moment: {:?}", ended - began);
         hurt_nobody(&url, &t, before, during, |alone| alone * 3 / 2 + Duration::from_millis(10)).await;
-        testbed.stop().await.unwrap();
-    });
-}
-
-/// A caller that waits for a claim and leaves, by a plain close, a half one or a reset, is granted nothing: neither when it left before the claim was
-/// released, nor when it leaves while a look for it is under way. With a request id of its own the grant may stand, for the same request, which is told of it.
-/// Seen to fail without a look at the connection (the first four times the live caller waited for the lease of one who had gone), and
-/// without giving back what nobody took (second part); and with connections that may not be half closed (no answer to the check).
-#[test]
-fn who_leaves_while_waiting_is_granted_nothing() {
-    run(async {
-        let mut options = options(&["eu"], 1);
-        options.proxies = true;
-        let testbed = Testbed::start(options).await.unwrap();
-        let url = testbed.region("eu").instances[0].url();
-        let address = url.trim_start_matches("http://").to_owned();
-        let t = topic(&url, "leaving").await;
-        let send = async |kind: &str, body: String| {
-            let mut socket = TcpStream::connect(&address).await.unwrap();
-            let head = format!(
-                "POST /v1/topics/{t}/{kind} HTTP/1.1\r\nhost: localhost\r\ncontent-type: application/json\r\ncontent-length: {}\r\n\r\n{body}",
-                body.len()
-            );
-            socket.write_all(head.as_bytes()).await.unwrap();
-            socket
-        };
-        let waiter = async |key: &str, more: &str| {
-            send("claims", format!("{{\"key\": \"{key}\", \"wait_ms\": 20000, \"lease_ms\": 20000{more}}}")).await
-        };
-        let waits = async |sockets: &[TcpStream]| {
-            tokio::time::sleep(Duration::from_millis(300)).await;
-            for socket in sockets {
-                assert!(socket.try_read(&mut [0; 64]).is_err_and(|e| e.kind() == std::io::ErrorKind::WouldBlock), "it waits");
-            }
-        };
-        for how in ["close", "half", "reset"] {
-            let key = format!("eu:{how}");
-            let held = claim(&url, &t, json!({"key": key, "lease_ms": 60_000})).await.is("first");
-            let mut gone = Vec::new();
-            for _ in 0..4 {
-                gone.push(waiter(&key, "").await);
-            }
-            waits(&gone).await;
-            let mut half = Vec::new();
-            for mut socket in gone {
-                match how {
-                    "close" => drop(socket),
-                    "half" => {
-                        socket.shutdown().await.unwrap();
-                        half.push(socket);
-                    }
-                    _ => {
-                        socket.set_zero_linger().unwrap();
-                        drop(socket);
-                    }
-                }
-            }
-            waits(&[]).await;
-            let began = Instant::now();
-            let (live, _) = tokio::join!(claim(&url, &t, json!({"key": key, "wait_ms": 10_000})), async {
-                waits(&[]).await;
-                crate::api::release(&url, &held.text("claim_token")).await
-            });
-            assert_eq!(live.is("first").body["attempt"], 2, "{how}: a caller that had left was granted the key");
-            assert!(waited(began) < Duration::from_secs(1), "{how}: {:?}", began.elapsed());
-        }
-        // Whoever does not wait gets its answer, also with its side closed for sending.
-        for kind in ["checks", "claims"] {
-            let mut socket = send(kind, format!("{{\"key\": \"eu:half-closed-{kind}\"}}")).await;
-            socket.shutdown().await.unwrap();
-            let mut told = String::new();
-            socket.read_to_string(&mut told).await.unwrap();
-            assert!(told.starts_with("HTTP/1.1 200") && told.contains("\"verdict\":\"first\""), "{kind}: {told}");
-        }
-        // While its look is under way: the line to the home stalls, the lease ends, the waiter leaves, and the grant comes too late for it.
-        let proxy = testbed.region("eu").proxy.as_ref().unwrap();
-        // (On a busy machine no look may be under way just then; one of several times there is.)
-        let mut granted_to_nobody = false;
-        for round in 0..10 {
-            let key = &format!("eu:late-{round}");
-            claim(&url, &t, json!({"key": key, "lease_ms": 1500})).await.is("first");
-            let waiting = waiter(key, "").await;
-            tokio::time::sleep(Duration::from_millis(1350)).await;
-            proxy.set_mode(Mode::Stall);
-            tokio::time::sleep(Duration::from_millis(350)).await;
-            drop(waiting);
-            tokio::time::sleep(Duration::from_millis(100)).await;
-            proxy.set_mode(Mode::Pass);
-            let began = Instant::now();
-            let next = claim(&url, &t, json!({"key": key, "wait_ms": 15_000})).await.is("first");
-            assert!(began.elapsed() < Duration::from_secs(5), "{:?}", began.elapsed());
-            granted_to_nobody |= next.body["attempt"] == json!(3);
-            if granted_to_nobody {
-                break;
-            }
-        }
-        assert!(granted_to_nobody, "no look was under way in any round");
-        // Who stays is told.
-        let held = claim(&url, &t, json!({"key": "eu:there", "lease_ms": 60_000})).await.is("first");
-        let mut waiting = waiter("eu:there", "").await;
-        waits(std::slice::from_ref(&waiting)).await;
-        crate::api::release(&url, &held.text("claim_token")).await;
-        waiting.read_exact(&mut [0; 64]).await.unwrap();
-        claim(&url, &t, json!({"key": "eu:there"})).await.is("in_progress");
-        // An id of its own: the same request again is told of the grant, not of another.
-        let held = claim(&url, &t, json!({"key": "eu:own", "lease_ms": 60_000})).await.is("first");
-        let waiting = waiter("eu:own", ", \"request_id\": \"mine\"").await;
-        waits(std::slice::from_ref(&waiting)).await;
-        drop(waiting);
-        crate::api::release(&url, &held.text("claim_token")).await;
-        claim(&url, &t, json!({"key": "eu:own", "request_id": "mine", "wait_ms": 10_000})).await.is("first");
         testbed.stop().await.unwrap();
     });
 }

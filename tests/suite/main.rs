@@ -17,6 +17,7 @@ mod compatibility;
 mod console;
 mod crowds;
 mod demo;
+mod disconnects;
 mod distance;
 mod documents;
 mod edge;

@@ -50,7 +50,7 @@ pub struct Service {
     pub metrics_open: bool,
     /// Where requests are traced, if they are.
     pub traces: Option<Traces>,
-    pub waiting: Waiting,
+    pub waiting: Arc<Waiting>,
     pub scrapes: Scrapes,
     /// Large answers that callers have not taken yet.
     pub unsent: Arc<Unsent>,
@@ -83,6 +83,7 @@ pub struct Parts {
     pub traces: Option<Traces>,
     pub unsent: Arc<Unsent>,
     pub connections: Arc<Connections>,
+    pub waiting: Arc<Waiting>,
 }
 
 /// Lists that run at once, and that wait: they share a line to each home.
@@ -107,6 +108,7 @@ impl Service {
             traces,
             unsent,
             connections,
+            waiting,
         } = parts;
         Self {
             region,
@@ -121,7 +123,7 @@ impl Service {
             metrics_on,
             metrics_open,
             traces,
-            waiting: Waiting::default(),
+            waiting,
             scrapes: Scrapes::default(),
             unsent,
             connections,

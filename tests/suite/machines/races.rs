@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use dedup_testbed::wait_until;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 
@@ -21,16 +22,17 @@ fn one_of_conflicting_events_wins() {
         for round in 0..20 {
             let name = format!("eu:{round}");
             let one = async |i: usize| {
-                let body = json!({"entity": name, "event": (["pay", "cancel"][i / 4 % 2]), "event_id": format!("e{i}")});
-                if i < callers.len() {
-                    return loop {
-                        // (Whoever meets an open transaction is told to try again.)
-                        if let Ok(told) = super::sql(&callers[i], &m, &body).await {
-                            break told;
-                        }
-                    };
-                }
-                event(&urls[i % 4], &m, body).await.body
+                let (kind, id) = (["pay", "cancel"][i / 4 % 2], format!("e{i}"));
+                let body = json!({"entity": name, "event": kind, "event_id": id, "request_id": id});
+                // The 64 events queue for one row lock, so a stalled commit can outlast a request's deadline. Clients then retry.
+                wait_until("a verdict", Duration::from_secs(60), || async {
+                    if let Some(caller) = callers.get(i) {
+                        return super::sql(caller, &m, &body).await.map_err(|error| format!("{error:?}"));
+                    }
+                    let reply = event(&urls[i % 4], &m, body.clone()).await;
+                    if reply.status == 503 { Err(format!("{reply:?}")) } else { Ok(reply.body) }
+                })
+                .await
             };
             let told = join_all((0..64).map(one)).await;
             let applied: Vec<&Value> = told.iter().filter(|t| t["verdict"] == "applied").collect();

@@ -23,7 +23,8 @@ const LEAST: Duration = Duration::from_millis(5);
 /// Keys that somebody waits for.
 #[derive(Default)]
 pub struct Waiting {
-    keys: Mutex<HashMap<Digest, Arc<Line>>>,
+    /// Each line, and the number of claims in it.
+    keys: Mutex<HashMap<Digest, (Arc<Line>, usize)>>,
     ending: CancellationToken,
 }
 
@@ -47,8 +48,9 @@ struct Place<'a> {
 impl Drop for Place<'_> {
     fn drop(&mut self) {
         let mut keys = self.waiting.keys.lock().expect("no panic while held");
-        // The map's own and this one's.
-        if Arc::strong_count(&self.line) == 2 {
+        let (_, claims) = keys.get_mut(&self.digest).expect("a line outlives its places");
+        *claims -= 1;
+        if *claims == 0 {
             keys.remove(&self.digest);
         }
     }
@@ -66,8 +68,14 @@ impl Waiting {
             Arc::new(Line { looked, seen: Mutex::default(), changes: watch::Sender::new(0) })
         };
         let mut keys = self.keys.lock().expect("no panic while held");
-        let line = Arc::clone(keys.entry(digest).or_insert_with(new));
-        Place { waiting: self, digest, line }
+        let (line, claims) = keys.entry(digest).or_insert_with(|| (new(), 0));
+        *claims += 1;
+        Place { waiting: self, digest, line: Arc::clone(line) }
+    }
+
+    /// Returns the number of claims that are waiting.
+    pub fn claims(&self) -> usize {
+        self.keys.lock().expect("no panic while held").values().map(|(_, claims)| claims).sum()
     }
 
     /// Waits while the answer is `in_progress`, at most until `until`; `ask` asks the question anew. What is answered at the end was seen

@@ -143,7 +143,8 @@ pub fn build(config: &Config, secret: Secret, stop: &CancellationToken) -> Resul
     let stalled = Duration::from_millis(config.limits.stalled_ms);
     let connections = Arc::new(Connections::new(config.limits.open_connections, stalled));
     let unsent = Arc::new(Unsent::new(config.limits.unsent_bytes));
-    watch_edges(&meter, &config.process.region, &connections, &unsent);
+    let waiting = Arc::default();
+    watch_edges(&meter, &config.process.region, &connections, &unsent, &waiting);
     let service = Service::new(Parts {
         region: config.process.region.clone(),
         instance: config.process.instance.clone(),
@@ -159,6 +160,7 @@ pub fn build(config: &Config, secret: Secret, stop: &CancellationToken) -> Resul
         traces,
         unsent,
         connections,
+        waiting,
     });
     Ok((service, console))
 }

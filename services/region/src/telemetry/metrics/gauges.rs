@@ -6,6 +6,7 @@ use dedup_store::{Figures, HomeFigures, Homes, HotTier, LocalTier, watched};
 use opentelemetry::KeyValue;
 use opentelemetry::metrics::{AsyncInstrument, Meter};
 
+use crate::dispatch::waiting::Waiting;
 use crate::http::backpressure::Unsent;
 use crate::http::connections::Connections;
 
@@ -80,7 +81,7 @@ pub fn watch_tiers(meter: &Meter, sources: &Sources) {
 }
 
 /// Registers those of the listener's connections and answers.
-pub fn watch_edges(meter: &Meter, region: &str, connections: &Arc<Connections>, unsent: &Arc<Unsent>) {
+pub fn watch_edges(meter: &Meter, region: &str, connections: &Arc<Connections>, unsent: &Arc<Unsent>, waiting: &Arc<Waiting>) {
     let figure = |name: &'static str, unit: &'static str, what: &'static str, value: Box<dyn Fn() -> usize + Send + Sync>| {
         let region = KeyValue::new("region", region.to_owned());
         let see = move |observer: Observer<'_>| observer.observe(value() as u64, std::slice::from_ref(&region));
@@ -94,6 +95,8 @@ pub fn watch_edges(meter: &Meter, region: &str, connections: &Arc<Connections>, 
     figure("dedup_unsent_size_bytes", "By", "Bytes of responses over 32 KiB that clients have not read yet", Box::new(move || u.bytes()));
     let u = Arc::clone(unsent);
     figure("dedup_unsent_size_max_bytes", "By", "Limit on unread response bytes (limits.unsent_bytes)", Box::new(move || u.max()));
+    let waiting = Arc::clone(waiting);
+    figure("dedup_waiting_claims", "", "Claims that wait for a key in progress (wait_ms)", Box::new(move || waiting.claims()));
 }
 
 fn gauge(
