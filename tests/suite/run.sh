@@ -16,5 +16,8 @@ slow) shift && set -- slow_ "$@" ;;
 *) fail "usage: $0 quick|slow [ARGUMENT...]" ;;
 esac
 
+# `make soak` runs the property and fuzz tests with new seeds.
+export PROPTEST_RNG_SEED="${PROPTEST_RNG_SEED:-1}"
+
 # With --workspace, this also builds target/debug/dedup, which the black-box tests run.
 cargo test --locked --workspace --no-fail-fast -- "$@"

@@ -9,7 +9,10 @@ cd "$(dirname "$0")/../.."
 [ $# -gt 0 ] || set -- --minutes 60
 "${DEDUP_CHAOS_BIN:-target/debug/dedup-chaos}" "$@"
 
-export DEDUP_TEST_SECONDS=43200
+seed=$(date +%s)
+echo "seed of the fuzz and property tests: $seed"
+export DEDUP_TEST_SECONDS=43200 DEDUP_FUZZ_SEED="$seed" PROPTEST_RNG_SEED="$seed"
+cargo test --locked --workspace --lib
 DEDUP_FUZZ_REQUESTS=50000 DEDUP_SERIES_KEYS=1000000 \
     cargo test --locked --workspace --test suite -- --nocapture fuzz:: slow_no_caller_makes_series
 DEDUP_FUZZ_CONFIGS=300000 cargo test --locked --workspace --test fuzz

@@ -42,7 +42,7 @@ fn damaged(rng: &mut StdRng, text: &str) -> String {
 #[test]
 fn a_damaged_configuration_is_read_or_refused() {
     let number = |name: &str, default: u64| dedup_runtime::variable(name).map_or(default, |text| text.parse().expect("a number"));
-    let (configs, seed) = (number("DEDUP_FUZZ_CONFIGS", 3_000), number("DEDUP_FUZZ_SEED", rand::random::<u32>().into()));
+    let (configs, seed) = (number("DEDUP_FUZZ_CONFIGS", 3_000), number("DEDUP_FUZZ_SEED", 1));
     let mut rng = StdRng::seed_from_u64(seed);
     let whole = whole();
     let names: Vec<&str> = whole.lines().filter_map(|line| Some(line.split_once(" = ")?.0)).collect();

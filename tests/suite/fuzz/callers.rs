@@ -94,7 +94,7 @@ fn strangers_hurt_nothing() {
         std::fs::write(&jwks, json!({"keys": [key("none"), key("")]}).to_string()).unwrap();
         let jwt = format!("[jwt]\nissuer = \"i\"\naudience = \"a\"\njwks = \"{}\"\n", jwks.display());
         let eu = Instance::start(&(caller("a", "role = \"use\"") + &jwt)).await;
-        let (requests, seed) = (number("DEDUP_FUZZ_REQUESTS", 2000), number("DEDUP_FUZZ_SEED", rand::random::<u32>().into()));
+        let (requests, seed) = (number("DEDUP_FUZZ_REQUESTS", 2000), number("DEDUP_FUZZ_SEED", 1));
         let address = eu.url().split_once("://").unwrap().1.to_owned();
         const CALLERS: u64 = 8;
         let calling = (0..CALLERS).map(|caller| {
