@@ -54,6 +54,7 @@ mod policies;
 mod providers;
 mod proxy;
 mod races;
+mod rejected_results;
 mod repeats;
 mod results;
 mod rotation;

@@ -97,12 +97,15 @@ pub async fn extend_batch(request: HttpRequest, payload: Payload, service: Data<
 /// One kind of end: how its wire form becomes an operation.
 trait End: DeserializeOwned {
     const OP: Op;
+    /// The optional field that holds the caller's own data.
+    const DATA_FIELD: &str;
     fn token(&self) -> &str;
     fn op(&self, limits: &Limits, lease_max_ms: i64) -> Result<FinishOp, Problem>;
 }
 
 impl End for CompleteRequest {
     const OP: Op = Op::Complete;
+    const DATA_FIELD: &str = "result";
 
     fn token(&self) -> &str {
         &self.claim_token
@@ -120,6 +123,7 @@ impl End for CompleteRequest {
 
 impl End for ReleaseRequest {
     const OP: Op = Op::Release;
+    const DATA_FIELD: &str = "note";
 
     fn token(&self) -> &str {
         &self.claim_token
@@ -132,6 +136,7 @@ impl End for ReleaseRequest {
 
 impl End for ExtendRequest {
     const OP: Op = Op::Extend;
+    const DATA_FIELD: &str = "note";
 
     fn token(&self) -> &str {
         &self.claim_token
@@ -203,6 +208,21 @@ fn stored_result(result: &ResultRequest) -> Result<StoredResult, Problem> {
     Ok(StoredResult { status: result.status, media_type: result.media_type.clone(), headers, body, omitted: false, keep_until_ms: None })
 }
 
+/// Tells a caller whose result or note was rejected how to go on. If it gave up instead, finished work would run again.
+fn still_open<E: End>(mut problem: Problem) -> Problem {
+    let field = E::DATA_FIELD;
+    let is_about_data = match problem.more.get("pointer").and_then(serde_json::Value::as_str) {
+        Some(pointer) if !pointer.is_empty() => pointer.split('/').nth(1) == Some(field),
+        // Any part of the body can be the cause, such as a lone surrogate in a result.
+        _ => matches!(problem.code, Code::PayloadTooLarge | Code::MalformedRequest),
+    };
+    if !is_about_data {
+        return problem;
+    }
+    problem.detail = format!("{}; nothing was changed and the claim is still open: repeat the request without `{field}`", problem.detail);
+    problem.with("retry_without", field)
+}
+
 /// Checks one item: its token, whether the caller may, and its fields.
 fn parse<E: End>(service: &Service, caller: &Caller, item: &E) -> Result<(ClaimToken, FinishOp), Problem> {
     let ladder = &service.ladder;
@@ -210,7 +230,7 @@ fn parse<E: End>(service: &Service, caller: &Caller, item: &E) -> Result<(ClaimT
         .map_err(|e| Problem::field("/claim_token", e))?;
     caller.needs_topic(&token.topic)?;
     let lease_max_ms = ladder.topics().known(&token.topic).map_or(service.limits().lease_ms_max, |p| p.lease_max_ms);
-    let op = item.op(&service.limits(), lease_max_ms)?;
+    let op = item.op(&service.limits(), lease_max_ms).map_err(still_open::<E>)?;
     Ok((token, op))
 }
 
@@ -219,8 +239,8 @@ async fn single<E: End>(request: &HttpRequest, payload: Payload, service: &Servi
     let caller = service.caller(request).await?;
     caller.needs(Role::Use)?;
     let deadline = service.deadline_of(request)?;
-    let body = body::read(request, payload, service.limits().body_bytes).await?;
-    let item: E = body::parse(&body, service.limits().json_depth)?;
+    let body = body::read(request, payload, service.limits().body_bytes).await.map_err(still_open::<E>)?;
+    let item: E = body::parse(&body, service.limits().json_depth).map_err(still_open::<E>)?;
     let (token, op) = parse(service, &caller, &item)?;
     caller.takes_keys(quota::Kind::End, 1)?;
     if is_observers(&token) {
@@ -241,15 +261,17 @@ async fn batch<E: End, B: DeserializeOwned>(
     let caller = service.caller(request).await?;
     caller.needs(Role::Use)?;
     let deadline = service.deadline_of(request)?;
-    let body = body::read(request, payload, service.limits().body_bytes).await?;
-    let items = items(body::parse::<B>(&body, service.limits().json_depth)?);
+    let body = body::read(request, payload, service.limits().body_bytes).await.map_err(still_open::<E>)?;
+    let items = items(body::parse::<B>(&body, service.limits().json_depth).map_err(still_open::<E>)?);
     let max = service.limits().batch_items;
     if items.len() > max {
         return Err(Problem::new(Code::BatchTooLarge, format!("a batch may have at most {max} items, but this one has {}", items.len()))
             .with("max", max));
     }
     caller.takes_keys(quota::Kind::End, items.len())?;
-    let parse_raw = |raw: &RawValue| parse::<E>(service, &caller, &body::parse(raw.get().as_bytes(), service.limits().json_depth)?);
+    let parse_raw = |raw: &RawValue| {
+        parse::<E>(service, &caller, &body::parse(raw.get().as_bytes(), service.limits().json_depth).map_err(still_open::<E>)?)
+    };
     let parsed: Vec<Result<(ClaimToken, FinishOp), Problem>> = items.iter().map(|raw| parse_raw(raw)).collect();
     let asked = parsed.iter().flatten().filter(|(token, _)| !is_observers(token)).cloned().collect();
     let mut answers = service.ladder.finish(asked, deadline).await.into_iter();

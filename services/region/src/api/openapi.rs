@@ -95,6 +95,7 @@ fn add_problems(document: &mut Value) {
             "detail": { "type": "string" },
             "code": { "type": "string", "description": format!("{}; later versions may add codes.", codes.join(", ")) },
             "pointer": { "type": "string", "description": "JSON pointer to the invalid field." },
+            "retry_without": { "type": "string", "description": "`result` or `note`: the claim is still open, so repeat the request without this field." },
             "home_region": { "type": "string", "description": "For `home-unavailable` of one key or claim: its home region or shard." },
             "applied": { "type": "string", "enum": ["no", "unknown"],
                 "description": "For 503 and 429: whether the request took effect." },
