@@ -114,6 +114,28 @@ fn an_oversized_result_does_not_prevent_the_completion() {
     });
 }
 
+#[test]
+fn a_handler_that_blocks_its_runtime_keeps_its_lease() {
+    run(async {
+        let url = url("eu", 0).await;
+        let t = topic(&url, "once-blocked").await;
+        let (started, unblock) = (tokio::sync::oneshot::channel(), std::sync::mpsc::channel::<()>());
+        let (client, topic) = (Client::new(&url).unwrap(), t.clone());
+        let worker = tokio::task::spawn_blocking(move || {
+            let work = async |_: &Grant| {
+                started.0.send(()).unwrap();
+                unblock.1.recv()
+            };
+            let claim = ClaimRequest { lease_ms: Some(3_000), ..ClaimRequest::new("eu:k") };
+            tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(client.process_once(&topic, &claim, work))
+        });
+        started.1.await.unwrap();
+        claim(&url, &t, json!({"key": "eu:k", "wait_ms": 4_500})).await.is("in_progress");
+        unblock.0.send(()).unwrap();
+        assert_eq!(Advice::from(&worker.await.unwrap()), Advice::Ack);
+    });
+}
+
 async fn next_verdict(url: &str, topic: &str, key: &str) -> String {
     wait_until("the claim to end", Duration::from_secs(20), || async {
         let reply = claim(url, topic, json!({"key": key})).await;

@@ -1,7 +1,5 @@
 //! What the service is asked, and told.
 
-use std::convert::Infallible;
-use std::future::pending;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
@@ -14,8 +12,6 @@ use tokio::sync::Semaphore;
 
 use crate::shared::Shared;
 
-/// A lease of which nothing is said (the topic only observes).
-const LEASE_MS: u64 = 30_000;
 /// What is left of the lease of a claim of which nobody knows whether it was carried out: after it the topic's policy decides.
 const LEFT_MS: u64 = 1_000;
 /// How long the service is told again what it did not take.
@@ -127,26 +123,6 @@ impl Claims {
         }
     }
 
-    /// Extends the lease each time a third of it has passed, and never ends. (What the backend was given cannot be called back; so its answer counts,
-    /// whatever becomes of the lease.)
-    pub async fn keep(&self, grant: &Grant) -> Infallible {
-        let third = Duration::from_millis(grant.answer.lease_ms_left.unwrap_or(LEASE_MS) / 3);
-        let mut pause = third;
-        loop {
-            tokio::time::sleep(pause).await;
-            pause = match self.client.extend(&grant.claim_token, None, None).await {
-                Ok(_) => third,
-                Err(error) => {
-                    tracing::warn!(error = chain(&error), "failed to extend the lease of a running request");
-                    if is_refused(&error) {
-                        return pending().await;
-                    }
-                    PAUSE
-                }
-            };
-        }
-    }
-
     /// Tells how it ended, again and again if need be. `false`: that was not taken.
     pub async fn end(&self, token: &str, mut end: End) -> bool {
         if let End::Done(outcome, result) = &end
@@ -240,5 +216,6 @@ fn completing(client: &Client) -> Shared<CompleteRequest, bool> {
 
 /// Whether asking again cannot help.
 fn is_refused(error: &Error) -> bool {
-    error.problem().is_some_and(|problem| !problem.may_retry())
+    // The token file may be replaced at any moment.
+    error.problem().is_some_and(|problem| !problem.may_retry()) && !error.is_unauthenticated()
 }

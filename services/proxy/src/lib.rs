@@ -19,6 +19,7 @@ mod server;
 mod settings;
 mod shared;
 mod state;
+mod token_check;
 
 pub use caller::Caller;
 pub use cors::parse_origin;

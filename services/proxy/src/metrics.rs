@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use dedup_client::idempotency::KeySource;
 use opentelemetry::KeyValue;
 use opentelemetry::metrics::{Counter, Histogram, Meter};
 
@@ -53,6 +54,13 @@ impl Instruments {
         gauge("dedup_proxy_service_up", "1 while the dedup service returns verdicts", |load| usize::from(load.service_up));
         gauge("dedup_proxy_in_flight", "Requests with an idempotency key that are in progress", |load| load.in_flight);
         gauge("dedup_proxy_in_flight_max", "The value of --in-flight", |load| load.in_flight_max);
+    }
+
+    /// Registers the counter of webhook deliveries without an id.
+    pub fn watch_missing_ids(&self, meter: &Meter, source: KeySource) {
+        let region = [self.region.clone()];
+        let counter = meter.u64_observable_counter("dedup_proxy_missing_ids_total").with_description("Webhook deliveries without an id");
+        counter.with_callback(move |seen| seen.observe(source.missing_ids(), &region)).build();
     }
 
     /// One more request.

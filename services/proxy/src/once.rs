@@ -7,7 +7,7 @@ use dedup_client::idempotency::{self, KeyedRequest};
 use dedup_client::{Decision, Grant, Outcome as Ended, Refusal};
 
 use crate::backend::Request;
-use crate::claims::End;
+use crate::claims::{End, Undecided};
 use crate::failure::Failed;
 use crate::outcome::Outcome;
 use crate::reply::Reply;
@@ -30,8 +30,13 @@ pub struct Asked {
 impl Proxy {
     /// Claims the key, and does what that says.
     pub async fn once(&self, asked: Asked, mut client: Responder) {
+        match asked.keyed.earlier_reply(&self.settings.service, &self.settings.rules.topic).await {
+            Ok(None) => {}
+            Ok(Some(reply)) => return client.finish(reply.into()),
+            Err(error) => return self.without_verdict(asked.request, Undecided::from(&error), self.may_pass(), &mut client).await,
+        }
         let mut claim = self.claims.question(asked.keyed.claim().clone());
-        let mut may_pass = self.settings.when_away == WhenAway::Pass;
+        let mut may_pass = self.may_pass();
         let mut decision = self.claims.ask(&claim).await;
         if matches!(decision, Ok(Decision::Refused(Refusal::Mismatch(_))))
             && let Some(legacy) = asked.keyed.legacy_claim()
@@ -43,30 +48,39 @@ impl Proxy {
         }
         match decision {
             Ok(Decision::First(grant)) => self.first(asked, &grant, client).await,
-            Ok(Decision::Refused(refusal)) => client.finish(asked.keyed.reply(&refusal).into()),
+            Ok(Decision::Refused(refusal)) => {
+                if self.settings.key_source.is_webhook() {
+                    tracing::info!(key = claim.key, verdict = %refusal.answer().verdict, "webhook delivery not forwarded");
+                }
+                client.finish(asked.keyed.reply(&refusal).into());
+            }
             Err(undecided) => {
-                client.finish(if may_pass && undecided.is_away() {
-                    self.pass_unclaimed(asked.request).await
-                } else {
-                    undecided.reply.into()
-                });
+                let may_stand = undecided.may_stand;
+                self.without_verdict(asked.request, undecided, may_pass, &mut client).await;
                 drop(client);
-                if undecided.may_stand {
+                if may_stand {
                     self.claims.afterwards(self.claims.settle(claim)).await;
                 }
             }
         }
     }
 
+    fn may_pass(&self) -> bool {
+        self.settings.when_away == WhenAway::Pass
+    }
+
+    async fn without_verdict(&self, request: Request, undecided: Undecided, may_pass: bool, client: &mut Responder) {
+        client.finish(if may_pass && undecided.is_away() { self.pass_unclaimed(request).await } else { undecided.reply.into() });
+    }
+
     async fn first(&self, asked: Asked, grant: &Grant, mut client: Responder) {
         // A topic that only observes grants every claim.
         client.enforced = grant.answer.enforced != Some(false);
         let timer = self.metrics.backend();
-        let answered = tokio::select! {
-            answered = self.fetch(asked.request, grant.fence(), &mut client) => answered,
-            never = self.claims.keep(grant) => match never {},
-        };
-        drop(timer);
+        // A forwarded request cannot be recalled, so its response counts even if the lease is lost.
+        let renewal = self.settings.service.renew(grant, None);
+        let answered = self.fetch(asked.request, grant.fence(), &mut client).await;
+        drop((renewal, timer));
         let (reply, end) = match answered {
             Ok(reply) => self.judged(&asked.keyed, reply),
             Err(failed) => {

@@ -28,6 +28,7 @@ use crate::handler::handle;
 use crate::metrics::Instruments;
 use crate::settings::Settings;
 use crate::state::Proxy;
+use crate::token_check;
 
 /// Most connections open at once.
 const CONNECTIONS: usize = 25_000;
@@ -103,10 +104,12 @@ async fn run(mut settings: Settings) -> Result<i32, ServeError> {
         works: TaskTracker::new(),
         runtime: Handle::current(),
         draining: AtomicBool::new(false),
+        token_rejected: AtomicBool::new(false),
         settings,
     });
     proxy.metrics.watch(&meter, &proxy, Proxy::load);
     let settings = &proxy.settings;
+    proxy.metrics.watch_missing_ids(&meter, settings.key_source.clone());
     let data = Data::from(Arc::clone(&proxy));
     let seen = Data::new(metrics.clone());
     let (admin, admin_listen) = bind(settings.admin_listen, 1, settings.grace, {
@@ -127,6 +130,7 @@ async fn run(mut settings: Settings) -> Result<i32, ServeError> {
     tokio::select! {
         heard = shutdown.wait_for_signal() => { heard?; }
         _ = watched::broken() => {}
+        () = token_check::run(&proxy) => {}
     }
     // First readiness goes off, then no connection is taken any more, then what was asked is answered.
     proxy.draining.store(true, Ordering::Relaxed);
@@ -228,8 +232,13 @@ fn meta(c: &mut ServiceConfig) {
 }
 
 async fn readyz(proxy: Data<Proxy>) -> HttpResponse {
-    let draining = proxy.draining.load(Ordering::Relaxed);
-    let (mut response, word) = if draining { (HttpResponse::ServiceUnavailable(), "draining") } else { (HttpResponse::Ok(), "ready") };
+    let (mut response, word) = if proxy.draining.load(Ordering::Relaxed) {
+        (HttpResponse::ServiceUnavailable(), "draining")
+    } else if proxy.token_rejected.load(Ordering::Relaxed) {
+        (HttpResponse::ServiceUnavailable(), "unauthenticated")
+    } else {
+        (HttpResponse::Ok(), "ready")
+    };
     response.json(json!({ "status": word, "service": if proxy.claims.up() { "up" } else { "down" } }))
 }
 

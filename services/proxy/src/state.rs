@@ -30,6 +30,8 @@ pub struct Proxy {
     pub runtime: Handle,
     /// Set on shutdown, so that `/readyz` fails.
     pub draining: AtomicBool,
+    /// Set while the service keeps returning 401, so that `/readyz` fails.
+    pub token_rejected: AtomicBool,
 }
 
 impl Proxy {

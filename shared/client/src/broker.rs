@@ -69,7 +69,7 @@ fn of_problem(problem: &Problem) -> Advice {
         "already-completed" => Advice::Ack,
         "lease-lost" => Advice::Hold(HOLD),
         "unknown-region" | "token-unknown" => Advice::DeadLetter,
-        "invalid-field" if problem.pointer.as_deref() == Some("/key") => Advice::DeadLetter,
+        "invalid-field" if matches!(problem.pointer.as_deref(), Some("/key" | "/fingerprint" | "/sent_at")) => Advice::DeadLetter,
         _ if problem.may_retry() => Advice::Hold(problem.retry_after_ms.map_or(HOLD, Duration::from_millis)),
         _ => Advice::Stop,
     }

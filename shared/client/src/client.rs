@@ -10,9 +10,13 @@ mod machines;
 mod once;
 mod operators;
 mod questions;
+mod renewal;
 mod send;
+mod token;
 mod verify;
 
+use std::fmt::Display;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,9 +24,11 @@ use reqwest::header::HeaderValue;
 
 pub use lease::Lease;
 pub use once::{End, Processed};
+pub use renewal::Renewal;
 
-use crate::{Error, Result};
+use crate::{Error, Result, trace};
 use address::Address;
+use token::Token;
 
 /// Calls the service. Cheap to clone; clones share their connections.
 ///
@@ -31,7 +37,7 @@ use address::Address;
 pub struct Client {
     /// The own region's first; never empty.
     addresses: Vec<Arc<Address>>,
-    authorization: Option<HeaderValue>,
+    token: Option<Arc<Token>>,
     traceparent: Option<HeaderValue>,
     timeout: Duration,
     /// `None`: three times the timeout.
@@ -60,7 +66,7 @@ impl Client {
     fn of(address: Address) -> Self {
         Self {
             addresses: vec![Arc::new(address)],
-            authorization: None,
+            token: None,
             traceparent: None,
             timeout: Duration::from_secs(10),
             deadline: None,
@@ -91,11 +97,26 @@ impl Client {
     /// # Errors
     /// [`Error::Argument`] if it holds characters no header can carry.
     pub fn with_token(self, token: &str) -> Result<Self> {
-        let mut value = HeaderValue::from_str(&format!("Bearer {token}"))
-            .map_err(|_| Error::Argument("token: contains characters that are not allowed in an HTTP header".to_owned()))?;
-        // Keeps the token out of Debug.
-        value.set_sensitive(true);
-        Ok(Self { authorization: Some(value), ..self })
+        Ok(Self { token: Some(Arc::new(Token::fixed(token)?)), ..self })
+    }
+
+    /// Gets the bearer token from a function, for tokens that expire. The client calls it now, after a 401, and once a minute.
+    /// It must return quickly. If a later call fails, the previous token stays in use.
+    ///
+    /// # Errors
+    /// [`Error::Argument`] if the first call fails.
+    pub fn with_token_fn<E: Display>(self, read: impl Fn() -> Result<String, E> + Send + Sync + 'static) -> Result<Self> {
+        let token = Token::replaceable(move || read().map_err(|error| Error::Argument(format!("token function: {error}"))))?;
+        Ok(Self { token: Some(Arc::new(token)), ..self })
+    }
+
+    /// Like [`Client::with_token_fn`], for a file that holds the token.
+    ///
+    /// # Errors
+    /// [`Error::Argument`] if the file cannot be read or does not hold a token.
+    pub fn with_token_file(self, path: impl Into<PathBuf>) -> Result<Self> {
+        let path = path.into();
+        Ok(Self { token: Some(Arc::new(Token::replaceable(move || token::read_file(&path))?)), ..self })
     }
 
     /// How long one attempt of a call may take (default 10 s); a claim's `wait_ms` is added to it.
@@ -122,6 +143,20 @@ impl Client {
     #[must_use]
     pub fn in_trace(&self, traceparent: &str) -> Self {
         Self { traceparent: HeaderValue::from_str(traceparent).ok(), ..self.clone() }
+    }
+
+    fn deadline(&self) -> Duration {
+        self.deadline.unwrap_or(self.timeout * 3)
+    }
+
+    /// Returns a client that stays in the current trace when it moves to another task.
+    fn in_current_trace(&self) -> Self {
+        Self { traceparent: self.traceparent.clone().or_else(trace::current), ..self.clone() }
+    }
+
+    /// Whether this is a 401 that a replaced token can still end.
+    fn awaits_new_token(&self, error: &Error) -> bool {
+        error.is_unauthenticated() && self.token.as_ref().is_some_and(|token| token.is_replaceable())
     }
 
     /// The first base URL.

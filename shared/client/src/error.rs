@@ -40,6 +40,12 @@ impl Error {
         self.problem().map(|problem| problem.code.as_str())
     }
 
+    /// Whether the service, or a gateway in front of it, rejected the bearer token with 401.
+    #[must_use]
+    pub fn is_unauthenticated(&self) -> bool {
+        self.problem().is_some_and(|problem| problem.status == 401)
+    }
+
     /// Whether the call may have changed something all the same. Ask again with the same request id to know.
     #[must_use]
     pub fn may_be_applied(&self) -> bool {

@@ -10,6 +10,7 @@
 mod api;
 mod credentials;
 mod encoding;
+mod fields;
 mod fingerprint;
 mod head;
 mod key;
@@ -21,11 +22,12 @@ mod request;
 mod rules;
 mod source;
 mod stored_headers;
+mod unescaped;
 
 pub use api::{Api, Begun};
 pub use fingerprint::Fingerprint;
 pub use head::RequestHead;
-pub use key::caller;
+pub use key::{KeyScope, caller};
 pub use reason::Reason;
 pub use reply::Reply;
 pub use request::KeyedRequest;

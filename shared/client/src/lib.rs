@@ -75,15 +75,17 @@ mod error;
 #[cfg(feature = "idempotency")]
 pub mod idempotency;
 mod open_enum;
+mod outcome;
 #[cfg(feature = "tower")]
 pub mod tower;
 mod trace;
 mod wire;
 
 pub use broker::Advice;
-pub use client::{Client, End, Lease, Processed};
+pub use client::{Client, End, Lease, Processed, Renewal};
 pub use decision::{Decision, Grant, Refusal};
 pub use error::{Error, Result};
+pub use outcome::is_unknown_outcome;
 pub use wire::admin::{PutTopic, Readiness, TopicPolicy, TopicView, Topics};
 pub use wire::answer::{Answer, Certainty, Previous, Tier, Verdict};
 pub use wire::batch::{Batch, BatchAnswer, BatchItem, Detail};

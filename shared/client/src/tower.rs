@@ -19,6 +19,7 @@
 //! # }
 //! ```
 
+use std::any::Any;
 use std::mem::replace;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -33,10 +34,10 @@ use http_body_util::{BodyExt, LengthLimitError, Limited};
 use tower_layer::Layer;
 use tower_service::Service;
 
-use crate::Client;
 use crate::client::lease::shield;
 use crate::idempotency::middleware::{Middleware, broken_response, read_response};
 use crate::idempotency::{self, Admission, Api, Begun, KeySource, KeyedRequest, Reason, Reply, RequestHead, Rules};
+use crate::{Client, is_unknown_outcome};
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
@@ -97,7 +98,7 @@ impl IdempotencyKeyLayer {
 
 async fn run_once<S, In, Out>(api: Api, keyed: KeyedRequest, mut service: S, request: Request<In>) -> Result<Response<Out>, S::Error>
 where
-    S: Service<Request<In>, Response = Response<Out>>,
+    S: Service<Request<In>, Response = Response<Out>, Error: 'static>,
     Out: Body + From<Bytes>,
 {
     let mut lease = match api.claim(&keyed).await {
@@ -107,7 +108,9 @@ where
     let (mut head, body) = match lease.keep_until_done(async { service.call(request).await }).await {
         Ok(served) => served.into_parts(),
         Err(error) => {
-            lease.release_if_held("the application returned an error".to_owned()).await;
+            if !leaves_outcome_unknown(&error) {
+                lease.release_if_held("the application returned an error".to_owned()).await;
+            }
             return Err(error);
         }
     };
@@ -118,6 +121,13 @@ where
         head.headers.insert("idempotency-enforced", HeaderValue::from_static("false"));
     }
     Ok(Response::from_parts(head, body.into()))
+}
+
+fn leaves_outcome_unknown(error: &dyn Any) -> bool {
+    let boxed = error.downcast_ref::<BoxError>().map(|error| is_unknown_outcome(error.as_ref()));
+    let http = || error.downcast_ref::<reqwest::Error>().map(|error| is_unknown_outcome(error));
+    let io = || error.downcast_ref::<std::io::Error>().map(|error| is_unknown_outcome(error));
+    boxed.or_else(http).or_else(io).unwrap_or(false)
 }
 
 fn head(parts: &Parts) -> RequestHead<'_> {

@@ -2,10 +2,11 @@
 
 #![expect(clippy::disallowed_methods, reason = "a test waits for its own tasks")]
 
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use dedup_client::{Answer, Batch, CheckRequest, ClaimRequest, Client, Decision, Error, Grant, Outcome, RecordRef, Refusal};
+use dedup_client::{Answer, Batch, CheckRequest, ClaimRequest, Client, Decision, Error, Grant, Outcome, RecordRef, Refusal, StoredResult};
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -271,4 +272,68 @@ async fn an_unknown_attempt_makes_the_call_unknown() {
         .await
         .expect("an answer");
     assert!(format!("{:?}", told.results[0]).contains("Unknown"), "{told:?}");
+}
+
+const UNAUTHENTICATED: Step = Step::Reply(401, r#"{"code":"unauthenticated"}"#);
+const DONE: Step = Step::Reply(200, r#"{"state":"done"}"#);
+
+/// Returns `token-1`, `token-2` and so on.
+fn rotating_token() -> impl Fn() -> Result<String, String> + Send + Sync {
+    let reads = AtomicU32::new(0);
+    move || Ok(format!("token-{}", reads.fetch_add(1, Ordering::Relaxed) + 1))
+}
+
+#[tokio::test]
+async fn a_401_is_repeated_with_a_new_token_which_stays_in_use() {
+    let server = Server::start(&[UNAUTHENTICATED, FIRST, FIRST]).await;
+    let client = server.client().with_retries(0).with_token_fn(rotating_token()).expect("a token");
+    assert!(is_first(client.claim("t", &claim()).await) && is_first(client.claim("t", &claim()).await));
+    let seen = server.seen();
+    assert!(seen.iter().zip(["token-1", "token-2", "token-2"]).all(|((head, _), token)| head.contains(token)), "{seen:?}");
+    assert!(!format!("{client:?}").contains("token-"));
+}
+
+#[tokio::test]
+async fn a_completion_keeps_its_result_through_401s_and_continues_after_its_deadline() {
+    let server = Server::start(&[FIRST, UNAUTHENTICATED, UNAUTHENTICATED, DONE]).await;
+    let client = server.client().with_token_fn(|| Ok::<_, String>("unchanged".into())).expect("a token");
+    let Decision::First(lease) = client.lease("t", &claim()).await.expect("a verdict") else { panic!("not granted") };
+    lease.complete(Outcome::Succeeded, Some(StoredResult::from_bytes("text/plain", b"paid"))).await.expect("it is recorded");
+    assert!(server.seen()[3].1.contains("paid"));
+
+    let server = Server::start(&[FIRST, Step::HangUp, Step::HangUp, DONE]).await;
+    let Decision::First(lease) = server.client().with_retries(0).lease("t", &claim()).await.expect("a verdict") else {
+        panic!("not granted")
+    };
+    lease.complete(Outcome::Succeeded, None).await.expect_err("the caller learns of the outage");
+    let recorded = async {
+        while server.seen().len() < 4 {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(30), recorded).await.expect("the completion is retried in the background");
+}
+
+#[test]
+fn a_token_file_that_cannot_be_used_is_named_but_not_quoted() {
+    let client = Client::new("http://127.0.0.1:1").expect("a client");
+    for file in ["missing.token", "Cargo.toml"] {
+        let error = client.clone().with_token_file(file).expect_err("no token").to_string();
+        assert!(error.contains(file) && !error.contains("[package]"), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn only_an_error_after_sending_is_an_unknown_outcome() {
+    let server = Server::start(&[Step::HangUp, Step::Silence]).await;
+    // Installs the TLS provider.
+    _ = server.client();
+    let http = reqwest::Client::builder().no_proxy().tls_certs_only([]).timeout(Duration::from_millis(500)).build().expect("a client");
+    let closed = tokio::net::TcpSocket::new_v4().expect("a socket");
+    closed.bind(([127, 0, 0, 1], 0).into()).expect("a port");
+    let refused = format!("http://{}", closed.local_addr().expect("an address"));
+    for (url, is_unknown) in [(&server.url, true), (&server.url, true), (&refused, false)] {
+        let error = std::io::Error::other(http.post(url).body("{}").send().await.expect_err("no response"));
+        assert_eq!(dedup_client::is_unknown_outcome(&error), is_unknown, "{error:?}");
+    }
 }

@@ -11,6 +11,7 @@ use serde_json::{from_str, from_value, json};
 struct Table {
     values: Vec<(String, Option<String>)>,
     keys: Vec<(Option<String>, String, String, String)>,
+    anonymous_keys: Vec<(Option<String>, String, String)>,
     fingerprints: Vec<(String, String, String, String)>,
     answers: Vec<(String, u16, String)>,
 }
@@ -31,6 +32,9 @@ fn requests_are_claimed_and_answered_as_by_all_clients() {
     for (region, caller, key, claimed) in table.keys {
         let claim: ClaimRequest = Rules { region, ..rules.clone() }.claim(Some(&caller), &key, Fingerprint::new("POST", "/"));
         assert_eq!(claim.key, claimed);
+    }
+    for (region, key, claimed) in table.anonymous_keys {
+        assert_eq!(Rules { region, ..rules.clone() }.claim(None, &key, Fingerprint::new("POST", "/")).key, claimed);
     }
     for (method, target, body, expected) in table.fingerprints {
         let mut fingerprint = Fingerprint::new(&method, &target);

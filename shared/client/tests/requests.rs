@@ -10,6 +10,19 @@ use serde_json::{from_str, from_value, json};
 #[derive(Deserialize)]
 struct Table {
     requests: Vec<Row>,
+    delivery_ids: Vec<DeliveryId>,
+}
+
+#[derive(Deserialize)]
+struct DeliveryId {
+    name: String,
+    key_header: Vec<String>,
+    key_json: Vec<String>,
+    key_form: Vec<String>,
+    headers: Vec<(String, String)>,
+    body: String,
+    id: Option<String>,
+    problem: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -36,8 +49,31 @@ fn keys_and_fingerprints_match_the_shared_vectors() {
         let head = RequestHead::new("POST", &row.target, row.headers.iter().map(|(name, value)| (name.as_str(), value.as_bytes())));
         let Admission::Once(key) = source.admit(&rules, &head, row.body.as_bytes()) else { panic!("{}", row.name) };
         let request = KeyedRequest::new(&rules, &source, &head, row.body.as_bytes(), row.caller.as_deref(), &key);
-        assert_eq!((&request.claim().key, &request.claim().fingerprint), (&row.key, &Some(row.fingerprint)), "{}", row.name);
+        assert_eq!(request.bind(StoredResult::default()).headers["dedup-fingerprint"], row.fingerprint, "{}", row.name);
+        let claimed = Some(row.fingerprint).filter(|_| !source.is_webhook());
+        assert_eq!((&request.claim().key, &request.claim().fingerprint), (&row.key, &claimed), "{}", row.name);
         assert_eq!(request.legacy_claim().and_then(|claim| claim.fingerprint), row.legacy_fingerprint, "{}", row.name);
+    }
+}
+
+#[test]
+fn delivery_ids_match_the_shared_vectors() {
+    let table: Table = from_str(include_str!("../../../tests/clients/idempotency.json")).expect("valid vectors");
+    let rules = Rules { key_required: true, ..Rules::new("webhooks") };
+    for row in table.delivery_ids {
+        // In the reverse of the order that the id has.
+        let form = row.key_form.iter().map(|name| KeySource::form(name));
+        let json = row.key_json.iter().map(|pointer| KeySource::json(pointer));
+        let sources = form.chain(json).chain(row.key_header.iter().map(|name| KeySource::header(name)));
+        let source = sources.fold(KeySource::default(), |all, source| all.and(source.expect("a valid source")));
+        let head = RequestHead::new("POST", "/", row.headers.iter().map(|(name, value)| (name.as_str(), value.as_bytes())));
+        let found = match source.admit(&rules, &head, row.body.as_bytes()) {
+            Admission::Once(id) => (Some(id), None),
+            Admission::Refuse(reply) => (None, reply.reason.map(|reason| reason.code.to_owned())),
+            Admission::Pass => (None, None),
+        };
+        assert_eq!(source.missing_ids(), u64::from(found.1.as_deref() == Some("key-missing")), "{}", row.name);
+        assert_eq!(found, (row.id, row.problem), "{}", row.name);
     }
 }
 

@@ -1,5 +1,7 @@
 //! How the commands that ask a running instance reach it.
 
+use std::path::PathBuf;
+
 use anyhow::{Context, anyhow};
 use dedup_client::{Client, Error};
 use dedup_runtime::variable;
@@ -22,6 +24,9 @@ pub struct ConnectArgs {
     /// Read the bearer token from this environment variable (default: DEDUP_TOKEN, if set)
     #[arg(long, value_name = "NAME")]
     token_env: Option<String>,
+    /// Read the bearer token from this file, and again after a 401 and once a minute
+    #[arg(long, value_name = "FILE", conflicts_with = "token_env")]
+    token_file: Option<PathBuf>,
 }
 
 impl ConnectArgs {
@@ -29,6 +34,9 @@ impl ConnectArgs {
     pub fn client(&self) -> anyhow::Result<Client> {
         // People at a terminal would rather hear soon that nobody is there.
         let client = Client::new(&self.url).context("--url")?.with_retries(1);
+        if let Some(path) = &self.token_file {
+            return client.with_token_file(path).context("--token-file");
+        }
         let token = match &self.token_env {
             // Whoever names a variable means it: calling without a token would only look like a wrong one.
             Some(name) => Some(variable(name).with_context(|| format!("--token-env: the environment variable {name} is not set"))?),

@@ -48,12 +48,16 @@ pub struct ProxyArgs {
     /// that does
     #[arg(long, value_name = "CLAIM", conflicts_with = "caller_header")]
     caller_claim: Option<String>,
-    /// Deduplicate webhooks by the delivery id in this header. Bodies are not compared, and every non-2xx response releases the id
+    /// Deduplicate webhooks by the delivery id in this header. Bodies are not compared, and most non-2xx responses release the id.
+    /// Repeat or combine the --key-* options to build the id from several fields
     #[arg(long, value_name = "NAME", value_parser = KeySource::header)]
-    key_header: Option<KeySource>,
+    key_header: Vec<KeySource>,
     /// Like --key-header, for an id in the JSON body, such as /id
-    #[arg(long, value_name = "POINTER", value_parser = KeySource::json, conflicts_with = "key_header")]
-    key_json: Option<KeySource>,
+    #[arg(long, value_name = "POINTER", value_parser = KeySource::json)]
+    key_json: Vec<KeySource>,
+    /// Like --key-header, for an id in a form-encoded body
+    #[arg(long, value_name = "FIELD", value_parser = KeySource::form)]
+    key_form: Vec<KeySource>,
     /// Comma-separated origins that may read replayed responses and the proxy's errors (CORS), or * for all
     #[arg(long, value_name = "ORIGINS", value_delimiter = ',', value_parser = parse_origin)]
     allow_origin: Vec<String>,
@@ -127,7 +131,7 @@ pub fn run(args: ProxyArgs) -> anyhow::Result<ExitCode> {
             request_bytes: args.request_bytes as usize,
             ..Rules::new(args.topic)
         },
-        key_source: args.key_header.or(args.key_json).unwrap_or_default(),
+        key_source: [args.key_header, args.key_json, args.key_form].into_iter().flatten().fold(KeySource::default(), KeySource::and),
         allowed_origins: args.allow_origin,
         caller: args.caller_header.map(|name| Caller::Header(name.trim().to_ascii_lowercase())).or(args.caller_claim.map(Caller::Claim)),
         answer_bytes: args.answer_bytes as usize,

@@ -1,7 +1,7 @@
 //! Where a client calls: its own region first, the others while that one is away.
 
 use std::net::IpAddr;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use reqwest::Url;
@@ -19,6 +19,7 @@ pub struct Address {
     pub base: Url,
     pub http: reqwest::Client,
     away_until: Mutex<Option<Instant>>,
+    for_renewals: OnceLock<Option<Arc<Self>>>,
 }
 
 impl Address {
@@ -36,7 +37,12 @@ impl Address {
         if !matches!(base.scheme(), "http" | "https") || base.cannot_be_a_base() {
             return Err(Error::Argument("base_url: must start with http:// or https://".to_owned()));
         }
-        Ok(Self { http: http_client(&base, verified)?, base, away_until: Mutex::new(None) })
+        Ok(Self { http: http_client(&base, verified)?, base, away_until: Mutex::new(None), for_renewals: OnceLock::new() })
+    }
+
+    /// The same address with a connection pool of its own, or `None` if that cannot be created.
+    pub fn for_renewals(&self) -> Option<Arc<Self>> {
+        self.for_renewals.get_or_init(|| Self::parse(self.base.as_str()).ok().map(Arc::new)).clone()
     }
 
     /// Whether it is worth being asked before others. Once it was away long enough, one caller is told so, and finds out for all.

@@ -54,7 +54,7 @@ impl<'a> Rounds<'a> {
 impl Client {
     /// Sends, repeats where allowed, and gives the body of a success.
     pub(super) async fn send(&self, call: &Call) -> Result<Bytes> {
-        let deadline = self.deadline.unwrap_or(self.timeout * 3);
+        let deadline = self.deadline();
         let ends = Instant::now() + deadline + call.waits;
         // A second attempt must fit in.
         let timeout = self.timeout.min(deadline / 2) + call.waits;
@@ -89,7 +89,7 @@ impl Client {
 fn is_no(error: &Error) -> bool {
     match error {
         Error::Http(error) => error.is_connect(),
-        Error::Problem(problem) => problem.applied == Some(Applied::No) || problem.status == 429,
+        Error::Problem(problem) => problem.applied == Some(Applied::No) || matches!(problem.status, 401 | 429),
         Error::Decode(_) | Error::Argument(_) => false,
     }
 }

@@ -2,18 +2,18 @@
 
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, resume_unwind};
-use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
+use tokio::sync::watch;
 
 use super::Client;
-use crate::{Advice, ClaimRequest, Decision, Grant, Outcome, Result, Settled, StoredResult, trace};
+use super::renewal::{Renewal, Term};
+use crate::{Advice, ClaimRequest, Decision, Error, Grant, Outcome, Result, Settled, StoredResult};
 
-/// A lease of which nothing is said (the topic only observes).
-const LEASE: Duration = Duration::from_secs(30);
-/// Before a lease that could not be extended is tried again.
-const PAUSE: Duration = Duration::from_millis(100);
+/// How long a completion is retried in the background during an outage, or while the token is rejected.
+const COMPLETION_RETRY_TIME: Duration = Duration::from_secs(600);
+const COMPLETION_RETRY_PAUSE: Duration = Duration::from_millis(250);
 
 /// To give a key back is a courtesy: its lease ends anyway.
 const RELEASE_MAX: Duration = Duration::from_secs(5);
@@ -28,23 +28,20 @@ pub struct Lease {
     client: Client,
     grant: Grant,
     lease_ms: Option<u64>,
-    /// When the service was last asked for it, and what was left of it then.
-    asked: Instant,
-    left: Duration,
+    term: watch::Sender<Term>,
 }
 
 impl Client {
     /// Claims a key as [`Client::claim`] does, and gives a lease to work under. [`Client::process_once`] does the rest too.
     ///
     /// # Errors
-    /// See [`Error`](crate::Error).
+    /// See [`Error`].
     pub async fn lease(&self, topic: &str, claim: &ClaimRequest) -> Result<Decision<Lease>> {
         Ok(match self.claim(topic, claim).await? {
             Decision::First(grant) => {
                 // Count from the response, since the claim may have waited or been retried for longer than a lease.
-                let asked = Instant::now();
-                let left = left(grant.answer.lease_ms_left);
-                Decision::First(Lease { client: self.clone(), grant, lease_ms: claim.lease_ms, asked, left })
+                let term = watch::Sender::new(Term::new(Instant::now(), grant.answer.lease_ms_left));
+                Decision::First(Lease { client: self.clone(), grant, lease_ms: claim.lease_ms, term })
             }
             Decision::Refused(refusal) => Decision::Refused(refusal),
         })
@@ -58,28 +55,28 @@ impl Lease {
         &self.grant
     }
 
-    /// Extends the lease while `work` runs. If the lease is lost, drops `work` and returns `None`.
+    /// Extends the lease while `work` runs. If the service reports it as lost, drops `work` and returns `None`.
     /// If `work` panics, releases the key and continues the panic.
     pub async fn keep<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
-        let panic = tokio::select! {
-            // Finished work must be recorded even if the lease expires at the same moment.
+        let mut renewal = self.renew();
+        let result = tokio::select! {
+            // Finished work must be recorded even if the lease is lost at the same moment.
             biased;
-            result = AssertUnwindSafe(work).catch_unwind() => match result {
-                Ok(value) => return Some(value),
-                Err(panic) => panic,
-            },
-            () = self.extend(true) => return None,
+            result = AssertUnwindSafe(work).catch_unwind() => result,
+            () = renewal.lost() => return None,
         };
-        self.release_and_resume(panic).await
+        drop(renewal);
+        match result {
+            Ok(value) => Some(value),
+            Err(panic) => self.release_and_resume(panic).await,
+        }
     }
 
-    /// Like [`Lease::keep`], but never drops `work`. Keeps trying to extend the lease during an outage.
+    /// Like [`Lease::keep`], but never drops `work`.
     pub async fn keep_until_done<T>(&mut self, work: impl Future<Output = T>) -> T {
-        let mut work = pin!(AssertUnwindSafe(work).catch_unwind());
-        let result = tokio::select! {
-            result = &mut work => result,
-            () = self.extend(false) => work.await,
-        };
+        let renewal = self.renew();
+        let result = AssertUnwindSafe(work).catch_unwind().await;
+        drop(renewal);
         match result {
             Ok(value) => value,
             Err(panic) => self.release_and_resume(panic).await,
@@ -87,19 +84,25 @@ impl Lease {
     }
 
     /// Records that the work is done, without the result if the service rejects it.
-    /// Once polled, the call continues even if this future is dropped.
+    /// Once polled, the call continues even if this future is dropped. After an outage or a 401 that outlasts the client's deadline,
+    /// it returns the error and keeps trying in the background for 10 minutes.
     ///
     /// # Errors
-    /// Code `lease-lost` if another worker took over; see [`Error`](crate::Error). Do not acknowledge.
+    /// Code `lease-lost` if another worker took over; see [`Error`]. Do not acknowledge.
     pub async fn complete(self, outcome: Outcome, result: Option<StoredResult>) -> Result<Settled> {
-        let (client, token) = (self.traced_client(), self.grant.claim_token);
         let result = result.filter(|result| result.body.iter().chain(&result.body_base64).all(|body| body.len() <= RESULT_BYTES_MAX));
+        let mut completion = Completion { client: self.client.in_current_trace(), claim_token: self.grant.claim_token, outcome, result };
         shield(async move {
-            let has_result = result.is_some();
-            match client.complete(&token, outcome.clone(), result).await {
-                Err(error) if has_result && error.advice() == Advice::Stop => client.complete(&token, outcome, None).await,
-                completed => completed,
+            let (client, began) = (completion.client.clone(), Instant::now());
+            // The call itself retries an outage until the deadline.
+            let completed = completion.send_while(|error| client.awaits_new_token(error) && began.elapsed() < client.deadline()).await;
+            if completed.as_ref().is_err_and(|error| is_temporary(&client, error)) {
+                #[expect(clippy::disallowed_methods, reason = "the caller already has the error")]
+                tokio::spawn(async move {
+                    completion.send_while(|error| is_temporary(&client, error) && began.elapsed() < COMPLETION_RETRY_TIME).await
+                });
             }
+            completed
         })
         .await
     }
@@ -108,14 +111,14 @@ impl Lease {
     /// Once polled, the call continues even if this future is dropped.
     ///
     /// # Errors
-    /// See [`Error`](crate::Error). The lease then expires.
+    /// See [`Error`]. The lease then expires.
     pub async fn release(self, note: Option<&str>) -> Result<Settled> {
         self.send_release(note.map(str::to_owned)).await
     }
 
     /// Releases the key after the handler failed, unless the lease has expired. Returns `false` in that case.
     pub(crate) async fn release_if_held(&self, note: String) -> bool {
-        let is_held = self.asked.elapsed() < self.left;
+        let is_held = !self.term.borrow().has_ended();
         if is_held {
             // If the release fails, the lease expires.
             _ = self.send_release(Some(note)).await;
@@ -124,11 +127,11 @@ impl Lease {
     }
 
     async fn send_release(&self, note: Option<String>) -> Result<Settled> {
-        let (client, token) = (self.traced_client().with_deadline(RELEASE_MAX), self.grant.claim_token.clone());
+        let (client, token) = (self.client.in_current_trace().with_deadline(RELEASE_MAX), self.grant.claim_token.clone());
         shield(async move {
             match client.release(&token, note.as_deref()).await {
                 // The service may be configured with a lower limit for notes.
-                Err(error) if note.is_some() && error.advice() == Advice::Stop => client.release(&token, None).await,
+                Err(error) if note.is_some() && is_rejected(&error) => client.release(&token, None).await,
                 released => released,
             }
         })
@@ -140,32 +143,38 @@ impl Lease {
         resume_unwind(panic)
     }
 
-    /// Returns a client that stays in the current trace when it moves to another task.
-    fn traced_client(&self) -> Client {
-        Client { traceparent: self.client.traceparent.clone().or_else(trace::current), ..self.client.clone() }
+    fn renew(&self) -> Renewal {
+        Renewal::start(&self.client, &self.grant, self.lease_ms, self.term.clone())
     }
+}
 
-    /// Extends the lease each time a third of it has passed. Returns when the service reports it as lost,
-    /// or, with `stop_at_expiry`, when it expires during an outage.
-    async fn extend(&mut self, stop_at_expiry: bool) {
+/// A completion that has not been recorded yet.
+struct Completion {
+    client: Client,
+    claim_token: String,
+    outcome: Outcome,
+    result: Option<StoredResult>,
+}
+
+impl Completion {
+    async fn send_while(&mut self, should_retry: impl Fn(&Error) -> bool) -> Result<Settled> {
         loop {
-            let expires = self.asked + self.left;
-            tokio::time::sleep_until((self.asked + self.left / 3).into()).await;
-            (self.asked, self.left) = loop {
-                let asked = Instant::now();
-                let extended = tokio::select! {
-                    biased;
-                    extended = self.client.extend(&self.grant.claim_token, self.lease_ms, None) => extended,
-                    () = tokio::time::sleep_until(expires.into()), if stop_at_expiry => return,
-                };
-                match extended {
-                    Ok(settled) => break (asked, left(settled.lease_ms_left)),
-                    Err(error) if matches!(error.code(), Some("lease-lost" | "already-completed")) => return,
-                    Err(_) => tokio::time::sleep(PAUSE).await,
-                }
-            };
+            match self.client.complete(&self.claim_token, self.outcome.clone(), self.result.clone()).await {
+                Err(error) if self.result.is_some() && is_rejected(&error) => self.result = None,
+                Err(error) if should_retry(&error) => tokio::time::sleep(COMPLETION_RETRY_PAUSE).await,
+                completed => return completed,
+            }
         }
     }
+}
+
+fn is_temporary(client: &Client, error: &Error) -> bool {
+    client.awaits_new_token(error) || (matches!(error.advice(), Advice::Hold(_)) && error.code() != Some("lease-lost"))
+}
+
+/// Whether the request's content, such as its result or note, may be what the service rejected.
+fn is_rejected(error: &Error) -> bool {
+    error.advice() == Advice::Stop && !error.is_unauthenticated()
 }
 
 /// Runs `work` in its own task, so that cancelling the caller does not cancel it.
@@ -177,8 +186,4 @@ pub(crate) async fn shield<T: Send + 'static>(work: impl Future<Output = T> + Se
         // The runtime is shutting down, and is about to drop the caller too.
         Err(_) => std::future::pending().await,
     }
-}
-
-fn left(ms: Option<u64>) -> Duration {
-    ms.map_or(LEASE, Duration::from_millis)
 }

@@ -45,7 +45,7 @@ impl Client {
     ///
     /// If the handler returns an error or panics, the key is released. If this future is dropped or the lease is lost, the handler stops at
     /// its next `await` and the key is not released: the topic's `on_lapse` decides. If an error can leave the outcome unknown, as a timeout
-    /// does, use [`Client::process_once_with`].
+    /// or a lost connection does, use [`Client::process_once_with`].
     ///
     /// The handler is given the granted claim: hand its [`fence`](Grant::fence) to other stores. What happens when the worker dies is told at the
     /// [beginning](crate#claim-work-complete).
@@ -76,7 +76,7 @@ impl Client {
     }
 
     /// Like [`Client::process_once`], but an error for which `is_unknown` returns true does not release the key, and yields
-    /// [`Processed::Lost`]. For example, pass `reqwest::Error::is_timeout`.
+    /// [`Processed::Lost`]. [`is_unknown_outcome`](crate::is_unknown_outcome) recognizes timeouts and lost connections.
     ///
     /// # Errors
     /// As [`Client::process_once`].

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, RETRY_AFTER};
+use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue, RETRY_AFTER};
 use reqwest::{Method, StatusCode, Url};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -105,11 +105,28 @@ impl Client {
     }
 
     async fn exchange_at(&self, address: &Address, call: &Call, timeout: Duration) -> Result<(StatusCode, Bytes, Option<u64>)> {
+        let Some(token) = &self.token else { return self.exchange_as(None, address, call, timeout).await };
+        let authorization = token.header();
+        let response = self.exchange_as(Some(&authorization), address, call, timeout).await?;
+        // A rejected request has no effect, so any call can be repeated with a newer token.
+        match (response.0 == StatusCode::UNAUTHORIZED).then(|| token.replace(&authorization)).flatten() {
+            Some(newer) => self.exchange_as(Some(&newer), address, call, timeout).await,
+            None => Ok(response),
+        }
+    }
+
+    async fn exchange_as(
+        &self,
+        authorization: Option<&HeaderValue>,
+        address: &Address,
+        call: &Call,
+        timeout: Duration,
+    ) -> Result<(StatusCode, Bytes, Option<u64>)> {
         // The service gives up before we do, and can then say what became of the call.
         let deadline_ms = (timeout.as_millis() * 9 / 10).max(1);
         let mut request = address.http.request(call.method.clone(), call.at(&address.base)).timeout(timeout);
         request = request.header("dedup-deadline-ms", deadline_ms.to_string());
-        if let Some(authorization) = &self.authorization {
+        if let Some(authorization) = authorization {
             request = request.header(AUTHORIZATION, authorization);
         }
         if let Some(traceparent) = self.traceparent.clone().or_else(trace::current) {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{KeyedRequest, Reply, Rules};
+use super::{KeyedRequest, Reply, Rules, unescaped};
 use crate::{ClaimRequest, Client, Decision, Lease, Outcome, Refusal, Result, StoredResult};
 
 /// Longest a response waits for its record.
@@ -41,6 +41,9 @@ impl Api {
 
     /// Claims a request. After [`Begun::First`], run the handler and call [`Api::record`].
     pub async fn claim(&self, request: &KeyedRequest) -> Begun {
+        if let Some(reply) = ends_early(request.earlier_reply(&self.client, &self.rules.topic).await) {
+            return Begun::Answer(reply);
+        }
         let trace = request.traceparent.as_deref();
         let mut decision = self.lease(request.claim(), trace).await;
         if matches!(decision, Ok(Decision::Refused(Refusal::Mismatch(_))))
@@ -51,14 +54,20 @@ impl Api {
         begun(decision, |refusal| request.reply(refusal))
     }
 
-    /// Stores the response or releases the key, depending on the status. If this returns `false`, the response is not recorded yet;
-    /// send it with `Idempotency-Enforced: false`.
+    /// Stores the response, releases the key or lets the lease expire, depending on the status. If this returns `false`, the
+    /// response is not recorded yet; send it with `Idempotency-Enforced: false`.
     pub async fn record(&self, lease: Lease, request: &KeyedRequest, response: StoredResult) -> bool {
+        if response.status.is_some_and(|status| request.is_unknown_after(status, &self.rules)) {
+            return true;
+        }
         settle(lease, request.bind(response), |status| request.is_released_by(status, &self.rules)).await
     }
 
     /// Like [`Api::claim`], for a claim from [`Rules::claim`]. It cannot adapt a replay to the request's headers.
     pub async fn begin(&self, claim: &ClaimRequest, traceparent: Option<&str>) -> Begun {
+        if let Some(reply) = ends_early(unescaped::reply(&self.client, &self.rules.topic, claim, false).await) {
+            return Begun::Answer(reply);
+        }
         begun(self.lease(claim, traceparent).await, Reply::refused)
     }
 
@@ -71,6 +80,10 @@ impl Api {
         let client = traceparent.map_or_else(|| self.client.clone(), |trace| self.client.in_trace(trace));
         client.lease(&self.rules.topic, claim).await
     }
+}
+
+fn ends_early(earlier: Result<Option<Reply>>) -> Option<Reply> {
+    earlier.unwrap_or_else(|error| Some(Reply::undecided(&error)))
 }
 
 fn begun(decision: Result<Decision<Lease>>, reply: impl FnOnce(&Refusal) -> Reply) -> Begun {

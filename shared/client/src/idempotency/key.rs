@@ -4,6 +4,8 @@ use super::fingerprint::digits;
 
 /// Digits of a caller's digest that stand in a key: 128 bits.
 const CALLER_DIGITS: usize = 32;
+/// Takes the place of a caller's digest in an escaped key.
+const NO_CALLER: &str = "00000000000000000000000000000000/";
 
 /// The key in the header's value: a quoted string (RFC 8941), whose parameters mean nothing, or as many send it, without quotes.
 pub fn read(value: &[u8]) -> Option<String> {
@@ -35,20 +37,89 @@ pub fn caller<'a>(values: impl IntoIterator<Item = &'a [u8]>) -> Option<String> 
     some(std::str::from_utf8(value).ok()?.trim().to_owned())
 }
 
-/// The caller, as a digest, and the key: the caller's name may be a secret, and keys are shown to operators.
-pub fn of(region: Option<&str>, caller: Option<&str>, key: &str) -> String {
-    let key = caller.map_or_else(|| key.to_owned(), |caller| scoped(caller, key));
-    if let Some(region) = region { format!("{region}:{key}") } else { key }
+/// What a request's key is stored under, besides the key itself.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct KeyScope<'a> {
+    /// The region prefix, if the proxy or middleware adds one.
+    pub region: Option<&'a str>,
+    /// The caller's name. Only its digest is stored, because it may be a secret.
+    pub caller: Option<&'a str>,
+    /// For a webhook, the method and path. A query is ignored. A sender may deliver one event to several endpoints.
+    pub endpoint: Option<(&'a str, &'a str)>,
 }
 
-/// Prefixes a key with the short digest of its scope.
-pub fn scoped(scope: &str, key: &str) -> String {
-    format!("{}/{key}", &digits(scope)[..CALLER_DIGITS])
+impl KeyScope<'_> {
+    /// Returns the key that the service stores for a client's key or a delivery id.
+    #[must_use]
+    pub fn stored_key(&self, key: &str) -> String {
+        let stored = self.lookup_key(key);
+        if self.caller.is_none() && self.endpoint.is_none() { escaped(stored) } else { stored }
+    }
+
+    /// Like [`KeyScope::stored_key`], for an operator: without a caller or an endpoint, `key` is taken as it is stored.
+    #[must_use]
+    pub fn lookup_key(&self, key: &str) -> String {
+        let region = self.region.map(|region| format!("{region}:")).unwrap_or_default();
+        let caller = self.caller.map(caller_prefix).unwrap_or_default();
+        let endpoint = self.endpoint.map(|(method, path)| endpoint_prefix(method, path)).unwrap_or_default();
+        format!("{region}{caller}{endpoint}{key}")
+    }
+}
+
+fn endpoint_prefix(method: &str, target: &str) -> String {
+    digest_prefix(&format!("{method} {}", target.split_once('?').map_or(target, |(path, _)| path)))
+}
+
+fn digest_prefix(scope: &str) -> String {
+    format!("{}/", &digits(scope)[..CALLER_DIGITS])
+}
+
+fn caller_prefix(caller: &str) -> String {
+    let looks_like_endpoint = ["GET /", "POST /", "PUT /", "PATCH /", "DELETE /"].iter().any(|start| caller.starts_with(start));
+    if looks_like_endpoint { digest_prefix(&format!("{caller}\n")) } else { digest_prefix(caller) }
+}
+
+/// Keeps a client without a caller from choosing a key that begins with the digest of a caller or an endpoint.
+fn escaped(key: String) -> String {
+    let (region, rest) = split_region(&key);
+    let is_digest = |text: &str| text.len() == CALLER_DIGITS && text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
+    if rest.split_once('/').is_some_and(|(first, _)| is_digest(first)) { format!("{region}{NO_CALLER}{rest}") } else { key }
+}
+
+/// Returns the key that earlier releases stored in place of this one, if it was escaped.
+pub fn unescaped(key: &str) -> Option<String> {
+    let (region, rest) = split_region(key);
+    Some(format!("{region}{}", rest.strip_prefix(NO_CALLER)?))
+}
+
+/// Splits a key after its region prefix and colon, if it has them.
+fn split_region(key: &str) -> (&str, &str) {
+    key.split_at(key.find([':', '/']).filter(|at| key[*at..].starts_with(':')).map_or(0, |at| at + 1))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{caller, of, read};
+    use super::{KeyScope, caller, read, unescaped};
+
+    fn of(region: Option<&str>, caller: Option<&str>, key: &str) -> String {
+        KeyScope { region, caller, endpoint: None }.stored_key(key)
+    }
+
+    #[test]
+    fn a_key_without_a_caller_never_equals_a_scoped_one() {
+        let webhook = KeyScope { region: Some("eu"), caller: None, endpoint: Some(("POST", "/hook")) }.stored_key("k");
+        let escaped = of(Some("eu"), None, "822b33ad87c148a0a20a5ba7cd5ebcaa/k");
+        for scoped in [of(Some("eu"), Some("acme"), "k"), webhook.clone(), escaped] {
+            for forged in [of(Some("eu"), None, &scoped["eu:".len()..]), of(None, None, &scoped)] {
+                assert_ne!(forged, scoped);
+                assert_eq!(unescaped(&forged).as_ref(), Some(&scoped));
+            }
+        }
+        assert_ne!(of(Some("eu"), Some("POST /hook"), "k"), webhook);
+        for plain in ["822b33ad87c148a0a20a5ba7cd5ebcaa", "822b33ad/k", "a/822b33ad87c148a0a20a5ba7cd5ebcaa/k", "é:k"] {
+            assert_eq!((of(None, None, plain).as_str(), unescaped(plain)), (plain, None));
+        }
+    }
 
     #[test]
     fn quoted_and_bare_keys_are_equal() {

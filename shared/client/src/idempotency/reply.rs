@@ -25,7 +25,6 @@ impl Reply {
     /// The first one's response again, with `Idempotent-Replayed: true`; or why there is none.
     #[must_use]
     pub fn refused(refusal: &Refusal) -> Self {
-        let later = |reason, detail| Self::problem(reason, detail).after(refusal.retry_after());
         match refusal {
             Refusal::Duplicate(answer) => {
                 let stored = answer.result.as_ref().and_then(|result| Self::replayed(result, answer.outcome.as_ref()));
@@ -36,10 +35,8 @@ impl Reply {
             Refusal::Exhausted(_) | Refusal::OutsideWindow(_) => {
                 Self::problem(Reason::EXHAUSTED, "too many requests with this key have failed")
             }
-            Refusal::InDoubt(_) => later(Reason::IN_DOUBT, "the outcome of the first request is unknown; an operator must resolve the key"),
-            Refusal::InProgress(_) | Refusal::Other(_) => {
-                later(Reason::IN_PROGRESS, "the first request with this key is still in progress")
-            }
+            Refusal::InDoubt(_) => Self::in_doubt(refusal.retry_after()),
+            Refusal::InProgress(_) | Refusal::Other(_) => Self::in_progress(refusal.retry_after()),
         }
     }
 
@@ -95,6 +92,14 @@ impl Reply {
         self.headers.iter().filter_map(|(name, value)| stored_headers::decode(name, value))
     }
 
+    pub(super) fn in_progress(retry_after: Duration) -> Self {
+        Self::problem(Reason::IN_PROGRESS, "the first request with this key is still in progress").after(retry_after)
+    }
+
+    pub(super) fn in_doubt(retry_after: Duration) -> Self {
+        Self::problem(Reason::IN_DOUBT, "the outcome of the first request is unknown; an operator must resolve the key").after(retry_after)
+    }
+
     pub(super) fn key_reused() -> Self {
         Self::problem(Reason::KEY_REUSED, "the first request with this key had a different method, path, query, body or credentials")
     }
@@ -105,13 +110,13 @@ impl Reply {
         Self { status: 200, headers, body: br#"{"duplicate":true}"#.into(), reason: None }
     }
 
-    fn replayed(result: &StoredResult, outcome: Option<&Outcome>) -> Option<Self> {
+    pub(super) fn replayed(result: &StoredResult, outcome: Option<&Outcome>) -> Option<Self> {
         let body = result.bytes().ok()?.unwrap_or_default();
         let status = result.status.unwrap_or(if outcome == Some(&Outcome::Failed) { 422 } else { 200 });
         let media_type = result.media_type.iter().map(|text| ("content-type".to_owned(), text.clone()));
         let others = result.headers.iter().map(|(name, value)| (name.to_ascii_lowercase(), value.clone()));
         // Results stored without these rules may contain any header.
-        let others = others.filter(|(name, _)| name != stored_headers::FINGERPRINT && stored_headers::is_replayable(name));
+        let others = others.filter(|(name, _)| !stored_headers::is_internal(name) && stored_headers::is_replayable(name));
         let headers = media_type.chain(others).chain([("idempotent-replayed".to_owned(), "true".to_owned())]).collect();
         Some(Self { status, headers, body, reason: None })
     }

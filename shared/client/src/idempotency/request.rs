@@ -1,18 +1,21 @@
 //! A request with a key: how to claim it, and which stored response it may receive.
 
-use super::stored_headers::FINGERPRINT;
-use super::{Fingerprint, KeySource, Reason, Reply, RequestHead, Rules, credentials, encoding, key};
-use crate::{Answer, ClaimRequest, Refusal, StoredResult};
+use super::stored_headers::{FINGERPRINT, SCOPED};
+use super::{Fingerprint, KeyScope, KeySource, Reason, Reply, RequestHead, Rules, credentials, encoding, key, unescaped};
+use crate::{Answer, ClaimRequest, Client, Refusal, Result, StoredResult};
 
 /// A request that has a key.
 #[derive(Clone, Debug)]
 pub struct KeyedRequest {
     claim: ClaimRequest,
+    /// Stored with the response. The claim has it too, except for a webhook.
+    fingerprint: String,
     /// The fingerprint that release 0ba50d2 computed, if it differs.
     legacy_fingerprint: Option<String>,
     accept_encoding: String,
     pub(super) traceparent: Option<String>,
     has_caller: bool,
+    has_credentials: bool,
     is_webhook: bool,
 }
 
@@ -24,24 +27,27 @@ impl KeyedRequest {
         let has_caller = caller.is_some_and(|caller| !caller.trim().is_empty());
         let credentials = if has_caller { Vec::new() } else { credentials::line(head) };
         let authorization = head.values("authorization").next().filter(|_| caller.is_none()).unwrap_or_default();
-        let (claim, legacy_fingerprint) = if source.is_webhook() {
-            // A sender may deliver one event to several endpoints, and each must receive it.
-            let key = key::scoped(&format!("{} {}", head.method, head.path()), key);
-            (rules.claim(caller, &key, Fingerprint::authorized(head.method, head.path(), &credentials)), None)
+        let (claim, fingerprint, legacy_fingerprint) = if source.is_webhook() {
+            let scope = KeyScope { region: rules.region.as_deref(), caller, endpoint: Some((head.method, head.path())) };
+            // The claim has no fingerprint: after a token refresh, `mismatch` would hide whether the first delivery finished.
+            (rules.claim_stored_key(scope.stored_key(key)), Fingerprint::authorized(head.method, head.path(), &credentials), None)
         } else {
             let fingerprint =
                 |target, credentials, boundary| Fingerprint::authorized(head.method, target, credentials).with_body(body, boundary);
             let (target, boundary) = (head.target_without_trailing_slash(), head.multipart_boundary());
             let differs = target != head.target || credentials != authorization || boundary.is_some();
             let legacy = differs.then(|| fingerprint(head.target, authorization, None).finish());
-            (rules.claim(caller, key, fingerprint(&target, &credentials, boundary)), legacy)
+            let current = fingerprint(&target, &credentials, boundary);
+            (rules.claim(caller, key, current.clone()), current, legacy)
         };
         Self {
             claim,
+            fingerprint: fingerprint.finish(),
             legacy_fingerprint,
             accept_encoding: head.texts("accept-encoding").collect::<Vec<_>>().join(","),
             traceparent: head.texts("traceparent").next().map(str::to_owned),
             has_caller,
+            has_credentials: !credentials.is_empty(),
             is_webhook: source.is_webhook(),
         }
     }
@@ -58,16 +64,35 @@ impl KeyedRequest {
         Some(ClaimRequest { fingerprint: Some(self.legacy_fingerprint.clone()?), ..self.claim.clone() })
     }
 
+    /// Returns the reply if an earlier release may have stored this request under another key. Call this before the claim.
+    /// It calls the service only for a key without a caller that begins like a caller's digest.
+    ///
+    /// # Errors
+    /// The lookup failed, so the request must not run.
+    pub async fn earlier_reply(&self, client: &Client, topic: &str) -> Result<Option<Reply>> {
+        let reply = unescaped::reply(client, topic, &self.claim, self.has_credentials).await?;
+        Ok(reply.map(|reply| encoding::negotiate(reply, &self.accept_encoding)))
+    }
+
     /// Whether a response with this status releases the key.
     #[must_use]
     pub fn is_released_by(&self, status: u16, rules: &Rules) -> bool {
-        rules.releases(status) || (self.is_webhook && !(200..300).contains(&status))
+        rules.releases(status) || (self.is_webhook && !matches!(status, 200..300 | 502 | 504))
+    }
+
+    /// Whether a response with this status neither completes nor releases the key: a webhook's work may go on behind a gateway.
+    #[must_use]
+    pub fn is_unknown_after(&self, status: u16, rules: &Rules) -> bool {
+        self.is_webhook && matches!(status, 502 | 504) && !rules.releases(status)
     }
 
     /// Adds the request's fingerprint to its response, so that no other request receives it.
     #[must_use]
     pub fn bind(&self, mut response: StoredResult) -> StoredResult {
-        response.headers.extend(self.claim.fingerprint.clone().map(|fingerprint| (FINGERPRINT.to_owned(), fingerprint)));
+        response.headers.insert(FINGERPRINT.to_owned(), self.fingerprint.clone());
+        if self.has_caller || self.is_webhook || key::unescaped(&self.claim.key).is_some() {
+            response.headers.insert(SCOPED.to_owned(), "1".to_owned());
+        }
         response
     }
 
@@ -78,7 +103,9 @@ impl KeyedRequest {
         let reply = self.reject_replay(answer).unwrap_or_else(|| encoding::negotiate(Reply::refused(refusal), &self.accept_encoding));
         match reply.reason {
             // Webhook senders disable endpoints that return errors.
-            Some(Reason::ANSWER_NOT_KEPT | Reason::ENCODING_NOT_ACCEPTED) if self.is_webhook => Reply::duplicate_delivery(),
+            Some(Reason::ANSWER_NOT_KEPT | Reason::ENCODING_NOT_ACCEPTED | Reason::KEY_REUSED) if self.is_webhook => {
+                Reply::duplicate_delivery()
+            }
             _ => reply,
         }
     }
@@ -86,7 +113,7 @@ impl KeyedRequest {
     /// Returns an error unless the stored response is known to belong to this request.
     fn reject_replay(&self, answer: &Answer) -> Option<Reply> {
         match answer.result.as_ref()?.headers.get(FINGERPRINT) {
-            Some(stored) => (Some(stored) != self.claim.fingerprint.as_ref()).then(Reply::key_reused),
+            Some(stored) => (*stored != self.fingerprint).then(Reply::key_reused),
             None if self.has_caller || answer.fingerprint_checked == Some(true) => None,
             None => Some(Reply::problem(Reason::ANSWER_NOT_KEPT, "the first request's credentials can no longer be compared")),
         }

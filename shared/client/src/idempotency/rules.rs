@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Fingerprint, KeySource, Reply, RequestHead, key, stored_headers};
+use super::{Fingerprint, KeyScope, KeySource, Reply, RequestHead, stored_headers};
 use crate::{ClaimRequest, StoredResult};
 
 /// Headers of one connection (RFC 9110, section 7.6.1), in lower case: neither stored nor passed on. Those that `Connection` names are more of them.
@@ -89,12 +89,12 @@ impl Rules {
     /// [`Fingerprint::authorized`].
     #[must_use]
     pub fn claim(&self, caller: Option<&str>, key: &str, fingerprint: Fingerprint) -> ClaimRequest {
-        ClaimRequest {
-            fingerprint: Some(fingerprint.finish()),
-            wait_ms: (self.wait_ms > 0).then_some(self.wait_ms),
-            lease_ms: self.lease_ms,
-            ..ClaimRequest::new(key::of(self.region.as_deref(), caller, key))
-        }
+        let key = KeyScope { region: self.region.as_deref(), caller, endpoint: None }.stored_key(key);
+        ClaimRequest { fingerprint: Some(fingerprint.finish()), ..self.claim_stored_key(key) }
+    }
+
+    pub(super) fn claim_stored_key(&self, key: String) -> ClaimRequest {
+        ClaimRequest { wait_ms: (self.wait_ms > 0).then_some(self.wait_ms), lease_ms: self.lease_ms, ..ClaimRequest::new(key) }
     }
 
     /// What is stored of a response.

@@ -1,27 +1,39 @@
 //! Where a request's key comes from.
 
-use std::collections::HashMap;
 use std::fmt;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
 use reqwest::header::HeaderName;
-use serde_json::from_str;
-use serde_json::value::RawValue;
 
-use super::{Admission, Reason, Reply, RequestHead, Rules, key};
+use super::{Admission, Reason, Reply, RequestHead, Rules, fields};
 use crate::{Error, Result};
+
+/// The shortest time between two warnings about deliveries without an id.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Where a request's key comes from. The default is the `Idempotency-Key` header.
 ///
-/// The other sources are for webhooks: the body and query are not compared, and every status except 2xx releases the key.
+/// The other sources are for webhooks: the body and query are not compared, and most statuses except 2xx release the key.
 #[derive(Clone, Debug, Default)]
-pub struct KeySource(Source);
+pub struct KeySource {
+    /// The parts of a webhook's delivery id. Empty for `Idempotency-Key`.
+    parts: Vec<Part>,
+    missing: Arc<Mutex<MissingIds>>,
+}
 
-#[derive(Clone, Debug, Default)]
-enum Source {
-    #[default]
+#[derive(Clone, Debug)]
+enum Part {
     IdempotencyKey,
     Header(HeaderName),
     Json(String),
+    Form(String),
+}
+
+#[derive(Debug, Default)]
+struct MissingIds {
+    count: u64,
+    warned_at: Option<Instant>,
 }
 
 impl KeySource {
@@ -31,7 +43,7 @@ impl KeySource {
     /// [`Error::Argument`] if `name` is not a header name.
     pub fn header(name: &str) -> Result<Self> {
         let name = HeaderName::try_from(name).map_err(|_| Error::Argument(format!("{name:?} is not a valid header name")))?;
-        Ok(Self(Source::Header(name)))
+        Ok(Self::of(Part::Header(name)))
     }
 
     /// Takes a webhook's delivery id from the JSON body.
@@ -42,19 +54,48 @@ impl KeySource {
         if !pointer.starts_with('/') || !pointer.split('~').skip(1).all(|rest| rest.starts_with(['0', '1'])) {
             return Err(Error::Argument(format!("{pointer:?} is not a JSON Pointer such as /id or /data/id")));
         }
-        Ok(Self(Source::Json(pointer.to_owned())))
+        Ok(Self::of(Part::Json(pointer.to_owned())))
+    }
+
+    /// Takes a webhook's delivery id from a field of an `application/x-www-form-urlencoded` body.
+    ///
+    /// # Errors
+    /// [`Error::Argument`] if `name` is empty.
+    pub fn form(name: &str) -> Result<Self> {
+        if name.is_empty() {
+            return Err(Error::Argument("the name of a form field must not be empty".to_owned()));
+        }
+        Ok(Self::of(Part::Form(name.to_owned())))
+    }
+
+    /// Builds the delivery id from both sources. Headers come first, then JSON fields, then form fields, each in the order given.
+    #[must_use]
+    pub fn and(mut self, other: Self) -> Self {
+        self.parts.extend(other.parts);
+        self.parts.sort_by_key(|part| (part.is_in_body(), matches!(part, Part::Form(_))));
+        self
+    }
+
+    fn of(part: Part) -> Self {
+        Self { parts: vec![part], ..Self::default() }
     }
 
     /// Whether the keys are webhook delivery ids.
     #[must_use]
     pub fn is_webhook(&self) -> bool {
-        !matches!(self.0, Source::IdempotencyKey)
+        !self.parts.is_empty()
+    }
+
+    /// How many webhook deliveries had no id, whether they were passed on or rejected. Clones share the count.
+    #[must_use]
+    pub fn missing_ids(&self) -> u64 {
+        self.missing.lock().unwrap_or_else(PoisonError::into_inner).count
     }
 
     /// Like [`KeySource::admit`], before the body is read. Returns `None` if the key is in the body.
     #[must_use]
     pub fn admit_head(&self, rules: &Rules, head: &RequestHead<'_>) -> Option<Admission> {
-        let needs_body = matches!(self.0, Source::Json(_)) && rules.covers(head.method);
+        let needs_body = self.parts.iter().any(Part::is_in_body) && rules.covers(head.method);
         (!needs_body).then(|| self.admit(rules, head, b""))
     }
 
@@ -63,51 +104,77 @@ impl KeySource {
         if !rules.covers(head.method) {
             return Admission::Pass;
         }
-        let found = match &self.0 {
-            Source::IdempotencyKey => header_key(head.values("idempotency-key")),
-            Source::Header(name) => header_key(head.values(name.as_str())),
-            Source::Json(pointer) => json_field(body, pointer).map(json_key),
-        };
-        match found {
-            Some(Ok(key)) => Admission::Once(key),
-            Some(Err(rule)) => Admission::Refuse(Reply::problem(Reason::KEY_INVALID, &format!("{self} {rule}"))),
-            None if rules.key_required => Admission::Refuse(Reply::problem(Reason::KEY_MISSING, &format!("{self} is required"))),
-            None => Admission::Pass,
+        let (mut values, mut absent) = (Vec::new(), None);
+        for part in self.parts() {
+            match part.find(head, body) {
+                Some(Ok(value)) => values.push(value),
+                Some(Err(rule)) => return Admission::Refuse(Reply::problem(Reason::KEY_INVALID, &format!("{part} {rule}"))),
+                None => absent = absent.or(Some(part)),
+            }
+        }
+        let Some(absent) = absent else { return Admission::Once(join(values)) };
+        if self.is_webhook() {
+            self.report_missing(absent, rules.key_required);
+        }
+        if rules.key_required {
+            Admission::Refuse(Reply::problem(Reason::KEY_MISSING, &format!("{absent} is required")))
+        } else {
+            Admission::Pass
+        }
+    }
+
+    fn parts(&self) -> &[Part] {
+        static IDEMPOTENCY_KEY: [Part; 1] = [Part::IdempotencyKey];
+        if self.is_webhook() { &self.parts } else { &IDEMPOTENCY_KEY }
+    }
+
+    fn report_missing(&self, absent: &Part, is_rejected: bool) {
+        let mut missing = self.missing.lock().unwrap_or_else(PoisonError::into_inner);
+        missing.count += 1;
+        if missing.warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
+            missing.warned_at = Some(Instant::now());
+            let result = if is_rejected { "was rejected" } else { "ran without deduplication" };
+            tracing::warn!(missing = %absent, total = missing.count, "a webhook delivery has no id and {result}");
+        }
+    }
+}
+
+impl Part {
+    fn is_in_body(&self) -> bool {
+        matches!(self, Self::Json(_) | Self::Form(_))
+    }
+
+    fn find(&self, head: &RequestHead<'_>, body: &[u8]) -> fields::Found {
+        match self {
+            Self::IdempotencyKey => fields::header(head, "idempotency-key"),
+            Self::Header(name) => fields::header(head, name.as_str()),
+            Self::Json(pointer) => fields::json(body, pointer),
+            Self::Form(name) => fields::form(head, body, name),
         }
     }
 }
 
 impl fmt::Display for KeySource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.0 {
-            Source::IdempotencyKey => write!(f, "the header Idempotency-Key"),
-            Source::Header(name) => write!(f, "the header {name}"),
-            Source::Json(pointer) => write!(f, "the JSON field {pointer}"),
+        f.write_str(&self.parts().iter().map(Part::to_string).collect::<Vec<_>>().join(" and "))
+    }
+}
+
+impl fmt::Display for Part {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::IdempotencyKey => write!(f, "the header Idempotency-Key"),
+            Self::Header(name) => write!(f, "the header {name}"),
+            Self::Json(pointer) => write!(f, "the JSON field {pointer}"),
+            Self::Form(name) => write!(f, "the form field {name}"),
         }
     }
 }
 
-fn header_key<'a>(mut values: impl Iterator<Item = &'a [u8]>) -> Option<Result<String, &'static str>> {
-    let key = key::read(values.next()?).ok_or("must be non-blank text or a quoted string (RFC 8941)");
-    Some(if values.next().is_some() { Err("must appear only once") } else { key })
-}
-
-/// Returns the field's JSON text. Other values stay unparsed, so deep nesting or a lone surrogate cannot hide the key.
-fn json_field<'a>(body: &'a [u8], pointer: &str) -> Option<&'a str> {
-    let document = std::str::from_utf8(body).ok()?.trim_start_matches('\u{feff}').trim_start();
-    pointer.split('/').skip(1).try_fold(document, |parent, token| {
-        let child = if parent.starts_with('[') {
-            *from_str::<Vec<&RawValue>>(parent).ok()?.get(token.parse::<usize>().ok()?)?
-        } else {
-            from_str::<HashMap<String, &RawValue>>(parent).ok()?.remove(&token.replace("~1", "/").replace("~0", "~"))?
-        };
-        Some(child.get())
-    })
-}
-
-fn json_key(json: &str) -> Result<String, &'static str> {
-    // An integer keeps its digits: parsing would round large ids to the same number.
-    let is_integer = json.trim_start_matches('-').bytes().all(|byte| byte.is_ascii_digit());
-    let key = if is_integer { Some(json.to_owned()) } else { from_str(json).ok() };
-    key.filter(|key| !key.trim().is_empty()).ok_or("must be a non-blank string or an integer")
+/// Several values are escaped, so that `a/b` with `c` differs from `a` with `b/c`.
+fn join(mut values: Vec<String>) -> String {
+    if values.len() == 1 {
+        return values.remove(0);
+    }
+    values.iter().map(|value| value.replace('%', "%25").replace('/', "%2F")).collect::<Vec<_>>().join("/")
 }

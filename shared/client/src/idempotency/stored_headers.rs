@@ -7,6 +7,8 @@ use super::OF_A_CONNECTION;
 
 /// Holds the request's fingerprint, because the cold tier keeps results but not fingerprints.
 pub const FINGERPRINT: &str = "dedup-fingerprint";
+/// Marks a response whose key begins with a digest, so that no request takes it for its own record from an earlier release.
+pub const SCOPED: &str = "dedup-scoped";
 const BASE64_PREFIX: &str = "dedup-base64-";
 
 /// Whether a replay may contain the header with this lowercase name.
@@ -14,9 +16,14 @@ pub fn is_replayable(name: &str) -> bool {
     !matches!(name, "content-length" | "set-cookie") && !OF_A_CONNECTION.contains(&name)
 }
 
+/// Whether this is a header of the stored record, which clients never see.
+pub fn is_internal(name: &str) -> bool {
+    matches!(name, FINGERPRINT | SCOPED)
+}
+
 /// Encodes a header for the service, which accepts only text without control characters.
 pub fn encode(name: String, value: &[u8]) -> (String, String) {
-    let is_reserved = name == FINGERPRINT || name.starts_with(BASE64_PREFIX);
+    let is_reserved = is_internal(&name) || name.starts_with(BASE64_PREFIX);
     match std::str::from_utf8(value) {
         Ok(text) if !is_reserved && !text.contains(char::is_control) => (name, text.to_owned()),
         _ => (format!("{BASE64_PREFIX}{name}"), STANDARD.encode(value)),

@@ -1,9 +1,10 @@
 //! Runs each delivery through `process_once_with`.
 
 use std::io::{Error, ErrorKind};
+use std::time::Duration;
 
 use axum::Router;
-use dedup_client::{Advice, ClaimRequest, Client, End, Grant, Processed, Refusal, StoredResult};
+use dedup_client::{Advice, ClaimRequest, Client, End, Grant, Processed, Refusal, StoredResult, is_unknown_outcome};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::sync::Notify;
@@ -21,6 +22,8 @@ struct Delivery {
 struct Action {
     action: String,
     text: Option<String>,
+    url: Option<String>,
+    ms: Option<u64>,
 }
 
 pub fn router(client: Client, driver: Driver) -> Router {
@@ -34,11 +37,11 @@ pub fn router(client: Client, driver: Driver) -> Router {
 /// Returns `None` if the call was cancelled.
 async fn deliver(client: Client, driver: Driver, Delivery { delivery, topic, key }: Delivery) -> Option<Value> {
     let (claim, cancel) = (ClaimRequest::new(key), Notify::new());
-    let work = async |_: &Grant| act(driver.report_effect(json!({"delivery": delivery})).await, &cancel).await;
+    let work = async |_: &Grant| act(driver.report_effect(json!({"delivery": delivery})).await, &driver, &cancel).await;
     let processed = tokio::select! {
         biased;
         () = cancel.notified() => return None,
-        processed = client.process_once_with(&topic, &claim, |error: &Error| error.kind() == ErrorKind::TimedOut, work) => processed,
+        processed = client.process_once_with(&topic, &claim, |error: &Error| is_unknown_outcome(error), work) => processed,
     };
     let advice = match Advice::from(&processed) {
         Advice::Ack => "ack",
@@ -54,7 +57,7 @@ async fn deliver(client: Client, driver: Driver, Delivery { delivery, topic, key
     Some(json!({"advice": advice, "value": result.and_then(|result| result.body.as_ref()), "detail": format!("{processed:?}")}))
 }
 
-async fn act(Action { action, text }: Action, cancel: &Notify) -> Result<End, Error> {
+async fn act(Action { action, text, url, ms }: Action, driver: &Driver, cancel: &Notify) -> Result<End, Error> {
     let text = text.unwrap_or_default();
     let result = Some(StoredResult::from_bytes("text/plain; charset=utf-8", text.as_bytes()));
     if matches!(action.as_str(), "cancel" | "return_cancelled") {
@@ -66,8 +69,16 @@ async fn act(Action { action, text }: Action, cancel: &Notify) -> Result<End, Er
         "fail_permanently" => Ok(End::Failed(result)),
         "raise" => Err(Error::other(text)),
         "panic" => panic!("{text}"),
-        // In Rust the application classifies its own errors, so these three are the same.
-        "timeout" | "wrapped_timeout" | "unknown" => Err(ErrorKind::TimedOut.into()),
+        "timeout" | "unknown" => Err(ErrorKind::TimedOut.into()),
+        "wrapped_timeout" => Err(Error::other(Error::from(ErrorKind::TimedOut))),
+        "connection_lost" | "connection_refused" => {
+            let response = driver.http.post(url.expect("the driver sends a URL")).body("{}").send().await.map_err(Error::other)?;
+            response.bytes().await.map(|_| End::Succeeded(result)).map_err(Error::other)
+        }
+        "block" => {
+            std::thread::sleep(Duration::from_millis(ms.expect("the driver sends a time")));
+            Ok(End::Succeeded(result))
+        }
         "cancel" => std::future::pending().await,
         _ => panic!("unknown action {action}"),
     }

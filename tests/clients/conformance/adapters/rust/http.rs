@@ -25,10 +25,27 @@ pub struct Config {
     wait_ms: u64,
     region: Option<String>,
     caller_header: Option<String>,
-    key_header: Option<String>,
-    key_json: Option<String>,
+    key_header: Option<Names>,
+    key_json: Option<Names>,
+    key_form: Option<Names>,
     required: bool,
     release_on: Option<Vec<u16>>,
+}
+
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum Names {
+    One(String),
+    Many(Vec<String>),
+}
+
+fn names(setting: Option<&Names>) -> impl Iterator<Item = &str> {
+    let names = match setting {
+        None => &[],
+        Some(Names::One(name)) => std::slice::from_ref(name),
+        Some(Names::Many(names)) => names.as_slice(),
+    };
+    names.iter().map(String::as_str)
 }
 
 impl Config {
@@ -39,11 +56,10 @@ impl Config {
     }
 
     fn key_source(&self) -> dedup_client::Result<KeySource> {
-        match (&self.key_header, &self.key_json) {
-            (Some(name), _) => KeySource::header(name),
-            (None, Some(pointer)) => KeySource::json(pointer),
-            (None, None) => Ok(KeySource::default()),
-        }
+        let headers = names(self.key_header.as_ref()).map(KeySource::header);
+        let json = names(self.key_json.as_ref()).map(KeySource::json);
+        let form = names(self.key_form.as_ref()).map(KeySource::form);
+        headers.chain(json).chain(form).try_fold(KeySource::default(), |all, source| Ok(all.and(source?)))
     }
 }
 
@@ -54,6 +70,7 @@ struct Action {
     status: u16,
     headers: Vec<(String, String)>,
     body_base64: String,
+    ms: u64,
 }
 
 impl Action {
@@ -61,6 +78,9 @@ impl Action {
         let effect = json!({"delivery": String::from_utf8_lossy(delivery), "body_base64": STANDARD.encode(body)});
         let action: Self = driver.report_effect(effect).await;
         assert!(action.action != "raise", "the driver requested a panic");
+        if action.action == "block" {
+            std::thread::sleep(std::time::Duration::from_millis(action.ms));
+        }
         action
     }
 

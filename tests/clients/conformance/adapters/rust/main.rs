@@ -18,6 +18,7 @@ struct Config {
     service: String,
     callback: String,
     deadline_ms: u64,
+    token_file: Option<String>,
 }
 
 /// The test driver, which counts effects and chooses each handler's action.
@@ -36,10 +37,14 @@ impl Driver {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
+    tracing_subscriber::fmt().with_writer(std::io::stderr).init();
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let [mode, json] = &arguments[..] else { return Err("usage: dedup-conformance handler|actix|tower CONFIG".into()) };
     let config: Config = serde_json::from_str(json)?;
-    let client = Client::new(&config.service)?.with_deadline(Duration::from_millis(config.deadline_ms));
+    let mut client = Client::new(&config.service)?.with_deadline(Duration::from_millis(config.deadline_ms));
+    if let Some(path) = config.token_file {
+        client = client.with_token_file(path)?;
+    }
     let http = reqwest::Client::builder().no_proxy().tls_certs_only([]).pool_max_idle_per_host(0).build()?;
     let driver = Driver { http, url: config.callback };
     let listener = TcpListener::bind("127.0.0.1:0").await?;

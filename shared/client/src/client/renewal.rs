@@ -1,0 +1,90 @@
+//! Renews leases on a thread of its own, which a handler that blocks the application's runtime cannot delay.
+
+use std::sync::{Arc, LazyLock};
+use std::time::{Duration, Instant};
+
+use tokio::runtime::{Builder, Runtime};
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+
+use super::Client;
+use crate::Grant;
+
+/// The lease to assume if the service reports none, as for a topic that only observes.
+const DEFAULT_LEASE: Duration = Duration::from_secs(30);
+/// The pause after a failed renewal.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
+    Builder::new_multi_thread().worker_threads(1).thread_name("dedup-renewal").enable_all().build().expect("a thread can be started")
+});
+
+/// When a lease was last granted or extended, and for how long.
+#[derive(Clone, Copy, Debug)]
+pub struct Term {
+    start: Instant,
+    length: Duration,
+}
+
+impl Term {
+    pub fn new(start: Instant, lease_ms_left: Option<u64>) -> Self {
+        Self { start, length: lease_ms_left.map_or(DEFAULT_LEASE, Duration::from_millis) }
+    }
+
+    pub fn has_ended(self) -> bool {
+        self.start.elapsed() >= self.length
+    }
+}
+
+/// Extends a lease each time a third of it has passed, until this value is dropped or the service reports the lease as lost.
+#[derive(Debug)]
+#[must_use = "dropping this stops the renewal"]
+pub struct Renewal {
+    task: JoinHandle<()>,
+}
+
+impl Client {
+    /// Starts to renew a claim that was just granted. `lease_ms` is the length of each extension, or `None` for the topic's.
+    /// [`Client::lease`] and [`Client::process_once`] do this for you.
+    pub fn renew(&self, grant: &Grant, lease_ms: Option<u64>) -> Renewal {
+        Renewal::start(self, grant, lease_ms, watch::Sender::new(Term::new(Instant::now(), grant.answer.lease_ms_left)))
+    }
+
+    /// A connection is driven by the runtime that opened it, so renewals cannot share the application's connections.
+    fn with_renewal_connections(mut self) -> Self {
+        self.addresses = self.addresses.iter().map(|address| address.for_renewals().unwrap_or_else(|| Arc::clone(address))).collect();
+        self
+    }
+}
+
+impl Renewal {
+    pub(super) fn start(client: &Client, grant: &Grant, lease_ms: Option<u64>, term: watch::Sender<Term>) -> Self {
+        Self { task: RUNTIME.spawn(renew_until_lost(client.in_current_trace(), grant.claim_token.clone(), lease_ms, term)) }
+    }
+
+    /// Returns when the service reports the lease as lost. An overdue lease is not lost: it can be extended until a takeover.
+    pub(super) async fn lost(&mut self) {
+        _ = (&mut self.task).await;
+    }
+}
+
+impl Drop for Renewal {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+async fn renew_until_lost(client: Client, claim_token: String, lease_ms: Option<u64>, term: watch::Sender<Term>) {
+    loop {
+        let Term { start, length } = *term.borrow();
+        tokio::time::sleep_until((start + length / 3).into()).await;
+        let sent_at = Instant::now();
+        // A request that gets no response must leave time for another attempt within the lease.
+        let attempt = client.clone().with_renewal_connections().with_timeout(client.timeout.min((length / 3).max(Duration::from_secs(1))));
+        match attempt.extend(&claim_token, lease_ms, None).await {
+            Ok(settled) => _ = term.send_replace(Term::new(sent_at, settled.lease_ms_left)),
+            Err(error) if matches!(error.code(), Some("lease-lost" | "already-completed")) => return,
+            Err(_) => tokio::time::sleep(RETRY_PAUSE).await,
+        }
+    }
+}

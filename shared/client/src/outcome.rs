@@ -1,0 +1,46 @@
+//! Recognizes handler errors after which the effect may have happened.
+
+use std::error::Error;
+use std::io::{self, ErrorKind};
+
+/// Whether this error, or one of its causes, is a timeout or a connection that was lost after the request was sent.
+/// A failure to connect is not. Pass this to [`Client::process_once_with`](crate::Client::process_once_with).
+///
+/// It recognizes the errors of reqwest, hyper, tokio's timeouts and `std::io`.
+#[must_use]
+pub fn is_unknown_outcome(error: &(dyn Error + 'static)) -> bool {
+    // The outermost error that is conclusive decides: a reset during the TLS handshake is still a failure to connect.
+    std::iter::successors(Some(error), |error| cause(*error)).find_map(classify).unwrap_or(false)
+}
+
+/// `io::Error::source` skips the error that it wraps.
+fn cause<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a (dyn Error + 'static)> {
+    match error.downcast_ref::<io::Error>() {
+        Some(error) => error.get_ref().map(|inner| inner as _),
+        None => error.source(),
+    }
+}
+
+fn classify(error: &(dyn Error + 'static)) -> Option<bool> {
+    if let Some(error) = error.downcast_ref::<reqwest::Error>() {
+        return if error.is_connect() {
+            Some(false)
+        } else {
+            (error.is_timeout() || error.is_request() || error.is_body()).then_some(true)
+        };
+    }
+    if let Some(error) = error.downcast_ref::<hyper::Error>() {
+        return (error.is_incomplete_message() || error.is_timeout()).then_some(true);
+    }
+    let is_lost = error.downcast_ref::<io::Error>().is_some_and(|error| {
+        matches!(
+            error.kind(),
+            ErrorKind::TimedOut
+                | ErrorKind::ConnectionReset
+                | ErrorKind::ConnectionAborted
+                | ErrorKind::BrokenPipe
+                | ErrorKind::UnexpectedEof
+        )
+    });
+    (is_lost || error.is::<tokio::time::error::Elapsed>()).then_some(true)
+}
