@@ -21,7 +21,7 @@ use crate::pace::waited;
 
 /// What came back.
 #[derive(Debug)]
-struct Page {
+pub struct Page {
     status: u16,
     headers: HeaderMap,
     html: String,
@@ -33,7 +33,7 @@ impl Page {
     }
 
     #[track_caller]
-    fn has(&self, text: &str) -> &Self {
+    pub fn has(&self, text: &str) -> &Self {
         assert!(self.html.contains(text), "{text:?} is missing in {self:?}");
         self
     }
@@ -51,13 +51,13 @@ impl Page {
 }
 
 /// Somebody at a browser: remembers the session.
-struct Visitor {
+pub struct Visitor {
     url: String,
     cookie: String,
 }
 
 impl Visitor {
-    fn new(url: &str) -> Self {
+    pub fn new(url: &str) -> Self {
         Self { url: url.to_owned(), cookie: String::new() }
     }
 
@@ -96,7 +96,7 @@ impl Visitor {
     }
 
     /// Fills in a form of the key's page.
-    async fn post(&self, path: &str, fields: &[(&str, &str)]) -> Page {
+    pub async fn post(&self, path: &str, fields: &[(&str, &str)]) -> Page {
         let proof = self.open("/console/key").await.proof();
         self.send(path, &[&[("proof", proof.as_str())], fields].concat(), &[]).await
     }

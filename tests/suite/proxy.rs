@@ -5,6 +5,7 @@ pub mod backend;
 mod faults;
 mod flow;
 mod upstream;
+mod webhooks;
 
 use std::time::Duration;
 

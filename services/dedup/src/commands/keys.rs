@@ -8,6 +8,7 @@ use dedup_client::{Client, ForgetAll, ForgetJob, Job, JobInHome, Lookup, RecordR
 use serde_json::Value;
 
 use super::connect::{ConnectArgs, PENDING, explained, shown};
+use super::key_args::KeyArgs;
 use dedup_stdio::output::{complain, say};
 
 /// What `dedup keys` can do.
@@ -99,19 +100,6 @@ pub enum ResolveAs {
     Retry,
 }
 
-/// Which key.
-#[derive(Debug, clap::Args)]
-pub struct KeyArgs {
-    /// Topic of the key
-    #[arg(long)]
-    topic: String,
-    /// Consumer group (default: `default`)
-    #[arg(long)]
-    group: Option<String>,
-    /// Key, as `<region>:<id>`. The prefix is optional if the topic has a default region; pinned topics use none
-    key: String,
-}
-
 /// Which keys, and why.
 #[derive(Debug, clap::Args)]
 pub struct KeysArgs {
@@ -144,12 +132,6 @@ pub async fn run(command: KeysCommand) -> anyhow::Result<ExitCode> {
     }
 }
 
-impl KeyArgs {
-    fn record(self, reason: Option<String>) -> RecordRef {
-        RecordRef { key: self.key, group: self.group, reason }
-    }
-}
-
 async fn lookup(client: &Client, key: KeyArgs) -> anyhow::Result<ExitCode> {
     let topic = key.topic.clone();
     let found = client.lookup(&topic, &key.record(None)).await;
@@ -165,7 +147,7 @@ async fn lookup(client: &Client, key: KeyArgs) -> anyhow::Result<ExitCode> {
 }
 
 async fn forget(client: &Client, key: KeyArgs, reason: String) -> anyhow::Result<ExitCode> {
-    let (topic, text) = (key.topic.clone(), key.key.clone());
+    let (topic, text) = (key.topic.clone(), key.stored_key());
     let forgotten = client.forget(&topic, &key.record(Some(reason))).await;
     let forgotten = forgotten.map_err(explained)?;
     say(if forgotten.removed { format!("{text}: forgotten") } else { format!("{text}: no record found, nothing to forget") });
@@ -234,7 +216,8 @@ async fn resolve(client: &Client, key: KeyArgs, outcome: ResolveAs, reason: Stri
         ResolveAs::Failed => ("failed", "marked as failed, so further requests return duplicate with outcome failed"),
         ResolveAs::Retry => ("retry", "the next claim returns first and starts at attempt 1"),
     };
-    let KeyArgs { topic, group, key } = key;
+    let topic = key.topic.clone();
+    let RecordRef { key, group, .. } = key.record(None);
     let what = Resolve { key: key.clone(), group, outcome: word.to_owned(), result: None, reason };
     let resolved = client.resolve(&topic, &what).await.map_err(explained)?;
     let owner = resolved.owner.map_or_else(String::new, |owner| format!(" by {owner}"));
@@ -244,7 +227,7 @@ async fn resolve(client: &Client, key: KeyArgs, outcome: ResolveAs, reason: Stri
 }
 
 async fn force_release(client: &Client, key: KeyArgs, reason: String) -> anyhow::Result<ExitCode> {
-    let (topic, text) = (key.topic.clone(), key.key.clone());
+    let (topic, text) = (key.topic.clone(), key.stored_key());
     let ended = client.force_release(&topic, &key.record(Some(reason))).await.map_err(explained)?;
     let owner = ended.owner.as_deref().unwrap_or("an unnamed owner");
     say(format!("{text}: released attempt {} by {owner} (fence {}); the next claim returns first", ended.attempt, ended.fence));

@@ -6,7 +6,7 @@ use dedup_runtime::config::Role;
 use maud::Markup;
 
 use super::form::Form;
-use super::key_fields::Meant;
+use super::key_fields::{Meant, searched_key};
 use super::key_view::{View, asking, result};
 use super::layout::{self, Tab};
 use super::refused::{Refused, with_status_of};
@@ -28,7 +28,8 @@ pub async fn empty(request: HttpRequest, service: Data<Service>) -> Result<HttpR
 pub async fn found(request: HttpRequest, payload: Payload, service: Data<Service>) -> Result<HttpResponse, Refused> {
     let visitor = enter(&request, &service).await?;
     let form = Form::read_proven(&request, payload, &visitor).await?;
-    Ok(shown(&request, &service, &visitor, &Meant::of(&form), None).await)
+    let key = searched_key(&form);
+    Ok(shown(&request, &service, &visitor, &Meant { key: &key, ..Meant::of(&form) }, None).await)
 }
 
 /// The page of a key, with what was just done to it, if anything.

@@ -1,5 +1,7 @@
 //! The form fields that identify a record.
 
+use dedup_client::idempotency::KeyScope;
+
 use super::form::Form;
 
 /// The record that a form refers to.
@@ -18,4 +20,12 @@ impl<'a> Meant<'a> {
     pub fn group(&self) -> Option<String> {
         Some(self.group.to_owned()).filter(|group| !group.is_empty())
     }
+}
+
+/// Returns the stored key for the search form, which can name a request of the proxy or a middleware by its path and caller.
+pub fn searched_key(form: &Form) -> String {
+    let field = |name| Some(form.get(name).trim()).filter(|value| !value.is_empty());
+    let method = field("method").unwrap_or("POST").to_ascii_uppercase();
+    let endpoint = field("path").map(|path| (method.as_str(), path));
+    KeyScope { region: field("region"), caller: field("caller"), endpoint }.lookup_key(form.get("key"))
 }

@@ -49,9 +49,28 @@ pub fn asking(service: &Service, visitor: &Visitor, meant: &Meant<'_>) -> Markup
                 input #group name="group" value=(meant.group) placeholder="default" autocomplete="off" autocapitalize="off" spellcheck="false";
             }
             button.main type="submit" { "Look up" }
+            details.http-key {
+                summary { "The key is a webhook delivery id or a caller's Idempotency-Key" }
+                div.fields {
+                    @for (name, label, example) in HTTP_KEY_FIELDS {
+                        div {
+                            label for=(name) { (label) }
+                            input id=(name) name=(name) placeholder=(example) autocomplete="off" autocapitalize="off" spellcheck="false";
+                        }
+                    }
+                }
+            }
         }
     }
 }
+
+/// The name, label and example of each field that `searched_key` reads.
+const HTTP_KEY_FIELDS: [(&str, &str, &str); 4] = [
+    ("path", "Webhook path", "/webhooks/stripe"),
+    ("method", "Webhook method", "POST"),
+    ("caller", "Caller", ""),
+    ("region", "Region prefix", "eu"),
+];
 
 /// Names that the form offers; any can be written.
 const TOPICS: usize = 200;

@@ -1,0 +1,49 @@
+//! What an operator sees of webhook deliveries. The conformance suite covers the responses.
+
+use reqwest::Method;
+use serde_json::Value;
+use tokio::process::Command;
+
+use super::Proxy;
+use super::backend::Backend;
+use crate::api::{metrics, series, topic};
+use crate::console::Visitor;
+use crate::harness::{dedup_bin, run, stdout_of, url};
+
+#[test]
+fn a_skipped_delivery_can_be_found_and_forgotten_by_its_id() {
+    run(async {
+        let service = url("eu", 0).await;
+        let (topic, backend, log) =
+            (topic(&service, "webhook-keys").await, Backend::start().await, tempfile::NamedTempFile::new().unwrap());
+        let mut command = Command::new(dedup_bin());
+        command.stdout(log.reopen().unwrap()).stderr(log.reopen().unwrap());
+        let options = ["--region", "eu", "--key-json", "/id", "--caller-header", "x-shop"];
+        let proxy = Proxy::spawn(command, &service, &backend.url(), &topic, &options).await;
+        let deliver = async |body| proxy.send(Method::POST, "/hook?try=1", body, &[("x-shop", "acme")]).await;
+        deliver(r#"{"id":"evt_1"}"#).await.is_effect(1);
+        assert_eq!(deliver(r#"{"id":"evt_1"}"#).await.header("idempotent-replayed"), Some("true"));
+
+        let keys = async |args: &[&str]| {
+            stdout_of(Command::new(dedup_bin()).arg("keys").args(args).args(["--url", &service, "--topic", &topic])).await
+        };
+        let scope = ["--region", "eu", "--path", "/hook", "--caller", "acme", "evt_1"];
+        let found = keys(&[&["lookup"], &scope[..]].concat()).await;
+        assert!(found.contains("home   done"), "{found}");
+        let stored_key = found.split(' ').next().unwrap();
+        let logged = std::fs::read_to_string(log.path()).unwrap();
+        assert!(
+            logged.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok()).any(|line| line.to_string().contains(stored_key)),
+            "{logged}"
+        );
+        let fields = [("topic", topic.as_str()), ("key", "evt_1"), ("region", "eu"), ("path", "/hook"), ("caller", "acme")];
+        Visitor::new(&service).post("/console/key", &fields).await.has(stored_key).has("duplicate");
+
+        assert!(keys(&[&["forget", "--reason", "test"], &scope[..]].concat()).await.contains(": forgotten"));
+        deliver(r#"{"id":"evt_1"}"#).await.is_effect(2);
+
+        deliver("id=evt_1").await.is_effect(3);
+        assert_eq!(series(&metrics(&proxy.admin).await, "dedup_proxy_missing_ids_total", &[]), 1.0);
+        assert!(std::fs::read_to_string(log.path()).unwrap().contains("the JSON field /id"));
+    });
+}
