@@ -16,6 +16,7 @@ look_up() {
     model) minutes=60 command='sh tests/model/run.sh' ;;
     openapi) minutes=10 command='sh tests/openapi/run.sh' ;;
     clients) minutes=30 command='sh tests/clients/run.sh' ;;
+    differential) minutes=30 command='sh tests/clients/differential/run.sh' ;;
     python-speed) minutes=20 command='sh tests/clients/speed/run.sh' ;;
     console) minutes=15 command='sh tests/console/run.sh' ;;
     monitoring) minutes=60 command='sh tests/monitoring/run.sh' ;;
