@@ -45,6 +45,12 @@ def ship(self, name):
     return self.request.retries
 
 
+@app.task(name="shop.notify_and_ship", max_retries=0)
+def notify_and_ship(name):
+    record(f"{name}.mails")
+    idempotent(os.environ["TOPIC"], key="name", group="shipping")(lambda name: record(f"{name}.effects"))(name)
+
+
 @app.task(name="shop.archive")
 @idempotent(os.environ["TOPIC"], key="name", group="archive")
 def archive(name):

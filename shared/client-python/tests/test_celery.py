@@ -110,6 +110,16 @@ def test_waiting_for_a_key_uses_none_of_the_tasks_retries(worker, client):
     assert (task.get(TIMEOUT_S), worker.count("held.effects")) == (0, 1)
 
 
+def test_a_function_that_a_task_calls_waits_on_the_thread(worker, client):
+    grant = client.claim(worker.topic, Claim("nested", group="shipping", lease_ms=60_000))
+    task = worker.send("shop.notify_and_ship", ["nested"])
+    wait_until(lambda: worker.count("nested.mails"))
+    assert client.claim(worker.topic, Claim("nested", group="shipping", wait_ms=500)).verdict == "in_progress"
+    client.release(grant.claim_token)
+    task.get(TIMEOUT_S)
+    assert (worker.count("nested.mails"), worker.count("nested.effects")) == (1, 1)
+
+
 def test_a_task_that_ends_with_ignore_runs_once(worker):
     for _ in range(2):
         worker.send("shop.archive", ["ignored"])

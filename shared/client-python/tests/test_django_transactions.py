@@ -58,7 +58,7 @@ def test_a_failed_atomic_request_is_retried(demo, client, db, rows):
 
 
 def test_the_claim_completes_on_commit_and_repeats_do_not_wait(demo, client, db, rows):
-    claim = Claim(key := demo.key(), fingerprint="a", wait_ms=600_000)
+    claim = Claim(key := demo.key(), fingerprint="a", wait_ms=20_000)
     with atomic():
         assert isinstance(client.process_once("payments", claim, insert), Done)
         assert client.process_once("payments", claim, insert).result.text == "inserted"

@@ -185,7 +185,7 @@ def test_a_commit_during_an_outage_is_recorded_later(demo, client, engine):
 
 
 def test_an_async_session(demo, client, async_engine, rows):
-    @idempotent("payments", key="key", client=AsyncClient(demo.eu), wait_ms=600_000)
+    @idempotent("payments", key="key", client=AsyncClient(demo.eu), wait_ms=20_000)
     async def pay(session, key):
         session.add(Entry(key=key))
         await session.flush()

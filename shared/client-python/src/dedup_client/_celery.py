@@ -4,22 +4,37 @@ from __future__ import annotations
 
 import inspect
 import sys
+import time
 from collections.abc import Callable
 from typing import Any
 
+from .broker import Advice
 from .call_errors import ConfigurationError, IdempotencyError, RetryLater
-from .once import log
+from .decisions import InProgress
+from .once import Processed, Unsettled, log
 
 DELAY_S_MIN = 1.0
 DELAY_S_MAX = 60.0
 MISCONFIGURED_DELAY_S = 10.0
+THREAD_WAIT_S_MAX = 600.0
+
+
+def pause_s(function: Callable[..., Any], result: Processed[Any], since: float) -> float | None:
+    """Returns how long a function that a task calls should sleep before it claims again, or None if it should not.
+
+    Sending the task again would repeat the task's earlier steps. A key in doubt needs an operator, so it must not occupy a worker.
+    """
+    must_wait = isinstance(result, InProgress) or (isinstance(result, Unsettled) and not result.ran and result.advice is Advice.HOLD)
+    task = _worker_task() if must_wait else None
+    if task is None or _is_body(task, function) or time.monotonic() - since > THREAD_WAIT_S_MAX:
+        return None
+    return DELAY_S_MIN
 
 
 def postpone(function: Callable[..., Any], error: IdempotencyError) -> None:
     """If a worker is running `function` as a task and the task must wait, sends the task again and raises Celery's `Retry`."""
-    state = sys.modules.get("celery._state")
-    task = state.get_current_task() if state else None
-    if task is None or task.request.called_directly or task.request.is_eager or inspect.unwrap(task.run) is not inspect.unwrap(function):
+    task = _worker_task()
+    if task is None or not _is_body(task, function):
         return
     if isinstance(error, RetryLater):
         delay_s = min(max(error.retry_after_ms / 1000, DELAY_S_MIN), DELAY_S_MAX)
@@ -36,3 +51,13 @@ def postpone(function: Callable[..., Any], error: IdempotencyError) -> None:
     except Exception as failure:
         raise exceptions.Reject(failure, requeue=True) from failure
     raise exceptions.Retry(exc=error, when=delay_s, sig=signature)
+
+
+def _worker_task() -> Any:
+    state = sys.modules.get("celery._state")
+    task = state.get_current_worker_task() if state else None
+    return None if task is None or task.request.is_eager else task
+
+
+def _is_body(task: Any, function: Callable[..., Any]) -> bool:
+    return inspect.unwrap(task.run) is inspect.unwrap(function)

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 import inspect
+import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
@@ -154,7 +156,9 @@ class _Decorated:
 
         claim = self.claim(*args, **kwargs)
         client = self.client or _default_client.get(self.topic, asynchronous=False)
-        replacement = call.conclude(client.process_once(self.topic, claim, handler))
+        while pause_s := call.pause_s(claim, result := client.process_once(self.topic, claim, handler)):
+            time.sleep(pause_s)
+        replacement = call.conclude(result)
         return call.value if replacement is None else replacement
 
     async def run_async(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
@@ -167,7 +171,9 @@ class _Decorated:
 
         claim = self.claim(*args, **kwargs)
         client = self.client or _default_client.get(self.topic, asynchronous=True)
-        replacement = call.conclude(await client.process_once(self.topic, claim, handler))
+        while pause_s := call.pause_s(claim, result := await client.process_once(self.topic, claim, handler)):  # noqa: ASYNC110
+            await asyncio.sleep(pause_s)
+        replacement = call.conclude(result)
         if inspect.isawaitable(replacement):
             replacement = await replacement
         return call.value if replacement is None else replacement
@@ -178,6 +184,7 @@ class _Call:
         self._decorated, self._replayer = decorated, decorated.replayer
         self._view = View(decorated.function, (*args, *kwargs.values()))
         self._success_signal: Exception | None = None
+        self._since = time.monotonic()
         self.value: Any = None
 
     @contextmanager
@@ -191,6 +198,10 @@ class _Call:
             self._success_signal = error
         finally:
             _work.reset(token)
+
+    def pause_s(self, claim: Claim, result: Processed[object]) -> float | None:
+        """Returns the time until the next claim, or None if `result` is final. An explicit `wait_ms` is the only wait."""
+        return _celery.pause_s(self._decorated.function, result, self._since) if claim.wait_ms is None else None
 
     def to_store(self) -> StoredResult:
         if self._success_signal is not None:

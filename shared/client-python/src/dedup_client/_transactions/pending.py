@@ -39,6 +39,8 @@ class Transaction:
         """False once nothing can end the transaction any more."""
         self.is_doomed: Callable[[], bool] = lambda: False
         """True if the work since the last savepoint can only be rolled back."""
+        self.parts: Callable[[], list[Transaction]] = list
+        """For a session, the transactions of its connections."""
 
     def touch(self) -> None:
         self.active_at = time.monotonic()
@@ -169,9 +171,10 @@ def find_repeat(settings: Settings, topic: str, claim: Claim, enclosing: Callabl
     """Returns the verdict for a key that waits for the caller's own transaction. The service would say `in_progress` until it ends."""
     index = _by_key.get()
     pending = index.get(identity(settings, topic, claim)) if index else None
-    if pending is not None and any(transaction in pending.joined for transaction in (*enclosing(), *_open_here())):
-        return pending.verdict_for(claim)
-    return None
+    if pending is None:
+        return None
+    own = [part for transaction in (*enclosing(), *_open_here()) for part in (transaction, *transaction.parts())]
+    return pending.verdict_for(claim) if any(transaction in pending.joined for transaction in own) else None
 
 
 def _open_here() -> list[Transaction]:

@@ -11,6 +11,7 @@ import threading
 import weakref
 from collections.abc import Callable, Sequence
 from contextvars import ContextVar
+from functools import partial
 from typing import Any
 
 from . import watch
@@ -58,12 +59,22 @@ def enclosing() -> list[Transaction]:
 
 def connections_of(session: Any) -> list[Any]:
     root = session.get_transaction()
-    return list({entry[0] for entry in root._connections.values()}) if root else []
+    return list({entry[0] for entry in root._connections.copy().values()}) if root else []
 
 
 def _transaction_of(owner: Any) -> Transaction | None:
-    is_autocommit = getattr(owner, "_is_autocommit_isolation", lambda: False)
-    return _transactions.get(owner) if owner.in_transaction() and not is_autocommit() else None
+    is_session = hasattr(owner, "flush")
+    if not owner.in_transaction() or (not is_session and owner._is_autocommit_isolation()):
+        return None
+    transaction = _transactions.get(owner)
+    if is_session:
+        transaction.parts = partial(_parts, weakref.ref(owner))
+    return transaction
+
+
+def _parts(reference: weakref.ref[Any]) -> list[Transaction]:
+    session = reference()
+    return [part for connection in connections_of(session) if (part := _transactions.find(connection))] if session is not None else []
 
 
 def _runner_id() -> int:
@@ -178,7 +189,9 @@ def _on_flush(session: Any, _: object) -> None:
 
 
 def _on_session_begin(session: Any, begun: Any) -> None:
-    if begun.nested and (transaction := _transactions.find(session)):
+    if begun.parent is None and (transaction := _transaction_of(session)):
+        note_use([transaction])
+    elif begun.nested and (transaction := _transactions.find(session)):
         transaction.start_savepoint(id(begun))
 
 
