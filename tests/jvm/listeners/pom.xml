@@ -16,6 +16,7 @@
 
   <properties>
     <build.path>target</build.path>
+    <excluded.tests>**/Boot4*.java</excluded.tests>
     <kafka.group>org.springframework.kafka</kafka.group>
     <kafka.artifact>spring-kafka</kafka.artifact>
     <rabbitmq.artifact>spring-boot-starter-amqp</rabbitmq.artifact>
@@ -87,6 +88,14 @@
     <directory>${project.basedir}/${build.path}</directory>
     <plugins>
       <plugin>
+        <artifactId>maven-compiler-plugin</artifactId>
+        <configuration>
+          <testExcludes>
+            <testExclude>${excluded.tests}</testExclude>
+          </testExcludes>
+        </configuration>
+      </plugin>
+      <plugin>
         <artifactId>maven-jar-plugin</artifactId>
         <configuration>
           <skipIfEmpty>true</skipIfEmpty>
@@ -103,6 +112,7 @@
             <!-- Applications start concurrently, and each would reset the shared logging system. -->
             <org.springframework.boot.logging.LoggingSystem>none</org.springframework.boot.logging.LoggingSystem>
             <rocketmq.log.root>${project.build.directory}/rocketmq</rocketmq.log.root>
+            <rocketmq.client.localOffsetStoreDir>${project.build.directory}/rocketmq</rocketmq.client.localOffsetStoreDir>
             <rocketmq.client.rebalance.waitInterval>500</rocketmq.client.rebalance.waitInterval>
           </systemPropertyVariables>
         </configuration>
@@ -124,10 +134,18 @@
       <properties>
         <spring-boot.version>4.2.0</spring-boot.version>
         <build.path>target/boot4</build.path>
+        <excluded.tests>none</excluded.tests>
         <kafka.group>org.springframework.boot</kafka.group>
         <kafka.artifact>spring-boot-starter-kafka</kafka.artifact>
         <rabbitmq.artifact>spring-boot-starter-rabbitmq</rabbitmq.artifact>
       </properties>
+      <dependencies>
+        <dependency>
+          <groupId>tools.jackson.core</groupId>
+          <artifactId>jackson-databind</artifactId>
+          <scope>test</scope>
+        </dependency>
+      </dependencies>
     </profile>
   </profiles>
 </project>

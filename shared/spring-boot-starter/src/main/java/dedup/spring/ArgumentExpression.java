@@ -6,8 +6,8 @@ import java.util.HashSet;
 import java.util.List;
 import java.util.Set;
 import java.util.TreeSet;
-import org.springframework.beans.BeanUtils;
 import java.util.function.Function;
+import org.springframework.beans.BeanUtils;
 import org.springframework.beans.factory.BeanFactory;
 import org.springframework.core.DefaultParameterNameDiscoverer;
 import org.springframework.core.ResolvableType;
@@ -144,8 +144,7 @@ final class ArgumentExpression {
     }
 
     private RetryLaterException misconfigured(String problem, Throwable cause) {
-        return Verdicts.misconfigured(
-                "the " + description + " " + problem + "; fix the expression and restart", cause);
+        return Verdicts.misconfigured("the " + description + " " + problem + "; fix the expression and restart", cause);
     }
 
     /** The default text of an array or object differs for each delivery, so no duplicate would be found. */
@@ -159,7 +158,8 @@ final class ArgumentExpression {
     /** Checks {@code #parameter.name} if the parameter is a record. Another class could get the name from a subclass. */
     private void requireRecordComponents(SpelNode node, Method method, boolean batch) {
         if (node instanceof CompoundExpression && node.getChild(1) instanceof PropertyOrFieldReference property) {
-            Class<?> type = variableType(node.getChild(0).toStringAST(), method, batch).toClass();
+            Class<?> type =
+                    variableType(node.getChild(0).toStringAST(), method, batch).toClass();
             String name = property.getName();
             Assert.isTrue(
                     !type.isRecord()

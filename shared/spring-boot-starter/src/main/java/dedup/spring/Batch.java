@@ -95,7 +95,8 @@ final class Batch {
     void useFormerFingerprint(Entry entry) {
         hold(entry);
         entries.set(
-                next, new Entry(entry.index(), entry.arguments(), entry.message().withFormerFingerprint()));
+                next,
+                new Entry(entry.index(), entry.arguments(), entry.message().withFormerFingerprint()));
     }
 
     void reject(Entry entry, MessageRejectedException error) {
@@ -125,7 +126,8 @@ final class Batch {
 
     /** Returns the exception for the first message that was rejected or failed. There must be one. */
     RuntimeException firstFailure(CallStack stack) {
-        RuntimeException own = failure == null ? null : positioned(entries.get(end).index(), failure);
+        RuntimeException own =
+                failure == null ? null : positioned(entries.get(end).index(), failure);
         if (rejections.isEmpty()) return own;
 
         int first = rejections.firstKey();
@@ -133,7 +135,9 @@ final class Batch {
         RuntimeException error = wholeDelivery && stack.caller() == Caller.KAFKA
                 ? positioned(first, rejections.get(first))
                 : stack.caller().deadLetter(rejections.get(first));
-        if (wholeDelivery) error.addSuppressed(new RejectedMessages(messages.size(), rejections, own, own == null && end < entries.size()));
+        if (wholeDelivery)
+            error.addSuppressed(
+                    new RejectedMessages(messages.size(), rejections, own, own == null && end < entries.size()));
         return error;
     }
 

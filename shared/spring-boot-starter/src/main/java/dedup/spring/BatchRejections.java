@@ -14,7 +14,8 @@ import org.springframework.aop.ProxyMethodInvocation;
  * @param failure the listener's own failure, or null if every other message was processed
  * @param handedBack whether the listener has asked for the redelivery of a part of the batch
  */
-record BatchRejections(SortedMap<Integer, MessageRejectedException> rejections, RuntimeException failure, boolean handedBack) {
+record BatchRejections(
+        SortedMap<Integer, MessageRejectedException> rejections, RuntimeException failure, boolean handedBack) {
     /** Names the position of the message at which the listener failed, if its container understands that. */
     interface Positions {
         RuntimeException at(int index, RuntimeException failure);

@@ -71,6 +71,16 @@ final class ClaimAttempt implements KeyStore.Attempt {
     }
 
     @Override
+    public void failAt(int finished, int failed, Throwable error) {
+        // Only the failed message can have an unknown outcome. The later ones have not started.
+        claims.failAt(failed, error);
+        int keys = own.size();
+        own.removeFrom(finished);
+        reporter.outcome(Outcome.FAILED, finished == 0 ? keys : 1);
+        succeed(finished, null);
+    }
+
+    @Override
     public boolean isRecorded() {
         return recorded && own.size() == 0;
     }

@@ -43,9 +43,8 @@ final class DeclaredTypes {
             if (members.isEmpty()) return isConcrete(type.toClass());
             if (!children(step).stream().allMatch(this::areFixed)) return false;
             Member member = members.get(0);
-            Type generic = member instanceof Field field
-                    ? field.getGenericType()
-                    : ((Method) member).getGenericReturnType();
+            Type generic =
+                    member instanceof Field field ? field.getGenericType() : ((Method) member).getGenericReturnType();
             type = ResolvableType.forType(generic, type.as(member.getDeclaringClass()));
         }
         return isConcrete(type.toClass());
@@ -74,7 +73,9 @@ final class DeclaredTypes {
     private static boolean isConcrete(Class<?> type) {
         return type.isPrimitive()
                 || type.isArray()
-                || type != Object.class && !Modifier.isAbstract(type.getModifiers()) && !Map.class.isAssignableFrom(type);
+                || type != Object.class
+                        && !Modifier.isAbstract(type.getModifiers())
+                        && !Map.class.isAssignableFrom(type);
     }
 
     private static List<SpelNode> children(SpelNode node) {

@@ -65,7 +65,8 @@ final class IdempotentMethod {
                             getClass().getClassLoader()),
                     "TRANSACTIONAL mode needs spring-boot-starter-jdbc or spring-boot-starter-data-jpa");
             transaction.requireJoinable();
-            store = new SqlKeyStore(new SqlFunctions(topic, group, codec.storesResult()), transaction, reporter, routing);
+            store = new SqlKeyStore(
+                    new SqlFunctions(topic, group, codec.storesResult()), transaction, reporter, routing);
         }
     }
 

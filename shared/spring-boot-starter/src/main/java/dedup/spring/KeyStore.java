@@ -35,12 +35,11 @@ interface KeyStore {
         /**
          * Records the keys of the first {@code finished} messages as processed, and gives up the others.
          *
-         * @param finished zero, or the same as {@code failed}
+         * @param finished zero, or in claim mode the same as {@code failed}
          * @param failed the position of the message that caused the error
          */
         default void failAt(int finished, int failed, Throwable error) {
-            if (finished == 0) fail(error);
-            else succeed(finished, null);
+            fail(error);
         }
 
         /** Whether the store has confirmed the keys that {@link #succeed} recorded. */

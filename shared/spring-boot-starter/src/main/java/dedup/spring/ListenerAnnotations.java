@@ -28,7 +28,9 @@ final class ListenerAnnotations {
     ListenerAnnotations(Method method, Class<?> type) {
         List<MergedAnnotation<?>> onMethod = listenersOn(method);
         boolean classLevel = onMethod.isEmpty()
-                && (method.getName().equals("onMessage") || has(method, "KafkaHandler") || has(method, "RabbitHandler"));
+                && (method.getName().equals("onMessage")
+                        || has(method, "KafkaHandler")
+                        || has(method, "RabbitHandler"));
         name = classLevel ? type.getName() : ClassUtils.getQualifiedMethodName(method, type);
         listeners = classLevel ? listenersOn(type) : onMethod;
         sendsTo = has(method, "SendTo") || has(type, "SendTo");

@@ -19,6 +19,7 @@ final class ManualAcks {
 
     private Batch.Entry refused;
     private Runnable deferred;
+    private boolean handedBack;
     private boolean finished;
 
     ManualAcks(IdempotentMethod method, Object[] arguments) {
@@ -98,8 +99,9 @@ final class ManualAcks {
         Batch.Entry entry = messages.get(positional ? (Integer) arguments[0] : 0);
         if (positional) arguments[0] = entry.index();
         if (refuses) refused = entry;
+        handedBack |= refuses;
         if (!batch || finished || positional && !refuses) return false;
-        if (refuses || refused == null) deferred = () -> ReflectionUtils.invokeMethod(called, found.target(), arguments);
+        if (refuses || !handedBack) deferred = () -> ReflectionUtils.invokeMethod(called, found.target(), arguments);
         return true;
     }
 }

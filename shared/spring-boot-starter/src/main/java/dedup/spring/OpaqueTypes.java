@@ -57,7 +57,8 @@ final class OpaqueTypes {
             boolean showsOnlyFlags = showsOnlyFlags(bean);
             return new Replacement(standard, (value, json, provider) -> {
                 ((Sighting) provider.getAttribute(Sighting.class)).seen = true;
-                Optional<Object> content = printedJson(value).or(() -> showsOnlyFlags ? fields(value) : Optional.empty());
+                Optional<Object> content =
+                        printedJson(value).or(() -> showsOnlyFlags ? fields(value) : Optional.empty());
                 if (content.isPresent()) provider.defaultSerializeValue(content.get(), json);
                 return content.isPresent();
             });
@@ -109,7 +110,8 @@ final class OpaqueTypes {
                 && bean.findAnyGetter() == null
                 && bean.getClassAnnotations().size() == 0
                 && !instanceFields(type).isEmpty()
-                && shown(bean).noneMatch(property -> ReflectionUtils.findField(type, property.getInternalName()) != null);
+                && shown(bean)
+                        .noneMatch(property -> ReflectionUtils.findField(type, property.getInternalName()) != null);
     }
 
     private static boolean showsOnlyFlags(BeanDescription bean) {

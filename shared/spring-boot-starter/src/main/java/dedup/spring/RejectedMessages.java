@@ -20,7 +20,11 @@ final class RejectedMessages extends RuntimeException {
     /** Whether the method has asked for the redelivery of the later messages. */
     final boolean handedBack;
 
-    RejectedMessages(int batchSize, SortedMap<Integer, MessageRejectedException> rejections, RuntimeException failure, boolean handedBack) {
+    RejectedMessages(
+            int batchSize,
+            SortedMap<Integer, MessageRejectedException> rejections,
+            RuntimeException failure,
+            boolean handedBack) {
         super("rejected positions " + rejections.keySet(), null, false, false);
         this.batchSize = batchSize;
         this.rejections = rejections;

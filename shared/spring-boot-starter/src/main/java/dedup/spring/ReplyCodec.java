@@ -15,6 +15,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.function.Predicate;
 import java.util.regex.Pattern;
 import org.springframework.amqp.core.MessageProperties;
 import org.springframework.beans.BeanWrapper;
@@ -27,8 +28,8 @@ final class ReplyCodec {
     static final String MEDIA_TYPE = "application/vnd.dedup.reply+json";
 
     private static final ObjectMapper JSON = Mappers.RESULTS;
-    private static final String MESSAGE = "org.springframework.messaging.Message";
-    private static final String AMQP_MESSAGE = "org.springframework.amqp.core.Message";
+    private static final Predicate<Object> IS_MESSAGE = instanceOf("org.springframework.messaging.Message");
+    private static final Predicate<Object> IS_AMQP_MESSAGE = instanceOf("org.springframework.amqp.core.Message");
     private static final Pattern VALUE_TYPES = Pattern.compile("\\[B|java\\.lang\\.(String|Boolean|Byte|Short|Integer"
             + "|Long|Float|Double)|java\\.math\\.\\w+|java\\.time\\.\\w+|java\\.util\\.(UUID|Date)"
             + "|(com\\.fasterxml|tools)\\.jackson\\.databind\\.node\\.\\w+");
@@ -50,9 +51,12 @@ final class ReplyCodec {
                 ? items.iterator().next()
                 : value;
         JavaType type = element == value ? declared : declared.containedTypeOrUnknown(0);
-        return is(element, MESSAGE)
-                || is(element, AMQP_MESSAGE)
-                || element != null && !type.isContainerType() && !type.isPrimitive() && !type.hasRawClass(element.getClass());
+        return IS_MESSAGE.test(element)
+                || IS_AMQP_MESSAGE.test(element)
+                || element != null
+                        && !type.isContainerType()
+                        && !type.isPrimitive()
+                        && !type.hasRawClass(element.getClass());
     }
 
     StoredResult encode(Object value) throws IOException {
@@ -68,8 +72,8 @@ final class ReplyCodec {
     private ObjectNode write(Object value) throws IOException {
         ObjectNode node = JSON.createObjectNode();
         if (value == null) return node;
-        if (is(value, MESSAGE)) return node.set("message", write(Messages.parts(value)));
-        if (is(value, AMQP_MESSAGE)) return node.set("amqp", write(AmqpMessages.parts(value)));
+        if (IS_MESSAGE.test(value)) return node.set("message", write(Messages.parts(value)));
+        if (IS_AMQP_MESSAGE.test(value)) return node.set("amqp", write(AmqpMessages.parts(value)));
         if (value instanceof Collection<?> items) {
             List<JsonNode> written = new ArrayList<>();
             for (Object item : items) written.add(write(item));
@@ -88,7 +92,8 @@ final class ReplyCodec {
         if (node.has("message")) return Messages.of((Map<?, ?>) read(node.get("message")));
         if (node.has("amqp")) return AmqpMessages.of((Map<?, ?>) read(node.get("amqp")));
         if (node.has("class")) {
-            return JSON.readValue(node.get("json").asText(), load(node.get("class").asText()));
+            return JSON.readValue(
+                    node.get("json").asText(), load(node.get("class").asText()));
         }
         if (node.has("map")) {
             Map<String, Object> map = new LinkedHashMap<>();
@@ -119,10 +124,11 @@ final class ReplyCodec {
     }
 
     /** By name, because both libraries are optional. */
-    private static boolean is(Object value, String type) {
+    private static Predicate<Object> instanceOf(String type) {
         ClassLoader loader = ReplyCodec.class.getClassLoader();
         return ClassUtils.isPresent(type, loader)
-                && ClassUtils.resolveClassName(type, loader).isInstance(value);
+                ? ClassUtils.resolveClassName(type, loader)::isInstance
+                : value -> false;
     }
 
     private static final class Messages {

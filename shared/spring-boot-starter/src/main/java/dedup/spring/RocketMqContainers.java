@@ -25,7 +25,8 @@ final class RocketMqContainers implements BeanPostProcessor {
                 .map(AopUtils::getTargetClass)
                 .anyMatch(RocketMqContainers::hasIdempotentMethod);
         if (idempotent) container.setPropertyValue("consumer.consumeTimeout", Integer.MAX_VALUE);
-        boolean broadcast = String.valueOf(container.getPropertyValue("messageModel")).equals("BROADCASTING");
+        boolean broadcast =
+                String.valueOf(container.getPropertyValue("messageModel")).equals("BROADCASTING");
         if (broadcast && idempotent) {
             LogFactory.getLog(Idempotent.class)
                     .warn("The RocketMQ consumer " + container.getPropertyValue("consumerGroup") + " uses BROADCASTING."

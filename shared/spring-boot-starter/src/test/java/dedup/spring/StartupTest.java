@@ -8,13 +8,18 @@ import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.extension.ExtendWith;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.Arguments;
 import org.junit.jupiter.params.provider.MethodSource;
 import org.springframework.boot.autoconfigure.AutoConfigurations;
 import org.springframework.boot.test.context.runner.ApplicationContextRunner;
+import org.springframework.boot.test.system.CapturedOutput;
+import org.springframework.boot.test.system.OutputCaptureExtension;
 import org.springframework.jdbc.datasource.DataSourceTransactionManager;
 import org.springframework.jdbc.datasource.DriverManagerDataSource;
+import org.springframework.kafka.annotation.KafkaHandler;
+import org.springframework.kafka.annotation.KafkaListener;
 import org.springframework.kafka.support.Acknowledgment;
 import org.springframework.transaction.annotation.Propagation;
 import org.springframework.transaction.annotation.Transactional;
@@ -153,6 +158,42 @@ class StartupTest {
                 .run(context -> assertThat(
                                 context.getBean(IdempotentMethods.class).claimTopics())
                         .containsExactly("payments"));
+    }
+
+    static class Billing {
+        @KafkaListener(topics = "orders", groupId = "billing")
+        @Idempotent(topic = "t", key = "#id")
+        public void charge(String id) {}
+    }
+
+    @KafkaListener(topics = "orders", groupId = "shipping")
+    static class Shipping {
+        @KafkaHandler
+        @Idempotent(topic = "t", key = "#id", group = "${shipping.group:}")
+        public void ship(String id) {}
+
+        @KafkaHandler
+        @Idempotent(topic = "t", key = "#id", group = "${shipping.group:}")
+        public void ship(Long id) {}
+    }
+
+    @Test
+    @ExtendWith(OutputCaptureExtension.class)
+    void warnsAboutListenersThatShareKeys(CapturedOutput log) {
+        ApplicationContextRunner both = runner.withBean(Billing.class).withBean(Shipping.class);
+
+        both.withPropertyValues("shipping.group=shipping")
+                .run(context -> assertThat(context).hasNotFailed());
+        assertThat(log).doesNotContain("SHARE THEIR KEYS");
+
+        both.run(context -> assertThat(context).hasNotFailed());
+        assertThat(log).contains("SHARE THEIR KEYS", "Billing.charge (groupId billing)", "Shipping (groupId shipping)");
+    }
+
+    @Test
+    void takesOnlyOneSourceOfTokens() {
+        runner.withPropertyValues("dedup.token=s3cret", "dedup.token-file=token")
+                .run(context -> assertThat(context).getFailure().hasMessageContaining("not both"));
     }
 
     @Test

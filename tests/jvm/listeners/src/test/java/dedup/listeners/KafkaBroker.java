@@ -11,6 +11,9 @@ import java.util.Map;
 import java.util.concurrent.Future;
 import java.util.stream.Stream;
 import org.apache.kafka.clients.admin.Admin;
+import org.apache.kafka.clients.admin.AlterConfigOp;
+import org.apache.kafka.clients.admin.ConfigEntry;
+import org.apache.kafka.common.config.ConfigResource;
 import org.apache.kafka.clients.admin.MemberDescription;
 import org.apache.kafka.clients.admin.NewTopic;
 import org.apache.kafka.clients.consumer.Consumer;
@@ -58,7 +61,8 @@ final class KafkaBroker implements Broker {
     void sendTo(int partition, String... bodies) {
         List<Future<RecordMetadata>> results = new ArrayList<>();
         for (String body : bodies) {
-            results.add(PRODUCER.send(new ProducerRecord<>(topic, partition, body.toUpperCase(Locale.ROOT), body)));
+            String key = body == null ? "TOMBSTONE" : body.toUpperCase(Locale.ROOT);
+            results.add(PRODUCER.send(new ProducerRecord<>(topic, partition, key, body)));
             // Retried writes to a new partition can overtake each other until it has accepted one.
             if (results.size() == 1) join(results.get(0));
         }
@@ -80,6 +84,15 @@ final class KafkaBroker implements Broker {
             reader.poll(Duration.ofMillis(100)).forEach(record -> bodies.add(record.value()));
         }
         return List.copyOf(bodies);
+    }
+
+    /** A share group takes this setting from the broker, not from its consumers. */
+    void shareFromEarliest() {
+        AlterConfigOp change =
+                new AlterConfigOp(new ConfigEntry("share.auto.offset.reset", "earliest"), AlterConfigOp.OpType.SET);
+        // By name, because only Kafka 4 has the constant.
+        ConfigResource group = new ConfigResource(ConfigResource.Type.valueOf("GROUP"), topic);
+        join(ADMIN.incrementalAlterConfigs(Map.of(group, List.of(change))).all());
     }
 
     /** The group's offset in the first partition. */

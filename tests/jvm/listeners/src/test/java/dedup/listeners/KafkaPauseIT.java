@@ -1,5 +1,7 @@
 package dedup.listeners;
 
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
 import static org.assertj.core.api.Assertions.assertThat;
 
 import dedup.spring.RetryLaterException;
@@ -22,8 +24,10 @@ class KafkaPauseIT extends ApplicationTest {
         kafka.close();
     }
 
-    @Test
-    void aLongWaitBlocksOnlyItsPartitionAndKeepsTheConsumerInItsGroup() {
+    @ParameterizedTest
+    @ValueSource(strings = {"batch", "record"})
+    void aLongWaitBlocksOnlyItsPartitionAndKeepsTheConsumerInItsGroup(String ackMode) {
+        properties.put("spring.kafka.listener.ack-mode", ackMode);
         Duration pollInterval = Duration.ofSeconds(8);
         properties.put("spring.kafka.consumer.properties.max.poll.interval.ms", pollInterval.toMillis());
         createTopic();

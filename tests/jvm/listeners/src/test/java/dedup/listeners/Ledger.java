@@ -20,6 +20,10 @@ class Ledger {
         work.process(body);
     }
 
+    void failWithState(String sqlState) {
+        jdbc.execute("DO $$ BEGIN RAISE EXCEPTION USING ERRCODE = '" + sqlState + "'; END $$");
+    }
+
     /** Violates a deferred constraint. */
     void failAtCommit() {
         jdbc.update("INSERT INTO listeners.deferred VALUES (?), (?)", name, name);

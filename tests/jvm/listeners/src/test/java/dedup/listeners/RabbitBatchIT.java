@@ -1,5 +1,9 @@
 package dedup.listeners;
 
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
+import org.springframework.beans.factory.annotation.Value;
+import org.springframework.context.annotation.Bean;
 import static org.assertj.core.api.Assertions.assertThat;
 
 import dedup.spring.IdempotencyObserver.Outcome;
@@ -8,6 +12,8 @@ import dedup.spring.RetryLaterException;
 import java.util.List;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
+import org.springframework.amqp.rabbit.config.ContainerCustomizer;
+import org.springframework.amqp.rabbit.listener.SimpleMessageListenerContainer;
 import org.springframework.amqp.rabbit.annotation.RabbitListener;
 import org.springframework.beans.factory.annotation.Autowired;
 
@@ -46,14 +52,19 @@ class RabbitBatchIT extends ApplicationTest {
         assertThat(rabbit.deadLetters()).isEmpty();
     }
 
-    @Test
-    void theOtherMessagesAreProcessedBeforePoisonRejectsTheBatch() {
+    @ParameterizedTest
+    @ValueSource(booleans = {false, true})
+    void onlyPoisonIsDeadLettered(boolean transacted) {
         createTopic();
+        properties.put("test.transacted", transacted);
 
-        startWith("a", "keyless", "b", "c");
+        startWith("a", "keyless", "b", "keyless");
+        eventually(() -> assertThat(rabbit.deadLetters()).hasSizeGreaterThan(1));
+        rabbit.send("keyless", "c", "d", "e");
 
-        eventually(() -> assertThat(rabbit.deadLetters()).contains("keyless"));
-        assertThat(work.effects).containsExactly("a", "b", "c");
+        awaitEffects("a", "b", "c", "d", "e");
+        eventually(() -> assertThat(rabbit.deadLetters()).containsExactly("keyless", "keyless", "keyless"));
+        assertThat(events.count(Outcome.DUPLICATE)).isZero();
     }
 
     private void startWith(String... bodies) {
@@ -66,6 +77,12 @@ class RabbitBatchIT extends ApplicationTest {
     static class Listener {
         @Autowired
         Work work;
+
+        @Bean
+        static ContainerCustomizer<SimpleMessageListenerContainer> transactions(
+                @Value("${test.transacted:false}") boolean transacted) {
+            return container -> container.setChannelTransacted(transacted);
+        }
 
         @RabbitListener(queues = NAME)
         @Idempotent(topic = NAME, key = KEY, batch = true)

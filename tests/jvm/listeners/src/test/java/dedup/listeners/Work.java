@@ -15,6 +15,9 @@ final class Work {
     /** The messages that were processed. These effects cannot be rolled back. */
     final List<String> effects = new CopyOnWriteArrayList<>();
 
+    /** What the application's own error handlers have caught. */
+    final List<Throwable> errors = new CopyOnWriteArrayList<>();
+
     private final Map<String, Queue<Runnable>> scripts = new ConcurrentHashMap<>();
 
     void process(String body) {

@@ -1,0 +1,60 @@
+package dedup.listeners;
+
+import static org.assertj.core.api.Assertions.assertThat;
+import static org.junit.jupiter.api.Assertions.assertTimeoutPreemptively;
+import java.util.Map;
+import java.time.Duration;
+import dedup.spring.Idempotent;
+import dedup.spring.RetryLaterException;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.AfterEach;
+import org.springframework.beans.factory.annotation.Autowired;
+import org.springframework.context.annotation.Bean;
+import org.springframework.kafka.annotation.KafkaListener;
+import org.springframework.kafka.core.DefaultShareConsumerFactory;
+import org.springframework.kafka.config.ShareKafkaListenerContainerFactory;
+import org.apache.kafka.common.serialization.StringDeserializer;
+/** A share container rejects a record after any exception, and stops only when its listener has ended. */
+class Boot4ShareConsumerIT extends ApplicationTest {
+    private final KafkaBroker kafka = new KafkaBroker(name, 1);
+
+    @AfterEach
+    void closeBroker() {
+        stopApplications();
+        kafka.close();
+    }
+
+    @Test
+    void stopsDuringAWaitAndProcessesTheRecordAfterARestart() {
+        createTopic();
+        Runnable release = claimElsewhere("a");
+        kafka.shareFromEarliest();
+        kafka.send("a", "a", "keyless", "b");
+        startApplication("Kafka", Listener.class);
+        events.await(RetryLaterException.Reason.IN_PROGRESS, 2);
+
+        assertTimeoutPreemptively(Duration.ofSeconds(20), this::stopApplications);
+        release.run();
+        startApplication("Kafka", Listener.class);
+
+        eventually(() -> assertThat(work.effects).containsExactlyInAnyOrder("a", "b"));
+    }
+
+    static class Listener {
+        @Autowired
+        Work work;
+
+        @Bean
+        static ShareKafkaListenerContainerFactory<String, String> shareContainers() {
+            Map<String, Object> settings = Map.of("bootstrap.servers", Servers.variable("KAFKA_BOOTSTRAP_SERVERS"));
+            return new ShareKafkaListenerContainerFactory<>(
+                    new DefaultShareConsumerFactory<>(settings, StringDeserializer::new, StringDeserializer::new));
+        }
+
+        @KafkaListener(topics = NAME, groupId = NAME, containerFactory = "shareContainers")
+        @Idempotent(topic = NAME, key = KEY)
+        public void receive(String body) {
+            work.process(body);
+        }
+    }
+}
