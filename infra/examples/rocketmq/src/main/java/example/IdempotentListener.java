@@ -1,5 +1,6 @@
 package example;
 
+import dedup.client.Claim;
 import dedup.client.DedupClient;
 import dedup.client.Processed;
 import dedup.client.Work;
@@ -14,6 +15,7 @@ import org.apache.rocketmq.client.consumer.listener.ConsumeConcurrentlyContext;
 import org.apache.rocketmq.client.consumer.listener.ConsumeConcurrentlyStatus;
 import org.apache.rocketmq.client.consumer.listener.MessageListenerConcurrently;
 import org.apache.rocketmq.common.message.MessageExt;
+import org.apache.rocketmq.remoting.protocol.heartbeat.MessageModel;
 
 /**
  * Runs a handler once per message key.
@@ -36,20 +38,36 @@ public final class IdempotentListener implements MessageListenerConcurrently {
 
     private final DedupClient dedup;
     private final String topic;
+    private final String group;
     private final MessageHandler handler;
     /** Each attempt holds the read lock. Shutdown takes the write lock and keeps it. */
     private final ReadWriteLock attempts = new ReentrantReadWriteLock(true);
 
-    private IdempotentListener(DedupClient dedup, String topic, MessageHandler handler) {
+    private IdempotentListener(DedupClient dedup, String topic, String group, MessageHandler handler) {
         this.dedup = dedup;
         this.topic = topic;
+        this.group = group;
         this.handler = handler;
     }
 
-    /** Configures a consumer that has not started yet. {@code topic} is the dedup topic. */
+    /** Uses the dedup group {@code default}. */
     public static void register(
             DefaultMQPushConsumer consumer, DedupClient dedup, String topic, MessageHandler handler) {
-        IdempotentListener listener = new IdempotentListener(dedup, topic, handler);
+        register(consumer, dedup, topic, "default", handler);
+    }
+
+    /**
+     * Configures a consumer that has not started yet.
+     *
+     * @param topic the dedup topic
+     * @param group the dedup group; of the consumers that share one, only one processes each key
+     */
+    public static void register(
+            DefaultMQPushConsumer consumer, DedupClient dedup, String topic, String group, MessageHandler handler) {
+        if (consumer.getMessageModel() == MessageModel.BROADCASTING) {
+            LOG.log(Level.WARNING, "a BROADCASTING consumer drops failed messages; use CLUSTERING to keep them");
+        }
+        IdempotentListener listener = new IdempotentListener(dedup, topic, group, handler);
         consumer.setConsumeMessageBatchMaxSize(1);
         // By default, the client returns a message to the broker after 15 minutes, which uses a retry.
         consumer.setConsumeTimeout(Integer.MAX_VALUE);
@@ -108,7 +126,7 @@ public final class IdempotentListener implements MessageListenerConcurrently {
     private Processed<Object> attempt(String key, MessageExt message) {
         attempts.readLock().lock();
         try {
-            return dedup.processOnce(topic, key, work -> handler.handle(message, work));
+            return dedup.processOnce(topic, Claim.of(key).group(group), work -> handler.handle(message, work));
         } finally {
             attempts.readLock().unlock();
         }

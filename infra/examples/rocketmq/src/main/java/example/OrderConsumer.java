@@ -11,6 +11,9 @@ import org.apache.rocketmq.common.message.MessageExt;
 
 /** Charges the orders of a RocketMQ topic, and stores their keys in the dedup topic of the same name. */
 public final class OrderConsumer {
+    /** Another consumer of the same orders, such as shipping, needs another group. A new group starts without keys. */
+    private static final String GROUP = "default";
+
     private OrderConsumer() {}
 
     public static void main(String[] args) throws MQClientException {
@@ -26,7 +29,7 @@ public final class OrderConsumer {
         consumer.setNamesrvAddr(args[0]);
         consumer.setConsumeFromWhere(ConsumeFromWhere.CONSUME_FROM_FIRST_OFFSET);
         consumer.subscribe(topic, "*");
-        IdempotentListener.register(consumer, dedup, topic, (message, work) -> charge(message));
+        IdempotentListener.register(consumer, dedup, topic, GROUP, (message, work) -> charge(message));
         consumer.start();
     }
 

@@ -10,7 +10,7 @@ import org.springframework.transaction.annotation.Transactional;
 
 /**
  * The four ways to handle duplicates, selected by profile. An application that needs only one can put the annotations
- * on its listener method.
+ * on its listener method. Another consumer of the same events must use another {@code group}.
  */
 public abstract class EventHandler {
     final Shop shop;
@@ -31,7 +31,7 @@ public abstract class EventHandler {
 
         @Override
         @Transactional
-        @Idempotent(topic = "shop", key = "#event.id", mode = Idempotent.Mode.TRANSACTIONAL)
+        @Idempotent(topic = "shop", group = "${dedup.group}", key = "#event.id", mode = Idempotent.Mode.TRANSACTIONAL)
         public void handle(ShopEvent event) {
             shop.apply(event);
         }
@@ -47,7 +47,7 @@ public abstract class EventHandler {
 
         @Override
         @Transactional
-        @Idempotent(topic = "shop", key = "#event.id")
+        @Idempotent(topic = "shop", group = "${dedup.group}", key = "#event.id")
         public void handle(ShopEvent event) {
             shop.apply(event);
         }
@@ -65,7 +65,7 @@ public abstract class EventHandler {
 
         // Not @Transactional: the exception must be caught outside the transaction that it rolls back.
         @Override
-        @Idempotent(topic = "shop", key = "#event.id")
+        @Idempotent(topic = "shop", group = "${dedup.group}", key = "#event.id")
         public void handle(ShopEvent event) {
             try {
                 shop.apply(event);
