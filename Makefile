@@ -2,11 +2,11 @@
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
 .PHONY: help run demo setup build package sbom test test-jvm test-slow test-all lint deny doc
-.PHONY: model openapi clients console brokers pooler speed jvm-speed python-speed matrix chaos ha soak schemathesis image
+.PHONY: model openapi clients differential console brokers pooler speed jvm-speed python-speed matrix chaos ha soak schemathesis image
 .PHONY: setup-run debug debug-workspace
 
 RUN_SUITES := sh tests/support/run.sh
-SLOW_SUITES := rust-slow model openapi clients console monitoring brokers jvm package install compose charts kubernetes
+SLOW_SUITES := rust-slow model openapi clients differential console monitoring brokers jvm package install compose charts kubernetes
 
 help: ## Show this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-13s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -61,6 +61,10 @@ openapi: tools-openapi debug ## Validate the OpenAPI document
 
 clients: tools-clients debug-workspace ## Test the clients and run the conformance suite
 	@$(RUN_SUITES) clients
+
+differential: tools-clients tools-jvm debug ## Compare every Spring and Python set-up with and without dedup
+	@$(RUN_SUITES) differential -- --all
+	@$(RUN_SUITES) jvm -- differential --all
 
 console: tools-console debug ## Test the console in Chromium; ARGS=pictures regenerates the screenshots
 	@$(RUN_SUITES) console -- $(ARGS)
