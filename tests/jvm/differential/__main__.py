@@ -43,9 +43,13 @@ def parse_options() -> argparse.Namespace:
     return parser.parse_args()
 
 
+def output(options: argparse.Namespace) -> Path:
+    return OUTPUT / "other" if options.starter else OUTPUT
+
+
 def compare(boot: str, jars: list[Path], options: argparse.Namespace) -> list[Result]:
     """Runs one JVM, and prints each failure as it arrives."""
-    directory = OUTPUT / f"boot{boot}"
+    directory = output(options) / f"boot{boot}"
     shutil.rmtree(directory, ignore_errors=True)
     directory.mkdir(parents=True)
     build = Path(__file__).parent / BUILDS[boot]
@@ -57,6 +61,7 @@ def compare(boot: str, jars: list[Path], options: argparse.Namespace) -> list[Re
         f"-Dpatience.seconds={options.patience}",
         # Applications start concurrently, and each would reset the shared logging system.
         "-Dorg.springframework.boot.logging.LoggingSystem=none",
+        "-Drocketmq.log.level=ERROR",
         "-Drocketmq.client.rebalance.waitInterval=500",
         *("-cp", ":".join([str(build / "classes"), *libraries]), "dedup.differential.Main"),
         str(directory),
@@ -89,7 +94,7 @@ def main() -> int:
         servers = [sys.executable, "-m", "servers", *missing, "--"]
         os.execv(sys.executable, [*servers, sys.executable, "-m", "differential", *sys.argv[1:]])
 
-    jars = starter.build(options.starter, OUTPUT / "starter") if options.starter else []
+    jars = starter.build(options.starter, output(options) / "starter") if options.starter else []
     boots = [options.boot] if options.boot else list(BUILDS)
     with ThreadPoolExecutor() as pool:
         runs = list(pool.map(lambda boot: compare(boot, jars, options), boots))
@@ -102,7 +107,7 @@ def main() -> int:
     if all(result.is_acceptable for result in results):
         print(f"PASS: Spring set-ups with and without dedup: {summary}")
         return 0
-    print(f"FAIL: {summary}. The listeners, results and logs are in {OUTPUT}")
+    print(f"FAIL: {summary}. The listeners, results and logs are in {output(options)}")
     return 1
 
 

@@ -67,6 +67,7 @@ final class KafkaTopic implements Destination {
 
     @Override
     public void send(List<String> bodies) {
+        probes = 0;
         end = write(bodies) + 1;
     }
 
@@ -74,7 +75,7 @@ final class KafkaTopic implements Destination {
     public boolean isConsumed() {
         if (committed(name) < end) {
             // Some ack modes commit an offset only when later records arrive.
-            if (System.nanoTime() > probeDue) write(List.of(Handler.PROBE + ++probes));
+            if (System.nanoTime() > probeDue) write(List.of(Handler.PROBE + end + "-" + ++probes));
             return false;
         }
         return !topics.contains(name + RETRY) || committed(name + RETRY) >= endOffset(name + RETRY);
@@ -112,7 +113,7 @@ final class KafkaTopic implements Destination {
             bodies.forEach(body -> results.add(PRODUCER.send(new ProducerRecord<>(name, 0, null, body))));
             PRODUCER.flush();
         }
-        probeDue = System.nanoTime() + PROBE_INTERVAL.toNanos();
+        probeDue = System.nanoTime() + PROBE_INTERVAL.toNanos() * (probes + 1);
         return Servers.call(results.get(results.size() - 1)::get).offset();
     }
 

@@ -75,8 +75,10 @@ final class ListenerSource {
     String redeliver;
 
     String giveUp;
-    /** If a batch listener reports which message failed, the statement that reports {@code error} at {@code index}. */
-    String reportIndex;
+    /** If a batch listener handles each message itself, the code for an {@code error} at {@code index}. */
+    String onMessageFailure;
+    /** The code that follows the work on the message at {@code index}. */
+    String afterMessage = "";
 
     private final Setup setup;
     private final boolean batch;
@@ -85,6 +87,11 @@ final class ListenerSource {
         this.setup = setup;
         this.batch = setup.has(DELIVERY, Common.BATCH);
         this.returnType = setup.values().getOrDefault(RETURN_TYPE, Common.VOID);
+    }
+
+    /** Whether the listener passes a batch's messages to the service one by one. */
+    boolean loops() {
+        return batch && !setup.has(ANNOTATED, BATCH_SERVICE);
     }
 
     String render(String className, boolean dedup) {
@@ -96,6 +103,11 @@ final class ListenerSource {
         List<String> onService = new ArrayList<>();
         if (setup.has(TRANSACTIONAL, ON_LISTENER)) onListener.add("@Transactional");
         if (setup.has(TRANSACTIONAL, ON_SERVICE)) onService.add("@Transactional");
+        // The mode asks for a transaction, so the plain method needs one too.
+        List<String> onAnnotated = setup.has(ANNOTATED, LISTENER) ? onListener : onService;
+        if (!dedup && setup.has(MODE, "`TRANSACTIONAL`") && !onAnnotated.contains("@Transactional")) {
+            onAnnotated.add("@Transactional");
+        }
         if (dedup && setup.has(ANNOTATED, LISTENER))
             onListener.add(idempotent(payload.spel().formatted("#input"), batch));
         if (dedup && setup.has(ANNOTATED, SERVICE, BATCH_SERVICE)) onService.add(idempotent("#body", wholeBatch));
@@ -145,16 +157,17 @@ final class ListenerSource {
         if (!batch) return (result.isVoid() ? "" : "result = ") + "service.process(bodies.get(0));\n";
         String replies = result.isVoid() ? "" : "result = List.of(\"done\");\n";
         if (setup.has(ANNOTATED, BATCH_SERVICE)) return "service.process(bodies);\n" + replies;
-        if (reportIndex == null) return "for (String body : bodies) service.process(body);\n" + replies;
+        if (onMessageFailure == null) return "for (String body : bodies) service.process(body);\n" + replies;
         return """
                 for (int index = 0; index < bodies.size(); index++) {
                     try {
                         service.process(bodies.get(index));
+                        %s
                     } catch (RuntimeException error) {
-                        %s;
+                        %s
                     }
                 }
-                """.formatted(reportIndex) + replies;
+                """.formatted(afterMessage, onMessageFailure) + replies;
     }
 
     private Result result() {

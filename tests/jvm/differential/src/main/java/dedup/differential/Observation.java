@@ -18,6 +18,7 @@ record Observation(Map<String, Integer> runs, List<String> effects, List<String>
     /** Why this run of the plain application is useless for a comparison, or null. */
     String flaw() {
         if (unfinished != null) return unfinished;
+        if (runs.getOrDefault(sent.get(0), 0) != 1) return "it did not run an ordinary message exactly once";
         return Collections.frequency(effects, Script.DUPLICATE) < 3 ? "it did not process every duplicate" : null;
     }
 

@@ -4,6 +4,7 @@ import com.rabbitmq.client.AMQP.BasicProperties;
 import java.net.URI;
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;
+import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.UUID;
@@ -35,7 +36,9 @@ final class RabbitQueue implements Destination {
 
     private final String name;
     private final Handler handler;
-    private Map<String, Integer> runsAtProbe;
+    /** The handler's runs when each outstanding probe was sent. */
+    private final Map<String, Map<String, Integer>> outstanding = new HashMap<>();
+
     private int quietProbes;
     private int probes;
     private long probeExpiry;
@@ -50,12 +53,15 @@ final class RabbitQueue implements Destination {
     public void send(List<String> bodies) {
         publish(bodies);
         quietProbes = 0;
+        outstanding.clear();
         probe();
     }
 
     @Override
     public boolean isConsumed() {
-        if (handler.lastProbe().equals(Handler.PROBE + probes)) {
+        Map<String, Integer> runsAtProbe = outstanding.get(handler.lastProbe());
+        if (runsAtProbe != null) {
+            outstanding.clear();
             quietProbes = handler.runs().equals(runsAtProbe) ? quietProbes + 1 : 0;
             if (quietProbes >= QUIET_PROBES) return true;
             probe();
@@ -80,9 +86,10 @@ final class RabbitQueue implements Destination {
     }
 
     private void probe() {
-        runsAtProbe = handler.runs();
-        publish(List.of(Handler.PROBE + ++probes));
-        probeExpiry = System.nanoTime() + PROBE_TIMEOUT.toNanos();
+        String probe = Handler.PROBE + ++probes;
+        outstanding.put(probe, handler.runs());
+        publish(List.of(probe));
+        probeExpiry = System.nanoTime() + PROBE_TIMEOUT.toNanos() * outstanding.size();
     }
 
     /** One transaction makes the messages visible together. */

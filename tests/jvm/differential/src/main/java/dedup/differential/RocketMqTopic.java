@@ -6,12 +6,14 @@ import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import org.apache.rocketmq.client.consumer.DefaultMQPushConsumer;
 import org.apache.rocketmq.client.consumer.listener.MessageListenerOrderly;
+import org.apache.rocketmq.client.exception.MQClientException;
 import org.apache.rocketmq.client.hook.ConsumeMessageContext;
 import org.apache.rocketmq.client.hook.ConsumeMessageHook;
 import org.apache.rocketmq.client.producer.DefaultMQProducer;
 import org.apache.rocketmq.common.consumer.ConsumeFromWhere;
 import org.apache.rocketmq.common.message.Message;
 import org.apache.rocketmq.common.message.MessageExt;
+import org.apache.rocketmq.common.topic.TopicValidator;
 import org.apache.rocketmq.remoting.protocol.heartbeat.MessageModel;
 
 /** A topic with one queue. Offsets do not show delayed retries, so a hook watches the consumer's results. */
@@ -35,8 +37,10 @@ final class RocketMqTopic implements Destination, ConsumeMessageHook {
 
     RocketMqTopic(String name) {
         this.name = name;
-        // The first message creates the topic.
+        // The first message creates the topic. The client's own time limit for finding its template is short.
+        Run.await(() -> hasRoute(TopicValidator.AUTO_CREATE_TOPIC_KEY_TOPIC));
         send(List.of(Handler.PROBE));
+        Run.await(() -> hasRoute(name));
     }
 
     /** Makes a consumer that has not started yet read from the beginning, and find new topics quickly. */
@@ -82,6 +86,14 @@ final class RocketMqTopic implements Destination, ConsumeMessageHook {
     public void consumeMessageAfter(ConsumeMessageContext context) {
         for (MessageExt message : context.getMsgList()) {
             if (context.isSuccess() || !isRetried(message)) pending.remove(message.getKeys());
+        }
+    }
+
+    private static boolean hasRoute(String topic) {
+        try {
+            return !PRODUCER.fetchPublishMessageQueues(topic).isEmpty();
+        } catch (MQClientException unknown) {
+            return false;
         }
     }
 

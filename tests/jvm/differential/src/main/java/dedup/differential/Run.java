@@ -51,7 +51,7 @@ final class Run implements AutoCloseable {
         String unfinished = null;
         for (Script.Event event : Script.events(setup)) {
             stage(event);
-            boolean ended = await(PATIENCE, () -> isRunningAway(plain) || destination.isConsumed());
+            boolean ended = await(() -> isRunningAway(plain) || destination.isConsumed());
             if (!ended || isRunningAway(plain)) {
                 unfinished = (ended ? "still repeating a handler at " : "stuck at ") + event.name();
                 break;
@@ -105,7 +105,7 @@ final class Run implements AutoCloseable {
 
     /** Makes a fault last until the application has met it. In transactional mode it never calls the service. */
     private boolean awaitContact(BooleanSupplier contact) {
-        return setup.has(Common.MODE, "`CLAIM`") && await(PATIENCE, contact);
+        return setup.has(Common.MODE, "`CLAIM`") && await(contact);
     }
 
     private boolean isRunningAway(Observation plain) {
@@ -115,8 +115,9 @@ final class Run implements AutoCloseable {
                                 runs.getValue() >= plain.runs().getOrDefault(runs.getKey(), 0) + EXCESS_RUNS_MAX);
     }
 
-    private static boolean await(Duration limit, BooleanSupplier condition) {
-        long end = System.nanoTime() + limit.toNanos();
+    /** Returns false if the condition does not come true in time. */
+    static boolean await(BooleanSupplier condition) {
+        long end = System.nanoTime() + PATIENCE.toNanos();
         while (!condition.getAsBoolean()) {
             if (System.nanoTime() > end) return false;
             sleep(Duration.ofMillis(200));

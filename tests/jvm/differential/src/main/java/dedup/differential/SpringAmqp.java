@@ -5,10 +5,14 @@ import static dedup.differential.Common.*;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.stream.Stream;
+import org.springframework.amqp.core.Message;
+import org.springframework.amqp.core.MessageProperties;
 import org.springframework.amqp.core.QueueBuilder;
 import org.springframework.amqp.rabbit.config.AbstractRabbitListenerContainerFactory;
 import org.springframework.amqp.rabbit.config.SimpleRabbitListenerContainerFactory;
 import org.springframework.amqp.rabbit.listener.api.RabbitListenerErrorHandler;
+import org.springframework.amqp.support.converter.MessageConverter;
+import org.springframework.amqp.support.converter.SimpleMessageConverter;
 import org.springframework.beans.factory.config.BeanPostProcessor;
 
 /** The options of {@code @RabbitListener} and its containers, and the application that uses them. */
@@ -165,6 +169,7 @@ final class SpringAmqp implements Framework {
             return null;
         };
         application.addBean("listenerErrorHandler", RabbitListenerErrorHandler.class, beans -> errorHandler);
+        application.addBean("converter", MessageConverter.class, beans -> new TextReplies());
         application.addPostProcessor(new FactorySettings(setup, application));
 
         QueueBuilder queue = QueueBuilder.durable(application.name);
@@ -174,7 +179,7 @@ final class SpringAmqp implements Framework {
 
     private static void acknowledgeManually(Setup setup, ListenerSource source) {
         boolean batch = setup.has(DELIVERY, BATCH);
-        String last = batch ? "input.get(input.size() - 1)" : "input";
+        String last = source.loops() ? "input.get(position)" : batch ? "input.get(input.size() - 1)" : "input";
         String tag = setup.has(PAYLOAD, AMQP_MESSAGE)
                 ? last + ".getMessageProperties().getDeliveryTag()"
                 : last + ".getHeaders().get(AmqpHeaders.DELIVERY_TAG, Long.class)";
@@ -187,10 +192,28 @@ final class SpringAmqp implements Framework {
             tag = "tag";
             source.extraParameters.add("@Header(AmqpHeaders.DELIVERY_TAG) long tag");
         }
-        source.acknowledge = "Handler.unchecked(() -> %s.basicAck(%s, %s))".formatted(channel, tag, batch);
-        source.redeliver = "Handler.unchecked(() -> %s.basicNack(%s, %s, %s))"
-                .formatted(channel, tag, batch, !setup.has(ON_FAILURE, REJECT));
-        source.giveUp = "Handler.unchecked(() -> %s.basicNack(%s, %s, false))".formatted(channel, tag, batch);
+        String call = "Handler.unchecked(() -> %s.%%s(%s, %s%%s))".formatted(channel, tag, batch && !source.loops());
+        String acknowledge = call.formatted("basicAck", "");
+        String redeliver = call.formatted("basicNack", ", " + !setup.has(ON_FAILURE, REJECT));
+        String giveUp = call.formatted("basicNack", ", false");
+        if (source.loops()) {
+            // A lambda cannot capture the loop's index.
+            source.afterMessage = "int position = index; " + acknowledge + ";";
+            source.onMessageFailure = "int position = index; if (service.mayRetry(List.of(bodies.get(index)))) %s; else %s;"
+                    .formatted(redeliver, giveUp);
+        } else {
+            source.acknowledge = acknowledge;
+            source.redeliver = redeliver;
+            source.giveUp = giveUp;
+        }
+    }
+
+    /** Sends any result as text. */
+    private static final class TextReplies extends SimpleMessageConverter {
+        @Override
+        protected Message createMessage(Object result, MessageProperties properties) {
+            return super.createMessage(String.valueOf(result), properties);
+        }
     }
 
     /** The settings for which Spring Boot has no property. */

@@ -101,7 +101,8 @@ final class SpringKafka implements Framework {
                 new Rule("an index needs a batch", index, DELIVERY.is(SINGLE)),
                 new Rule("an index needs the listener's own loop", index, ANNOTATED.is(BATCH_SERVICE)),
                 new Rule(
-                        "an index commits the offsets of work that rolls back", index, TRANSACTIONAL.is(ON_LISTENER))));
+                        "an index commits the offsets of work that rolls back", index, TRANSACTIONAL.is(ON_LISTENER)),
+ new Rule("the same, in the transaction that the mode stands for", index, ANNOTATED.is(LISTENER), MODE.is("`TRANSACTIONAL`"))));
         return rules;
     }
 
@@ -150,13 +151,16 @@ final class SpringKafka implements Framework {
                 ? "input.getHeaders().get(KafkaHeaders.ACKNOWLEDGMENT, Acknowledgment.class)"
                 : "acknowledgment";
         if (setup.has(ACKNOWLEDGES, PARAMETER, HEADER)) source.acknowledge = acknowledgment + ".acknowledge()";
-        if (setup.has(ON_FAILURE, NACK)) {
+        if (setup.has(ON_FAILURE, NACK) && source.loops()) {
+            source.onMessageFailure = "if (service.mayRetry(List.of(bodies.get(index)))) { %s.nack(index, %s); return%s; }"
+                    .formatted(acknowledgment, "java.time.Duration.ofMillis(50)", setup.has(RETURN_TYPE, VOID) ? "" : " null");
+        } else if (setup.has(ON_FAILURE, NACK)) {
             source.redeliver = "%s.nack(%sjava.time.Duration.ofMillis(50))"
                     .formatted(acknowledgment, setup.has(DELIVERY, BATCH) ? "0, " : "");
             source.giveUp = source.acknowledge;
         }
         if (setup.has(ON_FAILURE, INDEX))
-            source.reportIndex = "throw new BatchListenerFailedException(\"failed\", error, index)";
+            source.onMessageFailure = "throw new BatchListenerFailedException(\"failed\", error, index);";
         return source;
     }
 
