@@ -113,8 +113,10 @@ def database_errors_of_the_work_reach_a_dead_letter(case):
         admin.execute(f"CREATE FUNCTION shop.fail() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN {errors} RETURN NEW; END$$")
         admin.execute("CREATE TRIGGER fail BEFORE INSERT ON shop.charges FOR EACH ROW EXECUTE FUNCTION shop.fail()")
     case.broker.send([*failing, good])
+    # Reading removes the dead letters from RabbitMQ and NATS.
+    dead = []
     with running(case.sql_consumer(case.charges.dsn)):
-        wait_until(lambda: names(case.broker.dead()) == names(failing), "a dead letter for each failing order")
+        wait_until(lambda: dead.extend(case.broker.dead()) or names(dead) == names(failing), "a dead letter for each failing order")
         wait_until(lambda: case.charges.books().effects == {good["id"]: 1}, "the good order's charge")
     assert case.calls() <= len(failing) * 2 * LIMIT + 1, f"{case.calls()} calls"
 
@@ -232,6 +234,8 @@ def a_partition_keeps_its_order(case):
         importlib.import_module("consumer_ordered").main(case.broker.url, case.service)
 
     with running(consume):
+        # The group has no offsets to read until its first member has joined.
+        wait_until(case.calls, "the first charge")
         wait_until(lambda: not case.broker.left(), "the end of the topic")
     with psycopg.connect(case.charges.dsn) as reader:
         charged = [key for (key,) in reader.execute("SELECT id FROM shop.charges ORDER BY at")]
