@@ -79,3 +79,10 @@ def test_a_new_relay_joins_the_topics_of_another(stack: Stack) -> None:
         other.catch_up(other.start(consumer_group=other.group, topic=route.name))
         assert route.forwarded() == [record("a"), record("b")]
         assert len(route.dead_letters()) == 2
+
+
+def test_a_target_that_is_too_large_to_compare_stops_a_new_relay(stack: Stack) -> None:
+    with Route(stack, "crowded") as route:
+        stack.cluster.write(route.target, [record("foreign")] * 51_000)
+        route.write(record("a"))
+        route.start().expect_exit(1, "too many records to tell", "--start-over")

@@ -2,7 +2,7 @@
 
 import base64
 import uuid
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
@@ -25,7 +25,7 @@ SETTINGS = {
     "group.initial.rebalance.delay.ms": 0,
     "group.min.session.timeout.ms": 1000,
     "broker.session.timeout.ms": 4000,
-    "broker.heartbeat.interval.ms": 250,
+    "broker.heartbeat.interval.ms": 1000,
     "log.initial.task.delay.ms": 1000,
     "log.retention.check.interval.ms": 1000,
 }
@@ -36,7 +36,7 @@ class Kafka(Server):
 
     def __init__(
         self,
-        settings: dict[str, object] | None = None,
+        settings: Mapping[str, object] | None = None,
         optimize: bool = False,
         *,
         listeners: Sequence[str] = (),
