@@ -36,21 +36,21 @@ final class KafkaBatchRejections implements MethodInterceptor {
         boolean recover(ConsumerRecord<?, ?> record, Exception error, Consumer<?, ?> consumer);
     }
 
+    /** Other kinds of error handling get an exception for the first rejection, once the rest is processed. */
+    private static final Recoverer NO_RECOVERER = (record, error, consumer) -> false;
+
     private final Recoverer recoverer;
 
     private KafkaBatchRejections(Recoverer recoverer) {
         this.recoverer = recoverer;
     }
 
-    /** Does nothing if the container has its own kind of error handling, which then gets the exception. */
     static void install(AbstractMessageListenerContainer<?, ?> container) {
         ContainerProperties properties = container.getContainerProperties();
         if (!(properties.getMessageListener() instanceof BatchMessageListener<?, ?> listener)
                 || ListenerUtils.determineListenerType(listener) != ListenerType.ACKNOWLEDGING_CONSUMER_AWARE) return;
-        Recoverer recoverer = recovererOf(container);
-        if (recoverer == null) return;
         ProxyFactory proxy = new ProxyFactory(listener);
-        proxy.addAdvice(new KafkaBatchRejections(recoverer));
+        proxy.addAdvice(new KafkaBatchRejections(recovererOf(container)));
         // The setter would apply the application's advice chain a second time.
         new DirectFieldAccessor(properties).setPropertyValue("messageListener", proxy.getProxy());
     }
@@ -116,11 +116,11 @@ final class KafkaBatchRejections implements MethodInterceptor {
             CommonErrorHandler handler = installed.delegate();
             return handler instanceof DefaultErrorHandler
                     ? (record, error, consumer) -> handler.handleOne(error, record, consumer, container)
-                    : null;
+                    : NO_RECOVERER;
         }
         AfterRollbackProcessor<Object, Object> processor =
                 ((KafkaHoldProcessor<Object, Object>) container.getAfterRollbackProcessor()).delegate();
-        if (!(processor instanceof DefaultAfterRollbackProcessor<?, ?>)) return null;
+        if (!(processor instanceof DefaultAfterRollbackProcessor<?, ?>)) return NO_RECOVERER;
         return (record, error, consumer) -> {
             TopicPartition partition = new TopicPartition(record.topic(), record.partition());
             processor.process(
