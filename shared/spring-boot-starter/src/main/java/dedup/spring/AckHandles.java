@@ -67,7 +67,9 @@ final class AckHandles {
         static Map<?, ?> headers(Object argument) {
             if (argument instanceof org.springframework.messaging.Message<?> message) return message.getHeaders();
             // Other maps may throw if a key has an unexpected type.
-            return argument instanceof MessageHeaders || argument instanceof HashMap<?, ?> ? (Map<?, ?>) argument : null;
+            return argument instanceof MessageHeaders || argument instanceof HashMap<?, ?>
+                    ? (Map<?, ?>) argument
+                    : null;
         }
 
         static Object replace(Object argument, Object handle, Object replacement) {

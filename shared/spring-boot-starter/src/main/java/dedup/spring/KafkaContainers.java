@@ -1,25 +1,25 @@
 package dedup.spring;
 
 import java.util.Objects;
+import java.util.stream.Stream;
 import org.springframework.beans.BeanWrapper;
 import org.springframework.beans.BeanWrapperImpl;
-import java.util.stream.Stream;
 import org.springframework.context.ApplicationContext;
-import org.springframework.kafka.event.KafkaEvent;
-import org.springframework.kafka.event.ConsumerStoppedEvent;
-import org.springframework.kafka.listener.BatchMessageListener;
-import org.springframework.kafka.listener.KafkaMessageListenerContainer;
-import org.springframework.kafka.listener.MessageListenerContainer;
-import org.springframework.kafka.listener.adapter.AsyncRepliesAware;
 import org.springframework.context.ApplicationListener;
 import org.springframework.context.SmartLifecycle;
 import org.springframework.kafka.config.KafkaListenerEndpointRegistry;
 import org.springframework.kafka.event.ConsumerStartingEvent;
+import org.springframework.kafka.event.ConsumerStoppedEvent;
+import org.springframework.kafka.event.KafkaEvent;
 import org.springframework.kafka.listener.AbstractMessageListenerContainer;
+import org.springframework.kafka.listener.BatchMessageListener;
 import org.springframework.kafka.listener.CommonErrorHandler;
 import org.springframework.kafka.listener.ContainerProperties;
 import org.springframework.kafka.listener.DefaultErrorHandler;
 import org.springframework.kafka.listener.ExceptionClassifier;
+import org.springframework.kafka.listener.KafkaMessageListenerContainer;
+import org.springframework.kafka.listener.MessageListenerContainer;
+import org.springframework.kafka.listener.adapter.AsyncRepliesAware;
 import org.springframework.kafka.transaction.KafkaAwareTransactionManager;
 
 /** Prepares the application's containers for waits and rejections, and tracks each thread's container. */
@@ -70,13 +70,13 @@ final class KafkaContainers implements SmartLifecycle, ApplicationListener<Kafka
 
     @Override
     public void start() {
-            Stream.concat(
-                            context.getBeanProvider(KafkaListenerEndpointRegistry.class).stream()
-                                    .flatMap(registry -> registry.getListenerContainers().stream()),
-                            context.getBeansOfType(MessageListenerContainer.class, false, false).values().stream())
-                    .forEach(container -> {
-                        if (container instanceof AbstractMessageListenerContainer<?, ?> known) install(known);
-                    });
+        Stream.concat(
+                        context.getBeanProvider(KafkaListenerEndpointRegistry.class).stream()
+                                .flatMap(registry -> registry.getListenerContainers().stream()),
+                        context.getBeansOfType(MessageListenerContainer.class, false, false).values().stream())
+                .forEach(container -> {
+                    if (container instanceof AbstractMessageListenerContainer<?, ?> known) install(known);
+                });
         running = true;
     }
 
@@ -108,9 +108,9 @@ final class KafkaContainers implements SmartLifecycle, ApplicationListener<Kafka
         // These are Spring's defaults. A transactional container has no error handler, so that exceptions roll back.
         CommonErrorHandler handler = container.getCommonErrorHandler();
         if (handler != null || !isTransactional(container)) {
-        handler = Objects.requireNonNullElseGet(handler, DefaultErrorHandler::new);
-        skipRetriesOfRejections(handler);
-        container.setCommonErrorHandler(new KafkaHoldHandler(handler));
+            handler = Objects.requireNonNullElseGet(handler, DefaultErrorHandler::new);
+            skipRetriesOfRejections(handler);
+            container.setCommonErrorHandler(new KafkaHoldHandler(handler));
         }
         KafkaBatchRejections.install(container);
     }

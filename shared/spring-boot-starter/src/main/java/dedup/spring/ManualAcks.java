@@ -81,16 +81,15 @@ final class ManualAcks {
         return AckHandles.replace(
                 argument,
                 found -> Proxy.newProxyInstance(
-                        found.type().getClassLoader(),
-                        new Class<?>[] {found.type()},
-                        (proxy, called, given) -> {
+                        found.type().getClassLoader(), new Class<?>[] {found.type()}, (proxy, called, given) -> {
                             Object[] arguments = given == null ? new Object[0] : given;
                             return defers(found, called, arguments, messages) ? null : found.invoke(called, arguments);
                         }));
     }
 
     /** Notes the call, and translates a position in the method's list into one in the caller's. */
-    private synchronized boolean defers(AckHandle found, Method called, Object[] arguments, List<Batch.Entry> messages) {
+    private synchronized boolean defers(
+            AckHandle found, Method called, Object[] arguments, List<Batch.Entry> messages) {
         boolean refuses = found.refuses(called, arguments);
         if (!refuses && !found.acknowledges(called)) return false;
         method.acknowledges = true;

@@ -13,7 +13,6 @@ import java.util.List;
 import java.util.UUID;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.context.expression.BeanFactoryResolver;
-import org.springframework.expression.EvaluationContext;
 import org.springframework.expression.spel.support.StandardEvaluationContext;
 import org.springframework.expression.spel.support.StandardTypeLocator;
 import org.springframework.util.Assert;
@@ -65,7 +64,8 @@ final class MessageReader {
         }
         if (condition != null && !condition.evaluate(context, this::toBoolean)) return null;
         String fullKey = key.evaluate(context, this::toKey);
-        Fingerprint digest = fingerprint == null ? Fingerprint.NONE : fingerprint.evaluate(context, this::toFingerprint);
+        Fingerprint digest =
+                fingerprint == null ? Fingerprint.NONE : fingerprint.evaluate(context, this::toFingerprint);
         Instant time = sentAt == null ? null : sentAt.evaluate(context, this::toSentAt);
         return new Message(fullKey, digest.current(), digest.former(), time);
     }

@@ -84,13 +84,15 @@ final class RabbitBatchRejections implements MethodInterceptor {
     /** The deliveries that the container will acknowledge or reject. Spring AMQP has no public way to change them. */
     private Optional<Collection<?>> unsettledTags(Channel channel) {
         try {
-            if (!(new DirectFieldAccessor(container).getPropertyValue("consumers") instanceof Collection<?> consumers)) {
+            if (!(new DirectFieldAccessor(container).getPropertyValue("consumers")
+                    instanceof Collection<?> consumers)) {
                 return Optional.empty();
             }
             return List.copyOf(consumers).stream()
                     .filter(consumer -> ((BlockingQueueConsumer) consumer).getChannel() == channel)
                     .findFirst()
-                    .map(consumer -> (Collection<?>) new DirectFieldAccessor(consumer).getPropertyValue("deliveryTags"));
+                    .map(consumer ->
+                            (Collection<?>) new DirectFieldAccessor(consumer).getPropertyValue("deliveryTags"));
         } catch (BeansException unknownVersion) {
             return Optional.empty();
         }

@@ -1,24 +1,14 @@
 package dedup.spring;
 
-import com.fasterxml.jackson.databind.DeserializationFeature;
 import com.fasterxml.jackson.databind.JavaType;
-import com.fasterxml.jackson.databind.MapperFeature;
 import com.fasterxml.jackson.databind.ObjectMapper;
-import com.fasterxml.jackson.databind.SerializationFeature;
-import com.fasterxml.jackson.databind.json.JsonMapper;
 import dedup.client.StoredResult;
 import java.io.IOException;
 import java.lang.reflect.Array;
 import java.lang.reflect.Method;
-import java.util.concurrent.atomic.AtomicBoolean;
 import java.nio.charset.StandardCharsets;
-import java.security.MessageDigest;
-import java.security.NoSuchAlgorithmException;
-import java.util.HexFormat;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.CompletionStage;
-import java.util.concurrent.ExecutionException;
-import java.util.concurrent.Future;
+import java.util.concurrent.atomic.AtomicBoolean;
 import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
 import org.springframework.core.GenericTypeResolver;
@@ -79,8 +69,8 @@ final class ResultCodec {
         } catch (Exception | Error error) {
             // Jackson's message can quote the value.
             if (!warned.getAndSet(true)) {
-                LOG.warn("Cannot serialize a result of type " + type.toCanonical() + " (" + error.getClass().getName()
-                        + "), so duplicates will not get it");
+                LOG.warn("Cannot serialize a result of type " + type.toCanonical() + " ("
+                        + error.getClass().getName() + "), so duplicates will not get it");
             }
             return null;
         }

@@ -13,7 +13,8 @@ final class Verdicts {
 
     /** @param result null if none is stored */
     static Verdict of(Message message, String verdict, String outcome, StoredResult result, Duration retryAfter) {
-        if (verdict.equals("mismatch") && message.formerFingerprint() != null) return new Verdict.TryFormerFingerprint();
+        if (verdict.equals("mismatch") && message.formerFingerprint() != null)
+            return new Verdict.TryFormerFingerprint();
         String key = message.key();
         return switch (verdict) {
             case "first" -> Verdict.RUN;

@@ -2,15 +2,16 @@ package dedup.listeners;
 
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
+
+import com.fasterxml.jackson.databind.MapperFeature;
+import dedup.client.Check;
 import dedup.spring.Idempotent;
 import dedup.spring.MessageRejectedException;
-import dedup.client.Check;
+import java.security.MessageDigest;
+import java.util.HexFormat;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.EnumSource;
 import org.springframework.beans.factory.annotation.Autowired;
-import com.fasterxml.jackson.databind.MapperFeature;
-import java.security.MessageDigest;
-import java.util.HexFormat;
 import tools.jackson.databind.JsonNode;
 import tools.jackson.databind.json.JsonMapper;
 

@@ -2,18 +2,20 @@ package dedup.listeners;
 
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.junit.jupiter.api.Assertions.assertTimeoutPreemptively;
-import java.util.Map;
-import java.time.Duration;
+
 import dedup.spring.Idempotent;
 import dedup.spring.RetryLaterException;
-import org.junit.jupiter.api.Test;
+import java.time.Duration;
+import java.util.Map;
+import org.apache.kafka.common.serialization.StringDeserializer;
 import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.Test;
 import org.springframework.beans.factory.annotation.Autowired;
 import org.springframework.context.annotation.Bean;
 import org.springframework.kafka.annotation.KafkaListener;
-import org.springframework.kafka.core.DefaultShareConsumerFactory;
 import org.springframework.kafka.config.ShareKafkaListenerContainerFactory;
-import org.apache.kafka.common.serialization.StringDeserializer;
+import org.springframework.kafka.core.DefaultShareConsumerFactory;
+
 /** A share container rejects a record after any exception, and stops only when its listener has ended. */
 class Boot4ShareConsumerIT extends ApplicationTest {
     private final KafkaBroker kafka = new KafkaBroker(name, 1);

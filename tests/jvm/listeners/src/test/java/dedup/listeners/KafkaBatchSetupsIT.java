@@ -1,23 +1,25 @@
 package dedup.listeners;
 
 import static org.assertj.core.api.Assertions.assertThat;
-import java.util.List;
-import java.util.stream.Stream;
-import java.time.Duration;
-import java.net.SocketException;
+
+import dedup.client.Check;
 import dedup.spring.Idempotent;
 import dedup.spring.RetryLaterException;
-import dedup.client.Check;
-import org.junit.jupiter.api.Test;
+import java.net.SocketException;
+import java.time.Duration;
+import java.util.List;
+import java.util.stream.Stream;
+import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
-import org.springframework.kafka.annotation.KafkaListener;
 import org.springframework.kafka.annotation.KafkaHandler;
+import org.springframework.kafka.annotation.KafkaListener;
 import org.springframework.kafka.support.Acknowledgment;
 import org.springframework.kafka.support.KafkaHeaders;
 import org.springframework.messaging.Message;
-import org.apache.kafka.clients.consumer.ConsumerRecord;
+
 /** Batch listeners whose container cannot tell from an exception which record was rejected. */
 class KafkaBatchSetupsIT extends ApplicationTest {
     private final KafkaBroker kafka = new KafkaBroker(name, 1);

@@ -2,33 +2,35 @@ package dedup.listeners;
 
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.junit.jupiter.api.Assertions.assertTimeout;
-import java.util.Map;
-import java.util.stream.Stream;
-import java.util.concurrent.CompletableFuture;
-import java.time.Duration;
-import java.lang.reflect.Proxy;
-import java.lang.reflect.Method;
+
 import dedup.spring.Idempotent;
-import dedup.spring.RetryLaterException;
 import dedup.spring.MessageRejectedException;
-import org.junit.jupiter.api.Test;
+import dedup.spring.RetryLaterException;
+import java.lang.reflect.Method;
+import java.lang.reflect.Proxy;
+import java.time.Duration;
+import java.util.Map;
+import java.util.concurrent.CompletableFuture;
+import java.util.stream.Stream;
 import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.EnumSource;
 import org.springframework.beans.factory.annotation.Autowired;
 import org.springframework.beans.factory.annotation.Value;
 import org.springframework.context.annotation.Bean;
 import org.springframework.kafka.annotation.KafkaListener;
+import org.springframework.kafka.core.ConsumerFactory;
+import org.springframework.kafka.listener.ContainerProperties;
 import org.springframework.kafka.listener.KafkaListenerErrorHandler;
 import org.springframework.kafka.listener.KafkaMessageListenerContainer;
-import org.springframework.kafka.listener.ContainerProperties;
 import org.springframework.kafka.listener.MessageListener;
-import org.springframework.kafka.core.ConsumerFactory;
 import org.springframework.kafka.support.Acknowledgment;
 import org.springframework.kafka.support.KafkaHeaders;
 import org.springframework.messaging.Message;
 import org.springframework.messaging.handler.annotation.Payload;
 import org.springframework.util.ClassUtils;
+
 /** Set-ups in which a record must not be sought back. In most, an exception would make the container skip it. */
 class KafkaSetupsIT extends ApplicationTest {
     enum Setup {

@@ -1,24 +1,26 @@
 package dedup.listeners;
 
 import static org.assertj.core.api.Assertions.assertThat;
-import static org.junit.jupiter.api.Assertions.assertTimeout;
 import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
-import java.time.Duration;
-import java.lang.reflect.Proxy;
-import java.nio.charset.StandardCharsets;
+import static org.junit.jupiter.api.Assertions.assertTimeout;
+
+import com.rabbitmq.client.Channel;
 import dedup.spring.Idempotent;
 import dedup.spring.RetryLaterException;
-import org.junit.jupiter.api.Test;
+import java.lang.reflect.Proxy;
+import java.nio.charset.StandardCharsets;
+import java.time.Duration;
 import org.junit.jupiter.api.AfterEach;
-import org.springframework.beans.factory.annotation.Autowired;
-import org.springframework.context.annotation.Bean;
-import org.springframework.messaging.Message;
-import org.springframework.messaging.support.MessageBuilder;
-import org.springframework.messaging.handler.annotation.SendTo;
+import org.junit.jupiter.api.Test;
 import org.springframework.amqp.rabbit.annotation.RabbitListener;
 import org.springframework.amqp.rabbit.listener.api.RabbitListenerErrorHandler;
 import org.springframework.amqp.support.AmqpHeaders;
-import com.rabbitmq.client.Channel;
+import org.springframework.beans.factory.annotation.Autowired;
+import org.springframework.context.annotation.Bean;
+import org.springframework.messaging.Message;
+import org.springframework.messaging.handler.annotation.SendTo;
+import org.springframework.messaging.support.MessageBuilder;
+
 /** RabbitMQ listeners with an error handler, a reply or manual acknowledgment. */
 class RabbitSetupsIT extends ApplicationTest {
     private final RabbitBroker rabbit = new RabbitBroker(name);

@@ -1,14 +1,16 @@
 package dedup.listeners;
 
 import static org.assertj.core.api.Assertions.assertThat;
+
 import dedup.spring.Idempotent;
-import org.junit.jupiter.api.Test;
-import org.junit.jupiter.api.BeforeEach;
-import org.springframework.beans.factory.annotation.Autowired;
-import org.apache.rocketmq.spring.annotation.RocketMQMessageListener;
 import org.apache.rocketmq.spring.annotation.ConsumeMode;
 import org.apache.rocketmq.spring.annotation.MessageModel;
+import org.apache.rocketmq.spring.annotation.RocketMQMessageListener;
 import org.apache.rocketmq.spring.core.RocketMQListener;
+import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Test;
+import org.springframework.beans.factory.annotation.Autowired;
+
 /** The modes in which RocketMQ itself dead-letters nothing. */
 class RocketMqModesIT extends ApplicationTest {
     private final RocketMqBroker broker = new RocketMqBroker(name);

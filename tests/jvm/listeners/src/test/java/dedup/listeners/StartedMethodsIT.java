@@ -1,24 +1,26 @@
 package dedup.listeners;
 
 import static org.assertj.core.api.Assertions.assertThat;
+
+import dedup.spring.Idempotent;
 import java.util.List;
 import java.util.Map;
+import java.util.concurrent.CompletableFuture;
 import java.util.function.Supplier;
 import java.util.stream.Stream;
-import java.util.concurrent.CompletableFuture;
-import dedup.spring.Idempotent;
-import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 import org.springframework.beans.factory.annotation.Autowired;
+import org.springframework.data.domain.PageImpl;
 import org.springframework.kafka.annotation.KafkaListener;
 import org.springframework.kafka.support.KafkaHeaders;
 import org.springframework.messaging.Message;
-import org.springframework.messaging.support.MessageBuilder;
 import org.springframework.messaging.handler.annotation.SendTo;
+import org.springframework.messaging.support.MessageBuilder;
 import org.springframework.transaction.annotation.Transactional;
-import org.springframework.data.domain.PageImpl;
+
 /** Once a listener has started, the starter neither waits nor runs it again. */
 class StartedMethodsIT extends ApplicationTest {
     private final KafkaBroker kafka = new KafkaBroker(name, 1);

@@ -1,13 +1,15 @@
 package dedup.listeners;
 
 import static org.assertj.core.api.Assertions.assertThat;
-import static org.junit.jupiter.api.Assertions.assertTimeoutPreemptively;
 import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
-import java.time.Duration;
+import static org.junit.jupiter.api.Assertions.assertTimeoutPreemptively;
+
 import dedup.spring.RetryLaterException;
+import java.time.Duration;
 import org.junit.jupiter.api.Test;
 import org.springframework.beans.factory.annotation.Autowired;
 import org.springframework.context.SmartLifecycle;
+
 /** A container of a library that the starter has never heard of. */
 class UnknownContainerIT extends ApplicationTest {
     @Test

@@ -70,8 +70,15 @@ public final class Launcher {
                 // The application reports the raw body, also of multipart requests.
                 "spring.servlet.multipart.enabled", false,
                 "logging.level.root", "warn"));
-        Map<String, String> names = new HashMap<>(
-                Map.of("service", "dedup.url", "deadline_ms", "dedup.deadline", "token_file", "dedup.token-file", "callback", "conformance.callback"));
+        Map<String, String> names = new HashMap<>(Map.of(
+                "service",
+                "dedup.url",
+                "deadline_ms",
+                "dedup.deadline",
+                "token_file",
+                "dedup.token-file",
+                "callback",
+                "conformance.callback"));
         names.putAll(
                 filter
                         ? Map.of(

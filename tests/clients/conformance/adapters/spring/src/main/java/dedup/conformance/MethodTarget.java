@@ -71,7 +71,8 @@ class MethodTarget {
                 Thread.sleep(action.get("ms").asLong());
                 yield text;
             }
-            case "connection_lost", "connection_refused" -> Driver.post(URI.create(action.get("url").asText()), Map.of());
+            case "connection_lost", "connection_refused" ->
+                Driver.post(URI.create(action.get("url").asText()), Map.of());
             case "return_nothing" -> null;
             case "fail_permanently" -> throw new FailedForGoodException(text);
             case "raise" -> throw new IOException(text);
