@@ -16,10 +16,11 @@ from faulty import Faulty, pass_on, reply
 from flask_sqlalchemy import SQLAlchemy
 from orm import Entry
 from sqlalchemy import insert, select, text
+from sqlalchemy.exc import DataError
 from sqlalchemy.ext.asyncio import AsyncSession
 from sqlalchemy.orm import Session
 
-from dedup_client import Advice, AsyncClient, Claim, Client, Done, Duplicate, Grant, InProgress, asgi, idempotent
+from dedup_client import Advice, AsyncClient, Claim, Client, Done, Duplicate, Grant, InProgress, asgi, idempotent, wsgi
 
 WRITES = {
     "add": lambda session, key: session.add(Entry(key=key)),
@@ -224,6 +225,28 @@ def test_flask_sqlalchemy(demo, client, engine, rows, failing_once):
 
     key = demo.key()
     assert [app.test_client().post(f"/{key}").status_code for _ in range(3)] == [500, 200, 200]
+    assert rows() == [key]
+
+
+@pytest.mark.parametrize("write", WRITES.values(), ids=WRITES)
+def test_flask_with_a_teardown_function_that_commits(demo, client, engine, rows, failing_once, write):
+    app = flask.Flask(__name__)
+    app.wsgi_app = wsgi.IdempotencyMiddleware(app.wsgi_app, client, "payments", None, region="eu")
+
+    @app.post("/")
+    def pay():
+        flask.g.session = Session(engine)
+        write(flask.g.session, key)
+        return "paid"
+
+    @app.teardown_request
+    def commit(error):
+        with flask.g.session as session, suppress(DataError):
+            session.commit()
+
+    key = demo.key()
+    responses = [app.test_client().post("/", headers={"idempotency-key": key}) for _ in range(3)]
+    assert [response.headers.get("idempotent-replayed") for response in responses] == [None, None, "true"]
     assert rows() == [key]
 
 

@@ -26,6 +26,8 @@ NO_RESULT: Any = object()
 """A return value for which nothing is stored. Duplicates see a dropped result."""
 
 _NOT_IN_NOTES = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\ud800-\udfff]")
+_ROLLED_BACK = "the handler's transaction was rolled back"
+_COMMIT_INTERRUPTED = Unsettled(Problem(code="outcome-unknown", detail="the handler's commit was interrupted"), ran=True)
 
 
 class RolledBack(RuntimeError):
@@ -62,9 +64,9 @@ class Run:
     def outcome(self) -> Outcome:
         fate = self.pending and self.pending.fate
         if fate == "rolled back":
-            return Outcome(None, Released(RolledBack("the handler's transaction was rolled back"), self.work.grant))
+            return Outcome(None, Released(RolledBack(_ROLLED_BACK), self.work.grant))
         if fate == "unknown":
-            return Outcome(None, Unsettled(Problem(code="outcome-unknown", detail="the handler's commit was interrupted"), ran=True))
+            return Outcome(None, _COMMIT_INTERRUPTED)
         if self._outcome is not None:
             return self._outcome
         if self._started:
@@ -130,7 +132,11 @@ class Run:
         # A permanent failure does not depend on the transaction, which it usually rolls back.
         if not (self._client and self.work._claim.join_transaction and isinstance(request, Complete) and request.outcome == "succeeded"):
             return
-        if transactions := self.watch.open_transactions():
+        if self.watch.teardown.fate == "rolled back":
+            self.declined(_ROLLED_BACK)
+        elif self.watch.teardown.fate == "unknown":
+            self._outcome = Outcome(None, _COMMIT_INTERRUPTED)
+        elif transactions := self.watch.open_transactions():
             self.pending = pending.PendingClaim(self._client, self._topic, self.work, request, transactions)
 
     def _release(self, note: str) -> Release | None:

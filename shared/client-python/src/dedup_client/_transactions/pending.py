@@ -30,7 +30,7 @@ class Transaction:
     """The current transaction of one connection or session. It must not refer to its owner, so that an abandoned owner is collected."""
 
     def __init__(self) -> None:
-        self._claims: list[PendingClaim] = []
+        self._claims: list[Waiter] = []
         self._savepoints: list[tuple[object, int]] = []
         self._pid = os.getpid()
         self.active_at = time.monotonic()
@@ -45,7 +45,7 @@ class Transaction:
     def touch(self) -> None:
         self.active_at = time.monotonic()
 
-    def add(self, claim: PendingClaim) -> None:
+    def add(self, claim: Waiter) -> None:
         self.touch()
         self._claims.append(claim)
         claim.waiting_for.append(self)
@@ -73,7 +73,7 @@ class Transaction:
         for successor in successors:
             for claim in claims:
                 successor.add(claim)
-        return [claim for claim in claims if claim.settle(self, fate)]
+        return [claim for claim in claims if claim.settle(self, fate) and isinstance(claim, PendingClaim)]
 
     def end(self, fate: Fate) -> list[PendingClaim]:
         self.is_open = False
@@ -106,28 +106,43 @@ class Transactions:
         return entry[1].end(fate) if entry else []
 
 
-class PendingClaim:
-    """Completes when all its transactions have committed. The first that does not decides the claim."""
+class Waiter:
+    """Its fate is "committed" when all its transactions have committed. The first that does not decides it."""
 
-    def __init__(self, client: Sender, topic: str, work: Work, completion: Complete, transactions: Iterable[Transaction]) -> None:
+    def __init__(self) -> None:
         self.fate: Fate | None = None
         self.waiting_for: list[Transaction] = []
         self.joined: weakref.WeakSet[Transaction] = weakref.WeakSet()
+
+    def wait_for(self, transactions: Iterable[Transaction]) -> None:
+        for transaction in transactions:
+            transaction.add(self)
+
+    def settle(self, transaction: Transaction, fate: Fate) -> bool:
+        """Returns whether this decided the fate. It does no I/O and takes no lock."""
+        self.waiting_for.remove(transaction)
+        if self.fate is not None or (fate == "committed" and self.waiting_for):
+            return False
+        self.fate = fate
+        return True
+
+
+class PendingClaim(Waiter):
+    """A claim that ends with its transactions."""
+
+    def __init__(self, client: Sender, topic: str, work: Work, completion: Complete, transactions: Iterable[Transaction]) -> None:
+        super().__init__()
         self._topic, self._work, self._completion = topic, work, completion
         self._reported_idle = False
         self._key = identity(client._settings, topic, work._claim)
         self._index = _by_key.get()
         self._index[self._key] = self
         self.renewal = Renewal(client, [work], self._is_wanted)
-        for transaction in transactions:
-            transaction.add(self)
+        self.wait_for(transactions)
 
     def settle(self, transaction: Transaction, fate: Fate) -> bool:
-        """Returns whether this ended the claim. It does no I/O and takes no lock."""
-        self.waiting_for.remove(transaction)
-        if self.fate is not None or (fate == "committed" and self.waiting_for):
+        if not super().settle(transaction, fate):
             return False
-        self.fate = fate
         if self._index.get(self._key) is self:
             del self._index[self._key]
         if fate == "unknown":

@@ -8,7 +8,7 @@ from contextvars import ContextVar
 from typing import Any
 from weakref import WeakSet
 
-from .pending import PendingClaim, Transaction
+from .pending import PendingClaim, Transaction, Waiter
 
 _COMMENTS = re.compile(r"(?:\s|\(|--[^\n]*|/\*.*?\*/)*", re.DOTALL)
 _READ = re.compile(r"(?:SELECT|VALUES|TABLE|SHOW|SET|PRAGMA|EXPLAIN|DESCRIBE|FETCH|BEGIN|SAVEPOINT|RELEASE|ROLLBACK)\b", re.IGNORECASE)
@@ -30,6 +30,8 @@ class Watch:
         self._parent: Watch | None = None
         self._is_active = False
         self.has_written = False
+        self.teardown = Waiter()
+        """Waits for the transactions that were open when a framework's response was ready, and its teardown began."""
         self.changed_sessions: WeakSet[Any] = WeakSet()
         """SQLAlchemy sessions in which objects were added, modified or deleted."""
 
@@ -86,6 +88,13 @@ def note_flush(transaction: Transaction) -> None:
     while watch is not None:
         watch._transactions.pop(transaction, None)
         watch = watch._parent
+
+
+def note_teardown() -> None:
+    """The response is ready, but the framework has yet to run code that may commit."""
+    if watch := _current.get():
+        watch.teardown = Waiter()
+        watch.teardown.wait_for(watch.open_transactions())
 
 
 def note_session(session: object) -> None:

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import inspect
 import sys
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import Any
 
+from .._transactions.watch import note_teardown
 from .capture import Capture
 
 _ERROR_RESPONSE = "dedup_client.error_response"
@@ -20,16 +21,27 @@ _capture: ContextVar[Capture | None] = ContextVar("capture", default=None)
 @contextmanager
 def observe_errors(capture: Capture) -> Iterator[None]:
     """Reports the exceptions that Flask and Django turn into a 500, so that a timeout does not release a webhook's key."""
-    for module in ("flask.signals", "django.core.signals"):
-        signal: Any = getattr(sys.modules.get(module), "got_request_exception", None)
-        # Flask before 2.3 has placeholder signals unless blinker is installed. Connecting a receiver again has no effect.
-        if hasattr(signal, "receivers"):
-            signal.connect(_on_exception)
+    _connect("flask.signals", "got_request_exception", _on_exception)
+    _connect("django.core.signals", "got_request_exception", _on_exception)
+    _connect("flask.signals", "request_finished", _on_flask_response)
     token = _capture.set(capture)
     try:
         yield
     finally:
         _capture.reset(token)
+
+
+def _connect(module: str, name: str, receiver: Callable[..., None]) -> None:
+    signal: Any = getattr(sys.modules.get(module), name, None)
+    # Flask before 2.3 has placeholder signals unless blinker is installed. Connecting a receiver again has no effect.
+    if hasattr(signal, "receivers"):
+        signal.connect(receiver)
+
+
+def _on_flask_response(sender: object, **_: object) -> None:
+    """Flask's teardown functions run before the middleware gets the response, and must hide a failed commit."""
+    if _capture.get():
+        note_teardown()
 
 
 def _on_exception(sender: object, **_: object) -> None:
