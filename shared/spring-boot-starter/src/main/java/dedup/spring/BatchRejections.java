@@ -56,6 +56,13 @@ record BatchRejections(
         return new BatchRejections(rejections, null, false);
     }
 
+    /** Whether a service's rejection has ended the listener, which may have left other messages unprocessed. */
+    static boolean interrupts(Throwable error, int size) {
+        return size > 1
+                && Causes.find(error, MessageRejectedException.class).isPresent()
+                && RejectedMessages.of(error, size).isEmpty();
+    }
+
     /** Returns the call's arguments with a batch of one. Listener adapters change the list that they get. */
     static Object[] withOnly(Object message, ProxyMethodInvocation invocation) {
         Object[] arguments = invocation.getArguments().clone();

@@ -99,6 +99,16 @@ public class DedupAutoConfiguration {
         }
     }
 
+    @Configuration(proxyBeanMethods = false)
+    @ConditionalOnClass(name = StreamBatchRejections.CHANNEL)
+    static class Stream {
+        @Bean
+        @Role(BeanDefinition.ROLE_INFRASTRUCTURE)
+        static StreamBatchRejections dedupStreamBatchRejections() {
+            return new StreamBatchRejections();
+        }
+    }
+
     /** Unlike {@code @ConditionalOnProperty}, this also matches a YAML list. */
     static final class OnUrl implements Condition {
         @Override

@@ -49,6 +49,7 @@ final class KafkaBatchRejections implements MethodInterceptor {
         ContainerProperties properties = container.getContainerProperties();
         if (!(properties.getMessageListener() instanceof BatchMessageListener<?, ?> listener)
                 || ListenerUtils.determineListenerType(listener) != ListenerType.ACKNOWLEDGING_CONSUMER_AWARE) return;
+        KafkaListenerErrors.install(listener);
         ProxyFactory proxy = new ProxyFactory(listener);
         proxy.addAdvice(new KafkaBatchRejections(recovererOf(container)));
         // The setter would apply the application's advice chain a second time.
@@ -65,7 +66,7 @@ final class KafkaBatchRejections implements MethodInterceptor {
         }
         ProxyMethodInvocation call = (ProxyMethodInvocation) invocation;
         try {
-            return call.invocableClone().proceed();
+            return KafkaListenerErrors.deliverWhole(batch.size(), call);
         } catch (RuntimeException error) {
             // A record filter has removed its records from this list.
             List<ConsumerRecord<?, ?>> records = new ArrayList<>();
