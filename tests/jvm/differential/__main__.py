@@ -33,7 +33,7 @@ def parse_options() -> argparse.Namespace:
         action="store_true",
         help="run every pair of values instead of each value once, and update the documentation",
     )
-    selection.add_argument("--only", metavar="REGEX", help="run the set-ups with these ids")
+    selection.add_argument("--only", metavar="REGEX", help="select set-ups by id or by values")
     parser.add_argument("--boot", choices=BUILDS, help="run one Spring Boot version")
     parser.add_argument(
         "--starter", metavar="SOURCE", help="test the starter of another commit or checkout"

@@ -1,6 +1,7 @@
 package dedup.differential;
 
 import java.util.List;
+import java.util.regex.Pattern;
 
 /** A set-up of a framework, with the id that selects it on the command line. */
 record Case(Framework framework, int number, Setup setup) {
@@ -13,6 +14,11 @@ record Case(Framework framework, int number, Setup setup) {
                 + framework.id().substring(1)
                 + number
                 + (dedup ? "Dedup" : "Plain");
+    }
+
+    /** Whether the pattern matches the whole id, or a part of the values as a failure prints them. */
+    boolean matches(Pattern pattern) {
+        return pattern.matcher(id()).matches() || pattern.matcher(setup.toString().replace("`", "")).find();
     }
 
     List<Rule> refusals() {

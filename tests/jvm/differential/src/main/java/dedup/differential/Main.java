@@ -19,7 +19,7 @@ import javax.tools.ToolProvider;
 
 /**
  * Compares set-ups in one JVM, and prints a line of JSON for each. {@code python -m differential} starts it with a
- * directory, the number of set-ups to run at once, and either {@code subset} or a pattern for their ids.
+ * directory, the number of set-ups to run at once, and either {@code subset} or a pattern that selects them.
  */
 public final class Main {
     static final List<Framework> FRAMEWORKS =
@@ -64,7 +64,7 @@ public final class Main {
                     selection.equals("subset")
                             ? subset(all)
                             : all.stream()
-                                    .filter(each -> Pattern.matches(selection, each.id()))
+                                    .filter(each -> each.matches(Pattern.compile(selection)))
                                     .toList());
         }
         return cases;

@@ -15,9 +15,15 @@ import java.util.stream.Stream;
 
 /** Chooses set-ups greedily until every possible pair of values occurs in one. The result is always the same. */
 final class Pairwise {
+    /** How many set-ups are drawn for each one that is kept. */
+    private static final int CANDIDATES = 3;
+
     private final List<Option> options;
     private final Random random = new Random(1);
     private final Set<Pair> uncovered = new LinkedHashSet<>();
+    /** The uncovered pairs that the current rules allow. Aiming for any other would skew every set-up. */
+    private final Set<Pair> wanted = new LinkedHashSet<>();
+
     private final List<Setup> setups = new ArrayList<>();
 
     private Pairwise(List<Option> options) {
@@ -78,16 +84,30 @@ final class Pairwise {
     }
 
     private void coverPairs(List<Rule> forbidden) {
-        for (Pair pair : List.copyOf(uncovered)) {
-            if (uncovered.contains(pair)) {
-                complete(List.of(pair.one(), pair.other()), forbidden).ifPresent(this::add);
-            }
+        wanted.addAll(possiblePairs(forbidden));
+        while (!wanted.isEmpty()) {
+            Pair first = wanted.iterator().next();
+            add(Stream.generate(() -> complete(first.choices(), forbidden).orElseThrow())
+                    .limit(CANDIDATES)
+                    .max(Comparator.comparingLong(setup -> wanted.stream().filter(pair -> pair.isIn(setup)).count()))
+                    .orElseThrow());
         }
+    }
+
+    private List<Pair> possiblePairs(List<Rule> forbidden) {
+        List<Setup> examples = new ArrayList<>();
+        List<Pair> possible = new ArrayList<>();
+        for (Pair pair : uncovered) {
+            if (examples.stream().noneMatch(pair::isIn)) complete(pair.choices(), forbidden).ifPresent(examples::add);
+            if (examples.stream().anyMatch(pair::isIn)) possible.add(pair);
+        }
+        return possible;
     }
 
     private void add(Setup setup) {
         setups.add(setup);
-        uncovered.removeIf(pair -> pair.one().isIn(setup) && pair.other().isIn(setup));
+        uncovered.removeIf(pair -> pair.isIn(setup));
+        wanted.retainAll(uncovered);
     }
 
     private Optional<Setup> complete(List<Choice> given, List<Rule> forbidden) {
@@ -108,7 +128,7 @@ final class Pairwise {
         if (narrowest.isEmpty()) return true;
         List<Choice> candidates = narrowest.get();
         Collections.shuffle(candidates, random);
-        candidates.sort(Comparator.comparingLong(choice -> -gain(choice, partial)));
+        if (!wanted.isEmpty()) candidates.sort(Comparator.comparingLong(choice -> -gain(choice, partial)));
         for (Choice choice : candidates) {
             partial.values().put(choice.option(), choice.value());
             if (fill(partial, forbidden)) return true;
@@ -122,7 +142,7 @@ final class Pairwise {
         long gain = 0;
         for (Option option : options) {
             for (Choice other : choices(option)) {
-                if (!uncovered.contains(new Pair(choice, other)) && !uncovered.contains(new Pair(other, choice))) {
+                if (!wanted.contains(new Pair(choice, other)) && !wanted.contains(new Pair(other, choice))) {
                     continue;
                 }
                 if (other.isIn(partial)) gain += 10;
@@ -156,5 +176,13 @@ final class Pairwise {
         }
     }
 
-    private record Pair(Choice one, Choice other) {}
+    private record Pair(Choice one, Choice other) {
+        List<Choice> choices() {
+            return List.of(one, other);
+        }
+
+        boolean isIn(Setup setup) {
+            return one.isIn(setup) && other.isIn(setup);
+        }
+    }
 }
