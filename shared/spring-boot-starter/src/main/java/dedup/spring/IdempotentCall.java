@@ -61,9 +61,12 @@ final class IdempotentCall {
         }
     }
 
-    /** A container acknowledges such a listener's message when the future ends, and may never after an exception. */
+    /**
+     * A container acknowledges a message when the listener's future ends, and may never after an exception. A listener
+     * can return the future of a service.
+     */
     private boolean belongsInFuture(Throwable error, CallStack stack) {
-        if (!method.codec.returnsFuture() || !stack.isListener()) return false;
+        if (!method.codec.returnsFuture() || stack.caller() == Caller.APPLICATION) return false;
         return error instanceof MessageRejectedException ? stack.caller().isSpringAmqp() : returned;
     }
 

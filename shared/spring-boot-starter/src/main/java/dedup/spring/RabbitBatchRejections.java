@@ -5,18 +5,21 @@ import java.io.IOException;
 import java.util.ArrayList;
 import java.util.Collection;
 import java.util.List;
+import java.util.Map;
 import java.util.Optional;
 import org.aopalliance.intercept.MethodInterceptor;
 import org.aopalliance.intercept.MethodInvocation;
 import org.springframework.amqp.core.AcknowledgeMode;
 import org.springframework.amqp.core.Message;
 import org.springframework.amqp.core.MessageListener;
+import org.springframework.amqp.rabbit.connection.RabbitResourceHolder;
 import org.springframework.amqp.rabbit.listener.BlockingQueueConsumer;
 import org.springframework.amqp.rabbit.listener.SimpleMessageListenerContainer;
 import org.springframework.aop.ProxyMethodInvocation;
 import org.springframework.aop.framework.ProxyFactory;
 import org.springframework.beans.BeansException;
 import org.springframework.beans.DirectFieldAccessor;
+import org.springframework.transaction.support.TransactionSynchronizationManager;
 
 /**
  * Dead-letters only the rejected messages of a consumer batch. The container settles a batch as a whole, so this takes
@@ -30,7 +33,7 @@ final class RabbitBatchRejections implements MethodInterceptor {
     }
 
     static void install(SimpleMessageListenerContainer container) {
-        if (!container.isConsumerBatchEnabled() || container.getAcknowledgeMode() != AcknowledgeMode.AUTO) return;
+        if (!container.isConsumerBatchEnabled() || container.getAcknowledgeMode() == AcknowledgeMode.MANUAL) return;
         ProxyFactory proxy = new ProxyFactory(container.getMessageListener());
         proxy.addAdvice(new RabbitBatchRejections(container));
         container.setMessageListener((MessageListener) proxy.getProxy());
@@ -66,8 +69,9 @@ final class RabbitBatchRejections implements MethodInterceptor {
             for (int index = messages.size() - 1; index >= 0; index--) {
                 boolean rejected = found.rejections().containsKey(index);
                 if (rejected != transacted) continue;
-                settle(channel, tag(messages.get(index)), rejected);
+                if (!container.getAcknowledgeMode().isAutoAck()) settle(channel, tag(messages.get(index)), rejected);
                 unsettled.remove(tag(messages.get(index)));
+                removeFromTransaction(tag(messages.get(index)));
                 batch.remove(index);
             }
             if (transacted) return null;
@@ -95,6 +99,15 @@ final class RabbitBatchRejections implements MethodInterceptor {
                             (Collection<?>) new DirectFieldAccessor(consumer).getPropertyValue("deliveryTags"));
         } catch (BeansException unknownVersion) {
             return Optional.empty();
+        }
+    }
+
+    /** With a transaction manager, the transaction has its own list of deliveries to acknowledge. */
+    private void removeFromTransaction(long tag) {
+        Object resources = TransactionSynchronizationManager.getResource(container.getConnectionFactory());
+        if (resources instanceof RabbitResourceHolder
+                && new DirectFieldAccessor(resources).getPropertyValue("deliveryTags") instanceof Map<?, ?> channels) {
+            channels.values().forEach(tags -> ((Collection<?>) tags).remove(tag));
         }
     }
 

@@ -15,6 +15,8 @@ import org.springframework.transaction.support.TransactionSynchronizationManager
 
 /** Records keys on the connection of the method's transaction, so that they commit or roll back with its writes. */
 final class SqlKeyStore implements KeyStore {
+    private static final String IN_FAILED_TRANSACTION = "25P02";
+
     private final SqlFunctions functions;
     private final MethodTransaction transaction;
     private final Reporter reporter;
@@ -134,16 +136,21 @@ final class SqlKeyStore implements KeyStore {
 
         @Override
         public void succeed(int count, StoredResult result) {
+            boolean aborted = false;
             try {
                 if (decisions.claimToken() != null) functions.complete(connection, decisions.claimToken(), result);
             } catch (SQLException error) {
-                fail(error);
-                throw new UncategorizedSQLException("cannot record the key; the writes were rolled back", null, error);
+                // The method has caught a database error. Its commit ends as it would without the starter.
+                aborted = IN_FAILED_TRANSACTION.equals(error.getSQLState());
+                if (!aborted) {
+                    fail(error);
+                    throw new UncategorizedSQLException("cannot record the key; the writes were rolled back", null, error);
+                }
             }
             boolean committed = false;
             try {
                 transaction.manager().commit(status);
-                committed = true;
+                committed = !aborted;
             } finally {
                 report(committed ? Outcome.PROCESSED : Outcome.FAILED);
             }
