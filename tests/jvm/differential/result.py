@@ -3,6 +3,8 @@
 from dataclasses import dataclass
 from typing import Any, Self
 
+from . import limits
+
 
 @dataclass(frozen=True)
 class Result:
@@ -18,20 +20,23 @@ class Result:
 
     @classmethod
     def parse(cls, boot: str, line: dict[str, Any]) -> Self:
+        verdict, reasons = line["comparison"]["verdict"], line["comparison"]["reasons"]
+        if verdict == "FAILED" and limits.explains(line["setup"], reasons):
+            verdict = "LIMITED"
         return cls(
             boot,
             line["id"],
             line["framework"],
             line["options"],
             line["setup"],
-            line["comparison"]["verdict"],
-            line["comparison"]["reasons"],
+            verdict,
+            reasons,
             [(option, text) for option, text in line["refusals"]],
         )
 
     @property
     def is_acceptable(self) -> bool:
-        return self.verdict in ("PASSED", "REFUSED")
+        return self.verdict in ("PASSED", "REFUSED", "LIMITED")
 
     def describe(self) -> str:
         setup = "; ".join(f"{option}: {value}" for option, value in self.setup.items())

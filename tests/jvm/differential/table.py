@@ -3,6 +3,7 @@
 from collections import Counter
 from pathlib import Path
 
+from . import limits
 from .result import Result
 
 BEGIN, END = "<!-- spring:begin -->", "<!-- spring:end -->"
@@ -28,8 +29,10 @@ def _section(results: list[Result]) -> str:
     lines += ["| Option | Passes | Refused at startup, or limited |", "|---|---|---|"]
     for option, values in results[0].options.items():
         passing = [value for value in values if _passes(option, value, results)]
-        limits = _refusals(option, results) + _failures(option, results)
-        lines.append(f"| {option} | {', '.join(passing)} | {'; '.join(limits)} |")
+        notes = _refusals(option, results) + _failures(option, results)
+        if option == limits.OPTION and counts["limited"]:
+            notes.append(limits.DESCRIPTION)
+        lines.append(f"| {option} | {', '.join(passing)} | {'; '.join(notes)} |")
     return "\n".join(lines)
 
 

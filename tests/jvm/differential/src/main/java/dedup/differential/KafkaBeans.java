@@ -69,8 +69,7 @@ record KafkaBeans(Setup setup, Application application) {
     private void addListenerErrorHandler() {
         ManualAckListenerErrorHandler handler = (message, error, consumer, acknowledgment) -> {
             if (setup.has(LISTENER_ERROR_HANDLER, "rethrows")) throw error;
-            // The container acknowledges an asynchronous result itself.
-            if (acknowledgment != null && !setup.has(RETURN_TYPE, FUTURE, MONO)) acknowledgment.acknowledge();
+            if (acknowledgment != null) acknowledgment.acknowledge();
             return null;
         };
         application.addBean("listenerErrorHandler", KafkaListenerErrorHandler.class, beans -> handler);

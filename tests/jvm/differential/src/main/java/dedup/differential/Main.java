@@ -7,15 +7,18 @@ import java.net.URLClassLoader;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.ArrayList;
+import java.util.Collections;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Random;
 import java.util.concurrent.Callable;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
 import java.util.regex.Pattern;
 import javax.tools.ToolProvider;
+import org.springframework.boot.SpringBootVersion;
 
 /**
  * Compares set-ups in one JVM, and prints a line of JSON for each. {@code python -m differential} starts it with a
@@ -31,6 +34,8 @@ public final class Main {
 
     public static void main(String[] arguments) throws IOException, InterruptedException {
         List<Case> cases = select(arguments[2]);
+        // Mixing the frameworks spreads the load over the brokers.
+        Collections.shuffle(cases, new Random(SpringBootVersion.getVersion().hashCode()));
         ClassLoader loader = compile(cases, Path.of(arguments[0], "generated"));
         List<Callable<Void>> tasks = new ArrayList<>();
         for (Case tested : cases) {

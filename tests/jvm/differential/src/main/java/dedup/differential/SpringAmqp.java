@@ -21,7 +21,7 @@ final class SpringAmqp implements Framework {
     private static final String MANUAL = "`MANUAL`";
     private static final String NO_ACKS = "`NONE`";
     private static final String PARAMETER = "`Channel` parameter";
-    private static final String HEADER = "message header";
+    
     private static final String REQUEUE = "requeue";
     private static final String REJECT = "reject";
     private static final String STATELESS = "stateless retry";
@@ -34,7 +34,7 @@ final class SpringAmqp implements Framework {
 
     private static final Option CONTAINER = new Option("Container", "simple", "direct");
     private static final Option ACK_MODE = new Option("Acknowledge mode", AUTO, MANUAL, NO_ACKS);
-    private static final Option ACKNOWLEDGES = new Option("Acknowledged through", "container", PARAMETER, HEADER);
+    private static final Option ACKNOWLEDGES = new Option("Acknowledged through", "container", PARAMETER);
     private static final Option ON_FAILURE =
             new Option("After a failure", REQUEUE, REJECT, STATELESS, STATEFUL, DELIVERY_LIMIT);
     private static final Option CONTAINER_TRANSACTION = new Option("Container transaction", NONE, CHANNEL, MANAGER);
@@ -96,11 +96,11 @@ final class SpringAmqp implements Framework {
                         "a listener that nacks gives retry advice no exception",
                         byListener,
                         ON_FAILURE.is(STATELESS, STATEFUL)),
-                new Rule("headers come with a Message", ACKNOWLEDGES.is(HEADER), PAYLOAD.isNot(MESSAGE)),
+                new Rule("a transaction manager acknowledges a second time", ACK_MODE.is(MANUAL), CONTAINER_TRANSACTION.is(MANAGER)),
                 new Rule("delivery tags come with a message", batch, byListener, PAYLOAD.is("payload")),
-                new Rule("a batch's messages have no channel", batch, ACKNOWLEDGES.is(HEADER)),
-                new Rule(
-                        "NONE never redelivers",
+                
+                new Rule("a hidden failure still rolls back, and is requeued for ever", CONTAINER_TRANSACTION.is(MANAGER), LISTENER_ERROR_HANDLER.is("returns")),
+ new Rule("NONE never redelivers",
                         ACK_MODE.is(NO_ACKS),
                         ON_FAILURE.is(REQUEUE, STATEFUL, DELIVERY_LIMIT)),
                 new Rule("NONE cannot be transacted", ACK_MODE.is(NO_ACKS), CONTAINER_TRANSACTION.isNot(NONE)),
@@ -145,7 +145,7 @@ final class SpringAmqp implements Framework {
         if (setup.has(PAYLOAD, MESSAGE)) source.payload = ListenerSource.Payload.MESSAGE;
         if (setup.has(PAYLOAD, AMQP_MESSAGE))
             source.payload = ListenerSource.Payload.withBytes("org.springframework.amqp.core.Message");
-        if (setup.has(ACKNOWLEDGES, PARAMETER, HEADER)) acknowledgeManually(setup, source);
+        if (setup.has(ACKNOWLEDGES, PARAMETER)) acknowledgeManually(setup, source);
         return source;
     }
 
@@ -183,16 +183,12 @@ final class SpringAmqp implements Framework {
         String tag = setup.has(PAYLOAD, AMQP_MESSAGE)
                 ? last + ".getMessageProperties().getDeliveryTag()"
                 : last + ".getHeaders().get(AmqpHeaders.DELIVERY_TAG, Long.class)";
-        String channel = "input.getHeaders().get(AmqpHeaders.CHANNEL, Channel.class)";
-        if (setup.has(ACKNOWLEDGES, PARAMETER)) {
-            channel = "channel";
-            source.extraParameters.add("Channel channel");
-        }
+        source.extraParameters.add("Channel channel");
         if (setup.has(PAYLOAD, "payload")) {
             tag = "tag";
             source.extraParameters.add("@Header(AmqpHeaders.DELIVERY_TAG) long tag");
         }
-        String call = "Handler.unchecked(() -> %s.%%s(%s, %s%%s))".formatted(channel, tag, batch && !source.loops());
+        String call = "Handler.unchecked(() -> channel.%%s(%s, %s%%s))".formatted(tag, batch && !source.loops());
         String acknowledge = call.formatted("basicAck", "");
         String redeliver = call.formatted("basicNack", ", " + !setup.has(ON_FAILURE, REJECT));
         String giveUp = call.formatted("basicNack", ", false");

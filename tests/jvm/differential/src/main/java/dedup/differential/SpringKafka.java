@@ -90,6 +90,7 @@ final class SpringKafka implements Framework {
                 new Rule("async acks need a manual mode", ASYNC_ACKS.is("on"), automatic),
                 new Rule("a transaction commits its offsets in order", ASYNC_ACKS.is("on"), transactions),
                 new Rule("with async acks, the container stays paused after a batch has thrown", ASYNC_ACKS.is("on"), batch, LISTENER_ERROR_HANDLER.isNot("returns")),
+                new Rule("with async acks, the container stays paused after a seek", ASYNC_ACKS.is("on"), ERROR_HANDLER.is(DEFAULT, SEEKING), LISTENER_ERROR_HANDLER.isNot("returns")),
                 new Rule("headers come with a Message", ACKNOWLEDGES.is(HEADER), PAYLOAD.isNot(MESSAGE)),
                 new Rule("a batch's messages have no Acknowledgment", ACKNOWLEDGES.is(HEADER), batch),
                 new Rule("nack needs an Acknowledgment", nack, ACKNOWLEDGES.is("container")),
