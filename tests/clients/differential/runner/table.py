@@ -26,13 +26,19 @@ def _lines(results: Sequence[Result]) -> Iterable[str]:
                 matching = [result for result in own if result.setup.options[option] == value]
                 refusals = sum(result.refusal is not None for result in matching)
                 if refusals < len(matching):
-                    passed.append(value + "".join(MARKS[caveat] for caveat in _caveats(matching) if option == "integration"))
+                    passed.append(value + (_marks(value, results) if option == "integration" else ""))
                 if refusals:
                     refused.append(value if refusals == len(matching) else f"{value} (in some set-ups)")
             yield f"| {label} | {option} | {'; '.join(passed)} | {'; '.join(refused) or 'none'} |"
             label = ""
     for caveat in _caveats(results):
         yield f"\n{MARKS[caveat]} {caveat.value}"
+
+
+def _marks(integration: str, results: Sequence[Result]) -> str:
+    """A caveat belongs to the integration in every framework, whichever set-ups happened to meet it."""
+    matching = [result for result in results if result.setup.options["integration"] == integration]
+    return "".join(MARKS[caveat] for caveat in _caveats(matching))
 
 
 def _caveats(results: Sequence[Result]) -> list[Caveat]:
