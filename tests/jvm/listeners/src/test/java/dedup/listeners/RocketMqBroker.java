@@ -4,16 +4,21 @@ import static org.assertj.core.api.Assertions.assertThat;
 import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
 
 import java.nio.charset.StandardCharsets;
+import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Objects;
 import java.util.Set;
+import org.apache.rocketmq.client.common.ClientErrorCode;
 import org.apache.rocketmq.client.exception.MQClientException;
 import org.apache.rocketmq.client.producer.DefaultMQProducer;
+import org.apache.rocketmq.client.producer.SendResult;
 import org.apache.rocketmq.client.producer.SendStatus;
 import org.apache.rocketmq.common.message.Message;
 import org.apache.rocketmq.common.message.MessageExt;
 import org.apache.rocketmq.common.message.MessageQueue;
 import org.apache.rocketmq.remoting.protocol.ResponseCode;
+import org.awaitility.Awaitility;
 
 /** A RocketMQ topic, of which one queue is used, and the dead-letter queue of its consumer group. */
 @SuppressWarnings("deprecation") // No other client reads a queue synchronously.
@@ -43,8 +48,15 @@ final class RocketMqBroker implements Broker {
     public void send(String... bodies) {
         for (String body : bodies) {
             Message message = new Message(topic, body.getBytes(StandardCharsets.UTF_8));
-            assertThat(assertDoesNotThrow(() -> PRODUCER.send(message)).getSendStatus())
-                    .isEqualTo(SendStatus.SEND_OK);
+            // The shared producer gives up on a route lookup that waits 3 s behind those of other tests.
+            SendResult result = Awaitility.await()
+                    .atMost(Duration.ofSeconds(90))
+                    .pollDelay(Duration.ZERO)
+                    .pollInSameThread()
+                    .ignoreExceptionsMatching(error -> error instanceof MQClientException failure
+                            && failure.getResponseCode() == ClientErrorCode.NOT_FOUND_TOPIC_EXCEPTION)
+                    .until(() -> PRODUCER.send(message), Objects::nonNull);
+            assertThat(result.getSendStatus()).isEqualTo(SendStatus.SEND_OK);
         }
     }
 
