@@ -62,6 +62,7 @@ def compare(boot: str, jars: list[Path], options: argparse.Namespace) -> list[Re
         # Applications start concurrently, and each would reset the shared logging system.
         "-Dorg.springframework.boot.logging.LoggingSystem=none",
         "-Drocketmq.log.level=ERROR",
+        "-Dcom.rocketmq.remoting.client.connect.timeout=60000",
         "-Drocketmq.client.rebalance.waitInterval=500",
         *("-cp", ":".join([str(build / "classes"), *libraries]), "dedup.differential.Main"),
         str(directory),

@@ -7,9 +7,7 @@ from . import limits
 from .result import Result
 
 BEGIN, END = "<!-- spring:begin -->", "<!-- spring:end -->"
-INTRODUCTION = (
-    "`sh tests/jvm/run.sh differential --all` runs each set-up on Spring Boot 3.5 and 4."
-)
+INTRODUCTION = "`sh tests/jvm/run.sh differential --all` runs each set-up on Spring Boot 3.5 and 4."
 
 
 def update(page: Path, results: list[Result]) -> None:

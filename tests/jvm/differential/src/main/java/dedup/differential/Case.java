@@ -18,7 +18,8 @@ record Case(Framework framework, int number, Setup setup) {
 
     /** Whether the pattern matches the whole id, or a part of the values as a failure prints them. */
     boolean matches(Pattern pattern) {
-        return pattern.matcher(id()).matches() || pattern.matcher(setup.toString().replace("`", "")).find();
+        return pattern.matcher(id()).matches()
+                || pattern.matcher(setup.toString().replace("`", "")).find();
     }
 
     List<Rule> refusals() {

@@ -23,6 +23,11 @@ interface Framework {
     /** Creates the topics or queues, and adds the settings and beans that use them to the application. */
     Destination configure(Setup setup, Application application);
 
+    /** Whether the plain consumer goes on after a handler has failed. If not, it gets no such event. */
+    default boolean survivesFailures(Setup setup) {
+        return true;
+    }
+
     /** Whether the application retries a failing message until it succeeds. */
     default boolean retriesForEver(Setup setup) {
         return false;

@@ -89,7 +89,8 @@ final class Pairwise {
             Pair first = wanted.iterator().next();
             add(Stream.generate(() -> complete(first.choices(), forbidden).orElseThrow())
                     .limit(CANDIDATES)
-                    .max(Comparator.comparingLong(setup -> wanted.stream().filter(pair -> pair.isIn(setup)).count()))
+                    .max(Comparator.comparingLong(setup ->
+                            wanted.stream().filter(pair -> pair.isIn(setup)).count()))
                     .orElseThrow());
         }
     }
@@ -98,7 +99,8 @@ final class Pairwise {
         List<Setup> examples = new ArrayList<>();
         List<Pair> possible = new ArrayList<>();
         for (Pair pair : uncovered) {
-            if (examples.stream().noneMatch(pair::isIn)) complete(pair.choices(), forbidden).ifPresent(examples::add);
+            if (examples.stream().noneMatch(pair::isIn))
+                complete(pair.choices(), forbidden).ifPresent(examples::add);
             if (examples.stream().anyMatch(pair::isIn)) possible.add(pair);
         }
         return possible;

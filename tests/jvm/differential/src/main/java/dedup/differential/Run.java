@@ -21,6 +21,7 @@ final class Run implements AutoCloseable {
     private static final int EXCESS_RUNS_MAX = 3;
 
     private final Setup setup;
+    private final List<Script.Event> events;
     private final boolean dedup;
     private final Application application;
     private final Destination destination;
@@ -28,6 +29,7 @@ final class Run implements AutoCloseable {
 
     Run(Case tested, boolean dedup) {
         this.setup = tested.setup();
+        this.events = Script.events(setup, tested.framework().survivesFailures(setup));
         this.dedup = dedup;
         String name = "%s-%s-%s"
                 .formatted(
@@ -49,7 +51,7 @@ final class Run implements AutoCloseable {
     Observation play(Observation plain) {
         List<String> sent = new ArrayList<>();
         String unfinished = null;
-        for (Script.Event event : Script.events(setup)) {
+        for (Script.Event event : events) {
             stage(event);
             boolean ended = await(() -> isRunningAway(plain) || destination.isConsumed());
             if (!ended || isRunningAway(plain)) {

@@ -1,6 +1,7 @@
 package dedup.differential;
 
 import java.util.ArrayList;
+import java.util.Collections;
 import java.util.List;
 
 /** The events that every application goes through, in order. Each has an ordinary message before and after it. */
@@ -13,22 +14,26 @@ final class Script {
 
     private Script() {}
 
-    static List<Event> events(Setup setup) {
+    static List<Event> events(Setup setup, boolean withFailures) {
         String unusable = switch (setup.get(Common.UNUSABLE_KEY)) {
             case "null" -> NULL_KEY;
             case "decimal" -> DECIMAL_KEY;
             default -> LONG_KEY;
         };
-        return List.of(
+        List<Event> events = List.of(
                 Event.of("duplicate", Fault.NONE, DUPLICATE, DUPLICATE),
                 Event.of("crashed-worker", Fault.CRASHED_WORKER, HELD),
                 // A wait must leave the application its retries.
-                Event.of("outage", Fault.OUTAGE, Handler.FAILS_ONCE + "-after-outage"),
+                Event.of("outage", Fault.OUTAGE, withFailures ? Handler.FAILS_ONCE + "-after-outage" : "during-outage"),
                 Event.of("one-failure", Fault.NONE, Handler.FAILS_ONCE),
                 Event.of("rollback", Fault.NONE, Handler.ROLLS_BACK),
                 Event.of("lasting-failure", Fault.NONE, Handler.FAILS_ALWAYS),
                 Event.of("unusable-key", Fault.NONE, unusable),
                 Event.of("late-duplicate", Fault.NONE, DUPLICATE));
+        List<String> failing = List.of(Handler.FAILS_ONCE, Handler.ROLLS_BACK, Handler.FAILS_ALWAYS);
+        return events.stream()
+                .filter(event -> withFailures || Collections.disjoint(event.bodies(), failing))
+                .toList();
     }
 
     static boolean isUsable(String body) {

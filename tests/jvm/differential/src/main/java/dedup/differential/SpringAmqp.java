@@ -21,7 +21,7 @@ final class SpringAmqp implements Framework {
     private static final String MANUAL = "`MANUAL`";
     private static final String NO_ACKS = "`NONE`";
     private static final String PARAMETER = "`Channel` parameter";
-    
+
     private static final String REQUEUE = "requeue";
     private static final String REJECT = "reject";
     private static final String STATELESS = "stateless retry";
@@ -96,11 +96,17 @@ final class SpringAmqp implements Framework {
                         "a listener that nacks gives retry advice no exception",
                         byListener,
                         ON_FAILURE.is(STATELESS, STATEFUL)),
-                new Rule("a transaction manager acknowledges a second time", ACK_MODE.is(MANUAL), CONTAINER_TRANSACTION.is(MANAGER)),
+                new Rule(
+                        "a transaction manager acknowledges a second time",
+                        ACK_MODE.is(MANUAL),
+                        CONTAINER_TRANSACTION.is(MANAGER)),
                 new Rule("delivery tags come with a message", batch, byListener, PAYLOAD.is("payload")),
-                
-                new Rule("a hidden failure still rolls back, and is requeued for ever", CONTAINER_TRANSACTION.is(MANAGER), LISTENER_ERROR_HANDLER.is("returns")),
- new Rule("NONE never redelivers",
+                new Rule(
+                        "a hidden failure still rolls back, and is requeued for ever",
+                        CONTAINER_TRANSACTION.is(MANAGER),
+                        LISTENER_ERROR_HANDLER.is("returns")),
+                new Rule(
+                        "NONE never redelivers",
                         ACK_MODE.is(NO_ACKS),
                         ON_FAILURE.is(REQUEUE, STATEFUL, DELIVERY_LIMIT)),
                 new Rule("NONE cannot be transacted", ACK_MODE.is(NO_ACKS), CONTAINER_TRANSACTION.isNot(NONE)),
@@ -121,7 +127,9 @@ final class SpringAmqp implements Framework {
 
     @Override
     public boolean retriesForEver(Setup setup) {
-        return setup.has(ON_FAILURE, REQUEUE) && setup.has(ACKNOWLEDGES, "container");
+        if (setup.has(ACKNOWLEDGES, "container")) return setup.has(ON_FAILURE, REQUEUE);
+        // A rollback of the channel undoes the listener's own rejection.
+        return setup.has(CONTAINER_TRANSACTION, CHANNEL) && setup.has(TRANSACTIONAL, ON_LISTENER);
     }
 
     @Override
@@ -195,8 +203,9 @@ final class SpringAmqp implements Framework {
         if (source.loops()) {
             // A lambda cannot capture the loop's index.
             source.afterMessage = "int position = index; " + acknowledge + ";";
-            source.onMessageFailure = "int position = index; if (service.mayRetry(List.of(bodies.get(index)))) %s; else %s;"
-                    .formatted(redeliver, giveUp);
+            source.onMessageFailure =
+                    "int position = index; if (service.mayRetry(List.of(bodies.get(index)))) %s; else %s;"
+                            .formatted(redeliver, giveUp);
         } else {
             source.acknowledge = acknowledge;
             source.redeliver = redeliver;

@@ -89,8 +89,6 @@ final class SpringKafka implements Framework {
                 new Rule("asynchronous results need out-of-order commits", asynchronous, ASYNC_ACKS.is("off")),
                 new Rule("async acks need a manual mode", ASYNC_ACKS.is("on"), automatic),
                 new Rule("a transaction commits its offsets in order", ASYNC_ACKS.is("on"), transactions),
-                new Rule("with async acks, the container stays paused after a batch has thrown", ASYNC_ACKS.is("on"), batch, LISTENER_ERROR_HANDLER.isNot("returns")),
-                new Rule("with async acks, the container stays paused after a seek", ASYNC_ACKS.is("on"), ERROR_HANDLER.is(DEFAULT, SEEKING), LISTENER_ERROR_HANDLER.isNot("returns")),
                 new Rule("headers come with a Message", ACKNOWLEDGES.is(HEADER), PAYLOAD.isNot(MESSAGE)),
                 new Rule("a batch's messages have no Acknowledgment", ACKNOWLEDGES.is(HEADER), batch),
                 new Rule("nack needs an Acknowledgment", nack, ACKNOWLEDGES.is("container")),
@@ -102,9 +100,12 @@ final class SpringKafka implements Framework {
                 new Rule("a class receives a batch as payloads", LEVEL.is("class"), batch, PAYLOAD.is(MESSAGE)),
                 new Rule("an index needs a batch", index, DELIVERY.is(SINGLE)),
                 new Rule("an index needs the listener's own loop", index, ANNOTATED.is(BATCH_SERVICE)),
+                new Rule("an index commits the offsets of work that rolls back", index, TRANSACTIONAL.is(ON_LISTENER)),
                 new Rule(
-                        "an index commits the offsets of work that rolls back", index, TRANSACTIONAL.is(ON_LISTENER)),
- new Rule("the same, in the transaction that the mode stands for", index, ANNOTATED.is(LISTENER), MODE.is("`TRANSACTIONAL`"))));
+                        "the same, in the transaction that the mode stands for",
+                        index,
+                        ANNOTATED.is(LISTENER),
+                        MODE.is("`TRANSACTIONAL`"))));
         return rules;
     }
 
@@ -123,6 +124,14 @@ final class SpringKafka implements Framework {
                                         DELIVERY.is(BATCH),
                                         ANNOTATED.is(LISTENER))))
                 .toList();
+    }
+
+    /** With async acks, the container stays paused after a failed batch, and after a seek. */
+    @Override
+    public boolean survivesFailures(Setup setup) {
+        return setup.has(ASYNC_ACKS, "off")
+                || setup.has(LISTENER_ERROR_HANDLER, "returns")
+                || setup.has(DELIVERY, SINGLE) && !setup.has(ERROR_HANDLER, DEFAULT, SEEKING);
     }
 
     @Override
@@ -154,8 +163,12 @@ final class SpringKafka implements Framework {
                 : "acknowledgment";
         if (setup.has(ACKNOWLEDGES, PARAMETER, HEADER)) source.acknowledge = acknowledgment + ".acknowledge()";
         if (setup.has(ON_FAILURE, NACK) && source.loops()) {
-            source.onMessageFailure = "if (service.mayRetry(List.of(bodies.get(index)))) { %s.nack(index, %s); return%s; }"
-                    .formatted(acknowledgment, "java.time.Duration.ofMillis(50)", setup.has(RETURN_TYPE, VOID) ? "" : " null");
+            source.onMessageFailure =
+                    "if (service.mayRetry(List.of(bodies.get(index)))) { %s.nack(index, %s); return%s; }"
+                            .formatted(
+                                    acknowledgment,
+                                    "java.time.Duration.ofMillis(50)",
+                                    setup.has(RETURN_TYPE, VOID) ? "" : " null");
         } else if (setup.has(ON_FAILURE, NACK)) {
             source.redeliver = "%s.nack(%sjava.time.Duration.ofMillis(50))"
                     .formatted(acknowledgment, setup.has(DELIVERY, BATCH) ? "0, " : "");
