@@ -1,6 +1,7 @@
 """Encoding of handler results."""
 
 import enum
+import gc
 from dataclasses import dataclass
 from datetime import date, datetime, timedelta, timezone
 from decimal import Decimal
@@ -77,6 +78,8 @@ def test_flask_response_with_separate_status_and_headers():
 
 
 def test_unsupported_values_are_reported_and_streams_are_not_consumed(caplog):
+    # Finalizers of earlier tests would fail if the collector ran them at the recursion limit.
+    gc.collect()
     cycle = []
     cycle.append(cycle)
     chunks = iter([b"a"])
