@@ -183,7 +183,7 @@ def test_a_handler_may_complete_its_own_claim(demo, client):
 def test_an_unrecorded_completion_keeps_the_value(demo, connect):
     with Faulty(pass_on, reply(503, {"retry": "no"}), upstream=demo.eu) as line:
         result = connect(line.url).process_once("payments", demo.key(), lambda _: 7)
-    assert (type(result), result.finished, result.value) == (Unsettled, True, 7)
+    assert (type(result), result.finished, result.value, result.advice) == (Unsettled, True, 7, Advice.ACK)
 
 
 @pytest.mark.parametrize("handler", [generator, async_generator, lambda _: map(print, [1]), lambda work: [coroutine(work)]])

@@ -132,6 +132,9 @@ class Unsettled(_WithError):
 
     @property
     def advice(self) -> Advice:
+        if self.finished and self.problem.code not in ("lease-lost", "already-completed"):
+            # A redelivery could reach another worker before the completion does, and run the handler again.
+            return Advice.ACK if self.error is None else Advice.DEAD_LETTER
         return self.problem.advice
 
     @property

@@ -168,7 +168,8 @@ impl Completion {
     }
 }
 
-fn is_temporary(client: &Client, error: &Error) -> bool {
+/// Whether a completion that failed with this error continues in the background.
+pub(super) fn is_temporary(client: &Client, error: &Error) -> bool {
     client.awaits_new_token(error) || (matches!(error.advice(), Advice::Hold(_)) && error.code() != Some("lease-lost"))
 }
 

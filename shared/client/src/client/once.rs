@@ -3,6 +3,7 @@
 use std::fmt::Display;
 
 use super::Client;
+use super::lease::is_temporary;
 use crate::{ClaimRequest, Decision, Grant, Outcome, Refusal, Result, StoredResult};
 
 /// How a handler says that its work ended. `()` and a result alone say that it succeeded.
@@ -30,7 +31,7 @@ impl From<StoredResult> for End {
 #[derive(Debug)]
 #[must_use = "check this to decide whether to acknowledge the message"]
 pub enum Processed<E> {
-    /// The handler ran, and how it ended is recorded.
+    /// The handler ran, and how it ended is recorded. During an outage, the client keeps trying to record it in the background.
     Done(End),
     /// The handler returned an error, and the key was given back: have the message delivered again.
     Released(E),
@@ -65,7 +66,7 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// There is no verdict, and the handler did not run; or it ran, and that could not be recorded. Either way do not acknowledge the message.
+    /// There is no verdict, and the handler did not run; or it ran, and the service rejected the completion. Either way do not acknowledge the message.
     pub async fn process_once<T: Into<End>, E: Display>(
         &self,
         topic: &str,
@@ -103,6 +104,11 @@ impl Client {
                 match lease.complete(outcome, result.clone()).await {
                     Ok(_) => Ok(Processed::Done(end)),
                     Err(error) if error.code() == Some("lease-lost") => Ok(Processed::Lost),
+                    // A redelivery could reach another worker before the completion does, and run the handler again.
+                    Err(error) if is_temporary(self, &error) => {
+                        tracing::warn!(%error, topic, "the completion is not recorded yet; retrying in the background");
+                        Ok(Processed::Done(end))
+                    }
                     Err(error) => Err(error),
                 }
             }

@@ -69,8 +69,8 @@ class Comparison:
             rows: dict[str, int] = dict(connection.execute("SELECT ref, count(*) FROM orders GROUP BY ref").fetchall())
 
         def outcome(ref: str, replies: list[Reply | None]) -> Outcome:
-            runs, stops, overrides = (self.environment.journal.read(ref, kind) for kind in ("runs", "stops", "overrides"))
-            return Outcome(len(runs), rows.get(ref, 0), replies, bool(stops), bool(overrides), self.gateway.keys[ref].claimed)
+            runs, stops = (self.environment.journal.read(ref, kind) for kind in ("runs", "stops"))
+            return Outcome(len(runs), rows.get(ref, 0), replies, bool(stops), self.gateway.keys[ref].claimed)
 
         return [
             {event: outcome(_ref(setup, variant, event), replies) for event, replies in played[setup.name].result().items()}

@@ -19,10 +19,6 @@ class Caveat(Enum):
     )
     WEBHOOK_REDIRECT = "Only 2xx acknowledges a webhook. After a redirect, the redelivery runs the handler."
     STREAM = "The decorator cannot store a streamed response. The duplicate is skipped and gets an error."
-    UNRECORDED = (
-        "Acknowledge `Unsettled(finished=True)` [yourself](../../shared/client-python/README.md#consume-messages). "
-        "If you follow its advice after an outage that outlasts the lease, another process can run the handler again."
-    )
 
 
 @dataclass(frozen=True)
@@ -33,7 +29,6 @@ class Outcome:
     rows: int
     replies: list[Reply | None]
     stopped_consumer: bool
-    overrode_advice: bool
     claimed: bool
 
     def __str__(self) -> str:
@@ -64,8 +59,6 @@ def compare(setup: Setup, plain: Outcomes, dedup: Outcomes) -> Result:
                 problems.append(difference)
         if any(reply and reply.needed_new_key for reply in outcome.replies):
             caveats.add(Caveat.STORED_ERROR)
-        if outcome.overrode_advice:
-            caveats.add(Caveat.UNRECORDED)
         if problems:
             violations.append(f"{event.name}: {'; '.join(problems)}\n      plain: {without}\n      dedup: {outcome}")
     return Result(setup, None, violations, frozenset(caveats))

@@ -6,7 +6,7 @@ from .frameworks import FRAMEWORKS
 from .properties import Caveat, Result
 
 BEGIN, END = "<!-- python:begin -->\n", "<!-- python:end -->"
-MARKS = dict(zip(Caveat, "¹²³⁴", strict=True))
+MARKS = dict(zip(Caveat, "¹²³", strict=True))
 
 
 def with_table(page: str, results: Sequence[Result]) -> str:

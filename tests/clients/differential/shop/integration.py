@@ -70,10 +70,6 @@ def _follow_advice(order, result):
         [result] = result
     if isinstance(result, dedup.Released):
         raise result.error
-    if isinstance(result, dedup.Unsettled) and result.finished and result.error is None:
-        # The client's README says to acknowledge this, although its advice is to redeliver.
-        journal.append(order["ref"], "overrides")
-        return result.value
     match result.advice:
         case dedup.Advice.ACK:
             return result.result.json() if isinstance(result, dedup.Duplicate) else result.value

@@ -65,6 +65,10 @@ public sealed interface Processed<T> extends Serializable {
 
         @Override
         public Advice advice() {
+            if (finished() && !problem.code().equals("lease-lost") && !problem.code().equals("already-completed")) {
+                // A redelivery could reach another worker before the completion does, and run the handler again.
+                return error().isEmpty() ? Advice.ACK : Advice.DEAD_LETTER;
+            }
             return problem.advice();
         }
 

@@ -103,7 +103,7 @@ class RecoveryIT {
                 step = failing(status);
                 return "paid";
             });
-            assertInstanceOf(Processed.Unsettled.class, result);
+            assertEquals(Advice.ACK, assertInstanceOf(Processed.Unsettled.class, result).advice());
             assertEquals(1, open.complete(null, false).size());
         }
         step = Faulty.PASS_ON;
