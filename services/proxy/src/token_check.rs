@@ -25,7 +25,9 @@ pub async fn run(proxy: &Proxy) {
         }
         let is_rejected = rejected_since.is_some_and(|since| since.elapsed() >= GRACE);
         match (proxy.token_rejected.swap(is_rejected, Ordering::Relaxed), is_rejected) {
-            (false, true) => tracing::error!("the dedup service rejects the bearer token; replace it, or pass --token-file if it expires"),
+            (false, true) => {
+                tracing::error!("the dedup service rejects the bearer token; put a valid one in --token-file, or restart with one")
+            }
             (true, false) => tracing::info!("the dedup service accepts the bearer token again"),
             _ => {}
         }
