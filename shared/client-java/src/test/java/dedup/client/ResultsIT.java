@@ -88,7 +88,7 @@ public class ResultsIT {
     public void testTheFirstCallerGetsAnUnrecordedResult() throws Exception {
         try (Faulty link = new Faulty(LiveIT.url("eu"), Faulty.PASS_ON, Faulty.reply(503, Map.of("retry_after_ms", 60_000)))) {
             Processed<String> result = DedupClient.of(link.url).processOnce(TOPIC, newClaim(), work -> "paid");
-            assertEquals(List.of(Advice.HOLD, "paid"), List.of(result.advice(), result.response().text()));
+            assertEquals(List.of(Advice.ACK, "paid"), List.of(result.advice(), result.response().text()));
             assertEquals(Map.of("idempotency-enforced", "false"), result.response().headers());
             assertEquals(result, copy(result));
         }
