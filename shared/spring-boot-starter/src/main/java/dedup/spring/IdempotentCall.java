@@ -264,8 +264,11 @@ final class IdempotentCall {
     /** The method has handed this message and the later ones back to the broker. */
     private int refuseAt(KeyStore.Attempt attempt, List<Batch.Entry> slice, Batch.Entry refused, boolean rolledBack) {
         int finished = rolledBack || method.mode() == Idempotent.Mode.TRANSACTIONAL ? 0 : slice.indexOf(refused);
+        boolean commitFails = !rolledBack && attempt.isRollbackOnly();
         batch.endAt(refused, null);
         attempt.failAt(finished, finished, new IllegalStateException("the listener handed the message back"));
+        // As after @Transactional. The container must count this attempt, or it would allow more of them later.
+        if (commitFails) throw new UnexpectedRollbackException("a failed call marked the transaction as rollback-only");
         return finished;
     }
 }

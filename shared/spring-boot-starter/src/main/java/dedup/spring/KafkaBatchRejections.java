@@ -78,6 +78,14 @@ final class KafkaBatchRejections implements MethodInterceptor {
                     records.size(),
                     index -> withOnly(records.get(index), call),
                     (index, failure) -> failedAt(records.get(index), failure));
+            // The exception is about to go to the error handler, after which the container would still await the acks.
+            boolean finished = found.failure() == null && !found.handedBack();
+            if (recoverer == NO_RECOVERER
+                    && finished
+                    && acknowledgment != null
+                    && acknowledgment.isOutOfOrderCommit()) {
+                acknowledgment.acknowledge();
+            }
             found.rejections().forEach((index, rejection) -> recover(records.get(index), rejection, consumer));
             if (found.failure() != null) throw found.failure();
             if (acknowledgment != null && !found.handedBack()) acknowledgment.acknowledge();

@@ -32,6 +32,11 @@ interface KeyStore {
 
         void fail(Throwable error);
 
+        /** Whether the attempt's own transaction can only roll back, because a call inside it has failed. */
+        default boolean isRollbackOnly() {
+            return false;
+        }
+
         /**
          * Records the keys of the first {@code finished} messages as processed, and gives up the others.
          *

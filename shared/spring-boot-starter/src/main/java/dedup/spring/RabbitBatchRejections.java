@@ -9,6 +9,7 @@ import java.util.Map;
 import java.util.Optional;
 import org.aopalliance.intercept.MethodInterceptor;
 import org.aopalliance.intercept.MethodInvocation;
+import org.springframework.amqp.ImmediateRequeueAmqpException;
 import org.springframework.amqp.core.AcknowledgeMode;
 import org.springframework.amqp.core.Message;
 import org.springframework.amqp.core.MessageListener;
@@ -66,6 +67,9 @@ final class RabbitBatchRejections implements MethodInterceptor {
             if (found.rejections().size() == messages.size()) throw error;
             // An exception would roll back the other messages' transaction.
             boolean transacted = container.isChannelTransacted() || MethodTransaction.isActive();
+            // The listener's own @Transactional has already doomed the container's transaction.
+            boolean doomed = container.isChannelTransacted() && MethodTransaction.isRollbackOnly();
+            if (doomed) channel.txRollback();
             for (int index = messages.size() - 1; index >= 0; index--) {
                 boolean rejected = found.rejections().containsKey(index);
                 if (rejected != transacted) continue;
@@ -73,6 +77,10 @@ final class RabbitBatchRejections implements MethodInterceptor {
                 unsettled.remove(tag(messages.get(index)));
                 removeFromTransaction(tag(messages.get(index)));
                 batch.remove(index);
+            }
+            if (doomed) {
+                channel.txCommit();
+                throw new ImmediateRequeueAmqpException("a rejected message has rolled its batch back");
             }
             if (transacted) return null;
             // Only the rejected messages are left for the application's retries and recoverer.

@@ -144,7 +144,8 @@ final class SqlKeyStore implements KeyStore {
                 aborted = IN_FAILED_TRANSACTION.equals(error.getSQLState());
                 if (!aborted) {
                     fail(error);
-                    throw new UncategorizedSQLException("cannot record the key; the writes were rolled back", null, error);
+                    throw new UncategorizedSQLException(
+                            "cannot record the key; the writes were rolled back", null, error);
                 }
             }
             boolean committed = false;
@@ -166,6 +167,11 @@ final class SqlKeyStore implements KeyStore {
         public void fail(Throwable error) {
             transaction.rollBack(status, error);
             report(Outcome.FAILED);
+        }
+
+        @Override
+        public boolean isRollbackOnly() {
+            return status.isNewTransaction() && status.isRollbackOnly();
         }
 
         private void report(Outcome outcome) {

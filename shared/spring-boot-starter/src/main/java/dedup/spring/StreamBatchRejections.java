@@ -46,7 +46,8 @@ final class StreamBatchRejections implements BeanPostProcessor, ChannelIntercept
     }
 
     private static Message<?> withOnly(int index, Message<?> message, List<?> batch) {
-        MessageBuilder<?> single = MessageBuilder.withPayload(only(index, batch)).copyHeaders(message.getHeaders());
+        MessageBuilder<?> single =
+                MessageBuilder.withPayload(only(index, batch)).copyHeaders(message.getHeaders());
         message.getHeaders().forEach((name, value) -> {
             if (value instanceof List<?> values && values.size() == batch.size()) {
                 single.setHeader(name, only(index, values));
