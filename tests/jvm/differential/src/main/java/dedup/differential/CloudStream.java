@@ -75,6 +75,17 @@ final class CloudStream implements Framework {
                 ANNOTATED.is(LISTENER)));
     }
 
+    /** If a commit fails after the function has nacked, the binder's retry nacks again, which closes the channel. */
+    @Override
+    public boolean survivesFailures(Setup setup) {
+        boolean commitsLast = setup.has(TRANSACTIONAL, ON_LISTENER)
+                || setup.has(ANNOTATED, LISTENER) && setup.has(MODE, "`TRANSACTIONAL`");
+        return !(setup.has(BINDER, RABBIT)
+                && setup.has(ACKNOWLEDGMENT, NACK)
+                && setup.has(ATTEMPTS, "3")
+                && commitsLast);
+    }
+
     @Override
     public ListenerSource source(Setup setup) {
         ListenerSource source = new ListenerSource(setup);

@@ -127,9 +127,17 @@ final class SpringAmqp implements Framework {
 
     @Override
     public boolean retriesForEver(Setup setup) {
-        if (setup.has(ACKNOWLEDGES, "container")) return setup.has(ON_FAILURE, REQUEUE);
-        // A rollback of the channel undoes the listener's own rejection.
-        return setup.has(CONTAINER_TRANSACTION, CHANNEL) && setup.has(TRANSACTIONAL, ON_LISTENER);
+        // Retries inside a failed transaction end in a rollback, which requeues the batch.
+        if (setup.has(CONTAINER_TRANSACTION, MANAGER) && setup.has(ON_FAILURE, STATELESS)) return true;
+        return setup.has(ACKNOWLEDGES, "container") && setup.has(ON_FAILURE, REQUEUE);
+    }
+
+    /** A rollback settles a message that the listener has settled itself, which closes the channel. */
+    @Override
+    public boolean survivesFailures(Setup setup) {
+        return !(setup.has(ACKNOWLEDGES, PARAMETER)
+                && setup.has(CONTAINER_TRANSACTION, CHANNEL)
+                && setup.has(TRANSACTIONAL, ON_LISTENER));
     }
 
     @Override
