@@ -39,9 +39,12 @@ ROWS = {
     "503 with `applied: no`": "claims 503 no",
     "The same on complete": "complete 503 no",
     "503 `claim-outcome-unknown`": "claims no reply",
-    "Invalid key": "Unsettled unknown-region",
+    "Unusable message": "Unsettled unknown-region",
     "Any other 4xx": "Unsettled topic-not-found",
 }
+# The client handles these rows itself. The conformance scenarios `rejected-result-completes` and
+# `token-expires-before-the-completion` test them.
+RETRIED_BY_THE_CLIENT = ("400 or 413 with `retry_without`", "401 on complete")
 OUTAGE = {ROWS["503 with `applied: no`"], ROWS["The same on complete"]}
 
 
@@ -179,6 +182,6 @@ def table() -> dict[str, str]:
     """Each row of the guide's table for brokers, and what is noted when it occurs."""
     page = (ROOT / "docs" / "guides" / "consumers.md").read_text()
     section = page.partition("| Response | Consumer |")[2].partition("\n\n")[0]
-    rows = re.findall(r"^\| (?!-)(.*?) \|", section, re.M)
+    rows = [row for row in re.findall(r"^\| (?!-)(.*?) \|", section, re.M) if not row.startswith(RETRIED_BY_THE_CLIENT)]
     assert len(rows) == len(ROWS), "the guide's table has other rows than this test"
     return {row: next(note for begins, note in ROWS.items() if row.startswith(begins)) for row in rows}

@@ -9,7 +9,7 @@ from dataclasses import asdict, is_dataclass
 from http.server import BaseHTTPRequestHandler
 
 import dedup_client
-from dedup_client import Advice, AsyncClient, Client, Done, Duplicate, Failed, FailedForGood
+from dedup_client import Advice, AsyncClient, Client, Done, Duplicate, Failed, FailedForGood, Unsettled
 
 from actions import perform
 from protocol import MODE, call_back, connect
@@ -55,7 +55,7 @@ def describe(result):
     match result:
         case [*_, last]:
             return describe(last)
-        case Done(value=value) | Failed(error=value):
+        case Done(value=value) | Failed(error=value) | Unsettled(advice=Advice.ACK, value=value):
             return result.advice.name, value
         case Duplicate(result=stored) if stored:
             return result.advice.name, stored.text
