@@ -33,7 +33,8 @@ impl Proxy {
         match asked.keyed.earlier_reply(&self.settings.service, &self.settings.rules.topic).await {
             Ok(None) => {}
             Ok(Some(reply)) => return client.finish(reply.into()),
-            Err(error) => return self.without_verdict(asked.request, Undecided::from(&error), self.may_pass(), &mut client).await,
+            // Never pass the request on: a lookup can fail while the service still takes claims.
+            Err(error) => return client.finish(Undecided::from(&error).reply.into()),
         }
         let mut claim = self.claims.question(asked.keyed.claim().clone());
         let mut may_pass = self.may_pass();
@@ -107,7 +108,7 @@ impl Proxy {
     fn judged(&self, request: &KeyedRequest, reply: Reply) -> (Reply, End) {
         let (status, rules) = (reply.status, &self.settings.rules);
         let note = || format!("the backend answered {status}");
-        if request.is_released_by(status, rules) {
+        if request.is_released_by(status, rules) && !request.is_unknown_after(status, rules) {
             (reply.counted(Outcome::Released), End::NotDone(note()))
         } else if GATEWAYS.contains(&status) {
             (reply.counted(Outcome::Unknown), End::Unknown(note()))

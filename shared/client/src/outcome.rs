@@ -42,5 +42,7 @@ fn classify(error: &(dyn Error + 'static)) -> Option<bool> {
                 | ErrorKind::UnexpectedEof
         )
     });
-    (is_lost || error.is::<tokio::time::error::Elapsed>()).then_some(true)
+    // An `#[error(transparent)]` wrapper hides a `reqwest::Error`, and the type of its cause is private.
+    let is_hidden_timeout = error.source().is_none() && error.to_string() == "operation timed out";
+    (is_lost || is_hidden_timeout || error.is::<tokio::time::error::Elapsed>()).then_some(true)
 }

@@ -2,7 +2,7 @@
 
 #![cfg(feature = "idempotency")]
 
-use dedup_client::idempotency::{Admission, Fingerprint, Reply, Rules};
+use dedup_client::idempotency::{Admission, Fingerprint, KeySource, KeyedRequest, Reply, RequestHead, Rules};
 use dedup_client::{Answer, ClaimRequest, Decision};
 use serde::Deserialize;
 use serde_json::{from_str, from_value, json};
@@ -46,5 +46,14 @@ fn requests_are_claimed_and_answered_as_by_all_clients() {
         let Decision::Refused(refusal) = <Decision>::from(answer) else { panic!("{verdict}") };
         let reply = Reply::refused(&refusal);
         assert_eq!((reply.status, reply.reason.map(|reason| reason.code)), (status, Some(code.as_str())), "{verdict}");
+    }
+}
+
+#[test]
+fn a_caller_that_only_knows_is_released_by_does_not_store_a_gateway_error_of_a_webhook() {
+    let (rules, source) = (Rules::new("hooks"), KeySource::header("x-delivery").expect("a header name"));
+    let request = KeyedRequest::new(&rules, &source, &RequestHead::new("POST", "/", []), b"", None, "1");
+    for status in [502, 504] {
+        assert!(request.is_released_by(status, &rules) && request.is_unknown_after(status, &rules));
     }
 }

@@ -90,6 +90,8 @@ fn slow_without_the_service_it_refuses_or_says_that_it_passes() {
         assert!(refuses.post("l", "{}", &[]).await.fails(503, "service-away").header("retry-after").is_some());
         let passed = passes.post("l", "{}", &[]).await;
         assert_eq!(passed.is_effect(2).header("idempotency-enforced"), Some("false"));
+        // This key needs a lookup first, which can also fail while the service is up.
+        passes.post(&format!("{}/l", "0".repeat(32)), "{}", &[]).await.fails(503, "service-away");
         // One that starts meanwhile needs to be told the region, and no more.
         let late = Proxy::start(&instance.url(), &backend.url(), &t, &[]).await;
         instance.start().await.unwrap();

@@ -18,6 +18,7 @@ const CONNECT_MAX: Duration = Duration::from_secs(2);
 pub struct Address {
     pub base: Url,
     pub http: reqwest::Client,
+    verified: bool,
     away_until: Mutex<Option<Instant>>,
     for_renewals: OnceLock<Option<Arc<Self>>>,
 }
@@ -37,12 +38,12 @@ impl Address {
         if !matches!(base.scheme(), "http" | "https") || base.cannot_be_a_base() {
             return Err(Error::Argument("base_url: must start with http:// or https://".to_owned()));
         }
-        Ok(Self { http: http_client(&base, verified)?, base, away_until: Mutex::new(None), for_renewals: OnceLock::new() })
+        Ok(Self { http: http_client(&base, verified)?, base, verified, away_until: Mutex::new(None), for_renewals: OnceLock::new() })
     }
 
     /// The same address with a connection pool of its own, or `None` if that cannot be created.
     pub fn for_renewals(&self) -> Option<Arc<Self>> {
-        self.for_renewals.get_or_init(|| Self::parse(self.base.as_str()).ok().map(Arc::new)).clone()
+        self.for_renewals.get_or_init(|| Self::read(self.base.as_str(), self.verified).ok().map(Arc::new)).clone()
     }
 
     /// Whether it is worth being asked before others. Once it was away long enough, one caller is told so, and finds out for all.

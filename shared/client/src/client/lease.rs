@@ -8,7 +8,7 @@ use futures_util::FutureExt;
 use tokio::sync::watch;
 
 use super::Client;
-use super::renewal::{Renewal, Term};
+use super::renewal::{self, Renewal, Term};
 use crate::{Advice, ClaimRequest, Decision, Error, Grant, Outcome, Result, Settled, StoredResult};
 
 /// How long a completion is retried in the background during an outage, or while the token is rejected.
@@ -29,6 +29,8 @@ pub struct Lease {
     grant: Grant,
     lease_ms: Option<u64>,
     term: watch::Sender<Term>,
+    /// Outlasts the work, because another task may block the runtime before the completion is sent.
+    renewal: Option<Renewal>,
 }
 
 impl Client {
@@ -41,7 +43,7 @@ impl Client {
             Decision::First(grant) => {
                 // Count from the response, since the claim may have waited or been retried for longer than a lease.
                 let term = watch::Sender::new(Term::new(Instant::now(), grant.answer.lease_ms_left));
-                Decision::First(Lease { client: self.clone(), grant, lease_ms: claim.lease_ms, term })
+                Decision::First(Lease { client: self.clone(), grant, lease_ms: claim.lease_ms, term, renewal: None })
             }
             Decision::Refused(refusal) => Decision::Refused(refusal),
         })
@@ -55,7 +57,8 @@ impl Lease {
         &self.grant
     }
 
-    /// Extends the lease while `work` runs. If the service reports it as lost, drops `work` and returns `None`.
+    /// Extends the lease while `work` runs, and afterwards until the lease is completed, released or dropped.
+    /// If the service reports it as lost, drops `work` and returns `None`.
     /// If `work` panics, releases the key and continues the panic.
     pub async fn keep<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
         let mut renewal = self.renew();
@@ -65,7 +68,7 @@ impl Lease {
             result = AssertUnwindSafe(work).catch_unwind() => result,
             () = renewal.lost() => return None,
         };
-        drop(renewal);
+        self.renewal = Some(renewal);
         match result {
             Ok(value) => Some(value),
             Err(panic) => self.release_and_resume(panic).await,
@@ -76,7 +79,7 @@ impl Lease {
     pub async fn keep_until_done<T>(&mut self, work: impl Future<Output = T>) -> T {
         let renewal = self.renew();
         let result = AssertUnwindSafe(work).catch_unwind().await;
-        drop(renewal);
+        self.renewal = Some(renewal);
         match result {
             Ok(value) => value,
             Err(panic) => self.release_and_resume(panic).await,
@@ -92,16 +95,19 @@ impl Lease {
     pub async fn complete(self, outcome: Outcome, result: Option<StoredResult>) -> Result<Settled> {
         let result = result.filter(|result| result.body.iter().chain(&result.body_base64).all(|body| body.len() <= RESULT_BYTES_MAX));
         let mut completion = Completion { client: self.client.in_current_trace(), claim_token: self.grant.claim_token, outcome, result };
+        let renewal = self.renewal;
         shield(async move {
             let (client, began) = (completion.client.clone(), Instant::now());
             // The call itself retries an outage until the deadline.
             let completed = completion.send_while(|error| client.awaits_new_token(error) && began.elapsed() < client.deadline()).await;
             if completed.as_ref().is_err_and(|error| is_temporary(&client, error)) {
-                #[expect(clippy::disallowed_methods, reason = "the caller already has the error")]
-                tokio::spawn(async move {
-                    completion.send_while(|error| is_temporary(&client, error) && began.elapsed() < COMPLETION_RETRY_TIME).await
+                // The caller's runtime may stop or stay idle once the message is acknowledged.
+                renewal::RUNTIME.spawn(async move {
+                    completion.client = completion.client.with_renewal_connections();
+                    _ = completion.send_while(|error| is_temporary(&client, error) && began.elapsed() < COMPLETION_RETRY_TIME).await;
                 });
             }
+            drop(renewal);
             completed
         })
         .await
@@ -143,7 +149,8 @@ impl Lease {
         resume_unwind(panic)
     }
 
-    fn renew(&self) -> Renewal {
+    fn renew(&mut self) -> Renewal {
+        self.renewal = None;
         Renewal::start(&self.client, &self.grant, self.lease_ms, self.term.clone())
     }
 }

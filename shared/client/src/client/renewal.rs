@@ -15,7 +15,8 @@ const DEFAULT_LEASE: Duration = Duration::from_secs(30);
 /// The pause after a failed renewal.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
+/// Also runs the completions that continue in the background.
+pub(super) static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
     Builder::new_multi_thread().worker_threads(1).thread_name("dedup-renewal").enable_all().build().expect("a thread can be started")
 });
 
@@ -51,7 +52,7 @@ impl Client {
     }
 
     /// A connection is driven by the runtime that opened it, so renewals cannot share the application's connections.
-    fn with_renewal_connections(mut self) -> Self {
+    pub(super) fn with_renewal_connections(mut self) -> Self {
         self.addresses = self.addresses.iter().map(|address| address.for_renewals().unwrap_or_else(|| Arc::clone(address))).collect();
         self
     }

@@ -1,6 +1,7 @@
 //! The bearer token: fixed, or read again when it may have been replaced.
 
 use std::fmt;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -49,7 +50,9 @@ impl Token {
         let (header, read_at) = &mut *current;
         if let Some(read) = self.read.as_ref().filter(|_| is_stale(header, *read_at)) {
             // A file can be missing or empty while it is replaced, so the last good token stays in use.
-            match read().and_then(|token| authorization(&token)) {
+            let token =
+                catch_unwind(AssertUnwindSafe(read)).unwrap_or_else(|_| Err(Error::Argument("the token function panicked".to_owned())));
+            match token.and_then(|token| authorization(&token)) {
                 Ok(newer) => *header = newer,
                 Err(error) => tracing::warn!(%error, "failed to read the bearer token; using the previous one"),
             }

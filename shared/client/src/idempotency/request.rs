@@ -74,10 +74,10 @@ impl KeyedRequest {
         Ok(reply.map(|reply| encoding::negotiate(reply, &self.accept_encoding)))
     }
 
-    /// Whether a response with this status releases the key.
+    /// Whether a response with this status releases the key. Check [`KeyedRequest::is_unknown_after`] first.
     #[must_use]
     pub fn is_released_by(&self, status: u16, rules: &Rules) -> bool {
-        rules.releases(status) || (self.is_webhook && !matches!(status, 200..300 | 502 | 504))
+        rules.releases(status) || (self.is_webhook && !(200..300).contains(&status))
     }
 
     /// Whether a response with this status neither completes nor releases the key: a webhook's work may go on behind a gateway.

@@ -2,6 +2,8 @@
 
 #![expect(clippy::disallowed_methods, reason = "a test waits for its own tasks")]
 
+mod leases;
+
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -335,5 +337,21 @@ async fn only_an_error_after_sending_is_an_unknown_outcome() {
     for (url, is_unknown) in [(&server.url, true), (&server.url, true), (&refused, false)] {
         let error = std::io::Error::other(http.post(url).body("{}").send().await.expect_err("no response"));
         assert_eq!(dedup_client::is_unknown_outcome(&error), is_unknown, "{error:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_timeout_in_a_transparent_wrapper_is_an_unknown_outcome() {
+    #[derive(Debug, thiserror::Error)]
+    #[error(transparent)]
+    struct Wrapper(reqwest::Error);
+
+    let server = Server::start(&[Step::Silence, Step::HangUp]).await;
+    // Installs the TLS provider.
+    _ = server.client();
+    let http = reqwest::Client::builder().no_proxy().tls_certs_only([]).timeout(Duration::from_millis(500)).build().expect("a client");
+    for _ in 0..2 {
+        let error = Wrapper(http.post(&server.url).body("{}").send().await.expect_err("no response"));
+        assert!(dedup_client::is_unknown_outcome(&error), "{error:?}");
     }
 }

@@ -1,0 +1,73 @@
+//! Renewals and completions when the application's runtime is blocked or gone.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use dedup_client::{Client, Decision, Lease, Outcome};
+use futures_util::FutureExt;
+use tokio::runtime::{Builder, Runtime};
+
+use super::{DONE, FIRST, Server, Step, claim};
+
+const FIRST_WITH_SHORT_LEASE: Step = Step::Reply(200, r#"{"verdict":"first","claim_token":"dc1.x","lease_ms_left":3000}"#);
+const EXTENDED: Step = Step::Reply(200, r#"{"state":"in_progress","lease_ms_left":600000}"#);
+
+/// The server has its own runtime, so that it responds while the application is blocked.
+fn start(steps: &'static [Step]) -> (Server, Runtime) {
+    let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime");
+    (runtime.block_on(Server::start(steps)), runtime)
+}
+
+/// Runs tasks only inside `block_on`.
+fn application() -> Runtime {
+    Builder::new_current_thread().enable_all().build().expect("a runtime")
+}
+
+async fn lease(client: &Client) -> Lease {
+    let Decision::First(lease) = client.lease("t", &claim()).await.expect("a verdict") else { panic!("not granted") };
+    lease
+}
+
+fn block_until_request(server: &Server, number: usize, route: &str) {
+    let began = Instant::now();
+    while !server.seen().get(number - 1).is_some_and(|(head, _)| head.contains(route)) {
+        assert!(began.elapsed() < Duration::from_secs(20), "request {number} is not {route}: {:?}", server.seen());
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
+#[test]
+fn a_lease_is_renewed_while_its_completion_waits_for_a_blocked_runtime() {
+    let (server, _runtime) = start(&[FIRST_WITH_SHORT_LEASE, EXTENDED, DONE]);
+    application().block_on(async {
+        let mut lease = lease(&server.client()).await;
+        lease.keep(async {}).await.expect("the lease is held");
+        let mut completion = Box::pin(lease.complete(Outcome::Succeeded, None));
+        assert!((&mut completion).now_or_never().is_none());
+        block_until_request(&server, 2, "/extend");
+        completion.await.expect("it is recorded");
+    });
+}
+
+#[test]
+fn a_background_completion_outlives_the_runtime_of_its_caller() {
+    let (server, _runtime) = start(&[FIRST, Step::HangUp, Step::HangUp, DONE]);
+    let completed =
+        application().block_on(async { lease(&server.client().with_retries(0)).await.complete(Outcome::Succeeded, None).await });
+    completed.expect_err("the caller learns of the outage");
+    block_until_request(&server, 4, "/complete");
+}
+
+#[test]
+fn a_token_function_that_panics_does_not_end_the_lease() {
+    let (server, _runtime) = start(&[FIRST_WITH_SHORT_LEASE, super::UNAUTHENTICATED, EXTENDED]);
+    let was_read = AtomicBool::new(false);
+    let token = move || {
+        assert!(!was_read.swap(true, Ordering::Relaxed), "the file is being replaced");
+        Ok::<_, String>("token".to_owned())
+    };
+    application().block_on(async {
+        let mut lease = lease(&server.client().with_token_fn(token).expect("a token")).await;
+        lease.keep(async { block_until_request(&server, 3, "/extend") }).await.expect("the lease is held");
+    });
+}
