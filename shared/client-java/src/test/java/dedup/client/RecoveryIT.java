@@ -103,7 +103,9 @@ class RecoveryIT {
                 step = failing(status);
                 return "paid";
             });
-            assertEquals(Advice.ACK, assertInstanceOf(Processed.Unsettled.class, result).advice());
+            assertEquals(
+                    Advice.ACK,
+                    assertInstanceOf(Processed.Unsettled.class, result).advice());
             assertEquals(1, open.complete(null, false).size());
         }
         step = Faulty.PASS_ON;

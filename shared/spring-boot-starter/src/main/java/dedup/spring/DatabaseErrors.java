@@ -55,7 +55,9 @@ final class DatabaseErrors {
 
     /** Whether retrying inside the same transaction cannot succeed. */
     static boolean needsNewTransaction(Throwable error) {
-        return isConnectionLost(error) || hasState(error, UNAVAILABLE) || hasState(error, Pattern.compile("40...|25P02"));
+        return isConnectionLost(error)
+                || hasState(error, UNAVAILABLE)
+                || hasState(error, Pattern.compile("40...|25P02"));
     }
 
     /** A transaction can also fail to begin because of its message, for example if that names an unknown tenant. */

@@ -53,9 +53,6 @@ final class RabbitBatchRejections implements MethodInterceptor {
             return call.invocableClone().proceed();
         } catch (RuntimeException error) {
             List<Message> messages = batch.stream().map(Message.class::cast).toList();
-            // The parts of a batch that the producer created share one delivery.
-            if (messages.stream().map(RabbitBatchRejections::tag).distinct().count() < messages.size()) throw error;
-            Collection<?> unsettled = unsettledTags(channel).orElseThrow(() -> error);
             BatchRejections found = BatchRejections.after(
                     error,
                     call,
@@ -65,6 +62,9 @@ final class RabbitBatchRejections implements MethodInterceptor {
             if (found.failure() != null) throw found.failure();
             if (found.rejections().isEmpty()) return null;
             if (found.rejections().size() == messages.size()) throw error;
+            // The parts of a batch that the producer created share one delivery.
+            if (messages.stream().map(RabbitBatchRejections::tag).distinct().count() < messages.size()) throw error;
+            Collection<?> unsettled = unsettledTags(channel).orElseThrow(() -> error);
             // An exception would roll back the other messages' transaction.
             boolean transacted = container.isChannelTransacted() || MethodTransaction.isActive();
             // The listener's own @Transactional has already doomed the container's transaction.

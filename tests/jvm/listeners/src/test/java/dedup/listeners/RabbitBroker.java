@@ -3,7 +3,11 @@ package dedup.listeners;
 import java.net.URI;
 import java.util.ArrayList;
 import java.util.List;
+import org.springframework.amqp.core.Message;
+import org.springframework.amqp.core.MessageProperties;
 import org.springframework.amqp.core.QueueBuilder;
+import org.springframework.amqp.rabbit.batch.MessageBatch;
+import org.springframework.amqp.rabbit.batch.SimpleBatchingStrategy;
 import org.springframework.amqp.rabbit.connection.CachingConnectionFactory;
 import org.springframework.amqp.rabbit.core.RabbitAdmin;
 import org.springframework.amqp.rabbit.core.RabbitTemplate;
@@ -37,6 +41,16 @@ final class RabbitBroker implements Broker {
     @Override
     public void send(String... bodies) {
         for (String body : bodies) TEMPLATE.convertAndSend(queue, body);
+    }
+
+    /** Sends one delivery that the container splits into these messages. */
+    void sendAsProducerBatch(String... bodies) {
+        SimpleBatchingStrategy batching = new SimpleBatchingStrategy(bodies.length, 10_000, 0);
+        for (String body : bodies) {
+            Message message = TEMPLATE.getMessageConverter().toMessage(body, new MessageProperties());
+            MessageBatch full = batching.addToBatch("", queue, message);
+            if (full != null) TEMPLATE.send(queue, full.getMessage());
+        }
     }
 
     @Override
