@@ -56,9 +56,14 @@ class Cluster:
     def connect(self) -> None:
         """Call again after a broker restart, when librdkafka's admin requests can hang."""
         self.admin = AdminClient(self.settings)
-        self.observer = Consumer(
-            {**self.settings, "group.id": "unused", "isolation.level": "read_uncommitted"}
-        )
+        self.observers: dict[str, Consumer] = {}
+
+    def observer(self, group: str) -> Consumer:
+        """Returns a consumer that neither joins the group nor commits for it."""
+        if group not in self.observers:
+            settings = {"isolation.level": "read_uncommitted", "enable.auto.commit": False}
+            self.observers[group] = Consumer({**self.settings, **settings, "group.id": group})
+        return self.observers[group]
 
     def create(self, topic: str, partitions: int, config: dict[str, str] | None = None) -> None:
         request = NewTopic(topic, partitions, 1, config=config or {})
@@ -137,18 +142,16 @@ class Cluster:
 
     def ends(self, topic: str, partitions: int) -> list[int]:
         """Returns the high watermarks. AdminClient.list_offsets fails after a broker restart."""
-        watermarks = partial(self.observer.get_watermark_offsets, timeout=TIMEOUT_S)
+        watermarks = partial(self.observer("unused").get_watermark_offsets, timeout=TIMEOUT_S)
         wanted = [TopicPartition(topic, n) for n in range(partitions)]
         return when_ready(lambda: [watermarks(partition)[1] for partition in wanted])
 
     def committed(self, group: str, topic: str, partitions: int) -> list[int]:
         """Returns the group's offsets, with 0 where it has none."""
         wanted = [TopicPartition(topic, n) for n in range(partitions)]
-        request = ConsumerGroupTopicPartitions(group, wanted)
-        found = when_ready(
-            lambda: self.admin.list_consumer_group_offsets([request])[group].result(TIMEOUT_S)
-        )
-        offsets = {each.partition: each.offset for each in found.topic_partitions}
+        # AdminClient.list_consumer_group_offsets crashes the process if the coordinator has moved.
+        found = when_ready(lambda: self.observer(group).committed(wanted, TIMEOUT_S))
+        offsets = {each.partition: each.offset for each in found}
         return [max(offsets[n], 0) for n in range(partitions)]
 
     def set_offset(
