@@ -89,8 +89,9 @@ run_suite() {
 }
 
 # record RESULT [DETAIL]: adds the current suite and its skips to the summary.
+# It also prints the result at once, because a run that is killed never reaches the summary.
 record() {
-    printf '%s  %-14s %5d s%s\n' "$1" "$suite" "$seconds" "${2:+  $2}" >>"$summary"
+    printf '%s  %-14s %5d s%s\n' "$1" "$suite" "$seconds" "${2:+  $2}" | tee -a "$summary"
     awk 'NF { print "      skipped: " $0 }' "$TEST_SKIPS_FILE" >>"$summary"
 }
 
