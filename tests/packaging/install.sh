@@ -18,5 +18,12 @@ for directory in .fingerprint build deps; do
         \( -type d -o -name '*.*' \) -exec cp -a --reflink=auto -t "$work/target/debug/$directory" {} +
 done
 
-cargo install --locked --debug --git "file://$PWD" --root "$work/root" --target-dir "$work/target" dedup
+# Optimising the project's own crates would take most of the time, and checks nothing more.
+set --
+for manifest in services/*/Cargo.toml shared/*/Cargo.toml; do
+    crate=$(sed -n 's/^name = "\(.*\)"/\1/p' "$manifest" | head -n 1)
+    set -- "$@" --config "profile.dev.package.$crate.opt-level=0"
+done
+
+cargo install --locked --debug "$@" --git "file://$PWD" --root "$work/root" --target-dir "$work/target" dedup
 DEDUP_BIN=$work/root/bin/dedup sh tests/packaging/start.sh
