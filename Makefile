@@ -6,7 +6,9 @@
 .PHONY: setup-run debug debug-workspace
 
 RUN_SUITES := sh tests/support/run.sh
-SLOW_SUITES := rust-slow model openapi clients differential console monitoring brokers jvm package install compose charts kubernetes
+# These have no tight deadlines and do not build with Maven, so they use the time in which others wait.
+BACKGROUND_SUITES := install,model,package,compose,charts,openapi,kubernetes,monitoring
+SLOW_SUITES := rust-slow console brokers,differential,clients+$(BACKGROUND_SUITES) jvm
 
 help: ## Show this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-13s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)

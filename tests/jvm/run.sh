@@ -52,9 +52,11 @@ if [ $# -gt 0 ]; then
 else
     lint
     quietly 900 mvn --batch-mode --file tests/jvm/pom.xml package
-    for each in spring recipe shop relay; do
+    # `make soak` repeats every mode of the shop on RocketMQ.
+    for each in spring recipe 'shop --broker kafka' 'shop --broker rocketmq --mode claim --kills 1' relay; do
         began=$(date +%s)
-        run_part "$each"
+        # shellcheck disable=SC2086  # a part and its options
+        run_part $each
         echo "$each took $(($(date +%s) - began)) s"
     done
 fi

@@ -23,8 +23,8 @@ def parse_arguments() -> argparse.Namespace:
     limit.add_argument(
         "--seconds",
         type=float,
-        default=60,
-        help="run this long, and until every kind of operation has run (default: 60)",
+        default=15,
+        help="run this long, and until every kind of operation has run (default: 15)",
     )
     limit.add_argument("--operations", type=int, help="run this many operations")
     parser.add_argument(

@@ -12,7 +12,10 @@ quick)
     # These tests mostly wait for servers, so two cores can run four at a time.
     export RUST_TEST_THREADS="${RUST_TEST_THREADS:-4}"
     ;;
-slow) shift && set -- slow_ "$@" ;;
+slow)
+    shift && set -- slow_ "$@"
+    export RUST_TEST_THREADS="${RUST_TEST_THREADS:-3}"
+    ;;
 *) fail "usage: $0 quick|slow [ARGUMENT...]" ;;
 esac
 

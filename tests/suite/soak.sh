@@ -1,5 +1,6 @@
 #!/bin/sh
-# Runs random faults, then the fuzz tests and cold tier simulations at full size. Takes hours.
+# Runs random faults, then the model test, the example shop, the fuzz tests and the cold tier
+# simulations at full size. Takes hours.
 #
 #   sh tests/suite/soak.sh [DEDUP-CHAOS OPTION...]        (default: --minutes 60)
 set -eu
@@ -10,6 +11,8 @@ cd "$(dirname "$0")/../.."
 "${DEDUP_CHAOS_BIN:-target/debug/dedup-chaos}" "$@"
 
 seed=$(date +%s)
+sh tests/model/run.sh --seconds 600 --seed "$seed"
+sh tests/jvm/run.sh shop --kills 50
 echo "seed of the fuzz and property tests: $seed"
 export DEDUP_TEST_SECONDS=43200 DEDUP_FUZZ_SEED="$seed" PROPTEST_RNG_SEED="$seed"
 cargo test --locked --workspace --lib

@@ -3,6 +3,7 @@
 #
 #   sh tests/support/run.sh SUITE... [-- ARGUMENT...]
 #
+# In place of a suite, A,B+C,D runs A and then B, while C and then D run in the background.
 # The arguments are passed to each suite. TEST_DEADLINE_SECONDS overrides the deadlines below.
 set -eu
 cd "$(dirname "$0")/../.."
@@ -88,6 +89,29 @@ run_suite() {
     fi
 }
 
+run_in_order() {
+    for suite in $(names "$list"); do
+        [ -n "$interrupted" ] || run_suite "$@"
+    done
+}
+
+# Runs the suites after the + in a second runner, and prints their output once both lists have ended.
+run_side_by_side() {
+    background=${list#*+} list=${list%+*}
+    setpriv --pdeathsig TERM sh tests/support/run.sh "$background" -- "$@" >"$background_log" 2>&1 &
+    runner=$!
+    run_in_order "$@"
+    [ -n "$interrupted" ] || wait "$runner" || :
+    [ -z "$interrupted" ] || { kill "$runner" && wait "$runner"; } 2>/dev/null || :
+    sed '/^=== Summary$/,$d' "$background_log"
+    if ! sed '1,/^=== Summary$/d' "$background_log" | sed '$d' | grep . >>"$summary"; then
+        suite=$background seconds=0
+        record FAIL 'the background runner ended without a summary'
+    fi
+}
+
+names() { echo "$1" | tr ',+' '  '; }
+
 # record RESULT [DETAIL]: adds the current suite and its skips to the summary.
 # It also prints the result at once, because a run that is killed never reaches the summary.
 record() {
@@ -97,27 +121,32 @@ record() {
 
 count() { grep -c "^$1" "$summary" || :; }
 
-suites=''
+lists=''
 while [ $# -gt 0 ]; do
-    suite=$1
+    list=$1
     shift
-    [ "$suite" != -- ] || break
-    look_up "$suite"
-    suites="$suites $suite"
+    [ "$list" != -- ] || break
+    for suite in $(names "$list"); do look_up "$suite"; done
+    lists="$lists $list"
 done
-[ -n "$suites" ] || { echo "usage: $0 SUITE... [-- ARGUMENT...]" >&2 && exit 2; }
+[ -n "$lists" ] || { echo "usage: $0 SUITE... [-- ARGUMENT...]" >&2 && exit 2; }
 
 summary=$(mktemp)
+background_log=$(mktemp)
 TEST_SKIPS_FILE=$(mktemp)
 export TEST_SKIPS_FILE
 session='' interrupted=''
-trap 'stop_session; rm -f "$summary" "$TEST_SKIPS_FILE"' EXIT
+trap 'stop_session; rm -f "$summary" "$background_log" "$TEST_SKIPS_FILE"' EXIT
 trap 'interrupted=129' HUP
 trap 'interrupted=130' INT
 trap 'interrupted=143' TERM
 
-for suite in $suites; do
-    [ -n "$interrupted" ] || run_suite "$@"
+for list in $lists; do
+    [ -z "$interrupted" ] || break
+    case $list in
+    *+*) run_side_by_side "$@" ;;
+    *) run_in_order "$@" ;;
+    esac
 done
 
 printf '\n=== Summary\n'
