@@ -47,7 +47,7 @@ test-all: debug-workspace tools-slow ## Run test and test-slow with one summary
 	@$(RUN_SUITES) rust $(SLOW_SUITES)
 
 lint: tools-lint ## Check formatting and lint the Rust, Java, shell and Python code
-	@$(RUN_SUITES) rustfmt clippy java scripts
+	@$(RUN_SUITES) rustfmt,clippy+java,scripts
 
 deny: ## Check licences and dependency rules with cargo-deny
 	@$(RUN_SUITES) deny

@@ -1,9 +1,9 @@
 #!/bin/sh
 # Tests the Java modules on Apache Kafka, Apache RocketMQ and RabbitMQ. See README.md.
 #
-#   sh tests/jvm/run.sh                     everything
+#   sh tests/jvm/run.sh                     every test once
 #   sh tests/jvm/run.sh PART [OPTION...]    starter, differential, shop, relay, recipe, shop.bench or relay.bench
-#   sh tests/jvm/run.sh spring              starter and differential, on the same servers
+#   sh tests/jvm/run.sh spring              starter on Spring Boot 4 and differential on 3
 #   sh tests/jvm/run.sh speed               both benchmarks
 set -eu
 cd "$(dirname "$0")/../.."
@@ -35,7 +35,7 @@ run_part() {
     case $part in
     starter) on_servers sh tests/jvm/starter.sh "$@" ;;
     differential) test_differential "$@" ;;
-    spring) on_servers sh -ec "sh tests/jvm/starter.sh; '$python' -m differential" ;;
+    spring) on_servers sh -ec "BOOT_VERSIONS=4 sh tests/jvm/starter.sh; '$python' -m differential --boot 3" ;;
     shop | relay | recipe | shop.bench | relay.bench) within 3300 "$python" -m "$part" "$@" ;;
     speed) run_part shop.bench && run_part relay.bench ;;
     *) fail "unknown part '$part'; the parts are listed at the top of $0" ;;
@@ -52,7 +52,7 @@ if [ $# -gt 0 ]; then
 else
     lint
     quietly 900 mvn --batch-mode --file tests/jvm/pom.xml package
-    # `make soak` repeats every mode of the shop on RocketMQ.
+    # `make soak` repeats these tests on the other Spring Boot version, and every mode of the shop on RocketMQ.
     for each in spring recipe 'shop --broker kafka' 'shop --broker rocketmq --mode claim --kills 1' relay; do
         began=$(date +%s)
         # shellcheck disable=SC2086  # a part and its options

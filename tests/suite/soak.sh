@@ -1,5 +1,5 @@
 #!/bin/sh
-# Runs random faults, then the model test, the example shop, the fuzz tests and the cold tier
+# Runs random faults, then the model test, the JVM tests, the fuzz tests and the cold tier
 # simulations at full size. Takes hours.
 #
 #   sh tests/suite/soak.sh [DEDUP-CHAOS OPTION...]        (default: --minutes 60)
@@ -12,6 +12,8 @@ cd "$(dirname "$0")/../.."
 
 seed=$(date +%s)
 sh tests/model/run.sh --seconds 600 --seed "$seed"
+sh tests/jvm/run.sh starter
+sh tests/jvm/run.sh differential
 sh tests/jvm/run.sh shop --kills 50
 echo "seed of the fuzz and property tests: $seed"
 export DEDUP_TEST_SECONDS=43200 DEDUP_FUZZ_SEED="$seed" PROPTEST_RNG_SEED="$seed"
