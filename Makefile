@@ -7,8 +7,8 @@
 
 RUN_SUITES := sh tests/support/run.sh
 # These have no tight deadlines and do not build with Maven, so they use the time in which others wait.
-BACKGROUND_SUITES := install,model,package,compose,charts,openapi,kubernetes,monitoring
-SLOW_SUITES := rust-slow console brokers,differential,clients+$(BACKGROUND_SUITES) jvm
+BACKGROUND_SUITES := differential,install,model,package,compose,charts,openapi,kubernetes,monitoring
+SLOW_SUITES := rust-slow console brokers,clients+$(BACKGROUND_SUITES) jvm
 
 help: ## Show this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-13s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
