@@ -18,10 +18,10 @@ for directory in .fingerprint build deps; do
         \( -type d -o -name '*.*' \) -exec cp -a --reflink=auto -t "$work/target/debug/$directory" {} +
 done
 
-# These crates have fewer features without the tests, so everything that uses them is compiled again.
-# Optimising that would take most of the time, and checks nothing more.
+# Optimising the project's own crates would take most of the time, and checks nothing more.
 set --
-for crate in $(cargo tree --locked -p dedup -e normal -i serde_core -i hyper -i tower --prefix none | cut -d ' ' -f 1 | sort -u); do
+for manifest in services/*/Cargo.toml shared/*/Cargo.toml; do
+    crate=$(sed -n 's/^name = "\(.*\)"/\1/p' "$manifest" | head -n 1)
     set -- "$@" --config "profile.dev.package.$crate.opt-level=0"
 done
 
