@@ -44,6 +44,7 @@ final class RabbitBroker implements Broker {
     }
 
     /** Sends one delivery that the container splits into these messages. */
+    @SuppressWarnings("removal") // Spring AMQP 4 renames getMessage() to message().
     void sendAsProducerBatch(String... bodies) {
         SimpleBatchingStrategy batching = new SimpleBatchingStrategy(bodies.length, 10_000, 0);
         for (String body : bodies) {
