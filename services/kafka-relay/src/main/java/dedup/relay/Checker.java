@@ -54,8 +54,6 @@ final class Checker {
                         "Check --token-file: %s.", error.problem().detail());
             }
             throw error.problem().mayRepeat() ? error : rejected(error.problem());
-        } catch (IllegalArgumentException error) {
-            throw new FatalException("--url or --topic is invalid: %s", error.getMessage());
         }
         needsPrefix = policy.get("default_region") == null && policy.get("pinned_region") == null;
         if ("observe".equals(policy.get("mode"))) {

@@ -1,5 +1,7 @@
 package dedup.relay;
 
+import java.net.URI;
+import java.net.URISyntaxException;
 import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.List;
@@ -154,6 +156,20 @@ final class Options {
         }
         if (group().isBlank() || consumerGroup().isBlank()) {
             throw new IllegalArgumentException("--group and --consumer-group must not be blank");
+        }
+        if (!topic.matches("[A-Za-z0-9._-]{1,249}") || topic.matches("\\.\\.?")) {
+            throw new IllegalArgumentException("--topic must be the name of a dedup topic, such as orders");
+        }
+        if (!urls.stream().allMatch(Options::hasHost)) {
+            throw new IllegalArgumentException("--url must be a URL with a valid host name, such as http://dedup:8080");
+        }
+    }
+
+    private static boolean hasHost(String url) {
+        try {
+            return new URI(url).getHost() != null;
+        } catch (URISyntaxException invalid) {
+            return false;
         }
     }
 }

@@ -35,6 +35,10 @@ class SettingsTest {
                 "--batch-size=0",
                 "--batch-size=1001",
                 "--region=eu:",
+                "--topic=..",
+                "--topic=my orders",
+                "--url=http://two words",
+                "--url=http://",
                 "--group= "
             })
     void rejectsInvalidOptions(String option) {
