@@ -1,11 +1,12 @@
 package dedup.spring;
 
+import org.springframework.amqp.rabbit.listener.AbstractMessageListenerContainer;
 import org.springframework.amqp.rabbit.listener.RabbitListenerEndpointRegistry;
 import org.springframework.amqp.rabbit.listener.SimpleMessageListenerContainer;
 import org.springframework.context.ApplicationContext;
 import org.springframework.context.SmartLifecycle;
 
-/** Installs {@link RabbitBatchRejections} in the {@code @RabbitListener} containers before they start. */
+/** Installs the handling of rejections within batches in the {@code @RabbitListener} containers before they start. */
 final class RabbitContainers implements SmartLifecycle {
     private final ApplicationContext context;
     private volatile boolean installed;
@@ -20,6 +21,7 @@ final class RabbitContainers implements SmartLifecycle {
             // Spring AMQP 4 moved the containers' interface to another package.
             for (Object container : registry.getListenerContainers()) {
                 if (container instanceof SimpleMessageListenerContainer simple) RabbitBatchRejections.install(simple);
+                if (container instanceof AbstractMessageListenerContainer any) RabbitProducerBatches.install(any);
             }
         }
         installed = true;
