@@ -46,8 +46,8 @@ async fn pgbench_rate(world: &World, clients: usize, sql: &str, seconds: u64) ->
     let script = world_file("script.sql");
     std::fs::write(&script, sql)?;
     let postgres = &world.region().postgres;
-    // Its time includes that of connecting, which its rate leaves out.
-    let seconds = seconds + clients.saturating_sub(64) as u64 / 32;
+    // pgbench's duration includes logging in, which can take a second for 64 clients. Its rate does not.
+    let seconds = seconds + clients as u64 / 32;
     let mut command = Command::new(pgbench());
     command.args(["-n", "-M", "prepared", "-c", &clients.to_string(), "-j", "2", "-T", &seconds.to_string(), "-f"]).arg(&script);
     command.args(["-h", "127.0.0.1", "-p", &postgres.port().to_string(), "-U", "postgres", "dedup"]).env("PGPASSWORD", postgres.password());
