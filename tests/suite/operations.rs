@@ -16,7 +16,10 @@ use crate::pace::waited;
 #[test]
 fn slow_group_commit_shares_commits_when_busy_and_waits_for_nothing_when_idle() {
     measure(async || {
-        let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();
+        // Requests gather while a commit waits for the disk. In /dev/shm it would not wait at all.
+        let mut options = options(&["eu"], 1);
+        options.postgres_settings.extend([("commit_delay".into(), "5000".into()), ("commit_siblings".into(), "0".into())]);
+        let testbed = Testbed::start(options).await.unwrap();
         let url = testbed.region("eu").instances[0].url();
         let t = topic(&url, "commit").await;
         let mut idle = Vec::new();
