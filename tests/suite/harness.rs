@@ -52,6 +52,11 @@ fn block_on<T>(test: impl Future<Output = T>) -> T {
     RUNTIME.get_or_init(|| Runtime::new().unwrap()).block_on(test)
 }
 
+/// Returns how often to repeat a race or a fault. `make soak` multiplies it.
+pub fn repetitions(usual: usize) -> usize {
+    usual * crate::cold::number("DEDUP_REPEAT", 1)
+}
+
 /// The executable built beside this test.
 pub fn dedup_bin() -> PathBuf {
     if let Some(bin) = std::env::var_os("DEDUP_BIN") {

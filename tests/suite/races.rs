@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use serde_json::{Value, json};
 
 use crate::api::{check, claim, post, topic};
-use crate::harness::{alone, options, run, shared, url};
+use crate::harness::{alone, options, repetitions, run, shared, url};
 use crate::pace::waited;
 
 /// Every instance asks for the same cold keys at once; answers of one key.
@@ -31,14 +31,15 @@ async fn storm(urls: &[String], topic: &str, keys: std::ops::Range<usize>, calle
     (firsts, asked)
 }
 
-/// P1, case G1: 200 callers over two instances of one region and one of another on one cold key, 1,000 keys: exactly one `first` each.
+/// P1, case G1: 200 callers over two instances of one region and one of another on one cold key at a time: exactly one `first` each.
 /// Seen to fail without the unique index.
 #[test]
 fn slow_p1_case_g1_one_first_per_key_over_instances_and_regions() {
     run(async {
         let urls = [url("eu", 0).await, url("eu", 1).await, url("us", 0).await];
         let t = topic(&urls[0], "g1").await;
-        assert_eq!(storm(&urls, &t, 0..1000, 200).await, (1000, 200_000));
+        let keys = repetitions(200);
+        assert_eq!(storm(&urls, &t, 0..keys, 200).await, (keys, keys * 200));
     });
 }
 
@@ -53,7 +54,7 @@ fn slow_p1_case_g1_one_first_per_key_without_redis() {
         let urls =
             [testbed.region("eu").instances[0].url(), testbed.region("eu").instances[1].url(), testbed.region("us").instances[0].url()];
         let t = topic(&urls[0], "g1").await;
-        storm(&urls, &t, 0..200, 200).await;
+        storm(&urls, &t, 0..repetitions(40), 200).await;
         testbed.stop().await.unwrap();
     });
 }

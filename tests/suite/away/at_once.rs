@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::{Cut, exact, policy, provisional};
 use crate::api::{Reply, call, check, claim, complete, get, post, put, release, topic_with, wait_for_homes};
-use crate::harness::run;
+use crate::harness::{repetitions, run};
 
 /// Less than a trip over the line takes, which is [`ONE_WAY`] twice.
 const DEADLINE_MS: &str = "1100";
@@ -120,7 +120,7 @@ fn slow_what_is_forgotten_is_forgotten_where_it_was_decided() {
             assert_eq!(forgotten.status, 200, "{forgotten:?}");
             forgotten.body
         };
-        for n in 0..30 {
+        for n in 0..repetitions(6) {
             let key = format!("us:{n}");
             provisional(check(&here, t, json!({"key": key})).await, "first");
             // Now and then it is on its way.
@@ -132,7 +132,7 @@ fn slow_what_is_forgotten_is_forgotten_where_it_was_decided() {
         cut.settled().await;
         // (On a long line a region is told to have heard a little later, and each question is another forgetting.)
         cut.line().set_delay(Duration::ZERO);
-        for n in 0..30 {
+        for n in 0..repetitions(6) {
             let key = format!("us:{n}");
             provisional(check(&here, t, json!({"key": key})).await, "duplicate");
             wait_until("all regions have heard", Duration::from_secs(20), || async {

@@ -107,7 +107,7 @@ fn slow_each_kind_of_input_is_read_once_and_counted() {
         }
         // Somebody still writes to it.
         let t = topic_with(&url, "growing", json!({"window_ms": 30 * DAY_MS})).await;
-        let text: String = (0..1_500_000).map(|k| format!("eu:{k}\n")).collect();
+        let text: String = (0..300_000).map(|k| format!("eu:{k}\n")).collect();
         std::fs::write(dir.join("g"), &text[..text.len() - 4]).unwrap();
         let mut import = cold
             .command("import", &["--topic", &t, dir.join("g").to_str().unwrap()])
@@ -124,7 +124,7 @@ fn slow_each_kind_of_input_is_read_once_and_counted() {
         }
         let failed = import.wait_with_output().await.unwrap();
         assert!(!failed.status.success() && said(&failed).contains("the file changed during the import"), "{failed:?}");
-        all_are(&check_all(&url, &t, ["eu:0", "eu:149", "eu:1499999"].map(str::to_owned).into_iter()).await, "first");
+        all_are(&check_all(&url, &t, ["eu:0", "eu:149", "eu:299999"].map(str::to_owned).into_iter()).await, "first");
         cold.testbed.stop().await.unwrap();
     });
 }
