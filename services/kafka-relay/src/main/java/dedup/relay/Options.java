@@ -160,14 +160,15 @@ final class Options {
         if (!topic.matches("[A-Za-z0-9._-]{1,249}") || topic.matches("\\.\\.?")) {
             throw new IllegalArgumentException("--topic must be the name of a dedup topic, such as orders");
         }
-        if (!urls.stream().allMatch(Options::hasHost)) {
-            throw new IllegalArgumentException("--url must be a URL with a valid host name, such as http://dedup:8080");
+        if (!urls.stream().allMatch(Options::hasValidAddress)) {
+            throw new IllegalArgumentException("--url must have a valid host and port, such as http://dedup:8080");
         }
     }
 
-    private static boolean hasHost(String url) {
+    private static boolean hasValidAddress(String url) {
         try {
-            return new URI(url).getHost() != null;
+            URI uri = new URI(url);
+            return uri.getHost() != null && uri.getPort() <= 65_535;
         } catch (URISyntaxException invalid) {
             return false;
         }

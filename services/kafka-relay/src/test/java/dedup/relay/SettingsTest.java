@@ -39,6 +39,7 @@ class SettingsTest {
                 "--topic=my orders",
                 "--url=http://two words",
                 "--url=http://",
+                "--url=http://localhost:80800",
                 "--group= "
             })
     void rejectsInvalidOptions(String option) {
