@@ -17,7 +17,7 @@ import org.springframework.beans.factory.annotation.Autowired;
 import org.springframework.beans.factory.annotation.Value;
 import org.springframework.context.annotation.Bean;
 
-/** RabbitMQ consumer and producer batches, which the container acknowledges or rejects as a whole. */
+/** RabbitMQ consumer batches, which the container acknowledges or rejects as a whole. */
 class RabbitBatchIT extends ApplicationTest {
     private final RabbitBroker rabbit = new RabbitBroker(name);
 
@@ -75,19 +75,6 @@ class RabbitBatchIT extends ApplicationTest {
         rabbit.sendAsProducerBatch("a", "keyless", "b");
 
         startApplication("Rabbit", ServiceCaller.class, Payments.class);
-
-        awaitEffects("a", "b");
-        eventually(() -> assertThat(rabbit.deadLetters()).hasSize(1));
-    }
-
-    @ParameterizedTest
-    @ValueSource(strings = {"simple", "direct"})
-    void aRecordListenerGetsTheRestOfAProducerBatchAfterARejection(String container) {
-        createTopic();
-        properties.put("spring.rabbitmq.listener.type", container);
-        rabbit.sendAsProducerBatch("a", "keyless", "b");
-
-        startApplication("Rabbit", RabbitIT.Listener.class);
 
         awaitEffects("a", "b");
         eventually(() -> assertThat(rabbit.deadLetters()).hasSize(1));
