@@ -124,7 +124,8 @@ mod tests {
     use std::time::Duration;
 
     use actix_web::body::to_bytes;
-    use futures_util::future::join_all;
+    use futures_util::FutureExt;
+    use futures_util::future::{join, join_all};
 
     use super::*;
 
@@ -134,32 +135,44 @@ mod tests {
         let (scrapes, unsent) = (Scrapes::default(), Arc::new(Unsent::new(1 << 20)));
         let text = async |collect| to_bytes(scrapes.text(&unsent, collect).await?).await.map_err(|error| failed(&error.to_string()));
         let made = Arc::new(AtomicUsize::new(0));
+        // A collection cannot end while the test holds this lock, so every scraper has time to join it.
+        let gate = Arc::new(tokio::sync::Mutex::new(()));
         let collect = || {
-            let made = Arc::clone(&made);
+            let (made, gate) = (Arc::clone(&made), Arc::clone(&gate));
             move || {
-                std::thread::sleep(Duration::from_millis(200));
+                drop(gate.blocking_lock());
                 Ok(Bytes::from(made.fetch_add(1, Ordering::SeqCst).to_string()))
             }
         };
         // Scrapers that give up at once cost one collection between them.
+        let closed = gate.lock().await;
         for _ in 0..50 {
-            tokio::time::timeout(Duration::from_millis(1), text(collect())).await.expect_err("it gave up");
+            assert!(text(collect()).now_or_never().is_none());
         }
-        let told = join_all((0..40).map(|_| text(collect()))).await;
+        let (told, ()) = join(join_all((0..30).map(|_| text(collect()))), async { drop(closed) }).await;
         let (texts, refused): (Vec<_>, Vec<_>) = told.into_iter().partition(Result::is_ok);
-        assert_eq!((texts.len(), refused.len()), (WAITING, 40 - WAITING));
+        assert_eq!((texts.len(), refused.len()), (WAITING, 30 - WAITING));
         assert!(refused.into_iter().all(|refused| refused.is_err_and(|problem| problem.code == Code::Overloaded)));
-        assert!(made.load(Ordering::SeqCst) <= 2, "{made:?}");
+        assert_eq!(made.load(Ordering::SeqCst), 1);
         assert_eq!(text(collect()).await.expect("a new one"), made.load(Ordering::SeqCst).saturating_sub(1).to_string());
         let panics = scrapes.text(&unsent, || panic!("on purpose")).await;
         assert!(panics.is_err_and(|problem| problem.code == Code::Internal));
         text(collect()).await.expect("it goes on");
         // Readers that take their time share one text, and texts that nobody takes are bounded.
-        let large = || Ok(Bytes::from(vec![b'x'; 600 << 10]));
-        let slow = join_all((0..WAITING).map(|_| scrapes.text(&unsent, large))).await;
+        let large = || {
+            let gate = Arc::clone(&gate);
+            scrapes.text(&unsent, move || {
+                drop(gate.blocking_lock());
+                Ok(Bytes::from(vec![b'x'; 600 << 10]))
+            })
+        };
+        let closed = gate.lock().await;
+        let (slow, ()) = join(join_all((0..WAITING).map(|_| large())), async { drop(closed) }).await;
         assert!(slow.iter().all(Result::is_ok));
-        assert!(scrapes.text(&unsent, large).await.is_err_and(|problem| problem.code == Code::Overloaded));
+        assert!(large().await.is_err_and(|problem| problem.code == Code::Overloaded));
         drop(slow);
-        scrapes.text(&unsent, large).await.expect("there is room again");
+        // The collecting thread may hold the text a moment longer than its readers.
+        let has_room = async { while large().await.is_err() {} };
+        tokio::time::timeout(Duration::from_secs(30), has_room).await.expect("there is room again");
     }
 }
