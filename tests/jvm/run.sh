@@ -11,7 +11,7 @@ cd "$(dirname "$0")/../.."
 
 venv=$PWD/target/jvm/venv
 python=$venv/bin/python
-export PYTHONPATH="$PWD/tests/jvm" MAVEN_OPTS='-XX:TieredStopAtLevel=1 -XX:+UseSerialGC'
+export PYTHONPATH="$PWD/tests/jvm"
 
 lint() (
     cd tests/jvm
@@ -52,8 +52,8 @@ if [ $# -gt 0 ]; then
 else
     lint
     quietly 900 mvn --batch-mode --file tests/jvm/pom.xml package
-    # `make soak` repeats these tests on the other Spring Boot version, and every mode of the shop on RocketMQ.
-    for each in spring recipe 'shop --broker kafka' 'shop --broker rocketmq --mode claim --kills 1' relay; do
+    # `make soak` repeats these tests on the other Spring Boot version, and the shop on RocketMQ.
+    for each in spring recipe 'shop --broker kafka' relay; do
         began=$(date +%s)
         # shellcheck disable=SC2086  # a part and its options
         run_part $each

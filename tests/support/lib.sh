@@ -7,6 +7,8 @@ SKIP_STATUS=77
 DEDUP_BIN=$(realpath -m "${DEDUP_BIN:-target/debug/dedup}")
 # Debian installs pgbouncer and nats-server outside a normal user's PATH.
 export DEDUP_BIN PATH="$PATH:/usr/sbin" PYTHONDONTWRITEBYTECODE=1
+# Maven's runs are too short to repay the optimising compiler.
+export MAVEN_OPTS="-XX:TieredStopAtLevel=1 ${MAVEN_OPTS:-}"
 
 has() { command -v "$1" >/dev/null 2>&1; }
 
