@@ -2,6 +2,7 @@
 
 import json
 import os
+import random
 import shutil
 import signal
 import socket
@@ -9,7 +10,7 @@ import subprocess
 import tempfile
 import time
 from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, field
 from http.client import HTTPConnection
 from pathlib import Path
@@ -19,6 +20,8 @@ Json = dict[str, Any]
 
 SECRET = bytes(range(32)).hex()
 TIMEOUT_S = 60
+# Outside the ephemeral range, where any connection could take a port before its server binds it.
+UNUSED_PORTS = random.SystemRandom().sample(range(7_000, 10_000), 3_000)
 # The caller's DEDUP_* and PG* variables must not redirect anything to another server.
 ENVIRONMENT = {"PATH": os.environ["PATH"], "DEDUP_SECRET": SECRET, "PGTZ": "UTC"}
 ROLES = """
@@ -101,8 +104,11 @@ def wait_until(description: str, condition: Callable[[], object]) -> None:
 
 
 def free_port() -> int:
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return int(listener.getsockname()[1])
+    """Returns a free loopback port that no earlier call has returned."""
+    while True:
+        port = UNUSED_PORTS.pop()
+        with suppress(OSError), socket.create_server(("127.0.0.1", port)):
+            return port
 
 
 def postgres_program(name: str) -> Path:

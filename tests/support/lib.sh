@@ -54,8 +54,14 @@ wait_until() {
     done
 }
 
+# Outside the ephemeral range, where any connection could take a port before its server binds it.
 free_port() {
-    python3 -c 'import socket; print(socket.create_server(("127.0.0.1", 0)).getsockname()[1])'
+    python3 -c '
+import contextlib, random, socket
+for port in random.sample(range(7_000, 10_000), 3_000):
+    with contextlib.suppress(OSError), socket.create_server(("127.0.0.1", port)):
+        print(port)
+        break'
 }
 
 # Background processes

@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import random
 import socket
 import subprocess
 import time
@@ -18,16 +19,15 @@ def run(*command, **options):
     return result.stdout
 
 
-_ports = set()
+# Outside the ephemeral range, where any connection could take a port before its server binds it.
+_unused_ports = random.SystemRandom().sample(range(7_000, 10_000), 3_000)
 
 
 def free_port():
     """Returns a free loopback port that no earlier call has returned."""
     while True:
-        with socket.create_server(("127.0.0.1", 0)) as server:
-            port = server.getsockname()[1]
-        if port not in _ports:
-            _ports.add(port)
+        port = _unused_ports.pop()
+        with contextlib.suppress(OSError), socket.create_server(("127.0.0.1", port)):
             return port
 
 
