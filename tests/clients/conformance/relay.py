@@ -26,9 +26,15 @@ class Traffic:
     claims: list = field(default_factory=list)
     extensions: Counter = field(default_factory=Counter)
     refusals: int = 0
+    claim_tokens: list = field(default_factory=list)
+    # Claims whose handlers have ended and whose leases have expired. The relay drops their late extensions.
+    abandoned_tokens: frozenset = frozenset()
+    extensions_in_flight: set = field(default_factory=set)
 
-    def refuse(self, operation):
+    def refuse(self, operation, item):
         """Returns the problem that the fault causes, or None."""
+        if operation == "extend" and item["claim_token"] in self.abandoned_tokens:
+            return UNAVAILABLE
         problems = {("outage", operation): UNAVAILABLE, ("extensions_fail", "extend"): UNAVAILABLE, ("lookups_fail", "lookup"): FORBIDDEN}
         problem = problems.get((self.fault, operation))
         self.refusals += problem is not None
@@ -71,7 +77,17 @@ class Relay(Server):
         operation = request.path.removesuffix("/batch").rpartition("/")[2]
         body = json.loads(request.body or b"null")
         items = body.get("items", [body]) if body else []
-        problems = [self.traffic_of(item).refuse(operation) for item in items]
+        extended = [self.traffic_of(item) for item in items if operation == "extend"]
+        for traffic in extended:
+            traffic.extensions_in_flight.add(request)
+        try:
+            self.serve_items(request, operation, body, items)
+        finally:
+            for traffic in extended:
+                traffic.extensions_in_flight.discard(request)
+
+    def serve_items(self, request, operation, body, items):
+        problems = [self.traffic_of(item).refuse(operation, item) for item in items]
         if problems and all(problems):
             request.respond_json(problems[0]["status"], problems[0])
             return
@@ -98,6 +114,7 @@ class Relay(Server):
             for item, lease_ms, result in zip(items, leases_ms, response.get("results", [response]), strict=True):
                 if "claim_token" in result:
                     self.grants[result["claim_token"]] = item["key"], lease_ms
+                    self.traffic_of(item).claim_tokens.append(result["claim_token"])
         return status, response
 
     def edit_claim(self, claim, traffic):

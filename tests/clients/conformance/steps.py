@@ -141,6 +141,15 @@ class Run:
         wait_until(conditions[event], event)
 
     def step_state(self, expected, key=None):
+        self.wait_for_state(expected, key)
+        if expected in ("in_doubt", "lapsed"):
+            # An extension that was sent before the handler ended or the fault began can arrive late and revive the lease.
+            if all(delivery.done for delivery in self.deliveries):
+                self.traffic.abandoned_tokens = frozenset(self.traffic.claim_tokens)
+            wait_until(lambda: not self.traffic.extensions_in_flight, "the extensions in flight")
+            self.wait_for_state(expected, key)
+
+    def wait_for_state(self, expected, key):
         [state] = wait_until(lambda: {self.state(key)} & {expected, "done", "released"}, f"the state {expected}")
         assert state == expected, f"the key is {state}"
 
