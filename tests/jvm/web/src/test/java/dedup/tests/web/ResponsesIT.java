@@ -57,7 +57,12 @@ class ResponsesIT {
 
     @Test
     void aForwardedResponseIsReplayed() {
-        assertThat(APP.call("/forward").expectStored(200).body()).isEqualTo("run 1 [forwarded]");
+        Call call = APP.call("/forward");
+        HttpResponse<String> first = call.expectFresh(200);
+        assertThat(first.body()).isEqualTo("run 1 [forwarded]");
+        // The container sends a forwarded response before the filter can store it.
+        awaitDone(call);
+        call.expectReplayOf(first);
     }
 
     @ParameterizedTest
