@@ -39,6 +39,12 @@ pub fn of_process(pid: u32) -> Time {
     times(pid)[0]
 }
 
+/// Returns the CPU time of a single-threaded process to the nanosecond, or zero if it is gone.
+pub fn scheduled(pid: u32) -> std::time::Duration {
+    let text = std::fs::read_to_string(format!("/proc/{pid}/schedstat")).unwrap_or_default();
+    std::time::Duration::from_nanos(text.split(' ').next().and_then(|field| field.parse().ok()).unwrap_or(0))
+}
+
 /// Time of the process, and of its ended children: fields 11 to 14 after the parenthesised name, in clock ticks of 1/100 s on every Linux that Debian ships.
 fn times(pid: u32) -> [Time; 2] {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();

@@ -7,6 +7,7 @@
 
 mod cold;
 mod cpu;
+mod database_cpu;
 mod edge;
 mod events;
 mod eventual;
@@ -81,6 +82,8 @@ pub struct BenchArgs {
 enum Part {
     /// Measure the cold tier: bytes per key, and speed and accuracy of filters and archives
     Cold(cold::ColdArgs),
+    /// Compare Postgres CPU time per key with the bare statement, on an empty and an aged home
+    Cpu(database_cpu::CpuArgs),
     /// Compare new-key throughput on a large and a small warm tier
     Growth(growth::GrowthArgs),
     /// Grow one home to a billion keys beside a plain table; takes about an hour and 45 GB of disk
@@ -113,6 +116,7 @@ pub async fn run(args: BenchArgs) -> anyhow::Result<ExitCode> {
         }
         let extras = match part {
             Part::Cold(cold) => cold::measure(cold).await?,
+            Part::Cpu(cpu) => database_cpu::measure(cpu).await?,
             Part::Growth(growth) => growth::measure(growth).await?,
             Part::Scale(scale) => scale::measure(scale).await?,
             Part::Shards(shards) => shards::measure(shards).await?,
@@ -157,7 +161,7 @@ async fn measure_rows(args: &BenchArgs, state: State, report: &mut Option<Report
     let versions = world.versions().await?;
     let report = report.get_or_insert_with(|| Report::new(&args.seconds, &args.rounds, versions));
     if state == State::Steady {
-        steady::fill(&world, &service, args.steady_keys).await?;
+        steady::fill(&world, &service, args.steady_keys, 4).await?;
     }
     let connections: Vec<Option<usize>> =
         if args.connections.is_empty() { vec![None] } else { args.connections.iter().map(|n| Some((*n).into())).collect() };

@@ -11,21 +11,23 @@ use crate::warm::{fill_rows, import_keys, rotate, until, wait_for_filters};
 use crate::world::World;
 
 const SEGMENTS: u64 = 7;
-/// The janitor merges four of these, which leaves four archives.
-const IMPORTS: u64 = 7;
+/// The janitor merges this many archives into one.
+const MERGED: u64 = 4;
 
 /// Stores `keys` keys in the service, a quarter of them as rows, and as many in each of the baseline's tables.
-pub async fn fill(world: &World, service: &Path, keys: u64) -> anyhow::Result<()> {
+/// `archives` is between 3 and 6.
+pub async fn fill(world: &World, service: &Path, keys: u64, archives: u64) -> anyhow::Result<()> {
+    let imports = (archives - (MERGED - 1)) * MERGED + MERGED - 1;
     let region = world.region();
     let (owner, janitor) = (region.postgres.connect("postgres").await, region.postgres.connect("dedup_jan").await);
-    let (rows, archived) = (keys / 4 / SEGMENTS, keys * 3 / 4 / IMPORTS);
-    say(format!("\nsteady state: storing {SEGMENTS} segments of {rows} rows and {IMPORTS} imports of {archived} keys"));
+    let (rows, archived) = (keys / 4 / SEGMENTS, keys * 3 / 4 / imports);
+    say(format!("\nsteady state: storing {SEGMENTS} segments of {rows} rows and {imports} imports of {archived} keys"));
     for n in 0..SEGMENTS {
         let segment: i32 = owner.query_one("SELECT current_segment FROM dedup.layout", &[]).await?.get(0);
         fill_rows(&owner, segment, n * rows, rows).await?;
         rotate(&owner, &janitor).await?;
     }
-    for n in 0..IMPORTS {
+    for n in 0..imports {
         let mut import = Command::new(service);
         import.args(["import", "--topic", world.topic, "--region", "eu", "--config"]);
         import.arg(region.janitor.as_ref().context("no janitor is running")?.config_path());
@@ -36,7 +38,7 @@ pub async fn fill(world: &World, service: &Path, keys: u64) -> anyhow::Result<()
     owner.batch_execute("INSERT INTO peer_pairs SELECT key, true, now() FROM peer ORDER BY key").await?;
     // As in `table::fill`, the index should have the free space of one that grew by random inserts.
     owner.batch_execute("ALTER INDEX peer_pairs_pkey SET (fillfactor = 70); REINDEX TABLE peer_pairs").await?;
-    until(&owner, "SELECT count(*) = 4 AND bool_and(state = 'live') FROM dedup.archives").await?;
+    until(&owner, &format!("SELECT count(*) = {archives} AND bool_and(state = 'live') FROM dedup.archives")).await?;
     for statement in ["VACUUM ANALYZE", "CHECKPOINT"] {
         owner.batch_execute(statement).await?;
     }

@@ -15,9 +15,9 @@ const INDEX_KEYS: &str = "SET maintenance_work_mem = '256MB'; CREATE UNIQUE INDE
 /// Rows that one COPY loads.
 const COPY_ROWS: u64 = 1_000_000;
 
-const INSERT: &str = "INSERT INTO peer SELECT unnest($1::text[]) ON CONFLICT DO NOTHING RETURNING key";
-const CLAIM: &str = "INSERT INTO peer_pairs SELECT unnest($1::text[]), false, now() ON CONFLICT DO NOTHING RETURNING key";
-const COMPLETE: &str = "UPDATE peer_pairs SET done = true, at = now() WHERE key = ANY ($1) RETURNING key";
+pub const INSERT: &str = "INSERT INTO peer SELECT unnest($1::text[]) ON CONFLICT DO NOTHING RETURNING key";
+pub const CLAIM: &str = "INSERT INTO peer_pairs SELECT unnest($1::text[]), false, now() ON CONFLICT DO NOTHING RETURNING key";
+pub const COMPLETE: &str = "UPDATE peer_pairs SET done = true, at = now() WHERE key = ANY ($1) RETURNING key";
 const APPLY_EVENTS: &str = "
     WITH new AS (INSERT INTO peer SELECT unnest($1::text[]) ON CONFLICT DO NOTHING RETURNING key)
     UPDATE peer_entities e SET state = CASE state WHEN 'on' THEN 'off' ELSE 'on' END, version = version + 1

@@ -1,0 +1,186 @@
+//! `dedup bench cpu`: Postgres CPU time per key with one caller, as a multiple of the bare statement.
+
+use std::collections::HashMap;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, ensure};
+use dedup_client::{ForgetAll, TopicPolicy, Window};
+use tokio_postgres::Client;
+
+use crate::report::{Extra, median, say_extra};
+use crate::workload::{Keys, Load, scattered_key};
+use crate::world::{State, World};
+use crate::{cpu, load, steady, table};
+
+/// Options of `dedup bench cpu`.
+#[derive(Debug, clap::Args)]
+pub struct CpuArgs {
+    /// Duration of each measurement in seconds
+    #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u64).range(1..=120))]
+    seconds: u64,
+    /// Number of rounds, alternating dedup and the bare statement; the median is reported
+    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=50))]
+    rounds: u64,
+    /// Keys stored before the rows whose names end in `_aged` are measured
+    #[arg(long, default_value_t = 1_400_000, value_parser = clap::value_parser!(u64).range(1_000..=500_000_000))]
+    aged_keys: u64,
+    /// Run only these rows (comma-separated names)
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    only: Vec<String>,
+    /// Benchmark another dedup executable instead of this one
+    #[arg(long, value_name = "FILE")]
+    service: Option<PathBuf>,
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Caller {
+    Rest(Keys),
+    /// A query that returns one row for each accepted key.
+    Sql(&'static str),
+}
+
+struct Row {
+    /// On the empty and on the aged home, as are the targets.
+    names: [&'static str; 2],
+    targets: [f64; 2],
+    caller: Caller,
+    batch: usize,
+    bare: &'static [&'static str],
+}
+
+const BATCH: usize = 256;
+const INSERT_ONE: &str = "INSERT INTO peer VALUES ($1) ON CONFLICT DO NOTHING RETURNING key";
+const CLAIM_ONE: &str = "INSERT INTO peer_pairs VALUES ($1, false, now()) ON CONFLICT DO NOTHING RETURNING key";
+const COMPLETE_ONE: &str = "UPDATE peer_pairs SET done = true, at = now() WHERE key = $1 RETURNING key";
+const IS_FIRST: &str = "SELECT WHERE dedup.is_first('bench', $1)";
+const CHECK_MANY: &str = "SELECT key FROM dedup.check_many('bench', $1) WHERE verdict = 'first'";
+
+const ROWS: [Row; 6] = [
+    Row { names: ["new_key", "new_key_aged"], targets: [2.5, 3.0], caller: Caller::Rest(Keys::New), batch: 1, bare: &[INSERT_ONE] },
+    Row {
+        names: ["pair", "pair_aged"],
+        targets: [3.0, 3.5],
+        caller: Caller::Rest(Keys::Pairs),
+        batch: 1,
+        bare: &[CLAIM_ONE, COMPLETE_ONE],
+    },
+    Row {
+        names: ["new_batch", "new_batch_aged"],
+        targets: [1.0, 1.2],
+        caller: Caller::Rest(Keys::New),
+        batch: BATCH,
+        bare: &[table::INSERT],
+    },
+    Row {
+        names: ["pair_batch", "pair_batch_aged"],
+        targets: [1.6, 1.8],
+        caller: Caller::Rest(Keys::Pairs),
+        batch: BATCH,
+        bare: &[table::CLAIM, table::COMPLETE],
+    },
+    Row { names: ["is_first", "is_first_aged"], targets: [2.5, 5.0], caller: Caller::Sql(IS_FIRST), batch: 1, bare: &[INSERT_ONE] },
+    Row {
+        names: ["check_many", "check_many_aged"],
+        targets: [1.3, 3.0],
+        caller: Caller::Sql(CHECK_MANY),
+        batch: BATCH,
+        bare: &[table::INSERT],
+    },
+];
+
+/// Measures the chosen rows on an empty home, and then on an aged one.
+pub async fn measure(args: &CpuArgs) -> anyhow::Result<Vec<Extra>> {
+    let known: Vec<&str> = ROWS.iter().flat_map(|row| row.names).collect();
+    for name in &args.only {
+        ensure!(known.contains(&name.as_str()), "unknown row {name} in --only; valid rows: {}", known.join(", "));
+    }
+    let service = args.service.as_deref().map_or_else(std::env::current_exe, std::path::absolute)?;
+    let mut extras = Vec::new();
+    for (column, state) in [State::Empty, State::Steady].into_iter().enumerate() {
+        let is_chosen = |row: &&Row| args.only.is_empty() || args.only.iter().any(|name| name == row.names[column]);
+        if !ROWS.iter().any(|row| is_chosen(&row)) {
+            continue;
+        }
+        let world = World::start(&service, state).await.context("cannot start the benchmark servers")?;
+        if state == State::Steady {
+            forget_another_topic(&world).await?;
+            steady::fill(&world, &service, args.aged_keys, 6).await?;
+        }
+        for row in ROWS.iter().filter(is_chosen) {
+            let extra = measure_row(&world, row, column, args).await?;
+            say_extra(&extra);
+            extras.push(extra);
+        }
+        world.stop().await?;
+    }
+    Ok(extras)
+}
+
+async fn forget_another_topic(world: &World) -> anyhow::Result<()> {
+    let client = dedup_client::Client::new(&world.region().instances[0].url())?.with_timeout(Duration::from_secs(30));
+    client.put_topic("other", &TopicPolicy { window_ms: Some(Window::Ms(86_400_000)), ..TopicPolicy::default() }).await?;
+    client.forget_all("other", &ForgetAll { group: None, reason: "benchmark".into() }).await?;
+    Ok(())
+}
+
+async fn measure_row(world: &World, row: &Row, column: usize, args: &CpuArgs) -> anyhow::Result<Extra> {
+    let postgres = &world.region().postgres;
+    let (observer, caller, bare) =
+        (postgres.connect("postgres").await, postgres.connect("postgres").await, postgres.connect("postgres").await);
+    // A plan that is made for a nearly empty table must still use its index.
+    bare.batch_execute("SET enable_seqscan = off").await?;
+    let (mut ours, mut baseline, mut ratios) = (Vec::new(), Vec::new(), Vec::new());
+    for _ in 0..args.rounds {
+        let work = async {
+            match row.caller {
+                Caller::Sql(query) => run_statements(&caller, &[query], row.batch, args.seconds).await,
+                Caller::Rest(keys) => {
+                    let load = Load { keys, batch: row.batch, connections: 1 };
+                    let outcome = load::run(world.port(), world.topic, "eu", load, args.seconds, rand::random()).await?;
+                    Ok(outcome.latency_us.len() * row.batch as u64)
+                }
+            }
+        };
+        let our_us = us_per_key(&observer, work).await?;
+        let bare_us = us_per_key(&observer, run_statements(&bare, row.bare, row.batch, args.seconds)).await?;
+        ours.push(our_us);
+        baseline.push(bare_us);
+        ratios.push(our_us / bare_us);
+    }
+    let note = format!("target {}; {:.1} µs per key, bare {:.1} µs", row.targets[column], median(&mut ours), median(&mut baseline));
+    Ok(Extra { name: row.names[column], value: median(&mut ratios), unit: "×", note })
+}
+
+/// Runs the statements in turn on new keys, and returns the number of keys.
+async fn run_statements(client: &Client, texts: &[&str], batch: usize, seconds: u64) -> anyhow::Result<u64> {
+    let statements = futures_util::future::try_join_all(texts.iter().map(|text| client.prepare(text))).await?;
+    let until = Instant::now() + Duration::from_secs(seconds);
+    let mut done = 0;
+    while Instant::now() < until {
+        let keys: Vec<String> = (0..batch).map(|_| format!("eu:{}", scattered_key(rand::random()))).collect();
+        for statement in &statements {
+            let rows = if batch == 1 { client.query(statement, &[&keys[0]]).await? } else { client.query(statement, &[&keys]).await? };
+            ensure!(rows.len() == batch, "{} of {batch} new keys were accepted", rows.len());
+        }
+        done += batch as u64;
+    }
+    Ok(done)
+}
+
+/// Divides the CPU time that the backends use during `work` by the number of keys that it returns.
+async fn us_per_key(observer: &Client, work: impl Future<Output = anyhow::Result<u64>>) -> anyhow::Result<f64> {
+    let before = backend_times(observer).await?;
+    let keys = work.await?;
+    let after = backend_times(observer).await?;
+    let used: Duration = after.iter().map(|(pid, time)| time.saturating_sub(before.get(pid).copied().unwrap_or_default())).sum();
+    ensure!(!used.is_zero(), "cannot read the CPU time of the Postgres backends from /proc");
+    Ok(used.as_secs_f64() * 1e6 / keys as f64)
+}
+
+async fn backend_times(observer: &Client) -> anyhow::Result<HashMap<u32, Duration>> {
+    let backends = "SELECT pid FROM pg_stat_activity
+        WHERE backend_type = 'client backend' AND usename <> 'dedup_jan' AND pid <> pg_backend_pid()";
+    let pids = observer.query(backends, &[]).await?.into_iter().map(|row| row.get::<_, i32>(0).unsigned_abs());
+    Ok(pids.map(|pid| (pid, cpu::scheduled(pid))).collect())
+}
