@@ -22,6 +22,7 @@ mod distance;
 mod documents;
 mod edge;
 mod edges;
+mod equal_keys;
 mod filter;
 mod fitness;
 mod forget;

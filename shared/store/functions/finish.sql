@@ -100,12 +100,12 @@ DECLARE
   v_now  bigint := dedup.now_ms();
   v_ends int := dedup.t_in(p_origin, v_now);
 BEGIN
-  -- What was forgotten with its topic or group is not told by its row.
-  IF EXISTS (SELECT 1 FROM dedup.floors) THEN RETURN; END IF;
   WITH ended AS (
     UPDATE dedup.claims c SET meta = dedup.completed_meta(c.meta, i.failed, i.hash IS NOT NULL), ends = v_ends
       FROM unnest(p_digest, p_fence, p_failed, p_hash) WITH ORDINALITY i(digest, fence, failed, hash, n)
       WHERE c.segment_id = p_current AND c.digest = i.digest AND c.fence = i.fence AND dedup.is_open(c.meta)
+        -- A claim from before the latest forget-all may be forgotten, which finish_one checks.
+        AND i.fence >= (SELECT coalesce(max(o.fence), 0) FROM dedup.floors o)
       RETURNING i.n, c.digest, c.fence, c.request_hash, c.fingerprint, c.first_seen, c.expires, c.meta)
   SELECT array_agg(e.n::int),
          array_agg((0, e.digest, e.fence, e.request_hash, e.fingerprint, dedup.t_out(p_origin, e.first_seen), dedup.t_out(p_origin, e.expires), v_now, e.meta, v_now)::dedup.fact)

@@ -3,9 +3,10 @@
 //! Architecture invariant: SQL and Redis are spoken here and nowhere else. The home alone says `first`; the tiers above it only ever hold
 //! committed, immutable facts (`tiers`), so losing one costs latency and never a verdict.
 //!
-//! The floors, from above: `ladder`, `topics`, `home`, `batching`, `tiers`, `postgres`, `model`, `tools`. Each knows only those below it.
+//! The floors, from above: `claims`, `ladder`, `topics`, `home`, `batching`, `tiers`, `postgres`, `model`, `tools`. Each knows only those below it.
 
 mod batching;
+mod claims;
 mod doctor;
 mod home;
 mod janitor;
@@ -17,6 +18,7 @@ mod tiers;
 mod tools;
 mod topics;
 
+pub use claims::equal_keys::BatchResult;
 pub use doctor::{Finding, Grade, HomeProbe, HomeReport, home_secret, probe_home, probe_redis};
 pub use home::{Around, Figures, HomeHealth, HomeSettings, Homes, TopicCopy};
 pub use janitor::{

@@ -286,7 +286,7 @@ impl<'a> Key<'a> {
         self.found.append(&mut wrong);
     }
 
-    /// I8: of equal keys in one batch the lowest asks, the others are its duplicates.
+    /// I8: of equal keys in one batch, an item can be first only after mismatches.
     fn batches(&mut self) {
         let mut batches: HashMap<u64, Vec<(u32, &Op)>> = HashMap::new();
         for op in self.ops.iter().filter(|op| is_question(op)) {
@@ -296,14 +296,17 @@ impl<'a> Key<'a> {
         }
         for mut items in batches.into_values().filter(|items| items.len() > 1) {
             items.sort_by_key(|(index, _)| *index);
-            let first = |op: &Op| op.answer().is_some_and(|a| a.verdict == Verdict::First);
-            if let Some((_, op)) = items.iter().skip(1).find(|(_, op)| first(op)) {
+            let has = |op: &Op, verdict| op.answer().is_some_and(|a| a.verdict == verdict);
+            let mut after_mismatches = items.iter().skip_while(|(_, op)| has(op, Verdict::Mismatch)).skip(1);
+            if let Some((_, op)) = after_mismatches.find(|(_, op)| has(op, Verdict::First)) {
                 self.fail("I8", "a later item of a batch was first, not the lowest", &[items[0].1, op]);
             }
-            for (_, op) in items.iter().skip(1) {
-                let wrong = op.answer().and_then(|a| a.of_index).is_some_and(|of| of != items[0].0);
-                if wrong {
-                    self.fail("I8", "an item is said to be the duplicate of another than the lowest", &[items[0].1, op]);
+            let mut decided = items[0];
+            for (index, op) in items.iter().skip(1) {
+                match op.answer().and_then(|a| a.of_index) {
+                    Some(of) if of != decided.0 => self.fail("I8", "of_index does not name the latest decided item", &[decided.1, op]),
+                    None if has(decided.1, Verdict::Mismatch) => decided = (*index, op),
+                    _ => {}
                 }
             }
         }

@@ -15,7 +15,6 @@ use super::ok;
 use crate::auth::Caller;
 use crate::auth::quota;
 use crate::dispatch::disconnect;
-use crate::dispatch::fold;
 use crate::http::body;
 use crate::http::connections;
 use crate::http::problem::{Code, Problem};
@@ -183,28 +182,11 @@ impl Begun {
             }));
         }
         let queries: Vec<&Query<'_>> = questions.iter().map(|q: &Question<'_>| &q.query).collect();
-        let mut leaders = fold::leaders(&queries);
-        let mut asking: Vec<usize> = (0..queries.len()).filter(|i| leaders[*i].is_none()).collect();
         traces::note(policy.topic.as_str(), op.as_str(), queries.len());
-        let mut answers: Vec<Option<Result<Answer, Refusal>>> = vec![None; queries.len()];
-        while !asking.is_empty() {
-            let asked: Vec<&Query<'_>> = asking.iter().map(|i| queries[*i]).collect();
-            let found = service.ladder.ask(&policy.topic, &asked, self.deadline).await;
-            for (i, answer) in asking.iter().zip(found) {
-                answers[*i] = Some(answer);
-            }
-            asking = fold::own_askers(&mut leaders, &answers, &queries, policy);
-        }
-        for (i, leader) in leaders.iter().enumerate() {
-            if let Some(leader) = leader
-                && let Some(found) = &answers[*leader]
-            {
-                answers[i] = Some(found.as_ref().map(|a| fold::follow(a, queries[i], policy)).map_err(|refusal| *refusal));
-            }
-        }
-        let decided = queries.iter().zip(&answers).filter_map(|(q, a)| a.as_ref().and_then(|a| a.as_ref().ok()).map(|a| (q.key.home(), a)));
+        let answers = service.ladder.decide_batch(policy, &queries, self.deadline).await;
+        let decided = queries.iter().zip(&answers).filter_map(|(query, result)| Some((query.key.home(), result.answer.as_ref().ok()?)));
         service.decisions.count_answers(&policy.topic, op, decided);
-        let deepest = answers.iter().flatten().flatten().map(|a| a.tier).max().unwrap_or(Tier::Warm);
+        let deepest = answers.iter().flat_map(|result| &result.answer).map(|a| a.tier).max().unwrap_or(Tier::Warm);
         service.decisions.took(op, deepest, self.at.elapsed());
 
         let mut counts = Counts::default();
@@ -220,19 +202,18 @@ impl Begun {
                     }
                 };
                 let question = &questions[n];
-                let answer = match answers[n].as_ref() {
-                    Some(Ok(answer)) => {
+                let answer = match &answers[n].answer {
+                    Ok(answer) => {
                         count(&mut counts, answer.verdict);
                         Some(answer)
                     }
-                    Some(Err(refusal)) => {
+                    Err(refusal) => {
                         *(if refusal.kind.is_mistake() { &mut counts.invalid } else { &mut counts.undecided }) += 1;
                         match undecided(service, &self.caller, policy, op, question, *refusal) {
                             Ok(()) => None,
                             Err(problem) => return problem_item(&problem),
                         }
                     }
-                    None => return problem_item(&Problem::new(Code::Internal, "the store returned no result for this item")),
                 };
                 if detail != Detail::Full {
                     let told = answer.map_or(UNDECIDED, |answer| answer.verdict.as_str());
@@ -247,7 +228,7 @@ impl Begun {
                 }
                 let mut shaped = shape(service, policy, answer, question);
                 if let Some(answer) = answer {
-                    shaped.of_index = leaders[n].filter(|_| answer.verdict != Verdict::OutsideWindow).map(|l| index_of[l]);
+                    shaped.of_index = answers[n].derived_from.filter(|_| answer.verdict != Verdict::OutsideWindow).map(|l| index_of[l]);
                     result_bytes += answer.record.result.as_ref().map_or(0, |r| r.weight());
                     if result_bytes > BATCH_RESULT_BYTES && shaped.result.take().is_some() {
                         shaped.result_omitted = Some(true);

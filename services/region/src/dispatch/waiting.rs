@@ -8,12 +8,10 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use dedup_core::{Digest, TopicPolicy, Verdict};
+use dedup_core::{Digest, Question, TopicPolicy, Verdict};
 use dedup_store::{Answer, Applied, Query, Refusal};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-
-use crate::dispatch::fold;
 
 /// Pause between two looks at a key.
 const STEP: Duration = Duration::from_millis(100);
@@ -105,7 +103,8 @@ impl Waiting {
                 },
                 () = tokio::time::sleep(left(until)) => {
                     let seen = line.seen.lock().expect("no panic while held").clone();
-                    return Ok(seen.map_or(answer, |seen| fold::follow(&seen, query, policy)));
+                    let question = Question { request: None, rules: policy.rules(), ..query.question() };
+                    return Ok(seen.and_then(|seen| seen.for_next_request(&question)).unwrap_or(answer));
                 }
             }
             if answer.verdict != Verdict::InProgress || left(until) < LEAST {

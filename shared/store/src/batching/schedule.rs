@@ -34,8 +34,8 @@ const OVERTAKING_MAX: usize = 2;
 /// Only items of one class share a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Class {
-    /// Selects the SQL function.
-    pub kind: u8,
+    /// Selects the SQL function, and the home that a fallback home decides for.
+    pub kind: u32,
     /// A hash of the topic, if the item is part of a large request. Such calls can be slow, so other topics stay out of them.
     pub large_topic: Option<u64>,
 }

@@ -31,7 +31,7 @@ impl Work for Apply {
         ask.events.iter().fold(0, |all, event| all.rotate_left(7) ^ event.request.get())
     }
 
-    fn kind(_: &EntityEvents) -> u8 {
+    fn kind(_: &EntityEvents) -> u32 {
         0
     }
 

@@ -34,7 +34,7 @@ pub trait Work: Send + Sync + 'static {
     /// What repetitions of one request have in common; of different requests it differs.
     fn request(ask: &Self::Ask) -> i64;
     /// Only questions of one kind share a call.
-    fn kind(ask: &Self::Ask) -> u8;
+    fn kind(ask: &Self::Ask) -> u32;
     /// The most work that it brings into its call, in units of one new key.
     fn size(_: &Self::Ask) -> usize {
         1
@@ -79,8 +79,8 @@ impl Work for Decide {
         ask.request.get()
     }
 
-    fn kind(ask: &Ask) -> u8 {
-        ask.absent.as_ref().map_or(0, |absent| u8::try_from(absent.id.0 + 1).unwrap_or(u8::MAX))
+    fn kind(ask: &Ask) -> u32 {
+        ask.absent.as_ref().map_or(0, |absent| u32::from(absent.id.0) + 1)
     }
 
     async fn prepare(client: &deadpool_postgres::Client) -> Result<(), CallError> {
@@ -110,21 +110,7 @@ impl Work for Decide {
         if sabotage::is("followers-inherit") && leader.verdict == Verdict::First {
             return Some(leader.clone());
         }
-        let question = ask.question();
-        let mut answer = answer_of(
-            judge(&leader.record, &question, leader.at_ms),
-            &leader.record,
-            &question,
-            leader.at_ms,
-            if leader.tier == Tier::Cold { Tier::Cold } else { Tier::Warm },
-            leader.basis,
-            leader.digest,
-        )?;
-        answer.owner.clone_from(&leader.owner);
-        if matches!(answer.verdict, Verdict::InDoubt | Verdict::Exhausted) {
-            answer.previous.clone_from(&leader.previous);
-        }
-        Some(answer)
+        leader.for_next_request(&ask.question())
     }
 
     fn is_void(_: &Answer) -> bool {
@@ -207,7 +193,7 @@ impl Work for End {
         (ask.token.fence.0 << 2) | i64::from(end(ask))
     }
 
-    fn kind(ask: &Finish) -> u8 {
+    fn kind(ask: &Finish) -> u32 {
         // What was granted for another home is ended in its journal.
         if ask.token.decided_in.is_some() { end(ask) | 4 } else { end(ask) }
     }
@@ -252,7 +238,7 @@ impl Work for End {
 }
 
 /// Which of the three it is.
-fn end(ask: &Finish) -> u8 {
+fn end(ask: &Finish) -> u32 {
     match ask.op {
         FinishOp::Complete { .. } => 0,
         FinishOp::Release { .. } => 1,

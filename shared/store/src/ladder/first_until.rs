@@ -11,7 +11,7 @@ const CLOCK_MARGIN_MS: i64 = 60_000;
 
 /// How one question is bounded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Bounds {
+pub(crate) struct Bounds {
     /// Home time in ms; `None`: a key of which nothing is remembered is always first.
     pub first_until_ms: Option<i64>,
     /// The window to ask for, if not the topic's.
@@ -20,7 +20,7 @@ pub(super) struct Bounds {
 
 /// Two things bound it, and the earlier one counts: the age of the message (a record is remembered for a window from its first sight, which came no earlier than the
 /// message was made; after that it may have been done and forgotten), and the expiry of an issued key. `Err`: the topic takes issued keys, and this is none.
-pub(super) fn bounds(home: &Home, policy: &TopicPolicy, secret: &Secret, query: &Query<'_>) -> Result<Bounds, Refusal> {
+pub(crate) fn bounds(home: &Home, policy: &TopicPolicy, secret: &Secret, query: &Query<'_>) -> Result<Bounds, Refusal> {
     let window = query.window.unwrap_or(policy.window);
     let aged = query.sent_at_ms.and_then(|sent| match query.window.unwrap_or_else(|| policy.window_since(sent)) {
         Window::Ms(ms) => Some(sent.saturating_add(ms)),

@@ -2,7 +2,7 @@
 
 mod conflicts;
 mod events;
-mod first_until;
+pub(crate) mod first_until;
 mod following;
 mod issue;
 mod operators;
@@ -130,7 +130,7 @@ impl Ladder {
         &self.inner.secret
     }
 
-    /// Answers questions of one topic, in order. Equal (group, key) in `queries` are the caller's business to fold.
+    /// Answers questions of one topic, in order. The keys must differ; see [`Self::decide_batch`].
     pub async fn ask(&self, topic: &Topic, queries: &[&Query<'_>], deadline: Instant) -> Vec<Result<Answer, Refusal>> {
         let mut answers: Vec<Option<Result<Answer, Refusal>>> = vec![None; queries.len()];
         let homes = by_home(queries.iter().map(|query| query.key.home()));

@@ -37,7 +37,7 @@ impl Waiting for Question {
     }
 
     fn class(&self) -> Class {
-        Class { kind: self.kind, large_topic: None }
+        Class { kind: self.kind.into(), large_topic: None }
     }
 
     fn gives_up(&self, _: Instant) -> bool {

@@ -1,0 +1,3 @@
+//! Checks and claims, and the completion, release or extension of a claim.
+
+pub mod equal_keys;
