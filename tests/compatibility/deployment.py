@@ -123,6 +123,30 @@ def dump(url: str, *options: str) -> str:
     return "".join(line for line in lines if not line.startswith((r"\restrict", r"\unrestrict")))
 
 
+class Session:
+    """An open `psql` process, for queries that run too often to start one each time."""
+
+    def __init__(self, url: str) -> None:
+        self._process = subprocess.Popen(
+            [postgres_program("psql"), "-XqAt", "-vON_ERROR_STOP=1", url],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            text=True,
+            env=ENVIRONMENT,
+        )
+
+    def value(self, query: str) -> str:
+        """Runs a query that returns one row."""
+        assert self._process.stdin and self._process.stdout
+        print(f"{query};", file=self._process.stdin, flush=True)
+        if not (line := self._process.stdout.readline()):
+            raise RuntimeError(f"psql failed: {query}")
+        return str(line).strip()
+
+    def close(self) -> None:
+        self._process.communicate()
+
+
 @dataclass
 class Instance:
     """A running `dedup serve`."""

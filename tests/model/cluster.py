@@ -1,7 +1,6 @@
 """Three regions, each with a home database, a Redis server, an instance and a janitor."""
 
 import json
-import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager
 from itertools import permutations
@@ -9,15 +8,7 @@ from pathlib import Path
 
 from api import Api, wait_for
 from clock import ARCHIVE_ROUNDING_MS, Clock
-from deployment import (
-    ENVIRONMENT,
-    Deployment,
-    background,
-    deploy,
-    free_port,
-    postgres_program,
-    run,
-)
+from deployment import Deployment, Session, background, deploy, free_port, run
 from link import Link
 
 REGIONS = ["ap", "eu", "us"]
@@ -52,30 +43,6 @@ prefixes = ["{home}"]
 postgres = "host=127.0.0.1 port={port} user=dedup_svc dbname={database}"
 connections = 1
 """
-
-
-class Session:
-    """An open `psql` process, for queries that run too often to start one each time."""
-
-    def __init__(self, url: str) -> None:
-        self._process = subprocess.Popen(
-            [postgres_program("psql"), "-XqAt", "-vON_ERROR_STOP=1", url],
-            stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
-            text=True,
-            env=ENVIRONMENT,
-        )
-
-    def value(self, query: str) -> str:
-        """Runs a query that returns one row."""
-        assert self._process.stdin and self._process.stdout
-        print(f"{query};", file=self._process.stdin, flush=True)
-        if not (line := self._process.stdout.readline()):
-            raise RuntimeError(f"psql failed: {query}")
-        return str(line).strip()
-
-    def close(self) -> None:
-        self._process.communicate()
 
 
 class Cluster:

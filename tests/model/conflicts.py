@@ -57,21 +57,21 @@ def is_archived(key: Key, side: Json) -> bool:
     return any(grant.record.may_be_archived for grant in key.grants.values())
 
 
-def find_key(conflict: Json, by_time: dict[int, Key]) -> Key | None:
+def find_key(conflict: Json, by_time: dict[int, list[Key]]) -> Key | None:
     """Finds the key by its grants, because the conflict of a forgotten key does not name it."""
     for side in conflict["sides"]:
-        key = by_time.get(side["first_seen_at"])
-        if key and key.grants[side["first_seen_at"]].fence == side.get("fence"):
-            return key
+        for key in by_time.get(side["first_seen_at"], []):
+            grant = key.grants[side["first_seen_at"]]
+            if (grant.decided_in, grant.fence) == (side["decided_in"], side.get("fence")):
+                return key
     # Resolving a claim changes its fence.
-    one, other = (by_time.get(side["first_seen_at"]) for side in conflict["sides"])
+    one, other = (by_time.get(side["first_seen_at"], []) for side in conflict["sides"])
     return next(
         (
-            k
-            for k in (one, other)
-            if k
-            and (one is other or k.name == conflict.get("key"))
-            and (k.topic.name, k.group) == (conflict["topic"], conflict["group"])
+            key
+            for key in one + other
+            if (key.name == conflict["key"] if conflict.get("key") else key in one and key in other)
+            and (key.topic.name, key.group) == (conflict["topic"], conflict["group"])
         ),
         None,
     )
@@ -117,7 +117,11 @@ class ConflictAudit:
         if again:
             since = min([since, *(min(key.grants) for key in keys if key.grants)])
         self._last_read = now
-        by_time = {first_seen: key for key in keys for first_seen in key.grants}
+        # The grants of one batch share a time.
+        by_time: dict[int, list[Key]] = defaultdict(list)
+        for key in keys:
+            for first_seen in key.grants:
+                by_time[first_seen].append(key)
         found: dict[Key, dict[str, Json]] = defaultdict(dict)
         for key, listed in self._listed.items():
             found[key] = {name: c for name, c in listed.items() if c["found_at"] < since}

@@ -15,16 +15,18 @@ from world import World
 
 
 def draw_ending(world: World) -> tuple[str, Json]:
+    action = world.random.choices(["release", "complete", "extend"], weights=[6, 3, 1])[0]
+    return action, draw_body(world, action)
+
+
+def draw_body(world: World, action: str) -> Json:
     random = world.random
-    action = random.choices(["release", "complete", "extend"], weights=[6, 3, 1])[0]
     if action == "extend":
-        return action, {"lease_ms": random.choice(LEASES_MS)}
+        return {"lease_ms": random.choice(LEASES_MS)}
     if action == "release":
-        return action, {}
+        return {}
     body: Json = {"outcome": random.choices(["succeeded", "failed"], weights=[3, 1])[0]}
-    return action, body | (
-        {"result": {"body": random.choice("xy")}} if random.random() < 0.5 else {}
-    )
+    return body | ({"result": {"body": random.choice("xy")}} if random.random() < 0.5 else {})
 
 
 def end_claim(world: World, key: Key) -> str | None:
@@ -42,9 +44,14 @@ def release_old_claims(world: World, key: Key) -> Iterator[str]:
             yield "release-old"
 
 
-def send_ending(world: World, key: Key, grant: Grant, action: str, body: Json) -> str | None:
+def is_ending_racing(world: World, key: Key, grant: Grant) -> bool:
+    """Returns whether the response to a token depends on when a journal entry is delivered."""
     in_transit = key.in_transit(world.cluster.reaches, world.now)
-    if in_transit and (grant in in_transit or grant not in key.journal):
+    return bool(in_transit) and (grant in in_transit or grant not in key.journal)
+
+
+def send_ending(world: World, key: Key, grant: Grant, action: str, body: Json) -> str | None:
+    if is_ending_racing(world, key, grant):
         return None
     region = world.random.choice(
         [region for region in REGIONS if world.cluster.reaches(region, grant.decided_in)]

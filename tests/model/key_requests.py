@@ -77,12 +77,22 @@ def send(world: World, key: Key, request: Request) -> bool:
         return False
     allowed = deciders(world, key, region)
     path = f"/v1/topics/{key.topic.name}/{'claims' if request.lease_ms else 'checks'}"
+    response = world.post(key, region, path, body_of(key, request), may_fail=UNAVAILABLE in allowed)
+    if response.get("http_status") != 503:
+        check_response(world, key, region, allowed, request, response)
+    return True
+
+
+def body_of(key: Key, request: Request) -> Json:
     fields = {name: value for name, value in asdict(request).items() if value is not None}
-    body = {"key": key.name, "group": key.group} | fields
-    response = world.post(key, region, path, body, may_fail=UNAVAILABLE in allowed)
+    return {"key": key.name, "group": key.group} | fields
+
+
+def check_response(
+    world: World, key: Key, region: str, allowed: set[str], request: Request, response: Json
+) -> None:
+    """`allowed` holds the key's `deciders` from before the request."""
     decider = response.get("decided_in", key.home)
-    if response.get("http_status") == 503:
-        return True
     if response.get("tier") in ("local", "hot"):
         check_cached(world, key, region, request, response)
     elif decider in allowed:
@@ -92,7 +102,6 @@ def send(world: World, key: Key, request: Request) -> bool:
         raise UnknownOutcomeError
     else:
         raise ViolationError("routing", "the wrong home decided", f"expected one of {allowed}")
-    return True
 
 
 def check_cached(world: World, key: Key, region: str, request: Request, response: Json) -> None:

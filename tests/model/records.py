@@ -26,7 +26,7 @@ class Record:
     """What one home stores for a key or an event id. Times are in milliseconds."""
 
     request: Request
-    # No two operations share a millisecond, so this also identifies the grant.
+    # No two operations share a millisecond, so this also identifies one of a key's grants.
     first_seen: int
     expires: int
     # The end of the lease, or the time of the completion or release.

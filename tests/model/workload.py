@@ -5,6 +5,7 @@ from random import Random
 from typing import TypeVar
 
 import admin
+import batches
 import event_requests
 import key_endings
 import key_requests
@@ -18,6 +19,9 @@ KEY_OPERATIONS: dict[Callable[[World, Key], str | None], float] = {
     key_requests.check: 4,
     key_requests.claim: 34,
     key_requests.retry: 18,
+    batches.check: 3,
+    batches.claim: 8,
+    batches.end_claims: 5,
     key_endings.end_claim: 38,
     key_endings.look_up: 3,
     key_endings.resolve: 3,
@@ -32,6 +36,7 @@ ENTITY_OPERATIONS: dict[Callable[[World, Entity], str | None], float] = {
 }
 KINDS = {
     *["check", "claim", "retry", "complete", "release", "release-old", "extend", "lookup"],
+    *["check-batch", "claim-batch", "complete-batch", "release-batch", "extend-batch"],
     *["resolve", "force-release", "forget-key", "forget-group", "forget-topic", "forget-range"],
     *["event", "late-event", "redeliver-event", "retry-event", "lookup-entity"],
     *["complete-event", "release-event", "extend-event"],

@@ -21,6 +21,8 @@ GROUPS = ["default", "other"]
 KEYS, ENTITIES = 40, 9
 # Keys and entities are replaced after this many operations, which keeps histories readable.
 LIFETIME = 60
+# After this long, an instance may repeat a call to a home and get its own result back as a replay.
+STALL_S = 2
 
 
 class UnknownOutcomeError(Exception):
@@ -93,12 +95,9 @@ class World:
             response = self.cluster.apis[region].send("POST", path, body)
             entry = (self.now, f"{call} -> {show(response)}")
             subject.history += [] if entry in subject.history[-1:] else [entry]
-            self.responses.update(response[n] for n in ("verdict", "code", "tier") if n in response)
-            if response.get("replayed") and time.monotonic() - sent > 2:
-                # After a timeout, the instance repeats the call and gets its own result back.
+            self.note_response(subject, region, response)
+            if response.get("replayed") and time.monotonic() - sent > STALL_S:
                 raise UnknownOutcomeError
-            if response.get("tier") in ("warm", "cold") and not response.get("decided_in"):
-                self.heard[region, subject.home] = self.now
             if response.get("http_status") != 503:
                 return response
             if response.get("applied") != "no":
@@ -109,6 +108,11 @@ class World:
             if unexplained == 20 or time.monotonic() > deadline:
                 raise ViolationError("availability", f"{response['code']} does not end")
             time.sleep(0.05)
+
+    def note_response(self, subject: Subject, region: str, response: Json) -> None:
+        self.responses.update(response[n] for n in ("verdict", "code", "tier") if n in response)
+        if response.get("tier") in ("warm", "cold") and not response.get("decided_in"):
+            self.heard[region, subject.home] = self.now
 
     def _is_steady(self, region: str) -> bool:
         """Returns whether an instance has had a correct view of its homes for two seconds."""
