@@ -121,7 +121,7 @@ fn case_b1_a_take_over_never_overwrites_a_finished_record() {
 }
 
 /// Case B3 and P5: only the current fence ends a claim; anything else is `lease-lost` and changes nothing.
-/// Seen to fail when `finish_one` compares the digest alone.
+/// Seen to fail when `finish_claim` compares the digest alone.
 #[test]
 fn case_b3_p5_an_old_token_frees_nobodys_claim() {
     run(async {

@@ -12,6 +12,7 @@ mod kept_results;
 mod life;
 mod month;
 mod rotations;
+mod stored_filters;
 mod tables;
 
 use std::process::Output;

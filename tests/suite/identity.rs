@@ -200,7 +200,7 @@ fn digests_agree_between_rust_and_sql() {
 #[test]
 fn judgements_agree_between_rust_and_sql() {
     run(async {
-        use dedup_core::{Fence, Fingerprint, Outcome, Question, Record, RequestHash, Rules, State, judge};
+        use dedup_core::{Fence, Fingerprint, Outcome, Record, RequestHash, RequestTerms, Rules, State, judge};
         let owner = shared().await.region("eu").postgres.connect("dedup_owner").await;
         let statement = owner.prepare("SELECT dedup.judge_v2($1, $2, $3, $4, $5, $6, $7, $8, $9, $10)").await.unwrap();
         let mut compared = 0;
@@ -227,7 +227,7 @@ fn judgements_agree_between_rust_and_sql() {
                                     for (max_attempts, hold, machine) in
                                         [(0, false, false), (1, false, false), (2, true, false), (0, false, true)]
                                     {
-                                        let question = Question {
+                                        let question = RequestTerms {
                                             claim,
                                             request: RequestHash::from_stored(request),
                                             fingerprint: Fingerprint::from_stored(given),

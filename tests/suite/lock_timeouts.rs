@@ -1,11 +1,13 @@
 //! Postgres can report an expired `lock_timeout` as a cancellation. Both mean "rolled back, retry".
 
-use dedup_testbed::Testbed;
+use std::time::Duration;
+
+use dedup_testbed::{Testbed, wait_until};
 use serde_json::json;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, Error};
 
-use crate::api::{check, claim, complete, post, topic};
+use crate::api::{check, claim, complete, metrics, post, series, settled, topic};
 use crate::harness::{options, run};
 
 /// Asserts that a contended SQL call failed with a lock timeout, in either of its forms.
@@ -65,6 +67,35 @@ fn a_lock_timeout_reported_as_a_cancellation_is_retried() {
         // A statement timeout has the same SQLSTATE, but retrying it would only add load.
         on_next_write(&admin, "RAISE query_canceled USING MESSAGE = 'canceling statement due to statement timeout'").await;
         check(&url, &topic, json!({"key": "eu:d"})).await.fails(503, "store-unavailable");
+        testbed.stop().await.unwrap();
+    });
+}
+
+/// An open transaction stands in for another instance's call that gets no CPU time.
+#[test]
+fn a_batch_waits_for_a_slow_call_of_another_instance() {
+    run(async {
+        let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();
+        let url = testbed.region("eu").instances[0].url();
+        let topic = topic(&url, "contended").await;
+        let mut owner = testbed.region("eu").postgres.connect("dedup_owner").await;
+        let sql = "SELECT home_id, secret_id, dedup.digest_v1($1, 0, 'default', 0, 'eu:a') FROM dedup.home";
+        let row = owner.query_one(sql, &[&topic]).await.unwrap();
+        let slow_call = owner.transaction().await.unwrap();
+        crate::rotation::ask(&slow_call, &(row.get(0), row.get(1)), &topic, &[row.get(2)], &[], &[]).await.unwrap();
+
+        let (path, items) = (format!("/v1/topics/{topic}/checks/batch"), json!({"items": [{"key": "eu:a"}, {"key": "eu:b"}]}));
+        let commit = async {
+            // Eight retries take longer than a batch waits for an application's transaction.
+            wait_until("the key is retried", Duration::from_secs(10), || async {
+                let retries = series(&metrics(&url).await, "dedup_held_keys_total", &[]);
+                if retries >= 8.0 { Ok(()) } else { Err(retries.to_string()) }
+            })
+            .await;
+            slow_call.commit().await.unwrap();
+        };
+        let (batch, ()) = tokio::join!(settled(&url, &path, &items, "10000"), commit);
+        assert_eq!([0, 1].map(|item| batch.body["results"][item]["verdict"].as_str()), [Some("duplicate"), Some("first")], "{batch:?}");
         testbed.stop().await.unwrap();
     });
 }

@@ -23,6 +23,7 @@ mod documents;
 mod edge;
 mod edges;
 mod equal_keys;
+mod fast_path;
 mod filter;
 mod fitness;
 mod forget;

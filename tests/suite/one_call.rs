@@ -24,15 +24,12 @@ fn p1_fences_rise_over_a_forget_that_comes_while_a_call_waits() {
         let row = owner.query_one("SELECT home_id, secret_id FROM dedup.home", &[]).await.unwrap();
         let home: (Uuid, Vec<u8>) = (row.get(0), row.get(1));
         // Time for the steps below.
-        let longer = "SELECT format('ALTER FUNCTION %s SET lock_timeout = ''20s''', p.oid::regprocedure), pg_get_functiondef(p.oid) FROM pg_proc p \
-                      WHERE p.pronamespace = 'dedup'::regnamespace AND p.proname = 'decide_v2'";
-        let row = owner.query_one(longer, &[]).await.unwrap();
-        let (longer, text): (String, String) = (row.get(0), row.get(1));
-        let broken = text.replace("<> v_layout.forgotten THEN", "<> v_layout.forgotten AND false THEN");
+        owner.batch_execute("ALTER FUNCTION dedup.decide_v3 SET lock_timeout = '20s'").await.unwrap();
+        let text: String = owner.query_one("SELECT pg_get_functiondef('dedup.insert_records'::regproc)", &[]).await.unwrap().get(0);
+        let broken = text.replace("<> p_forget_count THEN", "<> p_forget_count AND false THEN");
         assert_ne!(text, broken);
         for (body, rises) in [(&text, true), (&broken, false)] {
             owner.batch_execute(body).await.unwrap();
-            owner.batch_execute(&longer).await.unwrap();
             let mut keys: Vec<(Uuid, String)> = Vec::new();
             for _ in 0..2 {
                 let key = format!("eu:{:016x}", rand::random::<u64>());
@@ -100,7 +97,6 @@ fn p10_refusing_duplicates_writes_nothing() {
 
 /// What no record is known of is granted where the terms say so, and told to be absent where they do not, on every way there is: one rule, whose
 /// other half verdicts of issued keys rest on.
-/// Seen to fail with the short way, with the bulk insert and with the long way granting whatever is absent, here by the same test.
 #[test]
 fn what_is_absent_is_granted_by_the_terms_alone() {
     run(async {
@@ -122,7 +118,7 @@ fn what_is_absent_is_granted_by_the_terms_alone() {
             let after: i64 = owner.query_one(rows, &[]).await.unwrap().get(0);
             told == digests.iter().map(|d| (*d, if *d == known { 0 } else { 7 })).collect() && after == before
         };
-        let mut broken = vec![("decide_v2", " AND p_until = '{}' THEN", " THEN")];
+        let (function, right, wrong) = ("grant_keys", "c.now_ms >= (u.r).first_until", "false");
         for way in ["one segment", "rotation begun", "two segments"] {
             match way {
                 "rotation begun" => {
@@ -131,23 +127,15 @@ fn what_is_absent_is_granted_by_the_terms_alone() {
                 "two segments" => {
                     let done: String = janitor.query_one("CALL dedup.rotate_v1(NULL)", &[]).await.unwrap().get(0);
                     assert_eq!(done, "rotated");
-                    broken = vec![(
-                        "decide_rows",
-                        "a.until_ms > v_now AND (v_seen IS NULL OR NOT a.n = ANY (v_seen)) AND (p_next",
-                        "(v_seen IS NULL OR NOT a.n = ANY (v_seen)) AND (p_next",
-                    )];
                 }
                 _ => {}
             }
             assert!(held().await, "{way}");
-            for (function, right, wrong) in broken.drain(..) {
-                let text: String =
-                    owner.query_one("SELECT pg_get_functiondef(('dedup.' || $1)::regproc)", &[&function]).await.unwrap().get(0);
-                assert!(text.contains(right), "dedup.{function} no longer contains {right:?}");
-                owner.batch_execute(&text.replace(right, wrong)).await.unwrap();
-                assert!(!held().await, "{way}: this test does not see a broken {function}");
-                owner.batch_execute(&text).await.unwrap();
-            }
+            let text: String = owner.query_one("SELECT pg_get_functiondef(('dedup.' || $1)::regproc)", &[&function]).await.unwrap().get(0);
+            assert!(text.contains(right), "dedup.{function} no longer contains {right:?}");
+            owner.batch_execute(&text.replace(right, wrong)).await.unwrap();
+            assert!(!held().await, "{way}: this test does not see a broken {function}");
+            owner.batch_execute(&text).await.unwrap();
             let new = [Uuid::new_v4()];
             assert_eq!(kinds(&service, &home, &t, &new, true).await, [(new[0], 1)].into(), "{way}");
         }

@@ -153,7 +153,7 @@ fn slow_p1_rotation_under_load_never_gives_a_key_twice_and_what_it_waits_for_is_
         let owner = testbed.region("eu").postgres.connect("dedup_owner").await;
         let broken = [
             ("settle_v1", "v_who := dedup.under_way();", "v_who := '{}';"),
-            ("decide_v2", "v_layout.next_segment, v_fence", "NULL, v_fence"),
+            ("grant_keys", "IF c.next_segment IS NOT NULL THEN", "IF false THEN"),
         ];
         for (function, right, wrong) in broken {
             let sql = "SELECT pg_get_functiondef(('dedup.' || $1)::regproc)";

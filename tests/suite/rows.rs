@@ -11,7 +11,7 @@ use crate::pace::waited;
 
 /// A row as a check would leave it, in the caller's own transaction: the key is held until that ends.
 pub async fn hold(tx: &tokio_postgres::Transaction<'_>, topic: &str, key: &str) {
-    tx.execute("SELECT pg_advisory_xact_lock_shared(1684366453, 1)", &[]).await.unwrap();
+    tx.execute("SELECT dedup.lock_layout(), dedup.mark_sql_caller()", &[]).await.unwrap();
     let sql = "INSERT INTO dedup.claims SELECT dedup.digest_v1($1, 0, 'default', 0, $2), dedup.fence_base() | nextval('dedup.fence_counter'), 1, \
                l.current_segment, 0, dedup.t_in(s.origin_ms, dedup.now_ms()), dedup.t_in(s.origin_ms, dedup.now_ms() + 60000), \
                dedup.t_in(s.origin_ms, dedup.now_ms()), 275 FROM dedup.layout l JOIN dedup.segments s ON s.segment_id = l.current_segment";

@@ -257,9 +257,7 @@ async fn false_positives(owner: &Client, keys: u64) -> anyhow::Result<Extra> {
     let (id, chunks, head): (Uuid, i32, Vec<u8>) = (row.get(0), row.get(1), row.get(2));
     let mut body = Vec::new();
     for n in 0..chunks {
-        body.extend(
-            owner.query_one("SELECT data FROM dedup.filter_chunks WHERE filter_id = $1 AND n = $2", &[&id, &n]).await?.get::<_, Vec<u8>>(0),
-        );
+        body.extend(owner.query_one("SELECT dedup.filter_chunk_v1($1, $2)", &[&id, &n]).await?.get::<_, Vec<u8>>(0));
     }
     let filter = Filter::parse(&head, &body)?;
     ensure!((0..keys).all(|n| filter.may_hold(&digest(n))), "the filter returned a false negative");

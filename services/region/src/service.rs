@@ -1,4 +1,4 @@
-//! What every handler needs: the ladder, the callers, the limits, the counters, and whether the process takes questions.
+//! What every handler needs: the store, the callers, the limits, the counters, and whether the process takes questions.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -9,7 +9,7 @@ use arc_swap::ArcSwap;
 use dedup_core::{HomeId, Limits, Op, Topic, TopicPolicy};
 use dedup_runtime::Traces;
 use dedup_runtime::metrics::Metrics;
-use dedup_store::{Ladder, Refusal, RefusalKind};
+use dedup_store::{Rejection, RejectionKind, Store};
 
 use crate::auth::quota::Kind;
 use crate::auth::{self, Caller, Identified};
@@ -40,7 +40,7 @@ pub struct Service {
     pub instance: String,
     /// The prefix that new topics are pinned to unless they name a region.
     pub pin_new_topics: Option<String>,
-    pub ladder: Ladder,
+    pub store: Store,
     pub live: ArcSwap<Live>,
     pub deadline: Duration,
     pub decisions: Arc<Decisions>,
@@ -70,7 +70,7 @@ pub struct Parts {
     pub instance: String,
     /// The prefix that new topics are pinned to unless they name a region.
     pub pin_new_topics: Option<String>,
-    pub ladder: Ladder,
+    pub store: Store,
     pub live: ArcSwap<Live>,
     pub deadline: Duration,
     pub decisions: Arc<Decisions>,
@@ -97,7 +97,7 @@ impl Service {
             region,
             instance,
             pin_new_topics,
-            ladder,
+            store,
             live,
             deadline,
             decisions,
@@ -114,7 +114,7 @@ impl Service {
             region,
             instance,
             pin_new_topics,
-            ladder,
+            store,
             live,
             deadline,
             decisions,
@@ -136,7 +136,7 @@ impl Service {
 
     /// A home as callers know it.
     pub fn home_name(&self, home: HomeId) -> String {
-        self.ladder.table().get(home).name.clone()
+        self.store.table().get(home).name.clone()
     }
 
     pub fn phase(&self) -> Phase {
@@ -170,7 +170,7 @@ impl Service {
             caller.needs_topic(&topic)?;
             return Ok(Some(vec![topic.to_string()]));
         }
-        Ok((!caller.may_use_all()).then(|| self.ladder.topics().names_ever(|topic| caller.may_use(topic))))
+        Ok((!caller.may_use_all()).then(|| self.store.topics().names_ever(|topic| caller.may_use(topic))))
     }
 
     /// Finds out who asks.
@@ -223,14 +223,14 @@ impl Service {
     /// The policy of a topic or machine.
     pub async fn policy(&self, caller: &Caller, topic: Topic) -> Result<Arc<TopicPolicy>, Problem> {
         caller.needs_topic(&topic)?;
-        let found = self.ladder.topics().find(&topic).await.map_err(Problem::refusal)?;
+        let found = self.store.topics().find(&topic).await.map_err(Problem::refusal)?;
         found.ok_or_else(|| caller.missing_topic(&topic))
     }
 
     /// The policy of a topic or machine, for a request that manages it.
     pub async fn definition(&self, caller: &Caller, topic: Topic) -> Result<Arc<TopicPolicy>, Problem> {
         caller.needs_topic(&topic)?;
-        let found = self.ladder.topics().find_definition(&topic).await.map_err(Problem::refusal)?;
+        let found = self.store.topics().find_definition(&topic).await.map_err(Problem::refusal)?;
         found.ok_or_else(|| caller.missing_topic(&topic))
     }
 
@@ -246,14 +246,14 @@ impl Service {
 
     /// Counts an item that could not be decided.
     pub fn undecided(&self, topic: &Topic, home: HomeId, op: Op, code: Code) {
-        let known = self.ladder.topics().known(topic).is_some();
+        let known = self.store.topics().known(topic).is_some();
         self.decisions.count_undecided(topic, known, home, op, code);
     }
 
     /// What a refusal means to this caller.
-    pub fn refused(&self, caller: &Caller, topic: &Topic, refusal: Refusal) -> Problem {
+    pub fn refused(&self, caller: &Caller, topic: &Topic, refusal: Rejection) -> Problem {
         match refusal.kind {
-            RefusalKind::TopicUnknown => caller.missing_topic(topic),
+            RejectionKind::TopicUnknown => caller.missing_topic(topic),
             _ => Problem::refusal(refusal),
         }
     }

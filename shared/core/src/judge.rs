@@ -1,63 +1,63 @@
-//! The order of judgement: what a record means for a question.
+//! Computes the verdict of a request from its key's existing record.
 
 use crate::{Fingerprint, Record, RequestHash, State};
 
-/// What a question brings besides its key.
+/// The parts of a request that its verdict depends on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Question {
-    /// A claim (first phase of three) rather than a one-shot check.
+pub struct RequestTerms {
+    /// Whether it is a claim rather than a check.
     pub claim: bool,
-    /// Its request id; an absent one equals nothing.
+    /// The hash of the request id. A request without one never counts as a retry.
     pub request: Option<RequestHash>,
-    /// Its payload.
+    /// The fingerprint of the payload.
     pub fingerprint: Option<Fingerprint>,
-    /// Of its topic.
+    /// The topic's rules.
     pub rules: Rules,
 }
 
-/// What a topic lets its keys do.
+/// The topic settings that affect a verdict.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Rules {
-    /// Attempts of one key that are granted; 0: any number.
+    /// Maximum attempts per key, or 0 for no limit.
     pub max_attempts: i32,
-    /// A lapsed claim is not taken over.
+    /// Whether a claim with an expired lease stays in doubt instead of being taken over.
     pub hold: bool,
-    /// The keys are events of a state machine. A released event keeps its fingerprint, because it has already changed its entity.
+    /// The keys are state machine events. A released event keeps its fingerprint, because it has already changed its entity.
     pub machine: bool,
 }
 
-/// What it comes to. Only the home may act on the four that write ([`Judgement::writes`]).
+/// A verdict with its reason. Only the home may apply one that [writes](Judgement::writes).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Judgement {
     /// The window has ended: first, attempt 1.
     FirstAfterWindow,
-    /// It was released: first, next attempt.
+    /// The claim was released: first, next attempt.
     FirstAfterRelease,
-    /// Its lease lapsed: first, next attempt.
+    /// The lease has expired: first, next attempt.
     TakeOver,
-    /// Another payload under the same key.
+    /// The key was used with another fingerprint.
     Mismatch,
-    /// The same request again: the same grant.
+    /// A retry of the granted request, which gets the same grant.
     Again,
-    /// The same request after a lapse nobody used: the same grant, its lease renewed.
+    /// A retry after the lease expired without a takeover: the same grant with a new lease.
     Renew,
-    /// Done before.
+    /// The key is already done.
     Duplicate,
-    /// Somebody is at it.
+    /// A claim holds an unexpired lease.
     InProgress,
-    /// Its lease lapsed, and nobody may take it over.
+    /// The lease has expired, and the topic forbids a takeover.
     InDoubt,
     /// No further attempt is allowed.
     Exhausted,
 }
 
 impl Judgement {
-    /// Whether acting on it changes the record, so that only the home can.
+    /// Whether applying it changes the record.
     pub fn writes(self) -> bool {
         matches!(self, Self::FirstAfterWindow | Self::FirstAfterRelease | Self::TakeOver | Self::Renew)
     }
 
-    /// The number `dedup.judge_v2` gives it.
+    /// Returns its code in `dedup.judge_v2`.
     pub fn code(self) -> i32 {
         match self {
             Self::FirstAfterWindow => 1,
@@ -74,8 +74,8 @@ impl Judgement {
     }
 }
 
-/// Judges a committed record at a home time (ms). The same table decides in SQL (`dedup.judge_v2`); a test holds both to it.
-pub fn judge(record: &Record, question: &Question, now_ms: i64) -> Judgement {
+/// Judges a committed record at `now_ms` on the home's clock. A test compares this with its SQL twin, `dedup.judge_v2`.
+pub fn judge(record: &Record, question: &RequestTerms, now_ms: i64) -> Judgement {
     if now_ms >= record.present_until_ms() {
         return Judgement::FirstAfterWindow;
     }
@@ -92,13 +92,13 @@ pub fn judge(record: &Record, question: &Question, now_ms: i64) -> Judgement {
     let same = question.request.is_some() && question.request == record.request;
     let lease_alive = now_ms < record.ends_ms;
     match record.state {
-        // A check's grant stays repeatable; a claim's ended with its completion.
+        // A retried check stays first, but a claim's grant ends with its completion.
         State::Done if same && record.one_shot && !question.claim => Judgement::Again,
         State::Done => Judgement::Duplicate,
         _ if same && question.claim && lease_alive => Judgement::Again,
         _ if same && question.claim => Judgement::Renew,
         _ if lease_alive => Judgement::InProgress,
-        // Nobody knows whether the last attempt was done; that comes before how many there were.
+        // The last attempt may have succeeded, so this takes precedence over the attempt limit.
         _ if question.rules.hold => Judgement::InDoubt,
         _ if exhausted => Judgement::Exhausted,
         _ => Judgement::TakeOver,
@@ -126,9 +126,9 @@ mod tests {
         }
     }
 
-    fn ask(claim: bool, request: i64, fingerprint: i32) -> Question {
+    fn ask(claim: bool, request: i64, fingerprint: i32) -> RequestTerms {
         let (request, fingerprint) = (RequestHash::from_stored(request), Fingerprint::from_stored(fingerprint));
-        Question { claim, request, fingerprint, rules: Rules::default() }
+        RequestTerms { claim, request, fingerprint, rules: Rules::default() }
     }
 
     #[test]
@@ -160,7 +160,7 @@ mod tests {
         ] {
             assert_eq!(judge(record, &question, now), want, "{record:?} {question:?} at {now}");
         }
-        let under = |max_attempts, hold, question| Question { rules: Rules { max_attempts, hold, machine: false }, ..question };
+        let under = |max_attempts, hold, question| RequestTerms { rules: Rules { max_attempts, hold, machine: false }, ..question };
         for (record, question, now, want) in [
             (&open, under(1, false, ask(true, 8, 3)), 10, J::InProgress),
             (&open, under(1, false, ask(true, 8, 3)), 50, J::Exhausted),

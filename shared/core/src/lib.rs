@@ -40,7 +40,7 @@ pub use fence::{Fence, FenceError};
 pub use fingerprint::Fingerprint;
 pub use group::Group;
 pub use issued_key::IssuedKeys;
-pub use judge::{Judgement, Question, Rules, judge};
+pub use judge::{Judgement, RequestTerms, Rules, judge};
 pub use key::{Key, KeyError, KeyRouting};
 pub use limits::Limits;
 pub use machine::{Fold, Machine, MachineError, Order, Placed, Table, TimedEvent};

@@ -18,7 +18,7 @@ impl RequestId {
 
     /// The id that the service makes of a random number where the caller gave none: 32 hexadecimal digits.
     pub fn made(number: u128) -> Self {
-        Self(format!("{number:032x}").into_boxed_str())
+        Self(Box::from(&*uuid::Uuid::from_u128(number).simple().encode_lower(&mut [0; 32])))
     }
 
     /// The text.

@@ -266,7 +266,7 @@ async fn read_chunk(owner: &tokio_postgres::Client, recorder: &Recorder, places:
              FROM unnest($1::text[], $2::text[], $3::text[]) WITH ORDINALITY x(topic, grp, key, n)
              JOIN dedup.topics t ON t.name = x.topic
              CROSS JOIN LATERAL dedup.digest_v1(x.topic, t.generation, x.grp, coalesce((t.groups ->> x.grp)::bigint, 0), x.key) d(digest)
-             LEFT JOIN LATERAL (SELECT l.* FROM dedup.look(ARRAY[d.digest], dedup.live_segments('{}'), '{}', '{}') l
+             LEFT JOIN LATERAL (SELECT l.* FROM dedup.find_rows(ARRAY[d.digest], dedup.live_segments('{}')) l
                WHERE l.fence >= 17592186044416  -- no reservation
                ORDER BY dedup.now_ms() >= CASE WHEN l.meta & 7 IN (1, 2) THEN greatest(l.expires, l.ends) ELSE l.expires END,
                  CASE l.meta & 7 WHEN 3 THEN 0 WHEN 4 THEN 2 ELSE 1 END, l.fence DESC LIMIT 1) l ON true

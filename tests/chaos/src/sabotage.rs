@@ -17,8 +17,6 @@ pub struct Sabotage {
     edits: &'static [(&'static str, &'static str, &'static str)],
 }
 
-const LOCK: &str = "PERFORM pg_advisory_xact_lock_shared(1684366453, 1);";
-
 /// All of them.
 pub const SABOTAGES: &[Sabotage] = &[
     Sabotage { name: "no-unique-index", what: "segments have no unique index", fault: "none", edits: &[] },
@@ -26,26 +24,13 @@ pub const SABOTAGES: &[Sabotage] = &[
         name: "loser-is-first",
         what: "an insert that changed zero rows is taken for a grant",
         fault: "none",
-        edits: &[
-            ("decide_v2", "GET DIAGNOSTICS v_fresh = ROW_COUNT;", "v_fresh := v_asked;"),
-            (
-                "decide_one",
-                "CONTINUE WHEN NOT FOUND;   -- somebody",
-                "IF NOT FOUND THEN f.fence := dedup.fence_base() | nextval('dedup.fence_counter'); END IF; -- somebody",
-            ),
-            (
-                "decide_rows",
-                "facts := facts || coalesce(v_new, '{}');",
-                "SELECT v_new || array_agg((1, a.digest, p_fence | nextval('dedup.fence_counter'), a.request, a.fp, v_now, dedup.after(v_now, a.window_ms), v_now + a.lease_ms, 257, v_now)::dedup.fact) INTO v_new \
-                 FROM unnest(p_asks) a WHERE (v_seen IS NULL OR NOT a.n = ANY (v_seen)) AND NOT EXISTS (SELECT 1 FROM unnest(v_new) g WHERE g.digest = a.digest); facts := facts || coalesce(v_new, '{}');",
-            ),
-        ],
+        edits: &[("insert_records", "WHERE i.digest IS NOT NULL;", "WHERE i.digest IS NOT NULL ON CONFLICT DO NOTHING;")],
     },
     Sabotage {
         name: "rotation-without-lock",
         what: "claims do not take the rotation lock",
         fault: "rotation-long",
-        edits: &[("decide_v2", LOCK, ""), ("ask_one", LOCK, "")],
+        edits: &[("lock_layout", "pg_advisory_xact_lock_shared(1684366453, 1) IS NOT NULL", "true")],
     },
     Sabotage {
         name: "rotation-without-waiting",
@@ -57,33 +42,19 @@ pub const SABOTAGES: &[Sabotage] = &[
         name: "rotation-without-reservation",
         what: "between the steps of a rotation nothing is reserved in the next segment",
         fault: "rotation-long",
-        edits: &[
-            ("decide_v2", "v_layout.next_segment, v_fence", "NULL, v_fence"),
-            ("ask_one", "d.archives IS NULL AND d.next IS NULL", "d.archives IS NULL"),
-        ],
+        edits: &[("grant_keys", "IF c.next_segment IS NOT NULL THEN", "IF false THEN")],
     },
     Sabotage {
         name: "complete-by-key",
         what: "ends do not look at the fence",
         fault: "service-stall",
-        edits: &[
-            ("finish_one", "r.fence <> p_fence OR dedup.is_check(r.meta)", "dedup.is_check(r.meta)"),
-            ("finish_one", "AND c.fence = p_fence AND c.meta = r.meta", "AND c.meta = r.meta"),
-        ],
+        edits: &[("finish_claim", "IF x.fence <> r.fence OR", "r.fence := x.fence; IF")],
     },
     Sabotage {
         name: "fence-not-raised",
         what: "fences go down",
         fault: "none",
-        edits: &[
-            ("decide_v2", "v_fence | nextval('dedup.fence_counter')", "v_fence | (10000000 - nextval('dedup.fence_counter'))"),
-            (
-                "decide_one",
-                "dedup.fence_base() | nextval('dedup.fence_counter')",
-                "dedup.fence_base() | (10000000 - nextval('dedup.fence_counter'))",
-            ),
-            ("decide_rows", "p_fence | nextval('dedup.fence_counter')", "p_fence | (10000000 - nextval('dedup.fence_counter'))"),
-        ],
+        edits: &[("insert_records", "nextval('dedup.fence_counter')", "(10000000 - nextval('dedup.fence_counter'))")],
     },
     Sabotage {
         name: "short-memory",
@@ -105,7 +76,7 @@ pub const SABOTAGES: &[Sabotage] = &[
         name: "own-claim-unknown",
         what: "the request id that was granted is not kept",
         fault: "ack-eater",
-        edits: &[("decide_v2", "i.request, v_layout.current_segment", "i.request # 1, v_layout.current_segment")],
+        edits: &[("insert_records", "i.request_hash, p_segment", "i.request_hash # 1, p_segment")],
     },
     Sabotage {
         name: "archive-overlooked",
@@ -125,7 +96,7 @@ pub const SABOTAGES: &[Sabotage] = &[
         what: "an event moves its entity though its record is there, as if the two were made apart",
         fault: "none",
         edits: &[
-            ("apply_to_entity", "IF (k.f).kind <> 7 THEN", "IF false THEN"),
+            ("apply_to_entity", "IF (k.fact).kind <> 7 THEN", "IF false THEN"),
             ("apply_to_entity", "IF (r.f).kind <> 1 THEN PERFORM dedup.changed_too_often(); END IF;", ""),
         ],
     },
@@ -142,8 +113,8 @@ pub const SABOTAGES: &[Sabotage] = &[
         edits: &[(
             "apply_to_entity",
             "IF v_accepted THEN",
-            "IF r.verdict IN ('rejected', 'conflict', 'stale') THEN\n      q.until_ms := 9223372036854775807;\n      \
-             PERFORM dedup.decide_one(q, p_segments, p_archives, '{}', p_current, p_origin, p_next);\n    ELSIF v_accepted THEN",
+            "IF r.verdict IN ('rejected', 'conflict', 'stale') THEN\n      q.first_until := NULL;\n      \
+             PERFORM dedup.decide_key(c, ARRAY[t], q, 1);\n    ELSIF v_accepted THEN",
         )],
     },
     Sabotage {
@@ -172,7 +143,7 @@ pub const SABOTAGES: &[Sabotage] = &[
         name: "expiry-by-the-application",
         what: "the expiry of an issued key is judged by an application's clock, which is a second slow",
         fault: "none",
-        edits: &[("decide_v2", "ELSE p_until[r.i] END", "ELSE p_until[r.i] + 1000 END")],
+        edits: &[("grant_keys", "(u.r).first_until)", "(u.r).first_until::numeric + 1000)")],
     },
     Sabotage {
         name: "ids-repeat",
@@ -202,11 +173,7 @@ pub const SABOTAGES: &[Sabotage] = &[
         name: "journal-apart",
         what: "a grant in place of another home and its line in the journal are made apart, so that now and then the second is missing",
         fault: "away-cut",
-        edits: &[(
-            "stand_in_decide_v1",
-            "WHERE x.kind = 1 ORDER BY x.digest;",
-            "WHERE x.kind = 1 AND x.fence % 20 <> 0 ORDER BY x.digest;",
-        )],
+        edits: &[("journal_grants", "WHERE f.kind = dedup.kind_granted();", "WHERE f.kind = dedup.kind_granted() AND f.fence % 20 <> 0;")],
     },
     Sabotage {
         name: "provisional-in-doubt",
@@ -221,9 +188,7 @@ pub const SABOTAGES: &[Sabotage] = &[
         // (And it is told after three seconds only, or nobody would notice.)
         edits: &[
             (
-                "stand_in_decide_v1",
-                "OR NOT v_apart[p_topic[i.terms]] AND NOT i.n = ANY (v_known)",
-                "OR NOT v_apart[p_topic[i.terms]]",
+                "fallback_exclusions", "WHEN count(*) = 0 AND", "WHEN",
             ),
             (
                 "journal_next_v1",
@@ -253,11 +218,7 @@ pub const SABOTAGES: &[Sabotage] = &[
         name: "held-key-stalls",
         what: "a held key is waited for with its whole batch",
         fault: "caller-tx",
-        edits: &[(
-            "decide_rows",
-            "EXCEPTION WHEN lock_not_available THEN\n    -- Somebody's",
-            "EXCEPTION WHEN division_by_zero THEN\n    -- Somebody's",
-        )],
+        edits: &[("decide", "WHEN lock_not_available THEN", "WHEN division_by_zero THEN")],
     },
 ];
 
@@ -319,7 +280,8 @@ mod tests {
     #[test]
     fn each_break_fits_its_function() {
         let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../../shared/store/functions");
-        let files = std::fs::read_dir(folder).expect("the folder can be read");
+        let directories = std::fs::read_dir(folder).expect("the folder can be read");
+        let files = directories.flat_map(|entry| std::fs::read_dir(entry.expect("an entry").path())).flatten();
         let sql: String = files
             .map(|file| std::fs::read_to_string(file.expect("a file").path()).expect("a text"))
             .filter(|text| text.contains("CREATE"))

@@ -117,7 +117,7 @@ fn p4_p5_claims_of_sql_and_rest_are_one() {
 }
 
 /// P1 over SQL and REST: whoever asks for a key, and how, exactly one is told `first`, and fences are unequal.
-/// Seen to fail with `grant_new` looking only into the current segment, once the race began in an older one.
+/// Seen to fail with `check_new_key` looking only into the current segment, once the race began in an older one.
 #[test]
 fn p1_sql_and_rest_callers_share_one_first() {
     run(async {

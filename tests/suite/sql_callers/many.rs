@@ -76,3 +76,16 @@ async fn overlapping(mut client: Client, t: String, backwards: bool) -> usize {
     }
     firsts
 }
+
+/// Waiting 100 ms for each copy would exceed the statement timeout.
+#[test]
+fn copies_of_a_locked_key_share_one_wait() {
+    run(async {
+        let topic = topic_with(&url("eu", 0).await, "copies", json!({"window_ms": 60_000})).await;
+        let (mut holder, other) = (caller().await, caller().await);
+        let open = holder.transaction().await.unwrap();
+        assert_eq!(sql_check(&open, &topic, "eu:locked").await.unwrap(), "first");
+        other.batch_execute("SET statement_timeout = '30s'").await.unwrap();
+        assert_lock_timeout(&other.query("SELECT dedup.check_many($1, $2)", &[&topic, &vec!["eu:locked"; 500]]).await.unwrap_err());
+    });
+}

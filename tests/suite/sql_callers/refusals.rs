@@ -120,7 +120,7 @@ fn callers_may_execute_their_functions_and_nothing_else() {
         let mine: String = owner.query_one(sql, &[]).await.unwrap().get(0);
         assert_eq!(
             mine,
-            "apply_event check check_many claim complete extend forever is_first issue_tokens list_conflicts next_ids now now_ms release t_in t_out"
+            "apply_event check check_many claim complete encode_distant_time extend forever is_first issue_tokens list_conflicts next_ids now now_ms release t_in t_out"
         );
         let sql = "SELECT (SELECT count(*) FROM pg_proc p, aclexplode(coalesce(p.proacl, acldefault('f', p.proowner))) a WHERE p.pronamespace = 'dedup'::regnamespace AND a.grantee = 0) \
                         + (SELECT count(*) FROM pg_class c WHERE c.relnamespace = 'dedup'::regnamespace AND c.relkind IN ('r', 'p', 'v') \

@@ -178,7 +178,7 @@ fn p1_old_snapshots_are_told_to_try_again_and_the_rule_is_why() {
 
 /// P3: whatever the caller's session says of `synchronous_commit`, a transaction that was told a verdict is committed durably; the session's
 /// setting and other transactions stay as they were.
-/// Seen to fail without the `set_config` in `dedup.steady`.
+/// Seen to fail without the `set_config` in `dedup.require_durability`.
 #[test]
 fn p3_synchronous_commit_is_raised_for_the_callers_transaction() {
     run(async {

@@ -61,7 +61,7 @@ pub async fn list_conflicts(
 ) -> Result<ConflictsBody, Problem> {
     let deadline = service.deadline_of(request)?;
     let topics = service.scope(caller, params.get("topic"))?;
-    let table = service.ladder.table();
+    let table = service.store.table();
     let known = |name: &str| table.iter().any(|(_, home)| home.name == name);
     let decided_in = params
         .get("region")
@@ -78,7 +78,7 @@ pub async fn list_conflicts(
     };
     let cursor = Cursor::parse(params.get("cursor"), table)?;
     let _turn = service.lists.take(request, deadline).await?;
-    let ask = async |home, before, most| service.ladder.conflicts(home, &query, before, most, deadline).await;
+    let ask = async |home, before, most| service.store.conflicts(home, &query, before, most, deadline).await;
     let found = newest(table, cursor, limit, ask).await?;
     let conflicts = found.entries.into_iter().map(|(home, conflict)| ConflictBody::new(home, conflict)).collect();
     Ok(ConflictsBody { conflicts, next_cursor: found.next_cursor, incomplete: found.incomplete })
@@ -132,7 +132,7 @@ pub async fn acknowledge_conflict(
     let none = || Problem::new(Code::RecordNotFound, "the conflict does not exist");
     let (home, number) = parse_id(service, &id).ok_or_else(none)?;
     let topics = service.scope(caller, None)?;
-    let found = service.ladder.acknowledge_ids(home, &[number], topics.as_deref(), by, deadline).await.map_err(Problem::refusal)?;
+    let found = service.store.acknowledge_ids(home, &[number], topics.as_deref(), by, deadline).await.map_err(Problem::refusal)?;
     let (_, topic) = found.into_iter().next().ok_or_else(none)?;
     Ok(AcknowledgedBody { id, topic })
 }
@@ -155,7 +155,7 @@ pub async fn acknowledge_many(request: HttpRequest, payload: Payload, service: D
             let topic = Topic::parse(name).map_err(|e| Problem::field("/topic", e))?;
             caller.needs_topic(&topic)?;
             // A deleted topic can still have conflicts.
-            if service.ladder.topics().names_ever(|known| *known == topic).is_empty() {
+            if service.store.topics().names_ever(|known| *known == topic).is_empty() {
                 service.policy(&caller, topic.clone()).await?;
             }
             let before_ms = before.map_or(Ok(i64::MAX), |before| before.checked_ms("/before"))?;
@@ -188,7 +188,7 @@ async fn acknowledge_ids(
     let topics = service.scope(caller, None)?;
     let call = async |(home, mut ids): (HomeId, BTreeMap<i64, &String>)| {
         let numbers: Vec<i64> = ids.keys().copied().collect();
-        let found = service.ladder.acknowledge_ids(home, &numbers, topics.as_deref(), by, deadline).await.map_err(|_| home)?;
+        let found = service.store.acknowledge_ids(home, &numbers, topics.as_deref(), by, deadline).await.map_err(|_| home)?;
         for (number, _) in &found {
             ids.remove(number);
         }
@@ -213,9 +213,9 @@ async fn acknowledge_topic(
     by: Acknowledgement<'_>,
     deadline: Instant,
 ) -> AcknowledgedManyBody {
-    let table = service.ladder.table();
+    let table = service.store.table();
     let calls =
-        table.iter().map(|(home, _)| service.ladder.acknowledge_topic(home, topic.as_str(), before_ms, ACKNOWLEDGED_MAX, by, deadline));
+        table.iter().map(|(home, _)| service.store.acknowledge_topic(home, topic.as_str(), before_ms, ACKNOWLEDGED_MAX, by, deadline));
     let mut body = AcknowledgedManyBody::default();
     for ((_, home), result) in table.iter().zip(join_all(calls).await) {
         match result {
@@ -236,6 +236,6 @@ fn acknowledgement<'a>(caller: &'a Caller, note: Option<&'a str>) -> Result<Ackn
 /// Parses `<home>-<number>`.
 fn parse_id(service: &Service, id: &str) -> Option<(HomeId, i64)> {
     let (name, number) = id.rsplit_once('-')?;
-    let (home, _) = service.ladder.table().iter().find(|(_, home)| home.name == name)?;
+    let (home, _) = service.store.table().iter().find(|(_, home)| home.name == name)?;
     Some((home, number.parse().ok()?))
 }

@@ -9,7 +9,7 @@ use actix_web::{HttpRequest, HttpResponse};
 use base64::{Engine, prelude::BASE64_STANDARD};
 use dedup_core::{ClaimToken, Fence, Limits, Mode, Op, Outcome, State, StoredResult, Tier, check_free_text};
 use dedup_runtime::config::Role;
-use dedup_store::{FinishAnswer, FinishOp, Refusal};
+use dedup_store::{FinishOp, FinishOutcome, Rejection};
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 use uuid::Uuid;
@@ -225,11 +225,11 @@ fn still_open<E: End>(mut problem: Problem) -> Problem {
 
 /// Checks one item: its token, whether the caller may, and its fields.
 fn parse<E: End>(service: &Service, caller: &Caller, item: &E) -> Result<(ClaimToken, FinishOp), Problem> {
-    let ladder = &service.ladder;
-    let token = ClaimToken::parse(item.token(), ladder.secret(), ladder.table(), |topic| ladder.topics().known(topic).is_some())
+    let store = &service.store;
+    let token = ClaimToken::parse(item.token(), store.secret(), store.table(), |topic| store.topics().known(topic).is_some())
         .map_err(|e| Problem::field("/claim_token", e))?;
     caller.needs_topic(&token.topic)?;
-    let lease_max_ms = ladder.topics().known(&token.topic).map_or(service.limits().lease_ms_max, |p| p.lease_max_ms);
+    let lease_max_ms = store.topics().known(&token.topic).map_or(service.limits().lease_ms_max, |p| p.lease_max_ms);
     let op = item.op(&service.limits(), lease_max_ms).map_err(still_open::<E>)?;
     Ok((token, op))
 }
@@ -246,7 +246,7 @@ async fn single<E: End>(request: &HttpRequest, payload: Payload, service: &Servi
     if is_observers(&token) {
         return Ok(ok(&observed(&op)));
     }
-    let answer = service.ladder.finish(vec![(token.clone(), op.clone())], deadline).await.pop().expect("one end, one answer");
+    let answer = service.store.finish(vec![(token.clone(), op.clone())], deadline).await.pop().expect("one end, one answer");
     service.decisions.took(E::OP, Tier::Warm, at.elapsed());
     settled(service, &token, &op, E::OP, answer).map(|body| ok(&body))
 }
@@ -274,7 +274,7 @@ async fn batch<E: End, B: DeserializeOwned>(
     };
     let parsed: Vec<Result<(ClaimToken, FinishOp), Problem>> = items.iter().map(|raw| parse_raw(raw)).collect();
     let asked = parsed.iter().flatten().filter(|(token, _)| !is_observers(token)).cloned().collect();
-    let mut answers = service.ladder.finish(asked, deadline).await.into_iter();
+    let mut answers = service.store.finish(asked, deadline).await.into_iter();
     service.decisions.took(E::OP, Tier::Warm, at.elapsed());
     let results = parsed
         .iter()
@@ -311,9 +311,9 @@ fn settled(
     token: &ClaimToken,
     op: &FinishOp,
     counted_op: Op,
-    answer: Result<FinishAnswer, Refusal>,
+    answer: Result<FinishOutcome, Rejection>,
 ) -> Result<SettledBody, Problem> {
-    let observes = || service.ladder.topics().known(&token.topic).is_some_and(|policy| policy.policies.mode == Mode::Observe);
+    let observes = || service.store.topics().known(&token.topic).is_some_and(|policy| policy.policies.mode == Mode::Observe);
     shape(service, token, op, counted_op, answer).or_else(|problem| if observes() { Ok(observed(op)) } else { Err(problem) })
 }
 
@@ -322,7 +322,7 @@ fn shape(
     token: &ClaimToken,
     op: &FinishOp,
     counted_op: Op,
-    answer: Result<FinishAnswer, Refusal>,
+    answer: Result<FinishOutcome, Rejection>,
 ) -> Result<SettledBody, Problem> {
     let count = |counted| service.decisions.count(&token.topic, token.home, counted_op, counted, Tier::Warm);
     match answer {
@@ -331,7 +331,7 @@ fn shape(
             service.undecided(&token.topic, token.home, counted_op, problem.code);
             Err(problem)
         }
-        Ok(FinishAnswer::Applied { record, replayed, at_ms, .. }) => {
+        Ok(FinishOutcome::Applied { record, replayed, at_ms, .. }) => {
             count(if replayed { Counted::Replayed } else { Counted::Applied });
             let mut body = SettledBody {
                 state: state_word(record.state),
@@ -361,7 +361,7 @@ fn shape(
             }
             Ok(body)
         }
-        Ok(FinishAnswer::AlreadyCompleted { record }) => {
+        Ok(FinishOutcome::AlreadyCompleted { record }) => {
             count(Counted::AlreadyCompleted);
             let detail = "the claim was already completed with a different outcome or result; nothing was changed";
             Err(Problem::new(Code::AlreadyCompleted, detail)
@@ -369,13 +369,13 @@ fn shape(
                 .with("outcome", record.outcome.as_str())
                 .with("fence", record.fence.to_string()))
         }
-        Ok(FinishAnswer::LeaseLost { conflict: Some(conflict), .. }) => {
+        Ok(FinishOutcome::LeaseLost { conflict: Some(conflict), .. }) => {
             count(Counted::LeaseLost);
             let detail = "the key's home region also granted this key, and its grant takes precedence; nothing was changed";
-            let home = &service.ladder.table().get(token.home).name;
+            let home = &service.store.table().get(token.home).name;
             Err(Problem::new(Code::LeaseLost, detail).with("state", "in_conflict").with("conflict_id", format!("{home}-{conflict}")))
         }
-        Ok(FinishAnswer::LeaseLost { record, forgotten, conflict: None }) => {
+        Ok(FinishOutcome::LeaseLost { record, forgotten, conflict: None }) => {
             count(Counted::LeaseLost);
             let detail = match &record {
                 Some(record) if record.fence == token.fence && record.state == State::Done => {

@@ -6,7 +6,7 @@ use std::time::Instant;
 use actix_web::web::{Data, Path, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use dedup_core::{ClaimToken, EventVerdict, Group, Machine, Order, Record, TopicPolicy};
-use dedup_store::{EventAnswer, EventQuery, PastEvent, Refusal, RefusalKind, Request};
+use dedup_store::{EventAnswer, EventQuery, PastEvent, Rejection, RejectionKind, RequestIdentity};
 
 use super::machines::{MachineCall, definition};
 use super::ok;
@@ -38,9 +38,9 @@ pub async fn event(request: HttpRequest, path: Path<String>, payload: Payload, s
     let item: EventItem<'_> = body::parse(&begun.body, service.limits().json_depth)?;
     let policy = begun.policy(&service, 1).await.map_err(|problem| problem.create_first(&path))?;
     let machine = definition(&policy)?;
-    let query = EventParser { ladder: &service.ladder, limits: service.limits(), policy: &policy, machine }.event(&item)?;
+    let query = EventParser { store: &service.store, limits: service.limits(), policy: &policy, machine }.event(&item)?;
     traces::note(policy.topic.as_str(), "event", 1);
-    let answer = service.ladder.apply(&policy.topic, std::slice::from_ref(&query), begun.deadline).await.pop();
+    let answer = service.store.apply(&policy.topic, std::slice::from_ref(&query), begun.deadline).await.pop();
     let answer = answer.expect("one event, one answer");
     service.decisions.count_events(&policy.topic, std::iter::once((query.entity.home(), &answer)));
     match answer {
@@ -68,7 +68,7 @@ pub async fn event_batch(
     let mut items = body::parse_items::<EventItem<'_>>(batch.items, service.limits().json_depth)?;
     let policy = begun.policy(&service, items.len()).await.map_err(|problem| problem.create_first(&path))?;
     let machine = definition(&policy)?;
-    let parser = EventParser { ladder: &service.ladder, limits: service.limits(), policy: &policy, machine };
+    let parser = EventParser { store: &service.store, limits: service.limits(), policy: &policy, machine };
     batch.owner.as_deref().map(|owner| parser.owner(owner)).transpose()?;
     batch.lease_ms.map(|ms| parser.lease(ms)).transpose()?;
     for item in items.iter_mut().flatten() {
@@ -80,7 +80,7 @@ pub async fn event_batch(
     let mut queries: Vec<EventQuery<'_>> = parsed.iter().flatten().cloned().collect();
     repeated_are_others(&mut queries);
     traces::note(policy.topic.as_str(), "event", queries.len());
-    let answers = service.ladder.apply(&policy.topic, &queries, begun.deadline).await;
+    let answers = service.store.apply(&policy.topic, &queries, begun.deadline).await;
     let told = queries.iter().zip(&answers).map(|(query, answer)| (query.entity.home(), answer));
     service.decisions.count_events(&policy.topic, told);
 
@@ -123,11 +123,11 @@ fn refused(
     policy: &TopicPolicy,
     machine: &Machine,
     query: &EventQuery<'_>,
-    refusal: Refusal,
+    refusal: Rejection,
 ) -> Problem {
     let problem = service.name_home(service.refused(caller, &policy.topic, refusal), query.entity.home());
     match refusal.kind {
-        RefusalKind::EventUnknown => unknown_event(machine, problem),
+        RejectionKind::EventUnknown => unknown_event(machine, problem),
         kind if kind.is_mistake() => problem,
         _ => problem.with("request_id", query.request.text().as_str()),
     }
@@ -137,10 +137,10 @@ fn refused(
 fn repeated_are_others(queries: &mut [EventQuery<'_>]) {
     let mut seen = HashSet::new();
     for query in queries {
-        if let (Some(id), Request::Given(_, request)) = (query.event_id, &query.request)
+        if let (Some(id), RequestIdentity::Given(_, request)) = (query.event_id, &query.request)
             && !seen.insert((query.entity.as_str().to_owned(), id, *request))
         {
-            query.request = Request::Made(rand::random());
+            query.request = RequestIdentity::Made(rand::random());
         }
     }
 }
@@ -157,7 +157,7 @@ fn shape<'a>(
         entity: query.entity.as_str(),
         event: query.event,
         request_id: query.request.text().into_string(),
-        home: &service.ladder.table().get(home).name,
+        home: &service.store.table().get(home).name,
         served_by: &service.instance,
         machine,
     };
@@ -180,7 +180,7 @@ fn token(service: &Service, policy: &TopicPolicy, answer: &EventAnswer, record: 
         fence: record.fence,
         decided_in: None,
     };
-    token.to_text(service.ladder.secret(), service.ladder.table())
+    token.to_text(service.store.secret(), service.store.table())
 }
 
 /// Look up an entity
@@ -207,9 +207,9 @@ pub async fn look_at(
     deadline: Instant,
 ) -> Result<EntityBody, Problem> {
     let machine = definition(policy)?;
-    let key = parse_key(entity, &service.limits(), policy, service.ladder.table()).map_err(|p| p.at("/entity"))?;
+    let key = parse_key(entity, &service.limits(), policy, service.store.table()).map_err(|p| p.at("/entity"))?;
     let _turn = service.lookups.take(request, deadline).await?;
-    let found = service.ladder.entity(&policy.topic, &key, deadline).await;
+    let found = service.store.entity(&policy.topic, &key, deadline).await;
     let found = found.map_err(|refusal| service.name_home(service.refused(caller, &policy.topic, refusal), key.home()))?;
     let found = if machine.order == Order::EventTime { found.map(|entity| entity.in_event_time(machine)) } else { found };
     let state = found.as_ref().map(|entity| machine.stands_in(Some(&entity.state), "").unwrap_or(&entity.state).to_owned());

@@ -44,14 +44,14 @@ pub(super) fn not_open(what: &'static str, state: String, incomplete: Vec<String
 /// What [`force_release`] does.
 pub async fn force_release_key(service: &Service, opened: &Opened<ForceReleaseRequest>) -> Result<ForceReleasedBody, Problem> {
     let Opened { caller, deadline, asked, policy } = opened;
-    let ladder = &service.ladder;
-    let key = parse_claim_key(&asked.key, &service.limits(), policy, ladder.table())?;
+    let store = &service.store;
+    let key = parse_claim_key(&asked.key, &service.limits(), policy, store.table())?;
     let group = parse_group(asked.group.as_deref())?;
     let reason = check_reason(&asked.reason)?;
     let deed = Deed { actor: caller.name(), reason, topic: &policy.topic, group: &group };
     let refused = |refusal| service.refused(caller, &policy.topic, refusal);
-    let key = ladder.locate_claim(policy, key, *deadline).await.map_err(refused)?;
-    let done = ladder.force_release(&key, &deed, *deadline).await.map_err(|refusal| service.name_home(refused(refusal), key.home()))?;
+    let key = store.locate_claim(policy, key, *deadline).await.map_err(refused)?;
+    let done = store.force_release(&key, &deed, *deadline).await.map_err(|refusal| service.name_home(refused(refusal), key.home()))?;
     let EndedAnywhere { ended, decided_in, incomplete } = done;
     let decided_in = decided_in.map(|id| service.home_name(id));
     let incomplete = incomplete.into_iter().map(|id| service.home_name(id)).collect();

@@ -48,7 +48,7 @@ pub async fn tokens(request: HttpRequest, path: Path<String>, payload: Payload, 
         return Err(Problem::new(Code::KeysNotIssued, "the topic accepts any key; set its keys policy to issued to issue keys"));
     }
     caller.takes_keys(Kind::Question, count)?;
-    let issued = service.ladder.issue(&policy.topic, (home, &prefix), lifetime_ms, count).await;
+    let issued = service.store.issue(&policy.topic, (home, &prefix), lifetime_ms, count).await;
     let issued = issued.map_err(|refusal| service.refused(&caller, &policy.topic, refusal))?;
     let expires_at = time_text(issued.expires_ms).unwrap_or_default();
     let tokens = issued.keys.into_iter().map(|key| TokenBody { key, expires_at: expires_at.clone() }).collect();
@@ -68,7 +68,7 @@ pub async fn ids(request: HttpRequest, payload: Payload, service: Data<Service>)
     let asked: IdsRequest = body::parse(&body::read(&request, payload, service.limits().body_bytes).await?, service.limits().json_depth)?;
     let count = count(asked.count, IDS_MAX)?;
     let (home, prefix) = prefix(&service, asked.region.as_deref())?;
-    let first = service.ladder.next_ids(home, deadline).await.map_err(Problem::refusal)?;
+    let first = service.store.next_ids(home, deadline).await.map_err(Problem::refusal)?;
     if asked.detail == IdsDetail::Range {
         return Ok(ok(&IdsBody { ids: None, prefix: Some(prefix), first: Some(first), count: Some(count) }));
     }
@@ -84,7 +84,7 @@ fn count(asked: Option<u64>, max: usize) -> Result<usize, Problem> {
 
 /// The prefix that is asked for, or the first one of the serving region.
 fn prefix(service: &Service, asked: Option<&str>) -> Result<(HomeId, String), Problem> {
-    let table = service.ladder.table();
+    let table = service.store.table();
     let Some(prefix) = asked.or_else(|| table.first_prefix_in(&service.region)) else {
         return Err(Problem::field("/region", "is required because the serving region has no home database"));
     };

@@ -95,7 +95,7 @@ pub async fn put_machine(
     let spec = spec(&service, asked)?;
     let if_match = if_match(&request)?;
     let put = PutTopic { topic, spec, if_match, pin_if_new: service.pin_new_topics.clone() };
-    let done = service.ladder.topics().put(put, deadline).await;
+    let done = service.store.topics().put(put, deadline).await;
     done.map(put_answer).map_err(|e| machines_problem(&e))
 }
 
@@ -173,7 +173,7 @@ pub async fn machine(request: HttpRequest, path: Path<String>, service: Data<Ser
     let caller = service.caller(&request).await?;
     caller.needs(Role::Use)?;
     let policy = service.definition(&caller, parse_machine(&path)?).await?;
-    let topics = service.ladder.topics();
+    let topics = service.store.topics();
     let body = shape(&policy, topics.versions(&policy.topic));
     let mut response = HttpResponse::Ok();
     if let Some(tag) = topics.tag(&policy.topic) {
@@ -195,7 +195,7 @@ pub async fn machines(request: HttpRequest, service: Data<Service>) -> Result<Ht
 /// All of them that the caller may use.
 pub async fn list_machines(service: &Service, request: &HttpRequest, caller: &Caller) -> Result<MachinesBody, Problem> {
     let _turn = service.lists.take(request, service.deadline_of(request)?).await?;
-    let topics = service.ladder.topics().list().await;
+    let topics = service.store.topics().list().await;
     Ok(MachinesBody {
         machines: topics.into_iter().filter(|(p, _)| caller.may_use(&p.topic)).filter_map(|(p, homes)| shape(&p, homes)).collect(),
     })
@@ -218,7 +218,7 @@ pub async fn delete_machine(request: HttpRequest, path: Path<String>, service: D
     caller.needs(Role::Admin)?;
     let deadline = service.deadline_of(&request)?;
     let policy = service.definition(&caller, parse_machine(&path)?).await?;
-    let done = service.ladder.topics().delete(&policy.topic, if_match(&request)?, deadline).await;
+    let done = service.store.topics().delete(&policy.topic, if_match(&request)?, deadline).await;
     let done = done.map_err(|e| machines_problem(&e))?;
     Ok(ok(&TopicDeletedBody { version: done.version, homes: applied(done.homes) }))
 }

@@ -49,8 +49,8 @@ pub async fn regions(request: HttpRequest, service: Data<Service>) -> Result<Htt
 }
 
 fn homes(service: &Service, why: bool) -> Value {
-    let table = service.ladder.table();
-    let homes = service.ladder.homes().health().into_iter().zip(table.iter()).map(|(health, (id, spec))| {
+    let table = service.store.table();
+    let homes = service.store.homes().health().into_iter().zip(table.iter()).map(|(health, (id, spec))| {
         let mut home = json!({
             "name": health.name,
             "region": spec.region,
@@ -63,7 +63,7 @@ fn homes(service: &Service, why: bool) -> Value {
             "round_trip_ms": health.round_trip.map(|d| d.as_secs_f64() * 1000.0),
         });
         // What was decided in its place, by homes of this region.
-        let journals = service.ladder.homes().journals(&spec.name);
+        let journals = service.store.homes().journals(&spec.name);
         if let (false, Value::Object(members)) = (journals.is_empty(), &mut home) {
             let journal = |(stand_in, side): (String, Side)| {
                 json!({ "decided_in": stand_in, "stands_in": side.apart, "entries": side.entries, "oldest_ms": side.age_ms })
@@ -81,11 +81,11 @@ fn homes(service: &Service, why: bool) -> Value {
 
 fn tiers(service: &Service) -> Value {
     let local = service
-        .ladder
+        .store
         .local()
         .health()
         .map_or_else(|| json!({ "state": "off" }), |h| json!({ "state": "up", "entries": h.entries, "bytes": h.bytes }));
-    let hot = service.ladder.hot().map_or("off", |h| if h.health().up { "up" } else { "down" });
+    let hot = service.store.hot().map_or("off", |h| if h.health().up { "up" } else { "down" });
     json!({ "local": local, "hot": { "state": hot } })
 }
 

@@ -62,11 +62,11 @@ pub async fn list_open(
             vec![OpenState::parse(word).ok_or_else(|| parameter("state", "must be in_progress, lapsed, in_doubt, exhausted or released"))?]
         }
     };
-    let cursor = Cursor::parse(params.get("cursor"), service.ladder.table())?;
+    let cursor = Cursor::parse(params.get("cursor"), service.store.table())?;
     let _turn = service.lists.take(request, deadline).await?;
     let topics: Vec<Topic> = match params.get("topic") {
         Some(name) => vec![service.topic_or_machine(caller, name).await?.topic.clone()],
-        None => service.ladder.topics().names_now().await.into_iter().filter(|topic| caller.may_use(topic)).collect(),
+        None => service.store.topics().names_now().await.into_iter().filter(|topic| caller.may_use(topic)).collect(),
     };
     // Work for nobody makes room for those who wait.
     let is_over = || service.lists.is_wanted() && connections::has_closed(request);
@@ -82,7 +82,7 @@ async fn page(
     deadline: Instant,
     is_over: impl Fn() -> bool,
 ) -> Result<OpenClaimsBody, Problem> {
-    let table = service.ladder.table();
+    let table = service.store.table();
     let mut claims = Vec::new();
     let mut calls = 0;
     let mut next_cursor = None;
@@ -111,7 +111,7 @@ async fn page(
             let homes_left = u32::try_from(table.len() - at).unwrap_or(1);
             let share = now + deadline.saturating_duration_since(now) / homes_left;
             let left = i32::try_from(limit - claims.len()).unwrap_or(i32::MAX);
-            match service.ladder.open_claims(id, topics, states, after, left, share).await {
+            match service.store.open_claims(id, topics, states, after, left, share).await {
                 Ok(found) => {
                     claims.extend(found.claims.into_iter().map(|claim| OpenClaimBody::new(&spec.name, claim)));
                     match found.next {

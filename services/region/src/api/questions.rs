@@ -8,7 +8,7 @@ use actix_web::web::{Data, Path, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use dedup_core::{ClaimToken, Fence, HomeId, Mode, Op, Tier, TopicPolicy, Verdict};
 use dedup_runtime::config::Role;
-use dedup_store::{Answer, Query, Refusal, RefusalKind};
+use dedup_store::{Decision, Rejection, RejectionKind, Request};
 use serde::Deserialize;
 
 use super::ok;
@@ -142,7 +142,7 @@ impl Begun {
     }
 
     fn parser<'a>(&self, service: &'a Service, policy: &'a TopicPolicy) -> Parser<'a> {
-        Parser { ladder: &service.ladder, limits: service.limits(), policy, header_key: None, group: None, window: None }
+        Parser { store: &service.store, limits: service.limits(), policy, header_key: None, group: None, window: None }
     }
 
     /// The parser of a batch: what is common to its items is checked once, as the request's own mistake.
@@ -181,12 +181,12 @@ impl Begun {
                 questions.len() - 1
             }));
         }
-        let queries: Vec<&Query<'_>> = questions.iter().map(|q: &Question<'_>| &q.query).collect();
+        let queries: Vec<&Request<'_>> = questions.iter().map(|q: &Question<'_>| &q.query).collect();
         traces::note(policy.topic.as_str(), op.as_str(), queries.len());
-        let answers = service.ladder.decide_batch(policy, &queries, self.deadline).await;
-        let decided = queries.iter().zip(&answers).filter_map(|(query, result)| Some((query.key.home(), result.answer.as_ref().ok()?)));
+        let answers = service.store.decide_batch(policy, &queries, self.deadline).await;
+        let decided = queries.iter().zip(&answers).filter_map(|(query, result)| Some((query.key.home(), result.decision.as_ref().ok()?)));
         service.decisions.count_answers(&policy.topic, op, decided);
-        let deepest = answers.iter().flat_map(|result| &result.answer).map(|a| a.tier).max().unwrap_or(Tier::Warm);
+        let deepest = answers.iter().flat_map(|result| &result.decision).map(|a| a.tier).max().unwrap_or(Tier::Warm);
         service.decisions.took(op, deepest, self.at.elapsed());
 
         let mut counts = Counts::default();
@@ -202,7 +202,7 @@ impl Begun {
                     }
                 };
                 let question = &questions[n];
-                let answer = match &answers[n].answer {
+                let answer = match &answers[n].decision {
                     Ok(answer) => {
                         count(&mut counts, answer.verdict);
                         Some(answer)
@@ -265,7 +265,7 @@ fn undecided(
     policy: &TopicPolicy,
     op: Op,
     question: &Question<'_>,
-    refusal: Refusal,
+    refusal: Rejection,
 ) -> Result<(), Problem> {
     let problem = service.name_home(service.refused(caller, &policy.topic, refusal), question.query.key.home());
     service.undecided(&policy.topic, question.query.key.home(), op, problem.code);
@@ -339,7 +339,7 @@ async fn single<K: Kind>(request: &HttpRequest, path: &str, payload: Payload, se
 }
 
 /// Whoever passes a stored result on to its own caller finds here that it is one, and until when.
-fn replay_headers(response: &mut HttpResponse, policy: &TopicPolicy, answer: &Answer) {
+fn replay_headers(response: &mut HttpResponse, policy: &TopicPolicy, answer: &Decision) {
     let result = answer.record.result.as_ref().filter(|result| !result.omitted);
     if let Some(result) = result
         && answer.verdict == Verdict::Duplicate
@@ -362,18 +362,18 @@ async fn ask_waiting(
     question: &Question<'_>,
     deadline: Instant,
     own: Option<Instant>,
-) -> Result<Answer, Refusal> {
+) -> Result<Decision, Rejection> {
     // Where nobody is refused, nobody waits.
     if question.wait_ms == 0 || policy.policies.mode == Mode::Observe {
-        return service.ladder.ask(&policy.topic, &[&question.query], deadline).await.pop().expect("one question, one answer");
+        return service.store.decide(&policy.topic, &[&question.query], deadline).await.pop().expect("one question, one answer");
     }
     // Whoever has closed its side while it waits is told what it was told before, and leaves the line to the others.
     let has_left = || connections::has_closed(request);
-    let ask = async |deadline| disconnect::ask(&service.ladder, &policy.topic, &question.query, deadline, has_left).await;
+    let ask = async |deadline| disconnect::ask(&service.store, &policy.topic, &question.query, deadline, has_left).await;
     let until = Instant::now() + Duration::from_millis(question.wait_ms);
     let until = own.map_or(until, |own| own.min(until));
     // (The first look is no wait: its answer goes to whoever asked, as without `wait_ms`.)
-    let answer = service.ladder.ask(&policy.topic, &[&question.query], deadline).await.pop().expect("one question, one answer")?;
+    let answer = service.store.decide(&policy.topic, &[&question.query], deadline).await.pop().expect("one question, one answer")?;
     // A caller's own deadline may shorten a look, never lengthen it: what it shares a call with must not be sent, nor a line be held, for longer than the
     // service allows.
     let gone = Cell::new(false);
@@ -381,7 +381,7 @@ async fn ask_waiting(
         let most = Instant::now() + service.deadline;
         let asked = if has_left() { None } else { ask(own.map_or(most, |own| own.min(most))).await };
         gone.set(asked.is_none());
-        asked.unwrap_or(Err(Refusal::not_applied(RefusalKind::Overloaded)))
+        asked.unwrap_or(Err(Rejection::not_applied(RejectionKind::Overloaded)))
     };
     match service.waiting.wait(answer.clone(), (&question.query, policy), until, again).await {
         Err(_) if gone.get() => Ok(answer),
@@ -390,17 +390,17 @@ async fn ask_waiting(
 }
 
 /// `answer`: none where an observed question could not be decided.
-fn shape<'a>(service: &'a Service, policy: &TopicPolicy, answer: Option<&'a Answer>, question: &'a Question<'_>) -> AnswerBody<'a> {
+fn shape<'a>(service: &'a Service, policy: &TopicPolicy, answer: Option<&'a Decision>, question: &'a Question<'_>) -> AnswerBody<'a> {
     let query = &question.query;
     let home: HomeId = query.key.home();
     let asked = Asked {
         claim: query.claim,
         key: query.key.as_str(),
         request_id: question.query.request.text(),
-        home: &service.ladder.table().get(home).name,
+        home: &service.store.table().get(home).name,
         served_by: &service.instance,
         lease_asked_ms: query.lease_ms.unwrap_or(policy.lease_ms),
-        decided_in: answer.and_then(|answer| answer.decided_in).map(|home| service.ladder.table().get(home).name.as_str()),
+        decided_in: answer.and_then(|answer| answer.decided_in).map(|home| service.store.table().get(home).name.as_str()),
     };
     let mut body = match answer {
         Some(answer) => AnswerBody::new(answer, asked),
@@ -414,7 +414,7 @@ fn shape<'a>(service: &'a Service, policy: &TopicPolicy, answer: Option<&'a Answ
 }
 
 /// The token of a claim that was granted; of a topic that is only observed whoever was not granted it gets one, too.
-fn token(service: &Service, policy: &TopicPolicy, answer: Option<&Answer>, query: &Query<'_>) -> Option<String> {
+fn token(service: &Service, policy: &TopicPolicy, answer: Option<&Decision>, query: &Request<'_>) -> Option<String> {
     let granted = answer.filter(|answer| answer.verdict == Verdict::First);
     if !query.claim || granted.is_none() && policy.policies.mode == Mode::Enforce {
         return None;
@@ -422,7 +422,7 @@ fn token(service: &Service, policy: &TopicPolicy, answer: Option<&Answer>, query
     let (digest, fence) = match granted {
         Some(answer) => (answer.digest, answer.record.fence),
         // (Nobody is ever granted the fence 0: a token of it ends nothing.)
-        None => (policy.scope(service.ladder.secret(), &query.group).digest(&query.key), Fence(0)),
+        None => (policy.scope(service.store.secret(), &query.group).digest(&query.key), Fence(0)),
     };
     let token = ClaimToken {
         home: query.key.home(),
@@ -432,5 +432,5 @@ fn token(service: &Service, policy: &TopicPolicy, answer: Option<&Answer>, query
         fence,
         decided_in: granted.and_then(|answer| answer.decided_in),
     };
-    Some(token.to_text(service.ladder.secret(), service.ladder.table()))
+    Some(token.to_text(service.store.secret(), service.store.table()))
 }

@@ -2,7 +2,7 @@
 
 use actix_web::web::{Data, Path, Payload};
 use actix_web::{HttpRequest, HttpResponse};
-use dedup_core::{Group, Judgement, Key, Question, Record, Rules, State, judge};
+use dedup_core::{Group, Judgement, Key, Record, RequestTerms, Rules, State, judge};
 use dedup_runtime::config::Role;
 use dedup_store::{Deed, LookedUp};
 
@@ -66,7 +66,7 @@ pub async fn lookup(request: HttpRequest, path: Path<String>, payload: Payload, 
 
 /// What a record comes to for whoever asks now.
 fn state_now(record: &Record, rules: Rules, now_ms: i64) -> &'static str {
-    match judge(record, &Question { claim: true, request: None, fingerprint: None, rules }, now_ms) {
+    match judge(record, &RequestTerms { claim: true, request: None, fingerprint: None, rules }, now_ms) {
         Judgement::FirstAfterWindow => "expired",
         Judgement::InDoubt => "in_doubt",
         Judgement::Exhausted => "exhausted",
@@ -84,10 +84,10 @@ pub struct Found<'a> {
 /// Looks a key up, in its turn.
 pub async fn look_up<'a>(service: &Service, request: &HttpRequest, opened: &'a Opened<LookupRequest>) -> Result<Found<'a>, Problem> {
     let Opened { caller, deadline, asked, policy } = opened;
-    let key = parse_key(&asked.key, &service.limits(), policy, service.ladder.table())?;
+    let key = parse_key(&asked.key, &service.limits(), policy, service.store.table())?;
     let group = parse_group(asked.group.as_deref())?;
     let _turn = service.lookups.take(request, *deadline).await?;
-    let looked = service.ladder.lookup(&policy.topic, &group, &key, *deadline).await;
+    let looked = service.store.lookup(&policy.topic, &group, &key, *deadline).await;
     let looked = looked.map_err(|refusal| service.name_home(service.refused(caller, &policy.topic, refusal), key.home()))?;
     Ok(Found { key, group, looked })
 }
@@ -112,12 +112,12 @@ pub async fn forget(request: HttpRequest, path: Path<String>, payload: Payload, 
 /// What [`forget`] does.
 pub async fn forget_key(service: &Service, opened: &Opened<ForgetRequest>) -> Result<ForgetBody, Problem> {
     let Opened { caller, deadline, asked, policy } = opened;
-    let ladder = &service.ladder;
-    let key = parse_key(&asked.key, &service.limits(), policy, ladder.table())?;
+    let store = &service.store;
+    let key = parse_key(&asked.key, &service.limits(), policy, store.table())?;
     let group = parse_group(asked.group.as_deref())?;
     let reason = check_reason(&asked.reason)?;
     let deed = Deed { actor: caller.name(), reason, topic: &policy.topic, group: &group };
-    let forgotten = ladder.forget(&key, &deed, *deadline).await;
+    let forgotten = store.forget(&key, &deed, *deadline).await;
     let forgotten = forgotten.map_err(|refusal| service.name_home(service.refused(caller, &policy.topic, refusal), key.home()))?;
     let (regions, unheard) = spread_body(forgotten.regions);
     Ok(ForgetBody { removed: forgotten.removed, regions, unheard })

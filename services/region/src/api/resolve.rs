@@ -36,8 +36,8 @@ pub async fn resolve(request: HttpRequest, path: Path<String>, payload: Payload,
 /// What [`resolve`] does.
 pub async fn resolve_key(service: &Service, opened: &Opened<ResolveRequest>) -> Result<ResolvedBody, Problem> {
     let Opened { caller, deadline, asked, policy } = opened;
-    let ladder = &service.ladder;
-    let key = parse_claim_key(&asked.key, &service.limits(), policy, ladder.table())?;
+    let store = &service.store;
+    let key = parse_claim_key(&asked.key, &service.limits(), policy, store.table())?;
     let group = parse_group(asked.group.as_deref())?;
     let result = asked.result.as_ref().map(|result| kept_result(&result.0, &service.limits())).transpose()?;
     let outcome = match asked.r#as {
@@ -53,8 +53,8 @@ pub async fn resolve_key(service: &Service, opened: &Opened<ResolveRequest>) -> 
     let reason = check_reason(&asked.reason)?;
     let deed = Deed { actor: caller.name(), reason, topic: &policy.topic, group: &group };
     let refused = |refusal| service.refused(caller, &policy.topic, refusal);
-    let key = ladder.locate_claim(policy, key, *deadline).await.map_err(refused)?;
-    let done = ladder.resolve(&key, &how, &deed, *deadline).await.map_err(|refusal| service.name_home(refused(refusal), key.home()))?;
+    let key = store.locate_claim(policy, key, *deadline).await.map_err(refused)?;
+    let done = store.resolve(&key, &how, &deed, *deadline).await.map_err(|refusal| service.name_home(refused(refusal), key.home()))?;
     let EndedAnywhere { ended, decided_in, incomplete } = done;
     let decided_in = decided_in.map(|id| service.home_name(id));
     let incomplete = incomplete.into_iter().map(|id| service.home_name(id)).collect();

@@ -23,7 +23,7 @@ pub async fn segments(request: HttpRequest, service: Data<Service>) -> Result<Ht
     let deadline = service.deadline_of(&request)?;
     let _turn = service.lists.take(&request, deadline).await?;
     let mut body = SegmentsBody { segments: Vec::new(), incomplete: Vec::new() };
-    for (home, found) in service.ladder.homes().segments(deadline).await {
+    for (home, found) in service.store.homes().segments(deadline).await {
         match found {
             Ok(found) => body.segments.extend(found.into_iter().map(|(segment, loaded)| SegmentBody::new(&home, &segment, loaded))),
             Err(_) => body.incomplete.push(home),

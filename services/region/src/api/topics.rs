@@ -39,7 +39,7 @@ pub async fn put(request: HttpRequest, path: Path<String>, payload: Payload, ser
     let spec = spec(&service, &asked)?;
     let if_match = if_match(&request)?;
     let put = PutTopic { topic, spec, if_match, pin_if_new: service.pin_new_topics.clone() };
-    let done = service.ladder.topics().put(put, deadline).await.map_err(|e| topics_problem(&e))?;
+    let done = service.store.topics().put(put, deadline).await.map_err(|e| topics_problem(&e))?;
     Ok(put_answer(done))
 }
 
@@ -84,7 +84,7 @@ fn spec(service: &Service, asked: &TopicPut) -> Result<TopicSpec, Problem> {
 
 /// Rejects a setting that names an unknown prefix.
 pub(super) fn check_region(service: &Service, setting: &str, prefix: Option<&str>) -> Result<(), Problem> {
-    let known = service.ladder.table().known_prefixes();
+    let known = service.store.table().known_prefixes();
     let Some(prefix) = prefix.filter(|prefix| !known.contains(prefix)) else { return Ok(()) };
     let detail = format!("{setting} {prefix:?} is not a known prefix; use one of: {}", known.join(", "));
     Err(Problem::new(Code::UnknownRegion, detail).with("pointer", format!("/{setting}")).with("known", known))
@@ -124,9 +124,9 @@ pub async fn get(request: HttpRequest, path: Path<String>, service: Data<Service
     let caller = service.caller(&request).await?;
     caller.needs(Role::Use)?;
     let policy = service.definition(&caller, parse_topic(&path)?).await?;
-    let body = shape(&policy, service.ladder.topics().versions(&policy.topic));
+    let body = shape(&policy, service.store.topics().versions(&policy.topic));
     let mut response = HttpResponse::Ok();
-    if let Some(tag) = service.ladder.topics().tag(&policy.topic) {
+    if let Some(tag) = service.store.topics().tag(&policy.topic) {
         response.insert_header(etag(tag));
     }
     Ok(json(response, &body))
@@ -140,7 +140,7 @@ pub async fn list(request: HttpRequest, service: Data<Service>) -> Result<HttpRe
     let caller = service.caller(&request).await?;
     caller.needs(Role::Use)?;
     let _turn = service.lists.take(&request, service.deadline_of(&request)?).await?;
-    let topics = service.ladder.topics().list().await;
+    let topics = service.store.topics().list().await;
     Ok(ok(&TopicsBody {
         topics: topics
             .into_iter()
@@ -168,7 +168,7 @@ pub async fn delete(request: HttpRequest, path: Path<String>, service: Data<Serv
     let deadline = service.deadline_of(&request)?;
     let policy = service.definition(&caller, parse_topic(&path)?).await?;
     let if_match = if_match(&request)?;
-    let done = service.ladder.topics().delete(&policy.topic, if_match, deadline).await.map_err(|e| match e {
+    let done = service.store.topics().delete(&policy.topic, if_match, deadline).await.map_err(|e| match e {
         TopicsError::NotFound => caller.missing_topic(&policy.topic),
         other => topics_problem(&other),
     })?;

@@ -52,7 +52,7 @@ pub async fn page(request: HttpRequest, service: Data<Service>) -> Result<HttpRe
 }
 
 fn filters(service: &Service, visitor: &Visitor, params: &Params) -> Markup {
-    let topics = service.ladder.topics().names();
+    let topics = service.store.topics().names();
     let selected = |name, value: &str| params.get(name) == Some(value);
     html! {
         form.ask method="get" action="/console/claims" {

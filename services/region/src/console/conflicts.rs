@@ -63,7 +63,7 @@ async fn shown(request: &HttpRequest, service: &Service, visitor: &Visitor, done
 
 fn filters(service: &Service, visitor: &Visitor, params: &Params) -> Markup {
     let chosen = params.get("topic");
-    let known = service.ladder.topics();
+    let known = service.store.topics();
     let is_available = |topic: &Topic| known.known(topic).is_some_and(|policy| policy.policies.consistency != Consistency::Strong);
     let mut topics = known.names();
     topics.retain(|topic| visitor.caller.may_use(topic) && (chosen == Some(topic.as_str()) || is_available(topic)));

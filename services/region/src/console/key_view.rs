@@ -30,7 +30,7 @@ pub struct View<'a> {
 
 /// The form to ask with.
 pub fn asking(service: &Service, visitor: &Visitor, meant: &Meant<'_>) -> Markup {
-    let topics = service.ladder.topics().names();
+    let topics = service.store.topics().names();
     let topics: Vec<_> = topics.iter().filter(|topic| topic.machine().is_none() && visitor.caller.may_use(topic)).take(TOPICS).collect();
     html! {
         form.ask method="post" action="/console/key" data-from-link {
@@ -77,7 +77,7 @@ const TOPICS: usize = 200;
 
 /// What is known of the key, and what can be done about it.
 pub fn result(view: &View<'_>, meant: &Meant<'_>, done: Option<&Markup>) -> Markup {
-    let told = told(view.looked, view.policy, view.key, view.service.ladder.secret());
+    let told = told(view.looked, view.policy, view.key, view.service.store.secret());
     html! {
         @if let Some(done) = done { p.notice.good role="status" { (done) } }
         article.key {
@@ -114,7 +114,7 @@ pub fn result(view: &View<'_>, meant: &Meant<'_>, done: Option<&Markup>) -> Mark
 }
 
 fn name<'a>(view: &View<'a>, home: HomeId) -> &'a str {
-    &view.service.ladder.table().get(home).name
+    &view.service.store.table().get(home).name
 }
 
 /// A tier by its place.
@@ -250,13 +250,13 @@ pub fn linked(visitor: &Visitor, topic: &str, group: &str, key: Option<&str>) ->
 }
 
 fn details(view: &View<'_>) -> Markup {
-    let digest = view.policy.scope(view.service.ladder.secret(), view.group).digest(view.key);
+    let digest = view.policy.scope(view.service.store.secret(), view.group).digest(view.key);
     let record = view.looked.home.as_ref().ok().filter(|home| !is_archived(home)).and_then(|home| home.record.as_ref());
     html! {
         details {
             summary { "Technical details" }
             dl {
-                dt { "Home" } dd { (view.service.ladder.table().get(view.key.home()).name) }
+                dt { "Home" } dd { (view.service.store.table().get(view.key.home()).name) }
                 dt { "Record ID in the audit log" } dd { code { (digest.0) } }
                 @if let Some(record) = record {
                     dt { "Fence" } dd { code { (record.fence) } }

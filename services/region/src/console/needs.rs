@@ -32,13 +32,13 @@ const HOUR_MS: i64 = 3_600_000;
 
 /// Returns the number of open conflicts that the caller may see, for each home of this region that has any.
 pub async fn open_conflicts(service: &Service, caller: &Caller) -> Vec<(String, i64)> {
-    let mut counts = service.ladder.homes().conflicts();
+    let mut counts = service.store.homes().conflicts();
     counts.retain(|(_, count)| *count > 0);
     if let (false, Ok(Some(topics))) = (counts.is_empty(), service.scope(caller, None)) {
         let deadline = Instant::now() + Duration::from_secs(1);
         for (home, count) in &mut counts {
-            let Some((id, _)) = service.ladder.table().iter().find(|(_, spec)| spec.name == *home) else { continue };
-            *count = service.ladder.count_conflicts(id, &topics, deadline).await.unwrap_or_default();
+            let Some((id, _)) = service.store.table().iter().find(|(_, spec)| spec.name == *home) else { continue };
+            *count = service.store.count_conflicts(id, &topics, deadline).await.unwrap_or_default();
         }
         counts.retain(|(_, count)| *count > 0);
     }
@@ -47,8 +47,8 @@ pub async fn open_conflicts(service: &Service, caller: &Caller) -> Vec<(String, 
 
 /// Returns all that concern the caller, the urgent ones first.
 pub fn needs(service: &Service, figures: &Figures, caller: &Caller, conflicts: &[(String, i64)], lanes: &[Lane]) -> Vec<Need> {
-    let mut needs: Vec<Need> = service.ladder.homes().health().iter().filter_map(home_down).collect();
-    if let Some(hot) = service.ladder.hot().map(dedup_store::HotTier::health).filter(|hot| !hot.up) {
+    let mut needs: Vec<Need> = service.store.homes().health().iter().filter_map(home_down).collect();
+    if let Some(hot) = service.store.hot().map(dedup_store::HotTier::health).filter(|hot| !hot.up) {
         let (region, details) = (&service.region, hot.why.into_iter().collect());
         let what = format!("Redis in {region} has been unavailable for {}", ago(hot.since.elapsed()));
         let then = "Verdicts are still correct, but more duplicates are looked up in Postgres.";
@@ -146,7 +146,7 @@ const JUMPS: usize = 4;
 fn jumps(lanes: &[Lane], service: &Service) -> Option<Need> {
     let jumped: Vec<(&Lane, f64, f64)> = lanes.iter().filter_map(|lane| jump(lane).map(|(before, now)| (lane, before, now))).collect();
     let named = jumped.iter().take(JUMPS).map(|(lane, before, now)| {
-        let home = &service.ladder.table().get(lane.now.home).name;
+        let home = &service.store.table().get(lane.now.home).name;
         format!("{} ({home}): {}, up from {}", lane.now.topic, percent(Some(*now)), percent(Some(*before)))
     });
     let more = jumped.len().saturating_sub(JUMPS);

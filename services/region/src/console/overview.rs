@@ -19,8 +19,8 @@ use crate::service::Service;
 /// Returns the part of the overview that changes, limited to the visitor's topics.
 async fn live_part(service: &Service, console: &Console, visitor: &Visitor) -> Bytes {
     let conflicts = open_conflicts(service, &visitor.caller).await;
-    let hot = service.ladder.hot().map(|hot| hot.health().up);
-    let up: Vec<bool> = service.ladder.homes().health().iter().map(|home| home.up).chain(hot).collect();
+    let hot = service.store.hot().map(|hot| hot.health().up);
+    let up: Vec<bool> = service.store.homes().health().iter().map(|home| home.up).chain(hot).collect();
     console.renderings.get(visitor.caller.topics(), up, || {
         let reading = console.history.read(|topic| visitor.caller.may_use(topic));
         let needs = needs(service, &console.figures, &visitor.caller, &conflicts, &reading.lanes);
@@ -58,7 +58,7 @@ pub async fn hour(request: HttpRequest, service: Data<Service>, console: Data<Co
     let visitor = enter(&request, &service).await?;
     visitor.caller.needs(Role::Operate)?;
     let reading = console.history.read(|topic| visitor.caller.may_use(topic));
-    let homes = service.ladder.table().iter().map(|(id, spec)| {
+    let homes = service.store.table().iter().map(|(id, spec)| {
         let mut sums: Vec<Step> = Vec::new();
         for lane in reading.lanes.iter().filter(|lane| lane.now.home == id) {
             if sums.len() < lane.steps.len() {

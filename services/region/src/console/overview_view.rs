@@ -113,7 +113,7 @@ fn row(service: &Service, lane: &Lane, seconds: f64, longest: usize) -> Markup {
     let a_second = a_second(now.all() as f64 / seconds);
     html! {
         tr #{ "t-" (Topic::as_str(&now.topic)) "-" (now.home.0) } {
-            th.wraps scope="row" { (now.topic) small { (service.ladder.table().get(now.home).name) } }
+            th.wraps scope="row" { (now.topic) small { (service.store.table().get(now.home).name) } }
             td.n { (percent(now.duplicate_rate())) }
             td.n { (line(steps, longest)) " " (percent(hour.duplicate_rate())) }
             td.n { (a_second) }
@@ -183,7 +183,7 @@ fn tiers(told: [u64; Tier::ALL.len()]) -> Markup {
 /// Stores and helpers: up or not, since when, why.
 fn parts(console: &Console, service: &Service) -> Markup {
     let figures = console.figures.homes();
-    let filters = service.ladder.homes().filters();
+    let filters = service.store.homes().filters();
     let part = |name: &str, is_up: bool, word: &str, more: &str| {
         html! { tr { th scope="row" { (name) } td { span.mark.(if is_up { "good" } else { "bad" }) { (word) } " " (inert(more)) } } }
     };
@@ -209,8 +209,8 @@ fn parts(console: &Console, service: &Service) -> Markup {
         section {
             h2 { "Components" }
             table.parts {
-                @for health in service.ladder.homes().health() { (home(&health)) }
-                @match service.ladder.hot().map(dedup_store::HotTier::health) {
+                @for health in service.store.homes().health() { (home(&health)) }
+                @match service.store.hot().map(dedup_store::HotTier::health) {
                     None => (part("Redis", true, "Off", "not configured")),
                     Some(hot) => {
                         @let why = hot.why.map(|why| format!(": {why}")).unwrap_or_default();

@@ -35,14 +35,14 @@ pub async fn enter(request: &HttpRequest, service: &Service) -> Result<Visitor, 
 }
 
 async fn identify(request: &HttpRequest, service: &Service) -> Result<Visitor, Refused> {
-    let secret = service.ladder.secret();
+    let secret = service.store.secret();
     if let Some(caller) = service.live.load().callers.everybody() {
         return Ok(Visitor { caller, signed_in: false, proof: proof(secret, "") });
     }
     let cookie = cookie(request);
     match cookie.and_then(|text| known(text, secret, service)) {
         // The signature identifies the session: other parts of the cookie have more than one spelling.
-        Some((caller, mac)) if !service.ladder.homes().session_has_ended(mac).await => {
+        Some((caller, mac)) if !service.store.homes().session_has_ended(mac).await => {
             Ok(Visitor { caller, signed_in: true, proof: proof(secret, cookie.unwrap_or_default()) })
         }
         _ => Err(Refused::sign_in(request, cookie.is_some())),
@@ -91,7 +91,7 @@ pub async fn sign_in(request: HttpRequest, payload: Payload, service: Data<Servi
     let ends = unix_seconds() + LASTS_SECONDS;
     // The nonce keeps sessions apart that begin in the same second.
     let subject = format!("{name}~{}", Uuid::new_v4().simple());
-    let text = format!("{ends}.{subject}.{}", signature(service.ladder.secret(), ends, &subject, &token));
+    let text = format!("{ends}.{subject}.{}", signature(service.store.secret(), ends, &subject, &token));
     // (A browser that does not keep the cookie comes back without one, and is told why.)
     let next = layout::own_path(form.get("next"));
     Ok(with_cookie(&request, &format!("{next}?signed-in"), &text, LASTS_SECONDS))
@@ -101,8 +101,8 @@ pub async fn sign_in(request: HttpRequest, payload: Payload, service: Data<Servi
 pub async fn sign_out(request: HttpRequest, payload: Payload, service: Data<Service>) -> Result<HttpResponse, Refused> {
     let visitor = identify(&request, &service).await?;
     Form::read_proven(&request, payload, &visitor).await?;
-    if let Some((_, mac)) = cookie(&request).and_then(|text| known(text, service.ladder.secret(), &service)) {
-        service.ladder.homes().end_session(mac, LASTS_SECONDS.cast_signed()).await.map_err(Problem::refusal)?;
+    if let Some((_, mac)) = cookie(&request).and_then(|text| known(text, service.store.secret(), &service)) {
+        service.store.homes().end_session(mac, LASTS_SECONDS.cast_signed()).await.map_err(Problem::refusal)?;
     }
     Ok(with_cookie(&request, "/console", "", 0))
 }

@@ -19,7 +19,7 @@ pub async fn page(request: HttpRequest, service: Data<Service>) -> Result<HttpRe
     visitor.caller.needs(Role::Operate)?;
     let deadline = service.deadline_of(&request)?;
     let turn = service.lists.take(&request, deadline).await?;
-    let homes = service.ladder.homes().segments(deadline).await;
+    let homes = service.store.homes().segments(deadline).await;
     drop(turn);
     let content = html! {
         h1 { "Segments and archives" }

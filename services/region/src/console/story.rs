@@ -1,9 +1,9 @@
 //! What became of a key, in words; and what a question about it would be told now, by the same rules that decide.
 
 use dedup_core::{
-    Consistency, IssuedKeys, Judgement, Key, Keys, Mode, Outcome, Question, Record, Secret, State, Tier, TopicPolicy, Verdict, judge,
+    Consistency, IssuedKeys, Judgement, Key, Keys, Mode, Outcome, Record, RequestTerms, Secret, State, Tier, TopicPolicy, Verdict, judge,
 };
-use dedup_store::{Looked, LookedUp, RefusalKind};
+use dedup_store::{Looked, LookedUp, RejectionKind};
 use maud::{Markup, html};
 
 use super::inert::inert;
@@ -111,7 +111,7 @@ pub fn told(looked: &LookedUp, policy: &TopicPolicy, key: &Key<'_>, secret: &Sec
 }
 
 fn enforced(looked: &LookedUp, policy: &TopicPolicy, first_until_ms: i64) -> Told {
-    // Tier by tier, as the ladder does: whoever is believed first answers.
+    // Tier by tier, as the store does: whoever is believed first answers.
     let caches = looked.caches.iter().filter(|report| report.state == "believed");
     if let Some((tier, record)) = caches.filter_map(|report| Some((report.tier, report.record.as_deref()?))).next() {
         return judged(record, policy, record.first_seen_ms, tier);
@@ -121,10 +121,10 @@ fn enforced(looked: &LookedUp, policy: &TopicPolicy, first_until_ms: i64) -> Tol
         Err(refusal) => {
             let may_stand_in = policy.policies.consistency != Consistency::Strong;
             let why = match refusal.kind {
-                RefusalKind::HomeUnavailable if may_stand_in => {
+                RejectionKind::HomeUnavailable if may_stand_in => {
                     "the key's home is unreachable; a fallback home, if there is one, decides provisionally"
                 }
-                RefusalKind::HomeUnavailable => "the key's home is unreachable, and the topic requires strong consistency",
+                RejectionKind::HomeUnavailable => "the key's home is unreachable, and the topic requires strong consistency",
                 _ => "the key's home cannot serve requests right now",
             };
             return no_verdict("no verdict", why);
@@ -151,7 +151,7 @@ fn no_verdict(word: &'static str, why: &str) -> Told {
 }
 
 fn judged(record: &Record, policy: &TopicPolicy, now_ms: i64, tier: Tier) -> Told {
-    let question = Question { claim: true, request: None, fingerprint: None, rules: policy.rules() };
+    let question = RequestTerms { claim: true, request: None, fingerprint: None, rules: policy.rules() };
     let next = record.attempt + 1;
     let (verdict, why) = match judge(record, &question, now_ms) {
         Judgement::FirstAfterWindow => (Verdict::First, "the key's window has expired".into()),

@@ -19,7 +19,7 @@ pub async fn page(request: HttpRequest, service: Data<Service>) -> Result<HttpRe
     visitor.caller.needs(Role::Use)?;
     let deadline = service.deadline_of(&request)?;
     let turn = service.lists.take(&request, deadline).await?;
-    let mut topics = service.ladder.topics().list().await;
+    let mut topics = service.store.topics().list().await;
     drop(turn);
     topics.retain(|(policy, _)| policy.topic.machine().is_none() && visitor.caller.may_use(&policy.topic));
     let content = html! {

@@ -8,7 +8,7 @@
 use std::time::{Duration, Instant};
 
 use dedup_core::{ClaimToken, Group, HomeId, Topic, Verdict};
-use dedup_store::{Answer, FinishOp, Ladder, Query, Refusal, Request, watched};
+use dedup_store::{Decision, FinishOp, Rejection, Request, RequestIdentity, Store, watched};
 use opentelemetry::trace::FutureExt as _;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
@@ -20,28 +20,28 @@ const RELEASE_TIME: Duration = Duration::from_secs(5);
 ///
 /// `None`: it had left by the time of the answer, `has_left` says, and was granted nothing.
 pub async fn ask(
-    ladder: &Ladder,
+    store: &Store,
     topic: &Topic,
-    query: &Query<'_>,
+    query: &Request<'_>,
     deadline: Instant,
     has_left: impl Fn() -> bool,
-) -> Option<Result<Answer, Refusal>> {
-    if matches!(query.request, Request::Given(..)) {
-        return Some(ladder.ask(topic, &[query], deadline).await.pop().expect("one question, one answer"));
+) -> Option<Result<Decision, Rejection>> {
+    if matches!(query.request, RequestIdentity::Given(..)) {
+        return Some(store.decide(topic, &[query], deadline).await.pop().expect("one question, one answer"));
     }
     let (tell, told) = oneshot::channel();
     watched::spawn_call("waiting-look", {
-        let (ladder, topic, query) = (ladder.clone(), topic.clone(), query.to_owned());
+        let (store, topic, query) = (store.clone(), topic.clone(), query.to_owned());
         async move {
             watched::point("waiting-look");
-            let answer = ladder.ask(&topic, &[&query], deadline).await.pop().expect("one question, one answer");
+            let answer = store.decide(&topic, &[&query], deadline).await.pop().expect("one question, one answer");
             // Unless it is taken, it is given back as it is dropped: here, or with the channel.
-            let _ = tell.send(Untaken { answer: Some(answer), home: query.key.home(), topic, group: query.group, ladder });
+            let _ = tell.send(Untaken { answer: Some(answer), home: query.key.home(), topic, group: query.group, store });
         }
         .with_current_context()
     });
     // (No word: the look panicked.)
-    let Ok(mut untaken) = told.await else { return Some(Err(Refusal::unknown())) };
+    let Ok(mut untaken) = told.await else { return Some(Err(Rejection::unknown())) };
     if untaken.is_grant() && has_left() {
         return None;
     }
@@ -50,11 +50,11 @@ pub async fn ask(
 
 /// An answer on its way to its caller.
 struct Untaken {
-    answer: Option<Result<Answer, Refusal>>,
+    answer: Option<Result<Decision, Rejection>>,
     home: HomeId,
     topic: Topic,
     group: Group<'static>,
-    ladder: Ladder,
+    store: Store,
 }
 
 impl Untaken {
@@ -77,10 +77,10 @@ impl Drop for Untaken {
             fence: answer.record.fence,
             decided_in: answer.decided_in,
         };
-        let ladder = self.ladder.clone();
+        let store = self.store.clone();
         watched::spawn_call("waiting-release", async move {
             let end = FinishOp::Release { note: Some("granted to a waiting caller that had left".to_owned()) };
-            if let Some(Err(refusal)) = ladder.finish(vec![(token, end)], Instant::now() + RELEASE_TIME).await.pop() {
+            if let Some(Err(refusal)) = store.finish(vec![(token, end)], Instant::now() + RELEASE_TIME).await.pop() {
                 tracing::warn!(refusal = ?refusal.kind, "failed to release a disconnected caller's claim; its lease will expire");
             }
         });

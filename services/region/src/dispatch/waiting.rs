@@ -8,8 +8,8 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use dedup_core::{Digest, Question, TopicPolicy, Verdict};
-use dedup_store::{Answer, Applied, Query, Refusal};
+use dedup_core::{Digest, RequestTerms, TopicPolicy, Verdict};
+use dedup_store::{Applied, Decision, Rejection, Request};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -31,7 +31,7 @@ struct Line {
     /// Held by the one who looks: when it last did.
     looked: tokio::sync::Mutex<Instant>,
     /// What it saw last, while that is still `in_progress`.
-    seen: Mutex<Option<Arc<Answer>>>,
+    seen: Mutex<Option<Arc<Decision>>>,
     /// Rises when a look found a change.
     changes: watch::Sender<u64>,
 }
@@ -80,11 +80,11 @@ impl Waiting {
     /// during the wait, less than [`STEP`] and a look ago.
     pub async fn wait(
         &self,
-        mut answer: Answer,
-        (query, policy): (&Query<'_>, &TopicPolicy),
+        mut answer: Decision,
+        (query, policy): (&Request<'_>, &TopicPolicy),
         until: Instant,
-        mut ask: impl AsyncFnMut() -> Result<Answer, Refusal>,
-    ) -> Result<Answer, Refusal> {
+        mut ask: impl AsyncFnMut() -> Result<Decision, Rejection>,
+    ) -> Result<Decision, Rejection> {
         if answer.verdict != Verdict::InProgress || left(until) < LEAST {
             return Ok(answer);
         }
@@ -103,7 +103,7 @@ impl Waiting {
                 },
                 () = tokio::time::sleep(left(until)) => {
                     let seen = line.seen.lock().expect("no panic while held").clone();
-                    let question = Question { request: None, rules: policy.rules(), ..query.question() };
+                    let question = RequestTerms { request: None, rules: policy.rules(), ..query.terms() };
                     return Ok(seen.and_then(|seen| seen.for_next_request(&question)).unwrap_or(answer));
                 }
             }
@@ -118,12 +118,12 @@ impl Line {
     /// Looks for all until there is a change, or this one's time is over.
     async fn look(
         &self,
-        mut answer: Answer,
+        mut answer: Decision,
         until: Instant,
         looked: &mut Instant,
         ending: &CancellationToken,
-        mut ask: impl AsyncFnMut() -> Result<Answer, Refusal>,
-    ) -> Result<Answer, Refusal> {
+        mut ask: impl AsyncFnMut() -> Result<Decision, Rejection>,
+    ) -> Result<Decision, Rejection> {
         loop {
             // No later than the lease's end: then one of those who wait takes over.
             let lease = Duration::from_millis(u64::try_from(answer.record.ends_ms - answer.at_ms).unwrap_or(0)).max(LEAST);

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
 use dedup_core::{HomeId, HomeTable};
-use dedup_store::{AuditEntry, Conflict, Refusal};
+use dedup_store::{AuditEntry, Conflict, Rejection};
 use futures_util::future::join_all;
 
 use crate::http::problem::Problem;
@@ -121,7 +121,7 @@ pub async fn newest<'t, T: Entry>(
     table: &'t HomeTable,
     mut cursor: Cursor,
     limit: usize,
-    ask: impl AsyncFn(HomeId, i64, i32) -> Result<Vec<T>, Refusal>,
+    ask: impl AsyncFn(HomeId, i64, i32) -> Result<Vec<T>, Rejection>,
 ) -> Result<Newest<'t, T>, Problem> {
     let mut asking = Vec::new();
     for (id, spec) in table.iter().filter(|(_, spec)| !cursor.skipped.contains(&spec.name)) {

@@ -3,7 +3,7 @@
 use actix_web::http::StatusCode;
 use actix_web::http::header::{ALLOW, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
 use actix_web::{HttpResponse, HttpResponseBuilder, ResponseError};
-use dedup_store::{Applied, Refusal, RefusalKind};
+use dedup_store::{Applied, Rejection, RejectionKind};
 use serde_json::{Map, Value, json};
 
 macro_rules! codes {
@@ -158,34 +158,34 @@ impl Problem {
     }
 
     /// "Cannot decide": `claim-outcome-unknown` says for itself that it may have been applied, the others that it was not.
-    pub fn refusal(refusal: Refusal) -> Self {
+    pub fn refusal(refusal: Rejection) -> Self {
         let (code, detail, retry_after_ms) = match refusal.kind {
-            RefusalKind::Overloaded => {
+            RejectionKind::Overloaded => {
                 (Code::Overloaded, "the queue for the home region is full, or the deadline expired while the request was queued", 200)
             }
-            RefusalKind::KeyBusy => (
+            RejectionKind::KeyBusy => (
                 Code::KeyBusy,
                 "an open transaction has locked this key or entity, or its topic or state machine is briefly locked; retry shortly",
                 100,
             ),
-            RefusalKind::HomeUnavailable | RefusalKind::NotHere => {
+            RejectionKind::HomeUnavailable | RejectionKind::NotHere => {
                 (Code::HomeUnavailable, "the key's home region is unreachable; retry when it has recovered", 500)
             }
-            RefusalKind::StoreUnavailable => {
+            RejectionKind::StoreUnavailable => {
                 (Code::StoreUnavailable, "the home region's database returned an error; see the service log", 1000)
             }
-            RefusalKind::OutcomeUnknown => (
+            RejectionKind::OutcomeUnknown => (
                 Code::ClaimOutcomeUnknown,
                 "the database's response was lost; retry the same request, with the same request_id if any",
                 200,
             ),
-            RefusalKind::TopicUnknown => (Code::TopicNotFound, "the topic or state machine does not exist in the home region", 1000),
-            RefusalKind::KeyNotIssued => {
+            RejectionKind::TopicUnknown => (Code::TopicNotFound, "the topic or state machine does not exist in the home region", 1000),
+            RejectionKind::KeyNotIssued => {
                 let detail = "the topic accepts only issued keys, and this key was not issued for it or is no longer valid";
                 return Self::new(Code::TokenUnknown, detail).with("pointer", "/key");
             }
-            RefusalKind::EventUnknown => return Self::field("/event", "is not defined in the state machine"),
-            RefusalKind::EventAhead => return Self::field("/occurred_at", "is more than a day ahead of the home region's clock"),
+            RejectionKind::EventUnknown => return Self::field("/event", "is not defined in the state machine"),
+            RejectionKind::EventAhead => return Self::field("/occurred_at", "is more than a day ahead of the home region's clock"),
         };
         let problem = Self::new(code, detail);
         if code == Code::TopicNotFound {

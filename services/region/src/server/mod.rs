@@ -96,7 +96,7 @@ async fn run(config: Config, reread: Reread, ready_file: Option<PathBuf>) -> Res
         let _ = running.await;
     }
     store_stop.cancel();
-    service.ladder.homes().signed_off(SIGN_OFF).await;
+    service.store.homes().signed_off(SIGN_OFF).await;
     tracing::info!("stopped");
     signals.abort();
     telemetry.goodbye().await;
@@ -135,7 +135,7 @@ fn write_ready(file: &std::path::Path, addrs: &Addrs) -> Result<(), std::io::Err
 /// Ready as soon as every home was tried once: from then on each question has an answer or an honest refusal.
 async fn become_ready(service: Data<Service>, stop: CancellationToken) {
     let tried = |h: &dedup_store::HomeHealth| h.tried;
-    while !service.ladder.homes().health().iter().all(tried) {
+    while !service.store.homes().health().iter().all(tried) {
         tokio::select! {
             () = tokio::time::sleep(Duration::from_millis(10)) => {}
             () = stop.cancelled() => return,

@@ -9,7 +9,7 @@ use dedup_runtime::config::{Config, HomeConfig, RedisConfig};
 use dedup_runtime::metrics::{Identity, Metrics, MetricsError, SERIES_MAX_DEFAULT};
 use dedup_runtime::traces::Traces;
 use dedup_store::{
-    Around, ConnectError, Durability, Figures, HomeSettings, Homes, HotKind, HotSettings, HotTier, Ladder, LocalTier, PgTarget,
+    Around, ConnectError, Durability, Figures, HomeSettings, Homes, HotKind, HotSettings, HotTier, LocalTier, PgTarget, Store,
     StoreMetrics, Topics,
 };
 use tokio_util::sync::CancellationToken;
@@ -149,7 +149,7 @@ pub fn build(config: &Config, secret: Secret, stop: &CancellationToken) -> Resul
         region: config.process.region.clone(),
         instance: config.process.instance.clone(),
         pin_new_topics: config.pinned_prefix(),
-        ladder: Ladder::new(homes, topics, local, hot, secret),
+        store: Store::new(homes, topics, local, hot, secret),
         live: ArcSwap::from_pointee(Live::new(config, None)?),
         deadline: Duration::from_millis(config.process.request_deadline_ms),
         decisions,

@@ -16,7 +16,7 @@ use std::sync::{Arc, OnceLock, RwLock};
 use std::time::Duration;
 
 use dedup_core::{HomeId, HomeTable, Op, Tier, Topic, Verdict};
-use dedup_store::{Answer, LATENCY_SECONDS};
+use dedup_store::{Decision, LATENCY_SECONDS};
 use opentelemetry::KeyValue;
 use opentelemetry::metrics::{BoundCounter, BoundHistogram, Counter, Histogram, Meter};
 
@@ -108,7 +108,7 @@ impl Counted {
     }
 
     /// What an answer counts as.
-    pub fn of(answer: &Answer) -> Self {
+    pub fn of(answer: &Decision) -> Self {
         if answer.replayed { Self::Replayed } else { Self::Verdict(answer.verdict) }
     }
 }
@@ -290,7 +290,7 @@ impl Decisions {
     }
 
     /// Counts the items of one request.
-    pub fn count_answers<'a>(&self, topic: &Topic, op: Op, answers: impl Iterator<Item = (HomeId, &'a Answer)>) {
+    pub fn count_answers<'a>(&self, topic: &Topic, op: Op, answers: impl Iterator<Item = (HomeId, &'a Decision)>) {
         let cells = self.cells(topic);
         let add = |(home, counted, tier): (HomeId, Counted, Tier), n| {
             self.home(&cells, home).count(&self.counters, op, counted, tier, n);

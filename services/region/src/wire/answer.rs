@@ -2,7 +2,7 @@
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use dedup_core::{Record, RequestId, StoredResult, Tier, Verdict};
-use dedup_store::{Answer, Previous};
+use dedup_store::{Decision, Previous};
 use serde::Serialize;
 use serde_json::Value;
 use serde_json::value::RawValue;
@@ -184,7 +184,7 @@ impl<'a> AnswerBody<'a> {
     }
 
     /// Shapes an answer; the claim token, which needs the secret, is put in by the caller.
-    pub fn new(answer: &'a Answer, asked: Asked<'a>) -> Self {
+    pub fn new(answer: &'a Decision, asked: Asked<'a>) -> Self {
         let record = &answer.record;
         let lease_left = || (record.ends_ms - answer.at_ms).max(0);
         let mut body = Self {

@@ -3,7 +3,7 @@
 mod events;
 
 use dedup_core::{Fingerprint, Group, HomeTable, Key, KeyError, Limits, RequestId, TextError, TopicPolicy, Window, check_free_text};
-use dedup_store::{Ladder, Query, Request};
+use dedup_store::{Request, RequestIdentity, Store};
 
 pub use self::events::{EventParser, unknown_event};
 use crate::http::problem::{Code, Problem};
@@ -11,7 +11,7 @@ use crate::wire::{CheckItem, ClaimItem, Moment, Text, WindowWord};
 
 /// A question with the texts its answer echoes.
 pub struct Question<'a> {
-    pub query: Query<'a>,
+    pub query: Request<'a>,
     pub wait_ms: u64,
 }
 
@@ -20,7 +20,7 @@ const WAIT_MS_MAX: u64 = 30_000;
 
 /// What items are checked against.
 pub struct Parser<'a> {
-    pub ladder: &'a Ladder,
+    pub store: &'a Store,
     pub limits: Limits,
     pub policy: &'a TopicPolicy,
     /// From the header `Idempotency-Key`.
@@ -68,7 +68,7 @@ impl Parser<'_> {
         texts: Texts<'i>,
         window: Option<WindowWord>,
         sent_at: Option<Moment>,
-    ) -> Result<Query<'i>, Problem> {
+    ) -> Result<Request<'i>, Problem> {
         let key = match (texts.key.as_deref(), self.header_key) {
             (Some(body), Some(header)) if body != header => {
                 return Err(Problem::field("/key", "differs from the Idempotency-Key header"));
@@ -76,22 +76,22 @@ impl Parser<'_> {
             (Some(key), _) | (None, Some(key)) => key,
             (None, None) => return Err(Problem::field("/key", "is missing")),
         };
-        let key = parse_key(key, &self.limits, self.policy, self.ladder.table())?;
+        let key = parse_key(key, &self.limits, self.policy, self.store.table())?;
         let group = parse_group(texts.group.as_deref().or(self.group))?;
-        let secret = self.ladder.secret();
+        let secret = self.store.secret();
         let request = match texts.request_id.as_deref() {
             Some(text) => {
                 let id = RequestId::parse(text, self.limits.request_id_bytes).map_err(|e| text_problem("/request_id", &e))?;
                 let hash = id.hash(secret);
-                Request::Given(id, hash)
+                RequestIdentity::Given(id, hash)
             }
-            None => Request::Made(rand::random()),
+            None => RequestIdentity::Made(rand::random()),
         };
         let fingerprint = texts.fingerprint.as_deref().map(|f| Fingerprint::parse(f, secret)).transpose();
         let fingerprint = fingerprint.map_err(|e| text_problem("/fingerprint", &e))?;
         let window = window.or(self.window).map(|w| parse_window(w, &self.limits)).transpose()?;
         let sent_at_ms = sent_at.map(|at| at.checked_ms("/sent_at")).transpose()?;
-        Ok(Query { claim, group, key, request, fingerprint, window, lease_ms: None, owner: None, sent_at_ms })
+        Ok(Request { claim, group, key, request, fingerprint, window, lease_ms: None, owner: None, sent_at_ms })
     }
 }
 

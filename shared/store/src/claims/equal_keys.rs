@@ -6,54 +6,52 @@
 use std::collections::HashMap;
 use std::time::Instant;
 
-use dedup_core::{Question, TopicPolicy, Verdict, judge};
+use dedup_core::{RequestTerms, TopicPolicy, Verdict};
 
-use crate::ladder::first_until::bounds;
-use crate::tiers::cached::answer_of;
-use crate::{Answer, Ladder, Query, Refusal};
+use super::first_until::time_limits;
+use crate::{Decision, Rejection, Request, Store};
 
 /// The result of one item of a batch.
 #[derive(Debug, Clone)]
 pub struct BatchResult {
     /// The verdict, or the reason why there is none.
-    pub answer: Result<Answer, Refusal>,
+    pub decision: Result<Decision, Rejection>,
     /// The earlier item with the same key whose result this one was derived from.
     pub derived_from: Option<usize>,
 }
 
-impl Answer {
+impl Decision {
     /// Returns the response to the next request for the same key, or `None` if only the home can give it.
-    pub fn for_next_request(&self, next: &Question) -> Option<Self> {
-        let judgement = judge(&self.record, next, self.at_ms);
-        let mut answer = answer_of(judgement, &self.record, next, self.at_ms, self.tier, self.basis, self.digest)?;
-        match answer.verdict {
+    pub fn for_next_request(&self, next: &RequestTerms) -> Option<Self> {
+        let mut decision = Self::unchanged(self.digest, &self.record, next, self.at_ms, self.tier, self.read_position)?;
+        match decision.verdict {
             // A mismatch carries neither the owner nor the previous attempt.
             Verdict::InProgress | Verdict::InDoubt | Verdict::Exhausted if self.verdict == Verdict::Mismatch => return None,
-            Verdict::InProgress => answer.owner.clone_from(&self.owner),
-            Verdict::InDoubt | Verdict::Exhausted => answer.previous.clone_from(&self.previous),
+            Verdict::InProgress => decision.owner.clone_from(&self.owner),
+            Verdict::InDoubt | Verdict::Exhausted => decision.previous.clone_from(&self.previous),
             _ => {}
         }
-        answer.decided_in = self.decided_in;
-        Some(answer)
+        decision.decided_in = self.decided_in;
+        Some(decision)
     }
 }
 
-impl Ladder {
+impl Store {
     /// Decides a batch of one topic, which may contain equal keys. The results are in request order.
-    pub async fn decide_batch(&self, policy: &TopicPolicy, queries: &[&Query<'_>], deadline: Instant) -> Vec<BatchResult> {
-        let mut results: Vec<Option<BatchResult>> = vec![None; queries.len()];
+    pub async fn decide_batch(&self, policy: &TopicPolicy, requests: &[&Request<'_>], deadline: Instant) -> Vec<BatchResult> {
+        let mut results: Vec<Option<BatchResult>> = vec![None; requests.len()];
         let mut last_sent: HashMap<(&str, &str), usize, foldhash::fast::RandomState> = HashMap::default();
-        last_sent.reserve(queries.len());
-        let mut pending: Vec<usize> = (0..queries.len()).collect();
+        last_sent.reserve(requests.len());
+        let mut pending: Vec<usize> = (0..requests.len()).collect();
         while !pending.is_empty() {
             let mut to_send = Vec::with_capacity(pending.len());
             pending.retain(|&item| {
-                let query = queries[item];
-                let sent = last_sent.entry((query.group.as_str(), query.key.as_str())).or_insert(item);
+                let request = requests[item];
+                let sent = last_sent.entry((request.group.as_str(), request.key.as_str())).or_insert(item);
                 if *sent != item {
                     let Some(earlier) = &results[*sent] else { return true };
-                    if let Some(answer) = self.derive(policy, (queries[*sent], &earlier.answer), query) {
-                        results[item] = Some(BatchResult { answer, derived_from: Some(*sent) });
+                    if let Some(decision) = self.derive(policy, (requests[*sent], &earlier.decision), request) {
+                        results[item] = Some(BatchResult { decision, derived_from: Some(*sent) });
                         return false;
                     }
                 }
@@ -61,34 +59,34 @@ impl Ladder {
                 to_send.push(item);
                 false
             });
-            let sent: Vec<&Query<'_>> = to_send.iter().map(|item| queries[*item]).collect();
-            for (item, answer) in to_send.into_iter().zip(self.ask(&policy.topic, &sent, deadline).await) {
-                results[item] = Some(BatchResult { answer, derived_from: None });
+            let sent: Vec<&Request<'_>> = to_send.iter().map(|item| requests[*item]).collect();
+            for (item, decision) in to_send.into_iter().zip(self.decide(&policy.topic, &sent, deadline).await) {
+                results[item] = Some(BatchResult { decision, derived_from: None });
             }
         }
         results.into_iter().map(|result| result.expect("each item was sent or derived")).collect()
     }
 
-    /// Returns the result of `query` if it follows from that of an earlier item with the same key.
+    /// Returns the result of `request` if it follows from that of an earlier item with the same key.
     fn derive(
         &self,
         policy: &TopicPolicy,
-        (earlier, result): (&Query<'_>, &Result<Answer, Refusal>),
-        query: &Query<'_>,
-    ) -> Option<Result<Answer, Refusal>> {
-        let answer = match result {
-            Ok(answer) => answer,
-            Err(refusal) => return Some(Err(*refusal)),
+        (earlier, result): (&Request<'_>, &Result<Decision, Rejection>),
+        request: &Request<'_>,
+    ) -> Option<Result<Decision, Rejection>> {
+        let decision = match result {
+            Ok(decision) => decision,
+            Err(rejection) => return Some(Err(*rejection)),
         };
-        if answer.verdict == Verdict::OutsideWindow {
-            let first_until_ms = bounds(self.homes().get(query.key.home()), policy, self.secret(), query).ok()?.first_until_ms;
-            return (first_until_ms? <= answer.at_ms).then(|| Ok(Answer { first_until_ms, ..answer.clone() }));
+        if decision.verdict == Verdict::OutsideWindow {
+            let first_until_ms = time_limits(policy, self.secret(), request).ok()?.first_until_ms;
+            return (first_until_ms? <= decision.at_ms).then(|| Ok(Decision { first_until_ms, ..decision.clone() }));
         }
         // A request id that repeats within a batch is not a retry: the caller would do the work twice.
-        let request = query.question().request.filter(|request| Some(*request) != earlier.question().request);
-        let question = Question { request, rules: policy.rules(), ..query.question() };
-        let mut derived = answer.for_next_request(&question).filter(|derived| derived.verdict != Verdict::First)?;
-        if answer.verdict == Verdict::First && !answer.replayed && derived.verdict == Verdict::InProgress {
+        let request_hash = request.terms().request.filter(|request_hash| Some(*request_hash) != earlier.terms().request);
+        let terms = RequestTerms { request: request_hash, rules: policy.rules(), ..request.terms() };
+        let mut derived = decision.for_next_request(&terms).filter(|derived| derived.verdict != Verdict::First)?;
+        if decision.verdict == Verdict::First && !decision.replayed && derived.verdict == Verdict::InProgress {
             derived.owner = earlier.owner.as_deref().map(Box::from);
         }
         Some(Ok(derived))

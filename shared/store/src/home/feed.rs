@@ -12,18 +12,18 @@ use futures_util::stream::FuturesUnordered;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
+use super::connections::LOCAL_ROUND_TRIP;
 use super::distance::{BULK_ROUND_TRIPS, DISTANT};
 use super::forgets::FORGETS_MOST;
-use super::lines::LOCAL_ROUND_TRIP;
 use super::status::Learnt;
 use super::{Home, Known, epoch_of};
+use crate::cache::hot::HotTier;
+use crate::cache::local::LocalTier;
 use crate::postgres::quorum::splits;
 use crate::postgres::{
     Cause, Feed, Identity, Pulse, ShardState, call_feed_gone, call_feed_seen, call_forgets, call_heartbeat, call_hello, call_pulse,
     call_sides, check_home, open_feed,
 };
-use crate::tiers::hot::HotTier;
-use crate::tiers::local::LocalTier;
 use crate::{Durability, chain, sabotage, watched};
 
 const PULSE: Duration = Duration::from_secs(1);
@@ -169,7 +169,7 @@ async fn identify(home: &Home, feed: &Feed) -> Result<(), Cause> {
     }
     if home.known.load().as_ref().is_some_and(|k| k.identity != identity || k.epoch != hello.epoch) {
         tracing::warn!(home = %home.spec.name, "home identity or epoch changed; cached records invalidated");
-        home.lines.drop_all();
+        home.connections.drop_all();
         home.forgets.reset();
     }
     home.known.store(Some(Arc::new(Known { identity, epoch: hello.epoch, first_home_id, handovers })));

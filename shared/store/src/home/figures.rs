@@ -7,9 +7,9 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 use super::{Home, Homes};
-use crate::model::figures::HomeFigures;
+use crate::admin::figures::HomeFigures;
+use crate::cache::hot::{HotFigures, HotTier};
 use crate::postgres::call_gauges;
-use crate::tiers::hot::{HotFigures, HotTier};
 
 /// Between two readings.
 const EVERY: Duration = Duration::from_secs(5);
@@ -76,10 +76,10 @@ impl Figures {
 }
 
 async fn read_home(home: &Home) -> Option<HomeFigures> {
-    let known = home.identity().filter(|_| home.refusal().is_none())?;
+    let known = home.identity().filter(|_| home.rejection().is_none())?;
     // The held keys' line, so that no question waits behind this.
-    let line = home.line(true).await.ok()?;
+    let line = home.connection(true).await.ok()?;
     let read = tokio::time::timeout(home.timeout(PATIENCE, 4), call_gauges(line.client(), &known.identity, SCAN)).await;
-    home.lines.done(&line, matches!(read, Ok(Ok(_))));
+    home.connections.done(&line, matches!(read, Ok(Ok(_))));
     read.ok()?.ok()?
 }

@@ -9,7 +9,7 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use super::Home;
-use crate::model::filters::FilterSet;
+use crate::home::filter_set::FilterSet;
 use crate::postgres::{Cause, FilterRow, call_filter_chunk, call_filters, connect_once};
 use crate::{chain, watched};
 

@@ -12,22 +12,25 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use uuid::Uuid;
 
-use super::batcher::Batcher;
 use super::clock::HomeClock;
+use super::connections::LargeCalls;
 use super::direct::OPERATORS_MAX;
-use super::events::Apply;
 use super::forgets::Forgets;
 use super::ids::IdCalls;
-use super::lines::LargeCalls;
 use super::status::Status;
-use super::work::{Decide, End};
-use super::{Home, HomeHealth, HomeSettings, feed, filters, follow, journal, reconciled};
-use crate::batching::unsettled::Unsettled;
-use crate::model::filters::FilterHealth;
-use crate::postgres::Lines;
-use crate::tiers::hot::HotTier;
-use crate::tiers::local::LocalTier;
-use crate::{Refusal, SegmentInfo, Side, StoreMetrics, watched};
+use super::{Home, HomeHealth, HomeSettings, feed, filters};
+use crate::batch::batcher::Batcher;
+use crate::batch::unknown_outcomes::UnknownOutcomes;
+use crate::cache::hot::HotTier;
+use crate::cache::local::LocalTier;
+use crate::claims::decide_call::Decide;
+use crate::claims::fast_path::VerifiedTopics;
+use crate::claims::finish_call::Finish;
+use crate::fallback::{follow, journal, reconciled};
+use crate::home::filter_set::FilterHealth;
+use crate::machines::operation::Apply;
+use crate::postgres::Connections;
+use crate::{Rejection, SegmentInfo, Side, StoreMetrics, watched};
 
 /// What the homes work with besides themselves.
 pub struct Around {
@@ -69,9 +72,9 @@ impl Homes {
         let secret_id: Arc<ArcSwapOption<[u8; 8]>> = Arc::new(ArcSwapOption::from_pointee(secret.id()));
         let (segments_changed, forgotten) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
         let start = |((id, spec), settings): ((HomeId, &HomeSpec), HomeSettings)| {
-            let (asks, asked) = mpsc::unbounded_channel();
-            let (ends, ended) = mpsc::unbounded_channel();
-            let (events, happened) = mpsc::unbounded_channel();
+            let (decide_queue, asked) = mpsc::unbounded_channel();
+            let (finish_queue, ended) = mpsc::unbounded_channel();
+            let (event_queue, happened) = mpsc::unbounded_channel();
             let home = Arc::new(Home {
                 spec: spec.clone(),
                 id,
@@ -79,8 +82,8 @@ impl Homes {
                 secret_id: Arc::clone(&secret_id),
                 operators: tokio::sync::Semaphore::new(OPERATORS_MAX),
                 ids: IdCalls::default(),
-                unsettled: Unsettled::default(),
-                lines: Lines::new(&settings.target, settings.connections + 2),
+                unknown_outcomes: UnknownOutcomes::default(),
+                connections: Connections::new(&settings.target, settings.connections + 2),
                 large_calls: LargeCalls::default(),
                 settings,
                 clock: HomeClock::new(),
@@ -108,12 +111,13 @@ impl Homes {
                 forgotten: Arc::clone(&forgotten),
                 followed: ArcSwapOption::empty(),
                 metrics: metrics.clone(),
-                asks,
-                ends,
-                events,
+                verified_topics: VerifiedTopics::default(),
+                decide_queue,
+                finish_queue,
+                event_queue,
             });
             watched::spawn("decide", Batcher::<Decide>::run(Arc::clone(&home), asked));
-            watched::spawn("finish", Batcher::<End>::run(Arc::clone(&home), ended));
+            watched::spawn("finish", Batcher::<Finish>::run(Arc::clone(&home), ended));
             watched::spawn("events", Batcher::<Apply>::run(Arc::clone(&home), happened));
             let caches = feed::Caches { local: local.clone(), hot: hot.clone(), keep_forgets: *keep_forgets };
             feeds.spawn(watched::watched("feed", feed::run(Arc::clone(&home), caches, Arc::clone(&reader), stop.clone())));
@@ -130,7 +134,7 @@ impl Homes {
     }
 
     /// Who decides in place of a home: the first other home of this region.
-    pub(crate) fn stand_in(&self, id: HomeId) -> Option<(HomeId, &Arc<Home>)> {
+    pub(crate) fn fallback_for(&self, id: HomeId) -> Option<(HomeId, &Arc<Home>)> {
         let (id, _) = self.table.iter().find(|(other, spec)| *other != id && *spec.region == *self.region)?;
         Some((id, self.get(id)))
     }
@@ -168,7 +172,7 @@ impl Homes {
     /// Grants that each home does not know yet, of those that another one here may stand in for.
     pub fn untold(&self) -> Vec<(String, Side)> {
         let side = |(id, spec): (HomeId, &HomeSpec)| {
-            let (_, stand_in) = self.stand_in(id)?;
+            let (_, stand_in) = self.fallback_for(id)?;
             Some((spec.name.clone(), stand_in.side(&spec.name).unwrap_or_default()))
         };
         self.table.iter().filter_map(side).collect()
@@ -185,7 +189,7 @@ impl Homes {
     }
 
     /// Segments and archives of each, with whether the filter is loaded here.
-    pub async fn segments(&self, deadline: Instant) -> Vec<(String, Result<Vec<(SegmentInfo, bool)>, Refusal>)> {
+    pub async fn segments(&self, deadline: Instant) -> Vec<(String, Result<Vec<(SegmentInfo, bool)>, Rejection>)> {
         let asked = self.homes.iter().map(|home| async move {
             let found = home.segments(deadline).await;
             let loaded = home.filters.load();

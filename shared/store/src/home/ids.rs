@@ -7,38 +7,38 @@ use tokio::sync::oneshot;
 
 use super::Home;
 use crate::postgres::call_ids;
-use crate::{Refusal, RefusalKind, watched};
+use crate::{Rejection, RejectionKind, watched};
 
 /// Longest one call takes; it serves callers with deadlines of their own.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-type Told = Result<String, Refusal>;
+type FilterHits = Result<String, Rejection>;
 
 /// Who waits for ids of one home.
 #[derive(Default)]
 pub struct IdCalls {
-    waiting: Mutex<Vec<oneshot::Sender<Told>>>,
+    waiting: Mutex<Vec<oneshot::Sender<FilterHits>>>,
     /// Held while a call is under way.
     turn: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl IdCalls {
-    fn take(&self) -> Vec<oneshot::Sender<Told>> {
+    fn take(&self) -> Vec<oneshot::Sender<FilterHits>> {
         std::mem::take(&mut self.waiting.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
 impl Home {
     /// The first of 10,000 ids that are this caller's alone. They are above all that were given out before it asked.
-    pub async fn next_ids(self: &Arc<Self>, deadline: Instant) -> Told {
+    pub async fn next_ids(self: &Arc<Self>, deadline: Instant) -> FilterHits {
         let (tell, mut told) = oneshot::channel();
         self.ids.waiting.lock().unwrap_or_else(PoisonError::into_inner).push(tell);
         let late = tokio::time::sleep_until(deadline.into());
         tokio::pin!(late);
         tokio::select! {
             biased;
-            told = &mut told => return told.unwrap_or(Err(Refusal::unknown())),
-            () = &mut late => return Err(Refusal::not_applied(RefusalKind::Overloaded)),
+            told = &mut told => return told.unwrap_or(Err(Rejection::unknown())),
+            () = &mut late => return Err(Rejection::not_applied(RejectionKind::Overloaded)),
             turn = Arc::clone(&self.ids.turn).lock_owned() => {
                 let callers = self.ids.take();
                 if !callers.is_empty() {
@@ -52,21 +52,23 @@ impl Home {
             }
         }
         tokio::select! {
-            told = told => told.unwrap_or(Err(Refusal::unknown())),
-            () = late => Err(Refusal::not_applied(RefusalKind::Overloaded)),
+            told = told => told.unwrap_or(Err(Rejection::unknown())),
+            () = late => Err(Rejection::not_applied(RejectionKind::Overloaded)),
         }
     }
 
-    async fn tell_ids(&self, callers: Vec<oneshot::Sender<Told>>) {
+    async fn tell_ids(&self, callers: Vec<oneshot::Sender<FilterHits>>) {
         let callers: Vec<_> = callers.into_iter().filter(|caller| !caller.is_closed()).collect();
         let n = i32::try_from(callers.len()).unwrap_or(i32::MAX);
         let called = self
-            .on_line(self.line(true).await, Instant::now() + self.timeout(PATIENCE, 2), async |client, who| call_ids(client, who, n).await)
+            .on_line(self.connection(true).await, Instant::now() + self.timeout(PATIENCE, 2), async |client, who| {
+                call_ids(client, who, n).await
+            })
             .await;
         let found = called.and_then(|found| {
             found.ok_or_else(|| {
                 self.not_this_home("wrong-home");
-                Refusal::not_applied(RefusalKind::HomeUnavailable)
+                Rejection::not_applied(RejectionKind::HomeUnavailable)
             })
         });
         match found {

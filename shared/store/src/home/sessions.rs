@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 
 use super::Homes;
 use crate::postgres::{call_end_session, call_session_ended};
-use crate::{Refusal, RefusalKind};
+use crate::{Rejection, RejectionKind};
 
 const TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -15,10 +15,10 @@ impl Homes {
     ///
     /// # Errors
     /// No home has recorded it.
-    pub async fn end_session(&self, session: &str, seconds: i64) -> Result<(), Refusal> {
+    pub async fn end_session(&self, session: &str, seconds: i64) -> Result<(), Rejection> {
         let deadline = Instant::now() + TIMEOUT + self.longest_round_trip() * 2;
         let calls = self.iter().map(|home| home.direct(deadline, async |client, _| call_end_session(client, session, seconds).await));
-        join_all(calls).await.into_iter().reduce(Result::or).unwrap_or(Err(Refusal::not_applied(RefusalKind::HomeUnavailable)))
+        join_all(calls).await.into_iter().reduce(Result::or).unwrap_or(Err(Rejection::not_applied(RejectionKind::HomeUnavailable)))
     }
 
     /// Returns whether any reachable home knows that a session has ended. A home misses a sign-out while it is unreachable.

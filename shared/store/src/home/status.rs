@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use super::Home;
 use crate::postgres::call_doubt;
-use crate::{Refusal, RefusalKind};
+use crate::{Rejection, RejectionKind};
 
 /// Whether a home answers, for people.
 #[derive(Debug, Clone)]
@@ -51,11 +51,11 @@ const OPENING_ROOM_MIN: usize = 1024;
 
 impl Home {
     /// Why nothing is to be asked right now.
-    pub fn refusal(&self) -> Option<Refusal> {
-        (!self.status.load().up).then(|| Refusal::not_applied(RefusalKind::HomeUnavailable))
+    pub fn rejection(&self) -> Option<Rejection> {
+        (!self.status.load().up).then(|| Rejection::not_applied(RejectionKind::HomeUnavailable))
     }
 
-    pub(super) fn set_up(&self) {
+    pub(crate) fn set_up(&self) {
         if !self.status.load().up {
             tracing::info!(home = %self.spec.name, "home is up");
             self.status.store(Arc::new(Status { up: true, why: None, since: Instant::now(), tried: true }));
@@ -63,7 +63,7 @@ impl Home {
     }
 
     /// Questions that may wait. A home that has just come back is not met by all who waited for it at once: the room opens within a second.
-    pub(super) fn room(&self) -> usize {
+    pub(crate) fn room(&self) -> usize {
         let all = self.settings.queue_items;
         let opened = self.status.load().since.elapsed();
         if opened >= OPENING || !self.came_back.load(Ordering::Relaxed) {
@@ -73,7 +73,7 @@ impl Home {
         share.max(OPENING_ROOM_MIN).min(all)
     }
 
-    pub(super) fn set_down(&self, why: &str) {
+    pub(crate) fn set_down(&self, why: &str) {
         let old = self.status.load();
         if old.up || old.why.as_deref() != Some(why) {
             tracing::warn!(home = %self.spec.name, why, "home is down");
@@ -86,13 +86,13 @@ impl Home {
     }
 
     /// A line could not be opened: the feed looks at once, and it alone says whether the home is down.
-    pub(super) fn cannot_connect(&self, why: &str) {
+    pub(crate) fn cannot_connect(&self, why: &str) {
         tracing::debug!(home = %self.spec.name, why, "failed to connect to home database");
         self.look_now.notify_one();
     }
 
-    pub(super) fn not_this_home(&self, status: &str) {
-        self.lines.drop_all();
+    pub(crate) fn not_this_home(&self, status: &str) {
+        self.connections.drop_all();
         self.set_down(&format!("reached the wrong database server ({status})"));
         self.look_now.notify_one();
     }
@@ -100,7 +100,7 @@ impl Home {
     /// Takes what a reply tells of the home. `false`: a lower incarnation than one seen before, so an old primary that was not told of its
     /// end; nothing it says counts.
     #[must_use]
-    pub(super) fn learn(&self, learnt: &Learnt) -> bool {
+    pub(crate) fn learn(&self, learnt: &Learnt) -> bool {
         let old = self.incarnation.fetch_max(learnt.incarnation, Ordering::AcqRel);
         if learnt.incarnation < old {
             self.not_this_home("outdated primary");
@@ -130,7 +130,7 @@ impl Home {
 
     /// A commit came back with a warning: a wait for standbys was cancelled, so what all can see now may be on no standby. Until one has it,
     /// nothing the home says counts, to whomever it says it.
-    pub(super) async fn doubt(&self, client: &deadpool_postgres::Client) {
+    pub(crate) async fn doubt(&self, client: &deadpool_postgres::Client) {
         let told = tokio::time::timeout(self.timeout(Duration::from_secs(1), 1), call_doubt(client)).await;
         if !matches!(told, Ok(Ok(()))) {
             tracing::warn!(home = %self.spec.name, "failed to mark the primary as unconfirmed after a cancelled replication wait");

@@ -21,7 +21,7 @@ pub struct TopicCopy {
 
 /// The latest reading of a home's topics.
 #[derive(Debug)]
-pub(super) struct TopicsRead {
+pub(crate) struct TopicsRead {
     begun: Instant,
     worked: bool,
     /// What was known after it.
@@ -89,16 +89,16 @@ impl Home {
     }
 
     async fn read_topics(&self, known: TopicsAt) -> Option<TopicsAt> {
-        let line = self.line(false).await.ok()?;
+        let line = self.connection(false).await.ok()?;
         let news =
             tokio::time::timeout(self.timeout(Duration::from_secs(2), BULK_ROUND_TRIPS), call_topics(&***line.client(), known)).await;
         let news = news.ok().and_then(Result::ok);
-        self.lines.done(&line, news.is_some());
+        self.connections.done(&line, news.is_some());
         news.map(|news| self.take_topics(news))
     }
 
     /// Reads the topics over the feed's own connection; `anew`: all of them, whatever is known.
-    pub(super) async fn follow_topics(&self, client: &tokio_postgres::Client, anew: bool) -> Result<(), tokio_postgres::Error> {
+    pub(crate) async fn follow_topics(&self, client: &tokio_postgres::Client, anew: bool) -> Result<(), tokio_postgres::Error> {
         let mut latest = self.topics_gate.lock().await;
         let known = latest.as_ref().filter(|_| !anew).map_or(TopicsAt::NOTHING, |read| read.at);
         let begun = Instant::now();

@@ -264,7 +264,7 @@ async fn export_segment(
     scope: &ExportScope,
     take: &mut impl Take,
 ) -> Result<(), JanitorError> {
-    // As `dedup.look`: in a frozen segment only what is done counts, unless it was forgotten. A digest has one key, whichever of its records
+    // As `dedup.decode_row`: in a frozen segment only what is done counts, unless it was forgotten. A digest has one key, whichever of its records
     // the text was kept for.
     let counts = if frozen {
         format!("dedup.is_done(c.meta) AND NOT EXISTS (SELECT 1 FROM dedup.tombstones t WHERE t.digest = c.digest AND t.place = {segment})")

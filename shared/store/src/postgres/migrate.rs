@@ -230,6 +230,7 @@ pub async fn migrate(
         Ok(())
     })
     .await?;
+    transact(&mut client, async |tx| tx.batch_execute("SELECT dedup.drop_obsolete() /* dedup: migrate */").await).await?;
     let mut applied = plan.pending;
     if plan.functions {
         applied.push(format!("SQL functions of schema version {SCHEMA_VERSION}"));

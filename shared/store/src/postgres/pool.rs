@@ -39,29 +39,29 @@ impl Connect for Watched {
 }
 
 /// The lines to one home: a few connections, each carrying several calls in a row.
-pub struct Lines {
+pub struct Connections {
     pool: Pool,
     warnings: Arc<AtomicU64>,
-    open: std::sync::Mutex<Vec<Option<Arc<Line>>>>,
+    open: std::sync::Mutex<Vec<Option<Arc<Connection>>>>,
     /// One lock per slot, so that concurrent callers share one new connection. Connections never return to the pool,
     /// so a second attempt would wait until it times out.
     opening: Vec<tokio::sync::Mutex<()>>,
 }
 
 /// One connection, taken out of the pool while it is healthy. A line that saw any error is closed, never given back.
-pub struct Line {
+pub struct Connection {
     object: Option<Object>,
     calls: AtomicUsize,
     slot: usize,
 }
 
-impl Line {
+impl Connection {
     pub fn client(&self) -> &deadpool_postgres::Client {
         self.object.as_ref().expect("an object until dropped")
     }
 }
 
-impl Drop for Line {
+impl Drop for Connection {
     fn drop(&mut self) {
         if let Some(object) = self.object.take() {
             // Out of the pool for good: dropping the client closes the socket, in the middle of a statement if need be.
@@ -70,7 +70,7 @@ impl Drop for Line {
     }
 }
 
-impl Lines {
+impl Connections {
     pub fn new(target: &PgTarget, connections: usize) -> Self {
         let warnings = Arc::new(AtomicU64::new(0));
         let connect = Watched { target: target.clone(), warnings: Arc::clone(&warnings), runtime: Handle::current() };
@@ -100,7 +100,7 @@ impl Lines {
     }
 
     /// Returns the line of a slot, and opens it within `timeout` if necessary.
-    pub async fn line(&self, slot: usize, timeout: Duration) -> Result<Arc<Line>, PoolError> {
+    pub async fn connection(&self, slot: usize, timeout: Duration) -> Result<Arc<Connection>, PoolError> {
         if let Some(line) = self.opened(slot) {
             return Ok(line);
         }
@@ -113,7 +113,7 @@ impl Lines {
         }
         let timeout = Some(timeout);
         let object = self.pool.timeout_get(&Timeouts { wait: timeout, create: timeout, recycle: timeout }).await?;
-        let line = Arc::new(Line { object: Some(object), calls: AtomicUsize::new(1), slot });
+        let line = Arc::new(Connection { object: Some(object), calls: AtomicUsize::new(1), slot });
         let mut open = self.open.lock().expect("no panic while held");
         if let Some(place) = open.get_mut(slot) {
             *place = Some(Arc::clone(&line));
@@ -123,7 +123,7 @@ impl Lines {
 
     /// The line of a slot, with one more call on it, if it is open. One that was closed from the other end leaves its slot at once: while it is
     /// kept, it takes the place in the pool that its successor needs.
-    fn opened(&self, slot: usize) -> Option<Arc<Line>> {
+    fn opened(&self, slot: usize) -> Option<Arc<Connection>> {
         let mut open = self.open.lock().expect("no panic while held");
         let place = open.get_mut(slot)?;
         if place.as_ref().is_some_and(|line| line.client().is_closed()) {
@@ -135,7 +135,7 @@ impl Lines {
     }
 
     /// Ends a call on a line. After any error the line is dropped: calls still on it finish or fail by themselves.
-    pub fn done(&self, line: &Arc<Line>, healthy: bool) {
+    pub fn done(&self, line: &Arc<Connection>, healthy: bool) {
         line.calls.fetch_sub(1, Ordering::Relaxed);
         if !healthy {
             let mut open = self.open.lock().expect("no panic while held");

@@ -11,9 +11,9 @@ use uuid::Uuid;
 
 use super::{AWAY, BUSY, Topics, applied, closed_wait_ms, tag};
 use crate::home::Home;
-use crate::model::topics::{DeleteOutcome, PutOutcome, TopicTag, TopicsError};
 use crate::postgres::{Closing, TopicRow, call_await_closed, call_close_topic, call_entities_in, call_open_topic};
-use crate::{Applied, Refusal, watched};
+use crate::topics::types::{DeleteOutcome, PutOutcome, TopicTag, TopicsError};
+use crate::{Applied, Rejection, watched};
 
 /// The home that decides takes what it is closed for within so long; the others stay closed for longer, and then ask it.
 const DECIDES: Duration = Duration::from_secs(4);
@@ -63,7 +63,7 @@ impl Topics {
     async fn change(&self, old: TopicRow, change: Change, deadline: Instant) -> Result<(TopicRow, Vec<(String, bool)>), TopicsError> {
         let this = self.clone();
         let changing = watched::spawn_call("change-closed", async move { this.change_now(&old, change, deadline).await });
-        changing.await.ok().flatten().unwrap_or(Err(Refusal::unknown().into()))
+        changing.await.ok().flatten().unwrap_or(Err(Rejection::unknown().into()))
     }
 
     async fn change_now(&self, old: &TopicRow, change: Change, deadline: Instant) -> Result<(TopicRow, Vec<(String, bool)>), TopicsError> {
@@ -98,14 +98,14 @@ impl Topics {
             let ms = i32::try_from(ms.as_millis()).unwrap_or(i32::MAX);
             // Nothing of consequence: what was closed and not decided is opened again.
             let closed = h.direct(deadline, async |client, _| call_close_topic(client, topic, closing, true, ms).await).await;
-            closed.map_err(|refusal| Refusal::not_applied(refusal.kind)).and_then(|version| version.ok_or(BUSY))
+            closed.map_err(|refusal| Rejection::not_applied(refusal.kind)).and_then(|version| version.ok_or(BUSY))
         }))
         .await;
         let versions: Vec<i64> = closed.into_iter().collect::<Result<_, _>>()?;
         let looked = join_all(self.homes.iter().map(|h| async move {
             let used =
                 h.direct(deadline, async |client, _| call_await_closed(client, topic, closing, closed_wait_ms(deadline)).await).await;
-            let used = used.map_err(|refusal| Refusal::not_applied(refusal.kind)).and_then(|used| used.ok_or(BUSY));
+            let used = used.map_err(|refusal| Rejection::not_applied(refusal.kind)).and_then(|used| used.ok_or(BUSY));
             used.map(|used| (h.spec.name.clone(), used))
         }))
         .await;
@@ -150,7 +150,7 @@ async fn entities_in(
     machine: &Topic,
     states: &[String],
     deadline: Instant,
-) -> Result<(String, BTreeMap<String, i64>), Refusal> {
+) -> Result<(String, BTreeMap<String, i64>), Rejection> {
     let found = home.direct(deadline, async |client, _| call_entities_in(client, machine, states).await).await;
-    found.map(|found| (home.spec.name.clone(), found.into_iter().collect())).map_err(|refusal| Refusal::not_applied(refusal.kind))
+    found.map(|found| (home.spec.name.clone(), found.into_iter().collect())).map_err(|refusal| Rejection::not_applied(refusal.kind))
 }

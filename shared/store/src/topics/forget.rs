@@ -9,9 +9,9 @@ use uuid::Uuid;
 
 use super::{AWAY, BUSY, Topics, closed_wait_ms};
 use crate::home::Home;
-use crate::model::topics::{ForgotAll, GROUPS_MAX, TopicsError};
 use crate::postgres::{call_await_closed, call_close_topic, call_open_topic, call_raise_generation};
-use crate::{Applied, Refusal, watched};
+use crate::topics::types::{ForgotAll, GROUPS_MAX, TopicsError};
+use crate::{Applied, Rejection, watched};
 
 /// A topic that is closed to be forgotten opens again after so long, whatever became of whoever closed it.
 const FORGET_CLOSES: Duration = Duration::from_secs(5);
@@ -54,7 +54,7 @@ impl Topics {
         }))
         .await;
         if raised.iter().all(Result::is_err) {
-            let why: Vec<Refusal> = raised.into_iter().filter_map(Result::err).collect();
+            let why: Vec<Rejection> = raised.into_iter().filter_map(Result::err).collect();
             let unknown = why.iter().find(|refusal| refusal.applied == Applied::Unknown);
             return Err(unknown.or(why.first()).copied().unwrap_or(AWAY).into());
         }
@@ -71,7 +71,7 @@ pub async fn raise(
     group: &str,
     reason: &str,
     deadline: Instant,
-) -> Result<i64, Refusal> {
+) -> Result<i64, Rejection> {
     loop {
         if home.topic(&policy.topic).is_none_or(|c| c.row.deleted) {
             return Err(AWAY);
@@ -84,7 +84,7 @@ pub async fn raise(
             async move { try_raise(&home, &policy, &actor, &group, &reason, deadline).await }
         });
         let Ok(Ok(Some(raised))) = tokio::time::timeout_at(deadline.into(), attempt).await else {
-            return Err(Refusal::unknown());
+            return Err(Rejection::unknown());
         };
         match raised? {
             Some(pos) => {
@@ -106,7 +106,7 @@ async fn try_raise(
     group: &str,
     reason: &str,
     deadline: Instant,
-) -> Result<Option<i64>, Refusal> {
+) -> Result<Option<i64>, Rejection> {
     let (topic, closing) = (&policy.topic, Uuid::new_v4());
     home.direct(deadline.max(Instant::now() + FORGET_CLOSES), async |client, who| {
         let ms = i32::try_from(FORGET_CLOSES.as_millis()).unwrap_or(i32::MAX);

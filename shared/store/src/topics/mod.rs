@@ -4,6 +4,8 @@ mod closed;
 mod forget;
 mod put;
 mod repair;
+pub(crate) mod retry;
+pub(crate) mod types;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,9 +17,9 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use crate::home::{Home, Homes};
-use crate::model::topics::TopicTag;
 use crate::postgres::{TopicRow, call_put_topic};
-use crate::{Applied, Refusal, RefusalKind};
+use crate::topics::types::TopicTag;
+use crate::{Applied, Rejection, RejectionKind};
 
 /// Topics over all homes.
 #[derive(Clone)]
@@ -45,13 +47,13 @@ impl Topics {
     ///
     /// # Errors
     /// No copy is known, and a home that could have one is unreachable.
-    pub async fn find(&self, topic: &Topic) -> Result<Option<Arc<TopicPolicy>>, Refusal> {
+    pub async fn find(&self, topic: &Topic) -> Result<Option<Arc<TopicPolicy>>, Rejection> {
         if let Some(policy) = self.known(topic) {
             return Ok(Some(policy));
         }
         let were_read = self.refresh().await;
         match self.known(topic) {
-            None if were_read.contains(&false) => Err(Refusal::not_applied(RefusalKind::HomeUnavailable)),
+            None if were_read.contains(&false) => Err(Rejection::not_applied(RejectionKind::HomeUnavailable)),
             found => Ok(found),
         }
     }
@@ -60,7 +62,7 @@ impl Topics {
     ///
     /// # Errors
     /// No home was ever reached.
-    pub async fn find_definition(&self, topic: &Topic) -> Result<Option<Arc<TopicPolicy>>, Refusal> {
+    pub async fn find_definition(&self, topic: &Topic) -> Result<Option<Arc<TopicPolicy>>, Rejection> {
         match self.find(topic).await {
             Err(_) if self.homes.iter().any(|home| home.topics_loaded()) => Ok(None),
             found => found,
@@ -75,7 +77,7 @@ impl Topics {
     /// Reads the topics of all homes; of each in turn, whether that worked.
     async fn refresh(&self) -> Vec<bool> {
         let asked = Instant::now();
-        join_all(self.homes.iter().map(|h| async move { h.refusal().is_none() && h.topics_as_of(asked).await })).await
+        join_all(self.homes.iter().map(|h| async move { h.rejection().is_none() && h.topics_as_of(asked).await })).await
     }
 
     /// Names of all live topics: those that every home that answers has by now.
@@ -146,9 +148,9 @@ impl Topics {
 }
 
 /// What is said of a home that cannot be asked.
-const AWAY: Refusal = Refusal { kind: RefusalKind::HomeUnavailable, applied: Applied::No };
+const AWAY: Rejection = Rejection { kind: RejectionKind::HomeUnavailable, applied: Applied::No };
 /// What is said while somebody's transaction, or somebody else's change, is in the way.
-const BUSY: Refusal = Refusal { kind: RefusalKind::KeyBusy, applied: Applied::No };
+const BUSY: Rejection = Rejection { kind: RejectionKind::KeyBusy, applied: Applied::No };
 /// What the audit of a home says that heard of it later.
 const LATER: (&str, &str) = ("repair", "forgotten earlier in another home");
 /// No such topic.
@@ -167,7 +169,7 @@ fn tag(row: &TopicRow) -> TopicTag {
 
 /// Gives a home a copy; what it has afterwards, as (version, stamp). `next`: it shall take it only if its version is higher, and, if that says so,
 /// only in the place of a certain stamp.
-async fn offer(home: &Arc<Home>, row: &TopicRow, next: Option<Option<Uuid>>, deadline: Instant) -> Result<(i64, Uuid), Refusal> {
+async fn offer(home: &Arc<Home>, row: &TopicRow, next: Option<Option<Uuid>>, deadline: Instant) -> Result<(i64, Uuid), Rejection> {
     // What was forgotten elsewhere is forgotten here by its own call, which sees to the claims under way.
     let here = home.topic(&row.policy.topic).filter(|c| !c.row.deleted && !row.deleted);
     if here.as_ref().is_some_and(|c| c.policy.is_behind(&row.policy)) {

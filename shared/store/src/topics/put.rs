@@ -9,9 +9,9 @@ use uuid::Uuid;
 
 use super::{AWAY, NO_TOPIC, Topics, applied, offer, tag};
 use crate::home::Home;
-use crate::model::topics::{PutOutcome, PutTopic, TopicSpec, TopicsError};
 use crate::postgres::TopicRow;
-use crate::{Applied, Refusal, RefusalKind};
+use crate::topics::types::{PutOutcome, PutTopic, TopicSpec, TopicsError};
+use crate::{Applied, Rejection, RejectionKind};
 
 /// Most changes of others that one change gives way to.
 const SETTLE_TRIES: usize = 50;
@@ -54,7 +54,7 @@ impl Topics {
                 return Ok(PutOutcome { tag: tag(&row), policy: row.policy, homes });
             }
         }
-        Err(Refusal::not_applied(RefusalKind::Overloaded).into())
+        Err(Rejection::not_applied(RejectionKind::Overloaded).into())
     }
 
     /// Has one home decide between changes that were made of the same version: the first by name that can be reached. False: another was first.
@@ -69,7 +69,7 @@ impl Topics {
                 Err(_) => {}
             }
         }
-        Err(Refusal::not_applied(RefusalKind::HomeUnavailable).into())
+        Err(Rejection::not_applied(RejectionKind::HomeUnavailable).into())
     }
 
     /// The same where one of two changes must be refused, whoever can reach whom: always by the same home, which has `of` before.

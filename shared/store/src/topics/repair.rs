@@ -34,7 +34,7 @@ impl Topics {
             home.topics().iter().filter_map(|(name, c)| c.row.closing.filter(|c| c.over).map(|c| (name.clone(), c))).collect()
         };
         let looked = Instant::now();
-        for home in self.homes.iter().filter(|h| h.refusal().is_none()) {
+        for home in self.homes.iter().filter(|h| h.rejection().is_none()) {
             // What is known may be old; whether it is over only shows when it is read again.
             if !home.topics().values().any(|c| c.row.closing.is_some()) || !home.topics_as_of(looked).await {
                 continue;
@@ -44,7 +44,7 @@ impl Topics {
                 if closing.deletes
                     && let Some(decider) = self.decider().filter(|decider| !Arc::ptr_eq(decider, home))
                 {
-                    if decider.refusal().is_some() || !decider.topics_as_of(looked).await {
+                    if decider.rejection().is_some() || !decider.topics_as_of(looked).await {
                         continue;
                     }
                     let there = decider.topic(&topic).map(|c| c.row);
@@ -76,7 +76,7 @@ impl Topics {
             let Some(newest) = self.newest(&name) else { continue };
             for home in self.homes.iter() {
                 let lags = home.topic(&name).is_none_or(|c| c.row.rank() < newest.rank() || c.policy.is_behind(&newest.policy));
-                if lags && home.refusal().is_none() && home.topics_loaded() {
+                if lags && home.rejection().is_none() && home.topics_loaded() {
                     let kept = offer(home, &newest, None, Instant::now() + home.timeout(Duration::from_secs(2), 8)).await;
                     let applied = kept.is_ok_and(|kept| kept >= newest.rank());
                     tracing::info!(

@@ -3,7 +3,7 @@
 use std::array;
 
 use dedup_core::{EventVerdict, HomeId, Topic};
-use dedup_store::{EventAnswer, Refusal};
+use dedup_store::{EventAnswer, Rejection};
 use opentelemetry::KeyValue;
 use opentelemetry::metrics::BoundCounter;
 
@@ -28,7 +28,7 @@ fn word(at: usize) -> &'static str {
 
 impl Decisions {
     /// Counts events of a machine, each with its home. What is not valid is no event.
-    pub fn count_events<'a>(&self, machine: &Topic, told: impl Iterator<Item = (HomeId, &'a Result<EventAnswer, Refusal>)>) {
+    pub fn count_events<'a>(&self, machine: &Topic, told: impl Iterator<Item = (HomeId, &'a Result<EventAnswer, Rejection>)>) {
         let cells = self.cells(machine);
         let name = machine.machine().filter(|_| *cells.label == *machine.as_str()).unwrap_or(OTHER_TOPICS);
         for (home, answer) in told {

@@ -1,7 +1,7 @@
 //! Events from wire to domain.
 
 use dedup_core::{Limits, Machine, Order, RequestId, TopicPolicy, check_free_text};
-use dedup_store::{EventQuery, Ladder, Refusal, RefusalKind, Request};
+use dedup_store::{EventQuery, Rejection, RejectionKind, RequestIdentity, Store};
 
 use super::{lease, parse_key, text_problem};
 use crate::http::problem::Problem;
@@ -17,7 +17,7 @@ pub fn unknown_event(machine: &Machine, problem: Problem) -> Problem {
 
 /// What events are checked against.
 pub struct EventParser<'a> {
-    pub ladder: &'a Ladder,
+    pub store: &'a Store,
     pub limits: Limits,
     pub policy: &'a TopicPolicy,
     pub machine: &'a Machine,
@@ -25,10 +25,10 @@ pub struct EventParser<'a> {
 
 impl EventParser<'_> {
     pub fn event<'i>(&self, item: &'i EventItem<'_>) -> Result<EventQuery<'i>, Problem> {
-        let entity = parse_key(&item.entity, &self.limits, self.policy, self.ladder.table()).map_err(|problem| problem.at("/entity"))?;
+        let entity = parse_key(&item.entity, &self.limits, self.policy, self.store.table()).map_err(|problem| problem.at("/entity"))?;
         // (What the machine once knew may have been told then: that only the home can say.)
         if !Machine::may_be_named(&item.event) {
-            return Err(unknown_event(self.machine, Problem::refusal(Refusal::not_applied(RefusalKind::EventUnknown))));
+            return Err(unknown_event(self.machine, Problem::refusal(Rejection::not_applied(RejectionKind::EventUnknown))));
         }
         let event_id = item.event_id.as_deref();
         if let Some(id) = event_id {
@@ -46,10 +46,10 @@ impl EventParser<'_> {
         let request = match item.request_id.as_deref() {
             Some(text) => {
                 let id = RequestId::parse(text, self.limits.request_id_bytes).map_err(|e| text_problem("/request_id", &e))?;
-                let hash = id.hash(self.ladder.secret());
-                Request::Given(id, hash)
+                let hash = id.hash(self.store.secret());
+                RequestIdentity::Given(id, hash)
             }
-            None => Request::Made(rand::random()),
+            None => RequestIdentity::Made(rand::random()),
         };
         let owner = item.owner.as_deref();
         owner.map(|owner| self.owner(owner)).transpose()?;

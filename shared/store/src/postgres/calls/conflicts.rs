@@ -4,7 +4,7 @@ use deadpool_postgres::Client;
 use tokio_postgres::Row;
 
 use super::{Identity, one, unreadable};
-use crate::model::journal::{Acknowledgement, Conflict, ConflictQuery};
+use crate::fallback::types::{Acknowledgement, Conflict, ConflictQuery};
 use crate::postgres::outcome::{CallError, classify};
 
 /// Returns conflicts before an id, newest first.

@@ -6,7 +6,7 @@ use tokio_postgres::Row;
 use uuid::Uuid;
 
 use super::{Identity, unreadable};
-use crate::model::operators::{JobSpec, JobStarted, JobView};
+use crate::admin::types::{JobSpec, JobStarted, JobView};
 use crate::postgres::outcome::{CallError, classify};
 
 /// Begins a job, or finds it begun; `None`: another home answered.

@@ -6,8 +6,8 @@ use tokio_postgres::Row;
 use uuid::Uuid;
 
 use super::{Identity, confirmed, one, prepare, rows::array, unreadable};
-use crate::model::journal::{ForgottenAt, Side, Sides, Taken};
-use crate::model::operators::Deed;
+use crate::admin::types::Deed;
+use crate::fallback::types::{ForgottenAt, Side, Sides, Taken};
 use crate::postgres::outcome::{CallError, classify};
 
 /// For whom the home stands in.

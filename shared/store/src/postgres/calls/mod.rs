@@ -1,16 +1,13 @@
 //! The calls of a service instance to a home. Each is one statement, so one round trip and one implicit transaction.
 
 pub mod conflicts;
-pub mod decide;
-pub mod events;
 pub mod feed;
-pub mod finish;
 pub mod ids;
 pub mod jobs;
 pub mod journal;
 pub mod operators;
 pub mod records;
-mod rows;
+pub mod rows;
 pub mod segments;
 pub mod sessions;
 pub mod topics;
@@ -23,51 +20,50 @@ use tokio_postgres::{Row, Statement};
 use uuid::Uuid;
 
 use super::outcome::{CallError, Cause, classify};
-use crate::Basis;
+use crate::ReadPosition;
 
-/// Who the home must be: sent with each call, so that a connection that ends up elsewhere changes nothing.
+/// The expected home. Calls verify it, so that a connection to another database changes nothing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
     pub home_id: Uuid,
     pub secret_id: [u8; 8],
 }
 
-/// What came back, with what every reply tells of the home.
+/// The result of a call, with the home's forget position, incarnation and time.
 #[derive(Debug)]
-pub struct Called<T> {
-    /// `None`: the home did nothing, `status` says why.
-    pub answers: Option<T>,
+pub struct CallResult<T> {
+    /// `None` if the home did nothing. `status` then gives the reason.
+    pub value: Option<T>,
     pub status: String,
     pub as_of: i64,
     pub incarnation: i32,
     pub home_ms: i64,
 }
 
-impl<T> Called<T> {
-    /// Reads a reply; `answers`: what it says where the home did something.
-    fn read(row: &Row, answers: impl FnOnce(Basis) -> Result<T, tokio_postgres::Error>) -> Result<Self, tokio_postgres::Error> {
+impl<T> CallResult<T> {
+    /// Reads a call's status row. `value` runs only if the status is `ok`.
+    pub fn read(row: &Row, value: impl FnOnce(ReadPosition) -> Result<T, tokio_postgres::Error>) -> Result<Self, tokio_postgres::Error> {
         let status: String = row.try_get("status")?;
-        // (Where the home did nothing it may not have come to these.)
+        // These can be null if the home rejected the call early.
         let as_of = row.try_get::<_, Option<i64>>("as_of")?.unwrap_or_default();
         let incarnation = row.try_get::<_, Option<i32>>("incarnation")?.unwrap_or_default();
-        let answers = if status == "ok" { Some(answers(Basis { as_of, incarnation })?) } else { None };
-        Ok(Self { answers, status, as_of, incarnation, home_ms: row.try_get("home_ms")? })
+        let value = if status == "ok" { Some(value(ReadPosition { as_of, incarnation })?) } else { None };
+        Ok(Self { value, status, as_of, incarnation, home_ms: row.try_get("home_ms")? })
     }
 
-    /// The same reply with its answers in another form.
-    pub fn map<U>(self, form: impl FnOnce(T) -> U) -> Called<U> {
-        let Self { answers, status, as_of, incarnation, home_ms } = self;
-        Called { answers: answers.map(form), status, as_of, incarnation, home_ms }
+    /// Converts the value and keeps the other fields.
+    pub fn map<U>(self, form: impl FnOnce(T) -> U) -> CallResult<U> {
+        let Self { value, status, as_of, incarnation, home_ms } = self;
+        CallResult { value: value.map(form), status, as_of, incarnation, home_ms }
     }
 }
 
 /// A parameter with its type. A statement with such parameters needs no round trip to prepare it.
 type Argument<'a> = (&'a (dyn ToSql + Sync), tokio_postgres::types::Type);
 
-/// Longest a statement's preparation is waited for.
 const PREPARE_TIMEOUT: Duration = Duration::from_secs(2);
 
-async fn prepare(client: &Client, sql: &str) -> Result<Statement, CallError> {
+pub async fn prepare(client: &Client, sql: &str) -> Result<Statement, CallError> {
     let prepared = tokio::time::timeout(PREPARE_TIMEOUT, client.prepare_cached(sql)).await;
     prepared.map_err(|_| CallError::NotSent("timed out preparing a statement".into()))?.map_err(|e| match classify(e) {
         // Preparing changes nothing.
@@ -76,25 +72,25 @@ async fn prepare(client: &Client, sql: &str) -> Result<Statement, CallError> {
     })
 }
 
-async fn one(client: &Client, sql: &str, params: &[&(dyn ToSql + Sync)]) -> Result<Row, CallError> {
+pub async fn one(client: &Client, sql: &str, params: &[&(dyn ToSql + Sync)]) -> Result<Row, CallError> {
     let statement = prepare(client, sql).await?;
     client.query_one(&statement, params).await.map_err(classify)
 }
 
-/// Only what a primary says that its standbys stand by counts: another may be the primary by now, or what it said may be lost with it.
-fn confirmed(row: Row) -> Result<Row, CallError> {
+/// Rejects a row from a primary that its standbys have not confirmed. It may have been replaced, or its commit may be lost.
+pub fn confirmed(row: Row) -> Result<Row, CallError> {
     match row.try_get("confirmed").map_err(unreadable)? {
         true => Ok(row),
         false => Err(CallError::Unknown("no synchronous standby has recently confirmed this primary".into())),
     }
 }
 
-fn unreadable(error: tokio_postgres::Error) -> CallError {
+pub fn unreadable(error: tokio_postgres::Error) -> CallError {
     CallError::Unknown(Cause::Unreadable(error))
 }
 
-/// Where something is in a list, from 1; it is put there if it is not.
-fn place<T: PartialEq>(list: &mut Vec<T>, wanted: T) -> i32 {
+/// Returns the 1-based position of a value, appending it if necessary.
+pub fn position_in<T: PartialEq>(list: &mut Vec<T>, wanted: T) -> i32 {
     let at = list.iter().position(|one| *one == wanted).unwrap_or_else(|| {
         list.push(wanted);
         list.len() - 1
@@ -102,7 +98,7 @@ fn place<T: PartialEq>(list: &mut Vec<T>, wanted: T) -> i32 {
     i32::try_from(at + 1).expect("batches are small")
 }
 
-/// An answer that does not speak of what was asked. What became of that nobody knows.
-fn not_ours() -> CallError {
+/// The error for a response that does not match its request, which leaves the outcome unknown.
+pub fn not_ours() -> CallError {
     CallError::Unknown("the database response does not match the request".into())
 }

@@ -6,8 +6,8 @@ use tokio_postgres::Row;
 
 use super::rows::array;
 use super::{Identity, unreadable};
-use crate::model::figures::{HomeFigures, SegmentFigures, SqlVerdicts};
-use crate::model::operators::{AuditEntry, Deed, Ended, OpenAt, OpenClaim, OpenPage, OpenState, Resolution};
+use crate::admin::figures::{HomeFigures, SegmentFigures, SqlVerdicts};
+use crate::admin::types::{AuditEntry, Deed, Ended, OpenAt, OpenClaim, OpenPage, OpenState, Resolution};
 use crate::postgres::outcome::{CallError, classify};
 
 /// What to list.

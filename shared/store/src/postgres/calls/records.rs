@@ -7,12 +7,12 @@ use dedup_core::{Digest, StoredResult};
 use tokio_postgres::Row;
 use uuid::Uuid;
 
-use super::{Called, Identity, confirmed, one, rows, unreadable};
+use super::{CallResult, Identity, confirmed, one, rows, unreadable};
 use crate::Looked;
 use crate::postgres::outcome::CallError;
 
 /// Reads one record without claiming.
-pub async fn call_lookup(client: &Client, who: &Identity, digest: Digest) -> Result<Called<Looked>, CallError> {
+pub async fn call_lookup(client: &Client, who: &Identity, digest: Digest) -> Result<CallResult<Looked>, CallError> {
     let row = one(
         client,
         "SELECT *, dedup.confirmed_v1() AS confirmed FROM dedup.lookup_v1($1, $2, $3) /* dedup: lookup */",
@@ -20,7 +20,7 @@ pub async fn call_lookup(client: &Client, who: &Identity, digest: Digest) -> Res
     )
     .await?;
     let row = confirmed(row)?;
-    Called::read(&row, |_| read_lookup(&row)).map_err(unreadable)
+    CallResult::read(&row, |_| read_lookup(&row)).map_err(unreadable)
 }
 
 fn read_lookup(row: &Row) -> Result<Looked, tokio_postgres::Error> {

@@ -1,11 +1,9 @@
 //! Parallel arrays of facts as the home's functions return them.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
-use dedup_core::{Digest, Fence, Fingerprint, Record, RequestHash, StoredResult};
+use dedup_core::{Fence, Fingerprint, Record, RequestHash, StoredResult};
 use tokio_postgres::Row;
-use uuid::Uuid;
 
 /// A column, by name; an absent array is an empty one.
 pub fn array<'a, T: tokio_postgres::types::FromSql<'a>>(row: &'a Row, name: &str) -> Result<Vec<T>, tokio_postgres::Error> {
@@ -14,7 +12,6 @@ pub fn array<'a, T: tokio_postgres::types::FromSql<'a>>(row: &'a Row, name: &str
 
 /// Facts of one row of the arrays.
 pub struct Facts {
-    digest: Vec<Option<Uuid>>,
     fence: Vec<Option<i64>>,
     request: Vec<Option<i64>>,
     fingerprint: Vec<Option<i32>>,
@@ -28,7 +25,6 @@ pub struct Facts {
 impl Facts {
     pub fn read(row: &Row) -> Result<Self, tokio_postgres::Error> {
         Ok(Self {
-            digest: array(row, "digest")?,
             fence: array(row, "fence")?,
             request: array(row, "request_hash")?,
             fingerprint: array(row, "fingerprint")?,
@@ -40,21 +36,12 @@ impl Facts {
         })
     }
 
-    pub fn len(&self) -> usize {
-        self.digest.len()
-    }
-
-    pub fn digest(&self, i: usize) -> Option<Digest> {
-        self.digest[i].map(Digest)
-    }
-
     pub fn at_ms(&self, i: usize) -> i64 {
         self.at[i].unwrap_or_default()
     }
 
     /// The record of row `i`; `None` where the row carries none.
-    pub fn record(&self, i: usize, results: &mut HashMap<Digest, Arc<StoredResult>>) -> Option<Record> {
-        let digest = self.digest(i)?;
+    pub fn record(&self, i: usize) -> Option<Record> {
         record(
             self.fence[i]?,
             self.request[i]?,
@@ -63,7 +50,7 @@ impl Facts {
             self.expires[i]?,
             self.ends[i]?,
             self.meta[i]?,
-            results.remove(&digest),
+            None,
         )
     }
 }

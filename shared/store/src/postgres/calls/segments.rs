@@ -5,7 +5,7 @@ use tokio_postgres::GenericClient;
 use uuid::Uuid;
 
 use super::unreadable;
-use crate::model::segments::SegmentInfo;
+use crate::admin::segments::SegmentInfo;
 use crate::postgres::outcome::{CallError, classify};
 
 /// A filter of the home's list.

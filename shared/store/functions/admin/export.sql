@@ -1,0 +1,121 @@
+-- What an export carries, besides the records and archives that the janitor reads itself.
+
+-- Every table, and how it gets to another database. A test fails if a table is missing here.
+--   rows        as JSON rows, identified by key
+--   home rows   the same, but imported only by a home of the same name, because other homes refer to it
+--   own format  by code of its own
+--   local       deliberately not exported
+CREATE OR REPLACE FUNCTION dedup.table_catalog_v1()
+  RETURNS TABLE (name text, export text, key text[], note text) LANGUAGE sql IMMUTABLE AS $$
+  VALUES
+    ('results',         'rows',       '{digest,fence}'::text[], 'by partition, before the records'),
+    ('claim_texts',     'rows',       '{digest}',           NULL),
+    ('event_decisions', 'rows',       '{record}',           NULL),
+    ('floors',          'home rows',  '{topic_id,grp}',     NULL),
+    ('sides',           'home rows',  '{for_home}',         NULL),
+    ('journal',         'home rows',  '{digest,fence}',     NULL),
+    ('moved_open',      'home rows',  '{digest}',           NULL),
+    ('taken',           'home rows',  '{decided_in,fence}', NULL),
+    ('past_grants',     'home rows',  '{digest,decided_in,fence,first_seen_ms}', NULL),
+    ('conflicts',       'home rows',  '{id}',               NULL),
+    ('jobs',            'home rows',  '{job_id}',           NULL),
+    ('audit',           'home rows',  '{id}',               NULL),
+    ('ended_sessions',  'home rows',  '{session}',          NULL),
+    ('forget_log',      'home rows',  '{pos}',              'before the records, whose import appends to it'),
+    ('claims',          'own format', NULL, 'a line per record'),
+    ('archives',        'own format', NULL, 'a line per archived record'),
+    ('blocks',          'own format', NULL, 'with the archives'),
+    ('tombstones',      'own format', NULL, 'forgotten records are left out'),
+    ('entities',        'own format', NULL, 'a line per entity'),
+    ('entity_events',   'own format', NULL, 'with their entity'),
+    ('topics',          'own format', NULL, 'in the header, including machines'),
+    ('topic_use',       'own format', NULL, 'with the topics'),
+    ('home',            'local',      NULL, 'set by dedup migrate; the import raises the epoch'),
+    ('schema_history',  'local',      NULL, 'set by dedup migrate'),
+    ('segments',        'local',      NULL, 'physical layout'),
+    ('layout',          'local',      NULL, 'physical layout'),
+    ('layout_summary',  'local',      NULL, 'physical layout'),
+    ('layout_wait',     'local',      NULL, 'about transactions of this server'),
+    ('filters',         'local',      NULL, 'rebuilt by the janitor'),
+    ('filter_chunks',   'local',      NULL, 'rebuilt by the janitor'),
+    ('changes',         'local',      NULL, 'counters that instances watch'),
+    ('forget_position', 'local',      NULL, 'the end of this forget log'),
+    ('feeds',           'local',      NULL, 'instances register again'),
+    ('reconciled',      'local',      NULL, 'instances report it again'),
+    ('heartbeat',       'local',      NULL, 'about the standbys of this server'),
+    ('confirmed',       'local',      NULL, 'about the standbys of this server'),
+    ('doubt',           'local',      NULL, 'about the standbys of this server'),
+    ('janitor_clock',   'local',      NULL, 'about the clock of this server'),
+    ('entity_pass',     'local',      NULL, 'the janitor starts a new pass'),
+    ('id_flushes',      'local',      NULL, 'always empty'),
+    ('moves',           'local',      NULL, 'progress of dedup reshard'),
+    ('move_changes',    'local',      NULL, 'progress of dedup reshard'),
+    ('imports',         'local',      NULL, 'progress of imports into this database'),
+    ('import_rows',     'local',      NULL, 'progress of imports into this database'),
+    ('import_sources',  'local',      NULL, 'history of imports into this database'),
+    ('imported',        'local',      NULL, 'history of imports into this database') $$;
+
+-- For the header of an export. topics is a JSON array that includes machines and deleted topics.
+CREATE OR REPLACE FUNCTION dedup.export_home_v1(OUT home_id uuid, OUT epoch int, OUT reconciled_ms bigint,
+    OUT topics text) LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+  SELECT h.home_id, h.epoch, dedup.reconciled_until(),
+    (SELECT coalesce(jsonb_agg(
+              to_jsonb(t) - '{topic_id,revision,rules,closing,closing_deletes,closed_until_ms}'::text[]
+              || jsonb_build_object('used_until_ms',
+                   (SELECT max(u.live_until_ms) FROM dedup.topic_use u WHERE u.topic_id = t.topic_id))
+              ORDER BY t.name), '[]')::text
+       FROM dedup.topics t)
+    FROM dedup.home h $$;
+
+-- The line of a table row. Topic and segment numbers are local to a database.
+-- It runs as its owner because the janitor, which fetches from the cursor, cannot read the topics.
+CREATE OR REPLACE FUNCTION dedup.row_line(p_table text, j jsonb) RETURNS text
+  LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+  IF j ? 'topic_id' THEN
+    j := j || coalesce((SELECT jsonb_build_object('topic_name', t.name) FROM dedup.topics t
+                         WHERE t.topic_id = (j ->> 'topic_id')::int), '{}');
+  END IF;
+  RETURN '{"table":"' || p_table || '","row":' || (j - 'topic_id' - 'segment_id')::text || '}';
+END $$;
+
+-- The line of an entity with its events. p_topic is the machine's topic.
+CREATE OR REPLACE FUNCTION dedup.entity_line(e dedup.entities, p_topic text) RETURNS text
+  LANGUAGE plpgsql STABLE AS $$
+BEGIN
+  RETURN json_build_object(
+    'machine', substr(p_topic, 9),
+    'entity', jsonb_strip_nulls(to_jsonb(e) - 'topic_id'),
+    'events', (SELECT jsonb_agg(jsonb_strip_nulls(to_jsonb(h)) ORDER BY h.version)
+                 FROM dedup.entity_events h WHERE h.entity = e.digest))::text;
+END $$;
+
+-- Opens a cursor over the lines of one table. p_segment selects a partition of dedup.results.
+CREATE OR REPLACE FUNCTION dedup.export_rows_v1(p_table text, p_segment int) RETURNS text
+  LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+  v_cursor refcursor := 'dedup_export';
+BEGIN
+  IF NOT EXISTS (SELECT FROM dedup.table_catalog_v1() c WHERE c.name = p_table AND c.key IS NOT NULL) THEN
+    RAISE EXCEPTION 'table % cannot be exported as rows', p_table;
+  END IF;
+  OPEN v_cursor NO SCROLL FOR EXECUTE format('SELECT dedup.row_line(%L, to_jsonb(t)) FROM dedup.%I t %s',
+    p_table, p_table || coalesce('_s' || p_segment, ''),
+    CASE p_table
+      WHEN 'forget_log' THEN 'WHERE NOT t.here_only ORDER BY t.pos'
+      WHEN 'claim_texts' THEN $sql$ WHERE NOT EXISTS (SELECT FROM dedup.floors o
+        WHERE o.topic_id = t.topic_id AND o.grp IN ('', t.grp) AND t.fence < o.fence) $sql$ END);
+  RETURN v_cursor;
+END $$;
+
+-- Entities with their events, as lines of an export, in digest order after p_after.
+CREATE OR REPLACE FUNCTION dedup.export_entities_v1(p_after uuid, p_limit int)
+  RETURNS TABLE (digest uuid, line text)
+  LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+  SELECT e.digest, dedup.entity_line(e, t.name)
+    FROM dedup.entities e JOIN dedup.topics t USING (topic_id)
+   WHERE e.digest > p_after AND NOT t.deleted
+   ORDER BY e.digest LIMIT p_limit $$;
+
+GRANT EXECUTE ON FUNCTION dedup.table_catalog_v1(), dedup.export_home_v1(),
+  dedup.export_rows_v1(text, int), dedup.export_entities_v1(uuid, int) TO dedup_janitor;

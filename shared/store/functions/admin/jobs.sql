@@ -1,0 +1,163 @@
+-- Forget jobs: each home removes the grants that were first seen in a range of time.
+
+-- status: ok (also if the job is there already) · wrong-home · no-topic · keys-not-kept · job-differs (one of this id is, for something else)
+CREATE OR REPLACE FUNCTION dedup.start_job_v1(p_home uuid, p_secret bytea, p_job uuid, p_topic text, p_group text, p_from bigint, p_to bigint, p_dry_run boolean, p_actor text, p_reason text)
+  RETURNS text LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+  t     dedup.topics;
+  v_now bigint := dedup.now_ms();
+BEGIN
+  IF NOT EXISTS (SELECT 1 FROM dedup.home h WHERE h.home_id = p_home AND h.secret_id = p_secret) THEN RETURN 'wrong-home'; END IF;
+  SELECT o.* INTO t FROM dedup.topics o WHERE o.name = p_topic AND NOT o.deleted;
+  IF NOT FOUND THEN RETURN 'no-topic'; END IF;
+  IF t.keep_key <> 'always' THEN RETURN 'keys-not-kept'; END IF;
+  INSERT INTO dedup.jobs VALUES (p_job, t.topic_id, p_topic, p_group, p_from, least(p_to, v_now + 1), p_dry_run, p_actor, p_reason, 'queued', '00000000-0000-0000-0000-000000000000', 0, 0, v_now, v_now)
+    ON CONFLICT DO NOTHING;
+  IF NOT FOUND THEN
+    RETURN CASE WHEN EXISTS (SELECT 1 FROM dedup.jobs j WHERE j.job_id = p_job AND j.topic = p_topic AND j.grp IS NOT DISTINCT FROM p_group
+        AND j.from_ms = p_from AND j.to_ms = least(p_to, j.created_ms + 1) AND j.dry_run = p_dry_run) THEN 'ok' ELSE 'job-differs' END;
+  END IF;
+  IF NOT p_dry_run THEN
+    INSERT INTO dedup.audit (at_ms, actor, action, topic, grp, digest, reason)
+      VALUES (v_now, p_actor, 'forget-job', p_topic, coalesce(p_group, ''), '00000000-0000-0000-0000-000000000000', p_reason);
+  END IF;
+  RETURN 'ok';
+END $$;
+
+-- One job. topic null: there is none of this id.
+CREATE OR REPLACE FUNCTION dedup.job_v1(p_home uuid, p_secret bytea, p_job uuid, OUT status text, OUT topic text, OUT grp text, OUT from_ms bigint, OUT to_ms bigint, OUT dry_run boolean,
+    OUT state text, OUT looked bigint, OUT matched bigint, OUT created_ms bigint, OUT changed_ms bigint)
+  LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+  IF NOT EXISTS (SELECT 1 FROM dedup.home h WHERE h.home_id = p_home AND h.secret_id = p_secret) THEN status := 'wrong-home'; RETURN; END IF;
+  status := 'ok';
+  SELECT j.topic, j.grp, j.from_ms, j.to_ms, j.dry_run, j.state, j.looked, j.matched, j.created_ms, j.changed_ms
+    INTO topic, grp, from_ms, to_ms, dry_run, state, looked, matched, created_ms, changed_ms FROM dedup.jobs j WHERE j.job_id = p_job;
+END $$;
+
+CREATE OR REPLACE FUNCTION dedup.is_in_job(j dedup.jobs, first_seen bigint) RETURNS boolean
+  LANGUAGE sql IMMUTABLE AS $$ SELECT first_seen >= j.from_ms AND first_seen < j.to_ms $$;
+
+-- Makes the strongest remaining grant of a key its record, after a job has removed the old one.
+CREATE OR REPLACE FUNCTION dedup.restore_grant(g dedup.past_grants, p_topic int)
+  RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+  v_layout record;
+  f        dedup.fact := (0, g.digest, dedup.fence_base() | nextval('dedup.fence_counter'),
+    g.request_hash, g.fingerprint, g.first_seen_ms, g.expires_ms, g.ends_ms, g.meta, dedup.now_ms());
+BEGIN
+  SELECT l.current_segment, l.next_segment, s.origin_ms INTO v_layout
+    FROM dedup.layout l JOIN dedup.segments s ON s.segment_id = l.current_segment;
+  DELETE FROM dedup.past_grants o
+   WHERE o.digest = g.digest AND o.decided_in = g.decided_in AND o.fence = g.fence;
+  SELECT greatest(f.expires, max(o.until_ms)) INTO f.expires FROM dedup.past_grants o
+   WHERE o.digest = g.digest;
+  PERFORM dedup.insert_row(f, NULL, v_layout.current_segment, v_layout.origin_ms, v_layout.next_segment);
+  PERFORM dedup.store_grant_text(g, f.fence, p_topic, NULL);
+  PERFORM dedup.set_origin(g, f);
+END $$;
+
+-- Forgets a key whose record is in the job's range, and keeps its grants outside that range.
+-- Every home runs the job for its own copy, so the other homes must not follow this forget.
+CREATE OR REPLACE FUNCTION dedup.forget_in_range(j dedup.jobs, p_digest uuid) RETURNS void
+  LANGUAGE plpgsql AS $$
+DECLARE
+  v_outside dedup.past_grants[] := ARRAY(
+    SELECT g FROM dedup.past_grants g
+     WHERE g.digest = p_digest AND NOT dedup.is_in_job(j, g.first_seen_ms)
+     ORDER BY g.until_ms <= dedup.now_ms(), dedup.row_precedence(g.meta), g.first_seen_ms);
+BEGIN
+  DELETE FROM dedup.journal e
+   WHERE e.digest = p_digest AND NOT e.moving AND dedup.is_in_job(j, e.first_seen_ms);
+  PERFORM dedup.forget_here(p_digest);
+  INSERT INTO dedup.past_grants SELECT * FROM unnest(v_outside);
+  IF v_outside[1].until_ms > dedup.now_ms() AND v_outside[1].topic IS NOT NULL THEN
+    PERFORM dedup.restore_grant(v_outside[1], j.topic_id);
+  END IF;
+END $$;
+
+-- Forgets the grants in the job's range that lost a conflict, and the time that they added to the
+-- record's window. The record itself is outside the range.
+CREATE OR REPLACE FUNCTION dedup.forget_losers(j dedup.jobs, p_digest uuid) RETURNS void
+  LANGUAGE plpgsql AS $$
+DECLARE
+  v_reservation bigint := dedup.reservation_of(p_digest);
+  v_layout      record;
+  v_found       record;
+  f             dedup.fact;
+BEGIN
+  DELETE FROM dedup.past_grants g WHERE g.digest = p_digest AND dedup.is_in_job(j, g.first_seen_ms);
+  SELECT r.* INTO v_found
+    FROM dedup.find_record(p_digest, dedup.live_segments('{}'), '{}', dedup.now_ms()) r;
+  f := v_found.f;
+  IF f.digest IS NULL THEN RETURN; END IF;
+  SELECT greatest((dedup.grant_of(f, 0)).expires_ms, max(g.until_ms)) INTO f.expires
+    FROM dedup.past_grants g WHERE g.digest = p_digest;
+  IF f.expires >= (v_found.f).expires THEN RETURN; END IF;
+  SELECT l.current_segment, l.next_segment, s.origin_ms INTO v_layout
+    FROM dedup.layout l JOIN dedup.segments s ON s.segment_id = l.current_segment;
+  PERFORM dedup.remove_row(v_found.f, v_found.segment_id, v_found.frozen);
+  PERFORM dedup.insert_row(f, v_reservation, v_layout.current_segment, v_layout.origin_ms,
+    v_layout.next_segment);
+  PERFORM dedup.evict_from_caches(p_digest, dedup.now_ms());
+END $$;
+
+-- Processes p_texts keys of the oldest unfinished job, and saves its progress in the same
+-- transaction. job is null if there is none.
+CREATE OR REPLACE FUNCTION dedup.job_step_v1(p_texts int, OUT job uuid, OUT matched bigint,
+    OUT ended boolean)
+  LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+  SET plan_cache_mode = force_generic_plan SET jit = off SET enable_seqscan = off
+  SET enable_hashjoin = off SET enable_mergejoin = off SET lock_timeout = '1s' AS $$
+DECLARE
+  j        dedup.jobs;
+  t        record;
+  v_now    bigint;
+  v_looked bigint := 0;
+BEGIN
+  PERFORM pg_advisory_xact_lock_shared(1684366453, 1);   -- ROTATION
+  IF dedup.is_receiving() THEN RETURN; END IF;
+  SELECT o.* INTO j FROM dedup.jobs o WHERE o.state <> 'done'
+   ORDER BY o.created_ms, o.job_id LIMIT 1 FOR UPDATE;
+  IF NOT FOUND THEN RETURN; END IF;
+  job := j.job_id;
+  matched := 0;
+  v_now := dedup.now_ms();
+  FOR t IN
+    SELECT x.digest,
+      (x.grp = j.grp OR j.grp IS NULL) AND NOT EXISTS (
+        SELECT FROM dedup.floors o
+         WHERE o.topic_id = x.topic_id AND o.grp IN ('', x.grp) AND x.fence < o.fence) AS in_group,
+      EXISTS (
+        SELECT FROM dedup.find_rows(ARRAY[x.digest], dedup.live_segments('{}')) l
+         WHERE l.fence = x.fence AND dedup.is_in_job(j, l.first_seen)
+           AND v_now < dedup.present_until(l.meta, l.expires, l.ends)) AS record_in_range,
+      EXISTS (
+        SELECT FROM dedup.past_grants g
+         WHERE g.digest = x.digest AND dedup.is_in_job(j, g.first_seen_ms)) AS loser_in_range
+      FROM dedup.claim_texts x
+     WHERE x.topic_id = j.topic_id AND x.digest > j.at_digest
+     ORDER BY x.digest LIMIT p_texts
+  LOOP
+    v_looked := v_looked + 1;
+    j.at_digest := t.digest;
+    CONTINUE WHEN NOT t.in_group;
+    matched := matched + t.record_in_range::int;
+    CONTINUE WHEN j.dry_run;
+    IF t.record_in_range THEN
+      PERFORM dedup.forget_in_range(j, t.digest);
+    ELSIF t.loser_in_range THEN
+      PERFORM dedup.forget_losers(j, t.digest);
+    END IF;
+  END LOOP;
+  ended := v_looked < p_texts;
+  UPDATE dedup.jobs o SET
+    state = CASE WHEN ended THEN 'done' ELSE 'running' END, at_digest = j.at_digest,
+    looked = o.looked + v_looked, matched = o.matched + job_step_v1.matched, changed_ms = v_now
+   WHERE o.job_id = j.job_id;
+  IF NOT j.dry_run THEN
+    PERFORM pg_notify('dedup_forget', (SELECT p.pos::text FROM dedup.forget_position p));
+  END IF;
+END $$;
+GRANT EXECUTE ON FUNCTION dedup.start_job_v1(uuid, bytea, uuid, text, text, bigint, bigint, boolean, text, text), dedup.job_v1(uuid, bytea, uuid) TO dedup_service;
+GRANT EXECUTE ON FUNCTION dedup.job_step_v1(int) TO dedup_janitor;

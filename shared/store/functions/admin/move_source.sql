@@ -1,0 +1,176 @@
+-- `dedup reshard` in the home that hands a prefix over. The schema's owner calls these functions.
+-- docs/decisions/0023-sharding.md explains the steps.
+
+CREATE OR REPLACE FUNCTION dedup.log_move_change() RETURNS trigger
+  LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+  r record;
+BEGIN
+  IF TG_OP = 'DELETE' THEN r := OLD; ELSE r := NEW; END IF;
+  IF TG_ARGV[0] = 'entity_events' THEN
+    INSERT INTO dedup.move_changes (digest, in_table) VALUES (r.entity, TG_ARGV[0]);
+  ELSIF TG_ARGV[0] = 'event_decisions' THEN
+    INSERT INTO dedup.move_changes (digest, in_table) VALUES (r.record, TG_ARGV[0]);
+  ELSE
+    INSERT INTO dedup.move_changes (digest, in_table) VALUES (r.digest, TG_ARGV[0]);
+  END IF;
+  RETURN NULL;
+END $$;
+
+-- Creates or drops the triggers that fill dedup.move_changes. Requests queue behind each lock, so it
+-- skips busy tables. Returns whether all tables are done.
+CREATE OR REPLACE FUNCTION dedup.log_changes_v1(p_on boolean) RETURNS boolean
+  LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '50ms' AS $$
+DECLARE
+  v_table text;
+BEGIN
+  FOREACH v_table IN ARRAY
+    '{claims,results,claim_texts,event_decisions,entities,entity_events,forget_log}'::text[]
+  LOOP
+    CONTINUE WHEN p_on = EXISTS (
+      SELECT FROM pg_trigger WHERE tgrelid = ('dedup.' || v_table)::regclass AND tgname = 'log_move_change');
+    BEGIN
+      IF p_on THEN
+        EXECUTE format('CREATE TRIGGER log_move_change AFTER %2$s ON dedup.%1$I
+                          FOR EACH ROW EXECUTE FUNCTION dedup.log_move_change(%1$L)',
+          v_table, CASE v_table WHEN 'forget_log' THEN 'INSERT' ELSE 'INSERT OR UPDATE OR DELETE' END);
+      ELSE
+        EXECUTE format('DROP TRIGGER log_move_change ON dedup.%I', v_table);
+      END IF;
+    EXCEPTION WHEN lock_not_available THEN
+      RETURN false;
+    END;
+  END LOOP;
+  IF NOT p_on AND pg_relation_size('dedup.move_changes') > 0 THEN TRUNCATE dedup.move_changes; END IF;
+  RETURN true;
+END $$;
+
+-- Cancels a move that nobody has continued for a day, and drops triggers that are no longer needed.
+-- Returns whether it cancelled one.
+CREATE OR REPLACE FUNCTION dedup.sweep_moves_v1() RETURNS boolean
+  LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+  v_cancelled boolean;
+BEGIN
+  IF NOT dedup.is_moving_v1()
+    AND NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid IN ('dedup.claims'::regclass, 'dedup.forget_log'::regclass))
+    OR NOT pg_try_advisory_xact_lock_shared(1684366453, 31)   -- RESHARD
+  THEN
+    RETURN false;
+  END IF;
+  DELETE FROM dedup.moves m WHERE m.state = 'copying' OR m.state = 'copied' AND m.touched_ms < dedup.now_ms() - 86400000;
+  v_cancelled := FOUND;
+  IF NOT EXISTS (SELECT FROM dedup.moves m WHERE m.state = 'copied') THEN PERFORM dedup.log_changes_v1(false); END IF;
+  RETURN v_cancelled;
+END $$;
+GRANT EXECUTE ON FUNCTION dedup.sweep_moves_v1() TO dedup_janitor;
+
+-- Why the prefix cannot move now, or null. p_switching adds the conditions that pass by themselves.
+CREATE OR REPLACE FUNCTION dedup.move_obstacle_v1(p_prefix text, p_switching boolean) RETURNS text
+  LANGUAGE sql STABLE AS $$
+  SELECT coalesce(
+    (SELECT format('the move of prefix %s is unfinished; finish or cancel it first', m.prefix)
+       FROM dedup.moves m WHERE m.state IN ('copying', 'copied', 'switched', 'receiving') AND m.prefix <> p_prefix LIMIT 1),
+    (SELECT format('topic %s has consistency %s; set it to strong until the move is done', t.name, t.policies ->> 'consistency')
+       FROM dedup.topics t WHERE NOT t.deleted AND t.policies ->> 'consistency' <> 'strong' LIMIT 1),
+    (SELECT 'an import has not published its archive yet; let the janitor run'
+       FROM dedup.archives a WHERE a.state = 'built' AND a.inputs = '{}' LIMIT 1),
+    (SELECT format('a forget job of topic %s is still running', j.topic)
+       FROM dedup.jobs j WHERE p_switching AND j.state <> 'done' LIMIT 1),
+    (SELECT format('topic %s is being changed', t.name)
+       FROM dedup.topics t WHERE p_switching AND t.revision < 0 AND NOT t.deleted LIMIT 1)) $$;
+
+-- Removes the oldest changes from the log, and returns the current state of their digests as lines
+-- of an export. The caller commits after the targets have stored them. A later change is logged again.
+-- records and forgotten are subsets of digests. No record is archived during a move, so one that has
+-- changed is a row or is gone.
+CREATE OR REPLACE FUNCTION dedup.take_changes_v1(p_limit int, OUT taken int, OUT backlog bigint,
+    OUT digests uuid[], OUT records uuid[], OUT forgotten uuid[], OUT lines text[], OUT topics_change bigint)
+  LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET jit = off SET enable_seqscan = off
+  SET enable_hashjoin = off SET enable_mergejoin = off AS $$
+BEGIN
+  WITH page AS (
+    DELETE FROM dedup.move_changes c
+     WHERE c.id = ANY (ARRAY(SELECT o.id FROM dedup.move_changes o ORDER BY o.id LIMIT p_limit))
+    RETURNING c.*)
+  SELECT count(*), coalesce(pg_sequence_last_value('dedup.move_changes_id_seq') - max(p.id), 0),
+         coalesce(array_agg(DISTINCT p.digest), '{}'),
+         coalesce(array_agg(DISTINCT p.digest) FILTER (WHERE p.in_table IN ('claims', 'forget_log')), '{}'),
+         coalesce(array_agg(DISTINCT p.digest) FILTER (WHERE p.in_table = 'forget_log'), '{}')
+    INTO taken, backlog, digests, records, forgotten FROM page p;
+  lines := ARRAY(
+    SELECT dedup.row_line('claims', to_jsonb(l)) FROM dedup.find_rows(records, dedup.live_segments('{}')) l
+    UNION ALL
+    SELECT dedup.row_line('results', to_jsonb(r)) FROM dedup.results r WHERE r.digest = ANY (digests)
+    UNION ALL
+    SELECT dedup.row_line('claim_texts', to_jsonb(x)) FROM dedup.claim_texts x WHERE x.digest = ANY (digests)
+    UNION ALL
+    SELECT dedup.row_line('event_decisions', to_jsonb(d)) FROM dedup.event_decisions d WHERE d.record = ANY (digests)
+    UNION ALL
+    SELECT dedup.entity_line(e, t.name) FROM dedup.entities e JOIN dedup.topics t USING (topic_id)
+     WHERE e.digest = ANY (digests) AND NOT t.deleted);
+  topics_change := (SELECT c.n FROM dedup.changes c WHERE c.what = 'topics');
+  UPDATE dedup.moves m SET touched_ms = dedup.now_ms()
+   WHERE m.state = 'copied' AND m.touched_ms < dedup.now_ms() - 60000;
+END $$;
+
+-- The arguments of receive_topics_v1.
+CREATE OR REPLACE FUNCTION dedup.send_topics_v1(OUT topics text, OUT floors text, OUT epoch int)
+  LANGUAGE sql AS $$
+  SELECT h.topics,
+         (SELECT coalesce(jsonb_agg(jsonb_build_object('topic', t.name, 'grp', f.grp, 'fence', f.fence)), '[]')::text
+            FROM dedup.floors f JOIN dedup.topics t USING (topic_id)),
+         h.epoch
+    FROM dedup.export_home_v1() h $$;
+
+-- Hands the prefix over. The caller holds ROTATION exclusively, and the targets have every change.
+CREATE OR REPLACE FUNCTION dedup.switch_move_v1(p_prefix text) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+  m dedup.moves;
+BEGIN
+  UPDATE dedup.moves o SET state = 'switched', epoch = h.epoch, touched_ms = dedup.now_ms()
+    FROM dedup.home h WHERE o.prefix = p_prefix AND o.state = 'copied'
+    RETURNING o.* INTO STRICT m;
+  UPDATE dedup.home h SET
+    first_home_id = coalesce(h.first_home_id, h.home_id),
+    home_id = gen_random_uuid(),
+    epoch = h.epoch + 1,
+    prefixes = CASE WHEN h.name = ANY (m.homes) THEN h.prefixes ELSE array_remove(h.prefixes, p_prefix) END;
+  PERFORM dedup.record_shards(jsonb_build_object(p_prefix, m.homes));
+  -- Fails SQL callers whose snapshot is older than the switch.
+  UPDATE dedup.layout SET generation = generation + 1;
+  PERFORM pg_notify('dedup_forget', '');
+END $$;
+
+-- Removes the texts and unfinished records of these digests, if their keys belong to another home.
+CREATE OR REPLACE FUNCTION dedup.remove_foreign_claims(m dedup.moves, p_digests uuid[]) RETURNS void
+  LANGUAGE plpgsql AS $$
+DECLARE
+  v_foreign uuid[] := ARRAY(
+    SELECT x.digest FROM dedup.claim_texts x
+     WHERE x.digest = ANY (p_digests) AND dedup.home_of_text_after(m, x) <> (SELECT h.name FROM dedup.home h));
+BEGIN
+  DELETE FROM dedup.claims c WHERE c.digest = ANY (v_foreign) AND NOT dedup.is_done(c.meta);
+  DELETE FROM dedup.claim_texts x WHERE x.digest = ANY (v_foreign);
+END $$;
+
+-- Removes the claims and entities that have left, for one page of digests after p_after.
+-- Returns where the next page starts, or null at the end.
+CREATE OR REPLACE FUNCTION dedup.clean_up_move_v1(p_prefix text, p_after uuid, p_limit int) RETURNS uuid
+  LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET jit = off SET enable_seqscan = off
+  SET lock_timeout = '25ms' AS $$
+DECLARE
+  m      dedup.moves := (SELECT o FROM dedup.moves o WHERE o.prefix = p_prefix AND o.state = 'switched');
+  v_page uuid[] := ARRAY(
+    (SELECT x.digest FROM dedup.claim_texts x WHERE x.digest > p_after ORDER BY 1 LIMIT p_limit)
+    UNION ALL
+    (SELECT e.digest FROM dedup.entities e WHERE e.digest > p_after ORDER BY 1 LIMIT p_limit)
+    ORDER BY 1 LIMIT p_limit);
+BEGIN
+  PERFORM pg_advisory_xact_lock_shared(1684366453, 1);   -- ROTATION
+  PERFORM dedup.remove_foreign_claims(m, v_page);
+  PERFORM dedup.delete_entities(ARRAY(
+    SELECT e.digest FROM dedup.entities e JOIN dedup.topics t USING (topic_id)
+     WHERE e.digest = ANY (v_page) AND dedup.home_after(m, e.name, t.policies ->> 'pinned_region') <> m.source));
+  RETURN v_page[p_limit];
+END $$;

@@ -1,0 +1,190 @@
+-- What the home knows of one digest: at most one row (none: absent).
+CREATE OR REPLACE FUNCTION dedup.lookup_v1(p_home uuid, p_secret bytea, p_digest uuid,
+    OUT status text, OUT as_of bigint, OUT incarnation int, OUT segment_id int, OUT segment_state text,
+    OUT digest uuid, OUT fence bigint, OUT request_hash bigint, OUT fingerprint int, OUT first_seen bigint, OUT expires bigint, OUT ends bigint, OUT meta int,
+    OUT owner text, OUT note text, OUT r_status int, OUT r_omitted boolean, OUT r_keep bigint, OUT r_media text, OUT r_headers text, OUT r_body bytea, OUT home_ms bigint)
+  LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+#variable_conflict use_column
+DECLARE
+  v_home record;
+  r      record;
+  k      record;
+BEGIN
+  PERFORM pg_advisory_xact_lock_shared(1684366453, 1);
+  SELECT h.home_id, h.secret_id, (SELECT pos FROM dedup.forget_position) AS pos INTO v_home FROM dedup.home h;
+  home_ms := dedup.now_ms();
+  incarnation := dedup.incarnation();
+  as_of := v_home.pos;
+  IF v_home.home_id <> p_home OR v_home.secret_id <> p_secret THEN status := 'wrong-home'; RETURN; END IF;
+  IF incarnation = 0 THEN RAISE EXCEPTION 'this server is a standby; connect to the primary' USING ERRCODE = '25006'; END IF;
+  status := 'ok';
+  SELECT l.*, s.state INTO r FROM dedup.find_rows(ARRAY[p_digest], dedup.live_segments('{}')) l JOIN dedup.segments s ON s.segment_id = l.segment_id
+    WHERE NOT dedup.is_reservation(l.fence)   -- no reservation (`reserve`)
+    ORDER BY home_ms >= dedup.present_until(l.meta, l.expires, l.ends),
+             dedup.row_precedence(l.meta), l.fence DESC LIMIT 1;
+  IF NOT FOUND OR (home_ms >= dedup.present_until(r.meta, r.expires, r.ends)) THEN
+    SELECT z.* INTO k FROM dedup.look_cold(p_digest, coalesce(dedup.live_archives('{}'), '{}'), home_ms) z;
+    IF k.hit = 2 THEN RAISE EXCEPTION 'an archive in this home is unreadable' USING ERRCODE = 'data_corrupted'; END IF;
+    IF k.hit = 1 THEN
+      segment_id := -k.archive; segment_state := 'cold'; digest := p_digest; fence := 0; request_hash := 0; fingerprint := 0;
+      first_seen := k.from_ms; expires := k.expires; ends := k.to_ms; meta := dedup.archived_meta(k.flags);
+      SELECT x.status, x.omitted, x.keep_until_ms, x.media_type, x.headers, x.body INTO r_status, r_omitted, r_keep, r_media, r_headers, r_body
+        FROM dedup.result_of(p_digest, 0, home_ms) x WHERE dedup.has_result(dedup.archived_meta(k.flags));
+      RETURN;
+    END IF;
+    IF r.digest IS NULL THEN RETURN; END IF;
+  END IF;
+  segment_id := r.segment_id; segment_state := r.state; digest := r.digest; fence := r.fence; request_hash := r.request_hash; fingerprint := r.fingerprint;
+  first_seen := r.first_seen; expires := r.expires; ends := r.ends; meta := r.meta;
+  SELECT t.owner, t.note INTO owner, note FROM dedup.claim_texts t WHERE t.digest = p_digest AND t.fence = r.fence;
+  SELECT x.status, x.omitted, x.keep_until_ms, x.media_type, x.headers, x.body INTO r_status, r_omitted, r_keep, r_media, r_headers, r_body
+    FROM dedup.result_of(p_digest, r.fence, home_ms) x;
+END $$;
+
+-- Removes the records of one digest from all segments and archives and logs it for every instance's caches. The caller holds ROTATION, and
+-- notifies.
+CREATE OR REPLACE FUNCTION dedup.forget_one(p_digest uuid, p_now bigint, OUT removed boolean, OUT pos bigint) LANGUAGE plpgsql AS $$
+#variable_conflict use_column
+DECLARE
+  r         record;
+  v_archive int;
+  v_hit     int;
+  v_looked  int[] := '{}';
+  v_rounds  int := 0;
+BEGIN
+  removed := false;
+  LOOP
+    SELECT l.* INTO r FROM dedup.find_rows(ARRAY[p_digest], dedup.live_segments('{}')) l LIMIT 1;
+    EXIT WHEN NOT FOUND;
+    v_rounds := v_rounds + 1;
+    IF v_rounds > 20 THEN RAISE EXCEPTION 'the record kept changing concurrently; gave up after 20 attempts' USING ERRCODE = '55P03'; END IF;
+    IF r.frozen THEN
+      INSERT INTO dedup.tombstones (digest, place) VALUES (p_digest, r.segment_id) ON CONFLICT DO NOTHING;
+    ELSE
+      DELETE FROM dedup.claims c WHERE c.segment_id = r.segment_id AND c.digest = p_digest AND c.fence = r.fence;
+    END IF;
+    IF FOUND OR r.frozen THEN
+      removed := removed OR p_now < dedup.present_until(r.meta, r.expires, r.ends);
+      DELETE FROM dedup.claim_texts t WHERE t.digest = p_digest AND t.fence = r.fence;
+    END IF;
+  END LOOP;
+  -- What is archived is not touched: a tombstone in each archive that holds the key. One that cannot be read gets it without a look. Its row is
+  -- held, so that it is not merged into another one meanwhile; was it, then that one is looked into.
+  LOOP
+    SELECT a.archive_id INTO v_archive FROM dedup.archives a WHERE a.state = 'live' AND NOT a.archive_id = ANY (v_looked) LIMIT 1;
+    EXIT WHEN NOT FOUND;
+    v_looked := v_looked || v_archive;
+    SELECT k.hit INTO v_hit FROM dedup.look_cold(p_digest, ARRAY[v_archive], p_now) k;
+    CONTINUE WHEN v_hit = 0;
+    PERFORM 1 FROM dedup.archives a WHERE a.archive_id = v_archive AND a.state = 'live' FOR SHARE;
+    CONTINUE WHEN NOT FOUND;
+    removed := removed OR v_hit = 1;
+    -- (Its segment's tables may still be there, and somebody may still be sent to look into them.)
+    INSERT INTO dedup.tombstones (digest, place)
+      SELECT p_digest, x.place FROM dedup.archives a, unnest(ARRAY[-v_archive, CASE WHEN a.level = 0 THEN a.inputs[1] END]) x(place)
+        WHERE a.archive_id = v_archive AND x.place IS NOT NULL ON CONFLICT DO NOTHING;
+  END LOOP;
+  -- Twice: a result that is moved to another partition meanwhile is found by the second statement, since the first one waited for that.
+  DELETE FROM dedup.results x WHERE x.digest = p_digest;
+  DELETE FROM dedup.results x WHERE x.digest = p_digest;
+  -- No later grant meets one that was forgotten.
+  DELETE FROM dedup.past_grants g WHERE g.digest = p_digest;
+  PERFORM dedup.clear_origin(p_digest);
+  UPDATE dedup.conflicts c SET key = NULL WHERE c.digest = p_digest AND c.key IS NOT NULL;
+  pos := dedup.log_forget(p_digest, p_now);
+END $$;
+
+-- Makes instances drop a cached record. Other homes keep their copies.
+CREATE OR REPLACE FUNCTION dedup.evict_from_caches(p_digest uuid, p_now bigint) RETURNS void
+  LANGUAGE plpgsql AS $$
+DECLARE
+  v_pos bigint := dedup.log_forget(p_digest, p_now);
+BEGIN
+  UPDATE dedup.forget_log g SET here_only = true WHERE g.pos = v_pos;
+END $$;
+
+-- One key, with its trace. status: ok · wrong-home.
+CREATE OR REPLACE FUNCTION dedup.forget_v1(p_home uuid, p_secret bytea, p_digest uuid, p_actor text, p_topic text, p_group text, p_reason text,
+    OUT status text, OUT removed boolean, OUT pos bigint, OUT home_ms bigint)
+  LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off SET lock_timeout = '1s' AS $$
+BEGIN
+  PERFORM pg_advisory_xact_lock_shared(1684366453, 1);
+  home_ms := dedup.now_ms();
+  IF NOT EXISTS (SELECT 1 FROM dedup.home h WHERE h.home_id = p_home AND h.secret_id = p_secret) THEN status := 'wrong-home'; RETURN; END IF;
+  SELECT o.removed, o.pos INTO removed, pos FROM dedup.forget_one(p_digest, home_ms) o;
+  INSERT INTO dedup.audit (at_ms, actor, action, topic, grp, digest, reason) VALUES (home_ms, p_actor, 'forget', p_topic, p_group, p_digest, p_reason);
+  PERFORM pg_notify('dedup_forget', pos::text);
+  status := 'ok';
+  home_ms := dedup.now_ms();
+END $$;
+
+-- What an instance's feed asks each second, and whenever it is notified: home time, how far the log and the topics are.
+CREATE OR REPLACE FUNCTION dedup.pulse_v1(OUT home_ms bigint, OUT forget_pos bigint, OUT topics_change bigint, OUT segments_change bigint, OUT incarnation int, OUT durable boolean,
+    OUT standbys text, OUT node text) LANGUAGE sql VOLATILE SECURITY DEFINER
+  SET search_path = pg_catalog, pg_temp AS $$
+  SELECT dedup.now_ms(), (SELECT pos FROM dedup.forget_position), (SELECT n FROM dedup.changes WHERE what = 'topics'),
+    (SELECT n FROM dedup.changes WHERE what = 'segments'),
+    (SELECT CASE WHEN pg_is_in_recovery() THEN 0 ELSE h.epoch * 2048 + dedup.timeline_of(h.timeline, h.timeline_boot, true) END FROM dedup.home h),
+    current_setting('fsync')::boolean AND current_setting('full_page_writes')::boolean AND dedup.commits_wait_v1(),
+    current_setting('synchronous_standby_names'), current_setting('cluster_name') $$;
+CREATE OR REPLACE FUNCTION dedup.forgets_v1(p_after bigint, p_since_ms bigint, p_most bigint, p_limit int) RETURNS TABLE (pos bigint, digest uuid) LANGUAGE plpgsql STABLE SECURITY DEFINER
+  SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan SET jit = off SET enable_seqscan = off SET enable_bitmapscan = off SET enable_sort = off AS $$
+#variable_conflict use_column
+DECLARE
+  v_from bigint := greatest(p_after, (SELECT p.pos FROM dedup.forget_position p) - p_most);
+BEGIN
+  -- (at_ms never goes back, so these come before all that is newer.)
+  v_from := greatest(v_from, (SELECT g.pos FROM dedup.forget_log g WHERE g.at_ms >= p_since_ms ORDER BY g.at_ms, g.pos LIMIT 1) - 1);
+  RETURN QUERY SELECT g.pos, g.digest FROM dedup.forget_log g WHERE g.pos > v_from AND g.at_ms >= p_since_ms ORDER BY g.pos LIMIT p_limit;
+END $$;
+
+-- Removes what nobody asks for any more of the tables that would only grow, some rows each: the forget log (older than any cached value), the
+-- audit, and jobs that are done. Ages in ms of home time. Answers how many rows went.
+CREATE OR REPLACE FUNCTION dedup.trim_v1(p_forgets_ms bigint, p_audit_ms bigint, p_jobs_ms bigint, p_limit int) RETURNS int LANGUAGE plpgsql SECURITY DEFINER
+  SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan SET jit = off SET enable_seqscan = off SET lock_timeout = '200ms' AS $$
+DECLARE
+  v_now  bigint := dedup.now_ms();
+  v_reconciled bigint := dedup.reconciled_until();
+  v_gone int;
+  v_all  int := 0;
+BEGIN
+  DELETE FROM dedup.forget_log g WHERE g.pos IN (SELECT x.pos FROM dedup.forget_log x WHERE x.at_ms < v_now - p_forgets_ms ORDER BY x.at_ms, x.pos LIMIT p_limit);
+  GET DIAGNOSTICS v_gone = ROW_COUNT;
+  v_all := v_all + v_gone;
+  -- By id, which is by age, so that no index on the time is needed: the oldest ones, as far as they are too old.
+  DELETE FROM dedup.audit a WHERE a.id IN (SELECT x.id FROM (SELECT o.id, o.at_ms FROM dedup.audit o ORDER BY o.id LIMIT p_limit) x WHERE x.at_ms < v_now - p_audit_ms);
+  GET DIAGNOSTICS v_gone = ROW_COUNT;
+  v_all := v_all + v_gone;
+  DELETE FROM dedup.jobs j WHERE j.job_id IN (SELECT o.job_id FROM dedup.jobs o WHERE o.state = 'done' AND o.changed_ms < v_now - p_jobs_ms LIMIT p_limit);
+  GET DIAGNOSTICS v_gone = ROW_COUNT;
+  v_all := v_all + v_gone;
+  DELETE FROM dedup.taken t WHERE (t.decided_in, t.fence) IN (SELECT o.decided_in, o.fence FROM dedup.taken o WHERE o.until_ms < v_reconciled ORDER BY o.until_ms LIMIT p_limit);
+  GET DIAGNOSTICS v_gone = ROW_COUNT;
+  v_all := v_all + v_gone;
+  DELETE FROM dedup.moved_open m WHERE m.digest IN (SELECT o.digest FROM dedup.moved_open o WHERE o.until_ms < v_now ORDER BY o.until_ms LIMIT p_limit);
+  GET DIAGNOSTICS v_gone = ROW_COUNT;
+  v_all := v_all + v_gone;
+  DELETE FROM dedup.past_grants g WHERE g.ctid = ANY (ARRAY(SELECT o.ctid FROM dedup.past_grants o WHERE o.until_ms < v_reconciled ORDER BY o.until_ms LIMIT p_limit));
+  GET DIAGNOSTICS v_gone = ROW_COUNT;
+  v_all := v_all + v_gone;
+  DELETE FROM dedup.conflicts c WHERE c.id IN (
+    SELECT o.id FROM dedup.conflicts o WHERE o.acknowledged_ms < v_now - p_audit_ms ORDER BY o.acknowledged_ms LIMIT p_limit);
+  GET DIAGNOSTICS v_gone = ROW_COUNT;
+  RETURN v_all + v_gone;
+END $$;
+GRANT EXECUTE ON FUNCTION dedup.trim_v1(bigint, bigint, bigint, int) TO dedup_janitor;
+
+GRANT EXECUTE ON FUNCTION dedup.lookup_v1(uuid, bytea, uuid), dedup.forget_v1(uuid, bytea, uuid, text, text, text, text), dedup.pulse_v1(), dedup.forgets_v1(bigint, bigint, bigint, int)
+  TO dedup_service;
+
+-- Appends one entry; the nil digest stands for a change of generations. The caller notifies.
+CREATE OR REPLACE FUNCTION dedup.log_forget(p_digest uuid, p_now bigint) RETURNS bigint LANGUAGE plpgsql AS $$
+DECLARE
+  v_pos bigint;
+  v_at  bigint;
+BEGIN
+  PERFORM nextval('dedup.forgotten');
+  UPDATE dedup.forget_position p SET pos = p.pos + 1, at_ms = greatest(p.at_ms, p_now) RETURNING p.pos, p.at_ms INTO v_pos, v_at;
+  INSERT INTO dedup.forget_log VALUES (v_pos, p_digest, v_at);
+  RETURN v_pos;
+END $$;

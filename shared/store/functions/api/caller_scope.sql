@@ -1,0 +1,99 @@
+-- Does for an SQL caller what an instance does before its call: it verifies the session, loads the
+-- topic and builds the requests.
+
+-- A response must survive a crash and a failover. This requires a primary that its synchronous
+-- standbys confirm, and raises synchronous_commit for the caller's transaction.
+CREATE OR REPLACE FUNCTION dedup.require_durability(p_timeline int) RETURNS boolean
+  LANGUAGE plpgsql AS $$
+BEGIN
+  IF p_timeline NOT BETWEEN 1 AND 2047 THEN
+    PERFORM dedup.reject_timeline(p_timeline);
+  ELSIF NOT dedup.is_confirmed() THEN
+    RAISE EXCEPTION USING ERRCODE = 'DD003',
+      MESSAGE = 'no synchronous standby has recently confirmed this primary, so its results '
+                'cannot be trusted',
+      HINT = 'Nothing was changed. Retry shortly. If the error persists, another server may have '
+             'become the primary.';
+  ELSIF current_setting('synchronous_commit') NOT IN ('on', 'remote_apply') THEN
+    PERFORM set_config('synchronous_commit', 'on', true);
+  END IF;
+  RETURN true;
+END $$;
+
+CREATE OR REPLACE FUNCTION dedup.read_caller_context() RETURNS dedup.context LANGUAGE plpgsql AS $$
+DECLARE
+  c       dedup.context := dedup.read_context(false);
+  v_ready boolean := dedup.mark_sql_caller() AND dedup.require_durability(c.timeline);
+BEGIN
+  RETURN c;
+END $$;
+
+-- Validates what all keys of a call share. p_window replaces the topic's window.
+CREATE OR REPLACE FUNCTION dedup.read_scope(p_topic text, p_group text, p_window bigint,
+    p_is_machine boolean) RETURNS dedup.caller_scope LANGUAGE plpgsql AS $$
+DECLARE
+  s dedup.caller_scope;
+BEGIN
+  SELECT (t.topic_id, t.rules, t.keep_key,
+          (SELECT u.live_until_ms FROM dedup.topic_use u
+            WHERE u.topic_id = t.topic_id ORDER BY 1 DESC LIMIT 1))::dedup.topic_state,
+         t.revision, t.generation, coalesce(p_window, t.window_ms),
+         CASE WHEN p_window IS NULL THEN t.shorter_windows ELSE '[]' END,
+         t.lease_ms, t.lease_max_ms, t.default_region, t.policies ->> 'pinned_region',
+         h.name, h.prefixes, h.shards, h.outer_pad,
+         dedup.digest_scope(h.inner_pad, t.name, t.generation, p_group,
+                            coalesce((t.groups ->> p_group)::bigint, 0)),
+         h.fingerprint_outer, h.fingerprint_inner, h.request_outer, h.request_inner
+    INTO s
+    FROM dedup.topics t, dedup.home h
+   WHERE t.name = p_topic AND NOT t.deleted AND dedup.is_machine(t.rules) = p_is_machine
+     AND octet_length(p_group) <= 255;
+  IF (s.revision > 0 AND p_group = 'default' AND p_window IS NULL) IS NOT TRUE THEN
+    IF NOT FOUND THEN PERFORM dedup.need_common(0, 1, p_topic, p_group, NULL); END IF;
+    PERFORM dedup.need_common((s.topic).topic_id, s.revision, p_topic, p_group, p_window);
+  END IF;
+  -- The key of a prefix that has left then gets an error that names its new home.
+  IF s.shards IS NOT NULL THEN
+    s.prefixes := ARRAY(SELECT unnest(s.prefixes) UNION SELECT jsonb_object_keys(s.shards));
+  END IF;
+  RETURN s;
+END $$;
+
+-- From when a message may have been processed and have expired since. Null without p_sent.
+CREATE OR REPLACE FUNCTION dedup.too_old_at(p_sent timestamptz, p_window bigint,
+    p_shorter_windows jsonb, p_now bigint) RETURNS bigint LANGUAGE plpgsql STABLE STRICT AS $$
+DECLARE
+  v_window bigint := dedup.window_since(p_sent, p_window, p_shorter_windows);
+BEGIN
+  RETURN dedup.first_until(p_sent, v_window, p_now);
+END $$;
+
+-- Builds the request of a check.
+CREATE OR REPLACE FUNCTION dedup.caller_request(s dedup.caller_scope, p_topic text, p_group text,
+    p_key text, p_digest uuid, p_request_hash bigint, p_fingerprint int, p_sent timestamptz,
+    p_now bigint) RETURNS dedup.request LANGUAGE plpgsql AS $$
+DECLARE
+  v_issued_until bigint :=
+    CASE WHEN dedup.takes_issued_keys((s.topic).rules)
+         THEN dedup.issued_until(p_topic, s.generation, p_key) END;
+  v_too_old bigint := dedup.too_old_at(p_sent, s.window_ms, s.shorter_windows, p_now);
+BEGIN
+  RETURN (p_digest, p_request_hash, s.window_ms, p_fingerprint, 1, NULL,
+          least(v_issued_until, v_too_old), v_issued_until,
+          CASE (s.topic).keep_key WHEN 'always' THEN p_group END, p_key, NULL)::dedup.request;
+END $$;
+
+-- dedup.decide with the lock timeout of SQL callers. It ends with this function, so it does not leak
+-- into the caller's transaction. With 25 ms, sessions timed out on each other's file extensions.
+CREATE OR REPLACE FUNCTION dedup.decide_for_caller(c dedup.context, t dedup.topic_state,
+    p_requests dedup.request[], p_digests uuid[], p_found dedup.fact[])
+  RETURNS dedup.decisions LANGUAGE plpgsql
+  SET lock_timeout = '100ms' AS $$
+BEGIN
+  RETURN dedup.decide(c, ARRAY[t], p_requests, p_digests, '{}', '{}', p_found);
+END $$;
+
+-- Whether a check of a new key needs nothing but its row.
+CREATE OR REPLACE FUNCTION dedup.is_plain(rules int, keep_key text) RETURNS boolean
+  LANGUAGE sql IMMUTABLE AS $$
+  SELECT keep_key <> 'always' AND dedup.takes_any_key(rules) $$;

@@ -1,0 +1,207 @@
+-- Checks and claims inside an application's own transaction.
+--
+-- The role dedup_app may call check, is_first, check_many, claim, complete, release, extend,
+-- apply_event, issue_tokens, next_ids and forever. Their result columns may be added to, never removed.
+-- Each has a separate overload with sent_at, because a default would make calls ambiguous.
+-- Each sets jit = off, because the planner overestimates the one-row tables.
+--
+-- Every error aborts the caller's transaction, so nothing is half done:
+--   DD002  no fence can be granted on this timeline: the epoch must be raised
+--   DD003  no synchronous standby has confirmed this primary of late (it was cut off, or has just become the primary): try again
+--   DD010  there is no such topic in this home
+--   DD011  an argument is missing or not valid (COLUMN names it)
+--   DD012  the key or claim token belongs to another home or shard (DETAIL names the shard)
+--   DD013  is_first alone: mismatch, the key was used with another fingerprint
+--   DD014  is_first alone: in_progress, a claim holds the key; try again later
+--   DD015  is_first alone: outside_window
+--   DD016  is_first alone: exhausted
+--   DD017  is_first alone: in_doubt
+--   DD018  token-unknown: the topic takes issued keys only, and this is none of them
+--   DD019  keys-not-issued: the topic takes any key
+--   DD020  lease-lost: the token's fence is not the current one
+--   DD021  already-completed, with another outcome or result
+--   55P03  key-busy: another open transaction holds this key (or the home is overloaded): roll back and try again
+--   40001  the transaction's snapshot is too old (only at REPEATABLE READ or SERIALIZABLE): roll back and try again
+--   25006  this is a standby
+--   XX001  an archive of this home cannot be read: no verdict for this key
+
+-- The fast path: grants a plain check of a new key. In any other case it changes nothing and
+-- returns no fence. It reads in one statement what decide_single reads in steps.
+CREATE OR REPLACE FUNCTION dedup.check_new_key(p_topic text, INOUT key text, p_group text,
+    p_fingerprint text, p_sent timestamptz, OUT fence bigint, OUT now bigint, OUT window_ms bigint,
+    OUT origin bigint) LANGUAGE plpgsql SET lock_timeout = '100ms' AS $$
+DECLARE
+  v_ready   boolean;
+  v_digests uuid[];
+  v_count   bigint;
+  s         record;
+BEGIN
+  v_ready := dedup.lock_layout() AND dedup.mark_sql_caller();
+  now := dedup.now_ms();
+  SELECT l.current_segment, l.origin_ms, l.archives, t.topic_id, t.window_ms, h.epoch,
+         dedup.timeline_of(h.timeline, h.timeline_boot, h.timeline_boot IS NULL) AS timeline,
+         (SELECT f.pos FROM dedup.forget_position f) AS forget_pos,
+         pg_sequence_last_value('dedup.forgotten') AS forget_count, h.name AS home, h.shards,
+         t.default_region, t.policies ->> 'pinned_region' AS pinned_region, h.prefixes, h.outer_pad,
+         dedup.digest_scope(h.inner_pad, t.name, t.generation, p_group,
+                            coalesce((t.groups ->> p_group)::bigint, 0)) AS scope,
+         CASE WHEN p_fingerprint IS NULL THEN 0 ELSE
+           dedup.fingerprint_of(h.fingerprint_outer, h.fingerprint_inner, p_fingerprint) END AS fingerprint
+    INTO s
+    FROM dedup.layout_summary l, dedup.home h, dedup.topics t
+   WHERE t.name = p_topic AND t.revision > 0 AND NOT t.deleted AND dedup.is_plain(t.rules, t.keep_key)
+     AND l.next_segment IS NULL
+     AND (p_sent IS NULL OR now < dedup.too_old_at(p_sent, t.window_ms, t.shorter_windows, now))
+     AND current_setting('transaction_isolation') = 'read committed'
+     AND (p_group = 'default' OR octet_length(p_group) <= 255 AND p_group COLLATE "C" ~ '^[ -~]+$')
+     AND EXISTS (SELECT FROM dedup.topic_use u
+                  WHERE u.topic_id = t.topic_id AND u.live_until_ms >= dedup.after(now, t.window_ms)
+                 OFFSET 0);
+  IF NOT FOUND THEN RETURN; END IF;
+  v_ready := dedup.require_durability(s.timeline);
+  key := dedup.stored_key('key', key, s.default_region, s.pinned_region, s.prefixes);
+  IF s.shards IS NOT NULL THEN
+    IF dedup.shard_of(s.shards, key, s.pinned_region) <> s.home THEN RETURN; END IF;
+  END IF;
+  v_digests := ARRAY[dedup.digest_in_scope(s.outer_pad, s.scope, key)];
+  PERFORM FROM dedup.claims x WHERE x.digest = v_digests[1];
+  IF FOUND OR cardinality(s.archives) > 0
+    AND cardinality(dedup.find_archived(v_digests, s.archives, NULL, NULL, now)) > 0 THEN
+    RETURN;
+  END IF;
+  window_ms := s.window_ms;
+  origin := s.origin_ms;
+  fence := (dedup.insert_records(s.current_segment, dedup.fence_prefix(s.epoch, s.timeline),
+    s.forget_pos, s.forget_count, v_digests, ARRAY[dedup.request_none()], ARRAY[s.fingerprint],
+    ARRAY[dedup.terms_of(origin, now, window_ms, NULL, 1)]))[1];
+  v_count := nextval(dedup.sql_counter(s.topic_id, 'first'));
+EXCEPTION WHEN unique_violation OR lock_not_available OR SQLSTATE 'DD012' THEN
+  fence := NULL;   -- for a key of another home, decide_single raises a more precise error
+END $$;
+
+-- Everything is validated before anything is written.
+CREATE OR REPLACE FUNCTION dedup.decide_single(p_is_claim boolean, p_topic text, p_key text, p_group text,
+    p_fingerprint text, p_window bigint, p_sent timestamptz, p_request_id text DEFAULT NULL,
+    p_owner text DEFAULT NULL, p_lease bigint DEFAULT NULL) RETURNS dedup.answer LANGUAGE plpgsql AS $$
+DECLARE
+  c dedup.context := dedup.read_caller_context();
+  s dedup.caller_scope := dedup.read_scope(p_topic, p_group, p_window, false);
+  v_key text := dedup.stored_key('key', p_key, s.default_region, s.pinned_region, s.prefixes);
+  r dedup.request;
+  d dedup.decisions;
+  w dedup.answer;
+BEGIN
+  IF s.shards IS NOT NULL THEN
+    PERFORM dedup.need_shard('key', dedup.shard_of(s.shards, v_key, s.pinned_region), s.home);
+  END IF;
+  r := dedup.caller_request(s, p_topic, p_group, v_key,
+    dedup.digest_in_scope(s.digest_outer, s.digest_inner, v_key),
+    CASE WHEN p_request_id IS NULL THEN dedup.request_none()
+         ELSE dedup.request_of(s.request_outer, s.request_inner, p_request_id) END,
+    dedup.fingerprint_of(s.fingerprint_outer, s.fingerprint_inner, p_fingerprint), p_sent, c.now_ms);
+  IF p_is_claim THEN
+    PERFORM dedup.need_text('owner', p_owner, 128, false), dedup.need_lease(p_lease, s.lease_max_ms);
+    r.lease_ms := coalesce(p_lease, s.lease_ms);
+    r.grp := p_group;
+    r.owner := nullif(p_owner, '');
+  END IF;
+  d := dedup.decide_for_caller(c, s.topic, ARRAY[r], ARRAY[r.digest], NULL);
+  w := dedup.respond(c, s.topic, r, d.fences[1], d.others[1]);
+  IF p_is_claim AND w.verdict = 'first' THEN
+    -- In observe mode, a caller that would not have been first gets a token that finishes nothing.
+    w.claim_token := dedup.claim_token(p_topic, p_group, r.digest,
+      CASE WHEN w.would_be <> 'first' THEN 0 ELSE coalesce(d.fences[1], (d.others[1].fact).fence) END);
+  END IF;
+  RETURN w;
+END $$;
+
+-- Marks the key as done when the transaction commits. Leave out request_id if the effect is in this
+-- transaction, so that a retry is a duplicate.
+CREATE OR REPLACE FUNCTION dedup.check(topic text, key text,
+    grp text DEFAULT 'default', fingerprint text DEFAULT NULL, request_id text DEFAULT NULL,
+    window_ms bigint DEFAULT NULL)
+  RETURNS dedup.answer LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+  SET jit = off SET plan_cache_mode = force_generic_plan SET enable_seqscan = off
+  SET enable_bitmapscan = off AS $$
+DECLARE
+  g record;
+BEGIN
+  IF window_ms IS NULL AND request_id IS NULL THEN
+    g := dedup.check_new_key(topic, key, grp, fingerprint, NULL);
+    IF g.fence > 0 THEN RETURN dedup.first_response(g.key, g.fence, g.now, g.window_ms, g.origin); END IF;
+  END IF;
+  RETURN dedup.decide_single(false, topic, key, grp, fingerprint, window_ms, NULL, request_id);
+END $$;
+
+CREATE OR REPLACE FUNCTION dedup.check(topic text, key text, sent_at timestamptz,
+    grp text DEFAULT 'default', fingerprint text DEFAULT NULL, request_id text DEFAULT NULL,
+    window_ms bigint DEFAULT NULL)
+  RETURNS dedup.answer LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+  SET jit = off SET plan_cache_mode = force_generic_plan SET enable_seqscan = off
+  SET enable_bitmapscan = off AS $$
+DECLARE
+  g record;
+BEGIN
+  IF window_ms IS NULL AND request_id IS NULL THEN
+    g := dedup.check_new_key(topic, key, grp, fingerprint, sent_at);
+    IF g.fence > 0 THEN RETURN dedup.first_response(g.key, g.fence, g.now, g.window_ms, g.origin); END IF;
+  END IF;
+  RETURN dedup.decide_single(false, topic, key, grp, fingerprint, window_ms, sent_at, request_id);
+END $$;
+
+-- A check as a boolean. Verdicts other than first and duplicate are errors, because a caller that
+-- acknowledged the message on false would lose it.
+CREATE OR REPLACE FUNCTION dedup.is_first(topic text, key text,
+    grp text DEFAULT 'default', fingerprint text DEFAULT NULL, window_ms bigint DEFAULT NULL)
+  RETURNS boolean LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+  SET jit = off SET plan_cache_mode = force_generic_plan SET enable_seqscan = off
+  SET enable_bitmapscan = off AS $$
+BEGIN
+  IF window_ms IS NULL AND (dedup.check_new_key(topic, key, grp, fingerprint, NULL)).fence > 0 THEN
+    RETURN true;
+  END IF;
+  RETURN dedup.yes_or_no(dedup.decide_single(false, topic, key, grp, fingerprint, window_ms, NULL));
+END $$;
+
+CREATE OR REPLACE FUNCTION dedup.is_first(topic text, key text, sent_at timestamptz,
+    grp text DEFAULT 'default', fingerprint text DEFAULT NULL, window_ms bigint DEFAULT NULL)
+  RETURNS boolean LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+  SET jit = off SET plan_cache_mode = force_generic_plan SET enable_seqscan = off
+  SET enable_bitmapscan = off AS $$
+BEGIN
+  IF window_ms IS NULL AND (dedup.check_new_key(topic, key, grp, fingerprint, sent_at)).fence > 0 THEN
+    RETURN true;
+  END IF;
+  RETURN dedup.yes_or_no(dedup.decide_single(false, topic, key, grp, fingerprint, window_ms, sent_at));
+END $$;
+
+CREATE OR REPLACE FUNCTION dedup.claim(topic text, key text,
+    grp text DEFAULT 'default', fingerprint text DEFAULT NULL, request_id text DEFAULT NULL,
+    owner text DEFAULT NULL, lease_ms bigint DEFAULT NULL, window_ms bigint DEFAULT NULL)
+  RETURNS dedup.answer LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+  SET jit = off SET plan_cache_mode = force_generic_plan SET enable_seqscan = off
+  SET enable_bitmapscan = off AS $$
+BEGIN
+  RETURN dedup.decide_single(true, topic, key, grp, fingerprint, window_ms, NULL, request_id,
+                             owner, lease_ms);
+END $$;
+
+CREATE OR REPLACE FUNCTION dedup.claim(topic text, key text, sent_at timestamptz,
+    grp text DEFAULT 'default', fingerprint text DEFAULT NULL, request_id text DEFAULT NULL,
+    owner text DEFAULT NULL, lease_ms bigint DEFAULT NULL, window_ms bigint DEFAULT NULL)
+  RETURNS dedup.answer LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+  SET jit = off SET plan_cache_mode = force_generic_plan SET enable_seqscan = off
+  SET enable_bitmapscan = off AS $$
+BEGIN
+  RETURN dedup.decide_single(true, topic, key, grp, fingerprint, window_ms, sent_at, request_id,
+                             owner, lease_ms);
+END $$;
+
+GRANT EXECUTE ON FUNCTION
+  dedup.check(text, text, text, text, text, bigint),
+  dedup.check(text, text, timestamptz, text, text, text, bigint),
+  dedup.is_first(text, text, text, text, bigint),
+  dedup.is_first(text, text, timestamptz, text, text, bigint),
+  dedup.claim(text, text, text, text, text, text, bigint, bigint),
+  dedup.claim(text, text, timestamptz, text, text, text, text, bigint, bigint),
+  dedup.forever() TO dedup_app;

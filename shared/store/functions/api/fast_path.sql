@@ -1,0 +1,109 @@
+-- The usual calls of an instance, at the cost of little more than their writes.
+--
+-- An earlier dedup.decide_v3 has verified the home, the timeline and the topic, and returned the
+-- version of that state. These functions check only that it still holds. Each applies all of its
+-- requests, or changes nothing and returns null. The instance then makes the general call.
+--
+-- Both return the time, the current segment's origin and the forget position, and then their data.
+
+-- Returns a row if the verified state still holds. A running primary never changes its timeline,
+-- and any other server has another start time. Call it after dedup.lock_layout.
+CREATE OR REPLACE FUNCTION dedup.unchanged_state(p_version uuid, p_server_start timestamptz)
+  RETURNS SETOF dedup.layout_summary LANGUAGE sql STABLE AS $$
+  SELECT * FROM dedup.layout_summary l
+   WHERE l.version = p_version AND pg_postmaster_start_time() = p_server_start $$;
+
+-- Grants new keys with the same topic, window and lease. Its data are their fences.
+-- p_filters, p_candidates and p_locations are as in decide_v3. Empty arrays may be null.
+CREATE OR REPLACE FUNCTION dedup.decide_new_v1(p_version uuid, p_server_start timestamptz,
+    p_not_after bigint, p_fence_prefix bigint, p_topic int, p_window bigint, p_lease bigint,
+    p_filters uuid[], p_candidates uuid[], p_locations int[], p_digests uuid[],
+    p_request_hashes bigint[], p_fingerprints int[], p_groups text[], p_keys text[], p_owners text[])
+  RETURNS bigint[] LANGUAGE plpgsql SECURITY DEFINER
+  SET search_path = pg_catalog, pg_temp SET lock_timeout = '25ms' SET jit = off
+  SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_bitmapscan = off AS $$
+DECLARE
+  v_locked     boolean;
+  v_now        bigint;
+  v_segment    int;
+  v_origin     bigint;
+  v_forget_pos bigint;
+  v_forgets    bigint;
+  v_fences     bigint[];
+BEGIN
+  v_locked := dedup.lock_layout();
+  v_now := dedup.now_ms();
+  -- The next segment has no filter, so this also finds nothing during a rotation.
+  SELECT l.current_segment, l.origin_ms, (SELECT f.pos FROM dedup.forget_position f),
+         pg_sequence_last_value('dedup.forgotten')
+    INTO v_segment, v_origin, v_forget_pos, v_forgets
+    FROM dedup.unchanged_state(p_version, p_server_start) l
+   WHERE l.filter_ids <@ p_filters AND v_now <= p_not_after;
+  IF NOT FOUND THEN RETURN NULL; END IF;
+  -- The unique index finds the duplicates in the current segment. This probe only keeps a call
+  -- that consists of duplicates from writing.
+  PERFORM FROM dedup.claims x WHERE x.segment_id = v_segment AND x.digest = p_digests[1];
+  IF FOUND THEN RETURN NULL; END IF;
+  -- A record that leaves one of these locations meanwhile moves into the current segment.
+  IF p_candidates IS NOT NULL THEN
+    IF 0 < ANY (p_locations) AND dedup.find_candidate_rows(p_candidates, p_locations) <> '{}'
+      OR 0 > ANY (p_locations) AND dedup.find_archived(NULL, '{}', p_candidates, p_locations, v_now) <> '{}'
+    THEN
+      RETURN NULL;
+    END IF;
+  END IF;
+  v_fences := dedup.insert_records(v_segment, p_fence_prefix, v_forget_pos, v_forgets, p_digests,
+    p_request_hashes, p_fingerprints,
+    array_fill(dedup.terms_of(v_origin, v_now, p_window, p_lease, 1), ARRAY[cardinality(p_digests)]));
+  IF p_groups IS NOT NULL THEN
+    PERFORM dedup.store_texts(p_topic, p_digests, v_fences, p_groups, p_keys, p_owners);
+  END IF;
+  IF NOT dedup.is_confirmed() THEN RAISE lock_not_available; END IF;
+  RETURN ARRAY[v_now, v_origin, v_forget_pos] || v_fences;
+EXCEPTION WHEN unique_violation OR lock_not_available THEN
+  RETURN NULL;
+END $$;
+
+-- Completes claims of the current segment as succeeded, without results. Its data are the position
+-- and five stored columns of each record.
+CREATE OR REPLACE FUNCTION dedup.finish_open_v1(p_version uuid, p_server_start timestamptz,
+    p_not_after bigint, p_digests uuid[], p_fences bigint[], p_keeps_texts boolean)
+  RETURNS bigint[] LANGUAGE plpgsql SECURITY DEFINER
+  SET search_path = pg_catalog, pg_temp SET lock_timeout = '25ms' SET jit = off
+  SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_bitmapscan = off AS $$
+DECLARE
+  v_locked     boolean;
+  v_now        bigint;
+  v_segment    int;
+  v_origin     bigint;
+  v_forget_pos bigint;
+  v_ends       int;
+  v_records    bigint[];
+BEGIN
+  v_locked := dedup.lock_layout();
+  v_now := dedup.now_ms();
+  SELECT l.current_segment, l.origin_ms, (SELECT f.pos FROM dedup.forget_position f),
+         dedup.t_in(l.origin_ms, v_now)
+    INTO v_segment, v_origin, v_forget_pos, v_ends
+    FROM dedup.unchanged_state(p_version, p_server_start) l
+   WHERE l.floor_fence <= ALL (p_fences) AND v_now <= p_not_after;
+  IF NOT FOUND THEN RETURN NULL; END IF;
+  -- The digests are sorted, so width_bucket finds the position of one by bisection.
+  WITH completed AS (
+    UPDATE dedup.claims x SET meta = dedup.completed_meta(x.meta, false, false), ends = v_ends
+     WHERE x.segment_id = v_segment AND x.digest = ANY (p_digests)
+       AND x.fence = p_fences[width_bucket(x.digest, p_digests)] AND dedup.is_open(x.meta)
+    RETURNING x.*)
+  SELECT ARRAY(SELECT unnest(ARRAY[width_bucket(x.digest, p_digests), x.request_hash, x.fingerprint,
+                                   x.first_seen, x.expires, x.meta]) FROM completed x)
+    INTO v_records;
+  IF cardinality(v_records) <> 6 * cardinality(p_digests) OR NOT dedup.is_confirmed() THEN
+    RAISE lock_not_available;
+  END IF;
+  IF NOT p_keeps_texts THEN PERFORM dedup.delete_texts(p_digests); END IF;
+  RETURN ARRAY[v_now, v_origin, v_forget_pos] || v_records;
+EXCEPTION WHEN lock_not_available THEN
+  RETURN NULL;
+END $$;
+
+GRANT EXECUTE ON FUNCTION dedup.decide_new_v1, dedup.finish_open_v1 TO dedup_service;

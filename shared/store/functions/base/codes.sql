@@ -1,0 +1,41 @@
+-- The values of dedup.fact.kind. `claims/decide_call.rs` has the same list.
+
+-- The record is unchanged.
+CREATE OR REPLACE FUNCTION dedup.kind_found() RETURNS int
+  LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$ SELECT 0 $$;
+
+-- The request got a new record.
+CREATE OR REPLACE FUNCTION dedup.kind_granted() RETURNS int
+  LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$ SELECT 1 $$;
+
+-- A retry got its expired lease back.
+CREATE OR REPLACE FUNCTION dedup.kind_renewed() RETURNS int
+  LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$ SELECT 2 $$;
+
+-- The key is locked, possibly for long.
+CREATE OR REPLACE FUNCTION dedup.kind_busy() RETURNS int
+  LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$ SELECT 3 $$;
+
+-- The key is locked, but no SQL caller has an open transaction.
+CREATE OR REPLACE FUNCTION dedup.kind_contended() RETURNS int
+  LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$ SELECT 4 $$;
+
+-- An archive that may hold the key is damaged.
+CREATE OR REPLACE FUNCTION dedup.kind_unreadable() RETURNS int
+  LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$ SELECT 5 $$;
+
+-- An archive holds the key. It was first seen between first_seen and ends.
+CREATE OR REPLACE FUNCTION dedup.kind_archived() RETURNS int
+  LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$ SELECT 6 $$;
+
+-- The key has no record, and first_until has passed.
+CREATE OR REPLACE FUNCTION dedup.kind_absent() RETURNS int
+  LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$ SELECT 7 $$;
+
+-- A fallback home leaves the key to its own home.
+CREATE OR REPLACE FUNCTION dedup.kind_elsewhere() RETURNS int
+  LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$ SELECT 8 $$;
+
+CREATE OR REPLACE FUNCTION dedup.fact_without_record(kind int, digest uuid, at_ms bigint)
+  RETURNS dedup.fact LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$
+  SELECT (kind, digest, NULL, NULL, NULL, NULL, NULL, NULL, NULL, at_ms)::dedup.fact $$;

@@ -1,0 +1,109 @@
+-- Run by `dedup migrate` after the functions, on every run. The first run gives the home its identity and first segments; a later one
+-- checks that nothing contradicts it (prefixes may only be added).
+CREATE OR REPLACE FUNCTION dedup.init_home(p_name text, p_region text, p_prefixes text[], p_secret bytea, p_schema int, p_min_client int, p_functions text) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+  h dedup.home;
+BEGIN
+  SELECT * INTO h FROM dedup.home;
+  IF FOUND THEN
+    IF h.name <> p_name OR h.region <> p_region THEN
+      RAISE EXCEPTION 'this database belongs to home "%" in region "%", but the configuration expects "%" in "%"', h.name, h.region, p_name, p_region;
+    END IF;
+    IF p_secret IS NOT NULL AND h.secret <> p_secret THEN
+      RAISE EXCEPTION 'this database was initialized with a different secret; DEDUP_SECRET must be the same for all homes';
+    END IF;
+    IF NOT h.prefixes <@ p_prefixes THEN
+      RAISE EXCEPTION 'prefixes cannot be removed: this home has %, but the configuration lists %', h.prefixes, p_prefixes;
+    END IF;
+    UPDATE dedup.home SET prefixes = p_prefixes, schema = p_schema, min_client = p_min_client, functions = p_functions;
+    PERFORM dedup.choose_timeline();
+  ELSE
+    INSERT INTO dedup.home (name, region, prefixes, secret, secret_id, inner_pad, outer_pad, schema, min_client, functions)
+      VALUES (p_name, p_region, p_prefixes, p_secret, substring(sha256('dedup-secret-id'::bytea || p_secret) FOR 8),
+              dedup.pad(p_secret, 54), dedup.pad(p_secret, 92), p_schema, p_min_client, p_functions);
+    PERFORM dedup.choose_timeline();
+    INSERT INTO dedup.heartbeat (at, timeline) VALUES (clock_timestamp(), dedup.timeline());
+    PERFORM dedup.prepare_segment_v1();
+    UPDATE dedup.segments SET state = 'open', opened_at_ms = origin_ms WHERE segment_id = 1;
+    INSERT INTO dedup.layout (current_segment, generation) VALUES (1, 1);
+    PERFORM dedup.prepare_segment_v1();
+  END IF;
+  PERFORM dedup.create_sql_counters();
+END $$;
+
+-- Epoch and timeline in one number that only rises: what is cached of a lower one counts no more, and a node that shows a lower one is an
+-- old primary. 0 on a standby.
+-- (In plpgsql, which keeps its plans: most calls ask.)
+CREATE OR REPLACE FUNCTION dedup.incarnation() RETURNS int LANGUAGE plpgsql VOLATILE AS $$
+BEGIN
+  IF pg_is_in_recovery() THEN RETURN 0; END IF;
+  RETURN (SELECT h.epoch * 2048 + dedup.timeline_of(h.timeline, h.timeline_boot, false) FROM dedup.home h);
+END $$;
+
+-- The high bits of a fence granted now. Refuses to wrap: past the limits the epoch must be raised, not reused.
+CREATE OR REPLACE FUNCTION dedup.fence_base() RETURNS bigint LANGUAGE plpgsql VOLATILE AS $$
+DECLARE
+  v_epoch    int;
+  v_timeline int;
+BEGIN
+  SELECT h.epoch, dedup.timeline_of(h.timeline, h.timeline_boot, h.timeline_boot IS NULL) INTO v_epoch, v_timeline FROM dedup.home h;
+  IF v_timeline NOT BETWEEN 1 AND 2047 THEN PERFORM dedup.reject_timeline(v_timeline); END IF;
+  RETURN dedup.fence_prefix(v_epoch, v_timeline);
+END $$;
+
+-- What a program checks when it connects. Only the service role may read the secret (its instances compute digests).
+CREATE OR REPLACE FUNCTION dedup.hello_v1() RETURNS TABLE (
+    home_id uuid, name text, region text, prefixes text[], secret_id bytea, secret bytea, epoch int, schema int, min_client int,
+    home_ms bigint, incarnation int, in_recovery boolean, fsync boolean, full_page_writes boolean, synchronous_commit text, encoding text, standbys text, node text, functions text)
+  LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+  SELECT h.home_id, h.name, h.region, h.prefixes, h.secret_id, h.secret, h.epoch, h.schema, h.min_client, dedup.now_ms(), dedup.incarnation(),
+         pg_is_in_recovery(), current_setting('fsync')::boolean, current_setting('full_page_writes')::boolean,
+         current_setting('synchronous_commit'), current_setting('server_encoding'), current_setting('synchronous_standby_names'), current_setting('cluster_name'),
+         h.functions
+  FROM dedup.home h $$;
+
+GRANT EXECUTE ON FUNCTION dedup.hello_v1() TO dedup_service;
+
+-- What a session of this login would get for a setting, where its role or this database says so.
+CREATE OR REPLACE FUNCTION dedup.login_setting(p_name text) RETURNS text LANGUAGE sql STABLE AS $$
+  SELECT split_part(c, '=', 2) FROM pg_db_role_setting s CROSS JOIN unnest(s.setconfig) c
+    WHERE s.setdatabase IN (0, (SELECT d.oid FROM pg_database d WHERE d.datname = current_database()))
+      AND s.setrole IN (0, (SELECT r.oid FROM pg_roles r WHERE r.rolname = session_user)) AND split_part(c, '=', 1) = p_name
+    ORDER BY s.setrole <> 0 AND s.setdatabase <> 0 DESC, s.setrole <> 0 DESC LIMIT 1 $$;
+
+-- Whether commits wait until they are durable, in this session and in those that this login opens later.
+CREATE OR REPLACE FUNCTION dedup.commits_wait_v1() RETURNS boolean LANGUAGE sql STABLE SECURITY DEFINER
+  SET search_path = pg_catalog, pg_temp AS $$
+  SELECT current_setting('synchronous_commit') NOT IN ('off', 'local', 'remote_write')
+     AND coalesce(dedup.login_setting('synchronous_commit'), 'on') IN ('on', 'remote_apply', 'true', 'yes', '1') $$;
+GRANT EXECUTE ON FUNCTION dedup.commits_wait_v1() TO dedup_service;
+
+-- Who this home is, without its secret. home_id is the one that its filters carry.
+CREATE OR REPLACE FUNCTION dedup.home_v1(OUT home_id uuid, OUT name text, OUT region text, OUT secret_id bytea, OUT schema int, OUT min_client int, OUT in_recovery boolean, OUT home_ms bigint, OUT functions text)
+  LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+  -- The janitor of release 21d8ba1 could build a filter that misses keys. It ignores min_client, so
+  -- only its query identifies it.
+  IF starts_with(current_query(), 'SELECT home_id, name, region, secret_id, schema, in_recovery FROM') THEN
+    RAISE EXCEPTION 'this database was migrated by a newer version of dedup; upgrade this program';
+  END IF;
+  SELECT coalesce(h.first_home_id, h.home_id), h.name, h.region, h.secret_id, h.schema, h.min_client, pg_is_in_recovery(), dedup.now_ms(), h.functions
+    INTO home_id, name, region, secret_id, schema, min_client, in_recovery, home_ms, functions
+    FROM dedup.home h;
+END $$;
+GRANT EXECUTE ON FUNCTION dedup.home_v1() TO dedup_janitor;
+
+-- After a restore that makes no new timeline (a dump, a copied folder) fences could be handed out again: the owner raises the epoch, which
+-- every fence begins with, and with it everything that caches hold of this home counts no more.
+CREATE OR REPLACE FUNCTION dedup.raise_epoch_v1(p_reason text) RETURNS int LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+  v_epoch int;
+BEGIN
+  IF coalesce(p_reason, '') = '' THEN RAISE EXCEPTION 'a reason is required'; END IF;
+  -- (Claims under way go on with the old epoch, whose fences are lower. One that takes a key over reads it anew.)
+  UPDATE dedup.home SET epoch = epoch + 1, timeline = 0, timeline_boot = NULL RETURNING epoch INTO v_epoch;
+  PERFORM dedup.choose_timeline();
+  INSERT INTO dedup.audit (at_ms, actor, action, topic, grp, digest, reason)
+    VALUES (dedup.now_ms(), session_user, 'raise-epoch', '', '', '00000000-0000-0000-0000-000000000000', p_reason);
+  RETURN v_epoch;
+END $$;

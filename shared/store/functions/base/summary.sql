@@ -1,0 +1,68 @@
+-- Keeps dedup.layout_summary equal to the tables that it summarizes, and replaces its version
+-- whenever they, the home or a topic change. The version is random, so that no other history of
+-- this or another database can have it.
+--
+-- Triggers refresh it in the transaction of each change, so no writer can forget it, not even an
+-- older janitor or an operator. They run at commit, which makes its row the last lock taken.
+
+CREATE OR REPLACE FUNCTION dedup.refresh_layout_summary() RETURNS void LANGUAGE plpgsql
+  SET jit = off AS $$
+BEGIN
+  -- Lock first, so that the next statement sees every change that refreshed the row earlier.
+  PERFORM FROM dedup.layout_summary FOR UPDATE;
+  WITH segments AS (
+    SELECT * FROM dedup.segments s WHERE s.state IN ('open', 'next', 'sealed', 'frozen')),
+  archives AS (
+    SELECT * FROM dedup.archives a WHERE a.state = 'live')
+  UPDATE dedup.layout_summary SET
+    version = gen_random_uuid(),
+    current_segment = l.current_segment,
+    next_segment = l.next_segment,
+    origin_ms = (SELECT s.origin_ms FROM segments s WHERE s.segment_id = l.current_segment),
+    segments = ARRAY(SELECT s.segment_id FROM segments s ORDER BY 1 DESC),
+    archives = ARRAY(SELECT a.archive_id FROM archives a ORDER BY 1 DESC),
+    filter_ids = ARRAY(
+      SELECT s.filter_id FROM segments s WHERE s.segment_id <> l.current_segment
+      UNION ALL
+      SELECT a.filter_id FROM archives a
+      ORDER BY 1),
+    floor_fence = (SELECT coalesce(max(f.fence), 0) FROM dedup.floors f)
+  FROM dedup.layout l;
+END $$;
+
+CREATE OR REPLACE FUNCTION dedup.state_changed() RETURNS trigger LANGUAGE plpgsql
+  SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+  -- Each changed row resets this setting at once, so a commit refreshes only once.
+  IF current_setting('dedup.summary') <> 'current' THEN
+    PERFORM dedup.refresh_layout_summary(), set_config('dedup.summary', 'current', true);
+  END IF;
+  RETURN NULL;
+END $$;
+
+-- Constraint triggers have no OR REPLACE.
+DO $$
+DECLARE
+  v_table   regclass;
+  v_columns text;
+BEGIN
+  FOR v_table, v_columns IN VALUES
+    ('dedup.archives'::regclass, 'OF state, filter_id'),
+    ('dedup.segments', 'OF state, filter_id, origin_ms'),
+    ('dedup.topics', ''),
+    ('dedup.floors', ''),
+    ('dedup.layout', ''),
+    -- Not the timeline: an SQL caller may record it, and must not lock the summary.
+    ('dedup.home', 'OF home_id, secret_id, name, prefixes, shards, epoch, functions')
+  LOOP
+    CONTINUE WHEN EXISTS (
+      SELECT FROM pg_trigger t WHERE t.tgrelid = v_table AND t.tgname = 'state_changed');
+    EXECUTE format(
+      'CREATE CONSTRAINT TRIGGER state_changed AFTER INSERT OR DELETE OR UPDATE %s ON %s
+         INITIALLY DEFERRED FOR EACH ROW
+         WHEN (set_config(''dedup.summary'', ''outdated'', true) IS NOT NULL)
+         EXECUTE FUNCTION dedup.state_changed()',
+      v_columns, v_table);
+  END LOOP;
+  PERFORM dedup.refresh_layout_summary();
+END $$;

@@ -1,0 +1,78 @@
+-- Reads the blocks of archives.
+
+-- Returns the class of a digest in an intact block, -1 if the block does not hold the digest, or
+-- null if the format is unknown. `dedup_core::cold::block` describes the bytes.
+CREATE OR REPLACE FUNCTION dedup.class_in_block(p_data bytea, p_digest uuid) RETURNS int
+  LANGUAGE plpgsql IMMUTABLE STRICT AS $$
+DECLARE
+  v_skip  int := get_byte(p_data, 1);
+  v_len   int := 9 - v_skip;
+  v_count int := (octet_length(p_data) - 4 - v_skip) / (v_len + get_byte(p_data, 2));
+  v_tail  bytea := substring(uuid_send(p_digest) FROM v_skip + 1 FOR v_len);
+  v_low   int := 0;
+  v_size  int := v_count;
+  v_at    int;
+BEGIN
+  IF get_byte(p_data, 0) <> 1 THEN RETURN NULL; END IF;
+  -- Bisect only until position() is cheaper than another interpreted step.
+  WHILE v_size > 128 LOOP
+    v_size := (v_size + 1) / 2;
+    IF substring(p_data FROM 5 + v_skip + (v_low + v_size - 1) * v_len FOR v_len) < v_tail THEN
+      v_low := least(v_low + v_size, v_count - v_size);
+    END IF;
+  END LOOP;
+  LOOP
+    v_at := position(v_tail IN substring(p_data FROM 5 + v_skip + v_low * v_len FOR v_size * v_len));
+    IF v_at = 0 THEN RETURN -1; END IF;
+    EXIT WHEN (v_at - 1) % v_len = 0;
+    -- The match straddles two entries, so resume at the second one.
+    v_low := v_low + (v_at - 1) / v_len + 1;
+    v_size := v_size - (v_at - 1) / v_len - 1;
+  END LOOP;
+  IF substring(p_data FROM 5 FOR v_skip) <> substring(uuid_send(p_digest) FOR v_skip) THEN
+    RETURN -1;
+  END IF;
+  v_at := 4 + v_skip + v_count * v_len + (v_low + (v_at - 1) / v_len) * get_byte(p_data, 2);
+  IF get_byte(p_data, 2) = 1 THEN RETURN get_byte(p_data, v_at); END IF;
+  RETURN get_byte(p_data, v_at) * 256 + get_byte(p_data, v_at + 1);
+END $$;
+
+-- Reads one block. Returns no row if the archive does not hold the digest, and a null class if the
+-- block is damaged or missing. The first block starts at zero, so a digest beyond the end of the
+-- nearest block means that a block is missing.
+--
+-- This function and archived_record are inlined, so their callers must disable sequential and
+-- bitmap scans. OFFSET 0 keeps the planner from repeating the lookup wherever `class` is used.
+CREATE OR REPLACE FUNCTION dedup.archived_class(p_digest uuid, p_archive int)
+  RETURNS TABLE (class int) LANGUAGE sql STABLE AS $$
+  SELECT k.class
+    FROM (SELECT (
+            SELECT CASE WHEN (b.until IS NULL OR p_digest < b.until)
+                         AND b.sum = substring(sha256(int4send(p_archive) || uuid_send(b.first)
+                               || coalesce(uuid_send(b.until), ''::bytea) || b.data) FOR 8)
+                        THEN dedup.class_in_block(b.data, p_digest) END
+              FROM dedup.blocks b
+             WHERE b.archive_id = p_archive AND b.first <= p_digest
+             ORDER BY b.first DESC
+             LIMIT 1) AS class
+          OFFSET 0) k
+   WHERE k.class IS DISTINCT FROM -1 $$;
+
+-- Turns a row of archived_class into a record, with `hit` as in look_cold. Returns no row if the
+-- record has expired or was forgotten. The tombstones of an archive's source segment also apply,
+-- until the janitor has moved them.
+CREATE OR REPLACE FUNCTION dedup.archived_record(p_digest uuid, p_archive int, p_class int,
+    p_now bigint)
+  RETURNS TABLE (hit int, expires bigint, flags int, from_ms bigint, to_ms bigint)
+  LANGUAGE sql STABLE AS $$
+  SELECT CASE WHEN a.expires IS NULL THEN 2 ELSE 1 END, a.expires, a.flags, a.from_ms, a.to_ms
+    FROM (SELECT) one
+    LEFT JOIN (SELECT x.class_expires[p_class + 1] AS expires, x.class_flags[p_class + 1] AS flags,
+                      x.from_ms, x.to_ms, CASE WHEN x.level = 0 THEN x.inputs[1] END AS segment
+                 FROM dedup.archives x
+                WHERE x.archive_id = p_archive
+                LIMIT 1) a ON true
+   WHERE a.expires IS NULL
+      OR p_now < a.expires AND NOT EXISTS (
+           SELECT FROM dedup.tombstones t
+            WHERE t.digest = p_digest AND (t.place = -p_archive OR t.place = a.segment)) $$;

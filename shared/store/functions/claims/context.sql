@@ -1,0 +1,100 @@
+-- The first step of every call: lock the layout, then read the state of the home.
+
+CREATE OR REPLACE FUNCTION dedup.read_context(p_is_instance boolean) RETURNS dedup.context
+  LANGUAGE plpgsql AS $$
+DECLARE
+  v_locked boolean := dedup.lock_layout();
+  c        dedup.context;
+BEGIN
+  SELECT h.home_id, h.secret_id, h.epoch,
+         dedup.timeline_of(h.timeline, h.timeline_boot, p_is_instance OR h.timeline_boot IS NULL),
+         dedup.now_ms(),
+         -- Read before any record, so that a later forget has a higher position.
+         (SELECT f.pos FROM dedup.forget_position f), pg_sequence_last_value('dedup.forgotten'),
+         l.current_segment, l.next_segment, l.origin_ms, l.segments, l.archives, l.filter_ids,
+         l.floor_fence, l.version
+    INTO c
+    FROM dedup.home h, dedup.layout_summary l;
+  IF c.timeline = 0 THEN
+    PERFORM dedup.reject_timeline(c.timeline);
+  ELSIF c.version IS NULL THEN
+    RAISE serialization_failure USING HINT = 'Roll back and try again.',
+      MESSAGE = 'the snapshot of this transaction is from before `dedup migrate`';
+  ELSIF current_setting('transaction_isolation') <> 'read committed' THEN
+    PERFORM dedup.guard_snapshot();
+  END IF;
+  RETURN c;
+END $$;
+
+-- Raises serialization_failure if the transaction's snapshot has missed a layout change.
+-- The row lock is released at once, because it would block the next change.
+CREATE OR REPLACE FUNCTION dedup.guard_snapshot() RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+  IF current_setting('transaction_isolation') IN ('repeatable read', 'serializable') THEN
+    BEGIN
+      PERFORM FROM dedup.layout FOR SHARE;
+      RAISE SQLSTATE 'DD999';
+    EXCEPTION WHEN SQLSTATE 'DD999' THEN NULL;
+    END;
+  END IF;
+END $$;
+
+-- Why an instance's call must do nothing, or null.
+CREATE OR REPLACE FUNCTION dedup.rejection(c dedup.context, home_id uuid, secret_id bytea,
+    not_after bigint) RETURNS text LANGUAGE sql IMMUTABLE AS $$
+  SELECT CASE
+    WHEN c.home_id <> home_id OR c.secret_id <> secret_id THEN 'wrong-home'
+    WHEN c.now_ms > not_after THEN 'too-late' END $$;
+
+CREATE OR REPLACE FUNCTION dedup.incarnation_of(c dedup.context) RETURNS int
+  LANGUAGE sql IMMUTABLE AS $$ SELECT c.epoch * 2048 + c.timeline $$;
+
+-- Replaces the locations of outdated filters with 0. Their keys have moved to a location that is
+-- searched anyway, and only that one gets the tombstones of later forgets.
+CREATE OR REPLACE FUNCTION dedup.live_locations(c dedup.context, p_filters uuid[], p_locations int[])
+  RETURNS int[] LANGUAGE plpgsql IMMUTABLE AS $$
+BEGIN
+  IF p_filters <@ c.filter_ids THEN RETURN p_locations; END IF;
+  RETURN ARRAY(SELECT CASE WHEN l = ANY (c.segments) OR -l = ANY (c.archives) THEN l ELSE 0 END
+                 FROM unnest(p_locations) l);
+END $$;
+
+-- Removes the segments and archives whose Bloom filters the instance has probed itself.
+CREATE OR REPLACE FUNCTION dedup.without_filtered(c dedup.context, p_filters uuid[])
+  RETURNS dedup.context LANGUAGE plpgsql STABLE AS $$
+BEGIN
+  IF c.filter_ids <@ p_filters THEN
+    c.segments := ARRAY[c.current_segment];
+    c.archives := '{}';
+  ELSE
+    c.segments := ARRAY(
+      SELECT unnest(c.segments)
+      EXCEPT
+      SELECT s.segment_id FROM dedup.segments s WHERE s.filter_id = ANY (p_filters));
+    c.archives := ARRAY(
+      SELECT unnest(c.archives)
+      EXCEPT
+      SELECT a.archive_id FROM dedup.archives a WHERE a.filter_id = ANY (p_filters));
+  END IF;
+  RETURN c;
+END $$;
+
+-- Returns null unless every topic is open and has the revision that the instance knows.
+CREATE OR REPLACE FUNCTION dedup.read_topics(p_names text[], p_revisions bigint[])
+  RETURNS dedup.topic_state[] LANGUAGE plpgsql AS $$
+DECLARE
+  v_topic  dedup.topic_state;
+  v_topics dedup.topic_state[];
+BEGIN
+  FOR i IN 1 .. cardinality(p_names) LOOP
+    SELECT t.topic_id, t.rules, t.keep_key,
+           (SELECT u.live_until_ms FROM dedup.topic_use u
+             WHERE u.topic_id = t.topic_id ORDER BY 1 DESC LIMIT 1)
+      INTO v_topic
+      FROM dedup.topics t
+     WHERE t.name = p_names[i] AND t.revision = p_revisions[i] AND t.revision > 0 AND NOT t.deleted;
+    IF NOT FOUND THEN RETURN NULL; END IF;
+    v_topics[i] := v_topic;
+  END LOOP;
+  RETURN v_topics;
+END $$;

@@ -1,0 +1,182 @@
+-- Finds the records of keys in segments and archives.
+--
+-- The SQL functions here are inlined, and OFFSET 0 keeps each lateral subquery an index probe.
+-- The PL/pgSQL functions are STABLE, so all their statements share one snapshot and cannot miss a
+-- record that is moving.
+
+-- Decodes a row, unless it no longer counts. A frozen segment never changes: its unfinished claims
+-- have moved on, and its forgotten keys have tombstones. A cold segment stays readable for
+-- transactions that read the layout before it was archived.
+CREATE OR REPLACE FUNCTION dedup.decode_row(c dedup.claims)
+  RETURNS TABLE (segment_id int, digest uuid, fence bigint, request_hash bigint, fingerprint int,
+                 first_seen bigint, expires bigint, ends bigint, meta int, frozen boolean)
+  LANGUAGE sql STABLE AS $$
+  SELECT c.segment_id, c.digest, c.fence, c.request_hash, c.fingerprint,
+         dedup.t_out(s.origin_ms, c.first_seen), dedup.t_out(s.origin_ms, c.expires),
+         dedup.t_out(s.origin_ms, c.ends), c.meta, s.state IN ('frozen', 'cold')
+    FROM dedup.segments s
+   WHERE s.segment_id = c.segment_id
+     AND (s.state IN ('open', 'next', 'sealed')
+          OR s.state IN ('frozen', 'cold') AND dedup.is_done(c.meta) AND NOT EXISTS (
+               SELECT FROM dedup.tombstones t
+                WHERE t.digest = c.digest AND t.place = c.segment_id))
+  OFFSET 0 $$;
+
+-- Every row of these digests, including reservations. n is the digest's position, from 1.
+CREATE OR REPLACE FUNCTION dedup.find_rows(p_digests uuid[], p_segments int[])
+  RETURNS TABLE (n bigint, segment_id int, digest uuid, fence bigint, request_hash bigint,
+                 fingerprint int, first_seen bigint, expires bigint, ends bigint, meta int,
+                 frozen boolean)
+  LANGUAGE sql STABLE AS $$
+  SELECT d.n, r.*
+    FROM unnest(p_digests) WITH ORDINALITY d(digest, n)
+   CROSS JOIN unnest(p_segments) s(segment_id)
+   CROSS JOIN LATERAL (SELECT ROW(c.*)::dedup.claims AS stored FROM dedup.claims c
+                        WHERE c.segment_id = s.segment_id AND c.digest = d.digest LIMIT 1) c
+   CROSS JOIN dedup.decode_row(c.stored) r
+  OFFSET 0 $$;
+
+CREATE OR REPLACE FUNCTION dedup.find_candidate_rows(p_candidates uuid[], p_locations int[])
+  RETURNS dedup.claims[] LANGUAGE plpgsql STABLE AS $$
+BEGIN
+  RETURN ARRAY(
+    SELECT ROW(x.*)::dedup.claims
+      FROM (SELECT unnest(p_candidates) AS digest, unnest(p_locations) AS segment) m,
+           LATERAL (SELECT * FROM dedup.claims x
+                     WHERE x.segment_id = m.segment AND x.digest = m.digest OFFSET 0) x);
+END $$;
+
+-- Searches p_archives for all digests, and the archive of each candidate for that candidate.
+-- Returns at most one fact per digest, or null. A key that is found counts even if another archive
+-- is unreadable.
+CREATE OR REPLACE FUNCTION dedup.find_archived(p_digests uuid[], p_archives int[],
+    p_candidates uuid[], p_locations int[], p_now bigint)
+  RETURNS dedup.fact[] LANGUAGE plpgsql STABLE AS $$
+DECLARE
+  v_classes int[];
+BEGIN
+  IF p_archives <> '{}' THEN
+    SELECT p_candidates || array_agg(p.digest), p_locations || array_agg(-p.archive)
+      INTO p_candidates, p_locations
+      FROM dedup.probe_filters(p_digests, p_archives) p;
+    IF coalesce(cardinality(p_candidates), 0) = 0 THEN RETURN NULL; END IF;
+  END IF;
+  SELECT array_agg(m.digest), array_agg(-m.location), array_agg(k.class)
+    INTO p_candidates, p_archives, v_classes
+    FROM (SELECT unnest(p_candidates) AS digest, unnest(p_locations) AS location) m
+   CROSS JOIN dedup.archived_class(m.digest, -m.location) k
+   WHERE m.location < 0;
+  -- False positives end here, without the start-up cost of the next statement.
+  IF p_candidates IS NULL THEN RETURN NULL; END IF;
+  RETURN ARRAY(
+    SELECT DISTINCT ON (m.digest)
+           CASE WHEN r.expires IS NULL
+             THEN dedup.fact_without_record(dedup.kind_unreadable(), m.digest, p_now)
+             ELSE (dedup.kind_archived(), m.digest, 0, 0, 0, r.from_ms, r.expires, r.to_ms,
+                   dedup.archived_meta(r.flags), p_now)::dedup.fact END
+      FROM unnest(p_candidates, p_archives, v_classes) m(digest, archive, class)
+     CROSS JOIN dedup.archived_record(m.digest, m.archive, m.class, p_now) r
+     ORDER BY m.digest, r.expires DESC NULLS LAST, m.archive DESC);
+END $$;
+
+-- Returns the record of each digest, in their order, or null if all are new. A row takes precedence
+-- over an archive, and a reservation appears as an expired row.
+--
+-- It searches the context's segments and archives for every digest. p_candidates and p_locations
+-- are further pairs to search: a digest, and a segment or a negated archive id.
+CREATE OR REPLACE FUNCTION dedup.lookup(c dedup.context, p_digests uuid[], p_candidates uuid[],
+    p_locations int[]) RETURNS dedup.fact[] LANGUAGE plpgsql STABLE AS $$
+DECLARE
+  v_rows     dedup.claims[];
+  v_archived dedup.fact[];
+BEGIN
+  IF cardinality(c.segments) = 1 THEN
+    -- This form opens only one partition.
+    v_rows := ARRAY(
+      SELECT ROW(x.*)::dedup.claims FROM dedup.claims x
+       WHERE x.segment_id = c.current_segment AND x.digest = ANY (p_digests));
+  ELSE
+    v_rows := ARRAY(
+      SELECT ROW(x.*)::dedup.claims
+        FROM unnest(c.segments) segment,
+             LATERAL (SELECT * FROM dedup.claims x
+                       WHERE x.segment_id = segment AND x.digest = ANY (p_digests) OFFSET 0) x);
+  END IF;
+  IF 0 < ANY (p_locations) THEN
+    v_rows := v_rows || dedup.find_candidate_rows(p_candidates, p_locations);
+  END IF;
+  IF 0 > ANY (p_locations) OR cardinality(c.archives) > 0 THEN
+    v_archived := dedup.find_archived(p_digests, c.archives, p_candidates, p_locations, c.now_ms);
+  END IF;
+  IF cardinality(v_rows) = 0 AND v_archived IS NULL THEN RETURN NULL; END IF;
+  RETURN dedup.choose_records(p_digests, v_rows, v_archived, c.now_ms);
+END $$;
+
+CREATE OR REPLACE FUNCTION dedup.choose_records(p_digests uuid[], p_rows dedup.claims[],
+    p_archived dedup.fact[], p_now bigint) RETURNS dedup.fact[] LANGUAGE plpgsql STABLE AS $$
+BEGIN
+  -- Unlike a left join, a full join is never planned as a nested loop.
+  RETURN ARRAY(
+    SELECT DISTINCT ON (d.n) x.f
+      FROM unnest(p_digests) WITH ORDINALITY d(digest, n)
+      FULL JOIN (SELECT (dedup.kind_found(), r.digest, r.fence, r.request_hash, r.fingerprint,
+                         r.first_seen, r.expires, r.ends, r.meta, p_now)::dedup.fact AS f
+                   FROM (SELECT unnest(p_rows) AS stored) c, dedup.decode_row(c.stored) r
+                 UNION ALL
+                 SELECT unnest(p_archived)) x ON (x.f).digest = d.digest
+     ORDER BY d.n,
+              (x.f).kind <> dedup.kind_found(),
+              p_now >= dedup.present_until((x.f).meta, (x.f).expires, (x.f).ends),
+              dedup.row_precedence((x.f).meta),
+              (x.f).fence DESC
+     LIMIT cardinality(p_digests));
+END $$;
+
+-- The stored result of a grant, emptied once its retention has ended. Fence 0 stands for an archived
+-- record. No result outlives its record's window, so one that is still kept belongs to it.
+CREATE OR REPLACE FUNCTION dedup.result_of(p_digest uuid, p_fence bigint, p_now bigint,
+    OUT status int, OUT omitted boolean, OUT keep_until_ms bigint, OUT media_type text,
+    OUT headers text, OUT body bytea, OUT result_hash uuid)
+  RETURNS SETOF record LANGUAGE sql STABLE AS $$
+  SELECT CASE WHEN k.kept THEN r.status::int END,
+         r.omitted OR NOT k.kept,
+         CASE WHEN k.kept THEN nullif(r.keep_until_ms, 0) END,
+         CASE WHEN k.kept THEN r.media_type END,
+         CASE WHEN k.kept THEN r.headers ELSE '{}' END,
+         CASE WHEN k.kept THEN r.body END,
+         r.result_hash
+    FROM dedup.results r,
+         LATERAL (SELECT r.keep_until_ms <= 0 OR p_now < r.keep_until_ms AS kept) k
+   WHERE r.digest = p_digest AND (r.fence = p_fence OR p_fence = 0 AND r.keep_until_ms > p_now)
+   ORDER BY r.fence DESC
+   LIMIT 1 $$;
+
+-- The key's record in the segments or archives. All fields are null if there is none.
+-- An archived record has fence 0 and a negative segment_id.
+CREATE OR REPLACE FUNCTION dedup.find_record(p_digest uuid, p_segments int[], p_archives int[],
+    p_now bigint, OUT f dedup.fact, OUT segment_id int, OUT frozen boolean)
+  LANGUAGE plpgsql AS $$
+DECLARE
+  r record;
+BEGIN
+  SELECT l.* INTO r FROM dedup.find_rows(ARRAY[p_digest], p_segments) l
+   WHERE NOT dedup.is_reservation(l.fence)
+   ORDER BY p_now >= dedup.present_until(l.meta, l.expires, l.ends),
+            dedup.row_precedence(l.meta), l.fence DESC
+   LIMIT 1;
+  IF FOUND THEN
+    f := (0, p_digest, r.fence, r.request_hash, r.fingerprint, r.first_seen, r.expires, r.ends,
+          r.meta, p_now);
+    segment_id := r.segment_id;
+    frozen := r.frozen;
+    IF p_now < dedup.present_until(r.meta, r.expires, r.ends) THEN RETURN; END IF;
+  END IF;
+  IF cardinality(p_archives) = 0 THEN RETURN; END IF;
+  SELECT k.* INTO r FROM dedup.look_cold(p_digest, p_archives, p_now) k;
+  IF r.hit = 2 THEN PERFORM dedup.archive_unreadable(); END IF;
+  IF r.hit = 1 THEN
+    f := (6, p_digest, 0, 0, 0, r.from_ms, r.expires, r.to_ms, dedup.archived_meta(r.flags), p_now);
+    segment_id := -r.archive;
+    frozen := true;
+  END IF;
+END $$;

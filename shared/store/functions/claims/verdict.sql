@@ -1,0 +1,73 @@
+-- The verdict for a request over an existing record. `dedup_core::judge` is the same table in Rust,
+-- and a test compares the two.
+--
+--    1 first: the window has ended    5 the same grant again             8 in_progress
+--    2 first: released                6 the same, with a renewed lease   9 in_doubt
+--    3 first: the lease has expired   7 duplicate                       10 exhausted
+--    4 mismatch
+--
+-- A released key may be claimed with another fingerprint. A released event may not, because it has
+-- already changed its entity.
+CREATE OR REPLACE FUNCTION dedup.judge_v2(meta int, expires bigint, ends bigint, rec_request bigint,
+    rec_fingerprint int, now bigint, claim boolean, request bigint, fp int, rules int)
+  RETURNS int LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$
+  SELECT CASE
+    WHEN now >= dedup.present_until(meta, expires, ends) THEN 1
+    WHEN rec_fingerprint <> 0 AND fp <> 0 AND rec_fingerprint <> fp
+      AND (dedup.is_machine(rules) OR NOT dedup.is_released(meta)) THEN 4
+    WHEN dedup.is_released(meta) THEN CASE WHEN dedup.is_last_attempt(meta, rules) THEN 10 ELSE 2 END
+    WHEN rec_request = request AND dedup.is_done(meta) AND dedup.is_check(meta) AND NOT claim THEN 5
+    WHEN dedup.is_done(meta) THEN 7
+    WHEN rec_request = request AND claim THEN CASE WHEN now < ends THEN 5 ELSE 6 END
+    WHEN now < ends THEN 8
+    WHEN dedup.holds_on_lapse(rules) THEN 9
+    WHEN dedup.is_last_attempt(meta, rules) THEN 10
+    ELSE 3 END $$;
+GRANT EXECUTE ON FUNCTION dedup.judge_v2(int, bigint, bigint, bigint, int, bigint, boolean, bigint, int, int)
+  TO dedup_service;
+
+-- The state of a record for a new request without a fingerprint. Claim lists and reconciliation
+-- use it, so that they cannot disagree with a verdict.
+CREATE OR REPLACE FUNCTION dedup.record_state(meta int, expires bigint, ends bigint, now bigint,
+    rules int) RETURNS text LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$
+  SELECT CASE dedup.judge_v2(meta, expires, ends, NULL, 0, now, true, NULL, 0, rules)
+    WHEN 1 THEN 'expired'
+    WHEN 2 THEN 'released'
+    WHEN 3 THEN 'lapsed'
+    WHEN 7 THEN 'done'
+    WHEN 8 THEN 'in_progress'
+    WHEN 9 THEN 'in_doubt'
+    WHEN 10 THEN 'exhausted' END $$;
+
+-- How strongly a record restricts a new request. Of two grants of one key, the higher one counts.
+-- A null meta stands for no record.
+CREATE OR REPLACE FUNCTION dedup.strength(meta int, expires bigint, ends bigint, now bigint,
+    rules int) RETURNS int LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$
+  SELECT CASE WHEN meta IS NULL THEN 0 ELSE
+    CASE dedup.record_state(meta, expires, ends, now, rules)
+      WHEN 'done' THEN 4
+      WHEN 'in_progress' THEN 3
+      WHEN 'in_doubt' THEN 3
+      WHEN 'exhausted' THEN 2
+      WHEN 'expired' THEN 0
+      ELSE 1 END END $$;
+
+-- Until when a grant excludes other owners: its lease or release, or else its whole window.
+CREATE OR REPLACE FUNCTION dedup.exclusive_until(meta int, expires bigint, ends bigint, rules int)
+  RETURNS bigint LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$
+  SELECT CASE
+    WHEN dedup.is_done(meta) OR dedup.record_state(meta, expires, ends, ends, rules) = 'in_doubt'
+      THEN expires
+    ELSE ends END $$;
+
+-- The result of judge_v2 by name.
+CREATE OR REPLACE FUNCTION dedup.verdict_of(f dedup.fact, r dedup.request, rules int) RETURNS text
+  LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$
+  SELECT (ARRAY['expired', 'released', 'lapsed', 'mismatch', 'replay', 'renew', 'duplicate',
+                'in_progress', 'in_doubt', 'exhausted'])[
+    dedup.judge_v2(f.meta, f.expires, f.ends, f.request_hash, f.fingerprint, f.at_ms,
+                   r.lease_ms IS NOT NULL, r.request_hash, r.fingerprint, rules)] $$;
+
+CREATE OR REPLACE FUNCTION dedup.changes_record(verdict text) RETURNS boolean
+  LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$
+  SELECT verdict IN ('expired', 'released', 'lapsed', 'renew') $$;

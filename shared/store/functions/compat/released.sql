@@ -1,0 +1,75 @@
+-- Functions that only programs of earlier releases call.
+
+-- 0.1.0 knows of no further policies: topics that have any do not exist for it.
+CREATE OR REPLACE FUNCTION dedup.topics_v1() RETURNS TABLE (name text, version bigint, stamp uuid, generation bigint, groups text, revision bigint, deleted boolean, window_ms bigint,
+    lease_ms bigint, lease_max_ms bigint, keep_key text, default_region text, keep_results_ms bigint, changed_ms bigint,
+    closing uuid, closing_deletes boolean, closing_over boolean)
+  LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+  SELECT name, version, stamp, generation, groups, revision, deleted, window_ms, lease_ms, lease_max_ms, keep_key, default_region, keep_results_ms, changed_ms,
+         closing, closing_deletes, closing_over FROM dedup.topics_v3(-1, 0) WHERE policies = '{}' $$;
+
+CREATE OR REPLACE FUNCTION dedup.put_topic_v1(p_name text, p_version bigint, p_stamp uuid, p_generation bigint, p_groups text, p_deleted boolean, p_window_ms bigint,
+    p_lease_ms bigint, p_lease_max_ms bigint, p_keep_key text, p_default_region text, p_keep_results_ms bigint,
+    p_next boolean, p_if uuid)
+  RETURNS TABLE (version bigint, stamp uuid) LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+  SELECT version, stamp FROM dedup.put_topic_v2(p_name, p_version, p_stamp, p_generation, p_groups, p_deleted, p_window_ms, p_lease_ms, p_lease_max_ms, p_keep_key,
+    p_default_region, p_keep_results_ms, '{}', p_next, p_deleted, p_if) $$;
+GRANT EXECUTE ON FUNCTION dedup.topics_v1(),
+  dedup.put_topic_v1(text, bigint, uuid, bigint, text, boolean, bigint, bigint, bigint, text, text, bigint, boolean, uuid) TO dedup_service;
+
+-- (All of its questions granted what no record spoke against.)
+CREATE OR REPLACE FUNCTION dedup.decide_v1(p_home uuid, p_secret bytea, p_not_after bigint, p_skip uuid[], p_topics text[], p_revisions bigint[],
+    p_topic int[], p_claim boolean[], p_grants boolean[], p_window bigint[], p_lease bigint[], p_digest uuid[], p_terms int[], p_request bigint[], p_fp int[],
+    p_maybe_item int[], p_maybe_segment int[], p_text_item int[], p_group text[], p_key text[], p_owner text[],
+    OUT status text, OUT as_of bigint, OUT incarnation int,
+    OUT kind int[], OUT digest uuid[], OUT fence bigint[], OUT request_hash bigint[], OUT fingerprint int[], OUT first_seen bigint[], OUT expires bigint[],
+    OUT ends bigint[], OUT meta int[], OUT at_ms bigint[], OUT extras text,
+    OUT r_digest uuid[], OUT r_status int[], OUT r_omitted boolean[], OUT r_keep bigint[], OUT r_media text[], OUT r_headers text[], OUT r_body bytea[], OUT home_ms bigint)
+  LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+  SELECT d.* INTO status, as_of, incarnation, kind, digest, fence, request_hash, fingerprint, first_seen, expires, ends, meta, at_ms, extras,
+      r_digest, r_status, r_omitted, r_keep, r_media, r_headers, r_body, home_ms
+    FROM dedup.decide_v2(p_home, p_secret, p_not_after, p_skip, p_topics, p_revisions, p_topic, p_claim, p_window, p_lease, p_digest, p_terms, '{}', p_request, p_fp,
+      p_maybe_item, p_maybe_segment, p_text_item, p_group, p_key, p_owner) d;
+END $$;
+GRANT EXECUTE ON FUNCTION dedup.decide_v1(uuid, bytea, bigint, uuid[], text[], bigint[], int[], boolean[], boolean[], bigint[], bigint[], uuid[], int[], bigint[], int[],
+  int[], int[], int[], text[], text[], text[]) TO dedup_service;
+
+CREATE OR REPLACE FUNCTION dedup.gauges_v1(p_home uuid, p_secret bytea, p_scan int,
+    OUT status text, OUT database_bytes bigint, OUT state text[], OUT segments bigint[], OUT seg_rows bigint[], OUT seg_bytes bigint[], OUT open_segment_ms bigint, OUT layout_wait_ms bigint,
+    OUT in_progress bigint, OUT lapsed bigint, OUT oldest_ms bigint)
+  LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+  SELECT status, database_bytes, state, segments, seg_rows, seg_bytes, open_segment_ms, layout_wait_ms, in_progress, lapsed, oldest_ms FROM dedup.gauges_v3(p_home, p_secret, p_scan) $$;
+GRANT EXECUTE ON FUNCTION dedup.gauges_v1(uuid, bytea, int) TO dedup_service;
+
+-- An instance of release 21d8ba1 that is left running must still evict forgotten keys from its caches.
+CREATE OR REPLACE FUNCTION dedup.forgets_v1(p_after bigint, p_since_ms bigint)
+  RETURNS TABLE (pos bigint, digest uuid, at_ms bigint)
+  LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+  SELECT pos, digest, at_ms FROM dedup.forget_log WHERE pos > p_after AND at_ms >= p_since_ms ORDER BY pos $$;
+GRANT EXECUTE ON FUNCTION dedup.forgets_v1(bigint, bigint) TO dedup_service;
+
+-- Instances of release 0ba50d2 acknowledge one conflict per call.
+CREATE OR REPLACE FUNCTION dedup.acknowledge_v1(p_home uuid, p_secret bytea, p_id bigint, p_actor text,
+    p_note text) RETURNS text LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+  SELECT a.topic FROM dedup.acknowledge_ids_v1(p_home, p_secret, ARRAY[p_id], NULL, p_actor, p_note) a $$;
+GRANT EXECUTE ON FUNCTION dedup.acknowledge_v1(uuid, bytea, bigint, text, text) TO dedup_service;
+
+CREATE OR REPLACE FUNCTION dedup.gauges_v2(p_home uuid, p_secret bytea, p_scan int, OUT status text,
+    OUT database_bytes bigint, OUT state text[], OUT segments bigint[], OUT seg_rows bigint[],
+    OUT seg_bytes bigint[], OUT open_segment_ms bigint, OUT layout_wait_ms bigint, OUT in_progress bigint,
+    OUT lapsed bigint, OUT in_doubt bigint, OUT exhausted bigint, OUT oldest_ms bigint)
+  LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+  SELECT status, database_bytes, state, segments, seg_rows, seg_bytes, open_segment_ms, layout_wait_ms,
+         in_progress, lapsed, in_doubt, exhausted, oldest_ms
+    FROM dedup.gauges_v3(p_home, p_secret, p_scan) $$;
+GRANT EXECUTE ON FUNCTION dedup.gauges_v2(uuid, bytea, int) TO dedup_service;
+
+CREATE OR REPLACE FUNCTION dedup.import_entities_v1(p_topic int[], p_line text[]) RETURNS int
+  LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+  SELECT dedup.import_entities_v2(NULL, p_topic, p_line) $$;
+GRANT EXECUTE ON FUNCTION dedup.import_entities_v1(int[], text[]) TO dedup_janitor;
+
+-- The functions of release 0ba50d2 do not set until_ms, and they run until this transaction commits.
+UPDATE dedup.past_grants SET until_ms = dedup.exclusive_until(meta, expires_ms, ends_ms, 0)
+ WHERE until_ms = 0;

@@ -1,0 +1,160 @@
+-- Decides and finishes claims for another home. The ordinary functions do the work, and the journal
+-- records it in the same transaction.
+
+-- Returns, by request, why this home does not decide it, or null if it does. It decides the keys of
+-- p_eventual topics always, those of `available` topics during an outage, and those in its journal.
+CREATE OR REPLACE FUNCTION dedup.fallback_exclusions(p_for text, p_topics text[], p_eventual text[],
+    p_requests dedup.request[]) RETURNS int[] LANGUAGE plpgsql AS $$
+DECLARE
+  v_available text[] := ARRAY(
+    SELECT t.name FROM dedup.topics t, dedup.sides s
+     WHERE t.name = ANY (p_topics) AND dedup.allows_fallback(t.rules)
+       AND s.for_home = p_for AND s.apart);
+BEGIN
+  RETURN ARRAY(
+    SELECT CASE WHEN p_topics[r.topic] = ANY (p_eventual) THEN
+             (SELECT dedup.kind_elsewhere() FROM dedup.delivered_open(r.digest))
+           ELSE
+             (SELECT CASE WHEN bool_or(j.moving AND NOT dedup.is_done(j.meta)) THEN dedup.kind_busy()
+                          WHEN count(*) = 0 AND p_topics[r.topic] <> ALL (v_available)
+                            THEN dedup.kind_elsewhere() END
+                FROM dedup.journal j WHERE j.digest = r.digest) END
+      FROM unnest(p_requests) r);
+END $$;
+
+-- Returns a row if the key's claim went to its home while open. Only that home knows how it ended.
+CREATE OR REPLACE FUNCTION dedup.delivered_open(p_digest uuid) RETURNS SETOF uuid
+  LANGUAGE sql STABLE AS $$
+  SELECT m.digest FROM dedup.moved_open m
+   WHERE m.digest = p_digest AND m.until_ms > dedup.now_ms() OFFSET 0 $$;
+
+-- Records the grants among p_facts, which has a fact or null for each request.
+CREATE OR REPLACE FUNCTION dedup.journal_grants(p_for text, p_topics text[], p_eventual text[],
+    p_requests dedup.request[], p_facts dedup.fact[]) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+  -- A claim of the key may have been delivered since fallback_exclusions ran.
+  PERFORM dedup.key_busy()
+     FROM unnest(p_facts) WITH ORDINALITY f, dedup.delivered_open(f.digest)
+    WHERE f.kind = dedup.kind_granted() AND p_topics[p_requests[f.ordinality].topic] = ANY (p_eventual);
+  PERFORM dedup.end_taken_over(ARRAY(
+    SELECT f.digest FROM unnest(p_facts) f
+     WHERE f.kind = dedup.kind_granted() AND dedup.attempt_of(f.meta) > 1));
+  -- A negative id keeps a claim of an eventual topic out of the queue until it has ended.
+  INSERT INTO dedup.journal (id, for_home, digest, fence, request_hash, fingerprint, first_seen_ms,
+      expires_ms, ends_ms, meta, topic, generation, group_generation, grp, key, owner)
+    SELECT CASE WHEN dedup.is_open(f.meta) AND t.name = ANY (p_eventual) THEN -1 ELSE 1 END
+             * nextval('dedup.journal_id_seq'),
+           p_for, f.digest, f.fence, f.request_hash, f.fingerprint, f.first_seen, f.expires, f.ends,
+           f.meta, t.name, t.generation, coalesce((t.groups ->> r.grp)::bigint, 0), r.grp,
+           CASE WHEN t.keep_key <> 'never' THEN r.key END, r.owner
+      FROM unnest(p_facts) WITH ORDINALITY f
+     CROSS JOIN LATERAL (SELECT (p_requests[f.ordinality]).*) r
+     CROSS JOIN LATERAL (SELECT * FROM dedup.topics t WHERE t.name = p_topics[r.topic] OFFSET 0) t
+     WHERE f.kind = dedup.kind_granted();
+END $$;
+
+-- As decide_v3, for keys of the home p_for. Every request has its group and key.
+CREATE OR REPLACE FUNCTION dedup.fallback_decide_v1(p_home uuid, p_secret bytea, p_not_after bigint,
+    p_topics text[], p_revisions bigint[], p_filters uuid[], p_candidates uuid[], p_locations int[],
+    p_digests uuid[], p_requests dedup.request[], p_for text)
+  RETURNS SETOF dedup.decide_row LANGUAGE plpgsql SECURITY DEFINER
+  SET search_path = pg_catalog, pg_temp SET jit = off SET plan_cache_mode = force_generic_plan
+  SET enable_seqscan = off AS $$
+DECLARE
+  v_locked     boolean := dedup.lock_fallback_state();
+  v_eventual   text[] := dedup.at_once(p_for);
+  v_exclusions int[] := dedup.fallback_exclusions(p_for, p_topics, v_eventual, p_requests);
+  v_items      int[] := array_positions(v_exclusions, NULL);   -- those that this home decides
+  v_facts      dedup.fact[] := array_fill(NULL::dedup.fact, ARRAY[cardinality(p_requests)]);
+  v_fences     bigint[] := array_fill(NULL::bigint, ARRAY[cardinality(p_requests)]);
+  d            dedup.decide_row;
+BEGIN
+  FOR d IN
+    SELECT * FROM dedup.decide_v3(p_home, p_secret, p_not_after, p_topics, p_revisions, p_filters,
+      p_candidates, p_locations,
+      ARRAY(SELECT p_digests[i] FROM unnest(v_items) i),
+      ARRAY(SELECT p_requests[i] FROM unnest(v_items) i))
+  LOOP
+    EXIT WHEN d.item IS NULL;
+    d.item := v_items[d.item];
+    v_facts[d.item] := (d.kind, p_digests[d.item], d.fence, d.request_hash, d.fingerprint,
+                        d.first_seen, d.expires, d.ends, d.meta, d.at_ms)::dedup.fact;
+    IF d.kind = dedup.kind_renewed() THEN
+      UPDATE dedup.journal j SET ends_ms = d.ends
+       WHERE j.digest = p_digests[d.item] AND j.fence = d.fence;
+    END IF;
+    RETURN NEXT d;
+  END LOOP;
+  IF d.status = 'ok' THEN
+    FOR i IN 1 .. cardinality(v_items) LOOP
+      CONTINUE WHEN d.fences[i] IS NULL;
+      v_fences[v_items[i]] := d.fences[i];
+      v_facts[v_items[i]] :=
+        dedup.granted_fact(p_requests[v_items[i]], d.fences[i], 1, d.at_ms, d.origin_ms);
+    END LOOP;
+    PERFORM dedup.journal_grants(p_for, p_topics, v_eventual, p_requests, v_facts);
+    IF 0 < ANY (v_exclusions) THEN
+      RETURN QUERY SELECT * FROM dedup.decision_rows(ARRAY(
+        SELECT (e.item, dedup.fact_without_record(e.kind, p_digests[e.item], NULL), NULL)::dedup.decision
+          FROM unnest(v_exclusions) WITH ORDINALITY e(kind, item)
+         WHERE e.kind IS NOT NULL));
+    END IF;
+  END IF;
+  d.fences := v_fences;
+  d.confirmed := dedup.is_confirmed();
+  RETURN NEXT d;
+END $$;
+
+-- Returns why this home does not finish a claim, or null if it does. It locks the journal entry, so
+-- that a concurrent delivery carries the new state.
+CREATE OR REPLACE FUNCTION dedup.finish_exclusion(r dedup.finish_request) RETURNS text
+  LANGUAGE plpgsql AS $$
+DECLARE
+  v_in_delivery boolean;
+BEGIN
+  SELECT j.moving AND dedup.is_open(j.meta) INTO v_in_delivery
+    FROM dedup.journal j WHERE j.digest = r.digest AND j.fence = r.fence FOR UPDATE;
+  IF FOUND THEN RETURN CASE WHEN v_in_delivery THEN 'busy' END; END IF;
+  -- A delivered record may still be here. In an eventual topic, so may a later grant.
+  RETURN CASE WHEN NOT EXISTS (
+    SELECT FROM dedup.find_rows(ARRAY[r.digest], dedup.live_segments('{}')) l
+     WHERE l.fence = r.fence
+        OR EXISTS (SELECT FROM dedup.topics t WHERE t.name = r.topic AND dedup.is_eventual(t.rules)))
+    THEN 'elsewhere' END;
+END $$;
+
+-- As finish_v2, for claims that this home granted for another one. The further status `elsewhere`
+-- means that the key's home has the claim by now.
+CREATE OR REPLACE FUNCTION dedup.fallback_finish_v1(p_home uuid, p_secret bytea, p_not_after bigint,
+    p_operation text, p_requests dedup.finish_request[])
+  RETURNS dedup.finish_row[] LANGUAGE plpgsql SECURITY DEFINER
+  SET search_path = pg_catalog, pg_temp SET lock_timeout = '200ms' SET jit = off
+  SET plan_cache_mode = force_generic_plan SET enable_seqscan = off AS $$
+DECLARE
+  v_exclusions text[] := ARRAY(SELECT dedup.finish_exclusion(r) FROM unnest(p_requests) r);
+  v_items      int[] := array_positions(v_exclusions, NULL);
+  v_rows       dedup.finish_row[];
+  d            dedup.finish_row;
+BEGIN
+  v_rows := dedup.finish_v2(p_home, p_secret, p_not_after, p_operation,
+                            ARRAY(SELECT p_requests[i] FROM unnest(v_items) i));
+  FOR i IN 1 .. cardinality(v_rows) - 1 LOOP
+    d := v_rows[i];
+    d.item := v_items[d.item];
+    v_rows[i] := d;
+    CONTINUE WHEN d.status NOT IN ('done', 'released', 'extended');
+    UPDATE dedup.journal j SET
+      meta = d.meta,
+      ends_ms = d.ends,
+      note = coalesce(p_requests[d.item].note, j.note),
+      id = CASE WHEN j.id < 0 AND d.status <> 'extended' THEN nextval('dedup.journal_id_seq')
+                ELSE j.id END
+     WHERE j.digest = p_requests[d.item].digest AND j.fence = d.fence;
+  END LOOP;
+  RETURN ARRAY(
+    SELECT dedup.row_without_record(e.item::int, e.status)
+      FROM unnest(v_exclusions) WITH ORDINALITY e(status, item)
+     WHERE e.status IS NOT NULL) || v_rows;
+END $$;
+
+GRANT EXECUTE ON FUNCTION dedup.fallback_decide_v1, dedup.fallback_finish_v1 TO dedup_service;

@@ -1,0 +1,178 @@
+-- The grants of one key across homes: who decided each, and which of them overlap.
+-- A dedup.past_grants row describes a grant, whether or not it is stored in that table.
+
+-- Every journal entry that was granted before this time has arrived. Homes that stay silent for a
+-- week are not waited for, because the rows of that time may be archived or dropped by then.
+CREATE OR REPLACE FUNCTION dedup.reconciled_until() RETURNS bigint LANGUAGE sql VOLATILE AS $$
+  SELECT least(
+    greatest((SELECT r.until_ms FROM dedup.reconciled r), dedup.now_ms() - 604800000),
+    dedup.now_ms()) $$;
+
+CREATE OR REPLACE FUNCTION dedup.reconciled_until_v1() RETURNS bigint
+  LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+  SELECT dedup.reconciled_until() $$;
+GRANT EXECUTE ON FUNCTION dedup.reconciled_until_v1() TO dedup_janitor;
+
+-- p_until is in the clocks of other homes. A minute covers their skew and open transactions.
+CREATE OR REPLACE FUNCTION dedup.set_reconciled_v1(p_until bigint) RETURNS void
+  LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '1s' AS $$
+  INSERT INTO dedup.reconciled (until_ms) VALUES (least(p_until, dedup.now_ms()) - 60000)
+    ON CONFLICT (one) DO UPDATE SET until_ms = excluded.until_ms $$;
+GRANT EXECUTE ON FUNCTION dedup.set_reconciled_v1(bigint) TO dedup_service;
+
+-- Removes a row that find_record returned. Raises lock_not_available if it has changed since.
+-- An archived record stays: a row in a segment takes precedence over it.
+CREATE OR REPLACE FUNCTION dedup.remove_row(f dedup.fact, p_segment int, p_frozen boolean)
+  RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+  IF p_segment IS NULL OR p_segment < 0 THEN RETURN; END IF;
+  IF NOT dedup.delete_row(f, p_segment, p_frozen) THEN PERFORM dedup.key_busy(); END IF;
+END $$;
+
+-- The fence of the digest's reservation in the open segment. Read it before looking for a record.
+CREATE OR REPLACE FUNCTION dedup.reservation_of(p_digest uuid) RETURNS bigint LANGUAGE plpgsql AS $$
+BEGIN
+  RETURN (SELECT c.fence FROM dedup.claims c
+           WHERE c.segment_id = (SELECT l.current_segment FROM dedup.layout l)
+             AND c.digest = p_digest AND dedup.is_reservation(c.fence));
+END $$;
+
+-- Inserts a record into the open segment. The caller holds ROTATION and has removed the old row.
+-- Raises lock_not_available if another transaction has granted the key since p_reservation was read.
+CREATE OR REPLACE FUNCTION dedup.insert_row(f dedup.fact, p_reservation bigint, p_current int,
+    p_origin bigint, p_next int) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+  IF p_next IS NOT NULL AND NOT dedup.reserve(f.digest, p_next) THEN PERFORM dedup.key_busy(); END IF;
+  DELETE FROM dedup.claims c
+   WHERE c.segment_id = p_current AND c.digest = f.digest AND c.fence = p_reservation;
+  INSERT INTO dedup.claims (digest, fence, request_hash, segment_id, fingerprint, first_seen,
+      expires, ends, meta)
+    VALUES (f.digest, f.fence, f.request_hash, p_current, f.fingerprint,
+      dedup.t_in(p_origin, f.first_seen), dedup.t_in(p_origin, f.expires),
+      dedup.t_in(p_origin, f.ends), f.meta)
+    ON CONFLICT DO NOTHING;
+  IF NOT FOUND THEN PERFORM dedup.key_busy(); END IF;
+END $$;
+
+-- Until when to remember where a record came from. An archive rounds its end up by at most a day.
+CREATE OR REPLACE FUNCTION dedup.origin_until(first_seen bigint, expires bigint) RETURNS bigint
+  LANGUAGE sql IMMUTABLE AS $$
+  SELECT CASE WHEN expires = dedup.forever() THEN expires
+              ELSE expires + least(expires - first_seen, 86400000) END $$;
+
+-- Notes which grant the record f stems from, and the fence that the grant's token stands for here.
+CREATE OR REPLACE FUNCTION dedup.set_origin(g dedup.past_grants, f dedup.fact) RETURNS void
+  LANGUAGE plpgsql AS $$
+DECLARE
+  v_until bigint := dedup.origin_until(f.first_seen, dedup.present_until(f.meta, f.expires, f.ends));
+BEGIN
+  INSERT INTO dedup.taken AS t (decided_in, fence, digest, home_fence, until_ms, first_seen_ms,
+      expires_ms, origin_until_ms)
+    VALUES (g.decided_in, CASE g.fence WHEN 0 THEN f.fence ELSE g.fence END, g.digest, f.fence,
+      v_until, g.first_seen_ms, g.expires_ms, v_until)
+    ON CONFLICT (decided_in, fence) DO UPDATE SET
+      home_fence = excluded.home_fence,
+      until_ms = greatest(t.until_ms, v_until),
+      first_seen_ms = excluded.first_seen_ms,
+      expires_ms = excluded.expires_ms,
+      origin_until_ms = v_until;
+END $$;
+
+-- The grant behind a record, as the home that decided it made it.
+CREATE OR REPLACE FUNCTION dedup.grant_of(f dedup.fact, p_rules int) RETURNS dedup.past_grants
+  LANGUAGE plpgsql AS $$
+DECLARE
+  t dedup.taken;
+  g dedup.past_grants;
+BEGIN
+  -- Operators change a record's fence, so its start identifies it. Stored times may be a second early.
+  SELECT o.* INTO t FROM dedup.taken o
+   WHERE o.digest = f.digest AND (o.origin_until_ms > 0 OR o.first_seen_ms IS NULL) AND CASE
+     WHEN o.first_seen_ms IS NULL THEN o.home_fence = f.fence
+     WHEN f.fence = 0 THEN o.origin_until_ms > f.at_ms
+       AND o.first_seen_ms BETWEEN f.first_seen - 2000 AND f.ends + 2000
+       AND o.expires_ms <= f.expires   -- else it is a later record's
+     ELSE abs(o.first_seen_ms - f.first_seen) < 2000 END
+   ORDER BY o.first_seen_ms DESC
+   LIMIT 1;
+  g.digest := f.digest;
+  g.fence := coalesce(t.fence, f.fence);
+  g.decided_in := coalesce(t.decided_in, (SELECT h.name FROM dedup.home h));
+  g.request_hash := f.request_hash;
+  g.fingerprint := f.fingerprint;
+  g.first_seen_ms := coalesce(t.first_seen_ms, f.first_seen);
+  g.expires_ms := coalesce(t.expires_ms, f.expires);
+  g.ends_ms := f.ends;
+  g.meta := f.meta;
+  g.until_ms := dedup.exclusive_until(f.meta, g.expires_ms, f.ends, p_rules);
+  g.owner := (SELECT x.owner FROM dedup.claim_texts x WHERE x.digest = f.digest AND x.fence = f.fence);
+  RETURN g;
+END $$;
+
+CREATE OR REPLACE FUNCTION dedup.clear_origin(p_digest uuid) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+  UPDATE dedup.taken t SET
+    origin_until_ms = 0,
+    until_ms = least(t.until_ms, dedup.now_ms() + 2592000000)   -- the longest of dedup.taken_for
+   WHERE t.digest = p_digest AND t.origin_until_ms > 0;
+END $$;
+
+-- Keeps the grant of a record that is being replaced, until no journal can hold one that overlaps it.
+-- This applies to every topic: an unreachable home may already have a new `consistency` for it.
+CREATE OR REPLACE FUNCTION dedup.retire_grant(g dedup.past_grants) RETURNS void
+  LANGUAGE plpgsql AS $$
+BEGIN
+  INSERT INTO dedup.past_grants VALUES (g.*);
+  PERFORM dedup.clear_origin(g.digest);
+END $$;
+
+-- Whether each grant began while the other still excluded other owners.
+CREATE OR REPLACE FUNCTION dedup.grants_overlap(a dedup.past_grants, b dedup.past_grants)
+  RETURNS boolean LANGUAGE sql IMMUTABLE AS $$
+  SELECT a.first_seen_ms < b.until_ms AND b.first_seen_ms < a.until_ms $$;
+
+-- Whether both were granted to retries of one request.
+CREATE OR REPLACE FUNCTION dedup.is_same_request(a dedup.past_grants, b dedup.past_grants)
+  RETURNS boolean LANGUAGE sql IMMUTABLE AS $$
+  SELECT a.request_hash = b.request_hash AND dedup.is_check(a.meta) = dedup.is_check(b.meta) $$;
+
+-- One side of a conflict, as the API returns it. Times are in ms.
+CREATE OR REPLACE FUNCTION dedup.grant_json(g dedup.past_grants) RETURNS jsonb
+  LANGUAGE sql IMMUTABLE AS $$
+  SELECT jsonb_build_object('decided_in', g.decided_in, 'fence', g.fence,
+    'state', dedup.state_name(g.meta), 'failed', dedup.is_failed(g.meta),
+    'first_seen', g.first_seen_ms, 'ends', g.ends_ms, 'owner', g.owner) $$;
+
+-- Lists two grants if they conflict, the one that counts first. Returns the conflict's id, or null.
+CREATE OR REPLACE FUNCTION dedup.list_conflict(a dedup.past_grants, b dedup.past_grants)
+  RETURNS bigint LANGUAGE plpgsql AS $$
+DECLARE
+  v_id bigint;
+BEGIN
+  IF dedup.grants_overlap(a, b) AND NOT dedup.is_same_request(a, b) THEN
+    INSERT INTO dedup.conflicts (found_ms, digest, topic, grp, key, sides)
+      VALUES (dedup.now_ms(), a.digest, coalesce(a.topic, b.topic), coalesce(a.grp, b.grp),
+        coalesce(a.key, b.key), jsonb_build_array(dedup.grant_json(a), dedup.grant_json(b)))
+      RETURNING id INTO v_id;
+  END IF;
+  RETURN v_id;
+END $$;
+
+-- A claim that lost a conflict can outlast the winner, and then overlaps this home's next grant.
+CREATE OR REPLACE FUNCTION dedup.list_conflicts_of_regrant(f dedup.fact, p_rules int) RETURNS void
+  LANGUAGE plpgsql AS $$
+BEGIN
+  PERFORM dedup.list_conflict(dedup.grant_of(f, p_rules), g) FROM dedup.past_grants g
+   WHERE g.digest = f.digest AND g.until_ms > f.at_ms AND g.topic IS NOT NULL;
+END $$;
+
+-- While a rotation is under way: puts a reservation of the digest into the next segment, so that whoever inserts there meets this transaction. It
+-- never counts (its window has always been over, its fence is none that is granted), and each is another: who has seen one and
+-- would put a record in its place finds it gone. false: there is a record by now.
+CREATE OR REPLACE FUNCTION dedup.reserve(p_digest uuid, p_next int) RETURNS boolean LANGUAGE plpgsql AS $$
+BEGIN
+  DELETE FROM dedup.claims c WHERE c.segment_id = p_next AND c.digest = p_digest AND dedup.is_reservation(c.fence);
+  INSERT INTO dedup.claims (digest, fence, request_hash, segment_id, fingerprint, first_seen, expires, ends, meta)
+    VALUES (p_digest, nextval('dedup.fence_counter'), 0, p_next, 0, -2147483648, -2147483648, -2147483648, dedup.reservation_meta()) ON CONFLICT DO NOTHING;
+  RETURN FOUND;
+END $$;

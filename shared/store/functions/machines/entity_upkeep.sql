@@ -1,0 +1,135 @@
+-- Counting and removing entities.
+
+-- Whether the home still owns an entity. It does not after the entity's prefix has moved.
+CREATE OR REPLACE FUNCTION dedup.owns_entity(prefixes text[], policies jsonb, entity text)
+  RETURNS boolean LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$
+  SELECT coalesce(policies ->> 'pinned_region', split_part(entity, ':', 1)) = ANY (prefixes) $$;
+
+-- How many of the home's own entities are in each of these states.
+CREATE OR REPLACE FUNCTION dedup.entities_in_v1(p_machine text, p_states text[])
+  RETURNS TABLE (state text, entities bigint)
+  LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+  SELECT e.state, count(*)
+    FROM dedup.home h, dedup.topics t JOIN dedup.entities e USING (topic_id)
+   WHERE t.name = p_machine AND e.state = ANY (p_states)
+     AND dedup.owns_entity(h.prefixes, t.policies, e.name)
+   GROUP BY e.state ORDER BY e.state $$;
+GRANT EXECUTE ON FUNCTION dedup.entities_in_v1(text, text[]) TO dedup_service;
+
+-- Whether a state is final under the machine's current definition, including `migrate`.
+CREATE OR REPLACE FUNCTION dedup.is_final_now(policies jsonb, state text) RETURNS boolean
+  LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$
+  SELECT dedup.is_final(policies -> 'machine', dedup.stands_in(policies -> 'machine', state, NULL)) $$;
+
+CREATE OR REPLACE FUNCTION dedup.delete_entities(p_entities uuid[]) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+  DELETE FROM dedup.entity_events h WHERE h.entity = ANY (p_entities);
+  DELETE FROM dedup.entities e WHERE e.digest = ANY (p_entities);
+END $$;
+
+-- Keeps the decisions of entities that are about to be removed, if records of their events remain:
+-- open or released claims, or records with a longer window than the machine has now.
+CREATE OR REPLACE FUNCTION dedup.keep_live_decisions(m jsonb, p_entities uuid[], p_now bigint)
+  RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+  v_segments int[] := dedup.live_segments('{}');
+  e          dedup.entities;
+BEGIN
+  FOR e IN
+    SELECT o.* FROM dedup.entities o WHERE o.digest = ANY (p_entities) AND EXISTS (
+      SELECT FROM dedup.entity_events h
+       WHERE h.entity = o.digest
+         AND (h.version = o.version OR EXISTS (SELECT FROM dedup.claim_texts x WHERE x.digest = h.record))
+         AND EXISTS (SELECT FROM dedup.find_rows(ARRAY[h.record], v_segments) l
+                      WHERE p_now < dedup.present_until(l.meta, l.expires, l.ends)))
+  LOOP
+    IF m ->> 'order' = 'event_time' THEN
+      PERFORM dedup.settle_history(m, e, 0);
+    ELSE
+      PERFORM dedup.keep_decisions(dedup.sorted_history(e.digest, NULL), NULL, NULL);
+    END IF;
+  END LOOP;
+END $$;
+
+-- Removes entities that have been final for keep_final_ms, and skips locked ones.
+-- Returns how many it removed, at most p_limit.
+CREATE OR REPLACE FUNCTION dedup.sweep_entities_v1(p_limit int) RETURNS int
+  LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+  SET plan_cache_mode = force_generic_plan SET jit = off SET enable_seqscan = off
+  SET lock_timeout = '200ms' AS $$
+DECLARE
+  v_now bigint := dedup.now_ms();
+  v_all int := 0;
+  v_due uuid[];
+  t     record;
+BEGIN
+  PERFORM pg_advisory_xact_lock_shared(1684366453, 1);   -- ROTATION
+  IF dedup.is_receiving() THEN RETURN 0; END IF;
+  FOR t IN SELECT o.topic_id, o.policies, o.policies -> 'machine' AS machine FROM dedup.topics o
+            WHERE dedup.is_machine(o.rules) AND NOT o.deleted LOOP
+    v_due := ARRAY(SELECT e.digest FROM dedup.entities e
+      WHERE e.topic_id = t.topic_id AND e.final_ms < v_now - (t.machine ->> 'keep_final_ms')::bigint
+        AND dedup.is_final_now(t.policies, e.state)
+      ORDER BY e.final_ms LIMIT p_limit - v_all FOR UPDATE SKIP LOCKED);
+    CONTINUE WHEN v_due = '{}';
+    PERFORM dedup.keep_live_decisions(t.machine, v_due, v_now);
+    PERFORM dedup.delete_entities(v_due);
+    v_all := v_all + cardinality(v_due);
+    EXIT WHEN v_all >= p_limit;
+  END LOOP;
+  RETURN v_all;
+END $$;
+
+-- Returns the current pass over all entities, and starts one if a machine has changed since the last.
+-- Entities of a prefix that has left are dropped after a week, because the move exports them later.
+CREATE OR REPLACE FUNCTION dedup.current_entity_pass(OUT after uuid, OUT drops_foreign boolean)
+  LANGUAGE plpgsql AS $$
+DECLARE
+  v_inputs text;
+BEGIN
+  UPDATE dedup.entity_pass p SET prefixes = h.prefixes, prefixes_ms = dedup.now_ms(),
+    departed = ARRAY(SELECT unnest(p.departed || p.prefixes) EXCEPT SELECT unnest(h.prefixes))
+    FROM dedup.home h WHERE p.prefixes <> h.prefixes;
+  drops_foreign := (SELECT p.departed <> '{}' AND p.prefixes_ms < dedup.now_ms() - 604800000 FROM dedup.entity_pass p);
+  SELECT encode(sha256(convert_to(concat(drops_foreign, string_agg(t.stamp::text, '' ORDER BY t.topic_id)),
+           'UTF8')), 'hex')
+    INTO v_inputs FROM dedup.topics t WHERE dedup.is_machine(t.rules);
+  UPDATE dedup.entity_pass p SET inputs = v_inputs, after = '00000000-0000-0000-0000-000000000000'
+   WHERE p.after IS NULL AND p.inputs <> v_inputs;
+  after := (SELECT p.after FROM dedup.entity_pass p);
+END $$;
+
+-- Continues that pass. A new definition can make a state final, or give a final state a way out,
+-- without any event. Returns how many entities it read, at most p_limit.
+CREATE OR REPLACE FUNCTION dedup.review_entities_v1(p_limit int) RETURNS int
+  LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+  SET plan_cache_mode = force_generic_plan SET jit = off SET enable_seqscan = off
+  SET lock_timeout = '200ms' AS $$
+DECLARE
+  v_pass   record := dedup.current_entity_pass();
+  v_page   uuid[];
+  v_wrong  uuid[];
+  v_locked uuid[];
+BEGIN
+  IF v_pass.after IS NULL THEN RETURN 0; END IF;
+  v_page := ARRAY(SELECT e.digest FROM dedup.entities e WHERE e.digest > v_pass.after
+                   ORDER BY e.digest LIMIT p_limit);
+  IF v_pass.drops_foreign THEN
+    PERFORM dedup.delete_entities(ARRAY(
+      SELECT e.digest FROM dedup.entity_pass p, dedup.entities e JOIN dedup.topics t USING (topic_id)
+       WHERE e.digest = ANY (v_page) AND dedup.owns_entity(p.departed, t.policies, e.name)));
+  END IF;
+  v_wrong := ARRAY(
+    SELECT e.digest FROM dedup.entities e JOIN dedup.topics t USING (topic_id)
+     WHERE e.digest = ANY (v_page) AND (e.final_ms IS NOT NULL) <> dedup.is_final_now(t.policies, e.state));
+  v_locked := ARRAY(SELECT e.digest FROM dedup.entities e WHERE e.digest = ANY (v_wrong)
+                       FOR UPDATE SKIP LOCKED);
+  UPDATE dedup.entities e
+     SET final_ms = CASE WHEN dedup.is_final_now(t.policies, e.state) THEN e.changed_ms END
+    FROM dedup.topics t WHERE t.topic_id = e.topic_id AND e.digest = ANY (v_locked);
+  UPDATE dedup.entity_pass p SET
+    after = v_page[p_limit],
+    inputs = CASE WHEN cardinality(v_locked) = cardinality(v_wrong) THEN p.inputs ELSE '' END;
+  RETURN cardinality(v_page);
+END $$;
+GRANT EXECUTE ON FUNCTION dedup.sweep_entities_v1(int), dedup.review_entities_v1(int) TO dedup_janitor;

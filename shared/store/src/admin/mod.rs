@@ -1,0 +1,9 @@
+//! Operator actions and diagnostics.
+
+pub mod doctor;
+pub mod figures;
+mod home_calls;
+pub mod lookup;
+mod operators;
+pub mod segments;
+pub mod types;

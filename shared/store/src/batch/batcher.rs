@@ -1,0 +1,162 @@
+//! The task that sends the batches of a [`Schedule`] to a home, and reports each finished call back to it.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Instant;
+
+use dedup_core::Digest;
+use tokio::sync::mpsc;
+use tracing::Instrument;
+
+use super::call::call;
+use super::item::Item;
+use super::operation::Operation;
+use crate::batch::job::Job;
+use crate::batch::schedule::{Batch, Ended, Entry, Schedule, Unfinished};
+use crate::home::Home;
+use crate::tools::trace::Traced;
+use crate::{Rejection, RejectionKind, watched};
+
+/// Frees a call's digests and lane, and responds to its callers, even if the call panics.
+struct CallGuard<W: Operation> {
+    home: Arc<Home>,
+    digests: Vec<Digest>,
+    places: Vec<(Arc<Job<W::Response>>, usize)>,
+    locked_lane: bool,
+    began: Instant,
+    ended: mpsc::UnboundedSender<Ended<Item<W>>>,
+}
+
+impl<W: Operation> CallGuard<W> {
+    fn finish(mut self, unfinished: Unfinished<Item<W>>) {
+        self.places.clear();
+        self.end(unfinished);
+    }
+
+    fn end(&mut self, unfinished: Unfinished<Item<W>>) {
+        let digests = std::mem::take(&mut self.digests);
+        let _ = self.ended.send(Ended { digests, unfinished, was_locked_lane: self.locked_lane, took: self.began.elapsed() });
+    }
+}
+
+impl<W: Operation> Drop for CallGuard<W> {
+    fn drop(&mut self) {
+        if self.digests.is_empty() {
+            return;
+        }
+        // After a panic or during shutdown, the call may already have reached the home.
+        let pending = self.places.drain(..).filter(|(job, index)| job.respond(*index, Err(Rejection::unknown()))).count();
+        let _ = self.home.queued.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |queued| Some(queued.saturating_sub(pending)));
+        self.end(Unfinished::default());
+    }
+}
+
+pub struct Batcher<W: Operation> {
+    home: Arc<Home>,
+    schedule: Schedule<Item<W>>,
+    ended: mpsc::UnboundedSender<Ended<Item<W>>>,
+}
+
+impl<W: Operation> Batcher<W> {
+    /// Runs until `submitted` is closed and all its items are done.
+    #[expect(clippy::disallowed_methods, reason = "at most as many calls end as were begun, which the lanes bound")]
+    pub async fn run(home: Arc<Home>, mut submitted: mpsc::UnboundedReceiver<Vec<Item<W>>>) {
+        let (ended, mut ends) = mpsc::unbounded_channel();
+        let mut this = Self { home, schedule: Schedule::new(Instant::now()), ended };
+        let mut open = true;
+        loop {
+            let wake = this.schedule.next_wake(this.home.lanes());
+            tokio::select! {
+                items = submitted.recv(), if open => match items {
+                    Some(items) => this.enqueue(items),
+                    None => open = false,
+                },
+                Some(end) = ends.recv() => this.call_ended(end),
+                () = tokio::time::sleep_until(wake.unwrap_or_else(Instant::now).into()), if wake.is_some() => {}
+            }
+            while let Ok(items) = submitted.try_recv() {
+                this.enqueue(items);
+            }
+            while let Ok(end) = ends.try_recv() {
+                this.call_ended(end);
+            }
+            watched::point(W::NAME);
+            this.schedule.wake(Instant::now());
+            this.send();
+            if this.schedule.is_lock_retry_due(Instant::now()) {
+                this.send_locked();
+            }
+            if !open && this.schedule.is_idle() {
+                return;
+            }
+        }
+    }
+
+    fn enqueue(&mut self, items: Vec<Item<W>>) {
+        if let Some(rejection) = self.home.rejection() {
+            items.into_iter().for_each(|item| item.respond(&self.home, Err(rejection)));
+        } else {
+            self.schedule.enqueue(items);
+        }
+    }
+
+    fn call_ended(&mut self, ended: Ended<Item<W>>) {
+        self.home.metrics.held(&self.home.spec.name, ended.unfinished.locked.len());
+        self.schedule.end(ended, Instant::now());
+    }
+
+    /// Starts as many calls as the schedule allows.
+    fn send(&mut self) {
+        while let Some(batch) = self.schedule.next(self.home.lanes(), Instant::now()) {
+            let entries = self.account_for(batch);
+            if entries.is_empty() {
+                return;
+            }
+            self.start(entries, false);
+        }
+    }
+
+    fn send_locked(&mut self) {
+        if let Some(rejection) = self.home.rejection() {
+            self.schedule.take_locked().into_iter().for_each(|item| item.respond(&self.home, Err(rejection)));
+            return;
+        }
+        let batch = self.schedule.next_locked(Instant::now(), self.home.round_trip().unwrap_or_default());
+        let entries = self.account_for(batch);
+        if !entries.is_empty() {
+            self.start(entries, true);
+        }
+    }
+
+    fn account_for(&self, batch: Batch<Item<W>>) -> Vec<Entry<Item<W>>> {
+        // Another attempt of these requests may commit, so they must not be rejected as "not applied".
+        batch.repeated.into_iter().for_each(|request| self.home.unknown_outcomes.note(request));
+        self.home.metrics.held(&self.home.spec.name, batch.locked);
+        self.home.queued.fetch_sub(batch.abandoned, Ordering::Relaxed);
+        batch.busy.into_iter().for_each(|item| item.respond(&self.home, Err(Rejection::not_applied(RejectionKind::KeyBusy))));
+        batch.entries
+    }
+
+    fn start(&self, entries: Vec<Entry<Item<W>>>, locked_lane: bool) {
+        let digests: Vec<Digest> = entries.iter().map(|e| W::digest(&e.leader.request)).collect();
+        let home = Arc::clone(&self.home);
+        let places = entries
+            .iter()
+            .flat_map(|e| std::iter::once(&e.leader).chain(&e.followers))
+            .map(|item| (Arc::clone(&item.job), item.index))
+            .collect();
+        let guard = CallGuard { home: Arc::clone(&home), digests, places, locked_lane, began: Instant::now(), ended: self.ended.clone() };
+        // A separate task, so that a caller's disconnect cannot cancel a commit.
+        watched::spawn_call("call", async move {
+            let mut unfinished = Unfinished::default();
+            // The call gets a span only if one of its requests is traced.
+            let followers = |e: &Entry<Item<W>>| e.followers.iter().filter_map(|f| f.job.trace.clone()).collect::<Vec<_>>();
+            let traced = entries.iter().flat_map(|e| e.leader.job.trace.clone().into_iter().chain(followers(e)));
+            let mut span = Traced::call(&home.spec.name, W::NAME, entries.len(), traced);
+            let log = span.log_span();
+            watched::point("call");
+            call(&home, entries, locked_lane, &mut unfinished, &mut span).instrument(log).await;
+            guard.finish(unfinished);
+        });
+    }
+}

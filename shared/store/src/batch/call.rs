@@ -1,0 +1,204 @@
+//! Sends one batch to its home, and responds to or retries each item.
+
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use super::item::Item;
+use super::operation::{Call, Operation, Reply};
+use super::schedule::{Entry, KEYS_PER_CALL, Unfinished, Waiting};
+use crate::home::Home;
+use crate::home::connections::LargeCall;
+use crate::home::status::Learnt;
+use crate::postgres::calls::not_ours;
+use crate::postgres::{CallError, CallResult, Connection, Identity};
+use crate::tools::trace::Traced;
+use crate::{Rejection, RejectionKind, chain, sabotage};
+
+/// How long after the deadline a reply may still arrive before the connection counts as broken.
+const CALL_GRACE: Duration = Duration::from_millis(500);
+/// Maximum retries after a serialization failure, deadlock or lock timeout.
+const RETRIES_MAX: u8 = 3;
+
+type Entries<W> = Vec<Entry<Item<W>>>;
+
+pub async fn call<W: Operation>(
+    home: &Home,
+    entries: Entries<W>,
+    locked_lane: bool,
+    unfinished: &mut Unfinished<Item<W>>,
+    span: &mut Traced,
+) {
+    let large = |item: &Item<W>| Some(LargeCall { topic: item.class().large_topic?, is_oversized: item.size() > KEYS_PER_CALL });
+    let slot = home.slot(locked_lane, entries.first().and_then(|entry| large(&entry.leader)));
+    let connection = match slot.connection().await {
+        Ok(connection) => connection,
+        Err(error) => {
+            home.cannot_connect(&chain(&error));
+            span.failed("no connection");
+            return reject(home, entries, RejectionKind::HomeUnavailable);
+        }
+    };
+    // A separate step, because its failure leaves no outcome unknown.
+    if let Err(error) = W::prepare(connection.client()).await {
+        home.connections.done(&connection, false);
+        return handle_error(home, entries, &error, unfinished);
+    }
+    // Read while the requests still wait, so that none gets an identity from after its key has moved.
+    let known = home.identity();
+    let (entries, abandoned): (Vec<_>, Vec<_>) = entries.into_iter().partition(|entry| entry.leader.job.sending(entry.leader.index));
+    home.queued.fetch_sub(abandoned.len(), Ordering::Relaxed);
+    unfinished.retry.extend(abandoned.into_iter().flat_map(|entry| entry.followers));
+    if entries.is_empty() {
+        return home.connections.done(&connection, true);
+    }
+    let sent = Instant::now();
+    let result = match &known {
+        Some(known) => send(home, &connection, &known.identity, &entries).await,
+        None => Err(CallError::NotSent("not connected to the home yet".into())),
+    };
+    home.connections.done(&connection, result.is_ok());
+    drop((connection, slot));
+    let result = match result {
+        Ok(result) => result,
+        Err(error) => {
+            span.failed(error.word());
+            return handle_error(home, entries, &error, unfinished);
+        }
+    };
+    home.metrics.roundtrip(&home.spec.name, sent.elapsed(), entries.len());
+    span.answered(entries.len());
+    if !home.learn(&Learnt { home_ms: result.home_ms, incarnation: result.incarnation, sent }) {
+        return handle_error(home, entries, &CallError::Unknown("response came from an outdated primary".into()), unfinished);
+    }
+    match result.value {
+        Some(replies) => handle_replies(home, entries, replies, unfinished),
+        None => handle_status(home, entries, &result.status, unfinished).await,
+    }
+}
+
+async fn send<W: Operation>(
+    home: &Home,
+    connection: &Connection,
+    identity: &Identity,
+    entries: &[Entry<Item<W>>],
+) -> Result<CallResult<Vec<Reply<W::Response>>>, CallError> {
+    let (now, jobs) = (Instant::now(), || entries.iter().map(|entry| &entry.leader.job));
+    home.metrics.waited(&home.spec.name, now - jobs().map(|job| job.submitted).min().unwrap_or(now));
+    let time = jobs().map(|job| job.deadline).max().unwrap_or(now).saturating_duration_since(now);
+    let requests: Vec<&W::Request> = entries.iter().map(|entry| &entry.leader.request).collect();
+    let (warnings, filters) = (home.connections.warnings(), home.filters.load_full());
+
+    let verified = (!home.is_remote()).then_some(&home.verified_topics);
+    let call = Call { client: connection.client(), identity, not_after_ms: home.clock.not_after_ms(time), filters: &filters, verified };
+    let result = tokio::time::timeout(time + CALL_GRACE, sabotaged(connection, W::call(&call, &requests))).await;
+    let result = result.unwrap_or_else(|_| Err(CallError::Unknown("timed out waiting for Postgres".into())));
+    home.metrics.filters(&home.spec.name, filters.drain());
+    // A warning is the only sign that a commit stopped waiting for its standbys.
+    if home.connections.warnings() != warnings && !sabotage::is("warnings-ignored") && !sabotage::is("cancel-on-timeout") {
+        home.doubt(connection.client()).await;
+        return result.and(Err(CallError::Unknown("Postgres raised a warning during the commit".into())));
+    }
+    match result? {
+        CallResult { value: Some(replies), .. } if replies.len() != requests.len() => Err(not_ours()),
+        result => Ok(result),
+    }
+}
+
+/// Awaits the call. A deliberately broken build cancels it if it is slow.
+async fn sabotaged<T>(connection: &Connection, call: impl Future<Output = T>) -> T {
+    let mut call = std::pin::pin!(call);
+    if sabotage::is("cancel-on-timeout") {
+        if let Ok(done) = tokio::time::timeout(Duration::from_millis(300), &mut call).await {
+            return done;
+        }
+        let _ = connection.client().cancel_token().cancel_query(tokio_postgres::NoTls).await;
+    }
+    call.await
+}
+
+fn handle_replies<W: Operation>(home: &Home, entries: Entries<W>, replies: Vec<Reply<W::Response>>, unfinished: &mut Unfinished<Item<W>>) {
+    for (entry, reply) in entries.into_iter().zip(replies) {
+        match reply {
+            Reply::Done(response) => {
+                if W::is_in_progress(&response) {
+                    unfinished.open.push(entry.leader.digest());
+                }
+                for follower in entry.followers {
+                    match W::derive(&response, &follower.request) {
+                        Some(derived) => follower.respond(home, Ok(derived)),
+                        None => unfinished.retry.push(follower),
+                    }
+                }
+                entry.leader.respond(home, Ok(response));
+            }
+            Reply::Rejected(kind) => reject(home, [entry], kind),
+            Reply::Locked(holder) => unfinished.locked.extend(items([entry]).map(|item| item.locked_by(holder))),
+        }
+    }
+}
+
+/// Handles a call in which the home did nothing.
+async fn handle_status<W: Operation>(home: &Home, entries: Entries<W>, status: &str, unfinished: &mut Unfinished<Item<W>>) {
+    match status {
+        "stale-topics" => {
+            let is_reloaded = home.topics_as_of(Instant::now()).await;
+            reject(home, entries, if is_reloaded { RejectionKind::TopicUnknown } else { RejectionKind::HomeUnavailable });
+        }
+        // The home's clock may have stepped forward. This reply has corrected our estimate of it.
+        "too-late" => items(entries).for_each(|item| {
+            if item.retries < RETRIES_MAX && item.job.deadline > Instant::now() {
+                retry(item, unfinished);
+            } else {
+                item.respond(home, Err(Rejection::not_applied(RejectionKind::Overloaded)));
+            }
+        }),
+        _ => {
+            home.not_this_home(status);
+            reject(home, entries, RejectionKind::HomeUnavailable);
+        }
+    }
+}
+
+fn handle_error<W: Operation>(home: &Home, entries: Entries<W>, error: &CallError, unfinished: &mut Unfinished<Item<W>>) {
+    tracing::warn!(home = %home.spec.name, keys = entries.len(), error = chain(error), "call to home database failed");
+    home.metrics.home_error(&home.spec.name);
+    for Entry { mut leader, followers } in entries {
+        match error {
+            CallError::Unknown(_) if sabotage::is("unknown-is-no") => {
+                leader.respond(home, Err(Rejection::not_applied(RejectionKind::HomeUnavailable)));
+            }
+            CallError::Unknown(_) => {
+                home.metrics.unknown(&home.spec.name);
+                // One retry with the same request id can find out whether the attempt committed.
+                if !leader.maybe_applied && leader.job.deadline > Instant::now() {
+                    leader.maybe_applied = true;
+                    unfinished.retry.push(leader);
+                } else {
+                    leader.respond(home, Err(Rejection::unknown()));
+                }
+            }
+            CallError::NotApplied { again: true, .. } if leader.retries < RETRIES_MAX => retry(leader, unfinished),
+            CallError::NotApplied { .. } => leader.respond(home, Err(Rejection::not_applied(RejectionKind::StoreUnavailable))),
+            CallError::NotSent(_) | CallError::WrongNode => {
+                home.cannot_connect(&chain(error));
+                leader.respond(home, Err(Rejection::not_applied(RejectionKind::HomeUnavailable)));
+            }
+        }
+        // They were never sent.
+        unfinished.retry.extend(followers);
+    }
+}
+
+fn retry<W: Operation>(mut item: Item<W>, unfinished: &mut Unfinished<Item<W>>) {
+    item.retries += 1;
+    item.job.not_applied(item.index, item.maybe_applied, false);
+    unfinished.retry.push(item);
+}
+
+fn reject<W: Operation>(home: &Home, entries: impl IntoIterator<Item = Entry<Item<W>>>, kind: RejectionKind) {
+    items(entries).for_each(|item| item.respond(home, Err(Rejection::not_applied(kind))));
+}
+
+fn items<I>(entries: impl IntoIterator<Item = Entry<I>>) -> impl Iterator<Item = I> {
+    entries.into_iter().flat_map(|entry| std::iter::once(entry.leader).chain(entry.followers))
+}

@@ -1,0 +1,109 @@
+//! One request in a home's queue.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use dedup_core::Digest;
+use tokio::sync::mpsc;
+
+use super::job::Job;
+use super::operation::{LockHolder, Operation};
+use super::schedule::{Class, Waiting};
+use crate::Rejection;
+use crate::home::Home;
+
+/// How long an item of a batch waits for an application's transaction.
+const BATCH_LOCK_WAIT: Duration = Duration::from_millis(250);
+
+/// The input of a batcher. `Home::queued` bounds it.
+pub type Queue<W> = mpsc::UnboundedSender<Vec<Item<W>>>;
+
+/// How long a request waits for its home.
+#[derive(Debug, Clone, Copy)]
+pub struct Wait {
+    pub deadline: Instant,
+    /// A single item waits for a locked key until the deadline. In a batch, that would delay all the other items.
+    is_batch: bool,
+}
+
+impl Wait {
+    /// For a request with this many items, over all homes.
+    pub fn new(deadline: Instant, items: usize) -> Self {
+        Self { deadline, is_batch: items > 1 }
+    }
+}
+
+pub struct Item<W: Operation> {
+    pub request: W::Request,
+    pub job: Arc<Job<W::Response>>,
+    pub index: usize,
+    /// Whether an earlier attempt may have committed.
+    pub maybe_applied: bool,
+    /// Retries after attempts that certainly changed nothing.
+    pub retries: u8,
+    large_topic: Option<u64>,
+    is_batch: bool,
+    /// Since when an application may have been locking the key.
+    locked_since: Option<Instant>,
+}
+
+impl<W: Operation> Item<W> {
+    pub fn new(request: W::Request, job: Arc<Job<W::Response>>, index: usize, wait: Wait, large_topic: Option<u64>) -> Self {
+        Self { request, job, index, maybe_applied: false, retries: 0, large_topic, is_batch: wait.is_batch, locked_since: None }
+    }
+
+    pub fn locked_by(mut self, holder: LockHolder) -> Self {
+        self.locked_since = (holder == LockHolder::Any).then(|| self.locked_since.unwrap_or_else(Instant::now));
+        self
+    }
+
+    pub fn respond(self, home: &Home, result: Result<W::Response, Rejection>) {
+        // The earlier attempt may be the very reason why this one failed, such as a release after which the key was claimed again.
+        let denies_effect = result.as_ref().map_or_else(|rejection| !rejection.settles(), W::denies_any_effect);
+        let result = if self.maybe_applied && denies_effect { Err(Rejection::unknown()) } else { result };
+        if let Ok(response) = &result {
+            W::count(response, &home.metrics);
+        }
+        self.job.respond(self.index, result);
+        home.queued.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+impl<W: Operation> Waiting for Item<W> {
+    fn digest(&self) -> Digest {
+        W::digest(&self.request)
+    }
+
+    fn request_id(&self) -> i64 {
+        W::request_id(&self.request)
+    }
+
+    fn class(&self) -> Class {
+        Class { kind: W::kind(&self.request), large_topic: self.large_topic }
+    }
+
+    fn size(&self) -> usize {
+        W::size(&self.request)
+    }
+
+    fn allows_equal_keys(&self) -> bool {
+        W::ALLOWS_EQUAL_KEYS
+    }
+
+    fn deadline(&self) -> Instant {
+        self.job.deadline
+    }
+
+    fn is_abandoned(&self) -> bool {
+        self.job.is_abandoned()
+    }
+
+    fn locked(&self) {
+        self.job.not_applied(self.index, self.maybe_applied, true);
+    }
+
+    fn gives_up(&self, now: Instant) -> bool {
+        self.is_batch && self.locked_since.is_some_and(|since| now >= since + BATCH_LOCK_WAIT)
+    }
+}

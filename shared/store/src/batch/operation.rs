@@ -1,0 +1,77 @@
+//! The interface between a batcher and the SQL call that it makes.
+
+use deadpool_postgres::Client;
+use dedup_core::{Digest, Topic};
+
+use crate::claims::fast_path::VerifiedTopics;
+use crate::home::filter_set::FilterSet;
+use crate::postgres::{CallError, CallResult, Identity};
+use crate::{RejectionKind, StoreMetrics};
+
+/// What an operation needs besides its requests.
+pub struct Call<'a> {
+    pub client: &'a Client,
+    pub identity: &'a Identity,
+    /// The home does nothing after this time on its clock.
+    pub not_after_ms: i64,
+    pub filters: &'a FilterSet,
+    /// `None` for a remote home.
+    pub verified: Option<&'a VerifiedTopics>,
+}
+
+/// The home's reply to one request. Only `Done` can have changed anything.
+pub enum Reply<R> {
+    Done(R),
+    /// Another transaction has locked the key.
+    Locked(LockHolder),
+    Rejected(RejectionKind),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LockHolder {
+    /// No SQL caller has an open transaction, so the lock is that of an instance or janitor and ends soon.
+    Service,
+    /// Possibly an application, whose transaction can stay open for any time.
+    Any,
+}
+
+/// A kind of request that is sent in batches.
+pub trait Operation: Send + Sync + 'static {
+    type Request: Send + Sync + 'static;
+    type Response: Send + 'static;
+
+    /// The name in traces.
+    const NAME: &'static str;
+    /// Whether the home handles several requests for one digest in a call, one after another.
+    const ALLOWS_EQUAL_KEYS: bool = false;
+
+    fn digest(request: &Self::Request) -> Digest;
+    fn topic(request: &Self::Request) -> &Topic;
+    /// Returns a number that only retries of this request share.
+    fn request_id(request: &Self::Request) -> i64;
+    /// Only requests of one kind share a call.
+    fn kind(request: &Self::Request) -> u32;
+    /// Returns the most work that the request can cause, in units of one new key.
+    fn size(_: &Self::Request) -> usize {
+        1
+    }
+    /// Prepares the statement, which takes a round trip once per connection.
+    fn prepare(client: &Client) -> impl Future<Output = Result<(), CallError>> + Send;
+    /// Sends one or more requests, sorted by digest, in one transaction. The replies have the same order.
+    fn call(
+        call: &Call<'_>,
+        requests: &[&Self::Request],
+    ) -> impl Future<Output = Result<CallResult<Vec<Reply<Self::Response>>>, CallError>> + Send;
+    /// Returns the response to a request if it follows from an earlier response for the same digest.
+    fn derive(_earlier: &Self::Response, _: &Self::Request) -> Option<Self::Response> {
+        None
+    }
+    /// Whether the response tells the caller that its request changed nothing.
+    fn denies_any_effect(_: &Self::Response) -> bool {
+        false
+    }
+    fn is_in_progress(_: &Self::Response) -> bool {
+        false
+    }
+    fn count(response: &Self::Response, metrics: &StoreMetrics);
+}

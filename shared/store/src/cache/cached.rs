@@ -1,0 +1,41 @@
+//! A cache entry. Only committed, completed records are cached.
+
+use std::sync::Arc;
+
+use dedup_core::{Digest, Record, RequestTerms, State, Tier};
+use uuid::Uuid;
+
+use crate::{Decision, ReadPosition, sabotage};
+
+/// A completed record, with the data needed to validate it.
+#[derive(Debug, Clone)]
+pub struct Cached {
+    /// Always `State::Done`, because an open claim can change without any cache being notified.
+    pub record: Arc<Record>,
+    /// The home's forget position when the record was read. A later forget of the key invalidates the entry.
+    pub as_of: i64,
+    /// The home that returned the record.
+    pub home_id: Uuid,
+    /// Epoch × 2,048 + Postgres timeline. A promotion or a raised epoch invalidates the entry.
+    pub incarnation: i32,
+}
+
+impl Cached {
+    /// Returns an entry if the record is completed.
+    pub fn of(record: &Arc<Record>, read_position: ReadPosition, home_id: Uuid) -> Option<Self> {
+        let cacheable = record.state == State::Done || (sabotage::is("caches-in-progress") && record.state == State::InProgress);
+        cacheable.then(|| Self { record: Arc::clone(record), as_of: read_position.as_of, home_id, incarnation: read_position.incarnation })
+    }
+
+    /// Estimates the size in memory in bytes, including the result and the cache's measured overhead.
+    pub fn weight(&self) -> u32 {
+        const ENTRY: usize = 400;
+        let result = self.record.result.as_ref().map_or(0, |r| r.weight());
+        u32::try_from(ENTRY + result).unwrap_or(u32::MAX)
+    }
+
+    /// Returns the decision for a request, unless it needs a write.
+    pub fn decide(&self, digest: Digest, terms: &RequestTerms, now_ms: i64, tier: Tier) -> Option<Decision> {
+        Decision::unchanged(digest, &self.record, terms, now_ms, tier, ReadPosition { as_of: self.as_of, incarnation: self.incarnation })
+    }
+}

@@ -1,0 +1,145 @@
+//! Decides checks and claims: route to a home, search the caches, call the home, and cache the result.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use dedup_core::{Digest, HomeId, KeepKey, Tier, Topic, TopicPolicy};
+use futures_util::future::join_all;
+
+use super::first_until::time_limits;
+use super::request::{HomeRequest, Texts, TimeLimits};
+use crate::batch::item::Wait;
+use crate::cache::cached::Cached;
+use crate::fallback::routing::{Fallback, is_unreachable};
+use crate::home::Home;
+use crate::store::{by_home, in_item_order};
+use crate::tools::trace::Traced;
+use crate::topics::retry::TopicRetry;
+use crate::{Decision, Rejection, RejectionKind, Request, Store, sabotage};
+
+type Results = Vec<Result<Decision, Rejection>>;
+
+impl Store {
+    /// Decides requests of one topic, and returns the results in order. For equal keys, use [`Self::decide_batch`].
+    pub async fn decide(&self, topic: &Topic, requests: &[&Request<'_>], deadline: Instant) -> Results {
+        let groups = by_home(requests.iter().map(|request| request.key.home()));
+        if let [(home, items)] = groups.as_slice() {
+            return self.route(*home, topic, requests, items, deadline).await;
+        }
+        in_item_order(&groups, join_all(groups.iter().map(|(home, items)| self.route(*home, topic, requests, items, deadline))).await)
+    }
+
+    /// Decides the requests at `items` in their home, or in a fallback home if the topic allows that.
+    async fn route(&self, id: HomeId, topic: &Topic, requests: &[&Request<'_>], items: &[usize], deadline: Instant) -> Results {
+        // The boxes keep these rare futures from enlarging that of every request.
+        if let Some(fallback) = self.active_fallback(id, topic) {
+            return Box::pin(self.decide_fallback_first(&fallback, topic, requests, items, deadline)).await;
+        }
+        let results = self.decide_in_home(self.homes().get(id), None, topic, requests, items, deadline).await;
+        if results.iter().any(is_unreachable) {
+            return Box::pin(self.retry_in_fallback(id, topic, requests, items, results, deadline)).await;
+        }
+        results
+    }
+
+    /// Uses the deciding home's copy of the topic, and retries if that turns out to be outdated.
+    pub(crate) async fn decide_in_home(
+        &self,
+        home: &Home,
+        fallback: Option<&Fallback<'_>>,
+        topic: &Topic,
+        requests: &[&Request<'_>],
+        items: &[usize],
+        deadline: Instant,
+    ) -> Results {
+        let mut retry = TopicRetry::new(fallback.map_or(home, |fallback| fallback.home), topic, items.len(), deadline);
+        while let Some(policy) = retry.policy().await {
+            let pending: Vec<&Request<'_>> = retry.pending.iter().map(|at| requests[items[*at]]).collect();
+            retry.record(self.decide_in_tiers(home, fallback, &policy, &pending, Wait::new(deadline, requests.len())).await);
+        }
+        retry.results
+    }
+
+    async fn decide_in_tiers(
+        &self,
+        home: &Home,
+        fallback: Option<&Fallback<'_>>,
+        policy: &Arc<TopicPolicy>,
+        requests: &[&Request<'_>],
+        wait: Wait,
+    ) -> Results {
+        let digests = self.digests(policy, requests);
+        let decide = |item: usize, cached: &Cached, now_ms, tier| cached.decide(digests[item], &requests[item].terms(), now_ms, tier);
+        let hits = self.find_cached(home, &digests, decide).await;
+
+        let mut misses = Vec::with_capacity(hits.iter().filter(|hit| hit.is_none()).count());
+        let mut known = Vec::with_capacity(requests.len());
+        for ((request, digest), hit) in requests.iter().zip(digests).zip(hits) {
+            // Only the key's home can resolve an earlier attempt that may have reached it.
+            let is_in_doubt = || home.is_in_doubt(digest, request.request.hash(self.secret())) && !sabotage::is("provisional-in-doubt");
+            known.push(match (time_limits(policy, self.secret(), request), hit) {
+                (Err(rejection), _) => Some(Err(rejection)),
+                (Ok(_), Some(decision)) => Some(Ok(decision)),
+                (Ok(_), None) if fallback.is_some() && is_in_doubt() => Some(Err(Rejection::not_applied(RejectionKind::NotHere))),
+                (Ok(limits), None) => {
+                    misses.push(self.home_request(policy, request, digest, limits, fallback));
+                    None
+                }
+            });
+        }
+        let mut decided = self.call_home(home, fallback, misses, wait).await.into_iter();
+        known.into_iter().map(|result| result.or_else(|| decided.next()).expect("each miss has a result")).collect()
+    }
+
+    async fn call_home(&self, home: &Home, fallback: Option<&Fallback<'_>>, requests: Vec<HomeRequest>, wait: Wait) -> Results {
+        if requests.is_empty() {
+            return Vec::new();
+        }
+        let deciding = fallback.map_or(home, |fallback| fallback.home);
+        let mut span = Traced::tier("home", &deciding.spec.name, requests.len());
+        let mut results = deciding.submit(&deciding.decide_queue, requests, wait).await;
+        span.answered(results.iter().flatten().count());
+        drop(span);
+        if let Some(fallback) = fallback {
+            fallback.mark_provisional(&mut results);
+        } else {
+            // An archived record lacks the fence, request id and fingerprint that a cache entry needs.
+            let rows = results.iter().flatten().filter(|decision| decision.tier != Tier::Cold);
+            self.cache_records(home, rows.map(|decision| (decision.digest, &decision.record, decision.read_position)));
+        }
+        results
+    }
+
+    fn digests(&self, policy: &TopicPolicy, requests: &[&Request<'_>]) -> Vec<Digest> {
+        let mut digests = Vec::with_capacity(requests.len());
+        for same_group in requests.chunk_by(|one, next| one.group == next.group) {
+            let mut scope = self.local().digests.of(policy, &same_group[0].group, self.secret());
+            digests.extend(same_group.iter().map(|request| scope.digest(&request.key)));
+        }
+        digests
+    }
+
+    fn home_request(
+        &self,
+        policy: &Arc<TopicPolicy>,
+        request: &Request<'_>,
+        digest: Digest,
+        limits: TimeLimits,
+        fallback: Option<&Fallback<'_>>,
+    ) -> HomeRequest {
+        let needs_texts = request.claim || policy.keep_key == KeepKey::Always || fallback.is_some();
+        let texts =
+            || Texts { group: request.group.clone().into_owned(), key: request.key.clone().into_owned(), owner: request.owner.clone() };
+        HomeRequest {
+            digest,
+            topic: Arc::clone(policy),
+            request_hash: request.request.hash(self.secret()),
+            fingerprint: request.fingerprint,
+            window: request.window.unwrap_or(policy.window),
+            lease_ms: request.claim.then(|| request.lease_ms.unwrap_or(policy.lease_ms)),
+            limits,
+            texts: needs_texts.then(|| Box::new(texts())),
+            key_home: fallback.map(|fallback| Arc::clone(&fallback.key_home)),
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! The result of a check or claim.
+
+use std::sync::Arc;
+
+use dedup_core::{Digest, HomeId, Judgement, Record, RequestTerms, Tier, Verdict, judge};
+
+/// A verdict and the record behind it.
+#[derive(Debug, Clone)]
+pub struct Decision {
+    /// The verdict.
+    pub verdict: Verdict,
+    /// Whether the same request id was granted before.
+    pub replayed: bool,
+    /// The tier that decided.
+    pub tier: Tier,
+    /// The committed record.
+    pub record: Arc<Record>,
+    /// Whether both the request and an earlier record had a fingerprint.
+    pub fingerprint_checked: bool,
+    /// Set after a takeover, and if the key is exhausted or in doubt.
+    pub previous: Option<Box<Previous>>,
+    /// The owner of a claim in progress.
+    pub owner: Option<Box<str>>,
+    /// The home's time of the decision, or an upper bound if a cache decided.
+    pub at_ms: i64,
+    /// When the record was read.
+    pub read_position: ReadPosition,
+    /// The key's digest.
+    pub digest: Digest,
+    /// With `outside_window`: until when the key could have been first.
+    pub first_until_ms: Option<i64>,
+    /// The fallback home that decided, if any.
+    pub decided_in: Option<HomeId>,
+}
+
+/// An earlier attempt at a key.
+#[derive(Debug, Clone, PartialEq, Eq, serde::Deserialize)]
+pub struct Previous {
+    /// Its number.
+    pub attempt: i32,
+    /// `lapsed` or `released`.
+    pub ended: String,
+    /// Its owner.
+    pub owner: Option<String>,
+    /// The note of its release or last extension.
+    pub note: Option<String>,
+    /// When it ended, in the home's time.
+    #[serde(rename = "at")]
+    pub at_ms: i64,
+}
+
+/// The point in a home's history at which a record was read. Caches use it to detect later forgets and failovers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ReadPosition {
+    /// The position in the forget log, read no later than the record.
+    pub as_of: i64,
+    /// The epoch and the Postgres timeline in one number.
+    pub incarnation: i32,
+}
+
+impl Decision {
+    pub(crate) fn new(verdict: Verdict, digest: Digest, record: Arc<Record>, at_ms: i64, read_position: ReadPosition) -> Self {
+        Self {
+            verdict,
+            replayed: false,
+            tier: Tier::Warm,
+            record,
+            fingerprint_checked: false,
+            previous: None,
+            owner: None,
+            at_ms,
+            read_position,
+            digest,
+            first_until_ms: None,
+            decided_in: None,
+        }
+    }
+
+    /// Returns the decision for a request over an existing record, or `None` if the record would have to change.
+    pub(crate) fn unchanged(
+        digest: Digest,
+        record: &Arc<Record>,
+        terms: &RequestTerms,
+        at_ms: i64,
+        tier: Tier,
+        read_position: ReadPosition,
+    ) -> Option<Self> {
+        let verdict = match judge(record, terms, at_ms) {
+            Judgement::Mismatch => Verdict::Mismatch,
+            Judgement::Again => Verdict::First,
+            Judgement::Duplicate => Verdict::Duplicate,
+            Judgement::InProgress => Verdict::InProgress,
+            Judgement::InDoubt => Verdict::InDoubt,
+            Judgement::Exhausted => Verdict::Exhausted,
+            Judgement::FirstAfterWindow | Judgement::FirstAfterRelease | Judgement::TakeOver | Judgement::Renew => return None,
+        };
+        Some(Self {
+            replayed: verdict == Verdict::First,
+            tier,
+            fingerprint_checked: record.fingerprint.is_some() && terms.fingerprint.is_some(),
+            ..Self::new(verdict, digest, Arc::clone(record), at_ms, read_position)
+        })
+    }
+}

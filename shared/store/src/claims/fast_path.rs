@@ -1,0 +1,178 @@
+//! The usual calls to a nearby home: `functions/api/fast_path.sql`.
+//!
+//! Each applies all of its requests or none. `None` means that the general call must follow. A remote home always gets the general
+//! call, so that it never costs a second round trip.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::SystemTime;
+
+use dedup_core::{Fence, Fingerprint, KeepKey, Outcome, Topic, TopicPolicy, Window, decode_time};
+use tokio_postgres::types::ToSql;
+use tokio_postgres::{Error, Row};
+use uuid::Uuid;
+
+use super::finish_call::FinishRequest;
+use super::request::HomeRequest;
+use super::response_rows::sparse;
+use crate::batch::operation::{Call, Reply};
+use crate::home::filter_set::FilterHits;
+use crate::postgres::calls::rows::record;
+use crate::postgres::calls::{not_ours, one, unreadable};
+use crate::postgres::{CallError, CallResult, Identity};
+use crate::{Decision, FinishOp, FinishOutcome, ReadPosition};
+
+const DECIDE_NEW: &str =
+    "SELECT dedup.decide_new_v1($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16) /* dedup: decide */";
+const FINISH_OPEN: &str = "SELECT dedup.finish_open_v1($1, $2, $3, $4, $5, $6) /* dedup: finish */";
+/// A fence is the incarnation followed by a counter.
+const FENCE_COUNTER_BITS: u32 = 44;
+
+type Replies<R> = Result<Option<CallResult<Vec<Reply<R>>>>, CallError>;
+
+/// What a general call has verified. It holds as long as the same server has the same version.
+#[derive(Clone)]
+struct Verified {
+    version: Uuid,
+    server_start: SystemTime,
+    identity: Identity,
+    incarnation: i32,
+    policy: Arc<TopicPolicy>,
+    topic_id: i32,
+    /// The home knows that records of the topic may live until this time.
+    used_until_ms: i64,
+    /// Whether that call had only new keys. A duplicate would waste the fast path's insert.
+    expects_new_keys: bool,
+}
+
+/// The verified state of one home, by topic.
+#[derive(Default)]
+pub struct VerifiedTopics(Mutex<HashMap<Topic, Verified>>);
+
+impl VerifiedTopics {
+    fn lock(&self) -> MutexGuard<'_, HashMap<Topic, Verified>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Remembers the last row of a successful `dedup.decide_v3`, whose first request was `first`.
+pub fn remember(call: &Call<'_>, row: &Row, first: &HomeRequest, all_were_new: bool) -> Result<(), Error> {
+    let (Some(topics), Some(version), None) = (call.verified, row.try_get("version")?, &first.key_home) else { return Ok(()) };
+    let used_until_ms = row.try_get::<_, Option<i64>>("used_until")?.unwrap_or(0);
+    let verified = Verified {
+        version,
+        server_start: row.try_get("server_start")?,
+        identity: call.identity.clone(),
+        incarnation: row.try_get("incarnation")?,
+        policy: Arc::clone(&first.topic),
+        topic_id: row.try_get("topic_id")?,
+        used_until_ms,
+        expects_new_keys: all_were_new && row.try_get::<_, i64>("home_ms")? < last_grant_ms(used_until_ms, first.window),
+    };
+    topics.lock().insert(first.topic.topic.clone(), verified);
+    Ok(())
+}
+
+/// Returns the last time at which a grant needs no new row in `dedup.topic_use`.
+fn last_grant_ms(used_until_ms: i64, window: Window) -> i64 {
+    if used_until_ms == i64::MAX { i64::MAX } else { used_until_ms - window.to_stored() }
+}
+
+fn verified(call: &Call<'_>, topic: &Topic) -> Option<Verified> {
+    call.verified?.lock().get(topic).filter(|verified| verified.identity == *call.identity).cloned()
+}
+
+/// Grants requests that have the same topic, window and lease, if all their keys are new.
+pub async fn decide(call: &Call<'_>, requests: &[&HomeRequest], hits: &FilterHits<'_>) -> Replies<Decision> {
+    let first = requests[0];
+    let Some(verified) = verified(call, &first.topic.topic).filter(|verified| verified.expects_new_keys) else { return Ok(None) };
+    let is_usual = |request: &&HomeRequest| {
+        (&request.topic.topic, request.topic.revision) == (&verified.policy.topic, verified.policy.revision)
+            && (request.window, request.lease_ms, request.limits.keep_until_ms) == (first.window, first.lease_ms, None)
+            && request.key_home.is_none()
+    };
+    if !requests.iter().all(is_usual) {
+        return Ok(None);
+    }
+    let deadlines = requests.iter().filter_map(|request| Some(request.limits.first_until_ms?.saturating_sub(1)));
+    let not_after_ms = deadlines.fold(call.not_after_ms.min(last_grant_ms(verified.used_until_ms, first.window)), i64::min);
+    let keeps_keys = verified.policy.keep_key != KeepKey::Never;
+    let params: [&(dyn ToSql + Sync); 16] = [
+        &verified.version,
+        &verified.server_start,
+        &not_after_ms,
+        &(i64::from(verified.incarnation) << FENCE_COUNTER_BITS),
+        &verified.topic_id,
+        &first.window.to_stored(),
+        &first.lease_ms,
+        &hits.filters,
+        &sparse(&hits.items.iter().collect::<Vec<_>>(), |item| Some(requests[*item].digest.0)),
+        &(!hits.locations.is_empty()).then_some(&hits.locations),
+        &requests.iter().map(|r| r.digest.0).collect::<Vec<_>>(),
+        &requests.iter().map(|r| r.request_hash.get()).collect::<Vec<_>>(),
+        &requests.iter().map(|r| Fingerprint::to_stored(r.fingerprint)).collect::<Vec<_>>(),
+        &sparse(requests, |r| Some(r.texts.as_ref()?.group.as_str())),
+        &sparse(requests, |r| Some(r.texts.as_ref().filter(|_| keeps_keys)?.key.as_str())),
+        &sparse(requests, |r| r.texts.as_ref()?.owner.as_deref()),
+    ];
+    send(call, &verified, DECIDE_NEW, &params, |fences, now_ms, origin_ms, position| {
+        call.filters.count_new_keys(requests.len(), hits.items.len());
+        requests
+            .iter()
+            .zip(fences)
+            .map(|(request, fence)| Reply::Done(request.granted(Fence(*fence), now_ms, origin_ms, position)))
+            .collect()
+    })
+    .await
+}
+
+/// Completes claims of one topic as succeeded, if all are open and none has a result.
+pub async fn finish(call: &Call<'_>, requests: &[&FinishRequest]) -> Replies<FinishOutcome> {
+    let topic = &requests[0].token.topic;
+    let is_usual = |request: &&FinishRequest| {
+        matches!(request.op, FinishOp::Complete { outcome: Outcome::Succeeded, result: None, result_hash: None })
+            && request.token.topic == *topic
+            && request.token.decided_in.is_none()
+    };
+    let Some(verified) = verified(call, topic).filter(|_| requests.iter().all(is_usual)) else { return Ok(None) };
+    let params: [&(dyn ToSql + Sync); 6] = [
+        &verified.version,
+        &verified.server_start,
+        &call.not_after_ms,
+        &requests.iter().map(|r| r.token.digest.0).collect::<Vec<_>>(),
+        &requests.iter().map(|r| r.token.fence.0).collect::<Vec<_>>(),
+        &(verified.policy.keep_key == KeepKey::Always),
+    ];
+    send(call, &verified, FINISH_OPEN, &params, |columns, at_ms, origin_ms, read_position| {
+        let mut rows = columns.as_chunks().0.to_vec();
+        rows.sort_unstable();
+        let reply = |(request, [_, request_hash, fingerprint, first_seen, expires, meta]): (&&FinishRequest, [i64; 6])| {
+            let [fingerprint, first_seen, expires, meta] = [fingerprint, first_seen, expires, meta].map(|value| i32::try_from(value).ok());
+            let (first_seen, expires) = (decode_time(origin_ms, first_seen?), decode_time(origin_ms, expires?));
+            let record = Arc::new(record(request.token.fence.0, request_hash, fingerprint?, first_seen, expires, at_ms, meta?, None)?);
+            Some(Reply::Done(FinishOutcome::Applied { record, replayed: false, at_ms, read_position, bounded: false }))
+        };
+        requests.iter().zip(rows).map_while(reply).collect()
+    })
+    .await
+}
+
+/// `read` gets the call's data, the home's time, the segment's origin and the read position.
+async fn send<R>(
+    call: &Call<'_>,
+    verified: &Verified,
+    sql: &str,
+    params: &[&(dyn ToSql + Sync)],
+    read: impl FnOnce(&[i64], i64, i64, ReadPosition) -> Vec<Reply<R>>,
+) -> Replies<R> {
+    let Some(values) = one(call.client, sql, params).await?.try_get::<_, Option<Vec<i64>>>(0).map_err(unreadable)? else {
+        if let Some(topics) = call.verified {
+            topics.lock().remove(&verified.policy.topic);
+        }
+        return Ok(None);
+    };
+    let (&[home_ms, origin_ms, as_of], data) = values.split_first_chunk().ok_or_else(not_ours)?;
+    let incarnation = verified.incarnation;
+    let replies = read(data, home_ms, origin_ms, ReadPosition { as_of, incarnation });
+    Ok(Some(CallResult { value: Some(replies), status: "ok".into(), as_of, incarnation, home_ms }))
+}

@@ -1,0 +1,116 @@
+//! Completes, releases and extends claims.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use dedup_core::{ClaimToken, HomeId, Outcome, Record, StoredResult};
+use futures_util::future::join_all;
+
+use super::finish_call::FinishRequest;
+use crate::batch::item::Wait;
+use crate::store::{by_home, in_item_order};
+use crate::tools::trace::Traced;
+use crate::{ReadPosition, Rejection, Store};
+
+/// The lease of an extension that names none, if the topic is unknown.
+const DEFAULT_LEASE_MS: i64 = 30_000;
+
+/// An operation on a claim.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum FinishOp {
+    /// Marks the key as done.
+    Complete {
+        /// Whether the work succeeded.
+        outcome: Outcome,
+        /// The result that duplicates receive.
+        result: Option<Arc<StoredResult>>,
+        /// [`StoredResult::hash`] of the whole result, even if its body is too large to keep.
+        result_hash: Option<uuid::Uuid>,
+    },
+    /// Makes the key available again.
+    Release {
+        /// A note for the next owner.
+        note: Option<String>,
+    },
+    /// Extends the lease.
+    Extend {
+        /// Counted from now. The default is the topic's lease.
+        lease_ms: Option<i64>,
+        /// A note for the next owner.
+        note: Option<String>,
+    },
+}
+
+/// The outcome of a [`FinishOp`].
+#[derive(Debug, Clone)]
+pub enum FinishOutcome {
+    /// The operation succeeded.
+    Applied {
+        /// The record afterwards.
+        record: Arc<Record>,
+        /// Whether an identical call had already succeeded.
+        replayed: bool,
+        /// The home's time.
+        at_ms: i64,
+        /// When the record was read.
+        read_position: ReadPosition,
+        /// Whether the result expires at a time that `record` lacks, so that it must not be cached.
+        bounded: bool,
+    },
+    /// The claim was completed with another outcome or result.
+    AlreadyCompleted {
+        /// The current record.
+        record: Arc<Record>,
+    },
+    /// The fence is not the current one, and nothing changed.
+    LeaseLost {
+        /// The current record, if any.
+        record: Option<Arc<Record>>,
+        /// Whether an operator forgot the key.
+        forgotten: bool,
+        /// The conflict that a provisional grant lost.
+        conflict: Option<i64>,
+    },
+}
+
+type Results = Vec<Result<FinishOutcome, Rejection>>;
+
+impl Store {
+    /// Applies the operations, and returns the results in order. Those for the same key run one after another.
+    pub async fn finish(&self, operations: Vec<(ClaimToken, FinishOp)>, deadline: Instant) -> Results {
+        if operations.iter().any(|(token, _)| token.decided_in.is_some()) {
+            return Box::pin(self.finish_provisional(operations, deadline)).await;
+        }
+        self.finish_with_successors(operations, deadline).await
+    }
+
+    /// Sends each operation to the home that granted its claim.
+    pub(super) async fn finish_by_home(&self, operations: &[(ClaimToken, FinishOp)], deadline: Instant) -> Results {
+        let groups = by_home(operations.iter().map(|(token, _)| token.decided_in.unwrap_or(token.home)));
+        in_item_order(&groups, join_all(groups.iter().map(|(home, items)| self.finish_in_home(*home, operations, items, deadline))).await)
+    }
+
+    async fn finish_in_home(&self, id: HomeId, operations: &[(ClaimToken, FinishOp)], items: &[usize], deadline: Instant) -> Results {
+        let home = self.homes().get(id);
+        let request = |item: &usize| {
+            let (token, mut op) = operations[*item].clone();
+            if let FinishOp::Extend { lease_ms, .. } = &mut op {
+                lease_ms.get_or_insert_with(|| home.topic(&token.topic).map_or(DEFAULT_LEASE_MS, |copy| copy.policy.lease_ms));
+            }
+            FinishRequest { token, op }
+        };
+        let mut span = Traced::tier("home", &home.spec.name, items.len());
+        let results = home.submit(&home.finish_queue, items.iter().map(request).collect(), Wait::new(deadline, operations.len())).await;
+        span.answered(results.iter().flatten().count());
+        drop(span);
+        let records = items.iter().map(|item| &operations[*item].0).zip(&results).filter_map(|(token, result)| match result {
+            // A fallback home's record is provisional.
+            Ok(FinishOutcome::Applied { record, read_position, bounded: false, .. }) if token.decided_in.is_none() => {
+                Some((token.digest, record, *read_position))
+            }
+            _ => None,
+        });
+        self.cache_records(home, records);
+        results
+    }
+}

@@ -1,0 +1,147 @@
+//! The SQL call for completions, releases and extensions: `dedup.finish_v2` in `functions/api/instances.sql`.
+
+use std::sync::Arc;
+
+use deadpool_postgres::Client;
+use dedup_core::{ClaimToken, Digest, Outcome, StoredResult, Topic};
+use tokio_postgres::types::ToSql;
+use tokio_postgres::{Error, Row};
+
+use super::fast_path;
+use super::response_rows::{query, read_record, sparse};
+use crate::batch::operation::{Call, LockHolder, Operation, Reply};
+use crate::postgres::calls::{prepare, unreadable};
+use crate::postgres::{CallError, CallResult};
+use crate::{FinishOp, FinishOutcome, ReadPosition, RejectionKind, StoreMetrics};
+
+macro_rules! statement {
+    ($function:literal) => {
+        concat!(
+            "SELECT * FROM unnest(",
+            $function,
+            "($1, $2, $3, $4, ARRAY(SELECT (
+                unnest($5::uuid[]), unnest($6::bigint[]), unnest($7::boolean[]), unnest($8::text[]), unnest($9::text[]),
+                unnest($10::bigint[]), unnest($11::text[]), unnest($12::uuid[]), unnest($13::int[]), unnest($14::boolean[]),
+                unnest($15::text[]), unnest($16::text[]), unnest($17::bytea[]))::dedup.finish_request))) /* dedup: finish */"
+        )
+    };
+}
+const FINISH: &str = statement!("dedup.finish_v2");
+const FALLBACK_FINISH: &str = statement!("dedup.fallback_finish_v1");
+
+pub struct FinishRequest {
+    pub token: ClaimToken,
+    /// An extension has its lease set.
+    pub op: FinishOp,
+}
+
+impl FinishRequest {
+    /// Returns a two-bit code for the operation, and its name in SQL.
+    fn operation(&self) -> (u32, &'static str) {
+        match self.op {
+            FinishOp::Complete { .. } => (0, "complete"),
+            FinishOp::Release { .. } => (1, "release"),
+            FinishOp::Extend { .. } => (2, "extend"),
+        }
+    }
+
+    fn result(&self) -> Option<&Arc<StoredResult>> {
+        if let FinishOp::Complete { result, .. } = &self.op { result.as_ref() } else { None }
+    }
+
+    fn note(&self) -> Option<&str> {
+        if let FinishOp::Release { note } | FinishOp::Extend { note, .. } = &self.op { note.as_deref() } else { None }
+    }
+}
+
+pub struct Finish;
+
+impl Operation for Finish {
+    type Request = FinishRequest;
+    type Response = FinishOutcome;
+
+    const NAME: &'static str = "finish";
+
+    fn digest(request: &FinishRequest) -> Digest {
+        request.token.digest
+    }
+
+    fn topic(request: &FinishRequest) -> &Topic {
+        &request.token.topic
+    }
+
+    fn request_id(request: &FinishRequest) -> i64 {
+        (request.token.fence.0 << 2) | i64::from(request.operation().0)
+    }
+
+    fn kind(request: &FinishRequest) -> u32 {
+        (u32::from(request.token.decided_in.is_some()) << 2) | request.operation().0
+    }
+
+    async fn prepare(client: &Client) -> Result<(), CallError> {
+        prepare(client, FINISH).await.map(drop)
+    }
+
+    async fn call(call: &Call<'_>, requests: &[&FinishRequest]) -> Result<CallResult<Vec<Reply<FinishOutcome>>>, CallError> {
+        if let Some(result) = fast_path::finish(call, requests).await? {
+            return Ok(result);
+        }
+        let first = requests[0];
+        let params: [&(dyn ToSql + Sync); 17] = [
+            &call.identity.home_id,
+            &call.identity.secret_id.as_slice(),
+            &call.not_after_ms,
+            &first.operation().1,
+            &requests.iter().map(|r| r.token.digest.0).collect::<Vec<_>>(),
+            &requests.iter().map(|r| r.token.fence.0).collect::<Vec<_>>(),
+            &requests.iter().map(|r| matches!(r.op, FinishOp::Complete { outcome: Outcome::Failed, .. })).collect::<Vec<_>>(),
+            &requests.iter().map(|r| r.token.topic.as_str()).collect::<Vec<_>>(),
+            &sparse(requests, |r| Some(r.token.group.as_ref()?.as_str())),
+            &sparse(requests, |r| if let FinishOp::Extend { lease_ms, .. } = r.op { lease_ms } else { None }),
+            &sparse(requests, FinishRequest::note),
+            &sparse(requests, |r| if let FinishOp::Complete { result_hash, .. } = r.op { result_hash } else { None }),
+            &sparse(requests, |r| r.result()?.status.map(i32::from)),
+            &sparse(requests, |r| Some(r.result()?.omitted)),
+            &sparse(requests, |r| r.result()?.media_type.as_deref()),
+            &sparse(requests, |r| Some(r.result()?.headers.as_str())),
+            &sparse(requests, |r| r.result().filter(|result| !result.omitted)?.body.as_deref()),
+        ];
+        let sql = if first.token.decided_in.is_some() { FALLBACK_FINISH } else { FINISH };
+        let (last, rows) = query(call.client, sql, &params, requests.len()).await?;
+        let replies =
+            |position| requests.iter().zip(&rows).map_while(|(request, row)| Some(read_reply(row.as_ref()?, request, position))).collect();
+        CallResult::read(&last, replies).map_err(unreadable)
+    }
+
+    fn denies_any_effect(outcome: &FinishOutcome) -> bool {
+        matches!(outcome, FinishOutcome::LeaseLost { .. })
+    }
+
+    fn count(outcome: &FinishOutcome, metrics: &StoreMetrics) {
+        if matches!(outcome, FinishOutcome::LeaseLost { .. }) {
+            metrics.lease_lost();
+        }
+    }
+}
+
+fn read_reply(row: &Row, request: &FinishRequest, read_position: ReadPosition) -> Result<Reply<FinishOutcome>, Error> {
+    let (status, result_kept): (&str, Option<&str>) = (row.try_get("status")?, row.try_get("result_kept")?);
+    // A successful completion has stored the request's own result, so the home does not send it back.
+    let record = read_record(row, request.result().filter(|_| result_kept != Some("no")).cloned())?;
+    Ok(match (status, record) {
+        ("done" | "released" | "extended" | "replayed", Some(record)) => Reply::Done(FinishOutcome::Applied {
+            record,
+            replayed: status == "replayed",
+            at_ms: row.try_get("at_ms")?,
+            read_position,
+            bounded: result_kept == Some("limited"),
+        }),
+        ("already-completed", Some(record)) => Reply::Done(FinishOutcome::AlreadyCompleted { record }),
+        ("lease-lost" | "forgotten", record) => {
+            Reply::Done(FinishOutcome::LeaseLost { record, forgotten: status == "forgotten", conflict: None })
+        }
+        ("elsewhere", _) => Reply::Rejected(RejectionKind::NotHere),
+        ("contended", _) => Reply::Locked(LockHolder::Service),
+        _ => Reply::Locked(LockHolder::Any),
+    })
+}

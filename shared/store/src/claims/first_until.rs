@@ -1,0 +1,23 @@
+//! Until when a key without a record can be `first`.
+
+use dedup_core::{IssuedKeys, Keys, Secret, TopicPolicy, Window};
+
+use super::request::TimeLimits;
+use crate::{Rejection, RejectionKind, Request};
+
+/// A message older than the window may have been processed, and its record may have expired. An issued key has its own expiry,
+/// and its record is kept until then. Fails if the topic requires issued keys and this is none.
+pub fn time_limits(policy: &TopicPolicy, secret: &Secret, request: &Request<'_>) -> Result<TimeLimits, Rejection> {
+    let too_old_ms = request.sent_at_ms.and_then(|sent| match request.window.unwrap_or_else(|| policy.window_since(sent)) {
+        Window::Ms(ms) => Some(sent.saturating_add(ms)),
+        Window::Forever => None,
+    });
+    if policy.policies.keys == Keys::Any {
+        return Ok(TimeLimits { first_until_ms: too_old_ms, keep_until_ms: None });
+    }
+    let key = request.key.as_str();
+    let prefix = key.split_once(':').map_or("", |(prefix, _)| prefix);
+    let expiry_ms = IssuedKeys::new(secret, &policy.topic, policy.generation, prefix).expiry(key);
+    let expiry_ms = expiry_ms.ok_or(Rejection::not_applied(RejectionKind::KeyNotIssued))?;
+    Ok(TimeLimits { first_until_ms: Some(too_old_ms.unwrap_or(expiry_ms).min(expiry_ms)), keep_until_ms: Some(expiry_ms) })
+}

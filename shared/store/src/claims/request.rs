@@ -1,0 +1,149 @@
+//! A check or claim, as the caller sent it and as its home receives it.
+
+use std::sync::Arc;
+
+use dedup_core::{
+    Digest, Fence, Fingerprint, Group, HomeId, Key, Outcome, Record, RequestHash, RequestId, RequestTerms, Rules, Secret, State,
+    TopicPolicy, Verdict, Window, decode_time, encode_time,
+};
+
+use crate::{Decision, ReadPosition};
+
+/// A parsed check or claim.
+#[derive(Debug, Clone)]
+pub struct Request<'a> {
+    /// Whether it is a claim rather than a check.
+    pub claim: bool,
+    /// The consumer group.
+    pub group: Group<'a>,
+    /// The key, which names its home.
+    pub key: Key<'a>,
+    /// The request id.
+    pub request: RequestIdentity,
+    /// The fingerprint of the payload.
+    pub fingerprint: Option<Fingerprint>,
+    /// Replaces the topic's window.
+    pub window: Option<Window>,
+    /// Replaces the topic's lease.
+    pub lease_ms: Option<i64>,
+    /// The name of the claiming worker.
+    pub owner: Option<String>,
+    /// When the message was sent, by its producer's clock.
+    pub sent_at_ms: Option<i64>,
+}
+
+impl Request<'_> {
+    /// Returns a copy that can outlive the HTTP request.
+    #[must_use]
+    pub fn to_owned(&self) -> Request<'static> {
+        Request {
+            group: self.group.clone().into_owned(),
+            key: self.key.clone().into_owned(),
+            owner: self.owner.clone(),
+            request: self.request.clone(),
+            ..*self
+        }
+    }
+
+    /// Returns the inputs of a verdict. The topic's rules are left out, because none applies to a completed record.
+    pub fn terms(&self) -> RequestTerms {
+        // A generated id cannot match a stored one.
+        let request = if let RequestIdentity::Given(_, hash) = self.request { Some(hash) } else { None };
+        RequestTerms { claim: self.claim, request, fingerprint: self.fingerprint, rules: Rules::default() }
+    }
+}
+
+/// A request id and its source.
+#[derive(Debug, Clone)]
+pub enum RequestIdentity {
+    /// Sent by the caller.
+    Given(RequestId, RequestHash),
+    /// A random number from the service. It is formatted and hashed only when needed.
+    Made(u128),
+}
+
+impl RequestIdentity {
+    /// Returns the hash that a record stores.
+    pub fn hash(&self, secret: &Secret) -> RequestHash {
+        match self {
+            Self::Given(_, hash) => *hash,
+            Self::Made(number) => RequestId::made(*number).hash(secret),
+        }
+    }
+
+    /// Returns the id as text.
+    pub fn text(&self) -> RequestId {
+        match self {
+            Self::Given(id, _) => id.clone(),
+            Self::Made(number) => RequestId::made(*number),
+        }
+    }
+}
+
+/// A request that missed the caches, with its topic's settings applied. It is `dedup.request` in SQL.
+#[derive(Debug)]
+pub struct HomeRequest {
+    pub digest: Digest,
+    /// The copy that supplied the settings. The home verifies its revision.
+    pub topic: Arc<TopicPolicy>,
+    pub request_hash: RequestHash,
+    pub fingerprint: Option<Fingerprint>,
+    pub window: Window,
+    /// `None` for a check.
+    pub lease_ms: Option<i64>,
+    pub limits: TimeLimits,
+    pub texts: Option<Box<Texts>>,
+    /// Set if the request goes to a fallback home.
+    pub key_home: Option<Arc<KeyHome>>,
+}
+
+/// Limits in the home's time.
+#[derive(Debug, Clone, Copy)]
+pub struct TimeLimits {
+    /// A key without a record is granted only before this time.
+    pub first_until_ms: Option<i64>,
+    /// The record does not expire before this time.
+    pub keep_until_ms: Option<i64>,
+}
+
+/// The readable parts of a request, for listing claims.
+#[derive(Debug)]
+pub struct Texts {
+    pub group: Group<'static>,
+    pub key: Key<'static>,
+    pub owner: Option<String>,
+}
+
+/// The home that a fallback home decides for.
+#[derive(Debug)]
+pub struct KeyHome {
+    pub id: HomeId,
+    pub name: String,
+}
+
+impl HomeRequest {
+    pub fn terms(&self) -> RequestTerms {
+        let (claim, request) = (self.lease_ms.is_some(), Some(self.request_hash));
+        RequestTerms { claim, request, fingerprint: self.fingerprint, rules: self.topic.rules() }
+    }
+
+    /// Returns the decision for a new key, with the record that the home stored (see `dedup.granted_fact`).
+    pub fn granted(&self, fence: Fence, now_ms: i64, origin_ms: i64, read_position: ReadPosition) -> Decision {
+        let as_stored = |time_ms| decode_time(origin_ms, encode_time(origin_ms, time_ms));
+        let expires_ms = now_ms.saturating_add(self.window.to_stored()).max(self.limits.keep_until_ms.unwrap_or(i64::MIN));
+        let record = Record {
+            fence,
+            request: Some(self.request_hash),
+            fingerprint: self.fingerprint,
+            state: if self.lease_ms.is_some() { State::InProgress } else { State::Done },
+            outcome: Outcome::Succeeded,
+            one_shot: self.lease_ms.is_none(),
+            attempt: 1,
+            first_seen_ms: now_ms,
+            expires_ms: as_stored(expires_ms),
+            ends_ms: as_stored(expires_ms.min(now_ms + self.lease_ms.unwrap_or(0))),
+            result: None,
+        };
+        Decision::new(Verdict::First, self.digest, Arc::new(record), now_ms, read_position)
+    }
+}

@@ -1,0 +1,42 @@
+//! The parts that `dedup.decide_v3` and `dedup.finish_v2` have in common.
+
+use std::sync::Arc;
+
+use deadpool_postgres::Client;
+use dedup_core::{Record, StoredResult};
+use tokio_postgres::types::ToSql;
+use tokio_postgres::{Error, Row};
+
+use crate::postgres::calls::rows::record;
+use crate::postgres::calls::{confirmed, not_ours, prepare, unreadable};
+use crate::postgres::{CallError, classify};
+
+/// Returns an optional argument as an array. It is null if no request has a value, and `unnest` then supplies the nulls.
+pub fn sparse<'a, R, T>(requests: &[&'a R], value: impl Fn(&'a R) -> Option<T>) -> Option<Vec<Option<T>>> {
+    requests.iter().any(|request| value(request).is_some()).then(|| requests.iter().map(|request| value(request)).collect())
+}
+
+/// Runs a call. Returns the row that describes the call, and the row of each request if it has one.
+pub async fn query(
+    client: &Client,
+    sql: &str,
+    params: &[&(dyn ToSql + Sync)],
+    requests: usize,
+) -> Result<(Row, Vec<Option<Row>>), CallError> {
+    let mut rows = client.query(&prepare(client, sql).await?, params).await.map_err(classify)?;
+    let call = confirmed(rows.pop().ok_or_else(not_ours)?)?;
+    let mut items = vec![None; requests];
+    for row in rows {
+        let item: i32 = row.try_get("item").map_err(unreadable)?;
+        *usize::try_from(item - 1).ok().and_then(|at| items.get_mut(at)).ok_or_else(not_ours)? = Some(row);
+    }
+    Ok((call, items))
+}
+
+/// Returns the record of a request's row, if it has one.
+pub fn read_record(row: &Row, result: Option<Arc<StoredResult>>) -> Result<Option<Arc<Record>>, Error> {
+    let Some(fence) = row.try_get("fence")? else { return Ok(None) };
+    let (request_hash, fingerprint) = (row.try_get("request_hash")?, row.try_get("fingerprint")?);
+    let (first_seen, expires, ends) = (row.try_get("first_seen")?, row.try_get("expires")?, row.try_get("ends")?);
+    Ok(record(fence, request_hash, fingerprint, first_seen, expires, ends, row.try_get("meta")?, result).map(Arc::new))
+}

@@ -1,0 +1,176 @@
+//! Events of state machines. What an event did is a fact as a done record is, and cached with it; what an entity is, is asked of its home alone.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Instant;
+
+use dedup_core::{Digest, EventVerdict, Fingerprint, Group, Judgement, Key, Record, RequestTerms, Rules, Tier, Topic, TopicPolicy, judge};
+use futures_util::future::join_all;
+
+use crate::batch::item::Wait;
+use crate::cache::cached::Cached;
+use crate::home::Home;
+use crate::machines::types::{CachedEvent, Entity, EntityEvents, Event, EventAnswer, EventQuery};
+use crate::store::{Store, by_home};
+use crate::tools::trace::Traced;
+use crate::topics::retry::{TopicRetry, home_topic};
+use crate::{ReadPosition, Rejection, RejectionKind};
+
+/// No entity has this version.
+const NO_VERSION: i64 = -1;
+
+impl Store {
+    /// Applies events of one machine; answers in their order. Those of one entity that its home is asked for are applied in their order, all or none.
+    pub async fn apply(&self, machine: &Topic, queries: &[EventQuery<'_>], deadline: Instant) -> Vec<Result<EventAnswer, Rejection>> {
+        let homes = by_home(queries.iter().map(|query| query.entity.home()));
+        let wait = Wait::new(deadline, queries.len());
+        let asked = homes.iter().map(|(id, items)| {
+            let queries: Vec<&EventQuery<'_>> = items.iter().map(|i| &queries[*i]).collect();
+            async move {
+                let home = self.inner.homes.get(*id);
+                let mut following = TopicRetry::new(home, machine, queries.len(), deadline);
+                while let Some(policy) = following.policy().await {
+                    let asks: Vec<&EventQuery<'_>> = following.pending.iter().map(|at| queries[*at]).collect();
+                    following.record(self.apply_at(home, &policy, &asks, wait).await);
+                }
+                following.results
+            }
+        });
+        let mut answers: Vec<Option<Result<EventAnswer, Rejection>>> = queries.iter().map(|_| None).collect();
+        for ((_, items), found) in homes.iter().zip(join_all(asked).await) {
+            for (i, answer) in items.iter().zip(found) {
+                answers[*i] = Some(answer);
+            }
+        }
+        answers.into_iter().map(|a| a.unwrap_or(Err(Rejection::not_applied(RejectionKind::StoreUnavailable)))).collect()
+    }
+
+    async fn apply_at(
+        &self,
+        home: &Arc<Home>,
+        policy: &Arc<TopicPolicy>,
+        queries: &[&EventQuery<'_>],
+        wait: Wait,
+    ) -> Vec<Result<EventAnswer, Rejection>> {
+        let secret = &self.inner.secret;
+        let scope = policy.scope(secret, &Group::default());
+        let is_known = |event: &str| policy.policies.machine.as_ref().is_none_or(|machine| machine.knows(event));
+        let events: Vec<Event> = queries
+            .iter()
+            .map(|query| Event {
+                record: scope.event(&query.entity, query.event_id, query.request.text().as_str()),
+                event: query.event.to_owned(),
+                event_id: query.event_id.map(str::to_owned),
+                request: query.request.hash(secret),
+                fingerprint: Fingerprint::parse(query.event, secret).expect("names of events are short and printable"),
+                occurred_ms: query.occurred_ms,
+                // What the machine does not know (any more) may have been told before: that is asked, and nothing new is taken in.
+                expected_version: if is_known(query.event) { query.expected_version } else { Some(NO_VERSION) },
+                lease_ms: query.lease_ms,
+                owner: query.owner.map(str::to_owned),
+            })
+            .collect();
+        let mut answers: Vec<Option<Result<EventAnswer, Rejection>>> =
+            self.remembered(home, &events).await.into_iter().map(|a| a.map(Ok)).collect();
+
+        // Events of one entity stand together, in their order.
+        let mut asks: Vec<EntityEvents> = Vec::new();
+        let mut places: Vec<Vec<usize>> = Vec::new();
+        let mut at = HashMap::new();
+        for (i, event) in events.into_iter().enumerate().filter(|(i, _)| answers[*i].is_none()).collect::<Vec<_>>() {
+            let entity = &queries[i].entity;
+            let ask = *at.entry(entity.as_str()).or_insert_with(|| {
+                let name = entity.clone().into_owned();
+                asks.push(EntityEvents { entity: scope.digest(entity), name, topic: Arc::clone(policy), events: Vec::with_capacity(1) });
+                places.push(Vec::with_capacity(1));
+                asks.len() - 1
+            });
+            asks[ask].events.push(event);
+            places[ask].push(i);
+        }
+        if !asks.is_empty() {
+            let mut span = Traced::tier("home", &home.spec.name, places.iter().map(Vec::len).sum());
+            let found = home.submit(&home.event_queue, asks, wait).await;
+            span.answered(found.iter().flatten().map(|events| events.iter().flatten().count()).sum());
+            drop(span);
+            for (places, found) in places.into_iter().zip(found) {
+                match found {
+                    Ok(found) => places.into_iter().zip(found).for_each(|(i, answer)| {
+                        if let Ok(answer) = &answer {
+                            self.remember(home, answer);
+                        }
+                        answers[i] = Some(answer.map_err(Rejection::not_applied));
+                    }),
+                    Err(refusal) => places.into_iter().for_each(|i| answers[i] = Some(Err(refusal))),
+                }
+            }
+        }
+        let answers = answers.into_iter().map(|a| a.unwrap_or(Err(Rejection::not_applied(RejectionKind::StoreUnavailable))));
+        let told = |(answer, query): (Result<EventAnswer, Rejection>, &&EventQuery<'_>)| match answer {
+            Ok(answer) if answer.verdict == EventVerdict::Conflict && !is_known(query.event) => {
+                Err(Rejection::not_applied(RejectionKind::EventUnknown))
+            }
+            answer => answer,
+        };
+        answers.zip(queries).map(told).collect()
+    }
+
+    /// What the caches know of events that were applied.
+    async fn remembered(&self, home: &Arc<Home>, events: &[Event]) -> Vec<Option<EventAnswer>> {
+        let digests: Vec<Digest> = events.iter().map(|event| event.record).collect();
+        self.find_cached(home, &digests, |i, cached, now_ms, tier| from_cache(&events[i], cached, now_ms, tier)).await
+    }
+
+    /// After the commit: an event without a lease is done, and what it did goes up with its record.
+    fn remember(&self, home: &Home, answer: &EventAnswer) {
+        if let (Some(record), Some(effect)) = (&answer.record, &answer.effect)
+            && record.one_shot
+            && answer.tier != Tier::Cold
+        {
+            let replay = answer.compensate.clone().filter(|_| answer.changes.is_none());
+            let cached = CachedEvent { effect: effect.clone(), replay };
+            let record = Record { result: Some(Arc::new(cached.to_result())), ..Record::clone(record) };
+            self.cache_records(home, [(answer.digest, &Arc::new(record), answer.read_position)]);
+        }
+    }
+
+    /// Reads an entity; `None`: there is none.
+    pub async fn entity(&self, machine: &Topic, entity: &Key<'_>, deadline: Instant) -> Result<Option<Entity>, Rejection> {
+        let home = self.inner.homes.get(entity.home());
+        let policy = home_topic(home, machine).await?;
+        let digest = policy.scope(&self.inner.secret, &Group::default()).digest(entity);
+        home.entity(digest, deadline).await
+    }
+}
+
+/// The answer to an event whose record is done, if that decides it. Of work after an event caches know only that it is done, not what the event did.
+fn from_cache(event: &Event, cached: &Cached, now_ms: i64, tier: Tier) -> Option<EventAnswer> {
+    let record = &cached.record;
+    let CachedEvent { effect, replay } = CachedEvent::from_result(record.result.as_deref().filter(|_| record.one_shot)?)?;
+    let question =
+        RequestTerms { claim: false, request: Some(event.request), fingerprint: Some(event.fingerprint), rules: Rules::default() };
+    let (verdict, replayed) = match judge(record, &question, now_ms) {
+        Judgement::Again if replay.is_none() => return None,
+        Judgement::Again if effect.to.is_none() => (EventVerdict::Skipped, true),
+        Judgement::Again => (EventVerdict::Applied, true),
+        Judgement::Duplicate => (EventVerdict::Duplicate, false),
+        Judgement::Mismatch => (EventVerdict::Mismatch, false),
+        _ => return None,
+    };
+    Some(EventAnswer {
+        verdict,
+        replayed,
+        tier,
+        effect: Some(effect).filter(|_| verdict != EventVerdict::Mismatch),
+        version: None,
+        state: None,
+        compensate: replay.filter(|_| replayed),
+        changes: None,
+        record: Some(Arc::clone(record)),
+        digest: event.record,
+        previous: None,
+        owner: None,
+        at_ms: now_ms,
+        read_position: ReadPosition { as_of: cached.as_of, incarnation: cached.incarnation },
+    })
+}

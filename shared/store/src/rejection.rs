@@ -1,0 +1,84 @@
+//! Why a request got no verdict, and whether it may have changed the record.
+
+/// Whether a rejected request may have taken effect.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Applied {
+    /// It changed nothing.
+    No,
+    /// It may have committed. Only a retry with the same request id can find out.
+    Unknown,
+}
+
+impl Applied {
+    /// Returns the value of `applied` in the API.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::No => "no",
+            Self::Unknown => "unknown",
+        }
+    }
+}
+
+/// Why there is no verdict.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RejectionKind {
+    /// The home's queue is full, or the deadline passed while the request was queued.
+    Overloaded,
+    /// Another transaction has locked the key.
+    KeyBusy,
+    /// The home is unreachable or failed verification.
+    HomeUnavailable,
+    /// The home returned an error.
+    StoreUnavailable,
+    /// A statement was sent and may have committed.
+    OutcomeUnknown,
+    /// The topic does not exist in the home.
+    TopicUnknown,
+    /// The topic accepts only issued keys, and this key was not issued.
+    KeyNotIssued,
+    /// The machine does not define the event, and the request is not a retry.
+    EventUnknown,
+    /// The fallback home does not decide this key, so the request must go to the key's home.
+    NotHere,
+    /// The event's time is more than a day in the future.
+    EventAhead,
+}
+
+impl RejectionKind {
+    /// Whether the request itself is invalid, so that a retry would fail too.
+    pub fn is_mistake(self) -> bool {
+        match self {
+            Self::TopicUnknown | Self::KeyNotIssued | Self::EventUnknown | Self::EventAhead => true,
+            Self::NotHere | Self::Overloaded | Self::KeyBusy | Self::HomeUnavailable | Self::StoreUnavailable | Self::OutcomeUnknown => {
+                false
+            }
+        }
+    }
+}
+
+/// The error of a request that got no verdict.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("{kind:?} (applied: {applied:?})")]
+pub struct Rejection {
+    /// The cause.
+    pub kind: RejectionKind,
+    /// Whether the request may have taken effect.
+    pub applied: Applied,
+}
+
+impl Rejection {
+    /// Creates the rejection of a request that changed nothing.
+    pub fn not_applied(kind: RejectionKind) -> Self {
+        Self { kind, applied: Applied::No }
+    }
+
+    /// Whether this resolves earlier unknown outcomes. After `NotHere`, any grant of the fallback home is in the key's home.
+    pub fn settles(&self) -> bool {
+        self.kind == RejectionKind::NotHere
+    }
+
+    /// Creates the rejection of a request that may have committed.
+    pub fn unknown() -> Self {
+        Self { kind: RejectionKind::OutcomeUnknown, applied: Applied::Unknown }
+    }
+}

@@ -1,0 +1,97 @@
+//! Retries requests whose topic changed in the home while they were in flight.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use dedup_core::{Topic, TopicPolicy};
+
+use crate::home::Home;
+use crate::{Rejection, RejectionKind};
+
+/// Maximum attempts per request.
+const ROUNDS: usize = 3;
+
+/// The retry state of a caller's requests to one home.
+pub(crate) struct TopicRetry<'a, A> {
+    home: &'a Home,
+    topic: &'a Topic,
+    deadline: Instant,
+    round: usize,
+    /// The positions of the requests to send next.
+    pub pending: Vec<usize>,
+    /// In request order.
+    pub results: Vec<Result<A, Rejection>>,
+}
+
+impl<'a, A> TopicRetry<'a, A> {
+    pub fn new(home: &'a Home, topic: &'a Topic, requests: usize, deadline: Instant) -> Self {
+        let unknown = Rejection::not_applied(RejectionKind::TopicUnknown);
+        let results = std::iter::repeat_with(|| Err(unknown)).take(requests).collect();
+        Self { home, topic, deadline, round: 0, pending: (0..requests).collect(), results }
+    }
+
+    /// Returns the policy for the next attempt, or `None` once all results are final.
+    pub async fn policy(&mut self) -> Option<Arc<TopicPolicy>> {
+        if self.pending.is_empty() {
+            return None;
+        }
+        let policy = if self.round < ROUNDS {
+            self.current().await
+        } else {
+            // The topic exists but keeps changing, so the error must be retryable.
+            Err(Rejection::not_applied(RejectionKind::Overloaded))
+        };
+        self.round += 1;
+        policy.map_err(|rejection| self.pending.drain(..).for_each(|at| self.results[at] = Err(rejection))).ok()
+    }
+
+    /// Stores the results of the pending requests. Those that used an outdated topic stay pending.
+    pub fn record(&mut self, found: Vec<Result<A, Rejection>>) {
+        let mut stale = Vec::new();
+        for (at, result) in std::mem::take(&mut self.pending).into_iter().zip(found) {
+            if matches!(result, Err(Rejection { kind: RejectionKind::TopicUnknown, .. })) {
+                stale.push(at);
+            }
+            self.results[at] = result;
+        }
+        self.pending = stale;
+    }
+
+    async fn current(&self) -> Result<Arc<TopicPolicy>, Rejection> {
+        let policy = home_topic(self.home, self.topic).await?;
+        if policy.is_closed() { self.opened().await } else { Ok(policy) }
+    }
+
+    /// Waits for a closed topic to reopen, and returns its new policy.
+    async fn opened(&self) -> Result<Arc<TopicPolicy>, Rejection> {
+        const PAUSE: Duration = Duration::from_millis(20);
+        while Instant::now() + PAUSE < self.deadline {
+            tokio::time::sleep(PAUSE).await;
+            if !self.home.topics_as_of(Instant::now()).await {
+                continue;
+            }
+            match live(self.home, self.topic) {
+                Some(policy) if policy.is_closed() => {}
+                Some(policy) => return Ok(policy),
+                None => return Err(Rejection::not_applied(RejectionKind::TopicUnknown)),
+            }
+        }
+        Err(Rejection::not_applied(RejectionKind::KeyBusy))
+    }
+}
+
+/// Returns the home's own copy of the topic. It reloads the topics before reporting one as unknown.
+pub(crate) async fn home_topic(home: &Home, topic: &Topic) -> Result<Arc<TopicPolicy>, Rejection> {
+    if let Some(policy) = live(home, topic) {
+        return Ok(policy);
+    }
+    if let Some(rejection) = home.rejection() {
+        return Err(rejection);
+    }
+    let is_current = home.topics_as_of(Instant::now()).await;
+    live(home, topic).ok_or(Rejection::not_applied(if is_current { RejectionKind::TopicUnknown } else { RejectionKind::HomeUnavailable }))
+}
+
+fn live(home: &Home, topic: &Topic) -> Option<Arc<TopicPolicy>> {
+    home.topic(topic).filter(|copy| !copy.row.deleted).map(|copy| copy.policy)
+}
