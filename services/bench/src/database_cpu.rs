@@ -31,6 +31,9 @@ pub struct CpuArgs {
     /// Benchmark another dedup executable instead of this one
     #[arg(long, value_name = "FILE")]
     service: Option<PathBuf>,
+    /// Run these SQL files in the temporary home first, to measure it without a mechanism (comma-separated)
+    #[arg(long, value_name = "FILE", value_delimiter = ',')]
+    sql: Vec<PathBuf>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -96,6 +99,8 @@ pub async fn measure(args: &CpuArgs) -> anyhow::Result<Vec<Extra>> {
         ensure!(known.contains(&name.as_str()), "unknown row {name} in --only; valid rows: {}", known.join(", "));
     }
     let service = args.service.as_deref().map_or_else(std::env::current_exe, std::path::absolute)?;
+    let read = |path: &PathBuf| std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()));
+    let scripts: Vec<String> = args.sql.iter().map(read).collect::<Result<_, _>>()?;
     let mut extras = Vec::new();
     for (column, state) in [State::Empty, State::Steady].into_iter().enumerate() {
         let is_chosen = |row: &&Row| args.only.is_empty() || args.only.iter().any(|name| name == row.names[column]);
@@ -106,6 +111,10 @@ pub async fn measure(args: &CpuArgs) -> anyhow::Result<Vec<Extra>> {
         if state == State::Steady {
             forget_another_topic(&world).await?;
             steady::fill(&world, &service, args.aged_keys, 6).await?;
+        }
+        for (path, script) in args.sql.iter().zip(&scripts) {
+            let owner = world.region().postgres.connect("dedup_owner").await;
+            owner.batch_execute(script.trim_start_matches('\u{feff}')).await.with_context(|| format!("{} failed", path.display()))?;
         }
         for row in ROWS.iter().filter(is_chosen) {
             let extra = measure_row(&world, row, column, args).await?;
