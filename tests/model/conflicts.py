@@ -57,13 +57,19 @@ def is_archived(key: Key, side: Json) -> bool:
     return any(grant.record.may_be_archived for grant in key.grants.values())
 
 
-def find_key(conflict: Json, by_time: dict[int, list[Key]]) -> Key | None:
+def find_key(
+    conflict: Json, by_time: dict[int, list[Key]], fences: set[tuple[str, str]]
+) -> Key | None:
     """Finds the key by its grants, because the conflict of a forgotten key does not name it."""
     for side in conflict["sides"]:
         for key in by_time.get(side["first_seen_at"], []):
             grant = key.grants[side["first_seen_at"]]
             if (grant.decided_in, grant.fence) == (side["decided_in"], side.get("fence")):
                 return key
+    # It belongs to a key that is no longer tracked, which may have shared batches with another.
+    sides = {(side["decided_in"], side.get("fence")) for side in conflict["sides"]}
+    if not conflict.get("key") and sides & fences:
+        return None
     # Resolving a claim changes its fence.
     one, other = (by_time.get(side["first_seen_at"], []) for side in conflict["sides"])
     return next(
@@ -105,6 +111,8 @@ class ConflictAudit:
         self._to_blank: dict[str, int] = {}
         self._last_read = 0
         self.checked = 0
+        # The home and fence of every grant so far.
+        self.fences: set[tuple[str, str]] = set()
 
     def expect_blank(self, key: Key) -> None:
         for conflict in self._listed.get(key, {}).values():
@@ -126,7 +134,7 @@ class ConflictAudit:
         for key, listed in self._listed.items():
             found[key] = {name: c for name, c in listed.items() if c["found_at"] < since}
         for conflict in fetch(api, since):
-            if owner := find_key(conflict, by_time):
+            if owner := find_key(conflict, by_time, self.fences):
                 found[owner][conflict["id"]] = conflict
         return {key: list(found[key].values()) for key in keys if found[key] or key.overlaps}
 

@@ -146,6 +146,7 @@ def check_decision(world: World, key: Key, decider: str, request: Request, respo
         record = found[0] if found else None
         record = record or decide(None, request, key.topic.policy, now)[1]
         grant = Grant(decider, response["fence"], record, lease_end=record.ends)
+        world.audit.fences.add((grant.decided_in, grant.fence))
         check_exclusive(key, grant)
     if not found:
         raise unexpected("verdict", [expected for expected, _ in options], response)
