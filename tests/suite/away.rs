@@ -329,3 +329,20 @@ fn slow_a_journal_arrives_over_kills_and_cuts() {
         cut.testbed.stop().await.unwrap();
     });
 }
+
+#[test]
+fn p11_a_home_token_does_not_overtake_the_provisional_token_of_its_claim() {
+    run(async {
+        let cut = Cut::start().await;
+        let (url, request) = (cut.url(0), json!({"key": "us:k", "request_id": "r"}));
+        cut.cut().await;
+        let provisional_token = provisional(claim(&url, &cut.topic, request.clone()).await, "first").text("claim_token");
+        cut.mend().await;
+        cut.settled().await;
+        let home_token = exact(claim(&url, &cut.topic, request).await, "first").text("claim_token");
+        let items = json!({"items": [{"claim_token": provisional_token}, {"claim_token": home_token}]});
+        let batch = post(&url, "/v1/claims/release/batch", items).await;
+        assert_eq!([0, 1].map(|item| batch.body["results"][item]["replayed"].as_bool()), [Some(false), Some(true)], "{batch:?}");
+        cut.testbed.stop().await.unwrap();
+    });
+}

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dedup_core::{HomeId, HomeTable, Secret};
+use dedup_core::{HomeTable, Secret};
 
 use crate::{Homes, HotTier, LocalTier, Topics};
 
@@ -57,20 +57,20 @@ impl Store {
     }
 }
 
-/// Groups the positions of items by their home.
-pub(crate) fn by_home(homes: impl Iterator<Item = HomeId>) -> Vec<(HomeId, Vec<usize>)> {
-    let mut by_home: Vec<(HomeId, Vec<usize>)> = Vec::new();
-    for (i, home) in homes.enumerate() {
-        match by_home.iter_mut().find(|(h, _)| *h == home) {
-            Some((_, items)) => items.push(i),
-            None => by_home.push((home, vec![i])),
+/// Groups the positions of items by a label, such as their home, in the order of first appearance.
+pub(crate) fn group_positions<L: PartialEq>(labels: impl Iterator<Item = L>) -> Vec<(L, Vec<usize>)> {
+    let mut groups: Vec<(L, Vec<usize>)> = Vec::new();
+    for (position, label) in labels.enumerate() {
+        match groups.iter_mut().find(|(other, _)| *other == label) {
+            Some((_, positions)) => positions.push(position),
+            None => groups.push((label, vec![position])),
         }
     }
-    by_home
+    groups
 }
 
-/// Puts the results for the groups of [`by_home`] back in the order of the items.
-pub(crate) fn in_item_order<T>(groups: &[(HomeId, Vec<usize>)], mut results: Vec<Vec<T>>) -> Vec<T> {
+/// Puts the results for the groups of [`group_positions`] back in the order of the items.
+pub(crate) fn in_item_order<L, T>(groups: &[(L, Vec<usize>)], mut results: Vec<Vec<T>>) -> Vec<T> {
     if results.len() == 1 {
         return results.swap_remove(0);
     }

@@ -12,7 +12,7 @@ use crate::batch::item::Wait;
 use crate::cache::cached::Cached;
 use crate::fallback::routing::{Fallback, is_unreachable};
 use crate::home::Home;
-use crate::store::{by_home, in_item_order};
+use crate::store::{group_positions, in_item_order};
 use crate::tools::trace::Traced;
 use crate::topics::retry::TopicRetry;
 use crate::{Decision, Rejection, RejectionKind, Request, Store, sabotage};
@@ -22,7 +22,7 @@ type Results = Vec<Result<Decision, Rejection>>;
 impl Store {
     /// Decides requests of one topic, and returns the results in order. For equal keys, use [`Self::decide_batch`].
     pub async fn decide(&self, topic: &Topic, requests: &[&Request<'_>], deadline: Instant) -> Results {
-        let groups = by_home(requests.iter().map(|request| request.key.home()));
+        let groups = group_positions(requests.iter().map(|request| request.key.home()));
         if let [(home, items)] = groups.as_slice() {
             return self.route(*home, topic, requests, items, deadline).await;
         }

@@ -1,5 +1,6 @@
 //! Completes, releases and extends claims.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -8,7 +9,7 @@ use futures_util::future::join_all;
 
 use super::finish_call::FinishRequest;
 use crate::batch::item::Wait;
-use crate::store::{by_home, in_item_order};
+use crate::store::{group_positions, in_item_order};
 use crate::tools::trace::Traced;
 use crate::{ReadPosition, Rejection, Store};
 
@@ -78,15 +79,22 @@ type Results = Vec<Result<FinishOutcome, Rejection>>;
 impl Store {
     /// Applies the operations, and returns the results in order. Those for the same key run one after another.
     pub async fn finish(&self, operations: Vec<(ClaimToken, FinishOp)>, deadline: Instant) -> Results {
-        if operations.iter().any(|(token, _)| token.decided_in.is_some()) {
-            return Box::pin(self.finish_provisional(operations, deadline)).await;
+        if operations.iter().all(|(token, _)| token.decided_in.is_none()) {
+            return self.finish_with_successors(operations, deadline).await;
         }
-        self.finish_with_successors(operations, deadline).await
+        // A provisional token may reach the key's home only through the fallback home, so a later operation could overtake it.
+        let mut seen = HashMap::new();
+        let rounds = group_positions(operations.iter().map(|(token, _)| *seen.entry(token.digest).and_modify(|n| *n += 1).or_insert(0)));
+        let mut results = Vec::with_capacity(rounds.len());
+        for (_, items) in &rounds {
+            results.push(Box::pin(self.finish_provisional(items.iter().map(|item| operations[*item].clone()).collect(), deadline)).await);
+        }
+        in_item_order(&rounds, results)
     }
 
     /// Sends each operation to the home that granted its claim.
     pub(super) async fn finish_by_home(&self, operations: &[(ClaimToken, FinishOp)], deadline: Instant) -> Results {
-        let groups = by_home(operations.iter().map(|(token, _)| token.decided_in.unwrap_or(token.home)));
+        let groups = group_positions(operations.iter().map(|(token, _)| token.decided_in.unwrap_or(token.home)));
         in_item_order(&groups, join_all(groups.iter().map(|(home, items)| self.finish_in_home(*home, operations, items, deadline))).await)
     }
 

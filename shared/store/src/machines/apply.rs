@@ -11,7 +11,7 @@ use crate::batch::item::Wait;
 use crate::cache::cached::Cached;
 use crate::home::Home;
 use crate::machines::types::{CachedEvent, Entity, EntityEvents, Event, EventAnswer, EventQuery};
-use crate::store::{Store, by_home};
+use crate::store::{Store, group_positions};
 use crate::tools::trace::Traced;
 use crate::topics::retry::{TopicRetry, home_topic};
 use crate::{ReadPosition, Rejection, RejectionKind};
@@ -22,7 +22,7 @@ const NO_VERSION: i64 = -1;
 impl Store {
     /// Applies events of one machine; answers in their order. Those of one entity that its home is asked for are applied in their order, all or none.
     pub async fn apply(&self, machine: &Topic, queries: &[EventQuery<'_>], deadline: Instant) -> Vec<Result<EventAnswer, Rejection>> {
-        let homes = by_home(queries.iter().map(|query| query.entity.home()));
+        let homes = group_positions(queries.iter().map(|query| query.entity.home()));
         let wait = Wait::new(deadline, queries.len());
         let asked = homes.iter().map(|(id, items)| {
             let queries: Vec<&EventQuery<'_>> = items.iter().map(|i| &queries[*i]).collect();
