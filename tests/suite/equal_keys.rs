@@ -98,3 +98,23 @@ fn p11_a_batch_gives_the_verdicts_of_its_items_in_sequence() {
         assert!(differences.is_empty(), "{}", differences.join("\n"));
     });
 }
+
+#[test]
+fn p4_a_retried_batch_replays_its_first_after_a_mismatch_with_the_same_request_id() {
+    run(async {
+        let mut clock = clocked().await;
+        let topic = topic_with(&clock.url(0), "retried", json!({"window_ms": 3_600_000})).await;
+        let callers = Callers { url: clock.url(0), topic, sql: clock.testbed.region("eu").postgres.connect("dedup_caller").await };
+        for (caller, repeated) in [("checks", "duplicate"), ("claims", "in_progress")] {
+            callers.prepare(&format!("eu:{caller}"), "expired").await;
+            clock.forward(Duration::from_secs(2)).await;
+            let items =
+                ["B", "A", "A"].map(|fingerprint| json!({"key": format!("eu:{caller}-0"), "fingerprint": fingerprint, "request_id": "r"}));
+            for attempt in 1..=2 {
+                let results = callers.rest(&format!("topics/{}/{caller}", callers.topic), items.to_vec()).await;
+                let verdicts: Vec<_> = results.iter().map(|result| result["verdict"].as_str().unwrap()).collect();
+                assert_eq!(verdicts, ["mismatch", "first", repeated], "{caller}, attempt {attempt}");
+            }
+        }
+    });
+}

@@ -1,7 +1,7 @@
 //! Requests for the same key get the verdicts that they would get one after another.
 //!
 //! One request is sent to the home. A later one is judged against the record that it left, and is sent
-//! itself only if its verdict would change that record.
+//! itself only if that record does not determine its response.
 
 use std::collections::HashMap;
 use std::time::Instant;
@@ -82,8 +82,9 @@ impl Store {
             let first_until_ms = time_limits(policy, self.secret(), request).ok()?.first_until_ms;
             return (first_until_ms? <= decision.at_ms).then(|| Ok(Decision { first_until_ms, ..decision.clone() }));
         }
-        // A request id that repeats within a batch is not a retry: the caller would do the work twice.
-        let request_hash = request.terms().request.filter(|request_hash| Some(*request_hash) != earlier.terms().request);
+        // A request id that already got `first` in this batch is not a retry: the caller would do the work twice.
+        let granted = earlier.terms().request.filter(|_| decision.verdict == Verdict::First);
+        let request_hash = request.terms().request.filter(|request_hash| Some(*request_hash) != granted);
         let terms = RequestTerms { request: request_hash, rules: policy.rules(), ..request.terms() };
         let mut derived = decision.for_next_request(&terms).filter(|derived| derived.verdict != Verdict::First)?;
         if decision.verdict == Verdict::First && !decision.replayed && derived.verdict == Verdict::InProgress {
