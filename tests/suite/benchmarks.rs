@@ -41,3 +41,12 @@ fn slow_the_scale_benchmark_resumes_only_with_its_own_size() {
         assert!(after.iter().any(|row| row["name"] == "archived_over_new" && row["value"].as_f64() > Some(0.0)), "{after:?}");
     });
 }
+
+#[test]
+fn slow_cpu_time_is_measured_without_each_mechanism() {
+    alone(async {
+        let files = ["claim-texts", "key-identity", "lookup"].map(|name| format!("../services/bench/without/{name}.sql"));
+        let report = stdout_of(&mut bench(&["cpu", "--only", "pair_batch,check_many", "--sql", &files.join(",")])).await;
+        assert_eq!(report.matches("µs per key, bare").count(), 2, "{report}");
+    });
+}
