@@ -116,6 +116,8 @@ fn a_waiter_that_disconnected_is_not_granted_the_key() {
                 }
                 sockets.retain(|_| ending == "half-close");
                 instance.wait_for_waiters(1).await;
+                // A poll can outlive its reset connection, which the next test covers. This claim queues behind any such poll.
+                claim(&instance.url, &instance.topic, json!({"key": key})).await.is("in_progress");
                 release(&instance.url, &token).await;
                 sockets
             });
