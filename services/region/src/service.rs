@@ -156,10 +156,10 @@ impl Service {
         self.live.load().limits
     }
 
-    /// Finds out who asks, and whether it may ask so much.
+    /// Authenticates the caller and applies its request quota.
     pub async fn caller(&self, request: &HttpRequest) -> Result<Caller, Problem> {
         let caller = self.who(request).await?;
-        let kind = if request.path().starts_with("/v1/claims/") { Kind::End } else { Kind::Question };
+        let kind = if request.path().starts_with("/v1/claims/") { Kind::Finish } else { Kind::Decide };
         admit(request, caller, kind)
     }
 
@@ -186,24 +186,24 @@ impl Service {
         issuer.identify(token, digest).await
     }
 
-    /// When the question must be answered: the configured deadline, which the caller may shorten.
+    /// Returns the deadline of a request that starts now.
     pub fn deadline_of(&self, request: &HttpRequest) -> Result<Instant, Problem> {
-        Ok(Instant::now() + self.time_of(request)?)
+        Ok(Instant::now() + self.timeout_of(request)?)
     }
 
-    /// How long answering may take.
-    pub fn time_of(&self, request: &HttpRequest) -> Result<Duration, Problem> {
-        Ok(self.own_deadline_of(request)?.map_or(self.deadline, |own| own.min(self.deadline)))
+    /// Returns the configured timeout, which the caller may shorten.
+    pub fn timeout_of(&self, request: &HttpRequest) -> Result<Duration, Problem> {
+        Ok(self.requested_timeout_of(request)?.map_or(self.deadline, |requested| requested.min(self.deadline)))
     }
 
-    /// What the caller's header asks for, if it is there.
-    pub fn own_deadline_of(&self, request: &HttpRequest) -> Result<Option<Duration>, Problem> {
+    /// Parses the `Dedup-Deadline-Ms` header, if present.
+    pub fn requested_timeout_of(&self, request: &HttpRequest) -> Result<Option<Duration>, Problem> {
         const HEADER: &str = "dedup-deadline-ms";
         let Some(value) = request.headers().get(HEADER) else { return Ok(None) };
         let ms = value.to_str().ok().and_then(|v| v.trim().parse::<u64>().ok()).filter(|ms| *ms >= 1);
         let ms =
             ms.ok_or_else(|| Problem::new(Code::InvalidField, "the Dedup-Deadline-Ms header must be a positive integer (milliseconds)"))?;
-        // (No caller means more than a day, and clocks are not asked for more.)
+        // No caller needs more than a day, and the cap keeps `Instant` arithmetic from overflowing.
         Ok(Some(Duration::from_millis(ms.min(86_400_000))))
     }
 
@@ -223,18 +223,18 @@ impl Service {
     /// The policy of a topic or machine.
     pub async fn policy(&self, caller: &Caller, topic: Topic) -> Result<Arc<TopicPolicy>, Problem> {
         caller.needs_topic(&topic)?;
-        let found = self.store.topics().find(&topic).await.map_err(Problem::refusal)?;
+        let found = self.store.topics().find(&topic).await.map_err(Problem::from_rejection)?;
         found.ok_or_else(|| caller.missing_topic(&topic))
     }
 
     /// The policy of a topic or machine, for a request that manages it.
     pub async fn definition(&self, caller: &Caller, topic: Topic) -> Result<Arc<TopicPolicy>, Problem> {
         caller.needs_topic(&topic)?;
-        let found = self.store.topics().find_definition(&topic).await.map_err(Problem::refusal)?;
+        let found = self.store.topics().find_definition(&topic).await.map_err(Problem::from_rejection)?;
         found.ok_or_else(|| caller.missing_topic(&topic))
     }
 
-    /// Refuses a batch of too many items.
+    /// Rejects a batch with too many items.
     pub fn check_batch(&self, items: usize) -> Result<(), Problem> {
         let max = self.limits().batch_items;
         if items > max {
@@ -245,16 +245,16 @@ impl Service {
     }
 
     /// Counts an item that could not be decided.
-    pub fn undecided(&self, topic: &Topic, home: HomeId, op: Op, code: Code) {
+    pub fn count_undecided(&self, topic: &Topic, home: HomeId, op: Op, code: Code) {
         let known = self.store.topics().known(topic).is_some();
         self.decisions.count_undecided(topic, known, home, op, code);
     }
 
-    /// What a refusal means to this caller.
-    pub fn refused(&self, caller: &Caller, topic: &Topic, refusal: Rejection) -> Problem {
-        match refusal.kind {
+    /// Converts a rejection into the problem that this caller may see.
+    pub fn rejection_problem(&self, caller: &Caller, topic: &Topic, rejection: Rejection) -> Problem {
+        match rejection.kind {
             RejectionKind::TopicUnknown => caller.missing_topic(topic),
-            _ => Problem::refusal(refusal),
+            _ => Problem::from_rejection(rejection),
         }
     }
 
@@ -272,7 +272,7 @@ impl Service {
 /// Admits a caller that REST or the console has identified: names it for the log of rejections, and applies its request quota.
 pub fn admit(request: &HttpRequest, caller: Caller, kind: Kind) -> Result<Caller, Problem> {
     request.extensions_mut().insert(caller.clone());
-    caller.takes_request(kind)?;
+    caller.charge_request(kind)?;
     Ok(caller)
 }
 

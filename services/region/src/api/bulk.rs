@@ -110,7 +110,7 @@ pub async fn start_job(
         return Err(Problem::new(Code::KeysNotKept, detail));
     }
     if let Some(refusal) = started.iter().find_map(|(_, s)| s.as_ref().err()).filter(|_| started.iter().all(|(_, s)| s.is_err())) {
-        return Err(service.refused(&caller, &policy.topic, *refusal).with("job_id", id.to_string()));
+        return Err(service.rejection_problem(&caller, &policy.topic, *refusal).with("job_id", id.to_string()));
     }
     let state = |s: Result<JobStarted, _>| if s.is_ok_and(|s| s == JobStarted::Queued) { "queued" } else { "unreached" };
     let homes = started.into_iter().map(|(home, s)| (home, state(s))).collect();

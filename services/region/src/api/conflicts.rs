@@ -132,7 +132,7 @@ pub async fn acknowledge_conflict(
     let none = || Problem::new(Code::RecordNotFound, "the conflict does not exist");
     let (home, number) = parse_id(service, &id).ok_or_else(none)?;
     let topics = service.scope(caller, None)?;
-    let found = service.store.acknowledge_ids(home, &[number], topics.as_deref(), by, deadline).await.map_err(Problem::refusal)?;
+    let found = service.store.acknowledge_ids(home, &[number], topics.as_deref(), by, deadline).await.map_err(Problem::from_rejection)?;
     let (_, topic) = found.into_iter().next().ok_or_else(none)?;
     Ok(AcknowledgedBody { id, topic })
 }

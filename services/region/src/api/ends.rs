@@ -116,7 +116,7 @@ impl End for CompleteRequest {
             OutcomeWord::Succeeded => Outcome::Succeeded,
             OutcomeWord::Failed => Outcome::Failed,
         };
-        let (result, result_hash) = self.result.as_ref().map(|r| kept_result(&r.0, limits)).transpose()?.unzip();
+        let (result, result_hash) = self.result.as_ref().map(|r| parse_result(&r.0, limits)).transpose()?.unzip();
         Ok(FinishOp::Complete { outcome, result, result_hash })
     }
 }
@@ -161,7 +161,7 @@ fn note(text: Option<&str>, limits: &Limits) -> Result<Option<String>, Problem> 
 }
 
 /// A result as it is kept, and the hash of the whole.
-pub(super) fn kept_result(given: &ResultRequest, limits: &Limits) -> Result<(Arc<StoredResult>, Uuid), Problem> {
+pub(super) fn parse_result(given: &ResultRequest, limits: &Limits) -> Result<(Arc<StoredResult>, Uuid), Problem> {
     let mut result = stored_result(given)?;
     let hash = result.hash();
     let headers: usize = given.headers.iter().map(|(name, value)| name.len() + value.len()).sum();
@@ -242,12 +242,12 @@ async fn single<E: End>(request: &HttpRequest, payload: Payload, service: &Servi
     let body = body::read(request, payload, service.limits().body_bytes).await.map_err(still_open::<E>)?;
     let item: E = body::parse(&body, service.limits().json_depth).map_err(still_open::<E>)?;
     let (token, op) = parse(service, &caller, &item)?;
-    caller.takes_keys(quota::Kind::End, 1)?;
+    caller.charge_keys(quota::Kind::Finish, 1)?;
     if is_observers(&token) {
         return Ok(ok(&observed(&op)));
     }
     let answer = service.store.finish(vec![(token.clone(), op.clone())], deadline).await.pop().expect("one end, one answer");
-    service.decisions.took(E::OP, Tier::Warm, at.elapsed());
+    service.decisions.record_duration(E::OP, Tier::Warm, at.elapsed());
     settled(service, &token, &op, E::OP, answer).map(|body| ok(&body))
 }
 
@@ -268,14 +268,14 @@ async fn batch<E: End, B: DeserializeOwned>(
         return Err(Problem::new(Code::BatchTooLarge, format!("a batch may have at most {max} items, but this one has {}", items.len()))
             .with("max", max));
     }
-    caller.takes_keys(quota::Kind::End, items.len())?;
+    caller.charge_keys(quota::Kind::Finish, items.len())?;
     let parse_raw = |raw: &RawValue| {
         parse::<E>(service, &caller, &body::parse(raw.get().as_bytes(), service.limits().json_depth).map_err(still_open::<E>)?)
     };
     let parsed: Vec<Result<(ClaimToken, FinishOp), Problem>> = items.iter().map(|raw| parse_raw(raw)).collect();
     let asked = parsed.iter().flatten().filter(|(token, _)| !is_observers(token)).cloned().collect();
     let mut answers = service.store.finish(asked, deadline).await.into_iter();
-    service.decisions.took(E::OP, Tier::Warm, at.elapsed());
+    service.decisions.record_duration(E::OP, Tier::Warm, at.elapsed());
     let results = parsed
         .iter()
         .map(|item| {
@@ -302,7 +302,7 @@ fn observed(op: &FinishOp) -> SettledBody {
         FinishOp::Extend { .. } => State::InProgress,
     };
     let lease_ms_left = if let FinishOp::Extend { lease_ms, .. } = op { *lease_ms } else { None };
-    SettledBody { state: state_word(state), enforced: Some(false), lease_ms_left, ..SettledBody::default() }
+    SettledBody { state: state_name(state), enforced: Some(false), lease_ms_left, ..SettledBody::default() }
 }
 
 /// What the owner is told. Where its topic is only observed nobody is stopped, whatever became of the claim meanwhile.
@@ -327,14 +327,14 @@ fn shape(
     let count = |counted| service.decisions.count(&token.topic, token.home, counted_op, counted, Tier::Warm);
     match answer {
         Err(refusal) => {
-            let problem = service.name_home(Problem::refusal(refusal), token.home);
-            service.undecided(&token.topic, token.home, counted_op, problem.code);
+            let problem = service.name_home(Problem::from_rejection(refusal), token.home);
+            service.count_undecided(&token.topic, token.home, counted_op, problem.code);
             Err(problem)
         }
         Ok(FinishOutcome::Applied { record, replayed, at_ms, .. }) => {
             count(if replayed { Counted::Replayed } else { Counted::Applied });
             let mut body = SettledBody {
-                state: state_word(record.state),
+                state: state_name(record.state),
                 replayed,
                 expires_at: time_text(record.expires_ms),
                 ..SettledBody::default()
@@ -390,7 +390,7 @@ fn shape(
             let problem = Problem::new(Code::LeaseLost, detail);
             Err(match record {
                 Some(record) => {
-                    problem.with("state", state_word(record.state)).with("attempt", record.attempt).with("fence", record.fence.to_string())
+                    problem.with("state", state_name(record.state)).with("attempt", record.attempt).with("fence", record.fence.to_string())
                 }
                 None => problem.with("state", if forgotten { "forgotten" } else { "expired" }),
             })
@@ -399,7 +399,7 @@ fn shape(
 }
 
 /// The word of a state.
-pub(super) fn state_word(state: State) -> &'static str {
+pub(super) fn state_name(state: State) -> &'static str {
     match state {
         State::InProgress => "in_progress",
         State::InDoubt => "in_doubt",

@@ -39,7 +39,7 @@ pub async fn event(request: HttpRequest, path: Path<String>, payload: Payload, s
     let policy = begun.policy(&service, 1).await.map_err(|problem| problem.create_first(&path))?;
     let machine = definition(&policy)?;
     let query = EventParser { store: &service.store, limits: service.limits(), policy: &policy, machine }.event(&item)?;
-    traces::note(policy.topic.as_str(), "event", 1);
+    traces::annotate(policy.topic.as_str(), "event", 1);
     let answer = service.store.apply(&policy.topic, std::slice::from_ref(&query), begun.deadline).await.pop();
     let answer = answer.expect("one event, one answer");
     service.decisions.count_events(&policy.topic, std::iter::once((query.entity.home(), &answer)));
@@ -79,7 +79,7 @@ pub async fn event_batch(
         items.iter().map(|item| item.as_ref().map_err(Problem::clone).and_then(|item| parser.event(item))).collect();
     let mut queries: Vec<EventQuery<'_>> = parsed.iter().flatten().cloned().collect();
     repeated_are_others(&mut queries);
-    traces::note(policy.topic.as_str(), "event", queries.len());
+    traces::annotate(policy.topic.as_str(), "event", queries.len());
     let answers = service.store.apply(&policy.topic, &queries, begun.deadline).await;
     let told = queries.iter().zip(&answers).map(|(query, answer)| (query.entity.home(), answer));
     service.decisions.count_events(&policy.topic, told);
@@ -125,7 +125,7 @@ fn refused(
     query: &EventQuery<'_>,
     refusal: Rejection,
 ) -> Problem {
-    let problem = service.name_home(service.refused(caller, &policy.topic, refusal), query.entity.home());
+    let problem = service.name_home(service.rejection_problem(caller, &policy.topic, refusal), query.entity.home());
     match refusal.kind {
         RejectionKind::EventUnknown => unknown_event(machine, problem),
         kind if kind.is_mistake() => problem,
@@ -210,7 +210,7 @@ pub async fn look_at(
     let key = parse_key(entity, &service.limits(), policy, service.store.table()).map_err(|p| p.at("/entity"))?;
     let _turn = service.lookups.take(request, deadline).await?;
     let found = service.store.entity(&policy.topic, &key, deadline).await;
-    let found = found.map_err(|refusal| service.name_home(service.refused(caller, &policy.topic, refusal), key.home()))?;
+    let found = found.map_err(|refusal| service.name_home(service.rejection_problem(caller, &policy.topic, refusal), key.home()))?;
     let found = if machine.order == Order::EventTime { found.map(|entity| entity.in_event_time(machine)) } else { found };
     let state = found.as_ref().map(|entity| machine.stands_in(Some(&entity.state), "").unwrap_or(&entity.state).to_owned());
     Ok(EntityBody {

@@ -49,7 +49,7 @@ pub async fn force_release_key(service: &Service, opened: &Opened<ForceReleaseRe
     let group = parse_group(asked.group.as_deref())?;
     let reason = check_reason(&asked.reason)?;
     let deed = Deed { actor: caller.name(), reason, topic: &policy.topic, group: &group };
-    let refused = |refusal| service.refused(caller, &policy.topic, refusal);
+    let refused = |refusal| service.rejection_problem(caller, &policy.topic, refusal);
     let key = store.locate_claim(policy, key, *deadline).await.map_err(refused)?;
     let done = store.force_release(&key, &deed, *deadline).await.map_err(|refusal| service.name_home(refused(refusal), key.home()))?;
     let EndedAnywhere { ended, decided_in, incomplete } = done;

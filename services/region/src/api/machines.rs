@@ -44,7 +44,7 @@ impl MachineCall {
     pub async fn policy(&self, service: &Service, items: usize) -> Result<Arc<TopicPolicy>, Problem> {
         service.check_batch(items)?;
         let policy = service.policy(&self.caller, self.topic.clone()).await?;
-        self.caller.takes_keys(quota::Kind::Question, items)?;
+        self.caller.charge_keys(quota::Kind::Decide, items)?;
         Ok(policy)
     }
 }

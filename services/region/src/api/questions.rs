@@ -129,7 +129,7 @@ impl Begun {
         let at = Instant::now();
         let caller = service.caller(request).await?;
         caller.needs(Role::Use)?;
-        let deadline = at + service.time_of(request)?;
+        let deadline = at + service.timeout_of(request)?;
         let body = body::read(request, payload, service.limits().body_bytes).await?;
         Ok(Self { at, deadline, caller, body })
     }
@@ -137,7 +137,7 @@ impl Begun {
     async fn topic(&self, service: &Service, name: &str, items: usize) -> Result<std::sync::Arc<TopicPolicy>, Problem> {
         service.check_batch(items)?;
         let policy = service.topic(&self.caller, name).await.map_err(|problem| problem.create_first(name))?;
-        self.caller.takes_keys(quota::Kind::Question, items)?;
+        self.caller.charge_keys(quota::Kind::Decide, items)?;
         Ok(policy)
     }
 
@@ -182,12 +182,12 @@ impl Begun {
             }));
         }
         let queries: Vec<&Request<'_>> = questions.iter().map(|q: &Question<'_>| &q.query).collect();
-        traces::note(policy.topic.as_str(), op.as_str(), queries.len());
+        traces::annotate(policy.topic.as_str(), op.as_str(), queries.len());
         let answers = service.store.decide_batch(policy, &queries, self.deadline).await;
         let decided = queries.iter().zip(&answers).filter_map(|(query, result)| Some((query.key.home(), result.decision.as_ref().ok()?)));
-        service.decisions.count_answers(&policy.topic, op, decided);
+        service.decisions.count_decisions(&policy.topic, op, decided);
         let deepest = answers.iter().flat_map(|result| &result.decision).map(|a| a.tier).max().unwrap_or(Tier::Warm);
-        service.decisions.took(op, deepest, self.at.elapsed());
+        service.decisions.record_duration(op, deepest, self.at.elapsed());
 
         let mut counts = Counts::default();
         let mut result_bytes = 0;
@@ -267,8 +267,8 @@ fn undecided(
     question: &Question<'_>,
     refusal: Rejection,
 ) -> Result<(), Problem> {
-    let problem = service.name_home(service.refused(caller, &policy.topic, refusal), question.query.key.home());
-    service.undecided(&policy.topic, question.query.key.home(), op, problem.code);
+    let problem = service.name_home(service.rejection_problem(caller, &policy.topic, refusal), question.query.key.home());
+    service.count_undecided(&policy.topic, question.query.key.home(), op, problem.code);
     if policy.policies.mode == Mode::Observe && !refusal.kind.is_mistake() {
         return Ok(());
     }
@@ -320,13 +320,13 @@ async fn single<K: Kind>(request: &HttpRequest, path: &str, payload: Payload, se
     let question = K::question(&parser, &item)?;
     let op = K::OP;
     let home = question.query.key.home();
-    traces::note(policy.topic.as_str(), op.as_str(), 1);
+    traces::annotate(policy.topic.as_str(), op.as_str(), 1);
     // A caller's own deadline ends its waiting too; the service's default does not.
-    let until = service.own_deadline_of(request)?.map(|own| begun.at + own);
+    let until = service.requested_timeout_of(request)?.map(|own| begun.at + own);
     match ask_waiting(service, request, &policy, &question, begun.deadline, until).await {
         Ok(answer) => {
-            service.decisions.count_answers(&policy.topic, op, std::iter::once((home, &answer)));
-            service.decisions.took(op, answer.tier, begun.at.elapsed());
+            service.decisions.count_decisions(&policy.topic, op, std::iter::once((home, &answer)));
+            service.decisions.record_duration(op, answer.tier, begun.at.elapsed());
             let mut response = ok(&shape(service, &policy, Some(&answer), &question));
             replay_headers(&mut response, &policy, &answer);
             Ok(response)
@@ -369,7 +369,7 @@ async fn ask_waiting(
     }
     // Whoever has closed its side while it waits is told what it was told before, and leaves the line to the others.
     let has_left = || connections::has_closed(request);
-    let ask = async |deadline| disconnect::ask(&service.store, &policy.topic, &question.query, deadline, has_left).await;
+    let ask = async |deadline| disconnect::poll(&service.store, &policy.topic, &question.query, deadline, has_left).await;
     let until = Instant::now() + Duration::from_millis(question.wait_ms);
     let until = own.map_or(until, |own| own.min(until));
     // (The first look is no wait: its answer goes to whoever asked, as without `wait_ms`.)

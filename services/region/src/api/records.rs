@@ -7,7 +7,7 @@ use dedup_runtime::config::Role;
 use dedup_store::{Deed, LookedUp};
 
 use super::bulk::spread_body;
-use super::ends::state_word;
+use super::ends::state_name;
 use super::ok;
 use super::opening::{Opened, open};
 use crate::http::problem::Problem;
@@ -25,7 +25,7 @@ use crate::wire::{CacheBody, ForgetBody, ForgetRequest, HomeBody, LookupBody, Lo
 pub async fn lookup(request: HttpRequest, path: Path<String>, payload: Payload, service: Data<Service>) -> Result<HttpResponse, Problem> {
     let opened = open::<LookupRequest>(&service, &request, payload, &path, Role::Use).await?;
     let Found { key, group, looked } = look_up(&service, &request, &opened).await?;
-    let refused = |refusal| service.name_home(service.refused(&opened.caller, &opened.policy.topic, refusal), key.home());
+    let refused = |refusal| service.name_home(service.rejection_problem(&opened.caller, &opened.policy.topic, refusal), key.home());
     let caches = looked.caches.into_iter().map(|report| CacheBody {
         tier: report.tier.as_str(),
         state: report.state,
@@ -70,7 +70,7 @@ fn state_now(record: &Record, rules: Rules, now_ms: i64) -> &'static str {
         Judgement::FirstAfterWindow => "expired",
         Judgement::InDoubt => "in_doubt",
         Judgement::Exhausted => "exhausted",
-        _ => state_word(record.state),
+        _ => state_name(record.state),
     }
 }
 
@@ -88,7 +88,7 @@ pub async fn look_up<'a>(service: &Service, request: &HttpRequest, opened: &'a O
     let group = parse_group(asked.group.as_deref())?;
     let _turn = service.lookups.take(request, *deadline).await?;
     let looked = service.store.lookup(&policy.topic, &group, &key, *deadline).await;
-    let looked = looked.map_err(|refusal| service.name_home(service.refused(caller, &policy.topic, refusal), key.home()))?;
+    let looked = looked.map_err(|refusal| service.name_home(service.rejection_problem(caller, &policy.topic, refusal), key.home()))?;
     Ok(Found { key, group, looked })
 }
 
@@ -118,7 +118,8 @@ pub async fn forget_key(service: &Service, opened: &Opened<ForgetRequest>) -> Re
     let reason = check_reason(&asked.reason)?;
     let deed = Deed { actor: caller.name(), reason, topic: &policy.topic, group: &group };
     let forgotten = store.forget(&key, &deed, *deadline).await;
-    let forgotten = forgotten.map_err(|refusal| service.name_home(service.refused(caller, &policy.topic, refusal), key.home()))?;
+    let forgotten =
+        forgotten.map_err(|refusal| service.name_home(service.rejection_problem(caller, &policy.topic, refusal), key.home()))?;
     let (regions, unheard) = spread_body(forgotten.regions);
     Ok(ForgetBody { removed: forgotten.removed, regions, unheard })
 }

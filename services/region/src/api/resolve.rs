@@ -5,7 +5,7 @@ use actix_web::{HttpRequest, HttpResponse};
 use dedup_core::Outcome;
 use dedup_store::{Deed, Ended, EndedAnywhere, Resolution};
 
-use super::ends::kept_result;
+use super::ends::parse_result;
 use super::force_release::not_open;
 use super::ok;
 use super::opening::{Opened, open_claim};
@@ -39,7 +39,7 @@ pub async fn resolve_key(service: &Service, opened: &Opened<ResolveRequest>) -> 
     let store = &service.store;
     let key = parse_claim_key(&asked.key, &service.limits(), policy, store.table())?;
     let group = parse_group(asked.group.as_deref())?;
-    let result = asked.result.as_ref().map(|result| kept_result(&result.0, &service.limits())).transpose()?;
+    let result = asked.result.as_ref().map(|result| parse_result(&result.0, &service.limits())).transpose()?;
     let outcome = match asked.r#as {
         ResolveAs::Succeeded => Some(Outcome::Succeeded),
         ResolveAs::Failed => Some(Outcome::Failed),
@@ -52,7 +52,7 @@ pub async fn resolve_key(service: &Service, opened: &Opened<ResolveRequest>) -> 
     };
     let reason = check_reason(&asked.reason)?;
     let deed = Deed { actor: caller.name(), reason, topic: &policy.topic, group: &group };
-    let refused = |refusal| service.refused(caller, &policy.topic, refusal);
+    let refused = |refusal| service.rejection_problem(caller, &policy.topic, refusal);
     let key = store.locate_claim(policy, key, *deadline).await.map_err(refused)?;
     let done = store.resolve(&key, &how, &deed, *deadline).await.map_err(|refusal| service.name_home(refused(refusal), key.home()))?;
     let EndedAnywhere { ended, decided_in, incomplete } = done;

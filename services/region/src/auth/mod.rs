@@ -126,12 +126,12 @@ impl Caller {
     }
 
     /// Refuses a request beyond the caller's quota.
-    pub fn takes_request(&self, kind: Kind) -> Result<(), Problem> {
+    pub fn charge_request(&self, kind: Kind) -> Result<(), Problem> {
         self.quota().map_or(Ok(()), |quota| quota.request(kind))
     }
 
     /// Refuses keys beyond the caller's quota, all of a request's together.
-    pub fn takes_keys(&self, kind: Kind, keys: usize) -> Result<(), Problem> {
+    pub fn charge_keys(&self, kind: Kind, keys: usize) -> Result<(), Problem> {
         self.quota().map_or(Ok(()), |quota| quota.keys(kind, keys))
     }
 

@@ -16,16 +16,17 @@ const KEYS_AT_ONCE: u32 = 1_000;
 
 /// The buckets of one caller.
 pub struct Quota {
-    questions: Buckets,
-    ends: Buckets,
+    decide: Buckets,
+    finish: Buckets,
 }
 
-/// What a request is about.
+/// Selects the buckets that a request is charged to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    Question,
-    /// Of a claim.
-    End,
+    /// A check, a claim, or any other request that is not `Finish`.
+    Decide,
+    /// A completion, release or extension.
+    Finish,
 }
 
 struct Buckets {
@@ -46,8 +47,8 @@ impl Quota {
             requests: Bucket::new("requests", config.requests_per_second, 1),
             keys: Bucket::new("keys", config.keys_per_second, KEYS_AT_ONCE),
         };
-        let quota = Self { questions: buckets(), ends: buckets() };
-        (quota.questions.requests.is_some() || quota.questions.keys.is_some()).then_some(quota)
+        let quota = Self { decide: buckets(), finish: buckets() };
+        (quota.decide.requests.is_some() || quota.decide.keys.is_some()).then_some(quota)
     }
 
     /// Takes one request.
@@ -62,8 +63,8 @@ impl Quota {
 
     fn of(&self, kind: Kind) -> &Buckets {
         match kind {
-            Kind::Question => &self.questions,
-            Kind::End => &self.ends,
+            Kind::Decide => &self.decide,
+            Kind::Finish => &self.finish,
         }
     }
 }
@@ -114,22 +115,22 @@ mod tests {
     #[test]
     fn a_bucket_gives_what_it_has_and_says_when_there_is_more() {
         let quota = quota(0, 100);
-        quota.keys(Kind::Question, 1_000).expect("a full batch");
-        let refused = quota.keys(Kind::Question, 50).expect_err("it is empty");
+        quota.keys(Kind::Decide, 1_000).expect("a full batch");
+        let refused = quota.keys(Kind::Decide, 50).expect_err("it is empty");
         assert_eq!((refused.code, &refused.more["max"], &refused.more["left"]), (Code::QuotaExceeded, &100.into(), &0.into()));
         let wait = refused.more["retry_after_ms"].as_u64().expect("a number");
         assert!((400..=501).contains(&wait), "50 keys are there after half a second, not {wait} ms");
-        quota.keys(Kind::End, 1_000).expect("claims can be ended all the same");
-        quota.keys(Kind::Question, 0).expect("nothing is always there");
-        (0..100).for_each(|_| quota.request(Kind::Question).expect("requests are not counted"));
+        quota.keys(Kind::Finish, 1_000).expect("claims can be ended all the same");
+        quota.keys(Kind::Decide, 0).expect("nothing is always there");
+        (0..100).for_each(|_| quota.request(Kind::Decide).expect("requests are not counted"));
     }
 
     #[test]
     fn requests_are_counted_apart_from_keys() {
         let quota = quota(10, 0);
-        let taken = (0..100).take_while(|_| quota.request(Kind::Question).is_ok()).count();
+        let taken = (0..100).take_while(|_| quota.request(Kind::Decide).is_ok()).count();
         assert!((10..=12).contains(&taken), "{taken}");
-        quota.keys(Kind::Question, 1_000).expect("keys are not counted");
+        quota.keys(Kind::Decide, 1_000).expect("keys are not counted");
         assert!(Quota::new(&QuotaConfig { requests_per_second: 0, keys_per_second: 0 }).is_none());
     }
 }

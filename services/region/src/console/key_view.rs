@@ -94,7 +94,7 @@ pub fn result(view: &View<'_>, meant: &Meant<'_>, done: Option<&Markup>) -> Mark
                 }
                 Err(refusal) => {
                     p.standing { span.mark.bad { "Home unavailable" } }
-                    p { (inert(&Problem::refusal(*refusal).detail)) ". This region's cached copies are shown below." }
+                    p { (inert(&Problem::from_rejection(*refusal).detail)) ". This region's cached copies are shown below." }
                 }
             }
             section.told aria-label="Expected verdict" {

@@ -31,7 +31,7 @@ const LASTS_SECONDS: u64 = 12 * 3600;
 /// Identifies the visitor and applies its quota, as REST does. Without a valid session, returns the sign-in page.
 pub async fn enter(request: &HttpRequest, service: &Service) -> Result<Visitor, Refused> {
     let visitor = identify(request, service).await?;
-    Ok(Visitor { caller: admit(request, visitor.caller, Kind::Question)?, ..visitor })
+    Ok(Visitor { caller: admit(request, visitor.caller, Kind::Decide)?, ..visitor })
 }
 
 async fn identify(request: &HttpRequest, service: &Service) -> Result<Visitor, Refused> {
@@ -85,7 +85,7 @@ pub async fn sign_in(request: HttpRequest, payload: Payload, service: Data<Servi
     let Some(caller) = service.live.load().callers.with_digest(&token) else {
         return Err(Refused::sign_in_again(form.get("next"), "Invalid token."));
     };
-    let caller = admit(&request, caller, Kind::Question)?;
+    let caller = admit(&request, caller, Kind::Decide)?;
     let name = caller.name();
     tracing::info!(caller = %name, "signed in to the console");
     let ends = unix_seconds() + LASTS_SECONDS;
@@ -102,7 +102,7 @@ pub async fn sign_out(request: HttpRequest, payload: Payload, service: Data<Serv
     let visitor = identify(&request, &service).await?;
     Form::read_proven(&request, payload, &visitor).await?;
     if let Some((_, mac)) = cookie(&request).and_then(|text| known(text, service.store.secret(), &service)) {
-        service.store.homes().end_session(mac, LASTS_SECONDS.cast_signed()).await.map_err(Problem::refusal)?;
+        service.store.homes().end_session(mac, LASTS_SECONDS.cast_signed()).await.map_err(Problem::from_rejection)?;
     }
     Ok(with_cookie(&request, "/console", "", 0))
 }

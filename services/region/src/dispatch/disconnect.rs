@@ -1,9 +1,10 @@
-//! Looks of callers that may leave while they wait: a grant that nobody is there to take is given back at once.
+//! Releases a claim that is granted to a waiter after it has disconnected.
 //!
-//! A caller that is seen to have left is asked for no more. But a look that is under way may still be granted the key, and a handler may be dropped with its
-//! connection. So the look runs in a task of its own, and what nobody has taken from it is released. That is safe only for a request id of our own making:
-//! nobody else knows it. With one of the caller's own the same request may come again by another connection and be told of the very grant, which must
-//! then stand for its lease.
+//! Polling stops once a disconnect is detected, but a poll in flight can still be granted the key, and the handler can be dropped
+//! with its connection. Each poll therefore runs in its own task, and a grant that the handler does not receive is released at once.
+//!
+//! This is safe only for a generated request id, which no client knows. A caller that sent its own id can retry on another
+//! connection and receive the same grant, which must then hold for its whole lease.
 
 use std::time::{Duration, Instant};
 
@@ -13,75 +14,75 @@ use opentelemetry::trace::FutureExt as _;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
-/// How long giving back may take.
-const RELEASE_TIME: Duration = Duration::from_secs(5);
+/// The timeout for releasing an undelivered grant.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Asks as a caller that waits.
+/// Sends a waiter's request to the store.
 ///
-/// `None`: it had left by the time of the answer, `has_left` says, and was granted nothing.
-pub async fn ask(
+/// Returns `None` if the key was granted after the caller disconnected. That grant is released.
+pub async fn poll(
     store: &Store,
     topic: &Topic,
-    query: &Request<'_>,
+    request: &Request<'_>,
     deadline: Instant,
-    has_left: impl Fn() -> bool,
+    is_disconnected: impl Fn() -> bool,
 ) -> Option<Result<Decision, Rejection>> {
-    if matches!(query.request, RequestIdentity::Given(..)) {
-        return Some(store.decide(topic, &[query], deadline).await.pop().expect("one question, one answer"));
+    if matches!(request.request, RequestIdentity::Given(..)) {
+        return Some(store.decide(topic, &[request], deadline).await.pop().expect("one result per request"));
     }
-    let (tell, told) = oneshot::channel();
+    let (sender, receiver) = oneshot::channel();
     watched::spawn_call("waiting-look", {
-        let (store, topic, query) = (store.clone(), topic.clone(), query.to_owned());
+        let (store, topic, request) = (store.clone(), topic.clone(), request.to_owned());
         async move {
             watched::point("waiting-look");
-            let answer = store.decide(&topic, &[&query], deadline).await.pop().expect("one question, one answer");
-            // Unless it is taken, it is given back as it is dropped: here, or with the channel.
-            let _ = tell.send(Untaken { answer: Some(answer), home: query.key.home(), topic, group: query.group, store });
+            let decision = store.decide(&topic, &[&request], deadline).await.pop().expect("one result per request");
+            // If the handler is gone, the guard is dropped here or with the channel.
+            let _ = sender.send(ReleaseGuard { decision: Some(decision), home: request.key.home(), topic, group: request.group, store });
         }
         .with_current_context()
     });
-    // (No word: the look panicked.)
-    let Ok(mut untaken) = told.await else { return Some(Err(Rejection::unknown())) };
-    if untaken.is_grant() && has_left() {
+    // The channel closes without a value if the task panics.
+    let Ok(mut guard) = receiver.await else { return Some(Err(Rejection::unknown())) };
+    if guard.is_grant() && is_disconnected() {
         return None;
     }
-    untaken.answer.take()
+    guard.decision.take()
 }
 
-/// An answer on its way to its caller.
-struct Untaken {
-    answer: Option<Result<Decision, Rejection>>,
+/// Carries a decision to the handler. If it is dropped while it holds a grant, it releases the claim.
+struct ReleaseGuard {
+    decision: Option<Result<Decision, Rejection>>,
     home: HomeId,
     topic: Topic,
     group: Group<'static>,
     store: Store,
 }
 
-impl Untaken {
+impl ReleaseGuard {
     fn is_grant(&self) -> bool {
-        self.answer.as_ref().is_some_and(|answer| answer.as_ref().is_ok_and(|answer| answer.verdict == Verdict::First))
+        self.decision.as_ref().is_some_and(|result| result.as_ref().is_ok_and(|decision| decision.verdict == Verdict::First))
     }
 }
 
-impl Drop for Untaken {
+impl Drop for ReleaseGuard {
     fn drop(&mut self) {
-        let Some(Ok(answer)) = self.answer.take() else { return };
-        if answer.verdict != Verdict::First || Handle::try_current().is_err() {
+        let Some(Ok(decision)) = self.decision.take() else { return };
+        if decision.verdict != Verdict::First || Handle::try_current().is_err() {
             return;
         }
         let token = ClaimToken {
             home: self.home,
             topic: self.topic.clone(),
             group: Some(self.group.clone()),
-            digest: answer.digest,
-            fence: answer.record.fence,
-            decided_in: answer.decided_in,
+            digest: decision.digest,
+            fence: decision.record.fence,
+            decided_in: decision.decided_in,
         };
         let store = self.store.clone();
         watched::spawn_call("waiting-release", async move {
-            let end = FinishOp::Release { note: Some("granted to a waiting caller that had left".to_owned()) };
-            if let Some(Err(refusal)) = store.finish(vec![(token, end)], Instant::now() + RELEASE_TIME).await.pop() {
-                tracing::warn!(refusal = ?refusal.kind, "failed to release a disconnected caller's claim; its lease will expire");
+            let release = FinishOp::Release { note: Some("granted to a waiting caller that had left".to_owned()) };
+            if let Some(Err(rejection)) = store.finish(vec![(token, release)], Instant::now() + RELEASE_TIMEOUT).await.pop() {
+                tracing::warn!(refusal = ?rejection.kind, "failed to release a disconnected caller's claim; its lease will expire");
             }
         });
     }

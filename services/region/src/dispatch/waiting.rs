@@ -1,8 +1,8 @@
-//! Claims that wait for somebody else's open claim. However many wait for one key in this instance, one of them looks, for all.
+//! Claims that wait (`wait_ms`) for an open claim of the same key. One waiter per key and instance polls the store for all.
 //!
-//! The others are woken when a look finds a change and then ask for themselves: each needs a verdict of its own, and only one of them can
-//! be the next owner. Whoever looked and leaves (answered, out of time, hung up) makes way for the next in line; what it may still be granted is
-//! given back ([`crate::dispatch::disconnect`]).
+//! When the poller sees a change, the other waiters wake up and send their own requests: each needs its own verdict, and only one
+//! can be the next owner. When the poller returns, times out or disconnects, the next waiter takes over.
+//! [`crate::dispatch::disconnect`] releases a grant that arrives after a disconnect.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
@@ -13,139 +13,140 @@ use dedup_store::{Applied, Decision, Rejection, Request};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// Pause between two looks at a key.
-const STEP: Duration = Duration::from_millis(100);
-/// Less than this is not worth another look.
-const LEAST: Duration = Duration::from_millis(5);
+/// The time between two polls of a key.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// With less time left than this, another poll is not worthwhile.
+const WAIT_MIN: Duration = Duration::from_millis(5);
 
-/// Keys that somebody waits for.
+/// The waiting claims of this instance.
 #[derive(Default)]
 pub struct Waiting {
-    /// Each line, and the number of claims in it.
-    keys: Mutex<HashMap<Digest, (Arc<Line>, usize)>>,
-    ending: CancellationToken,
+    /// Each key's queue and its number of waiters.
+    queues: Mutex<HashMap<Digest, (Arc<WaitQueue>, usize)>>,
+    shutdown: CancellationToken,
 }
 
-/// All who wait for one key.
-struct Line {
-    /// Held by the one who looks: when it last did.
-    looked: tokio::sync::Mutex<Instant>,
-    /// What it saw last, while that is still `in_progress`.
-    seen: Mutex<Option<Arc<Decision>>>,
-    /// Rises when a look found a change.
+/// The state that the waiters for one key share.
+struct WaitQueue {
+    /// The time of the last poll. The waiter that holds this lock is the poller.
+    last_poll: tokio::sync::Mutex<Instant>,
+    /// The poller's latest `in_progress` decision.
+    last_decision: Mutex<Option<Arc<Decision>>>,
+    /// Incremented when a poll fails or returns another verdict.
     changes: watch::Sender<u64>,
 }
 
-/// A place in a line; the line ends with its last place.
-struct Place<'a> {
+/// Membership of a queue. Dropping the last waiter removes the queue.
+struct Waiter<'a> {
     waiting: &'a Waiting,
     digest: Digest,
-    line: Arc<Line>,
+    queue: Arc<WaitQueue>,
 }
 
-impl Drop for Place<'_> {
+impl Drop for Waiter<'_> {
     fn drop(&mut self) {
-        let mut keys = self.waiting.keys.lock().expect("no panic while held");
-        let (_, claims) = keys.get_mut(&self.digest).expect("a line outlives its places");
+        let mut queues = self.waiting.queues.lock().expect("no panic while held");
+        let (_, claims) = queues.get_mut(&self.digest).expect("a queue outlives its waiters");
         *claims -= 1;
         if *claims == 0 {
-            keys.remove(&self.digest);
+            queues.remove(&self.digest);
         }
     }
 }
 
 impl Waiting {
-    /// Ends all waits, those to come too: the service is about to stop, and nobody should wait for it longer than needed.
-    pub fn end(&self) {
-        self.ending.cancel();
+    /// Ends all current and future waits, so that they do not delay the shutdown.
+    pub fn shut_down(&self) {
+        self.shutdown.cancel();
     }
 
-    fn join(&self, digest: Digest) -> Place<'_> {
+    fn join(&self, digest: Digest) -> Waiter<'_> {
         let new = || {
-            let looked = tokio::sync::Mutex::new(Instant::now());
-            Arc::new(Line { looked, seen: Mutex::default(), changes: watch::Sender::new(0) })
+            let last_poll = tokio::sync::Mutex::new(Instant::now());
+            Arc::new(WaitQueue { last_poll, last_decision: Mutex::default(), changes: watch::Sender::new(0) })
         };
-        let mut keys = self.keys.lock().expect("no panic while held");
-        let (line, claims) = keys.entry(digest).or_insert_with(|| (new(), 0));
+        let mut queues = self.queues.lock().expect("no panic while held");
+        let (queue, claims) = queues.entry(digest).or_insert_with(|| (new(), 0));
         *claims += 1;
-        Place { waiting: self, digest, line: Arc::clone(line) }
+        Waiter { waiting: self, digest, queue: Arc::clone(queue) }
     }
 
     /// Returns the number of claims that are waiting.
     pub fn claims(&self) -> usize {
-        self.keys.lock().expect("no panic while held").values().map(|(_, claims)| claims).sum()
+        self.queues.lock().expect("no panic while held").values().map(|(_, claims)| claims).sum()
     }
 
-    /// Waits while the answer is `in_progress`, at most until `until`; `ask` asks the question anew. What is answered at the end was seen
-    /// during the wait, less than [`STEP`] and a look ago.
+    /// Waits while the verdict is `in_progress`, at most until `until`. `poll` sends the request again.
+    ///
+    /// After a timeout, the returned decision is no older than [`POLL_INTERVAL`] plus the duration of a poll.
     pub async fn wait(
         &self,
-        mut answer: Decision,
-        (query, policy): (&Request<'_>, &TopicPolicy),
+        mut decision: Decision,
+        (request, policy): (&Request<'_>, &TopicPolicy),
         until: Instant,
-        mut ask: impl AsyncFnMut() -> Result<Decision, Rejection>,
+        mut poll: impl AsyncFnMut() -> Result<Decision, Rejection>,
     ) -> Result<Decision, Rejection> {
-        if answer.verdict != Verdict::InProgress || left(until) < LEAST {
-            return Ok(answer);
+        if decision.verdict != Verdict::InProgress || remaining(until) < WAIT_MIN {
+            return Ok(decision);
         }
-        let place = self.join(answer.digest);
-        let line = &place.line;
-        let mut changes = line.changes.subscribe();
+        let waiter = self.join(decision.digest);
+        let queue = &waiter.queue;
+        let mut changes = queue.changes.subscribe();
         loop {
             tokio::select! {
-                () = self.ending.cancelled() => return Ok(answer),
-                mut looked = line.looked.lock() => return line.look(answer, until, &mut looked, &self.ending, ask).await,
-                _ = changes.changed() => match ask().await {
-                    // The caller's time ended during this look, which changed nothing: the one before stands. One that may have been granted the key is
-                    // said to be unknown, never to be what it was before.
-                    Err(refusal) if refusal.applied == Applied::No && Instant::now() >= until => return Ok(answer),
-                    newer => answer = newer?,
+                () = self.shutdown.cancelled() => return Ok(decision),
+                mut last_poll = queue.last_poll.lock() => return queue.run_poller(decision, until, &mut last_poll, &self.shutdown, poll).await,
+                _ = changes.changed() => match poll().await {
+                    // The wait timed out during a poll that changed nothing, so the previous decision stands.
+                    // A poll that may have been granted the key must be reported as unknown instead.
+                    Err(rejection) if rejection.applied == Applied::No && Instant::now() >= until => return Ok(decision),
+                    newer => decision = newer?,
                 },
-                () = tokio::time::sleep(left(until)) => {
-                    let seen = line.seen.lock().expect("no panic while held").clone();
-                    let question = RequestTerms { request: None, rules: policy.rules(), ..query.terms() };
-                    return Ok(seen.and_then(|seen| seen.for_next_request(&question)).unwrap_or(answer));
+                () = tokio::time::sleep(remaining(until)) => {
+                    let last_decision = queue.last_decision.lock().expect("no panic while held").clone();
+                    let terms = RequestTerms { request: None, rules: policy.rules(), ..request.terms() };
+                    return Ok(last_decision.and_then(|last| last.for_next_request(&terms)).unwrap_or(decision));
                 }
             }
-            if answer.verdict != Verdict::InProgress || left(until) < LEAST {
-                return Ok(answer);
+            if decision.verdict != Verdict::InProgress || remaining(until) < WAIT_MIN {
+                return Ok(decision);
             }
         }
     }
 }
 
-impl Line {
-    /// Looks for all until there is a change, or this one's time is over.
-    async fn look(
+impl WaitQueue {
+    /// Polls for the whole queue until the verdict changes or this waiter times out.
+    async fn run_poller(
         &self,
-        mut answer: Decision,
+        mut decision: Decision,
         until: Instant,
-        looked: &mut Instant,
-        ending: &CancellationToken,
-        mut ask: impl AsyncFnMut() -> Result<Decision, Rejection>,
+        last_poll: &mut Instant,
+        shutdown: &CancellationToken,
+        mut poll: impl AsyncFnMut() -> Result<Decision, Rejection>,
     ) -> Result<Decision, Rejection> {
         loop {
-            // No later than the lease's end: then one of those who wait takes over.
-            let lease = Duration::from_millis(u64::try_from(answer.record.ends_ms - answer.at_ms).unwrap_or(0)).max(LEAST);
-            let pause = STEP.min(lease).saturating_sub(looked.elapsed()).min(left(until));
-            let stops = tokio::select! {
-                () = ending.cancelled() => true,
+            // Poll no later than the lease expires, because a waiter can then take over.
+            let lease = Duration::from_millis(u64::try_from(decision.record.ends_ms - decision.at_ms).unwrap_or(0)).max(WAIT_MIN);
+            let pause = POLL_INTERVAL.min(lease).saturating_sub(last_poll.elapsed()).min(remaining(until));
+            let is_shutdown = tokio::select! {
+                () = shutdown.cancelled() => true,
                 () = tokio::time::sleep(pause) => false,
             };
-            if stops || left(until) < LEAST {
-                return Ok(answer);
+            if is_shutdown || remaining(until) < WAIT_MIN {
+                return Ok(decision);
             }
-            *looked = Instant::now();
-            match ask().await {
-                Err(refusal) if refusal.applied == Applied::No && Instant::now() >= until => return Ok(answer),
-                Err(refusal) => {
-                    // The others would otherwise find out one pause after another.
+            *last_poll = Instant::now();
+            match poll().await {
+                Err(rejection) if rejection.applied == Applied::No && Instant::now() >= until => return Ok(decision),
+                Err(rejection) => {
+                    // Wake all waiters. Otherwise they would see the failure one by one, an interval apart.
                     self.changes.send_modify(|n| *n += 1);
-                    return Err(refusal);
+                    return Err(rejection);
                 }
                 Ok(newer) if newer.verdict == Verdict::InProgress => {
-                    *self.seen.lock().expect("no panic while held") = Some(Arc::new(newer.clone()));
-                    answer = newer;
+                    *self.last_decision.lock().expect("no panic while held") = Some(Arc::new(newer.clone()));
+                    decision = newer;
                 }
                 Ok(newer) => {
                     self.changes.send_modify(|n| *n += 1);
@@ -156,6 +157,6 @@ impl Line {
     }
 }
 
-fn left(until: Instant) -> Duration {
+fn remaining(until: Instant) -> Duration {
     until.saturating_duration_since(Instant::now())
 }

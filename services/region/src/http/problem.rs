@@ -157,9 +157,9 @@ impl Problem {
         self
     }
 
-    /// "Cannot decide": `claim-outcome-unknown` says for itself that it may have been applied, the others that it was not.
-    pub fn refusal(refusal: Rejection) -> Self {
-        let (code, detail, retry_after_ms) = match refusal.kind {
+    /// Converts a rejection from the store. With `claim-outcome-unknown` the request may have been applied; otherwise it was not.
+    pub fn from_rejection(rejection: Rejection) -> Self {
+        let (code, detail, retry_after_ms) = match rejection.kind {
             RejectionKind::Overloaded => {
                 (Code::Overloaded, "the queue for the home region is full, or the deadline expired while the request was queued", 200)
             }
@@ -191,8 +191,8 @@ impl Problem {
         if code == Code::TopicNotFound {
             return problem;
         }
-        let retry = if refusal.applied == Applied::Unknown { "same_request_id" } else { "any" };
-        problem.with("applied", refusal.applied.as_str()).with("retry", retry).with("retry_after_ms", retry_after_ms)
+        let retry = if rejection.applied == Applied::Unknown { "same_request_id" } else { "any" };
+        problem.with("applied", rejection.applied.as_str()).with("retry", retry).with("retry_after_ms", retry_after_ms)
     }
 
     /// The JSON object.

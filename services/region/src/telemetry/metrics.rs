@@ -107,9 +107,9 @@ impl Counted {
         }
     }
 
-    /// What an answer counts as.
-    pub fn of(answer: &Decision) -> Self {
-        if answer.replayed { Self::Replayed } else { Self::Verdict(answer.verdict) }
+    /// Returns the label that a decision is counted under.
+    pub fn of(decision: &Decision) -> Self {
+        if decision.replayed { Self::Replayed } else { Self::Verdict(decision.verdict) }
     }
 }
 
@@ -290,15 +290,15 @@ impl Decisions {
     }
 
     /// Counts the items of one request.
-    pub fn count_answers<'a>(&self, topic: &Topic, op: Op, answers: impl Iterator<Item = (HomeId, &'a Decision)>) {
+    pub fn count_decisions<'a>(&self, topic: &Topic, op: Op, decisions: impl Iterator<Item = (HomeId, &'a Decision)>) {
         let cells = self.cells(topic);
         let add = |(home, counted, tier): (HomeId, Counted, Tier), n| {
             self.home(&cells, home).count(&self.counters, op, counted, tier, n);
         };
         // Neighbours are mostly alike: a run of them is one addition.
         let mut run: Option<((HomeId, Counted, Tier), u64)> = None;
-        for (home, answer) in answers {
-            let of = (home, Counted::of(answer), answer.tier);
+        for (home, decision) in decisions {
+            let of = (home, Counted::of(decision), decision.tier);
             match &mut run {
                 Some((same, n)) if *same == of => *n += 1,
                 _ => {
@@ -307,8 +307,8 @@ impl Decisions {
                     }
                 }
             }
-            if answer.verdict == Verdict::Duplicate {
-                let age = (answer.at_ms - answer.record.first_seen_ms).max(0);
+            if decision.verdict == Verdict::Duplicate {
+                let age = (decision.at_ms - decision.record.first_seen_ms).max(0);
                 let bind =
                     || self.age.bind(&[KeyValue::new("region", self.region.clone()), KeyValue::new("topic", Arc::clone(&cells.label))]);
                 cells.age.get_or_init(bind).record(age as f64 / 1000.0);
@@ -331,8 +331,8 @@ impl Decisions {
     }
 
     /// Records how long a request took.
-    pub fn took(&self, op: Op, deepest: Tier, took: Duration) {
-        self.durations[op as usize * TIERS + deepest as usize].record(took.as_secs_f64());
+    pub fn record_duration(&self, op: Op, deepest: Tier, duration: Duration) {
+        self.durations[op as usize * TIERS + deepest as usize].record(duration.as_secs_f64());
     }
 
     /// Counts an answer by its status.

@@ -60,8 +60,8 @@ pub async fn traced(cx: Context, method: &Method, scheme: &'static str, answer: 
     answered
 }
 
-/// Notes on the current request's span what was asked, if it is traced. Only topics that exist get here.
-pub fn note(topic: &str, op: &'static str, items: usize) {
+/// Adds the topic, operation and item count to the request's span, if it is traced. The topic must exist.
+pub fn annotate(topic: &str, op: &'static str, items: usize) {
     if traces::is_traced() {
         traces::note([
             KeyValue::new("dedup.topic", topic.to_owned()),

@@ -28,7 +28,7 @@ impl EventParser<'_> {
         let entity = parse_key(&item.entity, &self.limits, self.policy, self.store.table()).map_err(|problem| problem.at("/entity"))?;
         // (What the machine once knew may have been told then: that only the home can say.)
         if !Machine::may_be_named(&item.event) {
-            return Err(unknown_event(self.machine, Problem::refusal(Rejection::not_applied(RejectionKind::EventUnknown))));
+            return Err(unknown_event(self.machine, Problem::from_rejection(Rejection::not_applied(RejectionKind::EventUnknown))));
         }
         let event_id = item.event_id.as_deref();
         if let Some(id) = event_id {
