@@ -7,7 +7,7 @@ use dedup_runtime::config::Role;
 use dedup_store::{Deed, LookedUp};
 
 use super::bulk::spread_body;
-use super::ends::state_name;
+use super::finish::state_name;
 use super::ok;
 use super::opening::{Opened, open};
 use crate::http::problem::Problem;

@@ -5,7 +5,7 @@ use actix_web::{HttpRequest, HttpResponse};
 use dedup_core::Outcome;
 use dedup_store::{Deed, Ended, EndedAnywhere, Resolution};
 
-use super::ends::parse_result;
+use super::finish::parse_result;
 use super::force_release::not_open;
 use super::ok;
 use super::opening::{Opened, open_claim};

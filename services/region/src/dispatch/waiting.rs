@@ -95,7 +95,9 @@ impl Waiting {
         loop {
             tokio::select! {
                 () = self.shutdown.cancelled() => return Ok(decision),
-                mut last_poll = queue.last_poll.lock() => return queue.run_poller(decision, until, &mut last_poll, &self.shutdown, poll).await,
+                mut last_poll = queue.last_poll.lock() => {
+                    return queue.run_poller(decision, until, &mut last_poll, &self.shutdown, poll).await;
+                }
                 _ = changes.changed() => match poll().await {
                     // The wait timed out during a poll that changed nothing, so the previous decision stands.
                     // A poll that may have been granted the key must be reported as unknown instead.

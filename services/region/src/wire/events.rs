@@ -10,8 +10,8 @@ use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
 use super::Moment;
-use super::answer::PreviousBody;
-use super::questions::{Detail, Text};
+use super::claims::{Detail, Text};
+use super::decision::PreviousBody;
 use super::time_text;
 
 /// An event to apply to an entity.

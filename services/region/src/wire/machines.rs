@@ -6,8 +6,8 @@ use dedup_core::Table;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::claims::WindowWord;
 use super::members;
-use super::questions::WindowWord;
 
 /// A state machine definition. Names of states, events and compensating actions have 1–64 letters, digits, `.`, `_` or `-`.
 #[derive(Debug, Deserialize, ToSchema)]

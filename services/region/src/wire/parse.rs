@@ -1,4 +1,4 @@
-//! From wire to domain: every field checked once, every mistake named.
+//! Converts wire types to domain types. Each field is validated once, and each error names its field.
 
 mod events;
 
@@ -9,55 +9,50 @@ pub use self::events::{EventParser, unknown_event};
 use crate::http::problem::{Code, Problem};
 use crate::wire::{CheckItem, ClaimItem, Moment, Text, WindowWord};
 
-/// A question with the texts its answer echoes.
-pub struct Question<'a> {
-    pub query: Request<'a>,
-    pub wait_ms: u64,
-}
-
-/// Longest `wait_ms`.
+/// The largest allowed `wait_ms`.
 const WAIT_MS_MAX: u64 = 30_000;
 
-/// What items are checked against.
+/// Parses the checks or claims of one HTTP request.
 pub struct Parser<'a> {
     pub store: &'a Store,
     pub limits: Limits,
     pub policy: &'a TopicPolicy,
-    /// From the header `Idempotency-Key`.
+    /// The key from the `Idempotency-Key` header.
     pub header_key: Option<&'a str>,
-    /// For items without one.
+    /// The batch's default group.
     pub group: Option<&'a str>,
-    /// For items without one.
+    /// The batch's default window.
     pub window: Option<WindowWord>,
 }
 
 impl Parser<'_> {
-    pub fn check<'i>(&'i self, item: &'i CheckItem<'i>) -> Result<Question<'i>, Problem> {
-        let texts = Texts { key: &item.key, group: &item.group, request_id: &item.request_id, fingerprint: &item.fingerprint };
-        Ok(Question { query: self.common(false, texts, item.window_ms, item.sent_at)?, wait_ms: 0 })
+    /// Parses a check.
+    pub fn check<'i>(&'i self, item: &'i CheckItem<'i>) -> Result<Request<'i>, Problem> {
+        let fields = CommonFields { key: &item.key, group: &item.group, request_id: &item.request_id, fingerprint: &item.fingerprint };
+        self.common(false, fields, item.window_ms, item.sent_at)
     }
 
-    pub fn claim<'i>(&'i self, item: &'i ClaimItem<'i>) -> Result<Question<'i>, Problem> {
-        let texts = Texts { key: &item.key, group: &item.group, request_id: &item.request_id, fingerprint: &item.fingerprint };
-        let mut query = self.common(true, texts, item.window_ms, item.sent_at)?;
+    /// Parses a claim. `wait_ms` is only validated, because the handler does the waiting.
+    pub fn claim<'i>(&'i self, item: &'i ClaimItem<'i>) -> Result<Request<'i>, Problem> {
+        let fields = CommonFields { key: &item.key, group: &item.group, request_id: &item.request_id, fingerprint: &item.fingerprint };
+        let mut request = self.common(true, fields, item.window_ms, item.sent_at)?;
         if let Some(owner) = &item.owner {
             self.owner(owner)?;
-            query.owner = Some(owner.to_string()).filter(|o| !o.is_empty());
+            request.owner = Some(owner.to_string()).filter(|o| !o.is_empty());
         }
-        query.lease_ms = item.lease_ms.map(|ms| self.lease(ms)).transpose()?;
-        let wait_ms = item.wait_ms.unwrap_or(0);
-        if wait_ms > WAIT_MS_MAX {
+        request.lease_ms = item.lease_ms.map(|ms| self.lease(ms)).transpose()?;
+        if item.wait_ms.is_some_and(|ms| ms > WAIT_MS_MAX) {
             return Err(Problem::range("/wait_ms", 0, WAIT_MS_MAX as i64));
         }
-        Ok(Question { query, wait_ms })
+        Ok(request)
     }
 
-    /// Checks who works.
+    /// Validates an owner's name.
     pub fn owner(&self, owner: &str) -> Result<(), Problem> {
         check_free_text(owner, self.limits.owner_bytes).map_err(|e| text_problem("/owner", &e))
     }
 
-    /// A lease within the limits of the service and of the topic.
+    /// Validates a lease against the limits of the service and the topic.
     pub fn lease(&self, ms: u64) -> Result<i64, Problem> {
         lease(ms, self.limits.lease_ms_min, self.limits.lease_ms_max.min(self.policy.lease_max_ms))
     }
@@ -65,11 +60,11 @@ impl Parser<'_> {
     fn common<'i>(
         &'i self,
         claim: bool,
-        texts: Texts<'i>,
+        fields: CommonFields<'i>,
         window: Option<WindowWord>,
         sent_at: Option<Moment>,
     ) -> Result<Request<'i>, Problem> {
-        let key = match (texts.key.as_deref(), self.header_key) {
+        let key = match (fields.key.as_deref(), self.header_key) {
             (Some(body), Some(header)) if body != header => {
                 return Err(Problem::field("/key", "differs from the Idempotency-Key header"));
             }
@@ -77,9 +72,9 @@ impl Parser<'_> {
             (None, None) => return Err(Problem::field("/key", "is missing")),
         };
         let key = parse_key(key, &self.limits, self.policy, self.store.table())?;
-        let group = parse_group(texts.group.as_deref().or(self.group))?;
+        let group = parse_group(fields.group.as_deref().or(self.group))?;
         let secret = self.store.secret();
-        let request = match texts.request_id.as_deref() {
+        let request = match fields.request_id.as_deref() {
             Some(text) => {
                 let id = RequestId::parse(text, self.limits.request_id_bytes).map_err(|e| text_problem("/request_id", &e))?;
                 let hash = id.hash(secret);
@@ -87,7 +82,7 @@ impl Parser<'_> {
             }
             None => RequestIdentity::Made(rand::random()),
         };
-        let fingerprint = texts.fingerprint.as_deref().map(|f| Fingerprint::parse(f, secret)).transpose();
+        let fingerprint = fields.fingerprint.as_deref().map(|f| Fingerprint::parse(f, secret)).transpose();
         let fingerprint = fingerprint.map_err(|e| text_problem("/fingerprint", &e))?;
         let window = window.or(self.window).map(|w| parse_window(w, &self.limits)).transpose()?;
         let sent_at_ms = sent_at.map(|at| at.checked_ms("/sent_at")).transpose()?;
@@ -95,27 +90,27 @@ impl Parser<'_> {
     }
 }
 
-/// The texts that checks and claims have in common.
-struct Texts<'i> {
+/// The string fields that checks and claims share.
+struct CommonFields<'i> {
     key: &'i Option<Text<'i>>,
     group: &'i Option<Text<'i>>,
     request_id: &'i Option<Text<'i>>,
     fingerprint: &'i Option<Text<'i>>,
 }
 
-/// A lease in range.
+/// Validates a lease against a range.
 pub fn lease(ms: u64, min: i64, max: i64) -> Result<i64, Problem> {
     let max = max.max(min);
     i64::try_from(ms).ok().filter(|ms| (min..=max).contains(ms)).ok_or_else(|| Problem::range("/lease_ms", min, max))
 }
 
-/// How long an issued key can be used for the first time: as long as a window may be.
+/// Validates the time allowed for an issued key's first use. It has the same limits as a window.
 pub fn token_lifetime(pointer: &str, ms: u64, limits: &Limits) -> Result<i64, Problem> {
     let (min, max) = (limits.window_ms_min, limits.window_ms_max);
     i64::try_from(ms).ok().filter(|ms| (min..=max).contains(ms)).ok_or_else(|| Problem::range(pointer, min, max))
 }
 
-/// A key, with its home.
+/// Parses a key and determines its home.
 pub fn parse_key<'a>(text: &'a str, limits: &Limits, policy: &TopicPolicy, homes: &HomeTable) -> Result<Key<'a>, Problem> {
     Key::route(text, limits.key_bytes, policy.policies.routing(policy.default_region.as_deref()), homes).map_err(|e| key_problem(&e))
 }
@@ -127,12 +122,12 @@ pub fn parse_claim_key<'a>(text: &'a str, limits: &Limits, policy: &TopicPolicy,
     parse_key(text, &Limits { key_bytes: limits.key_bytes + extra, ..*limits }, policy, homes)
 }
 
-/// A group, `default` if absent.
+/// Parses a group, which is `default` if absent.
 pub fn parse_group(group: Option<&str>) -> Result<Group<'_>, Problem> {
     group.map_or_else(|| Ok(Group::default()), |g| Group::parse(g).map_err(|e| text_problem("/group", &e)))
 }
 
-/// Why an operator does what it does: it is written down, so it must say something.
+/// Validates the reason for an operator's action. It goes into the audit log, so it must not be blank.
 pub fn check_reason(text: &str) -> Result<&str, Problem> {
     const BYTES_MAX: usize = 1024;
     if text.trim().is_empty() {
@@ -142,9 +137,9 @@ pub fn check_reason(text: &str) -> Result<&str, Problem> {
     Ok(text)
 }
 
-/// A window within the limits.
-pub fn parse_window(word: WindowWord, limits: &Limits) -> Result<Window, Problem> {
-    match word {
+/// Validates a window against the limits.
+pub fn parse_window(window: WindowWord, limits: &Limits) -> Result<Window, Problem> {
+    match window {
         WindowWord::Forever => Ok(Window::Forever),
         WindowWord::Ms(ms) if ms < 0 => Err(Problem::range("/window_ms", limits.window_ms_min, limits.window_ms_max)),
         WindowWord::Ms(ms) => Window::from_ms(ms, limits.window_ms_min, limits.window_ms_max).map_err(|e| {
@@ -154,13 +149,13 @@ pub fn parse_window(word: WindowWord, limits: &Limits) -> Result<Window, Problem
     }
 }
 
-/// A text that is not valid.
+/// Returns the problem for an invalid string field.
 pub fn text_problem(pointer: &str, error: &TextError) -> Problem {
     let problem = Problem::field(pointer, error);
     if let TextError::TooLong { max, .. } = error { problem.with("max", *max) } else { problem }
 }
 
-/// A key that is not valid.
+/// Returns the problem for an invalid key.
 pub fn key_problem(error: &KeyError) -> Problem {
     match error {
         KeyError::UnknownPrefix(route) => {
@@ -176,9 +171,9 @@ pub fn key_problem(error: &KeyError) -> Problem {
     }
 }
 
-/// The key of a header `Idempotency-Key`: raw, or quoted as an RFC 8941 string, whose parameters mean nothing here.
+/// Parses an `Idempotency-Key` header: a raw key, or an RFC 8941 string, whose parameters are ignored.
 pub fn header_key(value: &str) -> Result<String, Problem> {
-    // Told as the key's own mistake: so it is, whichever way the key came.
+    // Key errors point to `/key`, whether the key came in the header or the body.
     let bad = || Problem::new(Code::InvalidField, "the Idempotency-Key header is not a valid quoted string").with("pointer", "/key");
     let Some(inner) = value.strip_prefix('"') else { return Ok(value.to_owned()) };
     let mut key = String::with_capacity(inner.len());
@@ -207,7 +202,7 @@ mod tests {
         assert_eq!(header_key("\"eu:a\"").expect("quoted"), "eu:a");
         assert_eq!(header_key(r#""eu:\"a\\""#).expect("escaped"), "eu:\"a\\");
         for parameters in ["\"eu:a\";p=1", "\"eu:a\" ; p=\"x\";q", "\"eu:a\" "] {
-            assert_eq!(header_key(parameters).expect("parameters mean nothing"), "eu:a", "{parameters}");
+            assert_eq!(header_key(parameters).expect("parameters are ignored"), "eu:a", "{parameters}");
         }
         for bad in ["\"eu:a", "\"a\"b\"", "\"", "\"a\" p=1", r#""a\x""#] {
             assert!(header_key(bad).is_err(), "{bad}");

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::questions::WindowWord;
+use super::claims::WindowWord;
 
 /// The policy of a topic.
 #[derive(Debug, Deserialize, ToSchema)]

@@ -1,4 +1,4 @@
-//! Completions, releases and extensions.
+//! Request and response bodies of completions, releases and extensions.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Answers to checks and claims.
+//! Response bodies of checks and claims.
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use dedup_core::{Record, RequestId, StoredResult, Tier, Verdict};
@@ -136,7 +136,7 @@ pub struct ResultBody {
 }
 
 impl ResultBody {
-    /// Shapes a stored result.
+    /// Converts a stored result.
     pub fn new(result: &StoredResult) -> Self {
         let headers = RawValue::from_string(result.headers.clone()).or_else(|_| RawValue::from_string("{}".into()));
         let text = result.body.as_deref().map(std::str::from_utf8);
@@ -150,113 +150,119 @@ impl ResultBody {
     }
 }
 
-/// What the answer needs besides the facts.
-pub struct Asked<'a> {
+/// The inputs of a response besides the decision.
+pub struct ResponseContext<'a> {
     pub claim: bool,
     pub key: &'a str,
     pub request_id: RequestId,
     pub home: &'a str,
     pub served_by: &'a str,
-    pub lease_asked_ms: i64,
-    /// The home that decided in place of the key's own.
+    pub requested_lease_ms: i64,
+    /// The fallback home that decided, if any.
     pub decided_in: Option<&'a str>,
 }
 
-/// What an observed question would have been that could not be decided.
+/// The `would_be` verdict of a request that could not be decided in observe mode.
 pub const UNDECIDED: &str = "undecided";
-/// The certainty of what another home than the key's own decided.
+/// The certainty of a fallback home's decision.
 pub const PROVISIONAL: &str = "provisional";
 const EXACT: &str = "exact";
 
 impl<'a> AnswerBody<'a> {
-    /// Where there is no answer: for topics that are only observed.
-    pub fn undecided(asked: Asked<'a>) -> Self {
+    /// Builds the response to a request that could not be decided in observe mode.
+    pub fn undecided(context: ResponseContext<'a>) -> Self {
         Self {
             verdict: UNDECIDED,
             certainty: EXACT,
             tier: Tier::Warm.as_str(),
-            home_region: asked.home,
-            served_by: asked.served_by,
-            key: asked.key,
-            request_id: asked.request_id.into_string(),
+            home_region: context.home,
+            served_by: context.served_by,
+            key: context.key,
+            request_id: context.request_id.into_string(),
             ..Self::default()
         }
     }
 
-    /// Shapes an answer; the claim token, which needs the secret, is put in by the caller.
-    pub fn new(answer: &'a Decision, asked: Asked<'a>) -> Self {
-        let record = &answer.record;
-        let lease_left = || (record.ends_ms - answer.at_ms).max(0);
+    /// Builds the response for a decision. The caller adds the claim token, which requires the secret.
+    pub fn new(decision: &'a Decision, context: ResponseContext<'a>) -> Self {
+        let record = &decision.record;
         let mut body = Self {
-            verdict: answer.verdict.as_str(),
-            certainty: if asked.decided_in.is_some() { PROVISIONAL } else { EXACT },
-            decided_in: asked.decided_in,
-            tier: answer.tier.as_str(),
-            home_region: asked.home,
-            served_by: asked.served_by,
-            key: asked.key,
-            request_id: asked.request_id.into_string(),
+            verdict: decision.verdict.as_str(),
+            certainty: if context.decided_in.is_some() { PROVISIONAL } else { EXACT },
+            decided_in: context.decided_in,
+            tier: decision.tier.as_str(),
+            home_region: context.home,
+            served_by: context.served_by,
+            key: context.key,
+            request_id: context.request_id.into_string(),
             first_seen_at: time_text(record.first_seen_ms),
             ..Self::default()
         };
-        // The archive keeps that it was done and how, until when it counts, and no more.
-        if answer.tier == Tier::Cold {
-            body.first_seen_at = None;
-            body.first_seen_between = Some([time_text(record.first_seen_ms), time_text(record.ends_ms)]);
-            body.expires_at = Some(time_text(record.expires_ms));
-            body.outcome = Some(record.outcome.as_str());
-            body.fingerprint_checked = Some(false);
-            body.put_result(record);
-            return body;
-        }
-        match answer.verdict {
-            Verdict::Mismatch => return body,
+        match decision.verdict {
+            _ if decision.tier == Tier::Cold => body.set_archived_fields(record),
+            Verdict::Mismatch => {}
             Verdict::OutsideWindow => {
                 body.first_seen_at = None;
-                body.first_until = answer.first_until_ms.and_then(time_text);
-                return body;
+                body.first_until = decision.first_until_ms.and_then(time_text);
             }
-            _ => {}
-        }
-        body.fence = Some(record.fence.to_string());
-        body.attempt = Some(record.attempt);
-        body.expires_at = Some(time_text(record.expires_ms));
-        match answer.verdict {
-            Verdict::First => {
-                body.replayed = Some(answer.replayed);
-                body.fingerprint_checked = answer.replayed.then_some(answer.fingerprint_checked);
-                if asked.claim {
-                    body.lease_expires_at = time_text(record.ends_ms);
-                    body.lease_ms_left = Some(lease_left());
-                    body.lease_cut = record.cuts(asked.lease_asked_ms).then_some(true);
-                }
-                body.previous = answer.previous.as_deref().map(PreviousBody::new);
-            }
-            Verdict::Duplicate => {
-                body.outcome = Some(record.outcome.as_str());
-                body.completed_at = time_text(record.ends_ms);
-                body.fingerprint_checked = Some(answer.fingerprint_checked);
-                body.put_result(record);
-            }
-            Verdict::InProgress => {
-                body.owner = answer.owner.as_deref();
-                body.fingerprint_checked = Some(answer.fingerprint_checked);
-                body.lease_ms_left = Some(lease_left());
-                body.retry_after_ms = Some(lease_left().clamp(1, 1000));
-            }
-            Verdict::InDoubt | Verdict::Exhausted => {
-                body.fingerprint_checked = Some(answer.fingerprint_checked);
-                body.previous = answer.previous.as_deref().map(PreviousBody::new);
-            }
-            Verdict::Mismatch | Verdict::OutsideWindow => {}
+            _ => body.set_record_fields(decision, context.claim.then_some(context.requested_lease_ms)),
         }
         body
     }
 
-    /// The same where the topic is only observed: `first` for everybody. Whoever would not have been is given what its work may need of a grant, as far as it is
-    /// known.
+    /// Sets the few fields that an archive retains. It has no fence, fingerprint or exact time of first use.
+    fn set_archived_fields(&mut self, record: &Record) {
+        self.first_seen_at = None;
+        self.first_seen_between = Some([time_text(record.first_seen_ms), time_text(record.ends_ms)]);
+        self.expires_at = Some(time_text(record.expires_ms));
+        self.outcome = Some(record.outcome.as_str());
+        self.fingerprint_checked = Some(false);
+        self.set_result(record);
+    }
+
+    /// Sets the fields of a record that is not archived. `requested_lease_ms` is `None` for a check.
+    fn set_record_fields(&mut self, decision: &'a Decision, requested_lease_ms: Option<i64>) {
+        let record = &decision.record;
+        let lease_left = || (record.ends_ms - decision.at_ms).max(0);
+        self.fence = Some(record.fence.to_string());
+        self.attempt = Some(record.attempt);
+        self.expires_at = Some(time_text(record.expires_ms));
+        match decision.verdict {
+            Verdict::First => {
+                self.replayed = Some(decision.replayed);
+                self.fingerprint_checked = decision.replayed.then_some(decision.fingerprint_checked);
+                if let Some(lease_ms) = requested_lease_ms {
+                    self.lease_expires_at = time_text(record.ends_ms);
+                    self.lease_ms_left = Some(lease_left());
+                    self.lease_cut = record.cuts(lease_ms).then_some(true);
+                }
+                self.previous = decision.previous.as_deref().map(PreviousBody::new);
+            }
+            Verdict::Duplicate => {
+                self.outcome = Some(record.outcome.as_str());
+                self.completed_at = time_text(record.ends_ms);
+                self.fingerprint_checked = Some(decision.fingerprint_checked);
+                self.set_result(record);
+            }
+            Verdict::InProgress => {
+                self.owner = decision.owner.as_deref();
+                self.fingerprint_checked = Some(decision.fingerprint_checked);
+                self.lease_ms_left = Some(lease_left());
+                self.retry_after_ms = Some(lease_left().clamp(1, 1000));
+            }
+            Verdict::InDoubt | Verdict::Exhausted => {
+                self.fingerprint_checked = Some(decision.fingerprint_checked);
+                self.previous = decision.previous.as_deref().map(PreviousBody::new);
+            }
+            Verdict::Mismatch | Verdict::OutsideWindow => {}
+        }
+    }
+
+    /// Converts the response for observe mode, in which every verdict is `first`.
+    ///
+    /// Any other verdict gets the fields of a grant, where known, because the consumer may need them. `lease_ms` is `None` for a check.
     #[must_use]
-    pub fn observed(self, claimed_for_ms: Option<i64>) -> Self {
+    pub fn observed(self, lease_ms: Option<i64>) -> Self {
         let would_be = Some(self.verdict);
         if self.verdict == Verdict::First.as_str() {
             return Self { enforced: Some(false), would_be, ..self };
@@ -273,14 +279,14 @@ impl<'a> AnswerBody<'a> {
             request_id: self.request_id,
             fence: self.fence,
             attempt: Some(self.attempt.unwrap_or(1)),
-            lease_ms_left: claimed_for_ms,
+            lease_ms_left: lease_ms,
             enforced: Some(false),
             would_be,
             ..Self::default()
         }
     }
 
-    fn put_result(&mut self, record: &Record) {
+    fn set_result(&mut self, record: &Record) {
         match &record.result {
             Some(result) if result.omitted => self.result_omitted = Some(true),
             Some(result) => {

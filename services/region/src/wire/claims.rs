@@ -1,4 +1,4 @@
-//! Checks and claims as callers send them.
+//! Request bodies of checks and claims.
 
 use std::borrow::Cow;
 
@@ -31,8 +31,8 @@ impl ToSchema for WindowWord {}
 
 impl<'de> Deserialize<'de> for WindowWord {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Words;
-        impl Visitor<'_> for Words {
+        struct WindowVisitor;
+        impl Visitor<'_> for WindowVisitor {
             type Value = WindowWord;
 
             fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -40,7 +40,7 @@ impl<'de> Deserialize<'de> for WindowWord {
             }
 
             fn visit_u64<E: Error>(self, v: u64) -> Result<WindowWord, E> {
-                // Larger than any allowed window, and named as such by the range check.
+                // Saturate, so that the range check reports the error.
                 Ok(WindowWord::Ms(i64::try_from(v).unwrap_or(i64::MAX)))
             }
 
@@ -49,28 +49,28 @@ impl<'de> Deserialize<'de> for WindowWord {
             }
 
             fn visit_f64<E: Error>(self, v: f64) -> Result<WindowWord, E> {
-                // What no integer type holds comes as a float, although it was written as a whole number.
-                let past_integers = v.abs() > i64::MAX as f64;
+                // An integer literal that overflows 64 bits arrives as a float.
+                let overflows = v.abs() > i64::MAX as f64;
                 let ms = if v < 0.0 { i64::MIN } else { i64::MAX };
-                if past_integers { Ok(WindowWord::Ms(ms)) } else { Err(E::invalid_type(serde::de::Unexpected::Float(v), &self)) }
+                if overflows { Ok(WindowWord::Ms(ms)) } else { Err(E::invalid_type(serde::de::Unexpected::Float(v), &self)) }
             }
 
             fn visit_str<E: Error>(self, v: &str) -> Result<WindowWord, E> {
                 if v == "forever" { Ok(WindowWord::Forever) } else { Err(E::invalid_value(serde::de::Unexpected::Str(v), &self)) }
             }
         }
-        deserializer.deserialize_any(Words)
+        deserializer.deserialize_any(WindowVisitor)
     }
 }
 
-/// A text of the request, borrowed from its body where it has no escapes.
+/// A string that borrows from the request body unless it contains escapes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Text<'a>(pub Cow<'a, str>);
 
 impl<'de: 'a, 'a> Deserialize<'de> for Text<'a> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Texts;
-        impl<'de> Visitor<'de> for Texts {
+        struct TextVisitor;
+        impl<'de> Visitor<'de> for TextVisitor {
             type Value = Text<'de>;
 
             fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -85,7 +85,7 @@ impl<'de: 'a, 'a> Deserialize<'de> for Text<'a> {
                 Ok(Text(Cow::Owned(v.to_owned())))
             }
         }
-        deserializer.deserialize_str(Texts)
+        deserializer.deserialize_str(TextVisitor)
     }
 }
 

@@ -1,0 +1,133 @@
+//! Converts the outcome of a completion, release or extension into its response.
+
+use std::sync::Arc;
+
+use dedup_core::{ClaimToken, Mode, Op, Record, State, StoredResult, Tier};
+use dedup_store::{FinishOp, FinishOutcome, Rejection};
+
+use crate::http::problem::{Code, Problem};
+use crate::service::Service;
+use crate::telemetry::metrics::Counted;
+use crate::wire::{SettledBody, time_text};
+
+/// Counts the outcome and builds its response. In observe mode, the caller gets no error, whatever happened to the claim.
+pub(super) fn response_body(
+    service: &Service,
+    token: &ClaimToken,
+    op: &FinishOp,
+    counted_op: Op,
+    outcome: Result<FinishOutcome, Rejection>,
+) -> Result<SettledBody, Problem> {
+    let observes = || service.store.topics().known(&token.topic).is_some_and(|policy| policy.policies.mode == Mode::Observe);
+    enforced_body(service, token, op, counted_op, outcome)
+        .or_else(|problem| if observes() { Ok(unenforced_body(op)) } else { Err(problem) })
+}
+
+fn enforced_body(
+    service: &Service,
+    token: &ClaimToken,
+    op: &FinishOp,
+    counted_op: Op,
+    outcome: Result<FinishOutcome, Rejection>,
+) -> Result<SettledBody, Problem> {
+    let count = |counted| service.decisions.count(&token.topic, token.home, counted_op, counted, Tier::Warm);
+    match outcome {
+        Err(rejection) => {
+            let problem = service.name_home(Problem::from_rejection(rejection), token.home);
+            service.count_undecided(&token.topic, token.home, counted_op, problem.code);
+            Err(problem)
+        }
+        Ok(FinishOutcome::Applied { record, replayed, at_ms, .. }) => {
+            count(if replayed { Counted::Replayed } else { Counted::Applied });
+            Ok(applied_body(op, &record, replayed, at_ms))
+        }
+        Ok(FinishOutcome::AlreadyCompleted { record }) => {
+            count(Counted::AlreadyCompleted);
+            let detail = "the claim was already completed with a different outcome or result; nothing was changed";
+            Err(Problem::new(Code::AlreadyCompleted, detail)
+                .with("state", "done")
+                .with("outcome", record.outcome.as_str())
+                .with("fence", record.fence.to_string()))
+        }
+        Ok(FinishOutcome::LeaseLost { conflict: Some(conflict), .. }) => {
+            count(Counted::LeaseLost);
+            let detail = "the key's home region also granted this key, and its grant takes precedence; nothing was changed";
+            let home = &service.store.table().get(token.home).name;
+            Err(Problem::new(Code::LeaseLost, detail).with("state", "in_conflict").with("conflict_id", format!("{home}-{conflict}")))
+        }
+        Ok(FinishOutcome::LeaseLost { record, forgotten, conflict: None }) => {
+            count(Counted::LeaseLost);
+            Err(lease_lost(token, record.as_deref(), forgotten))
+        }
+    }
+}
+
+/// Builds the response to an operation that succeeded at the home's time `at_ms`.
+fn applied_body(op: &FinishOp, record: &Record, replayed: bool, at_ms: i64) -> SettledBody {
+    let mut body =
+        SettledBody { state: state_name(record.state), replayed, expires_at: time_text(record.expires_ms), ..SettledBody::default() };
+    match op {
+        FinishOp::Complete { result, .. } => {
+            let window_ended = at_ms >= record.expires_ms;
+            body.remembered = window_ended.then_some(false);
+            let stored = !window_ended && record.result.as_ref().is_some_and(|r| !r.omitted);
+            body.result_stored = Some(stored);
+            let reason = |given: &Arc<StoredResult>| match (window_ended, given.omitted) {
+                (true, _) => "window-ended",
+                (false, true) => "too-large",
+                (false, false) => "not-kept",
+            };
+            body.result_reason = result.as_ref().filter(|_| !stored).map(reason);
+        }
+        FinishOp::Extend { lease_ms, .. } => {
+            body.lease_expires_at = time_text(record.ends_ms);
+            body.lease_ms_left = Some((record.ends_ms - at_ms).max(0));
+            body.lease_cut = lease_ms.is_some_and(|ms| record.cuts(ms)).then_some(true);
+        }
+        FinishOp::Release { .. } => {}
+    }
+    body
+}
+
+/// Explains why the token no longer holds the claim, given the key's current record.
+fn lease_lost(token: &ClaimToken, record: Option<&Record>, forgotten: bool) -> Problem {
+    let detail = match record {
+        Some(record) if record.fence == token.fence && record.state == State::Done => {
+            "the claim is already completed and cannot be released or extended; nothing was changed"
+        }
+        Some(record) if record.fence == token.fence && record.state == State::Released => {
+            "the claim was released and cannot be completed or extended; nothing was changed"
+        }
+        Some(_) => "the claim token is stale: its fence is no longer current; nothing was changed",
+        None => "the key has expired or was forgotten; nothing was changed",
+    };
+    let problem = Problem::new(Code::LeaseLost, detail);
+    match record {
+        Some(record) => {
+            problem.with("state", state_name(record.state)).with("attempt", record.attempt).with("fence", record.fence.to_string())
+        }
+        None => problem.with("state", if forgotten { "forgotten" } else { "expired" }),
+    }
+}
+
+/// Builds the response for observe mode that reports the requested state with `enforced: false`.
+pub(super) fn unenforced_body(op: &FinishOp) -> SettledBody {
+    let state = match op {
+        FinishOp::Complete { .. } => State::Done,
+        FinishOp::Release { .. } => State::Released,
+        FinishOp::Extend { .. } => State::InProgress,
+    };
+    let lease_ms_left = if let FinishOp::Extend { lease_ms, .. } = op { *lease_ms } else { None };
+    SettledBody { state: state_name(state), enforced: Some(false), lease_ms_left, ..SettledBody::default() }
+}
+
+/// Returns the name of a state in the API.
+pub fn state_name(state: State) -> &'static str {
+    match state {
+        State::InProgress => "in_progress",
+        State::InDoubt => "in_doubt",
+        State::Done => "done",
+        State::Released => "released",
+        State::Issued => "issued",
+    }
+}
