@@ -23,7 +23,7 @@ type Entries<W> = Vec<Entry<Item<W>>>;
 
 pub async fn call<W: Operation>(
     home: &Home,
-    entries: Entries<W>,
+    mut entries: Entries<W>,
     locked_lane: bool,
     unfinished: &mut Unfinished<Item<W>>,
     span: &mut Traced,
@@ -45,7 +45,7 @@ pub async fn call<W: Operation>(
     }
     // Read while the requests still wait, so that none gets an identity from after its key has moved.
     let known = home.identity();
-    let (entries, abandoned): (Vec<_>, Vec<_>) = entries.into_iter().partition(|entry| entry.leader.job.sending(entry.leader.index));
+    let abandoned: Entries<W> = entries.extract_if(.., |entry| !entry.leader.job.sending(entry.leader.index)).collect();
     home.queued.fetch_sub(abandoned.len(), Ordering::Relaxed);
     unfinished.retry.extend(abandoned.into_iter().flat_map(|entry| entry.followers));
     if entries.is_empty() {

@@ -240,14 +240,14 @@ impl<I: Waiting> Schedule<I> {
         let mut batch: Batch<I> = Batch { entries: Vec::with_capacity(self.queue.len().min(KEYS_PER_CALL)), ..Batch::default() };
         let entries = &mut batch.entries;
         let mut at: HashMap<Digest, usize, DigestBuild> = HashMap::with_capacity_and_hasher(entries.capacity(), DigestBuild::default());
-        let mut later = VecDeque::new();
+        let mut later = Vec::new();
         let mut keys = 0;
         let overtakes = class.is_some();
         while keys < KEYS_PER_CALL {
             let Some(item) = self.queue.pop_front() else { break };
             let (digest, request) = (item.digest(), item.request_id());
             if keys + item.size() > KEYS_PER_CALL && (keys > 0 || overtakes) {
-                later.push_back(item);
+                later.push(item);
             } else if let Some(i) = at.get(&digest) {
                 if entries[*i].leader.request_id() == request {
                     batch.repeated.push((digest, request));
@@ -271,15 +271,14 @@ impl<I: Waiting> Schedule<I> {
             } else if item.is_abandoned() {
                 batch.abandoned += 1;
             } else if *class.get_or_insert(item.class()) != item.class() {
-                later.push_back(item);
+                later.push(item);
             } else {
                 keys += item.size();
                 at.insert(digest, entries.len());
                 entries.push(Entry { leader: item, followers: Vec::new() });
             }
         }
-        later.append(&mut self.queue);
-        self.queue = later;
+        self.ahead(later);
         batch
     }
 
@@ -362,7 +361,7 @@ impl<I: Waiting> Schedule<I> {
 
     fn start(&mut self, entries: &mut [Entry<I>]) {
         // The sort must be stable, so that requests for one digest keep their order.
-        entries.sort_by_key(|e| e.leader.digest());
+        entries.sort_by_cached_key(|e| e.leader.digest());
         self.in_flight.extend(entries.iter().map(|e| (e.leader.digest(), e.leader.request_id())));
     }
 

@@ -113,8 +113,8 @@ impl Store {
     fn digests(&self, policy: &TopicPolicy, requests: &[&Request<'_>]) -> Vec<Digest> {
         let mut digests = Vec::with_capacity(requests.len());
         for same_group in requests.chunk_by(|one, next| one.group == next.group) {
-            let mut scope = self.local().digests.of(policy, &same_group[0].group, self.secret());
-            digests.extend(same_group.iter().map(|request| scope.digest(&request.key)));
+            let keys = same_group.iter().map(|request| &request.key);
+            digests.extend(self.local().digests.of(policy, &same_group[0].group, self.secret(), keys));
         }
         digests
     }

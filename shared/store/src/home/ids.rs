@@ -12,25 +12,25 @@ use crate::{Rejection, RejectionKind, watched};
 /// Longest one call takes; it serves callers with deadlines of their own.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-type FilterHits = Result<String, Rejection>;
+type FirstId = Result<String, Rejection>;
 
 /// Who waits for ids of one home.
 #[derive(Default)]
 pub struct IdCalls {
-    waiting: Mutex<Vec<oneshot::Sender<FilterHits>>>,
+    waiting: Mutex<Vec<oneshot::Sender<FirstId>>>,
     /// Held while a call is under way.
     turn: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl IdCalls {
-    fn take(&self) -> Vec<oneshot::Sender<FilterHits>> {
+    fn take(&self) -> Vec<oneshot::Sender<FirstId>> {
         std::mem::take(&mut self.waiting.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
 impl Home {
     /// The first of 10,000 ids that are this caller's alone. They are above all that were given out before it asked.
-    pub async fn next_ids(self: &Arc<Self>, deadline: Instant) -> FilterHits {
+    pub async fn next_ids(self: &Arc<Self>, deadline: Instant) -> FirstId {
         let (tell, mut told) = oneshot::channel();
         self.ids.waiting.lock().unwrap_or_else(PoisonError::into_inner).push(tell);
         let late = tokio::time::sleep_until(deadline.into());
@@ -57,7 +57,7 @@ impl Home {
         }
     }
 
-    async fn tell_ids(&self, callers: Vec<oneshot::Sender<FilterHits>>) {
+    async fn tell_ids(&self, callers: Vec<oneshot::Sender<FirstId>>) {
         let callers: Vec<_> = callers.into_iter().filter(|caller| !caller.is_closed()).collect();
         let n = i32::try_from(callers.len()).unwrap_or(i32::MAX);
         let called = self

@@ -333,19 +333,22 @@ async fn write_back(inner: Arc<Inner>, mut waiting: mpsc::Receiver<Put>, stop: C
             n = waiting.recv_many(&mut batch, PUTS_A_TRIP) => if n == 0 { return },
             () = stop.cancelled() => return,
         }
-        let mut pipe = redis::pipe();
+        let mut pipe = redis::Pipeline::with_capacity(batch.len());
         for put in &batch {
             match put {
                 Put::Record(digest, cached, now_ms) => {
                     let ttl = (cached.record.expires_ms.saturating_sub(*now_ms)).min(inner.ttl_max_ms);
                     if ttl > 0 {
                         let value = value::encode(digest, cached, &inner.secret);
-                        pipe.cmd("SET").arg(keys::record_key(&inner.prefix, digest)).arg(value).arg("PX").arg(ttl).ignore();
+                        let key = keys::record_key(&inner.prefix, digest);
+                        let mut command = redis::Cmd::with_capacity(5, key.len() + value.len() + 32);
+                        command.arg("SET").arg(key).arg(value).arg("PX").arg(ttl);
+                        pipe.add_command(command);
                     }
                 }
                 Put::Forget(digests) => {
                     for digest in digests {
-                        pipe.cmd("DEL").arg(keys::record_key(&inner.prefix, digest)).ignore();
+                        pipe.cmd("DEL").arg(keys::record_key(&inner.prefix, digest));
                     }
                 }
             }
