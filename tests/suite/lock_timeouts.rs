@@ -99,3 +99,31 @@ fn a_batch_waits_for_a_slow_call_of_another_instance() {
         testbed.stop().await.unwrap();
     });
 }
+
+/// The janitor takes such a lock when it detaches or drops a partition.
+#[test]
+fn a_duplicate_waits_for_a_locked_partition_of_results() {
+    run(async {
+        let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();
+        let postgres = &testbed.region("eu").postgres;
+        let topic = topic(&testbed.region("eu").instances[0].url(), "partition").await;
+        let (admin, service) = (postgres.connect("postgres").await, postgres.connect("dedup_svc").await);
+        let row = admin.query_one("SELECT home_id, secret_id, gen_random_uuid() FROM dedup.home", &[]).await.unwrap();
+        let (home, digests) = ((row.get(0), row.get(1)), [row.get(2)]);
+        let decide = async || crate::rotation::ask(&service, &home, &topic, &digests, &[], &[]).await.unwrap();
+        assert_eq!(decide().await, digests);
+
+        admin.batch_execute("BEGIN; LOCK TABLE dedup.results_s1").await.unwrap();
+        let unlock = async {
+            wait_until("the call has outlasted the timeout for keys", Duration::from_secs(10), || async {
+                let sql = "SELECT FROM pg_locks WHERE relation = 'dedup.results_s1'::regclass AND waitstart < clock_timestamp() - interval '100 ms'";
+                if admin.query(sql, &[]).await.unwrap().is_empty() { Err("no such wait".to_owned()) } else { Ok(()) }
+            })
+            .await;
+            admin.batch_execute("COMMIT").await.unwrap();
+        };
+        let (granted, ()) = tokio::join!(decide(), unlock);
+        assert!(granted.is_empty());
+        testbed.stop().await.unwrap();
+    });
+}

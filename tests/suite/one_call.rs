@@ -24,7 +24,7 @@ fn p1_fences_rise_over_a_forget_that_comes_while_a_call_waits() {
         let row = owner.query_one("SELECT home_id, secret_id FROM dedup.home", &[]).await.unwrap();
         let home: (Uuid, Vec<u8>) = (row.get(0), row.get(1));
         // Time for the steps below.
-        owner.batch_execute("ALTER FUNCTION dedup.decide_v3 SET lock_timeout = '20s'").await.unwrap();
+        owner.batch_execute("ALTER FUNCTION dedup.decide_for_instance SET lock_timeout = '20s'").await.unwrap();
         let text: String = owner.query_one("SELECT pg_get_functiondef('dedup.insert_records'::regproc)", &[]).await.unwrap().get(0);
         let broken = text.replace("<> p_forget_count THEN", "<> p_forget_count AND false THEN");
         assert_ne!(text, broken);

@@ -21,6 +21,15 @@ CREATE OR REPLACE FUNCTION dedup.decision_rows(p_decisions dedup.decision[])
     LEFT JOIN LATERAL (SELECT * FROM dedup.result_of(d.digest, d.fence, d.at_ms)
                         WHERE dedup.has_result(d.meta) OFFSET 0) r ON true $$;
 
+-- dedup.decide with the lock timeout of instances. The reads around it have none: they wait only for
+-- a migration or for the janitor to drop a partition, and a timeout would fail the whole call.
+CREATE OR REPLACE FUNCTION dedup.decide_for_instance(c dedup.context, p_topics dedup.topic_state[],
+    p_requests dedup.request[], p_digests uuid[], p_candidates uuid[], p_locations int[])
+  RETURNS dedup.decisions LANGUAGE plpgsql SET lock_timeout = '25ms' AS $$
+BEGIN
+  RETURN dedup.decide(c, p_topics, p_requests, p_digests, p_candidates, p_locations);
+END $$;
+
 -- Decides checks and claims. A new key has no row of its own: the instance builds its record from
 -- the last row's at_ms, origin_ms and fences.
 --   p_filters                  the Bloom filters that the instance probed for every digest
@@ -29,7 +38,7 @@ CREATE OR REPLACE FUNCTION dedup.decide_v3(p_home uuid, p_secret bytea, p_not_af
     p_topics text[], p_revisions bigint[], p_filters uuid[], p_candidates uuid[], p_locations int[],
     p_digests uuid[], p_requests dedup.request[])
   RETURNS SETOF dedup.decide_row LANGUAGE plpgsql SECURITY DEFINER
-  SET search_path = pg_catalog, pg_temp SET lock_timeout = '25ms' SET jit = off
+  SET search_path = pg_catalog, pg_temp SET jit = off
   SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_bitmapscan = off AS $$
 DECLARE
   c        dedup.context := dedup.read_context(true);
@@ -44,7 +53,7 @@ BEGIN
       p_locations := dedup.live_locations(c, p_filters, p_locations);
       c := dedup.without_filtered(c, p_filters);
     END IF;
-    d := dedup.decide(c, v_topics, p_requests, p_digests, p_candidates, p_locations);
+    d := dedup.decide_for_instance(c, v_topics, p_requests, p_digests, p_candidates, p_locations);
     IF d.others IS NOT NULL THEN RETURN QUERY SELECT * FROM dedup.decision_rows(d.others); END IF;
   END IF;
   RETURN NEXT (NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, c.now_ms,

@@ -1,7 +1,7 @@
 -- Decides checks and claims: look up, grant the new keys, then handle the others.
 --
 -- The requests have distinct digests. They are sorted by digest, so that overlapping calls wait for
--- each other instead of deadlocking. The entry point sets lock_timeout and pins the query plans.
+-- each other instead of deadlocking. The callers set lock_timeout and pin the query plans.
 
 -- p_found is the result of dedup.lookup, if the caller already has one with records in it.
 CREATE OR REPLACE FUNCTION dedup.decide(c dedup.context, p_topics dedup.topic_state[],
