@@ -3,6 +3,7 @@
 mod example;
 mod interop;
 mod many;
+mod new_keys;
 mod parity;
 mod pooler;
 mod refusals;

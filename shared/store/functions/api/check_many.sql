@@ -1,9 +1,9 @@
 -- Checks many keys inside an application's own transaction. callers.sql lists the errors.
 
--- Validates the arguments. Returns the keys as stored, in their order. The other arrays are sorted by
--- digest, and items has the position of each key.
+-- Validates the arguments. Returns the stored keys, their digests and any fingerprints in the
+-- caller's order, and the distinct digests sorted. width_bucket finds a digest there by bisection.
 CREATE OR REPLACE FUNCTION dedup.parse_batch(s dedup.caller_scope, p_keys text[], p_fingerprints text[],
-    p_sent timestamptz[], OUT keys text[], OUT items int[], OUT digests uuid[], OUT fingerprints int[])
+    p_sent timestamptz[], OUT keys text[], OUT digests uuid[], OUT fingerprints int[], OUT sorted uuid[])
   LANGUAGE plpgsql AS $$
 BEGIN
   IF p_keys IS NULL THEN
@@ -15,46 +15,52 @@ BEGIN
   ELSIF cardinality(p_sent) <> cardinality(p_keys) THEN
     PERFORM dedup.refuse('sent_at', 'must have the same length as keys');
   END IF;
-  keys := ARRAY(SELECT dedup.stored_key('key', i.key, s.default_region, s.pinned_region, s.prefixes)
-                  FROM (SELECT unnest(p_keys) AS key) i);
+  SELECT array_agg(k.key), array_agg(dedup.digest_in_scope(s.digest_outer, s.digest_inner, k.key))
+    INTO keys, digests
+    FROM (SELECT dedup.stored_key('key', i.key, s.default_region, s.pinned_region, s.prefixes) AS key
+            FROM (SELECT unnest(p_keys) AS key) i OFFSET 0) k;
   IF s.shards IS NOT NULL THEN
     PERFORM dedup.need_shard('key', dedup.shard_of(s.shards, key, s.pinned_region), s.home)
        FROM unnest(keys) key;
   END IF;
-  SELECT array_agg(k.item), array_agg(k.digest),
-         array_agg(CASE WHEN k.fingerprint IS NULL THEN 0
-           ELSE dedup.fingerprint_of(s.fingerprint_outer, s.fingerprint_inner, k.fingerprint) END)
-    INTO items, digests, fingerprints
-    FROM (SELECT dedup.digest_in_scope(s.digest_outer, s.digest_inner, i.key) AS digest, i.item,
-                 i.fingerprint
-            FROM (SELECT unnest(keys) AS key, generate_subscripts(keys, 1) AS item,
-                         unnest(p_fingerprints) AS fingerprint) i
-           ORDER BY 1, 2) k;
+  sorted := ARRAY(SELECT DISTINCT ON (1) unnest(digests) ORDER BY 1);
+  IF p_fingerprints IS NOT NULL THEN
+    fingerprints := ARRAY(
+      SELECT dedup.fingerprint_of(s.fingerprint_outer, s.fingerprint_inner, unnest(p_fingerprints)));
+  END IF;
 END $$;
 
--- The fast path: grants checks of distinct keys that the lookup did not find.
--- Returns null if it changed nothing, because the keys need dedup.decide after all.
+-- The fast path: grants checks of keys that the lookup did not find, and returns their fences in the
+-- order of p_sorted. Returns null if it changed nothing, because the keys need dedup.decide after all.
 CREATE OR REPLACE FUNCTION dedup.grant_new_checks(c dedup.context, s dedup.caller_scope,
-    p_digests uuid[], p_request_hash bigint, p_fingerprints int[])
+    p_sorted uuid[], p_digests uuid[], p_fingerprints int[], p_sent timestamptz[])
   RETURNS bigint[] LANGUAGE plpgsql SET lock_timeout = '100ms' AS $$
-DECLARE
-  v_size int[] := ARRAY[cardinality(p_digests)];
 BEGIN
-  IF dedup.is_plain((s.topic).rules, (s.topic).keep_key) AND c.next_segment IS NULL
-    AND dedup.after(c.now_ms, s.window_ms) <= (s.topic).used_until THEN
-    RETURN dedup.insert_records(c.current_segment, dedup.fence_prefix(c.epoch, c.timeline),
-      c.forget_pos, c.forget_count, p_digests, array_fill(p_request_hash, v_size), p_fingerprints,
-      array_fill(dedup.terms_of(c.origin_ms, c.now_ms, s.window_ms, NULL, 1), v_size));
+  IF (dedup.is_plain((s.topic).rules, (s.topic).keep_key) AND c.next_segment IS NULL
+      AND dedup.after(c.now_ms, s.window_ms) <= (s.topic).used_until
+      AND cardinality(p_sorted) = cardinality(p_digests)) IS NOT TRUE THEN
+    RETURN NULL;
   END IF;
-  RETURN NULL;
+  IF p_sent IS NOT NULL THEN
+    -- No message is too old earlier than the oldest one.
+    PERFORM FROM unnest(p_sent) sent
+     HAVING c.now_ms >= dedup.too_old_at(min(sent), s.window_ms, s.shorter_windows, c.now_ms);
+    IF FOUND THEN RETURN NULL; END IF;
+  END IF;
+  IF p_fingerprints IS NOT NULL THEN
+    p_fingerprints := ARRAY(SELECT unnest(p_fingerprints) ORDER BY unnest(p_digests));
+  END IF;
+  RETURN dedup.insert_records(c.current_segment, dedup.fence_prefix(c.epoch, c.timeline),
+    c.forget_pos, c.forget_count, p_sorted, NULL, p_fingerprints,
+    array_fill(dedup.terms_of(c.origin_ms, c.now_ms, s.window_ms, NULL, 1), ARRAY[cardinality(p_sorted)]));
 EXCEPTION WHEN unique_violation OR lock_not_available THEN
   RETURN NULL;
 END $$;
 
--- Decides sorted requests that may have equal keys. Round n decides the nth request for each key,
+-- Decides requests that may have equal keys. Round n decides the nth request for each key,
 -- so equal keys are decided one after another.
 CREATE OR REPLACE FUNCTION dedup.decide_in_rounds(c dedup.context, t dedup.topic_state,
-    p_items int[], p_requests dedup.request[], p_found dedup.fact[])
+    p_requests dedup.request[], p_found dedup.fact[])
   RETURNS TABLE (item int, r dedup.request, fence bigint, o dedup.decision) LANGUAGE plpgsql AS $$
 DECLARE
   g        record;
@@ -65,7 +71,8 @@ BEGIN
     SELECT array_agg(i.item) AS items, array_agg(i.r) AS requests, array_agg((i.r).digest) AS digests,
            array_agg(i.f) FILTER (WHERE i.round = 1) AS found
       FROM (SELECT u.*, row_number() OVER (PARTITION BY (u.r).digest ORDER BY u.item) AS round
-              FROM (SELECT unnest(p_items) AS item, unnest(p_requests) AS r, unnest(p_found) AS f) u
+              FROM (SELECT generate_subscripts(p_requests, 1) AS item, unnest(p_requests) AS r,
+                           unnest(p_found) AS f) u
              ORDER BY round, (u.r).digest) i
      GROUP BY i.round
      ORDER BY i.round
@@ -91,7 +98,7 @@ END $$;
 
 -- of_index names the earlier item that was granted the key, or else the first one that found it.
 CREATE OR REPLACE FUNCTION dedup.batch_responses(c dedup.context, t dedup.topic_state,
-    p_items int[], p_requests dedup.request[], p_found dedup.fact[])
+    p_requests dedup.request[], p_found dedup.fact[])
   RETURNS SETOF dedup.answer LANGUAGE plpgsql AS $$
 DECLARE
   x record;
@@ -102,7 +109,7 @@ BEGIN
              min(i.item) FILTER (WHERE i.fence IS NOT NULL OR ((i.o).fact).kind = dedup.kind_granted())
                OVER so_far,
              min(i.item) FILTER (WHERE ((i.o).fact).fence IS NOT NULL) OVER so_far) AS source
-      FROM dedup.decide_in_rounds(c, t, p_items, p_requests, p_found) i
+      FROM dedup.decide_in_rounds(c, t, p_requests, p_found) i
     WINDOW so_far AS (PARTITION BY (i.r).digest ORDER BY i.item)
      ORDER BY i.item
   LOOP
@@ -119,35 +126,43 @@ DECLARE
   c         dedup.context := dedup.read_caller_context();
   s         dedup.caller_scope := dedup.read_scope(p_topic, p_group, p_window, false);
   b         record := dedup.parse_batch(s, p_keys, p_fingerprints, p_sent);
-  v_keys    text[] := b.keys;
-  v_found   dedup.fact[] := dedup.lookup(c, b.digests, NULL, NULL);
-  v_hash    bigint := dedup.request_none();
+  v_search  dedup.context := c;
+  v_found   dedup.fact[];
   v_counter regclass := dedup.sql_counter((s.topic).topic_id, 'first');
+  v_prefix  bigint := dedup.fence_prefix(c.epoch, c.timeline);
   v_fences  bigint[];
   w         dedup.answer;
 BEGIN
-  IF cardinality(v_keys) = 0 THEN RETURN; END IF;
-  IF v_found IS NULL AND p_sent IS NULL
-    AND true <> ALL (SELECT unnest(b.digests[2:]) = unnest(trim_array(b.digests, 1))) THEN
-    v_fences := dedup.grant_new_checks(c, s, b.digests, v_hash, b.fingerprints);
+  IF cardinality(p_keys) = 0 THEN RETURN; END IF;
+  IF dedup.expects_new_keys((s.topic).topic_id, cardinality(p_keys)) THEN
+    -- The unique index finds the duplicates in the current segment. This probe only keeps a batch
+    -- that consists of duplicates from writing.
+    PERFORM FROM dedup.claims x WHERE x.segment_id = c.current_segment AND x.digest = b.sorted[1];
+    IF NOT FOUND THEN v_search.segments := array_remove(c.segments, c.current_segment); END IF;
+  END IF;
+  v_found := dedup.lookup(v_search, b.sorted, NULL, NULL);
+  IF v_found IS NULL THEN
+    v_fences := dedup.grant_new_checks(c, s, b.sorted, b.digests, b.fingerprints, p_sent);
   END IF;
   IF v_fences IS NULL THEN
+    IF v_search.segments <> c.segments THEN v_found := dedup.lookup(c, b.sorted, NULL, NULL); END IF;
     -- Each item has its own request hash, so that an equal key is not taken for a retry.
-    RETURN QUERY SELECT * FROM dedup.batch_responses(c, s.topic, b.items, ARRAY(
-      SELECT dedup.caller_request(s, p_topic, p_group, v_keys[i.item], i.digest, v_hash # i.item,
-               i.fingerprint, p_sent[array_lower(p_sent, 1) + i.item - 1], c.now_ms)
-        FROM unnest(b.items, b.digests, b.fingerprints) i(item, digest, fingerprint)), v_found);
+    RETURN QUERY SELECT * FROM dedup.batch_responses(c, s.topic,
+      ARRAY(SELECT dedup.caller_request(s, p_topic, p_group, i.key, i.digest,
+                     (SELECT dedup.request_none()) # i.item, coalesce(i.fingerprint, 0), i.sent, c.now_ms)
+              FROM unnest(b.keys, b.digests, b.fingerprints, p_sent)
+                     WITH ORDINALITY i(key, digest, fingerprint, sent, item)),
+      ARRAY(SELECT v_found[width_bucket(unnest(b.digests), b.sorted)]));
     RETURN;
   END IF;
-  PERFORM nextval(v_counter) FROM (SELECT unnest(v_fences)) i;
-  w := dedup.first_response(NULL, NULL, c.now_ms, s.window_ms, c.origin_ms);
+  w := dedup.first_response(NULL, v_prefix, c.now_ms, s.window_ms, c.origin_ms);
   RETURN QUERY
-    SELECT 'first', false, v_keys[i.item], dedup.fence_text(i.fence), 1, w.first_seen_at,
-           w.expires_at, NULL::timestamptz, NULL, NULL::boolean, NULL::int, NULL, NULL::jsonb,
-           NULL::bytea, NULL::boolean, NULL, NULL::timestamptz, NULL, NULL::jsonb, NULL::int,
-           NULL::timestamptz, NULL::timestamptz, NULL::boolean, NULL
-      FROM (SELECT unnest(b.items) AS item, unnest(v_fences) AS fence ORDER BY 1) i
-     ORDER BY i.item;
+    SELECT 'first', false, i.key, dedup.fence_text_with_prefix(i.fence, v_prefix, w.fence), 1,
+           w.first_seen_at, w.expires_at, NULL::timestamptz, NULL, NULL::boolean, NULL::int, NULL,
+           NULL::jsonb, NULL::bytea, NULL::boolean, NULL, NULL::timestamptz, NULL, NULL::jsonb,
+           NULL::int, NULL::timestamptz, NULL::timestamptz, NULL::boolean, NULL
+      FROM (SELECT unnest(b.keys) AS key, v_fences[width_bucket(unnest(b.digests), b.sorted)] AS fence,
+                   nextval(v_counter)) i;
 END $$;
 
 CREATE OR REPLACE FUNCTION dedup.check_many(topic text, keys text[],

@@ -116,6 +116,12 @@ CREATE OR REPLACE FUNCTION dedup.fence_text(fence bigint) RETURNS text
     || '-' || lpad(dedup.fence_timeline(fence)::text, 5, '0')
     || '-' || lpad((fence & 17592186044415)::text, 14, '0') $$;
 
+-- The same, but faster for fences that share a prefix. prefix_text is fence_text(prefix).
+CREATE OR REPLACE FUNCTION dedup.fence_text_with_prefix(fence bigint, prefix bigint, prefix_text text)
+  RETURNS text LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$
+  SELECT CASE WHEN fence >> 44 = prefix >> 44 THEN lpad((fence - prefix)::text, 26, prefix_text)
+              ELSE dedup.fence_text(fence) END $$;
+
 -- The fence of a reservation has no epoch and no timeline.
 CREATE OR REPLACE FUNCTION dedup.is_reservation(fence bigint) RETURNS boolean
   LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$ SELECT fence < 17592186044416 $$;

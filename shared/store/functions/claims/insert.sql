@@ -8,10 +8,15 @@ CREATE OR REPLACE FUNCTION dedup.terms_of(origin bigint, now bigint, window_ms b
           dedup.t_in(origin, now + least(coalesce(lease_ms, 0), window_ms)),
           dedup.with_attempt(dedup.grant_meta(lease_ms IS NOT NULL), attempt))::dedup.row_terms $$;
 
+-- Stored for a grant without a request id. No request has it, so none replays that grant.
+CREATE OR REPLACE FUNCTION dedup.no_request_hash() RETURNS bigint LANGUAGE sql IMMUTABLE AS $$
+  SELECT 2::bigint $$;
+
 -- Inserts a record for each digest that is not null, and returns the fences in the same positions.
 -- Raises unique_violation if one has a row in the segment. Callers make that rare, and ON CONFLICT
 -- would make every insert half as expensive again.
--- The forget position and count must have been read together with the fence prefix.
+-- Request hashes and fingerprints are optional.
+-- The forget count and the optional position must have been read together with the fence prefix.
 CREATE OR REPLACE FUNCTION dedup.insert_records(p_segment int, p_fence_prefix bigint,
     p_forget_pos bigint, p_forget_count bigint, p_digests uuid[], p_request_hashes bigint[],
     p_fingerprints int[], p_terms dedup.row_terms[]) RETURNS bigint[] LANGUAGE plpgsql AS $$
@@ -23,7 +28,8 @@ BEGIN
   -- In a select list, unnest streams its rows. In FROM, it first copies each array.
   INSERT INTO dedup.claims
       (digest, fence, request_hash, segment_id, fingerprint, first_seen, expires, ends, meta)
-    SELECT i.digest, i.fence, i.request_hash, p_segment, i.fingerprint, (i.terms).*
+    SELECT i.digest, i.fence, coalesce(i.request_hash, dedup.no_request_hash()), p_segment,
+           coalesce(i.fingerprint, 0), (i.terms).*
       FROM (SELECT unnest(p_digests) AS digest, unnest(v_fences) AS fence,
                    unnest(p_request_hashes) AS request_hash, unnest(p_fingerprints) AS fingerprint,
                    unnest(p_terms) AS terms) i
@@ -35,7 +41,7 @@ BEGIN
 END $$;
 
 -- While an insert waits, one of its keys may be granted with a higher fence and then forgotten.
--- Such keys get a new fence. An old snapshot cannot see the forget log, so there all keys do.
+-- Such keys get a new fence. All keys do without a position, or if an old snapshot hides the log.
 CREATE OR REPLACE FUNCTION dedup.redraw_fences(p_segment int, p_forget_pos bigint, p_digests uuid[],
     p_fences bigint[]) RETURNS bigint[] LANGUAGE plpgsql AS $$
 DECLARE
@@ -45,7 +51,7 @@ BEGIN
     SELECT d.item
       FROM unnest(p_digests) WITH ORDINALITY d(digest, item)
      WHERE d.digest IS NOT NULL
-       AND (current_setting('transaction_isolation') <> 'read committed'
+       AND (p_forget_pos IS NULL OR current_setting('transaction_isolation') <> 'read committed'
             OR d.digest IN (SELECT g.digest FROM dedup.forget_log g WHERE g.pos > p_forget_pos))
   LOOP
     p_fences[v_item] := dedup.fence_base() | nextval('dedup.fence_counter');

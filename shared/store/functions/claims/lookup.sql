@@ -87,15 +87,15 @@ END $$;
 CREATE OR REPLACE FUNCTION dedup.lookup(c dedup.context, p_digests uuid[], p_candidates uuid[],
     p_locations int[]) RETURNS dedup.fact[] LANGUAGE plpgsql STABLE AS $$
 DECLARE
-  v_rows     dedup.claims[];
+  v_rows     dedup.claims[] := '{}';
   v_archived dedup.fact[];
 BEGIN
   IF cardinality(c.segments) = 1 THEN
     -- This form opens only one partition.
     v_rows := ARRAY(
       SELECT ROW(x.*)::dedup.claims FROM dedup.claims x
-       WHERE x.segment_id = c.current_segment AND x.digest = ANY (p_digests));
-  ELSE
+       WHERE x.segment_id = c.segments[1] AND x.digest = ANY (p_digests));
+  ELSIF cardinality(c.segments) > 1 THEN
     v_rows := ARRAY(
       SELECT ROW(x.*)::dedup.claims
         FROM unnest(c.segments) segment,

@@ -1,0 +1,67 @@
+//! The fast path of `check_many` gives the results of the general one.
+
+use dedup_testbed::Testbed;
+use serde_json::json;
+use tokio_postgres::Client;
+
+use super::{caller, sql_check};
+use crate::api::{check, topic};
+use crate::harness::{options, run, url};
+
+async fn verdicts(client: &Client, topic: &str, arguments: &str) -> String {
+    let sql = format!("SELECT string_agg(verdict, ' ') FROM dedup.check_many($1, {arguments})");
+    client.query_one(&sql, &[&topic]).await.unwrap().get(0)
+}
+
+#[test]
+fn each_new_key_gets_its_own_fence_and_fingerprint() {
+    run(async {
+        let url = url("eu", 0).await;
+        let (topic, client) = (topic(&url, "new").await, caller().await);
+        sql_check(&client, &topic, "eu:marks-the-topic-as-used").await.unwrap();
+        let keys: Vec<String> = (0..20).map(|n| format!("eu:{n}")).collect();
+        let sql = "SELECT key, fence FROM dedup.check_many($1, $2, fingerprints => $2) WHERE verdict = 'first'";
+        let rows = client.query(sql, &[&topic, &keys]).await.unwrap();
+        assert_eq!(rows.iter().map(|row| row.get(0)).collect::<Vec<String>>(), keys);
+        for (key, row) in keys.iter().zip(rows) {
+            let stored = check(&url, &topic, json!({"key": key, "fingerprint": key})).await.is("duplicate");
+            assert_eq!((stored.text("fence"), &stored.body["fingerprint_checked"]), (row.get(1), &json!(true)));
+        }
+
+        assert_eq!(verdicts(&client, &topic, "'{eu:a,eu:b}', ARRAY[now(), NULL]").await, "first first");
+        assert_eq!(verdicts(&client, &topic, "'{eu:c,eu:d,eu:e}', ARRAY[now(), '2001-01-01', NULL]").await, "first outside_window first");
+    });
+}
+
+#[test]
+fn p1_duplicates_are_found_in_a_topic_that_rarely_has_any() {
+    run(async {
+        let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();
+        let topic = topic(&testbed.region("eu").instances[0].url(), "rare").await;
+        let admin = testbed.region("eu").postgres.connect("postgres").await;
+        // A batch probes its lowest digest, so the new keys must have the lowest.
+        let sql = "SELECT array_agg('eu:' || n ORDER BY dedup.digest_v1($1, 0, 'default', 0, 'eu:' || n)) FROM generate_series(1, 5) n";
+        let keys: Vec<String> = admin.query_one(sql, &[&topic]).await.unwrap().get(0);
+        let [a, b, c, sealed, current] = keys.try_into().unwrap();
+        sql_check(&admin, &topic, &sealed).await.unwrap();
+        assert_eq!(admin.query_one("CALL dedup.rotate_v1(NULL)", &[]).await.unwrap().get::<_, &str>(0), "rotated");
+        sql_check(&admin, &topic, &current).await.unwrap();
+        let counter = "(SELECT dedup.sql_counter(topic_id, 'first') FROM dedup.topics WHERE name = $1)";
+        admin.execute(&format!("SELECT setval({counter}, 1000000)"), &[&topic]).await.unwrap();
+
+        for (keys, expected) in [
+            (format!("{current},{a}"), "duplicate first"),
+            (format!("{b},{sealed}"), "first duplicate"),
+            (format!("{sealed},{c},{current},{c}"), "duplicate first duplicate duplicate"),
+            ("eu:x,eu:y".to_owned(), "first first"),
+        ] {
+            assert_eq!(verdicts(&admin, &topic, &format!("'{{{keys}}}'")).await, expected, "{keys}");
+        }
+        let sql = format!("SELECT last_value, pg_sequence_last_value({counter}) FROM dedup.fence_counter");
+        let last_fence: i64 = admin.query_one(&sql, &[&topic]).await.unwrap().get(0);
+        assert_eq!(verdicts(&admin, &topic, "'{eu:x,eu:y}'").await, "duplicate duplicate");
+        let row = admin.query_one(&sql, &[&topic]).await.unwrap();
+        assert_eq!((row.get(0), row.get(1)), (last_fence, 1_000_005_i64), "duplicates draw no fence, and each first counts once");
+        testbed.stop().await.unwrap();
+    });
+}
