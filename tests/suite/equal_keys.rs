@@ -108,12 +108,16 @@ fn p4_a_retried_batch_replays_its_first_after_a_mismatch_with_the_same_request_i
         for (caller, repeated) in [("checks", "duplicate"), ("claims", "in_progress")] {
             callers.prepare(&format!("eu:{caller}"), "expired").await;
             clock.forward(Duration::from_secs(2)).await;
-            let items =
+            let mut items =
                 ["B", "A", "A"].map(|fingerprint| json!({"key": format!("eu:{caller}-0"), "fingerprint": fingerprint, "request_id": "r"}));
+            if caller == "claims" {
+                items[1]["owner"] = json!("later");
+            }
             for attempt in 1..=2 {
                 let results = callers.rest(&format!("topics/{}/{caller}", callers.topic), items.to_vec()).await;
                 let verdicts: Vec<_> = results.iter().map(|result| result["verdict"].as_str().unwrap()).collect();
                 assert_eq!(verdicts, ["mismatch", "first", repeated], "{caller}, attempt {attempt}");
+                assert_eq!(results[2]["owner"], items[1]["owner"], "{caller}, attempt {attempt}");
             }
         }
     });

@@ -8,7 +8,7 @@ CREATE OR REPLACE FUNCTION dedup.decision_rows(p_decisions dedup.decision[])
   RETURNS SETOF dedup.decide_row LANGUAGE sql STABLE AS $$
   SELECT d.item, d.kind, d.fence, d.request_hash, d.fingerprint, d.first_seen, d.expires, d.ends,
          d.meta, d.at_ms,
-         CASE WHEN d.kind = dedup.kind_found() AND dedup.is_open(d.meta) THEN
+         CASE WHEN d.kind <> dedup.kind_granted() AND dedup.is_open(d.meta) THEN
            (SELECT x.owner FROM dedup.claim_texts x WHERE x.digest = d.digest AND x.fence = d.fence)
          END,
          CASE WHEN d.kind = dedup.kind_found()

@@ -159,7 +159,7 @@ fn read_reply(row: &Row, request: &HomeRequest, read_position: ReadPosition) -> 
                 return Ok(Reply::Locked(LockHolder::Any));
             };
             match found.verdict {
-                Verdict::InProgress => found.owner = row.try_get("owner")?,
+                Verdict::First | Verdict::InProgress => found.owner = row.try_get("owner")?,
                 Verdict::InDoubt | Verdict::Exhausted => found.previous = previous,
                 _ => {}
             }
