@@ -23,8 +23,8 @@ pub use admin::figures::{ClaimCounts, HomeFigures, SegmentFigures, SqlVerdicts};
 pub use admin::lookup::{Looked, LookedUp, TierReport};
 pub use admin::segments::SegmentInfo;
 pub use admin::types::{
-    AuditEntry, Deed, Ended, EndedAnywhere, Forgotten, ForgottenAll, JobSpec, JobStarted, JobView, OpenAt, OpenClaim, OpenPage, OpenState,
-    Resolution, Spread,
+    AdminAction, AuditEntry, Ended, EndedAnywhere, Forgotten, ForgottenAll, JobSpec, JobStarted, JobView, OpenAt, OpenClaim, OpenPage,
+    OpenState, Resolution, Spread,
 };
 pub use cache::hot::{HotFigures, HotHealth, HotKind, HotSettings, HotTier};
 pub use cache::local::{LocalHealth, LocalTier};

@@ -37,7 +37,7 @@ struct HomeInstruments {
     batch: BoundHistogram<u64>,
     errors: BoundCounter<u64>,
     unknown: BoundCounter<u64>,
-    held: BoundCounter<u64>,
+    locked_keys: BoundCounter<u64>,
     provisional: BoundCounter<u64>,
     reconciled: BoundCounter<u64>,
     filter_tests: BoundCounter<u64>,
@@ -56,7 +56,7 @@ impl StoreMetrics {
         };
         let errors = counter("dedup_tier_errors", "Failed or timed-out calls to Redis (hot) or a home database (warm)");
         let unknown = counter("dedup_home_unknown_outcomes", "Requests whose call to a home database may or may not have committed");
-        let held = counter("dedup_held_keys", "Keys found locked by another open transaction");
+        let locked_keys = counter("dedup_held_keys", "Keys found locked by another open transaction");
         let provisional = counter("dedup_provisional_answers", "Provisional verdicts returned by a fallback home, counted per batch item");
         let reconciled = counter("dedup_reconciled", "Keys accepted by a fallback home and since reconciled with their home");
         let filter_tests = counter("dedup_filter_tests", "Filter lookups for keys that turned out to be new");
@@ -81,13 +81,14 @@ impl StoreMetrics {
                 batch: batch.bind(&labels),
                 errors: errors.bind(&[r, KeyValue::new("tier", Tier::Warm.as_str()), h]),
                 unknown: unknown.bind(&labels),
-                held: held.bind(&labels),
+                locked_keys: locked_keys.bind(&labels),
                 provisional: provisional.bind(&labels),
                 reconciled: reconciled.bind(&labels),
                 filter_tests: filter_tests.bind(&labels),
                 filter_wrong: filter_wrong.bind(&labels),
             };
-            let counters = [&one.errors, &one.unknown, &one.held, &one.provisional, &one.reconciled, &one.filter_tests, &one.filter_wrong];
+            let counters =
+                [&one.errors, &one.unknown, &one.locked_keys, &one.provisional, &one.reconciled, &one.filter_tests, &one.filter_wrong];
             counters.iter().for_each(|zero| zero.add(0));
             one
         };
@@ -141,9 +142,9 @@ impl StoreMetrics {
         self.with_home(home, |h| h.unknown.add(1));
     }
 
-    pub(crate) fn held(&self, home: &str, keys: usize) {
+    pub(crate) fn locked_keys(&self, home: &str, keys: usize) {
         if keys > 0 {
-            self.with_home(home, |h| h.held.add(keys as u64));
+            self.with_home(home, |h| h.locked_keys.add(keys as u64));
         }
     }
 

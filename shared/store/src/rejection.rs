@@ -46,7 +46,7 @@ pub enum RejectionKind {
 
 impl RejectionKind {
     /// Whether the request itself is invalid, so that a retry would fail too.
-    pub fn is_mistake(self) -> bool {
+    pub fn is_invalid_request(self) -> bool {
         match self {
             Self::TopicUnknown | Self::KeyNotIssued | Self::EventUnknown | Self::EventAhead => true,
             Self::NotHere | Self::Overloaded | Self::KeyBusy | Self::HomeUnavailable | Self::StoreUnavailable | Self::OutcomeUnknown => {
@@ -73,7 +73,7 @@ impl Rejection {
     }
 
     /// Whether this resolves earlier unknown outcomes. After `NotHere`, any grant of the fallback home is in the key's home.
-    pub fn settles(&self) -> bool {
+    pub fn resolves_unknown_outcome(&self) -> bool {
         self.kind == RejectionKind::NotHere
     }
 

@@ -107,7 +107,7 @@ pub async fn event_batch(
                 EventBatchItem::Verdict { verdict: answer.verdict.as_str(), claim_token, fence }
             }
             Err(refusal) => {
-                count(if refusal.kind.is_mistake() { "invalid" } else { "undecided" });
+                count(if refusal.kind.is_invalid_request() { "invalid" } else { "undecided" });
                 EventBatchItem::Problem { problem: refused(&service, &begun.caller, &policy, machine, query, *refusal).to_json() }
             }
         }
@@ -128,7 +128,7 @@ fn refused(
     let problem = service.name_home(service.rejection_problem(caller, &policy.topic, refusal), query.entity.home());
     match refusal.kind {
         RejectionKind::EventUnknown => unknown_event(machine, problem),
-        kind if kind.is_mistake() => problem,
+        kind if kind.is_invalid_request() => problem,
         _ => problem.with("request_id", query.request.text().as_str()),
     }
 }

@@ -2,7 +2,7 @@
 
 use actix_web::web::{Data, Path, Payload};
 use actix_web::{HttpRequest, HttpResponse};
-use dedup_store::{Deed, Ended, EndedAnywhere};
+use dedup_store::{AdminAction, Ended, EndedAnywhere};
 
 use super::ok;
 use super::opening::{Opened, open_claim};
@@ -48,10 +48,10 @@ pub async fn force_release_key(service: &Service, opened: &Opened<ForceReleaseRe
     let key = parse_claim_key(&asked.key, &service.limits(), policy, store.table())?;
     let group = parse_group(asked.group.as_deref())?;
     let reason = check_reason(&asked.reason)?;
-    let deed = Deed { actor: caller.name(), reason, topic: &policy.topic, group: &group };
+    let action = AdminAction { actor: caller.name(), reason, topic: &policy.topic, group: &group };
     let refused = |refusal| service.rejection_problem(caller, &policy.topic, refusal);
     let key = store.locate_claim(policy, key, *deadline).await.map_err(refused)?;
-    let done = store.force_release(&key, &deed, *deadline).await.map_err(|refusal| service.name_home(refused(refusal), key.home()))?;
+    let done = store.force_release(&key, &action, *deadline).await.map_err(|refusal| service.name_home(refused(refusal), key.home()))?;
     let EndedAnywhere { ended, decided_in, incomplete } = done;
     let decided_in = decided_in.map(|id| service.home_name(id));
     let incomplete = incomplete.into_iter().map(|id| service.home_name(id)).collect();

@@ -4,7 +4,7 @@ use actix_web::web::{Data, Path, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use dedup_core::{Group, Judgement, Key, Record, RequestTerms, Rules, State, judge};
 use dedup_runtime::config::Role;
-use dedup_store::{Deed, LookedUp};
+use dedup_store::{AdminAction, LookedUp};
 
 use super::bulk::spread_body;
 use super::finish::state_name;
@@ -116,8 +116,8 @@ pub async fn forget_key(service: &Service, opened: &Opened<ForgetRequest>) -> Re
     let key = parse_key(&asked.key, &service.limits(), policy, store.table())?;
     let group = parse_group(asked.group.as_deref())?;
     let reason = check_reason(&asked.reason)?;
-    let deed = Deed { actor: caller.name(), reason, topic: &policy.topic, group: &group };
-    let forgotten = store.forget(&key, &deed, *deadline).await;
+    let action = AdminAction { actor: caller.name(), reason, topic: &policy.topic, group: &group };
+    let forgotten = store.forget(&key, &action, *deadline).await;
     let forgotten =
         forgotten.map_err(|refusal| service.name_home(service.rejection_problem(caller, &policy.topic, refusal), key.home()))?;
     let (regions, unheard) = spread_body(forgotten.regions);

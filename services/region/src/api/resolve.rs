@@ -3,7 +3,7 @@
 use actix_web::web::{Data, Path, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use dedup_core::Outcome;
-use dedup_store::{Deed, Ended, EndedAnywhere, Resolution};
+use dedup_store::{AdminAction, Ended, EndedAnywhere, Resolution};
 
 use super::finish::parse_result;
 use super::force_release::not_open;
@@ -51,10 +51,10 @@ pub async fn resolve_key(service: &Service, opened: &Opened<ResolveRequest>) -> 
         None => Resolution::Retry,
     };
     let reason = check_reason(&asked.reason)?;
-    let deed = Deed { actor: caller.name(), reason, topic: &policy.topic, group: &group };
+    let action = AdminAction { actor: caller.name(), reason, topic: &policy.topic, group: &group };
     let refused = |refusal| service.rejection_problem(caller, &policy.topic, refusal);
     let key = store.locate_claim(policy, key, *deadline).await.map_err(refused)?;
-    let done = store.resolve(&key, &how, &deed, *deadline).await.map_err(|refusal| service.name_home(refused(refusal), key.home()))?;
+    let done = store.resolve(&key, &how, &action, *deadline).await.map_err(|refusal| service.name_home(refused(refusal), key.home()))?;
     let EndedAnywhere { ended, decided_in, incomplete } = done;
     let decided_in = decided_in.map(|id| service.home_name(id));
     let incomplete = incomplete.into_iter().map(|id| service.home_name(id)).collect();

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use dedup_core::Digest;
 use uuid::Uuid;
 
-use crate::admin::types::{AuditEntry, Deed, Ended, JobSpec, JobStarted, JobView, OpenAt, OpenPage, OpenState, Resolution};
+use crate::admin::types::{AdminAction, AuditEntry, Ended, JobSpec, JobStarted, JobView, OpenAt, OpenPage, OpenState, Resolution};
 use crate::home::Home;
 use crate::postgres::{
     FeedRow, OpenQuery, call_audit, call_feeds, call_force_release, call_forget, call_job, call_open_claims, call_resolve, call_start_job,
@@ -20,7 +20,7 @@ const SPREAD_PAUSE_MAX: Duration = Duration::from_millis(40);
 
 impl Home {
     pub(crate) fn other_home(&self) -> Rejection {
-        self.not_this_home("wrong-home");
+        self.mark_wrong_server("wrong-home");
         Rejection::not_applied(RejectionKind::HomeUnavailable)
     }
 
@@ -39,14 +39,14 @@ impl Home {
     }
 
     /// Ends an open claim of whoever holds it. No cache holds open claims, so it is free everywhere when this returns.
-    pub async fn force_release(&self, digest: Digest, deed: &Deed<'_>, deadline: Instant) -> Result<Ended, Rejection> {
-        let done = self.direct(deadline, async |client, who| call_force_release(client, who, digest, deed).await).await?;
+    pub async fn force_release(&self, digest: Digest, action: &AdminAction<'_>, deadline: Instant) -> Result<Ended, Rejection> {
+        let done = self.direct(deadline, async |client, who| call_force_release(client, who, digest, action).await).await?;
         done.ok_or_else(|| self.other_home())
     }
 
     /// Says what became of a record that is not done.
-    pub async fn resolve(&self, digest: Digest, how: &Resolution, deed: &Deed<'_>, deadline: Instant) -> Result<Ended, Rejection> {
-        let done = self.direct(deadline, async |client, who| call_resolve(client, who, digest, how, deed).await).await?;
+    pub async fn resolve(&self, digest: Digest, how: &Resolution, action: &AdminAction<'_>, deadline: Instant) -> Result<Ended, Rejection> {
+        let done = self.direct(deadline, async |client, who| call_resolve(client, who, digest, how, action).await).await?;
         done.ok_or_else(|| self.other_home())
     }
 
@@ -56,13 +56,13 @@ impl Home {
     }
 
     /// Forgets one record in the home; its log carries it to every cache. Answers whether there was a live one, and the log's position.
-    pub async fn forget(&self, digest: Digest, deed: &Deed<'_>, deadline: Instant) -> Result<(bool, i64), Rejection> {
-        let Deed { actor, reason, topic, group } = *deed;
+    pub async fn forget(&self, digest: Digest, action: &AdminAction<'_>, deadline: Instant) -> Result<(bool, i64), Rejection> {
+        let AdminAction { actor, reason, topic, group } = *action;
         let call = async |client: &_, who: &_| call_forget(client, who, digest, actor, topic.as_str(), group.as_str(), reason).await;
         let (removed, pos) = self.direct(deadline, call).await?.ok_or_else(|| self.other_home())?;
         // This instance hears its own forget at once; the others through their feeds.
         self.forgets.note(pos, digest, self.clock.bound_ms().unwrap_or_default());
-        self.look_now.notify_one();
+        self.heartbeat_now.notify_one();
         Ok((removed, pos))
     }
 

@@ -9,8 +9,8 @@ use uuid::Uuid;
 
 use crate::Store;
 use crate::admin::types::{
-    AuditEntry, Deed, Ended, EndedAnywhere, Forgotten, ForgottenAll, JobSpec, JobStarted, JobView, OpenAt, OpenPage, OpenState, Resolution,
-    Spread,
+    AdminAction, AuditEntry, Ended, EndedAnywhere, Forgotten, ForgottenAll, JobSpec, JobStarted, JobView, OpenAt, OpenPage, OpenState,
+    Resolution, Spread,
 };
 use crate::home::Home;
 use crate::machines::calls::call_event_claim;
@@ -30,18 +30,18 @@ impl Store {
     }
 
     /// Forgets a key in its home and in every cache of every instance, and waits a moment for these.
-    pub async fn forget(&self, key: &Key<'_>, deed: &Deed<'_>, deadline: Instant) -> Result<Forgotten, Rejection> {
-        let elsewhere = self.forget_in_journal(key, deed, deadline).await?;
+    pub async fn forget(&self, key: &Key<'_>, action: &AdminAction<'_>, deadline: Instant) -> Result<Forgotten, Rejection> {
+        let elsewhere = self.forget_in_journal(key, action, deadline).await?;
         let home = self.inner.homes.get(key.home());
         let at_home = async {
-            let digest = self.digest_of(home, key, deed, deadline).await?;
-            Ok((digest, home.forget(digest, deed, deadline).await?))
+            let digest = self.digest_of(home, key, action, deadline).await?;
+            Ok((digest, home.forget(digest, action, deadline).await?))
         };
         // (Where it is forgotten elsewhere and its home refuses, half of it has happened.)
         let (digest, (removed, pos)) =
             at_home.await.map_err(|refusal: Rejection| if elsewhere.begun { Rejection::unknown() } else { refusal })?;
         self.inner.local.forget(&digest);
-        self.forget_copies(key.home(), digest, deed, deadline).await;
+        self.forget_copies(key.home(), digest, action, deadline).await;
         let rows = home.await_spread(pos, self.spread_wait(), deadline).await;
         let regions = self.table().iter().map(|(_, home)| home.region.clone());
         Ok(Forgotten { removed: removed || elsewhere.removed, regions: spread(regions, rows.as_deref()) })
@@ -98,28 +98,34 @@ impl Store {
     }
 
     /// Ends an open claim of whoever holds it, wherever it was granted: the next claim anywhere is `first`.
-    pub async fn force_release(&self, key: &Key<'_>, deed: &Deed<'_>, deadline: Instant) -> Result<EndedAnywhere, Rejection> {
-        self.wherever_open(key, deed, deadline, async |home, digest| home.force_release(digest, deed, deadline).await).await
+    pub async fn force_release(&self, key: &Key<'_>, action: &AdminAction<'_>, deadline: Instant) -> Result<EndedAnywhere, Rejection> {
+        self.wherever_open(key, action, deadline, async |home, digest| home.force_release(digest, action, deadline).await).await
     }
 
     /// Says what became of work that nobody can or may end any more, wherever it was granted.
-    pub async fn resolve(&self, key: &Key<'_>, how: &Resolution, deed: &Deed<'_>, deadline: Instant) -> Result<EndedAnywhere, Rejection> {
-        self.wherever_open(key, deed, deadline, async |home, digest| home.resolve(digest, how, deed, deadline).await).await
+    pub async fn resolve(
+        &self,
+        key: &Key<'_>,
+        how: &Resolution,
+        action: &AdminAction<'_>,
+        deadline: Instant,
+    ) -> Result<EndedAnywhere, Rejection> {
+        self.wherever_open(key, action, deadline, async |home, digest| home.resolve(digest, how, action, deadline).await).await
     }
 
     /// The key's own home is asked, and all that may have decided in its place.
     async fn wherever_open(
         &self,
         key: &Key<'_>,
-        deed: &Deed<'_>,
+        action: &AdminAction<'_>,
         deadline: Instant,
         end: impl AsyncFn(&Home, Digest) -> Result<Ended, Rejection>,
     ) -> Result<EndedAnywhere, Rejection> {
         let mut asked = vec![key.home()];
-        asked.extend(self.others_that_may_know(key.home(), deed.topic));
+        asked.extend(self.others_that_may_know(key.home(), action.topic));
         let one = async |id: &HomeId| {
             let home = self.inner.homes.get(*id);
-            end(home, self.digest_of(home, key, deed, deadline).await?).await
+            end(home, self.digest_of(home, key, action, deadline).await?).await
         };
         let answers = join_all(asked.iter().map(one)).await;
         let incomplete = asked.iter().zip(&answers).filter(|(_, answer)| answer.is_err()).map(|(id, _)| *id).collect();
@@ -133,18 +139,18 @@ impl Store {
         Ok(EndedAnywhere { ended, decided_in: (at > 0).then_some(asked[at]), incomplete })
     }
 
-    async fn digest_of(&self, home: &Home, key: &Key<'_>, deed: &Deed<'_>, deadline: Instant) -> Result<Digest, Rejection> {
+    async fn digest_of(&self, home: &Home, key: &Key<'_>, action: &AdminAction<'_>, deadline: Instant) -> Result<Digest, Rejection> {
         // A key that is forgotten must be named by the topic's generation of now.
         home.topics_as_of(Instant::now()).await;
-        let policy = home_topic(home, deed.topic).await?;
+        let policy = home_topic(home, action.topic).await?;
         // The listed key of an event's claim does not determine its digest, so the home looks it up.
-        if deed.topic.machine().is_some() {
-            let find = async |client: &_, _: &_| call_event_claim(client, deed.topic.as_str(), key.as_str()).await;
+        if action.topic.machine().is_some() {
+            let find = async |client: &_, _: &_| call_event_claim(client, action.topic.as_str(), key.as_str()).await;
             if let Some(digest) = home.direct(deadline, find).await? {
                 return Ok(digest);
             }
         }
-        Ok(policy.scope(&self.inner.secret, deed.group).digest(key))
+        Ok(policy.scope(&self.inner.secret, action.group).digest(key))
     }
 
     /// Open claims of one home; see [`OpenPage`].

@@ -160,9 +160,9 @@ pub struct AuditEntry {
     pub reason: String,
 }
 
-/// A deed about one record: who does it, and why.
+/// An operator action on one record, with the actor and reason for the audit log.
 #[derive(Debug, Clone, Copy)]
-pub struct Deed<'a> {
+pub struct AdminAction<'a> {
     /// Caller.
     pub actor: &'a str,
     /// For the audit trail.

@@ -21,7 +21,7 @@ use crate::{Rejection, RejectionKind, watched};
 struct CallGuard<W: Operation> {
     home: Arc<Home>,
     digests: Vec<Digest>,
-    places: Vec<(Arc<Job<W::Response>>, usize)>,
+    result_slots: Vec<(Arc<Job<W::Response>>, usize)>,
     locked_lane: bool,
     began: Instant,
     ended: mpsc::UnboundedSender<Ended<Item<W>>>,
@@ -29,11 +29,11 @@ struct CallGuard<W: Operation> {
 
 impl<W: Operation> CallGuard<W> {
     fn finish(mut self, unfinished: Unfinished<Item<W>>) {
-        self.places.clear();
-        self.end(unfinished);
+        self.result_slots.clear();
+        self.end_call(unfinished);
     }
 
-    fn end(&mut self, unfinished: Unfinished<Item<W>>) {
+    fn end_call(&mut self, unfinished: Unfinished<Item<W>>) {
         let digests = std::mem::take(&mut self.digests);
         let _ = self.ended.send(Ended { digests, unfinished, was_locked_lane: self.locked_lane, took: self.began.elapsed() });
     }
@@ -45,9 +45,9 @@ impl<W: Operation> Drop for CallGuard<W> {
             return;
         }
         // After a panic or during shutdown, the call may already have reached the home.
-        let pending = self.places.drain(..).filter(|(job, index)| job.respond(*index, Err(Rejection::unknown()))).count();
+        let pending = self.result_slots.drain(..).filter(|(job, index)| job.respond(*index, Err(Rejection::unknown()))).count();
         let _ = self.home.queued.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |queued| Some(queued.saturating_sub(pending)));
-        self.end(Unfinished::default());
+        self.end_call(Unfinished::default());
     }
 }
 
@@ -61,7 +61,7 @@ impl<W: Operation> Batcher<W> {
     /// Runs until `submitted` is closed and all its items are done.
     #[expect(clippy::disallowed_methods, reason = "at most as many calls end as were begun, which the lanes bound")]
     pub async fn run(home: Arc<Home>, mut submitted: mpsc::UnboundedReceiver<Vec<Item<W>>>) {
-        let (ended, mut ends) = mpsc::unbounded_channel();
+        let (ended, mut ended_calls) = mpsc::unbounded_channel();
         let mut this = Self { home, schedule: Schedule::new(Instant::now()), ended };
         let mut open = true;
         loop {
@@ -71,14 +71,14 @@ impl<W: Operation> Batcher<W> {
                     Some(items) => this.enqueue(items),
                     None => open = false,
                 },
-                Some(end) = ends.recv() => this.call_ended(end),
+                Some(finished) = ended_calls.recv() => this.call_ended(finished),
                 () = tokio::time::sleep_until(wake.unwrap_or_else(Instant::now).into()), if wake.is_some() => {}
             }
             while let Ok(items) = submitted.try_recv() {
                 this.enqueue(items);
             }
-            while let Ok(end) = ends.try_recv() {
-                this.call_ended(end);
+            while let Ok(finished) = ended_calls.try_recv() {
+                this.call_ended(finished);
             }
             watched::point(W::NAME);
             this.schedule.wake(Instant::now());
@@ -101,8 +101,8 @@ impl<W: Operation> Batcher<W> {
     }
 
     fn call_ended(&mut self, ended: Ended<Item<W>>) {
-        self.home.metrics.held(&self.home.spec.name, ended.unfinished.locked.len());
-        self.schedule.end(ended, Instant::now());
+        self.home.metrics.locked_keys(&self.home.spec.name, ended.unfinished.locked.len());
+        self.schedule.end_call(ended, Instant::now());
     }
 
     /// Starts as many calls as the schedule allows.
@@ -130,8 +130,8 @@ impl<W: Operation> Batcher<W> {
 
     fn account_for(&self, batch: Batch<Item<W>>) -> Vec<Entry<Item<W>>> {
         // Another attempt of these requests may commit, so they must not be rejected as "not applied".
-        batch.repeated.into_iter().for_each(|request| self.home.unknown_outcomes.note(request));
-        self.home.metrics.held(&self.home.spec.name, batch.locked);
+        batch.repeated.into_iter().for_each(|request| self.home.unknown_outcomes.insert(request));
+        self.home.metrics.locked_keys(&self.home.spec.name, batch.locked);
         self.home.queued.fetch_sub(batch.abandoned, Ordering::Relaxed);
         batch.busy.into_iter().for_each(|item| item.respond(&self.home, Err(Rejection::not_applied(RejectionKind::KeyBusy))));
         batch.entries
@@ -140,12 +140,13 @@ impl<W: Operation> Batcher<W> {
     fn start(&self, entries: Vec<Entry<Item<W>>>, locked_lane: bool) {
         let digests: Vec<Digest> = entries.iter().map(|e| W::digest(&e.leader.request)).collect();
         let home = Arc::clone(&self.home);
-        let places = entries
+        let result_slots = entries
             .iter()
             .flat_map(|e| std::iter::once(&e.leader).chain(&e.followers))
             .map(|item| (Arc::clone(&item.job), item.index))
             .collect();
-        let guard = CallGuard { home: Arc::clone(&home), digests, places, locked_lane, began: Instant::now(), ended: self.ended.clone() };
+        let guard =
+            CallGuard { home: Arc::clone(&home), digests, result_slots, locked_lane, began: Instant::now(), ended: self.ended.clone() };
         // A separate task, so that a caller's disconnect cannot cancel a commit.
         watched::spawn_call("call", async move {
             let mut unfinished = Unfinished::default();

@@ -8,8 +8,8 @@ use super::operation::{Call, Operation, Reply};
 use super::schedule::{Entry, KEYS_PER_CALL, Unfinished, Waiting};
 use crate::home::Home;
 use crate::home::connections::LargeCall;
-use crate::home::status::Learnt;
-use crate::postgres::calls::not_ours;
+use crate::home::status::ResponseInfo;
+use crate::postgres::calls::mismatched_response;
 use crate::postgres::{CallError, CallResult, Connection, Identity};
 use crate::tools::trace::Traced;
 use crate::{Rejection, RejectionKind, chain, sabotage};
@@ -61,13 +61,13 @@ pub async fn call<W: Operation>(
     let result = match result {
         Ok(result) => result,
         Err(error) => {
-            span.failed(error.word());
+            span.failed(error.summary());
             return handle_error(home, entries, &error, unfinished);
         }
     };
     home.metrics.roundtrip(&home.spec.name, sent.elapsed(), entries.len());
-    span.answered(entries.len());
-    if !home.learn(&Learnt { home_ms: result.home_ms, incarnation: result.incarnation, sent }) {
+    span.record_results(entries.len());
+    if !home.observe(&ResponseInfo { home_ms: result.home_ms, incarnation: result.incarnation, sent }) {
         return handle_error(home, entries, &CallError::Unknown("response came from an outdated primary".into()), unfinished);
     }
     match result.value {
@@ -95,11 +95,11 @@ async fn send<W: Operation>(
     home.metrics.filters(&home.spec.name, filters.drain());
     // A warning is the only sign that a commit stopped waiting for its standbys.
     if home.connections.warnings() != warnings && !sabotage::is("warnings-ignored") && !sabotage::is("cancel-on-timeout") {
-        home.doubt(connection.client()).await;
+        home.mark_unconfirmed(connection.client()).await;
         return result.and(Err(CallError::Unknown("Postgres raised a warning during the commit".into())));
     }
     match result? {
-        CallResult { value: Some(replies), .. } if replies.len() != requests.len() => Err(not_ours()),
+        CallResult { value: Some(replies), .. } if replies.len() != requests.len() => Err(mismatched_response()),
         result => Ok(result),
     }
 }
@@ -153,7 +153,7 @@ async fn handle_status<W: Operation>(home: &Home, entries: Entries<W>, status: &
             }
         }),
         _ => {
-            home.not_this_home(status);
+            home.mark_wrong_server(status);
             reject(home, entries, RejectionKind::HomeUnavailable);
         }
     }
@@ -177,7 +177,7 @@ fn handle_error<W: Operation>(home: &Home, entries: Entries<W>, error: &CallErro
                     leader.respond(home, Err(Rejection::unknown()));
                 }
             }
-            CallError::NotApplied { again: true, .. } if leader.retries < RETRIES_MAX => retry(leader, unfinished),
+            CallError::NotApplied { is_retryable: true, .. } if leader.retries < RETRIES_MAX => retry(leader, unfinished),
             CallError::NotApplied { .. } => leader.respond(home, Err(Rejection::not_applied(RejectionKind::StoreUnavailable))),
             CallError::NotSent(_) | CallError::WrongNode => {
                 home.cannot_connect(&chain(error));

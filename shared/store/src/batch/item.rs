@@ -60,7 +60,7 @@ impl<W: Operation> Item<W> {
 
     pub fn respond(self, home: &Home, result: Result<W::Response, Rejection>) {
         // The earlier attempt may be the very reason why this one failed, such as a release after which the key was claimed again.
-        let denies_effect = result.as_ref().map_or_else(|rejection| !rejection.settles(), W::denies_any_effect);
+        let denies_effect = result.as_ref().map_or_else(|rejection| !rejection.resolves_unknown_outcome(), W::denies_any_effect);
         let result = if self.maybe_applied && denies_effect { Err(Rejection::unknown()) } else { result };
         if let Ok(response) = &result {
             W::count(response, &home.metrics);

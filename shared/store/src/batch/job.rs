@@ -95,15 +95,15 @@ impl<A> Job<A> {
         false
     }
 
-    /// Takes the results and abandons the job. Pending requests are rejected, with `waiting_means` if they were only queued.
-    pub fn take(&self, waiting_means: RejectionKind) -> Vec<Result<A, Rejection>> {
+    /// Takes the results and abandons the job. Pending requests are rejected, with `queued_kind` if they were only queued.
+    pub fn take(&self, queued_kind: RejectionKind) -> Vec<Result<A, Rejection>> {
         let mut inner = self.lock();
         inner.abandoned = true;
         std::mem::take(&mut inner.slots)
             .into_iter()
             .map(|slot| match slot {
                 Slot::Done(response) => response,
-                Slot::Open(Phase::Waiting) => Err(Rejection::not_applied(waiting_means)),
+                Slot::Open(Phase::Waiting) => Err(Rejection::not_applied(queued_kind)),
                 Slot::Open(Phase::Locked) => Err(Rejection::not_applied(RejectionKind::KeyBusy)),
                 Slot::Open(Phase::MaybeApplied) => Err(Rejection::unknown()),
             })

@@ -174,7 +174,7 @@ impl<I: Waiting> Schedule<I> {
             self.overtake_at = None;
             return None;
         }
-        let has_lane = self.calls.len() < lanes.calls_max && self.worth_another(lanes, now);
+        let has_lane = self.calls.len() < lanes.calls_max && self.should_start_call(lanes, now);
         let class = if has_lane { None } else { Some(self.overtaking_class(lanes, now)?) };
         let mut batch = self.take(class);
         self.start(&mut batch.entries);
@@ -204,7 +204,7 @@ impl<I: Waiting> Schedule<I> {
 
     /// Whether to start a call now. Each has a fixed cost in CPU time and a commit, so a concurrent call to a nearby home pays
     /// off only for a long queue or behind a slow call.
-    fn worth_another(&self, lanes: Lanes, now: Instant) -> bool {
+    fn should_start_call(&self, lanes: Lanes, now: Instant) -> bool {
         let waited = now.saturating_duration_since(self.last_start);
         self.calls.is_empty() || lanes.is_remote || self.queue.len() >= PARALLEL_FROM || waited > self.slow_call_threshold()
     }
@@ -216,9 +216,9 @@ impl<I: Waiting> Schedule<I> {
     /// Returns when to poll the schedule again if no event arrives first.
     pub fn next_wake(&self, lanes: Lanes) -> Option<Instant> {
         let cooled = self.wakes.front().map(|(at, _)| *at);
-        let impatient = (!self.queue.is_empty() && (1..lanes.calls_max).contains(&self.calls.len()))
+        let slow_call_at = (!self.queue.is_empty() && (1..lanes.calls_max).contains(&self.calls.len()))
             .then(|| self.last_start + self.slow_call_threshold() + Duration::from_millis(1));
-        cooled.into_iter().chain(impatient).chain(self.overtake_at).chain(self.lock_retry_at()).min()
+        cooled.into_iter().chain(slow_call_at).chain(self.overtake_at).chain(self.lock_retry_at()).min()
     }
 
     /// Requeues the items whose cooldown has ended. They go first, because they have waited longest.
@@ -258,8 +258,8 @@ impl<I: Waiting> Schedule<I> {
                 } else {
                     entries[*i].followers.push(item);
                 }
-            } else if let Some(under_way) = self.in_flight.get(&digest) {
-                if *under_way == request {
+            } else if let Some(in_flight_request) = self.in_flight.get(&digest) {
+                if *in_flight_request == request {
                     batch.repeated.push((digest, request));
                 }
                 self.parked.entry(digest).or_default().push(item);
@@ -316,7 +316,7 @@ impl<I: Waiting> Schedule<I> {
 
     /// Returns the next batch of locked keys. They use a separate lane, so that they delay no other key.
     pub fn next_locked(&mut self, now: Instant, round_trip: Duration) -> Batch<I> {
-        let room = if self.locks_cleared { KEYS_PER_CALL } else { LOCKED_KEYS_PER_CALL };
+        let keys_max = if self.locks_cleared { KEYS_PER_CALL } else { LOCKED_KEYS_PER_CALL };
         let mut batch: Batch<I> = Batch::default();
         let entries = &mut batch.entries;
         let mut at: HashMap<Digest, usize, DigestBuild> = HashMap::default();
@@ -336,7 +336,7 @@ impl<I: Waiting> Schedule<I> {
                 } else {
                     entry.followers.push(item);
                 }
-            } else if entries.len() < room
+            } else if entries.len() < keys_max
                 && item.deadline() > now + LOCK_RETRY_MARGIN + round_trip * 2
                 && !self.in_flight.contains_key(&digest)
                 && !self.cooling_down.contains_key(&digest)
@@ -366,7 +366,7 @@ impl<I: Waiting> Schedule<I> {
     }
 
     /// Frees the digests of a finished call, and requeues its remaining work.
-    pub fn end(&mut self, ended: Ended<I>, now: Instant) {
+    pub fn end_call(&mut self, ended: Ended<I>, now: Instant) {
         let Unfinished { retry, locked, open } = ended.unfinished;
         if ended.was_locked_lane || self.locked.is_empty() {
             self.locks_checked = now;

@@ -26,7 +26,7 @@ impl Home {
         if let Some(rejection) = self.rejection() {
             return reject(rejection);
         }
-        if self.queued.fetch_add(count, Ordering::Relaxed) + count > self.room() {
+        if self.queued.fetch_add(count, Ordering::Relaxed) + count > self.queue_capacity() {
             self.queued.fetch_sub(count, Ordering::Relaxed);
             return reject(Rejection::not_applied(RejectionKind::Overloaded));
         }

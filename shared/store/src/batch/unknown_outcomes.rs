@@ -20,52 +20,52 @@ pub struct UnknownOutcomes {
 
 #[derive(Default)]
 struct Inner {
-    known: HashMap<(Digest, i64), u64>,
+    requests: HashMap<(Digest, i64), u64>,
     order: VecDeque<((Digest, i64), u64)>,
     next: u64,
 }
 
 impl UnknownOutcomes {
     /// Records that an attempt may have committed, or still may.
-    pub fn note(&self, request: (Digest, i64)) {
+    pub fn insert(&self, request: (Digest, i64)) {
         let mut inner = self.inner.lock().expect("no panic while held");
         inner.next += 1;
         let n = inner.next;
-        inner.known.insert(request, n);
+        inner.requests.insert(request, n);
         inner.order.push_back((request, n));
         while inner.order.len() > REQUESTS_MAX {
             if let Some((oldest, n)) = inner.order.pop_front()
-                && inner.known.get(&oldest) == Some(&n)
+                && inner.requests.get(&oldest) == Some(&n)
             {
-                inner.known.remove(&oldest);
+                inner.requests.remove(&oldest);
             }
         }
-        self.len.store(inner.known.len(), Ordering::Release);
+        self.len.store(inner.requests.len(), Ordering::Release);
     }
 
     /// Whether the request has an attempt with an unknown outcome.
-    pub fn knows(&self, request: (Digest, i64)) -> bool {
-        self.len.load(Ordering::Acquire) > 0 && self.inner.lock().expect("no panic while held").known.contains_key(&request)
+    pub fn contains(&self, request: (Digest, i64)) -> bool {
+        self.len.load(Ordering::Acquire) > 0 && self.inner.lock().expect("no panic while held").requests.contains_key(&request)
     }
 
     /// Updates the set from the results. The rejection of a request that stays in the set becomes an unknown outcome.
     pub fn reconcile<A>(&self, requests: &[(Digest, i64)], mut responses: Vec<Result<A, Rejection>>) -> Vec<Result<A, Rejection>> {
         for (request, response) in requests.iter().zip(&mut responses) {
             match response {
-                Err(rejection) if rejection.applied == Applied::Unknown => self.note(*request),
+                Err(rejection) if rejection.applied == Applied::Unknown => self.insert(*request),
                 _ if self.len.load(Ordering::Acquire) == 0 => {}
-                Err(rejection) if !rejection.settles() => {
-                    if self.inner.lock().expect("no panic while held").known.contains_key(request) {
+                Err(rejection) if !rejection.resolves_unknown_outcome() => {
+                    if self.inner.lock().expect("no panic while held").requests.contains_key(request) {
                         *rejection = Rejection::unknown();
                     }
                 }
                 _ => {
                     let mut inner = self.inner.lock().expect("no panic while held");
-                    inner.known.remove(request);
-                    if inner.known.is_empty() {
+                    inner.requests.remove(request);
+                    if inner.requests.is_empty() {
                         inner.order.clear();
                     }
-                    self.len.store(inner.known.len(), Ordering::Release);
+                    self.len.store(inner.requests.len(), Ordering::Release);
                 }
             }
         }
@@ -80,18 +80,20 @@ mod tests {
     use uuid::Uuid;
 
     #[test]
-    fn what_is_in_doubt_stays_so_until_it_is_answered() {
+    fn an_outcome_stays_unknown_until_a_retry_succeeds() {
         let outcomes = UnknownOutcomes::default();
-        let (ours, other) = ((Digest(Uuid::from_u128(1)), 7), (Digest(Uuid::from_u128(1)), 8));
-        let no = || Err::<(), _>(Rejection::not_applied(RejectionKind::Overloaded));
-        let unknown = |responses: Vec<Result<(), Rejection>>| responses.iter().map(|a| a == &Err(Rejection::unknown())).collect::<Vec<_>>();
-        assert_eq!(unknown(outcomes.reconcile(&[ours], vec![no()])), [false]);
-        outcomes.reconcile(&[ours], vec![Err::<(), _>(Rejection::unknown())]);
-        assert_eq!(unknown(outcomes.reconcile(&[ours, other], vec![no(), no()])), [true, false]);
-        outcomes.reconcile(&[ours], vec![Ok(())]);
-        assert_eq!(unknown(outcomes.reconcile(&[ours], vec![no()])), [false]);
+        let (request, other) = ((Digest(Uuid::from_u128(1)), 7), (Digest(Uuid::from_u128(1)), 8));
+        let rejected = || Err::<(), _>(Rejection::not_applied(RejectionKind::Overloaded));
+        let unknown = |responses: Vec<Result<(), Rejection>>| {
+            responses.iter().map(|response| response == &Err(Rejection::unknown())).collect::<Vec<_>>()
+        };
+        assert_eq!(unknown(outcomes.reconcile(&[request], vec![rejected()])), [false]);
+        outcomes.reconcile(&[request], vec![Err::<(), _>(Rejection::unknown())]);
+        assert_eq!(unknown(outcomes.reconcile(&[request, other], vec![rejected(), rejected()])), [true, false]);
+        outcomes.reconcile(&[request], vec![Ok(())]);
+        assert_eq!(unknown(outcomes.reconcile(&[request], vec![rejected()])), [false]);
         for n in 0..2 * REQUESTS_MAX as u128 {
-            outcomes.note((Digest(Uuid::from_u128(n)), 0));
+            outcomes.insert((Digest(Uuid::from_u128(n)), 0));
         }
         assert_eq!(outcomes.len.load(Ordering::Acquire), REQUESTS_MAX);
     }

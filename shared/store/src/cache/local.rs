@@ -1,4 +1,4 @@
-//! The local tier: done records in this process, within a byte budget.
+//! The local tier: completed records in process memory, within a size limit.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,20 +11,20 @@ use crate::cache::cached::Cached;
 use crate::cache::digests::Digests;
 use crate::tools::digest_hash::DigestBuild;
 
-/// In-process cache of done records.
+/// In-process cache of completed records.
 #[derive(Clone)]
 pub struct LocalTier {
     cache: Option<Cache<Digest, Cached, DigestBuild>>,
-    /// Of the keys that are in it, about.
+    /// The digests of roughly the same keys as in `cache`.
     pub(crate) digests: Arc<Digests>,
     counts: Arc<Counts>,
 }
 
-/// What a record without a result takes, about.
+/// Approximate size of a record without a result.
 const RECORD_BYTES: u64 = 400;
-const DIGESTS_MOST: usize = 1 << 24;
+const DIGESTS_MAX: usize = 1 << 24;
 
-/// What went in, and what left otherwise than by eviction. (An eviction listener would lock the key at each insertion.)
+/// Evictions are derived from these counts, because an eviction listener would lock the key on every insert.
 #[derive(Default)]
 struct Counts {
     inserted: AtomicU64,
@@ -32,27 +32,27 @@ struct Counts {
     evicted: AtomicU64,
 }
 
-/// What there is in it.
+/// Approximate statistics of the cache.
 #[derive(Debug, Clone, Copy)]
 pub struct LocalHealth {
-    /// Entries, about.
+    /// Number of records.
     pub entries: u64,
-    /// Bytes, about.
+    /// Their total size.
     pub bytes: u64,
-    /// Records evicted, or not taken in, for want of room since the start, about.
+    /// Records evicted or not admitted for lack of space since startup.
     pub evicted: u64,
 }
 
 impl LocalTier {
-    /// A tier of at most `bytes`; 0 switches it off.
+    /// Creates a cache of at most `bytes`. 0 disables it.
     pub fn new(bytes: u64) -> Self {
-        let digests = Digests::new(usize::try_from(bytes / RECORD_BYTES).unwrap_or(usize::MAX).min(DIGESTS_MOST));
+        let digests = Digests::new(usize::try_from(bytes / RECORD_BYTES).unwrap_or(usize::MAX).min(DIGESTS_MAX));
         let bytes = bytes - digests.bytes() as u64;
-        // No time to live of its own: an entry counts only while home time is below its expiry, and the byte budget evicts the rest. (A
-        // time to live would read a clock at each look-up.)
+        // No TTL, which would read a clock on every lookup. Readers check expiry against home time, and the size limit evicts
+        // expired records.
         let cache = (bytes > 0).then(|| {
-            // The least recently used goes first: a message is redelivered soon or not at all. (Moka's own policy would refuse what is new as
-            // long as the old was asked for more often, and answer a first repetition from the home.)
+            // LRU, because a message is redelivered soon or never. Moka's default policy favors frequently read entries over new
+            // ones, which would send the first redelivery to the home.
             Cache::builder()
                 .eviction_policy(EvictionPolicy::lru())
                 .max_capacity(bytes)
@@ -81,11 +81,11 @@ impl LocalTier {
         }
     }
 
-    /// What there is in it; `None` when switched off.
+    /// Returns the statistics, or `None` if the cache is disabled.
     pub fn health(&self) -> Option<LocalHealth> {
         let cache = self.cache.as_ref()?;
         let Counts { inserted, forgotten, evicted } = &*self.counts;
-        // Read before the entries are counted: what comes in between makes the difference too small, never too large.
+        // Read before counting the entries, so that a concurrent insert can only cause an underestimate.
         let inserted = inserted.load(Ordering::Relaxed);
         cache.run_pending_tasks();
         let entries = cache.entry_count();

@@ -54,16 +54,16 @@ impl Store {
         let local = |(item, digest)| self.local().get(digest).and_then(|cached| use_entry(&validity, item, &cached, Tier::Local));
         let mut hits: Vec<Option<T>> = digests.iter().enumerate().map(local).collect();
         let misses: Vec<usize> = (0..digests.len()).filter(|item| hits[*item].is_none()).collect();
-        span.answered(digests.len() - misses.len());
+        span.record_results(digests.len() - misses.len());
         drop(span);
         // Redis is skipped while it rarely hits, unless the home is remote or unreachable.
         if let Some(hot) = self.hot()
             && !misses.is_empty()
-            && (home.is_remote() || home.rejection().is_some() || hot.is_worth_reading())
+            && (home.is_remote() || home.rejection().is_some() || hot.should_read())
         {
             let mut span = Traced::tier("hot", &home.spec.name, misses.len());
             let found = hot.get(misses.iter().map(|item| digests[*item]).collect()).await;
-            span.answered(found.iter().flatten().count());
+            span.record_results(found.iter().flatten().count());
             drop(span);
             let validity = Validity::of(home);
             for (item, cached) in misses.into_iter().zip(found) {

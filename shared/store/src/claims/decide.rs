@@ -76,11 +76,12 @@ impl Store {
         let mut known = Vec::with_capacity(requests.len());
         for ((request, digest), hit) in requests.iter().zip(digests).zip(hits) {
             // Only the key's home can resolve an earlier attempt that may have reached it.
-            let is_in_doubt = || home.is_in_doubt(digest, request.request.hash(self.secret())) && !sabotage::is("provisional-in-doubt");
+            let has_unknown_outcome =
+                || home.has_unknown_outcome(digest, request.request.hash(self.secret())) && !sabotage::is("provisional-in-doubt");
             known.push(match (time_limits(policy, self.secret(), request), hit) {
                 (Err(rejection), _) => Some(Err(rejection)),
                 (Ok(_), Some(decision)) => Some(Ok(decision)),
-                (Ok(_), None) if fallback.is_some() && is_in_doubt() => Some(Err(Rejection::not_applied(RejectionKind::NotHere))),
+                (Ok(_), None) if fallback.is_some() && has_unknown_outcome() => Some(Err(Rejection::not_applied(RejectionKind::NotHere))),
                 (Ok(limits), None) => {
                     misses.push(self.home_request(policy, request, digest, limits, fallback));
                     None
@@ -98,7 +99,7 @@ impl Store {
         let deciding = fallback.map_or(home, |fallback| fallback.home);
         let mut span = Traced::tier("home", &deciding.spec.name, requests.len());
         let mut results = deciding.submit(&deciding.decide_queue, requests, wait).await;
-        span.answered(results.iter().flatten().count());
+        span.record_results(results.iter().flatten().count());
         drop(span);
         if let Some(fallback) = fallback {
             fallback.mark_provisional(&mut results);

@@ -18,7 +18,7 @@ use super::response_rows::sparse;
 use crate::batch::operation::{Call, Reply};
 use crate::home::filter_set::FilterHits;
 use crate::postgres::calls::rows::record;
-use crate::postgres::calls::{not_ours, one, unreadable};
+use crate::postgres::calls::{mismatched_response, one, unreadable};
 use crate::postgres::{CallError, CallResult, Identity};
 use crate::{Decision, FinishOp, FinishOutcome, ReadPosition};
 
@@ -171,7 +171,7 @@ async fn send<R>(
         }
         return Ok(None);
     };
-    let (&[home_ms, origin_ms, as_of], data) = values.split_first_chunk().ok_or_else(not_ours)?;
+    let (&[home_ms, origin_ms, as_of], data) = values.split_first_chunk().ok_or_else(mismatched_response)?;
     let incarnation = verified.incarnation;
     let replies = read(data, home_ms, origin_ms, ReadPosition { as_of, incarnation });
     Ok(Some(CallResult { value: Some(replies), status: "ok".into(), as_of, incarnation, home_ms }))

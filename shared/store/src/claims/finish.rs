@@ -109,7 +109,7 @@ impl Store {
         };
         let mut span = Traced::tier("home", &home.spec.name, items.len());
         let results = home.submit(&home.finish_queue, items.iter().map(request).collect(), Wait::new(deadline, operations.len())).await;
-        span.answered(results.iter().flatten().count());
+        span.record_results(results.iter().flatten().count());
         drop(span);
         let records = items.iter().map(|item| &operations[*item].0).zip(&results).filter_map(|(token, result)| match result {
             // A fallback home's record is provisional.

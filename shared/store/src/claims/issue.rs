@@ -18,7 +18,7 @@ pub struct Issued {
 }
 
 impl Store {
-    /// Issues keys of a topic with one prefix. No home is asked: nothing is written down for a key, and the bound of home time is known here.
+    /// Issues keys of a topic with one prefix. This needs no call: issued keys are not stored, and home time is bounded locally.
     ///
     /// # Errors
     /// The home was never heard of, so nobody knows its time, or it has no such topic.
@@ -34,7 +34,7 @@ impl Store {
     /// The first of 10,000 ids that are this caller's alone: the others are behind it by their last four digits.
     ///
     /// # Errors
-    /// The home cannot be asked.
+    /// The home is unavailable.
     pub async fn next_ids(&self, home: HomeId, deadline: Instant) -> Result<String, Rejection> {
         self.inner.homes.get(home).next_ids(deadline).await
     }

@@ -8,7 +8,7 @@ use tokio_postgres::types::ToSql;
 use tokio_postgres::{Error, Row};
 
 use crate::postgres::calls::rows::record;
-use crate::postgres::calls::{confirmed, not_ours, prepare, unreadable};
+use crate::postgres::calls::{confirmed, mismatched_response, prepare, unreadable};
 use crate::postgres::{CallError, classify};
 
 /// Returns an optional argument as an array. It is null if no request has a value, and `unnest` then supplies the nulls.
@@ -24,11 +24,11 @@ pub async fn query(
     requests: usize,
 ) -> Result<(Row, Vec<Option<Row>>), CallError> {
     let mut rows = client.query(&prepare(client, sql).await?, params).await.map_err(classify)?;
-    let call = confirmed(rows.pop().ok_or_else(not_ours)?)?;
+    let call = confirmed(rows.pop().ok_or_else(mismatched_response)?)?;
     let mut items = vec![None; requests];
     for row in rows {
         let item: i32 = row.try_get("item").map_err(unreadable)?;
-        *usize::try_from(item - 1).ok().and_then(|at| items.get_mut(at)).ok_or_else(not_ours)? = Some(row);
+        *usize::try_from(item - 1).ok().and_then(|at| items.get_mut(at)).ok_or_else(mismatched_response)? = Some(row);
     }
     Ok((call, items))
 }

@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 
 use crate::Store;
 use crate::machines::calls::call_event_claim;
-use crate::{Deed, FinishOp, FinishOutcome, Rejection};
+use crate::{AdminAction, FinishOp, FinishOutcome, Rejection};
 
 /// How long a forget waits for the homes with copies.
 const COPIES_WAIT: Duration = Duration::from_millis(300);
@@ -60,11 +60,11 @@ impl Store {
 
     /// Removes the copies of a forgotten record that `dedup reshard` left in other homes. They decide nothing
     /// while the key's own home is up, so an unreachable home does not fail the forget.
-    pub(crate) async fn forget_copies(&self, own: HomeId, digest: Digest, deed: &Deed<'_>, deadline: Instant) {
+    pub(crate) async fn forget_copies(&self, own: HomeId, digest: Digest, action: &AdminAction<'_>, deadline: Instant) {
         let homes = &self.inner.homes;
         let holders: BTreeSet<HomeId> = homes.iter().flat_map(|home| home.copy_holders(own)).filter(|id| *id != own).collect();
         let deadline = deadline.min(Instant::now() + COPIES_WAIT);
-        join_all(holders.iter().map(|id| homes.get(*id).forget_for_another(digest, deed, deadline))).await;
+        join_all(holders.iter().map(|id| homes.get(*id).forget_for_another(digest, action, deadline))).await;
     }
 
     /// Returns the key in the shard that holds its claim. The claim of an event is listed as `entity#event_id`,

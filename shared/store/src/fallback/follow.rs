@@ -41,7 +41,7 @@ async fn follow(stand_in: &Home, home: &Home, side: Side) {
     let (heard, _) = catch_up(stand_in, home, side.heard).await;
     // The feed reports this position to the key's home, where forget requests wait for it.
     if home.followed.swap(Some(Arc::new(heard))).as_deref() != Some(&heard) {
-        home.look_now.notify_one();
+        home.heartbeat_now.notify_one();
     }
 }
 

@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use super::follow;
-use crate::admin::types::Deed;
+use crate::admin::types::AdminAction;
 use crate::fallback::types::{Side, Sides, Taken};
 use crate::home::{Home, TopicCopy};
 use crate::postgres::{
@@ -71,9 +71,9 @@ impl Home {
         !status.up && status.tried && status.since.elapsed() >= SURE
     }
 
-    /// An attempt of this request may have reached it, and nobody knows.
-    pub fn is_in_doubt(&self, digest: Digest, request: RequestHash) -> bool {
-        self.unknown_outcomes.knows((digest, request.get()))
+    /// Whether an earlier attempt of this request may have committed in this home.
+    pub fn has_unknown_outcome(&self, digest: Digest, request: RequestHash) -> bool {
+        self.unknown_outcomes.contains((digest, request.get()))
     }
 
     fn is_back(&self) -> bool {
@@ -123,9 +123,9 @@ impl Home {
     }
 
     /// Forgets a key of another home here; whether it was known. What is on its way there is waited for.
-    pub async fn forget_for_another(&self, digest: Digest, deed: &Deed<'_>, deadline: Instant) -> Result<bool, Rejection> {
+    pub async fn forget_for_another(&self, digest: Digest, action: &AdminAction<'_>, deadline: Instant) -> Result<bool, Rejection> {
         loop {
-            let left = self.direct(deadline, async |client, who| call_journal_forget(client, who, digest, deed).await).await?;
+            let left = self.direct(deadline, async |client, who| call_journal_forget(client, who, digest, action).await).await?;
             match left.ok_or_else(|| self.other_home())? {
                 Left::OnItsWay if Instant::now() + ARRIVES < deadline => tokio::time::sleep(ARRIVES).await,
                 Left::OnItsWay => return Err(Rejection::not_applied(RejectionKind::KeyBusy)),
@@ -185,7 +185,7 @@ async fn bring_home(stand_in: &Home, home: &Home, side: Side, mover: Uuid) {
     let (at, until) = (Mutex::new(0), Instant::now() + ROUND);
     let pages = (0..PAGES).map(|_| async { while Instant::now() < until && send(stand_in, home, mover, &at).await.unwrap_or(false) {} });
     join_all(pages).await;
-    stand_in.look_now.notify_one();
+    stand_in.heartbeat_now.notify_one();
 }
 
 /// The next page after a place in the journal, while others are on their way; whether there may be more.

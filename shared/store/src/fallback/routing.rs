@@ -10,7 +10,7 @@ use dedup_core::{ClaimToken, Consistency, Fence, Group, HomeId, Key, Topic};
 use futures_util::future::join_all;
 
 use crate::Store;
-use crate::admin::types::Deed;
+use crate::admin::types::AdminAction;
 use crate::claims::request::KeyHome;
 use crate::home::Home;
 use crate::topics::retry::home_topic;
@@ -221,10 +221,10 @@ impl Store {
     pub(crate) async fn forget_in_journal(
         &self,
         key: &Key<'_>,
-        deed: &Deed<'_>,
+        action: &AdminAction<'_>,
         deadline: Instant,
     ) -> Result<ForgottenElsewhere, Rejection> {
-        let Deed { topic, group, .. } = *deed;
+        let AdminAction { topic, group, .. } = *action;
         let mine = self.active_fallback(key.home(), topic).map(|fallback| fallback.id);
         let others = self.others_that_may_know(key.home(), topic);
         let one = async |id: &HomeId| {
@@ -232,7 +232,7 @@ impl Store {
             let Ok(policy) = home_topic(home, topic).await else { return Ok(false) };
             let digest = policy.scope(&self.inner.secret, group).digest(key);
             let within = if mine == Some(*id) { deadline } else { deadline.min(Instant::now() + home.timeout(OTHER_REGIONS, 2)) };
-            home.forget_for_another(digest, deed, within).await
+            home.forget_for_another(digest, action, within).await
         };
         let forgotten = join_all(others.iter().map(one)).await;
         let removed = forgotten.iter().any(|known| matches!(known, Ok(true)));

@@ -71,7 +71,7 @@ impl HomeClock {
     }
 
     /// Takes the home time of a reply to a request sent at `sent`.
-    pub fn learn(&self, home_ms: i64, sent: Instant) {
+    pub fn observe(&self, home_ms: i64, sent: Instant) {
         self.highest.fetch_max(home_ms, Ordering::Relaxed);
         let offset = home_ms - self.when_sent(sent);
         let now = (self.up_ms)();
@@ -115,16 +115,16 @@ mod tests {
         assert_eq!(clock.bound_ms(), None);
         assert_eq!(clock.not_after_ms(Duration::from_secs(1)), i64::MAX);
         let sent = Instant::now();
-        clock.learn(1_000_000, sent);
+        clock.observe(1_000_000, sent);
         let bound = clock.bound_ms().expect("learnt");
         assert!((1_000_000..1_000_100).contains(&bound), "{bound}");
         // A reply that took long bounds more loosely and does not replace a fresh one; a home clock that stepped does.
         std::thread::sleep(Duration::from_millis(30));
-        clock.learn(1_000_010, sent);
+        clock.observe(1_000_010, sent);
         assert!(clock.bound_ms().expect("learnt") < 1_000_000 + i64::try_from(sent.elapsed().as_millis()).expect("short") + 5);
-        clock.learn(1_005_000, sent);
+        clock.observe(1_005_000, sent);
         assert!(clock.bound_ms().expect("learnt") >= 1_005_000, "a step forward is followed at once");
-        clock.learn(900_000, sent);
+        clock.observe(900_000, sent);
         assert!(clock.bound_ms().expect("learnt") < 900_100);
         assert!(clock.cache_bound_ms().expect("learnt") >= 1_005_000, "what was past stays past");
     }
@@ -134,19 +134,19 @@ mod tests {
         static SUSPENDED: AtomicI64 = AtomicI64::new(7_000);
         let clock = HomeClock::beside(|| up_ms() + SUSPENDED.load(Ordering::Relaxed));
         let before = Instant::now();
-        clock.learn(1_000_000, before);
+        clock.observe(1_000_000, before);
         assert!(clock.cache_bound_ms().expect("learnt") < 1_001_000);
         SUSPENDED.store(67_000, Ordering::Relaxed);
         assert!(clock.cache_bound_ms().expect("learnt") >= 1_060_000);
         // A reply to what was sent before may be as old as that; one to what is sent now is not.
-        clock.learn(1_000_100, before);
+        clock.observe(1_000_100, before);
         assert!(clock.cache_bound_ms().expect("learnt") >= 1_060_000);
         std::thread::sleep(Duration::from_millis(30));
-        clock.learn(1_060_100, Instant::now());
+        clock.observe(1_060_100, Instant::now());
         assert!((1_060_100..1_061_000).contains(&clock.cache_bound_ms().expect("learnt")));
         SUSPENDED.store(67_000 + UNHEARD_MS, Ordering::Relaxed);
         assert_eq!(clock.cache_bound_ms(), None);
-        clock.learn(1_060_100 + UNHEARD_MS, Instant::now());
+        clock.observe(1_060_100 + UNHEARD_MS, Instant::now());
         assert!(clock.cache_bound_ms().is_some());
     }
 }

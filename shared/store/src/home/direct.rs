@@ -7,7 +7,7 @@ use deadpool_postgres::PoolError;
 use dedup_core::Digest;
 
 use super::Home;
-use super::status::Learnt;
+use super::status::ResponseInfo;
 use crate::machines::calls::call_entity;
 use crate::postgres::{CallError, CallResult, Connection, Identity, call_lookup, call_segments};
 use crate::{Entity, Looked, Rejection, RejectionKind, SegmentInfo, chain};
@@ -49,7 +49,7 @@ impl Home {
             .unwrap_or_else(|_| Err(CallError::Unknown("timed out waiting for Postgres".into())));
         let done = match done {
             Ok(_) if self.connections.warnings() != warnings => {
-                self.doubt(line.client()).await;
+                self.mark_unconfirmed(line.client()).await;
                 Err(CallError::Unknown("Postgres raised a warning during the commit".into()))
             }
             other => other,
@@ -59,7 +59,7 @@ impl Home {
             tracing::warn!(home = %self.spec.name, error = chain(&error), "call to home database failed");
             match error {
                 CallError::Unknown(_) => Rejection::unknown(),
-                CallError::NotApplied { again: true, .. } => Rejection::not_applied(RejectionKind::KeyBusy),
+                CallError::NotApplied { is_retryable: true, .. } => Rejection::not_applied(RejectionKind::KeyBusy),
                 CallError::NotApplied { .. } => Rejection::not_applied(RejectionKind::StoreUnavailable),
                 CallError::NotSent(_) | CallError::WrongNode => Rejection::not_applied(RejectionKind::HomeUnavailable),
             }
@@ -87,11 +87,11 @@ impl Home {
 
     /// What a home said, if it is the one that is meant, and no older primary of it.
     fn believed<T>(&self, called: CallResult<T>, sent: Instant) -> Result<T, Rejection> {
-        if !self.learn(&Learnt { home_ms: called.home_ms, incarnation: called.incarnation, sent }) {
+        if !self.observe(&ResponseInfo { home_ms: called.home_ms, incarnation: called.incarnation, sent }) {
             return Err(Rejection::not_applied(RejectionKind::HomeUnavailable));
         }
         called.value.ok_or_else(|| {
-            self.not_this_home(&called.status);
+            self.mark_wrong_server(&called.status);
             Rejection::not_applied(RejectionKind::HomeUnavailable)
         })
     }

@@ -15,7 +15,7 @@ use uuid::Uuid;
 use super::connections::LOCAL_ROUND_TRIP;
 use super::distance::{BULK_ROUND_TRIPS, DISTANT};
 use super::forgets::FORGETS_MOST;
-use super::status::Learnt;
+use super::status::ResponseInfo;
 use super::{Home, Known, epoch_of};
 use crate::cache::hot::HotTier;
 use crate::cache::local::LocalTier;
@@ -200,7 +200,7 @@ async fn watch(
         tokio::select! {
             () = tokio::time::sleep(PULSE) => {}
             heard = feed.notified() => heard.ok_or("the connection was closed")?,
-            () = home.look_now.notified() => {}
+            () = home.heartbeat_now.notified() => {}
         }
         topics_seen = pulse(home, feed, caches, Some(topics_seen)).await?;
         if home.spec.region == reader.region {
@@ -291,7 +291,7 @@ async fn pulse(home: &Home, feed: &Feed, caches: &Caches, topics_seen: Option<i6
         return Err("the database became a standby".into());
     }
     home.round_trip_us.fetch_min(micros(sent.elapsed()), Ordering::Relaxed);
-    if !home.learn(&Learnt { home_ms, incarnation, sent }) {
+    if !home.observe(&ResponseInfo { home_ms, incarnation, sent }) {
         return Err("response came from an outdated primary".into());
     }
     // A hand-over raises the epoch. Reconnecting reads the new shard map.
@@ -316,7 +316,7 @@ async fn pulse(home: &Home, feed: &Feed, caches: &Caches, topics_seen: Option<i6
         // No further than the pulse told, though the page may go on: an entry of after that may stand for a change of topics that was not read.
         home.forgets.extend(&entries, if whole { forget_pos } else { last }, whole, home_ms, keep);
         if !whole {
-            home.look_now.notify_one();
+            home.heartbeat_now.notify_one();
         }
         if sabotage::is("back-fill-after-forget") {
             return Ok(topics_change);

@@ -67,7 +67,7 @@ impl Home {
             .await;
         let found = called.and_then(|found| {
             found.ok_or_else(|| {
-                self.not_this_home("wrong-home");
+                self.mark_wrong_server("wrong-home");
                 Rejection::not_applied(RejectionKind::HomeUnavailable)
             })
         });

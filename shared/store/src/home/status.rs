@@ -1,36 +1,36 @@
-//! Whether a home answers, and what its replies tell of it.
+//! Tracks a home's availability, clock and incarnation.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use super::Home;
-use crate::postgres::call_doubt;
+use crate::postgres::call_mark_unconfirmed;
 use crate::{Rejection, RejectionKind};
 
-/// Whether a home answers, for people.
+/// A home's state, for health reports.
 #[derive(Debug, Clone)]
 pub struct HomeHealth {
     /// Name of the home.
     pub name: String,
-    /// It answers.
+    /// Whether the home is available.
     pub up: bool,
-    /// Why not.
+    /// Why it is unavailable.
     pub why: Option<String>,
-    /// It was found up or down at least once.
+    /// Whether its availability has been checked at least once.
     pub tried: bool,
-    /// Since when it is as it is.
+    /// When `up` last changed.
     pub since: Instant,
-    /// Questions waiting or in flight.
+    /// Requests queued or in flight.
     pub queued: usize,
-    /// Shortest round trip of the feed's connection, if any was made.
+    /// The shortest round trip measured on the heartbeat connection.
     pub round_trip: Option<Duration>,
     /// Filters loaded, and their bytes.
     pub filters: (usize, u64),
 }
 
-/// What a reply tells of the home besides its answers.
-pub(crate) struct Learnt {
+/// The home's time and incarnation from a response, and when the request was sent.
+pub(crate) struct ResponseInfo {
     pub home_ms: i64,
     pub incarnation: i32,
     pub sent: Instant,
@@ -44,13 +44,13 @@ pub struct Status {
     pub tried: bool,
 }
 
-/// Within this a home that came back gets all its room again.
-const OPENING: Duration = Duration::from_secs(1);
-/// What it gets at once: some calls' worth.
-const OPENING_ROOM_MIN: usize = 1024;
+/// How long a recovered home takes to regain its full queue capacity.
+const RAMP_UP: Duration = Duration::from_secs(1);
+/// The initial capacity, enough for a few calls.
+const RAMP_UP_CAPACITY_MIN: usize = 1024;
 
 impl Home {
-    /// Why nothing is to be asked right now.
+    /// Returns the rejection for new requests while the home is down.
     pub fn rejection(&self) -> Option<Rejection> {
         (!self.status.load().up).then(|| Rejection::not_applied(RejectionKind::HomeUnavailable))
     }
@@ -62,15 +62,15 @@ impl Home {
         }
     }
 
-    /// Questions that may wait. A home that has just come back is not met by all who waited for it at once: the room opens within a second.
-    pub(crate) fn room(&self) -> usize {
-        let all = self.settings.queue_items;
-        let opened = self.status.load().since.elapsed();
-        if opened >= OPENING || !self.came_back.load(Ordering::Relaxed) {
-            return all;
+    /// Returns how many requests may be queued. The limit ramps up after an outage, to avoid a thundering herd.
+    pub(crate) fn queue_capacity(&self) -> usize {
+        let capacity = self.settings.queue_items;
+        let uptime = self.status.load().since.elapsed();
+        if uptime >= RAMP_UP || !self.had_outage.load(Ordering::Relaxed) {
+            return capacity;
         }
-        let share = usize::try_from(opened.as_millis() * all as u128 / OPENING.as_millis()).unwrap_or(all);
-        share.max(OPENING_ROOM_MIN).min(all)
+        let share = usize::try_from(uptime.as_millis() * capacity as u128 / RAMP_UP.as_millis()).unwrap_or(capacity);
+        share.max(RAMP_UP_CAPACITY_MIN).min(capacity)
     }
 
     pub(crate) fn set_down(&self, why: &str) {
@@ -78,37 +78,37 @@ impl Home {
         if old.up || old.why.as_deref() != Some(why) {
             tracing::warn!(home = %self.spec.name, why, "home is down");
             if old.up {
-                self.came_back.store(true, Ordering::Relaxed);
+                self.had_outage.store(true, Ordering::Relaxed);
             }
             let since = if old.up { Instant::now() } else { old.since };
             self.status.store(Arc::new(Status { up: false, why: Some(why.to_owned()), since, tried: true }));
         }
     }
 
-    /// A line could not be opened: the feed looks at once, and it alone says whether the home is down.
+    /// Triggers an immediate heartbeat after a connection failure. The heartbeat decides whether the home is down.
     pub(crate) fn cannot_connect(&self, why: &str) {
         tracing::debug!(home = %self.spec.name, why, "failed to connect to home database");
-        self.look_now.notify_one();
+        self.heartbeat_now.notify_one();
     }
 
-    pub(crate) fn not_this_home(&self, status: &str) {
+    pub(crate) fn mark_wrong_server(&self, status: &str) {
         self.connections.drop_all();
         self.set_down(&format!("reached the wrong database server ({status})"));
-        self.look_now.notify_one();
+        self.heartbeat_now.notify_one();
     }
 
-    /// Takes what a reply tells of the home. `false`: a lower incarnation than one seen before, so an old primary that was not told of its
-    /// end; nothing it says counts.
+    /// Updates the home's clock estimate and incarnation. Returns `false` if the incarnation is lower than one seen before:
+    /// the response is from a primary that is unaware of its replacement, and must be discarded.
     #[must_use]
-    pub(crate) fn learn(&self, learnt: &Learnt) -> bool {
-        let old = self.incarnation.fetch_max(learnt.incarnation, Ordering::AcqRel);
-        if learnt.incarnation < old {
-            self.not_this_home("outdated primary");
+    pub(crate) fn observe(&self, info: &ResponseInfo) -> bool {
+        let old = self.incarnation.fetch_max(info.incarnation, Ordering::AcqRel);
+        if info.incarnation < old {
+            self.mark_wrong_server("outdated primary");
             return false;
         }
-        self.clock.learn(learnt.home_ms, learnt.sent);
-        if old != 0 && old != learnt.incarnation {
-            let new = learnt.incarnation;
+        self.clock.observe(info.home_ms, info.sent);
+        if old != 0 && old != info.incarnation {
+            let new = info.incarnation;
             tracing::warn!(home = %self.spec.name, old, new, "home failed over or its epoch was raised; cached records invalidated");
         }
         true
@@ -128,14 +128,14 @@ impl Home {
         }
     }
 
-    /// A commit came back with a warning: a wait for standbys was cancelled, so what all can see now may be on no standby. Until one has it,
-    /// nothing the home says counts, to whomever it says it.
-    pub(crate) async fn doubt(&self, client: &deadpool_postgres::Client) {
-        let told = tokio::time::timeout(self.timeout(Duration::from_secs(1), 1), call_doubt(client)).await;
-        if !matches!(told, Ok(Ok(()))) {
+    /// Handles a commit whose wait for replication was cancelled. Its changes are visible but may be on no standby, so no client
+    /// may trust the primary until a standby has caught up.
+    pub(crate) async fn mark_unconfirmed(&self, client: &deadpool_postgres::Client) {
+        let result = tokio::time::timeout(self.timeout(Duration::from_secs(1), 1), call_mark_unconfirmed(client)).await;
+        if !matches!(result, Ok(Ok(()))) {
             tracing::warn!(home = %self.spec.name, "failed to mark the primary as unconfirmed after a cancelled replication wait");
         }
         self.set_down("a wait for synchronous replication was cancelled; the home is unavailable until a standby catches up");
-        self.look_now.notify_one();
+        self.heartbeat_now.notify_one();
     }
 }

@@ -91,7 +91,7 @@ impl Store {
         if !asks.is_empty() {
             let mut span = Traced::tier("home", &home.spec.name, places.iter().map(Vec::len).sum());
             let found = home.submit(&home.event_queue, asks, wait).await;
-            span.answered(found.iter().flatten().map(|events| events.iter().flatten().count()).sum());
+            span.record_results(found.iter().flatten().map(|events| events.iter().flatten().count()).sum());
             drop(span);
             for (places, found) in places.into_iter().zip(found) {
                 match found {

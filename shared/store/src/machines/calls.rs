@@ -12,7 +12,7 @@ use crate::home::filter_set::{FilterHits, FilterSet};
 use crate::machines::types::{Changes, Effect, Entity, EntityEvents, Event, EventAnswer, PastEvent};
 use crate::postgres::CallError;
 use crate::postgres::calls::rows::{Facts, array};
-use crate::postgres::calls::{CallResult, Identity, confirmed, not_ours, one, position_in, prepare, unreadable};
+use crate::postgres::calls::{CallResult, Identity, confirmed, mismatched_response, one, position_in, prepare, unreadable};
 use crate::{Previous, ReadPosition, RejectionKind};
 
 const APPLY: &str = "SELECT *, dedup.confirmed_v1() AS confirmed FROM dedup.apply_events_v1($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21) /* dedup: events */";
@@ -91,7 +91,7 @@ pub async fn call_apply(
     let row = confirmed(row)?;
     let called = CallResult::read(&row, |read_position| read_applied(&row, read_position, &all)).map_err(unreadable)?;
     if called.value.iter().flatten().any(Option::is_none) {
-        return Err(not_ours());
+        return Err(mismatched_response());
     }
     Ok(called.map(|answers| {
         let mut answers = answers.into_iter().flatten();

@@ -1,4 +1,4 @@
-//! What an error of Postgres means for a question: the one table.
+//! Classifies Postgres errors by whether the call may have committed.
 
 use std::borrow::Cow;
 
@@ -8,25 +8,25 @@ use tokio_postgres::error::SqlState;
 
 use super::ConnectError;
 
-/// What lies beneath a failure. Whoever handles the failure in the end prints it, with all its sources ([`crate::chain`]); nobody before.
+/// The cause of a failure. It is logged once, with its sources ([`crate::chain`]), by the code that finally handles it.
 #[derive(Debug, thiserror::Error)]
 pub enum Cause {
-    /// No connection.
+    /// Connecting failed.
     #[error(transparent)]
     Connect(#[from] ConnectError),
-    /// No connection of the pool.
+    /// The pool could not provide a connection.
     #[error(transparent)]
     Pool(#[from] PoolError),
-    /// The driver's or the server's.
+    /// A driver or server error.
     #[error(transparent)]
     Postgres(#[from] tokio_postgres::Error),
-    /// An answer of another shape. The call may well have committed.
+    /// The response has an unexpected shape. The call may have committed.
     #[error("failed to decode the database response")]
     Unreadable(#[source] tokio_postgres::Error),
-    /// A filter that may not be used.
+    /// A filter is invalid.
     #[error(transparent)]
     Filter(#[from] FilterError),
-    /// What was found wrong here.
+    /// A problem detected by this crate.
     #[error("{0}")]
     Found(Cow<'static, str>),
 }
@@ -43,23 +43,23 @@ impl From<String> for Cause {
     }
 }
 
-/// Why a call gave no answer.
+/// Why a call failed.
 #[derive(Debug, thiserror::Error)]
 pub enum CallError {
     /// Nothing reached the home.
     #[error("the home database is unreachable")]
     NotSent(#[source] Cause),
-    /// The home refused; nothing was changed. `again`: worth asking once more at once.
+    /// The home rejected the call and changed nothing.
     #[error("the home database rejected the call (SQLSTATE {code}): {message}")]
     NotApplied {
         /// SQLSTATE.
         code: String,
         /// The server's message.
         message: String,
-        /// A conflict that a repetition settles.
-        again: bool,
+        /// Whether the cause is a transient conflict, so that an immediate retry may succeed.
+        is_retryable: bool,
     },
-    /// Not a primary: the wrong node.
+    /// The server is not a primary.
     #[error("not a read-write primary")]
     WrongNode,
     /// The statement may have been committed.
@@ -68,8 +68,8 @@ pub enum CallError {
 }
 
 impl CallError {
-    /// In a word, without anything the server wrote.
-    pub fn word(&self) -> &'static str {
+    /// Returns a short description that contains no text from the server.
+    pub fn summary(&self) -> &'static str {
         match self {
             Self::NotSent(_) => "not sent",
             Self::NotApplied { .. } => "refused",
@@ -79,15 +79,15 @@ impl CallError {
     }
 }
 
-/// The table of `FAULTS` → meaning. Everything that is not certainly "no" is unknown.
+/// Classifies an error. The outcome is unknown unless the call certainly changed nothing.
 pub fn classify(error: tokio_postgres::Error) -> CallError {
     let Some(db) = error.as_db_error() else {
         return CallError::Unknown(error.into());
     };
     let code = db.code();
-    let refused = |again| CallError::NotApplied { code: code.code().to_owned(), message: db.message().to_owned(), again };
+    let rejected = |is_retryable| CallError::NotApplied { code: code.code().to_owned(), message: db.message().to_owned(), is_retryable };
     match code {
-        // The server ended the session, or could not tell: the commit may have happened.
+        // The server closed the session or does not know the outcome, so the call may have committed.
         &SqlState::ADMIN_SHUTDOWN
         | &SqlState::CRASH_SHUTDOWN
         | &SqlState::IDLE_SESSION_TIMEOUT
@@ -96,10 +96,10 @@ pub fn classify(error: tokio_postgres::Error) -> CallError {
         // The session was refused before any statement ran.
         &SqlState::TOO_MANY_CONNECTIONS | &SqlState::CANNOT_CONNECT_NOW => CallError::NotSent(error.into()),
         &SqlState::READ_ONLY_SQL_TRANSACTION => CallError::WrongNode,
-        &SqlState::T_R_SERIALIZATION_FAILURE | &SqlState::T_R_DEADLOCK_DETECTED => refused(true),
-        _ if is_lock_timeout(&error) => refused(true),
+        &SqlState::T_R_SERIALIZATION_FAILURE | &SqlState::T_R_DEADLOCK_DETECTED => rejected(true),
+        _ if is_lock_timeout(&error) => rejected(true),
         // One statement, one implicit transaction: any other error reply means that it was rolled back.
-        _ => refused(false),
+        _ => rejected(false),
     }
 }
 

@@ -55,8 +55,8 @@ impl Traced {
         Self(Some(builder.start_with_context(&tracer, &Context::new().with_remote_span_context(first))))
     }
 
-    /// How many of the items the tier answered.
-    pub fn answered(&mut self, items: usize) {
+    /// Records how many items got a result.
+    pub fn record_results(&mut self, items: usize) {
         if let Some(span) = &mut self.0 {
             span.set_attribute(KeyValue::new("dedup.answered", count(items)));
         }

@@ -176,7 +176,7 @@ impl<'a> ItemBuilder<'a> {
                 Verdict::Exhausted => counts.exhausted += 1,
                 Verdict::InDoubt => counts.in_doubt += 1,
             },
-            Err(rejection) if rejection.kind.is_mistake() => counts.invalid += 1,
+            Err(rejection) if rejection.kind.is_invalid_request() => counts.invalid += 1,
             Err(_) => counts.undecided += 1,
         }
     }

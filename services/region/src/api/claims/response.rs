@@ -102,7 +102,7 @@ pub(super) fn handle_rejection(call: &Call<'_>, policy: &TopicPolicy, request: &
     let (service, home) = (call.service, request.key.home());
     let problem = service.name_home(service.rejection_problem(&call.caller, &policy.topic, rejection), home);
     service.count_undecided(&policy.topic, home, call.op, problem.code);
-    if policy.policies.mode == Mode::Observe && !rejection.kind.is_mistake() {
+    if policy.policies.mode == Mode::Observe && !rejection.kind.is_invalid_request() {
         return Ok(());
     }
     Err(problem.with("request_id", request.request.text().as_str()))

@@ -44,7 +44,7 @@ impl Decisions {
                 Box::new(counts)
             };
             let at = match answer {
-                Err(refusal) if refusal.kind.is_mistake() => continue,
+                Err(refusal) if refusal.kind.is_invalid_request() => continue,
                 Err(_) => UNDECIDED,
                 Ok(answer) if answer.replayed => REPLAYED,
                 Ok(answer) => answer.verdict as usize,

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use tokio::time::timeout;
 
 use super::{Finding, PATIENCE};
-use crate::cache::hot::{Line, Place, doctor_key, fact};
+use crate::cache::hot::{Connection, Connector, doctor_key, info_field};
 use crate::{HotKind, HotSettings, chain};
 
 /// Looks at the region's Redis.
@@ -32,25 +32,25 @@ pub async fn probe_redis(settings: &HotSettings) -> Vec<Finding> {
 }
 
 async fn look_at_redis(settings: &HotSettings) -> redis::RedisResult<Vec<Finding>> {
-    let line = Place::new(settings, PATIENCE)?.connect().await?;
-    let latency = latency(&line, settings.timeout).await?;
-    let mut findings = match line.info().await {
-        Ok(infos) => inspect(settings, &line, &infos).await?,
+    let connection = Connector::new(settings, PATIENCE)?.connect().await?;
+    let latency = latency(&connection, settings.timeout).await?;
+    let mut findings = match connection.info().await {
+        Ok(infos) => inspect(settings, &connection, &infos).await?,
         Err(error) if error.detail().is_some() => vec![Finding::warn(
             format!("connection: Redis responds, but refuses INFO: {}", chain(&error)),
             "allow +info for these checks and the Redis size metrics; caching works without it",
         )],
         Err(error) => return Err(error),
     };
-    findings.extend([cache_access(&line).await, latency]);
+    findings.extend([cache_access(&connection).await, latency]);
     Ok(findings)
 }
 
 /// Runs the commands of the cache on a key that expires after a second.
-async fn cache_access(line: &Line) -> Finding {
+async fn cache_access(connection: &Connection) -> Finding {
     let key = doctor_key();
     for (command, arguments) in [("SET", &["1", "PX", "1000"][..]), ("MGET", &[]), ("DEL", &[])] {
-        if let Err(error) = line.ask::<redis::Value>(redis::cmd(command).arg(&key).arg(arguments)).await {
+        if let Err(error) = connection.query::<redis::Value>(redis::cmd(command).arg(&key).arg(arguments)).await {
             return Finding::fail(
                 format!("access: {command} failed: {}", chain(&error)),
                 "use a writable Redis, and allow this user +set +mget +del on ~dedup:1:* (see infra/redis-acl.conf)",
@@ -60,9 +60,9 @@ async fn cache_access(line: &Line) -> Finding {
     Finding::ok("access: SET, MGET and DEL work on dedup's keys")
 }
 
-async fn inspect(settings: &HotSettings, line: &Line, infos: &[String]) -> redis::RedisResult<Vec<Finding>> {
+async fn inspect(settings: &HotSettings, connection: &Connection, infos: &[String]) -> redis::RedisResult<Vec<Finding>> {
     let of_one = infos.first().map_or("", String::as_str);
-    let version = fact(of_one, "redis_version");
+    let version = info_field(of_one, "redis_version");
     let what = match &settings.kind {
         HotKind::Server => format!("Redis {version}"),
         HotKind::Sentinels { primary, .. } => format!("Redis {version}, Sentinel primary {primary}"),
@@ -70,37 +70,37 @@ async fn inspect(settings: &HotSettings, line: &Line, infos: &[String]) -> redis
     };
     let auth = if settings.password.is_some() { "password accepted" } else { "no password required" };
     let mut findings = vec![Finding::ok(format!("connection: {what}, {auth}"))];
-    if fact(of_one, "role") == "slave" {
+    if info_field(of_one, "role") == "slave" {
         findings.push(Finding::fail("primary: this Redis is a read-only replica", "point redis.url at its primary"));
     }
-    if matches!(settings.kind, HotKind::Server) && fact(of_one, "cluster_enabled") == "1" {
+    if matches!(settings.kind, HotKind::Server) && info_field(of_one, "cluster_enabled") == "1" {
         findings.push(Finding::fail("cluster: this server is a Redis Cluster node", "set redis.cluster = true"));
     }
     if matches!(settings.kind, HotKind::Cluster) {
-        let state: String = line.ask(redis::cmd("CLUSTER").arg("INFO")).await?;
-        if fact(&state, "cluster_state") != "ok" {
+        let state: String = connection.query(redis::cmd("CLUSTER").arg("INFO")).await?;
+        if info_field(&state, "cluster_state") != "ok" {
             let advice = "check CLUSTER NODES; the service works without Redis, but is slower";
             findings.push(Finding::fail("cluster: some hash slots are not served by any node", advice));
         }
     }
-    let stuck = |info: &String| fact(info, "maxmemory_policy") == "noeviction" && !matches!(fact(info, "maxmemory"), "" | "0");
+    let stuck = |info: &String| info_field(info, "maxmemory_policy") == "noeviction" && !matches!(info_field(info, "maxmemory"), "" | "0");
     findings.push(if infos.iter().any(stuck) {
         Finding::warn(
             "memory: maxmemory is set with noeviction, so no new keys are cached once Redis is full",
             "set maxmemory-policy to allkeys-lru; every cached record is safe to evict",
         )
     } else {
-        let limit = if matches!(fact(of_one, "maxmemory"), "" | "0") { "no limit" } else { fact(of_one, "maxmemory_human") };
-        Finding::ok(format!("memory: {limit}, {}", fact(of_one, "maxmemory_policy")))
+        let limit = if matches!(info_field(of_one, "maxmemory"), "" | "0") { "no limit" } else { info_field(of_one, "maxmemory_human") };
+        Finding::ok(format!("memory: {limit}, {}", info_field(of_one, "maxmemory_policy")))
     });
     Ok(findings)
 }
 
-async fn latency(line: &Line, budget: Duration) -> redis::RedisResult<Finding> {
+async fn latency(connection: &Connection, budget: Duration) -> redis::RedisResult<Finding> {
     let mut took = Vec::new();
     for _ in 0..9 {
         let asked = Instant::now();
-        line.ask::<redis::Value>(&redis::cmd("PING")).await?;
+        connection.query::<redis::Value>(&redis::cmd("PING")).await?;
         took.push(asked.elapsed());
     }
     took.sort_unstable();

@@ -1,36 +1,36 @@
-//! Whether Redis is used right now, since when, and why not.
+//! The circuit breaker that bypasses an unhealthy Redis.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
-/// Opens on the first failure, and is closed by the tier's prober alone: a broken Redis costs questions nothing, whether anybody asks or not, and a
-/// look-up that a read-only Redis still answers does not make it whole.
+/// Opens on the first failure. Only the health probe closes it, so no request pays for testing a broken Redis, recovery needs no
+/// traffic, and a successful read from a read-only server does not count as recovery.
 pub struct Breaker {
     open: AtomicBool,
-    /// For people; no question looks at it.
-    changed: Mutex<(Instant, Option<String>)>,
+    /// For health reports only. Requests never read it.
+    last_change: Mutex<(Instant, Option<String>)>,
 }
 
 impl Breaker {
     pub fn new() -> Self {
-        Self { open: AtomicBool::new(false), changed: Mutex::new((Instant::now(), None)) }
+        Self { open: AtomicBool::new(false), last_change: Mutex::new((Instant::now(), None)) }
     }
 
-    /// Whether it was closed.
+    /// Opens the breaker, and returns whether it was closed.
     pub fn open(&self, why: &str) -> bool {
         let was_closed = !self.open.swap(true, Ordering::Relaxed);
         if was_closed {
-            self.change(Some(why));
+            self.record_change(Some(why));
         }
         was_closed
     }
 
-    /// Whether it was open.
+    /// Closes the breaker, and returns whether it was open.
     pub fn close(&self) -> bool {
         let was_open = self.open.swap(false, Ordering::Relaxed);
         if was_open {
-            self.change(None);
+            self.record_change(None);
         }
         was_open
     }
@@ -39,12 +39,12 @@ impl Breaker {
         self.open.load(Ordering::Relaxed)
     }
 
-    /// Since when it is as it is, and why it is open.
-    pub fn changed(&self) -> (Instant, Option<String>) {
-        self.changed.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    /// Returns when the state last changed and, if the breaker is open, why.
+    pub fn last_change(&self) -> (Instant, Option<String>) {
+        self.last_change.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    fn change(&self, why: Option<&str>) {
-        *self.changed.lock().unwrap_or_else(PoisonError::into_inner) = (Instant::now(), why.map(str::to_owned));
+    fn record_change(&self, why: Option<&str>) {
+        *self.last_change.lock().unwrap_or_else(PoisonError::into_inner) = (Instant::now(), why.map(str::to_owned));
     }
 }

@@ -2,7 +2,7 @@
 
 use dedup_core::{Digest, Secret};
 
-/// `dedup:1:<secret id>:<digest>`: deployments that share a Redis never meet.
+/// Returns `dedup:1:<secret id>:<digest>`, so deployments that share a Redis cannot collide.
 pub fn record_key(prefix: &str, digest: &Digest) -> String {
     let mut key = String::with_capacity(prefix.len() + 32);
     key.push_str(prefix);
@@ -10,9 +10,9 @@ pub fn record_key(prefix: &str, digest: &Digest) -> String {
     key
 }
 
-/// Keys that nobody writes; of a cluster's so many that each of its servers has one, or nearly so.
-pub fn probe_keys(prefix: &str, of_a_cluster: bool) -> Vec<String> {
-    let n = if of_a_cluster { 32 } else { 1 };
+/// Returns keys that are never set. A cluster gets enough of them to be likely to reach every node.
+pub fn probe_keys(prefix: &str, is_cluster: bool) -> Vec<String> {
+    let n = if is_cluster { 32 } else { 1 };
     (0..n).map(|n| format!("{prefix}probe{n}")).collect()
 }
 

@@ -1,14 +1,17 @@
-//! The hot tier: done records in the region's Redis.
+//! The hot tier: completed records in the region's Redis.
 //!
-//! Redis is never believed further than its values authenticate themselves, and never waited for longer than its small budget.
+//! Redis is untrusted and optional: every value is authenticated, and every lookup has a short timeout.
 
 mod breaker;
+mod connection;
+mod hit_rate;
 mod keys;
-mod line;
+mod probe;
+mod reads;
 mod tier;
 mod value;
-mod worth;
+mod writes;
 
+pub(crate) use connection::{Connection, Connector, info_field};
 pub(crate) use keys::doctor_key;
-pub(crate) use line::{Line, Place, fact};
 pub use tier::{HotFigures, HotHealth, HotKind, HotSettings, HotTier};

@@ -1,4 +1,4 @@
-//! Reading from and writing to Redis.
+//! The settings and API of the Redis cache, and the state that its background tasks share.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -6,364 +6,202 @@ use std::time::{Duration, Instant};
 use arc_swap::ArcSwapOption;
 use dedup_core::{Digest, Secret};
 use secrecy::SecretString;
-use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
 use super::breaker::Breaker;
-use super::line::{Line, Place, fact};
-use super::worth::Worth;
-use super::{keys, value};
+use super::connection::{Connection, Connector, info_field, rejects_writes};
+use super::hit_rate::HitRate;
+use super::reads::{self, Read};
+use super::writes::{self, Write};
+use super::{keys, probe};
 use crate::cache::cached::Cached;
 use crate::{StoreMetrics, chain, watched};
 
-/// How to reach Redis.
+/// Further lookups count as misses.
+const QUEUED_READS_MAX: usize = 4096;
+/// Further records are dropped, which only costs a later cache miss.
+const QUEUED_WRITES_MAX: usize = 8192;
+
+/// Redis connection settings.
 #[derive(Debug, Clone)]
 pub struct HotSettings {
     /// `redis://host:port[/db]` or `rediss://…`, without a password; sentinels and nodes of a cluster separated by commas.
     pub url: String,
-    /// Who answers there.
+    /// The deployment type.
     pub kind: HotKind,
-    /// User of Redis' access lists; `None`: the default one.
+    /// The ACL user, or `None` for the default user.
     pub user: Option<String>,
     /// Password.
     pub password: Option<SecretString>,
-    /// Budget of one look-up; past it the answer is a miss.
+    /// A lookup that takes longer counts as a miss.
     pub timeout: Duration,
-    /// Longest a value is kept.
+    /// Maximum time to live of a value.
     pub ttl_max: Duration,
 }
 
-/// What the address leads to.
+/// The type of a Redis deployment.
 #[derive(Debug, Clone)]
 pub enum HotKind {
     /// One server.
     Server,
-    /// Sentinels.
+    /// A primary that is discovered through Sentinel.
     Sentinels {
-        /// Their name for the primary.
+        /// The primary's name in the Sentinel configuration.
         primary: String,
-        /// What they ask for themselves.
+        /// The password of the sentinels themselves.
         password: Option<SecretString>,
     },
-    /// Nodes of a cluster.
+    /// Redis Cluster.
     Cluster,
 }
 
-/// Whether it helps.
+/// The availability of Redis.
 #[derive(Debug, Clone)]
 pub struct HotHealth {
-    /// Answering.
+    /// Whether Redis is in use.
     pub up: bool,
-    /// Why not.
+    /// The error that caused it to be bypassed.
     pub why: Option<String>,
-    /// Since when it is as it is.
+    /// When `up` last changed.
     pub since: Instant,
 }
 
-/// What Redis says of itself.
+/// Statistics reported by Redis.
 #[derive(Debug, Clone, Copy)]
 pub struct HotFigures {
-    /// Bytes it uses in all.
+    /// Total memory in use.
     pub bytes: u64,
-    /// Keys in the database we use; others' too, if it is shared.
+    /// Keys in the database, including those of other applications that share it.
     pub keys: u64,
-    /// Keys it evicted for want of memory since its start.
+    /// Keys evicted under memory pressure since Redis started.
     pub evicted: u64,
 }
 
-/// The region's Redis. Cloned freely.
+/// The region's Redis cache. Cheap to clone.
 #[derive(Clone)]
 pub struct HotTier {
     inner: Arc<Inner>,
 }
 
-struct Inner {
-    place: Place,
-    /// `None` until it is known where it leads.
-    line: ArcSwapOption<Line>,
-    secret: Secret,
-    prefix: String,
-    ttl_max_ms: i64,
-    budget: Duration,
+pub(super) struct Inner {
+    pub connector: Connector,
+    /// `None` until Sentinel or cluster discovery has succeeded.
+    pub connection: ArcSwapOption<Connection>,
+    pub secret: Secret,
+    pub prefix: String,
+    pub ttl_max_ms: i64,
+    pub timeout: Duration,
     breaker: Breaker,
-    worth: Worth,
-    asks: mpsc::Sender<LookUp>,
-    puts: mpsc::Sender<Put>,
-    metrics: StoreMetrics,
+    pub hit_rate: HitRate,
+    reads: mpsc::Sender<Read>,
+    writes: mpsc::Sender<Write>,
+    pub metrics: StoreMetrics,
 }
-
-/// Digests somebody asks for, and where the values go.
-type LookUp = (Vec<Digest>, oneshot::Sender<Vec<Option<Cached>>>);
-
-enum Put {
-    Record(Digest, Cached, i64),
-    Forget(Vec<Digest>),
-}
-
-/// Back-fills waiting; beyond that they are dropped, which costs a later look-up and nothing else.
-const PUTS_WAITING: usize = 8192;
-const PUTS_A_TRIP: usize = 256;
-/// After a trip that was not full: nobody waits for back-fills, and one by one they would cost Redis more than the look-ups they spare.
-const PUTS_PAUSE: Duration = Duration::from_millis(2);
-/// Callers whose look-ups wait; beyond that they are misses.
-const ASKS_WAITING: usize = 4096;
-const ASKS_A_TRIP: usize = 256;
-/// With the time to connect; an answer then has the budget of a look-up.
-const PROBE_TIMEOUT: Duration = Duration::from_millis(1500);
-/// To ask sentinels or nodes, some of which may be frozen, and to connect.
-const RECONNECT_TIMEOUT: Duration = Duration::from_secs(4);
-/// Look-ups on their way at once: Redis works through them one after the other anyway.
-const TRIPS: usize = 4;
 
 impl HotTier {
-    /// Starts a tier; connecting happens in the background. `Err` only for a URL that cannot be understood.
+    /// Starts the tier, which connects in the background. Fails only if the URL is invalid.
     pub fn start(
         settings: &HotSettings,
         secret: Secret,
         metrics: StoreMetrics,
         stop: CancellationToken,
     ) -> Result<Self, redis::RedisError> {
-        let place = Place::new(settings, settings.timeout)?;
-        let line = place.lazy()?.map(Arc::new);
-        let (puts, waiting) = mpsc::channel(PUTS_WAITING);
-        let (asks, asked) = mpsc::channel(ASKS_WAITING);
+        let connector = Connector::new(settings, settings.timeout)?;
+        let connection = connector.lazy()?.map(Arc::new);
+        let (writes, write_queue) = mpsc::channel(QUEUED_WRITES_MAX);
+        let (reads, read_queue) = mpsc::channel(QUEUED_READS_MAX);
         let inner = Arc::new(Inner {
-            place,
-            line: ArcSwapOption::new(line),
+            connector,
+            connection: ArcSwapOption::new(connection),
             prefix: keys::prefix(&secret),
             secret,
             ttl_max_ms: i64::try_from(settings.ttl_max.as_millis()).unwrap_or(i64::MAX),
-            budget: settings.timeout,
+            timeout: settings.timeout,
             breaker: Breaker::new(),
-            worth: Worth::default(),
-            asks,
-            puts,
+            hit_rate: HitRate::default(),
+            reads,
+            writes,
             metrics,
         });
-        watched::spawn("hot-look-up", look_up(Arc::clone(&inner), asked, stop.clone()));
-        watched::spawn("hot-write-back", write_back(Arc::clone(&inner), waiting, stop.clone()));
-        watched::spawn("hot-probe", probe(Arc::clone(&inner), stop));
+        watched::spawn("hot-look-up", reads::run(Arc::clone(&inner), read_queue, stop.clone()));
+        watched::spawn("hot-write-back", writes::run(Arc::clone(&inner), write_queue, stop.clone()));
+        watched::spawn("hot-probe", probe::run(Arc::clone(&inner), stop));
         Ok(Self { inner })
     }
 
-    /// Whether a question whose home is near should ask here first.
-    pub(crate) fn is_worth_reading(&self) -> bool {
-        self.inner.worth.asks()
+    /// Whether a request to a nearby home should try Redis first.
+    pub(crate) fn should_read(&self) -> bool {
+        self.inner.hit_rate.should_read()
     }
 
-    /// Values of the digests, in order; all misses if Redis is not well. Whoever asks while earlier look-ups are on their way shares the next.
+    /// Returns the cached records in order, or all misses if Redis is unavailable. Concurrent lookups are batched.
     pub(crate) async fn get(&self, digests: Vec<Digest>) -> Vec<Option<Cached>> {
         let inner = &self.inner;
         let n = digests.len();
         if n == 0 || inner.breaker.is_open() {
             return vec![None; n];
         }
-        let (tell, told) = oneshot::channel();
-        if inner.asks.try_send((digests, tell)).is_err() {
+        let (sender, receiver) = oneshot::channel();
+        if inner.reads.try_send((digests, sender)).is_err() {
             return vec![None; n];
         }
-        tokio::time::timeout(inner.budget, told).await.ok().and_then(Result::ok).unwrap_or_else(|| vec![None; n])
+        tokio::time::timeout(inner.timeout, receiver).await.ok().and_then(Result::ok).unwrap_or_else(|| vec![None; n])
     }
 
-    /// Hands a done record over for writing; never waits. `now_ms` is home time.
+    /// Queues a completed record for writing, without blocking. `now_ms` is home time.
     pub(crate) fn put(&self, digest: Digest, cached: Cached, now_ms: i64) {
-        if self.inner.breaker.is_open() || self.inner.puts.try_send(Put::Record(digest, cached, now_ms)).is_err() {
+        if self.inner.breaker.is_open() || self.inner.writes.try_send(Write::Record(digest, cached, now_ms)).is_err() {
             self.inner.metrics.hot_dropped();
         }
     }
 
-    /// Removes forgotten records; housekeeping only (the forget log is what makes them misses).
+    /// Deletes forgotten records. This is only cleanup: the forget log already invalidates them.
     pub(crate) async fn forget(&self, digests: Vec<Digest>) {
-        let _ = self.inner.puts.send(Put::Forget(digests)).await;
+        let _ = self.inner.writes.send(Write::Forget(digests)).await;
     }
 
-    /// Whether it helps right now.
+    /// Returns the current availability.
     pub fn health(&self) -> HotHealth {
-        let (since, why) = self.inner.breaker.changed();
+        let (since, why) = self.inner.breaker.last_change();
         HotHealth { up: !self.inner.breaker.is_open(), why, since }
     }
 
-    /// Its own figures; `None` if it does not answer (or may not, for want of rights).
-    pub(crate) async fn figures(&self, within: Duration) -> Option<HotFigures> {
-        let line = self.inner.line.load_full()?;
-        let asked = async { Ok::<_, redis::RedisError>((line.info().await?, line.ask(&redis::cmd("DBSIZE")).await?)) };
-        let (infos, keys) = tokio::time::timeout(within, asked).await.ok()?.ok()?;
-        let sum = |name: &str| infos.iter().map(|info| fact(info, name).parse::<u64>().ok()).sum::<Option<u64>>();
+    /// Returns the statistics, or `None` if Redis is unreachable or its ACL denies the commands.
+    pub(crate) async fn figures(&self, timeout: Duration) -> Option<HotFigures> {
+        let connection = self.inner.connection.load_full()?;
+        let query = async { Ok::<_, redis::RedisError>((connection.info().await?, connection.query(&redis::cmd("DBSIZE")).await?)) };
+        let (infos, keys) = tokio::time::timeout(timeout, query).await.ok()?.ok()?;
+        let sum = |name: &str| infos.iter().map(|info| info_field(info, name).parse::<u64>().ok()).sum::<Option<u64>>();
         Some(HotFigures { bytes: sum("used_memory")?, keys, evicted: sum("evicted_keys")? })
     }
 
-    /// What it holds for one digest, for `lookup`.
+    /// Returns the cached record of one digest, for an operator's lookup.
     pub(crate) async fn peek(&self, digest: Digest) -> Option<Cached> {
         self.get(vec![digest]).await.pop().flatten()
     }
 }
 
 impl Inner {
-    fn failed(&self, why: &str) {
+    pub fn record_failure(&self, why: &str) {
         self.metrics.hot_error();
         if self.breaker.open(why) {
             tracing::warn!(why, "bypassing Redis until it accepts writes again");
         }
     }
 
-    /// Goes wherever the address leads by now: who answered until then may be no primary any more.
-    async fn reconnect(&self) {
-        match tokio::time::timeout(RECONNECT_TIMEOUT, self.place.connect()).await {
-            Ok(Ok(line)) => self.line.store(Some(Arc::new(line))),
-            Ok(Err(error)) => self.failed(&chain(&error)),
-            Err(_) => self.failed("timed out connecting to Redis"),
+    pub fn record_successful_probe(&self) {
+        if self.breaker.close() {
+            tracing::info!("Redis is available");
         }
     }
-}
 
-/// Whether the server itself refused, for good until somebody or something changes it: it is a replica now, cannot write its snapshots, loads them, or
-/// has other rights for us. Only a full memory is no such reason: what is there can be read.
-fn takes_no_writes(error: &redis::RedisError) -> bool {
-    error.code().is_some_and(|code| code != "OOM")
-}
-
-/// Asks again and again whether Redis is well, by a write that changes nothing: without it an idle instance would not know, and a Redis that answers
-/// look-ups but takes no writes would count as well.
-async fn probe(inner: Arc<Inner>, stop: CancellationToken) {
-    if inner.line.load().is_none() {
-        inner.reconnect().await;
-    }
-    loop {
-        tokio::select! {
-            () = tokio::time::sleep(pause()) => {}
-            () = stop.cancelled() => return,
-        }
-        let Some(line) = inner.line.load_full() else {
-            inner.reconnect().await;
-            continue;
-        };
-        let mut command = redis::cmd("DEL");
-        command.arg(keys::probe_keys(&inner.prefix, matches!(*line, Line::Cluster(_))));
-        let lost = match tokio::time::timeout(PROBE_TIMEOUT, line.ask::<()>(&command)).await {
-            Ok(Ok(())) => {
-                if inner.breaker.close() {
-                    tracing::info!("Redis is available");
-                }
-                false
-            }
-            Ok(Err(error)) => {
-                inner.failed(&chain(&error));
-                takes_no_writes(&error) || inner.place.moves()
-            }
-            Err(_) => {
-                inner.failed("timed out waiting for Redis");
-                inner.place.moves()
-            }
-        };
-        if lost {
-            inner.reconnect().await;
-        }
-    }
-}
-
-/// Jittered, so that instances do not probe in step.
-fn pause() -> Duration {
-    Duration::from_millis(rand::random_range(750..1250))
-}
-
-async fn look_up(inner: Arc<Inner>, mut asked: mpsc::Receiver<LookUp>, stop: CancellationToken) {
-    let trips = Arc::new(Semaphore::new(TRIPS));
-    loop {
-        watched::point("hot-look-up");
-        let Ok(trip) = Arc::clone(&trips).acquire_owned().await else { return };
-        let mut batch = Vec::new();
-        tokio::select! {
-            n = asked.recv_many(&mut batch, ASKS_A_TRIP) => if n == 0 { return },
-            () = stop.cancelled() => return,
-        }
-        let inner = Arc::clone(&inner);
-        watched::spawn_call("hot-trip", async move {
-            watched::point("hot-trip");
-            let values = ask(&inner, &batch).await;
-            drop(trip);
-            let mut values = values.into_iter();
-            for (digests, tell) in batch {
-                let _ = tell.send(values.by_ref().take(digests.len()).collect());
-            }
-        });
-    }
-}
-
-/// One MGET for all that share a trip.
-async fn ask(inner: &Inner, batch: &[LookUp]) -> Vec<Option<Cached>> {
-    let digests: Vec<&Digest> = batch.iter().flat_map(|(digests, _)| digests).collect();
-    let mut command = redis::cmd("MGET");
-    for digest in &digests {
-        command.arg(keys::record_key(&inner.prefix, digest));
-    }
-    let Some(line) = inner.line.load_full() else { return vec![None; digests.len()] };
-    let asked = tokio::time::timeout(inner.budget, line.ask::<Vec<redis::Value>>(&command));
-    let values = match asked.await {
-        Ok(Ok(values)) if values.len() == digests.len() => values,
-        other => {
-            let why = match other {
-                Ok(Ok(_)) => "Redis returned an unexpected number of values".to_owned(),
-                Ok(Err(error)) => chain(&error),
-                Err(_) => "timed out waiting for Redis".to_owned(),
-            };
-            inner.failed(&why);
-            return vec![None; digests.len()];
-        }
-    };
-    let decode = |(digest, value): (&Digest, redis::Value)| match value {
-        redis::Value::BulkString(bytes) => {
-            let cached = value::decode(digest, &bytes, &inner.secret);
-            if cached.is_none() {
-                inner.metrics.hot_forged();
-            }
-            cached
-        }
-        _ => None,
-    };
-    let values: Vec<Option<Cached>> = digests.into_iter().zip(values).map(decode).collect();
-    inner.worth.learn(values.len(), values.iter().flatten().count());
-    values
-}
-
-async fn write_back(inner: Arc<Inner>, mut waiting: mpsc::Receiver<Put>, stop: CancellationToken) {
-    let mut batch = Vec::with_capacity(PUTS_A_TRIP);
-    loop {
-        batch.clear();
-        tokio::select! {
-            n = waiting.recv_many(&mut batch, PUTS_A_TRIP) => if n == 0 { return },
-            () = stop.cancelled() => return,
-        }
-        let mut pipe = redis::Pipeline::with_capacity(batch.len());
-        for put in &batch {
-            match put {
-                Put::Record(digest, cached, now_ms) => {
-                    let ttl = (cached.record.expires_ms.saturating_sub(*now_ms)).min(inner.ttl_max_ms);
-                    if ttl > 0 {
-                        let value = value::encode(digest, cached, &inner.secret);
-                        let key = keys::record_key(&inner.prefix, digest);
-                        let mut command = redis::Cmd::with_capacity(5, key.len() + value.len() + 32);
-                        command.arg("SET").arg(key).arg(value).arg("PX").arg(ttl);
-                        pipe.add_command(command);
-                    }
-                }
-                Put::Forget(digests) => {
-                    for digest in digests {
-                        pipe.cmd("DEL").arg(keys::record_key(&inner.prefix, digest));
-                    }
-                }
-            }
-        }
-        let Some(line) = inner.line.load_full() else { continue };
-        if let Err(error) = line.tell(&pipe).await {
-            if takes_no_writes(&error) {
-                inner.failed(&chain(&error));
-            } else {
-                tracing::debug!(error = chain(&error), "hot tier write failed");
-                inner.metrics.hot_error();
-            }
-        }
-        if batch.len() < PUTS_A_TRIP {
-            tokio::time::sleep(PUTS_PAUSE).await;
+    pub fn record_write_error(&self, error: &redis::RedisError) {
+        if rejects_writes(error) {
+            self.record_failure(&chain(error));
+        } else {
+            tracing::debug!(error = chain(error), "hot tier write failed");
+            self.metrics.hot_error();
         }
     }
 }

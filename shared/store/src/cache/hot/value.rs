@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_very_bytes_for_the_very_digest_are_believed() {
+    fn decoding_rejects_altered_bytes_and_other_digests() {
         let secret = Secret::new([3; 32]);
         let (a, b) = (Digest(Uuid::from_u128(1)), Digest(Uuid::from_u128(2)));
         let bytes = encode(&a, &value(), &secret);

@@ -32,14 +32,14 @@ pub async fn call_heartbeat(client: &tokio_postgres::Client, warnings: impl Fn()
     let Some(proof) = row.try_get::<_, Option<&str>>(0)? else { return row.try_get(1) };
     // A warning means that the wait was cancelled, so no standby may have the commit.
     if warnings() != before {
-        return call_doubt(client).await.map(|()| false);
+        return call_mark_unconfirmed(client).await.map(|()| false);
     }
     let sql = "SELECT dedup.confirmed_v1() FROM dedup.confirm_v1($1) /* dedup: confirm */";
     client.query_typed_one(sql, &[(&proof, Type::TEXT)]).await?.try_get(0)
 }
 
-/// Tells the home that a wait for its standbys was cancelled.
-pub async fn call_doubt(client: &tokio_postgres::Client) -> Result<(), tokio_postgres::Error> {
+/// Marks the primary as unconfirmed after a cancelled wait for replication.
+pub async fn call_mark_unconfirmed(client: &tokio_postgres::Client) -> Result<(), tokio_postgres::Error> {
     client.batch_execute("SELECT dedup.doubt_v1() /* dedup: doubt */").await.map(drop)
 }
 

@@ -6,7 +6,7 @@ use tokio_postgres::Row;
 use uuid::Uuid;
 
 use super::{Identity, confirmed, one, prepare, rows::array, unreadable};
-use crate::admin::types::Deed;
+use crate::admin::types::AdminAction;
 use crate::fallback::types::{ForgottenAt, Side, Sides, Taken};
 use crate::postgres::outcome::{CallError, classify};
 
@@ -138,9 +138,14 @@ pub enum Left {
 }
 
 /// Forgets a key of another home here. `None`: another home answered.
-pub async fn call_journal_forget(client: &Client, who: &Identity, digest: Digest, deed: &Deed<'_>) -> Result<Option<Left>, CallError> {
+pub async fn call_journal_forget(
+    client: &Client,
+    who: &Identity,
+    digest: Digest,
+    action: &AdminAction<'_>,
+) -> Result<Option<Left>, CallError> {
     let sql = "SELECT dedup.journal_forget_v1($1, $2, $3, $4, $5, $6, $7) AS status /* dedup: forget in journal */";
-    let Deed { actor, reason, topic, group } = *deed;
+    let AdminAction { actor, reason, topic, group } = *action;
     let row =
         one(client, sql, &[&who.home_id, &who.secret_id.as_slice(), &digest.0, &actor, &topic.as_str(), &group.as_str(), &reason]).await?;
     Ok(match row.try_get("status").map_err(unreadable)? {

@@ -99,6 +99,6 @@ pub fn position_in<T: PartialEq>(list: &mut Vec<T>, wanted: T) -> i32 {
 }
 
 /// The error for a response that does not match its request, which leaves the outcome unknown.
-pub fn not_ours() -> CallError {
+pub fn mismatched_response() -> CallError {
     CallError::Unknown("the database response does not match the request".into())
 }

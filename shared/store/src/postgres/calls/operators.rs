@@ -7,7 +7,7 @@ use tokio_postgres::Row;
 use super::rows::array;
 use super::{Identity, unreadable};
 use crate::admin::figures::{HomeFigures, SegmentFigures, SqlVerdicts};
-use crate::admin::types::{AuditEntry, Deed, Ended, OpenAt, OpenClaim, OpenPage, OpenState, Resolution};
+use crate::admin::types::{AdminAction, AuditEntry, Ended, OpenAt, OpenClaim, OpenPage, OpenState, Resolution};
 use crate::postgres::outcome::{CallError, classify};
 
 /// What to list.
@@ -85,11 +85,24 @@ fn read_open(row: &Row) -> Result<Option<OpenPage>, tokio_postgres::Error> {
 }
 
 /// Ends an open claim of whoever holds it; `None`: another home answered.
-pub async fn call_force_release(client: &Client, who: &Identity, digest: Digest, deed: &Deed<'_>) -> Result<Option<Ended>, CallError> {
+pub async fn call_force_release(
+    client: &Client,
+    who: &Identity,
+    digest: Digest,
+    action: &AdminAction<'_>,
+) -> Result<Option<Ended>, CallError> {
     let row = client
         .query_one(
             "SELECT * FROM dedup.force_release_v1($1, $2, $3, $4, $5, $6, $7) /* dedup: force release */",
-            &[&who.home_id, &who.secret_id.as_slice(), &digest.0, &deed.actor, &deed.topic.as_str(), &deed.group.as_str(), &deed.reason],
+            &[
+                &who.home_id,
+                &who.secret_id.as_slice(),
+                &digest.0,
+                &action.actor,
+                &action.topic.as_str(),
+                &action.group.as_str(),
+                &action.reason,
+            ],
         )
         .await
         .map_err(classify)?;
@@ -112,7 +125,7 @@ pub async fn call_resolve(
     who: &Identity,
     digest: Digest,
     how: &Resolution,
-    deed: &Deed<'_>,
+    action: &AdminAction<'_>,
 ) -> Result<Option<Ended>, CallError> {
     let (word, result) = match how {
         Resolution::Done { outcome, result } => (outcome.as_str(), result.as_ref()),
@@ -134,10 +147,10 @@ pub async fn call_resolve(
                 &result.and_then(|r| r.media_type.as_deref()),
                 &result.map_or("{}", |r| r.headers.as_str()),
                 &result.and_then(|r| r.body.as_deref()),
-                &deed.actor,
-                &deed.topic.as_str(),
-                &deed.group.as_str(),
-                &deed.reason,
+                &action.actor,
+                &action.topic.as_str(),
+                &action.group.as_str(),
+                &action.reason,
             ],
         )
         .await

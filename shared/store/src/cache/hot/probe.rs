@@ -1,0 +1,67 @@
+//! The health probe, which closes the circuit breaker and reconnects after a failover.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio_util::sync::CancellationToken;
+
+use super::connection::{Connection, rejects_writes};
+use super::keys;
+use super::tier::Inner;
+use crate::chain;
+
+/// Includes the time to connect. The connection's response timeout also applies.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(1500);
+/// Covers connecting and discovery, during which some sentinels or nodes may hang.
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// Probes Redis periodically, so that even an idle instance notices an outage.
+/// The probe is a no-op write, because a read would also succeed on a server that rejects writes.
+pub(super) async fn run(inner: Arc<Inner>, stop: CancellationToken) {
+    if inner.connection.load().is_none() {
+        reconnect(&inner).await;
+    }
+    loop {
+        tokio::select! {
+            () = tokio::time::sleep(pause()) => {}
+            () = stop.cancelled() => return,
+        }
+        let Some(connection) = inner.connection.load_full() else {
+            reconnect(&inner).await;
+            continue;
+        };
+        let mut command = redis::cmd("DEL");
+        command.arg(keys::probe_keys(&inner.prefix, matches!(*connection, Connection::Cluster(_))));
+        let should_reconnect = match tokio::time::timeout(PROBE_TIMEOUT, connection.query::<()>(&command)).await {
+            Ok(Ok(())) => {
+                inner.record_successful_probe();
+                false
+            }
+            Ok(Err(error)) => {
+                inner.record_failure(&chain(&error));
+                rejects_writes(&error) || inner.connector.can_fail_over()
+            }
+            Err(_) => {
+                inner.record_failure("timed out waiting for Redis");
+                inner.connector.can_fail_over()
+            }
+        };
+        if should_reconnect {
+            reconnect(&inner).await;
+        }
+    }
+}
+
+/// Jittered, so that instances do not probe in step.
+fn pause() -> Duration {
+    Duration::from_millis(rand::random_range(750..1250))
+}
+
+/// Resolves the address again and replaces the connection, because the primary may have changed.
+async fn reconnect(inner: &Inner) {
+    match tokio::time::timeout(RECONNECT_TIMEOUT, inner.connector.connect()).await {
+        Ok(Ok(connection)) => inner.connection.store(Some(Arc::new(connection))),
+        Ok(Err(error)) => inner.record_failure(&chain(&error)),
+        Err(_) => inner.record_failure("timed out connecting to Redis"),
+    }
+}
