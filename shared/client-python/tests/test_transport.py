@@ -64,6 +64,14 @@ def test_a_closed_connection_is_replaced_without_failover(response):
             wait_until(lambda: accepted[-1].fileno() < 0)
 
 
+@pytest.mark.parametrize("response", [PLAIN, CHUNKED, b'HTTP/1.1 200 OK\nContent-Length: 11\n\n{"a":1}\r\n\r\n'])
+def test_responses_with_equal_heads_keep_their_own_bodies(response):
+    for value in (1, 2):
+        with serving(response.replace(b":1}", b":%d}" % value)) as (url, accepted), Client(url) as client:
+            assert client.get_topic("t") == client.get_topic("t") == {"a": value}
+        assert len(accepted) == 1
+
+
 def test_surplus_bytes_are_never_the_next_response():
     with serving(PLAIN + PLAIN.replace(b":1}", b":2}")) as (url, _), Client(url) as client:
         assert client.get_topic("t") == client.get_topic("t") == {"a": 1}

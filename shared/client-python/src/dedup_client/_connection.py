@@ -8,12 +8,14 @@ import socket
 import ssl
 import time
 from contextlib import suppress
+from functools import lru_cache
 from http.client import HTTPException, HTTPResponse
 from typing import Any, cast
 
 from ._attempts import Reply
 
 BODY_BYTES_MAX = 64 * 1024 * 1024
+HEAD_END = b"\r\n\r\n"
 # Load balancers drop idle connections without notice.
 IDLE_S_MAX = 5.0
 
@@ -57,19 +59,53 @@ class Connection:
         self._socket.close()
 
     def _read(self, stream: _ResponseStream) -> Reply:
-        while True:
-            response = HTTPResponse(cast(socket.socket, stream))
-            response.begin()
-            if response.status >= 200:
-                break
-        lengths = response.headers.get_all("content-length", [])
-        if len(set(lengths)) > 1 or not all(length.strip().isdigit() for length in lengths):
-            raise ValueError("the response has an invalid Content-Length")
+        head = b"".join(stream.peek().partition(HEAD_END)[:2])
+        if head.startswith(b"HTTP/1.1 200 ") and head.endswith(HEAD_END) and (parsed := _parse_head(head)):
+            headers, length, self.keep_alive = parsed
+            stream.read(len(head))
+            body = stream.read(length)
+            _check_body(body, length - len(body))
+            return Reply(200, dict(headers), body)
+        response = _begin(stream)
         body = response.read(BODY_BYTES_MAX + 1)
-        if response.length or len(body) > BODY_BYTES_MAX:
-            raise ValueError(f"the response is incomplete or larger than {BODY_BYTES_MAX} bytes")
+        _check_body(body, response.length)
         self.keep_alive = not response.will_close
-        return Reply(response.status, {name.lower(): value for name, value in response.getheaders()}, body)
+        return Reply(response.status, _headers(response), body)
+
+
+@lru_cache(maxsize=32)
+def _parse_head(head: bytes) -> tuple[dict[str, str], int, bool] | None:
+    """Returns the headers, the body's length and whether the connection stays open, if the head determines them.
+
+    Parsing takes a third of the client's CPU time, and most heads differ only in the second of their date.
+    """
+    stream = _ResponseStream(cast(io.RawIOBase, io.BytesIO(head)))
+    response = _begin(stream)
+    if response.length is None or response.length > BODY_BYTES_MAX or stream.tell() != len(head):
+        return None
+    return _headers(response), response.length, not response.will_close
+
+
+def _begin(stream: _ResponseStream) -> HTTPResponse:
+    """Reads up to the body of the final response."""
+    while True:
+        response = HTTPResponse(cast(socket.socket, stream))
+        response.begin()
+        if response.status >= 200:
+            break
+    lengths = response.headers.get_all("content-length", [])
+    if len(set(lengths)) > 1 or not all(length.strip().isdigit() for length in lengths):
+        raise ValueError("the response has an invalid Content-Length")
+    return response
+
+
+def _headers(response: HTTPResponse) -> dict[str, str]:
+    return {name.lower(): value for name, value in response.getheaders()}
+
+
+def _check_body(body: bytes, missing_bytes: int | None) -> None:
+    if missing_bytes or len(body) > BODY_BYTES_MAX:
+        raise ValueError(f"the response is incomplete or larger than {BODY_BYTES_MAX} bytes")
 
 
 class _TimedReader(io.RawIOBase):
