@@ -79,7 +79,7 @@ pub const ROWS: [Spec; 7] = [
         load: load(Keys::Pairs, 1, 64),
         peer: Peer::PostgresPairs,
         peer_is: "pgbench INSERT and UPDATE of a text key in two transactions, fsync on",
-        at_least: 1.3,
+        at_least: 1.4,
         stretch: 1.5,
     },
     Spec {
@@ -87,7 +87,7 @@ pub const ROWS: [Spec; 7] = [
         load: load(Keys::Pairs, 256, 16),
         peer: Peer::Table(Work::Pairs),
         peer_is: "256-row INSERT and UPDATE of random text keys in two transactions, fsync on",
-        at_least: 0.5,
+        at_least: 0.6,
         stretch: 1.0,
     },
     Spec {

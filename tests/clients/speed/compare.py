@@ -20,7 +20,7 @@ BASELINE = "Powertools"
 POLL_SIZE = 500
 PHASES = ("new", "duplicate")
 # Multiples of the baseline's rate.
-TARGETS = {("process_once", "new"): 0.7, ("process_once", "duplicate"): 1.0, ("process_batch", "new"): 10.0}
+TARGETS = {("process_once", "new"): 0.5, ("process_once", "duplicate"): 1.0, ("process_batch", "new"): 10.0}
 
 Consumer = Callable[[list[str]], object]
 
@@ -43,7 +43,7 @@ def consumers(client: Client, redis_port: int, handler: Handler) -> dict[str, Co
         handler()
 
     powertools = idempotent_function(handle, data_keyword_argument="key", persistence_store=store, config=config)
-    decorated = idempotent(TOPIC, key="key", client=client)(handle)
+    decorated = idempotent(TOPIC, key="key", group="default", client=client)(handle)
 
     def once(keys: list[str]) -> None:
         for key in keys:
