@@ -23,6 +23,9 @@ ALTER TABLE dedup.filter_chunks
 
 CREATE INDEX topics_keeping_keys ON dedup.topics (name) WHERE keep_key = 'always';
 
+-- A value of dedup.fence_counter; see dedup.expects_new_keys. A sequence is not locked or rolled back.
+CREATE SEQUENCE dedup.look_up_until;
+
 -- The state of the home for one call.
 CREATE TYPE dedup.context AS (
   home_id         uuid,

@@ -28,26 +28,27 @@ fn each_new_key_gets_its_own_fence_and_fingerprint() {
             assert_eq!((stored.text("fence"), &stored.body["fingerprint_checked"]), (row.get(1), &json!(true)));
         }
 
-        assert_eq!(verdicts(&client, &topic, "'{eu:a,eu:b}', ARRAY[now(), NULL]").await, "first first");
+        for expected in ["first first", "duplicate duplicate"] {
+            assert_eq!(verdicts(&client, &topic, "'{eu:a,eu:b}', ARRAY[now(), 'infinity']").await, expected);
+        }
         assert_eq!(verdicts(&client, &topic, "'{eu:c,eu:d,eu:e}', ARRAY[now(), '2001-01-01', NULL]").await, "first outside_window first");
     });
 }
 
 #[test]
-fn p1_duplicates_are_found_in_a_topic_that_rarely_has_any() {
+fn p1_duplicates_are_found_while_batches_skip_the_lookup() {
     run(async {
         let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();
         let topic = topic(&testbed.region("eu").instances[0].url(), "rare").await;
         let admin = testbed.region("eu").postgres.connect("postgres").await;
         // A batch probes its lowest digest, so the new keys must have the lowest.
-        let sql = "SELECT array_agg('eu:' || n ORDER BY dedup.digest_v1($1, 0, 'default', 0, 'eu:' || n)) FROM generate_series(1, 5) n";
+        let sql = "SELECT array_agg('eu:' || n ORDER BY dedup.digest_v1($1, 0, 'default', 0, 'eu:' || n)) FROM generate_series(1, 99) n";
         let keys: Vec<String> = admin.query_one(sql, &[&topic]).await.unwrap().get(0);
-        let [a, b, c, sealed, current] = keys.try_into().unwrap();
-        sql_check(&admin, &topic, &sealed).await.unwrap();
+        let [a, b, c, sealed, current, .., open] = keys.as_slice() else { panic!("{keys:?}") };
+        sql_check(&admin, &topic, sealed).await.unwrap();
         assert_eq!(admin.query_one("CALL dedup.rotate_v1(NULL)", &[]).await.unwrap().get::<_, &str>(0), "rotated");
-        sql_check(&admin, &topic, &current).await.unwrap();
+        sql_check(&admin, &topic, current).await.unwrap();
         let counter = "(SELECT dedup.sql_counter(topic_id, 'first') FROM dedup.topics WHERE name = $1)";
-        admin.execute(&format!("SELECT setval({counter}, 1000000)"), &[&topic]).await.unwrap();
 
         for (keys, expected) in [
             (format!("{current},{a}"), "duplicate first"),
@@ -55,13 +56,22 @@ fn p1_duplicates_are_found_in_a_topic_that_rarely_has_any() {
             (format!("{sealed},{c},{current},{c}"), "duplicate first duplicate duplicate"),
             ("eu:x,eu:y".to_owned(), "first first"),
         ] {
+            admin.batch_execute("SELECT setval('dedup.look_up_until', 1)").await.unwrap();
             assert_eq!(verdicts(&admin, &topic, &format!("'{{{keys}}}'")).await, expected, "{keys}");
         }
         let sql = format!("SELECT last_value, pg_sequence_last_value({counter}) FROM dedup.fence_counter");
         let last_fence: i64 = admin.query_one(&sql, &[&topic]).await.unwrap().get(0);
         assert_eq!(verdicts(&admin, &topic, "'{eu:x,eu:y}'").await, "duplicate duplicate");
         let row = admin.query_one(&sql, &[&topic]).await.unwrap();
-        assert_eq!((row.get(0), row.get(1)), (last_fence, 1_000_005_i64), "duplicates draw no fence, and each first counts once");
+        assert_eq!((row.get(0), row.get(1)), (last_fence, 7_i64), "duplicates draw no fence, and each first counts once");
+
+        // Only one of these batches may attempt an insert that fails.
+        admin.execute("SELECT dedup.claim($1, $2)", &[&topic, &open]).await.unwrap();
+        for batch in 0..20 {
+            let keys = format!("'{open}'::text || ARRAY(SELECT 'eu:{batch}-' || generate_series(1, 9))");
+            assert_eq!(verdicts(&admin, &topic, &keys).await, format!("in_progress{}", " first".repeat(9)));
+        }
+        assert_eq!(admin.query_one(&sql, &[&topic]).await.unwrap().get::<_, i64>(0) - last_fence, 1 + 20 * 9 + 10);
         testbed.stop().await.unwrap();
     });
 }

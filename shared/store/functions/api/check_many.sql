@@ -30,6 +30,19 @@ BEGIN
   END IF;
 END $$;
 
+-- Whether to skip the lookup in the current segment, whose unique index also finds duplicates.
+-- A batch that was wrong to do so leaves dead rows, so it turns this off for 100 times as many grants.
+-- The probe of one digest keeps a batch that consists of duplicates from writing.
+CREATE OR REPLACE FUNCTION dedup.expects_new_keys(p_segment int, p_digest uuid) RETURNS boolean
+  LANGUAGE plpgsql AS $$
+BEGIN
+  RETURN pg_sequence_last_value('dedup.fence_counter')
+           >= coalesce(pg_sequence_last_value('dedup.look_up_until'), 0)
+     AND current_setting('transaction_isolation') = 'read committed'
+     AND current_setting('transaction_read_only') = 'off'
+     AND NOT EXISTS (SELECT FROM dedup.claims x WHERE x.segment_id = p_segment AND x.digest = p_digest);
+END $$;
+
 -- The fast path: grants checks of keys that the lookup did not find, and returns their fences in the
 -- order of p_sorted. Returns null if it changed nothing, because the keys need dedup.decide after all.
 CREATE OR REPLACE FUNCTION dedup.grant_new_checks(c dedup.context, s dedup.caller_scope,
@@ -134,18 +147,19 @@ DECLARE
   w         dedup.answer;
 BEGIN
   IF cardinality(p_keys) = 0 THEN RETURN; END IF;
-  IF dedup.expects_new_keys((s.topic).topic_id, cardinality(p_keys)) THEN
-    -- The unique index finds the duplicates in the current segment. This probe only keeps a batch
-    -- that consists of duplicates from writing.
-    PERFORM FROM dedup.claims x WHERE x.segment_id = c.current_segment AND x.digest = b.sorted[1];
-    IF NOT FOUND THEN v_search.segments := array_remove(c.segments, c.current_segment); END IF;
+  IF dedup.expects_new_keys(c.current_segment, b.sorted[1]) THEN
+    v_search.segments := array_remove(c.segments, c.current_segment);
   END IF;
   v_found := dedup.lookup(v_search, b.sorted, NULL, NULL);
   IF v_found IS NULL THEN
     v_fences := dedup.grant_new_checks(c, s, b.sorted, b.digests, b.fingerprints, p_sent);
   END IF;
   IF v_fences IS NULL THEN
-    IF v_search.segments <> c.segments THEN v_found := dedup.lookup(c, b.sorted, NULL, NULL); END IF;
+    IF v_search.segments <> c.segments THEN
+      PERFORM setval('dedup.look_up_until',
+                     pg_sequence_last_value('dedup.fence_counter') + 100 * cardinality(p_keys));
+      v_found := dedup.lookup(c, b.sorted, NULL, NULL);
+    END IF;
     -- Each item has its own request hash, so that an equal key is not taken for a retry.
     RETURN QUERY SELECT * FROM dedup.batch_responses(c, s.topic,
       ARRAY(SELECT dedup.caller_request(s, p_topic, p_group, i.key, i.digest,

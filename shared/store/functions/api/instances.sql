@@ -22,7 +22,7 @@ CREATE OR REPLACE FUNCTION dedup.decision_rows(p_decisions dedup.decision[])
                         WHERE dedup.has_result(d.meta) OFFSET 0) r ON true $$;
 
 -- dedup.decide with the lock timeout of instances. The reads around it have none: they wait only for
--- a migration or for the janitor to drop a partition, and a timeout would fail the whole call.
+-- a migration, a reshard's switch or a partition being dropped, and a timeout would fail the whole call.
 CREATE OR REPLACE FUNCTION dedup.decide_for_instance(c dedup.context, p_topics dedup.topic_state[],
     p_requests dedup.request[], p_digests uuid[], p_candidates uuid[], p_locations int[])
   RETURNS dedup.decisions LANGUAGE plpgsql SET lock_timeout = '25ms' AS $$

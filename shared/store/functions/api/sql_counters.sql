@@ -11,13 +11,6 @@ CREATE OR REPLACE FUNCTION dedup.sql_counter(p_topic int, p_verdict text) RETURN
     coalesce(to_regclass('dedup.sql_' || p_verdict || '_' || p_topic::text),
              to_regclass('dedup.sql_' || p_verdict || '_0')) END $$;
 
--- Whether, at the topic's rate so far, fewer than one in ten batches of this size have a duplicate.
--- This bounds the dead rows that inserts without a lookup leave.
-CREATE OR REPLACE FUNCTION dedup.expects_new_keys(p_topic int, p_keys int) RETURNS boolean
-  LANGUAGE sql AS $$
-  SELECT coalesce(pg_sequence_last_value(dedup.sql_counter(p_topic, 'duplicate')), 0)
-       < pg_sequence_last_value(dedup.sql_counter(p_topic, 'first')) / (10 * p_keys) $$;
-
 -- The verdict as the service's metrics count it.
 CREATE OR REPLACE FUNCTION dedup.counted_verdict(w dedup.answer) RETURNS text LANGUAGE sql IMMUTABLE AS $$
   SELECT CASE WHEN w.replayed THEN 'replayed' ELSE coalesce(w.would_be, w.verdict) END $$;

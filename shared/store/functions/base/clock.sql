@@ -31,4 +31,4 @@ CREATE OR REPLACE FUNCTION dedup.after(now bigint, span bigint) RETURNS bigint L
 -- earlier. After that it may have been done and forgotten. A producer whose clock is ahead counts as one who makes it now.
 CREATE OR REPLACE FUNCTION dedup.first_until(sent_at timestamptz, window_ms bigint, now bigint) RETURNS bigint LANGUAGE sql STABLE AS $$
   SELECT CASE WHEN sent_at IS NULL OR window_ms = 9223372036854775807 THEN 9223372036854775807
-              ELSE least(floor(date_part('epoch', greatest(sent_at, 'epoch')) * 1000)::bigint, now) + window_ms END $$;
+              ELSE least(floor(date_part('epoch', greatest(sent_at, 'epoch')) * 1000), now)::bigint + window_ms END $$;
