@@ -76,7 +76,7 @@ pub const SABOTAGES: &[Sabotage] = &[
         name: "own-claim-unknown",
         what: "the request id that was granted is not kept",
         fault: "ack-eater",
-        edits: &[("insert_records", "i.request_hash, p_segment", "i.request_hash # 1, p_segment")],
+        edits: &[("insert_records", "coalesce(i.request_hash,", "coalesce(i.request_hash # 1,")],
     },
     Sabotage {
         name: "archive-overlooked",
