@@ -139,7 +139,11 @@ class EveryAnswer(Way):
         except (psycopg.OperationalError, httpx.HTTPError):
             # The home is away.
             return 1
-        return super().left()
+        # RabbitMQ does not count a message that a consumer has. Stopping that consumer would use up the message's deliveries.
+        return super().left() + len(self.unhandled_outages(self.noted()))
+
+    def unhandled_outages(self, noted: set[str]) -> list[dict[str, Any]]:
+        return [order for order in self.outages if f"handled {order['id']}" not in noted]
 
     def look_after_doubts(self) -> None:
         """What is in doubt outlasts an outage of the home. Then somebody looks into the books, and says what became of it."""
@@ -152,7 +156,7 @@ class EveryAnswer(Way):
             effects = self.charges.books().effects
             for claim in reply.json()["claims"]:
                 self.operate("records/resolve", key=claim["key"], **{"as": "succeeded" if claim["key"] in effects else "retry"})
-        elif {f"handled {order['id']}" for order in self.outages} <= noted:
+        elif not self.unhandled_outages(noted):
             # Waiting for their effects could take for ever: one of them may itself be in doubt, or held behind such an order.
             self.outages.append(self.order(f"outage-{len(self.outages)}"))
             self.broker.send(self.outages[-1:])
