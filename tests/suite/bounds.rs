@@ -78,6 +78,7 @@ fn slow_many_tombstones_and_old_rows_make_nobody_wait() {
             "INSERT INTO dedup.audit (at_ms, actor, action, topic, grp, digest, reason) \
              SELECT 1, '', 'forget', '', '', gen_random_uuid(), '' FROM generate_series(1, $1::bigint)",
             "INSERT INTO dedup.forget_log SELECT n, gen_random_uuid(), 1 FROM generate_series(1, $1::bigint) n",
+            "INSERT INTO dedup.forgotten_keys SELECT gen_random_uuid(), 1 FROM generate_series(1, $1::bigint / 10)",
         ] {
             owner.execute(sql, &[&rows]).await.unwrap();
         }
@@ -90,7 +91,8 @@ fn slow_many_tombstones_and_old_rows_make_nobody_wait() {
         let trimmed = async {
             cold.settled().await;
             wait_until("old rows are gone", Duration::from_secs(120), || async {
-                let sql = "SELECT (SELECT count(*) FROM dedup.tombstones WHERE place > 0), (SELECT count(*) FROM dedup.audit), (SELECT count(*) FROM dedup.forget_log)";
+                let sql = "SELECT (SELECT count(*) FROM dedup.tombstones WHERE place > 0), (SELECT count(*) FROM dedup.audit), \
+                    (SELECT count(*) FROM dedup.forget_log) + (SELECT count(*) FROM dedup.forgotten_keys)";
                 let row = owner.query_one(sql, &[]).await.unwrap();
                 let left: [i64; 3] = [row.get(0), row.get(1), row.get(2)];
                 if left[0] == 0 && left[1] < 10 && left[2] < 10 { Ok(()) } else { Err(format!("{left:?}")) }

@@ -37,6 +37,7 @@ mod hot_servers;
 mod idempotency;
 mod identity;
 mod ids;
+mod inbox;
 mod init;
 mod isolation;
 mod kills;

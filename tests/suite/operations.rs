@@ -205,6 +205,7 @@ fn documents_are_served_from_here() {
             "post /v1/claims/extend",
             "post /v1/claims/extend/batch",
             "post /v1/topics/{topic}/records/lookup",
+            "post /v1/topics/{topic}/records/last-forgotten",
             "post /v1/topics/{topic}/records/forget",
             "post /v1/topics/{topic}/records/force-release",
             "get /v1/topics",

@@ -87,6 +87,8 @@ fn a_job_forgets_a_range_of_time() {
         all_are(&check_all(&url, &other, many("within", 50)).await, "duplicate");
         check(&url, &t, json!({"key": "eu:grouped", "group": "g"})).await.is("duplicate");
         all_are(&check_all(&url, &t, many("within", 1200)).await, "first");
+        let times = crate::inbox::last_forgotten(&url, &t, json!({"keys": ["eu:before-1", "eu:within-1"]})).await;
+        assert!(matches!(times[..], [None, Some(_)]), "{times:?}");
         crate::api::complete(&url, &open.text("claim_token")).await.fails(409, "lease-lost");
         let audit = get(&url, &format!("/v1/audit?topic={t}")).await;
         let deeds: Vec<&Value> = audit.body["entries"].as_array().unwrap().iter().map(|d| &d["action"]).collect();

@@ -29,6 +29,7 @@ use crate::http::problem::Code;
         api::extend,
         api::extend_batch,
         api::lookup,
+        api::last_forgotten,
         api::forget,
         api::forget_all,
         api::start_job,

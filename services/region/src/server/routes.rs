@@ -33,6 +33,7 @@ pub fn routes(c: &mut ServiceConfig) {
     at("/v1/claims/extend", "POST", web::post().to(api::extend));
     at("/v1/claims/extend/batch", "POST", web::post().to(api::extend_batch));
     at("/v1/topics/{topic}/records/lookup", "POST", web::post().to(api::lookup));
+    at("/v1/topics/{topic}/records/last-forgotten", "POST", web::post().to(api::last_forgotten));
     at("/v1/topics/{topic}/records/forget", "POST", web::post().to(api::forget));
     at("/v1/topics/{topic}/records/forget-all", "POST", web::post().to(api::forget_all));
     at("/v1/topics/{topic}/forget-jobs", "POST", web::post().to(api::start_job));

@@ -43,6 +43,9 @@ pub struct AnswerBody<'a> {
     /// Token for completing, releasing or extending this claim.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub claim_token: Option<String>,
+    /// In a granted claim: 32 hex digits that identify the topic, group and key, for an inbox table. `forget-all` changes them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key_id: Option<String>,
     /// Fencing token. It increases with every change of owner and sorts as text. Pass it to stores that can reject an older one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fence: Option<String>,

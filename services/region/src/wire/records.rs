@@ -131,3 +131,28 @@ pub struct ForgetBody {
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub unheard: BTreeMap<String, Vec<String>>,
 }
+
+/// The keys whose latest forget to read.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct LastForgottenRequest {
+    /// Up to 1,000 keys.
+    pub keys: Vec<String>,
+    /// Consumer group. Default: `default`.
+    pub group: Option<String>,
+}
+
+/// When keys were last forgotten.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct LastForgottenBody {
+    /// One result per key, in request order.
+    pub results: Vec<LastForgottenItem>,
+}
+
+/// When one key was last forgotten.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct LastForgottenItem {
+    /// The time by the home region's clock. Omitted if the key was not forgotten recently.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub forgotten_at: Option<String>,
+}

@@ -11,6 +11,7 @@ CREATE OR REPLACE FUNCTION dedup.table_catalog_v1()
     ('results',         'rows',       '{digest,fence}'::text[], 'by partition, before the records'),
     ('claim_texts',     'rows',       '{digest}',           NULL),
     ('event_decisions', 'rows',       '{record}',           NULL),
+    ('forgotten_keys',  'rows',       '{digest}',           NULL),
     ('floors',          'home rows',  '{topic_id,grp}',     NULL),
     ('sides',           'home rows',  '{for_home}',         NULL),
     ('journal',         'home rows',  '{digest,fence}',     NULL),

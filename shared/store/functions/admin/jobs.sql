@@ -73,6 +73,8 @@ BEGIN
   INSERT INTO dedup.past_grants SELECT * FROM unnest(v_outside);
   IF v_outside[1].until_ms > dedup.now_ms() AND v_outside[1].topic IS NOT NULL THEN
     PERFORM dedup.restore_grant(v_outside[1], j.topic_id);
+  ELSE
+    PERFORM dedup.note_forgotten(p_digest, dedup.now_ms());
   END IF;
 END $$;
 

@@ -135,6 +135,8 @@ BEGIN
     UNION ALL
     SELECT dedup.row_line('event_decisions', to_jsonb(d)) FROM dedup.event_decisions d WHERE d.record = ANY (digests)
     UNION ALL
+    SELECT dedup.row_line('forgotten_keys', to_jsonb(f)) FROM dedup.forgotten_keys f WHERE f.digest = ANY (forgotten)
+    UNION ALL
     SELECT dedup.entity_line(e, t.name) FROM dedup.entities e JOIN dedup.topics t USING (topic_id)
      WHERE e.digest = ANY (digests) AND NOT t.deleted);
   topics_change := (SELECT c.n FROM dedup.changes c WHERE c.what = 'topics');

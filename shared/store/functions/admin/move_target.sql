@@ -101,6 +101,8 @@ BEGIN
     ON CONFLICT DO NOTHING;
   INSERT INTO dedup.event_decisions
     SELECT * FROM jsonb_populate_recordset(NULL::dedup.event_decisions, dedup.rows_of(v_lines, 'event_decisions'));
+  PERFORM dedup.note_forgotten(f.digest, f.at_ms)
+     FROM jsonb_populate_recordset(NULL::dedup.forgotten_keys, dedup.rows_of(v_lines, 'forgotten_keys')) f;
   WITH stored AS (
     INSERT INTO dedup.claim_texts
       SELECT x.* FROM jsonb_array_elements(dedup.rows_of(v_lines, 'claim_texts')) j

@@ -112,6 +112,7 @@ BEGIN
   home_ms := dedup.now_ms();
   IF NOT EXISTS (SELECT 1 FROM dedup.home h WHERE h.home_id = p_home AND h.secret_id = p_secret) THEN status := 'wrong-home'; RETURN; END IF;
   SELECT o.removed, o.pos INTO removed, pos FROM dedup.forget_one(p_digest, home_ms) o;
+  PERFORM dedup.note_forgotten(p_digest, home_ms);
   INSERT INTO dedup.audit (at_ms, actor, action, topic, grp, digest, reason) VALUES (home_ms, p_actor, 'forget', p_topic, p_group, p_digest, p_reason);
   PERFORM pg_notify('dedup_forget', pos::text);
   status := 'ok';
@@ -150,6 +151,12 @@ DECLARE
   v_all  int := 0;
 BEGIN
   DELETE FROM dedup.forget_log g WHERE g.pos IN (SELECT x.pos FROM dedup.forget_log x WHERE x.at_ms < v_now - p_forgets_ms ORDER BY x.at_ms, x.pos LIMIT p_limit);
+  GET DIAGNOSTICS v_gone = ROW_COUNT;
+  v_all := v_all + v_gone;
+  DELETE FROM dedup.forgotten_keys f
+   WHERE f.at_ms < v_now - p_forgets_ms AND f.digest = ANY (ARRAY(
+     SELECT o.digest FROM dedup.forgotten_keys o
+      WHERE o.at_ms < v_now - p_forgets_ms ORDER BY o.at_ms LIMIT p_limit));
   GET DIAGNOSTICS v_gone = ROW_COUNT;
   v_all := v_all + v_gone;
   -- By id, which is by age, so that no index on the time is needed: the oldest ones, as far as they are too old.

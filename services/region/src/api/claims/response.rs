@@ -35,6 +35,9 @@ pub(super) fn full_body<'a>(
         body = body.observed(request.claim.then(|| request.lease_ms.unwrap_or(policy.lease_ms)));
     }
     body.claim_token = claim_token(service, policy, decision, request);
+    if request.claim && policy.policies.mode == Mode::Enforce {
+        body.key_id = decision.filter(|decision| decision.verdict == Verdict::First).map(|decision| decision.digest.0.simple().to_string());
+    }
     body
 }
 

@@ -79,3 +79,10 @@ pub async fn call_forget(
     }
     Ok(Some((row.try_get("removed").map_err(unreadable)?, row.try_get("pos").map_err(unreadable)?)))
 }
+
+/// Reads when each digest was last forgotten. Returns `None` if the database is not the expected home.
+pub async fn call_last_forgotten(client: &Client, identity: &Identity, digests: &[Uuid]) -> Result<Option<Vec<Option<i64>>>, CallError> {
+    let sql = "SELECT dedup.last_forgotten_v1($1, $2, $3), dedup.confirmed_v1() AS confirmed /* dedup: last forgotten */";
+    let row = one(client, sql, &[&identity.home_id, &identity.secret_id.as_slice(), &digests]).await?;
+    confirmed(row)?.try_get(0).map_err(unreadable)
+}

@@ -1,0 +1,19 @@
+-- The times at which operators forgot keys. A client compares them with the rows of its inbox table.
+
+CREATE OR REPLACE FUNCTION dedup.note_forgotten(p_digest uuid, p_now bigint) RETURNS void
+  LANGUAGE plpgsql AS $$
+BEGIN
+  INSERT INTO dedup.forgotten_keys (digest, at_ms) VALUES (p_digest, p_now)
+    ON CONFLICT (digest) DO UPDATE SET at_ms = excluded.at_ms;
+END $$;
+
+-- Returns a time or null for each digest, or no array if this is not the expected home.
+CREATE OR REPLACE FUNCTION dedup.last_forgotten_v1(p_home uuid, p_secret bytea, p_digests uuid[])
+  RETURNS bigint[] LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+  SET jit = off SET enable_seqscan = off AS $$
+  SELECT ARRAY(SELECT (SELECT f.at_ms FROM dedup.forgotten_keys f WHERE f.digest = d.digest)
+                 FROM unnest(p_digests) WITH ORDINALITY d(digest, item)
+                ORDER BY d.item)
+    FROM dedup.home h
+   WHERE h.home_id = p_home AND h.secret_id = p_secret $$;
+GRANT EXECUTE ON FUNCTION dedup.last_forgotten_v1(uuid, bytea, uuid[]) TO dedup_service;

@@ -1,0 +1,39 @@
+//! Reads when operators last forgot keys.
+
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use dedup_core::{Group, HomeId, Key, Topic};
+
+use crate::postgres::call_last_forgotten;
+use crate::topics::retry::home_topic;
+use crate::{Rejection, Store};
+
+impl Store {
+    /// Returns, for each key, the home's time in milliseconds of the latest forget that named the key or its time range.
+    ///
+    /// Fails if any of the keys' homes does. A fallback home cannot respond in its place, because it does not see every forget.
+    pub async fn last_forgotten(
+        &self,
+        topic: &Topic,
+        group: &Group<'_>,
+        keys: &[Key<'_>],
+        deadline: Instant,
+    ) -> Result<Vec<Option<i64>>, Rejection> {
+        let mut by_home = BTreeMap::<HomeId, Vec<usize>>::new();
+        for (index, key) in keys.iter().enumerate() {
+            by_home.entry(key.home()).or_default().push(index);
+        }
+        let mut times = vec![None; keys.len()];
+        for (home, indexes) in by_home {
+            let home = self.inner.homes.get(home);
+            let scope = home_topic(home, topic).await?.scope(&self.inner.secret, group);
+            let digests: Vec<_> = indexes.iter().map(|&index| scope.digest(&keys[index]).0).collect();
+            let found = home.direct(deadline, async |client, identity| call_last_forgotten(client, identity, &digests).await).await?;
+            for (index, time) in indexes.into_iter().zip(found.ok_or_else(|| home.other_home())?) {
+                times[index] = time;
+            }
+        }
+        Ok(times)
+    }
+}
