@@ -11,7 +11,7 @@
   <artifactId>dedup-listener-tests</artifactId>
   <description>
     Tests @Idempotent in Spring Boot applications on real servers. Run it with
-    "python -m servers kafka rocketmq rabbitmq dedup -- mvn verify", and add -Pboot4 for Spring Boot 4.
+    "python -m servers kafka rocketmq rabbitmq mysql postgres dedup -- mvn verify", and add -Pboot4 for Spring Boot 4.
   </description>
 
   <properties>
@@ -68,6 +68,26 @@
       <scope>test</scope>
     </dependency>
     <dependency>
+      <groupId>com.mysql</groupId>
+      <artifactId>mysql-connector-j</artifactId>
+      <scope>test</scope>
+    </dependency>
+    <dependency>
+      <groupId>org.flywaydb</groupId>
+      <artifactId>flyway-mysql</artifactId>
+      <scope>test</scope>
+    </dependency>
+    <dependency>
+      <groupId>org.flywaydb</groupId>
+      <artifactId>flyway-database-postgresql</artifactId>
+      <scope>test</scope>
+    </dependency>
+    <dependency>
+      <groupId>org.liquibase</groupId>
+      <artifactId>liquibase-core</artifactId>
+      <scope>test</scope>
+    </dependency>
+    <dependency>
       <groupId>org.junit.jupiter</groupId>
       <artifactId>junit-jupiter</artifactId>
       <scope>test</scope>
@@ -111,6 +131,7 @@
             <test.log>${project.build.directory}/applications.log</test.log>
             <!-- Applications start concurrently, and each would reset the shared logging system. -->
             <org.springframework.boot.logging.LoggingSystem>none</org.springframework.boot.logging.LoggingSystem>
+            <liquibase.analytics.enabled>false</liquibase.analytics.enabled>
             <rocketmq.log.root>${project.build.directory}/rocketmq</rocketmq.log.root>
             <rocketmq.client.localOffsetStoreDir>${project.build.directory}/rocketmq</rocketmq.client.localOffsetStoreDir>
             <rocketmq.client.rebalance.waitInterval>500</rocketmq.client.rebalance.waitInterval>
@@ -143,6 +164,16 @@
         <dependency>
           <groupId>tools.jackson.core</groupId>
           <artifactId>jackson-databind</artifactId>
+          <scope>test</scope>
+        </dependency>
+        <dependency>
+          <groupId>org.springframework.boot</groupId>
+          <artifactId>spring-boot-flyway</artifactId>
+          <scope>test</scope>
+        </dependency>
+        <dependency>
+          <groupId>org.springframework.boot</groupId>
+          <artifactId>spring-boot-liquibase</artifactId>
           <scope>test</scope>
         </dependency>
       </dependencies>

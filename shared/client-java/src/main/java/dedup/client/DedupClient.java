@@ -5,6 +5,7 @@ import java.net.http.HttpClient;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.time.Instant;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
@@ -169,6 +170,18 @@ public final class DedupClient {
     /** What each tier knows of a key; claims nothing. */
     public Map<String, Object> lookup(String topic, String key, String group) {
         return new Attempts(settings).ask("POST", path(topic, "/records/lookup"), Fields.write("key", key, "group", group));
+    }
+
+    /**
+     * Returns when an operator last forgot each of up to 1,000 keys, for comparison with the rows of an inbox table.
+     *
+     * @param group null for the default group
+     */
+    public List<Optional<Instant>> lastForgotten(String topic, List<String> keys, String group) {
+        Map<String, Object> request = Fields.write("keys", keys, "group", group);
+        List<?> results = new Fields(new Attempts(settings).ask("POST", path(topic, "/records/last-forgotten"), request)).list("results");
+        if (results.size() != keys.size()) throw new DedupException(Correlation.WRONG_RESPONSE);
+        return results.stream().map(result -> Fields.of(result).time("forgotten_at")).toList();
     }
 
     public Map<String, Object> getTopic(String topic) {

@@ -71,6 +71,20 @@ public record StoredResult(byte[] body, String mediaType, int status, Map<String
         return Json.read(text());
     }
 
+    /** The whole result as JSON, in the format of the REST API. */
+    public String serialize() {
+        return Json.write(write());
+    }
+
+    /**
+     * The inverse of {@link #serialize}.
+     *
+     * @throws IllegalArgumentException if the text is malformed
+     */
+    public static StoredResult deserialize(String json) {
+        return read(Json.read(json), StandardCharsets.UTF_8);
+    }
+
     Map<String, Object> write() {
         String text = StoredHeaders.strictText(body, StandardCharsets.UTF_8).orElse(null);
         return Fields.write("media_type", mediaType, "status", status == 0 ? null : status, "headers", headers.isEmpty() ? null : headers,

@@ -1,11 +1,16 @@
 package dedup.spring;
 
+import dedup.client.ClaimDecision;
+import dedup.client.Grant;
+import dedup.client.Item;
 import dedup.client.OpenClaims;
 import dedup.client.Problem;
 import dedup.client.StoredResult;
 import dedup.spring.IdempotencyObserver.Outcome;
 import java.util.ArrayList;
+import java.util.HashMap;
 import java.util.List;
+import java.util.Map;
 import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 
@@ -17,6 +22,8 @@ final class ClaimAttempt implements KeyStore.Attempt {
     private final MethodTransaction transaction;
     private final Reporter reporter;
     private boolean recorded = true;
+    /** Granted keys that the inbox table turned into duplicates. They count as neither processed nor failed. */
+    private int skipped;
 
     ClaimAttempt(
             OpenClaims claims,
@@ -35,6 +42,29 @@ final class ClaimAttempt implements KeyStore.Attempt {
     @Override
     public List<Verdict> verdicts() {
         return verdicts;
+    }
+
+    /** The grants behind the verdicts, by position. */
+    Map<Integer, Grant> grants() {
+        Map<Integer, Grant> grants = new HashMap<>();
+        for (int position = 0; position < verdicts.size(); position++) {
+            if (claims.decisions().get(position) instanceof Item.Answered<ClaimDecision> item
+                    && item.answer() instanceof Grant grant) {
+                grants.put(position, grant);
+            }
+        }
+        return grants;
+    }
+
+    void noteSkipped() {
+        skipped++;
+    }
+
+    /** Ends the attempt before the method has started, when no outcome can be unknown. */
+    void releaseUnstarted(String note) {
+        forget();
+        claims.releaseFrom(0, note);
+        claims.close();
     }
 
     @Override
@@ -74,7 +104,7 @@ final class ClaimAttempt implements KeyStore.Attempt {
     public void failAt(int finished, int failed, Throwable error) {
         // Only the failed message can have an unknown outcome. The later ones have not started.
         claims.failAt(failed, error);
-        int keys = own.size();
+        int keys = countRun();
         own.removeFrom(finished);
         reporter.outcome(Outcome.FAILED, finished == 0 ? keys : 1);
         succeed(finished, null);
@@ -107,8 +137,12 @@ final class ClaimAttempt implements KeyStore.Attempt {
         reporter.outcome(outcome, keys);
     }
 
+    private int countRun() {
+        return Math.max(0, own.size() - skipped);
+    }
+
     private int forget() {
-        int keys = own.size();
+        int keys = countRun();
         own.removeFrom(0);
         return keys;
     }

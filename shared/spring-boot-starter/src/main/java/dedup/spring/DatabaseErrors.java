@@ -19,6 +19,8 @@ final class DatabaseErrors {
     private static final Pattern MISCONFIGURED = Pattern.compile("28...|3D000|42501");
     /** Serialization failure, deadlock, lock timeout and cancelled statement. */
     private static final Pattern CONTENTION = Pattern.compile("40001|40P01|55P03|57014");
+    /** Some drivers give this error no specific SQLSTATE. */
+    private static final int MYSQL_LOCK_TIMEOUT = 1205;
 
     private DatabaseErrors() {}
 
@@ -39,18 +41,33 @@ final class DatabaseErrors {
 
     /** Classifies an error of dedup's own SQL functions, none of which is the message's fault. */
     static RetryLaterException ofFunction(Throwable error) {
-        if (hasState(error, CONTENTION)) {
+        return ofOwnStatement(
+                error,
+                "cannot record the key; TRANSACTIONAL mode needs the key's home Postgres, the topic, and a login"
+                        + " with the role dedup_app");
+    }
+
+    static RetryLaterException ofInbox(SQLException error) {
+        return ofOwnStatement(
+                error,
+                "INBOX mode needs a writable table dedup_inbox; to create it, add classpath:dedup/inbox/{vendor} to"
+                        + " spring.flyway.locations, or include dedup/inbox/changelog.xml in Liquibase");
+    }
+
+    private static RetryLaterException ofOwnStatement(Throwable error, String requirement) {
+        if (hasState(error, CONTENTION) || error instanceof SQLException sql && sql.getErrorCode() == MYSQL_LOCK_TIMEOUT) {
             return new RetryLaterException(
                     RetryLaterException.Reason.IN_PROGRESS,
                     Verdicts.RETRY_DELAY,
                     "another transaction holds the key: " + describe(error),
                     error);
         }
-        return retryLater(error)
-                .orElseGet(() -> Verdicts.misconfigured(
-                        "cannot record the key; TRANSACTIONAL mode needs the key's home Postgres, the topic, and a login"
-                                + " with the role dedup_app: " + describe(error),
-                        error));
+        return retryLater(error).orElseGet(() -> Verdicts.misconfigured(requirement + ": " + describe(error), error));
+    }
+
+    /** Whether Postgres rejected a statement because an earlier one in the transaction had failed. */
+    static boolean isTransactionAborted(SQLException error) {
+        return "25P02".equals(error.getSQLState());
     }
 
     /** Whether retrying inside the same transaction cannot succeed. */

@@ -33,7 +33,7 @@ import org.springframework.util.Assert;
 
 /** Provides a {@link DedupClient} and intercepts {@link Idempotent} methods. */
 @AutoConfiguration
-@EnableConfigurationProperties({DedupProperties.class, DedupTokenProperties.class})
+@EnableConfigurationProperties({DedupProperties.class, DedupTokenProperties.class, DedupInboxProperties.class})
 @Import(DedupAutoConfiguration.AutoProxyRegistrar.class)
 public class DedupAutoConfiguration {
     /** Inside method security, so that stored results need authorization, and outside {@code @Transactional}. */
@@ -74,6 +74,11 @@ public class DedupAutoConfiguration {
     @Role(BeanDefinition.ROLE_INFRASTRUCTURE)
     static RocketMqContainers dedupRocketMqContainers() {
         return new RocketMqContainers();
+    }
+
+    @Bean
+    Inboxes dedupInboxes(DedupInboxProperties properties) {
+        return new Inboxes(properties.retention());
     }
 
     @Bean

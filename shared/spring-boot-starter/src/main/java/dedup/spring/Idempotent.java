@@ -69,6 +69,12 @@ public @interface Idempotent {
          * In the method's own transaction, which must be on the key's home database. Effects in that database happen
          * exactly once.
          */
-        TRANSACTIONAL
+        TRANSACTIONAL,
+
+        /**
+         * Through the service, and in the table {@code dedup_inbox} in the method's own transaction, on MySQL or any
+         * Postgres. Effects in that database happen exactly once.
+         */
+        INBOX
     }
 }

@@ -128,7 +128,7 @@ final class IdempotentCall {
         method.transaction.probeAfterOutage();
         if (!slice.get(0).hasKey()) {
             return new KeylessAttempt(
-                    slice.size(), method.mode() == Idempotent.Mode.TRANSACTIONAL ? method.transaction : null);
+                    slice.size(), method.mode() != Idempotent.Mode.CLAIM ? method.transaction : null);
         }
         long startNs = System.nanoTime();
         try {
@@ -253,7 +253,7 @@ final class IdempotentCall {
     private int failAt(KeyStore.Attempt attempt, List<Batch.Entry> slice, Batch.Entry failed, Exception error) {
         int position = slice.indexOf(failed);
         batch.endAt(failed, error);
-        if (method.mode() == Idempotent.Mode.TRANSACTIONAL || method.transaction.rollsBackOn(error)) {
+        if (method.mode() != Idempotent.Mode.CLAIM || method.transaction.rollsBackOn(error)) {
             attempt.failAt(0, position, error);
             return 0;
         }
@@ -263,7 +263,7 @@ final class IdempotentCall {
 
     /** The method has handed this message and the later ones back to the broker. */
     private int refuseAt(KeyStore.Attempt attempt, List<Batch.Entry> slice, Batch.Entry refused, boolean rolledBack) {
-        int finished = rolledBack || method.mode() == Idempotent.Mode.TRANSACTIONAL ? 0 : slice.indexOf(refused);
+        int finished = rolledBack || method.mode() != Idempotent.Mode.CLAIM ? 0 : slice.indexOf(refused);
         boolean commitFails = !rolledBack && attempt.isRollbackOnly();
         batch.endAt(refused, null);
         attempt.failAt(finished, finished, new IllegalStateException("the listener handed the message back"));

@@ -53,20 +53,20 @@ final class IdempotentMethod {
         reporter = new Reporter(ClassUtils.getQualifiedMethodName(method, type), topic, mode, observers);
 
         KeyRouting routing = new KeyRouting(region != null);
-        if (mode == Idempotent.Mode.CLAIM) {
-            DedupClient client = beans.getBeanProvider(DedupClient.class).getIfAvailable();
-            Assert.notNull(client, "set dedup.url to the address of the dedup service");
-            store = new ServiceKeyStore(client, topic, group, lease, transaction, reporter, heldKeys, routing);
-        } else {
-            Assert.isNull(lease, "lease has no effect in TRANSACTIONAL mode; remove it");
-            Assert.isTrue(
-                    ClassUtils.isPresent(
-                            "org.springframework.jdbc.datasource.ConnectionHolder",
-                            getClass().getClassLoader()),
-                    "TRANSACTIONAL mode needs spring-boot-starter-jdbc or spring-boot-starter-data-jpa");
-            transaction.requireJoinable();
+        Assert.isTrue(
+                lease == null || mode != Idempotent.Mode.TRANSACTIONAL,
+                "lease has no effect in TRANSACTIONAL mode; remove it");
+        if (mode != Idempotent.Mode.CLAIM) transaction.requireJoinable(mode);
+        if (mode == Idempotent.Mode.TRANSACTIONAL) {
             store = new SqlKeyStore(
                     new SqlFunctions(topic, group, codec.storesResult()), transaction, reporter, routing);
+        } else {
+            DedupClient client = beans.getBeanProvider(DedupClient.class).getIfAvailable();
+            Assert.notNull(client, "set dedup.url to the address of the dedup service");
+            var service = new ServiceKeyStore(client, topic, group, lease, transaction, reporter, heldKeys, routing);
+            store = mode == Idempotent.Mode.CLAIM
+                    ? service
+                    : new InboxKeyStore(service, transaction, beans.getBean(Inboxes.class).open(transaction.manager()));
         }
     }
 

@@ -34,7 +34,7 @@ public final class IdempotentMethods implements BeanPostProcessor, SmartInitiali
     /** The topics that methods claim through the service. */
     public Set<String> claimTopics() {
         return methods.values().stream()
-                .filter(method -> method.mode() == Idempotent.Mode.CLAIM)
+                .filter(method -> method.mode() != Idempotent.Mode.TRANSACTIONAL)
                 .map(IdempotentMethod::topic)
                 .collect(Collectors.toCollection(TreeSet::new));
     }

@@ -42,15 +42,18 @@ final class MethodTransaction {
     }
 
     /** Checks that the method's writes will be in a transaction that the starter opens or joins. */
-    void requireJoinable() {
-        Assert.notNull(manager, "TRANSACTIONAL mode needs one transaction manager; name it in @Transactional");
+    void requireJoinable(Idempotent.Mode mode) {
+        Assert.isTrue(
+                ClassUtils.isPresent("org.springframework.jdbc.datasource.ConnectionHolder", getClass().getClassLoader()),
+                mode + " mode needs spring-boot-starter-jdbc or spring-boot-starter-data-jpa");
+        Assert.notNull(manager, mode + " mode needs one transaction manager; name it in @Transactional");
         if (attribute == null) return;
         int propagation = attribute.getPropagationBehavior();
         Assert.isTrue(
                 propagation == TransactionDefinition.PROPAGATION_REQUIRED
                         || propagation == TransactionDefinition.PROPAGATION_MANDATORY,
-                "TRANSACTIONAL mode needs the propagation REQUIRED or MANDATORY");
-        Assert.isTrue(!attribute.isReadOnly(), "TRANSACTIONAL mode cannot record keys in a read-only transaction");
+                mode + " mode needs the propagation REQUIRED or MANDATORY");
+        Assert.isTrue(!attribute.isReadOnly(), mode + " mode cannot record keys in a read-only transaction");
     }
 
     PlatformTransactionManager manager() {

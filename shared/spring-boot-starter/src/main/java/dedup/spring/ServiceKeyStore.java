@@ -8,9 +8,11 @@ import dedup.client.Item;
 import dedup.client.OpenClaims;
 import dedup.client.Refusal;
 import java.time.Duration;
+import java.time.Instant;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Optional;
+import java.util.function.Supplier;
 
 /** Claims keys through the REST API. */
 final class ServiceKeyStore implements KeyStore {
@@ -44,7 +46,7 @@ final class ServiceKeyStore implements KeyStore {
     }
 
     @Override
-    public Attempt begin(List<Message> messages) {
+    public ClaimAttempt begin(List<Message> messages) {
         ThreadClaims own = new ThreadClaims(topic, group);
         Optional<Verdict> repeated = own.verdict(messages.get(0));
         if (repeated.isPresent()) {
@@ -72,9 +74,17 @@ final class ServiceKeyStore implements KeyStore {
         return new ClaimAttempt(claims, verdicts, own, transaction, reporter);
     }
 
+    List<Optional<Instant>> lastForgotten(List<String> keys) {
+        return call(() -> client.lastForgotten(topic, keys, group));
+    }
+
     private OpenClaims open(List<Message> messages) {
+        return call(() -> client.openClaims(topic, messages.stream().map(this::claim).toList()));
+    }
+
+    private static <T> T call(Supplier<T> request) {
         try {
-            return client.openClaims(topic, messages.stream().map(this::claim).toList());
+            return request.get();
         } catch (DedupException error) {
             throw Verdicts.retryLater(error.problem(), error);
         } catch (RuntimeException error) {

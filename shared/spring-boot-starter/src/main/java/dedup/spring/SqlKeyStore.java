@@ -2,21 +2,12 @@ package dedup.spring;
 
 import dedup.client.StoredResult;
 import dedup.spring.IdempotencyObserver.Outcome;
-import java.sql.Connection;
 import java.sql.SQLException;
-import java.sql.Savepoint;
 import java.util.List;
-import javax.sql.DataSource;
 import org.springframework.jdbc.UncategorizedSQLException;
-import org.springframework.jdbc.datasource.ConnectionHolder;
-import org.springframework.transaction.TransactionStatus;
-import org.springframework.transaction.support.ResourceTransactionManager;
-import org.springframework.transaction.support.TransactionSynchronizationManager;
 
 /** Records keys on the connection of the method's transaction, so that they commit or roll back with its writes. */
 final class SqlKeyStore implements KeyStore {
-    private static final String IN_FAILED_TRANSACTION = "25P02";
-
     private final SqlFunctions functions;
     private final MethodTransaction transaction;
     private final Reporter reporter;
@@ -31,11 +22,11 @@ final class SqlKeyStore implements KeyStore {
 
     @Override
     public Attempt begin(List<Message> messages) {
-        SqlAttempt attempt = new SqlAttempt(transaction.begin());
+        SqlAttempt attempt = new SqlAttempt();
         try {
             attempt.decide(messages);
         } catch (SQLException | RuntimeException error) {
-            attempt.undo(error);
+            attempt.keyTransaction.undo(error);
             return afterError(messages, error);
         }
         routing.noteAccepted();
@@ -43,7 +34,7 @@ final class SqlKeyStore implements KeyStore {
         for (int index = 0; index < verdicts.size() - 1; index++) {
             if (verdicts.get(index).endsSlice()) {
                 // The later keys are already recorded, but their messages must not overtake this one.
-                attempt.undo(new IllegalStateException("an earlier message is undecided"));
+                attempt.keyTransaction.undo(new IllegalStateException("an earlier message is undecided"));
                 return begin(messages.subList(0, index + 1));
             }
         }
@@ -60,7 +51,7 @@ final class SqlKeyStore implements KeyStore {
         Verdict verdict = "DD012".equals(sql.getSQLState())
                 ? routing.unroutable(key, DatabaseErrors.ofFunction(sql))
                 : Verdicts.ofInvalidArgument(key, detail, routing);
-        SqlAttempt empty = new SqlAttempt(transaction.begin());
+        SqlAttempt empty = new SqlAttempt();
         empty.decisions = new SqlFunctions.Decisions(List.of(verdict), null);
         return empty;
     }
@@ -75,58 +66,13 @@ final class SqlKeyStore implements KeyStore {
                 || state.equals("DD011") && error.getMessage().matches("(?s)[^:]*: (key|sent_at|fingerprint)s?\\b.*");
     }
 
-    /** Never borrows from the pool: on another connection, the key would commit without the method's writes. */
-    private Connection transactionConnection() {
-        if (transaction.manager() instanceof ResourceTransactionManager manager
-                && manager.getResourceFactory() instanceof DataSource dataSource
-                && TransactionSynchronizationManager.getResource(dataSource) instanceof ConnectionHolder holder) {
-            return holder.getConnection();
-        }
-        List<Connection> bound = TransactionSynchronizationManager.getResourceMap().values().stream()
-                .filter(ConnectionHolder.class::isInstance)
-                .map(holder -> ((ConnectionHolder) holder).getConnection())
-                .toList();
-        if (bound.size() == 1) return bound.get(0);
-        throw Verdicts.misconfigured(
-                "TRANSACTIONAL mode needs a transaction with exactly one JDBC connection, but "
-                        + transaction.manager().getClass().getSimpleName() + " has " + bound.size(),
-                null);
-    }
-
     private final class SqlAttempt implements Attempt {
-        private final TransactionStatus status;
-        private Connection connection;
-        /** Set in a caller's transaction, which a failed check would otherwise abort. */
-        private Savepoint savepoint;
-
+        private final KeyTransaction keyTransaction = new KeyTransaction(transaction);
         private SqlFunctions.Decisions decisions;
 
-        SqlAttempt(TransactionStatus status) {
-            this.status = status;
-        }
-
         void decide(List<Message> messages) throws SQLException {
-            connection = transactionConnection();
-            if (connection.getAutoCommit()) {
-                throw Verdicts.misconfigured("the transaction's connection is in auto-commit mode", null);
-            }
-            if (!status.isNewTransaction()) savepoint = connection.setSavepoint();
-            decisions = functions.decide(connection, messages);
+            decisions = functions.decide(keyTransaction.connection(), messages);
             if (verdicts().contains(Verdict.RUN)) MethodTransaction.noteKeysHeld();
-        }
-
-        /** Takes back the check, and leaves a caller's transaction usable if possible. */
-        void undo(Exception cause) {
-            try {
-                if (savepoint != null) {
-                    connection.rollback(savepoint);
-                    connection.releaseSavepoint(savepoint);
-                    transaction.manager().commit(status);
-                }
-            } catch (SQLException | RuntimeException error) {
-                cause.addSuppressed(error);
-            }
-            transaction.rollBack(status, cause);
         }
 
         @Override
@@ -138,10 +84,12 @@ final class SqlKeyStore implements KeyStore {
         public void succeed(int count, StoredResult result) {
             boolean aborted = false;
             try {
-                if (decisions.claimToken() != null) functions.complete(connection, decisions.claimToken(), result);
+                if (decisions.claimToken() != null) {
+functions.complete(keyTransaction.connection(), decisions.claimToken(), result);
+}
             } catch (SQLException error) {
                 // The method has caught a database error. Its commit ends as it would without the starter.
-                aborted = IN_FAILED_TRANSACTION.equals(error.getSQLState());
+                aborted = DatabaseErrors.isTransactionAborted(error);
                 if (!aborted) {
                     fail(error);
                     throw new UncategorizedSQLException(
@@ -150,7 +98,7 @@ final class SqlKeyStore implements KeyStore {
             }
             boolean committed = false;
             try {
-                transaction.manager().commit(status);
+                keyTransaction.commit();
                 committed = !aborted;
             } finally {
                 report(committed ? Outcome.PROCESSED : Outcome.FAILED);
@@ -165,13 +113,13 @@ final class SqlKeyStore implements KeyStore {
         /** Rolls back for checked exceptions too. A commit would record the key of a message that is redelivered. */
         @Override
         public void fail(Throwable error) {
-            transaction.rollBack(status, error);
+            keyTransaction.rollBack(error);
             report(Outcome.FAILED);
         }
 
         @Override
         public boolean isRollbackOnly() {
-            return status.isNewTransaction() && status.isRollbackOnly();
+            return keyTransaction.isRollbackOnly();
         }
 
         private void report(Outcome outcome) {

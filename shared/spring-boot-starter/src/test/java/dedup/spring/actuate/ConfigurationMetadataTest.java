@@ -4,6 +4,7 @@ import static org.assertj.core.api.Assertions.assertThat;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.ObjectMapper;
+import dedup.spring.DedupInboxProperties;
 import dedup.spring.DedupProperties;
 import dedup.spring.DedupTokenProperties;
 import dedup.spring.web.DedupHttpProperties;
@@ -36,7 +37,7 @@ class ConfigurationMetadataTest {
         }
 
         List<String> names = new ArrayList<>(List.of("management.health.dedup.enabled"));
-        for (Class<?> type : List.of(DedupProperties.class, DedupTokenProperties.class, DedupHttpProperties.class)) {
+        for (Class<?> type : List.of(DedupProperties.class, DedupTokenProperties.class, DedupInboxProperties.class, DedupHttpProperties.class)) {
             String prefix = type.getAnnotation(ConfigurationProperties.class).value();
             for (Parameter parameter : type.getConstructors()[0].getParameters()) {
                 Name renamed = parameter.getAnnotation(Name.class);

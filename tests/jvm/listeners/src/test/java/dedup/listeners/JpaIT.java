@@ -21,12 +21,14 @@ class JpaIT extends ApplicationTest {
     @Test
     void keysCommitAndRollBackWithEntities() {
         createTopic();
+        InboxDatabase.createInHome();
         Orders orders = startApplication("\\w+", Orders.class).getBean(Orders.class);
 
         assertOnceDespiteAFailedFlush("sql", orders::placeWithSql);
         assertOnceDespiteAFailedFlush("claim", orders::placeWithClaim);
+        assertOnceDespiteAFailedFlush("inbox", orders::placeWithInbox);
 
-        assertThat(rows()).containsExactly("sql", "claim");
+        assertThat(rows()).containsExactly("sql", "claim", "inbox");
     }
 
     private void assertOnceDespiteAFailedFlush(String key, BiFunction<String, String, Long> place) {
@@ -67,6 +69,11 @@ class JpaIT extends ApplicationTest {
         @Idempotent(topic = NAME, key = "#key")
         @Transactional
         public long placeWithClaim(String key, String body) {
+            return persist(body);
+        }
+
+        @Idempotent(topic = NAME, key = "#key", mode = Idempotent.Mode.INBOX)
+        public long placeWithInbox(String key, String body) {
             return persist(body);
         }
 

@@ -18,7 +18,7 @@ import org.springframework.transaction.TransactionDefinition;
 import org.springframework.transaction.interceptor.TransactionAspectSupport;
 import org.springframework.transaction.support.TransactionTemplate;
 
-/** What must hold in both modes for a {@code @Transactional} bean method. */
+/** What must hold in every mode for a {@code @Transactional} bean method. */
 abstract class TransactionContract extends ApplicationTest {
     Accounts accounts;
     Ledger ledger;

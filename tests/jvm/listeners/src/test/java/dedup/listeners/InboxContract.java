@@ -1,0 +1,286 @@
+package dedup.listeners;
+
+import static org.assertj.core.api.Assertions.assertThat;
+import static org.assertj.core.api.Assertions.assertThatThrownBy;
+
+import com.fasterxml.jackson.databind.ObjectMapper;
+import dedup.client.FailedForGoodException;
+import dedup.spring.IdempotencyObserver.Outcome;
+import dedup.spring.Idempotent;
+import dedup.spring.MessageRejectedException;
+import dedup.spring.RetryLaterException;
+import java.net.URI;
+import java.net.http.HttpClient;
+import java.net.http.HttpRequest;
+import java.net.http.HttpResponse;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.UUID;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.atomic.AtomicReference;
+import java.util.stream.IntStream;
+import java.util.stream.Stream;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.parallel.ResourceLock;
+import org.springframework.beans.factory.annotation.Autowired;
+import org.springframework.context.ConfigurableApplicationContext;
+import org.springframework.jdbc.core.JdbcTemplate;
+import org.springframework.transaction.support.TransactionTemplate;
+
+/** What inbox mode guarantees on each database. The shop's scenario adds real crashes. */
+abstract class InboxContract extends ApplicationTest {
+    private static final HttpClient HTTP = HttpClient.newHttpClient();
+
+    final InboxDatabase own;
+    ConfigurableApplicationContext application;
+    Deposits deposits;
+
+    InboxContract(String server) {
+        own = new InboxDatabase(server, name);
+        properties.putAll(own.properties);
+        createTopic();
+    }
+
+    @AfterEach
+    void closeDatabase() {
+        stopApplications();
+        own.close();
+    }
+
+    @Test
+    void aRedeliveryAfterALostCompletionGetsTheStoredValue() {
+        start();
+        String receipt = depositWithoutCompletion("a");
+
+        assertThat(deposits.one("a")).isEqualTo(receipt);
+
+        own.proxy.cut();
+        assertThat(deposits.one("a")).as("from the service alone").isEqualTo(receipt);
+        assertThat(work.attempts).containsExactly("a");
+        assertThat(events.count(Outcome.PROCESSED)).isEqualTo(1);
+        assertThat(events.count(Outcome.DUPLICATE)).isEqualTo(2);
+    }
+
+    @Test
+    void onlyAForgetLetsAKeyRunAgain() {
+        start();
+        String first = depositWithoutCompletion("a");
+        operate("resolve", Map.of("key", "a", "as", "retry"));
+        assertThat(deposits.one("a")).isEqualTo(first);
+
+        operate("forget", Map.of("key", "a"));
+        work.fail("a", 1);
+        assertThatThrownBy(() -> deposits.one("a")).hasMessage("scripted failure");
+        String second = depositWithoutCompletion("a");
+        assertThat(deposits.one("a")).isEqualTo(second).isNotEqualTo(first);
+
+        operate("forget-all", Map.of());
+        deposits.one("a");
+        assertThat(own.effects()).containsExactly("a", "a", "a");
+    }
+
+    @Test
+    void aKeyRunsAgainAfterItsWindowAndInObserveMode() {
+        createTopic(Map.of("window_ms", 1_000, "lease_ms", 1_000));
+        start();
+        String first = deposits.one("a");
+        eventually(() -> assertThat(deposits.one("a")).isNotEqualTo(first));
+
+        createTopic(Map.of("mode", "observe"));
+        assertThat(deposits.one("b")).isNotEqualTo(deposits.one("b"));
+    }
+
+    @Test
+    void aSuccessorWaitsForTheTransactionOfAWorkerThatLostItsLease() {
+        start();
+        AtomicReference<CompletableFuture<String>> successor = new AtomicReference<>();
+        work.during("commits", () -> successor.set(takeOver("commits")));
+        assertThat(deposits.one("commits")).isEqualTo(successor.get().join());
+
+        work.during("fails", () -> {
+            successor.set(takeOver("fails"));
+            Work.crash();
+        });
+        assertThatThrownBy(() -> deposits.one("fails")).hasMessage("scripted failure");
+        successor.get().join();
+
+        assertThat(own.effects()).containsExactly("commits", "fails");
+    }
+
+    @Test
+    void aCallersOlderSnapshotDoesNotHideTheRow() {
+        start();
+        application.getBean(TransactionTemplate.class).executeWithoutResult(status -> {
+            application.getBean(JdbcTemplate.class).queryForList("SELECT key_id FROM dedup_inbox");
+            String receipt = inBackground(() -> depositWithoutCompletion("a")).join();
+
+            assertThat(deposits.one("a")).isEqualTo(receipt);
+        });
+        assertThat(own.effects()).containsExactly("a");
+        assertThat(verdict("a")).isEqualTo("duplicate");
+    }
+
+    @Test
+    void aBatchTakesOneStatementAndComparesKeysExactly() {
+        start();
+        int statements = own.proxy.count("dedup_inbox");
+        work.during("a", () -> operate("force-release", Map.of("key", "a")));
+        deposits.all(List.of("a", "A", "á", "a ", "a"));
+        assertThat(own.proxy.count("dedup_inbox")).isEqualTo(statements + 1);
+
+        operate("forget", Map.of("key", "á"));
+        deposits.all(List.of("new", "a", "A", "á"));
+
+        assertThat(own.effects()).containsExactly("a", "A", "á", "a ", "new", "á");
+        assertThat(Stream.of("new", "a", "á").map(this::verdict)).containsOnly("duplicate");
+    }
+
+    @Test
+    void aPermanentFailureLeavesNoWrites() {
+        start();
+        assertThatThrownBy(() -> deposits.decline("a")).isInstanceOf(MessageRejectedException.class);
+        assertThatThrownBy(() -> deposits.one("a")).isInstanceOf(MessageRejectedException.class);
+        assertThat(own.effects()).isEmpty();
+        assertThat(own.inboxRows()).isZero();
+    }
+
+    @Test
+    void writesAfterARollbackInsideTheMethodAreNotCommitted() {
+        start();
+        JdbcTemplate jdbc = application.getBean(JdbcTemplate.class);
+        work.during("a", () -> {
+            jdbc.execute("ROLLBACK");
+            jdbc.update("INSERT INTO effects (body) VALUES ('without a row')");
+        });
+        assertThatThrownBy(() -> deposits.one("a")).hasMessageContaining("continued after a rollback");
+        assertThat(own.effects()).isEmpty();
+    }
+
+    @Test
+    void expiredRowsArePrunedAndTheServiceStillHasTheirKeys() {
+        start();
+        deposits.one("kept");
+        properties.put("dedup.inbox.retention", "1s");
+        Deposits brief = startApplication(JDBC, Deposits.class).getBean(Deposits.class);
+        brief.all(IntStream.range(0, 520).mapToObj(Integer::toString).toList());
+
+        eventually(() -> assertThat(own.inboxRows()).isEqualTo(1));
+
+        brief.all(List.of("7"));
+        assertThat(own.effects()).hasSize(521);
+    }
+
+    @Test
+    void aTableThatDisappearsUsesOneAttempt() {
+        createTopic(Map.of("max_attempts", 2));
+        start();
+        own.jdbc.execute("DROP TABLE dedup_inbox");
+        for (int call = 0; call < 3; call++) {
+            assertThatThrownBy(() -> deposits.one("a")).isInstanceOf(RetryLaterException.class);
+        }
+
+        own.createInbox();
+        deposits.one("a");
+
+        assertThat(work.attempts).containsExactly("a");
+    }
+
+    @Test
+    void aMissingTableOrPrimaryKeyFailsAtStartup() {
+        assertStartupFails("spring.flyway.locations");
+        own.createInbox();
+        own.jdbc.execute("ALTER TABLE dedup_inbox RENAME TO original");
+        own.jdbc.execute("CREATE TABLE dedup_inbox AS SELECT * FROM original");
+        assertStartupFails("dedup_inbox");
+    }
+
+    @Test
+    void flywayCreatesTheTable() {
+        properties.put("spring.flyway.enabled", true);
+        properties.put("spring.flyway.locations", "classpath:db/migration,classpath:dedup/inbox/{vendor}");
+        startWith("|Flyway");
+        assertThat(depositWithoutCompletion("a")).isEqualTo(deposits.one("a"));
+    }
+
+    @Test
+    @ResourceLock("Liquibase has global state")
+    void liquibaseCreatesTheTable() {
+        properties.put("spring.liquibase.enabled", true);
+        startWith("|Liquibase");
+        assertThat(depositWithoutCompletion("a")).isEqualTo(deposits.one("a"));
+    }
+
+    void assertStartupFails(String message) {
+        assertThatThrownBy(() -> startApplication(JDBC, Deposits.class)).hasMessageContaining(message);
+    }
+
+    void start() {
+        own.createInbox();
+        startWith("");
+    }
+
+    private void startWith(String features) {
+        application = startApplication(JDBC + features, Deposits.class);
+        deposits = application.getBean(Deposits.class);
+        own.createEffects();
+    }
+
+    /** Leaves the same state as a crash between the commit and the completion. */
+    private String depositWithoutCompletion(String key) {
+        work.during(key, () -> operate("force-release", Map.of("key", key)));
+        return deposits.one(key);
+    }
+
+    /** Starts another worker on the key, and returns once it has sent its insert. */
+    private CompletableFuture<String> takeOver(String key) {
+        int inserts = own.proxy.count("INTO dedup_inbox");
+        operate("force-release", Map.of("key", key));
+        CompletableFuture<String> successor = inBackground(() -> deposits.one(key));
+        eventually(() -> assertThat(own.proxy.count("INTO dedup_inbox")).isGreaterThan(inserts));
+        return successor;
+    }
+
+    private void operate(String action, Map<String, Object> fields) {
+        Map<String, Object> body = new HashMap<>(fields);
+        body.put("reason", "test");
+        URI url = URI.create(Servers.variable("DEDUP_URL") + "/v1/topics/" + name + "/records/" + action);
+        HttpRequest request = HttpRequest.newBuilder(url)
+                .header("Content-Type", "application/json")
+                .POST(HttpRequest.BodyPublishers.ofString(new ObjectMapper().valueToTree(body).toString()))
+                .build();
+        // A forget-all is refused while another test's SQL transaction is open in the home.
+        eventually(() -> {
+            HttpResponse<String> response = HTTP.send(request, HttpResponse.BodyHandlers.ofString());
+            assertThat(response.statusCode()).as(response.body()).isEqualTo(200);
+        });
+    }
+
+    /** Without {@code @Transactional}, so the starter opens the transaction. */
+    static class Deposits {
+        @Autowired
+        JdbcTemplate jdbc;
+
+        @Autowired
+        Work work;
+
+        @Idempotent(topic = NAME, key = "#body", mode = Idempotent.Mode.INBOX)
+        public String one(String body) {
+            jdbc.update("INSERT INTO effects (body) VALUES (?)", body);
+            work.process(body);
+            return UUID.randomUUID().toString();
+        }
+
+        @Idempotent(topic = NAME, key = "#bodies", mode = Idempotent.Mode.INBOX, batch = true)
+        public void all(List<String> bodies) {
+            bodies.forEach(this::one);
+        }
+
+        @Idempotent(topic = NAME, key = "#body", mode = Idempotent.Mode.INBOX)
+        public void decline(String body) throws FailedForGoodException {
+            one(body);
+            throw new FailedForGoodException("declined");
+        }
+    }
+}

@@ -1,0 +1,3 @@
+databaseChangeLog:
+  - include:
+      file: dedup/inbox/changelog.xml
