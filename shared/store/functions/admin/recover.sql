@@ -59,7 +59,8 @@ BEGIN
      FROM dedup.find_rows(ARRAY(SELECT f.digest FROM unnest(v_records) f), dedup.live_segments('{}')) l
     WHERE (dedup.is_done(l.meta), l.fence) < (dedup.is_done(v_records[l.n].meta), v_records[l.n].fence);
   PERFORM dedup.restore_rows_v1(NULL, t, r::text)
-     FROM unnest('{claims,results,event_decisions,claim_texts}'::text[]) t, dedup.rows_before(m, v_lines, t) r
+     FROM unnest('{claims,results,event_decisions,claim_texts,forgotten_keys}'::text[]) t,
+          dedup.rows_before(m, v_lines, t) r
     WHERE r <> '[]';
   -- A source keeps them until its targets are complete; see clean_up_move_v1.
   PERFORM dedup.remove_foreign_claims(m, ARRAY(

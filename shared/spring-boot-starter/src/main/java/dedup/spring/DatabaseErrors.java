@@ -3,6 +3,7 @@ package dedup.spring;
 import java.io.IOException;
 import java.sql.SQLException;
 import java.sql.SQLTransientConnectionException;
+import java.util.Map;
 import java.util.Optional;
 import java.util.regex.Pattern;
 import org.springframework.transaction.CannotCreateTransactionException;
@@ -19,8 +20,8 @@ final class DatabaseErrors {
     private static final Pattern MISCONFIGURED = Pattern.compile("28...|3D000|42501");
     /** Serialization failure, deadlock, lock timeout and cancelled statement. */
     private static final Pattern CONTENTION = Pattern.compile("40001|40P01|55P03|57014");
-    /** Some drivers give this error no specific SQLSTATE. */
-    private static final int MYSQL_LOCK_TIMEOUT = 1205;
+    /** Postgres's SQLSTATEs for the MySQL errors that have none of their own: lock timeout and read-only server. */
+    private static final Map<Integer, String> MYSQL_STATES = Map.of(1205, "55P03", 1290, "25006", 1836, "25006");
 
     private DatabaseErrors() {}
 
@@ -55,7 +56,7 @@ final class DatabaseErrors {
     }
 
     private static RetryLaterException ofOwnStatement(Throwable error, String requirement) {
-        if (hasState(error, CONTENTION) || error instanceof SQLException sql && sql.getErrorCode() == MYSQL_LOCK_TIMEOUT) {
+        if (hasState(error, CONTENTION)) {
             return new RetryLaterException(
                     RetryLaterException.Reason.IN_PROGRESS,
                     Verdicts.RETRY_DELAY,
@@ -98,8 +99,12 @@ final class DatabaseErrors {
     private static boolean hasState(Throwable error, Pattern states) {
         return Causes.of(error)
                 .anyMatch(cause -> cause instanceof SQLException sql
-                        && sql.getSQLState() != null
-                        && states.matcher(sql.getSQLState()).matches());
+                        && states.matcher(state(sql)).matches());
+    }
+
+    private static String state(SQLException error) {
+        String state = String.valueOf(error.getSQLState());
+        return state.equals("HY000") ? MYSQL_STATES.getOrDefault(error.getErrorCode(), state) : state;
     }
 
     private static String describe(Throwable error) {

@@ -22,6 +22,7 @@ final class Inbox {
 
     private final TransactionTemplate transactions;
     private final Duration retention;
+    private volatile boolean verified;
     private volatile boolean failed;
 
     Inbox(PlatformTransactionManager manager, Duration retention) {
@@ -35,12 +36,12 @@ final class Inbox {
     }
 
     /** Tries each statement on a random key, because a table with the right columns can still accept a key twice. */
-    void verify() {
+    private void verify() {
         InboxKey key = new InboxKey("", UUID.randomUUID().toString().replace("-", ""), 0, null);
         List<InboxKey> keys = List.of(key);
         boolean unique = inTransaction(true, table -> table.insert(keys, 1, pruneAtMs()) == 1
                 && table.insert(keys, 2, pruneAtMs()) == 0
-                && table.storeResult(key, 1, new StoredResult(null, null)));
+                && table.finish(key, 1, new StoredResult(null, null)));
         if (!unique) throw Verdicts.misconfigured("dedup_inbox needs key_id (16 bytes) as its primary key", null);
         boolean rolledBack = inTransaction(true, table -> {
             boolean absent = table.lock(keys).isEmpty();
@@ -54,11 +55,12 @@ final class Inbox {
         failed = true;
     }
 
-    /** Tries the table after an error, because every claim that is released counts towards {@code max_attempts}. */
-    void verifyAfterFailure() {
+    /** Verifies the table before its first use and after an error. Throws if it cannot be used. */
+    void requireUsable() {
         // Inside a transaction, a second connection could exhaust the pool.
-        if (!failed || MethodTransaction.isActive()) return;
+        if (verified && (!failed || MethodTransaction.isActive())) return;
         verify();
+        verified = true;
         failed = false;
     }
 

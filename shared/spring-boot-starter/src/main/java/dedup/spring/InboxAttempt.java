@@ -82,31 +82,31 @@ final class InboxAttempt implements KeyStore.Attempt {
     /** Also completes the claims of skipped keys, so {@code count} does not apply. */
     @Override
     public void succeed(int count, StoredResult result) {
-        boolean committed;
         try {
-            committed = result == null || positions.isEmpty() || storeResult(result);
+            if (!positions.isEmpty()) finishRows(result);
             transaction.commit();
         } catch (RuntimeException | Error error) {
             fail(error);
             throw error;
         }
-        if (committed) {
-            boolean restored = verdicts.size() == 1 && verdicts.get(0) instanceof Verdict.Skip;
-            claims.succeed(verdicts.size(), restored ? ((Verdict.Skip) verdicts.get(0)).result() : result);
-        } else {
-            claims.fail(new UnexpectedRollbackException("the method caught an error that aborted its transaction"));
-        }
+        claims.succeed(
+                verdicts.size(),
+                verdicts.size() == 1 && verdicts.get(0) instanceof Verdict.Skip skip ? skip.result() : result);
     }
 
-    /** Returns false if Postgres has aborted the transaction. Its commit then ends as it would without the starter. */
-    private boolean storeResult(StoredResult result) {
+    /**
+     * If the method has caught a database error, the commit can succeed without the rows: Postgres rolls it back
+     * silently, and MySQL starts a new transaction after a deadlock. One row stands for all.
+     */
+    private void finishRows(StoredResult result) {
         try {
-            if (table.storeResult(positions.firstKey(), attemptId, result)) return true;
+            if (table.finish(positions.firstKey(), attemptId, result)) return;
         } catch (SQLException error) {
-            if (DatabaseErrors.isTransactionAborted(error)) return false;
-            throw new UncategorizedSQLException("cannot store the result; the writes were rolled back", null, error);
+            if (!DatabaseErrors.isTransactionAborted(error)) {
+                throw new UncategorizedSQLException("cannot record the key; the writes were rolled back", null, error);
+            }
         }
-        throw new UnexpectedRollbackException("the method continued after a rollback, which removed its inbox row");
+        throw new UnexpectedRollbackException("the method continued after a rollback; let database errors propagate");
     }
 
     @Override

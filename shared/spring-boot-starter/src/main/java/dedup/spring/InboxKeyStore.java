@@ -8,6 +8,8 @@ final class InboxKeyStore implements KeyStore {
     private final ServiceKeyStore service;
     private final MethodTransaction transaction;
     private final Inbox inbox;
+    /** Keys that were granted, and released again because their rows could not be inserted or resolved. */
+    private final HeldKeys released = new HeldKeys();
 
     InboxKeyStore(ServiceKeyStore service, MethodTransaction transaction, Inbox inbox) {
         this.service = service;
@@ -17,15 +19,25 @@ final class InboxKeyStore implements KeyStore {
 
     @Override
     public Attempt begin(List<Message> messages) {
-        inbox.verifyAfterFailure();
+        probe(messages);
         ClaimAttempt claims = service.begin(messages);
         if (!claims.verdicts().contains(Verdict.RUN)) return claims;
         try {
             return insert(claims);
         } catch (RuntimeException | Error error) {
+            claims.grants().keySet().forEach(position -> released.add(messages.get(position).key()));
             claims.releaseUnstarted("not started: the key could not be inserted into the inbox table");
             throw error;
         }
+    }
+
+    /** Tries what may have failed before, because every released claim counts towards {@code max_attempts}. */
+    private void probe(List<Message> messages) {
+        inbox.requireUsable();
+        List<String> keys = messages.stream().map(Message::key).filter(released::contains).toList();
+        if (keys.isEmpty()) return;
+        service.lastForgotten(keys);
+        keys.forEach(released::remove);
     }
 
     private Attempt insert(ClaimAttempt claims) {

@@ -77,12 +77,23 @@ final class InboxTable {
         delete(ids(keys), Long.MAX_VALUE);
     }
 
-    /** Returns false if the attempt's row is gone. */
-    boolean storeResult(InboxKey key, long attemptId, StoredResult result) throws SQLException {
-        byte[] json = result.serialize().getBytes(StandardCharsets.UTF_8);
-        if (json.length > RESULT_BYTES_MAX) return true;
-        String sql = "UPDATE dedup_inbox SET result = ? WHERE key_id = ? AND attempt_id = ?";
-        return update(sql, List.of(json, HEX.parseHex(key.id()), attemptId)) == 1;
+    /**
+     * Stores the result if there is one, and returns whether the attempt's row still exists.
+     *
+     * @param result null to store none
+     */
+    boolean finish(InboxKey key, long attemptId, StoredResult result) throws SQLException {
+        byte[] id = HEX.parseHex(key.id());
+        byte[] json = result == null ? null : result.serialize().getBytes(StandardCharsets.UTF_8);
+        if (json != null && json.length <= RESULT_BYTES_MAX) {
+            String sql = "UPDATE dedup_inbox SET result = ? WHERE key_id = ? AND attempt_id = ?";
+            return update(sql, List.of(json, id, attemptId)) == 1;
+        }
+        String sql = "SELECT 1 FROM dedup_inbox WHERE key_id = ? AND attempt_id = ?";
+        try (PreparedStatement statement = connection.prepareStatement(sql);
+                ResultSet found = bind(statement, List.of(id, attemptId)).executeQuery()) {
+            return found.next();
+        }
     }
 
     /** Deletes by primary key, because a range delete in MySQL locks gaps and blocks inserts. Returns the count. */

@@ -6,10 +6,11 @@ import java.util.Map;
 import java.util.concurrent.Executors;
 import java.util.concurrent.ScheduledExecutorService;
 import java.util.concurrent.TimeUnit;
+import org.springframework.context.SmartLifecycle;
 import org.springframework.transaction.PlatformTransactionManager;
 
 /** Keeps one {@link Inbox} per transaction manager, and prunes them on a background thread. */
-final class Inboxes implements AutoCloseable {
+final class Inboxes implements SmartLifecycle, AutoCloseable {
     private static final long PRUNE_INTERVAL_MS_MAX = 60_000;
 
     private final Duration retention;
@@ -19,20 +20,42 @@ final class Inboxes implements AutoCloseable {
         thread.setDaemon(true);
         return thread;
     });
+    private volatile boolean running;
 
     Inboxes(Duration retention) {
         this.retention = retention;
     }
 
-    /** Throws if the table cannot be used. */
     synchronized Inbox open(PlatformTransactionManager manager) {
         return inboxes.computeIfAbsent(manager, unused -> {
             Inbox inbox = new Inbox(manager, retention);
-            inbox.verify();
             long intervalMs = Math.min(retention.toMillis(), PRUNE_INTERVAL_MS_MAX);
             pruner.scheduleWithFixedDelay(inbox::prune, intervalMs, intervalMs, TimeUnit.MILLISECONDS);
             return inbox;
         });
+    }
+
+    /** Fails the startup if a table cannot be used. A lazy bean's table is verified at its first call instead. */
+    @Override
+    public synchronized void start() {
+        inboxes.values().forEach(Inbox::requireUsable);
+        running = true;
+    }
+
+    /** Before any listener container or web server. */
+    @Override
+    public int getPhase() {
+        return Integer.MIN_VALUE;
+    }
+
+    @Override
+    public void stop() {
+        running = false;
+    }
+
+    @Override
+    public boolean isRunning() {
+        return running;
     }
 
     @Override

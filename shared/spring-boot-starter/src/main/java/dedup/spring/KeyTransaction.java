@@ -1,5 +1,6 @@
 package dedup.spring;
 
+import java.lang.reflect.Method;
 import java.sql.Connection;
 import java.sql.SQLException;
 import java.sql.Savepoint;
@@ -8,8 +9,8 @@ import javax.sql.DataSource;
 import org.springframework.jdbc.datasource.ConnectionHolder;
 import org.springframework.transaction.PlatformTransactionManager;
 import org.springframework.transaction.TransactionStatus;
-import org.springframework.transaction.support.ResourceTransactionManager;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
+import org.springframework.util.ReflectionUtils;
 
 /** The transaction that the starter opens or joins, so that keys commit or roll back with the method's writes. */
 final class KeyTransaction {
@@ -26,8 +27,10 @@ final class KeyTransaction {
 
     /** Never borrows from the pool: on another connection, the key would commit without the method's writes. */
     static Connection boundConnection(PlatformTransactionManager manager) {
-        if (manager instanceof ResourceTransactionManager resourceManager
-                && resourceManager.getResourceFactory() instanceof DataSource dataSource
+        // The managers for JDBC, JPA and Hibernate all have this getter, but no interface declares it.
+        Method getter = ReflectionUtils.findMethod(manager.getClass(), "getDataSource");
+        if (getter != null && getter.trySetAccessible()
+                && ReflectionUtils.invokeMethod(getter, manager) instanceof DataSource dataSource
                 && TransactionSynchronizationManager.getResource(dataSource) instanceof ConnectionHolder holder) {
             return holder.getConnection();
         }
@@ -56,26 +59,36 @@ final class KeyTransaction {
     /** Takes back the starter's statements, and leaves a caller's transaction usable if possible. */
     void undo(Throwable cause) {
         try {
-            if (savepoint != null) {
-                connection.rollback(savepoint);
-                connection.releaseSavepoint(savepoint);
-                commit();
-            }
-        } catch (SQLException | RuntimeException error) {
+            if (rollBackToSavepoint(cause)) commit();
+        } catch (RuntimeException error) {
             cause.addSuppressed(error);
         }
-        rollBack(cause);
+        transaction.rollBack(status, cause);
     }
 
     void commit() {
         transaction.manager().commit(status);
     }
 
+    /** A caller may retry in its failed transaction, where the keys must not look like duplicates. */
     void rollBack(Throwable cause) {
+        if (!status.isCompleted()) rollBackToSavepoint(cause);
         transaction.rollBack(status, cause);
     }
 
     boolean isRollbackOnly() {
         return status.isNewTransaction() && status.isRollbackOnly();
+    }
+
+    private boolean rollBackToSavepoint(Throwable cause) {
+        if (savepoint == null) return false;
+        try {
+            connection.rollback(savepoint);
+            connection.releaseSavepoint(savepoint);
+            return true;
+        } catch (SQLException error) {
+            cause.addSuppressed(error);
+            return false;
+        }
     }
 }

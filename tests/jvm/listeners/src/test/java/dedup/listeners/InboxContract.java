@@ -123,12 +123,12 @@ abstract class InboxContract extends ApplicationTest {
     }
 
     @Test
-    void aBatchTakesOneStatementAndComparesKeysExactly() {
+    void aBatchTakesOneInsertAndComparesKeysExactly() {
         start();
-        int statements = own.proxy.count("dedup_inbox");
+        int statements = own.proxy.count("INTO dedup_inbox");
         work.during("a", () -> operate("force-release", Map.of("key", "a")));
         deposits.all(List.of("a", "A", "á", "a ", "a"));
-        assertThat(own.proxy.count("dedup_inbox")).isEqualTo(statements + 1);
+        assertThat(own.proxy.count("INTO dedup_inbox")).isEqualTo(statements + 1);
 
         operate("forget", Map.of("key", "á"));
         deposits.all(List.of("new", "a", "A", "á"));
@@ -154,7 +154,7 @@ abstract class InboxContract extends ApplicationTest {
             jdbc.execute("ROLLBACK");
             jdbc.update("INSERT INTO effects (body) VALUES ('without a row')");
         });
-        assertThatThrownBy(() -> deposits.one("a")).hasMessageContaining("continued after a rollback");
+        assertThatThrownBy(() -> deposits.all(List.of("a"))).hasMessageContaining("continued after a rollback");
         assertThat(own.effects()).isEmpty();
     }
 
@@ -197,6 +197,30 @@ abstract class InboxContract extends ApplicationTest {
     }
 
     @Test
+    void aLazyBeanWaitsForItsTable() {
+        properties.put("spring.main.lazy-initialization", true);
+        startWith("");
+        assertThatThrownBy(() -> deposits.one("a")).isInstanceOf(RetryLaterException.class);
+
+        own.createInbox();
+        deposits.one("a");
+
+        assertThat(own.effects()).containsExactly("a");
+    }
+
+    @Test
+    void aRetryInAFailedTransactionIsNoDuplicate() {
+        start();
+        work.fail("a", 2);
+        application.getBean(TransactionTemplate.class).executeWithoutResult(status -> {
+            for (int call = 0; call < 2; call++) {
+                assertThatThrownBy(() -> deposits.all(List.of("a"))).hasMessage("scripted failure");
+            }
+            status.setRollbackOnly();
+        });
+    }
+
+    @Test
     void flywayCreatesTheTable() {
         properties.put("spring.flyway.enabled", true);
         properties.put("spring.flyway.locations", "classpath:db/migration,classpath:dedup/inbox/{vendor}");
@@ -213,7 +237,7 @@ abstract class InboxContract extends ApplicationTest {
     }
 
     void assertStartupFails(String message) {
-        assertThatThrownBy(() -> startApplication(JDBC, Deposits.class)).hasMessageContaining(message);
+        assertThatThrownBy(() -> startApplication(JDBC, Deposits.class)).hasStackTraceContaining(message);
     }
 
     void start() {

@@ -1,8 +1,10 @@
 package dedup.listeners;
 
 import static org.assertj.core.api.Assertions.assertThat;
+import static org.assertj.core.api.Assertions.assertThatThrownBy;
 import static org.assertj.core.api.Assertions.catchThrowable;
 
+import java.util.List;
 import org.junit.jupiter.api.Test;
 import org.springframework.jdbc.core.JdbcTemplate;
 
@@ -16,7 +18,7 @@ class InboxPostgresIT extends InboxContract {
         start();
         work.during("a", () -> catchThrowable(() -> application.getBean(JdbcTemplate.class).execute("SELECT 1 / 0")));
 
-        deposits.one("a");
+        assertThatThrownBy(() -> deposits.all(List.of("a"))).hasMessageContaining("continued after a rollback");
 
         assertThat(own.effects()).isEmpty();
         assertThat(verdict("a")).isEqualTo("first");
