@@ -127,8 +127,7 @@ final class IdempotentCall {
     private KeyStore.Attempt begin(List<Batch.Entry> slice) {
         method.transaction.probeAfterOutage();
         if (!slice.get(0).hasKey()) {
-            return new KeylessAttempt(
-                    slice.size(), method.mode() != Idempotent.Mode.CLAIM ? method.transaction : null);
+            return new KeylessAttempt(slice.size(), method.mode() != Idempotent.Mode.CLAIM ? method.transaction : null);
         }
         long startNs = System.nanoTime();
         try {

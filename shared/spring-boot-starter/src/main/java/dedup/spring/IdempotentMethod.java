@@ -66,7 +66,8 @@ final class IdempotentMethod {
             var service = new ServiceKeyStore(client, topic, group, lease, transaction, reporter, heldKeys, routing);
             store = mode == Idempotent.Mode.CLAIM
                     ? service
-                    : new InboxKeyStore(service, transaction, beans.getBean(Inboxes.class).open(transaction.manager()));
+                    : new InboxKeyStore(
+                            service, transaction, beans.getBean(Inboxes.class).open(transaction.manager()));
         }
     }
 

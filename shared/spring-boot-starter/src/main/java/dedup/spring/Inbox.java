@@ -39,9 +39,11 @@ final class Inbox {
     private void verify() {
         InboxKey key = new InboxKey("", UUID.randomUUID().toString().replace("-", ""), 0, null);
         List<InboxKey> keys = List.of(key);
-        boolean unique = inTransaction(true, table -> table.insert(keys, 1, pruneAtMs()) == 1
-                && table.insert(keys, 2, pruneAtMs()) == 0
-                && table.finish(key, 1, new StoredResult(null, null)));
+        boolean unique = inTransaction(
+                true,
+                table -> table.insert(keys, 1, pruneAtMs()) == 1
+                        && table.insert(keys, 2, pruneAtMs()) == 0
+                        && table.finish(key, 1, new StoredResult(null, null)));
         if (!unique) throw Verdicts.misconfigured("dedup_inbox needs key_id (16 bytes) as its primary key", null);
         boolean rolledBack = inTransaction(true, table -> {
             boolean absent = table.lock(keys).isEmpty();
@@ -80,7 +82,8 @@ final class Inbox {
         return transactions.execute(status -> {
             if (rollBack) status.setRollbackOnly();
             try {
-                return statements.run(new InboxTable(KeyTransaction.boundConnection(transactions.getTransactionManager())));
+                return statements.run(
+                        new InboxTable(KeyTransaction.boundConnection(transactions.getTransactionManager())));
             } catch (SQLException error) {
                 throw DatabaseErrors.ofInbox(error);
             }

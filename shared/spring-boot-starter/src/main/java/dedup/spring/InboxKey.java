@@ -18,6 +18,8 @@ record InboxKey(String key, String id, long grantedAtMs, Long expiresAtMs) {
     }
 
     private static Long timeMs(Grant grant, String field) {
-        return grant.raw().get(field) instanceof String time ? Instant.parse(time).toEpochMilli() : null;
+        return grant.raw().get(field) instanceof String time
+                ? Instant.parse(time).toEpochMilli()
+                : null;
     }
 }

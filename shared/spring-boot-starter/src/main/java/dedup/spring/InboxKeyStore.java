@@ -25,7 +25,9 @@ final class InboxKeyStore implements KeyStore {
         try {
             return insert(claims);
         } catch (RuntimeException | Error error) {
-            claims.grants().keySet().forEach(position -> released.add(messages.get(position).key()));
+            claims.grants()
+                    .keySet()
+                    .forEach(position -> released.add(messages.get(position).key()));
             claims.releaseUnstarted("not started: the key could not be inserted into the inbox table");
             throw error;
         }
@@ -34,7 +36,8 @@ final class InboxKeyStore implements KeyStore {
     /** Tries what may have failed before, because every released claim counts towards {@code max_attempts}. */
     private void probe(List<Message> messages) {
         inbox.requireUsable();
-        List<String> keys = messages.stream().map(Message::key).filter(released::contains).toList();
+        List<String> keys =
+                messages.stream().map(Message::key).filter(released::contains).toList();
         if (keys.isEmpty()) return;
         service.lastForgotten(keys);
         keys.forEach(released::remove);

@@ -15,7 +15,8 @@ import java.util.Map;
 
 /** The statements on {@code dedup_inbox}, for one connection. */
 final class InboxTable {
-    private static final String INTO = "INTO dedup_inbox (key_id, granted_at_ms, expires_at_ms, attempt_id, prune_at_ms)";
+    private static final String INTO =
+            "INTO dedup_inbox (key_id, granted_at_ms, expires_at_ms, attempt_id, prune_at_ms)";
     private static final int RESULT_BYTES_MAX = 1 << 20;
     private static final HexFormat HEX = HexFormat.of();
 
@@ -42,14 +43,19 @@ final class InboxTable {
                     "INSERT " + INTO + " SELECT unnest(?), unnest(?), unnest(?), ?, ? ON CONFLICT (key_id) DO NOTHING",
                     List.of(
                             connection.createArrayOf("bytea", ids(keys).toArray(byte[][]::new)),
-                            connection.createArrayOf("int8", keys.stream().map(InboxKey::grantedAtMs).toArray(Long[]::new)),
-                            connection.createArrayOf("int8", keys.stream().map(InboxKey::expiresAtMs).toArray(Long[]::new)),
+                            connection.createArrayOf(
+                                    "int8",
+                                    keys.stream().map(InboxKey::grantedAtMs).toArray(Long[]::new)),
+                            connection.createArrayOf(
+                                    "int8",
+                                    keys.stream().map(InboxKey::expiresAtMs).toArray(Long[]::new)),
                             attemptId,
                             pruneAtMs));
         }
         List<Object> values = new ArrayList<>();
         for (InboxKey key : keys) {
-            Collections.addAll(values, HEX.parseHex(key.id()), key.grantedAtMs(), key.expiresAtMs(), attemptId, pruneAtMs);
+            Collections.addAll(
+                    values, HEX.parseHex(key.id()), key.grantedAtMs(), key.expiresAtMs(), attemptId, pruneAtMs);
         }
         // Not ON DUPLICATE KEY UPDATE, whose count includes existing rows with the drivers' default settings.
         return update("INSERT IGNORE " + INTO + " VALUES " + repeat("(?,?,?,?,?)", keys.size()), values);
@@ -67,7 +73,11 @@ final class InboxTable {
             while (found.next()) {
                 rows.put(
                         HEX.formatHex(found.getBytes(1)),
-                        new InboxRow(found.getLong(2), found.getLong(3), found.getObject(4, Long.class), decode(found.getBytes(5))));
+                        new InboxRow(
+                                found.getLong(2),
+                                found.getLong(3),
+                                found.getObject(4, Long.class),
+                                decode(found.getBytes(5))));
             }
         }
         return rows;
@@ -112,7 +122,8 @@ final class InboxTable {
         if (ids.isEmpty()) return;
         List<Object> values = new ArrayList<>(ids);
         values.add(prunedBeforeMs);
-        String head = postgres ? "DELETE FROM dedup_inbox" : "DELETE dedup_inbox FROM dedup_inbox FORCE INDEX (PRIMARY)";
+        String head =
+                postgres ? "DELETE FROM dedup_inbox" : "DELETE dedup_inbox FROM dedup_inbox FORCE INDEX (PRIMARY)";
         update(head + " WHERE key_id IN (" + repeat("?", ids.size()) + ") AND prune_at_ms < ?", values);
     }
 

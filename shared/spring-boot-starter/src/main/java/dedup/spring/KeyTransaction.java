@@ -29,7 +29,8 @@ final class KeyTransaction {
     static Connection boundConnection(PlatformTransactionManager manager) {
         // The managers for JDBC, JPA and Hibernate all have this getter, but no interface declares it.
         Method getter = ReflectionUtils.findMethod(manager.getClass(), "getDataSource");
-        if (getter != null && getter.trySetAccessible()
+        if (getter != null
+                && getter.trySetAccessible()
                 && ReflectionUtils.invokeMethod(getter, manager) instanceof DataSource dataSource
                 && TransactionSynchronizationManager.getResource(dataSource) instanceof ConnectionHolder holder) {
             return holder.getConnection();

@@ -44,7 +44,9 @@ final class MethodTransaction {
     /** Checks that the method's writes will be in a transaction that the starter opens or joins. */
     void requireJoinable(Idempotent.Mode mode) {
         Assert.isTrue(
-                ClassUtils.isPresent("org.springframework.jdbc.datasource.ConnectionHolder", getClass().getClassLoader()),
+                ClassUtils.isPresent(
+                        "org.springframework.jdbc.datasource.ConnectionHolder",
+                        getClass().getClassLoader()),
                 mode + " mode needs spring-boot-starter-jdbc or spring-boot-starter-data-jpa");
         Assert.notNull(manager, mode + " mode needs one transaction manager; name it in @Transactional");
         if (attribute == null) return;

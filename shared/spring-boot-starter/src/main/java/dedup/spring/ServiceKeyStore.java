@@ -79,7 +79,8 @@ final class ServiceKeyStore implements KeyStore {
     }
 
     private OpenClaims open(List<Message> messages) {
-        return call(() -> client.openClaims(topic, messages.stream().map(this::claim).toList()));
+        return call(() ->
+                client.openClaims(topic, messages.stream().map(this::claim).toList()));
     }
 
     private static <T> T call(Supplier<T> request) {

@@ -85,8 +85,8 @@ final class SqlKeyStore implements KeyStore {
             boolean aborted = false;
             try {
                 if (decisions.claimToken() != null) {
-functions.complete(keyTransaction.connection(), decisions.claimToken(), result);
-}
+                    functions.complete(keyTransaction.connection(), decisions.claimToken(), result);
+                }
             } catch (SQLException error) {
                 // The method has caught a database error. Its commit ends as it would without the starter.
                 aborted = DatabaseErrors.isTransactionAborted(error);

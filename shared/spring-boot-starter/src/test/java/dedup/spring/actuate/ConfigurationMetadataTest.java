@@ -37,7 +37,11 @@ class ConfigurationMetadataTest {
         }
 
         List<String> names = new ArrayList<>(List.of("management.health.dedup.enabled"));
-        for (Class<?> type : List.of(DedupProperties.class, DedupTokenProperties.class, DedupInboxProperties.class, DedupHttpProperties.class)) {
+        for (Class<?> type : List.of(
+                DedupProperties.class,
+                DedupTokenProperties.class,
+                DedupInboxProperties.class,
+                DedupHttpProperties.class)) {
             String prefix = type.getAnnotation(ConfigurationProperties.class).value();
             for (Parameter parameter : type.getConstructors()[0].getParameters()) {
                 Name renamed = parameter.getAnnotation(Name.class);

@@ -272,7 +272,8 @@ abstract class InboxContract extends ApplicationTest {
         URI url = URI.create(Servers.variable("DEDUP_URL") + "/v1/topics/" + name + "/records/" + action);
         HttpRequest request = HttpRequest.newBuilder(url)
                 .header("Content-Type", "application/json")
-                .POST(HttpRequest.BodyPublishers.ofString(new ObjectMapper().valueToTree(body).toString()))
+                .POST(HttpRequest.BodyPublishers.ofString(
+                        new ObjectMapper().valueToTree(body).toString()))
                 .build();
         // A forget-all is refused while another test's SQL transaction is open in the home.
         eventually(() -> {

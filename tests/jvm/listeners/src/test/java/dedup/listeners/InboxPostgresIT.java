@@ -16,7 +16,10 @@ class InboxPostgresIT extends InboxContract {
     @Test
     void aCaughtErrorThatAbortsTheTransactionFreesTheKey() {
         start();
-        work.during("a", () -> catchThrowable(() -> application.getBean(JdbcTemplate.class).execute("SELECT 1 / 0")));
+        work.during(
+                "a",
+                () -> catchThrowable(
+                        () -> application.getBean(JdbcTemplate.class).execute("SELECT 1 / 0")));
 
         assertThatThrownBy(() -> deposits.all(List.of("a"))).hasMessageContaining("continued after a rollback");
 
