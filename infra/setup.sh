@@ -70,12 +70,7 @@ check() {
             check test venv maven rabbitmq
             has nats-server || need nats-server
             ;;
-        jvm)
-            check test venv maven rabbitmq
-            has mariadbd || need mariadb-server-core
-            # mariadb-install-db calls it.
-            has my_print_defaults || need mariadb-client-core
-            ;;
+        jvm) check test venv maven rabbitmq ;;
         packaging)
             check test venv
             has git || need git

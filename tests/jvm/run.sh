@@ -20,7 +20,12 @@ lint() (
     quietly 300 "$venv/bin/mypy" --cache-dir "$venv/../mypy" servers differential shop relay recipe
 )
 
-on_servers() { within 3300 "$python" -m servers kafka rocketmq rabbitmq dedup -- "$@"; }
+require_mysql() { mysql_install || skip_suite 'MySQL could not be installed'; }
+
+on_servers() {
+    require_mysql
+    within 3300 "$python" -m servers kafka rocketmq rabbitmq dedup mysql postgres -- "$@"
+}
 
 # The main build covers only Spring Boot 3.
 test_differential() {
@@ -36,7 +41,8 @@ run_part() {
     starter) on_servers sh tests/jvm/starter.sh "$@" ;;
     differential) test_differential "$@" ;;
     spring) on_servers sh -ec "BOOT_VERSIONS=4 sh tests/jvm/starter.sh; '$python' -m differential --boot 3" ;;
-    shop | relay | recipe | shop.bench | relay.bench) within 3300 "$python" -m "$part" "$@" ;;
+    shop) require_mysql && within 3300 "$python" -m "$part" "$@" ;;
+    relay | recipe | shop.bench | relay.bench) within 3300 "$python" -m "$part" "$@" ;;
     speed) run_part shop.bench && run_part relay.bench ;;
     *) fail "unknown part '$part'; the parts are listed at the top of $0" ;;
     esac

@@ -171,3 +171,12 @@ conda_install() (
     fi
     echo "$prefix/bin"
 )
+
+# mysql_install: exports MYSQLD, the path of a MySQL server. Installs one unless MYSQLD is already set.
+mysql_install() {
+    if [ -z "${MYSQLD:-}" ]; then
+        mysql_bin=$(conda_install mysql mysql-server=9.6.0) || return
+        MYSQLD=$mysql_bin/mysqld
+    fi
+    export MYSQLD
+}

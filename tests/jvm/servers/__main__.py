@@ -7,7 +7,7 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
-from . import Dedup, Kafka, MySql, RocketMq, rabbitmq
+from . import AppPostgres, Dedup, Kafka, MySql, RocketMq, rabbitmq
 
 
 def start_dedup(stack: ExitStack) -> dict[str, str]:
@@ -21,12 +21,11 @@ def start_dedup(stack: ExitStack) -> dict[str, str]:
     }
 
 
-def start_mysql(stack: ExitStack) -> dict[str, str]:
-    mysql = stack.enter_context(MySql())
+def database_variables(prefix: str, server: MySql | AppPostgres) -> dict[str, str]:
     return {
-        "MYSQL_JDBC_URL": mysql.jdbc_url,
-        "MYSQL_USER": mysql.user,
-        "MYSQL_PASSWORD": mysql.password,
+        f"{prefix}_JDBC_URL": server.jdbc_url,
+        f"{prefix}_USER": server.user,
+        f"{prefix}_PASSWORD": server.password,
     }
 
 
@@ -35,7 +34,8 @@ SERVERS: dict[str, Callable[[ExitStack], dict[str, str]]] = {
     "rocketmq": lambda stack: {"ROCKETMQ_NAME_SERVER": stack.enter_context(RocketMq()).address},
     "rabbitmq": lambda stack: {"RABBITMQ_URL": stack.enter_context(rabbitmq())},
     "dedup": start_dedup,
-    "mysql": start_mysql,
+    "mysql": lambda stack: database_variables("MYSQL", stack.enter_context(MySql())),
+    "postgres": lambda stack: database_variables("POSTGRES", stack.enter_context(AppPostgres())),
 }
 
 

@@ -1,13 +1,13 @@
-"""A MySQL-compatible server: MariaDB, or the `mysqld` that the variable MYSQLD names."""
+"""The MySQL server that MYSQLD names. `mysql_install` in tests/support/lib.sh sets it."""
 
 import os
 import secrets
+import shutil
 import socket
-import subprocess
 from contextlib import ExitStack
 
 from .host import free_port
-from .process import Process, find_program
+from .process import Process
 from .server import Server
 
 
@@ -17,30 +17,27 @@ class MySql(Server):
     database = "app"
     user = "app"
 
-    def __init__(self) -> None:
+    def __init__(self, cache_mb: int = 64) -> None:
+        self._cache_mb = cache_mb
         self.port = free_port()
         self.password = secrets.token_hex(16)
         self.jdbc_url = f"jdbc:mysql://127.0.0.1:{self.port}/{self.database}"
 
     def _prepare(self, cleanup: ExitStack) -> Process:
-        mysqld = find_program(os.environ.get("MYSQLD", "mariadbd"))
-        version = subprocess.check_output([mysqld, "--version"], text=True, timeout=60)
+        mysqld = shutil.which(os.environ.get("MYSQLD", ""))
+        if not mysqld:
+            raise FileNotFoundError("set MYSQLD to MySQL's mysqld, or use tests/jvm/run.sh")
         common = [
             "--no-defaults",
             f"--datadir={self.directory}/data",
             f"--tmpdir={self.directory}",
-            "--innodb-buffer-pool-size=64M",
+            f"--innodb-buffer-pool-size={self._cache_mb}M",
+            "--skip-log-bin",
         ]
         if os.getuid() == 0:
             # Switching users would clear the parent-death signal.
             common.append("--user=root")
-        if "MariaDB" in version:
-            common.append("--innodb-log-file-size=16M")
-            install = [find_program("mariadb-install-db"), *common, "--skip-test-db", "--force"]
-        else:
-            common += ["--mysqlx=OFF", "--skip-log-bin"]
-            install = [mysqld, *common, "--initialize"]
-        Process(install, self.directory / "install.log").run()
+        Process([mysqld, *common, "--initialize"], self.directory / "install.log").run()
 
         account = f"'{self.user}'@'127.0.0.1'"
         init = self.directory / "init.sql"
@@ -54,6 +51,7 @@ class MySql(Server):
             f"--port={self.port}",
             f"--socket={self.directory}/mysql.sock",
             f"--init-file={init}",
+            "--loose-mysqlx=OFF",
             "--skip-name-resolve",
             "--performance-schema=OFF",
         ]

@@ -1,4 +1,4 @@
-"""A Postgres server."""
+"""Postgres servers."""
 
 import os
 import secrets
@@ -23,7 +23,8 @@ SETTINGS = {
 class Postgres(Server):
     """The superuser is `postgres`, with `password`."""
 
-    def __init__(self) -> None:
+    def __init__(self, cache_mb: int = 128) -> None:
+        self._settings = SETTINGS | {"shared_buffers": f"{cache_mb}MB"}
         self.port = free_port()
         self.password = secrets.token_hex(16)
 
@@ -57,7 +58,7 @@ class Postgres(Server):
         initdb = [_program("initdb"), f"--pgdata={data}", f"--pwfile={password}", "--no-sync"]
         initdb += ["--username=postgres", "--auth=scram-sha-256", "--encoding=UTF8", "--locale=C"]
         Process(initdb, self.directory / "initdb.log", unprivileged=True).run()
-        settings = [f"--{name}={value}" for name, value in SETTINGS.items()]
+        settings = [f"--{name}={value}" for name, value in self._settings.items()]
         return Process(
             [_program("postgres"), "-D", data, "-p", str(self.port), *settings],
             self.directory / "postgres.log",
@@ -69,6 +70,28 @@ class Postgres(Server):
     def _is_ready(self) -> bool:
         command = [_program("pg_isready"), "--quiet", "--dbname", self.dsn("postgres")]
         return subprocess.run(command, timeout=60).returncode == 0
+
+
+class AppPostgres(Postgres):
+    """An application's own server, without dedup. `user` owns `database` and can create others."""
+
+    database = "app"
+    user = "app"
+    _has_user = False
+
+    @property
+    def jdbc_url(self) -> str:
+        return f"jdbc:postgresql://127.0.0.1:{self.port}/{self.database}"
+
+    def start(self) -> None:
+        super().start()
+        if not self._has_user:
+            self.execute(
+                "postgres",
+                f"CREATE ROLE {self.user} LOGIN CREATEDB PASSWORD '{self.password}'",
+                f"CREATE DATABASE {self.database} OWNER {self.user}",
+            )
+            self._has_user = True
 
 
 def _program(name: str) -> str:
