@@ -66,6 +66,18 @@ final class Inbox {
         failed = false;
     }
 
+    /** Tolerates an outage, after which the first call verifies the table. */
+    void verifyAtStartup() {
+        try {
+            requireUsable();
+        } catch (RuntimeException error) {
+            RetryLaterException outage = DatabaseErrors.retryLater(error)
+                    .filter(hold -> hold.reason() == RetryLaterException.Reason.UNAVAILABLE)
+                    .orElseThrow(() -> error);
+            LOG.warn("Cannot verify dedup_inbox yet: " + outage.getMessage());
+        }
+    }
+
     /** Deletes all rows past their retention, in short transactions. */
     void prune() {
         try {

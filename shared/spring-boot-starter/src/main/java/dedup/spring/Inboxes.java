@@ -38,7 +38,7 @@ final class Inboxes implements SmartLifecycle, AutoCloseable {
     /** Fails the startup if a table cannot be used. A lazy bean's table is verified at its first call instead. */
     @Override
     public synchronized void start() {
-        inboxes.values().forEach(Inbox::requireUsable);
+        inboxes.values().forEach(Inbox::verifyAtStartup);
         running = true;
     }
 

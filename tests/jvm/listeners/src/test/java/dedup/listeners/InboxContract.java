@@ -197,10 +197,12 @@ abstract class InboxContract extends ApplicationTest {
     }
 
     @Test
-    void aLazyBeanWaitsForItsTable() {
-        properties.put("spring.main.lazy-initialization", true);
+    void afterAnOutageAtStartupTheFirstCallChecksTheTable() {
+        own.proxy.cut();
         startWith("");
-        assertThatThrownBy(() -> deposits.one("a")).isInstanceOf(RetryLaterException.class);
+        own.proxy.restore();
+        assertThatThrownBy(() -> deposits.one("a")).hasMessageContaining("spring.flyway.locations");
+        assertThat(service.count("/claims")).isZero();
 
         own.createInbox();
         deposits.one("a");
