@@ -34,6 +34,7 @@ final class Attempts {
     private final long ends;
     private final Deque<Integer> untried;
     private int rounds;
+    private boolean ifAbsent;
     /** A known outcome must reach the service even if the thread is asked to stop. */
     private boolean uninterruptible;
     /** Whether an attempt may have been applied without anybody having been told. */
@@ -50,6 +51,12 @@ final class Attempts {
         this.timeoutMs = Math.min(settings.timeout.toMillis(), deadline.toMillis() / 2) + wait.toMillis();
         this.ends = System.nanoTime() + deadline.plus(wait).toNanos();
         this.untried = new ArrayDeque<>(settings.order());
+    }
+
+    /** Makes the call fail with 412 if its resource exists. */
+    Attempts ifAbsent() {
+        ifAbsent = true;
+        return this;
     }
 
     /** The JSON of a success. */
@@ -132,6 +139,7 @@ final class Attempts {
             .header("dedup-deadline-ms", String.valueOf(Math.max(ms * 9 / 10, 1)))
             .method(method, body.isEmpty() ? HttpRequest.BodyPublishers.noBody() : HttpRequest.BodyPublishers.ofString(body));
         if (token != null) request.header("authorization", "Bearer " + token);
+        if (ifAbsent) request.header("if-match", "0");
         String trace = settings.traceparent.get();
         if (trace != null) request.header("traceparent", trace);
 

@@ -193,6 +193,17 @@ public final class DedupClient {
         return new Attempts(settings).ask("PUT", path(topic, ""), new LinkedHashMap<>(policy));
     }
 
+    /** Creates a topic, and never changes one. Returns false if it exists, which includes a retry after a lost response. */
+    public boolean createTopic(String topic, Map<String, Object> policy) {
+        try {
+            new Attempts(settings).ifAbsent().ask("PUT", path(topic, ""), new LinkedHashMap<>(policy));
+            return true;
+        } catch (DedupException error) {
+            if (error.problem().status() == 412) return false;
+            throw error;
+        }
+    }
+
     /**
      * Idempotency keys to hand out, of a topic that takes only such.
      *

@@ -2,6 +2,8 @@ package dedup.client;
 
 import java.lang.System.Logger.Level;
 import java.time.Duration;
+import java.util.ArrayList;
+import java.util.Collection;
 import java.util.List;
 import java.util.NavigableMap;
 import java.util.concurrent.Callable;
@@ -84,11 +86,20 @@ public final class OpenClaims implements AutoCloseable {
      * @param note shown to the next attempt, or null
      */
     public void releaseFrom(int index, String note) {
-        NavigableMap<Integer, Grant> tail = grants.tailMap(index, true);
-        List<End.Release> releases = tail.values().stream()
-                .map(grant -> new End.Release(grant.claimToken(), note))
-                .toList();
-        tail.clear();
+        release(grants.tailMap(index, true).keySet(), note);
+    }
+
+    /**
+     * Releases the open claims at these indexes of the request.
+     *
+     * @param note shown to the next attempt, or null
+     */
+    public void release(Collection<Integer> indexes, String note) {
+        List<End.Release> releases = new ArrayList<>();
+        for (int index : indexes) {
+            Grant grant = grants.remove(index);
+            if (grant != null) releases.add(new End.Release(grant.claimToken(), note));
+        }
         List<Problem> problems = Ends.problems(ends.send(releases, Once.RELEASE_MAX));
         if (!problems.isEmpty()) {
             LOG.log(
