@@ -13,10 +13,8 @@ import org.springframework.util.ReflectionUtils;
 /**
  * An object through which a listener acknowledges its message. All are used by reflection, because their libraries are
  * optional.
- *
- * @param deliveryTag null unless the target is a RabbitMQ channel
  */
-record AckHandle(Object target, Class<?> type, Long deliveryTag) {
+record AckHandle(Object target, Class<?> type) {
     private static final String KAFKA = "org.springframework.kafka.support.Acknowledgment";
     private static final String CHANNEL = "com.rabbitmq.client.Channel";
 
@@ -33,8 +31,7 @@ record AckHandle(Object target, Class<?> type, Long deliveryTag) {
             "com.rabbitmq.client.amqp.Consumer$Context",
             "accept");
 
-    private static final Set<String> REFUSING_METHODS =
-            Set.of("nack", "release", "reject", "requeue", "discard", "basicNack", "basicReject", "basicRecover");
+    private static final Set<String> REFUSING_METHODS = Set.of("nack", "release", "reject", "requeue", "discard");
 
     private static final ClassValue<Optional<Class<?>>> INTERFACES = new ClassValue<>() {
         @Override
@@ -46,9 +43,14 @@ record AckHandle(Object target, Class<?> type, Long deliveryTag) {
         }
     };
 
-    static Optional<AckHandle> of(Object value, Long deliveryTag) {
+    static Optional<AckHandle> of(Object value) {
         if (value == null) return Optional.empty();
-        return INTERFACES.get(value.getClass()).map(type -> new AckHandle(value, type, deliveryTag));
+        return INTERFACES.get(value.getClass()).map(type -> new AckHandle(value, type));
+    }
+
+    /** Whether a parameter of this type is Kafka's {@code Acknowledgment} or RabbitMQ's {@code Channel}. */
+    static boolean isParameterType(Class<?> type) {
+        return type.getName().equals(KAFKA) || type.getName().equals(CHANNEL);
     }
 
     boolean isChannel() {
@@ -60,30 +62,21 @@ record AckHandle(Object target, Class<?> type, Long deliveryTag) {
         return type.getName().equals(KAFKA) && (Boolean) call("isOutOfOrderCommit");
     }
 
-    /** Whether this call hands the message back to the broker unprocessed. */
+    /** Whether this call hands the message back to the broker unprocessed. Not for a channel. */
     boolean refuses(Method method, Object[] arguments) {
         if (arguments.length == 1 && arguments[0] instanceof Enum<?> status) {
             return !status.name().equals("ACCEPT");
         }
-        boolean otherMessage = deliveryTag != null
-                && arguments.length > 0
-                && arguments[0] instanceof Long tag
-                && (tag < deliveryTag && tag != 0 || tag > deliveryTag && !isMultiple(arguments));
-        return REFUSING_METHODS.contains(method.getName()) && !otherMessage;
+        return REFUSING_METHODS.contains(method.getName());
     }
 
     boolean acknowledges(Method method) {
         return method.getName().equals(TYPES.get(type.getName()));
     }
 
+    /** Not for a channel. */
     void acknowledge() {
-        if (!isChannel()) call(TYPES.get(type.getName()));
-        else if (deliveryTag != null) call("basicAck", deliveryTag, false);
-    }
-
-    /** Only for a channel. */
-    void rejectWithoutRequeue() {
-        call("basicReject", deliveryTag, false);
+        call(TYPES.get(type.getName()));
     }
 
     Object invoke(Method method, Object[] arguments) throws Throwable {
@@ -94,15 +87,11 @@ record AckHandle(Object target, Class<?> type, Long deliveryTag) {
         }
     }
 
-    private static boolean isMultiple(Object[] arguments) {
-        return arguments.length == 3 && Boolean.TRUE.equals(arguments[1]);
-    }
-
-    private Object call(String name, Object... arguments) {
+    private Object call(String name) {
         Method method = Arrays.stream(type.getMethods())
-                .filter(each -> each.getName().equals(name) && each.getParameterCount() == arguments.length)
+                .filter(each -> each.getName().equals(name) && each.getParameterCount() == 0)
                 .findFirst()
                 .orElseThrow();
-        return ReflectionUtils.invokeMethod(method, target, arguments);
+        return ReflectionUtils.invokeMethod(method, target);
     }
 }

@@ -1,6 +1,5 @@
 package dedup.spring;
 
-import java.lang.reflect.Method;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
@@ -16,6 +15,7 @@ import org.springframework.util.ClassUtils;
 /** Finds and replaces the {@link AckHandle} in an argument: the argument itself, a header or a message property. */
 final class AckHandles {
     private static final List<String> HEADERS = List.of("kafka_acknowledgment", "amqp_channel");
+    private static final String AMQP_MESSAGE = "org.springframework.amqp.core.Message";
     private static final String AMQP_PROPERTY = "messageProperties.amqpAcknowledgment";
     private static final boolean HAS_MESSAGING =
             ClassUtils.isPresent("org.springframework.messaging.Message", AckHandles.class.getClassLoader());
@@ -27,7 +27,7 @@ final class AckHandles {
         Map<?, ?> headers = Messaging.headers(argument);
         if (headers != null) return inHeaders(headers).findFirst();
         BeanWrapper message = amqpMessage(argument);
-        return AckHandle.of(message == null ? argument : message.getPropertyValue(AMQP_PROPERTY), null);
+        return AckHandle.of(message == null ? argument : message.getPropertyValue(AMQP_PROPERTY));
     }
 
     /** Returns the argument with another object in place of its handle. */
@@ -41,23 +41,29 @@ final class AckHandles {
         return argument;
     }
 
-    /** Whether each replaced argument still fits its parameter. An application's own message class does not. */
-    static boolean fit(Method method, Object[] arguments) {
-        Class<?>[] types = method.getParameterTypes();
-        for (int position = 0; position < types.length; position++) {
-            if (!ClassUtils.isAssignableValue(types[position], arguments[position])) return false;
+    /** Returns the RabbitMQ delivery tag in one message's arguments, or null. */
+    static Long deliveryTag(Object[] arguments) {
+        for (Object argument : arguments) {
+            if (argument != null && argument.getClass().getName().equals(AMQP_MESSAGE)) {
+                return (Long) new BeanWrapperImpl(argument).getPropertyValue("messageProperties.deliveryTag");
+            }
+            // A plain map can be a payload that quotes the headers of another delivery.
+            Map<?, ?> headers = Messaging.headers(argument);
+            if (headers == null
+                    || argument instanceof HashMap<?, ?>
+                            && inHeaders(headers).findAny().isEmpty()) continue;
+            if (headers.get("amqp_deliveryTag") instanceof Long tag) return tag;
         }
-        return true;
+        return null;
     }
 
     private static Stream<AckHandle> inHeaders(Map<?, ?> headers) {
-        Long deliveryTag = headers.get("amqp_deliveryTag") instanceof Long tag ? tag : null;
-        return HEADERS.stream().flatMap(name -> AckHandle.of(headers.get(name), deliveryTag).stream());
+        return HEADERS.stream().flatMap(name -> AckHandle.of(headers.get(name)).stream());
     }
 
     /** Only Spring AMQP 4 has the property. */
     private static BeanWrapper amqpMessage(Object argument) {
-        if (!argument.getClass().getName().equals("org.springframework.amqp.core.Message")) return null;
+        if (!argument.getClass().getName().equals(AMQP_MESSAGE)) return null;
         BeanWrapper message = new BeanWrapperImpl(argument);
         return message.isReadableProperty(AMQP_PROPERTY) ? message : null;
     }

@@ -15,7 +15,7 @@ final class Batch {
 
     /**
      * @param index the position in the caller's list
-     * @param message null if the method's {@code condition} lets the message through without a key
+     * @param message null if the message needs no key, because of {@code condition} or {@code dedup.enabled}
      */
     record Entry(int index, Object[] arguments, Message message) {
         boolean hasKey() {
@@ -42,7 +42,7 @@ final class Batch {
         int repeated = 0;
         for (int index = 0; index < messages.size(); index++) {
             try {
-                Message message = method.reader.read(messages.get(index));
+                Message message = method.enabled ? method.reader.read(messages.get(index)) : null;
                 if (message == null || seen.add(new Identity(message.key(), message.fingerprint()))) {
                     entries.add(new Entry(index, messages.get(index), message));
                 } else {
@@ -54,6 +54,28 @@ final class Batch {
         }
         end = entries.size();
         method.reporter.outcome(Outcome.DUPLICATE, repeated);
+    }
+
+    int size() {
+        return messages.size();
+    }
+
+    Object[] arguments(int index) {
+        return messages.get(index);
+    }
+
+    boolean isRejected(int index) {
+        return rejections.containsKey(index);
+    }
+
+    List<Entry> unprocessed() {
+        return entries.subList(next, entries.size());
+    }
+
+    /** Takes out unprocessed messages that the method has handed back individually. */
+    void remove(List<Entry> refused) {
+        entries.removeAll(refused);
+        end -= refused.size();
     }
 
     boolean isFinished() {

@@ -67,6 +67,13 @@ final class ClaimAttempt implements KeyStore.Attempt {
         claims.close();
     }
 
+    /** Gives up the keys at these positions. The attempt goes on with the others. */
+    void release(List<Integer> positions) {
+        positions.forEach(own::remove);
+        claims.release(positions, "the listener handed the message back");
+        reporter.outcome(Outcome.FAILED, positions.size());
+    }
+
     @Override
     public void succeed(int count, StoredResult result) {
         own.removeFrom(count);

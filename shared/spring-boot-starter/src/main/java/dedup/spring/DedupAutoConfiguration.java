@@ -8,6 +8,7 @@ import org.springframework.aop.Advisor;
 import org.springframework.aop.config.AopConfigUtils;
 import org.springframework.aop.support.DefaultPointcutAdvisor;
 import org.springframework.aop.support.StaticMethodMatcherPointcut;
+import org.springframework.beans.factory.ObjectProvider;
 import org.springframework.beans.factory.config.BeanDefinition;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.beans.factory.support.BeanDefinitionRegistry;
@@ -26,6 +27,7 @@ import org.springframework.context.annotation.Import;
 import org.springframework.context.annotation.ImportBeanDefinitionRegistrar;
 import org.springframework.context.annotation.Role;
 import org.springframework.core.Ordered;
+import org.springframework.core.env.Environment;
 import org.springframework.core.type.AnnotatedTypeMetadata;
 import org.springframework.core.type.AnnotationMetadata;
 import org.springframework.kafka.config.KafkaListenerEndpointRegistry;
@@ -41,8 +43,9 @@ public class DedupAutoConfiguration {
 
     @Bean
     @ConditionalOnMissingBean
-    @Conditional(OnUrl.class)
-    DedupClient dedupClient(DedupProperties properties, DedupTokenProperties tokens) {
+    @Conditional(OnUrlOrDisabled.class)
+    DedupClient dedupClient(DedupProperties properties, DedupTokenProperties tokens, Environment environment) {
+        if (!isEnabled(environment)) return disabledClient();
         DedupClient client = DedupClient.of(properties.url().toArray(String[]::new))
                 .withTimes(properties.timeout(), properties.deadline());
         if (tokens.tokenFile() == null) return client.withToken(properties.token());
@@ -52,8 +55,17 @@ public class DedupAutoConfiguration {
 
     @Bean
     @Role(BeanDefinition.ROLE_INFRASTRUCTURE)
-    static IdempotentMethods dedupIdempotentMethods(ConfigurableListableBeanFactory beans) {
-        return new IdempotentMethods(beans);
+    static IdempotentMethods dedupIdempotentMethods(ConfigurableListableBeanFactory beans, Environment environment) {
+        return new IdempotentMethods(beans, isEnabled(environment));
+    }
+
+    @Bean
+    TopicSetup dedupTopicSetup(
+            ObjectProvider<DedupClient> client,
+            IdempotentMethods methods,
+            Environment environment,
+            DedupProperties properties) {
+        return new TopicSetup(client.getIfUnique(), methods, environment, properties.timeout());
     }
 
     @Bean
@@ -86,6 +98,19 @@ public class DedupAutoConfiguration {
         return new Shutdown(context);
     }
 
+    /** Returns the value of {@code dedup.enabled}. */
+    public static boolean isEnabled(Environment environment) {
+        return Binder.get(environment).bind("dedup.enabled", Boolean.class).orElse(true);
+    }
+
+    /** Lets beans that inject the client start. The client calls this supplier before it sends any request. */
+    private static DedupClient disabledClient() {
+        return DedupClient.of("http://127.0.0.1:0").withTraceparent(() -> {
+            throw new IllegalStateException(
+                    "DedupClient cannot be called with dedup.enabled=false; mock it, or use @DedupTest");
+        });
+    }
+
     @Configuration(proxyBeanMethods = false)
     @ConditionalOnClass(KafkaListenerEndpointRegistry.class)
     static class Kafka {
@@ -115,14 +140,15 @@ public class DedupAutoConfiguration {
     }
 
     /** Unlike {@code @ConditionalOnProperty}, this also matches a YAML list. */
-    static final class OnUrl implements Condition {
+    static final class OnUrlOrDisabled implements Condition {
         @Override
         public boolean matches(ConditionContext context, AnnotatedTypeMetadata metadata) {
-            return Binder.get(context.getEnvironment())
-                            .bind("dedup.url", String[].class)
-                            .orElse(new String[0])
-                            .length
-                    > 0;
+            return !isEnabled(context.getEnvironment())
+                    || Binder.get(context.getEnvironment())
+                                    .bind("dedup.url", String[].class)
+                                    .orElse(new String[0])
+                                    .length
+                            > 0;
         }
     }
 

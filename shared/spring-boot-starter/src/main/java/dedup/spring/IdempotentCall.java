@@ -24,9 +24,9 @@ final class IdempotentCall {
 
     private final IdempotentMethod method;
     private final ProxyMethodInvocation invocation;
-    private final ManualAcks acks;
     private final long startedNs = System.nanoTime();
     private Batch batch;
+    private ManualAcks acks;
     private Object returnValue;
     /** Whether the current slice has reached the method's body. */
     private boolean started;
@@ -38,7 +38,6 @@ final class IdempotentCall {
     IdempotentCall(IdempotentMethod method, ProxyMethodInvocation invocation) {
         this.method = method;
         this.invocation = invocation;
-        acks = new ManualAcks(method, invocation.getArguments());
     }
 
     Object execute() throws Exception {
@@ -46,6 +45,10 @@ final class IdempotentCall {
             processAll();
             return finish();
         } catch (Exception | Error error) {
+            if (acks != null && acks.abort(error) && error instanceof Exception) {
+                method.reporter.acknowledgmentRevoked(error);
+                return method.codec.nothing();
+            }
             CallStack stack = new CallStack();
             if (stack.caller() == Caller.ROCKETMQ) {
                 RocketMqDelivery.noteFailure(error);
@@ -75,7 +78,8 @@ final class IdempotentCall {
             started = false;
             try {
                 if (batch == null) batch = new Batch(method, invocation.getArguments());
-                processSlice(batch.nextSlice());
+                if (acks == null) acks = ManualAcks.of(method, batch, invocation.getArguments());
+                processSlice(List.copyOf(batch.nextSlice()));
             } catch (Exception error) {
                 if (started) throw error;
                 RetryLaterException hold = asHold(error).orElseThrow(() -> error);
@@ -86,12 +90,10 @@ final class IdempotentCall {
     }
 
     private Object finish() {
-        Optional<MessageRejectedException> rejection = batch.firstRejection();
-        if (!method.signature.isBatch() && rejection.isPresent()) {
-            if (acks.reject()) return method.codec.nothing();
-        } else if (!batch.hasFailed()) {
-            acks.finish(!returned);
-            if (rejection.isEmpty()) return returnValue;
+        if (!batch.hasFailed()) {
+            boolean settledRejections = acks.finish(!returned);
+            if (batch.firstRejection().isEmpty()) return returnValue;
+            if (settledRejections) return method.codec.nothing();
         }
         throw batch.firstFailure(new CallStack());
     }
@@ -127,7 +129,7 @@ final class IdempotentCall {
     private KeyStore.Attempt begin(List<Batch.Entry> slice) {
         method.transaction.probeAfterOutage();
         if (!slice.get(0).hasKey()) {
-            return new KeylessAttempt(slice.size(), method.mode() != Idempotent.Mode.CLAIM ? method.transaction : null);
+            return new KeylessAttempt(slice.size(), method.opensTransaction() ? method.transaction : null);
         }
         long startNs = System.nanoTime();
         try {
@@ -190,8 +192,12 @@ final class IdempotentCall {
             attempt.fail(error);
             throw error;
         }
-        Optional<Batch.Entry> refused = acks.takeRefused();
-        if (refused.isPresent()) return refuseAt(attempt, slice, refused.get(), rolledBack);
+        List<Batch.Entry> refused = acks.refused(fresh);
+        if (!refused.isEmpty()) {
+            return method.signature.isBatch() && !acks.refusesInOrder()
+                    ? refuseEach(attempt, slice, refused, rolledBack)
+                    : refuseAt(attempt, slice, refused.get(0), rolledBack);
+        }
         if (rolledBack) {
             attempt.fail(new UnexpectedRollbackException("the method marked its transaction as rollback-only"));
         } else {
@@ -252,7 +258,7 @@ final class IdempotentCall {
     private int failAt(KeyStore.Attempt attempt, List<Batch.Entry> slice, Batch.Entry failed, Exception error) {
         int position = slice.indexOf(failed);
         batch.endAt(failed, error);
-        if (method.mode() != Idempotent.Mode.CLAIM || method.transaction.rollsBackOn(error)) {
+        if (method.opensTransaction() || method.transaction.rollsBackOn(error)) {
             attempt.failAt(0, position, error);
             return 0;
         }
@@ -260,9 +266,25 @@ final class IdempotentCall {
         return position;
     }
 
+    /** The method has handed back these messages and processed the others, which run again after a rollback. */
+    private int refuseEach(
+            KeyStore.Attempt attempt, List<Batch.Entry> slice, List<Batch.Entry> refused, boolean rolledBack) {
+        if (!rolledBack && !method.opensTransaction()) {
+            if (attempt instanceof ClaimAttempt claims)
+                claims.release(refused.stream().map(slice::indexOf).toList());
+            attempt.succeed(slice.size(), null);
+            return slice.size();
+        }
+        attempt.fail(new IllegalStateException("the listener handed a message of the batch back"));
+        if (MethodTransaction.isRollbackOnly())
+            throw new UnexpectedRollbackException("a nack has rolled its batch back");
+        batch.remove(refused);
+        return 0;
+    }
+
     /** The method has handed this message and the later ones back to the broker. */
     private int refuseAt(KeyStore.Attempt attempt, List<Batch.Entry> slice, Batch.Entry refused, boolean rolledBack) {
-        int finished = rolledBack || method.mode() != Idempotent.Mode.CLAIM ? 0 : slice.indexOf(refused);
+        int finished = rolledBack || method.opensTransaction() ? 0 : slice.indexOf(refused);
         boolean commitFails = !rolledBack && attempt.isRollbackOnly();
         batch.endAt(refused, null);
         attempt.failAt(finished, finished, new IllegalStateException("the listener handed the message back"));

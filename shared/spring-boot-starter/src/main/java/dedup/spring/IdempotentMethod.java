@@ -15,7 +15,11 @@ final class IdempotentMethod {
     final MessageReader reader;
     final ResultCodec codec;
     final MethodTransaction transaction;
+    /** If false, the method runs for every message, as if its {@code condition} were false. */
+    final boolean enabled;
+    /** Null unless enabled. */
     final KeyStore store;
+
     final Waiter waiter;
     final Reporter reporter;
     final HeldKeys heldKeys = new HeldKeys();
@@ -29,7 +33,13 @@ final class IdempotentMethod {
     private final String topic;
     private final Idempotent.Mode mode;
 
-    IdempotentMethod(Method method, Class<?> type, Idempotent annotation, ConfigurableListableBeanFactory beans) {
+    IdempotentMethod(
+            Method method,
+            Class<?> type,
+            Idempotent annotation,
+            ConfigurableListableBeanFactory beans,
+            boolean enabled) {
+        this.enabled = enabled;
         DedupProperties defaults = beans.getBean(DedupProperties.class);
         topic = resolve(beans, annotation.topic(), "");
         Assert.isTrue(topic.matches(".*[^.].*"), "topic must be the name of a dedup topic");
@@ -43,7 +53,7 @@ final class IdempotentMethod {
         scope = new SharedKeys.Scope(topic, group, region);
         namesGroup = !annotation.group().isBlank();
         annotations = new ListenerAnnotations(method, type);
-        signature = new Signature(method, annotation);
+        signature = new Signature(method, annotation, annotations.isListener());
         reader = new MessageReader(method, annotation, region, beans);
         codec = new ResultCodec(method, type, annotations.isListener());
         transaction = new MethodTransaction(method, type, beans);
@@ -56,8 +66,10 @@ final class IdempotentMethod {
         Assert.isTrue(
                 lease == null || mode != Idempotent.Mode.TRANSACTIONAL,
                 "lease has no effect in TRANSACTIONAL mode; remove it");
-        if (mode != Idempotent.Mode.CLAIM) transaction.requireJoinable(mode);
-        if (mode == Idempotent.Mode.TRANSACTIONAL) {
+        if (opensTransaction()) transaction.requireJoinable(mode);
+        if (!enabled) {
+            store = null;
+        } else if (mode == Idempotent.Mode.TRANSACTIONAL) {
             store = new SqlKeyStore(
                     new SqlFunctions(topic, group, codec.storesResult()), transaction, reporter, routing);
         } else {
@@ -69,6 +81,11 @@ final class IdempotentMethod {
                     : new InboxKeyStore(
                             service, transaction, beans.getBean(Inboxes.class).open(transaction.manager()));
         }
+    }
+
+    /** Whether the starter opens or joins a transaction for the method. A disabled test context may have no database. */
+    boolean opensTransaction() {
+        return mode != Idempotent.Mode.CLAIM && (enabled || transaction.manager() != null);
     }
 
     String topic() {

@@ -7,6 +7,7 @@ import java.util.TreeSet;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.stream.Collectors;
 import org.aopalliance.intercept.MethodInvocation;
+import org.apache.commons.logging.LogFactory;
 import org.springframework.aop.ProxyMethodInvocation;
 import org.springframework.aop.support.AopUtils;
 import org.springframework.beans.factory.SmartInitializingSingleton;
@@ -23,12 +24,22 @@ public final class IdempotentMethods implements BeanPostProcessor, SmartInitiali
     private record Target(Method method, Class<?> type) {}
 
     private final ConfigurableListableBeanFactory beans;
+    private final boolean enabled;
     private final Set<Class<?>> scanned = ConcurrentHashMap.newKeySet();
     private final Set<Target> found = ConcurrentHashMap.newKeySet();
     private final Map<MethodClassKey, IdempotentMethod> methods = new ConcurrentHashMap<>();
 
-    IdempotentMethods(ConfigurableListableBeanFactory beans) {
+    IdempotentMethods(ConfigurableListableBeanFactory beans, boolean enabled) {
         this.beans = beans;
+        this.enabled = enabled;
+    }
+
+    boolean isEnabled() {
+        return enabled;
+    }
+
+    Set<String> topics() {
+        return methods.values().stream().map(IdempotentMethod::topic).collect(Collectors.toSet());
     }
 
     /** The topics that methods claim through the service. */
@@ -54,6 +65,10 @@ public final class IdempotentMethods implements BeanPostProcessor, SmartInitiali
     /** Waits until now, because looking up a transaction manager earlier could cause circular references. */
     @Override
     public void afterSingletonsInstantiated() {
+        if (!enabled) {
+            LogFactory.getLog(Idempotent.class)
+                    .warn("dedup.enabled=false: every duplicate message and request will be processed");
+        }
         SharedKeys.warn(found.stream()
                 .map(target -> lookUp(target.method(), target.type()))
                 .toList());
@@ -78,7 +93,7 @@ public final class IdempotentMethods implements BeanPostProcessor, SmartInitiali
         // Not computeIfAbsent: this creates beans, which may call other idempotent methods.
         Method method = AopUtils.getMostSpecificMethod(invoked, type);
         try {
-            methods.putIfAbsent(key, new IdempotentMethod(method, type, annotation(method, type), beans));
+            methods.putIfAbsent(key, new IdempotentMethod(method, type, annotation(method, type), beans, enabled));
         } catch (RuntimeException invalid) {
             throw new IllegalStateException(
                     "Invalid @Idempotent on " + ClassUtils.getQualifiedMethodName(method, type) + ": "

@@ -56,10 +56,10 @@ final class ListenerAnnotations {
                 .anyMatch(annotation -> !annotation.getType().getName().startsWith("org.springframework."));
     }
 
-    boolean isRabbitListenerWithoutErrorHandler() {
+    boolean isListenerWithoutErrorHandler(String annotationName) {
         return isListener()
                 && listeners.stream()
-                        .allMatch(annotation -> simpleName(annotation).equals("RabbitListener")
+                        .allMatch(annotation -> simpleName(annotation).equals(annotationName)
                                 && annotation.getString("errorHandler").isEmpty());
     }
 

@@ -52,7 +52,7 @@ final class ListenerWait {
     private void leaveIfSafe(RetryLaterException error) {
         if (stack.caller() == Caller.RABBITMQ) {
             // These containers exit the JVM after an Error.
-            if (stack.reachesContainerDirectly() && annotations.isRabbitListenerWithoutErrorHandler()) {
+            if (stack.reachesContainerDirectly() && annotations.isListenerWithoutErrorHandler("RabbitListener")) {
                 throw stack.caller().requeue(error);
             }
         } else if (!stack.catchesErrors() && !RocketMqDelivery.isBroadcast()) {

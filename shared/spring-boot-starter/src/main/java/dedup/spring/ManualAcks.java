@@ -4,77 +4,97 @@ import java.lang.reflect.Method;
 import java.lang.reflect.Proxy;
 import java.util.ArrayList;
 import java.util.Arrays;
+import java.util.Comparator;
 import java.util.List;
-import java.util.Optional;
-import org.springframework.util.ReflectionUtils;
 
 /**
  * Follows the manual acknowledgments of one call. A method that hands its message back has not processed it, and a
- * skipped method cannot acknowledge. In a batch, the method sees only some messages, so its calls are passed on last.
+ * skipped method cannot acknowledge. The method's acknowledgments are held until the call ends if they depend on a
+ * commit, or if the method sees only a part of a batch.
  */
-final class ManualAcks {
-    private final IdempotentMethod method;
+abstract class ManualAcks {
+    final IdempotentMethod method;
+    final Batch batch;
     /** Null if the arguments have none. */
-    private final AckHandle handle;
+    final AckHandle handle;
+    /** Whether an acknowledgment is valid only once the method's transaction has committed. */
+    final boolean awaitsCommit;
 
-    private Batch.Entry refused;
-    private Runnable deferred;
-    private boolean handedBack;
-    private boolean finished;
-
-    ManualAcks(IdempotentMethod method, Object[] arguments) {
+    ManualAcks(IdempotentMethod method, Batch batch, AckHandle handle) {
         this.method = method;
-        handle = Arrays.stream(arguments)
+        this.batch = batch;
+        this.handle = handle;
+        // A claim-mode listener that takes its handle from a header may rely on acknowledging its failures.
+        awaitsCommit =
+                method.opensTransaction() || method.signature.takesAckHandle() && method.transaction.isDeclared();
+    }
+
+    static ManualAcks of(IdempotentMethod method, Batch batch, Object[] arguments) {
+        AckHandle handle = Arrays.stream(arguments)
                 .map(argument -> method.signature.isBatch() && argument instanceof List<?> list && !list.isEmpty()
                         ? list.get(0)
                         : argument)
                 .flatMap(argument -> AckHandles.find(argument).stream())
-                .findFirst()
+                .max(Comparator.comparing(AckHandle::isChannel))
                 .orElse(null);
+        return handle != null && handle.isChannel()
+                ? new ChannelAcks(method, batch, handle)
+                : new DeliveryAcks(method, batch, handle);
     }
 
     /** Returns arguments through which the method's acknowledgments of these messages come here. */
     Object[] watch(Method invoked, Object[] arguments, List<Batch.Entry> messages) {
         if (handle == null) return arguments;
-        Object[] watched = Arrays.stream(arguments)
-                .map(argument -> method.signature.isBatch() && argument instanceof List<?> list
-                        ? new ArrayList<>(
-                                list.stream().map(each -> watch(each, messages)).toList())
-                        : watch(argument, messages))
-                .toArray();
-        return AckHandles.fit(invoked, watched) ? watched : arguments;
-    }
-
-    /** The first message that the method handed back since this was last called. */
-    synchronized Optional<Batch.Entry> takeRefused() {
-        Optional<Batch.Entry> entry = Optional.ofNullable(refused);
-        refused = null;
-        return entry;
-    }
-
-    /** @param skipped whether the method never ran */
-    void finish(boolean skipped) {
-        Runnable last;
-        synchronized (this) {
-            finished = true;
-            last = deferred;
+        begin(messages);
+        Object[] watched = arguments.clone();
+        Class<?>[] types = invoked.getParameterTypes();
+        for (int position = 0; position < watched.length; position++) {
+            Object replaced = method.signature.isBatch() && arguments[position] instanceof List<?> list
+                    ? new ArrayList<>(
+                            list.stream().map(each -> watch(each, messages)).toList())
+                    : watch(arguments[position], messages);
+            // An application's own message class cannot be replaced.
+            if (types[position].isInstance(replaced)) watched[position] = replaced;
         }
-        if (last != null) last.run();
-        else if (skipped && isTheMethodsTask()) handle.acknowledge();
+        return watched;
     }
 
-    /** Returns false if the rejection must be thrown. With manual acknowledgment, RabbitMQ's container ignores it. */
-    boolean reject() {
-        if (handle == null || !handle.isChannel() || handle.deliveryTag() == null || !isTheMethodsTask()) return false;
-        handle.rejectWithoutRequeue();
-        return true;
+    /** Prepares for an invocation with these messages. An earlier one may have been rolled back. */
+    abstract void begin(List<Batch.Entry> messages);
+
+    /** Notes a call on a handle. Returns false if the call must go to the real handle now. */
+    abstract boolean intercept(AckHandle found, Method called, Object[] arguments, List<Batch.Entry> messages)
+            throws Exception;
+
+    /** Returns those of the latest invocation's messages that the method handed back. */
+    abstract List<Batch.Entry> refused(List<Batch.Entry> messages);
+
+    /** Whether handing back one message of a batch also hands back all later ones. */
+    abstract boolean refusesInOrder();
+
+    /**
+     * Settles the messages of a call that has not failed.
+     *
+     * @param skipped whether the method never ran
+     * @return whether that included the rejected messages, so that no exception has to report them
+     */
+    abstract boolean finish(boolean skipped);
+
+    /** Ends a failed call. Returns whether the failure is handled, and must not reach the container. */
+    abstract boolean abort(Throwable error);
+
+    boolean holdsCalls() {
+        return awaitsCommit || method.signature.isBatch();
     }
 
     /** Otherwise the caller acknowledges, or the container does when a returned future completes. */
-    private boolean isTheMethodsTask() {
+    boolean isTheMethodsTask() {
         return handle != null
                 && !method.codec.returnsFuture()
-                && (method.acknowledges || handle.blocksConsumer() || new CallStack().isListener());
+                && (method.acknowledges
+                        || method.signature.takesAckHandle()
+                        || handle.blocksConsumer()
+                        || new CallStack().isListener());
     }
 
     private Object watch(Object argument, List<Batch.Entry> messages) {
@@ -83,24 +103,9 @@ final class ManualAcks {
                 found -> Proxy.newProxyInstance(
                         found.type().getClassLoader(), new Class<?>[] {found.type()}, (proxy, called, given) -> {
                             Object[] arguments = given == null ? new Object[0] : given;
-                            return defers(found, called, arguments, messages) ? null : found.invoke(called, arguments);
+                            return intercept(found, called, arguments, messages)
+                                    ? null
+                                    : found.invoke(called, arguments);
                         }));
-    }
-
-    /** Notes the call, and translates a position in the method's list into one in the caller's. */
-    private synchronized boolean defers(
-            AckHandle found, Method called, Object[] arguments, List<Batch.Entry> messages) {
-        boolean refuses = found.refuses(called, arguments);
-        if (!refuses && !found.acknowledges(called)) return false;
-        method.acknowledges = true;
-        boolean batch = method.signature.isBatch();
-        boolean positional = batch && arguments.length > 0 && arguments[0] instanceof Integer;
-        Batch.Entry entry = messages.get(positional ? (Integer) arguments[0] : 0);
-        if (positional) arguments[0] = entry.index();
-        if (refuses) refused = entry;
-        handedBack |= refuses;
-        if (!batch || finished || positional && !refuses) return false;
-        if (refuses || !handedBack) deferred = () -> ReflectionUtils.invokeMethod(called, found.target(), arguments);
-        return true;
     }
 }

@@ -6,7 +6,7 @@ import org.springframework.amqp.rabbit.listener.SimpleMessageListenerContainer;
 import org.springframework.context.ApplicationContext;
 import org.springframework.context.SmartLifecycle;
 
-/** Installs the handling of rejections within batches in the {@code @RabbitListener} containers before they start. */
+/** Prepares the {@code @RabbitListener} containers for batch rejections and manual acknowledgment. */
 final class RabbitContainers implements SmartLifecycle {
     private final ApplicationContext context;
     private volatile boolean installed;
@@ -21,7 +21,10 @@ final class RabbitContainers implements SmartLifecycle {
             // Spring AMQP 4 moved the containers' interface to another package.
             for (Object container : registry.getListenerContainers()) {
                 if (container instanceof SimpleMessageListenerContainer simple) RabbitBatchRejections.install(simple);
-                if (container instanceof AbstractMessageListenerContainer any) RabbitProducerBatches.install(any);
+                if (container instanceof AbstractMessageListenerContainer any) {
+                    RabbitProducerBatches.install(any);
+                    RabbitDelivery.Tracker.install(any);
+                }
             }
         }
         installed = true;

@@ -41,6 +41,10 @@ final class Reporter {
         outcome(Outcome.REJECTED, 1);
     }
 
+    void acknowledgmentRevoked(Throwable error) {
+        LOG.error(method + " failed after its basicAck, so the starter sent basicReject instead", error);
+    }
+
     void noReply(MessageRejectedException unavailable) {
         LOG.warn(method + " sends no reply to a duplicate: " + unavailable.getMessage());
     }

@@ -4,34 +4,32 @@ import java.lang.reflect.Method;
 import java.lang.reflect.Modifier;
 import java.util.ArrayList;
 import java.util.List;
-import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionStage;
 import java.util.concurrent.Future;
 import java.util.stream.IntStream;
+import java.util.stream.Stream;
 import org.springframework.core.KotlinDetector;
 import org.springframework.util.Assert;
 
 /** Validates a method's signature, and converts between a batch's arguments and its messages. */
 final class Signature {
-    /** The starter cannot tell which delivery such a parameter stands for, or whether the container needs its call. */
-    private static final Set<String> MANUAL_ACKNOWLEDGMENT =
-            Set.of("org.springframework.kafka.support.Acknowledgment", "com.rabbitmq.client.Channel");
+    private final boolean takesAckHandle;
 
     /** The positions of the lists that hold a batch. Empty for a method that takes one message. */
     private final int[] lists;
 
-    Signature(Method method, Idempotent annotation) {
+    Signature(Method method, Idempotent annotation, boolean isListener) {
         Assert.isTrue(
                 (method.getModifiers() & (Modifier.PRIVATE | Modifier.STATIC | Modifier.FINAL)) == 0,
                 "Spring cannot intercept a private, static or final method");
         Class<?>[] parameters = method.getParameterTypes();
-        for (Class<?> parameter : parameters) {
-            Assert.isTrue(
-                    !MANUAL_ACKNOWLEDGMENT.contains(parameter.getName()),
-                    () -> "duplicates would not be acknowledged through " + parameter.getSimpleName()
-                            + "; annotate a method of another bean, and acknowledge after it returns");
-        }
+        takesAckHandle = Stream.of(parameters).anyMatch(AckHandle::isParameterType);
+        // In another method, the handle could stand for a whole batch of which this is one message.
+        Assert.isTrue(
+                isListener || !takesAckHandle,
+                "only a @KafkaListener or @RabbitListener method can take an Acknowledgment or a Channel;"
+                        + " annotate the listener, or acknowledge there after this method returns");
         validateReturnType(method, annotation.mode());
 
         lists = IntStream.range(0, parameters.length)
@@ -45,6 +43,10 @@ final class Signature {
 
     static boolean isFuture(Class<?> type) {
         return Future.class.isAssignableFrom(type) || CompletionStage.class.isAssignableFrom(type);
+    }
+
+    boolean takesAckHandle() {
+        return takesAckHandle;
     }
 
     boolean isBatch() {

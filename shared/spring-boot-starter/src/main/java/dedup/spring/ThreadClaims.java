@@ -80,6 +80,10 @@ final class ThreadClaims {
         result = stored;
     }
 
+    void remove(int index) {
+        open.remove(added.remove(index));
+    }
+
     void removeFrom(int index) {
         Map<Integer, Id> removed = added.tailMap(index, true);
         removed.values().forEach(open::remove);

@@ -1,6 +1,7 @@
 package dedup.spring;
 
 import static org.assertj.core.api.Assertions.assertThat;
+import static org.assertj.core.api.Assertions.assertThatThrownBy;
 import static org.junit.jupiter.params.provider.Arguments.arguments;
 
 import dedup.client.DedupClient;
@@ -11,7 +12,9 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.extension.ExtendWith;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.Arguments;
+import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.MethodSource;
+import org.junit.jupiter.params.provider.ValueSource;
 import org.springframework.boot.autoconfigure.AutoConfigurations;
 import org.springframework.boot.test.context.runner.ApplicationContextRunner;
 import org.springframework.boot.test.system.CapturedOutput;
@@ -132,7 +135,7 @@ class StartupTest {
                 arguments(PrivateMethod.class, "cannot intercept"),
                 arguments(FinalMethod.class, "cannot intercept"),
                 arguments(LazyResult.class, "lazy or reactive"),
-                arguments(ManualAcknowledgment.class, "would not be acknowledged"),
+                arguments(ManualAcknowledgment.class, "only a @KafkaListener or @RabbitListener"),
                 arguments(BatchWithoutList.class, "needs a List parameter"),
                 arguments(BatchWithResult.class, "needs a void method"),
                 arguments(SeparateTransaction.class, "REQUIRED or MANDATORY"),
@@ -202,6 +205,44 @@ class StartupTest {
         withoutUrl
                 .withBean(Valid.class)
                 .run(context -> assertThat(context).getFailure().hasMessageContaining("set dedup.url"));
+    }
+
+    static class InboxWithoutDatabase {
+        @Idempotent(topic = "t", key = "#id", mode = Idempotent.Mode.INBOX)
+        public Object pay(String id) {
+            return new Object();
+        }
+    }
+
+    @Test
+    @ExtendWith(OutputCaptureExtension.class)
+    void needsNoServiceOrDatabaseWhenDisabledButStillValidates(CapturedOutput log) {
+        ApplicationContextRunner disabled = withoutUrl.withPropertyValues("dedup.enabled=false");
+        disabled.withBean(Valid.class).withBean(InboxWithoutDatabase.class).run(context -> {
+            InboxWithoutDatabase bean = context.getBean(InboxWithoutDatabase.class);
+            assertThat(bean.pay("a")).isNotSameAs(bean.pay("a"));
+            assertThat(log).contains("dedup.enabled=false");
+            DedupClient client = context.getBean(DedupClient.class);
+            assertThatThrownBy(() -> client.processOnce("t", "a", grant -> null))
+                    .hasMessageContaining("dedup.enabled=false");
+        });
+        disabled.withBean(SyntaxError.class).run(context -> assertThat(context).hasFailed());
+    }
+
+    @ParameterizedTest
+    @CsvSource({"t.lease=soon, not a valid duration", "t.leese=1s, unknown setting", "t.lease=1s, dedup.url is not"})
+    void rejectsUnusableTopicDeclarations(String property, String message) {
+        withoutUrl
+                .withPropertyValues("dedup.topics.t.window=1h", "dedup.topics." + property)
+                .run(context -> assertThat(context).getFailure().hasMessageContaining(message));
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {"dedup.topics=a,b", "dedup.topics[0]=a", "dedup.topics.pay=a", "dedup.topics.pay.name=a"})
+    void toleratesAnApplicationsOwnPropertiesUnderThePrefix(String property) {
+        withoutUrl
+                .withPropertyValues(property)
+                .run(context -> assertThat(context).hasNotFailed());
     }
 
     @Test

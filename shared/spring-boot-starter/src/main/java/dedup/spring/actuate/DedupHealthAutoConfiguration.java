@@ -21,7 +21,7 @@ public class DedupHealthAutoConfiguration {
     ServiceProbe dedupServiceProbe(
             DedupClient client, ObjectProvider<IdempotentMethods> methods, Environment environment) {
         // Lazy beans can add topics after startup.
-        return new ServiceProbe(client, () -> {
+        return new ServiceProbe(client, DedupAutoConfiguration.isEnabled(environment), () -> {
             Set<String> topics = new HashSet<>();
             methods.ifAvailable(found -> topics.addAll(found.claimTopics()));
             String httpTopic = environment.getProperty("dedup.http.topic");

@@ -20,14 +20,18 @@ final class ServiceProbe {
     record Report(boolean up, Map<String, Object> details) {}
 
     private final DedupClient client;
+    private final boolean enabled;
     private final Supplier<Set<String>> topics;
 
-    ServiceProbe(DedupClient client, Supplier<Set<String>> topics) {
+    ServiceProbe(DedupClient client, boolean enabled, Supplier<Set<String>> topics) {
         this.client = client;
+        this.enabled = enabled;
         this.topics = topics;
     }
 
     Report run() {
+        // Without the indicator, a health group that names it would fail startup.
+        if (!enabled) return new Report(true, Map.of("service", "disabled"));
         long endNs = System.nanoTime() + DEADLINE.toNanos();
         Set<String> names = new TreeSet<>(topics.get());
         Map<String, String> states = new TreeMap<>();

@@ -2,6 +2,7 @@ package dedup.spring.web;
 
 import dedup.client.DedupClient;
 import dedup.client.IdempotentEndpoint;
+import dedup.spring.DedupAutoConfiguration;
 import dedup.spring.IdempotencyObserver;
 import jakarta.servlet.DispatcherType;
 import jakarta.servlet.Filter;
@@ -42,6 +43,7 @@ public class DedupHttpAutoConfiguration {
                 DispatcherType.REQUEST, DispatcherType.FORWARD, DispatcherType.ASYNC, DispatcherType.ERROR);
         // Running last lets every authentication filter see a retry before it is replayed.
         registration.setMatchAfter(true);
+        registration.setEnabled(DedupAutoConfiguration.isEnabled(environment));
         return registration;
     }
 

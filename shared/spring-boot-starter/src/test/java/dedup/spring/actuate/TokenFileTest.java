@@ -33,7 +33,7 @@ class TokenFileTest {
                     .withPropertyValues(
                             "dedup.url=http://127.0.0.1:" + service.getAddress().getPort(), "dedup.token-file=" + file)
                     .run(context -> {
-                        ServiceProbe probe = new ServiceProbe(context.getBean(DedupClient.class), Set::of);
+                        ServiceProbe probe = new ServiceProbe(context.getBean(DedupClient.class), true, Set::of);
                         awaitUp(probe);
 
                         validToken.set("second");

@@ -4,7 +4,6 @@ import static dedup.differential.Common.*;
 
 import java.util.ArrayList;
 import java.util.List;
-import java.util.stream.Stream;
 import org.springframework.amqp.core.Message;
 import org.springframework.amqp.core.MessageProperties;
 import org.springframework.amqp.core.QueueBuilder;
@@ -120,9 +119,7 @@ final class SpringAmqp implements Framework {
 
     @Override
     public List<Rule> refused() {
-        Rule channel =
-                new Rule(PARAMETER + " of the annotated method", ACKNOWLEDGES.is(PARAMETER), ANNOTATED.is(LISTENER));
-        return Stream.concat(REFUSED_RETURN_TYPES.stream(), Stream.of(channel)).toList();
+        return REFUSED_RETURN_TYPES;
     }
 
     @Override
@@ -135,9 +132,9 @@ final class SpringAmqp implements Framework {
     /** A rollback settles a message that the listener has settled itself, which closes the channel. */
     @Override
     public boolean survivesFailures(Setup setup) {
-        return !(setup.has(ACKNOWLEDGES, PARAMETER)
-                && setup.has(CONTAINER_TRANSACTION, CHANNEL)
-                && setup.has(TRANSACTIONAL, ON_LISTENER));
+        boolean commitsLast = setup.has(TRANSACTIONAL, ON_LISTENER)
+                || setup.has(ANNOTATED, LISTENER) && setup.has(MODE, "`TRANSACTIONAL`");
+        return !(setup.has(ACKNOWLEDGES, PARAMETER) && setup.has(CONTAINER_TRANSACTION, CHANNEL) && commitsLast);
     }
 
     @Override

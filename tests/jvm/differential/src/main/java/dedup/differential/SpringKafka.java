@@ -113,16 +113,11 @@ final class SpringKafka implements Framework {
     public List<Rule> refused() {
         return Stream.concat(
                         REFUSED_RETURN_TYPES.stream(),
-                        Stream.of(
-                                new Rule(
-                                        PARAMETER + " of the annotated method",
-                                        ACKNOWLEDGES.is(PARAMETER),
-                                        ANNOTATED.is(LISTENER)),
-                                new Rule(
-                                        "reply of an annotated batch listener",
-                                        RETURN_TYPE.is(REPLY),
-                                        DELIVERY.is(BATCH),
-                                        ANNOTATED.is(LISTENER))))
+                        Stream.of(new Rule(
+                                "reply of an annotated batch listener",
+                                RETURN_TYPE.is(REPLY),
+                                DELIVERY.is(BATCH),
+                                ANNOTATED.is(LISTENER))))
                 .toList();
     }
 

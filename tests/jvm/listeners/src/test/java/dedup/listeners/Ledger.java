@@ -20,6 +20,12 @@ class Ledger {
         work.process(body);
     }
 
+    /** Writes nothing if the work fails. */
+    void writeLast(String body) {
+        work.process(body);
+        jdbc.update("INSERT INTO listeners.effects (test, body) VALUES (?, ?)", name, body);
+    }
+
     void failWithState(String sqlState) {
         jdbc.execute("DO $$ BEGIN RAISE EXCEPTION USING ERRCODE = '" + sqlState + "'; END $$");
     }

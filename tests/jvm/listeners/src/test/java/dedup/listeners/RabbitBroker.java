@@ -54,6 +54,11 @@ final class RabbitBroker implements Broker {
         }
     }
 
+    /** Takes a message that is still in the queue, or returns null. */
+    Object receive() {
+        return TEMPLATE.receiveAndConvert(queue);
+    }
+
     @Override
     public List<String> deadLetters() {
         for (Object body; (body = TEMPLATE.receiveAndConvert(queue + "-dlq")) != null; ) deadLetters.add((String) body);
