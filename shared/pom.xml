@@ -18,6 +18,7 @@
     <!-- The client does not inherit from this POM, so that it can be installed by itself. -->
     <module>client-java</module>
     <module>spring-boot-starter</module>
+    <module>junit</module>
   </modules>
 
   <properties>

@@ -9,7 +9,7 @@
     <relativePath>../../../shared/pom.xml</relativePath>
   </parent>
   <artifactId>dedup-web-tests</artifactId>
-  <description>Tests the starter's filter, metrics and health indicator on Tomcat. Needs DEDUP_URL.</description>
+  <description>Tests the starter's filter, metrics and health indicator, and @DedupTest. Needs DEDUP_URL and DEDUP_BIN.</description>
 
   <properties>
     <web.starter>spring-boot-starter-web</web.starter>
@@ -32,6 +32,17 @@
       <groupId>dedup</groupId>
       <artifactId>dedup-spring-boot-starter</artifactId>
       <version>${project.version}</version>
+      <scope>test</scope>
+    </dependency>
+    <dependency>
+      <groupId>dedup</groupId>
+      <artifactId>dedup-junit</artifactId>
+      <version>${project.version}</version>
+      <scope>test</scope>
+    </dependency>
+    <dependency>
+      <groupId>org.postgresql</groupId>
+      <artifactId>postgresql</artifactId>
       <scope>test</scope>
     </dependency>
     <dependency>

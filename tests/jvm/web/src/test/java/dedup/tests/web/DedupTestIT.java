@@ -1,0 +1,64 @@
+package dedup.tests.web;
+
+import static org.assertj.core.api.Assertions.assertThat;
+
+import dedup.client.Check;
+import dedup.client.First;
+import dedup.junit.DedupServer;
+import dedup.junit.DedupTest;
+import java.sql.Connection;
+import java.sql.DriverManager;
+import java.sql.ResultSet;
+import java.sql.SQLException;
+import java.util.Map;
+import org.junit.jupiter.api.Nested;
+import org.junit.jupiter.api.RepeatedTest;
+import org.springframework.beans.factory.annotation.Autowired;
+import org.springframework.beans.factory.annotation.Value;
+import org.springframework.boot.test.context.SpringBootTest;
+
+/** Each repetition would fail if the previous one had left a key or a policy behind. */
+@DedupTest(region = "eu")
+@SpringBootTest(
+        classes = {TestApplication.class, Payments.class},
+        properties = {
+            "payments.topic=undeclared",
+            "dedup.timeout=60s",
+            "dedup.token-file=missing",
+            "dedup.topics.declared.window=1h",
+            "dedup.topics.declared.default-region=eu"
+        })
+class DedupTestIT {
+    @Autowired
+    Payments payments;
+
+    @Value("${dedup.test.jdbc-url}")
+    String jdbcUrl;
+
+    @RepeatedTest(2)
+    void connectsTheApplicationToAPrivateService(DedupServer server) {
+        assertThat(server.url()).isNotEqualTo(App.SERVICE_URL);
+        assertThat(server.client().check("undeclared", Check.of("order-1"))).isInstanceOf(First.class);
+
+        payments.pay("order-2");
+
+        assertThat(server.client().check("undeclared", Check.of("order-2"))).isNotInstanceOf(First.class);
+    }
+
+    @RepeatedTest(2)
+    void exposesTheHomeDatabase() throws SQLException {
+        try (Connection connection = DriverManager.getConnection(jdbcUrl);
+                ResultSet first = connection.createStatement().executeQuery("SELECT dedup.is_first('declared', 'a')")) {
+            assertThat(first.next() && first.getBoolean(1)).isTrue();
+        }
+    }
+
+    @Nested
+    class Policies {
+        @RepeatedTest(2)
+        void areRestored(DedupServer server) {
+            assertThat(server.client().getTopic("declared")).containsEntry("window_ms", 3_600_000L);
+            server.client().putTopic("declared", Map.of("window_ms", 60_000, "default_region", "eu"));
+        }
+    }
+}
