@@ -32,12 +32,19 @@ record Observation(Map<String, Integer> runs, List<String> effects, List<String>
         if (!lost.isEmpty()) violations.add("not processed: " + String.join(", ", lost));
         new TreeMap<>(runs).forEach((body, count) -> {
             int plainCount = plain.runs.getOrDefault(body, 0);
-            if (count > plainCount)
+            if (count > plainCount + (rescues(body, plain) ? 1 : 0))
                 violations.add("ran more often: %s, %d times instead of %d".formatted(body, count, plainCount));
         });
         if (unfinished != null) violations.add("did not reach the end: " + unfinished);
         int duplicates = runs.getOrDefault(Script.DUPLICATE, 0);
         if (duplicates > 1) violations.add("duplicate not skipped: it ran " + duplicates + " times");
         return violations;
+    }
+
+    /** A plain listener loses a message that it acknowledges before a failed commit. The starter redelivers it. */
+    private boolean rescues(String body, Observation plain) {
+        return body.equals(Handler.ROLLS_BACK)
+                && !plain.effects.contains(body)
+                && Collections.frequency(effects, body) == 1;
     }
 }
