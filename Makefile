@@ -1,13 +1,15 @@
 # Run `make help` to list the targets.
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help run demo setup build package sbom test test-jvm test-slow test-all lint deny doc
+.PHONY: help run demo setup build package dist sbom test test-dist test-jvm test-slow test-all lint deny doc
 .PHONY: model operator openapi clients differential console brokers pooler speed jvm-speed python-speed matrix chaos ha soak schemathesis image
-.PHONY: setup-run debug debug-workspace
+.PHONY: setup-run setup-dist packaged kafka-jars debug debug-workspace
 
 RUN_SUITES := sh tests/support/run.sh
-# These have no tight deadlines and do not build with Maven, so they use the time in which others wait.
-BACKGROUND_SUITES := differential,install,model,operator,package,compose,charts,openapi,kubernetes,monitoring
+# The executable that goes into packages. Set DEDUP_BIN to supply one instead of building it.
+PACKAGED := $(or $(DEDUP_BIN),target/packaged/dedup)
+# These have no tight deadlines and do not run Maven in the checkout, so they can run beside others.
+BACKGROUND_SUITES := differential,install,model,operator,compose,charts,openapi,kubernetes,monitoring,dist
 SLOW_SUITES := rust-slow console brokers,clients+$(BACKGROUND_SUITES) jvm
 
 help: ## Show this list
@@ -27,26 +29,34 @@ setup: ## Install the Debian packages that the tests and the demo need
 build: setup-run ## Build target/release/dedup
 	cargo build --locked --release -p dedup
 
-package: build ## Build the Debian package in target/package
-	sh infra/debian/build.sh
+package: packaged ## Build the Debian package in target/package
+	sh infra/debian/build.sh "$(PACKAGED)"
 
-sbom: ## Write a CycloneDX software bill of materials to target/dedup.cdx.json
+dist: setup-dist packaged ## Build all release files, with checksums, in target/dist
+	rm -rf target/dist
+	sh infra/release/dist.sh "$(PACKAGED)" target/dist
+
+sbom: setup-dist ## Write CycloneDX bills of materials to target/dedup.cdx.json and dedup-java.cdx.json
 	@mkdir -p target
 	python3 infra/sbom.py >target/dedup.cdx.json
+	mvn --batch-mode --quiet --file infra/release/pom.xml org.cyclonedx:cyclonedx-maven-plugin:2.9.3:makeAggregateBom
 
 test: setup ## Run the unit and black-box tests on real Postgres and Redis; ARGS="windows::"
 	@$(RUN_SUITES) rust -- $(ARGS)
 
+test-dist: tools-packaging dist ## Build a release, install each file and deduplicate a key with it
+	@env DEDUP_DIST=target/dist $(RUN_SUITES) dist kubernetes
+
 test-jvm: tools-jvm debug ## Test the Spring Boot starter and the Kafka relay on real brokers; ARGS="shop --kills 200"
 	@$(RUN_SUITES) jvm -- $(ARGS)
 
-test-slow: debug-workspace tools-slow ## Run the long Rust tests and the client, browser, broker, JVM and packaging suites
+test-slow: debug-workspace tools-slow kafka-jars ## Run the long Rust tests and the client, browser, broker, JVM and packaging suites
 	@$(RUN_SUITES) $(SLOW_SUITES)
 
-test-all: debug-workspace tools-slow ## Run test and test-slow with one summary
+test-all: debug-workspace tools-slow kafka-jars ## Run test and test-slow with one summary
 	@$(RUN_SUITES) rust $(SLOW_SUITES)
 
-lint: tools-lint ## Check formatting and lint the Rust, Java, shell and Python code
+lint: tools-lint ## Check formatting and lint the Rust, Java, shell and Python code and the workflows
 	@$(RUN_SUITES) rustfmt,clippy+java,scripts
 
 deny: ## Check licences and dependency rules with cargo-deny
@@ -111,10 +121,23 @@ image: debug ## Build the container image and run it with Podman (needs root)
 setup-run:
 	@sh infra/setup.sh run
 
+setup-dist:
+	@sh infra/setup.sh dist
+
+packaged:
+ifndef DEDUP_BIN
+	@sh infra/setup.sh compiler
+	cargo build --locked --profile packaged -p dedup
+endif
+
 # Suites have no terminal, so install their packages first, where sudo can ask for a password.
 # If that fails, the suites report each missing tool.
 tools-%:
 	@sh infra/setup.sh $* || true
+
+# The dist suite needs Kafka, and must not start this Maven run while another suite builds.
+kafka-jars:
+	@cd tests/jvm && python3 -B -c 'from servers.jars import class_path; class_path("kafka")' || true
 
 # Do not add -p to a debug build: it changes the feature set and recompiles dependencies.
 debug: setup-run

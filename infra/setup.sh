@@ -7,6 +7,7 @@
 #   run     building and running: Postgres, Redis, a C compiler, CA certificates and curl
 #   test    run, plus the tools of `make test` and `make demo`
 #   slow    test, plus the tools of `make test-slow`
+#   dist    the tools of `make dist`
 #   lint, openapi, clients, console, monitoring, brokers, jvm, packaging, pooler, ha, image: the tools of that suite
 set -eu
 PATH=$PATH:/usr/sbin
@@ -54,6 +55,10 @@ check() {
             /usr/bin/python3 -c 'import psycopg2' 2>/dev/null || need python3 python3-psycopg2
             ;;
         slow) check openapi clients console monitoring brokers jvm packaging ;;
+        dist)
+            check venv maven
+            has objcopy || need binutils
+            ;;
         lint)
             check compiler venv maven
             has ps || need procps

@@ -1,17 +1,18 @@
 #!/bin/sh
-# Packages an executable as target/package/dedup_VERSION_ARCHITECTURE.deb and prints that path.
+# Packages an executable as DIRECTORY/dedup_VERSION_ARCHITECTURE.deb and prints that path.
 #
-#   sh infra/debian/build.sh [EXECUTABLE]        (default: target/release/dedup)
+#   sh infra/debian/build.sh [EXECUTABLE [DIRECTORY]]    (default: target/packaged/dedup target/package)
 set -eu
 cd "$(dirname "$0")/../.."
 
-program=${1:-target/release/dedup}
-[ -x "$program" ] || { echo "package: $program not found; run make build first" >&2; exit 1; }
+program=${1:-target/packaged/dedup}
+out=${2:-target/package}
+[ -x "$program" ] || { echo "package: $program not found; run make package" >&2; exit 1; }
 version=$("$program" --version | cut -d ' ' -f 2)
 architecture=$(dpkg --print-architecture)
 
-mkdir -p target/package
-root=$(mktemp -d target/package/root.XXXXXX)
+mkdir -p "$out"
+root=$(mktemp -d "$out/root.XXXXXX")
 trap 'rm -rf "$root"' EXIT
 trap 'exit 1' INT TERM HUP
 chmod 755 "$root"
@@ -47,5 +48,5 @@ for script in postinst prerm postrm; do file 755 "infra/debian/$script" "DEBIAN/
 sed -e "s/@VERSION@/$version/" -e "s/@ARCHITECTURE@/$architecture/" -e "s/@LIBC@/${libc#GLIBC_}/" \
     -e "s/@SIZE@/$(du -sk --exclude=DEBIAN "$root" | cut -f 1)/" infra/debian/control >"$root/DEBIAN/control"
 
-dpkg-deb --root-owner-group --build "$root" target/package >&2
-echo "target/package/dedup_${version}_$architecture.deb"
+dpkg-deb --root-owner-group --build "$root" "$out" >&2
+echo "$out/dedup_${version}_$architecture.deb"

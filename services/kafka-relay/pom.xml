@@ -98,6 +98,7 @@
                 <transformer implementation="org.apache.maven.plugins.shade.resource.ManifestResourceTransformer">
                   <mainClass>dedup.relay.Main</mainClass>
                   <manifestEntries>
+                    <Implementation-Version>${project.version}</Implementation-Version>
                     <Multi-Release>true</Multi-Release>
                     <!-- The compression codecs load native libraries. -->
                     <Enable-Native-Access>ALL-UNNAMED</Enable-Native-Access>
@@ -117,4 +118,16 @@
       </plugin>
     </plugins>
   </build>
+
+  <profiles>
+    <!-- The relay is not a library, so `make dist` leaves it out of the Maven repository. -->
+    <profile>
+      <id>dist</id>
+      <properties>
+        <maven.deploy.skip>true</maven.deploy.skip>
+        <maven.javadoc.skip>true</maven.javadoc.skip>
+        <maven.source.skip>true</maven.source.skip>
+      </properties>
+    </profile>
+  </profiles>
 </project>

@@ -1,5 +1,6 @@
 #!/bin/sh
 # Installs the Helm chart on a real Kubernetes control plane, and runs its pods as local processes.
+# The chart and the executable come from the release in DEDUP_DIST, if that is set.
 set -eu
 cd "$(dirname "$0")/../.."
 . tests/support/lib.sh
@@ -14,4 +15,13 @@ use_conda kubernetes kubernetes-server=1.34.3
 use_conda kubectl kubernetes-client=1.34.3
 
 make_work_dir
+if [ -n "${DEDUP_DIST:-}" ]; then
+    cp "$DEDUP_DIST"/dedup-*.tgz "$work"
+    tar -xzf "$DEDUP_DIST"/dedup-[0-9]*.tar.gz --strip-components 1 -C "$work"
+    DEDUP_BIN=$work/dedup
+else
+    quietly 120 helm package infra/helm/dedup --destination "$work"
+fi
+
+hide_rust
 WORK_DIR=$work within 600 "$venv/bin/pytest" tests/packaging/kubernetes "$@"

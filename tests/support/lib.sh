@@ -159,14 +159,14 @@ npm_install() {
     install_once "$1/node_modules" npm install --no-fund --no-audit --no-save --prefix "$@"
 }
 
-# conda_install NAME PACKAGE=VERSION: installs from conda-forge and prints the bin directory.
+# conda_install NAME PACKAGE=VERSION [OPTION]: installs from conda-forge and prints the bin directory.
 conda_install() (
     prefix=$PWD/target/conda/$1
     client=$(command -v micromamba || command -v mamba || command -v conda) ||
         fail "installing $2 requires micromamba, mamba or conda"
     if ! grep -qsxF "$2" "$prefix/.installed"; then
         rm -rf "$prefix"
-        quietly 400 "$client" create --yes --prefix "$prefix" --override-channels --channel conda-forge "$2" || exit
+        quietly 400 "$client" create --yes --prefix "$prefix" --override-channels --channel conda-forge ${3:+"$3"} "$2" || exit
         echo "$2" >"$prefix/.installed"
     fi
     echo "$prefix/bin"

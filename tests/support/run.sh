@@ -24,7 +24,7 @@ look_up() {
     monitoring) minutes=60 command='sh tests/monitoring/run.sh' ;;
     brokers) minutes=15 command='sh tests/brokers/run.sh smoke' ;;
     jvm) minutes=60 command='sh tests/jvm/run.sh' ;;
-    package) minutes=10 command='sh tests/packaging/package.sh' ;;
+    dist) minutes=40 command='sh tests/packaging/dist.sh' ;;
     install) minutes=30 command='sh tests/packaging/install.sh' ;;
     compose) minutes=10 command='sh tests/packaging/compose.sh' ;;
     charts) minutes=10 command='sh tests/packaging/charts.sh' ;;

@@ -1,19 +1,24 @@
 """A Helm release named dedup, whose pods run as local processes."""
 
 import contextlib
+import os
+import shutil
+from pathlib import Path
 
 import yaml
 
 from pods import Pod
 from processes import wait_until
-from repository import ROOT
+from repository import VERSION
+
+CHART = f"dedup-{VERSION}.tgz"
 
 
 class Release(contextlib.AbstractContextManager):
     def __init__(self, cluster, name):
         self.cluster = cluster
         self.namespace = cluster.create_namespace(name)
-        (self.namespace.directory / "infra").symlink_to(ROOT / "infra")
+        shutil.copy(Path(os.environ["WORK_DIR"], CHART), self.namespace.directory)
         self.seen = set()
         self.running = {}
         self.serve = None
@@ -30,7 +35,7 @@ class Release(contextlib.AbstractContextManager):
 
     def upgrade_script(self, values, options=""):
         (self.namespace.directory / "values.yaml").write_text(yaml.safe_dump(values))
-        return f"helm upgrade --install dedup infra/helm/dedup --values values.yaml {options}"
+        return f"helm upgrade --install dedup ./{CHART} --values values.yaml {options}"
 
     def migrate(self, script, command=None):
         """Runs a script that must start the migration job and wait for it. Returns the pod."""

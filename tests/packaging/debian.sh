@@ -1,9 +1,11 @@
 #!/bin/sh
-# Builds the Debian package, installs it into an empty root, checks and runs it, then removes it.
+# Installs a Debian package into an empty root, checks and runs it, then removes it.
+#
+#   sh tests/packaging/debian.sh PACKAGE
 set -eu
+package=$(realpath -e "$1")
 cd "$(dirname "$0")/../.."
 . tests/support/lib.sh
-. tests/packaging/tools.sh
 
 # The empty root has no libc6 and no shell: ignore dependencies and run maintainer scripts outside it.
 dpkg_in_root() {
@@ -34,16 +36,11 @@ check_unit_programs() {
     done <"$work/programs"
 }
 
-apt_install packaging
-for tool in dpkg-deb strip objdump python3; do has "$tool" || skip_suite "$tool is not installed"; done
-
 make_work_dir
 root=$work/root
 mkdir -p "$root/var/lib/dpkg/info" "$root/var/lib/dpkg/updates"
 : >"$root/var/lib/dpkg/status"
 
-# This package is not shipped, so use the fastest compression.
-package=$(DPKG_DEB_COMPRESSOR_TYPE=gzip DPKG_DEB_COMPRESSOR_LEVEL=1 sh infra/debian/build.sh "$DEDUP_BIN")
 for server in postgresql redis-server; do
     dpkg-deb --field "$package" Recommends | grep -qw "$server" || fail "the package does not recommend $server"
 done
@@ -60,13 +57,7 @@ else
     skip 'man pages: man is not installed'
 fi
 
-set -- "$root/usr/share/doc/dedup/dedup.cdx.json" "$root/usr/bin/dedup"
-if install_validators; then
-    within 120 "$venv/bin/python" tests/packaging/sbom.py "$@"
-else
-    skip 'SBOM schema: the Python validators could not be installed'
-    within 120 python3 tests/packaging/sbom.py "$@" --no-schema
-fi
+grep -q CycloneDX "$root/usr/share/doc/dedup/dedup.cdx.json" || fail 'the package lacks its bill of materials'
 
 if has systemd-analyze; then
     for unit in "$root"/usr/lib/systemd/system/*.service; do check_unit "$unit"; done

@@ -1,0 +1,29 @@
+#!/bin/sh
+# Installs each file of a release outside the checkout, and deduplicates a key with it.
+# Tests the release in DEDUP_DIST, or builds one around DEDUP_BIN. kubernetes.sh runs the chart.
+set -eu
+cd "$(dirname "$0")/../.."
+. tests/support/lib.sh
+. tests/packaging/tools.sh
+
+apt_install packaging
+apt_install dist
+for tool in dpkg-deb objcopy mvn; do has "$tool" || skip_suite "$tool is not installed"; done
+install_validators || skip_suite 'the Python validators could not be installed'
+pip_install "$venv" "$(grep ^confluent-kafka tests/jvm/requirements.txt)" ||
+    skip_suite 'the Kafka client could not be installed'
+use_helm
+# Gradle runs on the JDK that Maven uses.
+use_conda gradle gradle=9.3.1 --no-deps
+
+make_work_dir
+if [ -n "${DEDUP_DIST:-}" ]; then
+    cp -R "$DEDUP_DIST" "$work/dist"
+else
+    # This package is not shipped, so use the fastest compression.
+    DPKG_DEB_COMPRESSOR_TYPE=gzip DPKG_DEB_COMPRESSOR_LEVEL=1 sh infra/release/dist.sh "$DEDUP_BIN" "$work/dist"
+fi
+
+hide_rust
+WORK_DIR=$work PYTHONPATH=tests/jvm within 1500 "$venv/bin/pytest" --basetemp "$work/tests" \
+    tests/packaging/artifacts "$@"
