@@ -1,8 +1,13 @@
-CREATE TABLE orders (id varchar(64) NOT NULL, state varchar(16) NOT NULL, INDEX (id));
--- This key makes each effect happen exactly once. It is binary because MySQL compares text
--- without case by default, which would treat two different event ids as one.
+-- Order ids and event ids are not unique keys here, so that repeated effects are visible.
+CREATE TABLE orders (
+  row_id bigint AUTO_INCREMENT PRIMARY KEY,
+  id varchar(64) NOT NULL,
+  state varchar(16) NOT NULL,
+  INDEX (id)
+);
 CREATE TABLE ledger (
-  event_id varbinary(64) PRIMARY KEY,
+  row_id bigint AUTO_INCREMENT PRIMARY KEY,
+  event_id varchar(64) NOT NULL,
   account varchar(64) NOT NULL,
   amount int NOT NULL
 );

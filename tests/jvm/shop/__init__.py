@@ -1,4 +1,4 @@
-"""The example shop under faults (`python -m shop`), and a listener benchmark (`shop.bench`)."""
+"""The example shop under faults (`python -m shop`), and the listener benchmarks."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""Runs the example shop under resends, rebalances and kill -9, and checks its tables."""
+"""Runs the example shop under resends, rebalances, pauses and kill -9, and checks its tables."""
 
 import argparse
 import secrets
@@ -6,17 +6,20 @@ import sys
 import time
 from contextlib import ExitStack, closing
 from pathlib import Path
+from random import Random
 
-from servers import Dedup, MySql, work_dir
+from servers import AppPostgres, Dedup, MySql, work_dir
 
 from . import CheckError
 from .app import ShopApp
 from .brokers import BROKERS, TOPIC, Broker
-from .database import Database, MySqlDatabase, PostgresDatabase
+from .database import create_database
 from .deployment import MODES, Deployment
+from .records import Records
 from .scenario import CLIENT_DEADLINE_S, Scenario
 from .traffic import Traffic
 from .verify import verify
+from .workers import Workers
 
 LEASE_MS = 2000
 
@@ -25,7 +28,7 @@ def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python -m shop", description=__doc__)
     parser.add_argument("--broker", choices=BROKERS, help="default: both, one after the other")
     parser.add_argument("--mode", choices=MODES, nargs="+", action="extend", help="default: all")
-    parser.add_argument("--kills", type=int, default=10, help="minimum per broker (default: 10)")
+    parser.add_argument("--kills", type=int, default=10, help="of workers, per broker (default: 10)")
     parser.add_argument("--seed", type=int, default=secrets.randbelow(10**6))
     arguments = parser.parse_args()
     if not 1 <= arguments.kills <= 1000:
@@ -35,7 +38,11 @@ def parse_arguments() -> argparse.Namespace:
 
 
 def run(
-    broker: Broker, dedup: Dedup, mysql: MySql, directory: Path, arguments: argparse.Namespace
+    broker: Broker,
+    dedup: Dedup,
+    servers: dict[str, MySql | AppPostgres],
+    directory: Path,
+    arguments: argparse.Namespace,
 ) -> bool:
     """Runs all modes side by side on one broker, and returns whether they passed."""
     started = time.monotonic()
@@ -50,19 +57,30 @@ def run(
         app = cleanup.enter_context(closing(ShopApp(directory, settings)))
         deployments = []
         for mode in arguments.mode:
-            database: Database = (
-                MySqlDatabase(mysql)
-                if mode == "mysql"
-                else PostgresDatabase(dedup, f"{broker.name}_{mode}")
-            )
+            own = [servers[profile] for profile in MODES[mode] if profile in servers]
+            name = f"{broker.name}_{mode}".replace("-", "_")
+            database = create_database(own[0] if own else dedup, name)
             cleanup.callback(database.disconnect)
-            deployments.append(Deployment(app, broker.name, mode, database))
+            deployments.append(Deployment(broker.name, mode, database))
+            deployments[-1].create_tables()
         broker.create_topics([each.group for each in deployments])
         databases = [each.database for each in deployments]
+        # Resends are enough to break `none`, so it only gets kills when it runs alone.
+        targets = [each for each in deployments if each.mode != "none"] or deployments
+        controls = [each.settings for each in deployments if each not in targets]
         traffic = cleanup.enter_context(
-            closing(Traffic(app, broker.name, databases, arguments.seed))
+            closing(Traffic(app, broker.name, databases, arguments.seed, controls))
         )
-        scenario = Scenario(broker, dedup, deployments, traffic, arguments.seed)
+        scenario = Scenario(
+            broker,
+            dedup,
+            cleanup.enter_context(closing(Records(dedup.url))),
+            list(servers.values()),
+            deployments,
+            Workers(app, targets),
+            traffic,
+            Random(arguments.seed),
+        )
         try:
             scenario.run(arguments.kills)
         except CheckError as error:
@@ -70,22 +88,24 @@ def run(
             print(f"FAIL {broker.name}: {error}")
             return False
         print(f"{broker.name}: {scenario.summary()}; {time.monotonic() - started:.0f} s")
-        results = [report(broker, each, traffic) for each in deployments]
+        results = [report(scenario, each) for each in deployments]
         if not all(results):
             print_log_tails(app)
         return all(results)
 
 
-def report(broker: Broker, deployment: Deployment, traffic: Traffic) -> bool:
-    name = f"{broker.name} {deployment.mode}"
+def report(scenario: Scenario, deployment: Deployment) -> bool:
+    name = f"{deployment.broker} {deployment.mode}"
     try:
-        if dead := broker.dead_letters(deployment.group):
+        if dead := scenario.broker.dead_letters(deployment.group):
             raise CheckError(f"{dead} messages are in the dead-letter queue")
-        counts = verify(deployment, traffic.acknowledged(), traffic.resends)
+        counts = verify(deployment, scenario.traffic.acknowledged(), scenario.records)
     except CheckError as error:
         print(f"FAIL {name}: {error}")
         return False
-    print(f"PASS {name}: {counts}; {deployment.kills} consumer kills")
+    if deployment.has_leases:
+        counts += f", {scenario.takeovers[deployment]} leases taken from paused workers"
+    print(f"PASS {name}: {counts}")
     return True
 
 
@@ -101,14 +121,16 @@ def main() -> int:
     print(f"seed {arguments.seed}")
     passed = True
     with ExitStack() as cleanup:
-        dedup, mysql = cleanup.enter_context(Dedup()), MySql()
-        if "mysql" in arguments.mode:
-            cleanup.enter_context(mysql)
+        dedup = cleanup.enter_context(Dedup())
+        servers: dict[str, MySql | AppPostgres] = {
+            "mysql": cleanup.enter_context(MySql()),
+            "postgres": cleanup.enter_context(AppPostgres()),
+        }
         dedup.create_topic("shop", lease_ms=LEASE_MS)
         for name in [arguments.broker] if arguments.broker else BROKERS:
             broker = BROKERS[name]()
             with broker.server, work_dir() as directory:
-                passed &= run(broker, dedup, mysql, directory, arguments)
+                passed &= run(broker, dedup, servers, directory, arguments)
     return 0 if passed else 1
 
 

@@ -3,12 +3,23 @@
 import re
 import subprocess
 from pathlib import Path
+from zipfile import ZipFile
 
 from servers import JavaProcess
 
 from . import EXAMPLE, CheckError
 
-_EVENT_LINE = re.compile(rb" : (Applied|Rolled back|Sent|Resending) ([\w-]+)")
+JAVA_OPTIONS = [
+    "-Drocketmq.log.level=WARN",
+    "-Xlog:cds=off",
+    "-Xlog:cds+dynamic=off",
+    # Most workers live for seconds, so these save garbage collection and compilation at startup.
+    "-Xms384m",
+    "-XX:MetaspaceSize=192m",
+    "-XX:CompileThresholdScaling=4",
+    "-Dspring.backgroundpreinitializer.ignore=true",
+]
+_EVENT_LINE = re.compile(rb" : (Ready|Holding|Sent|Resending) ([\w/-]+)")
 _NAME_SERVER_TIMEOUT = re.compile(
     r"^Caused by: java.lang.RuntimeException: java.lang.IllegalStateException: .*\.Remoting\w+: ",
     re.MULTILINE,
@@ -21,12 +32,12 @@ class ShopProcess:
     def __init__(self, arguments: list[str], log: Path) -> None:
         self.log = log
         self.logged: dict[str, list[str]] = {
-            verb: [] for verb in ("Applied", "Rolled back", "Sent", "Resending")
+            verb: [] for verb in ("Ready", "Holding", "Sent", "Resending")
         }
         self._offset = 0
         self._restarts = 0
         log.touch()
-        self.java = JavaProcess(arguments, log=log, heap_mb=128)
+        self.java = JavaProcess(arguments, log=log, heap_mb=384)
         self.java.start()
 
     def poll(self) -> None:
@@ -65,30 +76,53 @@ class ShopApp:
         subprocess.run(["java", "-XX:TieredStopAtLevel=1", *extract], check=True, timeout=120)
         self.directory = directory
         self.processes: list[ShopProcess] = []
-        self._jar = unpacked / jar.name
+        self._class_path = f"{unpacked / jar.name}:{_build_worker(unpacked / jar.name)}"
         self._archive = directory / "classes.jsa"
         self._settings = settings
 
-    def start(self, name: str, settings: dict[str, str], *, record: bool = False) -> ShopProcess:
-        """With `record`, a graceful exit writes the archive that later processes load."""
-        name = f"{name}-{len(self.processes)}"
-        # A file keeps the passwords off the command line.
-        properties = self.directory / f"{name}.properties"
-        properties.write_text("".join(f"{k}={v}\n" for k, v in (self._settings | settings).items()))
-        arguments = [
-            f"-Drocketmq.log.root={self.directory}/rocketmq-client",
-            "-Drocketmq.log.level=WARN",
-            "-Xlog:cds=off",
-            "-Xlog:cds+dynamic=off",
-        ]
+    def start(
+        self, role: str, copies: list[dict[str, str]], *, record: bool = False
+    ) -> ShopProcess:
+        """Starts a JVM with a copy of the shop for each set of properties.
+
+        With `record`, it uses all of Spring Boot's auto-configuration, as the example does, and a
+        graceful exit writes the archive that later processes load.
+        """
+        name = f"{role}-{len(self.processes)}"
+        arguments = [*JAVA_OPTIONS, f"-Drocketmq.log.root={self.directory}/rocketmq-client"]
         if record:
             arguments.append(f"-XX:ArchiveClassesAtExit={self._archive}")
         elif self._archive.exists():
-            arguments.append(f"-XX:SharedArchiveFile={self._archive}")
-        arguments += ["-jar", str(self._jar), f"--spring.config.additional-location={properties}"]
+            arguments += [f"-XX:SharedArchiveFile={self._archive}", "-Dworker.trimmed=true"]
+        arguments += ["-cp", self._class_path, "worker.Worker", f"{name}.breakpoint"]
+        arguments += [self._write(f"{name}-{index}", each) for index, each in enumerate(copies)]
         self.processes.append(ShopProcess(arguments, self.directory / f"{name}.log"))
         return self.processes[-1]
+
+    def _write(self, name: str, settings: dict[str, str]) -> str:
+        # A file keeps the passwords off the command line.
+        properties = self.directory / f"{name}.properties"
+        properties.write_text("".join(f"{k}={v}\n" for k, v in (self._settings | settings).items()))
+        return str(properties)
 
     def close(self) -> None:
         for process in self.processes:
             process.java.kill()
+
+
+def _build_worker(shop: Path) -> Path:
+    """Returns a jar, because a class data archive does not allow directories on the class path."""
+    sources = Path(__file__).parent.glob("worker/*.java")
+    javac = [
+        "javac",
+        "-J-XX:TieredStopAtLevel=1",
+        "-proc:none",
+        "-Werror",
+        "-Xlint:all,-classfile,-path",
+    ]
+    subprocess.run([*javac, "-cp", shop, "-d", shop.parent, *sources], check=True, timeout=120)
+    jar = shop.with_name("worker.jar")
+    with ZipFile(jar, "w") as archive:
+        for file in shop.parent.glob("worker/*.class"):
+            archive.write(file, file.relative_to(shop.parent))
+    return jar

@@ -15,6 +15,7 @@ TOPIC = "shop-events"
 PARTITIONS = 4
 
 # Codes of RocketMQ's remoting protocol.
+SEND_MESSAGE = 10
 QUERY_CONSUMER_OFFSET = 14
 GET_MAX_OFFSET = 30
 GET_ROUTE = 105
@@ -30,6 +31,9 @@ class Broker(Protocol):
     def settings(self) -> dict[str, str]: ...
 
     def create_topics(self, groups: list[str]) -> None: ...
+
+    def redeliver(self, message: bytes) -> None:
+        """Makes sure that a paused consumer's message soon reaches another consumer."""
 
     def is_drained(self, group: str) -> bool: ...
 
@@ -47,11 +51,16 @@ class KafkaBroker:
             "KAFKA_BOOTSTRAP_SERVERS": self.server.address,
             "spring.kafka.consumer.properties.session.timeout.ms": "2500",
             "spring.kafka.consumer.heartbeat-interval": "300ms",
+            # Saves CPU time at each start.
+            "spring.kafka.properties.auto.include.jmx.reporter": "false",
         }
 
     def create_topics(self, groups: list[str]) -> None:
         for topic in (TOPIC, f"{TOPIC}-dlt"):
             self.server.create_topic(topic, PARTITIONS)
+
+    def redeliver(self, message: bytes) -> None:
+        """Kafka does this by itself, when the consumer's session expires."""
 
     def is_drained(self, group: str) -> bool:
         with self._client(group) as client:
@@ -91,6 +100,13 @@ class RocketMqBroker:
         for group in groups:
             self.server.create_topic(f"%RETRY%{group}", 1)
 
+    def redeliver(self, message: bytes) -> None:
+        """Sends a copy to every queue, because a silent consumer keeps its own for two minutes."""
+        fields: dict[str, object] = {"producerGroup": "test", "topic": TOPIC, "defaultTopic": TOPIC}
+        fields |= {"defaultTopicQueueNums": PARTITIONS, "sysFlag": 0, "flag": 0, "bornTimestamp": 0}
+        for queue in range(PARTITIONS):
+            _request(self._broker_address(), SEND_MESSAGE, fields | {"queueId": queue}, message)
+
     def is_drained(self, group: str) -> bool:
         queues = [(TOPIC, number) for number in range(PARTITIONS)] + [(f"%RETRY%{group}", 0)]
         return all(self._committed(group, *queue) >= self._end(*queue) for queue in queues)
@@ -104,19 +120,24 @@ class RocketMqBroker:
     def _end(self, topic: str, queue: int) -> int:
         return self._offset(GET_MAX_OFFSET, topic=topic, queueId=queue)
 
-    def _offset(self, code: int, **fields: object) -> int:
+    def _broker_address(self) -> str:
         _, route = _request(self.server.address, GET_ROUTE, {"topic": TOPIC})
-        response, _ = _request(re.findall(r"127\.0\.0\.1:\d+", route)[0], code, fields)
+        return str(re.findall(r"127\.0\.0\.1:\d+", route)[0])
+
+    def _offset(self, code: int, **fields: object) -> int:
+        response, _ = _request(self._broker_address(), code, fields)
         return 0 if response["code"] == NOT_FOUND else int(response["extFields"]["offset"])
 
 
-def _request(address: str, code: int, fields: dict[str, object]) -> tuple[dict[str, Any], str]:
+def _request(
+    address: str, code: int, fields: dict[str, object], body: bytes = b""
+) -> tuple[dict[str, Any], str]:
     """Returns the header and the body of RocketMQ's response."""
     host, port = address.split(":")
     texts = {name: str(value) for name, value in fields.items()}
     header = json.dumps({"code": code, "language": "OTHER", "extFields": texts}).encode()
     with socket.create_connection((host, int(port)), 60) as link, link.makefile("rb") as stream:
-        link.sendall(struct.pack(">II", 4 + len(header), len(header)) + header)
+        link.sendall(struct.pack(">II", 4 + len(header) + len(body), len(header)) + header + body)
         length, header_length = struct.unpack(">II", stream.read(8))
         frame = stream.read(length - 4)
     response = json.loads(frame[:header_length])

@@ -1,32 +1,34 @@
 """The tables of one shop deployment, on Postgres or MySQL."""
 
 from abc import ABC, abstractmethod
-from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from pathlib import Path
 from typing import Any
 
 import psycopg
 import pymysql
 
-from servers import Dedup, MySql
+from servers import AppPostgres, Dedup, MySql
 
-from . import EXAMPLE
+from . import EXAMPLE, REPOSITORY
 
-ACCOUNTS = [f"account-{number}" for number in range(1, 9)]
+INBOX = REPOSITORY / "shared/spring-boot-starter/src/main/resources/dedup/inbox"
+ACCOUNTS = [f"account-{number}" for number in range(1, 17)]
 
 
 class Database(ABC):
     """`settings` holds the Spring properties that connect a consumer to these tables."""
 
     settings: dict[str, str]
+    _shop_schema: Path
+    _inbox_schema: Path
     _connection: Any = None
 
     @abstractmethod
     def _connect(self) -> Any: ...
 
     @abstractmethod
-    def has_blocked_update(self) -> bool:
-        """Returns whether a consumer is waiting for `locked_accounts`."""
+    def has_lock_wait(self, table: str) -> bool:
+        """Returns whether a statement on the table is waiting for another transaction."""
 
     def query(self, sql: str) -> list[Any]:
         self._connection = self._connection or self._connect()
@@ -40,68 +42,92 @@ class Database(ABC):
             self._connection.close()
             self._connection = None
 
-    @contextmanager
-    def locked_accounts(self) -> Iterator[None]:
-        with closing(self._connect()) as connection, connection.cursor() as cursor:
-            cursor.execute("BEGIN")
-            cursor.execute("SELECT id FROM accounts FOR UPDATE")
-            yield
+    def create_shop(self) -> None:
+        self._run_script(self._shop_schema)
+        self.query("INSERT INTO accounts VALUES " + ", ".join(f"('{a}', 0)" for a in ACCOUNTS[1:]))
 
-    def _create_tables(self, schema_file: str) -> None:
-        self.query("DROP TABLE IF EXISTS orders, ledger, accounts")
-        for statement in (EXAMPLE / schema_file).read_text().split(";")[:-1]:
+    def create_inbox(self) -> None:
+        self._run_script(self._inbox_schema)
+
+    def _run_script(self, file: Path) -> None:
+        for statement in file.read_text().split(";\n")[:-1]:
             self.query(statement)
-        for account in ACCOUNTS[1:]:
-            self.query(f"INSERT INTO accounts VALUES ('{account}', 0)")
 
 
 class PostgresDatabase(Database):
-    """A schema in dedup's own database, owned by the application's login."""
+    """A new schema, owned by the application's login."""
 
-    def __init__(self, dedup: Dedup, schema: str) -> None:
-        self._dsn = dedup.dsn
+    _shop_schema = EXAMPLE / "schema-postgres.sql"
+    _inbox_schema = INBOX / "postgresql/R__dedup_inbox.sql"
+
+    def __init__(self, server: Dedup | AppPostgres, schema: str) -> None:
+        self._server = server
         self._schema = schema
         self.query(f"CREATE SCHEMA {schema}")
-        self._create_tables("schema-postgres.sql")
-        self.settings = {
-            "spring.datasource.url": dedup.jdbc_url,
-            "spring.datasource.username": dedup.user,
-            "spring.datasource.password": dedup.password,
-            "spring.datasource.hikari.schema": schema,
-        }
+        self.settings = _settings(server, f"?currentSchema={schema}&ApplicationName={schema}")
 
     def _connect(self) -> Any:
-        return psycopg.connect(self._dsn, autocommit=True, options=f"-c search_path={self._schema}")
-
-    def has_blocked_update(self) -> bool:
-        return bool(
-            self.query(
-                "SELECT 1 FROM pg_locks JOIN pg_stat_activity USING (pid)"
-                " WHERE relation = 'accounts'::regclass AND wait_event_type = 'Lock'"
-            )
+        return psycopg.connect(
+            self._server.jdbc_url.removeprefix("jdbc:"),
+            user=self._server.user,
+            password=self._server.password,
+            autocommit=True,
+            options=f"-c search_path={self._schema}",
         )
+
+    def has_lock_wait(self, table: str) -> bool:
+        waiting = self.query(
+            "SELECT query FROM pg_stat_activity"
+            f" WHERE application_name = '{self._schema}' AND wait_event_type = 'Lock'"
+        )
+        return any(table in statement for (statement,) in waiting)
 
 
 class MySqlDatabase(Database):
-    def __init__(self, mysql: MySql) -> None:
-        self._mysql = mysql
-        self._create_tables("schema-mysql.sql")
-        self.settings = {
-            "MYSQL_JDBC_URL": mysql.jdbc_url,
-            "MYSQL_USER": mysql.user,
-            "MYSQL_PASSWORD": mysql.password,
-        }
+    """A new database, named after the server's own and `suffix`."""
+
+    _shop_schema = EXAMPLE / "schema-mysql.sql"
+    _inbox_schema = INBOX / "mysql/R__dedup_inbox.sql"
+
+    def __init__(self, server: MySql, suffix: str) -> None:
+        self._server = server
+        self._name = server.database
+        self.query(f"CREATE DATABASE {self._name}_{suffix}")
+        self.disconnect()
+        self._name += f"_{suffix}"
+        # Without TLS, like the Postgres servers. The handshakes would slow every worker's start.
+        self.settings = _settings(
+            server, f"_{suffix}?sslMode=DISABLED&allowPublicKeyRetrieval=true"
+        )
 
     def _connect(self) -> Any:
         return pymysql.connect(
             host="127.0.0.1",
-            port=self._mysql.port,
-            user=self._mysql.user,
-            password=self._mysql.password,
-            database=self._mysql.database,
+            port=self._server.port,
+            user=self._server.user,
+            password=self._server.password,
+            database=self._name,
             autocommit=True,
         )
 
-    def has_blocked_update(self) -> bool:
-        sessions = self.query("SHOW FULL PROCESSLIST")
-        return any(str(cell).startswith("UPDATE accounts") for row in sessions for cell in row)
+    def has_lock_wait(self, table: str) -> bool:
+        # The application's login cannot see locks, but no other statement takes seconds.
+        slow = self.query(
+            "SELECT info FROM information_schema.processlist"
+            " WHERE db = database() AND info IS NOT NULL AND time >= 1"
+        )
+        return any(table in statement for (statement,) in slow)
+
+
+def create_database(server: Dedup | AppPostgres | MySql, name: str) -> Database:
+    if isinstance(server, MySql):
+        return MySqlDatabase(server, name)
+    return PostgresDatabase(server, name)
+
+
+def _settings(server: Dedup | AppPostgres | MySql, url_suffix: str) -> dict[str, str]:
+    return {
+        "spring.datasource.url": server.jdbc_url + url_suffix,
+        "spring.datasource.username": server.user,
+        "spring.datasource.password": server.password,
+    }

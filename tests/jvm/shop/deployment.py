@@ -1,48 +1,50 @@
 """The shop in one mode: a consumer group and its tables."""
 
-import signal
+from dataclasses import dataclass
 
-from .app import ShopApp, ShopProcess
 from .database import Database
 
-MODES = ("transactional", "claim", "mysql", "none")
+# The example's profiles for each mode.
+MODES = {
+    "inbox-mysql-jpa": ["mysql", "jpa"],
+    "inbox-postgres-jpa": ["postgres", "jpa"],
+    "inbox-mysql-jdbc": ["mysql"],
+    "inbox-postgres-jdbc": ["postgres"],
+    "transactional": ["transactional"],
+    "claim": ["claim", "postgres"],
+    "none": ["none", "postgres"],
+}
 
 
+@dataclass(frozen=True)
 class Deployment:
-    def __init__(self, app: ShopApp, broker: str, mode: str, database: Database) -> None:
-        self.mode = mode
-        self.database = database
-        self.group = f"{broker}-{mode}"
-        self.consumers: list[ShopProcess] = []
-        self.former_consumers: list[ShopProcess] = []
-        self.kills = 0
-        self.leaves = 0
-        self._app = app
-        self._settings = database.settings | {
-            "spring.profiles.active": f"{broker},{mode}",
+    broker: str
+    mode: str
+    database: Database
+
+    @property
+    def group(self) -> str:
+        return f"{self.broker}-{self.mode}"
+
+    @property
+    def has_inbox(self) -> bool:
+        return self.mode.startswith("inbox")
+
+    @property
+    def has_leases(self) -> bool:
+        return self.has_inbox or self.mode == "claim"
+
+    @property
+    def settings(self) -> dict[str, str]:
+        return self.database.settings | {
+            "spring.profiles.active": ",".join([self.broker, *MODES[self.mode]]),
             "shop.group": self.group,
         }
 
-    def join(self, *, record: bool = False) -> ShopProcess:
-        self.consumers.append(self._app.start(self.mode, self._settings, record=record))
-        return self.consumers[-1]
+    def create_tables(self) -> None:
+        self.database.create_shop()
+        if self.has_inbox:
+            self.database.create_inbox()
 
-    def kill(self, consumer: ShopProcess) -> None:
-        consumer.java.kill()
-        self._remove(consumer)
-        self.kills += bool(consumer.logged["Applied"])
-
-    def leave(self, consumer: ShopProcess) -> None:
-        consumer.java.send_signal(signal.SIGTERM)
-        # Writing the class data archive can take minutes on a busy machine.
-        consumer.java.wait(timeout=600)
-        self._remove(consumer)
-        self.leaves += 1
-
-    def count_logged(self, verb: str) -> int:
-        return sum(len(each.logged[verb]) for each in self.consumers + self.former_consumers)
-
-    def _remove(self, consumer: ShopProcess) -> None:
-        consumer.poll()
-        self.consumers.remove(consumer)
-        self.former_consumers.append(consumer)
+    def count_applied(self) -> int:
+        return int(self.database.query("SELECT count(DISTINCT event_id) FROM ledger")[0][0])

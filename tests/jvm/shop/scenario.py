@@ -1,20 +1,22 @@
-"""Injects faults into deployments that share one broker, one service and the same traffic."""
+"""Injects faults into deployments that share their workers, one broker and the same traffic."""
 
+import signal
 import time
 from collections import Counter
 from collections.abc import Callable
-from contextlib import ExitStack
+from dataclasses import dataclass, field
 from functools import partial
 from itertools import cycle, islice
 from random import Random
 
-from servers import Dedup
+from servers import AppPostgres, Dedup, MySql
 
 from . import CheckError
-from .app import ShopProcess
 from .brokers import Broker
 from .deployment import Deployment
+from .records import Records
 from .traffic import Traffic
+from .workers import Point, Workers
 
 Fault = Callable[[], None]
 
@@ -22,175 +24,194 @@ WAIT_S = 300
 # Shorter than a service outage, so that the client gives up and the listener container sees it.
 CLIENT_DEADLINE_S = 3
 SERVICE_OUTAGE_S = CLIENT_DEADLINE_S + 1
+ANY_EVENT = "CREATE DEPOSIT PAY CANCEL"
 
 
+@dataclass
 class Scenario:
-    def __init__(
-        self,
-        broker: Broker,
-        dedup: Dedup,
-        deployments: list[Deployment],
-        traffic: Traffic,
-        seed: int,
-    ) -> None:
-        self.server_kills: Counter[str] = Counter()
-        self._broker = broker
-        self._dedup = dedup
-        self._deployments = deployments
-        self._traffic = traffic
-        self._random = Random(seed)
-        # Resends are enough to break the control, so it only gets kills when it runs alone.
-        self._targets = [each for each in deployments if each.mode != "none"] or deployments
+    broker: Broker
+    dedup: Dedup
+    records: Records
+    database_servers: list[MySql | AppPostgres]
+    deployments: list[Deployment]
+    workers: Workers
+    traffic: Traffic
+    random: Random
+    kills: Counter[str] = field(default_factory=Counter)
+    takeovers: Counter[Deployment] = field(default_factory=Counter)
+    leaves: int = 0
+    pauses: int = 0
 
     def run(self, kills: int) -> None:
-        self._start()
-        self._crash_before_completion()
-        for deployment in self._targets:
-            deployment.join()
-        for fault in self._plan(kills):
+        self.workers.grow_to(1, record=True)
+        self._leave()
+        plan = self._plan(kills)
+        for done, fault in enumerate(plan, 1):
+            # A third worker keeps a second core busy with starting, which only repays in long runs.
+            self.workers.grow_to(3 if len(plan) - done > 10 else 2)
             fault()
+            if done % 25 == 0:
+                print(f"{done} of {len(plan)} faults", flush=True)
         self._drain()
 
     def summary(self) -> str:
-        kills = Counter(consumer=sum(each.kills for each in self._deployments)) + self.server_kills
-        kinds = ", ".join(f"{count} {kind}" for kind, count in kills.items())
-        leaves = sum(each.leaves for each in self._deployments)
-        retries = len(self._traffic.sender.logged["Resending"])
+        kinds = ", ".join(f"{count} {kind}" for kind, count in self.kills.items())
+        retries = len(self.traffic.sender.logged["Resending"])
         return (
-            f"{kills.total()} kills ({kinds}), {leaves} graceful leaves,"
-            f" {self._traffic.resends} resends, {retries} retries of failed sends"
-        )
-
-    def _start(self) -> None:
-        first = self._deployments[0]
-        first.join(record=True)
-        first.leave(self._wait_for_work([first]))
-        for deployment in self._deployments:
-            deployment.join()
-        self._wait(
-            "every deployment to apply an event",
-            lambda: all(each.consumers[0].logged["Applied"] for each in self._deployments),
+            f"{self.kills.total()} kills ({kinds}), {self.pauses} pauses,"
+            f" {self.leaves} graceful leaves, {self.traffic.resends} resends,"
+            f" {retries} retries of failed sends"
         )
 
     def _plan(self, kills: int) -> list[Fault]:
-        """Tops the kills up to `kills`. Every kind of fault occurs at least once."""
-        kinds = [self._kill_broker, self._kill_service]
-        if any(each.mode == "transactional" for each in self._deployments):
-            kinds.insert(1, self._kill_postgres)
-        done = self.server_kills.total()
-        servers = list(islice(cycle(kinds), max(len(kinds), kills // 10) - done))
-        done += len(servers) + sum(each.kills for each in self._targets)
-        victims = islice(cycle(self._targets), max(len(self._targets), kills - done))
-        leavers = islice(cycle(self._targets[::-1]), max(len(self._targets) - 1, kills // 20, 1))
-        # Consumer kills take turns, so that one group recovers while the others are hit.
-        plan: list[Fault] = [partial(self._kill_consumer, each) for each in victims]
-        leaves: list[Fault] = [partial(self._replace_consumer, each) for each in leavers]
-        for fault in servers + leaves:
-            plan.insert(self._random.randrange(len(plan)), fault)
+        """Kills `kills` workers, and adds other faults in proportion."""
+        crashes: list[Fault] = [
+            partial(self._kill_worker_at, Point.AFTER_COMMIT),
+            self._kill_worker_at_random,
+            partial(self._kill_worker_at, Point.BEFORE_COMMIT),
+            self._kill_worker_at_random,
+        ]
+        pauses: list[Fault] = [partial(self._pause_and_resume, point) for point in Point]
+        outages: list[Fault] = [self._kill_broker, self._kill_databases, self._kill_service]
+        plan: list[Fault] = [self._pause_and_kill] * max(1, kills // 50)
+        plan += islice(cycle(crashes), kills - len(plan))
+        plan += pauses * max(1, kills // 50) + outages * max(1, kills // 50)
+        plan += [self._leave] * (kills // 40)
+        self.random.shuffle(plan)
         return plan
 
-    def _kill_consumer(self, deployment: Deployment) -> None:
-        deployment.kill(self._wait_for_work([deployment]))
-        deployment.join()
+    def _leave(self) -> None:
+        self._run_briefly()
+        self.workers.leave()
+        self.leaves += 1
 
-    def _replace_consumer(self, deployment: Deployment) -> None:
-        deployment.leave(self._wait_for_work([deployment]))
-        deployment.join()
+    def _kill_worker(self) -> None:
+        self.workers.kill()
+        self.kills["worker"] += 1
+
+    def _kill_worker_at(self, point: Point) -> None:
+        self._hold(point, ANY_EVENT)
+        self._kill_worker()
+
+    def _kill_worker_at_random(self) -> None:
+        self._run_briefly()
+        self._kill_worker()
+
+    def _pause_and_resume(self, point: Point) -> None:
+        self._pause(point)
+        self.workers.clear_breakpoint()
+        self.workers.oldest.java.send_signal(signal.SIGCONT)
+        # Reaching the next event shows that the worker has finished the one that it lost.
+        self._run_briefly()
+
+    def _pause_and_kill(self) -> None:
+        """The successors wait for transactions that roll back, so they must apply the events."""
+        self._pause(Point.BEFORE_COMMIT)
+        self._kill_worker()
+
+    def _pause(self, point: Point) -> None:
+        """Stops the oldest worker, and waits until another one has taken each of its leases."""
+        # A locked order could block the successor on another event, before it reaches this one.
+        held = self._hold(point, "DEPOSIT")
+        self.workers.oldest.java.send_signal(signal.SIGSTOP)
+        for event in self.traffic.events:
+            if event.id in held.values():
+                self.broker.redeliver(event.to_json())
+        for deployment, event_id in held.items():
+            if deployment.has_leases:
+                self._wait(
+                    f"a takeover of {event_id} in {deployment.mode}, paused {point.name}",
+                    partial(self._is_taken_over, deployment, event_id, point),
+                )
+                self.takeovers[deployment] += 1
+        self.pauses += 1
+
+    def _is_taken_over(self, deployment: Deployment, event_id: str, point: Point) -> bool:
+        record = self.records.get(deployment.group, event_id)
+        table = "dedup_inbox" if deployment.has_inbox else "accounts"
+        blocked = point is Point.BEFORE_COMMIT and deployment.database.has_lock_wait(table)
+        return record.attempt > 1 and (record.completed or blocked)
 
     def _kill_broker(self) -> None:
-        self._wait_for_work(self._targets)
-        self._traffic.burst()
-        self._broker.server.kill()
-        self.server_kills["broker"] += 1
-        self._broker.server.start()
+        self._run_briefly()
+        self.traffic.burst()
+        self.broker.server.kill()
+        self.kills["broker"] += 1
+        self.broker.server.start()
 
-    def _kill_postgres(self) -> None:
-        self._wait_for_work([each for each in self._targets if each.mode == "transactional"])
-        self._dedup.kill_postgres()
-        self.server_kills["Postgres"] += 1
-        for deployment in self._deployments:
+    def _kill_databases(self) -> None:
+        """Kills the application's databases and dedup's own."""
+        self._run_briefly()
+        for server in self.database_servers:
+            server.kill()
+        self.dedup.kill_postgres()
+        self.kills["database"] += 1
+        for deployment in self.deployments:
             deployment.database.disconnect()
-        self._dedup.start_postgres()
+        self.dedup.start_postgres()
+        for server in self.database_servers:
+            server.start()
 
     def _kill_service(self) -> None:
-        self._wait_for_work(self._claiming() or self._targets)
-        self._dedup.kill()
-        self._end_service_outage()
-
-    def _end_service_outage(self) -> None:
-        self.server_kills["service"] += 1
-        end = time.monotonic() + SERVICE_OUTAGE_S
-        self._wait("the outage to end", lambda: time.monotonic() > end)
-        self._dedup.start()
-
-    def _crash_before_completion(self) -> None:
-        """Kills consumers between their commit and the claim's completion.
-
-        Random kills can miss this gap. Row locks hold each consumer inside its transaction until
-        the service is dead, so that it can commit but cannot complete.
-        """
-        claiming = self._claiming()
-        if not claiming:
-            return
-
-        def transfers(deployment: Deployment) -> int:
-            return len(deployment.database.query("SELECT 1 FROM ledger WHERE amount <> 0"))
-
-        with ExitStack() as locks:
-            for deployment in claiming:
-                locks.enter_context(deployment.database.locked_accounts())
-            self._wait(
-                "consumers to block on the accounts",
-                lambda: all(each.database.has_blocked_update() for each in claiming),
-                interval_s=0.05,
-            )
-            self._dedup.kill()
-            before = {each: transfers(each) for each in claiming}
-        self._wait("the commits", lambda: all(transfers(each) > before[each] for each in claiming))
-        for deployment in claiming:
-            deployment.kill(deployment.consumers[0])
-            deployment.join()
-        self._end_service_outage()
+        """The worker can commit its events, but cannot complete their claims."""
+        self._hold(Point.BEFORE_COMMIT, ANY_EVENT)
+        self.dedup.kill()
+        self.kills["service"] += 1
+        self.workers.clear_breakpoint()
+        self.traffic.burst()
+        time.sleep(SERVICE_OUTAGE_S)
+        self.dedup.start()
 
     def _drain(self) -> None:
         """Waits for committed offsets, so that no duplicate is still on its way."""
-        self._traffic.creates_orders = False
-        self._wait("every order to be created and closed", lambda: self._traffic.finished)
+        self.traffic.creates_orders = False
+        while not self.traffic.finished:
+            self._catch_up()
+            self.traffic.burst()
         self._wait(
             "every group to commit the last offset",
-            lambda: all(self._broker.is_drained(each.group) for each in self._deployments),
-            interval_s=0.25,
+            lambda: all(self.broker.is_drained(each.group) for each in self.deployments),
         )
 
-    def _claiming(self) -> list[Deployment]:
-        return [each for each in self._deployments if each.mode in ("claim", "mysql")]
+    def _run_briefly(self) -> None:
+        """Returns at a random moment just after the oldest worker began an event in every mode."""
+        self._hold(Point.BEFORE_BEGIN, ANY_EVENT)
+        self.workers.clear_breakpoint()
+        time.sleep(self.random.uniform(0, 0.15))
 
-    def _wait_for_work(self, deployments: list[Deployment]) -> ShopProcess:
-        """Returns a consumer at the moment when it applies an event."""
-        self._poll()
-        before = {c: len(c.logged["Applied"]) for each in deployments for c in each.consumers}
+    def _hold(self, point: Point, event_types: str) -> dict[Deployment, str]:
+        """Sends events until the oldest worker holds one in every mode. Returns their ids."""
+        self._wait("a worker to start", lambda: bool(self.workers.oldest.logged["Ready"]))
+        self._catch_up()
+        self.workers.set_breakpoint(point, event_types)
+        self.traffic.burst()
 
-        def working() -> list[ShopProcess]:
-            return [each for each in before if len(each.logged["Applied"]) > before[each]]
+        def all_hold() -> bool:
+            self.traffic.trickle()
+            return len(self.workers.held_events()) == len(self.workers.deployments)
 
-        modes = " or ".join(each.mode for each in deployments)
-        self._wait(f"a {modes} consumer to apply an event", lambda: bool(working()))
-        return self._random.choice(working())
+        self._wait(f"every mode to reach {point.name}", all_hold)
+        return self.workers.held_events()
 
-    def _wait(self, what: str, condition: Callable[[], bool], interval_s: float = 0.005) -> None:
-        """Keeps the traffic flowing until the condition holds."""
+    def _catch_up(self) -> None:
+        self._wait("the broker to acknowledge every event", lambda: not self.traffic.unacknowledged)
+        for deployment in self.deployments:
+            self._wait(
+                f"{deployment.mode} to apply every event; some are lost or stuck",
+                partial(self._has_caught_up, deployment),
+            )
+
+    def _has_caught_up(self, deployment: Deployment) -> bool:
+        return deployment.count_applied() >= len(self.traffic.events)
+
+    def _wait(self, what: str, condition: Callable[[], bool]) -> None:
         deadline = time.monotonic() + WAIT_S
         while True:
-            self._poll()
+            for process in [self.traffic.sender, *self.workers.running]:
+                process.poll()
+                process.require_running()
             if condition():
                 return
             if time.monotonic() > deadline:
                 raise CheckError(f"waited {WAIT_S} s for {what}")
-            self._traffic.tick()
-            time.sleep(interval_s)
-
-    def _poll(self) -> None:
-        consumers = [consumer for each in self._deployments for consumer in each.consumers]
-        for process in [self._traffic.sender, *consumers]:
-            process.poll()
-            process.require_running()
+            time.sleep(0.1)

@@ -9,12 +9,10 @@ from random import Random
 from .app import ShopApp
 from .database import ACCOUNTS, Database
 
-BURST_INTERVAL_S = 0.8
+TRICKLE_INTERVAL_S = 0.2
 RESEND_SHARE = 0.25
 # Keeps the pipe from filling up while the broker is down.
 UNACKNOWLEDGED_MAX = 100
-# Slows the traffic down while a deployment is behind.
-OPEN_ORDERS_MAX = 30
 
 
 @dataclass(frozen=True)
@@ -24,24 +22,35 @@ class Event:
     account: str
     order: str | None
 
+    def to_json(self) -> bytes:
+        return json.dumps(asdict(self)).encode()
+
 
 class Traffic:
-    """Every deployment consumes the same events."""
+    """Every deployment consumes the same events. `controls` run in the sender's JVM."""
 
-    def __init__(self, app: ShopApp, broker: str, databases: list[Database], seed: int) -> None:
+    def __init__(
+        self,
+        app: ShopApp,
+        broker: str,
+        databases: list[Database],
+        seed: int,
+        controls: list[dict[str, str]],
+    ) -> None:
         self.events: list[Event] = []
         self.creates_orders = True
         self._databases = databases
         self._random = Random(seed)
         self._open_orders: dict[str, str] = {}
         self._lines = 0
-        self._next_burst = 0.0
+        self._next_trickle = 0.0
+        self._trickle_interval_s = TRICKLE_INTERVAL_S
         pipe = app.directory / "events"
         os.mkfifo(pipe)
         # Opening for reading too means that this does not wait for the sender to start.
         self._pipe = os.open(pipe, os.O_RDWR)
         settings = {"spring.profiles.active": f"{broker},send", "shop.events": str(pipe)}
-        self.sender = app.start("sender", settings)
+        self.sender = app.start("sender", [*controls, settings])
 
     def close(self) -> None:
         os.close(self._pipe)
@@ -63,19 +72,19 @@ class Traffic:
         ids = set(self.sender.logged["Sent"])
         return [event for event in self.events if event.id in ids]
 
-    def tick(self) -> None:
-        if time.monotonic() >= self._next_burst:
-            self.burst()
+    def trickle(self) -> None:
+        """Sends deposits to one account after another, ever more slowly to spare a busy machine."""
+        if time.monotonic() >= self._next_trickle and self.unacknowledged < UNACKNOWLEDGED_MAX:
+            self._send([self._new("DEPOSIT", ACCOUNTS[len(self.events) % len(ACCOUNTS)], None)])
+            self._trickle_interval_s *= 1.25
 
     def burst(self) -> None:
-        """Sends several events at once, so that a consumer that logs one has more in flight."""
-        self._next_burst = time.monotonic() + BURST_INTERVAL_S
-        if self.unacknowledged > UNACKNOWLEDGED_MAX:
-            return
+        """Sends several events at once, so that a worker that handles one has more in flight."""
+        self._trickle_interval_s = TRICKLE_INTERVAL_S
         events = self._close_orders()
         if self.creates_orders:
             events.append(self._new("DEPOSIT", self._random.choice(ACCOUNTS), None))
-            for _ in range(min(3, OPEN_ORDERS_MAX - len(self._open_orders))):
+            for _ in range(2):
                 order, account = f"order-{len(self.events)}", self._random.choice(ACCOUNTS)
                 self._open_orders[order] = account
                 events += [self._new("CREATE", account, order), self._new("DEPOSIT", account, None)]
@@ -85,8 +94,12 @@ class Traffic:
             resends.append(self._random.choice(self.events))
         events += resends
         self._random.shuffle(events)
+        self._send(events)
+
+    def _send(self, events: list[Event]) -> None:
+        self._next_trickle = time.monotonic() + self._trickle_interval_s
         for event in events:
-            os.write(self._pipe, json.dumps(asdict(event)).encode() + b"\n")
+            os.write(self._pipe, event.to_json() + b"\n")
         self._lines += len(events)
 
     def _close_orders(self) -> list[Event]:

@@ -6,17 +6,17 @@ from collections.abc import Collection
 from . import CheckError
 from .database import ACCOUNTS
 from .deployment import Deployment
+from .records import Records
 from .traffic import Event
 
 DEPOSIT = 100
 PRICE = 30
 
 
-def verify(deployment: Deployment, events: list[Event], resends: int) -> str:
+def verify(deployment: Deployment, events: list[Event], records: Records) -> str:
     """Returns the counts for the PASS line, or raises CheckError."""
     query = deployment.database.query
     ledger = query("SELECT event_id, account, amount FROM ledger")
-    ledger = [(i.decode() if isinstance(i, bytes) else i, *rest) for i, *rest in ledger]
     balances = dict(query("SELECT id, balance FROM accounts"))
     states = defaultdict(list)
     for order, state in query("SELECT id, state FROM orders"):
@@ -38,11 +38,12 @@ def verify(deployment: Deployment, events: list[Event], resends: int) -> str:
         if excess <= 0:
             raise CheckError("the control shows no double deposit, so the run proves nothing")
         return f"{counts} ({excess} deposited in excess)"
-    # Only faults may let a repeat past a claim, and they are far rarer than resends.
-    stopped = deployment.count_logged("Rolled back")
-    if (passed := len(ledger) - len(events) + stopped) > resends / 2:
-        raise CheckError(f"{passed} repeats reached the shop, with only {resends} resends")
     if deployment.mode == "claim":
+        if not repeated:
+            raise CheckError("the faults made claim mode repeat nothing, so the run proves nothing")
+        # Only an interrupted attempt may let a repeat past a claim.
+        excessive = [i for i in repeated if applied[i] > records.get(deployment.group, i).attempt]
+        _require_none("events were applied more often than they were granted", excessive)
         return counts
 
     _require_none("events were applied twice", repeated)
@@ -51,11 +52,26 @@ def verify(deployment: Deployment, events: list[Event], resends: int) -> str:
     _verify_money(events, final, {event_id: amount for event_id, _, amount in ledger})
     paid = sum(state == "paid" for state in final.values())
     counts += f", {paid} orders paid, {len(final) - paid} cancelled"
-    if deployment.mode == "mysql":
-        if not stopped:
-            raise CheckError("no repeat reached the unique key, so the run does not test it")
-        counts += f", {stopped} repeats stopped by the unique key"
+    if deployment.has_inbox:
+        counts += f", {_verify_inbox(deployment, events, records)}"
     return counts
+
+
+def _verify_inbox(deployment: Deployment, events: list[Event], records: Records) -> str:
+    """Counts the redeliveries that passed the claim, and that only the inbox stopped."""
+    rows = deployment.database.query("SELECT granted_at_ms FROM dedup_inbox")
+    if len(rows) != len(events):
+        raise CheckError(f"the inbox has {len(rows)} rows for {len(events)} events")
+    latest = [records.get(deployment.group, event.id) for event in events]
+    # A grant that was completed without a row of its own found the row of an earlier grant.
+    committed = {granted_at_ms for (granted_at_ms,) in rows}
+    skipped = [each for each in latest if each.completed and each.granted_at_ms not in committed]
+    if any(each.attempt == 1 for each in skipped):
+        raise CheckError("a key was completed on its first attempt without a row in the inbox")
+    if not skipped:
+        raise CheckError("no redelivery reached the inbox, so the run does not test it")
+    regranted = sum(each.attempt > 1 for each in latest)
+    return f"{regranted} keys granted again, {len(skipped)} of them skipped by the inbox"
 
 
 def _verify_money(events: list[Event], final: dict[str, str], amounts: dict[str, int]) -> None:

@@ -8,6 +8,7 @@ dedup:
   group: ${shop.group}
 spring:
   main.banner-mode: "off"
+  data.jpa.repositories.enabled: false
   # The variables come from dedup's env.sh. Only transactional mode requires dedup's database.
   datasource:
     url: jdbc:postgresql://${PGHOST}:${PGPORT}/${PGDATABASE}?currentSchema=shop
@@ -23,6 +24,17 @@ spring:
     password: ${MYSQL_PASSWORD}
     # Avoids gap locks, which block the creation of unrelated orders.
     hikari.transaction-isolation: TRANSACTION_READ_COMMITTED
+---
+spring:
+  config.activate.on-profile: postgres
+  datasource:
+    url: ${POSTGRES_JDBC_URL}
+    username: ${POSTGRES_USER}
+    password: ${POSTGRES_PASSWORD}
+---
+spring:
+  config.activate.on-profile: "!jpa"
+  autoconfigure.exclude: org.springframework.boot.autoconfigure.orm.jpa.HibernateJpaAutoConfiguration
 ---
 spring:
   config.activate.on-profile: kafka

@@ -1,10 +1,7 @@
 package shop;
 
 import dedup.spring.Idempotent;
-import org.slf4j.Logger;
-import org.slf4j.LoggerFactory;
 import org.springframework.context.annotation.Profile;
-import org.springframework.dao.DuplicateKeyException;
 import org.springframework.stereotype.Service;
 import org.springframework.transaction.annotation.Transactional;
 
@@ -20,6 +17,22 @@ public abstract class EventHandler {
     }
 
     public abstract void handle(ShopEvent event);
+
+    /** The default. Exactly once on MySQL or any Postgres: a row in {@code dedup_inbox} commits with the shop's. */
+    @Service
+    @Profile("!transactional & !claim & !none & !send")
+    static class WithInbox extends EventHandler {
+        WithInbox(Shop shop) {
+            super(shop);
+        }
+
+        @Override
+        @Transactional
+        @Idempotent(topic = "shop", group = "${dedup.group}", key = "#event.id", mode = Idempotent.Mode.INBOX)
+        public void handle(ShopEvent event) {
+            shop.apply(event);
+        }
+    }
 
     /** Exactly once: the key commits together with the shop's rows, in dedup's own Postgres database. */
     @Service
@@ -53,28 +66,6 @@ public abstract class EventHandler {
         }
     }
 
-    /** Exactly once on MySQL: the ledger's unique key rolls back the few repeats that the claim lets through. */
-    @Service
-    @Profile("mysql")
-    static class WithClaimAndUniqueKey extends EventHandler {
-        private static final Logger log = LoggerFactory.getLogger(WithClaimAndUniqueKey.class);
-
-        WithClaimAndUniqueKey(Shop shop) {
-            super(shop);
-        }
-
-        // Not @Transactional: the exception must be caught outside the transaction that it rolls back.
-        @Override
-        @Idempotent(topic = "shop", group = "${dedup.group}", key = "#event.id")
-        public void handle(ShopEvent event) {
-            try {
-                shop.apply(event);
-            } catch (DuplicateKeyException e) {
-                log.info("Rolled back {}: it is already in the ledger", event.id());
-            }
-        }
-    }
-
     /** No protection, for comparison: every resend and redelivery repeats the effect. */
     @Service
     @Profile("none")
@@ -84,6 +75,7 @@ public abstract class EventHandler {
         }
 
         @Override
+        @Transactional
         public void handle(ShopEvent event) {
             shop.apply(event);
         }
