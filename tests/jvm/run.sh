@@ -2,9 +2,9 @@
 # Tests the Java modules on Apache Kafka, Apache RocketMQ and RabbitMQ. See README.md.
 #
 #   sh tests/jvm/run.sh                     every test once
-#   sh tests/jvm/run.sh PART [OPTION...]    starter, differential, shop, relay, recipe, shop.bench or relay.bench
+#   sh tests/jvm/run.sh PART [OPTION...]    starter, differential, shop, relay, recipe, or a benchmark
 #   sh tests/jvm/run.sh spring              starter on Spring Boot 4 and differential on 3
-#   sh tests/jvm/run.sh speed               both benchmarks
+#   sh tests/jvm/run.sh speed               the benchmarks: shop.bench, shop.inbox_bench and relay.bench
 set -eu
 cd "$(dirname "$0")/../.."
 . tests/support/lib.sh
@@ -41,9 +41,9 @@ run_part() {
     starter) on_servers sh tests/jvm/starter.sh "$@" ;;
     differential) test_differential "$@" ;;
     spring) on_servers sh -ec "BOOT_VERSIONS=4 sh tests/jvm/starter.sh; '$python' -m differential --boot 3" ;;
-    shop) require_mysql && within 3300 "$python" -m "$part" "$@" ;;
+    shop | shop.inbox_bench) require_mysql && within 3300 "$python" -m "$part" "$@" ;;
     relay | recipe | shop.bench | relay.bench) within 3300 "$python" -m "$part" "$@" ;;
-    speed) run_part shop.bench && run_part relay.bench ;;
+    speed) run_part shop.bench && run_part shop.inbox_bench && run_part relay.bench ;;
     *) fail "unknown part '$part'; the parts are listed at the top of $0" ;;
     esac
 }
@@ -59,7 +59,7 @@ else
     lint
     quietly 900 mvn --batch-mode --file tests/jvm/pom.xml package
     # `make soak` repeats these tests on the other Spring Boot version, and the shop on RocketMQ.
-    for each in spring recipe 'shop --broker kafka' relay; do
+    for each in spring recipe 'shop --broker kafka --kills 2' relay; do
         began=$(date +%s)
         # shellcheck disable=SC2086  # a part and its options
         run_part $each

@@ -9,7 +9,7 @@
     <relativePath>../../../shared/pom.xml</relativePath>
   </parent>
   <artifactId>dedup-listener-bench</artifactId>
-  <description>The Kafka listeners that `python -m shop.bench` compares.</description>
+  <description>The Kafka listeners that shop.bench and shop.inbox_bench compare.</description>
 
   <dependencyManagement>
     <dependencies>
@@ -40,6 +40,11 @@
     <dependency>
       <groupId>org.postgresql</groupId>
       <artifactId>postgresql</artifactId>
+      <scope>runtime</scope>
+    </dependency>
+    <dependency>
+      <groupId>com.mysql</groupId>
+      <artifactId>mysql-connector-j</artifactId>
       <scope>runtime</scope>
     </dependency>
   </dependencies>

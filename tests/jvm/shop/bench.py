@@ -3,16 +3,14 @@
 import argparse
 import statistics
 import sys
-from functools import partial
-from pathlib import Path
 
 import psycopg
 
-from servers import Dedup, JavaProcess, Kafka, work_dir
+from servers import Dedup, Kafka
 
-from . import REPOSITORY, CheckError
+from . import CheckError
+from .rounds import add_counts, listeners
 
-TARGET = REPOSITORY / "tests/jvm/bench/target"
 LISTENERS = {
     "table": "a. dedup table, one transaction per message",
     "table_batch": "b. dedup table, one transaction per poll",
@@ -24,26 +22,13 @@ TARGET_RATIO = 3
 
 def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python -m shop.bench", description=__doc__)
-    for flag, default, minimum, meaning in [
+    add_counts(
+        parser,
         ("--payments", 30_000, 10, "distinct messages per round; a tenth are sent twice"),
         ("--rounds", 7, 1, "measured rounds"),
         ("--warmup", 2, 0, "rounds before those"),
-        ("--concurrency", 2, 1, "partitions, and threads per listener"),
-        ("--poll", 500, 1, "max.poll.records"),
-    ]:
-        parser.add_argument(
-            flag,
-            type=partial(at_least, minimum),
-            default=default,
-            help=f"{meaning} (default: {default})",
-        )
+    )
     return parser.parse_args()
-
-
-def at_least(minimum: int, text: str) -> int:
-    if not text.isdecimal() or int(text) < minimum:
-        raise argparse.ArgumentTypeError(f"must be an integer of at least {minimum}")
-    return int(text)
 
 
 def create_tables(dedup: Dedup) -> None:
@@ -61,40 +46,17 @@ def create_tables(dedup: Dedup) -> None:
             )
 
 
-def measure(
-    kafka: Kafka, dedup: Dedup, directory: Path, arguments: argparse.Namespace
-) -> dict[str, list[float]]:
+def measure(kafka: Kafka, dedup: Dedup, arguments: argparse.Namespace) -> dict[str, list[float]]:
     """Returns each listener's messages per second, by round."""
-    resends = arguments.payments // 10
     settings = {
-        "bench.rounds": arguments.warmup + arguments.rounds,
-        "bench.payments": arguments.payments,
-        "bench.resends": resends,
-        "bench.partitions": ",".join(map(str, range(arguments.concurrency))),
-        "spring.kafka.listener.concurrency": arguments.concurrency,
-        "spring.kafka.consumer.max-poll-records": arguments.poll,
-        "spring.kafka.bootstrap-servers": kafka.address,
         "spring.datasource.url": dedup.jdbc_url,
         "spring.datasource.username": dedup.user,
         "spring.datasource.password": dedup.password,
         "dedup.url": dedup.url,
     }
-    properties, log = directory / "bench.properties", directory / "bench.log"
-    properties.write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
-    classpath = f"{TARGET}/classes:{(TARGET / 'classpath.txt').read_text().strip()}"
-    command = ["-cp", classpath, "bench.Rounds"]
-    command.append(f"--spring.config.additional-location=file:{properties}")
-    with JavaProcess(command, log, heap_mb=512, optimize=True) as java:
-        java.wait(timeout=3600)
-
-    rates: dict[str, list[float]] = {name: [] for name in LISTENERS}
-    for line in log.read_text().splitlines():
-        if line.startswith("RESULT "):
-            _, name, seconds = line.split()
-            rates[name].append((arguments.payments + resends) / float(seconds))
-    if any(len(rounds) != settings["bench.rounds"] for rounds in rates.values()):
-        raise CheckError(f"the listeners did not finish:\n{log.read_text()[-4000:]}")
-    return {name: rounds[arguments.warmup :] for name, rounds in rates.items()}
+    with listeners("home", kafka, settings, arguments) as run:
+        rounds = [run(arguments.payments) for _ in range(arguments.warmup + arguments.rounds)]
+    return {name: [rates[name] for rates in rounds[arguments.warmup :]] for name in LISTENERS}
 
 
 def verify(dedup: Dedup, payments: int) -> None:
@@ -119,14 +81,11 @@ def report(rates: dict[str, list[float]]) -> bool:
 
 def main() -> None:
     arguments = parse_arguments()
-    if not (TARGET / "classpath.txt").exists():
-        raise CheckError(f"{TARGET} is not built; run `mvn -f tests/jvm/pom.xml package`")
-    with Kafka(optimize=True) as kafka, Dedup() as dedup, work_dir() as directory:
-        kafka.create_topic("payments", arguments.concurrency)
+    with Kafka(optimize=True) as kafka, Dedup() as dedup:
         for topic in ("claim", "transactional"):
             dedup.create_topic(topic)
         create_tables(dedup)
-        rates = measure(kafka, dedup, directory, arguments)
+        rates = measure(kafka, dedup, arguments)
         payments = arguments.payments * (arguments.warmup + arguments.rounds)
         verify(dedup, payments)
     print(f"Service: {dedup.binary}")

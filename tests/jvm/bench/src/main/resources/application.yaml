@@ -1,7 +1,9 @@
 dedup.region: eu
 spring:
   main.banner-mode: "off"
-  datasource.hikari.data-source-properties.reWriteBatchedInserts: true
+  datasource.hikari.data-source-properties:
+    reWriteBatchedInserts: true # Postgres
+    rewriteBatchedStatements: true # MySQL
   kafka:
     consumer.auto-offset-reset: earliest
     producer.properties.linger.ms: 20

@@ -1,7 +1,11 @@
 package bench;
 
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.Collections;
+import java.util.List;
 import java.util.UUID;
 import java.util.concurrent.TimeoutException;
 import org.springframework.beans.factory.annotation.Value;
@@ -12,23 +16,24 @@ import org.springframework.kafka.config.KafkaListenerEndpointRegistry;
 import org.springframework.kafka.core.KafkaTemplate;
 import org.springframework.kafka.listener.MessageListenerContainer;
 
-/** Each round sends messages, lets one listener at a time consume them, and prints {@code RESULT listener seconds}. */
+/**
+ * Runs a round for each line of the file {@code bench.rounds}. A round sends that many payments, lets one listener at a
+ * time consume them, and prints {@code RESULT listener messages-per-second}.
+ */
 @SpringBootApplication
 public class Rounds implements CommandLineRunner {
-    static final String TOPIC = "payments";
+    static final String TOPIC = "${bench.topic}";
+    static final String PARTITIONS = "${bench.partitions}";
 
     private final KafkaListenerEndpointRegistry registry;
     private final KafkaTemplate<String, String> kafka;
     private final Progress progress;
 
     @Value("${bench.rounds}")
-    private int rounds;
+    private String rounds;
 
-    @Value("${bench.payments}")
-    private int payments;
-
-    @Value("${bench.resends}")
-    private int resends;
+    @Value(TOPIC)
+    private String topic;
 
     @Value("${spring.kafka.listener.concurrency}")
     private int partitions;
@@ -44,33 +49,43 @@ public class Rounds implements CommandLineRunner {
     }
 
     @Override
-    public void run(String... args) throws InterruptedException, TimeoutException {
+    public void run(String... args) throws IOException, InterruptedException, TimeoutException {
         var listeners = new ArrayList<>(registry.getListenerContainers());
         for (var listener : listeners) {
             pause(listener);
         }
-        for (int round = 0; round < rounds; round++) {
-            send();
-            for (var listener : listeners) {
-                long start = System.nanoTime();
-                listener.resume();
-                progress.await(payments + resends);
-                System.out.println("RESULT " + listener.getListenerId() + " " + (System.nanoTime() - start) / 1e9);
-                pause(listener);
+        try (var lines = Files.newBufferedReader(Path.of(rounds))) {
+            for (String line = lines.readLine(); line != null; line = lines.readLine()) {
+                runRound(listeners, Integer.parseInt(line));
+                Collections.rotate(listeners, 1);
             }
-            Collections.rotate(listeners, 1);
         }
     }
 
+    private void runRound(List<MessageListenerContainer> listeners, int payments)
+            throws InterruptedException, TimeoutException {
+        int resends = payments / 10;
+        send(payments, resends);
+        for (var listener : listeners) {
+            long start = System.nanoTime();
+            listener.resume();
+            progress.await(payments + resends);
+            double rate = (payments + resends) * 1e9 / (System.nanoTime() - start);
+            System.out.println("RESULT " + listener.getListenerId() + " " + rate);
+            pause(listener);
+        }
+        System.out.println("DONE");
+    }
+
     /** Spreads the resends evenly. Each one follows its original on the same partition, usually in a later poll. */
-    private void send() {
+    private void send(int payments, int resends) {
         var ids = new ArrayList<String>();
         for (int i = 0; i < payments; i++) {
             ids.add(UUID.randomUUID().toString());
-            kafka.send(TOPIC, i % partitions, null, ids.get(i));
+            kafka.send(topic, i % partitions, null, ids.get(i));
             if ((i + 1L) * resends / payments > (long) i * resends / payments) {
                 int original = i / 2;
-                kafka.send(TOPIC, original % partitions, null, ids.get(original));
+                kafka.send(topic, original % partitions, null, ids.get(original));
             }
         }
         kafka.flush();
