@@ -19,6 +19,7 @@ test_java() (
 )
 
 test_python() (
+    mysql_install
     cd shared/client-python
     # Test the installed package, as users get it, instead of the source directory.
     quietly 120 "$venv/bin/pip" install --no-deps --no-build-isolation --force-reinstall .

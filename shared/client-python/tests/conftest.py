@@ -19,6 +19,8 @@ from sqlalchemy.ext.asyncio import create_async_engine
 
 from dedup_client import AsyncClient, Client
 
+pytest_plugins = ["inbox_fixtures"]
+
 
 @dataclass(frozen=True)
 class Demo:

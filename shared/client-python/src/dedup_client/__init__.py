@@ -29,6 +29,7 @@ from .decorator import current_work, idempotent
 from .errors import DedupError, FailedForGood, LeaseLost, OutcomeUnknown, Problem
 from .fingerprints import fingerprint
 from .http_api import http_claim, http_response
+from .inbox import INBOX, Inbox, check_inbox
 from .machines import Event, EventAnswer, EventName
 from .once import Done, Failed, Processed, Released, Unsettled, Work
 from .questions import Check, Claim, Complete, Detail, Extend, IssuedKey, Release, new_request_id
@@ -36,6 +37,7 @@ from .results import StoredResult
 from .serializers import Serializer
 
 __all__ = [
+    "INBOX",
     "Advice",
     "AsyncClient",
     "Check",
@@ -61,6 +63,7 @@ __all__ = [
     "IdempotencyError",
     "InDoubt",
     "InProgress",
+    "Inbox",
     "IssuedKey",
     "LeaseLost",
     "Mismatch",
@@ -83,6 +86,7 @@ __all__ = [
     "StoredResult",
     "Unsettled",
     "Work",
+    "check_inbox",
     "current_work",
     "fingerprint",
     "http_claim",

@@ -72,7 +72,7 @@ async def run_all(client: AsyncClient, claiming: Claiming, handler: Callable[[Wo
                 await client._run(extend(client._settings, works))
             if run.work._is_held():
                 run.prepare(client)
-                await _call(run, handler, message)
+                await call(run, handler, message)
                 run.follow_transactions()
     except GeneratorExit:
         # A coroutine that is being destroyed cannot await anything.
@@ -90,20 +90,20 @@ async def record(client: AsyncClient, runs: Sequence[Run], deadline_s: float | N
     return await despite_cancellation(lambda: client._run(_outcomes.record(client._settings, runs, deadline_s)))
 
 
-async def _call(run: Run, handler: Callable[[Work, Any], object], message: object) -> None:
+async def call(run: Run, handler: Callable[[Work, Any], object], message: object) -> None:
     """The handler has its own task, so that a lost lease can cancel it without cancelling the caller."""
     work = run.work
     escaped: list[BaseException] = []
     waiter: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
-    async def call() -> None:
+    async def invoke() -> None:
         try:
             await _invoke(run, handler, message, waiter)
         except BaseException as error:
             # SystemExit and KeyboardInterrupt would stop the loop before the outcomes are recorded.
             escaped.append(error)
 
-    task = asyncio.create_task(call())
+    task = asyncio.create_task(invoke())
     task.add_done_callback(lambda _: None if waiter.done() else waiter.set_result(None))
 
     def cancel_from_renewal_thread() -> None:

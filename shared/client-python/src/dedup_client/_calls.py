@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
+from datetime import datetime
 from functools import lru_cache
 from typing import Any, TypeVar
 from urllib.parse import quote
@@ -13,7 +14,7 @@ from ._attempts import Attempts, Settings, Sleep, Steps, ask_batch, encode_json
 from .decisions import CheckDecision, ClaimDecision, Grant, InProgress, Mismatch, Refusal, Settled, read_check, read_claim
 from .errors import DedupError, Problem
 from .machines import Event, EventAnswer
-from .questions import Check, Claim, Complete, Detail, Extend, IssuedKey, Release, as_question
+from .questions import Check, Claim, Complete, Detail, Extend, IssuedKey, Release, as_question, time_of
 
 End = TypeVar("End", Complete, Release, Extend)
 
@@ -185,6 +186,22 @@ def send_all(
 def lookup(settings: Settings, topic: str, key: str, group: str | None) -> Steps[Mapping[str, Any]]:
     record = {"key": key} if group is None else {"key": key, "group": group}
     return (yield from Attempts(settings).ask("POST", topic_path(topic, "records", "lookup"), record))
+
+
+def last_forgotten(settings: Settings, topic: str, keys: Sequence[str], group: str | None) -> Steps[list[datetime | None]]:
+    if not keys:
+        return []
+    body = {"keys": keys} if group is None else {"keys": keys, "group": group}
+    if len(keys) == 1 or (len(keys) <= BATCH_ITEMS_MAX and len(encode_json(body)) <= BODY_BYTES_MAX):
+        try:
+            answer = yield from Attempts(settings).ask("POST", topic_path(topic, "records", "last-forgotten"), body)
+            return [time_of(result.get("forgotten_at")) for result in answer["results"]]
+        except DedupError as error:
+            if len(keys) == 1 or error.problem.status != 413:
+                raise
+    half = len(keys) // 2
+    first = yield from last_forgotten(settings, topic, keys[:half], group)
+    return first + (yield from last_forgotten(settings, topic, keys[half:], group))
 
 
 def get_topic(settings: Settings, topic: str) -> Steps[Mapping[str, Any]]:

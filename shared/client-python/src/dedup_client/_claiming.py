@@ -46,6 +46,10 @@ class Claiming:
     def claim(self) -> Steps[None]:
         raise NotImplementedError
 
+    def refuse(self, refusal: Unsettled) -> None:
+        """Gives every key this result instead of claiming it."""
+        raise NotImplementedError
+
     def startable(self) -> Iterator[tuple[Run, Any]]:
         """Yields each run and its message. The runs that it omits are released."""
         return ((run, None) for run in self.runs)
@@ -104,6 +108,9 @@ class Single(Claiming):
         if (signal := self.runs[0].success_signal) is not None:
             raise signal
         return recorded[0]
+
+    def refuse(self, refusal: Unsettled) -> None:
+        self.refusal = self.refusal or refusal
 
     def claim(self) -> Steps[None]:
         if self.refusal is not None:
@@ -207,6 +214,9 @@ class Batch(Claiming, Generic[M]):
                 self._entries[n] = Unsettled(answer, ran=False) if isinstance(answer, Problem) else claim._review(answer)
         self._unanswered = []
 
+    def refuse(self, refusal: Unsettled) -> None:
+        self._entries.update((n, refusal) for n, _, _ in self._claims)
+
     def pending_runs(self) -> list[tuple[int, Run]]:
         """Returns the runs that joined a transaction, with the indexes of their messages."""
         return [(n, entry) for n, entry in self._entries.items() if isinstance(entry, Run) and entry.pending is not None]
@@ -221,8 +231,8 @@ class Batch(Claiming, Generic[M]):
             entry = self._entries[n]
             if isinstance(entry, Run):
                 result, request = next(of_runs), entry.outcome.request
-                if isinstance(result, (Done, Failed)) and isinstance(request, Complete):
-                    finished[result.grant.key, result.grant.fence, groups[n]] = offset + n, request
+                if isinstance(result, (Done, Failed, Duplicate)) and isinstance(request, Complete):
+                    finished[entry.work.grant.key, entry.work.grant.fence, groups[n]] = offset + n, request
             elif isinstance(entry, InProgress) and (first := finished.get((entry.key, entry.fence, groups.get(n, "")))):
                 result = _duplicate(entry, *first)
             else:

@@ -14,13 +14,13 @@ from ._deferred import NotAResult
 from ._renewal import SLOW_RETRY_S, Renewal, Sender
 from ._transactions import Watch, enclosing, pending
 from ._uncertainty import is_unknown
-from .decisions import NONE_RESULT
+from .decisions import NONE_RESULT, Duplicate
 from .errors import FailedForGood, LeaseLost, Problem, describe
 from .once import NOTE_CHARACTERS_MAX, Done, Failed, Released, Unsettled, Work, log
 from .questions import Complete, Release
 from .results import StoredResult
 
-Ended: TypeAlias = Done[Any] | Failed | Released | Unsettled
+Ended: TypeAlias = Done[Any] | Failed | Released | Unsettled | Duplicate
 
 NO_RESULT: Any = object()
 """A return value for which nothing is stored. Duplicates see a dropped result."""
@@ -59,6 +59,7 @@ class Run:
         self._outcome: Outcome | None = None
         self._ambient: BaseException | None = None
         self._started = False
+        self._in_inbox = False
 
     @property
     def outcome(self) -> Outcome:
@@ -68,6 +69,9 @@ class Run:
         if fate == "unknown":
             return Outcome(None, _COMMIT_INTERRUPTED)
         if self._outcome is not None:
+            if self._in_inbox and self.pending is None and self.completion:
+                # Only a commit may complete the claim.
+                return Outcome(self._release(_ROLLED_BACK), self._outcome.result)
             return self._outcome
         if self._started:
             return Outcome(None, Unsettled(Problem(code="outcome-unknown", detail="the handler was interrupted"), ran=True))
@@ -76,9 +80,23 @@ class Run:
         )
         return Outcome(Release(self.work.grant.claim_token, "the handler did not start"), Unsettled(problem, ran=False))
 
-    def prepare(self, client: Sender) -> None:
+    @property
+    def completion(self) -> Complete | None:
+        """The request that records the handler's success, if it succeeded."""
+        outcome = self._outcome
+        if outcome and isinstance(outcome.request, Complete) and not isinstance(outcome.result, Failed):
+            return outcome.request
+        return None
+
+    @property
+    def hit_soft_time_limit(self) -> bool:
+        """Celery kills the worker soon afterwards, so a batch must stop and record its completions."""
+        return type(getattr(self.outcome.result, "error", None)).__name__ == "SoftTimeLimitExceeded"
+
+    def prepare(self, client: Sender, *, in_inbox: bool = False) -> None:
         """Call it in the caller's own thread or task, whose transactions enclose the handler."""
-        self._client, self.watch = client, Watch(enclosing())
+        self._client, self._in_inbox = client, in_inbox
+        self.watch = Watch([] if in_inbox else enclosing())
 
     def start(self, ambient: BaseException | None = None) -> None:
         """`ambient` is the exception that the caller is already handling. It says nothing about this handler."""
@@ -127,7 +145,27 @@ class Run:
         """The handler reported that it had no effect."""
         self._outcome = Outcome(self._release(note), Released(RuntimeError(note), self.work.grant))
 
+    def already_applied(self, result: StoredResult | None) -> None:
+        """The inbox shows that an earlier attempt committed, so the handler does not run."""
+        grant = self.work.grant
+        members = {name: grant.raw.get(name) for name in ("key", "fence", "attempt", "first_seen_at", "expires_at")}
+        duplicate = Duplicate.read({**members, "verdict": "duplicate", "outcome": "succeeded", "result": result and result.write()})
+        self._outcome = Outcome(Complete(grant.claim_token, result), duplicate)
+
+    def complete_on_commit(self, transaction: pending.Transaction) -> None:
+        if self._client and self.completion:
+            self.pending = pending.PendingClaim(self._client, self._topic, self.work, self.completion, [transaction])
+
+    def undo(self, result: Released | Unsettled) -> None:
+        """Releases the key, because its inbox transaction failed."""
+        is_released = self.pending is not None and self.pending.fate == "rolled back"
+        note = describe(result.error) if isinstance(result, Released) else result.problem.detail
+        self._outcome = Outcome(None if is_released else self._release(note), result)
+        self.pending = self.success_signal = None
+
     def _join_transactions(self) -> None:
+        if self._in_inbox:
+            return
         request = self.outcome.request
         # A permanent failure does not depend on the transaction, which it usually rolls back.
         if not (self._client and self.work._claim.join_transaction and isinstance(request, Complete) and request.outcome == "succeeded"):

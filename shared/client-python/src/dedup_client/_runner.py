@@ -42,10 +42,9 @@ def run_all(client: Client, claiming: Claiming, handler: Callable[[Work, Any], o
                 client._run(extend(client._settings, works))
             if run.work._is_held():
                 run.prepare(client)
-                _call(run, handler, message)
+                call(run, handler, message)
                 run.follow_transactions()
-                # Celery kills the worker soon after this exception, which would lose the whole batch's completions.
-                if type(getattr(run.outcome.result, "error", None)).__name__ == "SoftTimeLimitExceeded":
+                if run.hit_soft_time_limit:
                     break
     finally:
         try:
@@ -66,7 +65,7 @@ def record(client: Client, runs: Sequence[Run], deadline_s: float | None = None)
         raise
 
 
-def _call(run: Run, handler: Callable[[Work, Any], object], message: object) -> None:
+def call(run: Run, handler: Callable[[Work, Any], object], message: object) -> None:
     run.start(sys.exc_info()[1])
     try:
         with run.watch:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
+from datetime import datetime
 from typing import Any, TypeVar, overload
 
 import httpx
@@ -13,14 +14,17 @@ from . import _calls as calls
 from . import _transactions
 from ._async_transport import AsyncTransport
 from ._attempts import NoReply, Reply, Send, Settings, Sleep, Steps
-from ._claiming import MessageKey, Poll, Single
+from ._claiming import Claiming, MessageKey, Poll, Single
 from ._copying import Copyable
+from ._inbox import runner as inbox_runner
 from ._lease import AsyncLease
+from ._outcomes import Ended
 from ._process import PerProcess
 from ._tokens import Token, TokenFile, TokenSource
 from ._work_parameter import AsyncDecorator, WorkParameter
 from .decisions import CheckDecision, ClaimDecision, Refusal, Settled
 from .errors import Problem
+from .inbox import Inbox, validate_mode
 from .machines import Event, EventAnswer
 from .once import RELEASE_S_MAX, Processed, Unsettled, Work
 from .questions import Check, Claim, Complete, Detail, Extend, IssuedKey, Release
@@ -91,6 +95,9 @@ class AsyncClient(Copyable):
     async def lookup(self, topic: str, key: str, group: str | None = None) -> Mapping[str, Any]:
         return await self._run(calls.lookup(self._settings, topic, key, group))
 
+    async def last_forgotten(self, topic: str, keys: Iterable[str], group: str | None = None) -> list[datetime | None]:
+        return await self._run(calls.last_forgotten(self._settings, topic, list(keys), group))
+
     async def get_topic(self, topic: str) -> Mapping[str, Any]:
         return await self._run(calls.get_topic(self._settings, topic))
 
@@ -147,19 +154,27 @@ class AsyncClient(Copyable):
         *,
         key: Callable[[M], MessageKey],
         ordered: bool = False,
+        mode: Inbox | None = None,
     ) -> list[Processed[T]]:
+        validate_mode(mode)
         poll = Poll(self._settings, topic, messages, key, handler, ordered)
         await self._run(poll.choose_batch_size())
         for batch in poll.batches():
-            await runner.claim(self, batch)
-            poll.add(batch, await runner.run_all(self, batch, handler))
+            poll.add(batch, await self._claim_and_run(batch, handler, mode))
         return poll.results()
 
-    async def _process(self, topic: str, key: Claim | str, call: Callable[[Work], Awaitable[T]], handler: object) -> Processed[T]:
+    async def _process(
+        self, topic: str, key: Claim | str, call: Callable[[Work], Awaitable[T]], handler: object, mode: Inbox | None = None
+    ) -> Processed[T]:
         """`handler` is the application's function, which `call` may wrap."""
         single = Single(self._settings, topic, key, handler)
-        await runner.claim(self, single)
-        return single.result(await runner.run_all(self, single, lambda work, _: call(work)))
+        return single.result(await self._claim_and_run(single, lambda work, _: call(work), mode))
+
+    async def _claim_and_run(self, claiming: Claiming, handler: Callable[[Work, Any], object], mode: Inbox | None) -> list[Ended]:
+        if mode is not None:
+            return await inbox_runner.process_async(self, claiming, handler, mode)
+        await runner.claim(self, claiming)
+        return await runner.run_all(self, claiming, handler)
 
     async def _begin(self, topic: str, key: Claim | str) -> AsyncLease | Refusal | Unsettled:
         single = Single(self._settings, topic, key)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterable, Mapping
+from datetime import datetime
 from typing import Any, TypeVar, overload
 
 import httpx
@@ -12,14 +13,17 @@ from . import _calls as calls
 from . import _runner as runner
 from . import _transactions
 from ._attempts import NoReply, Reply, Send, Settings, Sleep, Steps, drive
-from ._claiming import MessageKey, Poll, Single
+from ._claiming import Claiming, MessageKey, Poll, Single
 from ._copying import Copyable
+from ._inbox import runner as inbox_runner
 from ._lease import Lease
+from ._outcomes import Ended
 from ._tokens import Token, TokenFile, TokenSource
 from ._transport import Transport
 from ._work_parameter import Decorator, WorkParameter
 from .decisions import CheckDecision, ClaimDecision, Refusal, Settled
 from .errors import Problem
+from .inbox import Inbox, validate_mode
 from .machines import Event, EventAnswer
 from .once import Processed, Unsettled, Work
 from .questions import Check, Claim, Complete, Detail, Extend, IssuedKey, Release
@@ -95,6 +99,10 @@ class Client(Copyable):
         """What each tier knows of a key; claims nothing."""
         return self._run(calls.lookup(self._settings, topic, key, group))
 
+    def last_forgotten(self, topic: str, keys: Iterable[str], group: str | None = None) -> list[datetime | None]:
+        """Returns when an operator last forgot each key, or None if the service has no record of that."""
+        return self._run(calls.last_forgotten(self._settings, topic, list(keys), group))
+
     def get_topic(self, topic: str) -> Mapping[str, Any]:
         return self._run(calls.get_topic(self._settings, topic))
 
@@ -160,7 +168,14 @@ class Client(Copyable):
         return decorate
 
     def process_batch(
-        self, topic: str, messages: Iterable[M], handler: Callable[[Work, M], T], *, key: Callable[[M], MessageKey], ordered: bool = False
+        self,
+        topic: str,
+        messages: Iterable[M],
+        handler: Callable[[Work, M], T],
+        *,
+        key: Callable[[M], MessageKey],
+        ordered: bool = False,
+        mode: Inbox | None = None,
     ) -> list[Processed[T]]:
         """Like `process_once` for the messages of one poll. Returns one result per message, in order.
 
@@ -170,19 +185,27 @@ class Client(Copyable):
         With `ordered`, no handler runs after the first message that gets `HOLD` or `STOP`. The later messages get `HOLD`.
 
         After an interrupt, finished messages are completed, unstarted ones are released, and the current one's lease expires.
+
+        With an `Inbox` as `mode`, each 1,000 messages share one transaction and one insert, and each handler has a savepoint.
+        An interrupt or a failed commit then rolls back and releases the finished messages too.
         """
+        validate_mode(mode)
         poll = Poll(self._settings, topic, messages, key, handler, ordered)
         self._run(poll.choose_batch_size())
         for batch in poll.batches():
-            runner.claim(self, batch)
-            poll.add(batch, runner.run_all(self, batch, handler))
+            poll.add(batch, self._claim_and_run(batch, handler, mode))
         return poll.results()
 
-    def _process(self, topic: str, key: Claim | str, call: Callable[[Work], T], handler: object) -> Processed[T]:
+    def _process(self, topic: str, key: Claim | str, call: Callable[[Work], T], handler: object, mode: Inbox | None = None) -> Processed[T]:
         """`handler` is the application's function, which `call` may wrap."""
         single = Single(self._settings, topic, key, handler)
-        runner.claim(self, single)
-        return single.result(runner.run_all(self, single, lambda work, _: call(work)))
+        return single.result(self._claim_and_run(single, lambda work, _: call(work), mode))
+
+    def _claim_and_run(self, claiming: Claiming, handler: Callable[[Work, Any], object], mode: Inbox | None) -> list[Ended]:
+        if mode is not None:
+            return inbox_runner.process(self, claiming, handler, mode)
+        runner.claim(self, claiming)
+        return runner.run_all(self, claiming, handler)
 
     def _begin(self, topic: str, key: Claim | str) -> Lease | Refusal | Unsettled:
         single = Single(self._settings, topic, key)

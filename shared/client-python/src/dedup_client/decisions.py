@@ -93,6 +93,8 @@ class Grant(First):
     """A `First` with a lease: work, then complete or release it by its token."""
 
     claim_token: str
+    key_id: str | None = None
+    """The key's id in an inbox table: 32 hex digits. It is None in brief responses, and before version 0.2.0 of the service."""
     lease_ms_left: int = 0
     previous: Previous | None = None
 

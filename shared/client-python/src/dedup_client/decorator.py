@@ -9,11 +9,12 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass
-from functools import wraps
+from functools import partial, wraps
 from typing import Any, Literal, TypeVar
 
 from . import _celery, _default_client, _deferred, _transactions
 from ._control_flow import means_success
+from ._inbox.lookup import compile_mode
 from ._outcomes import RolledBack
 from ._replay import Replayer, log
 from ._selectors import MESSAGE_ERRORS, Selector, compile_key, compile_selector
@@ -25,6 +26,7 @@ from .client import Client
 from .decisions import Duplicate
 from .errors import LeaseLost
 from .fingerprints import fingerprint
+from .inbox import Inbox, validate_mode
 from .once import Done, Failed, Processed, Released, Unsettled, Work
 from .questions import Claim, Complete, Release
 from .results import StoredResult
@@ -57,6 +59,7 @@ def idempotent(
     serializer: Serializer | None = None,
     on_replay: Callable[[Any, Duplicate], Any] | None = None,
     join_transaction: bool = True,
+    mode: Inbox | None = None,
 ) -> Callable[[F], F]:
     """Makes a function or method, sync or async, run once for each key. Duplicates return the first call's result.
 
@@ -75,7 +78,11 @@ def idempotent(
         serializer: An object with `dumps` and `loads`, for result types that the default does not support.
         on_replay: Called with each replayed value and its `Duplicate`. A return value other than None replaces the value.
         join_transaction: Whether the claim waits for a surrounding Django or SQLAlchemy transaction, and is released if it rolls back.
+        mode: `INBOX` or an `Inbox` runs the function in a transaction that also stores the key, so its writes apply exactly once.
     """
+    validate_mode(mode)
+    if mode is not None and not join_transaction:
+        raise TypeError("inbox mode always joins the transaction; remove join_transaction=False")
 
     def decorate(function: Any) -> Any:
         if isinstance(function, classmethod | staticmethod):
@@ -109,7 +116,8 @@ def idempotent(
                 join_transaction=join_transaction,
             )
 
-        runner = _Decorated(function, topic, client, claim, Replayer(function, topic, group, serializer), on_replay)
+        select_mode = None if mode is None else compile_mode(mode, signature)
+        runner = _Decorated(function, topic, client, claim, Replayer(function, topic, group, serializer), on_replay, select_mode)
 
         # Real functions bind as methods, pickle by name, and show frameworks whether they are async.
         def run(*args: Any, **kwargs: Any) -> Any:
@@ -145,6 +153,7 @@ class _Decorated:
     claim: Callable[..., Claim]
     replayer: Replayer
     on_replay: Callable[[Any, Duplicate], Any] | None
+    mode: Callable[..., Inbox] | None
 
     def run(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
         call = _Call(self, args, kwargs)
@@ -156,7 +165,8 @@ class _Decorated:
 
         claim = self.claim(*args, **kwargs)
         client = self.client or _default_client.get(self.topic, asynchronous=False)
-        while pause_s := call.pause_s(claim, result := client.process_once(self.topic, claim, handler)):
+        process = self._processor(client, args, kwargs)
+        while pause_s := call.pause_s(claim, result := process(self.topic, claim, handler)):
             time.sleep(pause_s)
         replacement = call.conclude(result)
         return call.value if replacement is None else replacement
@@ -171,12 +181,18 @@ class _Decorated:
 
         claim = self.claim(*args, **kwargs)
         client = self.client or _default_client.get(self.topic, asynchronous=True)
-        while pause_s := call.pause_s(claim, result := await client.process_once(self.topic, claim, handler)):  # noqa: ASYNC110
+        process = self._processor(client, args, kwargs)
+        while pause_s := call.pause_s(claim, result := await process(self.topic, claim, handler)):  # noqa: ASYNC110
             await asyncio.sleep(pause_s)
         replacement = call.conclude(result)
         if inspect.isawaitable(replacement):
             replacement = await replacement
         return call.value if replacement is None else replacement
+
+    def _processor(self, client: Any, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
+        if self.mode is None:
+            return client.process_once
+        return partial(client._process, handler=self.function, mode=self.mode(*args, **kwargs))
 
 
 class _Call:

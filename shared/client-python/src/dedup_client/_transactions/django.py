@@ -8,8 +8,8 @@ import weakref
 from collections.abc import Callable
 from typing import Any
 
-from . import watch
-from .hooks import fate_of_failed_commit, is_aborted, wrap
+from . import guard, watch
+from .hooks import fate_of_failed_commit, is_aborted, is_mysql_deadlock, wrap
 from .pending import Transaction, Transactions, record
 
 Method = Callable[..., Any]
@@ -38,10 +38,10 @@ def enclosing() -> list[Transaction]:
     if _connections is None or not sys.modules["django.conf"].settings.configured:
         return []
     in_blocks = [connection for connection in _connections.all(initialized_only=True) if connection.in_atomic_block]
-    return [transaction for connection in in_blocks if (transaction := _transaction_of(connection))]
+    return [transaction for connection in in_blocks if (transaction := transaction_of(connection))]
 
 
-def _transaction_of(connection: Any) -> Transaction | None:
+def transaction_of(connection: Any) -> Transaction | None:
     if transaction := _transactions.find(connection):
         return transaction
     test_savepoint = None
@@ -64,11 +64,17 @@ def _transaction_of(connection: Any) -> Transaction | None:
 
 
 def _execute(execute: Method, cursor: Any, *args: Any, **kwargs: Any) -> Any:
+    guard.before_statement(cursor.db, args[0] if args else None)
     if transaction := _transactions.find(cursor.db):
         transaction.touch()
     if watch.is_watching() and watch.is_write(args[0] if args else None):
-        watch.note_write(lambda: _transaction_of(cursor.db))
-    return execute(cursor, *args, **kwargs)
+        watch.note_write(lambda: transaction_of(cursor.db))
+    try:
+        return execute(cursor, *args, **kwargs)
+    except Exception as error:
+        if is_mysql_deadlock(error):
+            record(_transactions.end(cursor.db, "rolled back"))
+        raise
 
 
 def _commit(commit: Method, connection: Any) -> None:

@@ -11,6 +11,7 @@ from .pending import Fate
 
 # libpq's PQTRANS_INERROR, as psycopg 2 and 3 report it.
 _IN_ERROR = 3
+_ER_LOCK_DEADLOCK = 1213
 
 
 def wrap(cls: type, name: str, hook: Callable[..., Any]) -> None:
@@ -30,6 +31,11 @@ def is_aborted(driver_connection: object) -> bool:
         return getattr(getattr(driver_connection, "info", None), "transaction_status", None) == _IN_ERROR
     except Exception:
         return False
+
+
+def is_mysql_deadlock(error: BaseException) -> bool:
+    """MySQL has then rolled back the whole transaction, and silently begins another."""
+    return error.args[:1] == (_ER_LOCK_DEADLOCK,)
 
 
 def fate_of_failed_commit(error: BaseException, ambient: BaseException | None) -> Fate:

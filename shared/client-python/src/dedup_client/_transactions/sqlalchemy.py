@@ -14,8 +14,8 @@ from contextvars import ContextVar
 from functools import partial
 from typing import Any
 
-from . import watch
-from .hooks import fate_of_failed_commit, wrap
+from . import guard, watch
+from .hooks import fate_of_failed_commit, is_mysql_deadlock, wrap
 from .pending import PendingClaim, Transaction, Transactions, note_use, record
 
 Method = Callable[..., Any]
@@ -36,25 +36,29 @@ def install_core() -> None:
     wrap(connection_class, "_release_savepoint_impl", _release_savepoint)
     wrap(connection_class, "_rollback_to_savepoint_impl", _roll_back_savepoint)
     wrap(sqlalchemy.engine.util.TransactionalContext, "__enter__", _enter_block)
+    wrap(sqlalchemy.engine.RootTransaction, "commit", _guard_commit)
+    sqlalchemy.event.listen(sqlalchemy.engine.Engine, "before_cursor_execute", _guard_statement)
     sqlalchemy.event.listen(sqlalchemy.engine.Engine, "after_cursor_execute", _on_statement)
     sqlalchemy.event.listen(sqlalchemy.engine.Engine, "handle_error", _on_error)
 
 
 def install_orm() -> None:
     orm, listen = sys.modules["sqlalchemy.orm"], sys.modules["sqlalchemy"].event.listen
+    listen(orm.Session, "before_attach", lambda session, _: guard.before_change(session))
     listen(orm.Session, "after_attach", lambda session, _: _note_change(session))
     listen(orm.Session, "after_flush", _on_flush)
     listen(orm.Session, "after_commit", _on_session_commit)
     listen(orm.Session, "after_rollback", _on_session_rollback)
     listen(orm.Session, "after_transaction_create", _on_session_begin)
     listen(orm.Session, "after_transaction_end", _on_session_end)
+    wrap(orm.Session, "commit", _guard_session_commit)
     wrap(orm.Session, "_delete_impl", _delete)
     wrap(orm.state.InstanceState, "_modified_event", _modify)
 
 
 def enclosing() -> list[Transaction]:
     owners = [reference() for reference, runner in _blocks.get() if runner == _runner_id()]
-    return [transaction for owner in owners if _is_in_block(owner) and (transaction := _transaction_of(owner))]
+    return [transaction for owner in owners if is_in_block(owner) and (transaction := transaction_of(owner))]
 
 
 def connections_of(session: Any) -> list[Any]:
@@ -62,7 +66,7 @@ def connections_of(session: Any) -> list[Any]:
     return list({entry[0] for entry in root._connections.copy().values()}) if root else []
 
 
-def _transaction_of(owner: Any) -> Transaction | None:
+def transaction_of(owner: Any) -> Transaction | None:
     is_session = hasattr(owner, "flush")
     if not owner.in_transaction() or (not is_session and owner._is_autocommit_isolation()):
         return None
@@ -83,27 +87,45 @@ def _runner_id() -> int:
     return id(task) if task else threading.get_ident()
 
 
-def _is_in_block(owner: Any) -> bool:
+def is_in_block(owner: Any) -> bool:
     return getattr(owner, "_trans_context_manager", None) is not None
 
 
 def _enter_block(enter: Method, block: Any) -> Any:
     owner = block._get_subject()
-    others = [entry for entry in _blocks.get() if _is_in_block(entry[0]()) and entry[0]() is not owner]
+    others = [entry for entry in _blocks.get() if is_in_block(entry[0]()) and entry[0]() is not owner]
     _blocks.set((*others, (weakref.ref(owner), _runner_id())))
-    if transaction := _transaction_of(owner):
+    if transaction := transaction_of(owner):
         note_use([transaction])
     return enter(block)
+
+
+def await_in_greenlet(awaitable: Any) -> Any:
+    concurrency = sys.modules["sqlalchemy.util.concurrency"]
+    # SQLAlchemy 2.1 renamed this function.
+    return (getattr(concurrency, "await_", None) or concurrency.await_only)(awaitable)
 
 
 def _record(claims: Sequence[PendingClaim]) -> None:
     concurrency = sys.modules["sqlalchemy.util.concurrency"]
     if claims and asyncio._get_running_loop() and "greenlet" in sys.modules and concurrency.in_greenlet():
-        # SQLAlchemy 2.1 renamed this function.
-        wait = getattr(concurrency, "await_", None) or concurrency.await_only
-        wait(asyncio.to_thread(record, claims))
+        await_in_greenlet(asyncio.to_thread(record, claims))
     else:
         record(claims)
+
+
+def _guard_statement(connection: Any, cursor: object, statement: str, *_: object) -> None:
+    guard.before_statement(connection, statement)
+
+
+def _guard_commit(commit: Method, root: Any) -> None:
+    guard.before_commit(root.connection)
+    commit(root)
+
+
+def _guard_session_commit(commit: Method, session: Any) -> None:
+    guard.before_commit(session)
+    commit(session)
 
 
 def _on_statement(connection: Any, cursor: object, statement: str, *_: object) -> None:
@@ -113,7 +135,7 @@ def _on_statement(connection: Any, cursor: object, statement: str, *_: object) -
             _record(_transactions.end(connection, "committed"))
             return
     if watch.is_watching() and watch.is_write(statement):
-        watch.note_write(lambda: _transaction_of(connection))
+        watch.note_write(lambda: transaction_of(connection))
 
 
 def _on_error(context: Any) -> None:
@@ -122,6 +144,8 @@ def _on_error(context: Any) -> None:
     from_server = getattr(error, "sqlstate", None) or getattr(error, "pgcode", None)
     if transaction and from_server and context.statement is not None and context.dialect.name == "postgresql":
         _record(transaction.settle_innermost("rolled back"))
+    elif transaction and is_mysql_deadlock(error):
+        _record(_transactions.end(context.connection, "rolled back"))
 
 
 def _commit(commit: Method, connection: Any, *args: Any) -> None:
@@ -164,16 +188,19 @@ def _roll_back_savepoint(roll_back: Method, connection: Any, name: str) -> None:
 
 def _note_change(session: Any) -> None:
     if session is not None and watch.is_watching():
-        watch.note_write(lambda: _transaction_of(session))
+        watch.note_write(lambda: transaction_of(session))
         watch.note_session(session)
 
 
 def _delete(delete: Method, session: Any, *args: Any, **kwargs: Any) -> None:
+    guard.before_change(session)
     delete(session, *args, **kwargs)
     _note_change(session)
 
 
 def _modify(modify: Method, state: Any, *args: Any, **kwargs: Any) -> None:
+    if state.session_id and watch.is_watching():
+        guard.before_change(state.session)
     modify(state, *args, **kwargs)
     if state.session_id and state.modified and watch.is_watching():
         _note_change(state.session)
@@ -182,14 +209,14 @@ def _modify(modify: Method, state: Any, *args: Any, **kwargs: Any) -> None:
 def _on_flush(session: Any, _: object) -> None:
     if transaction := _transactions.find(session):
         transaction.touch()
-        successors = [successor for connection in connections_of(session) if (successor := _transaction_of(connection))]
+        successors = [successor for connection in connections_of(session) if (successor := transaction_of(connection))]
         watch.note_flush(transaction)
         note_use(successors)
         _record(transaction.settle_innermost("committed", successors))
 
 
 def _on_session_begin(session: Any, begun: Any) -> None:
-    if begun.parent is None and (transaction := _transaction_of(session)):
+    if begun.parent is None and (transaction := transaction_of(session)):
         note_use([transaction])
     elif begun.nested and (transaction := _transactions.find(session)):
         transaction.start_savepoint(id(begun))

@@ -102,12 +102,17 @@ def note_session(session: object) -> None:
         watch.changed_sessions.add(session)
 
 
+def skip_comments(statement: str) -> int:
+    """Returns the index of the first keyword."""
+    comments = _COMMENTS.match(statement)
+    return comments.end() if comments else 0
+
+
 def is_write(statement: object) -> bool:
     """Anything that is not recognizably a read counts as a write."""
     if not isinstance(statement, str):
         return True
-    comments = _COMMENTS.match(statement)
-    start = comments.end() if comments else 0
+    start = skip_comments(statement)
     if _WITH.match(statement, start):
         return _CHANGE.search(statement, start) is not None
     if call := _CALL.match(statement, start):

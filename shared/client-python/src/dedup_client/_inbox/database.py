@@ -1,0 +1,62 @@
+"""What inbox mode needs from a database framework."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager
+from typing import Any, NamedTuple, Protocol
+
+from .._transactions.guard import Guard
+from .._transactions.pending import Transaction
+
+
+class Result(NamedTuple):
+    row_count: int
+    rows: Sequence[Sequence[Any]]
+
+
+class Connection(Protocol):
+    def execute(self, statement: str, parameters: Sequence[object]) -> Result:
+        """The statement's placeholders are `%s`."""
+
+    def atomic(self) -> AbstractContextManager[object]:
+        """A transaction, or a savepoint if one is open. An exception rolls it back."""
+
+
+class Source(Protocol):
+    """A database to which any thread can connect."""
+
+    dialect: str
+    is_in_memory: bool
+    state: SourceState
+
+    def run_separately(self, job: Callable[[Connection], None]) -> None:
+        """Runs the job on a new connection outside the application's pool, which may be exhausted or share one connection."""
+
+
+class SourceState:
+    """Lives as long as the application's engine or database settings."""
+
+    is_checked = False
+    next_prune = 0.0
+
+
+class Database(Connection, Protocol):
+    """The connection or session that the handler writes with."""
+
+    @property
+    def source(self) -> Source: ...
+
+    def in_transaction(self) -> bool: ...
+
+    def transaction(self) -> AbstractContextManager[Transaction]:
+        """Like `atomic`, but commits unless the caller began a transaction explicitly."""
+
+    def new_guard(self) -> Guard: ...
+
+    def flush(self) -> None:
+        """Sends the changes that the framework has buffered."""
+
+
+class Rollback(Exception):
+    """Leaves an `atomic` block without committing it."""

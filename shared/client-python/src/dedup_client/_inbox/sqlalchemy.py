@@ -1,0 +1,151 @@
+"""Inbox mode on a SQLAlchemy session or connection. The asyncio classes are used through their sync counterparts."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from typing import Any
+from weakref import WeakKeyDictionary
+
+import sqlalchemy
+from sqlalchemy.engine import Engine
+from sqlalchemy.exc import SQLAlchemyError, UnboundExecutionError
+from sqlalchemy.orm import Session, scoped_session
+
+from .._transactions.guard import ROLLED_BACK, Guard
+from .._transactions.hooks import is_aborted
+from .._transactions.pending import Transaction
+from .._transactions.sqlalchemy import is_in_block, transaction_of
+from .database import Connection, Result, SourceState
+from .table import misconfigured
+
+_PLACEHOLDERS = {"qmark": "?", "numeric": ":{}", "numeric_dollar": "${}"}
+_AUTOCOMMIT = "inbox mode needs transactions; use an engine or connection without autocommit"
+
+# By dialect object, which an engine shares with the copies that `execution_options` makes.
+_states: WeakKeyDictionary[object, SourceState] = WeakKeyDictionary()
+
+
+class EngineSource:
+    def __init__(self, engine: Engine) -> None:
+        if sqlalchemy.__version__.startswith("1."):
+            raise misconfigured("inbox mode needs SQLAlchemy 2.0 or later")
+        self._engine, url = engine, engine.url
+        self.dialect = engine.dialect.name
+        self.is_in_memory = self.dialect == "sqlite" and (":memory:" in (url.database or ":memory:") or url.query.get("mode") == "memory")
+        self.state = _states.setdefault(engine.dialect, SourceState())
+
+    def run_separately(self, job: Callable[[Connection], None]) -> None:
+        original = self._engine
+        if original.dialect.is_async and asyncio._get_running_loop() is None:
+            asyncio.run(sqlalchemy.util.greenlet_spawn(self.run_separately, job))
+            return
+        engine = Engine(original.pool.recreate(), original.dialect, original.url, execution_options=original.get_execution_options())
+        # Listeners may set a schema or begin the transaction.
+        engine.dispatch._update(original.dispatch, only_propagate=False)
+        try:
+            with engine.connect() as connection:
+                job(SqlAlchemyDatabase(connection))
+        finally:
+            engine.pool.dispose()
+
+
+class SqlAlchemyDatabase:
+    def __init__(self, given: Any) -> None:
+        given = given() if isinstance(given, scoped_session) else given
+        self._owner: Any = getattr(given, "sync_session", None) or getattr(given, "sync_connection", given)
+        self._session = self._owner if isinstance(self._owner, Session) else None
+        try:
+            self._bind = self._owner if self._session is None else self._session.get_bind()
+        except UnboundExecutionError:
+            raise misconfigured("inbox mode needs a session with a default engine; pass bind= to the session") from None
+        self.source = EngineSource(self._bind.engine)
+        if self._session is None and self._owner.in_transaction() and not is_in_block(self._owner):
+            # A connection does not record whether its transaction was begun explicitly, and so whether the caller will commit.
+            raise misconfigured("the connection has an open transaction; end it first, or make the call inside `with connection.begin()`")
+
+    def in_transaction(self) -> bool:
+        """A new session may be bound to a connection that has one, as in many test suites."""
+        return bool(self._owner.in_transaction() or (not isinstance(self._bind, Engine) and self._bind.in_transaction()))
+
+    def execute(self, statement: str, parameters: Sequence[object]) -> Result:
+        connection = self._connection()
+        if placeholder := _PLACEHOLDERS.get(connection.dialect.paramstyle):
+            statement %= tuple(placeholder.format(n + 1) for n in range(len(parameters)))
+        result = connection.exec_driver_sql(statement, tuple(parameters))
+        return Result(result.rowcount, result.all() if result.returns_rows else [])
+
+    @contextmanager
+    def atomic(self) -> Iterator[None]:
+        if self.in_transaction():
+            with self._savepoint():
+                yield
+            return
+        try:
+            with self._owner.begin():
+                self._require_transaction()
+                yield
+        except BaseException:
+            self._roll_back()
+            raise
+
+    @contextmanager
+    def transaction(self) -> Iterator[Transaction]:
+        with self.atomic():
+            yield self._require_transaction()
+        # Any read begins a session's transaction. Leaving that one open would lose the handler's writes, unless the caller commits.
+        root = None if self._session is None else self._session.get_transaction()
+        if root is not None and root.origin.name == "AUTOBEGIN" and not self._owner.in_nested_transaction():
+            try:
+                self._owner.commit()
+            except BaseException:
+                self._roll_back()
+                raise
+
+    def new_guard(self) -> Guard:
+        return Guard(self._connection(), self.source.dialect, self._session)
+
+    def flush(self) -> None:
+        """Also raises if the handler caught an error that has made the transaction unusable."""
+        if is_aborted(self._connection().connection.driver_connection):
+            raise misconfigured(ROLLED_BACK)
+        if self._session is not None:
+            self._session.flush()
+
+    @contextmanager
+    def _savepoint(self) -> Iterator[None]:
+        transaction, cause = self._require_transaction(), None
+        if self.source.dialect == "sqlite" and not self._connection().connection.driver_connection.in_transaction:
+            # Python's driver delays BEGIN until the first write. Without it, releasing the savepoint would commit.
+            self.execute("BEGIN", [])
+        try:
+            with self._owner.begin_nested():
+                try:
+                    # A session delays the savepoint until it needs its connection.
+                    self._connection()
+                    yield
+                except BaseException as error:
+                    cause = error
+                    raise
+        except BaseException as error:
+            # If the savepoint is gone, as after a deadlock in MySQL, later writes must not commit without their rows.
+            if error is not cause or not transaction.is_open:
+                self._roll_back()
+            if cause is not None and error is not cause and isinstance(error, SQLAlchemyError):
+                raise cause from cause.__cause__
+            raise
+
+    def _require_transaction(self) -> Transaction:
+        connection = self._connection()
+        transaction = transaction_of(connection)
+        if transaction is None or getattr(connection.connection.dbapi_connection, "autocommit", None) is True:
+            raise misconfigured(_AUTOCOMMIT)
+        return transaction
+
+    def _roll_back(self) -> None:
+        with suppress(SQLAlchemyError):
+            self._owner.rollback()
+
+    def _connection(self) -> Any:
+        return self._owner if self._session is None else self._session.connection()

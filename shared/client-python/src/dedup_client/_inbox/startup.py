@@ -1,0 +1,41 @@
+"""Checks that the inbox table rejects duplicates and takes part in transactions."""
+
+from __future__ import annotations
+
+import secrets
+from contextlib import suppress
+
+from .database import Connection, Database, Rollback, Source
+from .table import MYSQL_DIALECTS, Row, Table, misconfigured, now_ms, unusable
+
+
+def check_once(database: Database) -> None:
+    source = database.source
+    if source.state.is_checked:
+        return
+    if source.dialect in MYSQL_DIALECTS and database.in_transaction():
+        # InnoDB would keep the probe's locks until the caller's transaction ends.
+        check_separately(source)
+    else:
+        _probe(database, source.dialect)
+    source.state.is_checked = True
+
+
+def check_separately(source: Source) -> None:
+    source.run_separately(lambda connection: _probe(connection, source.dialect))
+
+
+def _probe(connection: Connection, dialect: str) -> None:
+    table = Table(connection, dialect)
+    row = Row(secrets.token_bytes(16), 0, 0, None, now_ms() + 3_600_000)
+    with suppress(Rollback), connection.atomic():
+        if (table.insert([row]), table.insert([row])) != (1, 0) or not table.set_result(row, b"{}"):
+            raise unusable("its primary key must be key_id, a binary column of 16 bytes")
+        table.delete([row.key_id])
+        table.insert([row])
+        raise Rollback
+    with connection.atomic():
+        if survived := table.contains(row):
+            table.delete([row.key_id])
+    if survived:
+        raise misconfigured("a rollback does not undo writes to dedup_inbox; turn off the driver's autocommit, and use InnoDB on MySQL")

@@ -1,0 +1,116 @@
+"""Runs the handlers of one claim request in one transaction, together with their inbox rows."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
+from typing import Any
+
+from .._outcomes import Run, must_propagate
+from .._transactions import pending
+from .._transactions.guard import MISCONFIGURED, ROLLED_BACK
+from .._transactions.pending import Transaction
+from ..call_errors import ConfigurationError
+from ..errors import DedupError, Problem, describe
+from ..once import Released, Unsettled, log
+from .admission import encode_result
+from .database import Database, Rollback
+from .table import Row, Table, misconfigured
+
+
+class UnitOfWork:
+    def __init__(self, database: Database, runs: Sequence[Run], call: Callable[[Run, Any], None]) -> None:
+        self._database, self._runs, self._call = database, runs, call
+        self._table = Table(database, database.source.dialect)
+
+    def run(self, admit: Callable[[Table], dict[Run, Row]], startable: Iterable[tuple[Run, Any]]) -> None:
+        """Leaves each run with its outcome. Only the transaction's commit completes a successful one."""
+        rows, is_nested = None, self._database.in_transaction()
+        try:
+            with suppress(Rollback), self._database.transaction() as transaction:
+                rows = admit(self._table)
+                for run, message in startable:
+                    if run in rows or not run.work.grant.enforced:
+                        self._handle(run, message, transaction)
+                        if run.hit_soft_time_limit:
+                            break
+                self._prepare_commit(rows, transaction)
+        except Exception as error:
+            # Django's on_commit callbacks raise after the commit.
+            if must_propagate(error) or any(run.pending and run.pending.fate == "committed" for run in self._runs):
+                raise
+            if rows is None:
+                self._refuse(error, is_nested)
+            else:
+                _undo([run for run in self._runs if run.completion], error)
+
+    def _handle(self, run: Run, message: object, transaction: Transaction) -> None:
+        if len(self._runs) == 1:
+            self._call_guarded(run, message, transaction)
+            return
+        with suppress(Rollback), self._database.atomic():
+            self._call_guarded(run, message, transaction)
+        if not transaction.is_open or transaction.is_doomed():
+            raise RuntimeError("another message of the batch rolled back their transaction")
+
+    def _call_guarded(self, run: Run, message: object, transaction: Transaction) -> None:
+        """Raises `Rollback` unless the handler succeeded."""
+        guard = self._database.new_guard()
+        with guard:
+            self._call(run, message)
+            if run.completion and not guard.violation:
+                try:
+                    if not transaction.is_open or transaction.is_doomed():
+                        raise misconfigured(ROLLED_BACK)
+                    self._database.flush()
+                except Exception as error:
+                    _undo([run], error)
+        # The handler may have caught the guard's exception.
+        if guard.violation:
+            _undo([run], guard.violation)
+        if not run.completion:
+            raise Rollback
+
+    def _prepare_commit(self, rows: dict[Run, Row], transaction: Transaction) -> None:
+        finished = [run for run in self._runs if run.completion]
+        if not finished:
+            raise Rollback
+        results = [(row, encode_result(run.completion.result)) for run, row in rows.items() if run.completion]
+        # The frameworks miss a rollback on the driver's own connection. One row stands for all, because it would remove them all.
+        found = [self._table.set_result(row, result) for row, result in results if result]
+        if not all(found or [self._table.contains(row) for row, _ in results[:1]]):
+            raise misconfigured(ROLLED_BACK)
+        self._table.delete([row.key_id for run, row in rows.items() if not run.completion])
+        for run in finished:
+            run.complete_on_commit(transaction)
+        pending.note_use([transaction])
+
+    def _refuse(self, error: Exception, is_nested: bool) -> None:
+        refusal = refusal_for(error, is_nested)
+        for run in self._runs:
+            run.undo(refusal)
+
+
+def refusal_for(error: Exception, is_nested: bool) -> Unsettled:
+    """The result for messages whose handlers could not start. Raises a database error that may have ended the caller's transaction."""
+    if isinstance(error, DedupError):
+        return Unsettled(error.problem, ran=False)
+    if isinstance(error, ConfigurationError):
+        return Unsettled(_problem(error), ran=False)
+    if is_nested or type(error).__name__ == "SoftTimeLimitExceeded":
+        raise error
+    log.warning("cannot write to the table dedup_inbox", exc_info=error)
+    return Unsettled(Problem(code="inbox-unavailable", status=503, detail=describe(error.__cause__ or error), applied="no"), ran=False)
+
+
+def _undo(runs: Sequence[Run], error: Exception) -> None:
+    """Releasing is safe even if a commit's outcome is unknown, because the next attempt looks for the row."""
+    if runs:
+        log.warning("a handler's transaction failed, and its key was released", exc_info=error)
+    for run in runs:
+        is_misuse = isinstance(error, ConfigurationError)
+        run.undo(Unsettled(_problem(error), ran=True, error=error) if is_misuse else Released(error, run.work.grant))
+
+
+def _problem(error: Exception) -> Problem:
+    return Problem(code=MISCONFIGURED, status=400, detail=str(error), applied="no")

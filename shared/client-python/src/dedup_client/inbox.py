@@ -1,0 +1,53 @@
+"""Inbox mode: a key commits together with the handler's writes, in the table `dedup_inbox` of the application's own database."""
+
+from __future__ import annotations
+
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from typing import Any
+
+from ._inbox import lookup, startup
+
+
+@dataclass(frozen=True, kw_only=True)
+class Inbox:
+    """The `mode` of `@idempotent` and `process_batch`. The client opens and commits the transaction, or joins the caller's.
+
+    By default, it uses the SQLAlchemy session or connection among the function's arguments, and otherwise Django's default database.
+    """
+
+    using: str | None = None
+    """A Django database alias."""
+    session: Any = None
+    """A SQLAlchemy session, `scoped_session` or connection. `@idempotent` also takes an expression, such as `"self.session"`."""
+    retention_ms: int = 7 * 86_400_000
+    """How long the table keeps a key. It must exceed the longest time between a crash and the redelivery."""
+
+    def __post_init__(self) -> None:
+        if self.using is not None and self.session is not None:
+            raise TypeError("pass either using= for Django or session= for SQLAlchemy")
+        if not (self.session is None or isinstance(self.session, str) or lookup.is_session(self.session)):
+            raise TypeError(f"session= takes the session or connection that the handler writes with, not {type(self.session).__name__}")
+        if not isinstance(self.retention_ms, int) or not 0 < self.retention_ms < 2**62:
+            raise ValueError("retention_ms must be a positive integer below 2**62")
+
+
+INBOX = Inbox()
+
+
+def validate_mode(mode: object) -> None:
+    if mode is not None and not isinstance(mode, Inbox):
+        raise TypeError(f"mode must be dedup_client.INBOX or an Inbox, not {mode!r}")
+
+
+def check_inbox(database: Any = "default") -> None:
+    """Raises `ConfigurationError` if the inbox table is missing or unusable. Call it at startup; it leaves no connection open.
+
+    `database` is a Django alias, or a SQLAlchemy `Engine` or `AsyncEngine`. If it is unreachable, the driver's error propagates.
+    """
+    source = lookup.find_source(database)
+    # Another connection would see an empty database. The first call checks it instead.
+    if not source.is_in_memory:
+        # The calling thread may have an event loop, in which neither framework can block.
+        with ThreadPoolExecutor(1) as pool:
+            pool.submit(startup.check_separately, source).result()
