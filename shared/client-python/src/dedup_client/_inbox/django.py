@@ -70,6 +70,11 @@ class DjangoDatabase(_Statements):
         # Django imports its database backends on first use.
         _transactions.install()
         self.source = DjangoSource(self._connection)
+        # Django replaces a broken connection only between requests, so a consumer loop would retry forever.
+        if self._connection.errors_occurred and not self.in_transaction():
+            if self._connection.connection is not None and not self._connection.is_usable():
+                self._connection.close()
+            self._connection.errors_occurred = False
 
     def in_transaction(self) -> bool:
         connection = self._connection

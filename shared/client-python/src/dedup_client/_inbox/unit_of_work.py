@@ -86,6 +86,9 @@ class UnitOfWork:
         pending.note_use([transaction])
 
     def _refuse(self, error: Exception, is_nested: bool) -> None:
+        if not isinstance(error, DedupError):
+            # Later calls then fail before they claim, so an outage does not use up the topic's attempts.
+            self._database.source.state.is_checked = False
         refusal = refusal_for(error, is_nested)
         for run in self._runs:
             run.undo(refusal)
