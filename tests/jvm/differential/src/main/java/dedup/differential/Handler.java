@@ -6,6 +6,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.CopyOnWriteArrayList;
 import org.springframework.data.domain.Page;
 import org.springframework.data.domain.PageImpl;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
@@ -27,6 +28,7 @@ public final class Handler {
     private final int failuresMax;
     private final Map<String, Integer> runs = new ConcurrentHashMap<>();
     private final Map<String, Integer> deliveries = new ConcurrentHashMap<>();
+    private final List<Thread> workers = new CopyOnWriteArrayList<>();
     private volatile String lastProbe = "";
     private volatile BrokerTransaction brokerTransaction;
 
@@ -67,7 +69,16 @@ public final class Handler {
     }
 
     public CompletableFuture<String> future(String body) {
-        return CompletableFuture.supplyAsync(() -> reply(body), task -> new Thread(task).start());
+        return CompletableFuture.supplyAsync(() -> reply(body), task -> {
+            Thread worker = new Thread(task);
+            worker.start();
+            if (!body.startsWith(PROBE)) workers.add(worker);
+        });
+    }
+
+    /** Whether a future, or the acknowledgment that follows it, is still running. A probe can overtake both. */
+    boolean isBusy() {
+        return workers.stream().anyMatch(Thread::isAlive);
     }
 
     public Mono<String> mono(String body) {

@@ -62,7 +62,7 @@ final class RabbitQueue implements Destination {
         Map<String, Integer> runsAtProbe = outstanding.get(handler.lastProbe());
         if (runsAtProbe != null) {
             outstanding.clear();
-            quietProbes = handler.runs().equals(runsAtProbe) ? quietProbes + 1 : 0;
+            quietProbes = handler.runs().equals(runsAtProbe) && !handler.isBusy() ? quietProbes + 1 : 0;
             if (quietProbes >= QUIET_PROBES) return true;
             probe();
         } else if (System.nanoTime() > probeExpiry) {
