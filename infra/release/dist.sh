@@ -73,6 +73,8 @@ for part in server chart wheel crate java; do
 done
 (cd "$out" && find . -type f -printf '%P\n' | LC_ALL=C sort | xargs sha256sum) >"$work/SHA256SUMS"
 mv "$work/SHA256SUMS" "$out"
+# The wheel is created with mode 600, whatever the umask.
+chmod -R a+rX "$out"
 
 # A failed build leaves no directory that could be mistaken for a release.
 mkdir -p "$(dirname "$destination")"

@@ -75,3 +75,7 @@ def test_java_sbom_lists_declared_and_bundled_libraries() -> None:
     assert "jackson-core" in dict(bundled)
     # kafka-clients embeds this library without declaring it, as SECURITY.md explains.
     assert {name for name, _ in bundled - listed} <= {"commons-net"}
+
+
+def test_every_file_is_readable_by_other_users() -> None:
+    assert [path for path in DIST.rglob("*") if not path.stat().st_mode & 0o004] == []

@@ -73,7 +73,7 @@ final class Inbox {
         } catch (RuntimeException error) {
             RetryLaterException outage = DatabaseErrors.retryLater(error)
                     .filter(hold -> hold.reason() == RetryLaterException.Reason.UNAVAILABLE)
-                    .orElseThrow(() -> error);
+                    .orElseThrow(() -> new IllegalStateException(error.getMessage(), error.getCause()));
             LOG.warn("Cannot verify dedup_inbox yet: " + outage.getMessage());
         }
     }
