@@ -12,7 +12,7 @@ HEADLINE_FIELDS = ["verdict", "code", "state"]
 UNINTERESTING_FIELDS = {
     *["at", "caches", "certainty", "claim_token", "detail", "entity", "fingerprint_checked"],
     *["home_region", "key", "lease_ms_left", "owner", "previous", "reason", "retry_after_ms"],
-    *["served_by", "status", "title", "type"],
+    *["key_id", "served_by", "status", "title", "type"],
 }
 
 
