@@ -28,7 +28,9 @@ def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python -m shop", description=__doc__)
     parser.add_argument("--broker", choices=BROKERS, help="default: both, one after the other")
     parser.add_argument("--mode", choices=MODES, nargs="+", action="extend", help="default: all")
-    parser.add_argument("--kills", type=int, default=10, help="of workers, per broker (default: 10)")
+    parser.add_argument(
+        "--kills", type=int, default=10, help="of workers, per broker (default: 10)"
+    )
     parser.add_argument("--seed", type=int, default=secrets.randbelow(10**6))
     arguments = parser.parse_args()
     if not 1 <= arguments.kills <= 1000:
