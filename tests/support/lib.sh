@@ -180,3 +180,17 @@ mysql_install() {
     fi
     export MYSQLD
 }
+
+# use_go: puts Go 1.26 or newer on PATH. Debian 12's is too old for the linters and the examples.
+use_go() {
+    go version 2>/dev/null | awk -F '[. ]' '$4 >= 26 { found = 1 } END { exit !found }' && return
+    go_bin=$(conda_install go go-nocgo=1.26) || return
+    PATH=$go_bin:$PATH
+}
+
+# use_node: puts Node.js 20.19 or newer, which ESLint needs, and npm on PATH.
+use_node() {
+    has npm && node --version | awk -F '[v.]' '$2 * 100 + $3 >= 2019 { found = 1 } END { exit !found }' && return
+    node_bin=$(conda_install node nodejs=22) || return
+    PATH=$node_bin:$PATH
+}
