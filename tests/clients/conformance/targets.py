@@ -25,6 +25,8 @@ COMMANDS = {
     "python": [sys.executable, Path(__file__).parent / "adapters/python/main.py"],
     "java": ["java", "-XX:TieredStopAtLevel=1", "-cp", os.environ.get("DEDUP_CONFORMANCE_CLASSPATH", JAVA_CLASSPATH), "Adapter"],
     "rust": [os.environ.get("DEDUP_CONFORMANCE_BIN", ROOT / "target/debug/dedup-conformance")],
+    "typescript": ["node", Path(__file__).parent / "adapters/typescript/main.mjs"],
+    "go": [ROOT / "target/clients/go-adapter"],
 }
 
 
