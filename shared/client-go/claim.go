@@ -1,0 +1,76 @@
+package dedup
+
+import (
+	"context"
+	"time"
+)
+
+const (
+	waitPerRequestMax = 20 * time.Second
+	policyTimeout     = 2 * time.Second
+	policyLifetime    = 10 * time.Second
+)
+
+type policy struct {
+	batchSize int
+	expires   time.Time
+}
+
+// batchSize returns how many keys may be claimed before their handlers run. With max_attempts or
+// on_lapse=hold, claiming ahead would exhaust messages that never ran, or leave them in doubt.
+func (c *Client) batchSize(ctx context.Context, s scope) int {
+	if cached, ok := c.policies.Load(s.topic); ok && time.Now().Before(cached.(policy).expires) {
+		return cached.(policy).batchSize
+	}
+	for _, e := range c.preferredEndpoints() {
+		if topic := c.attempt(ctx, e, s.path(), nil, min(policyTimeout, c.config.Timeout)); topic.Problem == nil {
+			size := 1
+			if topic.MaxAttempts == 0 && topic.OnLapse == "takeover" {
+				size = batchItemsMax
+			}
+			c.policies.Store(s.topic, policy{size, time.Now().Add(policyLifetime)})
+			return size
+		}
+	}
+	return 1
+}
+
+// claim returns one item per key, with a verdict or an error.
+func (c *Client) claim(ctx context.Context, s scope, keys []Key) []*item {
+	items := make([]*item, len(keys))
+	for i, key := range keys {
+		items[i] = c.newItem(s, key)
+		items[i].request.LeaseMS = s.lease.Milliseconds()
+	}
+	c.recordEarlier(ctx, s, items)
+	unsent := filter(items, func(it *item) bool { return it.err == nil })
+	// Only ProcessOnce waits, so the first item is the only one.
+	for first, until := items[0], time.Now().Add(s.wait); ; {
+		first.request.WaitMS = max(min(time.Until(until), waitPerRequestMax), 0).Milliseconds()
+		c.send(ctx, operation{path: s.path() + "/claims", partial: true}, unsent)
+		if first.err != nil || first.response.Verdict != "in_progress" || time.Until(until) <= 0 {
+			return items
+		}
+		// An instance that is shutting down responds without waiting.
+		sleep(ctx, min(time.Until(until), backoffMin))
+	}
+}
+
+// recoverGrants repeats the failed claims that may have been granted, which is the only way to
+// learn the tokens that release them.
+func (c *Client) recoverGrants(ctx context.Context, s scope, claims []*item) (leases []*lease) {
+	var repeats []*item
+	for _, it := range claims {
+		if it.err != nil && it.mayHaveApplied {
+			it.request.WaitMS = 0
+			repeats = append(repeats, &item{request: it.request})
+		}
+	}
+	c.send(ctx, operation{path: s.path() + "/claims", limit: cleanupLimit}, repeats)
+	for _, it := range repeats {
+		if it.response.isGrant() {
+			leases = append(leases, newLease(s, it))
+		}
+	}
+	return leases
+}

@@ -1,0 +1,112 @@
+package dedup
+
+import (
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
+	"math"
+	"net/url"
+	"strings"
+	"time"
+	"unicode/utf8"
+)
+
+// The service enforces lower limits, but only for a value that fits in a request.
+const fieldBytesMax = 64 << 10
+
+// A Key identifies a message. An unusable key rejects only its own message, with [DeadLetter].
+type Key struct {
+	// ID is UTF-8 text. Encode a binary id with [hex.EncodeToString].
+	ID string
+	// Fingerprint is an optional digest of the payload. The same ID with another one gets [ErrMismatch].
+	Fingerprint string
+	// SentAt is the message's optional creation time. A time at or before the Unix epoch is ignored.
+	SentAt time.Time
+}
+
+// Fingerprint returns a digest of the payload for [Key.Fingerprint].
+func Fingerprint(payload []byte) string { return fmt.Sprintf("sha256:%x", sha256.Sum256(payload)) }
+
+func (k Key) validate() *Error {
+	last := strings.TrimSpace(k.ID[strings.LastIndexByte(k.ID, ':')+1:])
+	switch {
+	case len(k.ID) > fieldBytesMax:
+		return invalidField("key", "is too long")
+	case isLossy(k.ID):
+		return invalidField("key", "contains invalid UTF-8 or U+FFFD; hex-encode binary ids")
+	case last == "" || last == "undefined" || last == "null" || last == "None" || strings.Contains(k.ID, "<nil>"):
+		return invalidField("key", fmt.Sprintf("%q lacks the message's id", k.ID))
+	case len(k.Fingerprint) > fieldBytesMax || isLossy(k.Fingerprint):
+		return invalidField("fingerprint", "must be short ASCII text; use dedup.Fingerprint")
+	}
+	return nil
+}
+
+// isLossy finds U+FFFD, and the invalid UTF-8 that encoding/json would replace with it.
+func isLossy(text string) bool { return strings.ContainsRune(text, utf8.RuneError) }
+
+// An Option applies to every key of a call.
+type Option func(*scope)
+
+// Forever is the window of keys that never expire.
+const Forever time.Duration = math.MaxInt64
+
+// WithGroup sets the consumer group. Each group handles a key once. The default is "default".
+func WithGroup(group string) Option { return func(s *scope) { s.group = strings.Clone(group) } }
+
+// WithWindow overrides how long the topic stores the key.
+func WithWindow(window time.Duration) Option { return func(s *scope) { s.window = window } }
+
+// WithLease overrides how long the key stays claimed after a crash. Checks have no lease.
+func WithLease(lease time.Duration) Option { return func(s *scope) { s.lease = lease } }
+
+// WithWait makes [ProcessOnce] wait up to this long for a key that is in progress. Other calls never wait.
+func WithWait(wait time.Duration) Option { return func(s *scope) { s.wait = wait } }
+
+// A scope is the topic and options of one call.
+type scope struct {
+	topic, group        string
+	window, lease, wait time.Duration
+}
+
+type recordID struct{ topic, group, key string }
+
+func newScope(topic string, options []Option) scope {
+	s := scope{topic: strings.Clone(topic), group: "default"}
+	for _, apply := range options {
+		apply(&s)
+	}
+	return s
+}
+
+func (s scope) path() string           { return "/v1/topics/" + url.PathEscape(s.topic) }
+func (s scope) id(key string) recordID { return recordID{s.topic, s.group, key} }
+
+// newItem prepares a check or claim. If it must not be sent, the item already has its error.
+func (c *Client) newItem(s scope, key Key) *item {
+	var id [16]byte
+	if _, err := rand.Read(id[:]); err != nil {
+		panic(err) // as rand.Read itself does since Go 1.24
+	}
+	it := &item{request: request{Key: key.ID, Group: s.group, Fingerprint: key.Fingerprint, RequestID: hex.EncodeToString(id[:])}}
+	it.request.SentAt = max(key.SentAt.UnixMilli(), 0)
+	if s.window == Forever {
+		it.request.WindowMS = "forever"
+	} else if s.window != 0 {
+		it.request.WindowMS = s.window.Milliseconds()
+	}
+	switch {
+	case c.open.Err() != nil:
+		it.err = newError(ErrClosed, "", nil)
+	case s.topic == "" || s.topic == "." || s.topic == "..":
+		it.err = invalidField("topic", fmt.Sprintf("%q is not a valid name", s.topic))
+	case s.group == "" || isLossy(s.group):
+		it.err = invalidField("group", "must be UTF-8 text and not empty")
+	case s.lease != 0 && s.lease < time.Millisecond:
+		it.err = invalidField("lease", "is too short; multiply it by time.Second")
+	default:
+		it.err = key.validate()
+	}
+	return it
+}

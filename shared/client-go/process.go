@@ -1,0 +1,128 @@
+package dedup
+
+import (
+	"context"
+	"strings"
+)
+
+// Work describes the claim under which a handler runs.
+type Work struct {
+	Key      string    // includes any region prefix that the topic added
+	Fence    string    // sorts higher for each new owner, so that a database can reject a former one
+	Attempt  int       // starts at 1
+	Previous *Previous // nil on the first attempt
+}
+
+// Previous describes how the preceding attempt ended.
+type Previous struct {
+	Ended string `json:"ended"` // "released" or "lapsed"
+	Note  string `json:"note"`  // the text of the handler's error, if any
+}
+
+// An Outcome is what [ProcessOnce] would have returned for one message of a batch.
+type Outcome[M, T any] struct {
+	Message M
+	Result  Result[T]
+	Err     error // nil if the message may be acknowledged; otherwise see [AdviceFor]
+}
+
+// ProcessOnce runs the handler unless the key is already done. It returns a nil error only if the
+// message may be acknowledged, and otherwise an [*Error].
+//
+// The handler runs on the calling goroutine. Its context ends with ctx, or with the cause
+// [ErrLeaseLost]. Its outcome is recorded even after ctx has ended. A panic releases the key and
+// continues. A handler without a result returns struct{}.
+func ProcessOnce[T any](
+	ctx context.Context, client *Client, topic string, key Key,
+	handler func(context.Context, Work) (T, error), options ...Option,
+) (Result[T], error) {
+	outcome := process(ctx, client, newScope(topic, options), []Key{key},
+		func(key Key) Key { return key },
+		func(ctx context.Context, _ Key, work Work) (T, error) { return handler(ctx, work) })[0]
+	return outcome.Result, outcome.Err
+}
+
+// ProcessBatch is like [ProcessOnce] for any number of messages, with fewer requests. It runs the
+// handlers in order and returns one outcome per message. It continues after [DeadLetter]. After the
+// first [Hold] or [Stop], every later message is held.
+func ProcessBatch[M, T any](
+	ctx context.Context, client *Client, topic string, messages []M, key func(M) Key,
+	handler func(context.Context, M, Work) (T, error), options ...Option,
+) []Outcome[M, T] {
+	s := newScope(topic, options)
+	s.wait = 0
+	return process(ctx, client, s, messages, key, handler)
+}
+
+func process[M, T any](
+	ctx context.Context, c *Client, s scope, messages []M, keyOf func(M) Key,
+	handler func(context.Context, M, Work) (T, error),
+) []Outcome[M, T] {
+	// Copy every key first: a handler may change later messages, or the buffer behind a zero-copy string.
+	outcomes, keys := make([]Outcome[M, T], len(messages)), make([]Key, len(messages))
+	for i, message := range messages {
+		key := keyOf(message)
+		outcomes[i].Message, keys[i] = message, Key{strings.Clone(key.ID), strings.Clone(key.Fingerprint), key.SentAt}
+	}
+	size := 1
+	if len(keys) > 1 && c.open.Err() == nil {
+		size = c.batchSize(ctx, s)
+	}
+	stopped := false
+	var runs []*run[T]
+	for i := range outcomes {
+		if i%size == 0 {
+			runs = nil
+			if !stopped {
+				runs = runBatch(ctx, c, s, keys[i:min(i+size, len(keys))], func(ctx context.Context, n int, work Work) (T, error) {
+					return handler(ctx, outcomes[i+n].Message, work)
+				})
+			}
+		}
+		if stopped {
+			// Even a finished message is held, because committing its offset would skip the earlier one.
+			err := newError(ErrNotStarted, "an earlier message must be retried first", nil)
+			err.HandlerRan = runs != nil && runs[i%size].started
+			outcomes[i].Err = err
+		} else if r := runs[i%size]; r.err != nil {
+			r.err.HandlerRan = r.started
+			outcomes[i].Err, stopped = r.err, r.stopsBatch()
+		} else {
+			outcomes[i].Result = r.result
+		}
+	}
+	return outcomes
+}
+
+// runBatch claims the keys together, runs their handlers in order, and ends every claim.
+func runBatch[T any](ctx context.Context, c *Client, s scope, keys []Key, handler func(context.Context, int, Work) (T, error)) []*run[T] {
+	claims := c.claim(ctx, s, keys)
+	runs, leases := newRuns[T](s, claims)
+	detached := context.WithoutCancel(ctx)
+	defer c.startRenewal(detached, leases)()
+	completions := &recorder{client: c, slots: make(chan struct{}, flushesInFlightMax)}
+	// Deferred, so that a panic or runtime.Goexit also ends the claims.
+	defer func() {
+		completions.drain(detached)
+		c.recordLater(detached, filter(leases, func(l *lease) bool { return l.isOpen() && l.ending.Outcome != "" }))
+		unfinished := filter(leases, func(l *lease) bool { return l.isOpen() && l.ending.Outcome == "" })
+		c.end(detached, releaseOperation, append(unfinished, c.recoverGrants(detached, s, claims)...))
+		for _, r := range runs {
+			r.settle()
+		}
+	}()
+	for i, r := range runs {
+		if r.lease != nil {
+			if r.err = c.confirm(ctx, r.lease); r.err == nil {
+				r.execute(ctx, c, func(ctx context.Context) (T, error) { return handler(ctx, i, r.work) })
+			}
+			if r.lease.ending.Outcome != "" {
+				completions.add(detached, r.lease)
+			}
+		}
+		if r.stopsBatch() || completions.lostLease.Load() {
+			break
+		}
+	}
+	return runs
+}

@@ -1,0 +1,92 @@
+package dedup
+
+import (
+	"context"
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	flushDelay         = 50 * time.Millisecond
+	flushesInFlightMax = 4
+	// Releases and withdrawals get little time, because the lease expires anyway.
+	cleanupLimit = 5 * time.Second
+)
+
+var (
+	completeOperation = operation{path: "/v1/claims/complete", awaitToken: true}
+	releaseOperation  = operation{path: "/v1/claims/release", limit: cleanupLimit}
+)
+
+// end sends the leases' completions or releases, and returns one item for each.
+func (c *Client) end(ctx context.Context, op operation, leases []*lease) []*item {
+	items := make([]*item, len(leases))
+	for i, l := range leases {
+		items[i] = &item{request: l.ending}
+	}
+	c.send(ctx, op, items)
+	// A rejected result or note must not keep the claim open.
+	var reduced []*item
+	for i, it := range items {
+		if it.err != nil && it.err.Advice == Stop && it.err.Status != http.StatusUnauthorized {
+			c.warn(ctx, "repeating a rejected request without its result or note", leases[i].id, it.err)
+			it.request.Result, it.request.Note = nil, ""
+			reduced = append(reduced, it)
+		} else if it.response.ResultReason == "too-large" {
+			c.warn(ctx, "duplicates will not get the result", leases[i].id, "it is too large")
+		}
+	}
+	c.send(ctx, op, reduced)
+	for i, it := range items {
+		if it.err == nil || isClaimOver(it.err) {
+			leases[i].ended.Store(true)
+		}
+	}
+	return items
+}
+
+// A recorder sends a batch's completions while later handlers run, so that a crash repeats few of them.
+type recorder struct {
+	client    *Client
+	slots     chan struct{}
+	flushes   sync.WaitGroup
+	lostLease atomic.Bool
+
+	mu    sync.Mutex
+	queue []*lease
+	timer *time.Timer
+}
+
+func (r *recorder) add(ctx context.Context, l *lease) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.queue = append(r.queue, l); len(r.queue) == 1 {
+		r.flushes.Add(1)
+		r.timer = time.AfterFunc(flushDelay, func() { r.flush(ctx) })
+	}
+}
+
+func (r *recorder) flush(ctx context.Context) {
+	defer r.flushes.Done()
+	r.slots <- struct{}{}
+	defer func() { <-r.slots }()
+	r.mu.Lock()
+	leases := r.queue
+	r.queue = nil
+	r.mu.Unlock()
+	for i, it := range r.client.end(ctx, completeOperation, leases) {
+		if leases[i].endErr = it.err; it.err.Is(ErrLeaseLost) {
+			r.lostLease.Store(true)
+		}
+	}
+}
+
+// drain returns when every completion has been recorded or has its endErr.
+func (r *recorder) drain(ctx context.Context) {
+	if r.timer != nil && r.timer.Stop() {
+		r.flush(ctx)
+	}
+	r.flushes.Wait()
+}

@@ -1,0 +1,172 @@
+package dedup
+
+import (
+	"bytes"
+	"encoding"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"reflect"
+	"strings"
+	"unicode/utf8"
+)
+
+const (
+	mediaText  = "text/plain; charset=utf-8"
+	mediaBytes = "application/octet-stream"
+	mediaJSON  = "application/json"
+	mediaEmpty = "application/x-empty"
+)
+
+// A Result describes a message that may be acknowledged.
+type Result[T any] struct {
+	// Duplicate is true if the handler did not run, because the key was already done.
+	Duplicate bool
+	// Recorded is false if the service has not accepted the completion. After an outage, the client
+	// keeps sending it for 10 minutes.
+	Recorded bool
+
+	fresh  *T
+	stored *storedResult
+}
+
+// Value returns the handler's value, or for a duplicate a new copy of the stored value. It returns
+// [ErrNoResult] if none is stored or it is not a T. Acknowledge the message in either case.
+func (r Result[T]) Value() (T, error) {
+	if r.fresh != nil {
+		return *r.fresh, nil
+	}
+	value, cause := decode[T](r.stored)
+	if cause == nil {
+		return value, nil
+	}
+	err := newError(ErrNoResult, "", cause)
+	if r.Duplicate {
+		err.Advice = Ack
+	}
+	return *new(T), err
+}
+
+type storedResult struct {
+	MediaType string  `json:"media_type,omitempty"`
+	Text      *string `json:"body,omitempty"`
+	Binary    []byte  `json:"body_base64,omitempty"`
+}
+
+func storeText(text string) *storedResult {
+	if !utf8.ValidString(text) {
+		return &storedResult{MediaType: mediaBytes, Binary: []byte(text)}
+	}
+	text = strings.Clone(text)
+	return &storedResult{MediaType: mediaText, Text: &text}
+}
+
+func (s *storedResult) bytes() []byte {
+	if s == nil {
+		return nil
+	}
+	if s.Text != nil {
+		return []byte(*s.Text)
+	}
+	return bytes.Clone(s.Binary)
+}
+
+// encode copies a value for storage. It fails if a duplicate would get a different value.
+// Its errors name only the type, because the value may be confidential.
+func encode[T any](value T) (stored *storedResult, err error) {
+	defer func() {
+		if recover() != nil {
+			stored, err = nil, fmt.Errorf("encoding a %T panicked", value)
+		}
+	}()
+	switch v := any(value).(type) {
+	case nil, struct{}:
+		return &storedResult{MediaType: mediaEmpty}, nil
+	case []byte:
+		return &storedResult{MediaType: mediaBytes, Binary: bytes.Clone(v)}, nil
+	case string:
+		stored = storeText(v)
+	default:
+		body, err := json.Marshal(&value)
+		if err != nil {
+			return nil, fmt.Errorf("encoding/json cannot encode this %T", value)
+		}
+		stored = storeText(string(body))
+		stored.MediaType = mediaJSON
+	}
+	if replay, err := decode[T](stored); err != nil || !equivalent(reflect.ValueOf(&value), reflect.ValueOf(&replay)) {
+		return nil, fmt.Errorf("encoding/json would change this %T; use exported fields, concrete types and valid UTF-8", value)
+	}
+	return stored, nil
+}
+
+func decode[T any](stored *storedResult) (value T, err error) {
+	if stored == nil {
+		return value, errors.New("the result was not stored, has expired, or did not fit in the response")
+	}
+	body, isJSON := stored.bytes(), strings.Contains(stored.MediaType, "json")
+	var candidates []any
+	switch kind := reflect.TypeFor[T]().Kind(); {
+	case stored.MediaType == mediaEmpty || (isJSON && string(body) == "null" && !encodesItself(reflect.TypeFor[T]())):
+		if kind == reflect.Interface || kind == reflect.Pointer || kind == reflect.Map || kind == reflect.Slice {
+			return value, nil
+		}
+		candidates = []any{struct{}{}}
+	case isJSON:
+		err = json.Unmarshal(body, &value)
+		return value, err
+	case strings.HasPrefix(stored.MediaType, "text/"):
+		candidates = []any{string(body), body}
+	default:
+		candidates = []any{body, string(body)}
+	}
+	for _, candidate := range candidates {
+		if value, ok := candidate.(T); ok {
+			return value, nil
+		}
+	}
+	return value, fmt.Errorf("the stored %s result is not a %T", stored.MediaType, value)
+}
+
+// equivalent is like reflect.DeepEqual, but equates nil and empty collections. It also trusts types
+// such as time.Time and json.RawMessage to encode their own internal state.
+func equivalent(a, b reflect.Value) bool {
+	if !a.IsValid() || !b.IsValid() || a.Type() != b.Type() {
+		return !a.IsValid() && !b.IsValid()
+	}
+	same := true
+	switch a.Kind() {
+	case reflect.Pointer, reflect.Interface:
+		return equivalent(a.Elem(), b.Elem())
+	case reflect.Struct:
+		for i := 0; same && i < a.NumField(); i++ {
+			same = (!a.Type().Field(i).IsExported() && encodesItself(a.Type())) || equivalent(a.Field(i), b.Field(i))
+		}
+	case reflect.Slice, reflect.Array:
+		if a.CanInterface() && b.Len() > 0 && encodesItself(a.Type()) {
+			return true
+		}
+		same = a.Len() == b.Len()
+		for i := 0; same && i < a.Len(); i++ {
+			same = equivalent(a.Index(i), b.Index(i))
+		}
+	case reflect.Map:
+		same = a.Len() == b.Len()
+		for entry := a.MapRange(); same && entry.Next(); {
+			same = equivalent(entry.Value(), b.MapIndex(entry.Key()))
+		}
+	case reflect.Func:
+		return a.IsNil()
+	default:
+		return a.Equal(b)
+	}
+	return same
+}
+
+func encodesItself(t reflect.Type) bool {
+	switch reflect.New(t).Interface().(type) {
+	case json.Marshaler, encoding.TextMarshaler:
+		return true
+	}
+	return false
+}

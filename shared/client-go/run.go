@@ -1,0 +1,117 @@
+package dedup
+
+import (
+	"context"
+	"fmt"
+	"reflect"
+	"strings"
+	"unicode"
+)
+
+// A note has at most 4 KiB.
+const noteRunesMax = 1000
+
+// A run is the state of one message. Its methods apply docs/reference/handler-outcomes.md.
+type run[T any] struct {
+	lease    *lease // nil unless the key was granted
+	original *lease // set if an earlier message of the batch was granted the same key
+	work     Work
+	started  bool
+	result   Result[T]
+	err      *Error
+}
+
+func newRuns[T any](s scope, claims []*item) (runs []*run[T], leases []*lease) {
+	granted := map[[2]string]*lease{}
+	for _, it := range claims {
+		r, v := &run[T]{}, &it.response
+		switch grant := [2]string{v.Key, v.Fence}; {
+		case it.err != nil:
+			r.err = it.err
+		case v.isGrant():
+			r.lease, r.work = newLease(s, it), Work{v.Key, v.Fence, v.Attempt, v.Previous}
+			granted[grant], leases = r.lease, append(leases, r.lease)
+		case v.Verdict == "in_progress" && granted[grant] != nil:
+			r.original = granted[grant]
+		default:
+			r.result, r.err = Result[T]{Duplicate: true, Recorded: true, stored: v.Result}, v.verdictError()
+		}
+		runs = append(runs, r)
+	}
+	return runs, leases
+}
+
+func (r *run[T]) stopsBatch() bool { return r.err != nil && r.err.Advice != DeadLetter }
+
+// execute calls the handler and decides how its claim ends.
+func (r *run[T]) execute(ctx context.Context, c *Client, handler func(context.Context) (T, error)) {
+	ctx, stop := r.lease.watch(ctx)
+	defer stop()
+	decided := false
+	defer func() {
+		if value := recover(); value != nil {
+			cause, _ := value.(error)
+			r.fail(ctx, newError(ErrHandlerFailed, fmt.Sprint("panic: ", value), cause))
+			panic(value)
+		} else if !decided {
+			r.abandon(newError(ErrOutcomeUnknown, "the handler called runtime.Goexit", nil))
+		}
+	}()
+	r.started = true
+	value, err := handler(ctx)
+	switch kind := reflect.ValueOf(value).Kind(); {
+	case classify(err) == permanent:
+		r.err = newError(ErrPermanentFailure, "", err)
+		r.complete("failed", storeText(r.err.Detail))
+	case err != nil:
+		r.fail(ctx, newError(ErrHandlerFailed, "", err))
+	case kind == reflect.Chan || kind == reflect.Func:
+		r.fail(ctx, newError(errNotAResult, "the handler returned a channel or function; finish the work and return its value", nil))
+	default:
+		stored, err := encode(value)
+		if err != nil {
+			c.warn(ctx, "duplicates will not get the result", r.lease.id, err)
+		}
+		r.result = Result[T]{fresh: &value}
+		r.complete("succeeded", stored)
+	}
+	decided = true
+}
+
+func (r *run[T]) complete(outcome string, result *storedResult) {
+	r.lease.ending = request{ClaimToken: r.lease.ending.ClaimToken, Outcome: outcome, Result: result}
+}
+
+// fail releases the key, unless the effect may have happened or may still be running.
+func (r *run[T]) fail(ctx context.Context, err *Error) {
+	switch {
+	case !r.lease.isHeld() || context.Cause(ctx) == ErrLeaseLost:
+		r.abandon(newError(ErrLeaseLost, err.Detail, err.Err))
+	case ctx.Err() != nil || classify(err.Err) == uncertain:
+		r.abandon(newError(ErrOutcomeUnknown, err.Detail, err.Err))
+	default:
+		note := strings.FieldsFunc(fmt.Sprintf("%.*s", noteRunesMax, err.Detail), unicode.IsControl)
+		r.err, r.lease.ending.Note = err, strings.Join(note, " ")
+	}
+}
+
+// abandon lets the lease expire.
+func (r *run[T]) abandon(err *Error) {
+	r.err = err
+	r.lease.ended.Store(true)
+}
+
+// settle updates the outcome after the batch's completions have been sent.
+func (r *run[T]) settle() {
+	switch {
+	case r.original != nil:
+		// If the original did not complete, it stopped the batch, and this outcome is not used.
+		v := response{Verdict: "duplicate", Outcome: r.original.ending.Outcome, Result: r.original.ending.Result}
+		r.result, r.err = Result[T]{Duplicate: true, Recorded: r.original.endErr == nil, stored: v.Result}, v.verdictError()
+	case r.lease != nil && r.lease.endErr.Is(ErrLeaseLost):
+		r.err = r.lease.endErr
+	case r.lease != nil:
+		// After any other error the message is still acknowledged, because a redelivery could run it again.
+		r.result.Recorded = r.lease.endErr == nil
+	}
+}

@@ -1,0 +1,105 @@
+package dedup
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+	"time"
+)
+
+// An item is the request for one key or claim. [Client.send] sets its response or its error.
+type item struct {
+	request        request
+	response       response
+	err            *Error
+	sent           time.Time // when the latest attempt began
+	mayHaveApplied bool      // a failed attempt may have changed the record
+}
+
+// A request is the body of a check, claim, extension, completion or release.
+type request struct {
+	Key         string        `json:"key,omitempty"`
+	Group       string        `json:"group,omitempty"`
+	RequestID   string        `json:"request_id,omitempty"`
+	Fingerprint string        `json:"fingerprint,omitempty"`
+	SentAt      int64         `json:"sent_at,omitempty"`
+	WindowMS    any           `json:"window_ms,omitempty"`
+	LeaseMS     int64         `json:"lease_ms,omitempty"`
+	WaitMS      int64         `json:"wait_ms,omitempty"`
+	ClaimToken  string        `json:"claim_token,omitempty"`
+	Outcome     string        `json:"outcome,omitempty"`
+	Result      *storedResult `json:"result,omitempty"`
+	Note        string        `json:"note,omitempty"`
+}
+
+// A response has the fields that the client reads from a verdict, a claim's state or a topic.
+type response struct {
+	Verdict      string        `json:"verdict"`
+	Key          string        `json:"key"`
+	RequestID    string        `json:"request_id"`
+	ClaimToken   string        `json:"claim_token"`
+	Fence        string        `json:"fence"`
+	Attempt      int           `json:"attempt"`
+	Previous     *Previous     `json:"previous"`
+	Outcome      string        `json:"outcome"`
+	Result       *storedResult `json:"result"`
+	RetryAfterMS int64         `json:"retry_after_ms"`
+	LeaseMSLeft  int64         `json:"lease_ms_left"`
+	Enforced     *bool         `json:"enforced"`
+	State        string        `json:"state"`
+	ResultReason string        `json:"result_reason"`
+	MaxAttempts  int           `json:"max_attempts"`
+	OnLapse      string        `json:"on_lapse"`
+	Results      []response    `json:"results"`
+	Problem      *problem      `json:"problem"`
+}
+
+// belongsTo detects a proxy or cache that returns the response to another request.
+func (r *response) belongsTo(req *request) bool {
+	if req.ClaimToken != "" {
+		return r.Verdict == "" && r.State != ""
+	}
+	// A topic with a default region adds its prefix to the key.
+	_, rest, _ := strings.Cut(r.Key, ":")
+	return r.Key == req.Key || (rest == req.Key && cmp.Or(r.RequestID, req.RequestID) == req.RequestID)
+}
+
+func (r *response) isGrant() bool { return r.Verdict == "first" && r.ClaimToken != "" }
+
+// verdictError returns the error for a verdict other than first, or nil for the duplicate of a success.
+func (r *response) verdictError() *Error {
+	if r.Verdict != "duplicate" {
+		err := newError(code(r.Verdict), fmt.Sprintf("key %q", r.Key), nil)
+		err.RetryAfter = cmp.Or(milliseconds(r.RetryAfterMS), err.RetryAfter)
+		return err
+	}
+	if r.Outcome == "failed" {
+		return newError(ErrPermanentFailure, string(r.Result.bytes()), nil)
+	}
+	return nil
+}
+
+// A problem is an error response (RFC 9457), or stands for a response that did not arrive.
+type problem struct {
+	Code         code   `json:"code"`
+	Status       int    `json:"status"`
+	Title        string `json:"title"`
+	Detail       string `json:"detail"`
+	Pointer      string `json:"pointer"`
+	Applied      string `json:"applied"`
+	RetryAfterMS int64  `json:"retry_after_ms"`
+	cause        error
+}
+
+func (p *problem) mayHaveApplied() bool {
+	return p.Applied != "no" && (p.Status == 0 || p.Status >= 500)
+}
+
+func (p *problem) toError() *Error {
+	err := newError(p.Code, strings.TrimSpace(strings.TrimPrefix(p.Pointer, "/")+" "+cmp.Or(p.Detail, p.Title)), p.cause)
+	err.Status, err.Advice = p.Status, advise(p.Code, p.Status, p.Pointer)
+	err.RetryAfter = cmp.Or(milliseconds(p.RetryAfterMS), err.RetryAfter)
+	return err
+}
+
+func milliseconds(n int64) time.Duration { return time.Duration(n) * time.Millisecond }
