@@ -1,0 +1,177 @@
+// The claim, run and complete loop. A single message is a batch of one.
+import { abortError, DedupError, failure, problemError, replyError } from './errors.js';
+import { runHandler, type Run } from './handler.js';
+import { Lease, startRenewalThread } from './lease.js';
+import { NOT_STARTED, type Recorder } from './recorder.js';
+import { replay } from './results.js';
+import { now, sleep } from './timing.js';
+import type { Call, Transport } from './transport.js';
+import type { Outcome, Work } from './types.js';
+import type { Item, Reply } from './wire.js';
+
+// A crash repeats finished handlers that are not recorded yet. This delay lets fast ones share a request.
+const RECORD_DELAY_MS = 50;
+const WAIT_MS_MAX = 20_000;
+
+export interface Context extends Call {
+  transport: Transport;
+  recorder: Recorder;
+  warn: (message: string) => void;
+  topicPath: string;
+}
+
+export interface Entry<T> extends Partial<Run<T>> {
+  /** The request, or the error that rejects the message. */
+  claim: Item | DedupError;
+  handler: (work: Work) => T | PromiseLike<T>;
+}
+
+interface Claimed<T> extends Entry<T> {
+  claim: Item;
+  reply: Reply;
+  lease?: Lease;
+}
+
+/** Returns whether later messages must wait for this one. */
+export function blocksOrder({ outcome }: Entry<unknown>): boolean {
+  return outcome?.advice !== 'ack' && outcome?.advice !== 'dead_letter';
+}
+
+export class Batch<T> {
+  private readonly finished = new Map<string, Reply>();
+  private unsent: Claimed<T>[] = [];
+  private recording: Promise<void> = Promise.resolve();
+  private recordTimer: NodeJS.Timeout | undefined;
+  private hasFailedToRecord = false;
+
+  constructor(private readonly context: Context) {}
+
+  /** Sets the outcomes in order, up to the first message that must be retried. */
+  async run(entries: readonly Entry<T>[]): Promise<void> {
+    await startRenewalThread();
+    const claimed = entries.filter(isUsable);
+    await this.claim(claimed);
+    let recordAt = now() + RECORD_DELAY_MS;
+    try {
+      for (const entry of entries) {
+        if (now() >= recordAt) {
+          await this.record();
+          recordAt = now() + RECORD_DELAY_MS;
+        }
+        if (this.hasFailedToRecord) break;
+        if (!isUsable(entry)) entry.outcome = failure(entry.claim);
+        else if (entry.lease) await this.handle(entry, entry.lease);
+        else entry.outcome = this.outcomeWithoutHandler(entry.reply);
+        if (blocksOrder(entry)) break;
+      }
+    } finally {
+      await this.record();
+      const unfinished = claimed.filter(({ lease, ending }) => lease && !ending?.outcome);
+      const releases = unfinished.filter(({ ending }) => ending).map(endingItem);
+      if (releases.length > 0) await this.context.recorder.release(releases, this.context.trace);
+      Lease.stop(unfinished.map(({ lease }) => lease!));
+    }
+  }
+
+  private async claim(entries: Claimed<T>[]): Promise<void> {
+    const { transport, recorder, topicPath, trace, signal } = this.context;
+    const path = `${topicPath}/claims`;
+    const waitUntil = now() + (this.context.waitMs ?? 0);
+    for (;;) {
+      const problem = await recorder.admit(
+        entries.map((entry) => this.identity(entry)),
+        { trace, signal },
+      );
+      const sentAt = now();
+      const waitMs = Math.ceil(Math.min(Math.max(waitUntil - sentAt, 0), WAIT_MS_MAX));
+      const items = entries.map(({ claim }) => (waitMs ? { ...claim, wait_ms: waitMs } : claim));
+      const replies: Reply[] = problem
+        ? items.map(() => ({ problem }))
+        : await transport.post(path, items, { trace, signal, waitMs, acceptPartial: true });
+      entries.forEach((entry, index) => {
+        entry.reply = replies[index]!;
+        if (entry.reply.verdict !== 'first' || !entry.reply.claim_token) return;
+        entry.lease = new Lease(transport, trace, entry.claim, entry.reply, sentAt);
+        entry.ending = NOT_STARTED;
+      });
+      // Only a single message waits. The service may end its part of the wait early.
+      if (replies[0]?.verdict !== 'in_progress' || now() >= waitUntil) break;
+      await sleep(Math.min(replies[0].retry_after_ms ?? Infinity, Math.max(waitUntil - now(), 0)), signal);
+    }
+    Lease.renew(entries.flatMap(({ lease }) => lease ?? []));
+    const unknown = entries.filter(({ reply }) => reply.problem?.applied === 'unknown');
+    if (unknown.length > 0)
+      recorder.withdraw(
+        path,
+        unknown.map(({ claim }) => claim),
+        trace,
+      );
+  }
+
+  private outcomeWithoutHandler(reply: Reply): Outcome<T> {
+    if (reply.verdict === 'duplicate') return replay(reply);
+    // A key that occurs twice in the batch is in progress under the batch's own claim.
+    const own = reply.verdict === 'in_progress' && this.finished.get(claimId(reply));
+    return own ? replay(own) : failure(replyError(reply, this.context.signal));
+  }
+
+  private async handle(entry: Claimed<T>, lease: Lease): Promise<void> {
+    const { signal, warn } = this.context;
+    await lease.awaitExtension(signal);
+    const obstacle = signal?.aborted ? abortError(signal) : lease.check();
+    if (obstacle) {
+      entry.outcome = failure(obstacle);
+      return;
+    }
+    // From here on, only the handler's outcome may release the key.
+    entry.ending = undefined;
+    const { outcome, ending } = await runHandler(entry.handler, entry.reply, lease, signal, warn);
+    entry.outcome = outcome;
+    entry.ending = ending;
+    if (!ending?.outcome) return;
+    this.finished.set(claimId(entry.reply), ending);
+    // The loop records only between handlers, and the next one may be slow.
+    if (this.unsent.push(entry) === 1) this.recordTimer = setTimeout(() => void this.record(), RECORD_DELAY_MS);
+  }
+
+  /** Resolves when every completion so far has been sent. */
+  private record(): Promise<void> {
+    const entries = this.unsent;
+    clearTimeout(this.recordTimer);
+    this.unsent = [];
+    if (entries.length > 0) this.recording = this.recording.then(() => this.complete(entries));
+    return this.recording;
+  }
+
+  private async complete(entries: Claimed<T>[]): Promise<void> {
+    const completions = entries.map((entry) => ({ identity: this.identity(entry), item: endingItem(entry) }));
+    // Without the caller's signal, because finished work is recorded even after a cancellation.
+    const problems = await this.context.recorder.complete(completions, { trace: this.context.trace });
+    Lease.stop(entries.map(({ lease }) => lease!));
+    entries.forEach((entry, index) => {
+      const problem = problems[index];
+      if (!problem || problem.code === 'already-completed') return;
+      this.hasFailedToRecord = true;
+      if (problem.code === 'lease-lost') entry.outcome = failure(problemError(problem, { handlerRan: true }));
+      // A redelivery could reach another worker before the completion does, so the message is still acknowledged.
+      else if (entry.outcome?.advice === 'ack')
+        entry.outcome = { advice: 'ack', result: { ...entry.outcome.result, recorded: false } };
+    });
+  }
+
+  private identity({ claim }: Claimed<T>): string {
+    return [this.context.topicPath, claim.group ?? 'default', claim.key].join('\n');
+  }
+}
+
+function isUsable<T>(entry: Entry<T>): entry is Claimed<T> {
+  return !(entry.claim instanceof DedupError);
+}
+
+function claimId({ fence, key }: Reply): string {
+  return `${fence} ${key}`;
+}
+
+function endingItem({ reply, ending }: Claimed<unknown>): Item {
+  return { claim_token: reply.claim_token, ...ending };
+}

@@ -1,0 +1,178 @@
+import { Batch, blocksOrder, type Context, type Entry } from './batch.js';
+import { DedupError, failure, invalidArgument, replyError } from './errors.js';
+import { toItem } from './keys.js';
+import { Recorder } from './recorder.js';
+import { parseSettings } from './settings.js';
+import { now } from './timing.js';
+import { Transport } from './transport.js';
+import type {
+  BatchOptions,
+  BatchOutcome,
+  CallOptions,
+  CheckOutcome,
+  CheckResult,
+  ClaimOptions,
+  ClientOptions,
+  Failure,
+  Key,
+  ProcessOptions,
+  Result,
+  Work,
+} from './types.js';
+import { BATCH_ITEMS_MAX, type Item } from './wire.js';
+
+const POLICY_CACHE_MS = 10_000;
+const POLICY_DEADLINE_MS = 5000;
+
+/** A client of the dedup service. Create one and share it. */
+export class Client {
+  // Private fields keep the token out of console.log.
+  readonly #transport: Transport;
+  readonly #recorder: Recorder;
+  readonly #warn: (message: string) => void;
+  readonly #propagate: ClientOptions['propagate'];
+  readonly #batchSizes = new Map<string, { size: number; expiresAt: number }>();
+
+  constructor(options: ClientOptions = {}) {
+    this.#transport = new Transport(parseSettings(options));
+    const { onWarning = emitWarning, propagate } = options;
+    this.#warn = (message) => {
+      // A failing logger must not change how a claim ends.
+      new Promise((resolve) => resolve(onWarning(message))).catch(() => emitWarning(message));
+    };
+    this.#propagate = propagate;
+    this.#recorder = new Recorder(this.#transport, this.#warn);
+  }
+
+  /** Marks a key as done at once, so a crash can lose the work. Rejects unless the key is new or a duplicate. */
+  async check(topic: string, key: Key, options: CallOptions = {}): Promise<CheckResult> {
+    const [outcome] = await this.checkBatch(topic, [key], options);
+    if (outcome?.verdict === 'error') throw outcome.error;
+    return outcome!;
+  }
+
+  /** Returns one outcome per key, in order. */
+  async checkBatch(topic: string, keys: readonly Key[], options: CallOptions = {}): Promise<CheckOutcome[]> {
+    const { topicPath, trace, signal } = this.#context(topic, options);
+    const items = Array.from(arrayOf('keys', keys), (key) =>
+      toItem(() => key, { group: options.group, window_ms: options.windowMs }),
+    );
+    const usable = items.filter((item): item is Item => !(item instanceof DedupError));
+    const replies = await this.#transport.post(`${topicPath}/checks`, usable, { trace, signal });
+    let next = 0;
+    return items.map((item) => {
+      if (item instanceof DedupError) return { verdict: 'error', ...failure(item) };
+      const reply = replies[next++]!;
+      return reply.verdict === 'first' || reply.verdict === 'duplicate'
+        ? { verdict: reply.verdict, provisional: reply.certainty === 'provisional' }
+        : { verdict: 'error', ...failure(replyError(reply, signal)) };
+    });
+  }
+
+  /**
+   * Runs the handler unless an earlier delivery of the key has finished.
+   *
+   * Resolves only if the message may be acknowledged. Otherwise it rejects with the handler's error or a `DedupError`.
+   */
+  async processOnce<T>(
+    topic: string,
+    key: Key,
+    handler: (work: Work) => T | PromiseLike<T>,
+    options: ProcessOptions = {},
+  ): Promise<Result<T>> {
+    const { waitMs = 0 } = options;
+    if (typeof handler !== 'function') throw invalidArgument('the handler must be a function');
+    if (typeof waitMs !== 'number' || !(waitMs >= 0)) throw invalidArgument('waitMs must be 0 or more');
+    const entry: Entry<T> = { claim: toItem(() => key, claimFields(options)), handler };
+    await new Batch<T>(this.#context(topic, options, waitMs)).run([entry]);
+    if (entry.outcome?.advice !== 'ack') throw entry.outcome?.error;
+    return entry.outcome.result;
+  }
+
+  /**
+   * Runs the handler for each new message in order, and stops at the first message that must be retried.
+   *
+   * Returns one outcome per message. A failed message does not reject the promise, so follow each outcome's `advice`.
+   */
+  async processBatch<M, T>(
+    topic: string,
+    messages: readonly M[],
+    handler: (message: M, work: Work) => T | PromiseLike<T>,
+    options: BatchOptions<M>,
+  ): Promise<BatchOutcome<M, T>[]> {
+    if (typeof handler !== 'function' || typeof options?.key !== 'function') {
+      throw invalidArgument('the handler and options.key must be functions');
+    }
+    const context = this.#context(topic, options);
+    const fields = claimFields(options);
+    const entries = Array.from(arrayOf('messages', messages), (message): Entry<T> & { message: M } => ({
+      message,
+      claim: toItem(() => options.key(message), fields),
+      handler: (work) => handler(message, work),
+    }));
+    const size = entries.length > 1 ? await this.#batchSize(context) : 1;
+    for (let start = 0; start < entries.length; start += size) {
+      const part = entries.slice(start, start + size);
+      await new Batch<T>(context).run(part);
+      if (part.some(blocksOrder)) break;
+    }
+    let skipped: Failure | undefined;
+    return entries.map(({ message, outcome }) => ({
+      message,
+      ...(outcome ?? (skipped ??= failure(new DedupError('not-started', 'the batch stopped before this message')))),
+    }));
+  }
+
+  /** Stops claiming keys and sends delayed completions. Rejects if any remain. Call it after your handlers have ended. */
+  close(): Promise<void> {
+    return this.#recorder.close();
+  }
+
+  /** Under these policies, claiming ahead would exhaust, or leave in doubt, messages that never ran. */
+  async #batchSize({ topicPath, trace, signal }: Context): Promise<number> {
+    const cached = this.#batchSizes.get(topicPath);
+    if (cached && now() < cached.expiresAt) return cached.size;
+    const policy = await this.#transport.get(topicPath, { trace, signal, deadlineMs: POLICY_DEADLINE_MS });
+    if (policy.problem) return 1;
+    const size = policy.max_attempts || policy.on_lapse === 'hold' ? 1 : BATCH_ITEMS_MAX;
+    this.#batchSizes.set(topicPath, { size, expiresAt: now() + POLICY_CACHE_MS });
+    return size;
+  }
+
+  #context(topic: string, { signal, traceparent }: CallOptions, waitMs = 0): Context {
+    if (typeof topic !== 'string' || !/^(?!\.\.?$)[\w.-]{1,249}$/.test(topic)) {
+      throw invalidArgument('the topic must have 1 to 249 characters from A-Z, a-z, 0-9, ".", "_" and "-"');
+    }
+    if (signal && typeof signal.addEventListener !== 'function') throw invalidArgument('signal must be an AbortSignal');
+    const trace: Record<string, string> = {};
+    if (traceparent) trace.traceparent = String(traceparent);
+    else this.#propagate?.(trace);
+    // Trace headers often come from the message, and a bad one must not fail it.
+    for (const [name, value] of Object.entries(trace)) {
+      if (!/^[\w-]+$/.test(name) || typeof value !== 'string' || !/^[ -~]{1,4096}$/.test(value)) delete trace[name];
+    }
+    return {
+      transport: this.#transport,
+      recorder: this.#recorder,
+      warn: this.#warn,
+      topicPath: `/v1/topics/${topic}`,
+      trace,
+      signal,
+      waitMs,
+    };
+  }
+}
+
+function claimFields({ group, windowMs, leaseMs, owner }: ClaimOptions): Item {
+  return { group, window_ms: windowMs, lease_ms: leaseMs, owner };
+}
+
+/** `Array.from` would turn a string into characters, and any other object into an empty batch. */
+function arrayOf<T>(name: string, values: readonly T[]): readonly T[] {
+  if (!Array.isArray(values)) throw invalidArgument(`${name} must be an array`);
+  return values as readonly T[];
+}
+
+function emitWarning(message: string): void {
+  process.emitWarning(message, 'DedupWarning');
+}

@@ -1,0 +1,120 @@
+// Sends single HTTP requests. It uses node:http because, unlike fetch, that reports whether a request was sent.
+import http from 'node:http';
+import https from 'node:https';
+import { urlToHttpOptions } from 'node:url';
+import type { Settings } from './settings.js';
+import { now, onAbort } from './timing.js';
+import { localProblem, type Problem, type Reply } from './wire.js';
+
+// Separate pools keep new and waiting claims from delaying completions.
+const POOL_SOCKETS_MAX = { keys: 64, claims: 64, waiting: 1024 };
+const IDLE_SOCKET_MS = 4000;
+const RESPONSE_BYTES_MAX = 16 * 1024 * 1024;
+
+export interface Request {
+  path: string;
+  body: string | undefined;
+  headers: Record<string, string>;
+  pool: keyof typeof POOL_SOCKETS_MAX;
+  /** Counts from when the request gets a socket. */
+  timeoutMs: number;
+  deadline: number;
+  signal: AbortSignal | undefined;
+}
+
+export type Response = Reply & { results?: Reply[] };
+
+/** One instance of the service. */
+export class Endpoint {
+  failedAt = -Infinity;
+  private readonly target: http.RequestOptions;
+  private readonly basePath: string;
+  private readonly agents: Partial<Record<Request['pool'], http.Agent>> = {};
+
+  constructor(
+    private readonly url: string,
+    private readonly tls: Settings['tls'],
+  ) {
+    const { protocol, hostname, port, path } = urlToHttpOptions(new URL(url));
+    this.target = { protocol, hostname, port };
+    this.basePath = path && path !== '/' ? path : '';
+  }
+
+  /** Returns every failure as a `problem`. */
+  request({ path, body, headers, pool, timeoutMs, deadline, signal }: Request): Promise<Response> {
+    const protocol = this.target.protocol === 'https:' ? https : http;
+    const agent = (this.agents[pool] ??= new protocol.Agent({
+      ...this.tls,
+      keepAlive: true,
+      timeout: IDLE_SOCKET_MS,
+      maxSockets: POOL_SOCKETS_MAX[pool],
+    }));
+    return new Promise((resolve) => {
+      const request = protocol.request({
+        ...this.target,
+        agent,
+        headers,
+        path: this.basePath + path,
+        method: body ? 'POST' : 'GET',
+      });
+      let applied: 'no' | 'unknown' = 'no';
+      let settled = false;
+      const settle = (response: Response): void => {
+        settled = true;
+        clearTimeout(timer);
+        unsubscribe();
+        resolve(response);
+      };
+      const fail = (reason: string): void => {
+        if (settled) return;
+        if (!signal?.aborted) this.failedAt = now();
+        settle({ problem: { ...localProblem('no-reply', `${this.url}: ${reason}`), applied } });
+        request.destroy();
+      };
+      // After a blocked event loop, timers run before a response that has already arrived is read.
+      const expire = (): unknown => setImmediate(fail, 'no response in time');
+      let timer = setTimeout(expire, Math.max(Math.ceil(deadline - now()), 1));
+      const unsubscribe = onAbort(signal, () => fail('cancelled'));
+
+      request.on('error', (error: NodeJS.ErrnoException) => fail(error.message || String(error.code)));
+      request.on('socket', (socket) => {
+        if (socket.connecting)
+          socket.once(protocol === https ? 'secureConnect' : 'connect', () => (applied = 'unknown'));
+        else applied = 'unknown';
+        if (settled || now() + timeoutMs >= deadline) return;
+        clearTimeout(timer);
+        timer = setTimeout(expire, timeoutMs);
+      });
+      request.on('response', (response) => {
+        const chunks: Buffer[] = [];
+        let bytes = 0;
+        response.on('data', (chunk: Buffer) => {
+          if ((bytes += chunk.length) > RESPONSE_BYTES_MAX) fail('the response is too large');
+          else chunks.push(chunk);
+        });
+        response.on('error', (error) => fail(error.message));
+        response.on('end', () => {
+          const json = parseObject(Buffer.concat(chunks).toString());
+          if (response.statusCode !== 200) settle({ problem: parseProblem(response, json) });
+          else if (json) settle(json);
+          else fail('the response is not a JSON object');
+        });
+      });
+      request.end(body);
+    });
+  }
+}
+
+function parseObject(text: string): object | undefined {
+  try {
+    return text.trimStart().startsWith('{') ? (JSON.parse(text) as object) : undefined;
+  } catch {
+    return undefined;
+  }
+}
+
+/** The defaults describe an error page from a load balancer. */
+function parseProblem({ statusCode: status = 0, headers }: http.IncomingMessage, json: object | undefined): Problem {
+  const retry_after_ms = Number(headers['retry-after']) * 1000 || 0;
+  return { code: `http-${status}`, applied: status < 500 ? 'no' : 'unknown', retry_after_ms, ...json, status };
+}

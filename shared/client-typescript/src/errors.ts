@@ -1,0 +1,122 @@
+import type { Advice, Failure } from './types.js';
+import { isTemporary, type Problem, type Reply } from './wire.js';
+
+const RETRY_AFTER_MS = 1000;
+
+interface ErrorDetails {
+  cause?: unknown;
+  advice?: Advice;
+  retryAfterMs?: number | undefined;
+  handlerRan?: boolean;
+}
+
+/** Any failure other than the handler's own error. */
+export class DedupError extends Error {
+  override name = 'DedupError';
+  /** A verdict such as `in_progress`, or a problem code such as `lease-lost`. */
+  readonly code: string;
+  readonly advice: Advice;
+  readonly retryAfterMs: number;
+  /** If false, the delivery should not count towards the broker's attempt limit. */
+  readonly handlerRan: boolean;
+
+  constructor(code: string, message: string, details: ErrorDetails = {}) {
+    super(message, details);
+    this.code = code;
+    this.advice = details.advice ?? 'hold';
+    this.retryAfterMs = details.retryAfterMs || RETRY_AFTER_MS;
+    this.handlerRan = details.handlerRan ?? false;
+  }
+}
+
+/** Throw it if the work can never succeed. The key completes, and duplicates get the same failure. */
+export class PermanentFailure extends DedupError {
+  override name = 'PermanentFailure';
+
+  constructor(reason: string, options?: { cause?: unknown; handlerRan?: boolean }) {
+    super('permanent-failure', reason, { handlerRan: true, ...options, advice: 'dead_letter' });
+  }
+}
+
+/** Throw it if the effect may have happened. The key is not released, so the topic's `on_lapse` applies. */
+export class OutcomeUnknown extends DedupError {
+  override name = 'OutcomeUnknown';
+
+  constructor(reason: string, options?: { cause?: unknown }) {
+    super('outcome-unknown', reason, { ...options, handlerRan: true });
+  }
+}
+
+// Registered symbols make instanceof work between copies of the package. Subclasses keep the usual check.
+for (const [name, type] of Object.entries({ DedupError, PermanentFailure, OutcomeUnknown })) {
+  const brand = Symbol.for(`dedup-client.${name}`);
+  Object.defineProperty(type.prototype, brand, { value: true });
+  Object.defineProperty(type, Symbol.hasInstance, {
+    value(this: unknown, value: unknown): boolean {
+      return this === type ? brand in Object(value) : Function.prototype[Symbol.hasInstance].call(this, value);
+    },
+  });
+}
+
+/** Returns what to tell the broker after a call has rejected with this error. */
+export function adviceFor(error: unknown): Advice {
+  return error instanceof DedupError ? error.advice : 'hold';
+}
+
+export function failure(error: unknown): Failure {
+  return error instanceof DedupError && error.advice !== 'ack'
+    ? { advice: error.advice, error, retryAfterMs: error.retryAfterMs }
+    : { advice: 'hold', error, retryAfterMs: RETRY_AFTER_MS };
+}
+
+export function invalidArgument(message: string): DedupError {
+  return new DedupError('invalid-argument', message, { advice: 'stop' });
+}
+
+export function abortError(signal: AbortSignal | undefined): DedupError {
+  const error = new DedupError('aborted', 'the call was cancelled', { cause: signal?.reason });
+  return Object.assign(error, { name: 'AbortError' });
+}
+
+export function problemError(problem: Problem, details?: ErrorDetails): DedupError {
+  const { code, detail, retry_after_ms: retryAfterMs } = problem;
+  return new DedupError(code, detail ? `${code}: ${detail}` : code, {
+    advice: problemAdvice(problem),
+    retryAfterMs,
+    ...details,
+  });
+}
+
+function problemAdvice(problem: Problem): Advice {
+  const { code, pointer = '' } = problem;
+  if (code === 'unknown-region' || code === 'token-unknown') return 'dead_letter';
+  if (code === 'invalid-field' && ['/key', '/fingerprint', '/sent_at'].includes(pointer)) return 'dead_letter';
+  return code === 'lease-lost' || isTemporary(problem) ? 'hold' : 'stop';
+}
+
+const VERDICTS = new Map<string, [Advice, string]>([
+  ['in_progress', ['hold', 'another worker holds the key; retry later']],
+  ['in_doubt', ['hold', 'an earlier attempt was interrupted; an operator must resolve the key']],
+  ['mismatch', ['dead_letter', 'the key was already used with another fingerprint']],
+  ['outside_window', ['dead_letter', "the message is older than the topic's window"]],
+  ['exhausted', ['dead_letter', "the key has used the topic's max_attempts"]],
+]);
+
+/** Returns the error for a reply that is neither `first` nor `duplicate`. */
+export function replyError(reply: Reply, signal: AbortSignal | undefined): DedupError {
+  const { problem, verdict = '', retry_after_ms: retryAfterMs } = reply;
+  if (problem) return signal?.aborted ? abortError(signal) : problemError(problem);
+  const [advice, detail] = VERDICTS.get(verdict) ?? ['hold', 'this client does not support the verdict'];
+  return new DedupError(verdict, `${verdict}: ${detail}`, { advice, retryAfterMs });
+}
+
+/** Returns a thrown value as short, valid text without control characters. */
+export function describe(error: unknown): string {
+  try {
+    return String(error)
+      .slice(0, 1000)
+      .replace(/[\p{Cc}\p{Cs}]/gu, ' ');
+  } catch {
+    return 'unprintable error';
+  }
+}

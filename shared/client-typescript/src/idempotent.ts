@@ -1,0 +1,55 @@
+import { AsyncLocalStorage } from 'node:async_hooks';
+import type { Client } from './client.js';
+import { invalidArgument } from './errors.js';
+import { readKey } from './keys.js';
+import type { Key, ProcessOptions, Work } from './types.js';
+
+// Copies of the package share the storage.
+const globals = globalThis as Record<symbol, AsyncLocalStorage<Work> | undefined>;
+const storage = (globals[Symbol.for('dedup-client.work')] ??= new AsyncLocalStorage());
+
+export interface IdempotentOptions<Args extends unknown[]> extends Omit<ProcessOptions, 'signal' | 'traceparent'> {
+  client: Pick<Client, 'processOnce'>;
+  topic: string;
+  /** Names the operation, so that `charge` and `refund` of one order do not share a key. Never change it. */
+  group: string;
+  key: (...args: Args) => Key;
+  /** A signal for all calls, or a function that selects one from the arguments. */
+  signal?: AbortSignal | ((...args: Args) => AbortSignal | undefined) | undefined;
+}
+
+type AnyFunction = (...args: never[]) => unknown;
+
+/** An async function keeps its exact type, with generics and overloads. Any other function becomes async. */
+type Idempotent<F extends AnyFunction> = F extends (...args: never[]) => Promise<unknown>
+  ? F
+  : (this: ThisParameterType<F>, ...args: Parameters<F>) => Promise<Awaited<ReturnType<F>>>;
+
+/** Wraps a function in `processOnce`. A duplicate call returns the first call's result. */
+export function idempotent<F extends AnyFunction>(fn: F, options: IdempotentOptions<Parameters<F>>): Idempotent<F> {
+  const { client, topic, key, signal, ...rest } = options;
+  if (typeof fn !== 'function' || typeof key !== 'function' || !client || !topic || !rest.group) {
+    throw invalidArgument('idempotent needs a function, and the options client, topic, group and key (a function)');
+  }
+  async function wrapper(this: unknown, ...args: Parameters<F>): Promise<unknown> {
+    const handler = (work: Work): unknown => storage.run(work, () => fn.apply(this, args));
+    const call = { ...rest, signal: typeof signal === 'function' ? signal(...args) : signal };
+    return (
+      await client.processOnce(
+        topic,
+        readKey(() => key.apply(this, args)),
+        handler,
+        call,
+      )
+    ).value;
+  }
+  // Frameworks inspect these.
+  return Object.defineProperties(wrapper, { name: { value: fn.name }, length: { value: fn.length } }) as Idempotent<F>;
+}
+
+/** Returns the claim of the enclosing `idempotent` function. */
+export function currentWork(): Work {
+  const work = storage.getStore();
+  if (!work) throw invalidArgument('currentWork() was called outside an idempotent function');
+  return work;
+}

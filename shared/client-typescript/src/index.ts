@@ -1,0 +1,5 @@
+export { Client } from './client.js';
+export { adviceFor, DedupError, OutcomeUnknown, PermanentFailure } from './errors.js';
+export { currentWork, idempotent, type IdempotentOptions } from './idempotent.js';
+export { fingerprint } from './keys.js';
+export type * from './types.js';

@@ -1,0 +1,80 @@
+// Converts ids to keys. Two different ids must never become the same key.
+import { createHash, randomUUID } from 'node:crypto';
+import { types } from 'node:util';
+import { DedupError, describe, invalidArgument } from './errors.js';
+import type { Key, KeyDetails } from './types.js';
+import type { Item } from './wire.js';
+
+// The service has lower limits, but can blame a field only if the request fits.
+const FIELD_LENGTH_MAX = 16 * 1024;
+// Decoders put U+FFFD in place of invalid bytes, so `buffer.toString()` merges different binary ids.
+const LOSSY_TEXT = /[\p{Cs}\uFFFD]/u;
+// The results of formatting a missing id, as in `eu:${message.id}`.
+const MISSING_ID = /^(?:[^:]*:)?(?:null|NaN)?$|(?:\b|_)undefined$|\[object \w+\]/;
+
+/** Returns the SHA-256 digest of a payload. It also turns a binary or long id into a usable key. */
+export function fingerprint(payload: string | Uint8Array): string {
+  if (typeof payload === 'string' && /\p{Cs}/u.test(payload)) throw invalidField('the text has a lone surrogate');
+  return `sha256:${createHash('sha256').update(payload).digest('hex')}`;
+}
+
+/** Runs the application's key function. Its failure, such as a parse error, rejects the message. */
+export function readKey(keyOf: () => Key): Key {
+  try {
+    return keyOf();
+  } catch (cause) {
+    throw invalidField(`the key function threw ${describe(cause)}`, { cause });
+  }
+}
+
+/** Returns a message's request, or the error that rejects the message. The request shares no memory with it. */
+export function toItem(keyOf: () => Key, common: Item): Item | DedupError {
+  try {
+    const key = readKey(keyOf);
+    if (types.isPromise(key)) return invalidArgument('the key is a promise; compute it synchronously');
+    const details: KeyDetails = key && typeof key === 'object' && 'key' in key ? key : { key };
+    return {
+      key: keyText(details.key),
+      request_id: randomUUID(),
+      fingerprint: details.fingerprint == null ? undefined : validText('fingerprint', details.fingerprint),
+      sent_at: sentAt(details.sentAt),
+      ...common,
+    };
+  } catch (error) {
+    return error instanceof DedupError ? error : invalidField(describe(error));
+  }
+}
+
+function keyText(id: unknown): string {
+  if (typeof id === 'number' && !Number.isSafeInteger(id)) {
+    throw invalidField('key is not a safe integer, so it may have been rounded; read the id as a string or bigint');
+  }
+  if (typeof id === 'number' || typeof id === 'bigint') return String(id);
+  const text = validText('key', types.isUint8Array(id) ? Buffer.from(id).toString() : (id ?? ''));
+  if (MISSING_ID.test(text)) throw invalidField('key is empty, or was built from a missing id such as undefined');
+  return text;
+}
+
+function sentAt(time: unknown): number | string | undefined {
+  if (time == null || time === '') return undefined;
+  if (typeof time === 'string' && !/^-?\d+$/.test(time)) {
+    // A Go producer writes its zero time as 0001-01-01T00:00:00Z.
+    return Date.parse(time) <= 0 ? undefined : validText('sentAt', time);
+  }
+  const milliseconds = Math.floor(Number(time));
+  if (!Number.isSafeInteger(milliseconds)) throw invalidField('sentAt is not a valid date or Unix milliseconds');
+  // Kafka reports a missing timestamp as -1, and Protocol Buffers as 0.
+  return milliseconds > 0 ? milliseconds : undefined;
+}
+
+function validText(field: string, text: unknown): string {
+  if (typeof text !== 'string') throw invalidField(`${field} has the type ${typeof text}; convert it to a string`);
+  if (text.length > FIELD_LENGTH_MAX) throw invalidField(`${field} is too long`);
+  if (LOSSY_TEXT.test(text))
+    throw invalidField(`${field} is not valid Unicode; encode binary data with toString('hex')`);
+  return text;
+}
+
+function invalidField(detail: string, options?: ErrorOptions): DedupError {
+  return new DedupError('invalid-field', `invalid-field: ${detail}`, { ...options, advice: 'dead_letter' });
+}

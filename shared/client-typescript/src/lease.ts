@@ -1,0 +1,134 @@
+// The main thread's view of its leases. renewal-thread.ts extends them.
+import { once } from 'node:events';
+import { MessageChannel, receiveMessageOnPort, Worker, type MessagePort } from 'node:worker_threads';
+import { DedupError, describe } from './errors.js';
+import type { Command, LeaseState, Report } from './renewal-thread.js';
+import { now, sleep } from './timing.js';
+import type { Call, Transport } from './transport.js';
+import { hasClaimEnded, type Item, type Reply } from './wire.js';
+
+/** Defined by build.mjs. */
+declare const RENEWAL_THREAD_SOURCE: string;
+const POLL_MS = 10;
+const SHORTEST_LEASE_MS = 1000;
+
+const active = new Map<number, Lease>();
+let lastId = 0;
+let port: MessagePort | undefined;
+let starting: Promise<void> | undefined;
+
+/** Resolves once the process's renewal thread runs. The thread never keeps the process alive. */
+export function startRenewalThread(): Promise<void> {
+  return (starting ??= startThread().catch((cause: unknown) => {
+    starting = undefined;
+    const message = `the worker thread that renews leases could not start: ${describe(cause)}`;
+    throw new DedupError('no-renewal-thread', message, { cause, advice: 'stop' });
+  }));
+}
+
+async function startThread(): Promise<void> {
+  const { port1, port2 } = new MessageChannel();
+  // The application's loaders and preloaded modules must not run again in this thread.
+  const isolated = { execArgv: [], env: { ...process.env, NODE_OPTIONS: '' } };
+  const thread = new Worker(RENEWAL_THREAD_SOURCE, {
+    ...isolated,
+    eval: true,
+    workerData: port2,
+    transferList: [port2],
+  });
+  await once(thread, 'message');
+  port = port1.on('message', receive);
+  port.unref();
+  thread.unref();
+  thread.on('error', (error) => {
+    port = starting = undefined;
+    for (const lease of active.values()) lease.lose(`the renewal thread failed: ${describe(error)}`);
+  });
+}
+
+function send(command: Command): void {
+  port?.postMessage(JSON.stringify(command));
+}
+
+function receive(report: Report): void {
+  active.get(report.id)?.update(report);
+}
+
+/** Reads the reports that arrived while the event loop was blocked. */
+function receiveQueued(): void {
+  for (let queued; port && (queued = receiveMessageOnPort(port));) receive(queued.message as Report);
+}
+
+export class Lease {
+  /** Set while the handler runs. */
+  onLost: ((error: DedupError) => void) | undefined;
+  private readonly state: LeaseState;
+  private lost: DedupError | undefined;
+  private extensionAttempts = 0;
+  private bearerToken: string | undefined;
+
+  /** The lease counts from `sentAt`, the earliest time at which the service can have granted it. */
+  constructor(
+    private readonly transport: Transport,
+    private readonly trace: Call['trace'],
+    claim: Item,
+    grant: Reply,
+    sentAt: number,
+  ) {
+    const lengthMs = grant.lease_ms_left ?? SHORTEST_LEASE_MS;
+    const extension = { claim_token: grant.claim_token, lease_ms: claim.lease_ms };
+    this.state = { id: ++lastId, extension, lengthMs, expiresAt: sentAt + lengthMs };
+  }
+
+  /** Starts renewing the leases of one call. */
+  static renew(leases: readonly Lease[]): void {
+    if (!leases[0]) return;
+    const { transport, trace } = leases[0];
+    for (const lease of leases) {
+      active.set(lease.state.id, lease);
+      lease.bearerToken = transport.token.value;
+      if (!port) lease.lose('the renewal thread failed');
+    }
+    const settingsJson = JSON.stringify({ ...transport.settings, token: transport.token.value });
+    send({ renew: leases.map(({ state }) => state), settingsJson, trace });
+  }
+
+  static stop(leases: readonly Lease[]): void {
+    const stop = leases.map(({ state }) => state.id).filter((id) => active.delete(id));
+    if (stop.length > 0) send({ stop });
+  }
+
+  /** Waits for an overdue extension, so that a handler does not start at the end of its lease. */
+  async awaitExtension(signal: AbortSignal | undefined): Promise<void> {
+    receiveQueued();
+    if (this.state.expiresAt - now() > this.state.lengthMs / 2) return;
+    const attempts = this.extensionAttempts;
+    while (attempts === this.extensionAttempts && !this.lost && !signal?.aborted) await sleep(POLL_MS);
+  }
+
+  /** Returns an error from the moment that another worker could hold the key. */
+  check(): DedupError | undefined {
+    receiveQueued();
+    if (now() >= this.state.expiresAt) this.lose('it expired before the service confirmed an extension');
+    return this.lost;
+  }
+
+  update({ expiresAt, problem }: Report): void {
+    if (expiresAt || problem) this.extensionAttempts += 1;
+    else if (this.onLost) this.lose('it expired before the service confirmed an extension');
+    if (expiresAt) this.state.expiresAt = expiresAt;
+    if (problem && hasClaimEnded(problem)) this.lose('the service has ended the claim');
+    if (problem?.status === 401) void this.replaceToken();
+  }
+
+  lose(reason: string): void {
+    this.lost ??= new DedupError('lease-lost', `the lease was lost: ${reason}`, { handlerRan: Boolean(this.onLost) });
+    this.onLost?.(this.lost);
+  }
+
+  private async replaceToken(): Promise<void> {
+    const { token } = this.transport;
+    if (token.value === this.bearerToken) await token.refresh();
+    if (token.value !== this.bearerToken && active.has(this.state.id)) Lease.renew([this]);
+  }
+}

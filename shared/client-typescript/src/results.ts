@@ -1,0 +1,84 @@
+// Encodes handlers' results. A duplicate gets an equal value or an error, never an approximation.
+import { types } from 'node:util';
+import { deserialize, serialize } from 'node:v8';
+import { DedupError, PermanentFailure, failure } from './errors.js';
+import type { Outcome, Result } from './types.js';
+import type { Reply, StoredResult } from './wire.js';
+
+// The other clients use the same media types, except the last.
+const EMPTY = 'application/x-empty';
+const TEXT = 'text/plain; charset=utf-8';
+const BYTES = 'application/octet-stream';
+const JSON_DATA = 'application/json';
+const STRUCTURED = 'application/x-v8-serialized';
+
+/** Throws if a duplicate could not get an equal value. */
+export function encode(value: unknown): StoredResult {
+  if (value === undefined) return { media_type: EMPTY };
+  if (typeof value === 'string' && !/\p{Cs}/u.test(value)) return { media_type: TEXT, body: value };
+  if (types.isUint8Array(value)) return { media_type: BYTES, body_base64: Buffer.from(value).toString('base64') };
+  if (isJson(value)) return { media_type: JSON_DATA, body: JSON.stringify(value) };
+  return { media_type: STRUCTURED, body_base64: serialize(value).toString('base64') };
+}
+
+/** Returns false for values that need V8's format. Throws for class instances, which would lose their methods. */
+function isJson(value: unknown): boolean {
+  if (typeof value === 'number') return Math.abs(value) <= Number.MAX_SAFE_INTEGER;
+  if (typeof value !== 'object') return typeof value === 'string' || typeof value === 'boolean';
+  if (value === null) return true;
+  if (types.isDate(value) || types.isArrayBuffer(value) || ArrayBuffer.isView(value)) return false;
+  // Every member is visited, because a later one may throw.
+  const areJson = (members: Iterable<unknown>): boolean => !Array.from(members, isJson).includes(false);
+  if (Array.isArray(value) || types.isMap(value) || types.isSet(value)) return areJson(value) && Array.isArray(value);
+  // A comparison with Object.prototype would fail for objects from another realm, as under Jest.
+  const prototype = Object.getPrototypeOf(value) as object | null;
+  if (prototype && Object.getPrototypeOf(prototype)) {
+    throw new DedupError('unencodable', `it contains an instance of ${prototype.constructor.name}`);
+  }
+  return areJson(Object.values(value).filter((member) => member !== undefined));
+}
+
+function bodyOf({ body = '', body_base64 }: StoredResult): Buffer {
+  return body_base64 === undefined ? Buffer.from(body) : Buffer.from(body_base64, 'base64');
+}
+
+function decode(stored: StoredResult): unknown {
+  const type = stored.media_type ?? '';
+  if (type === EMPTY) return undefined;
+  if (type === STRUCTURED) return deserialize(bodyOf(stored));
+  if (/[/+]json\s*(?:;|$)/.test(type)) return JSON.parse(bodyOf(stored).toString(), rejectRoundedNumber);
+  return type === BYTES || stored.body === undefined ? bodyOf(stored) : stored.body;
+}
+
+/** A client in another language may have stored a 64-bit integer. */
+function rejectRoundedNumber(_: string, value: unknown): unknown {
+  if (typeof value === 'number' && !isJson(value)) throw new RangeError('the result has an integer beyond 2^53');
+  return value;
+}
+
+/** Returns the outcome of a duplicate. */
+export function replay<T>({ outcome, result: stored }: Reply): Outcome<T> {
+  if (outcome === 'failed') {
+    const reason = stored ? bodyOf(stored).toString() : 'an earlier delivery failed permanently';
+    return failure(new PermanentFailure(reason, { handlerRan: false }));
+  }
+  try {
+    const result = stored && { duplicate: true, hasValue: true, value: decode(stored) as T, recorded: true };
+    return { advice: 'ack', result: result ?? new MissingResult() };
+  } catch (cause) {
+    return { advice: 'ack', result: new MissingResult({ cause }) };
+  }
+}
+
+class MissingResult implements Result<never> {
+  readonly duplicate = true;
+  readonly hasValue = false;
+  readonly recorded = true;
+
+  constructor(private readonly decodingError?: ErrorOptions) {}
+
+  get value(): never {
+    const message = `an earlier delivery succeeded, but its result is not ${this.decodingError ? 'readable' : 'stored'}`;
+    throw new DedupError('result-unavailable', message, { ...this.decodingError, advice: 'ack' });
+  }
+}

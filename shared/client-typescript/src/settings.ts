@@ -1,0 +1,50 @@
+import { createSecureContext } from 'node:tls';
+import { invalidArgument } from './errors.js';
+import type { ClientOptions } from './types.js';
+
+const DURATION_MS_MAX = 86_400_000;
+
+/** Validated connection settings. With a fixed token they are plain JSON, which the renewal thread receives. */
+export interface Settings extends Pick<ClientOptions, 'token' | 'tls'> {
+  urls: string[];
+  timeoutMs: number;
+  deadlineMs: number;
+}
+
+export function parseSettings(options: ClientOptions): Settings {
+  if (typeof options !== 'object' || options instanceof URL || Array.isArray(options)) {
+    throw invalidArgument('pass the URL as an option: new Client({ url })');
+  }
+  const { url, tls, timeoutMs = 10_000, deadlineMs = 30_000 } = options;
+  const urls = [url ?? (process.env.DEDUP_URL || 'http://127.0.0.1:8080')].flat().join().split(',').map(parseUrl);
+  // The environment's token belongs to the environment's service.
+  const token = options.token ?? (url === undefined ? process.env.DEDUP_TOKEN || undefined : undefined);
+  for (const [name, value] of Object.entries({ timeoutMs, deadlineMs })) {
+    if (!Number.isInteger(value) || value < 1 || value > DURATION_MS_MAX) {
+      throw invalidArgument(`${name} must be an integer from 1 to ${DURATION_MS_MAX}`);
+    }
+  }
+  // JavaScript callers may pass buffers, which JSON would not preserve.
+  const pem = tls && { ca: tls.ca?.toString(), cert: tls.cert?.toString(), key: tls.key?.toString() };
+  if (pem) createSecureContext(pem);
+  return {
+    urls,
+    timeoutMs,
+    deadlineMs,
+    tls: pem as Settings['tls'],
+    token: typeof token === 'function' || token === undefined ? token : parseToken(token),
+  };
+}
+
+function parseUrl(text: string): string {
+  const url = URL.canParse(text) ? new URL(text) : undefined;
+  if (!url || !/^https?:$/.test(url.protocol) || url.username || url.password || url.search) {
+    throw invalidArgument('each url must start with http:// or https://, and have no credentials or query');
+  }
+  return url.origin + url.pathname.replace(/\/+$/, '');
+}
+
+export function parseToken(token: unknown): string {
+  if (typeof token === 'string' && /^[ -~]+$/.test(token.trim())) return token.trim();
+  throw invalidArgument('the token must be a non-empty string of printable ASCII');
+}

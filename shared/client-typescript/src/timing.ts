@@ -1,0 +1,37 @@
+const abortListeners = new WeakMap<AbortSignal, Set<() => void>>();
+
+/** Returns milliseconds on a monotonic clock that all threads share. */
+export function now(): number {
+  const [seconds, nanoseconds] = process.hrtime();
+  return seconds * 1e3 + nanoseconds / 1e6;
+}
+
+/** Returns a function that removes the listener. Calls share one event listener, because Node warns above ten. */
+export function onAbort(signal: AbortSignal | undefined, listener: () => void): () => void {
+  if (!signal) return () => {};
+  const listeners = abortListeners.get(signal) ?? listenTo(signal);
+  listeners.add(listener);
+  if (signal.aborted) queueMicrotask(listener);
+  return () => listeners.delete(listener);
+}
+
+function listenTo(signal: AbortSignal): Set<() => void> {
+  const listeners = new Set<() => void>();
+  abortListeners.set(signal, listeners);
+  signal.addEventListener('abort', () => listeners.forEach((listener) => listener()), { once: true });
+  return listeners;
+}
+
+/** Resolves after the delay, or as soon as the signal aborts or `early` settles. */
+export function sleep(delayMs: number, signal?: AbortSignal, early?: Promise<unknown>): Promise<void> {
+  return new Promise((resolve) => {
+    const wake = (): void => {
+      clearTimeout(timer);
+      unsubscribe();
+      resolve();
+    };
+    const timer = setTimeout(wake, delayMs);
+    const unsubscribe = onAbort(signal, wake);
+    early?.then(wake, wake);
+  });
+}

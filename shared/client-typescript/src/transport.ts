@@ -1,0 +1,147 @@
+// Retries, failover between URLs, and splitting of large batches.
+import { Endpoint, type Response } from './endpoint.js';
+import type { Settings } from './settings.js';
+import { now, sleep } from './timing.js';
+import { Token } from './token.js';
+import {
+  BATCH_ITEMS_MAX,
+  BODY_BYTES_MAX,
+  isReplyTo,
+  isTemporary,
+  localProblem,
+  type Item,
+  type Reply,
+} from './wire.js';
+
+const BACKOFF_MS = 100;
+const BACKOFF_MS_MAX = 2000;
+// A request with less time than this would only make the outcome unknown.
+const ATTEMPT_MS_MIN = 50;
+const AVOID_FAILED_URL_MS = 5000;
+const WRONG_RESPONSE = localProblem(
+  'wrong-response',
+  'the response belongs to another request; check the URL and proxies',
+);
+
+export interface Call {
+  trace?: Record<string, string> | undefined;
+  signal?: AbortSignal | undefined;
+  /** Shortens the client's deadline. */
+  deadlineMs?: number;
+  /** How long the service may hold the request. */
+  waitMs?: number;
+  /** Stops retrying once any item has succeeded, so that an unreachable region does not use up the others' leases. */
+  acceptPartial?: boolean;
+}
+
+type Requester = (path: string, body?: string) => Promise<Response>;
+
+export class Transport {
+  readonly token: Token;
+  private readonly endpoints: Endpoint[];
+
+  constructor(readonly settings: Settings) {
+    this.token = new Token(settings.token, settings.timeoutMs);
+    this.endpoints = settings.urls.map((url) => new Endpoint(url, settings.tls));
+  }
+
+  async get(path: string, call: Call): Promise<Reply> {
+    const [reply] = await this.retry([{}], call, async (request) => [await request(path)]);
+    return reply!;
+  }
+
+  /** Returns one reply per item. Retries send the same items, so the service recognizes their request ids. */
+  post(path: string, items: readonly Item[], call: Call): Promise<Reply[]> {
+    return this.retry(items, call, (request, open) => postItems(request, path, open));
+  }
+
+  private async retry(
+    items: readonly Item[],
+    call: Call,
+    attempt: (request: Requester, open: Item[]) => Promise<Reply[]>,
+  ): Promise<Reply[]> {
+    const { signal, waitMs = 0 } = call;
+    const limitMs = Math.min(call.deadlineMs ?? Infinity, this.settings.deadlineMs);
+    const deadline = now() + limitMs + waitMs;
+    // A second attempt must fit before the deadline.
+    const timeoutMs = Math.ceil(Math.min(this.settings.timeoutMs, limitMs / 2) + waitMs);
+    const hasFailed = ({ failedAt }: Endpoint): number => Number(now() - failedAt < AVOID_FAILED_URL_MS);
+    const endpoints = this.endpoints.toSorted((a, b) => hasFailed(a) - hasFailed(b));
+    const replies: Reply[] = [];
+    let open = items.map((_, index) => index);
+    let mayRefresh = true;
+
+    for (let failures = 0; open.length > 0;) {
+      if (this.token.error) await sleep(timeoutMs, signal, this.token.refresh());
+      const token = this.token.value;
+      const request = this.requester(endpoints[failures % endpoints.length]!, call, timeoutMs, deadline);
+      const latest = await attempt(
+        request,
+        open.map((index) => items[index]!),
+      );
+      let hasNewToken = false;
+      if (mayRefresh && latest.some(({ problem }) => problem?.status === 401)) {
+        mayRefresh = false;
+        if (token === this.token.value) await sleep(timeoutMs, signal, this.token.refresh());
+        hasNewToken = token !== this.token.value;
+      }
+
+      let delayMs = 0;
+      open = open.filter((index, position) => {
+        const { problem } = latest[position]!;
+        // Only a success settles an earlier attempt that may have been applied.
+        const staysUnknown = problem && replies[index]?.problem?.applied === 'unknown';
+        replies[index] = staysUnknown ? { problem: { ...problem, applied: 'unknown' } } : latest[position]!;
+        delayMs = Math.max(delayMs, problem?.retry_after_ms ?? 0);
+        return problem && problem !== WRONG_RESPONSE && (problem.status === 401 ? hasNewToken : isTemporary(problem));
+      });
+      if (open.length === 0 || hasNewToken) continue;
+      if (call.acceptPartial && replies.some(({ problem }) => !problem)) break;
+      const rounds = Math.floor(++failures / endpoints.length);
+      if (rounds > 0) delayMs += (Math.min(BACKOFF_MS * 2 ** (rounds - 1), BACKOFF_MS_MAX) * (1 + Math.random())) / 2;
+      if (now() + delayMs + ATTEMPT_MS_MIN > deadline) break;
+      await sleep(delayMs, signal);
+      if (signal?.aborted) break;
+    }
+    return replies;
+  }
+
+  private requester(
+    endpoint: Endpoint,
+    { trace, signal, waitMs }: Call,
+    timeoutMs: number,
+    deadline: number,
+  ): Requester {
+    return async (path, body) => {
+      const leftMs = Math.min(timeoutMs, deadline - now());
+      if (this.token.error) return { problem: localProblem('token-unavailable', this.token.error) };
+      if (leftMs <= 0 || signal?.aborted) return { problem: localProblem('no-reply', 'the deadline has passed') };
+      // The service gives up first, so that it can report whether it applied the request.
+      const headers: Record<string, string> = {
+        ...trace,
+        'content-type': 'application/json',
+        'dedup-deadline-ms': String(Math.ceil(leftMs * 0.9)),
+      };
+      if (this.token.value) headers.authorization = `Bearer ${this.token.value}`;
+      const pool = waitMs ? 'waiting' : path.startsWith('/v1/claims') ? 'claims' : 'keys';
+      return endpoint.request({ path, body, headers, pool, timeoutMs, deadline, signal });
+    };
+  }
+}
+
+async function postItems(request: Requester, path: string, items: Item[]): Promise<Reply[]> {
+  const verify = (replies: Reply[] | undefined): Reply[] =>
+    replies?.length === items.length && items.every((item, index) => isReplyTo(item, replies[index]))
+      ? replies
+      : items.map(() => ({ problem: WRONG_RESPONSE }));
+
+  if (items.length === 1) return verify([await request(path, JSON.stringify(items[0]))]);
+  const body = items.length <= BATCH_ITEMS_MAX && JSON.stringify({ items });
+  if (body && Buffer.byteLength(body) <= BODY_BYTES_MAX) {
+    const { problem, results } = await request(`${path}/batch`, body);
+    if (problem?.status !== 413) return problem ? items.map(() => ({ problem })) : verify(results);
+  }
+  const half = Math.ceil(items.length / 2);
+  const first = await postItems(request, path, items.slice(0, half));
+  return first.concat(await postItems(request, path, items.slice(half)));
+}

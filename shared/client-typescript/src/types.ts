@@ -1,0 +1,101 @@
+/** What to tell the broker: acknowledge, redeliver later, move to a dead-letter queue, or stop consuming. */
+export type Advice = 'ack' | 'hold' | 'dead_letter' | 'stop';
+
+/** A message's id. Bytes must be UTF-8, and numbers safe integers. A missing id rejects the message. */
+export type Id = string | number | bigint | Uint8Array | null | undefined;
+
+export interface KeyDetails {
+  key: Id;
+  /** A digest of the payload. The same key with another fingerprint is a `mismatch`. */
+  fingerprint?: string | undefined;
+  /** The message's creation time, as a date, Unix milliseconds or ISO 8601. Zero and negative times are omitted. */
+  sentAt?: Date | number | bigint | string | null | undefined;
+}
+
+export type Key = Id | KeyDetails;
+
+export interface ClientOptions {
+  /** The service's URLs, nearest first. Without it, the client reads `DEDUP_URL` and `DEDUP_TOKEN`. */
+  url?: string | readonly string[] | undefined;
+  /** The bearer token. A function is called on first use and after a 401. */
+  token?: string | (() => string | Promise<string>) | undefined;
+  /** The limit for one HTTP request. Defaults to 10,000. */
+  timeoutMs?: number | undefined;
+  /** The limit for a request and its retries. Defaults to 30,000. */
+  deadlineMs?: number | undefined;
+  /** A private certificate authority and a client certificate, as PEM text. */
+  tls?: { ca?: string; cert?: string; key?: string } | undefined;
+  /** Adds the caller's trace headers. It runs once per call, in the caller's context. */
+  propagate?: ((headers: Record<string, string>) => void) | undefined;
+  /** Receives problems that do not fail a call. Defaults to `process.emitWarning`. */
+  onWarning?: ((message: string) => void) | undefined;
+}
+
+export interface CallOptions {
+  /** The consumer group. Each group has its own keys. Defaults to `default`. */
+  group?: string | undefined;
+  /** Overrides how long the topic stores the key. */
+  windowMs?: number | 'forever' | undefined;
+  signal?: AbortSignal | undefined;
+  /** A W3C trace context, such as the one in the message's headers. It replaces `propagate`. */
+  traceparent?: string | undefined;
+}
+
+export interface ClaimOptions extends CallOptions {
+  /** How long a crashed worker blocks the key. Defaults to the topic's lease. */
+  leaseMs?: number | undefined;
+  /** This worker's name, for operators and the next attempt. */
+  owner?: string | undefined;
+}
+
+export interface ProcessOptions extends ClaimOptions {
+  /** How long to wait while another worker holds the key. Defaults to 0. */
+  waitMs?: number | undefined;
+}
+
+export interface BatchOptions<M> extends ClaimOptions {
+  key: (message: M) => Key;
+}
+
+/** The claim under which a handler runs. */
+export interface Work {
+  readonly key: string;
+  /** Increases with each owner of the key, and sorts as text. */
+  readonly fence: string;
+  readonly attempt: number;
+  /** True if a fallback home granted the claim, so another region may also run the handler. */
+  readonly provisional: boolean;
+  readonly previous: { attempt: number; ended: string; owner?: string; note?: string } | undefined;
+  /** Aborts when the lease is lost or the caller cancels. A handler that stops early must throw. */
+  readonly signal: AbortSignal;
+  /** Throws if the lease was lost. Unlike `signal`, it also works while the event loop is blocked. */
+  readonly throwIfLost: () => void;
+}
+
+export interface Result<T> {
+  /** True if an earlier delivery ran the handler. */
+  readonly duplicate: boolean;
+  /** False for a duplicate whose result is not stored. */
+  readonly hasValue: boolean;
+  /** The handler's result. Reading it throws `result-unavailable` unless `hasValue` is true. */
+  readonly value: T;
+  /** False if the service has not confirmed the completion. */
+  readonly recorded: boolean;
+}
+
+export interface CheckResult {
+  readonly verdict: 'first' | 'duplicate';
+  /** True if a fallback home gave the verdict. */
+  readonly provisional: boolean;
+}
+
+export interface Failure {
+  readonly advice: Exclude<Advice, 'ack'>;
+  /** A `DedupError`, or the handler's own error. */
+  readonly error: unknown;
+  readonly retryAfterMs: number;
+}
+
+export type Outcome<T> = { readonly advice: 'ack'; readonly result: Result<T> } | Failure;
+export type BatchOutcome<M, T> = Outcome<T> & { readonly message: M };
+export type CheckOutcome = CheckResult | (Failure & { readonly verdict: 'error' });

@@ -1,0 +1,85 @@
+// processOnce, idempotent and processBatch of the built TypeScript client.
+import { once } from 'node:events';
+import { readFile } from 'node:fs/promises';
+import { createServer, request } from 'node:http';
+import { json } from 'node:stream/consumers';
+import { setTimeout } from 'node:timers/promises';
+import * as dedup from '../../../../../shared/client-typescript/dist/index.mjs';
+
+const mode = process.argv[2];
+const config = JSON.parse(process.argv[3]);
+const client = new dedup.Client({
+  url: config.service,
+  deadlineMs: config.deadline_ms,
+  token: config.token_file ? () => readFile(config.token_file, 'utf8') : undefined,
+});
+
+class Unencodable extends String {}
+
+const raise = (error) => {
+  throw error;
+};
+const timeout = () => new DOMException('too slow', 'TimeoutError');
+const post = async ({ url, text }) => (await fetch(url, { method: 'POST', body: text })).text();
+
+const actions = {
+  return: ({ text }) => text,
+  return_nothing: () => {},
+  return_record: ({ text }) => ({ receipt: text }),
+  return_unencodable: ({ text }) => new Unencodable(text),
+  fail_permanently: ({ text }) => raise(new dedup.PermanentFailure(text)),
+  raise: ({ text }) => raise(new Error(text)),
+  panic: ({ text }) => raise(text),
+  timeout: () => raise(timeout()),
+  wrapped_timeout: ({ text }) => raise(new Error(text, { cause: timeout() })),
+  unknown: ({ text }) => raise(new dedup.OutcomeUnknown(text)),
+  connection_lost: post,
+  connection_refused: post,
+  failed_future: ({ text }) => Promise.reject(new Error(text)),
+  *lazy({ text }) {
+    yield* text;
+  },
+  block({ text, ms }) {
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);
+    return text;
+  },
+  cancel(_, caller, { signal }) {
+    setImmediate(() => caller.abort());
+    return setTimeout(600_000, undefined, { signal });
+  },
+  return_cancelled({ text }, caller) {
+    caller.abort();
+    return text;
+  },
+};
+
+async function deliver({ delivery, topic, key, after = [] }) {
+  const caller = new AbortController();
+  const { signal } = caller;
+  const handler = async (work) => {
+    const callback = request(config.callback, { method: 'POST', agent: false }).end(JSON.stringify({ delivery }));
+    const plan = await json((await once(callback, 'response'))[0]);
+    return actions[plan.action](plan, caller, work);
+  };
+  if (mode === 'handler') return (await client.processOnce(topic, key, handler, { signal })).value;
+  if (mode === 'idempotent') {
+    const options = { client, topic, group: 'default', key: (id) => id, signal };
+    return dedup.idempotent(() => handler(dedup.currentWork()), options)(key);
+  }
+  const outcomes = await client.processBatch(topic, [...after, key], (_, work) => handler(work), { key: String, signal });
+  const last = outcomes.at(-1);
+  return last.advice === 'ack' ? last.result.value : raise(last.error);
+}
+
+const server = createServer(async (incoming, response) => {
+  const report = await deliver(await json(incoming)).then(
+    (value) => ({ advice: 'ack', value: value?.receipt ? JSON.stringify(value) : (value ?? null) }),
+    (error) => ({
+      advice: dedup.adviceFor(error),
+      value: error instanceof dedup.PermanentFailure ? error.message : null,
+      detail: String(error).slice(0, 300),
+    }),
+  );
+  response.end(JSON.stringify(report));
+});
+server.listen(0, '127.0.0.1', () => console.log(String(server.address().port)));
