@@ -188,6 +188,15 @@ use_go() {
     PATH=$go_bin:$PATH
 }
 
+# go_lint DIRECTORY: checks a Go module with gofmt, go vet and staticcheck. Call use_go first.
+go_lint() (
+    staticcheck_bin=$(conda_install staticcheck staticcheck=2026.1) || exit
+    cd "$1" || exit
+    unformatted=$(gofmt -l .) || exit
+    [ -z "$unformatted" ] || fail "run gofmt -w in $1 on: $unformatted"
+    quietly 600 go vet ./... && quietly 600 "$staticcheck_bin/staticcheck" ./...
+)
+
 # use_node: puts Node.js 20.19 or newer, which ESLint needs, and npm on PATH.
 use_node() {
     has npm && node --version | awk -F '[v.]' '$2 * 100 + $3 >= 2019 { found = 1 } END { exit !found }' && return
