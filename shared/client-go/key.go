@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -14,6 +15,9 @@ import (
 
 // The service enforces lower limits, but only for a value that fits in a request.
 const fieldBytesMax = 64 << 10
+
+// What producers and zero values make of an absent id. All such messages would share one key.
+var missingIDs = []string{"", "undefined", "null", "None", "00000000-0000-0000-0000-000000000000"}
 
 // A Key identifies a message. An unusable key rejects only its own message, with [DeadLetter].
 type Key struct {
@@ -35,7 +39,7 @@ func (k Key) validate() *Error {
 		return invalidField("key", "is too long")
 	case isLossy(k.ID):
 		return invalidField("key", "contains invalid UTF-8 or U+FFFD; hex-encode binary ids")
-	case last == "" || last == "undefined" || last == "null" || last == "None" || strings.Contains(k.ID, "<nil>"):
+	case slices.Contains(missingIDs, last) || strings.Contains(k.ID, "<nil>"):
 		return invalidField("key", fmt.Sprintf("%q lacks the message's id", k.ID))
 	case len(k.Fingerprint) > fieldBytesMax || isLossy(k.Fingerprint):
 		return invalidField("fingerprint", "must be short ASCII text; use dedup.Fingerprint")

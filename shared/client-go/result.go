@@ -83,7 +83,9 @@ func encode[T any](value T) (stored *storedResult, err error) {
 	case nil, struct{}:
 		return &storedResult{MediaType: mediaEmpty}, nil
 	case []byte:
-		return &storedResult{MediaType: mediaBytes, Binary: bytes.Clone(v)}, nil
+		stored = storeText(string(v))
+		stored.MediaType = mediaBytes
+		return stored, nil
 	case string:
 		stored = storeText(v)
 	default:
