@@ -1,0 +1,7 @@
+module dedup.invalid/conformance
+
+go 1.22
+
+require dedup.invalid/dedup v0.0.0
+
+replace dedup.invalid/dedup => ../../../../../shared/client-go
