@@ -165,6 +165,9 @@ class JavaProcess(Process):
             # A killed JVM would leave its performance counters in /tmp.
             "-XX:-UsePerfData",
             f"-XX:TieredStopAtLevel={4 if optimize else 1}",
+            f"-XX:CompileThresholdScaling={1 if optimize else 4}",
+            # Avoids full collections while classes load.
+            "-XX:MetaspaceSize=192m",
             f"-Duser.home={log.parent}",
             f"-Djava.io.tmpdir={log.parent}",
             "-Djava.net.preferIPv4Stack=true",

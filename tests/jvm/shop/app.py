@@ -13,10 +13,8 @@ JAVA_OPTIONS = [
     "-Drocketmq.log.level=WARN",
     "-Xlog:cds=off",
     "-Xlog:cds+dynamic=off",
-    # Most workers live for seconds, so these save garbage collection and compilation at startup.
+    # Most workers live for seconds, so these save garbage collection and other work at startup.
     "-Xms384m",
-    "-XX:MetaspaceSize=192m",
-    "-XX:CompileThresholdScaling=4",
     "-Dspring.backgroundpreinitializer.ignore=true",
 ]
 _EVENT_LINE = re.compile(rb" : (Ready|Holding|Sent|Resending) ([\w/-]+)")
