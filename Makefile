@@ -1,7 +1,7 @@
 # Run `make help` to list the targets.
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help run demo setup build package dist sbom test test-dist test-jvm test-slow test-all lint deny doc
+.PHONY: help run demo setup build package dist sbom test test-dist test-jvm test-slow test-all lint lint-quick deny doc
 .PHONY: model operator openapi clients differential console brokers pooler speed jvm-speed python-speed matrix chaos ha soak schemathesis image
 .PHONY: setup-run setup-dist packaged kafka-jars debug debug-workspace
 
@@ -56,8 +56,11 @@ test-slow: debug-workspace tools-slow kafka-jars ## Run the long Rust tests and 
 test-all: debug-workspace tools-slow kafka-jars ## Run test and test-slow with one summary
 	@$(RUN_SUITES) rust $(SLOW_SUITES)
 
-lint: tools-lint ## Check formatting and lint the Rust, Java, shell and Python code and the workflows
-	@$(RUN_SUITES) rustfmt,clippy+java,scripts
+lint: lint-quick ## Check formatting and lint the Rust, Java, shell and Python code and the workflows
+	@$(RUN_SUITES) clippy
+
+lint-quick: tools-lint ## Run all of these lints except Clippy
+	@$(RUN_SUITES) rustfmt,scripts+java
 
 deny: ## Check licences and dependency rules with cargo-deny
 	@$(RUN_SUITES) deny

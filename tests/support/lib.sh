@@ -6,9 +6,12 @@ SKIP_STATUS=77
 
 DEDUP_BIN=$(realpath -m "${DEDUP_BIN:-target/debug/dedup}")
 # Debian installs pgbouncer and nats-server outside a normal user's PATH.
-export DEDUP_BIN PATH="$PATH:/usr/sbin" PYTHONDONTWRITEBYTECODE=1
-# Maven's runs are too short to repay the optimising compiler.
-export MAVEN_OPTS="-XX:TieredStopAtLevel=1 ${MAVEN_OPTS:-}"
+export DEDUP_BIN PATH="$PATH:/usr/sbin"
+# Keep bytecode out of the checkout.
+[ -n "${PYTHONPYCACHEPREFIX:-}" ] || export PYTHONDONTWRITEBYTECODE=1
+# Maven and the test JVMs that it starts (argLine) exit too soon to repay much compilation.
+export MAVEN_OPTS="-XX:TieredStopAtLevel=1 -XX:CompileThresholdScaling=4 -XX:MetaspaceSize=192m \
+-DargLine=-XX:TieredStopAtLevel=1 ${MAVEN_OPTS:-}"
 
 has() { command -v "$1" >/dev/null 2>&1; }
 
@@ -149,6 +152,12 @@ install_once() (
 pip_install() (
     venv=$1
     shift
+    if [ -n "${TEST_UV:-}" ]; then
+        # The suites still install the project's own package with pip, as users do.
+        "$venv/bin/pip" --version >/dev/null 2>&1 || { rm -rf "$venv" && quietly 120 "$TEST_UV" venv "$venv"; } || exit
+        install_once "$venv" "$TEST_UV" pip install --python "$venv" pip==26.3.1 "$@"
+        exit
+    fi
     # A virtual environment stops working when the checkout is moved.
     "$venv/bin/pip" --version >/dev/null 2>&1 || quietly 120 python3 -m venv --clear "$venv" || exit
     install_once "$venv" "$venv/bin/pip" install --disable-pip-version-check "$@"

@@ -68,8 +68,10 @@ run_suite() {
     began=$(date +%s)
     # A new session identifies the suite's processes and detaches them from the terminal.
     # --pdeathsig stops the suite even if this runner is killed with SIGKILL.
+    # Linux shares the CPU between sessions first, so the new one needs this runner's nice value too.
     # shellcheck disable=SC2086  # the command is a list of words
     setsid setpriv --pdeathsig TERM timeout --kill-after 30 "$deadline" \
+        sh -c 'nice 2>/dev/null >/proc/self/autogroup; exec "$@"' sh \
         env --default-signal $command "$@" </dev/null &
     session=$!
     status=0

@@ -71,7 +71,7 @@ def serve(server, *arguments, **variables):
     with socket.create_server(("127.0.0.1", 0)) as listener:
         fd, url = listener.fileno(), f"http://127.0.0.1:{listener.getsockname()[1]}"
         bind = ["--bind", f"fd://{fd}", "--no-control-socket"] if server == "gunicorn" else ["--fd", str(fd)]
-        command = [sys.executable, "-B", "-m", server, *bind, *arguments]
+        command = [sys.executable, "-m", server, *bind, *arguments]
         process = subprocess.Popen(command, cwd=Path(__file__).parent, env=os.environ | variables, pass_fds=[fd], start_new_session=True)
     try:
         with httpx.Client(base_url=url, timeout=60, headers={"connection": "close"}, trust_env=False) as http:
