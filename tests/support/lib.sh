@@ -168,6 +168,16 @@ npm_install() {
     install_once "$1/node_modules" npm install --no-fund --no-audit --no-save --prefix "$@"
 }
 
+# build_typescript_client: builds its dist directory unless that is current. Suites may call it at the same time.
+build_typescript_client() (
+    cd shared/client-typescript || exit
+    exec 9<package.json && flock 9 || exit
+    [ -n "$(find node_modules/.package-lock.json -newer package-lock.json 2>/dev/null)" ] ||
+        quietly 600 npm ci --no-fund --no-audit || exit
+    [ -e dist/index.d.ts ] && [ -z "$(find src ./*.json build.mjs -newer dist/index.d.ts)" ] && exit
+    quietly 600 npm run build
+)
+
 # conda_install NAME PACKAGE=VERSION [OPTION]: installs from conda-forge and prints the bin directory.
 conda_install() (
     prefix=$PWD/target/conda/$1

@@ -18,21 +18,27 @@ export interface IdempotentOptions<Args extends unknown[]> extends Omit<ProcessO
   signal?: AbortSignal | ((...args: Args) => AbortSignal | undefined) | undefined;
 }
 
-type AnyFunction = (...args: never[]) => unknown;
+// A constraint with a call signature would erase the function's generics and the types of its default arguments.
+type ArgumentsOf<F> = F extends (...args: infer Args) => unknown ? Args : never;
 
 /** An async function keeps its exact type, with generics and overloads. Any other function becomes async. */
-type Idempotent<F extends AnyFunction> = F extends (...args: never[]) => Promise<unknown>
-  ? F
-  : (this: ThisParameterType<F>, ...args: Parameters<F>) => Promise<Awaited<ReturnType<F>>>;
+type Idempotent<F> = F extends (this: infer This, ...args: infer Args) => infer Return
+  ? [Return] extends [Promise<unknown>]
+    ? F
+    : (this: This, ...args: Args) => Promise<Awaited<Return>>
+  : never;
 
 /** Wraps a function in `processOnce`. A duplicate call returns the first call's result. */
-export function idempotent<F extends AnyFunction>(fn: F, options: IdempotentOptions<Parameters<F>>): Idempotent<F> {
+export function idempotent<F extends CallableFunction>(
+  fn: F,
+  options: IdempotentOptions<ArgumentsOf<F>>,
+): Idempotent<F> {
   const { client, topic, key, signal, ...rest } = options;
   if (typeof fn !== 'function' || typeof key !== 'function' || !client || !topic || !rest.group) {
     throw invalidArgument('idempotent needs a function, and the options client, topic, group and key (a function)');
   }
-  async function wrapper(this: unknown, ...args: Parameters<F>): Promise<unknown> {
-    const handler = (work: Work): unknown => storage.run(work, () => fn.apply(this, args));
+  async function wrapper(this: unknown, ...args: ArgumentsOf<F>): Promise<unknown> {
+    const handler = (work: Work): unknown => storage.run(work, (): unknown => Reflect.apply(fn, this, args));
     const call = { ...rest, signal: typeof signal === 'function' ? signal(...args) : signal };
     return (
       await client.processOnce(

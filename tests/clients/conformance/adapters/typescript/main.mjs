@@ -66,7 +66,10 @@ async function deliver({ delivery, topic, key, after = [] }) {
     const options = { client, topic, group: 'default', key: (id) => id, signal };
     return dedup.idempotent(() => handler(dedup.currentWork()), options)(key);
   }
-  const outcomes = await client.processBatch(topic, [...after, key], (_, work) => handler(work), { key: String, signal });
+  const outcomes = await client.processBatch(topic, [...after, key], (_, work) => handler(work), {
+    key: String,
+    signal,
+  });
   const last = outcomes.at(-1);
   return last.advice === 'ack' ? last.result.value : raise(last.error);
 }

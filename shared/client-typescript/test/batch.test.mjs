@@ -1,0 +1,144 @@
+import assert from 'node:assert/strict';
+import test from 'node:test';
+import { PermanentFailure } from 'dedup-client';
+import {
+  block,
+  claim,
+  client,
+  connect,
+  never,
+  newTopic,
+  OUTAGE,
+  raise,
+  range,
+  reaches,
+  relay,
+  rest,
+  state,
+} from './support.mjs';
+
+const options = { key: String };
+const summary = (outcomes) =>
+  outcomes.map(({ error, result }) => (result ? (result.duplicate ? 'duplicate' : 'done') : (error.code ?? 'failed')));
+
+test('a long batch with repeats runs each key once, in order', async () => {
+  const ran = [];
+  const messages = range(1200).flatMap((n) => [n, n >> 1]);
+  const outcomes = await client.processBatch(await newTopic(), messages, (n) => ran.push(n) - 1, options);
+  assert.deepEqual(ran, range(1200));
+  assert.deepEqual(
+    outcomes.map(({ message, result }) => [message, result.value, result.duplicate]),
+    messages.map((n, index) => [n, n, index % 2 === 1]),
+  );
+  assert.deepEqual(await client.processBatch('default', [], never, options), []);
+});
+
+test('a batch continues after a dead letter, and stops at a failure', async () => {
+  const topic = await newTopic();
+  const errors = { b: new PermanentFailure('no'), d: new Error('later') };
+  const outcomes = await client.processBatch(
+    topic,
+    [...'abbcdea'],
+    (key) => errors[key] && raise(errors[key]),
+    options,
+  );
+  assert.deepEqual(summary(outcomes), [
+    'done',
+    'permanent-failure',
+    'permanent-failure',
+    'done',
+    'failed',
+    'not-started',
+    'not-started',
+  ]);
+  assert.deepEqual(summary(await client.processBatch(topic, [...'cde'], () => 1, options)), [
+    'duplicate',
+    'done',
+    'done',
+  ]);
+});
+
+test("no message overtakes another worker's key or an unknown outcome", async () => {
+  const topic = await newTopic();
+  await claim(topic, 'b');
+  assert.deepEqual(summary(await client.processBatch(topic, [...'abc'], () => 1, options)), [
+    'done',
+    'in_progress',
+    'not-started',
+  ]);
+  await client.processBatch(topic, [...'cd'], () => raise(new Error('timed out')), options);
+  assert.deepEqual([await state(topic, 'c'), await state(topic, 'd')], ['in_progress', 'released']);
+});
+
+for (const policy of [{ max_attempts: 2 }, { on_lapse: 'hold' }]) {
+  test(`a batch does not claim ahead with ${Object.keys(policy)}`, async () => {
+    const topic = await newTopic(policy);
+    await client.processBatch(topic, [...'ab'], () => raise(new Error('later')), options);
+    assert.equal((await claim(topic, 'b')).attempt, 1);
+  });
+}
+
+test('finished messages are recorded while the batch runs', async (t) => {
+  const topic = await newTopic();
+  const { url, calls } = await relay(t);
+  const handlers = {
+    fast: () => {},
+    slow: () => reaches(topic, 'fast', 'done'),
+    blocking: () => (block(100), 'receipt'),
+    last: () => assert.match(JSON.stringify(calls), /receipt/),
+  };
+  const outcomes = await connect({ url }).processBatch(topic, Object.keys(handlers), (key) => handlers[key](), options);
+  assert.deepEqual(summary(outcomes), ['done', 'done', 'done', 'done']);
+});
+
+test('requests are split to fit the limits of the service', async (t) => {
+  const topic = await newTopic();
+  const { url } = await relay(t, ({ body }) => (body?.items?.length > 7 ? { status: 413, body: {} } : undefined));
+  const large = 'x'.repeat(60_000);
+  const outcomes = await connect({ url }).processBatch(topic, [...range(30), 0], () => large, options);
+  assert.deepEqual(summary(outcomes), [...Array(30).fill('done'), 'duplicate']);
+  for (const key of range(30)) assert((await client.processOnce(topic, key, never)).value === large);
+});
+
+test('a cancelled batch completes finished messages and releases the others', async () => {
+  const topic = await newTopic();
+  const controller = new AbortController();
+  const outcomes = await client.processBatch(topic, [...'abc'], () => controller.abort(), {
+    ...options,
+    signal: controller.signal,
+  });
+  assert.deepEqual(summary(outcomes), ['done', 'aborted', 'not-started']);
+  assert.deepEqual(await Promise.all([...'abc'].map((key) => state(topic, key))), ['done', 'released', 'released']);
+});
+
+test('a key whose grant was lost is released, and earlier messages run', async (t) => {
+  const topic = await newTopic();
+  const { url } = await relay(t, async ({ path, forward }) => {
+    const reply = await forward();
+    if (path.endsWith('claims/batch')) reply.body.results[1] = { problem: { ...OUTAGE.body, applied: 'unknown' } };
+    return reply;
+  });
+  assert.deepEqual(summary(await connect({ url }).processBatch(topic, [...'abc'], () => 1, options)), [
+    'done',
+    'home-unavailable',
+    'not-started',
+  ]);
+  await reaches(topic, 'b', 'released');
+});
+
+test('a finished message is held if another worker took over its key', async () => {
+  const topic = await newTopic();
+  const takeOver = async (key) => {
+    await rest(`/v1/topics/${topic}/records/force-release`, { key, reason: 'test' });
+    await claim(topic, key);
+  };
+  const outcomes = await client.processBatch(topic, [...'ab'], takeOver, options);
+  assert.deepEqual([outcomes[0].advice, outcomes[0].error.code], ['hold', 'lease-lost']);
+});
+
+test('a topic in observe mode runs every delivery', async () => {
+  const topic = await newTopic({ mode: 'observe' });
+  for (let round = 0; round < 2; round++) {
+    assert.deepEqual(summary(await client.processBatch(topic, [...'aab'], () => 1, options)), ['done', 'done', 'done']);
+  }
+});

@@ -1,0 +1,147 @@
+import assert from 'node:assert/strict';
+import { once } from 'node:events';
+import test from 'node:test';
+import {
+  block,
+  claim,
+  client,
+  connect,
+  never,
+  newTopic,
+  OUTAGE,
+  raise,
+  reaches,
+  relay,
+  rest,
+  state,
+  until,
+} from './support.mjs';
+
+test('a blocked event loop keeps the leases of a whole batch', async () => {
+  const topic = await newTopic({ lease_ms: 10_000 });
+  const handler = async (key, work) => {
+    if (key === 'a') block(11_000);
+    work.throwIfLost();
+    return (await claim(topic, key)).verdict;
+  };
+  const outcomes = await client.processBatch(topic, [...'ab'], handler, { key: String });
+  assert.deepEqual(
+    outcomes.map(({ result, error }) => error ?? result.value),
+    ['in_progress', 'in_progress'],
+  );
+});
+
+test('a blocked handler is told of a lost lease, and its key is not released', async (t) => {
+  const topic = await newTopic({ on_lapse: 'hold', lease_ms: 3000 });
+  let started = false;
+  const { url, calls } = await relay(t, () => (started ? OUTAGE : undefined));
+  const handler = (work) => {
+    started = true;
+    block(3001);
+    assert.throws(work.throwIfLost, { code: 'lease-lost', handlerRan: true });
+    assert(work.signal.aborted);
+    throw new Error('stopped');
+  };
+  await assert.rejects(connect({ url }).processOnce(topic, 'a', handler), /stopped/);
+  assert(!calls.some(({ path }) => path.includes('release')));
+  await reaches(topic, 'a', 'in_doubt');
+});
+
+test('the signal aborts when an operator ends the claim', async () => {
+  const topic = await newTopic({ lease_ms: 6000 });
+  const handler = async ({ key, signal }) => {
+    await rest(`/v1/topics/${topic}/records/force-release`, { key, reason: 'test' });
+    await until(() => signal.aborted);
+    signal.throwIfAborted();
+  };
+  await assert.rejects(client.processOnce(topic, 'a', handler), { code: 'lease-lost', advice: 'hold' });
+});
+
+test('the signal aborts when the lease expires during an outage', async (t) => {
+  const { url, close } = await relay(t);
+  const handler = async ({ signal }) => {
+    close();
+    await until(() => signal.aborted);
+    signal.throwIfAborted();
+  };
+  await assert.rejects(connect({ url }).processOnce(await newTopic(), 'a', handler, { leaseMs: 3000 }), /expired/);
+});
+
+test('a late grant does not start the handler after another worker has taken over', async (t) => {
+  const topic = await newTopic();
+  const { url } = await relay(t, async ({ path, forward }) => {
+    const reply = await forward();
+    if (path.endsWith('/claims')) await until(async () => (await claim(topic, 'a')).verdict === 'first');
+    return reply;
+  });
+  await assert.rejects(connect({ url }).processOnce(topic, 'a', never, { leaseMs: 1000 }), {
+    code: 'lease-lost',
+    handlerRan: false,
+  });
+});
+
+test('a call that waits for longer than its own lease takes over from a crashed worker', async () => {
+  const topic = await newTopic({ lease_ms: 5000 });
+  await claim(topic, 'a');
+  const handler = ({ attempt, previous, signal }) => [attempt, previous.ended, signal.aborted];
+  const { value } = await client.processOnce(topic, 'a', handler, { waitMs: Infinity, leaseMs: 4000 });
+  assert.deepEqual(value, [2, 'lapsed', false]);
+});
+
+test("waiting calls do not starve the owner's completion", async () => {
+  const topic = await newTopic();
+  let runs = 0;
+  const calls = Array.from({ length: 80 }, () => client.processOnce(topic, 'a', () => ++runs, { waitMs: 60_000 }));
+  for (const { value } of await Promise.all(calls)) assert.equal(value, 1);
+});
+
+test('cancellation ends a wait, and an aborted signal claims nothing', async () => {
+  const topic = await newTopic();
+  await claim(topic, 'a');
+  const options = { signal: AbortSignal.timeout(100), waitMs: Infinity };
+  for (const key of 'ab')
+    await assert.rejects(client.processOnce(topic, key, never, options), { name: 'AbortError', advice: 'hold' });
+  assert.equal((await claim(topic, 'b')).attempt, 1);
+});
+
+test('a claim that is cancelled in flight is released', async (t) => {
+  const topic = await newTopic({ on_lapse: 'hold' });
+  const controller = new AbortController();
+  const { url } = await relay(t, ({ forward }) => forward().finally(() => controller.abort()));
+  const client = connect({ url });
+  await assert.rejects(client.processOnce(topic, 'a', never, { signal: controller.signal }), { code: 'aborted' });
+  await client.close();
+  assert.equal(await state(topic, 'a'), 'released');
+});
+
+test('a cancelled handler completes if it returns, and keeps the key if it throws', async () => {
+  const topic = await newTopic();
+  for (const [expected, finish] of Object.entries({ done: () => 1, in_progress: () => raise(new Error('stopped')) })) {
+    const controller = new AbortController();
+    const handler = ({ signal }) => {
+      setImmediate(() => controller.abort());
+      return once(signal, 'abort').then(finish);
+    };
+    await Promise.allSettled([client.processOnce(topic, expected, handler, { signal: controller.signal })]);
+    assert.equal(await state(topic, expected), expected);
+  }
+});
+
+test('a delayed completion blocks a new claim of its key, and close reports it', async (t) => {
+  const topic = await newTopic();
+  let outage = { ...OUTAGE, headers: { 'retry-after': '100' } };
+  const { url } = await relay(t, ({ path }) => (path.includes('complete') ? outage : undefined));
+  const delayed = connect({ url });
+  assert.deepEqual(await delayed.processOnce(topic, 'a', () => 1), {
+    duplicate: false,
+    hasValue: true,
+    value: 1,
+    recorded: false,
+  });
+  await assert.rejects(delayed.processOnce(topic, 'a', never), { code: 'completions-pending', advice: 'hold' });
+  await assert.rejects(delayed.close(), { code: 'completions-pending' });
+  await assert.rejects(delayed.processOnce(topic, 'b', never), { code: 'client-closed' });
+  outage = undefined;
+  await delayed.close();
+  assert.equal((await client.processOnce(topic, 'a', never)).value, 1);
+});

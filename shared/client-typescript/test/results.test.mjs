@@ -1,0 +1,99 @@
+import assert from 'node:assert/strict';
+import { Readable } from 'node:stream';
+import test from 'node:test';
+import { runInNewContext } from 'node:vm';
+import { currentWork, idempotent } from 'dedup-client';
+import { claim, client, never, newTopic, range, rest, state, warnings } from './support.mjs';
+
+const UNAVAILABLE = { code: 'result-unavailable', advice: 'ack' };
+
+test('a duplicate gets an equal value', async () => {
+  const topic = await newTopic();
+  const values = [
+    ...[undefined, null, false, 0, 1.5, NaN, 2 ** 60, 2n ** 64n, '', '12', '\ufeff€\0', 'a\ud800'],
+    ...[Buffer.from(range(256)), Buffer.from('text'), Buffer.alloc(0), [undefined], { a: [1, { b: null }] }],
+    { at: new Date(), pdf: Buffer.of(0xff), tags: new Set([1n]), totals: new Map([['a', Float64Array.of(1)]]) },
+  ];
+  for (const [key, value] of values.entries()) {
+    assert.equal((await client.processOnce(topic, key, () => value)).value, value);
+    assert.deepEqual(await client.processOnce(topic, key, never), {
+      duplicate: true,
+      hasValue: true,
+      value,
+      recorded: true,
+    });
+  }
+});
+
+test('plain data is stored as JSON, even from another realm', async () => {
+  const topic = await newTopic();
+  await client.processOnce(topic, 'a', () => runInNewContext('({ paid: [1], note: undefined })'));
+  assert.deepEqual((await claim(topic, 'a')).result, {
+    media_type: 'application/json',
+    headers: {},
+    body: '{"paid":[1]}',
+  });
+});
+
+test('a value that cannot be replayed completes the key, and reading it later is an error', async () => {
+  const topic = await newTopic();
+  const cycle = {};
+  cycle.self = cycle;
+  for (const [key, value] of [
+    [new Date(), new (class Money {})()],
+    cycle,
+    { never },
+    new Response(),
+    'x'.repeat(70_000),
+  ].entries()) {
+    warnings.length = 0;
+    assert.equal((await client.processOnce(topic, key, () => value)).value, value);
+    assert.match(warnings.join(), /duplicates will not get/);
+    const duplicate = await client.processOnce(topic, key, never);
+    assert.equal(duplicate.hasValue, false);
+    assert.throws(() => duplicate.value, UNAVAILABLE);
+  }
+});
+
+test("another client's 64-bit integer is not rounded", async () => {
+  const topic = await newTopic();
+  const { claim_token } = await claim(topic, 'a');
+  const result = { media_type: 'application/json', body: '{"id":9007199254740993}' };
+  await rest('/v1/claims/complete', { claim_token, outcome: 'succeeded', result });
+  await assert.rejects(idempotent(never, { client, topic, group: 'default', key: () => 'a' })(), UNAVAILABLE);
+});
+
+test('a handler may reuse its buffer', async () => {
+  const topic = await newTopic();
+  const scratch = Buffer.alloc(1);
+  await client.processBatch(topic, [1, 2, 3], (n) => scratch.fill(n), { key: String });
+  for (const n of [1, 2, 3]) assert.deepEqual((await client.processOnce(topic, n, never)).value, Buffer.of(n));
+});
+
+test('unfinished work does not complete the key', async () => {
+  const topic = await newTopic();
+  await assert.rejects(client.processOnce(topic, 'promises', () => [Promise.reject(new Error('declined'))]));
+  assert.equal(await state(topic, 'promises'), 'released');
+  await assert.rejects(
+    client.processOnce(topic, 'observable', () => ({ pipe() {}, subscribe() {} })),
+    { advice: 'stop' },
+  );
+  assert.equal(await state(topic, 'observable'), 'released');
+  await assert.rejects(
+    client.processOnce(topic, 'stream', () => Readable.from('a')),
+    { code: 'not-a-result' },
+  );
+  assert.equal(await state(topic, 'stream'), 'in_progress');
+});
+
+test('idempotent keeps the name, the arguments and this, and requires a group', async () => {
+  const options = { client, topic: await newTopic(), key: (id) => id };
+  function pay(id, amount) {
+    this.total += amount;
+    return currentWork().key;
+  }
+  const account = { total: 0, pay: idempotent(pay, { ...options, group: 'pay' }) };
+  assert.deepEqual([await account.pay('a', 5), await account.pay('a', 5), account.total], ['a', 'a', 5]);
+  assert.deepEqual([account.pay.name, account.pay.length], ['pay', 2]);
+  assert.throws(() => idempotent(pay, options), /group/);
+});

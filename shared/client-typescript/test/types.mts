@@ -1,0 +1,34 @@
+// Compiled as ESM and as CommonJS, but never run.
+import { Client, idempotent, type Result } from 'dedup-client';
+
+type Equal<A, B> = (<T>() => T extends A ? 1 : 2) extends <T>() => T extends B ? 1 : 2 ? true : false;
+declare function typeOf<A>(value: A): { is<B>(equal: Equal<A, B>): void };
+
+const client = new Client();
+const options = { client, topic: 't', group: 'g' };
+
+declare function generic<T extends { id: string }>(order: T, note?: string): Promise<T[]>;
+typeOf(idempotent(generic, { ...options, key: (order) => order.id })).is<typeof generic>(true);
+
+declare function overloaded(id: string): Promise<string>;
+declare function overloaded(id: number): Promise<number>;
+typeOf(idempotent(overloaded, { ...options, key: (id) => id })).is<typeof overloaded>(true);
+
+const synchronous = idempotent((id: string, count: number) => id.length * count, { ...options, key: (id) => id });
+typeOf(synchronous('a', 1)).is<Promise<number>>(true);
+// @ts-expect-error An argument is missing.
+synchronous('a');
+// @ts-expect-error The key function gets the wrapped function's arguments.
+idempotent(generic, { ...options, key: (order) => order.missing });
+
+const withDefault = idempotent(async (id: string, count = 1) => id.repeat(count), { ...options, key: (id) => id });
+typeOf(withDefault).is<(id: string, count?: number) => Promise<string>>(true);
+
+typeOf(client.processOnce('t', 'k', async () => new Date())).is<Promise<Result<Date>>>(true);
+client
+  .processBatch('t', [{ id: 1 }], async ({ id }) => id, { key: ({ id }) => id })
+  .then(([outcome]) => {
+    // @ts-expect-error Only an acknowledged message has a result.
+    void outcome.result;
+    if (outcome.advice === 'ack') typeOf(outcome.result.value).is<number>(true);
+  });
