@@ -1,17 +1,32 @@
 #!/bin/sh
-# Compares the Python client's throughput with AWS Lambda Powertools. Exits with 1 if a target is missed.
+# Compares a client's throughput with AWS Lambda Powertools. Exits with 1 if a target is missed.
 #
-#     DEDUP_BIN=target/release/dedup sh tests/clients/speed/run.sh [--rounds N] [--messages N]
+#     DEDUP_BIN=target/release/dedup sh tests/clients/speed/run.sh python|typescript [--rounds N] [--messages N]
 #
 # Use a release build on an idle machine. Both stores write to TMPDIR, which should be on a real disk.
 set -eu
 cd "$(dirname "$0")/../../.."
 . tests/support/lib.sh
 
-venv=$PWD/target/clients/speed-venv
 has redis-server || skip_suite 'redis-server is not installed'
-pip_install "$venv" httpx==0.28.1 'aws-lambda-powertools[redis]==3.42.1' boto3==1.45.8 redis==8.2.1 ||
-    skip_suite 'aws-lambda-powertools could not be installed'
+case ${1:-} in
+python)
+    pip_install "$PWD/target/clients/speed-venv" httpx==0.28.1 'aws-lambda-powertools[redis]==3.42.1' \
+        boto3==1.45.8 redis==8.2.1 || skip_suite 'aws-lambda-powertools could not be installed'
+    export PYTHONPATH=shared/client-python/src
+    interpreter=target/clients/speed-venv/bin/python script=compare.py
+    ;;
+typescript)
+    use_node || skip_suite 'Node.js 20.19 or newer is not installed'
+    build_typescript_client
+    npm_install "$PWD/target/clients/speed-npm" @aws-lambda-powertools/idempotency@2.35.0 @redis/client@6.4.0 ||
+        skip_suite '@aws-lambda-powertools/idempotency could not be installed'
+    export NODE_PATH="$PWD/target/clients/speed-npm/node_modules"
+    interpreter=node script=compare.mjs
+    ;;
+*) fail 'the first argument must be python or typescript' ;;
+esac
+shift
 make_work_dir
 
 redis_port=$(free_port)
@@ -24,5 +39,4 @@ address=127.0.0.1:$(free_port)
 spawn "$work/dedup.log" "$DEDUP_BIN" start --listen "$address" --data-dir "$work/dedup"
 wait_until_ready grep -q '^Ready' "$work/dedup.log"
 
-within 900 env PYTHONPATH=shared/client-python/src "$venv/bin/python" tests/clients/speed/compare.py \
-    "http://$address" "$redis_port" "$@"
+within 900 "$interpreter" "tests/clients/speed/$script" "http://$address" "$redis_port" "$@"
