@@ -43,10 +43,30 @@ build_crate() {
     cp "$work/cargo/package/dedup-client-$version.crate" "$out"
 }
 
+# Builds in a copy, so that the package comes from the locked tools and leaves the checkout unchanged.
+build_npm() (
+    use_node
+    tar -cf "$work/npm.tar" --exclude=node_modules --exclude=dist --exclude=test -C shared client-typescript
+    tar -xf "$work/npm.tar" -C "$work"
+    cd "$work/client-typescript"
+    quietly 600 npm ci --no-fund --no-audit
+    quietly 600 npm run build
+    quietly 120 npm pack --ignore-scripts --pack-destination "$out"
+)
+
+# The tests stay behind, because they need the checkout.
+build_go() {
+    name=dedup-client-go-$version
+    cp -R shared/client-go "$work/$name"
+    find "$work/$name" -name '*_test.go' ! -name example_test.go -delete
+    archive "$name" "$work" "$name"
+}
+
 # Builds in a copy, because Maven would package the stale classes of an earlier build.
 build_java() {
     mkdir "$work/java"
-    tar -cf "$work/java.tar" --exclude=target LICENSE infra/release/pom.xml shared services/kafka-relay
+    tar -cf "$work/java.tar" --exclude=target --exclude=client-typescript \
+        LICENSE infra/release/pom.xml shared services/kafka-relay
     tar -xf "$work/java.tar" -C "$work/java"
     plugins=org.apache.maven.plugins
     quietly 1200 mvn --batch-mode --no-transfer-progress --file "$work/java/infra/release/pom.xml" \
@@ -67,7 +87,7 @@ make_work_dir
 out=$work/dist
 mkdir "$out"
 
-for part in server chart wheel crate java; do
+for part in server chart wheel crate npm go java; do
     echo "dist: building $part"
     "build_$part"
 done

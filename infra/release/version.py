@@ -3,6 +3,7 @@
 Run it in the repository root: python3 infra/release/version.py [EXECUTABLE]
 """
 
+import json
 import re
 import subprocess
 import sys
@@ -34,6 +35,8 @@ def package_versions() -> Iterator[tuple[str, str]]:
         yield crate, version
     wheel = "shared/client-python/pyproject.toml"
     yield wheel, read_toml(wheel)["project"]["version"]
+    npm = "shared/client-typescript/package.json"
+    yield npm, json.loads(Path(npm).read_text())["version"]
     chart = Path("infra/helm/dedup/Chart.yaml")
     for field in ["version", "appVersion"]:
         [version] = re.findall(rf"^{field}: *(\S+)", chart.read_text(), re.MULTILINE)

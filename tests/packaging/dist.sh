@@ -13,6 +13,8 @@ install_validators || skip_suite 'the Python validators could not be installed'
 pip_install "$venv" "$(grep ^confluent-kafka tests/jvm/requirements.txt)" ||
     skip_suite 'the Kafka client could not be installed'
 use_helm
+use_node || skip_suite 'Node.js 20.19 or newer is not installed'
+use_go || skip_suite 'Go 1.26 or newer is not installed'
 # Gradle runs on the JDK that Maven uses.
 use_conda gradle gradle=9.3.1 --no-deps
 

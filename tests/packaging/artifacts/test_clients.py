@@ -1,4 +1,4 @@
-"""The Python wheel and the Rust crate."""
+"""The Python wheel, the npm package, the Go module and the Rust crate."""
 
 import os
 import shutil
@@ -23,6 +23,23 @@ def test_wheel_deduplicates(url: str, tmp_path: Path) -> None:
     path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
     follow_guide("Python", tmp_path, PATH=path, PIP_PYTHON=python)
     assert run(python, shutil.copy(CONSUMERS / "consumer.py", tmp_path), url) == "handled wheel\n"
+
+
+def test_npm_package_deduplicates(url: str, tmp_path: Path) -> None:
+    (tmp_path / "package.json").write_text("{}")
+    follow_guide("TypeScript", tmp_path, npm_config_offline="true")
+    assert run("node", shutil.copy(CONSUMERS / "consumer.cjs", tmp_path), url) == "handled npm\n"
+    installed = {path.name for path in (tmp_path / "node_modules/dedup-client").rglob("*")}
+    assert installed >= {"index.d.ts", "index.d.mts", "README.md", "LICENSE"}
+
+
+def test_go_module_deduplicates(url: str, tmp_path: Path) -> None:
+    run("go", "mod", "init", "consumer", cwd=tmp_path)
+    follow_guide("Go", tmp_path)
+    shutil.copy(CONSUMERS / "consumer.go", tmp_path)
+    run("go", "mod", "tidy", cwd=tmp_path, GOPROXY="off")
+    run("go", "vet", cwd=tmp_path)
+    assert run("go", "run", ".", url, cwd=tmp_path) == "handled go\n"
 
 
 def reuse_compiled_dependencies(workspace: Path) -> None:

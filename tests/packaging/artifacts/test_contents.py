@@ -35,8 +35,9 @@ def test_chart_has_the_version() -> None:
 
 
 def test_build_rejects_different_versions(executable: Path, tmp_path: Path) -> None:
+    outputs = shutil.ignore_patterns("target", "node_modules", "dist", "scratch-*")
     for name in ["infra", "shared", "services/kafka-relay", "tests/support"]:
-        shutil.copytree(ROOT / name, tmp_path / name, ignore=shutil.ignore_patterns("target"))
+        shutil.copytree(ROOT / name, tmp_path / name, ignore=outputs)
     (tmp_path / "Cargo.toml").write_text('workspace.package.version = "99.0.0"')
     (tmp_path / "shared/client/Cargo.toml").write_text(f'package.version = "{VERSION}"')
     command = ["sh", "infra/release/dist.sh", str(executable), "out"]
@@ -50,6 +51,7 @@ def test_build_rejects_different_versions(executable: Path, tmp_path: Path) -> N
         "shared/client/Cargo.toml",
         "shared/client-java/pom.xml",
         "shared/client-python/pyproject.toml",
+        "shared/client-typescript/package.json",
         "shared/spring-boot-starter/pom.xml",
     }
 
