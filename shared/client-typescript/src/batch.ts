@@ -77,11 +77,9 @@ export class Batch<T> {
     const { transport, recorder, topicPath, trace, signal } = this.context;
     const path = `${topicPath}/claims`;
     const waitUntil = now() + (this.context.waitMs ?? 0);
+    const identities = entries.map((entry) => this.identity(entry));
     for (;;) {
-      const problem = await recorder.admit(
-        entries.map((entry) => this.identity(entry)),
-        { trace, signal },
-      );
+      const problem = await recorder.admit(identities, { trace, signal });
       const sentAt = now();
       const waitMs = Math.ceil(Math.min(Math.max(waitUntil - sentAt, 0), WAIT_MS_MAX));
       const items = entries.map(({ claim }) => (waitMs ? { ...claim, wait_ms: waitMs } : claim));
@@ -99,13 +97,8 @@ export class Batch<T> {
       await sleep(Math.min(replies[0].retry_after_ms ?? Infinity, Math.max(waitUntil - now(), 0)), signal);
     }
     Lease.renew(entries.flatMap(({ lease }) => lease ?? []));
-    const unknown = entries.filter(({ reply }) => reply.problem?.applied === 'unknown');
-    if (unknown.length > 0)
-      recorder.withdraw(
-        path,
-        unknown.map(({ claim }) => claim),
-        trace,
-      );
+    const unknown = entries.flatMap(({ reply, claim }) => (reply.problem?.applied === 'unknown' ? [claim] : []));
+    if (unknown.length > 0) void recorder.track(recorder.withdraw(path, unknown, trace));
   }
 
   private outcomeWithoutHandler(reply: Reply): Outcome<T> {
@@ -144,10 +137,13 @@ export class Batch<T> {
   }
 
   private async complete(entries: Claimed<T>[]): Promise<void> {
-    const completions = entries.map((entry) => ({ identity: this.identity(entry), item: endingItem(entry) }));
+    const completions = entries.map((entry) => ({
+      identity: this.identity(entry),
+      item: endingItem(entry),
+      lease: entry.lease!,
+    }));
     // Without the caller's signal, because finished work is recorded even after a cancellation.
     const problems = await this.context.recorder.complete(completions, { trace: this.context.trace });
-    Lease.stop(entries.map(({ lease }) => lease!));
     entries.forEach((entry, index) => {
       const problem = problems[index];
       if (!problem || problem.code === 'already-completed') return;

@@ -84,7 +84,7 @@ export class Client {
     if (typeof handler !== 'function') throw invalidArgument('the handler must be a function');
     if (typeof waitMs !== 'number' || !(waitMs >= 0)) throw invalidArgument('waitMs must be 0 or more');
     const entry: Entry<T> = { claim: toItem(() => key, claimFields(options)), handler };
-    await new Batch<T>(this.#context(topic, options, waitMs)).run([entry]);
+    await this.#recorder.track(new Batch<T>(this.#context(topic, options, waitMs)).run([entry]));
     if (entry.outcome?.advice !== 'ack') throw entry.outcome?.error;
     return entry.outcome.result;
   }
@@ -113,7 +113,7 @@ export class Client {
     const size = entries.length > 1 ? await this.#batchSize(context) : 1;
     for (let start = 0; start < entries.length; start += size) {
       const part = entries.slice(start, start + size);
-      await new Batch<T>(context).run(part);
+      await this.#recorder.track(new Batch<T>(context).run(part));
       if (part.some(blocksOrder)) break;
     }
     let skipped: Failure | undefined;
@@ -123,7 +123,7 @@ export class Client {
     }));
   }
 
-  /** Stops claiming keys and sends delayed completions. Rejects if any remain. Call it after your handlers have ended. */
+  /** Stops claiming keys, waits for running handlers, and sends delayed completions. Rejects if any remain. */
   close(): Promise<void> {
     return this.#recorder.close();
   }

@@ -10,7 +10,8 @@ const FIELD_LENGTH_MAX = 16 * 1024;
 // Decoders put U+FFFD in place of invalid bytes, so `buffer.toString()` merges different binary ids.
 const LOSSY_TEXT = /[\p{Cs}\uFFFD]/u;
 // The results of formatting a missing id, as in `eu:${message.id}`.
-const MISSING_ID = /^(?:[^:]*:)?(?:null|NaN)?$|(?:\b|_)undefined$|\[object \w+\]/;
+// Random base64url ids can end in -null or -NaN, so that form counts only after a short word.
+const MISSING_ID = /(?:\b|_)undefined(?:\b|_)|(?:^|:)(?:(?:[a-z]{1,16}[-_/.])?(?:null|NaN)|\{\})?$|\[object \w+\]/;
 
 /** Returns the SHA-256 digest of a payload. It also turns a binary or long id into a usable key. */
 export function fingerprint(payload: string | Uint8Array): string {
@@ -31,8 +32,14 @@ export function readKey(keyOf: () => Key): Key {
 export function toItem(keyOf: () => Key, common: Item): Item | DedupError {
   try {
     const key = readKey(keyOf);
-    if (types.isPromise(key)) return invalidArgument('the key is a promise; compute it synchronously');
+    if (types.isPromise(key)) {
+      key.catch(() => {});
+      return invalidArgument('the key is a promise; compute it synchronously');
+    }
     const details: KeyDetails = key && typeof key === 'object' && 'key' in key ? key : { key };
+    // A whole Kafka message has a `key` too, which does not identify it.
+    const unknown = Object.keys(details).find((name) => !['key', 'fingerprint', 'sentAt'].includes(name));
+    if (unknown) return invalidArgument(`a key has only the fields key, fingerprint and sentAt, but got ${unknown}`);
     return {
       key: keyText(details.key),
       request_id: randomUUID(),

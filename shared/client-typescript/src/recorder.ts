@@ -1,13 +1,15 @@
 // Ends claims, and retries in the background what the caller cannot wait for.
 import { DedupError } from './errors.js';
+import { Lease } from './lease.js';
 import { now } from './timing.js';
 import type { Call, Transport } from './transport.js';
-import { isTemporary, localProblem, type Item, type Problem, type StoredResult } from './wire.js';
+import { hasClaimEnded, isTemporary, localProblem, type Item, type Problem, type StoredResult } from './wire.js';
 
 const SHORT_DEADLINE_MS = 5000;
 const RETRY_INTERVAL_MS = 1000;
 const RETRY_FOR_MS = 600_000;
 const UNRECORDED_MAX = 10_000;
+const RESULT_DROPPED = "duplicates will not get a handler's result, because the service rejected it";
 
 export type Ending =
   { outcome: 'succeeded' | 'failed'; result: StoredResult | undefined } | { outcome?: never; note: string };
@@ -17,12 +19,14 @@ export interface Completion {
   /** The topic, group and key. */
   identity: string;
   item: Item;
+  /** Renewed until the completion is recorded. */
+  lease: Lease;
   giveUpAt?: number;
 }
 
 export class Recorder {
-  private readonly unrecorded = new Map<string, Completion>();
-  private readonly withdrawals = new Set<Promise<void>>();
+  private readonly unrecorded = new Set<Completion>();
+  private readonly running = new Set<Promise<void>>();
   private timer: NodeJS.Timeout | undefined;
   private closed = false;
 
@@ -33,12 +37,10 @@ export class Recorder {
 
   /** Returns each completion's problem, if any. */
   async complete(completions: Completion[], call: Call): Promise<(Problem | undefined)[]> {
-    const problems = await this.end(
-      'complete',
-      completions.map(({ item }) => item),
-      call,
-    );
-    completions.forEach((completion, index) => this.track(completion, problems[index]));
+    const items = completions.map(({ item }) => item);
+    const problems = await this.end('complete', items, call);
+    const settled = completions.filter((completion, index) => !this.retryLater(completion, problems[index]));
+    Lease.stop(settled.map(({ lease }) => lease));
     this.scheduleRetry();
     return problems;
   }
@@ -50,36 +52,36 @@ export class Recorder {
   }
 
   /** Releases claims that may have been granted. Only repeating the request reveals the claim token. */
-  withdraw(path: string, claims: Item[], trace: Call['trace']): void {
-    const withdrawal = this.transport
-      .post(path, claims, { trace, deadlineMs: SHORT_DEADLINE_MS })
-      .then(async (replies) => {
-        await this.release(
-          replies.flatMap(({ claim_token }) => (claim_token ? { claim_token, ...NOT_STARTED } : [])),
-          trace,
-        );
-        this.withdrawals.delete(withdrawal);
-      });
-    this.withdrawals.add(withdrawal);
+  async withdraw(path: string, claims: Item[], trace: Call['trace']): Promise<void> {
+    const replies = await this.transport.post(path, claims, { trace, deadlineMs: SHORT_DEADLINE_MS });
+    const releases = replies.flatMap(({ claim_token }) => (claim_token ? { claim_token, ...NOT_STARTED } : []));
+    await this.release(releases, trace);
+  }
+
+  /** Makes `close` wait for the task. */
+  track(task: Promise<void>): Promise<void> {
+    this.running.add(task);
+    return task.finally(() => this.running.delete(task));
   }
 
   /** Returns a problem if the keys must not be claimed. A claim could take over this client's own finished work. */
   async admit(identities: string[], call: Call): Promise<Problem | undefined> {
     if (this.closed) return localProblem('client-closed', 'close() was called');
     if (this.unrecorded.size === 0) return undefined;
-    await this.complete(
-      identities.flatMap((identity) => this.unrecorded.get(identity) ?? []),
-      call,
-    );
-    const isBlocked = this.unrecorded.size >= UNRECORDED_MAX || identities.some((id) => this.unrecorded.has(id));
+    const wanted = new Set(identities);
+    const earlier = [...this.unrecorded].filter(({ identity }) => wanted.has(identity));
+    await this.complete(earlier, call);
+    const isBlocked = this.unrecorded.size >= UNRECORDED_MAX || earlier.some((one) => this.unrecorded.has(one));
     return isBlocked ? localProblem('completions-pending', 'earlier completions must be recorded first') : undefined;
   }
 
   async close(): Promise<void> {
     this.closed = true;
     clearTimeout(this.timer);
-    await Promise.all([...this.withdrawals, this.complete([...this.unrecorded.values()], {})]);
+    while (this.running.size > 0) await Promise.allSettled(this.running);
+    await this.complete([...this.unrecorded], {});
     if (this.unrecorded.size === 0) return;
+    Lease.stop(Array.from(this.unrecorded, ({ lease }) => lease));
     const message = `${this.unrecorded.size} completions were not recorded; duplicates may run their handlers again`;
     throw new DedupError('completions-pending', message);
   }
@@ -87,56 +89,42 @@ export class Recorder {
   /** Repeats a request without a result or note that the service rejects, so that the claim still ends. */
   private async end(action: 'complete' | 'release', items: Item[], call: Call): Promise<(Problem | undefined)[]> {
     const replies = await this.transport.post(`/v1/claims/${action}`, items, call);
-    const rejected: number[] = [];
-    const problems = replies.map(({ problem, result_reason }, index) => {
-      const { result, note } = items[index]!;
-      const isRejected = problem && !canSucceedLater(problem) && problem.status !== 409;
-      if (isRejected && (result ?? note) !== undefined) rejected.push(index);
-      if (result && (isRejected || result_reason === 'too-large')) {
-        this.warn(
-          `duplicates will not get a handler's result, because the service rejected it (${problem?.code ?? result_reason})`,
-        );
-      }
-      return problem;
+    const problems = replies.map(async ({ problem, result_reason }, index) => {
+      if (result_reason === 'too-large') this.warn(`${RESULT_DROPPED} (too-large)`);
+      if (!problem || isTemporary(problem) || problem.status === 401 || hasClaimEnded(problem)) return problem;
+      const { result, note, ...bare } = items[index]!;
+      if ((result ?? note) === undefined) return problem;
+      const [remaining] = await this.end(action, [bare], call);
+      if (result && !remaining) this.warn(`${RESULT_DROPPED} (${problem.code})`);
+      return remaining;
     });
-    if (rejected.length === 0) return problems;
-    const retried = await this.end(
-      action,
-      rejected.map((index) => ({ ...items[index], result: undefined, note: undefined })),
-      call,
-    );
-    rejected.forEach((index, position) => (problems[index] = retried[position]));
-    return problems;
+    return Promise.all(problems);
   }
 
-  private track(completion: Completion, problem: Problem | undefined): void {
-    const { identity, giveUpAt } = completion;
-    if (problem && canSucceedLater(problem) && now() < (giveUpAt ?? Infinity)) {
-      if (giveUpAt !== undefined) return;
+  /** Returns whether the completion is queued. Even a 404 may pass, because it can come from a gateway. */
+  private retryLater(completion: Completion, problem: Problem | undefined): boolean {
+    const { giveUpAt } = completion;
+    if (problem && !hasClaimEnded(problem) && now() < (giveUpAt ?? Infinity)) {
+      if (giveUpAt !== undefined) return true;
       if (this.unrecorded.size === 0) this.warn(`a handler finished, but its completion is delayed (${problem.code})`);
-      this.unrecorded.set(identity, { ...completion, giveUpAt: now() + RETRY_FOR_MS });
-      return;
+      this.unrecorded.add({ ...completion, giveUpAt: now() + RETRY_FOR_MS });
+      return true;
     }
-    if (giveUpAt !== undefined) this.unrecorded.delete(identity);
+    this.unrecorded.delete(completion);
     if (problem && problem.code !== 'already-completed') {
-      this.warn(
-        `a handler finished, but its completion was not recorded (${problem.code}); a duplicate may run it again`,
-      );
+      this.warn(`a completion was not recorded (${problem.code}), so a duplicate may run the handler again`);
     }
+    return false;
   }
 
   // The timer keeps the process alive, because an exit would lose the completions.
   private scheduleRetry(): void {
     if (this.unrecorded.size === 0 || this.closed) return;
     this.timer ??= setTimeout(() => {
-      void this.complete([...this.unrecorded.values()], { deadlineMs: SHORT_DEADLINE_MS }).then(() => {
+      void this.complete([...this.unrecorded], { deadlineMs: SHORT_DEADLINE_MS }).then(() => {
         this.timer = undefined;
         this.scheduleRetry();
       });
     }, RETRY_INTERVAL_MS);
   }
-}
-
-function canSucceedLater(problem: Problem): boolean {
-  return isTemporary(problem) || problem.status === 401;
 }

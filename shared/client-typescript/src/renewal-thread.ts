@@ -80,11 +80,8 @@ async function extend(due: Entry[]): Promise<void> {
   const shortestMs = due.reduce((shortest, { lengthMs }) => Math.min(shortest, lengthMs), Infinity);
   const call = { trace, deadlineMs: Math.max(shortestMs / 2, DEADLINE_MS_MIN), acceptPartial: true };
   const sentAt = now();
-  const replies = await transport.post(
-    '/v1/claims/extend',
-    due.map(({ extension }) => extension),
-    call,
-  );
+  const extensions = due.map(({ extension }) => extension);
+  const replies = await transport.post('/v1/claims/extend', extensions, call);
   due.forEach((entry, index) => {
     const { problem, lease_ms_left } = replies[index]!;
     if (!problem) {

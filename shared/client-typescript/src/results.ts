@@ -12,8 +12,25 @@ const BYTES = 'application/octet-stream';
 const JSON_DATA = 'application/json';
 const STRUCTURED = 'application/x-v8-serialized';
 
+/** Marks a value that stands for unfinished work. */
+export class Unfinished extends Error {
+  constructor(
+    kind: string,
+    readonly mayHaveStarted: boolean,
+  ) {
+    super(`the handler's result contains ${kind}; await or consume it in the handler`);
+  }
+}
+
 /** Throws if a duplicate could not get an equal value. */
 export function encode(value: unknown): StoredResult {
+  if (value && typeof value === 'object') {
+    const { subscribe, pipe, pipeTo, readable } = value as Record<string, unknown>;
+    if (types.isGeneratorObject(value)) throw new Unfinished('a generator', false);
+    if (typeof pipe === 'function' && subscribe) throw new Unfinished('an observable', false);
+    if (typeof pipeTo === 'function' || (typeof pipe === 'function' && readable))
+      throw new Unfinished('a stream', true);
+  }
   if (value === undefined) return { media_type: EMPTY };
   if (typeof value === 'string' && !/\p{Cs}/u.test(value)) return { media_type: TEXT, body: value };
   if (types.isUint8Array(value)) return { media_type: BYTES, body_base64: Buffer.from(value).toString('base64') };
@@ -27,15 +44,16 @@ function isJson(value: unknown): boolean {
   if (typeof value !== 'object') return typeof value === 'string' || typeof value === 'boolean';
   if (value === null) return true;
   if (types.isDate(value) || types.isArrayBuffer(value) || ArrayBuffer.isView(value)) return false;
+  // Awaiting it here could repeat an effect, because a query builder runs again each time.
+  if ('then' in value && typeof value.then === 'function') throw new Unfinished('a promise', true);
+  // Names also match objects from another realm, as under Jest.
+  const type = (Object.getPrototypeOf(value) as object | null)?.constructor?.name ?? 'Object';
   // Every member is visited, because a later one may throw.
   const areJson = (members: Iterable<unknown>): boolean => !Array.from(members, isJson).includes(false);
-  if (Array.isArray(value) || types.isMap(value) || types.isSet(value)) return areJson(value) && Array.isArray(value);
-  // A comparison with Object.prototype would fail for objects from another realm, as under Jest.
-  const prototype = Object.getPrototypeOf(value) as object | null;
-  if (prototype && Object.getPrototypeOf(prototype)) {
-    throw new DedupError('unencodable', `it contains an instance of ${prototype.constructor.name}`);
-  }
-  return areJson(Object.values(value).filter((member) => member !== undefined));
+  if (type === 'Object') return areJson(Object.values(value).filter((member) => member !== undefined));
+  if (!['Array', 'Map', 'Set'].includes(type))
+    throw new DedupError('unencodable', `it contains an instance of ${type}`);
+  return areJson(value as Iterable<unknown>) && Array.isArray(value) && Object.keys(value).length === value.length;
 }
 
 function bodyOf({ body = '', body_base64 }: StoredResult): Buffer {

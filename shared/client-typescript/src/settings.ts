@@ -24,8 +24,8 @@ export function parseSettings(options: ClientOptions): Settings {
       throw invalidArgument(`${name} must be an integer from 1 to ${DURATION_MS_MAX}`);
     }
   }
-  // JavaScript callers may pass buffers, which JSON would not preserve.
-  const pem = tls && { ca: tls.ca?.toString(), cert: tls.cert?.toString(), key: tls.key?.toString() };
+  // JavaScript callers may pass buffers or lists of them, which JSON would not preserve.
+  const pem = tls && { ca: tls.ca && [tls.ca].flat().join('\n'), cert: tls.cert?.toString(), key: tls.key?.toString() };
   if (pem) createSecureContext(pem);
   return {
     urls,

@@ -1,9 +1,8 @@
 const abortListeners = new WeakMap<AbortSignal, Set<() => void>>();
 
-/** Returns milliseconds on a monotonic clock that all threads share. */
+/** Returns milliseconds on a monotonic clock that all threads share, and that fake timers leave alone. */
 export function now(): number {
-  const [seconds, nanoseconds] = process.hrtime();
-  return seconds * 1e3 + nanoseconds / 1e6;
+  return process.uptime() * 1000;
 }
 
 /** Returns a function that removes the listener. Calls share one event listener, because Node warns above ten. */

@@ -5,7 +5,7 @@ import { sleep } from './timing.js';
 /** Caches the bearer token. */
 export class Token {
   value: string | undefined;
-  /** Explains why the token function has not supplied a token yet. */
+  /** Explains why the token function has not supplied a current token. */
   error: string | undefined;
   private refreshing: Promise<void> | undefined;
 
@@ -17,7 +17,7 @@ export class Token {
     else this.value = source;
   }
 
-  /** Concurrent requests share one call of the token function. If it fails, the last token stays. */
+  /** Concurrent requests share one call of the token function. */
   refresh(): Promise<void> {
     return (this.refreshing ??= sleep(this.timeoutMs, undefined, this.load()).finally(() => {
       this.refreshing = undefined;
@@ -32,7 +32,7 @@ export class Token {
     } catch (error) {
       // An identity provider's error text may contain credentials.
       const { code, name } = Object(error) as NodeJS.ErrnoException;
-      this.error &&= `the token function failed: ${error instanceof DedupError ? error.message : (code ?? name)}`;
+      this.error = `the token function failed: ${error instanceof DedupError ? error.message : (code ?? name)}`;
     }
   }
 }

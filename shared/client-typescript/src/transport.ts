@@ -75,15 +75,14 @@ export class Transport {
       if (this.token.error) await sleep(timeoutMs, signal, this.token.refresh());
       const token = this.token.value;
       const request = this.requester(endpoints[failures % endpoints.length]!, call, timeoutMs, deadline);
-      const latest = await attempt(
-        request,
-        open.map((index) => items[index]!),
-      );
-      let hasNewToken = false;
+      const openItems = open.map((index) => items[index]!);
+      const latest = await attempt(request, openItems);
+      let isTokenStale = false;
       if (mayRefresh && latest.some(({ problem }) => problem?.status === 401)) {
         mayRefresh = false;
         if (token === this.token.value) await sleep(timeoutMs, signal, this.token.refresh());
-        hasNewToken = token !== this.token.value;
+        // If the token function has failed, the next attempt calls it again.
+        isTokenStale = token !== this.token.value || Boolean(this.token.error);
       }
 
       let delayMs = 0;
@@ -93,9 +92,9 @@ export class Transport {
         const staysUnknown = problem && replies[index]?.problem?.applied === 'unknown';
         replies[index] = staysUnknown ? { problem: { ...problem, applied: 'unknown' } } : latest[position]!;
         delayMs = Math.max(delayMs, problem?.retry_after_ms ?? 0);
-        return problem && problem !== WRONG_RESPONSE && (problem.status === 401 ? hasNewToken : isTemporary(problem));
+        return problem && problem !== WRONG_RESPONSE && (problem.status === 401 ? isTokenStale : isTemporary(problem));
       });
-      if (open.length === 0 || hasNewToken) continue;
+      if (open.length === 0 || isTokenStale) continue;
       if (call.acceptPartial && replies.some(({ problem }) => !problem)) break;
       const rounds = Math.floor(++failures / endpoints.length);
       if (rounds > 0) delayMs += (Math.min(BACKOFF_MS * 2 ** (rounds - 1), BACKOFF_MS_MAX) * (1 + Math.random())) / 2;

@@ -2,33 +2,37 @@
 
 const NOT_CONNECTED = /^(?:ECONNREFUSED|ENOTFOUND|EAI_AGAIN|UND_ERR_CONNECT_TIMEOUT)$/;
 const UNKNOWN_NAME_OR_CODE = [
-  /timeout|timed_?out|deadline_?exceeded/i,
-  /AbortError$|^(?:ABORT_ERR|ERR_CANCELED|UND_ERR_ABORTED)$/,
-  /^(?:ECONNRESET|ECONNABORTED|EPIPE|ESOCKET|UND_ERR_SOCKET|ERR_STREAM_PREMATURE_CLOSE|57P01|P1008|P1017)$/,
-  /connection_?(?:lost|closed)|(?:Stripe|API)ConnectionError|MongoNetworkError|SocketClosed|^ERR_HTTP2_(?:STREAM|SESSION)|^HPE_/i,
-  /^(?:outcome-unknown|lease-lost)$/,
+  /timed?_?out|deadline_?exceeded|connection_?(?:lost|closed)/i,
+  /AbortError$|^(?:ABORT_ERR|ERR_CANCELED|UND_ERR_ABORTED|outcome-unknown|lease-lost)$/,
+  /^E(?:CONNRESET|CONNABORTED|PIPE|SOCKET|HOSTUNREACH|NETUNREACH)$/,
+  /^(?:UND_ERR_SOCKET|ERR_STREAM_PREMATURE_CLOSE|ERR_HTTP2_STREAM|ERR_HTTP2_SESSION|HPE_)/,
+  /(?:StripeConnection|StripeAPI|APIConnection|MongoNetwork|MaxRetriesPerRequest|SocketClosedUnexpectedly)Error/,
+  /^(?:57P01|08006|08007|P1008|P1017)$/, // Postgres and Prisma
 ];
 // pg, ioredis, axios and gRPC report some of these without a code.
-const UNKNOWN_TEXT =
-  /timed out|read timeout|^timeout$|DEADLINE_EXCEEDED|RST_STREAM|ECONNRESET|socket hang up|stream has been aborted|connection (?:terminated|dropped|lost|is closed)/i;
+const UNKNOWN_TEXT = [
+  /timed out|(?:^|read |request )timeout|timeout (?:of|after)|DEADLINE_EXCEEDED|RST_STREAM|ECONNRESET/i,
+  /socket hang up|stream has been aborted|conn(?:ection)? (?:terminated|dropped|lost|is closed|crashed)/i,
+];
 
 /** Returns whether the error, or one behind it, is a timeout, a cancellation or a connection lost after sending. */
 export function isOutcomeUnknown(thrown: unknown): boolean {
   // A set also iterates over what is added meanwhile, and visits a cycle only once.
   const related = new Set([thrown]);
   for (const value of related) {
-    if (typeof value !== 'object' || value === null) continue;
-    const { name, code, message, syscall, cause, errors, original, originalError } = value as Record<string, unknown>;
-    for (const other of [cause, errors, original, originalError].flat()) related.add(other);
+    const error = (typeof value === 'string' ? { message: value } : Object(value)) as Record<string, unknown>;
+    // HTTP clients keep the status in `response` or `$metadata`, and Sequelize the driver's error in `original`.
+    const { name, code, message, syscall, cause, errors, original, originalError, response, $metadata } = error;
+    for (const other of [cause, errors, original, originalError, response, $metadata].flat()) related.add(other);
     // An AggregateError repeats the code of its first member.
-    if (name === 'AggregateError' || syscall === 'connect' || matches(NOT_CONNECTED, code)) continue;
-    const labels = [name, code, value.constructor?.name];
-    if (UNKNOWN_NAME_OR_CODE.some((pattern) => labels.some((label) => matches(pattern, label)))) return true;
-    if (matches(UNKNOWN_TEXT, message)) return true;
+    if (name === 'AggregateError' || syscall === 'connect' || matches([NOT_CONNECTED], code)) continue;
+    const status = error.statusCode ?? error.httpStatusCode ?? error.status;
+    if (status === 502 || status === 504 || matches(UNKNOWN_TEXT, message)) return true;
+    if ([name, code, error.constructor?.name].some((label) => matches(UNKNOWN_NAME_OR_CODE, label))) return true;
   }
   return false;
 }
 
-function matches(pattern: RegExp, text: unknown): boolean {
-  return typeof text === 'string' && pattern.test(text);
+function matches(patterns: RegExp[], text: unknown): boolean {
+  return typeof text === 'string' && patterns.some((pattern) => pattern.test(text));
 }

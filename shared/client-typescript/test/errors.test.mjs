@@ -95,6 +95,12 @@ test('an error is rethrown, and releases the key unless the effect may have happ
       error({ code: 'ECONNABORTED' }),
       new Error('Connection terminated unexpectedly'),
       new Error('Command timed out'),
+      new Error('timeout of 500ms exceeded'),
+      'timeout',
+      error({ response: { status: 504 } }),
+      error({ $metadata: { httpStatusCode: 502 } }),
+      error({ name: 'MaxRetriesPerRequestError' }),
+      error({ code: 'EHOSTUNREACH', syscall: 'read' }),
       new (class StripeConnectionError extends Error {})(),
     ],
   };

@@ -50,6 +50,7 @@ test('a missing id is rejected', () =>
       'order_undefined',
       'eu:',
       'eu:null',
+      ...['order-null', 'eu:order:NaN', 'eu:order:', 'undefined:charge', 'eu:undefined:42', '{}'],
       `eu:${{}}`,
     ],
     /missing id/,
@@ -71,7 +72,14 @@ test('an oversized key or invalid time rejects only its message', () =>
 test('a key function that throws rejects the message, and an async one stops the consumer', async () => {
   const options = { client, topic: await newTopic(), group: 'g' };
   await assert.rejects(idempotent(never, { ...options, key: JSON.parse })('{'), REJECTED);
-  await assert.rejects(idempotent(never, { ...options, key: async () => 'a' })(), { advice: 'stop' });
+  await assert.rejects(idempotent(never, { ...options, key: async () => JSON.parse('{') })(), { advice: 'stop' });
+});
+
+test('a whole Kafka message is not mistaken for its key', async () => {
+  await assert.rejects(client.check('default', { key: 'customer-1', offset: '7' }), {
+    advice: 'stop',
+    message: /offset/,
+  });
 });
 
 test('different ids stay different, and one id is the same in every form', async () => {

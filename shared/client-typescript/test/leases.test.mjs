@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import test from 'node:test';
+import { setTimeout } from 'node:timers/promises';
 import {
   block,
   claim,
@@ -144,4 +145,33 @@ test('a delayed completion blocks a new claim of its key, and close reports it',
   outage = undefined;
   await delayed.close();
   assert.equal((await client.processOnce(topic, 'a', never)).value, 1);
+});
+
+test("a completion survives a gateway's 404, and its lease is renewed meanwhile", async (t) => {
+  const topic = await newTopic({ lease_ms: 6000 });
+  let fault = { status: 404 };
+  const { url, calls } = await relay(t, ({ path }) => (path.includes('complete') ? fault : undefined));
+  const delayed = connect({ url });
+  assert.equal((await delayed.processOnce(topic, 'a', () => 1)).recorded, false);
+  calls.length = 0;
+  await until(() => calls.some(({ path }) => path.includes('extend')));
+  fault = undefined;
+  await reaches(topic, 'a', 'done');
+  await delayed.close();
+});
+
+test('close waits for running calls', async () => {
+  const topic = await newTopic();
+  const closing = connect();
+  await new Promise((resolve) => closing.processOnce(topic, 'a', () => (resolve(), setTimeout(200))));
+  await closing.close();
+  assert.equal(await state(topic, 'a'), 'done');
+});
+
+test('a fake process.hrtime, as under Jest, does not expire a lease', async (t) => {
+  t.mock.method(process, 'hrtime', () => [0, 0]);
+  const { value } = await client.processOnce(await newTopic(), 'a', (work) =>
+    setTimeout(200).then(() => ({ ...work }).signal.aborted),
+  );
+  assert.equal(value, false);
 });

@@ -11,7 +11,14 @@ test('a duplicate gets an equal value', async () => {
   const topic = await newTopic();
   const values = [
     ...[undefined, null, false, 0, 1.5, NaN, 2 ** 60, 2n ** 64n, '', '12', '\ufeff€\0', 'a\ud800'],
-    ...[Buffer.from(range(256)), Buffer.from('text'), Buffer.alloc(0), [undefined], { a: [1, { b: null }] }],
+    ...[
+      Buffer.from(range(256)),
+      Buffer.from('text'),
+      Buffer.alloc(0),
+      [undefined],
+      Object.assign([], { count: 1 }),
+      { a: [1, { b: null }] },
+    ],
     { at: new Date(), pdf: Buffer.of(0xff), tags: new Set([1n]), totals: new Map([['a', Float64Array.of(1)]]) },
   ];
   for (const [key, value] of values.entries()) {
@@ -44,6 +51,8 @@ test('a value that cannot be replayed completes the key, and reading it later is
     cycle,
     { never },
     new Response(),
+    new (class Rows extends Array {})(),
+    Object.defineProperty({}, 'readable', { get: never }),
     'x'.repeat(70_000),
   ].entries()) {
     warnings.length = 0;
@@ -72,18 +81,19 @@ test('a handler may reuse its buffer', async () => {
 
 test('unfinished work does not complete the key', async () => {
   const topic = await newTopic();
-  await assert.rejects(client.processOnce(topic, 'promises', () => [Promise.reject(new Error('declined'))]));
-  assert.equal(await state(topic, 'promises'), 'released');
-  await assert.rejects(
-    client.processOnce(topic, 'observable', () => ({ pipe() {}, subscribe() {} })),
-    { advice: 'stop' },
-  );
-  assert.equal(await state(topic, 'observable'), 'released');
-  await assert.rejects(
-    client.processOnce(topic, 'stream', () => Readable.from('a')),
-    { code: 'not-a-result' },
-  );
-  assert.equal(await state(topic, 'stream'), 'in_progress');
+  const cases = [
+    [{ pipe() {}, subscribe() {} }, 'released'],
+    [Readable.from('a'), 'in_progress'],
+    [[{ then: never }], 'in_progress'],
+    [{ receipt: Promise.resolve() }, 'in_progress'],
+  ];
+  for (const [key, [value, expected]] of cases.entries()) {
+    await assert.rejects(
+      client.processOnce(topic, key, () => value),
+      { code: 'not-a-result', advice: 'stop' },
+    );
+    assert.equal(await state(topic, String(key)), expected);
+  }
 });
 
 test('idempotent keeps the name, the arguments and this, and requires a group', async () => {

@@ -65,6 +65,11 @@ test('concurrent calls share one token refresh', async (t) => {
   await Promise.all([...'abcde'].map((key) => client.check(topic, key)));
   assert.equal(issued, 2);
   await assert.rejects(connect({ url, token: () => `t${++issued}` }).check(topic, 'a'), { advice: 'stop' });
+  const tokens = ['expired', undefined, 't2'];
+  assert.equal(
+    (await connect({ url, token: () => tokens.shift() }).check(topic, 'after a failed refresh')).verdict,
+    'first',
+  );
 });
 
 test('a token function that fails or hangs holds the message, and secrets stay hidden', async () => {
