@@ -136,16 +136,18 @@ func equivalent(a, b reflect.Value) bool {
 	if !a.IsValid() || !b.IsValid() || a.Type() != b.Type() {
 		return !a.IsValid() && !b.IsValid()
 	}
+	// A field that JSON skips, because it is unexported or tagged "-", must not pass as self-encoded.
+	selfEncoded := a.CanInterface() && encodesItself(a.Type()) && bytes.Equal(marshal(a), marshal(b))
 	same := true
 	switch a.Kind() {
 	case reflect.Pointer, reflect.Interface:
 		return equivalent(a.Elem(), b.Elem())
 	case reflect.Struct:
 		for i := 0; same && i < a.NumField(); i++ {
-			same = (!a.Type().Field(i).IsExported() && encodesItself(a.Type())) || equivalent(a.Field(i), b.Field(i))
+			same = (selfEncoded && !a.Type().Field(i).IsExported()) || equivalent(a.Field(i), b.Field(i))
 		}
 	case reflect.Slice, reflect.Array:
-		if a.CanInterface() && b.Len() > 0 && encodesItself(a.Type()) {
+		if selfEncoded {
 			return true
 		}
 		same = a.Len() == b.Len()
@@ -165,8 +167,16 @@ func equivalent(a, b reflect.Value) bool {
 	return same
 }
 
+// marshal encodes a copy of v through a pointer, which has all of the type's methods.
+func marshal(v reflect.Value) []byte {
+	pointer := reflect.New(v.Type())
+	pointer.Elem().Set(v)
+	body, _ := json.Marshal(pointer.Interface())
+	return body
+}
+
 func encodesItself(t reflect.Type) bool {
-	switch reflect.New(t).Interface().(type) {
+	switch reflect.Zero(reflect.PointerTo(t)).Interface().(type) {
 	case json.Marshaler, encoding.TextMarshaler:
 		return true
 	}
