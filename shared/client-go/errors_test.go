@@ -1,0 +1,91 @@
+package dedup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/url"
+	"os"
+	"regexp"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+)
+
+func TestAdviceTable(t *testing.T) {
+	f := setUp(t, nil)
+	table := string(must(os.ReadFile("../../tests/clients/advice.txt")))
+	rows := regexp.MustCompile(`(?m)^(verdict|problem) .*`).FindAllString(table, -1)
+	f.equal(len(rows) > 30, true)
+	for _, row := range rows {
+		words := strings.Fields(row)
+		var err error
+		if words[0] == "problem" {
+			err = (&problem{Code: code(words[1]), Status: must(strconv.Atoi(words[2])), Pointer: words[3]}).toError()
+		} else {
+			f.intercept("", func(*http.Request) (*http.Response, error) {
+				return respond(200, fmt.Sprintf(`{"key":"k","verdict":%q,"outcome":%q}`, words[1], words[2]))
+			})
+			err = errOf(f.once("k", f.mustNotRun))
+		}
+		if got := AdviceFor(err); string(got) != words[len(words)-1] {
+			t.Errorf("%s: got %s", row, got)
+		}
+	}
+}
+
+type nilPointerError struct{ text string }
+
+func (e *nilPointerError) Error() string { return e.text }
+
+func TestHandlerErrorDecidesTheKeysState(t *testing.T) {
+	f := setUp(t, nil)
+	dial := &url.Error{Op: "Post", Err: &net.OpError{Op: "dial", Err: os.ErrDeadlineExceeded}}
+	for _, c := range []struct {
+		state  string
+		kind   error
+		advice Advice
+		causes []error
+	}{
+		{"released", ErrHandlerFailed, Hold, []error{errDeclined, errors.New(""), errors.New("\xff\x00"), dial, (*nilPointerError)(nil)}},
+		{"done", ErrPermanentFailure, DeadLetter, []error{Permanent(io.EOF), fmt.Errorf("charge: %w", Permanent(errDeclined))}},
+		{"in_progress", ErrOutcomeUnknown, Hold, []error{
+			OutcomeUnknown(errDeclined), context.Canceled, io.ErrUnexpectedEOF, os.NewSyscallError("read", syscall.ECONNRESET),
+			&url.Error{Op: "Post", Err: errors.New("http2: client connection lost")},
+			errors.Join(dial, Permanent(errDeclined), context.DeadlineExceeded),
+		}},
+	} {
+		for i, cause := range c.causes {
+			key := fmt.Sprint(c.state, i)
+			err := fmt.Errorf("wrapped: %w", errOf(f.once(key, failWith(cause))))
+			f.failed(err, c.kind, c.advice)
+			f.failed(err, cause, c.advice)
+			f.equal(HandlerRan(err), true)
+			f.equal(f.states(key), c.state)
+		}
+	}
+	must(f.once("released0", func(_ context.Context, work Work) (string, error) {
+		f.equal([]any{work.Attempt, *work.Previous}, []any{2, Previous{"released", "declined"}})
+		return "", nil
+	}))
+	err := errOf(f.once("in_progress0", f.mustNotRun))
+	f.failed(err, ErrInProgress, Hold)
+	f.equal(!HandlerRan(err) && RetryAfter(err) > 0, true)
+}
+
+func TestNestedErrorDoesNotLendItsAdvice(t *testing.T) {
+	f := setUp(t, nil)
+	inner := errOf(f.once("inner", failWith(Permanent(&nilPointerError{"declined"}))))
+	outer := errOf(f.once("outer", failWith(fmt.Errorf("step: %w", inner))))
+	f.failed(outer, ErrHandlerFailed, Hold)
+	f.equal(errors.Is(outer, ErrPermanentFailure), false)
+	f.equal(errors.As(outer, new(*nilPointerError)), true)
+	f.equal(f.states("outer"), "released")
+
+	inner = errOf(f.once("uncertain", failWith(io.EOF)))
+	f.failed(errOf(f.once("outer", failWith(inner))), ErrOutcomeUnknown, Hold)
+}

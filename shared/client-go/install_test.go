@@ -1,0 +1,59 @@
+package dedup
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+	"testing"
+)
+
+// runProgram runs a main package outside the checkout, with one copy of the client per module path.
+func (f *fixture) runProgram(source string, modules ...string) string {
+	root := f.TempDir()
+	write := func(name, content string) {
+		f.equal(os.MkdirAll(filepath.Dir(filepath.Join(root, name)), 0o755), nil)
+		f.equal(os.WriteFile(filepath.Join(root, name), []byte(content), 0o644), nil)
+	}
+	goCommand := func(arguments ...string) string {
+		command := exec.Command("go", arguments...)
+		command.Dir, command.Env = root, append(os.Environ(), "GOPROXY=off", "GOWORK=off")
+		output, err := command.CombinedOutput()
+		if err != nil {
+			f.Fatalf("go %v: %v\n%s", arguments, err, output)
+		}
+		return string(output)
+	}
+	write("main.go", source)
+	goCommand("mod", "init", "shop")
+	for _, module := range modules {
+		for _, name := range append(must(filepath.Glob("*.go")), "go.mod") {
+			write(filepath.Join(module, name), strings.ReplaceAll(read(name), "dedup.invalid/dedup", module))
+		}
+		goCommand("mod", "edit", "-require", module+"@v0.0.0", "-replace", module+"=./"+module)
+	}
+	return goCommand("run", ".", f.topic)
+}
+
+func read(name string) string { return string(must(os.ReadFile(name))) }
+
+func TestReadmeExamplesRun(t *testing.T) {
+	f := setUp(t, nil)
+	source := read("testdata/readme.go")
+	for _, block := range regexp.MustCompile("(?s)```go\n(.*?)```").FindAllStringSubmatch(read("README.md"), -1) {
+		example := strings.ReplaceAll(block[1], `"default"`, strconv.Quote(f.topic))
+		source += "func init() { examples = append(examples, func() error {\n" + example + "return nil }) }\n"
+	}
+	f.equal(f.runProgram(source, "dedup.invalid/dedup"), "charge\n{990} <nil>\ncharge\nack\nack\nreject\nemail\n")
+}
+
+func TestTwoCopiesRecognizeEachOthersErrors(t *testing.T) {
+	f := setUp(t, nil)
+	f.equal(f.runProgram(read("testdata/copies.go"), "dedup.invalid/dedup", "copy.invalid/dedup"), `permanent-failure dead_letter true true
+outcome-unknown hold true false
+handler-failed hold true false
+`)
+	f.equal(f.states("permanent", "unknown", "nested"), "done in_progress released")
+}

@@ -1,0 +1,81 @@
+package dedup
+
+import (
+	"encoding/hex"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestBinaryKeysNeverBecomeOneKey(t *testing.T) {
+	f := setUp(t, nil)
+	for _, id := range []string{"k\xff", "k\xfe", "k\xed\xa0\x80", "k\ufffd"} {
+		err := errOf(f.once(id, f.mustNotRun))
+		f.failed(err, ErrInvalidField, DeadLetter)
+		f.equal(strings.Contains(err.Error(), "hex-encode"), true)
+		f.failed(errOf(f.client.Check(background, f.topic, Key{ID: id})), ErrInvalidField, DeadLetter)
+		f.equal(must(f.once(hex.EncodeToString([]byte(id)), echo)).Duplicate, false)
+	}
+}
+
+func TestUnusableKeyRejectsOnlyItsMessage(t *testing.T) {
+	f := setUp(t, nil)
+	keys := []string{
+		"", " ", "eu:", "eu:order:", fmt.Sprintf("eu:%v", object{}["id"]), "eu:%!s(<nil>)", "eu:undefined",
+		"00000000-0000-0000-0000-000000000000", "a\x00", strings.Repeat("k", 600), strings.Repeat("k", 2<<20), "nullable",
+	}
+	outcomes := f.batch(background, keys, echo)
+	for _, o := range outcomes[:len(keys)-1] {
+		f.failed(o.Err, ErrInvalidField, DeadLetter)
+	}
+	f.equal(summary(outcomes[len(keys)-1:]), "first")
+}
+
+func TestUnsetTimestampIsOmitted(t *testing.T) {
+	f := setUp(t, nil)
+	for i, at := range []time.Time{{}, time.UnixMilli(-1), time.UnixMilli(0), time.Now()} {
+		f.equal(errOf(ProcessOnce(background, f.client, f.topic, Key{ID: fmt.Sprint(i), SentAt: at}, echo)), nil)
+	}
+	old := Key{ID: "old", SentAt: time.Now().Add(-48 * time.Hour)}
+	f.failed(errOf(ProcessOnce(background, f.client, f.topic, old, f.mustNotRun)), ErrOutsideWindow, DeadLetter)
+	f.equal(errOf(ProcessOnce(background, f.client, f.topic, old, echo, WithWindow(Forever))), nil)
+}
+
+func TestFingerprintsAndGroups(t *testing.T) {
+	f := setUp(t, nil)
+	check := func(fingerprint string, options ...Option) (bool, error) {
+		return f.client.Check(background, f.topic, Key{ID: "k", Fingerprint: fingerprint}, options...)
+	}
+	f.equal(must(check(Fingerprint([]byte{0xff}))), true)
+	f.equal(must(check(Fingerprint([]byte{0xff}))), false)
+	f.failed(errOf(check(Fingerprint([]byte{0xfe}))), ErrMismatch, DeadLetter)
+	f.failed(errOf(check("\xff")), ErrInvalidField, DeadLetter)
+	f.equal(must(check("", WithGroup("other"))), true)
+}
+
+func TestInvalidOptionsStopTheConsumer(t *testing.T) {
+	f := setUp(t, nil)
+	for _, option := range []Option{WithGroup(""), WithGroup("\xff"), WithLease(30), WithLease(time.Millisecond), WithWindow(30)} {
+		f.equal(AdviceFor(errOf(f.once("k", f.mustNotRun, option))), Stop)
+		f.equal(AdviceFor(f.batch(background, []string{"a", "b"}, f.mustNotRun, option)[0].Err), Stop)
+	}
+	for _, f.topic = range []string{"", "..", "a/b", "missing"} {
+		f.equal(AdviceFor(errOf(f.once("k", f.mustNotRun))), Stop)
+	}
+}
+
+func TestCheckBatchOfAnyLength(t *testing.T) {
+	f := setUp(t, nil)
+	f.call("POST", "/claims", object{"key": "busy"})
+	var keys []Key
+	for _, id := range append(numbered("k", 1100), "k0", "", "busy") {
+		keys = append(keys, Key{ID: id})
+	}
+	outcomes := f.client.CheckBatch(background, f.topic, keys)
+	for i, o := range outcomes[:1101] {
+		f.equal(o, CheckOutcome{First: i < 1100})
+	}
+	f.failed(outcomes[1101].Err, ErrInvalidField, DeadLetter)
+	f.failed(outcomes[1102].Err, ErrInProgress, Hold)
+}

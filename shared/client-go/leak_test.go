@@ -1,0 +1,64 @@
+package dedup
+
+import (
+	"context"
+	"fmt"
+	"runtime"
+	"testing"
+)
+
+func liveHeap() int64 {
+	// The second collection empties every sync.Pool.
+	runtime.GC()
+	runtime.GC()
+	var stats runtime.MemStats
+	runtime.ReadMemStats(&stats)
+	return int64(stats.HeapAlloc)
+}
+
+func TestManyKeysLeaveNoGoroutinesOrMemory(t *testing.T) {
+	const rounds, keysPerRound, singleKeys = 200, 500, 2
+	f := setUpAlone(t, nil)
+	f.client = must(New(Config{}))
+	// A long-lived context would retain any child that the client fails to cancel.
+	ctx, cancel := context.WithCancel(background)
+	defer cancel()
+	endings := []func() error{
+		func() error { return nil },
+		func() error { return errDeclined },
+		func() error { return Permanent(errDeclined) },
+		func() error { return OutcomeUnknown(errDeclined) },
+		func() error { panic("broken") },
+		goexit,
+	}
+	ran := 0
+	play := func(round int) {
+		keys := numbered(fmt.Sprint(round, "-"), keysPerRound)
+		endingAt := func(key string) handler {
+			return func(ctx context.Context, work Work) (string, error) {
+				ran++
+				return on(key, endings[round%len(endings)])(ctx, work)
+			}
+		}
+		for _, key := range keys[:singleKeys] {
+			isolate(func() { ProcessOnce(ctx, f.client, f.topic, Key{ID: key}, endingAt(key)) })
+		}
+		isolate(func() { f.batch(ctx, keys[singleKeys:], endingAt(keys[keysPerRound-1])) })
+	}
+	goroutines := runtime.NumGoroutine()
+	play(0)
+	heap := liveHeap()
+	for round := 1; round < rounds; round++ {
+		play(round)
+	}
+	f.equal(ran, rounds*keysPerRound)
+	// The client is still open, so Close cannot hide a leak.
+	f.client.http.CloseIdleConnections()
+	f.await("the goroutines end", func() bool { return runtime.NumGoroutine() <= goroutines })
+	f.await("less than 3 bytes per key remain", func() bool { return liveHeap()-heap < 256<<10 })
+	t.Logf("the heap grew by %d bytes", liveHeap()-heap)
+
+	must(f.once("reconnect", echo))
+	f.equal(f.client.Close(ctx), nil)
+	f.await("Close ends the connections", func() bool { return runtime.NumGoroutine() <= goroutines })
+}

@@ -1,0 +1,113 @@
+package dedup
+
+import (
+	"context"
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+)
+
+// withShortLease retries if a stalled machine lets the lease expire before the handler starts.
+func (f *fixture) withShortLease(key string, h handler) (result Result[string], err error) {
+	f.await("the handler starts", func() bool {
+		result, err = f.once(key, h, WithLease(2*time.Second))
+		return err == nil || HandlerRan(err)
+	})
+	return result, err
+}
+
+func TestCompletionIsRecordedAfterCancellation(t *testing.T) {
+	f := setUp(t, nil)
+	ctx, cancel := context.WithCancel(background)
+	defer cancel()
+	result := must(ProcessOnce(ctx, f.client, f.topic, Key{ID: "k"}, func(context.Context, Work) (string, error) {
+		cancel()
+		return "paid", nil
+	}))
+	f.equal(result.Recorded, true)
+	f.equal(must(must(f.once("k", f.mustNotRun)).Value()), "paid")
+}
+
+func TestRenewalCoversTheWholeBatchAndOutlivesCancellation(t *testing.T) {
+	f := setUp(t, nil)
+	var extensions atomic.Int64
+	f.intercept("/extend/batch", func(r *http.Request) (*http.Response, error) {
+		res, err := forward(r)
+		if err == nil && res.StatusCode == 200 {
+			extensions.Add(1)
+		}
+		return res, err
+	})
+	ctx, cancel := context.WithCancel(background)
+	defer cancel()
+	outcomes := f.batch(ctx, []string{"a", "b"}, func(context.Context, Work) (string, error) {
+		cancel()
+		f.await("the first lease period is over", func() bool { return extensions.Load() >= 4 })
+		f.awaitState("a", "in_progress")
+		f.awaitState("b", "in_progress")
+		return "", nil
+	}, WithLease(3*time.Second))
+	f.equal(summary(outcomes), "first canceled")
+	f.equal(f.states("a", "b"), "done released")
+}
+
+func TestLostLeaseCancelsTheHandlerAndIsNotReleased(t *testing.T) {
+	f := setUp(t, nil)
+	loseBy := func(cause func()) handler {
+		return func(ctx context.Context, _ Work) (string, error) {
+			cause()
+			f.await("the handler is canceled", func() bool { return context.Cause(ctx) == ErrLeaseLost })
+			return "", errDeclined
+		}
+	}
+	f.failed(errOf(f.withShortLease("taken", loseBy(func() { f.takeOver("taken") }))), ErrLeaseLost, Hold)
+	f.failed(errOf(f.withShortLease("expired", loseBy(func() { f.intercept("/extend", outage) }))), ErrLeaseLost, Hold)
+	f.awaitState("expired", "lapsed")
+}
+
+func TestLateGrantIsConfirmedBeforeTheHandlerStarts(t *testing.T) {
+	f := setUp(t, nil)
+	delayGrant := func(meanwhile func()) {
+		var first sync.Once
+		f.intercept(f.topic, func(r *http.Request) (*http.Response, error) {
+			defer first.Do(meanwhile)
+			return forward(r)
+		})
+	}
+	delayGrant(func() { f.awaitState("free", "lapsed") })
+	f.equal(errOf(f.withShortLease("free", echo)), nil)
+	delayGrant(func() {
+		f.awaitState("taken", "lapsed")
+		f.takeOver("taken")
+	})
+	f.failed(errOf(f.once("taken", f.mustNotRun, WithLease(time.Second))), ErrLeaseLost, Hold)
+}
+
+func TestCanceledClaimIsWithdrawn(t *testing.T) {
+	f := setUp(t, nil)
+	for _, keys := range [][]string{{"alone"}, {"a", "b"}} {
+		ctx, cancel := context.WithCancel(background)
+		f.intercept("/claims", func(r *http.Request) (*http.Response, error) {
+			f.intercept("", forward)
+			must(forward(r)).Body.Close()
+			cancel()
+			return nil, context.Canceled
+		})
+		f.failed(f.batch(ctx, keys, f.mustNotRun)[0].Err, context.Canceled, Hold)
+		f.awaitState(keys[0], "released")
+	}
+	f.awaitState("b", "released")
+}
+
+func TestWaitForAKeyInProgress(t *testing.T) {
+	f := setUp(t, nil)
+	f.call("POST", "/claims", object{"key": "long"})
+	f.failed(errOf(f.once("long", f.mustNotRun, WithWait(100*time.Millisecond))), ErrInProgress, Hold)
+	ctx, cancel := context.WithTimeout(background, 100*time.Millisecond)
+	defer cancel()
+	f.failed(errOf(ProcessOnce(ctx, f.client, f.topic, Key{ID: "long"}, f.mustNotRun, WithWait(Forever))), context.DeadlineExceeded, Hold)
+	f.call("POST", "/claims", object{"key": "short", "lease_ms": 1000})
+	f.equal(must(f.once("short", echo, WithWait(patience))).Duplicate, false)
+}
