@@ -1,0 +1,40 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+
+	"dedup.invalid/dedup"
+)
+
+// charge posts the order to PAYMENTS_URL, if that is set, and prints it. Replace it with your own work.
+func charge(ctx context.Context, order []byte) error {
+	if !json.Valid(order) {
+		return dedup.Permanent(errors.New("the order is not JSON"))
+	}
+	if url := os.Getenv("PAYMENTS_URL"); url != "" {
+		request, err := http.NewRequestWithContext(ctx, http.MethodPost, url, bytes.NewReader(order))
+		if err != nil {
+			return err
+		}
+		request.Header.Set("Content-Type", "application/json")
+		response, err := http.DefaultClient.Do(request)
+		if err != nil {
+			return err
+		}
+		defer response.Body.Close()
+		if response.StatusCode == http.StatusPaymentRequired {
+			return dedup.Permanent(errors.New("the card was declined"))
+		}
+		if response.StatusCode >= 300 {
+			return fmt.Errorf("the payment failed with status %d", response.StatusCode)
+		}
+	}
+	fmt.Printf("charged %s\n", order)
+	return nil
+}

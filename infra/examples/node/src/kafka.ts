@@ -1,0 +1,85 @@
+// A kafkajs consumer that skips duplicate orders and keeps each partition's order. See docs/guides/kafka.md.
+import { Client, fingerprint, type Work } from 'dedup-client';
+import kafkajs, { type EachBatchPayload, type KafkaMessage } from 'kafkajs';
+import { charge, parseOrder } from './orders.js';
+
+const BATCH_SIZE = 100;
+const topic = process.env.TOPIC ?? 'orders';
+const group = `${topic}-billing`;
+const sessionTimeout = Number(process.env.SESSION_TIMEOUT_MS ?? 30_000);
+
+const kafka = new kafkajs.Kafka({ brokers: (process.env.KAFKA_BROKERS ?? 'localhost:9092').split(',') });
+const consumer = kafka.consumer({ groupId: group, sessionTimeout, heartbeatInterval: 1000, maxWaitTimeInMs: 1000 });
+const producer = kafka.producer({ createPartitioner: kafkajs.Partitioners.DefaultPartitioner });
+const dedup = new Client();
+
+// A replayed dead letter has its original time in a header.
+const sentAt = (message: KafkaMessage) => Number(message.headers?.['sent-at']) || Number(message.timestamp);
+
+// The record's key is the event id. Hex keeps different binary ids different.
+const key = (message: KafkaMessage) => ({
+  key: message.key?.toString('hex'),
+  fingerprint: fingerprint(message.value ?? ''),
+  sentAt: sentAt(message),
+});
+
+const handle = (message: KafkaMessage, work: Work) => charge(parseOrder(message.value?.toString()), work.signal);
+
+async function deadLetter(message: KafkaMessage, error: unknown): Promise<void> {
+  const headers = { ...message.headers, 'sent-at': String(sentAt(message)), error: String(error) };
+  await producer.send({ topic: `${topic}.dead`, messages: [{ key: message.key, value: message.value, headers }] });
+}
+
+/** Returns false if a message must wait. kafkajs then fetches again from the first unresolved offset. */
+async function processMessages(messages: KafkaMessage[], partition: EachBatchPayload): Promise<boolean> {
+  for (const outcome of await dedup.processBatch(topic, messages, handle, { key, group })) {
+    if (outcome.advice === 'dead_letter') {
+      await deadLetter(outcome.message, outcome.error);
+    } else if (outcome.advice === 'hold') {
+      console.warn('offset', outcome.message.offset, 'waits:', String(outcome.error));
+      setTimeout(partition.pause(), outcome.retryAfterMs).unref();
+      return false;
+    } else if (outcome.advice === 'stop') {
+      fail(outcome.error);
+      return false;
+    }
+    partition.resolveOffset(outcome.message.offset);
+  }
+  return true;
+}
+
+async function eachBatch(partition: EachBatchPayload): Promise<void> {
+  // kafkajs sends no heartbeats while this function runs.
+  const timer = setInterval(() => void partition.heartbeat().catch(() => undefined), 1000);
+  try {
+    const { messages } = partition.batch;
+    for (let start = 0; start < messages.length && partition.isRunning(); start += BATCH_SIZE) {
+      if (!(await processMessages(messages.slice(start, start + BATCH_SIZE), partition))) return;
+      // This throws during a rebalance, which makes kafkajs rejoin the group.
+      await partition.heartbeat();
+    }
+  } finally {
+    clearInterval(timer);
+  }
+}
+
+async function shutDown(): Promise<void> {
+  await consumer.disconnect();
+  await producer.disconnect();
+  await dedup.close();
+}
+
+function fail(error: unknown): void {
+  console.error(error);
+  process.exitCode = 1;
+  void shutDown();
+}
+
+consumer.on(consumer.events.CRASH, ({ payload }) => {
+  if (!payload.restart) fail(payload.error);
+});
+await producer.connect();
+await consumer.connect();
+await consumer.subscribe({ topic, fromBeginning: true });
+await consumer.run({ eachBatch, eachBatchAutoResolve: false });
+for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, () => void shutDown());
