@@ -8,7 +8,7 @@
 #   test    run, plus the tools of `make test` and `make demo`
 #   slow    test, plus the tools of `make test-slow`
 #   dist    the tools of `make dist`
-#   lint, openapi, clients, console, monitoring, brokers, jvm, packaging, pooler, ha, image: the tools of that suite
+#   lint, openapi, clients, console, monitoring, brokers, recipes, jvm, packaging, pooler, ha, image: the tools of that suite
 set -eu
 PATH=$PATH:/usr/sbin
 
@@ -54,7 +54,7 @@ check() {
             ls /usr/lib/*/faketime/libfaketime.so.1 >/dev/null 2>&1 || need faketime
             /usr/bin/python3 -c 'import psycopg2' 2>/dev/null || need python3 python3-psycopg2
             ;;
-        slow) check openapi clients console monitoring brokers jvm packaging ;;
+        slow) check openapi clients console monitoring brokers recipes jvm packaging ;;
         dist)
             check venv maven
             has objcopy || need binutils
@@ -76,6 +76,7 @@ check() {
             has nats-server || need nats-server
             ;;
         jvm) check test venv maven rabbitmq ;;
+        recipes) check test venv maven ;;
         packaging)
             check test venv
             has git || need git

@@ -1,0 +1,200 @@
+"""One queue on each broker: how to fill it, inspect it and start its example consumer."""
+
+import json
+import os
+from abc import ABC, abstractmethod
+from typing import Any
+
+from confluent_kafka import Consumer, KafkaException, Message, Producer, TopicPartition
+from confluent_kafka.admin import AdminClient
+
+from servers import Kafka, Process, wait_until
+from servers.host import ROOT
+from support import AWS_ENV, Redis, call
+
+NODE = ROOT / "target/recipes/tree/infra/examples/node/dist"
+GO = ROOT / "target/recipes/go-consumer"
+# The session timeout, visibility timeout, job lock and lease.
+TIMEOUT_S = 8
+
+
+def order_json(order: str | None) -> str:
+    return json.dumps({"amount": 100} if order is None else {"id": order, "amount": 100})
+
+
+class Queue(ABC):
+    command: list[str]
+    env: dict[str, str]
+    group = "billing"
+
+    def dedup_key(self, order: str) -> str:
+        return order
+
+    @abstractmethod
+    def send(self, *orders: str | None) -> None:
+        """Sends a message for each id. None sends one without an id."""
+
+    @abstractmethod
+    def pending(self) -> int:
+        """Counts the messages that are neither acknowledged nor dead-lettered."""
+
+    @abstractmethod
+    def dead(self) -> int:
+        """Counts the dead letters."""
+
+
+class BullMq(Queue):
+    def __init__(self, name: str, redis: Redis) -> None:
+        self.command = ["node", str(NODE / "bullmq.js")]
+        self.env = {
+            "TOPIC": name,
+            "REDIS_URL": f"redis://127.0.0.1:{redis.port}",
+            "LOCK_DURATION_MS": str(TIMEOUT_S * 1000),
+        }
+        self._redis = redis
+        self._prefix = f"bull:{name}"
+        self._sent = 0
+
+    def send(self, *orders: str | None) -> None:
+        command = ["node", str(NODE / "bullmq-send.js"), *map(order_json, orders)]
+        Process(command, self._redis.directory / "send.log", self.env).run()
+        self._sent += len(orders)
+
+    def pending(self) -> int:
+        return self._sent - self._count("completed") - self.dead()
+
+    def dead(self) -> int:
+        return self._count("failed")
+
+    def attempts_made(self, job: int) -> int:
+        return int(self._redis.command("HGET", f"{self._prefix}:{job}", "atm") or 0)
+
+    def _count(self, state: str) -> int:
+        return int(self._redis.command("ZCARD", f"{self._prefix}:{state}"))
+
+
+class Sqs(Queue):
+    def __init__(self, name: str) -> None:
+        self._endpoint = os.environ["TEST_SQS"]
+        self._url = self.create(name)
+        self._dead_url = self.create(f"{name}-dead")
+        self.limit_receives(100)
+        self.command = ["node", str(NODE / "sqs.js")]
+        self.env = AWS_ENV | {
+            "TOPIC": name,
+            "AWS_ENDPOINT_URL": self._endpoint,
+            "QUEUE_URL": self._url,
+            "VISIBILITY_TIMEOUT_S": str(TIMEOUT_S),
+        }
+
+    def create(self, name: str) -> str:
+        url: str = self._call("CreateQueue", QueueName=name)["QueueUrl"]
+        assert url.startswith(self._endpoint)
+        return url
+
+    def limit_receives(self, count: int) -> None:
+        target = self._attributes(self._dead_url)["QueueArn"]
+        policy = json.dumps({"deadLetterTargetArn": target, "maxReceiveCount": count})
+        self._call("SetQueueAttributes", QueueUrl=self._url, Attributes={"RedrivePolicy": policy})
+
+    def send(self, *orders: str | None) -> None:
+        for order in orders:
+            self._call("SendMessage", QueueUrl=self._url, MessageBody=order_json(order))
+
+    def pending(self) -> int:
+        # moto counts visible and hidden messages separately, and can miss one that is changing.
+        return self._count(self._url) or self._count(self._url)
+
+    def dead(self) -> int:
+        return self._count(self._dead_url)
+
+    def _count(self, url: str) -> int:
+        found = self._attributes(url)
+        return sum(int(found[f"ApproximateNumberOfMessages{kind}"]) for kind in ("", "NotVisible"))
+
+    def _attributes(self, url: str) -> Any:
+        return self._call("GetQueueAttributes", QueueUrl=url, AttributeNames=["All"])["Attributes"]
+
+    def _call(self, action: str, **body: object) -> Any:
+        headers = {
+            "content-type": "application/x-amz-json-1.0",
+            "x-amz-target": f"AmazonSQS.{action}",
+            # moto reads the service and the region from this header.
+            "authorization": "AWS4-HMAC-SHA256 Credential=test/20260101/us-east-1/sqs/aws4_request",
+        }
+        return call(self._endpoint, body, headers=headers)
+
+
+class KafkaTopic(Queue):
+    """A topic with two partitions. `send` uses the first."""
+
+    def __init__(self, name: str, command: list[str]) -> None:
+        kafka = Kafka()
+        kafka.address = os.environ["TEST_KAFKA"]
+        self.command = command
+        self.group = f"{name}-billing"
+        self.env = {
+            "TOPIC": name,
+            "KAFKA_BROKERS": kafka.address,
+            "SESSION_TIMEOUT_MS": str(TIMEOUT_S * 1000),
+        }
+        self._name = name
+        self._dead = TopicPartition(f"{name}.dead", 0, 0)
+        kafka.create_topic(name, partitions=2)
+        kafka.create_topic(self._dead.topic)
+        config: dict[str, Any] = {"bootstrap.servers": kafka.address, "log_level": 3}
+        self._admin = AdminClient(config)
+        self._producer = Producer(config | {"max.in.flight": 1})
+        self._reader = Consumer(config | {"group.id": self.group, "enable.auto.commit": False})
+        self._sent = 0
+        wait_until(self._has_coordinator, what="the group's coordinator")
+
+    def close(self) -> None:
+        self._reader.close()
+
+    def dedup_key(self, order: str) -> str:
+        return order.encode().hex()
+
+    def send(self, *orders: str | None) -> None:
+        for order in orders:
+            self.produce(None if order is None else order.encode(), order_json(order))
+        self.flush()
+
+    def produce(
+        self, key: bytes | None, value: str | bytes | None, partition: int = 0, **options: Any
+    ) -> None:
+        self._producer.produce(self._name, value, key, partition, **options)
+        self._sent += 1
+
+    def flush(self) -> None:
+        assert self._producer.flush(120) == 0
+
+    def committed(self) -> list[int]:
+        partitions = [TopicPartition(self._name, number) for number in (0, 1)]
+        return [max(found.offset, 0) for found in self._reader.committed(partitions, timeout=120)]
+
+    def pending(self) -> int:
+        return self._sent - sum(self.committed())
+
+    def dead(self) -> int:
+        return self._reader.get_watermark_offsets(self._dead, timeout=120)[1]
+
+    def dead_letters(self) -> list[Message]:
+        count = self.dead()
+        self._reader.assign([self._dead])
+        return self._reader.consume(count, timeout=120)
+
+    def members(self) -> set[str]:
+        """Returns the ids of the members that own a partition."""
+        group = self._admin.describe_consumer_groups([self.group])[self.group].result(120)
+        return {each.member_id for each in group.members if each.assignment.topic_partitions}
+
+    def _has_coordinator(self) -> bool:
+        # Kafka creates and loads its offsets topic on first use.
+        try:
+            self.committed()
+        except KafkaException as error:
+            if "COORDINATOR" not in error.args[0].name():
+                raise
+            return False
+        return True

@@ -1,0 +1,44 @@
+"""Every consumer with failing work, unusable messages, an outage and a configuration error."""
+
+import pytest
+
+from harness import Recipe
+from queues import KafkaTopic, Queue, Sqs
+
+
+@pytest.mark.soak
+def test_an_outage_longer_than_the_clients_deadline_loses_nothing(
+    recipe: Recipe, queue: Queue
+) -> None:
+    if isinstance(queue, Sqs):
+        queue.limit_receives(1)
+    recipe.observer.dedup_is_down = True
+    queue.send("a")
+    recipe.start()
+    recipe.wait_for(lambda: recipe.observer.verdicts["outage"])
+    recipe.assert_stays(lambda: not recipe.charged, seconds=32)
+    assert queue.pending() == 1
+    recipe.observer.dedup_is_down = False
+    recipe.drain()
+    assert (recipe.charged, queue.dead()) == (["a"], 0)
+
+
+def test_failures_are_retried_and_then_dead_lettered(recipe: Recipe, queue: Queue) -> None:
+    if isinstance(queue, Sqs):
+        queue.limit_receives(2)
+    elif isinstance(queue, KafkaTopic):
+        recipe.set_policy(max_attempts=2)
+    recipe.observer.failures.update(flaky=[500], declined=[402], broken=[500] * 5)
+    queue.send("flaky", "declined", "broken", None, "", "good")
+    recipe.start()
+    recipe.drain()
+    assert (sorted(recipe.charged), queue.dead()) == (["flaky", "good"], 4)
+
+
+@pytest.mark.soak
+def test_a_configuration_error_stops_without_acknowledging(recipe: Recipe, queue: Queue) -> None:
+    queue.send("a")
+    consumer = recipe.start(DEDUP_URL=f"{recipe.observer.url}/wrong-path")
+    assert consumer.wait(240) == 1
+    assert "not-found" in consumer.output()
+    assert (recipe.charged, queue.pending(), queue.dead()) == ([], 1, 0)

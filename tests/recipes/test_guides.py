@@ -1,0 +1,22 @@
+"""The guides show the code that the other tests run."""
+
+import pytest
+
+from guides import code_blocks
+from servers.host import ROOT
+
+
+@pytest.mark.parametrize(
+    ("guide", "language", "source"),
+    [
+        ("bullmq.md", "ts", "node/src/bullmq.ts"),
+        ("sqs.md", "ts", "node/src/sqs.ts"),
+        ("kafka.md", "ts", "node/src/kafka.ts"),
+        ("kafka.md", "go", "go/consumer.go"),
+    ],
+)
+def test_code_is_an_excerpt_of_the_example(guide: str, language: str, source: str) -> None:
+    blocks = code_blocks(guide, language)
+    assert blocks
+    for block in blocks:
+        assert block in (ROOT / "infra/examples" / source).read_text()
