@@ -35,14 +35,16 @@ interface Entry extends LeaseState {
 const port = workerData as MessagePort;
 const entries = new Map<number, Entry>();
 const transports = new Map<string, Transport>();
+const neverNotified = new Int32Array(new SharedArrayBuffer(4));
 let timer: NodeJS.Timeout | undefined;
+let extending = 0;
 
 port.on('message', (json: string) => {
   const command = JSON.parse(json) as Command;
   if ('stop' in command) return command.stop.forEach((id) => entries.delete(id));
   const { renew, settingsJson, trace } = command;
   for (const lease of renew) entries.set(lease.id, { ...lease, settingsJson, trace, dueAt: dueTime(lease) });
-  timer ??= setTimeout(tick, TICK_MS);
+  timer ??= setTimeout(tick);
 });
 parentPort?.postMessage('ready');
 
@@ -69,7 +71,9 @@ function tick(): void {
   }
   for (const settingsJson of transports.keys()) if (!dueByClient.has(settingsJson)) transports.delete(settingsJson);
   for (const due of dueByClient.values()) if (due.length > 0) void extend(due);
-  timer = entries.size > 0 ? setTimeout(tick, TICK_MS) : undefined;
+  // Blocking lets commands queue up. Waking this thread for each of them would slow down every handler.
+  if (extending === 0) Atomics.wait(neverNotified, 0, 0, TICK_MS);
+  timer = entries.size > 0 ? setTimeout(tick, extending === 0 ? 0 : TICK_MS) : undefined;
 }
 
 async function extend(due: Entry[]): Promise<void> {
@@ -81,7 +85,9 @@ async function extend(due: Entry[]): Promise<void> {
   const call = { trace, deadlineMs: Math.max(shortestMs / 2, DEADLINE_MS_MIN), acceptPartial: true };
   const sentAt = now();
   const extensions = due.map(({ extension }) => extension);
+  extending += 1;
   const replies = await transport.post('/v1/claims/extend', extensions, call);
+  extending -= 1;
   due.forEach((entry, index) => {
     const { problem, lease_ms_left } = replies[index]!;
     if (!problem) {
