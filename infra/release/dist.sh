@@ -58,6 +58,7 @@ build_npm() (
 build_go() {
     name=dedup-client-go-$version
     cp -R shared/client-go "$work/$name"
+    rm -r "$work/$name/testdata"
     find "$work/$name" -name '*_test.go' ! -name example_test.go -delete
     archive "$name" "$work" "$name"
 }

@@ -42,6 +42,11 @@ type nilPointerError struct{ text string }
 
 func (e *nilPointerError) Error() string { return e.text }
 
+type statusError int
+
+func (statusError) Error() string         { return "request failed" }
+func (s statusError) HTTPStatusCode() int { return int(s) }
+
 func TestHandlerErrorDecidesTheKeysState(t *testing.T) {
 	f := setUp(t, nil)
 	dial := &url.Error{Op: "Post", Err: &net.OpError{Op: "dial", Err: os.ErrDeadlineExceeded}}
@@ -51,11 +56,13 @@ func TestHandlerErrorDecidesTheKeysState(t *testing.T) {
 		advice Advice
 		causes []error
 	}{
-		{"released", ErrHandlerFailed, Hold, []error{errDeclined, errors.New(""), errors.New("\xff\x00"), dial, (*nilPointerError)(nil)}},
+		{"released", ErrHandlerFailed, Hold, []error{errDeclined, errors.New(""), errors.New("\xff\x00"), dial, statusError(402), (*nilPointerError)(nil)}},
 		{"done", ErrPermanentFailure, DeadLetter, []error{Permanent(io.EOF), fmt.Errorf("charge: %w", Permanent(errDeclined))}},
 		{"in_progress", ErrOutcomeUnknown, Hold, []error{
 			OutcomeUnknown(errDeclined), context.Canceled, io.ErrUnexpectedEOF, os.NewSyscallError("read", syscall.ECONNRESET),
 			&url.Error{Op: "Post", Err: errors.New("http2: client connection lost")},
+			fmt.Errorf("charge: %v", context.DeadlineExceeded), errors.New("invalid connection"), statusError(504),
+			errors.New("rpc error: code = Unavailable desc = error reading from server: EOF"),
 			errors.Join(dial, Permanent(errDeclined), context.DeadlineExceeded),
 		}},
 	} {

@@ -3,9 +3,12 @@ package dedup
 import (
 	"context"
 	"crypto/tls"
+	"fmt"
 	"io"
 	"net"
+	"net/http"
 	"net/url"
+	"regexp"
 	"syscall"
 )
 
@@ -44,6 +47,8 @@ const (
 
 func classify(err error) failure {
 	switch e := err.(type) {
+	case nil:
+		return ordinary
 	case interface{ DedupPermanent() bool }:
 		if e.DedupPermanent() {
 			return permanent
@@ -88,7 +93,19 @@ func classify(err error) failure {
 			return uncertain
 		}
 	}
+	if e, ok := err.(interface{ HTTPStatusCode() int }); ok {
+		if status := e.HTTPStatusCode(); status == http.StatusBadGateway || status == http.StatusGatewayTimeout {
+			return uncertain
+		}
+	}
+	if interruptionText.MatchString(fmt.Sprint(err)) {
+		return uncertain
+	}
 	return ordinary
 }
+
+// gRPC, database drivers and errors formatted with %v keep only the text of their cause.
+var interruptionText = regexp.MustCompile(`(?i)deadline ?exceeded|context canceled|i/o timeout|timed out|: (unexpected )?EOF$|` +
+	`connection reset|broken pipe|(invalid|bad|terminating) connection|error reading from server|transport is closing|RST_STREAM`)
 
 var interruptions = []error{context.Canceled, context.DeadlineExceeded, io.EOF, io.ErrUnexpectedEOF, syscall.ECONNRESET, syscall.EPIPE}

@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"math"
 	"net/url"
-	"slices"
+	"regexp"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -17,7 +17,9 @@ import (
 const fieldBytesMax = 64 << 10
 
 // What producers and zero values make of an absent id. All such messages would share one key.
-var missingIDs = []string{"", "undefined", "null", "None", "00000000-0000-0000-0000-000000000000"}
+// Random base64url ids can end in -null or -NaN, so that form counts only after a short word.
+var missingID = regexp.MustCompile(`(?:\b|_)undefined(?:\b|_)|\[object \w+\]|<nil>|` +
+	`(?:^|:)(?:(?:[a-z]{1,16}[-_/.])?(?:null|NaN|None|0{8}(?:-0{4}){3}-0{12})|\{\})?$`)
 
 // A Key identifies a message. An unusable key rejects only its own message, with [DeadLetter].
 type Key struct {
@@ -33,13 +35,12 @@ type Key struct {
 func Fingerprint(payload []byte) string { return fmt.Sprintf("sha256:%x", sha256.Sum256(payload)) }
 
 func (k Key) validate() *Error {
-	last := strings.TrimSpace(k.ID[strings.LastIndexByte(k.ID, ':')+1:])
 	switch {
 	case len(k.ID) > fieldBytesMax:
 		return invalidField("key", "is too long")
 	case isLossy(k.ID):
 		return invalidField("key", "contains invalid UTF-8 or U+FFFD; hex-encode binary ids")
-	case slices.Contains(missingIDs, last) || strings.Contains(k.ID, "<nil>"):
+	case missingID.MatchString(strings.TrimSpace(k.ID)):
 		return invalidField("key", fmt.Sprintf("%q lacks the message's id", k.ID))
 	case len(k.Fingerprint) > fieldBytesMax || isLossy(k.Fingerprint):
 		return invalidField("fingerprint", "must be short ASCII text; use dedup.Fingerprint")

@@ -2,7 +2,9 @@ package dedup
 
 import (
 	"encoding/hex"
+	"encoding/json"
 	"fmt"
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -21,15 +23,16 @@ func TestBinaryKeysNeverBecomeOneKey(t *testing.T) {
 
 func TestUnusableKeyRejectsOnlyItsMessage(t *testing.T) {
 	f := setUp(t, nil)
-	keys := []string{
-		"", " ", "eu:", "eu:order:", fmt.Sprintf("eu:%v", object{}["id"]), "eu:%!s(<nil>)", "eu:undefined",
-		"00000000-0000-0000-0000-000000000000", "a\x00", strings.Repeat("k", 600), strings.Repeat("k", 2<<20), "nullable",
+	var ids struct{ Rejected, Accepted []string }
+	f.equal(json.Unmarshal(must(os.ReadFile("../../tests/clients/missing-ids.json")), &ids), nil)
+	unusable := append(ids.Rejected, " ", "a\x00", strings.Repeat("k", 600), strings.Repeat("k", 2<<20))
+	for i, o := range f.batch(background, append(unusable, ids.Accepted...), echo) {
+		if i < len(unusable) {
+			f.failed(o.Err, ErrInvalidField, DeadLetter)
+		} else {
+			f.equal(o.Err, nil)
+		}
 	}
-	outcomes := f.batch(background, keys, echo)
-	for _, o := range outcomes[:len(keys)-1] {
-		f.failed(o.Err, ErrInvalidField, DeadLetter)
-	}
-	f.equal(summary(outcomes[len(keys)-1:]), "first")
 }
 
 func TestUnsetTimestampIsOmitted(t *testing.T) {

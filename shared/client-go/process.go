@@ -7,10 +7,11 @@ import (
 
 // Work describes the claim under which a handler runs.
 type Work struct {
-	Key      string    // includes any region prefix that the topic added
-	Fence    string    // sorts higher for each new owner, so that a database can reject a former one
-	Attempt  int       // starts at 1
-	Previous *Previous // nil on the first attempt
+	Key         string    // includes any region prefix that the topic added
+	Fence       string    // sorts higher for each new owner, so that a database can reject a former one
+	Attempt     int       // starts at 1
+	Previous    *Previous // nil on the first attempt
+	Provisional bool      // granted by a fallback home, so another region may also run the handler
 }
 
 // Previous describes how the preceding attempt ended.

@@ -29,7 +29,7 @@ func newRuns[T any](s scope, claims []*item) (runs []*run[T], leases []*lease) {
 		case it.err != nil:
 			r.err = it.err
 		case v.isGrant():
-			r.lease, r.work = newLease(s, it), Work{v.Key, v.Fence, v.Attempt, v.Previous}
+			r.lease, r.work = newLease(s, it), Work{v.Key, v.Fence, v.Attempt, v.Previous, v.Certainty == "provisional"}
 			granted[grant], leases = r.lease, append(leases, r.lease)
 		case v.Verdict == "in_progress" && granted[grant] != nil:
 			r.original = granted[grant]

@@ -14,6 +14,8 @@ import (
 	"unicode"
 )
 
+const responseBytesMax = 16 << 20
+
 // How long the other URLs are preferred to one that did not respond.
 const endpointCooldown = 5 * time.Second
 
@@ -96,7 +98,7 @@ func (c *Client) roundTrip(ctx context.Context, url, token string, body []byte) 
 		return r, err
 	}
 	defer res.Body.Close()
-	if body, err = io.ReadAll(res.Body); err != nil {
+	if body, err = io.ReadAll(http.MaxBytesReader(nil, res.Body, responseBytesMax)); err != nil {
 		return r, err
 	}
 	if res.StatusCode/100 == 2 {

@@ -35,6 +35,7 @@ type request struct {
 // A response has the fields that the client reads from a verdict, a claim's state or a topic.
 type response struct {
 	Verdict      string        `json:"verdict"`
+	Certainty    string        `json:"certainty"`
 	Key          string        `json:"key"`
 	RequestID    string        `json:"request_id"`
 	ClaimToken   string        `json:"claim_token"`

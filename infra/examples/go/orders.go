@@ -31,6 +31,9 @@ func charge(ctx context.Context, order []byte) error {
 		if response.StatusCode == http.StatusPaymentRequired {
 			return dedup.Permanent(errors.New("the card was declined"))
 		}
+		if response.StatusCode == http.StatusBadGateway || response.StatusCode == http.StatusGatewayTimeout {
+			return dedup.OutcomeUnknown(errors.New("a gateway lost the response"))
+		}
 		if response.StatusCode >= 300 {
 			return fmt.Errorf("the payment failed with status %d", response.StatusCode)
 		}

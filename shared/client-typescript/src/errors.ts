@@ -32,9 +32,11 @@ export class DedupError extends Error {
 /** Throw it if the work can never succeed. The key completes, and duplicates get the same failure. */
 export class PermanentFailure extends DedupError {
   override name = 'PermanentFailure';
+  /** True if the client reports it for a key. It then cannot complete the key of an enclosing handler. */
+  readonly reported: boolean = false;
 
-  constructor(reason: string, options?: { cause?: unknown; handlerRan?: boolean }) {
-    super('permanent-failure', reason, { handlerRan: true, ...options, advice: 'dead_letter' });
+  constructor(reason: string, options?: { cause?: unknown }) {
+    super('permanent-failure', reason, { ...options, handlerRan: true, advice: 'dead_letter' });
   }
 }
 
@@ -67,6 +69,12 @@ export function failure(error: unknown): Failure {
   return error instanceof DedupError && error.advice !== 'ack'
     ? { advice: error.advice, error, retryAfterMs: error.retryAfterMs }
     : { advice: 'hold', error, retryAfterMs: RETRY_AFTER_MS };
+}
+
+/** `cause` is the handler's error, which a duplicate does not have. */
+export function permanentFailure(reason: string, cause?: PermanentFailure): Failure {
+  const error = new PermanentFailure(reason, cause && { cause });
+  return failure(Object.assign(error, { reported: true, handlerRan: Boolean(cause) }));
 }
 
 export function invalidArgument(message: string): DedupError {

@@ -1,5 +1,5 @@
 // Runs one handler, and decides how its claim ends, by the rules in docs/reference/handler-outcomes.md.
-import { DedupError, describe, failure, OutcomeUnknown, PermanentFailure } from './errors.js';
+import { DedupError, describe, failure, OutcomeUnknown, PermanentFailure, permanentFailure } from './errors.js';
 import type { Lease } from './lease.js';
 import type { Ending } from './recorder.js';
 import { encode, Unfinished } from './results.js';
@@ -37,8 +37,9 @@ export async function runHandler<T>(
       const outcome = failure(new DedupError('not-a-result', error.message, { advice: 'stop', handlerRan: true }));
       return { outcome, ending: error.mayHaveStarted ? undefined : release(error) };
     }
-    if (error instanceof PermanentFailure) {
-      return { outcome: failure(error), ending: { outcome: 'failed', result: tryEncode(error.message, warn) } };
+    if (error instanceof PermanentFailure && !error.reported) {
+      const outcome = permanentFailure(error.message, error);
+      return { outcome, ending: { outcome: 'failed', result: tryEncode(error.message, warn) } };
     }
     return { outcome: failure(error === lease.check() ? error : withoutNestedAdvice(error)), ending: release(error) };
   } finally {

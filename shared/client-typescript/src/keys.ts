@@ -9,9 +9,10 @@ import type { Item } from './wire.js';
 const FIELD_LENGTH_MAX = 16 * 1024;
 // Decoders put U+FFFD in place of invalid bytes, so `buffer.toString()` merges different binary ids.
 const LOSSY_TEXT = /[\p{Cs}\uFFFD]/u;
-// The results of formatting a missing id, as in `eu:${message.id}`.
+// The results of formatting a missing id, as in `eu:${message.id}`, here or in the producer.
+const MISSING_ANYWHERE = /(?:\b|_)undefined(?:\b|_)|\[object \w+\]|<nil>/;
 // Random base64url ids can end in -null or -NaN, so that form counts only after a short word.
-const MISSING_ID = /(?:\b|_)undefined(?:\b|_)|(?:^|:)(?:(?:[a-z]{1,16}[-_/.])?(?:null|NaN)|\{\})?$|\[object \w+\]/;
+const MISSING_AT_END = /(?:^|:)(?:(?:[a-z]{1,16}[-_/.])?(?:null|NaN|None|0{8}(?:-0{4}){3}-0{12})|\{\})?$/;
 
 /** Returns the SHA-256 digest of a payload. It also turns a binary or long id into a usable key. */
 export function fingerprint(payload: string | Uint8Array): string {
@@ -58,7 +59,9 @@ function keyText(id: unknown): string {
   }
   if (typeof id === 'number' || typeof id === 'bigint') return String(id);
   const text = validText('key', types.isUint8Array(id) ? Buffer.from(id).toString() : (id ?? ''));
-  if (MISSING_ID.test(text)) throw invalidField('key is empty, or was built from a missing id such as undefined');
+  if (MISSING_ANYWHERE.test(text) || MISSING_AT_END.test(text)) {
+    throw invalidField('key is empty, or was built from a missing id such as undefined');
+  }
   return text;
 }
 

@@ -1,7 +1,7 @@
 // Encodes handlers' results. A duplicate gets an equal value or an error, never an approximation.
 import { types } from 'node:util';
 import { deserialize, serialize } from 'node:v8';
-import { DedupError, PermanentFailure, failure } from './errors.js';
+import { DedupError, permanentFailure } from './errors.js';
 import type { Outcome, Result } from './types.js';
 import type { Reply, StoredResult } from './wire.js';
 
@@ -77,8 +77,7 @@ function rejectRoundedNumber(_: string, value: unknown): unknown {
 /** Returns the outcome of a duplicate. */
 export function replay<T>({ outcome, result: stored }: Reply): Outcome<T> {
   if (outcome === 'failed') {
-    const reason = stored ? bodyOf(stored).toString() : 'an earlier delivery failed permanently';
-    return failure(new PermanentFailure(reason, { handlerRan: false }));
+    return permanentFailure(stored ? bodyOf(stored).toString() : 'an earlier delivery failed permanently');
   }
   try {
     const result = stored && { duplicate: true, hasValue: true, value: decode(stored) as T, recorded: true };

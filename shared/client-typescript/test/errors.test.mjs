@@ -41,7 +41,7 @@ test("two copies of the package recognize each other's errors", async () => {
     class Declined extends other.PermanentFailure {}
     await assert.rejects(
       client.processOnce(topic, 'a', () => raise(new Declined('no'))),
-      Declined,
+      (error) => error instanceof other.PermanentFailure && error.cause instanceof Declined,
     );
     const replayed = await client.processOnce(topic, 'a', never).catch((error) => error);
     assert(replayed instanceof other.PermanentFailure && replayed instanceof other.DedupError);
@@ -62,8 +62,9 @@ test("two copies of the package recognize each other's errors", async () => {
 test("a nested call's error does not acknowledge or dead-letter the outer message", async () => {
   const topic = await newTopic();
   await client.check(topic, 'inner');
-  for (const key of ['inner', undefined]) {
-    const outer = client.processOnce(topic, 'outer', async () => (await client.processOnce(topic, key, never)).value);
+  const decline = () => raise(new esm.PermanentFailure('declined'));
+  for (const key of ['inner', undefined, 'declined', 'declined']) {
+    const outer = client.processOnce(topic, 'outer', async () => (await client.processOnce(topic, key, decline)).value);
     await assert.rejects(outer, { code: 'handler-failed', advice: 'hold', handlerRan: true });
     assert.equal(await state(topic, 'outer'), 'released');
   }

@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import { readFileSync } from 'node:fs';
 import test from 'node:test';
 import { fingerprint, idempotent } from 'dedup-client';
 import { client, never, newTopic, range, state } from './support.mjs';
@@ -37,24 +38,11 @@ test('binary ids, their lossy text and lone surrogates are rejected', () => {
 test('numbers that may be rounded are rejected', () =>
   assertRejected([2 ** 53, -(2 ** 53), 1e21, 1.5, NaN], /safe integer/));
 
-test('a missing id is rejected', () =>
-  assertRejected(
-    [
-      undefined,
-      null,
-      '',
-      Buffer.alloc(0),
-      { key: undefined },
-      'undefined',
-      'eu:undefined',
-      'order_undefined',
-      'eu:',
-      'eu:null',
-      ...['order-null', 'eu:order:NaN', 'eu:order:', 'undefined:charge', 'eu:undefined:42', '{}'],
-      `eu:${{}}`,
-    ],
-    /missing id/,
-  ));
+test('a missing id is rejected', async () => {
+  const { rejected, accepted } = JSON.parse(readFileSync('../../tests/clients/missing-ids.json'));
+  await assertRejected([undefined, null, Buffer.alloc(0), { key: undefined }, ...rejected], /missing id/);
+  for (const { verdict } of await client.checkBatch(await newTopic(), accepted)) assert.equal(verdict, 'first');
+});
 
 test('other types are not converted to text', () =>
   assertRejected([{}, [], true, new Date(), Symbol(), never], /has the type/));

@@ -11,6 +11,7 @@ go_lint shared/client-go
 go_lint tests/clients/conformance/adapters/go
 
 make_work_dir
+unset DEDUP_POSTGRES_URL DEDUP_REDIS_URL
 port=$(free_port)
 spawn "$work/start.log" "$DEDUP_BIN" start --data-dir "$work/data" --listen "127.0.0.1:$port"
 wait_until_ready grep -q 'Region main: ' "$work/start.log"
