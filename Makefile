@@ -3,6 +3,7 @@
 .NOTPARALLEL:
 .PHONY: help run demo setup build package dist sbom test test-dist test-jvm test-slow test-all lint lint-quick deny doc
 .PHONY: model operator openapi clients differential console brokers pooler speed jvm-speed python-speed matrix chaos ha soak schemathesis image
+.PHONY: typescript go recipes typescript-speed
 .PHONY: setup-run setup-dist packaged kafka-jars debug debug-workspace
 
 RUN_SUITES := sh tests/support/run.sh
@@ -13,7 +14,7 @@ BACKGROUND_SUITES := differential,install,model,operator,compose,charts,openapi,
 SLOW_SUITES := rust-slow console brokers,clients+$(BACKGROUND_SUITES) jvm
 
 help: ## Show this list
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-13s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 # setpriv stops the service if make itself is killed.
 run: debug ## Start three persistent regions on ports 8080 to 8082; ARGS="--data-dir DIR"
@@ -77,8 +78,17 @@ operator: setup debug ## Restore, reshard and import in random order; ARGS="--se
 openapi: tools-openapi debug ## Validate the OpenAPI document
 	@$(RUN_SUITES) openapi
 
-clients: tools-clients debug-workspace ## Test the clients and run the conformance suite
+clients: tools-clients debug-workspace ## Test the Java and Python clients, and run the conformance suite on all clients
 	@$(RUN_SUITES) clients
+
+typescript: setup debug ## Lint and test the TypeScript client
+	@$(RUN_SUITES) typescript -- $(ARGS)
+
+go: setup debug ## Lint and test the Go client
+	@$(RUN_SUITES) go -- $(ARGS)
+
+recipes: tools-recipes debug kafka-jars ## Crash the BullMQ, SQS, kafkajs and franz-go examples; ARGS="--kills 100"
+	@$(RUN_SUITES) recipes -- $(ARGS)
 
 differential: tools-clients tools-jvm debug ## Compare every Spring and Python set-up with and without dedup
 	@$(RUN_SUITES) differential -- --all
@@ -101,6 +111,9 @@ jvm-speed: tools-jvm build ## Measure the starter's batch listener and the Kafka
 
 python-speed: build ## Compare the Python client's throughput with AWS Lambda Powertools
 	@env DEDUP_BIN=target/release/dedup $(RUN_SUITES) python-speed -- $(ARGS)
+
+typescript-speed: build ## Compare the TypeScript client's throughput with AWS Lambda Powertools
+	@env DEDUP_BIN=target/release/dedup $(RUN_SUITES) typescript-speed -- $(ARGS)
 
 matrix: debug-workspace ## Run the storage and failover tests on Postgres 15 to 18; ARGS=18
 	@$(RUN_SUITES) matrix -- $(ARGS)

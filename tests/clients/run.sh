@@ -42,7 +42,14 @@ test_conformance() {
         skip 'Java and Spring conformance: javac is not installed'
         selection='not java- and not spring-'
     fi
-    within 600 "$venv/bin/python" -m pytest -q -p no:cacheprovider tests/clients/conformance -k "$selection"
+    if use_node && use_go; then
+        build_typescript_client
+        quietly 400 go build -C tests/clients/conformance/adapters/go -buildvcs=false -o "$tools/go-adapter" .
+    else
+        skip 'TypeScript and Go conformance: Node.js or Go could not be installed'
+        selection="$selection and not typescript- and not go-"
+    fi
+    within 900 "$venv/bin/python" -m pytest -q -p no:cacheprovider tests/clients/conformance -k "$selection"
 }
 
 test_generated_python() {

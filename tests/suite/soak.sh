@@ -16,6 +16,7 @@ sh tests/operator/run.sh --seconds 3600 --seed "$seed"
 sh tests/jvm/run.sh starter
 sh tests/jvm/run.sh differential
 sh tests/jvm/run.sh shop --kills 50
+DEDUP_TEST_SINGLE_PERCENT=100 sh tests/clients/typescript/run.sh
 sh tests/recipes/run.sh --kills 100
 echo "seed of the fuzz and property tests: $seed"
 export DEDUP_TEST_SECONDS=43200 DEDUP_FUZZ_SEED="$seed" PROPTEST_RNG_SEED="$seed"

@@ -19,7 +19,11 @@ look_up() {
     openapi) minutes=10 command='sh tests/openapi/run.sh' ;;
     clients) minutes=30 command='sh tests/clients/run.sh' ;;
     differential) minutes=30 command='sh tests/clients/differential/run.sh' ;;
-    python-speed) minutes=20 command='sh tests/clients/speed/run.sh' ;;
+    typescript) minutes=30 command='sh tests/clients/typescript/run.sh' ;;
+    go) minutes=30 command='sh tests/clients/go/run.sh' ;;
+    recipes) minutes=30 command='sh tests/recipes/run.sh' ;;
+    python-speed) minutes=20 command='sh tests/clients/speed/run.sh python' ;;
+    typescript-speed) minutes=20 command='sh tests/clients/speed/run.sh typescript' ;;
     console) minutes=15 command='sh tests/console/run.sh' ;;
     monitoring) minutes=60 command='sh tests/monitoring/run.sh' ;;
     brokers) minutes=15 command='sh tests/brokers/run.sh smoke' ;;
