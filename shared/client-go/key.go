@@ -41,7 +41,7 @@ func (k Key) validate() *Error {
 	case isLossy(k.ID):
 		return invalidField("key", "contains invalid UTF-8 or U+FFFD; hex-encode binary ids")
 	case missingID.MatchString(strings.TrimSpace(k.ID)):
-		return invalidField("key", fmt.Sprintf("%q lacks the message's id", k.ID))
+		return invalidField("key", fmt.Sprintf("%q looks like a missing id; if it is a real one, hex-encode your ids", k.ID))
 	case len(k.Fingerprint) > fieldBytesMax || isLossy(k.Fingerprint):
 		return invalidField("fingerprint", "must be short ASCII text; use dedup.Fingerprint")
 	}

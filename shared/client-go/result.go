@@ -16,6 +16,7 @@ const (
 	mediaBytes = "application/octet-stream"
 	mediaJSON  = "application/json"
 	mediaEmpty = "application/x-empty"
+	mediaV8    = "application/x-v8-serialized" // only the TypeScript client can read it
 )
 
 // A Result describes a message that may be acknowledged.
@@ -119,7 +120,7 @@ func decode[T any](stored *storedResult) (value T, err error) {
 		return value, err
 	case strings.HasPrefix(stored.MediaType, "text/"):
 		candidates = []any{string(body), body}
-	default:
+	case stored.MediaType != mediaV8:
 		candidates = []any{body, string(body)}
 	}
 	for _, candidate := range candidates {

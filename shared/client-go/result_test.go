@@ -96,6 +96,8 @@ func TestResultOfAnotherTypeIsNotAZeroValue(t *testing.T) {
 		f.failed(errOf(replayAs[int](f, value)), ErrNoResult, Ack)
 	}
 	f.failed(errOf(replayAs[int](f, (*int)(nil))), ErrNoResult, Ack)
+	fromNode := Result[string]{Duplicate: true, stored: &storedResult{MediaType: mediaV8, Binary: []byte{0xff}}}
+	f.failed(errOf(fromNode.Value()), ErrNoResult, Ack)
 	f.failed(errOf(Result[int]{}.Value()), ErrNoResult, Hold)
 }
 

@@ -67,10 +67,18 @@ func (r *response) belongsTo(req *request) bool {
 
 func (r *response) isGrant() bool { return r.Verdict == "first" && r.ClaimToken != "" }
 
+var verdictTexts = map[string]string{
+	"in_progress":    "is held by another worker; retry later",
+	"in_doubt":       "had an interrupted attempt; an operator must resolve it",
+	"mismatch":       "was already used with another fingerprint",
+	"outside_window": "has a SentAt before the topic's window",
+	"exhausted":      "has used the topic's max_attempts",
+}
+
 // verdictError returns the error for a verdict other than first, or nil for the duplicate of a success.
 func (r *response) verdictError() *Error {
 	if r.Verdict != "duplicate" {
-		err := newError(code(r.Verdict), fmt.Sprintf("key %q", r.Key), nil)
+		err := newError(code(r.Verdict), fmt.Sprintf("key %q %s", r.Key, verdictTexts[r.Verdict]), nil)
 		err.RetryAfter = cmp.Or(milliseconds(r.RetryAfterMS), err.RetryAfter)
 		return err
 	}
@@ -97,7 +105,7 @@ func (p *problem) mayHaveApplied() bool {
 }
 
 func (p *problem) toError() *Error {
-	err := newError(p.Code, strings.TrimSpace(strings.TrimPrefix(p.Pointer, "/")+" "+cmp.Or(p.Detail, p.Title)), p.cause)
+	err := newError(p.Code, cmp.Or(p.Detail, p.Title), p.cause)
 	err.Status, err.Advice = p.Status, advise(p.Code, p.Status, p.Pointer)
 	err.RetryAfter = cmp.Or(milliseconds(p.RetryAfterMS), err.RetryAfter)
 	return err

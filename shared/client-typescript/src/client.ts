@@ -1,5 +1,5 @@
 import { Batch, blocksOrder, type Context, type Entry } from './batch.js';
-import { DedupError, failure, invalidArgument, replyError } from './errors.js';
+import { DedupError, failure, invalidArgument, rejectUnknownFields, replyError } from './errors.js';
 import { toItem } from './keys.js';
 import { Recorder } from './recorder.js';
 import { parseSettings } from './settings.js';
@@ -23,6 +23,9 @@ import { BATCH_ITEMS_MAX, type Item } from './wire.js';
 
 const POLICY_CACHE_MS = 10_000;
 const POLICY_DEADLINE_MS = 5000;
+const CALL_OPTIONS = ['group', 'windowMs', 'signal', 'traceparent'];
+const PROCESS_OPTIONS = [...CALL_OPTIONS, 'leaseMs', 'owner', 'waitMs'];
+const BATCH_OPTIONS = [...CALL_OPTIONS, 'leaseMs', 'owner', 'key'];
 
 /** A client of the dedup service. Create one and share it. */
 export class Client {
@@ -53,7 +56,7 @@ export class Client {
 
   /** Returns one outcome per key, in order. */
   async checkBatch(topic: string, keys: readonly Key[], options: CallOptions = {}): Promise<CheckOutcome[]> {
-    const { topicPath, trace, signal } = this.#context(topic, options);
+    const { topicPath, trace, signal } = this.#context(topic, options, CALL_OPTIONS);
     const items = Array.from(arrayOf('keys', keys), (key) =>
       toItem(() => key, { group: options.group, window_ms: options.windowMs }),
     );
@@ -80,11 +83,9 @@ export class Client {
     handler: (work: Work) => T | PromiseLike<T>,
     options: ProcessOptions = {},
   ): Promise<Result<T>> {
-    const { waitMs = 0 } = options;
     if (typeof handler !== 'function') throw invalidArgument('the handler must be a function');
-    if (typeof waitMs !== 'number' || !(waitMs >= 0)) throw invalidArgument('waitMs must be 0 or more');
     const entry: Entry<T> = { claim: toItem(() => key, claimFields(options)), handler };
-    await this.#recorder.track(new Batch<T>(this.#context(topic, options, waitMs)).run([entry]));
+    await this.#recorder.track(new Batch<T>(this.#context(topic, options, PROCESS_OPTIONS)).run([entry]));
     if (entry.outcome?.advice !== 'ack') throw entry.outcome?.error;
     return entry.outcome.result;
   }
@@ -103,7 +104,7 @@ export class Client {
     if (typeof handler !== 'function' || typeof options?.key !== 'function') {
       throw invalidArgument('the handler and options.key must be functions');
     }
-    const context = this.#context(topic, options);
+    const context = this.#context(topic, options, BATCH_OPTIONS);
     const fields = claimFields(options);
     const entries = Array.from(arrayOf('messages', messages), (message): Entry<T> & { message: M } => ({
       message,
@@ -139,7 +140,10 @@ export class Client {
     return size;
   }
 
-  #context(topic: string, { signal, traceparent }: CallOptions, waitMs = 0): Context {
+  #context(topic: string, options: ProcessOptions, knownOptions: string[]): Context {
+    rejectUnknownFields('options', options, knownOptions);
+    const { signal, traceparent, waitMs = 0 } = options;
+    if (typeof waitMs !== 'number' || !(waitMs >= 0)) throw invalidArgument('waitMs must be 0 or more');
     if (typeof topic !== 'string' || !/^(?!\.\.?$)[\w.-]{1,249}$/.test(topic)) {
       throw invalidArgument('the topic must have 1 to 249 characters from A-Z, a-z, 0-9, ".", "_" and "-"');
     }

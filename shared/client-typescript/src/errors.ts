@@ -81,6 +81,12 @@ export function invalidArgument(message: string): DedupError {
   return new DedupError('invalid-argument', message, { advice: 'stop' });
 }
 
+/** Ignoring a field such as `groupId` would make different operations share their keys. */
+export function rejectUnknownFields(subject: string, fields: object, known: readonly string[]): void {
+  const unknown = Object.keys(fields).find((name) => !known.includes(name));
+  if (unknown) throw invalidArgument(`${subject} has the unknown field ${unknown}; use ${known.join(', ')}`);
+}
+
 export function abortError(signal: AbortSignal | undefined): DedupError {
   const error = new DedupError('aborted', 'the call was cancelled', { cause: signal?.reason });
   return Object.assign(error, { name: 'AbortError' });

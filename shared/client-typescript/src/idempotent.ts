@@ -34,9 +34,9 @@ export function idempotent<F extends CallableFunction>(
   options: IdempotentOptions<ArgumentsOf<F>>,
 ): Idempotent<F> {
   const { client, topic, key, signal, ...rest } = options;
-  if (typeof fn !== 'function' || typeof key !== 'function' || !client || !topic || !rest.group) {
-    throw invalidArgument('idempotent needs a function, and the options client, topic, group and key (a function)');
-  }
+  const missing = (['client', 'topic', 'group', 'key'] as const).find((name) => !options[name]);
+  if (missing) throw invalidArgument(`idempotent needs the option ${missing}`);
+  if (typeof fn !== 'function' || typeof key !== 'function') throw invalidArgument('fn and key must be functions');
   async function wrapper(this: unknown, ...args: ArgumentsOf<F>): Promise<unknown> {
     const handler = (work: Work): unknown => storage.run(work, (): unknown => Reflect.apply(fn, this, args));
     const call = { ...rest, signal: typeof signal === 'function' ? signal(...args) : signal };

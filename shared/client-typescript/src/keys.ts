@@ -1,7 +1,7 @@
 // Converts ids to keys. Two different ids must never become the same key.
 import { createHash, randomUUID } from 'node:crypto';
 import { types } from 'node:util';
-import { DedupError, describe, invalidArgument } from './errors.js';
+import { DedupError, describe, invalidArgument, rejectUnknownFields } from './errors.js';
 import type { Key, KeyDetails } from './types.js';
 import type { Item } from './wire.js';
 
@@ -16,6 +16,9 @@ const MISSING_AT_END = /(?:^|:)(?:(?:[a-z]{1,16}[-_/.])?(?:null|NaN|None|0{8}(?:
 
 /** Returns the SHA-256 digest of a payload. It also turns a binary or long id into a usable key. */
 export function fingerprint(payload: string | Uint8Array): string {
+  if (payload && typeof payload === 'object' && !ArrayBuffer.isView(payload)) {
+    throw invalidArgument('fingerprint takes text or bytes; pass the payload before it is parsed');
+  }
   if (typeof payload === 'string' && /\p{Cs}/u.test(payload)) throw invalidField('the text has a lone surrogate');
   return `sha256:${createHash('sha256').update(payload).digest('hex')}`;
 }
@@ -25,6 +28,7 @@ export function readKey(keyOf: () => Key): Key {
   try {
     return keyOf();
   } catch (cause) {
+    if (cause instanceof DedupError && cause.advice === 'stop') throw cause;
     throw invalidField(`the key function threw ${describe(cause)}`, { cause });
   }
 }
@@ -39,8 +43,7 @@ export function toItem(keyOf: () => Key, common: Item): Item | DedupError {
     }
     const details: KeyDetails = key && typeof key === 'object' && 'key' in key ? key : { key };
     // A whole Kafka message has a `key` too, which does not identify it.
-    const unknown = Object.keys(details).find((name) => !['key', 'fingerprint', 'sentAt'].includes(name));
-    if (unknown) return invalidArgument(`a key has only the fields key, fingerprint and sentAt, but got ${unknown}`);
+    rejectUnknownFields('the key', details, ['key', 'fingerprint', 'sentAt']);
     return {
       key: keyText(details.key),
       request_id: randomUUID(),
@@ -54,13 +57,13 @@ export function toItem(keyOf: () => Key, common: Item): Item | DedupError {
 }
 
 function keyText(id: unknown): string {
-  if (typeof id === 'number' && !Number.isSafeInteger(id)) {
+  if (typeof id === 'number' && !Number.isSafeInteger(id) && !Number.isNaN(id)) {
     throw invalidField('key is not a safe integer, so it may have been rounded; read the id as a string or bigint');
   }
-  if (typeof id === 'number' || typeof id === 'bigint') return String(id);
-  const text = validText('key', types.isUint8Array(id) ? Buffer.from(id).toString() : (id ?? ''));
+  const isNumber = typeof id === 'number' || typeof id === 'bigint';
+  const text = isNumber ? `${id}` : validText('key', types.isUint8Array(id) ? Buffer.from(id).toString() : (id ?? ''));
   if (MISSING_ANYWHERE.test(text) || MISSING_AT_END.test(text)) {
-    throw invalidField('key is empty, or was built from a missing id such as undefined');
+    throw invalidField(`key ${JSON.stringify(text)} looks like a missing id; if it is a real one, hex-encode your ids`);
   }
   return text;
 }

@@ -1,7 +1,7 @@
 // Encodes handlers' results. A duplicate gets an equal value or an error, never an approximation.
 import { types } from 'node:util';
 import { deserialize, serialize } from 'node:v8';
-import { DedupError, permanentFailure } from './errors.js';
+import { DedupError, describe, permanentFailure } from './errors.js';
 import type { Outcome, Result } from './types.js';
 import type { Reply, StoredResult } from './wire.js';
 
@@ -95,7 +95,8 @@ class MissingResult implements Result<never> {
   constructor(private readonly decodingError?: ErrorOptions) {}
 
   get value(): never {
-    const message = `an earlier delivery succeeded, but its result is not ${this.decodingError ? 'readable' : 'stored'}`;
+    const reason = this.decodingError ? `readable (${describe(this.decodingError.cause)})` : 'stored';
+    const message = `an earlier delivery succeeded, but its result is not ${reason}`;
     throw new DedupError('result-unavailable', message, { ...this.decodingError, advice: 'ack' });
   }
 }

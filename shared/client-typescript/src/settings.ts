@@ -1,5 +1,5 @@
 import { createSecureContext } from 'node:tls';
-import { invalidArgument } from './errors.js';
+import { invalidArgument, rejectUnknownFields } from './errors.js';
 import type { ClientOptions } from './types.js';
 
 const DURATION_MS_MAX = 86_400_000;
@@ -15,6 +15,7 @@ export function parseSettings(options: ClientOptions): Settings {
   if (typeof options !== 'object' || options instanceof URL || Array.isArray(options)) {
     throw invalidArgument('pass the URL as an option: new Client({ url })');
   }
+  rejectUnknownFields('options', options, ['url', 'token', 'timeoutMs', 'deadlineMs', 'tls', 'propagate', 'onWarning']);
   const { url, tls, timeoutMs = 10_000, deadlineMs = 30_000 } = options;
   const urls = [url ?? (process.env.DEDUP_URL || 'http://127.0.0.1:8080')].flat().join().split(',').map(parseUrl);
   // The environment's token belongs to the environment's service.

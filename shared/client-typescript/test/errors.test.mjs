@@ -128,6 +128,7 @@ test('invalid arguments advise stopping', async () => {
   for (const options of [
     'http://127.0.0.1',
     { url: [] },
+    { urls: ['http://127.0.0.1'] },
     { url: 'localhost:1' },
     { timeoutMs: NaN },
     { token: 'a\nb' },
@@ -135,6 +136,13 @@ test('invalid arguments advise stopping', async () => {
     assert.throws(() => new esm.Client(options), stop);
   }
   for (const topic of [undefined, '', '..', 'a/b']) await assert.rejects(client.check(topic, 'a'), stop);
+  for (const options of [{ groupId: 'refund' }, { fingerprint: 'x' }]) {
+    await assert.rejects(client.check('default', 'a', options), stop);
+    await assert.rejects(client.processOnce('default', 'a', never, options), stop);
+    await assert.rejects(client.processBatch('default', ['a'], never, { ...options, key: String }), stop);
+  }
+  const [outcome] = await client.processBatch('default', [{}], never, { key: esm.fingerprint });
+  assert.equal(outcome.advice, 'stop');
   await assert.rejects(client.processOnce('default', 'a', Promise.resolve()), stop);
   await assert.rejects(client.processOnce('default', 'a', never, { signal: new AbortController() }), stop);
   await assert.rejects(client.processBatch('default', { messages: [1] }, never, { key: String }), stop);

@@ -36,11 +36,11 @@ test('binary ids, their lossy text and lone surrogates are rejected', () => {
 });
 
 test('numbers that may be rounded are rejected', () =>
-  assertRejected([2 ** 53, -(2 ** 53), 1e21, 1.5, NaN], /safe integer/));
+  assertRejected([2 ** 53, -(2 ** 53), 1e21, 1.5], /safe integer/));
 
 test('a missing id is rejected', async () => {
   const { rejected, accepted } = JSON.parse(readFileSync('../../tests/clients/missing-ids.json'));
-  await assertRejected([undefined, null, Buffer.alloc(0), { key: undefined }, ...rejected], /missing id/);
+  await assertRejected([undefined, null, NaN, Buffer.alloc(0), { key: undefined }, ...rejected], /missing id/);
   for (const { verdict } of await client.checkBatch(await newTopic(), accepted)) assert.equal(verdict, 'first');
 });
 
