@@ -12,12 +12,11 @@ make_work_dir
 # target/debug/dedup and the working tree's crates with those of the commit.
 sh tests/support/copy-dependencies.sh target "$work/target"
 
-# Optimising the project's own crates would take most of the time, and checks nothing more.
-set --
-for manifest in services/*/Cargo.toml shared/*/Cargo.toml; do
-    crate=$(sed -n 's/^name = "\(.*\)"/\1/p' "$manifest" | head -n 1)
-    set -- "$@" --config "profile.dev.package.$crate.opt-level=0"
-done
+# Optimising would take most of the time, and checks nothing more. Unlike a profile setting, a wrapper
+# keeps the copied dependencies valid.
+printf '#!/bin/sh\nexec "$@" -C opt-level=0\n' >"$work/rustc"
+chmod +x "$work/rustc"
+export RUSTC_WRAPPER="$work/rustc"
 
-cargo install --locked --debug "$@" --git "file://$PWD" --root "$work/root" --target-dir "$work/target" dedup
+cargo install --locked --debug --git "file://$PWD" --root "$work/root" --target-dir "$work/target" dedup
 DEDUP_BIN=$work/root/bin/dedup sh tests/packaging/start.sh
