@@ -3,7 +3,7 @@ import { abortError, DedupError, failure, problemError, replyError } from './err
 import { runHandler, type Run } from './handler.js';
 import { Lease, startRenewalThread } from './lease.js';
 import { NOT_STARTED, type Recorder } from './recorder.js';
-import { replay } from './results.js';
+import { EMPTY, replay } from './results.js';
 import { now, sleep } from './timing.js';
 import type { Call, Transport } from './transport.js';
 import type { Outcome, Work } from './types.js';
@@ -18,6 +18,8 @@ export interface Context extends Call {
   recorder: Recorder;
   warn: (message: string) => void;
   topicPath: string;
+  /** Storing a result, even an empty one, takes a third of a batch's time. */
+  omitsEmptyResults?: boolean;
 }
 
 export interface Entry<T> extends Partial<Run<T>> {
@@ -120,6 +122,8 @@ export class Batch<T> {
     entry.ending = undefined;
     const { outcome, ending } = await runHandler(entry.handler, entry.reply, lease, signal, warn);
     entry.outcome = outcome;
+    if (this.context.omitsEmptyResults && ending?.outcome && ending.result?.media_type === EMPTY)
+      ending.result = undefined;
     entry.ending = ending;
     if (!ending?.outcome) return;
     this.finished.set(claimId(entry.reply), ending);

@@ -104,7 +104,7 @@ export class Client {
     if (typeof handler !== 'function' || typeof options?.key !== 'function') {
       throw invalidArgument('the handler and options.key must be functions');
     }
-    const context = this.#context(topic, options, BATCH_OPTIONS);
+    const context = { ...this.#context(topic, options, BATCH_OPTIONS), omitsEmptyResults: true };
     const fields = claimFields(options);
     const entries = Array.from(arrayOf('messages', messages), (message): Entry<T> & { message: M } => ({
       message,

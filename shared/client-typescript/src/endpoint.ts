@@ -8,13 +8,13 @@ import { localProblem, type Problem, type Reply } from './wire.js';
 
 // Separate pools keep new and waiting claims from delaying completions.
 const POOL_SOCKETS_MAX = { keys: 64, claims: 64, waiting: 1024 };
-const IDLE_SOCKET_MS = 4000;
 const RESPONSE_BYTES_MAX = 16 * 1024 * 1024;
 
 export interface Request {
   path: string;
   body: string | undefined;
-  headers: Record<string, string>;
+  /** Names and values in turn. */
+  headers: string[];
   pool: keyof typeof POOL_SOCKETS_MAX;
   /** Counts from when the request gets a socket. */
   timeoutMs: number;
@@ -28,6 +28,7 @@ export type Response = Reply & { results?: Reply[] };
 export class Endpoint {
   failedAt = -Infinity;
   private readonly target: http.RequestOptions;
+  private readonly host: string;
   private readonly basePath: string;
   private readonly agents: Partial<Record<Request['pool'], http.Agent>> = {};
 
@@ -35,9 +36,10 @@ export class Endpoint {
     private readonly url: string,
     private readonly tls: Settings['tls'],
   ) {
-    const { protocol, hostname, port, path } = urlToHttpOptions(new URL(url));
-    this.target = { protocol, hostname, port };
-    this.basePath = path && path !== '/' ? path : '';
+    const parsed = new URL(url);
+    this.target = urlToHttpOptions(parsed);
+    this.host = parsed.host;
+    this.basePath = parsed.pathname.replace(/\/$/, '');
   }
 
   /** Returns every failure as a `problem`. */
@@ -46,17 +48,14 @@ export class Endpoint {
     const agent = (this.agents[pool] ??= new protocol.Agent({
       ...this.tls,
       keepAlive: true,
-      timeout: IDLE_SOCKET_MS,
       maxSockets: POOL_SOCKETS_MAX[pool],
     }));
     return new Promise((resolve) => {
-      const request = protocol.request({
-        ...this.target,
-        agent,
-        headers,
-        path: this.basePath + path,
-        method: body ? 'POST' : 'GET',
-      });
+      const { hostname: host, port } = this.target;
+      const method = body ? 'POST' : 'GET';
+      // Node writes a list of headers as it is, which is faster than an object.
+      headers.push('host', this.host, 'content-length', String(Buffer.byteLength(body ?? '')));
+      const request = protocol.request({ host, port, agent, method, headers, path: this.basePath + path });
       let applied: 'no' | 'unknown' = 'no';
       let settled = false;
       const settle = (response: Response): void => {
@@ -73,7 +72,9 @@ export class Endpoint {
       };
       // After a blocked event loop, timers run before a response that has already arrived is read.
       const expire = (): unknown => setImmediate(fail, 'no response in time');
-      let timer = setTimeout(expire, Math.max(Math.ceil(deadline - now()), 1));
+      const hadSocket = request.reusedSocket;
+      const leftMs = Math.max(Math.ceil(deadline - now()), 1);
+      let timer = setTimeout(expire, hadSocket ? Math.min(timeoutMs, leftMs) : leftMs);
       const unsubscribe = onAbort(signal, () => fail('cancelled'));
 
       request.on('error', (error: NodeJS.ErrnoException) => fail(error.message || String(error.code)));
@@ -81,7 +82,7 @@ export class Endpoint {
         if (socket.connecting)
           socket.once(protocol === https ? 'secureConnect' : 'connect', () => (applied = 'unknown'));
         else applied = 'unknown';
-        if (settled || now() + timeoutMs >= deadline) return;
+        if (settled || hadSocket || now() + timeoutMs >= deadline) return;
         clearTimeout(timer);
         timer = setTimeout(expire, timeoutMs);
       });

@@ -43,7 +43,8 @@ port.on('message', (json: string) => {
   const command = JSON.parse(json) as Command;
   if ('stop' in command) return command.stop.forEach((id) => entries.delete(id));
   const { renew, settingsJson, trace } = command;
-  for (const lease of renew) entries.set(lease.id, { ...lease, settingsJson, trace, dueAt: dueTime(lease) });
+  for (const lease of renew)
+    entries.set(lease.id, Object.assign(lease, { settingsJson, trace, dueAt: dueTime(lease) }));
   timer ??= setTimeout(tick);
 });
 parentPort?.postMessage('ready');

@@ -6,7 +6,7 @@ import type { Outcome, Result } from './types.js';
 import type { Reply, StoredResult } from './wire.js';
 
 // The other clients use the same media types, except the last.
-const EMPTY = 'application/x-empty';
+export const EMPTY = 'application/x-empty';
 const TEXT = 'text/plain; charset=utf-8';
 const BYTES = 'application/octet-stream';
 const JSON_DATA = 'application/json';

@@ -116,12 +116,9 @@ export class Transport {
       if (this.token.error) return { problem: localProblem('token-unavailable', this.token.error) };
       if (leftMs <= 0 || signal?.aborted) return { problem: localProblem('no-reply', 'the deadline has passed') };
       // The service gives up first, so that it can report whether it applied the request.
-      const headers: Record<string, string> = {
-        ...trace,
-        'content-type': 'application/json',
-        'dedup-deadline-ms': String(Math.ceil(leftMs * 0.9)),
-      };
-      if (this.token.value) headers.authorization = `Bearer ${this.token.value}`;
+      const headers = ['dedup-deadline-ms', String(Math.ceil(leftMs * 0.9)), 'content-type', 'application/json'];
+      for (const header of Object.entries(trace ?? {})) headers.push(...header);
+      if (this.token.value) headers.push('authorization', `Bearer ${this.token.value}`);
       const pool = waitMs ? 'waiting' : path.startsWith('/v1/claims') ? 'claims' : 'keys';
       return endpoint.request({ path, body, headers, pool, timeoutMs, deadline, signal });
     };

@@ -142,3 +142,10 @@ test('a topic in observe mode runs every delivery', async () => {
     assert.deepEqual(summary(await client.processBatch(topic, [...'aab'], () => 1, options)), ['done', 'done', 'done']);
   }
 });
+
+test('a batch stores null, but not undefined', async () => {
+  const topic = await newTopic();
+  await client.processBatch(topic, [0, 1], (n) => [null, undefined][n], options);
+  const [first, second] = await client.processBatch(topic, [0, 1], never, options);
+  assert.deepEqual([first.result.value, second.result.duplicate, second.result.hasValue], [null, true, false]);
+});
