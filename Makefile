@@ -10,8 +10,8 @@ RUN_SUITES := sh tests/support/run.sh
 # The executable that goes into packages. Set DEDUP_BIN to supply one instead of building it.
 PACKAGED := $(or $(DEDUP_BIN),target/packaged/dedup)
 # These have no tight deadlines and do not run Maven in the checkout, so they can run beside others.
-BACKGROUND_SUITES := differential,install,model,operator,compose,charts,openapi,kubernetes,monitoring,dist
-SLOW_SUITES := rust-slow console brokers,clients+$(BACKGROUND_SUITES) jvm
+BACKGROUND_SUITES := differential,install,model,operator,compose,charts,openapi,kubernetes,monitoring,dist,recipes
+SLOW_SUITES := rust-slow console brokers,clients,typescript,go+$(BACKGROUND_SUITES) jvm
 
 help: ## Show this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -151,7 +151,7 @@ endif
 tools-%:
 	@sh infra/setup.sh $* || true
 
-# The dist suite needs Kafka, and must not start this Maven run while another suite builds.
+# The dist and recipes suites need Kafka, and must not start this Maven run while another suite builds.
 kafka-jars:
 	@cd tests/jvm && python3 -B -c 'from servers.jars import class_path; class_path("kafka")' || true
 
