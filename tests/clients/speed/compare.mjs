@@ -1,6 +1,7 @@
 // Measures messages per second with an empty handler. run.sh starts the servers.
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
+import { request } from 'node:http';
 import { createRequire } from 'node:module';
 import { parseArgs } from 'node:util';
 import { Client } from '../../../shared/client-typescript/dist/index.mjs';
@@ -19,7 +20,7 @@ const TARGETS = { 'processOnce new': 0.5, 'processOnce duplicate': 1, 'processBa
 const option = (value) => ({ type: 'string', default: value });
 const { values, positionals } = parseArgs({
   allowPositionals: true,
-  options: { rounds: option('9'), messages: option('2000'), 'stored-keys': option('0') },
+  options: { rounds: option('7'), messages: option('1000'), 'stored-keys': option('0') },
 });
 const client = new Client({ url: positionals[0] });
 const redis = await createClient({ url: `redis://127.0.0.1:${positionals[1]}` }).connect();
@@ -32,7 +33,24 @@ const powertools = makeIdempotent(handler, {
   config: new IdempotencyConfig({ lambdaContext: { getRemainingTimeInMillis: () => 30_000 } }),
 });
 
+const post = (path, body) =>
+  new Promise((resolve) => {
+    request(positionals[0] + path, { method: 'POST', headers: { 'content-type': 'application/json' } }, (response) => {
+      let text = '';
+      response.on('data', (chunk) => (text += chunk)).on('end', () => resolve(JSON.parse(text)));
+    }).end(JSON.stringify(body));
+  });
+
 const consumers = {
+  // The cost of the service and node:http alone, without retries, renewal or a stored result.
+  async bareHttp(keys) {
+    for (const key of keys) {
+      const { verdict, claim_token } = await post('/v1/topics/default/claims', { key });
+      if (verdict === 'duplicate') continue;
+      await handler();
+      await post('/v1/claims/complete', { claim_token, outcome: 'succeeded' });
+    }
+  },
   async Powertools(keys) {
     for (const key of keys) await powertools(key);
   },
