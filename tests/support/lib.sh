@@ -183,6 +183,8 @@ conda_install() (
     prefix=$PWD/target/conda/$1
     client=$(command -v micromamba || command -v mamba || command -v conda) ||
         fail "installing $2 requires micromamba, mamba or conda"
+    # Suites that run side by side may need the same tool.
+    mkdir -p "${prefix%/*}" && exec 9>"$prefix.lock" && flock 9 || exit
     if ! grep -qsxF "$2" "$prefix/.installed"; then
         rm -rf "$prefix"
         quietly 400 "$client" create --yes --prefix "$prefix" --override-channels --channel conda-forge ${3:+"$3"} "$2" || exit
