@@ -32,7 +32,7 @@ test('a blocked event loop keeps the leases of a whole batch', async () => {
   );
 });
 
-test('a blocked handler is told of a lost lease, and its key is not released', async (t) => {
+test('a blocked handler detects a lost lease, and its key is not released', async (t) => {
   const topic = await newTopic({ on_lapse: 'hold', lease_ms: 3000 });
   let started = false;
   const { url, calls } = await relay(t, () => (started ? OUTAGE : undefined));
