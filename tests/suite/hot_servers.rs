@@ -86,7 +86,6 @@ fn slow_p6_a_failover_of_redis_costs_time_and_no_verdict() {
         println!("answers came from the successor {:.1} s after the primary died", killed.elapsed().as_secs_f64());
         let forgotten = post(&urls[0], &format!("/v1/topics/{t}/records/forget"), json!({"key": "eu:7", "reason": "test"})).await;
         assert_eq!(forgotten.status, 200, "{forgotten:?}");
-        // (On a busy machine the sentinels may have changed their mind meanwhile.)
         let successor = wait_until("one primary", FOUND_AGAIN, || async {
             let found = primaries(region).await;
             if found.len() == 1 { Ok(found) } else { Err(format!("{} of them", found.len())) }

@@ -26,8 +26,10 @@ pub enum RedisKind {
 
 /// What the instances may do: infra/redis-acl.conf, which operators copy.
 const ACL: &str = include_str!("../../../../infra/redis-acl.conf");
-/// How soon a silent server is taken for dead.
-const DOWN_AFTER_MS: u32 = 1000;
+/// A sentinel can take a second to connect to a new primary, and keeps its peers' reports about the old one for five.
+/// With a shorter limit, it sometimes declares the new primary down and starts a second failover.
+const DOWN_AFTER_MS: u32 = 5000;
+const CLUSTER_NODE_TIMEOUT_MS: u32 = 1000;
 const TOOL_TIMEOUT: Duration = Duration::from_secs(60);
 const LINKED_WITHIN: Duration = Duration::from_secs(30);
 
@@ -75,7 +77,7 @@ impl RedisServers {
             RedisKind::Cluster => {
                 let node = async |n: usize| {
                     let bus = ports::free().map_err(Error::io("find a free port"))?;
-                    let lines = format!("cluster-enabled yes\ncluster-port {bus}\ncluster-node-timeout {DOWN_AFTER_MS}\n");
+                    let lines = format!("cluster-enabled yes\ncluster-port {bus}\ncluster-node-timeout {CLUSTER_NODE_TIMEOUT_MS}\n");
                     server(if n == 0 { "redis".into() } else { format!("redis-{n}") }, lines).await
                 };
                 let mut nodes = try_join_all((0..6).map(node)).await?;
