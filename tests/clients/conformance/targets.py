@@ -6,7 +6,7 @@ import re
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor, wait
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, nullcontext
 from pathlib import Path
 
 from deliveries import as_list
@@ -19,6 +19,8 @@ from steps import Run, substitute
 OVERLAPPING_MAX = 6
 # More simultaneous starts would starve the relays, and short leases would expire before their handlers run.
 START_SLOTS = threading.Semaphore(2)
+# The same holds for scenarios that send requests without a pause, because all relays share one interpreter.
+BUSY_SLOTS = threading.Semaphore(4)
 JAVA_CLASSPATH = f"{ROOT}/target/clients/java/dedup-client.jar:{ROOT}/target/clients/java/adapter"
 SPRING_BUILD = Path(os.environ.get("DEDUP_CONFORMANCE_SPRING", Path(__file__).parent / "adapters/spring/target"))
 COMMANDS = {
@@ -79,7 +81,9 @@ class Target:
         if mostly_waits(scenario) and not scenario.get("alone"):
             self.overlapping.append(self.waiting.submit(self.run, kind, scenario))
             return self.overlapping[-1].result
-        if failure := self.run(kind, scenario):
+        with nullcontext() if mostly_waits(scenario) else BUSY_SLOTS:
+            failure = self.run(kind, scenario)
+        if failure:
             # The failure may have left the process unusable.
             wait(self.overlapping)
             self.config = None
