@@ -134,9 +134,15 @@ func (c *Client) extend(ctx context.Context, leases []*lease) {
 }
 
 // confirm returns nil if the handler may start. It first extends a lease that is half over.
+// After the lease's expiry, it waits for the background renewal until the client's deadline.
 func (c *Client) confirm(ctx context.Context, l *lease) *Error {
 	if left, length, _ := l.times(); left <= length/2 && l.isOpen() {
+		waiting, cancel := context.WithTimeout(ctx, left+c.config.Deadline)
+		defer cancel()
 		c.extend(ctx, []*lease{l})
+		for l.isOpen() && !l.isHeld() && waiting.Err() == nil {
+			sleep(waiting, attemptMin)
+		}
 	}
 	if ctx.Err() != nil {
 		return newError(errCanceled, "", ctx.Err())

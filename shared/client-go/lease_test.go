@@ -9,13 +9,8 @@ import (
 	"time"
 )
 
-// withShortLease retries if a stalled machine lets the lease expire before the handler starts.
-func (f *fixture) withShortLease(key string, h handler) (result Result[string], err error) {
-	f.await("the handler starts", func() bool {
-		result, err = f.once(key, h, WithLease(2*time.Second))
-		return err == nil || HandlerRan(err)
-	})
-	return result, err
+func (f *fixture) withShortLease(key string, h handler) (Result[string], error) {
+	return f.once(key, h, WithLease(2*time.Second))
 }
 
 func TestCompletionIsRecordedAfterCancellation(t *testing.T) {
@@ -83,6 +78,18 @@ func TestLateGrantIsConfirmedBeforeTheHandlerStarts(t *testing.T) {
 		f.takeOver("taken")
 	})
 	f.failed(errOf(f.once("taken", f.mustNotRun, WithLease(time.Second))), ErrLeaseLost, Hold)
+}
+
+func TestWaitForAnExpiredLeaseEndsAtTheDeadline(t *testing.T) {
+	f := setUp(t, nil)
+	f.connect(Config{Deadline: 10 * time.Second})
+	outcomes := f.batch(background, []string{"a", "b"}, func(context.Context, Work) (string, error) {
+		f.intercept("/extend", outage)
+		f.awaitState("b", "lapsed")
+		return "", nil
+	}, WithLease(2*time.Second))
+	f.equal(summary(outcomes), "first lease-lost")
+	f.equal(HandlerRan(outcomes[1].Err), false)
 }
 
 func TestCanceledClaimIsWithdrawn(t *testing.T) {

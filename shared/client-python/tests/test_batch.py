@@ -148,7 +148,8 @@ def test_a_handler_does_not_start_under_an_expired_lease(demo, client, connect):
 
     keys = [demo.key(), demo.key()]
     with Faulty(service, upstream=demo.eu) as line:
-        first, second = connect(line.url).process_batch("payments", keys, handler, key=lambda key: Claim(key, lease_ms=2000))
+        worker = connect(line.url, deadline_ms=8000)
+        first, second = worker.process_batch("payments", keys, handler, key=lambda key: Claim(key, lease_ms=2000))
     assert (type(first), second.ran, second.advice) == (Done, False, Advice.HOLD)
 
 

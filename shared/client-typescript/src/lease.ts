@@ -98,12 +98,18 @@ export class Lease {
     if (stop.length > 0) send({ stop });
   }
 
-  /** Waits for an overdue extension, so that a handler does not start at the end of its lease. */
+  /**
+   * Waits for an overdue extension, so that a handler does not start at the end of its lease.
+   * After the lease's expiry, it waits for a successful one until the client's deadline.
+   */
   async awaitExtension(signal: AbortSignal | undefined): Promise<void> {
     receiveQueued();
     if (this.state.expiresAt - now() > this.state.lengthMs / 2) return;
     const attempts = this.extensionAttempts;
-    while (attempts === this.extensionAttempts && !this.lost && !signal?.aborted) await sleep(POLL_MS);
+    const deadline = this.state.expiresAt + this.transport.settings.deadlineMs;
+    const isPending = (): boolean =>
+      attempts === this.extensionAttempts || (now() >= this.state.expiresAt && now() < deadline);
+    while (isPending() && !this.lost && !signal?.aborted) await sleep(POLL_MS);
   }
 
   /** Returns an error from the moment that another worker could hold the key. */

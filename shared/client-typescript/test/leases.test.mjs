@@ -81,6 +81,20 @@ test('a late grant does not start the handler after another worker has taken ove
   });
 });
 
+test('the wait for an expired lease ends at the deadline', async (t) => {
+  const topic = await newTopic({ on_lapse: 'hold', lease_ms: 1000 });
+  const { url } = await relay(t, async ({ path, forward }) => {
+    if (path.includes('extend')) return OUTAGE;
+    const reply = await forward();
+    if (path.endsWith('/claims')) await reaches(topic, 'a', 'in_doubt');
+    return reply;
+  });
+  await assert.rejects(connect({ url, deadlineMs: 10_000 }).processOnce(topic, 'a', never), {
+    code: 'lease-lost',
+    handlerRan: false,
+  });
+});
+
 test('a call that waits for longer than its own lease takes over from a crashed worker', async () => {
   const topic = await newTopic({ lease_ms: 5000 });
   await claim(topic, 'a');

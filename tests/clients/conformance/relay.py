@@ -2,6 +2,7 @@
 
 import json
 import secrets
+import time
 from collections import Counter
 from dataclasses import dataclass, field
 
@@ -12,7 +13,7 @@ FORBIDDEN = {"status": 403, "code": "topic-not-permitted", "title": "Forbidden"}
 UNAUTHENTICATED = {"status": 401, "code": "unauthenticated", "title": "The token has expired"}
 FAULTS = {
     *(None, "outage", "extensions_fail", "lookups_fail", "other_key", "cold_tier", "reject_result"),
-    *("lose_claims_response", "lose_complete_response"),
+    *("lose_claims_response", "lose_complete_response", "stall"),
 }
 
 
@@ -30,10 +31,17 @@ class Traffic:
     # Claims whose handlers have ended and whose leases have expired. The relay drops their late extensions.
     abandoned_tokens: frozenset = frozenset()
     extensions_in_flight: set = field(default_factory=set)
+    extensions_resume_at: float = 0
+
+    def stall(self):
+        """Blocks until the new lease has expired. Extensions then fail for the same time again."""
+        lease_s = self.lease_ms / 1000
+        self.fault, self.extensions_resume_at = None, time.monotonic() + 2 * lease_s
+        time.sleep(lease_s)
 
     def refuse(self, operation, item):
         """Returns the problem that the fault causes, or None."""
-        if operation == "extend" and item["claim_token"] in self.abandoned_tokens:
+        if operation == "extend" and (item["claim_token"] in self.abandoned_tokens or time.monotonic() < self.extensions_resume_at):
             return UNAVAILABLE
         problems = {("outage", operation): UNAVAILABLE, ("extensions_fail", "extend"): UNAVAILABLE, ("lookups_fail", "lookup"): FORBIDDEN}
         problem = problems.get((self.fault, operation))
@@ -99,6 +107,8 @@ class Relay(Server):
             results = iter(response["results"])
             response["results"] = [{"problem": problem} if problem else next(results) for problem in problems]
         for traffic in map(self.traffic_of, items):
+            if (traffic.fault, operation) == ("stall", "claims"):
+                traffic.stall()
             if traffic.fault == f"lose_{operation}_response":
                 traffic.fault, request.close_connection = None, True
                 return

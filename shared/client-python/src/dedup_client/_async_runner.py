@@ -16,7 +16,7 @@ from ._claiming import Claiming
 from ._control_flow import means_success
 from ._deferred import resolve_async
 from ._outcomes import Ended, Run, must_propagate
-from ._renewal import Renewal, extend
+from ._renewal import Renewal, confirm
 from ._transactions.watch import has_written
 from .errors import LeaseLost
 from .once import RELEASE_S_MAX, Work
@@ -69,7 +69,7 @@ async def run_all(client: AsyncClient, claiming: Claiming, handler: Callable[[Wo
     try:
         for run, message in claiming.startable():
             if run.work._is_overdue():
-                await client._run(extend(client._settings, works))
+                await client._run(confirm(client._settings, run.work, works))
             if run.work._is_held():
                 run.prepare(client)
                 await call(run, handler, message)

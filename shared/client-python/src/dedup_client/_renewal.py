@@ -14,7 +14,7 @@ from typing import Any, Protocol, TypeVar
 
 from . import _calls as calls
 from . import _endings, _threads
-from ._attempts import Settings, Steps
+from ._attempts import Settings, Sleep, Steps
 from ._endings import Ending
 from ._process import PerProcess
 from .errors import Problem
@@ -59,6 +59,16 @@ def extend(settings: Settings, works: Sequence[Work]) -> Steps[None]:
             work._lose(answer)
         else:
             _retry_extension(work, answer)
+
+
+def confirm(settings: Settings, work: Work, batch: Sequence[Work]) -> Steps[None]:
+    """Extends an overdue lease before its handler starts. After its expiry, waits for the background renewal."""
+    # The deadline counts from the expiry, so a batch waits once instead of once per message.
+    deadline = work._expires + settings.deadline_s
+    if work.lost is None:
+        yield from extend(settings, batch)
+    while work._renewed and not work._is_held() and time.monotonic() < deadline:
+        yield Sleep(TICK_S)
 
 
 def _retry_extension(work: Work, problem: Problem) -> None:

@@ -12,7 +12,7 @@ from ._claiming import Claiming
 from ._control_flow import means_success
 from ._deferred import resolve
 from ._outcomes import Ended, Run, must_propagate
-from ._renewal import Renewal, extend
+from ._renewal import Renewal, confirm
 from ._transactions.watch import has_written
 from .once import RELEASE_S_MAX, Work
 
@@ -39,7 +39,7 @@ def run_all(client: Client, claiming: Claiming, handler: Callable[[Work, Any], o
         renewal = Renewal(client, works)
         for run, message in claiming.startable():
             if run.work._is_overdue():
-                client._run(extend(client._settings, works))
+                client._run(confirm(client._settings, run.work, works))
             if run.work._is_held():
                 run.prepare(client)
                 call(run, handler, message)

@@ -58,7 +58,7 @@ class Work:
 
     def _is_overdue(self) -> bool:
         """Whether the background extension is so late that the handler should not start without a new one."""
-        return self._renewed and self.lost is None and time.monotonic() > self._due + self._lease_s / 6
+        return self._renewed and (not self._is_held() or time.monotonic() > self._due + self._lease_s / 6)
 
     def _lose(self, problem: Problem) -> None:
         """The service has ended the claim."""

@@ -10,7 +10,7 @@ from .. import _async_runner, _runner
 from .. import _calls as calls
 from .._claiming import Claiming
 from .._outcomes import Ended, Run
-from .._renewal import Renewal, extend
+from .._renewal import Renewal, confirm
 from .._transactions import guard
 from .._transactions.sqlalchemy import await_in_greenlet
 from ..once import Work
@@ -76,7 +76,7 @@ class _Runner:
 
     def _call(self, run: Run, message: object) -> None:
         if run.work._is_overdue():
-            self._wait(self._client._run(extend(self._client._settings, [one.work for one in self._claiming.runs])))
+            self._wait(self._client._run(confirm(self._client._settings, run.work, [one.work for one in self._claiming.runs])))
         if run.work._is_held():
             self._wait(self._runner.call(run, self._handler, message))
 
