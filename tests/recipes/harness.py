@@ -68,8 +68,12 @@ class Recipe:
     def assert_stays(self, condition: Callable[[], bool], seconds: float = TIMEOUT_S * 1.5) -> None:
         """By default, checks the condition for longer than the consumer's timeouts."""
         end = time.monotonic() + seconds
-        self.wait_for(lambda: not condition() or time.monotonic() > end)
-        assert time.monotonic() > end and condition()
+
+        def is_over() -> bool:
+            assert condition()
+            return time.monotonic() > end
+
+        self.wait_for(is_over)
 
     def close(self) -> None:
         for consumer in self.consumers:
