@@ -7,7 +7,6 @@ import (
 
 const (
 	waitPerRequestMax = 20 * time.Second
-	policyTimeout     = 2 * time.Second
 	policyLifetime    = 10 * time.Second
 )
 
@@ -23,7 +22,7 @@ func (c *Client) batchSize(ctx context.Context, s scope) int {
 		return cached.(policy).batchSize
 	}
 	for _, e := range c.preferredEndpoints() {
-		if topic := c.attempt(ctx, e, s.path(), nil, min(policyTimeout, c.config.Timeout)); topic.Problem == nil {
+		if topic := c.attempt(ctx, e, s.path(), nil, c.config.Timeout); topic.Problem == nil {
 			size := 1
 			if topic.MaxAttempts == 0 && topic.OnLapse == "takeover" {
 				size = batchItemsMax
