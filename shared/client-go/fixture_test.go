@@ -121,10 +121,14 @@ func (f *fixture) call(method, path string, body object) (reply object) {
 	return reply
 }
 
+func (f *fixture) lookUp(key string) object {
+	return f.call("POST", "/records/lookup", object{"key": key})["home"].(object)
+}
+
 func (f *fixture) states(keys ...string) string {
 	var states []string
 	for _, key := range keys {
-		home := f.call("POST", "/records/lookup", object{"key": key})["home"].(object)
+		home := f.lookUp(key)
 		state := home["state"].(string)
 		if state == "in_progress" && home["record"].(object)["ends_at"].(string) < home["at"].(string) {
 			state = "lapsed"

@@ -137,7 +137,7 @@ func (c *Client) extend(ctx context.Context, leases []*lease) {
 // After the lease's expiry, it waits for the background renewal until the client's deadline.
 func (c *Client) confirm(ctx context.Context, l *lease) *Error {
 	if left, length, _ := l.times(); left <= length/2 && l.isOpen() {
-		waiting, cancel := context.WithTimeout(ctx, left+c.config.Deadline)
+		waiting, cancel := context.WithTimeout(ctx, c.config.Deadline)
 		defer cancel()
 		c.extend(ctx, []*lease{l})
 		for l.isOpen() && !l.isHeld() && waiting.Err() == nil {

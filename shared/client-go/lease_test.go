@@ -4,7 +4,6 @@ import (
 	"context"
 	"net/http"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 )
@@ -27,21 +26,15 @@ func TestCompletionIsRecordedAfterCancellation(t *testing.T) {
 
 func TestRenewalCoversTheWholeBatchAndOutlivesCancellation(t *testing.T) {
 	f := setUp(t, nil)
-	var extensions atomic.Int64
-	f.intercept("/extend/batch", func(r *http.Request) (*http.Response, error) {
-		res, err := forward(r)
-		if err == nil && res.StatusCode == 200 {
-			extensions.Add(1)
-		}
-		return res, err
-	})
 	ctx, cancel := context.WithCancel(background)
 	defer cancel()
 	outcomes := f.batch(ctx, []string{"a", "b"}, func(context.Context, Work) (string, error) {
 		cancel()
-		f.await("the first lease period is over", func() bool { return extensions.Load() >= 4 })
-		f.awaitState("a", "in_progress")
-		f.awaitState("b", "in_progress")
+		for _, key := range []string{"a", "b"} {
+			granted := f.lookUp(key)["record"].(object)["ends_at"].(string)
+			f.await("the current lease period is over", func() bool { return f.lookUp(key)["at"].(string) > granted })
+			f.awaitState(key, "in_progress")
+		}
 		return "", nil
 	}, WithLease(3*time.Second))
 	f.equal(summary(outcomes), "first canceled")
@@ -82,7 +75,9 @@ func TestLateGrantIsConfirmedBeforeTheHandlerStarts(t *testing.T) {
 
 func TestWaitForAnExpiredLeaseEndsAtTheDeadline(t *testing.T) {
 	f := setUp(t, nil)
-	f.connect(Config{Deadline: 10 * time.Second})
+	const deadline = 10 * time.Second
+	f.connect(Config{Deadline: deadline})
+	start := time.Now()
 	outcomes := f.batch(background, []string{"a", "b"}, func(context.Context, Work) (string, error) {
 		f.intercept("/extend", outage)
 		f.awaitState("b", "lapsed")
@@ -90,6 +85,7 @@ func TestWaitForAnExpiredLeaseEndsAtTheDeadline(t *testing.T) {
 	}, WithLease(2*time.Second))
 	f.equal(summary(outcomes), "first lease-lost")
 	f.equal(HandlerRan(outcomes[1].Err), false)
+	f.equal(time.Since(start) >= deadline, true)
 }
 
 func TestCanceledClaimIsWithdrawn(t *testing.T) {

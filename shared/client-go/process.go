@@ -114,7 +114,7 @@ func runBatch[T any](ctx context.Context, c *Client, s scope, keys []Key, handle
 	}()
 	for i, r := range runs {
 		if r.lease != nil {
-			if r.err = c.confirm(ctx, r.lease); r.err == nil {
+			if r.err = c.confirm(ctx, r.lease); r.err == nil && !completions.lostLease.Load() {
 				r.execute(ctx, c, func(ctx context.Context) (T, error) { return handler(ctx, i, r.work) })
 			}
 			if r.lease.ending.Outcome != "" {

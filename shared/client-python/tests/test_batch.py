@@ -141,15 +141,15 @@ def test_finished_and_waiting_leases_are_extended(demo, client, connect):
 
 def test_a_handler_does_not_start_under_an_expired_lease(demo, client, connect):
     def service(server, request):
-        return (reply(503, {}) if "extend" in request.path else pass_on)(server, request)
+        return (reply(503, {}) if started and "extend" in request.path else pass_on)(server, request)
 
     def handler(_, key):
+        started.append(key)
         assert isinstance(client.claim("payments", Claim(keys[1], wait_ms=20_000)), Grant)
 
-    keys = [demo.key(), demo.key()]
+    keys, started = [demo.key(), demo.key()], []
     with Faulty(service, upstream=demo.eu) as line:
-        worker = connect(line.url, deadline_ms=8000)
-        first, second = worker.process_batch("payments", keys, handler, key=lambda key: Claim(key, lease_ms=2000))
+        first, second = connect(line.url).process_batch("payments", keys, handler, key=lambda key: Claim(key, lease_ms=2000))
     assert (type(first), second.ran, second.advice) == (Done, False, Advice.HOLD)
 
 

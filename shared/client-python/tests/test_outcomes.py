@@ -222,10 +222,13 @@ def test_a_list_with_a_failed_future_is_not_recorded(demo, client, connect, end)
 
 
 def test_a_failure_after_an_outage_is_not_released(demo, client, connect, hold_topic):
+    down = threading.Event()
+
     def service(server, request):
-        return (reply(503, {}) if request.path.endswith("extend") else pass_on)(server, request)
+        return (reply(503, {}) if down.is_set() and request.path.endswith("extend") else pass_on)(server, request)
 
     def charge(work):
+        down.set()
         wait_until(lambda: work.lost)
         raise ValueError
 

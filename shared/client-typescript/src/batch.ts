@@ -113,6 +113,7 @@ export class Batch<T> {
   private async handle(entry: Claimed<T>, lease: Lease): Promise<void> {
     const { signal, warn } = this.context;
     await lease.awaitExtension(signal);
+    if (this.hasFailedToRecord) return;
     const obstacle = signal?.aborted ? abortError(signal) : lease.check();
     if (obstacle) {
       entry.outcome = failure(obstacle);

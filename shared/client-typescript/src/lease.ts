@@ -106,7 +106,7 @@ export class Lease {
     receiveQueued();
     if (this.state.expiresAt - now() > this.state.lengthMs / 2) return;
     const attempts = this.extensionAttempts;
-    const deadline = this.state.expiresAt + this.transport.settings.deadlineMs;
+    const deadline = now() + this.transport.settings.deadlineMs;
     const isPending = (): boolean =>
       attempts === this.extensionAttempts || (now() >= this.state.expiresAt && now() < deadline);
     while (isPending() && !this.lost && !signal?.aborted) await sleep(POLL_MS);

@@ -49,13 +49,18 @@ test('a blocked handler detects a lost lease, and its key is not released', asyn
 });
 
 test('the signal aborts when an operator ends the claim', async () => {
-  const topic = await newTopic({ lease_ms: 6000 });
+  const topic = await newTopic({ lease_ms: 12_000 });
   const handler = async ({ key, signal }) => {
     await rest(`/v1/topics/${topic}/records/force-release`, { key, reason: 'test' });
     await until(() => signal.aborted);
     signal.throwIfAborted();
   };
-  await assert.rejects(client.processOnce(topic, 'a', handler), { code: 'lease-lost', advice: 'hold' });
+  await assert.rejects(client.processOnce(topic, 'a', handler), {
+    code: 'lease-lost',
+    advice: 'hold',
+    handlerRan: true,
+    message: /ended the claim/,
+  });
 });
 
 test('the signal aborts when the lease expires during an outage', async (t) => {
@@ -65,7 +70,10 @@ test('the signal aborts when the lease expires during an outage', async (t) => {
     await until(() => signal.aborted);
     signal.throwIfAborted();
   };
-  await assert.rejects(connect({ url }).processOnce(await newTopic(), 'a', handler, { leaseMs: 3000 }), /expired/);
+  await assert.rejects(connect({ url }).processOnce(await newTopic(), 'a', handler, { leaseMs: 3000 }), {
+    handlerRan: true,
+    message: /expired/,
+  });
 });
 
 test('a late grant does not start the handler after another worker has taken over', async (t) => {
@@ -89,10 +97,12 @@ test('the wait for an expired lease ends at the deadline', async (t) => {
     if (path.endsWith('/claims')) await reaches(topic, 'a', 'in_doubt');
     return reply;
   });
+  const start = performance.now();
   await assert.rejects(connect({ url, deadlineMs: 10_000 }).processOnce(topic, 'a', never), {
     code: 'lease-lost',
     handlerRan: false,
   });
+  assert(performance.now() - start >= 10_000);
 });
 
 test('a call that waits for longer than its own lease takes over from a crashed worker', async () => {

@@ -63,12 +63,13 @@ def extend(settings: Settings, works: Sequence[Work]) -> Steps[None]:
 
 def confirm(settings: Settings, work: Work, batch: Sequence[Work]) -> Steps[None]:
     """Extends an overdue lease before its handler starts. After its expiry, waits for the background renewal."""
-    # The deadline counts from the expiry, so a batch waits once instead of once per message.
-    deadline = work._expires + settings.deadline_s
     if work.lost is None:
         yield from extend(settings, batch)
-    while work._renewed and not work._is_held() and time.monotonic() < deadline:
+    # Waiting later in a batch would delay the completions of its finished handlers.
+    left_s = settings.deadline_s if work is batch[0] else 0
+    while work._renewed and not work._is_held() and left_s > 0:
         yield Sleep(TICK_S)
+        left_s -= TICK_S
 
 
 def _retry_extension(work: Work, problem: Problem) -> None:
