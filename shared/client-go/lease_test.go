@@ -88,6 +88,13 @@ func TestWaitForAnExpiredLeaseEndsAtTheDeadline(t *testing.T) {
 	f.equal(time.Since(start) >= deadline, true)
 }
 
+func TestFailedReleaseIsLogged(t *testing.T) {
+	f := setUp(t, nil)
+	f.intercept("/release", outage)
+	f.failed(errOf(f.once("k", failWith(errDeclined))), ErrHandlerFailed, Hold)
+	f.equal(f.warnings.Load(), int64(1))
+}
+
 func TestCanceledClaimIsWithdrawn(t *testing.T) {
 	f := setUp(t, nil)
 	for _, keys := range [][]string{{"alone"}, {"a", "b"}} {

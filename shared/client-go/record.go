@@ -42,6 +42,8 @@ func (c *Client) end(ctx context.Context, op operation, leases []*lease) []*item
 	for i, it := range items {
 		if it.err == nil || isClaimOver(it.err) {
 			leases[i].ended.Store(true)
+		} else if op == releaseOperation {
+			c.warn(ctx, "a key could not be released, so its lease will expire", leases[i].id, it.err)
 		}
 	}
 	return items
