@@ -4,23 +4,31 @@
 
 mod bad;
 mod decode;
+mod decoration;
+mod entry;
+mod escapes;
 mod fields;
 mod header;
+mod joined;
 mod lines;
 mod options;
+mod plain;
 mod pointer;
 mod sniff;
+mod spreadsheet;
 mod table;
 
 use std::io;
 
 pub use self::bad::Bad;
 pub use self::decode::{Stream, decode};
+pub use self::entry::Entry;
 use self::fields::Fields;
 use self::header::Start;
 use self::lines::{LineEnds, LineReader};
 use self::options::Escape;
 pub use self::options::FormatArgs;
+use self::plain::PlainLines;
 use self::pointer::Pointer;
 pub use self::sniff::reject_table;
 use self::table::Table;
@@ -49,44 +57,8 @@ pub enum Content {
     Bad(Bad),
 }
 
-/// The values of the current record.
-#[derive(Debug, Default)]
-pub struct Entry {
-    /// Only the key of a plain line can be invalid UTF-8.
-    pub key: Vec<u8>,
-    /// Empty if there is none, as is `time`.
-    pub group: String,
-    pub time: String,
-    pub padding: Padding,
-}
-
-/// Trims white space around values, or counts the values that have some.
-#[derive(Debug, Default)]
-pub struct Padding {
-    trim: bool,
-    pub count: u64,
-}
-
-impl Padding {
-    pub fn apply<'v>(&mut self, value: &'v str) -> &'v str {
-        let trimmed = value.trim();
-        if self.trim {
-            return trimmed;
-        }
-        self.count += u64::from(trimmed.len() < value.len() && !trimmed.is_empty());
-        value
-    }
-
-    /// Returns the warning about padded values, if there were any.
-    pub fn warning(&self) -> Option<String> {
-        let count = self.count;
-        let (subject, verb) = if count == 1 { ("key begins or ends", "matches") } else { ("keys begin or end", "match") };
-        (count > 0).then(|| format!("warning: {count} {subject} with white space and {verb} no key without it; pass --trim to remove it"))
-    }
-}
-
 enum Layout {
-    Lines,
+    Lines(PlainLines),
     Json { key: Pointer, group: Option<Pointer>, time: Option<Pointer> },
     TableStart(Box<FormatArgs>, ExtraColumns),
     Table(Box<Table>),
@@ -112,15 +84,14 @@ impl Reader {
                 Layout::Json { key: key.clone(), group: extra.group.as_ref().map(field), time: extra.time.as_ref().map(field) },
                 LineEnds::Detect,
             ),
-            None if format.key_column.is_empty() => (Layout::Lines, LineEnds::Detect),
+            None if format.key_column.is_empty() => (Layout::Lines(PlainLines::new(format.escape)), LineEnds::Detect),
             None => {
                 // MySQL does not escape a CR in a value.
                 let ends = if format.escape == Some(Escape::Backslash) { LineEnds::Lf } else { LineEnds::AsFirstLine };
                 (Layout::TableStart(Box::new(format.clone()), extra.clone()), ends)
             }
         };
-        let entry = Entry { padding: Padding { trim: format.trim, count: 0 }, ..Entry::default() };
-        Self { lines: LineReader::new(source, ends, bytes_max), layout, text: Vec::new(), line: 0, entry }
+        Self { lines: LineReader::new(source, ends, bytes_max), layout, text: Vec::new(), line: 0, entry: Entry::new(format) }
     }
 
     /// Returns whether [`Reader::advance`] may have to wait for the source.
@@ -147,8 +118,8 @@ impl Reader {
                     self.layout = Layout::Table(Box::new(table));
                     Ok(Content::Header)
                 }
-                Start::Row(table) => {
-                    let content = table.read(&mut self.entry);
+                Start::Row(mut table) => {
+                    let content = table.read(&self.text, &mut self.entry);
                     self.layout = Layout::Table(Box::new(table));
                     content
                 }
@@ -156,27 +127,36 @@ impl Reader {
             Layout::Table(table) => match read_row(&mut self.lines, &mut self.text, std::slice::from_mut(&mut table.fields))? {
                 None => return Ok(None),
                 Some(Row { is_blank: true }) => Ok(Content::Blank),
-                Some(_) => table.read(&mut self.entry),
+                Some(_) => table.read(&self.text, &mut self.entry),
             },
-            layout => {
+            Layout::Json { key, group, time } => {
+                let Some(length) = self.lines.append_to(&mut self.text)? else { return Ok(None) };
+                read_json(without_mark(&self.text[..length]), key, group.as_ref(), time.as_ref(), &mut self.entry)
+            }
+            Layout::Lines(plain) => {
                 let Some(length) = self.lines.append_to(&mut self.text)? else { return Ok(None) };
                 let line = &self.text[..length];
-                match layout {
-                    Layout::Json { key, group, time } => read_json(without_mark(line), key, group.as_ref(), time.as_ref(), &mut self.entry),
-                    _ => Ok(read_line(if self.line == 1 { without_mark(line) } else { line }, &mut self.entry)),
-                }
+                plain.read(if self.line > 1 && self.entry.is_verbatim { line } else { without_mark(line) }, self.line, &mut self.entry)
             }
         };
-        Ok(Some(content.unwrap_or_else(Content::Bad)))
+        let content = if self.entry.is_verbatim { content } else { joined::check_encoding(&self.text).and(content) };
+        match content {
+            Err(Bad::Unreadable(cause)) => Err(invalid(format!("line {}: {cause}", self.line))),
+            content => Ok(Some(content.unwrap_or_else(Content::Bad))),
+        }
     }
-}
 
-fn read_line(line: &[u8], entry: &mut Entry) -> Content {
-    // Most lines begin and end with a visible ASCII character, and need no decoding.
-    let may_be_padded = [line.first(), line.last()].into_iter().flatten().any(|byte| !byte.is_ascii_graphic());
-    let text = if may_be_padded { std::str::from_utf8(line).ok() } else { None };
-    entry.key.extend_from_slice(text.map_or(line, |text| entry.padding.apply(text).as_bytes()));
-    Content::Entry
+    /// Returns the warnings about the records so far. `allows_indentation` applies to plain lines.
+    pub fn warnings(&self, allows_indentation: bool) -> Vec<String> {
+        let (of_layout, is_indented) = match &self.layout {
+            Layout::Lines(plain) => (plain.warning(), allows_indentation && plain.has_unpadded_line()),
+            Layout::Table(table) if table.skipped_rows > 0 => {
+                (Some(format!("warning: rows above the header were read as a title, not as data: {}", table.skipped_rows)), false)
+            }
+            _ => (None, false),
+        };
+        [of_layout, self.entry.padding.warning().filter(|_| !is_indented), self.entry.rounding.warning()].into_iter().flatten().collect()
+    }
 }
 
 fn read_json(line: &[u8], key: &Pointer, group: Option<&Pointer>, time: Option<&Pointer>, entry: &mut Entry) -> Result<Content, Bad> {
@@ -185,6 +165,7 @@ fn read_json(line: &[u8], key: &Pointer, group: Option<&Pointer>, time: Option<&
     }
     let text =
         key.text_in(line).map_err(|bad| if line.starts_with(b"[") { Bad::row(format!("{bad}; {JSON_ARRAY_ADVICE}")) } else { bad })?;
+    entry.check(text.as_bytes())?;
     entry.key.extend_from_slice(entry.padding.apply(&text).as_bytes());
     let other = |pointer: &Pointer, option: &str| match pointer.raw_in(line)? {
         Some("null") => Ok(String::new()),

@@ -8,6 +8,7 @@ use anyhow::Context;
 use clap::value_parser;
 use dedup_client::Window;
 
+use super::precheck;
 use super::run_id::RunId;
 use super::topic::parse_window;
 use crate::commands::connect::ConnectArgs;
@@ -54,7 +55,7 @@ pub struct FilterArgs {
     pub in_flight: usize,
     /// Repeat an interrupted run and print its complete output from the beginning
     ///
-    /// Use the same input and options. This works within the topic's window, until the run's keys are archived (after a week by default);
+    /// Use the same input, with the same line numbers. This works within the topic's window, until the run's keys are archived (after a week by default);
     /// once they are archived, the command exits with code 5. You can also pass a new id of your own on the first run. Never reuse an id
     /// for different input.
     #[arg(long, value_name = "RUN_ID", value_parser = RunId::parse)]
@@ -87,10 +88,13 @@ impl FilterArgs {
         Duration::from_secs(self.retry_seconds)
     }
 
-    /// The input, and its size in bytes where it has one.
+    /// Returns the input, and its size in bytes if known. A regular file is checked first.
     pub fn open(&self) -> anyhow::Result<(Box<dyn Read + Send>, Option<u64>)> {
         let (name, file) = crate::input::open(self.file.as_deref())?;
         let about = file.metadata().with_context(|| name)?;
+        if about.is_file() {
+            precheck::check(&file, &self.format, self.on_bad_line == OnBadLine::Pass).context("no key was recorded")?;
+        }
         let is_compressed = self.extension() == Some("gz");
         Ok((Box::new(file), (about.is_file() && !is_compressed).then_some(about.len())))
     }

@@ -90,16 +90,8 @@ impl Splitter {
         if !self.block.lines.is_empty() {
             take(std::mem::take(&mut self.block));
         }
-        // Indentation is normal in plain lines.
-        if let Some(warning) = reader.entry.padding.warning().filter(|_| format.selects_field()) {
-            note(&warning);
-        }
-        ended.map_err(|error| match error.kind() {
-            io::ErrorKind::InvalidData if reader.line > 1 => {
-                io::Error::new(error.kind(), format!("{error}; the lines before it were processed, so start a new run with the rest"))
-            }
-            _ => error,
-        })
+        reader.warnings(true).iter().for_each(|warning| note(warning));
+        ended
     }
 
     /// Adds the current record. Returns the previous block if the record did not fit into it.

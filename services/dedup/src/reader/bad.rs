@@ -5,6 +5,12 @@
 pub enum Bad {
     #[error("{0}")]
     Row(Box<str>),
+    /// The key may not be what the file's writer meant. An option settles it.
+    #[error("{0}")]
+    Ambiguous(Box<str>),
+    /// The lines after this one would be misread too, so the reader stops.
+    #[error("{0}")]
+    Unreadable(Box<str>),
     #[error("invalid JSON: {0}")]
     NotJson(Box<str>),
     #[error("a field in the JSON path appears twice, so its value is ambiguous")]
@@ -21,5 +27,13 @@ impl Bad {
     /// A problem with a row's fields.
     pub fn row(text: impl Into<Box<str>>) -> Self {
         Self::Row(text.into())
+    }
+
+    pub(super) fn ambiguous(text: impl Into<Box<str>>) -> Self {
+        Self::Ambiguous(text.into())
+    }
+
+    pub(super) fn unreadable(text: impl Into<Box<str>>) -> Self {
+        Self::Unreadable(text.into())
     }
 }

@@ -2,6 +2,7 @@
 
 use csv_core::{ReadRecordResult, Terminator};
 
+use super::escapes::unescaped;
 use super::options::{Escape, FormatArgs, Quote};
 
 /// The fields of the current row.
@@ -126,19 +127,4 @@ fn unescape(line: &[u8], delimiter: u8, is_quoting: bool, in_quotes: &mut bool, 
         }
     }
     false
-}
-
-fn unescaped(letter: u8) -> Option<u8> {
-    Some(match letter {
-        b'N' => return None,
-        b'0' => 0,
-        b'b' => 0x08,
-        b'f' => 0x0c,
-        b'n' => b'\n',
-        b'r' => b'\r',
-        b't' => b'\t',
-        b'v' => 0x0b,
-        b'Z' => 0x1a,
-        other => other,
-    })
 }

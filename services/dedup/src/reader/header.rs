@@ -2,6 +2,7 @@
 
 use std::io;
 
+use super::decoration::{SCREEN_OUTPUT, is_frame};
 use super::fields::Fields;
 use super::lines::LineReader;
 use super::options::{Escape, FormatArgs};
@@ -36,21 +37,27 @@ pub fn read_start(lines: &mut LineReader, text: &mut Vec<u8>, format: &FormatArg
     // If a row has only one field, assume the usual delimiter of its writer.
     let usual = if format.escape == Some(Escape::Backslash) { b'\t' } else { b',' };
     let mut first_row = None;
+    // The rows above the header, and how many of them a blank line separates from it.
+    let (mut above, mut separated) = (Vec::new(), 0);
     for _ in 0..HEADER_ROWS_MAX {
         let mut readings: Vec<Fields> = delimiters.iter().map(|delimiter| Fields::new(*delimiter, format)).collect();
-        let start = text.len();
+        let (start, number) = (text.len(), lines.lines + 1);
         let Some(row) = read_row(lines, text, &mut readings)? else { break };
         let line = without_mark(&text[start..]).trim_ascii();
         match line {
-            _ if row.is_blank || line.iter().all(|byte| DELIMITERS.contains(byte)) => continue,
+            _ if row.is_blank || line.iter().all(|byte| DELIMITERS.contains(byte)) => separated = above.len(),
+            _ if !format.verbatim && is_frame(line) => return Err(invalid(format!("line {number}: {SCREEN_OUTPUT}"))),
             // Excel's way to name the delimiter.
             [b's', b'e', b'p', b'=', delimiter] => delimiters = vec![*delimiter],
             _ if has_names => {
                 first_row.get_or_insert_with(|| quoted(line));
                 readings.retain(|fields| wanted.iter().all(|column| positions(fields, column).next().is_some()));
                 if let Some(fields) = readings.into_iter().max_by_key(|fields| (fields.len(), fields.delimiter == usual)) {
-                    return Ok(Start::Header(table(fields, true, format, extra)?));
+                    let table = Table { skipped_rows: above.len(), ..table(fields, true, format, extra)? };
+                    reject_data(&above[separated..], &table, format)?;
+                    return Ok(Start::Header(table));
                 }
+                above.push((number, without_mark(&text[start..]).to_vec()));
             }
             _ => {
                 let is_detected = readings.len() > 1;
@@ -73,10 +80,32 @@ pub fn read_start(lines: &mut LineReader, text: &mut Vec<u8>, format: &FormatArg
         None if lines.append_to(text)?.is_none() => Ok(Start::Empty),
         first => {
             let first = first.unwrap_or_else(|| "blank".to_owned());
-            let advice = if first.starts_with("\"{") { "for JSON Lines, use --key /FIELD" } else { "without a header, use column numbers" };
+            let advice = if first.starts_with("\"{") {
+                "for JSON Lines, use --key /FIELD"
+            } else {
+                "move the header to the top, or use column numbers"
+            };
             Err(invalid(format!("found no header with the columns {}; the first row is {first} ({advice})", wanted.join(", "))))
         }
     }
+}
+
+/// Fails if one of the numbered rows above the header fits the table, and so is unlikely to be a title.
+fn reject_data(rows: &[(u64, Vec<u8>)], table: &Table, format: &FormatArgs) -> io::Result<()> {
+    for (number, row) in rows.iter().filter(|(_, row)| !row.starts_with(b"# ")) {
+        let mut fields = Fields::new(table.fields.delimiter, format);
+        fields.feed(row.strip_suffix(b"\n").unwrap_or(row));
+        let key = fields.get(table.key[0]).unwrap_or_default().trim_ascii();
+        let values = fields.iter().filter(|field| !field.trim_ascii().is_empty()).count();
+        if fields.len() >= table.width && !key.is_empty() && (values > 1 || !key.contains(&b' ')) {
+            return Err(invalid(format!(
+                "line {number}: {} looks like a data row above the header, as after `sort`; move the header to the top, or put a \
+                 blank line below a title",
+                quoted(row.trim_ascii())
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Returns the one reading of a row that has several fields. A tab is hardly ever part of a value.
@@ -130,7 +159,9 @@ fn table(fields: Fields, has_header: bool, format: &FormatArgs, extra: &ExtraCol
         width: fields.iter().enumerate().filter(|(_, field)| !has_header || !field.is_empty()).last().map_or(0, |(index, _)| index + 1),
         header: has_header.then(|| fields.iter().map(<[u8]>::to_vec).collect()),
         separator: format.key_separator.clone().unwrap_or_else(|| ":".to_owned()),
-        escape: format.escape,
+        escape: format.escape.or(format.verbatim.then_some(Escape::None)),
+        skipped_rows: 0,
+        rows_read: 0,
         is_quoting_stated: format.quote.is_some(),
         fields,
     })

@@ -28,8 +28,8 @@ pub struct FormatArgs {
     /// The first row is data
     #[arg(long, requires = "key_column", conflicts_with = "header")]
     pub no_header: bool,
-    /// What a backslash in a table means (default: fail where it makes a difference)
-    #[arg(long, value_enum, requires = "key_column")]
+    /// What a backslash means (default: fail where it makes a difference)
+    #[arg(long, value_enum, conflicts_with = "key")]
     pub escape: Option<Escape>,
     /// Whether double quotes enclose fields (default: yes, but not in TSV with backslash escapes; fail where it is unclear)
     #[arg(long, value_enum, requires = "key_column")]
@@ -40,9 +40,12 @@ pub struct FormatArgs {
     /// Remove white space around keys
     #[arg(long)]
     pub trim: bool,
+    /// Use keys as written, even if they look like rounded ids, screen decoration, escapes or the start of a second file
+    #[arg(long)]
+    pub verbatim: bool,
 }
 
-/// What a backslash in a table means.
+/// What a backslash means.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Escape {
     /// It escapes the next character, as in MySQL's output and psql's COPY text format.

@@ -1,10 +1,12 @@
 //! Takes the key, group and time from the rows of a table.
 
+use super::decoration::{SCREEN_OUTPUT, is_row_count, is_underline};
+use super::escapes::{ESCAPE_ADVICE, ambiguous_escape, may_be_escaped};
 use super::fields::Fields;
 use super::options::Escape;
-use super::{Bad, Content, Entry, quoted};
+use super::{Bad, Content, Entry, joined, quoted};
+use crate::input::without_mark;
 
-const ESCAPE_ADVICE: &str = "if MySQL or psql's COPY text format wrote the file, pass --escape backslash";
 const QUOTE_ADVICE: &str = "pass --quote double if quotes enclose fields, or --quote none if they are data";
 
 /// The layout of a table, and its current row.
@@ -20,16 +22,33 @@ pub struct Table {
     pub escape: Option<Escape>,
     /// `--quote` was given.
     pub is_quoting_stated: bool,
+    /// Titles and comments above the header.
+    pub skipped_rows: usize,
+    pub rows_read: u64,
 }
 
 impl Table {
-    /// Reads the current row into `entry`.
-    pub fn read(&self, entry: &mut Entry) -> Result<Content, Bad> {
+    /// Reads the current row, which is written as `text`, into `entry`.
+    pub fn read(&mut self, text: &[u8], entry: &mut Entry) -> Result<Content, Bad> {
+        self.rows_read += 1;
         let fields = &self.fields;
-        self.check_syntax()?;
-        if fields.iter().all(|field| field.trim_ascii().is_empty()) || self.is_repeated_header() || self.is_psql_footer() {
+        if !entry.is_verbatim && self.rows_read <= 1 + u64::from(self.header.is_none()) && is_underline(text.trim_ascii()) {
+            return Err(Bad::unreadable(SCREEN_OUTPUT));
+        }
+        if fields.iter().all(|field| field.trim_ascii().is_empty()) || (fields.len() == 1 && fields.iter().all(is_row_count)) {
             return Ok(Content::Blank);
         }
+        if let Some(header) = &self.header {
+            let has_mark = without_mark(text).len() < text.len();
+            // A single name could also be a key.
+            if (self.width > 1 || has_mark) && joined::is_same_header(fields, header) {
+                return Ok(Content::Blank);
+            }
+            if !entry.is_verbatim {
+                joined::check_row(fields, header, self.key[0], has_mark)?;
+            }
+        }
+        self.check_syntax()?;
         // Spreadsheets pad rows with empty cells.
         if fields.len() < self.width || self.is_wider_than_header() {
             let (found, width, delimiter) = (fields.len(), self.width, char::from(fields.delimiter));
@@ -42,6 +61,7 @@ impl Table {
             if value.trim().is_empty() {
                 return Err(Bad::row(format!("the key column {} is empty or NULL", self.name(*index))));
             }
+            entry.check(value.as_bytes())?;
             if nth > 0 && value.contains(&self.separator) {
                 let (value, separator) = (quoted(value.as_bytes()), &self.separator);
                 return Err(Bad::row(format!("{value} contains {separator:?}, so joined keys may collide; pass another --key-separator")));
@@ -66,11 +86,7 @@ impl Table {
         // Where quoting is optional, two stray quotes would join the rows between them.
         let has_inner_tab = || fields.delimiter == b'\t' && fields.iter().any(|field| field.contains(&b'\t') && field.contains(&b'\n'));
         if fields.spans_lines && !self.is_quoting_stated && (self.escape == Some(Escape::Backslash) || has_inner_tab()) {
-            return Err(Bad::row(format!("a quoted field spans several lines; {QUOTE_ADVICE}")));
-        }
-        let is_ruler = |field: &[u8]| field.len() > 3 && field.iter().all(|byte| b"-+".contains(byte));
-        if fields.len() == 1 && fields.iter().all(is_ruler) {
-            return Err(Bad::row("this is a table formatted for reading; export it with psql --csv or mysql --batch"));
+            return Err(Bad::ambiguous(format!("a quoted field spans several lines; {QUOTE_ADVICE}")));
         }
         Ok(())
     }
@@ -86,38 +102,16 @@ impl Table {
         self.fields.iter().skip(columns).any(|field| !field.is_empty())
     }
 
-    /// Concatenated files repeat their header.
-    fn is_repeated_header(&self) -> bool {
-        self.header.as_ref().is_some_and(|header| self.width > 1 && self.fields.iter().eq(header.iter().map(Vec::as_slice)))
-    }
-
-    fn is_psql_footer(&self) -> bool {
-        let text = self.fields.get(0).filter(|_| self.fields.len() == 1).and_then(|text| text.strip_prefix(b"("));
-        let count = text.and_then(|text| text.strip_suffix(b" rows)").or(text.strip_suffix(b" row)")));
-        count.is_some_and(|count| count.iter().all(u8::is_ascii_digit))
-    }
-
     fn text(&self, index: usize) -> Result<&str, Bad> {
         let bytes = self.fields.get(index).unwrap_or_default();
         let text = std::str::from_utf8(bytes)
             .map_err(|_| Bad::row(format!("column {} is not UTF-8; pass --encoding, such as --encoding windows-1252", self.name(index))))?;
-        if self.escape.is_none() && text.contains('\\') && may_be_escaped(text) {
-            return Err(Bad::row(format!("{} may contain an escape; {ESCAPE_ADVICE}, otherwise --escape none", quoted(bytes))));
+        if self.escape.is_none() && text.contains('\\') && may_be_escaped(bytes) {
+            return Err(ambiguous_escape(bytes));
         }
         if !self.is_quoting_stated && !self.fields.is_quoting && text.len() > 1 && text.starts_with('"') && text.ends_with('"') {
-            return Err(Bad::row(format!("column {} is in quotes; {QUOTE_ADVICE}", self.name(index))));
+            return Err(Bad::ambiguous(format!("column {} is in quotes; {QUOTE_ADVICE}", self.name(index))));
         }
         Ok(text)
     }
-}
-
-/// Returns whether a writer that escapes could have produced this value. It doubles every literal backslash.
-fn may_be_escaped(text: &str) -> bool {
-    let mut rest = text.bytes();
-    while rest.any(|byte| byte == b'\\') {
-        if rest.next().is_some_and(|next| !b"\\\"N0btnrfvZ\n".contains(&next)) {
-            return false;
-        }
-    }
-    true
 }

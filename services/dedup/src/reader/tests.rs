@@ -190,3 +190,104 @@ fn a_table_is_not_mistaken_for_a_list_of_keys() {
     }
     assert_eq!(check("keys.csv", "eu:a\neu:b\n"), Ok(()));
 }
+
+#[track_caller]
+fn assert_rejected(input: impl AsRef<[u8]>, options: &str, cause: &str) {
+    let result = read(input.as_ref(), options);
+    assert!(result.as_ref().is_err_and(|error| error.contains(cause)), "{} with {options:?}: {result:?}", quoted(input.as_ref()));
+}
+
+fn warnings(input: &str, options: &str) -> String {
+    let format = Options::parse_from(["test"].into_iter().chain(options.split_whitespace())).format;
+    let mut reader = Reader::new(Box::new(Cursor::new(input.to_owned())), &format, &ExtraColumns::default(), 1 << 20);
+    while reader.advance().expect("the input is readable").is_some() {}
+    reader.warnings(true).concat()
+}
+
+#[test]
+fn ids_damaged_by_a_spreadsheet_are_rejected() {
+    for id in ["9.87654E+17", "9,87654E+17", "9.87654321098765E+017", "9.9e+17", "9.87654E17", "1E+18", "-9.8E+17", "eu:9.8E+17", "#N/A"] {
+        for (text, options) in
+            [(format!("{id}\n"), ""), (format!("n;id\n1;{id}\n"), "--key-column id"), (format!("{{\"id\":\"{id}\"}}\n"), "--key /id")]
+        {
+            assert_rejected(&text, options, "spreadsheet");
+            assert_keys(&text, &format!("{options} --verbatim"), &[id]);
+        }
+        assert_rejected(format!("shop;id\na;{id}\n"), "--key-column shop --key-column id", "spreadsheet");
+    }
+    assert_keys("1e18\n5e123456\n1.5e3\nv1.2e+18\n", "", &["1e18", "5e123456", "1.5e3", "v1.2e+18"]);
+    assert_keys("id,amount\n7,1.5E+18\n", "--key-column id", &["7"]);
+    assert!(warnings("987654321098765000\n987654321098766000\n", "").contains("rounded"));
+    assert_eq!(warnings("987654321098765000\n987654321098765001\n", ""), "");
+}
+
+#[test]
+fn screen_output_of_database_clients_is_rejected() {
+    for text in [
+        "+----+\n| id |\n+----+\n| k1 |\n+----+\n",
+        " id \n----\n k1\n(1 row)\n",
+        " id | n\n────┼───\n k1 | 1\n",
+        "┌────┐\n│ id │\n├────┤\n│ k1 │\n└────┘\n",
+        "| id | n |\n|----|---|\n| k1 | 1 |\n",
+        "id,n\n--,-\nk1,1\n",
+        "*********** 1. row ***********\nid: k1\n",
+        "-[ RECORD 1 ]\nid | k1\n",
+        "1) \"k1\"\n2) \"k2\"\n",
+    ] {
+        for options in ["", "--key-column id", "--key-column 1 --header"] {
+            assert_rejected(text, options, "screen output");
+        }
+        assert_keys(text, "--verbatim", &text.lines().collect::<Vec<_>>());
+    }
+    assert_rejected("id\nk1\n(1 row)\n", "", "line 3: this looks like a database client's screen output");
+    assert_keys("id\nk1\n\n(1 row affected)\n", "--key-column id", &["k1"]);
+    assert_keys("---\na: 1\n---\n", "", &["---", "a: 1", "---"]);
+    assert!(warnings(" k1\n k2\n\n", "").contains("--trim"));
+    assert_eq!(warnings("error\n  at main\n", ""), "");
+}
+
+#[test]
+fn a_dump_of_one_column_needs_the_escape_option() {
+    assert_rejected("k1\nCORP\\\\ann\n", "", "line 2: \"CORP\\\\ann\" may contain an escape");
+    assert_rejected("\\N\n", "", "--escape");
+    assert_rejected("\\N\n", "--escape backslash", "NULL");
+    assert_rejected("a\\\nb\n", "--escape backslash", "continues on the next line");
+    assert_keys("CORP\\\\ann\na\\tb\n", "--escape backslash", &["CORP\\ann", "a\tb"]);
+    assert_keys("CORP\\\\ann\n", "--escape none", &["CORP\\\\ann"]);
+    for line in [r"CORP\ann", r"\\server\share", r#"{"path":"a\\b"}"#, r"C:\temp", r"cannot open the file a\\b"] {
+        assert_keys(line, "", &[line]);
+    }
+    assert!(warnings("a\\tb\n", "").contains("--escape backslash"));
+}
+
+#[test]
+fn data_above_the_header_is_rejected() {
+    for text in ["a1,x\nid,n\nk1,y\n", "a1,\r\nid,n\r\n", "a1\t\nid\tn\n", "a1\nid\nk1\n", "1;a b\nn;id\n", "#1001,\"x\ny\"\nid,n\n"] {
+        assert_rejected(text, "--key-column id", "line 1: ");
+        assert_rejected(text, "--key-column id", "above the header");
+    }
+    for title in ["Orders\n", "Open orders,\n", "# id list, sorted\n", "Exported,today\n\n"] {
+        assert_keys(format!("{title}id,n\nk1,y\n"), "--key-column id", &["k1"]);
+        assert!(warnings(&format!("{title}id,n\nk1,y\n"), "--key-column id").contains("above the header"));
+    }
+}
+
+#[test]
+fn concatenated_files_must_have_the_same_columns_and_encoding() {
+    for second in ["city,id", "\u{feff}City,ID", "zip,id", "line1,city,id", "id;city", "\u{feff}town,key"] {
+        assert_rejected(format!("id,city\n1,Rome\n{second}\nOslo,2\n"), "--key-column id", "line 3: this looks like the header");
+    }
+    assert_rejected("id\n1\nid\n2\n", "--key-column id", "second file");
+    assert_rejected("k1\u{feff}k2\n", "", "byte order mark");
+    assert_keys("id,city\n1,Rome\n\u{feff}\"ID\",\"City\"\r\n2,id\n", "--key-column id", &["1", "2"]);
+    assert_keys("\u{feff}id\n1\n\u{feff}id\n2\n", "--key-column id", &["1", "2"]);
+    assert_keys("\u{feff}k1\n\u{feff}k2\n", "", &["k1", "k2"]);
+    let text = "\u{feff}id\nk11\n";
+    let files = [text.into(), utf16(text, u16::to_le_bytes), utf16(text, u16::to_be_bytes)];
+    for (first, second) in [(0, 1), (0, 2), (1, 0), (1, 2), (2, 0), (2, 1)] {
+        for options in ["", "--key-column id"] {
+            assert_rejected([&files[first][..], &files[second]].concat(), options, "line 3: a file in another encoding");
+        }
+    }
+    assert_rejected("k1\n\u{feff}k2\n", "--encoding windows-1252", "another encoding");
+}

@@ -86,7 +86,8 @@ impl Keys {
         from: u64,
         mut visit: impl FnMut(&Scopes, Option<FileKey<'_>>, u64) -> bool,
     ) -> anyhow::Result<Vec<String>> {
-        let args = self.args.clone();
+        let mut args = self.args.clone();
+        args.format.verbatim |= args.whole_lines;
         let bytes_max = if args.format.selects_field() { RECORD_BYTES_MAX } else { LINE_BYTES_MAX as usize };
         let mut reader = Reader::new(Box::new(file), &args.format, &args.extra_columns(), bytes_max);
         self.warnings.reset();
@@ -104,11 +105,11 @@ impl Keys {
                 break;
             }
         }
-        Ok(reader.entry.padding.warning().into_iter().chain(self.warnings.texts()).collect())
+        Ok(reader.warnings(false).into_iter().chain(self.warnings.texts()).collect())
     }
 
     fn key<'e>(&mut self, args: &'e KeyArgs, entry: &'e mut Entry) -> anyhow::Result<Option<FileKey<'e>>> {
-        let Entry { key, group, time, padding } = entry;
+        let Entry { key, group, time, padding, .. } = entry;
         let text = std::str::from_utf8(key).ok().context("invalid UTF-8; pass --encoding, such as --encoding windows-1252")?;
         let is_plain = !args.format.selects_field();
         let (key, seen_ms) = if is_plain && text.trim().is_empty() {

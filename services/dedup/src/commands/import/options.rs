@@ -31,7 +31,7 @@ pub struct KeyArgs {
     /// strptime format of the time column, such as '%d/%m/%Y %H:%M', or %s for Unix seconds
     #[arg(long, value_name = "FORMAT", requires = "time_column")]
     time_format: Option<String>,
-    /// Use each whole line as a key, even if the file looks like a table
+    /// Use each whole line as a key, even if the file looks like a table. Implies --verbatim
     #[arg(long, conflicts_with_all = ["key", "key_column"])]
     pub whole_lines: bool,
 }

@@ -6,38 +6,31 @@ pub struct Warnings {
     prefix: Option<String>,
     is_pinned: bool,
     prefixed: u64,
-    rounded: u64,
 }
 
 impl Warnings {
     pub fn new(region: Option<&str>, is_pinned: bool) -> Self {
-        Self { prefix: region.map(|region| format!("{region}:")), is_pinned, prefixed: 0, rounded: 0 }
+        Self { prefix: region.map(|region| format!("{region}:")), is_pinned, prefixed: 0 }
     }
 
     pub fn reset(&mut self) {
-        (self.prefixed, self.rounded) = (0, 0);
+        self.prefixed = 0;
     }
 
     /// Takes a key as it is in the file.
     pub fn inspect(&mut self, key: &str) {
         self.prefixed += u64::from(self.prefix.as_ref().is_some_and(|prefix| key.starts_with(prefix)));
-        self.rounded += u64::from(is_scientific(key));
     }
 
     pub fn texts(&self) -> impl Iterator<Item = String> {
-        let (Self { prefixed, rounded, .. }, prefix) = (self, self.prefix.as_deref().unwrap_or_default());
+        let (Self { prefixed, .. }, prefix) = (self, self.prefix.as_deref().unwrap_or_default());
         let all = [
             (*prefixed > 0, format!("{prefixed} of the keys already begin with {prefix} and get it twice; omit --region")),
             (
                 self.is_pinned && !prefix.is_empty(),
                 format!("the topic is pinned, so consumers must also send {prefix}; else omit --region"),
             ),
-            (*rounded > 0, format!("{rounded} of the keys look like 1.23457E+15; a spreadsheet may have rounded them")),
         ];
         all.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| format!("warning: {text}"))
     }
-}
-
-fn is_scientific(key: &str) -> bool {
-    matches!(key.as_bytes(), [b'1'..=b'9', b'.' | b',', .., b'E', b'+', b'0'..=b'9', b'0'..=b'9'])
 }

@@ -1,0 +1,31 @@
+//! Recognizes what database clients draw around results on a screen.
+
+/// The message for such an input.
+pub const SCREEN_OUTPUT: &str = "this looks like a database client's screen output, whose decoration would become part of the keys; \
+    export with psql --csv or mysql --batch, or pass --verbatim if it is data";
+
+/// Returns whether the line is the border of a box, or the start of a numbered record.
+pub fn is_frame(line: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(line.trim_ascii());
+    (text.starts_with(['+', '|']) && is_underline(line))
+        || text.starts_with(['┌', '┏', '╔', '╭', '╒'])
+        || text.starts_with("-[ RECORD 1 ]")
+        || (text.starts_with('*') && text.trim_matches('*') == " 1. row ")
+        || (text.starts_with("1) \"") && text.ends_with('"'))
+}
+
+/// Returns whether the line consists of dashes and column separators.
+pub fn is_underline(line: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(line);
+    let is_box_drawing = |c: char| ('\u{2500}'..='\u{257f}').contains(&c);
+    ["--", "==", "──", "══"].iter().any(|dashes| text.contains(dashes))
+        && text.chars().all(|c| "-=+|:,; \t".contains(c) || is_box_drawing(c))
+}
+
+/// Returns whether the line is a footer such as `(2 rows)` or `2 rows in set (0.00 sec)`.
+pub fn is_row_count(line: &[u8]) -> bool {
+    let line = line.strip_prefix(b"(").unwrap_or(line);
+    let digits = line.iter().take_while(|byte| byte.is_ascii_digit()).count();
+    let rest = line[digits..].strip_prefix(b" rows").or_else(|| line[digits..].strip_prefix(b" row"));
+    digits > 0 && rest.is_some_and(|rest| matches!(rest, b")" | b" affected)" | b" selected.") || rest.starts_with(b" in set ("))
+}

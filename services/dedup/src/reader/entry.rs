@@ -1,0 +1,57 @@
+//! The values of a record, and the checks that all formats apply to them.
+
+use super::spreadsheet::Rounding;
+use super::{Bad, FormatArgs, joined};
+
+/// The values of the current record.
+#[derive(Debug, Default)]
+pub struct Entry {
+    /// Only the key of a plain line can be invalid UTF-8.
+    pub key: Vec<u8>,
+    /// Empty if there is none, as is `time`.
+    pub group: String,
+    pub time: String,
+    pub padding: Padding,
+    pub(super) rounding: Rounding,
+    pub(super) is_verbatim: bool,
+}
+
+impl Entry {
+    pub(super) fn new(format: &FormatArgs) -> Self {
+        Self { padding: Padding { trim: format.trim, count: 0 }, is_verbatim: format.verbatim, ..Self::default() }
+    }
+
+    /// Rejects a key, or a part of one, that looks damaged.
+    pub(super) fn check(&mut self, key: &[u8]) -> Result<(), Bad> {
+        if self.is_verbatim {
+            return Ok(());
+        }
+        joined::check_key(key)?;
+        self.rounding.check(key)
+    }
+}
+
+/// Trims white space around values, or counts the values that have some.
+#[derive(Debug, Default)]
+pub struct Padding {
+    trim: bool,
+    pub count: u64,
+}
+
+impl Padding {
+    pub fn apply<'v>(&mut self, value: &'v str) -> &'v str {
+        let trimmed = value.trim();
+        if self.trim {
+            return trimmed;
+        }
+        self.count += u64::from(trimmed.len() < value.len() && !trimmed.is_empty());
+        value
+    }
+
+    /// Returns the warning about padded values, if there were any.
+    pub fn warning(&self) -> Option<String> {
+        let count = self.count;
+        let (subject, verb) = if count == 1 { ("key begins or ends", "matches") } else { ("keys begin or end", "match") };
+        (count > 0).then(|| format!("warning: {count} {subject} with white space and {verb} no key without it; pass --trim to remove it"))
+    }
+}
