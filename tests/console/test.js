@@ -147,6 +147,27 @@ const steps = {
     assert.equal((await claim(eu.url, 'eu:stuck')).verdict, 'first');
   },
 
+  async 'the console of eu shows a spike and a claim in doubt in us, also on a phone'({ browser }) {
+    const topic = `${us.url}/v1/topics/refunds`;
+    const policy = { method: 'PUT', headers: { 'content-type': 'application/json' }, body: JSON.stringify({ window_ms: 3_600_000, on_lapse: 'hold' }) };
+    await until('all homes have the topic', async () => (await fetch(topic, policy)).status === 200);
+    await post(`${topic}/claims`, { key: `us:refund-${'7'.repeat(60)}`, owner: `worker_${'f'.repeat(60)}`, lease_ms: 1000 });
+    await post(`${topic}/checks/batch`, { items: Array.from({ length: 99 }, (_, n) => ({ key: `us:${n % 14}` })) });
+    const page = await open(browser, { width: 320, height: 740 });
+    await page.goto(`${eu.url}/console?topic=refunds`);
+    await page.locator('#regions tr', { hasText: /^us.*85\.0%/ }).waitFor();
+    const [day] = await Promise.all([page.waitForResponse(/period=24h/), page.getByRole('button', { name: '24 hours' }).click()]);
+    assert.deepEqual((await day.json()).regions.filter((region) => region.rates.length).map((region) => region.name), ['us']);
+    await look(page, 'topic');
+    await page.getByRole('listitem').filter({ hasText: '1 claim in doubt in home us' }).getByRole('link').click();
+    const [badge, card] = [await page.locator('.claims .mark').first().boundingBox(), await page.locator('main section').boundingBox()];
+    assert(badge.height < 30 && badge.x + badge.width < card.x + card.width, `the badge wraps or overflows: ${JSON.stringify(badge)}`);
+    await look(page, 'in-doubt');
+    await page.getByRole('button', { name: 'us:refund-' }).click();
+    assert.equal(await page.locator('.standing').innerText(), 'In doubt');
+    await page.context().close();
+  },
+
   async 'lists, by the navigation, on wide and narrow screens, light and dark'({ browser, page }) {
     const narrow = { width: 360, height: 740 };
     const others = [await open(browser, narrow), await open(browser, { dark: true }), await open(browser, { ...narrow, dark: true })];
@@ -261,6 +282,7 @@ const steps = {
     const took = Math.max(...(await Promise.all(down)));
     console.log(`  a home that was killed was shown after ${took} ms`);
     assert(took < 2000, `${took} ms`);
+    await tabs[0].locator('#regions tr', { hasText: /^usUnknown/ }).waitFor();
     for (const tab of tabs) await look(tab, 'home-down');
   },
 };

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Runs the model-based test. README.md describes the arguments.
+# Runs the model-based test. Pass --help for the arguments.
 set -eu
 cd "$(dirname "$0")/../.."
 . tests/support/lib.sh

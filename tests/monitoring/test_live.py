@@ -94,6 +94,27 @@ def test_the_duplicate_rate_includes_sql_callers(view):
     assert view.values("overview", "Duplicate rate", region="us") == near({"duplicate rate": 0.5})
 
 
+def test_stored_statistics_equal_the_metrics(cluster, view):
+    by = "by (region, home_region, topic, verdict)"
+    verdicts = 'verdict=~"first|duplicate"'
+    expr = f"""sum {by} (
+        dedup_decisions_total{{op=~"check|claim", {verdicts}}}
+        or max {by} (dedup_sql_decisions_total)
+    ) > 0"""
+
+    def key(labels, verdict):
+        return labels["region"], labels["home_region"], labels["topic"], verdict
+
+    def stored():
+        rows = cluster.apis["eu-2"].call("GET", "/v1/stats?period=24h")["stats"]
+        return {key(row, v): row[v] for row in rows for v in ["first", "duplicate"] if row[v]}
+
+    rows = view.prometheus.query(expr)
+    scraped = {key(labels, labels["verdict"]): count for labels, count in rows}
+    assert scraped["us", "us", "sql", "duplicate"] == 200
+    wait_until(f"the stored counts to equal {scraped}", lambda: stored() == scraped)
+
+
 def test_the_documented_queries_work(view):
     page = (INFRA.parent / "docs/reference/metrics.md").read_text()
     duplicate_rate, *others = re.findall(r"```promql\n(.*?)```", page, re.DOTALL)

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Runs the operator test. README.md describes the arguments.
+# Runs the operator test. Pass --help for the arguments.
 set -eu
 cd "$(dirname "$0")/../.."
 . tests/support/lib.sh

@@ -50,3 +50,11 @@ fn slow_cpu_time_is_measured_without_each_mechanism() {
         assert_eq!(report.matches("µs per key, bare").count(), 3, "{report}");
     });
 }
+
+#[test]
+fn slow_stored_statistics_are_measured() {
+    alone(async {
+        let rows = rows_of(&mut bench(&["stats", "--topics", "4"])).await;
+        assert!(rows.len() == 3 && rows.iter().all(|row| row["value"].as_f64() > Some(0.0)), "{rows:?}");
+    });
+}

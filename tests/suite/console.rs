@@ -3,6 +3,7 @@
 #![expect(clippy::print_stdout, reason = "figures for whoever looks, by --nocapture")]
 
 mod access;
+mod wording;
 
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
@@ -87,6 +88,15 @@ impl Visitor {
 
     async fn open(&self, path: &str) -> Page {
         self.ask(Method::GET, path, None, &[]).await
+    }
+
+    /// Reloads the overview until it contains all these texts.
+    pub async fn wait_for_overview(&self, texts: &[&str]) -> Page {
+        wait_until(&format!("the overview shows {texts:?}"), Duration::from_secs(40), || async {
+            let page = self.open("/console").await;
+            if texts.iter().all(|text| page.html.contains(text)) { Ok(page) } else { Err(page.html) }
+        })
+        .await
     }
 
     async fn send(&self, path: &str, fields: &[(&str, &str)], headers: &[(&str, &str)]) -> Page {
@@ -414,7 +424,11 @@ fn the_overview_moves() {
         for _ in 0..40 {
             check(&visitor.url, &t, json!({"key": "us:again"})).await;
         }
-        visitor.open("/console").await.has(&t).has("97.5%").has("Home us");
+        wait_until("the overview shows the topic's rate", Duration::from_secs(40), || async {
+            let page = visitor.open(&format!("/console?topic={t}")).await;
+            if page.has("Home us").html.contains("97.5%") { Ok(()) } else { Err(page.html) }
+        })
+        .await;
     });
 }
 
@@ -440,7 +454,7 @@ fn slow_fifty_visitors_and_a_hundred_topics_are_cheap() {
             assert_eq!(told.body["counts"], json!({"first": 6, "duplicate": 6}), "{told:?}");
         }
         // What other tests take of the processors is no part of it: the best of several looks.
-        let (mut page, mut took) = (visitor.open("/console").await, Duration::MAX);
+        let (mut page, mut took) = (visitor.wait_for_overview(&["busiest of 300"]).await, Duration::MAX);
         for _ in 0..10 {
             let begun = Instant::now();
             page = visitor.open("/console").await;

@@ -65,6 +65,7 @@ mod rows;
 mod shards;
 mod sql_callers;
 mod start;
+mod stats;
 mod telemetry;
 mod tidy;
 mod tiers;

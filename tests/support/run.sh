@@ -48,7 +48,7 @@ look_up() {
     dashboards) minutes=10 command='sh infra/grafana/check/schema.sh' ;;
     chaos) minutes=120 command=${DEDUP_CHAOS_BIN:-target/debug/dedup-chaos} ;;
     soak) minutes=1440 command='sh tests/suite/soak.sh' ;;
-    *) echo "unknown suite '$1'; the suites are listed in tests/README.md" >&2 && exit 2 ;;
+    *) echo "unknown suite '$1'; the suites are listed in $0" >&2 && exit 2 ;;
     esac
 }
 

@@ -56,6 +56,11 @@ impl Connection {
         self.ask("PUT", path, body).await
     }
 
+    /// Returns the body of a successful GET.
+    pub async fn get(&mut self, path: &str) -> anyhow::Result<&[u8]> {
+        self.ask("GET", path, b"").await
+    }
+
     async fn ask(&mut self, method: &str, path: &str, body: &[u8]) -> anyhow::Result<&[u8]> {
         let (status, start) = self.exchange(method, path, body).await?;
         if !(200..300).contains(&status) {

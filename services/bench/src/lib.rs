@@ -27,6 +27,7 @@ mod report;
 mod rows;
 mod scale;
 mod shards;
+mod stats;
 mod steady;
 mod table;
 mod telemetry;
@@ -102,6 +103,8 @@ enum Part {
     Edge(edge::EdgeArgs),
     /// Compare a backend's throughput with and without `dedup proxy`
     Proxy(proxy::ProxyArgs),
+    /// Measure the cost of stored statistics, and the overview, with many active topics
+    Stats(stats::StatsArgs),
     /// Compare CPU time with telemetry on and off
     Telemetry(telemetry::TelemetryArgs),
 }
@@ -126,6 +129,7 @@ pub async fn run(args: BenchArgs) -> anyhow::Result<ExitCode> {
             Part::Isolation(isolation) => isolation::measure(isolation).await?,
             Part::Edge(edge) => edge::measure(edge).await?,
             Part::Proxy(proxy) => proxy::measure(proxy).await?,
+            Part::Stats(stats) => stats::measure(stats).await?,
             Part::Telemetry(telemetry) => telemetry::measure(telemetry).await?,
         };
         report::write_extras(&extras, args.json.as_deref())?;

@@ -7,7 +7,7 @@ use clap::Command;
 /// Headings and their commands. A build without the `lab` feature lacks `demo` and `bench`.
 const GROUPS: [(&str, &[&str]); 6] = [
     ("Server", &["start", "serve", "janitor", "proxy"]),
-    ("Topic and key", &["topics", "keys", "claims", "conflicts", "machines", "entities", "tokens"]),
+    ("Topic and key", &["stats", "topics", "keys", "claims", "conflicts", "machines", "entities", "tokens"]),
     ("Data", &["filter", "import", "export", "reshard"]),
     ("Setup and maintenance", &["init", "migrate", "token", "check-config", "doctor", "healthcheck", "segments", "recover", "raise-epoch"]),
     ("Evaluation", &["demo", "bench"]),
@@ -15,13 +15,15 @@ const GROUPS: [(&str, &[&str]); 6] = [
 ];
 
 /// Arguments of example calls. Each appears in the help of the command that it starts with. `start` defines its own.
-const EXAMPLES: [&str; 30] = [
+const EXAMPLES: [&str; 32] = [
     "serve --config eu.toml",
     "janitor --config eu.toml",
     "janitor --config eu.toml --dry-run",
     "proxy --upstream http://127.0.0.1:3000 --topic default",
     "topics create payments --window 7d",
     "topics list",
+    "stats",
+    "stats --period 15m --topic payments",
     "keys lookup --topic payments eu:order-123",
     "keys forget --topic payments --reason refunded eu:order-123",
     "claims list --topic payments",

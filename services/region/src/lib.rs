@@ -1,7 +1,7 @@
 //! The REST service of one region.
 //!
 //! `server` starts the listeners and routes requests to `api` and `console`. Both use the shared state in `service`, which is
-//! built from `auth`, `dispatch`, `http` and `telemetry`. `wire` defines the JSON.
+//! built from `auth`, `dispatch`, `http`, `stats` and `telemetry`. `wire` defines the JSON.
 //!
 //! Architecture invariant: HTTP statuses and JSON shapes are defined only here. This crate contains no SQL, no Redis commands and
 //! no code that decides a verdict.
@@ -14,6 +14,7 @@ mod http;
 mod live_config;
 mod server;
 mod service;
+mod stats;
 mod telemetry;
 mod wire;
 

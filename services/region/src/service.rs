@@ -20,6 +20,7 @@ use crate::http::connections::Connections;
 use crate::http::problem::{Code, Problem};
 use crate::http::query::parameter;
 use crate::live_config::Live;
+use crate::stats::recorder::Recorder;
 use crate::telemetry::metrics::{Decisions, Edge, OTHER_TOPICS};
 use crate::telemetry::scrapes::Scrapes;
 
@@ -44,6 +45,7 @@ pub struct Service {
     pub live: ArcSwap<Live>,
     pub deadline: Duration,
     pub decisions: Arc<Decisions>,
+    pub recorder: Recorder,
     pub edge: Edge,
     pub metrics: Metrics,
     pub metrics_on: bool,
@@ -74,6 +76,7 @@ pub struct Parts {
     pub live: ArcSwap<Live>,
     pub deadline: Duration,
     pub decisions: Arc<Decisions>,
+    pub recorder: Recorder,
     pub edge: Edge,
     pub metrics: Metrics,
     /// `/metrics` is there at all.
@@ -101,6 +104,7 @@ impl Service {
             live,
             deadline,
             decisions,
+            recorder,
             edge,
             metrics,
             metrics_on,
@@ -118,6 +122,7 @@ impl Service {
             live,
             deadline,
             decisions,
+            recorder,
             edge,
             metrics,
             metrics_on,
@@ -163,7 +168,7 @@ impl Service {
         admit(request, caller, kind)
     }
 
-    /// Returns the topics that a list may show: the requested one, or all that are granted. `None` stands for all topics.
+    /// Returns the topics that a list may show: the requested one, or all that are granted, sorted. `None` stands for all topics.
     pub fn scope(&self, caller: &Caller, requested: Option<&str>) -> Result<Option<Vec<String>>, Problem> {
         if let Some(name) = requested {
             let topic = Topic::from_stored(name).map_err(|e| parameter("topic", e))?;

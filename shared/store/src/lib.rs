@@ -15,6 +15,7 @@ mod metrics;
 mod ownership;
 mod postgres;
 mod rejection;
+mod stats;
 mod store;
 mod tools;
 mod topics;
@@ -51,6 +52,7 @@ pub use postgres::{
     separate_roles, upgrade_schema, uses_separate_roles,
 };
 pub use rejection::{Applied, Rejection, RejectionKind};
+pub use stats::{Counter, Counts, HomeStats, InstanceHealth, InstanceReport, NewCounts, SeriesStats, StatsHistory, StatsReport};
 pub use store::Store;
 pub use tools::chain::chain;
 pub(crate) use tools::sabotage;

@@ -171,3 +171,25 @@ fn signing_out_ends_the_cookie_on_every_instance() {
         }
     });
 }
+
+#[test]
+fn deployment_statistics_cover_only_the_callers_topics() {
+    run(async {
+        let eu = Deployment::start().await;
+        for topic in ["mine", "theirs", "theirs"] {
+            eu.admin(Method::POST, &format!("/v1/topics/{topic}/checks"), json!({"key": "eu:1"})).await;
+        }
+        Visitor::signed_in(&eu.url(0), "admin-token").await.wait_for_overview(&["theirs", "33.3%"]).await;
+        let visitor = Visitor::signed_in(&eu.url(0), "mine-token").await;
+        visitor.wait_for_overview(&["topic=mine"]).await.lacks("theirs").lacks("33.3");
+        visitor.open("/console/hour").await.has(",0.0]").lacks("33.3");
+        for path in ["/console", "/console/live", "/console/hour"] {
+            assert_eq!(visitor.open(&format!("{path}?topic=theirs")).await.status, 403);
+        }
+        let body = eu.call("mine", Method::GET, "/v1/stats?period=24h", Value::Null).await.body;
+        let region = &body["regions"][0];
+        assert_eq!([&region["first"], &region["duplicate"], &region["history"][0]["first"]], [1, 0, 1], "{body}");
+        assert!(!body.to_string().contains("theirs"), "{body}");
+        eu.call("mine", Method::GET, "/v1/stats?period=24h&topic=theirs", Value::Null).await.fails(403, "topic-not-permitted");
+    });
+}

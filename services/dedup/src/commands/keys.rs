@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use dedup_client::{Client, ForgetAll, ForgetJob, Job, JobInHome, Lookup, RecordRef, Resolve};
-use serde_json::Value;
+use dedup_client::{Client, ForgetAll, ForgetJob, Job, JobInHome, RecordRef, Resolve};
 
-use super::connect::{ConnectArgs, PENDING, explained, shown};
+use super::connect::{ConnectArgs, PENDING, explained};
 use super::key_args::KeyArgs;
+use super::key_lookup::lookup;
 use dedup_stdio::output::{complain, say};
 
 /// What `dedup keys` can do.
@@ -132,20 +132,6 @@ pub async fn run(command: KeysCommand) -> anyhow::Result<ExitCode> {
     }
 }
 
-async fn lookup(client: &Client, key: KeyArgs) -> anyhow::Result<ExitCode> {
-    let topic = key.topic.clone();
-    let found = client.lookup(&topic, &key.record(None)).await;
-    match found {
-        Ok(found) => explain(&topic, &found),
-        Err(error) => {
-            // What the caches hold can be told without the home.
-            say_caches(error.problem().and_then(|problem| problem.extra.get("caches")));
-            return Err(explained(error));
-        }
-    }
-    Ok(ExitCode::SUCCESS)
-}
-
 async fn forget(client: &Client, key: KeyArgs, reason: String) -> anyhow::Result<ExitCode> {
     let (topic, text) = (key.topic.clone(), key.stored_key());
     let forgotten = client.forget(&topic, &key.record(Some(reason))).await;
@@ -247,75 +233,3 @@ fn say_where(decided_in: Option<&str>, incomplete: &[String]) {
         ));
     }
 }
-
-/// The tiers in the order in which a question meets them; the home has the last word.
-fn say_caches(caches: Option<&Value>) {
-    for cache in caches.and_then(Value::as_array).into_iter().flatten() {
-        let state = shown(cache.get("state"));
-        let meaning = match state.as_str() {
-            "absent" => "not cached: requests go to the next tier".to_owned(),
-            "believed" => format!("cached: returns duplicate, fence {}", shown(cache.get("fence"))),
-            why => format!("cached copy is ignored ({why}): requests go to the next tier"),
-        };
-        say(format!("{:<6} {meaning}", shown(cache.get("tier"))));
-    }
-}
-
-fn explain(topic: &str, found: &Lookup) {
-    let get = |name: &str| found.extra.get(name);
-    let home = found.home_region.as_deref().unwrap_or("-");
-    say(format!(
-        "{} in topic {topic}, group {}; home {home}; served by {}",
-        found.key.as_deref().unwrap_or("-"),
-        shown(get("group")),
-        shown(get("served_by"))
-    ));
-    say_caches(get("caches"));
-    let truth = get("home");
-    let state = shown(truth.and_then(|truth| truth.get("state")));
-    let meaning = match state.as_str() {
-        "absent" => "no record; the next request returns first",
-        "released" => "the owner or an operator released the claim; the next request returns first",
-        "expired" => "the window has ended; the next request returns first",
-        "in_progress" => "the key is claimed; if the lease expires, the topic's on_lapse setting decides whether it can be taken over",
-        "in_doubt" => "the lease expired and the topic requires an operator's decision; run `dedup keys resolve`",
-        "exhausted" => "max_attempts was reached; requests return exhausted until an operator runs `dedup keys resolve`",
-        "issued" => "an issued idempotency key that has not been used yet",
-        "done" => "already processed; requests return duplicate",
-        _ => "",
-    };
-    let at = shown(truth.and_then(|truth| truth.get("at")));
-    say(format!("home   {state}: {meaning} (home time {at})"));
-    if let Some(stand_in) = truth.and_then(|truth| truth.get("decided_in")).and_then(Value::as_str) {
-        say(format!("       provisional: decided by the fallback home {stand_in}"));
-    }
-    if let Some(record) = truth.and_then(|truth| truth.get("record")).and_then(Value::as_object) {
-        // First the story of the record in its own order, then whatever a newer service adds.
-        let known = FIELDS.iter().filter_map(|name| Some((*name, record.get(*name)?)));
-        let others = record.iter().map(|(name, value)| (name.as_str(), value)).filter(|(name, _)| !FIELDS.contains(name));
-        for (name, value) in known.chain(others) {
-            let value = match (name, value) {
-                ("expires_at", Value::Null) => "never".to_owned(),
-                _ => shown(Some(value)),
-            };
-            say(format!("       {name:<16} {value}"));
-        }
-    }
-}
-
-/// Members of a record in the order in which people read them.
-const FIELDS: [&str; 13] = [
-    "first_seen_at",
-    "first_seen_between",
-    "ends_at",
-    "expires_at",
-    "outcome",
-    "fence",
-    "attempt",
-    "one_shot",
-    "has_fingerprint",
-    "owner",
-    "note",
-    "segment",
-    "result",
-];

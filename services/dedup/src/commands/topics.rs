@@ -48,6 +48,9 @@ pub enum TopicsCommand {
     List {
         #[command(flatten)]
         connect: ConnectArgs,
+        /// Print durations in milliseconds, for scripts
+        #[arg(long)]
+        ms: bool,
     },
 }
 
@@ -60,7 +63,7 @@ pub async fn run(command: TopicsCommand) -> anyhow::Result<ExitCode> {
             Ok(applied::each(&[(name, policy)], async |topic, policy| create(&client, topic, policy).await).await)
         }
         TopicsCommand::Apply { connect, file } => apply(&connect.client()?, &file).await,
-        TopicsCommand::List { connect } => list(&connect.client()?).await,
+        TopicsCommand::List { connect, ms } => list(&connect.client()?, ms).await,
     }
 }
 
@@ -132,22 +135,30 @@ fn homes(view: &TopicView) -> impl Iterator<Item = (&String, &Value)> {
     homes.into_iter().flatten()
 }
 
-async fn list(client: &Client) -> anyhow::Result<ExitCode> {
+async fn list(client: &Client, in_ms: bool) -> anyhow::Result<ExitCode> {
     let topics = client.list_topics().await.map_err(explained)?.topics;
     let header =
         ["TOPIC", "VERSION", "WINDOW_MS", "LEASE_MS", "LEASE_MAX_MS", "KEEP_KEY", "DEFAULT_REGION", "KEEP_RESULTS_MS", "OTHER", "HOMES"];
-    let mut rows = vec![header.map(str::to_owned)];
-    rows.extend(topics.iter().map(row));
+    let mut rows = vec![header.map(|name| if in_ms { name } else { name.trim_end_matches("_MS") }.to_owned())];
+    rows.extend(topics.iter().map(|view| row(view, in_ms)));
     table(&rows);
     Ok(ExitCode::SUCCESS)
 }
 
-fn row(view: &TopicView) -> [String; 10] {
+/// Formats a duration in the largest unit that keeps it exact.
+fn with_unit(ms: u64) -> String {
+    let units = [(86_400_000, "d"), (3_600_000, "h"), (60_000, "m"), (1_000, "s")];
+    let (size, unit) = units.into_iter().find(|(size, _)| ms > 0 && ms.is_multiple_of(*size)).unwrap_or((1, "ms"));
+    format!("{}{unit}", ms / size)
+}
+
+fn row(view: &TopicView, in_ms: bool) -> [String; 10] {
     let number = |n: Option<u64>| n.map_or_else(|| "-".to_owned(), |n| n.to_string());
+    let duration = |ms: Option<u64>| ms.filter(|_| !in_ms).map_or_else(|| number(ms), with_unit);
     let policy = &view.policy;
     let window = match policy.window_ms {
         Some(Window::Forever) => "forever".to_owned(),
-        Some(Window::Ms(ms)) => ms.to_string(),
+        Some(Window::Ms(ms)) => duration(Some(ms)),
         None => "-".to_owned(),
     };
     // A home that lags shows the version it has.
@@ -162,11 +173,11 @@ fn row(view: &TopicView) -> [String; 10] {
         text(&view.topic),
         number(view.version),
         window,
-        number(policy.lease_ms),
-        number(policy.lease_max_ms),
+        duration(policy.lease_ms),
+        duration(policy.lease_max_ms),
         text(&policy.keep_key),
         text(&policy.default_region),
-        number(policy.keep_results_ms),
+        duration(policy.keep_results_ms),
         others(policy),
         homes.join(","),
     ]

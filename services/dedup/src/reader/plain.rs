@@ -10,7 +10,7 @@ use super::{Bad, Content, Entry};
 /// A prompt and a query can precede a result. Later lines are not checked, because logs contain rulers too.
 const FRAME_LINES: u64 = 20;
 const UNDERLINE_LINES: u64 = 5;
-/// A line with more spaces is text rather than an id.
+/// A line with more spaces, or with quotes, is text rather than an id.
 const ID_SPACES_MAX: usize = 2;
 
 /// The options for plain lines, and what was noticed in them.
@@ -53,7 +53,7 @@ impl PlainLines {
         if matches!(line.trim_ascii_start(), [b'{', ..] | [b'[', b'{' | b'"', ..]) {
             return Ok(());
         }
-        let is_id = memchr_iter(b' ', line).nth(ID_SPACES_MAX).is_none();
+        let is_id = memchr_iter(b' ', line).nth(ID_SPACES_MAX).is_none() && memchr(b'"', line).is_none();
         if self.escape.is_none() && memchr(b'\\', line).is_some() && may_be_escaped(line) {
             // The other escapes stand for control characters, which no valid key has.
             if is_id && (line == br"\N" || line.windows(2).any(|pair| pair == br"\\")) {

@@ -65,7 +65,7 @@ pub async fn lookup(request: HttpRequest, path: Path<String>, payload: Payload, 
 }
 
 /// What a record comes to for whoever asks now.
-fn state_now(record: &Record, rules: Rules, now_ms: i64) -> &'static str {
+pub fn state_now(record: &Record, rules: Rules, now_ms: i64) -> &'static str {
     match judge(record, &RequestTerms { claim: true, request: None, fingerprint: None, rules }, now_ms) {
         Judgement::FirstAfterWindow => "expired",
         Judgement::InDoubt => "in_doubt",

@@ -1,45 +1,101 @@
-//! What this instance has answered since its start.
+//! Verdict counts of this instance, or of all regions.
+
+use std::time::Instant;
 
 use actix_web::web::Data;
 use actix_web::{HttpRequest, HttpResponse};
+use dedup_core::Verdict;
 use dedup_runtime::config::Role;
+use dedup_store::Counter;
+use futures_util::future::{join, join_all};
 
 use super::ok;
+use crate::auth::Caller;
 use crate::http::problem::Problem;
-use crate::http::query::Params;
+use crate::http::query::{Params, parameter};
 use crate::service::Service;
-use crate::wire::{StatsBody, TallyBody};
+use crate::stats::history::{self, Points};
+use crate::stats::regions::{Region, by_region};
+use crate::stats::{DAY_MINUTES, READ_TIMEOUT};
+use crate::wire::{RegionStatsBody, StatsBody, StatsPointBody, TallyBody, time_text};
 
-/// Get statistics of this instance
+/// Get statistics
 ///
-/// Returns verdict counts and the duplicate rate of checks and claims per topic and home region, since this instance started. Use the
-/// metrics for the same figures over time.
+/// Returns verdict counts and the duplicate rate of checks and claims per topic and home region. With `period`, they cover all regions
+/// and include SQL callers. Otherwise they cover this instance since it started.
 #[utoipa::path(get, path = "/v1/stats", tag = "operators",
+    params(
+        ("period" = Option<String>, Query, description = "From `1m` to `24h`. The start is rounded down to a minute, or to a quarter hour \
+            if the period exceeds an hour.", example = "24h"),
+        ("topic" = Option<String>, Query, description = "Only this topic. Requires `period`.")),
     responses((status = 200, body = StatsBody), (status = "4XX", description = "The request is invalid or not permitted.")))]
 pub async fn stats(request: HttpRequest, service: Data<Service>) -> Result<HttpResponse, Problem> {
     let caller = service.caller(&request).await?;
     caller.needs(Role::Operate)?;
-    Params::read(&request, &[])?;
+    let params = Params::read(&request, &["period", "topic"])?;
     let _turn = service.lists.take(&request, service.deadline_of(&request)?).await?;
-    let tallies = service.decisions.tallies().into_iter().filter(|tally| caller.may_use(&tally.topic));
-    let stats = tallies.map(|tally| TallyBody {
-        home_region: service.home_name(tally.home),
-        duplicate_rate: tally.duplicate_rate(),
-        topic: tally.topic.to_string(),
-        first: tally.first,
-        duplicate: tally.duplicate,
-        in_progress: tally.in_progress,
-        mismatch: tally.mismatch,
-        outside_window: tally.outside_window,
-        exhausted: tally.exhausted,
-        in_doubt: tally.in_doubt,
-        replayed: tally.replayed,
-        undecided: tally.undecided,
-    });
-    Ok(ok(&StatsBody {
+    let body = match (parse_period(&params)?, params.get("topic")) {
+        (None, None) => of_instance(&service, &caller),
+        (None, Some(_)) => return Err(parameter("topic", "requires the parameter period")),
+        (Some(minutes), topic) => {
+            let timeout = service.requested_timeout_of(&request)?.map_or(READ_TIMEOUT, |requested| requested.min(READ_TIMEOUT));
+            of_deployment(&service, service.scope(&caller, topic)?.as_deref(), minutes, Instant::now() + timeout).await
+        }
+    };
+    Ok(ok(&body))
+}
+
+/// Returns the parameter `period` in minutes.
+pub fn parse_period(params: &Params) -> Result<Option<i32>, Problem> {
+    let Some(text) = params.get("period") else { return Ok(None) };
+    let in_unit = |(unit, minutes): (char, i32)| Some(i32::from(text.strip_suffix(unit)?.parse::<u16>().ok()?) * minutes);
+    let minutes =
+        [('m', 1), ('h', 60), ('d', DAY_MINUTES)].into_iter().find_map(in_unit).filter(|minutes| (1..=DAY_MINUTES).contains(minutes));
+    minutes.map(Some).ok_or_else(|| parameter("period", "must be whole minutes or hours from 1m to 24h"))
+}
+
+fn of_instance(service: &Service, caller: &Caller) -> StatsBody {
+    let tallies = service.decisions.tallies().into_iter().filter(|(topic, ..)| caller.may_use(topic));
+    StatsBody {
         region: service.region.clone(),
         instance: service.instance.clone(),
         since_ms: u64::try_from(service.started.elapsed().as_millis()).unwrap_or(u64::MAX),
+        regions: None,
+        stats: tallies.map(|(topic, home, counts)| TallyBody::new(None, topic.as_str(), &service.home_name(home), &counts)).collect(),
+    }
+}
+
+async fn of_deployment(service: &Service, scope: Option<&[String]>, minutes: i32, deadline: Instant) -> StatsBody {
+    service.recorder.flush().await;
+    let (store, periods) = (&service.store, [minutes]);
+    let homes = join_all(store.table().iter().map(|(id, _)| store.homes().stats(id, &periods, deadline)));
+    let (homes, mut history) = join(homes, history::read(store, scope, minutes, deadline)).await;
+    let regions: Vec<Region<'_, 1>> = by_region(store.table(), homes.iter().map(|stats| stats.as_ref().ok()), scope);
+    let stats = regions.iter().flat_map(|region| {
+        let active = region.series.iter().filter(|(_, [counts])| counts.requests() > 0);
+        active.map(|((topic, home), [counts])| TallyBody::new(Some(region.name), topic, home, counts))
+    });
+    StatsBody {
+        region: service.region.clone(),
+        instance: service.instance.clone(),
+        since_ms: regions.iter().map(|region| region.periods_ms[0]).max().unwrap_or_default(),
+        regions: Some(regions.iter().map(|region| region_body(region, history.regions.remove(region.name).flatten())).collect()),
         stats: stats.collect(),
-    }))
+    }
+}
+
+fn region_body(region: &Region<'_, 1>, history: Option<Points>) -> RegionStatsBody {
+    let total = region.total(0);
+    let point = |(start_ms, (first, duplicate))| StatsPointBody { at: time_text(start_ms), first, duplicate };
+    RegionStatsBody {
+        region: region.name.to_owned(),
+        status: if region.unknown.is_some() { "unknown" } else { "ok" },
+        reason: region.unknown.map(|reason| reason.to_string()),
+        silent_instances: region.silent_instances.iter().map(|name| (*name).to_owned()).collect(),
+        first: total.map(|total| total.of(Verdict::First)),
+        duplicate: total.map(|total| total.of(Verdict::Duplicate)),
+        undecided: total.map(|total| total[Counter::Undecided]),
+        duplicate_rate: total.and_then(|total| total.duplicate_rate()),
+        history: history.map(|points| points.into_iter().map(point).collect()),
+    }
 }

@@ -85,9 +85,9 @@ pub fn result(view: &View<'_>, meant: &Meant<'_>, done: Option<&Markup>) -> Mark
             h1 { bdi { (inert(view.key.as_str())) } }
             @match &view.looked.home {
                 Ok(home) => {
-                    @let standing = standing(home);
+                    @let standing = standing(home, view.policy);
                     p.standing { span.mark.(standing.mark) { (standing.word) } }
-                    (story(home))
+                    (story(home, view.group.as_str()))
                     @if let Some(stand_in) = home.decided_in {
                         p { span.mark.busy { "Provisional" } " " (name(view, stand_in)) " decided this instead of the key's home." }
                     }

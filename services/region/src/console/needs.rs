@@ -1,13 +1,17 @@
-//! What needs a person: conditions of the alerts that this instance can see by itself, so that the page and the pager say the same.
+//! The overview's alerts, for all regions. Each has the name of the Prometheus alert for the same condition.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use dedup_store::{Figures, HomeFigures, HomeHealth};
+use dedup_store::{HomeFigures, HomeHealth};
+use futures_util::future::join_all;
 
-use super::history::{Lane, Step};
-use super::words::{many, percent, span};
-use crate::auth::Caller;
+use super::jumps::jumps;
+use super::snapshots::{Region, Snapshot};
+use super::words::{many, span};
 use crate::service::Service;
+use crate::stats::regions::Unknown;
 
 /// One of them.
 pub struct Need {
@@ -29,41 +33,86 @@ fn need(alert: &'static str, what: String, then: &'static str) -> Need {
 }
 
 const HOUR_MS: i64 = 3_600_000;
+const HOME_DOWN_EFFECT: &str = "Requests for its keys return 503, except for cached duplicates and topics that choose availability.";
+const REDIS_DOWN_EFFECT: &str = "Verdicts are still correct, but more duplicates are looked up in Postgres.";
 
-/// Returns the number of open conflicts that the caller may see, for each home of this region that has any.
-pub async fn open_conflicts(service: &Service, caller: &Caller) -> Vec<(String, i64)> {
-    let mut counts = service.store.homes().conflicts();
-    counts.retain(|(_, count)| *count > 0);
-    if let (false, Ok(Some(topics))) = (counts.is_empty(), service.scope(caller, None)) {
-        let deadline = Instant::now() + Duration::from_secs(1);
-        for (home, count) in &mut counts {
-            let Some((id, _)) = service.store.table().iter().find(|(_, spec)| spec.name == *home) else { continue };
-            *count = service.store.count_conflicts(id, &topics, deadline).await.unwrap_or_default();
-        }
-        counts.retain(|(_, count)| *count > 0);
-    }
-    counts
+/// Returns each home's number of open conflicts in the topics of `scope`, or `None` if it is unknown.
+pub async fn open_conflicts(service: &Service, homes: &[Option<Arc<Snapshot>>], scope: Option<&[String]>) -> Vec<Option<i64>> {
+    let deadline = Instant::now() + Duration::from_secs(1);
+    let counts =
+        service.store.table().iter().zip(homes).map(async |((id, _), snapshot)| match (snapshot.as_ref()?.stats.conflicts, scope) {
+            (1.., Some(topics)) => service.store.count_conflicts(id, topics, deadline).await.ok(),
+            (all, _) => Some(all),
+        });
+    join_all(counts).await
 }
 
-/// Returns all that concern the caller, the urgent ones first.
-pub fn needs(service: &Service, figures: &Figures, caller: &Caller, conflicts: &[(String, i64)], lanes: &[Lane]) -> Vec<Need> {
-    let mut needs: Vec<Need> = service.store.homes().health().iter().filter_map(home_down).collect();
+/// Returns the alerts that concern the topics of `scope`, the urgent ones first.
+pub fn needs(
+    service: &Service,
+    homes: &[Option<Arc<Snapshot>>],
+    regions: &[Region<'_>],
+    scope: Option<&[String]>,
+    conflicts: &[Option<i64>],
+) -> Vec<Need> {
+    let health = service.store.homes().health();
+    let mut needs: Vec<Need> = health.iter().filter_map(home_down).collect();
     if let Some(hot) = service.store.hot().map(dedup_store::HotTier::health).filter(|hot| !hot.up) {
         let (region, details) = (&service.region, hot.why.into_iter().collect());
         let what = format!("Redis in {region} has been unavailable for {}", ago(hot.since.elapsed()));
-        let then = "Verdicts are still correct, but more duplicates are looked up in Postgres.";
-        needs.push(Need { details, ..need("DedupRedisDown", what, then) });
+        needs.push(Need { details, ..need("DedupRedisDown", what, REDIS_DOWN_EFFECT) });
     }
-    for (home, conflicts) in conflicts {
-        let what = format!("{} of home {home} accepted in two regions", many(*conflicts, "key"));
-        let page = Some("/console/conflicts?open=true");
-        needs.push(Need { page, ..need("DedupConflicts", what, "The work may have run twice.") });
+    for ((HomeHealth { name: home, up, .. }, snapshot), conflicts) in health.iter().zip(homes).zip(conflicts) {
+        match conflicts {
+            Some(count @ 1..) => {
+                let what = format!("{} of home {home} accepted in two regions", many(*count, "key"));
+                let page = Some("/console/conflicts?open=true");
+                needs.push(Need { page, ..need("DedupConflicts", what, "The work may have run twice.") });
+            }
+            None if *up => {
+                let then = "It has not returned its statistics yet, so it may have other alerts.";
+                needs.push(need("DedupHomeUnreachable", format!("The state of home {home} is unknown"), then));
+            }
+            _ => {}
+        }
+        if let Some(snapshot) = snapshot {
+            let is_visible = |topic: &str| scope.is_none_or(|topics| topics.binary_search_by_key(&topic, String::as_str).is_ok());
+            of_home(home, &snapshot.figures.clone().of_topics(is_visible), &mut needs);
+        }
     }
-    for (home, figures) in figures.homes() {
-        of_home(&home, &figures.of_topics(|topic| caller.may_see(topic)), &mut needs);
+    for region in regions {
+        of_instances(service, region, &health, &mut needs);
     }
-    needs.extend(jumps(lanes, service));
+    let details = jumps(regions);
+    if !details.is_empty() {
+        let then = "Look for a client that is retrying or a broker that is redelivering.";
+        needs.push(Need { details, ..need("DedupDuplicateRateJump", "The duplicate rate rose sharply".into(), then) });
+    }
+    needs.sort_by_key(|need| !need.is_urgent);
     needs
+}
+
+/// Adds what a region's instances report or fail to report, except for outages that this instance sees itself.
+fn of_instances(service: &Service, region: &Region<'_>, homes: &[HomeHealth], needs: &mut Vec<Need>) {
+    let name = region.name;
+    let details: Vec<String> = region.silent_instances.iter().map(|instance| (*instance).to_owned()).collect();
+    let then = "An instance reports unless it is down, cannot reach its region's home, or runs an older version.";
+    if region.unknown == Some(Unknown::NoInstanceReports) {
+        needs.push(Need { is_urgent: true, details, ..need("DedupInstanceDown", format!("No instance in {name} is reporting"), then) });
+    } else if !details.is_empty() {
+        let what = format!("{} in {name} stopped reporting", many(details.len() as i64, "instance"));
+        needs.push(Need { details, ..need("DedupInstanceDown", what, then) });
+    }
+    let is_own = name == service.region;
+    let others = || region.instances.iter().filter(|other| !is_own || other.instance != service.instance);
+    if others().any(|other| other.redis_down) && !(is_own && service.store.hot().is_some_and(|hot| !hot.health().up)) {
+        needs.push(need("DedupRedisDown", format!("Redis in {name} is unavailable"), REDIS_DOWN_EFFECT));
+    }
+    let unreachable: BTreeSet<&String> = others().flat_map(|other| &other.unreachable_homes).collect();
+    for home in homes.iter().filter(|home| home.up && unreachable.contains(&home.name)) {
+        let what = format!("Home {} is unreachable from {name}", home.name);
+        needs.push(Need { is_urgent: true, ..need("DedupHomeUnreachable", what, HOME_DOWN_EFFECT) });
+    }
 }
 
 fn ago(since: Duration) -> String {
@@ -73,8 +122,7 @@ fn ago(since: Duration) -> String {
 fn home_down(home: &HomeHealth) -> Option<Need> {
     let details = home.why.iter().cloned().collect();
     let what = format!("Home {} has been unreachable for {}", home.name, ago(home.since.elapsed()));
-    let then = "Requests for its keys return 503, except for cached duplicates and topics that choose availability.";
-    (!home.up).then(|| Need { is_urgent: true, details, ..need("DedupHomeUnreachable", what, then) })
+    (!home.up).then(|| Need { is_urgent: true, details, ..need("DedupHomeUnreachable", what, HOME_DOWN_EFFECT) })
 }
 
 fn of_home(home: &str, figures: &HomeFigures, needs: &mut Vec<Need>) {
@@ -134,34 +182,4 @@ fn of_home(home: &str, figures: &HomeFigures, needs: &mut Vec<Need>) {
         "Check that the janitor is running.",
         Some("/console/storage"),
     );
-}
-
-/// Steps that are "now" rather than the past it is compared with: a minute.
-const NEW_STEPS: usize = 2;
-
-/// Topics that are named; more are counted.
-const JUMPS: usize = 4;
-
-/// All jumps as one thing: a storm of retries is in many topics at once.
-fn jumps(lanes: &[Lane], service: &Service) -> Option<Need> {
-    let jumped: Vec<(&Lane, f64, f64)> = lanes.iter().filter_map(|lane| jump(lane).map(|(before, now)| (lane, before, now))).collect();
-    let named = jumped.iter().take(JUMPS).map(|(lane, before, now)| {
-        let home = &service.store.table().get(lane.now.home).name;
-        format!("{} ({home}): {}, up from {}", lane.now.topic, percent(Some(*now)), percent(Some(*before)))
-    });
-    let more = jumped.len().saturating_sub(JUMPS);
-    let details = named.chain((more > 0).then(|| format!("and {more} more"))).collect();
-    let then = "Look for a client that is retrying or a broker that is redelivering.";
-    (!jumped.is_empty()).then(|| Need { details, ..need("DedupDuplicateRateJump", "The duplicate rate rose sharply".into(), then) })
-}
-
-/// The duplicate rate before and now, where it has three times the duplicates for each first that the past had, and a tenth of all more, at more than one a
-/// second.
-fn jump(lane: &Lane) -> Option<(f64, f64)> {
-    let (past, new) = lane.steps.split_at(lane.steps.len().saturating_sub(NEW_STEPS));
-    let (past, new) = (Step::sum(past), Step::sum(new));
-    let (before, now) = (past.duplicate_rate()?, new.duplicate_rate()?);
-    let for_each_first = |step: Step| f64::from(step.duplicate) / f64::from(step.first.max(1));
-    let often = f64::from(new.first) + f64::from(new.duplicate) > 60.0;
-    (often && now - before > 0.1 && for_each_first(new) > 3.0 * for_each_first(past)).then_some((before, now))
 }

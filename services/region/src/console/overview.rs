@@ -1,12 +1,13 @@
 //! The overview: what is answered, what is up, what needs a person.
 
+use std::time::Instant;
+
 use actix_web::web::{Bytes, Data};
 use actix_web::{HttpRequest, HttpResponse};
 use dedup_runtime::config::Role;
 use maud::{PreEscaped, html};
 use serde_json::json;
 
-use super::history::{STEP_SECONDS, Step};
 use super::layout::{self, Tab};
 use super::needs::{needs, open_conflicts};
 use super::overview_view::shown;
@@ -14,18 +15,27 @@ use super::refused::Refused;
 use super::session::enter;
 use super::state::Console;
 use super::visitor::Visitor;
+use super::words::share;
+use crate::api::parse_period;
+use crate::http::problem::Problem;
+use crate::http::query::Params;
 use crate::service::Service;
+use crate::stats::regions::by_region;
+use crate::stats::{READ_TIMEOUT, history};
 
-/// Returns the part of the overview that changes, limited to the visitor's topics.
-async fn live_part(service: &Service, console: &Console, visitor: &Visitor) -> Bytes {
-    let conflicts = open_conflicts(service, &visitor.caller).await;
+/// Returns the part of the overview that changes, limited to `topic` or else to the visitor's topics.
+async fn live_part(service: &Service, console: &Console, visitor: &Visitor, topic: Option<&str>) -> Result<Bytes, Problem> {
+    let scope = service.scope(&visitor.caller, topic)?;
+    let scope = scope.as_deref();
+    let homes = console.snapshots.get(service).await;
+    let conflicts = open_conflicts(service, &homes, scope).await;
     let hot = service.store.hot().map(|hot| hot.health().up);
-    let up: Vec<bool> = service.store.homes().health().iter().map(|home| home.up).chain(hot).collect();
-    console.renderings.get(visitor.caller.topics(), up, || {
-        let reading = console.history.read(|topic| visitor.caller.may_use(topic));
-        let needs = needs(service, &console.figures, &visitor.caller, &conflicts, &reading.lanes);
-        Bytes::from(shown(console, service, &reading, &needs).into_string())
-    })
+    let up = service.store.homes().health().iter().map(|home| home.up).chain(homes.iter().map(Option::is_some)).chain(hot).collect();
+    Ok(console.renderings.get(scope, up, || {
+        let regions = by_region(service.store.table(), homes.iter().map(|home| home.as_ref().map(|home| &home.stats)), scope);
+        let needs = needs(service, &homes, &regions, scope, &conflicts);
+        Bytes::from(shown(service, &homes, &regions, &needs).into_string())
+    }))
 }
 
 /// The whole page. Whoever may only use keys is led to where they are found.
@@ -34,14 +44,18 @@ pub async fn page(request: HttpRequest, service: Data<Service>, console: Data<Co
     if !visitor.caller.may(Role::Operate) {
         return Ok(layout::see_other("/console/key"));
     }
-    let now = live_part(&service, &console, &visitor).await;
+    // Links can carry other parameters, such as `again` after a sign-in.
+    let params = Params::read(&request, &["topic"]).ok();
+    let topic = params.as_ref().and_then(|params| params.get("topic"));
+    let now = live_part(&service, &console, &visitor, topic).await?;
     let content = html! {
         div.head {
-            h1 { "Overview" }
+            h1.wraps { "Overview" @if let Some(topic) = topic { " of " (topic) } }
+            @if topic.is_some() { a href="/console" { "All topics" } }
             p.stale role="alert" hidden data-stale { "Cannot reach " (service.instance) ". This page is out of date." }
             button.link type="button" hidden data-pause aria-pressed="false" { "Pause" }
         }
-        div data-live="/console/live" { (PreEscaped(String::from_utf8_lossy(&now))) }
+        div data-live="/console/live" data-topic=(topic.unwrap_or_default()) { (PreEscaped(String::from_utf8_lossy(&now))) }
     };
     Ok(layout::ok(layout::page(&service, &visitor, Tab::Overview, &content)))
 }
@@ -50,25 +64,23 @@ pub async fn page(request: HttpRequest, service: Data<Service>, console: Data<Co
 pub async fn live(request: HttpRequest, service: Data<Service>, console: Data<Console>) -> Result<HttpResponse, Refused> {
     let visitor = enter(&request, &service).await?;
     visitor.caller.needs(Role::Operate)?;
-    Ok(layout::part(live_part(&service, &console, &visitor).await))
+    let params = Params::read(&request, &["topic"])?;
+    Ok(layout::part(live_part(&service, &console, &visitor, params.get("topic")).await?))
 }
 
-/// The hour's duplicate rates by home, in percent, for the picture: the latest step last, and under way.
-pub async fn hour(request: HttpRequest, service: Data<Service>, console: Data<Console>) -> Result<HttpResponse, Refused> {
+/// Returns the chart's data: each region's duplicate rate in percent, by the start time of each step.
+pub async fn chart(request: HttpRequest, service: Data<Service>) -> Result<HttpResponse, Refused> {
     let visitor = enter(&request, &service).await?;
     visitor.caller.needs(Role::Operate)?;
-    let reading = console.history.read(|topic| visitor.caller.may_use(topic));
-    let homes = service.store.table().iter().map(|(id, spec)| {
-        let mut sums: Vec<Step> = Vec::new();
-        for lane in reading.lanes.iter().filter(|lane| lane.now.home == id) {
-            if sums.len() < lane.steps.len() {
-                sums.splice(..0, vec![Step::default(); lane.steps.len() - sums.len()]);
-            }
-            sums.iter_mut().rev().zip(lane.steps.iter().rev()).for_each(|(sum, step)| sum.add(*step));
-        }
-        let rates: Vec<Option<f64>> = sums.iter().map(|step| step.duplicate_rate().map(|rate| (rate * 1000.0).round() / 10.0)).collect();
-        json!({ "name": spec.name, "rates": rates })
-    });
-    let homes: Vec<_> = homes.collect();
-    Ok(layout::data(&json!({ "step_seconds": STEP_SECONDS, "homes": homes })))
+    let params = Params::read(&request, &["topic", "period"])?;
+    let (scope, minutes) = (service.scope(&visitor.caller, params.get("topic"))?, parse_period(&params)?.unwrap_or(60));
+    let deadline = Instant::now() + READ_TIMEOUT;
+    let _turn = service.lists.take(&request, deadline).await?;
+    let history = history::read(&service.store, scope.as_deref(), minutes, deadline).await;
+    let point = |(start_ms, (first, duplicate))| (start_ms, share(duplicate, first + duplicate).map(|rate| (rate * 1000.0).round() / 10.0));
+    let regions = history
+        .regions
+        .into_iter()
+        .map(|(name, points)| json!({ "name": name, "rates": points.map(|points| points.into_iter().map(point).collect::<Vec<_>>()) }));
+    Ok(layout::data(&json!({ "now_ms": history.now_ms, "step_ms": history.step_ms, "regions": regions.collect::<Vec<_>>() })))
 }

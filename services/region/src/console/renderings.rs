@@ -4,7 +4,6 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use actix_web::web::Bytes;
-use dedup_runtime::config::TopicPattern;
 
 /// How old a rendering may be that another visitor gets, too. Less than the pages' pause between two.
 const FRESH: Duration = Duration::from_millis(900);
@@ -16,7 +15,7 @@ const KEPT: usize = 16;
 pub struct Renderings(Mutex<Vec<Rendering>>);
 
 struct Rendering {
-    topics: Option<Vec<TopicPattern>>,
+    topics: Option<Vec<String>>,
     /// Which stores were up: a change is shown at once.
     up: Vec<bool>,
     made: Instant,
@@ -25,7 +24,7 @@ struct Rendering {
 
 impl Renderings {
     /// Returns the overview for these topics and store states, and calls `render` if no fresh one is cached.
-    pub fn get(&self, topics: Option<&[TopicPattern]>, up: Vec<bool>, render: impl FnOnce() -> Bytes) -> Bytes {
+    pub fn get(&self, topics: Option<&[String]>, up: Vec<bool>, render: impl FnOnce() -> Bytes) -> Bytes {
         // Held while rendering, which takes a millisecond or two, so that concurrent viewers share the result.
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(made) = all.iter().find(|r| r.topics.as_deref() == topics && r.up == up && r.made.elapsed() < FRESH) {
@@ -36,7 +35,7 @@ impl Renderings {
         if all.len() >= KEPT {
             all.remove(0);
         }
-        all.push(Rendering { topics: topics.map(<[TopicPattern]>::to_vec), up, made: Instant::now(), html: html.clone() });
+        all.push(Rendering { topics: topics.map(<[String]>::to_vec), up, made: Instant::now(), html: html.clone() });
         html
     }
 }

@@ -8,6 +8,7 @@ use maud::{Markup, html};
 
 use super::inert::inert;
 use super::words::{span, when};
+use crate::api::state_now;
 
 /// How a key stands, in a word or two, and whether that is as it should be.
 pub struct Standing {
@@ -17,11 +18,14 @@ pub struct Standing {
 }
 
 /// How the record of a home stands at its time of now.
-pub fn standing(looked: &Looked) -> Standing {
+pub fn standing(looked: &Looked, policy: &TopicPolicy) -> Standing {
     let Some(record) = &looked.record else { return Standing { word: "No record", mark: "none" } };
     let lapsed = looked.home_ms >= record.ends_ms;
+    let state = state_now(record, policy.rules(), looked.home_ms);
     let (word, mark) = match record.state {
         _ if is_over(record, looked.home_ms) => ("Expired", "none"),
+        _ if state == "in_doubt" => ("In doubt", "bad"),
+        _ if state == "exhausted" => ("Exhausted", "bad"),
         State::InProgress if !lapsed => ("In progress", "busy"),
         State::InProgress => ("Lease expired", "bad"),
         State::InDoubt => ("In doubt", "bad"),
@@ -44,12 +48,16 @@ pub fn is_over(record: &Record, now_ms: i64) -> bool {
 }
 
 /// What happened, a sentence or three.
-pub fn story(looked: &Looked) -> Markup {
+pub fn story(looked: &Looked, group: &str) -> Markup {
     let now = looked.home_ms;
     let Some(record) = looked.record.as_deref() else {
-        return html! { p { "The home has no record of this key. It was never seen, has expired, or was forgotten." } };
+        return html! {
+            p { "The home has no record of this key in the group " b { (inert(group)) } ". It was never seen there, has expired, or was forgotten." }
+            p { "Each consumer group has its own records. If your consumer sets another group, enter it below." }
+        };
     };
-    let who = looked.owner.as_deref().map_or_else(|| "An unnamed owner".into(), inert);
+    // Most topics discard the owner at completion, and a record does not say whether an operator ended the claim.
+    let claimed = looked.owner.as_deref().map_or_else(|| "Claimed on ".to_owned(), |owner| format!("{} claimed it on ", inert(owner)));
     let took = span(record.ends_ms - record.first_seen_ms);
     let at = |ms| when(ms, now);
     html! {
@@ -59,15 +67,15 @@ pub fn story(looked: &Looked) -> Markup {
                 State::Issued => { "Issued on " (at(record.first_seen_ms)) "." }
                 State::Done if record.one_shot => { "First seen on " (at(record.first_seen_ms)) " by a check, which marks a key as done at once." }
                 State::Done => {
-                    (who) " claimed it on " (at(record.first_seen_ms)) " and completed it " (took) " later: "
-                    b { (record.outcome.as_str()) } "."
+                    (claimed) (at(record.first_seen_ms)) ". "
+                    "It was marked as " b { (record.outcome.as_str()) } " " (took) " later."
                 }
-                State::Released => { (who) " claimed it on " (at(record.first_seen_ms)) ". It was released " (took) " later." }
+                State::Released => { (claimed) (at(record.first_seen_ms)) ". It was released " (took) " later." }
                 State::InProgress if now < record.ends_ms => {
-                    (who) " claimed it on " (at(record.first_seen_ms)) ". The lease expires in " b { (span(record.ends_ms - now)) } "."
+                    (claimed) (at(record.first_seen_ms)) ". The lease expires in " b { (span(record.ends_ms - now)) } "."
                 }
                 State::InProgress | State::InDoubt => {
-                    (who) " claimed it on " (at(record.first_seen_ms)) " and did not complete it. "
+                    (claimed) (at(record.first_seen_ms)) ". It was not completed. "
                     "The lease expired " b { (span(now - record.ends_ms)) " ago" } "."
                 }
             }

@@ -69,6 +69,11 @@ pub fn a_second(rate: f64) -> String {
     }
 }
 
+/// Returns `part / all`, unless `all` is 0.
+pub fn share(part: u64, all: u64) -> Option<f64> {
+    (all > 0).then(|| part as f64 / all as f64)
+}
+
 /// A share as `12.3%`; `–` where there is nothing to have a share of.
 pub fn percent(share: Option<f64>) -> String {
     share.map_or_else(|| "–".into(), |share| format!("{:.1}%", share * 100.0))

@@ -95,6 +95,7 @@ async fn run(config: Config, reread: Reread, ready_file: Option<PathBuf>) -> Res
         handle.stop(false).await;
         let _ = running.await;
     }
+    service.recorder.stop().await;
     store_stop.cancel();
     service.store.homes().signed_off(SIGN_OFF).await;
     tracing::info!("stopped");

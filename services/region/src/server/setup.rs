@@ -20,6 +20,7 @@ use crate::http::backpressure::Unsent;
 use crate::http::connections::Connections;
 use crate::live_config::Live;
 use crate::service::{Parts, Service};
+use crate::stats::recorder::Recorder;
 use crate::telemetry::metrics::{Decisions, Edge, Sources, watch_edges, watch_tiers};
 
 /// The secret: the configuration's, or the own home's. Waits for a home that cannot be reached; `None` when told to stop meanwhile.
@@ -151,13 +152,16 @@ pub fn build(config: &Config, secret: Secret, stop: &CancellationToken) -> Resul
             homes: homes.clone(),
             local: local.clone(),
             hot: hot.clone(),
-            figures: figures.clone(),
+            figures,
             filter_bytes_max: config.filters.bytes,
             topics_max: config.telemetry.topics_max,
         },
     );
     let decisions = Decisions::start(&meter, &config.process.region, table, config.telemetry.topics_max);
-    let console = Console::start(&decisions, figures, stop);
+    let store = Store::new(homes, topics, local, hot, secret);
+    let recorder =
+        Recorder::start(store.clone(), Arc::clone(&decisions.unrecorded), &config.process.region, config.process.instance.clone());
+    let console = Console::new(store.table());
     let stalled = Duration::from_millis(config.limits.stalled_ms);
     let connections = Arc::new(Connections::new(config.limits.open_connections, stalled));
     let unsent = Arc::new(Unsent::new(config.limits.unsent_bytes));
@@ -167,10 +171,11 @@ pub fn build(config: &Config, secret: Secret, stop: &CancellationToken) -> Resul
         region: config.process.region.clone(),
         instance: config.process.instance.clone(),
         pin_new_topics: config.pinned_prefix(),
-        store: Store::new(homes, topics, local, hot, secret),
+        store,
         live: ArcSwap::from_pointee(Live::new(config, None)?),
         deadline: Duration::from_millis(config.process.request_deadline_ms),
         decisions,
+        recorder,
         edge: Edge::new(&meter, &config.process.region),
         metrics,
         metrics_on: config.telemetry.prometheus,

@@ -16,16 +16,16 @@ use std::sync::{Arc, OnceLock, RwLock};
 use std::time::Duration;
 
 use dedup_core::{HomeId, HomeTable, Op, Tier, Topic, Verdict};
-use dedup_store::{Decision, LATENCY_SECONDS};
+use dedup_store::{Counter as StatsCounter, Decision, LATENCY_SECONDS};
 use opentelemetry::KeyValue;
 use opentelemetry::metrics::{BoundCounter, BoundHistogram, Counter, Histogram, Meter};
 
 pub use ages::Missed;
 pub use edge::{Edge, watch_certificate};
 pub use gauges::{Sources, watch_edges, watch_tiers};
-pub use tally::Tally;
 
 use crate::http::problem::Code;
+use crate::stats::counters::{Counters as StatsCounters, TopicCounters};
 
 const HOUR: f64 = 3_600.0;
 const DAY: f64 = 24.0 * HOUR;
@@ -181,6 +181,8 @@ pub struct Decisions {
     durations: Vec<BoundHistogram<f64>>,
     age: Histogram<f64>,
     statuses: Box<[AtomicU64]>,
+    /// The counts that the recorder has not taken yet.
+    pub unrecorded: Arc<StatsCounters>,
 }
 
 impl Decisions {
@@ -202,6 +204,7 @@ impl Decisions {
         };
         let this = Arc::new(Self {
             region: region.to_owned(),
+            unrecorded: Arc::new(StatsCounters::new(Arc::clone(&homes), other())),
             homes,
             topics_max,
             cells: RwLock::default(),
@@ -292,8 +295,14 @@ impl Decisions {
     /// Counts the items of one request.
     pub fn count_decisions<'a>(&self, topic: &Topic, op: Op, decisions: impl Iterator<Item = (HomeId, &'a Decision)>) {
         let cells = self.cells(topic);
+        self.unrecorded.update(topic, |stats| self.count_runs(&cells, stats, op, decisions));
+    }
+
+    fn count_runs<'a>(&self, cells: &TopicCells, stats: &TopicCounters, op: Op, decisions: impl Iterator<Item = (HomeId, &'a Decision)>) {
         let add = |(home, counted, tier): (HomeId, Counted, Tier), n| {
-            self.home(&cells, home).count(&self.counters, op, counted, tier, n);
+            self.home(cells, home).count(&self.counters, op, counted, tier, n);
+            let of_tier = (counted == Counted::Verdict(Verdict::Duplicate)).then_some(StatsCounter::DuplicateIn(tier));
+            counted.counter().into_iter().chain(of_tier).for_each(|counter| stats.add(home, counter, n));
         };
         // Neighbours are mostly alike: a run of them is one addition.
         let mut run: Option<((HomeId, Counted, Tier), u64)> = None;
@@ -322,11 +331,15 @@ impl Decisions {
 
     /// Counts an item that could not be decided. A topic that is not `known` (any more) is counted under the shared label.
     pub fn count_undecided(&self, topic: &Topic, known: bool, home: HomeId, op: Op, code: Code) {
-        let cells = if known { self.cells(topic) } else { self.cells(&other()) };
+        let topic = if known { topic } else { &other() };
+        let cells = self.cells(topic);
         // How a caller without the right to know is told the same.
         let code = if code == Code::TopicNotPermitted { Code::TopicNotFound } else { code };
         if let Some(at) = UNDECIDED.iter().position(|c| *c == code) {
             self.home(&cells, home).count_undecided(&self.counters, op, at, 1);
+            if matches!(op, Op::Check | Op::Claim) {
+                self.unrecorded.update(topic, |stats| stats.add(home, StatsCounter::Undecided, 1));
+            }
         }
     }
 

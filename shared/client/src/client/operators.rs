@@ -92,4 +92,13 @@ impl Client {
     pub async fn stats(&self) -> Result<Value> {
         self.answer(self.call(Method::GET, &["v1", "stats"], Repeat::Always)?).await
     }
+
+    /// Returns the counts and duplicate rates of all regions for a period such as `15m` or `24h`.
+    ///
+    /// # Errors
+    /// See [`Error`](crate::Error).
+    pub async fn deployment_stats(&self, period: &str, topic: Option<&str>) -> Result<Value> {
+        let query = [("period", Some(period)), ("topic", topic)];
+        self.answer(self.call(Method::GET, &["v1", "stats"], Repeat::Always)?.query(&query)).await
+    }
 }

@@ -117,7 +117,7 @@ impl Home {
         self.slot(locked_lane, None).connection().await
     }
 
-    /// Returns the connection for journal delivery, opened on first use. It is separate because those calls are slow.
+    /// Returns the connection for journal delivery and statistics, opened on first use. It is separate because those calls are slow.
     pub(crate) async fn journal_line(&self) -> Result<Arc<Connection>, PoolError> {
         let own = self.settings.connections + 1;
         self.connection_at(own).await

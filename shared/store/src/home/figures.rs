@@ -1,9 +1,10 @@
 //! What gauges show of the stores themselves: read every some seconds in the background, so that a scrape waits for nobody.
 
-use crate::watched;
+use crate::{Rejection, watched};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use dedup_core::HomeId;
 use tokio_util::sync::CancellationToken;
 
 use super::{Home, Homes};
@@ -72,6 +73,15 @@ impl Figures {
     /// Of the region's Redis, if it answered.
     pub fn hot(&self) -> Option<HotFigures> {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner).hot
+    }
+}
+
+impl Homes {
+    /// Reads the figures of a home in any region.
+    pub async fn figures(&self, home: HomeId, deadline: Instant) -> Result<HomeFigures, Rejection> {
+        let home = self.get(home);
+        let figures = home.direct(deadline, async |client, identity| call_gauges(client, identity, SCAN).await).await?;
+        figures.ok_or_else(|| home.other_home())
     }
 }
 

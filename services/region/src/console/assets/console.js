@@ -57,35 +57,40 @@ function overview() {
   });
   whileSeen(1000, async () => {
     try {
-      const html = await (await ask(live.dataset.live)).text();
+      const html = await (await ask(`${live.dataset.live}?${new URLSearchParams({ topic: live.dataset.topic })}`)).text();
       Idiomorph.morph(live, html, { morphStyle: 'innerHTML', callbacks: { beforeNodeMorphed: (node) => node.id !== 'hour' } });
       stale.hidden = true;
     } catch {
       stale.hidden = false;
     }
   });
-  pictureOfTheHour();
+  rateChart(live.dataset.topic);
 }
 
 /** Label formats by the seconds between two ticks. */
 const TIME_LABELS = [[60, '{HH}:{mm}'], [1, '{HH}:{mm}:{ss}']];
 
-function pictureOfTheHour() {
+/** A day has fewer steps, unless the clocks of the homes differ. */
+const STEPS_MAX = 100;
+
+function rateChart(topic) {
   const section = document.querySelector('[data-hour]');
   const place = section.querySelector('div');
   const dashes = [[], [8, 4], [2, 4], [12, 4, 2, 4]];
   let plot;
   let names = '';
+  let period = '1h';
 
-  const draw = (homes, data) => {
+  const draw = (labels, data) => {
     const style = getComputedStyle(document.documentElement);
     const colour = (name) => style.getPropertyValue(name).trim();
     const axis = { stroke: colour('--soft'), grid: { stroke: colour('--line'), width: 1 }, ticks: { show: false }, font: '12px system-ui' };
-    const series = homes.map((home, n) => ({
-      label: home.name,
+    const series = labels.map((label, n) => ({
+      label,
       stroke: colour(`--line-${(n % 4) + 1}`),
       dash: dashes[n % dashes.length],
       width: 2,
+      points: { show: true, size: 4 },
       value: (_, rate) => (rate == null ? '–' : `${rate}%`),
     }));
     plot?.destroy();
@@ -100,22 +105,34 @@ function pictureOfTheHour() {
   };
 
   const refresh = async (anew) => {
-    const { homes, step_seconds: step } = await (await ask(section.dataset.hour)).json();
-    const steps = Math.max(...homes.map((home) => home.rates.length));
-    if (steps === 0) return;
-    section.hidden = false;
-    const now = Math.floor(Date.now() / 1000);
+    const requested = period;
+    const response = await ask(`${section.dataset.hour}?${new URLSearchParams({ topic, period })}`);
+    const { regions, now_ms: now, step_ms: step } = await response.json();
+    if (requested !== period) return;
+    section.hidden = step === 0;
+    if (section.hidden) return;
+    const rates = regions.map((region) => new Map(region.rates));
+    const last = now - (now % step);
+    const first = Math.max(Math.min(last, ...rates.flatMap((region) => [...region.keys()])), last - STEPS_MAX * step);
+    const starts = Array.from({ length: (last - first) / step + 1 }, (_, n) => first + n * step);
     // Each rate is plotted at the end of its step. The first is repeated at its start, so that one step already draws a line.
-    const times = Array.from({ length: steps + 1 }, (_, n) => now - (steps - n) * step);
-    const padded = homes.map((home) => [...Array(steps - home.rates.length).fill(null), ...home.rates]);
-    const data = [times, ...padded.map((rates) => [rates[0], ...rates])];
-    const are = homes.map((home) => home.name).join();
-    if (plot && are === names && !anew) plot.setData(data);
-    else draw(homes, data);
-    names = are;
+    const times = [first, ...starts.map((start) => Math.min(start + step, now))].map((ms) => ms / 1000);
+    const data = [times, ...rates.map((region) => [first, ...starts].map((start) => region.get(start) ?? null))];
+    const labels = regions.map((region) => (region.rates ? region.name : `${region.name} (unknown)`));
+    if (plot && labels.join() === names && !anew) plot.setData(data);
+    else draw(labels, data);
+    names = labels.join();
   };
   const quietly = (anew) => refresh(anew).catch(() => {});
 
+  const buttons = section.querySelectorAll('[data-period]');
+  for (const button of buttons) {
+    button.addEventListener('click', () => {
+      period = button.dataset.period;
+      buttons.forEach((other) => other.setAttribute('aria-pressed', String(other === button)));
+      quietly();
+    });
+  }
   quietly();
   whileSeen(10000, () => quietly());
   matchMedia('(prefers-color-scheme: dark)').addEventListener('change', () => quietly(true));

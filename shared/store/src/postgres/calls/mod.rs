@@ -10,6 +10,7 @@ pub mod records;
 pub mod rows;
 pub mod segments;
 pub mod sessions;
+pub mod stats;
 pub mod topics;
 
 use std::time::Duration;

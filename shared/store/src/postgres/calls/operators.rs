@@ -194,10 +194,11 @@ fn read_deed(row: &Row) -> Result<AuditEntry, tokio_postgres::Error> {
 /// What gauges show of a home; `None`: another home answered. `scan`: claim texts to look at, at most.
 pub async fn call_gauges(client: &Client, who: &Identity, scan: i32) -> Result<Option<HomeFigures>, CallError> {
     let sql = "SELECT * FROM dedup.gauges_v3($1, $2, $3) /* dedup: gauges */";
-    let statement = client.prepare_cached(sql).await.map_err(classify)?;
-    let row = client.query_one(&statement, &[&who.home_id, &who.secret_id.as_slice(), &scan]).await.map_err(classify)?;
-    let statement = client.prepare_cached("SELECT * FROM dedup.sql_verdicts_v1() /* dedup: gauges */").await.map_err(classify)?;
-    let verdicts = client.query(&statement, &[]).await.map_err(classify)?;
+    let gauges = async { client.query_one(&client.prepare_cached(sql).await?, &[&who.home_id, &who.secret_id.as_slice(), &scan]).await };
+    let sql = "SELECT * FROM dedup.sql_verdicts_v1() /* dedup: gauges */";
+    let verdicts = async { client.query(&client.prepare_cached(sql).await?, &[]).await };
+    // Pipelined, because the home may be distant.
+    let (row, verdicts) = tokio::try_join!(gauges, verdicts).map_err(classify)?;
     read_gauges(&row, &verdicts).map_err(unreadable)
 }
 

@@ -1,0 +1,115 @@
+//! `dedup keys lookup`: a key's state in each tier.
+
+use std::process::ExitCode;
+
+use dedup_client::{Client, Lookup};
+use dedup_stdio::output::say;
+use serde_json::Value;
+
+use super::connect::{explained, shown};
+use super::key_args::KeyArgs;
+
+/// Prints what the caches and the home have stored.
+pub async fn lookup(client: &Client, key: KeyArgs) -> anyhow::Result<ExitCode> {
+    let topic = key.topic.clone();
+    let found = client.lookup(&topic, &key.record(None)).await;
+    match found {
+        Ok(found) => explain(&topic, &found),
+        Err(error) => {
+            // What the caches hold can be told without the home.
+            say_caches(error.problem().and_then(|problem| problem.extra.get("caches")));
+            return Err(explained(error));
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// The tiers in the order in which a question meets them; the home has the last word.
+fn say_caches(caches: Option<&Value>) {
+    for cache in caches.and_then(Value::as_array).into_iter().flatten() {
+        let state = shown(cache.get("state"));
+        let meaning = match state.as_str() {
+            "absent" => "not cached: requests go to the next tier".to_owned(),
+            "believed" => format!("cached: returns duplicate, fence {}", shown(cache.get("fence"))),
+            why => format!("cached copy is ignored ({why}): requests go to the next tier"),
+        };
+        say(format!("{:<6} {meaning}", shown(cache.get("tier"))));
+    }
+}
+
+fn explain(topic: &str, found: &Lookup) {
+    let get = |name: &str| found.extra.get(name);
+    let home = found.home_region.as_deref().unwrap_or("-");
+    say(format!(
+        "{} in topic {topic}, group {}; home {home}; served by {}",
+        found.key.as_deref().unwrap_or("-"),
+        shown(get("group")),
+        shown(get("served_by"))
+    ));
+    say_caches(get("caches"));
+    let truth = get("home");
+    let state = shown(truth.and_then(|truth| truth.get("state")));
+    let meaning = match state.as_str() {
+        "absent" => "no record; the next request returns first",
+        "released" => "the owner or an operator released the claim; the next request returns first",
+        "expired" => "the window has ended; the next request returns first",
+        "in_progress" => "the key is claimed; if the lease expires, the topic's on_lapse setting decides whether it can be taken over",
+        "in_doubt" => "the lease expired and the topic requires an operator's decision; run `dedup keys resolve`",
+        "exhausted" => "max_attempts was reached; requests return exhausted until an operator runs `dedup keys resolve`",
+        "issued" => "an issued idempotency key that has not been used yet",
+        "done" => "already processed; requests return duplicate",
+        _ => "",
+    };
+    let at = shown(truth.and_then(|truth| truth.get("at")));
+    say(format!("home   {state}: {meaning} (home time {at})"));
+    if state == "absent" {
+        say("       each consumer group has its own records; if your consumer sets another group, pass --group");
+    }
+    if let Some(stand_in) = truth.and_then(|truth| truth.get("decided_in")).and_then(Value::as_str) {
+        say(format!("       provisional: decided by the fallback home {stand_in}"));
+    }
+    if let Some(record) = truth.and_then(|truth| truth.get("record")).and_then(Value::as_object) {
+        // First the story of the record in its own order, then whatever a newer service adds.
+        let known = FIELDS.iter().filter_map(|name| Some((*name, record.get(*name)?)));
+        let others = record.iter().map(|(name, value)| (name.as_str(), value)).filter(|(name, _)| !FIELDS.contains(name));
+        for (name, value) in known.chain(others) {
+            let value = match (name, value) {
+                ("expires_at", Value::Null) => "never".to_owned(),
+                _ => shown(Some(value)),
+            };
+            let note = field_meaning(name, &value, &state).map(|meaning| format!("  ({meaning})")).unwrap_or_default();
+            say(format!("       {name:<16} {value}{note}"));
+        }
+    }
+}
+
+fn field_meaning(name: &str, value: &str, state: &str) -> Option<&'static str> {
+    Some(match (name, state) {
+        ("ends_at", "in_progress" | "in_doubt") => "end of the lease",
+        ("ends_at", "done") => "time of completion",
+        ("ends_at", "released") => "time of release",
+        ("ends_at", _) => "end of the last attempt",
+        ("expires_at", _) => "end of the window",
+        ("fence", _) => "fencing token, which increases with each grant",
+        ("one_shot", _) if value == "true" => "recorded by a check, which completes the key at once",
+        ("one_shot", _) => "recorded by a claim, not by a check",
+        _ => return None,
+    })
+}
+
+/// Members of a record in the order in which people read them.
+const FIELDS: [&str; 13] = [
+    "first_seen_at",
+    "first_seen_between",
+    "ends_at",
+    "expires_at",
+    "outcome",
+    "fence",
+    "attempt",
+    "one_shot",
+    "has_fingerprint",
+    "owner",
+    "note",
+    "segment",
+    "result",
+];

@@ -1,0 +1,66 @@
+//! `dedup stats`: duplicate rates of all regions.
+
+use std::process::ExitCode;
+
+use anyhow::anyhow;
+use dedup_stdio::output::{complain, note, say, table};
+use serde_json::Value;
+
+use super::connect::{ConnectArgs, explained, shown};
+
+/// Options of `dedup stats`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "REGION served the requests, and HOME stores their keys. UNDECIDED requests got a 503. SQL callers are included.
+Exits with code 1 if a region's figures are unknown.")]
+pub struct StatsArgs {
+    #[command(flatten)]
+    connect: ConnectArgs,
+    /// How far to look back, from 1m to 24h
+    #[arg(long, default_value = "24h", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    period: String,
+    /// Only this topic
+    #[arg(long)]
+    topic: Option<String>,
+    /// Print the response of GET /v1/stats, which has all verdicts and the counts over time
+    #[arg(long)]
+    json: bool,
+}
+
+/// Prints each region's total, followed by its topics.
+pub async fn run(args: StatsArgs) -> anyhow::Result<ExitCode> {
+    let stats = args.connect.client()?.deployment_stats(&args.period, args.topic.as_deref()).await.map_err(explained)?;
+    if args.json {
+        say(stats.to_string());
+    } else {
+        let mut rows = vec![["REGION", "TOPIC", "HOME", "FIRST", "DUPLICATE", "UNDECIDED", "DUPLICATE_RATE"].map(str::to_owned)];
+        for region in items(&stats["regions"]) {
+            rows.push(row(region));
+            rows.extend(items(&stats["stats"]).filter(|series| series["region"] == region["region"]).map(row));
+        }
+        table(&rows);
+    }
+    let mut code = ExitCode::SUCCESS;
+    for region in items(&stats["regions"]) {
+        let name = shown(region.get("region"));
+        for instance in items(&region["silent_instances"]) {
+            note(&format!("warning: {} in {name} stopped reporting, so its latest requests are missing", shown(Some(instance))));
+        }
+        if region["status"] != "ok" {
+            complain(&anyhow!("the figures of {name} are unknown: {}", shown(region.get("reason"))));
+            code = ExitCode::FAILURE;
+        }
+    }
+    Ok(code)
+}
+
+fn items(array: &Value) -> impl Iterator<Item = &Value> {
+    array.as_array().into_iter().flatten()
+}
+
+fn row(counts: &Value) -> [String; 7] {
+    let missing = || if counts["first"].is_null() { "unknown" } else { "-" }.to_owned();
+    let name = |field: &str| counts[field].as_str().unwrap_or("(all)").to_owned();
+    let count = |field: &str| counts[field].as_u64().map_or_else(missing, |count| count.to_string());
+    let rate = counts["duplicate_rate"].as_f64().map_or_else(missing, |rate| format!("{:.1}%", rate * 100.0));
+    [name("region"), name("topic"), name("home_region"), count("first"), count("duplicate"), count("undecided"), rate]
+}

@@ -1,0 +1,89 @@
+//! Caches what the overview shows of each home. Homes are read only while the overview is open, and once for all viewers.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use arc_swap::ArcSwapOption;
+use dedup_core::{HomeId, HomeTable};
+use dedup_store::{HomeFigures, HomeStats, Homes, watched};
+use futures_util::future::{join, join_all};
+use tokio::sync::Mutex;
+
+use crate::service::Service;
+use crate::stats::{DAY_MINUTES, READ_TIMEOUT, regions};
+
+/// The periods of the overview, and their indexes. "Now" is the previous minute and the current one.
+const PERIOD_MINUTES: [i32; 3] = [1, 60, DAY_MINUTES];
+pub const NOW: usize = 0;
+pub const HOUR: usize = 1;
+pub const DAY: usize = 2;
+
+/// A region with the periods of the overview.
+pub type Region<'a> = regions::Region<'a, 3>;
+
+/// A snapshot is reused for a multiple of the time that it took to read, which bounds the load on the home.
+const REUSE_FACTOR: u32 = 30;
+const REUSE_MIN: Duration = Duration::from_secs(1);
+const REUSE_MAX: Duration = Duration::from_secs(10);
+/// How long a page waits for a slow home. The read continues, and a later update shows it.
+const PAGE_WAIT: Duration = Duration::from_millis(800);
+
+/// One read of a home.
+pub struct Snapshot {
+    pub stats: HomeStats,
+    pub figures: HomeFigures,
+    fresh_until: Instant,
+}
+
+/// The latest snapshot of each home.
+pub struct Snapshots(Vec<Slot>);
+
+#[derive(Default)]
+struct Slot {
+    latest: Arc<ArcSwapOption<Snapshot>>,
+    /// Held during a read.
+    reading: Arc<Mutex<()>>,
+}
+
+impl Snapshots {
+    pub fn new(homes: &HomeTable) -> Self {
+        Self(homes.iter().map(|_| Slot::default()).collect())
+    }
+
+    /// Returns a recent snapshot of each home that responds, in the order of the home table.
+    pub async fn get(&self, service: &Service) -> Vec<Option<Arc<Snapshot>>> {
+        let snapshots = join_all(service.store.table().iter().zip(&self.0).map(|((home, _), slot)| slot.get(service, home))).await;
+        snapshots.into_iter().zip(service.store.homes().health()).map(|(snapshot, health)| snapshot.filter(|_| health.up)).collect()
+    }
+}
+
+impl Slot {
+    async fn get(&self, service: &Service, home: HomeId) -> Option<Arc<Snapshot>> {
+        let latest = |grace| self.latest.load_full().filter(|snapshot| Instant::now() < snapshot.fresh_until + grace);
+        if let Some(fresh) = latest(Duration::ZERO) {
+            return Some(fresh);
+        }
+        if let Ok(reading) = Arc::clone(&self.reading).try_lock_owned() {
+            let (homes, slot) = (service.store.homes().clone(), Arc::clone(&self.latest));
+            let first_own = homes.table().iter().find(|(_, spec)| spec.region == service.region);
+            let recorder = first_own.is_some_and(|(id, _)| id == home).then(|| service.recorder.clone());
+            watched::spawn_call("call", async move {
+                let began = Instant::now();
+                if let Some(recorder) = recorder {
+                    recorder.flush().await;
+                }
+                slot.store(read(&homes, home, began).await.map(Arc::new));
+                drop(reading);
+            });
+        }
+        drop(tokio::time::timeout(PAGE_WAIT, self.reading.lock()).await);
+        latest(READ_TIMEOUT)
+    }
+}
+
+async fn read(homes: &Homes, home: HomeId, began: Instant) -> Option<Snapshot> {
+    let deadline = began + READ_TIMEOUT;
+    let (stats, figures) = join(homes.stats(home, &PERIOD_MINUTES, deadline), homes.figures(home, deadline)).await;
+    let reuse = (began.elapsed() * REUSE_FACTOR).clamp(REUSE_MIN, REUSE_MAX);
+    Some(Snapshot { stats: stats.ok()?, figures: figures.ok()?, fresh_until: Instant::now() + reuse })
+}

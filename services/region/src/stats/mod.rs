@@ -1,0 +1,16 @@
+//! Statistics of the whole deployment.
+//!
+//! Requests add to `counters`, which the `recorder` stores in this region's home. `regions` and `history` combine what all homes
+//! have stored.
+
+pub mod counters;
+pub mod history;
+pub mod recorder;
+pub mod regions;
+
+use std::time::Duration;
+
+/// The longest period that homes keep.
+pub const DAY_MINUTES: i32 = 1440;
+/// How long a home may take to return its statistics.
+pub const READ_TIMEOUT: Duration = Duration::from_secs(4);

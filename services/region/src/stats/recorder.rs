@@ -1,0 +1,129 @@
+//! Reports this instance's counts and health to the homes of its region, in the background.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dedup_core::HomeId;
+use dedup_store::{InstanceHealth, NewCounts, StatsReport, Store, watched};
+use futures_util::future::join_all;
+use tokio::sync::{mpsc, oneshot};
+use uuid::Uuid;
+
+use super::counters::Counters;
+
+/// The pause between reports grows with their size, which bounds the load on Postgres.
+const PAUSE_MIN: Duration = Duration::from_secs(5);
+const PAUSE_PER_SERIES: Duration = Duration::from_millis(5);
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// An instance counts as silent once its report is this late.
+const GRACE: Duration = Duration::from_secs(10);
+/// How long a reader waits for this instance's latest counts.
+const FLUSH_WAIT: Duration = Duration::from_millis(200);
+const STOP_WAIT: Duration = Duration::from_secs(1);
+
+/// A handle to the background task.
+#[derive(Clone)]
+pub struct Recorder(mpsc::Sender<Flush>);
+
+struct Flush {
+    is_last: bool,
+    /// Dropped after the report.
+    _done: oneshot::Sender<()>,
+}
+
+impl Recorder {
+    pub fn start(store: Store, counters: Arc<Counters>, region: &str, instance: String) -> Self {
+        let (sender, flushes) = mpsc::channel(1);
+        let homes = store.table().iter().filter(|(_, home)| home.region == region).map(|(id, _)| id).collect();
+        let task = Task { store, counters, homes, instance, process: Uuid::new_v4(), number: 0, unconfirmed: None, is_failing: false };
+        watched::spawn("history", task.run(flushes));
+        Self(sender)
+    }
+
+    /// Reports now, so that a read includes the requests that this instance has just served.
+    pub async fn flush(&self) {
+        self.request(false, FLUSH_WAIT).await;
+    }
+
+    /// Sends the last report.
+    pub async fn stop(&self) {
+        self.request(true, STOP_WAIT).await;
+    }
+
+    async fn request(&self, is_last: bool, wait: Duration) {
+        let (_done, done) = oneshot::channel();
+        let reported = async {
+            _ = self.0.send(Flush { is_last, _done }).await;
+            _ = done.await;
+        };
+        _ = tokio::time::timeout(wait, reported).await;
+    }
+}
+
+struct Task {
+    store: Store,
+    counters: Arc<Counters>,
+    /// The first stores this instance's counts. The others get empty reports, which make them count their SQL callers.
+    homes: Vec<HomeId>,
+    instance: String,
+    process: Uuid,
+    number: i64,
+    /// The counts of a report that may have been stored. They are sent again under the same number.
+    unconfirmed: Option<Vec<NewCounts>>,
+    is_failing: bool,
+}
+
+impl Task {
+    async fn run(mut self, mut flushes: mpsc::Receiver<Flush>) {
+        let mut pause = RETRY_PAUSE / 4;
+        loop {
+            let flush = match tokio::time::timeout(pause, flushes.recv()).await {
+                Ok(None) => return,
+                received => received.ok().flatten(),
+            };
+            let is_last = flush.as_ref().is_some_and(|flush| flush.is_last);
+            let is_retry = self.unconfirmed.is_some();
+            pause = self.report(is_last).await;
+            if is_retry && self.unconfirmed.is_none() {
+                pause = self.report(is_last).await;
+            }
+            if is_last {
+                return;
+            }
+        }
+    }
+
+    /// Returns the pause before the next report.
+    async fn report(&mut self, stopped: bool) -> Duration {
+        let series = self.unconfirmed.take().unwrap_or_else(|| {
+            self.number += 1;
+            self.counters.take()
+        });
+        let pause = PAUSE_MAX.min(PAUSE_MIN + PAUSE_PER_SERIES * u32::try_from(series.len()).unwrap_or(u32::MAX));
+        let (homes, health) = (self.store.homes(), self.health(stopped));
+        let full = StatsReport { process: self.process, number: self.number, next_in: pause + GRACE, health: &health, series: &series };
+        let empty = StatsReport { series: &[], ..full };
+        let calls = self.homes.iter().enumerate().map(|(index, home)| homes.record_stats(*home, if index == 0 { &full } else { &empty }));
+        let Some(Err(error)) = join_all(calls).await.into_iter().next() else {
+            self.is_failing = false;
+            return pause;
+        };
+        // An unavailable home is logged elsewhere.
+        if homes.health()[usize::from(self.homes[0].0)].up && !std::mem::replace(&mut self.is_failing, true) {
+            tracing::warn!(error, "failed to store statistics; retrying");
+        }
+        self.unconfirmed = Some(series);
+        RETRY_PAUSE
+    }
+
+    fn health(&self, stopped: bool) -> InstanceHealth {
+        let homes = self.store.homes().health().into_iter();
+        InstanceHealth {
+            instance: self.instance.clone(),
+            stopped,
+            redis_down: self.store.hot().is_some_and(|hot| !hot.health().up),
+            unreachable_homes: homes.filter(|home| home.tried && !home.up).map(|home| home.name).collect(),
+        }
+    }
+}

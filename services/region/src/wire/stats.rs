@@ -1,0 +1,110 @@
+//! Statistics of an instance or of the deployment.
+
+use dedup_core::Verdict;
+use dedup_store::{Counter, Counts};
+use serde::Serialize;
+use utoipa::ToSchema;
+
+/// Counts of the checks and claims for one topic and home region.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct TallyBody {
+    /// With `period`: the region that served the requests.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub region: Option<String>,
+    /// Home region of the keys.
+    pub home_region: String,
+    /// Topic name.
+    pub topic: String,
+    /// Keys that were accepted.
+    pub first: u64,
+    /// Keys that were already done.
+    pub duplicate: u64,
+    /// Keys that were claimed and not yet completed.
+    pub in_progress: u64,
+    /// Keys that were stored with a different fingerprint.
+    pub mismatch: u64,
+    /// Messages older than the window, and issued keys that had expired.
+    pub outside_window: u64,
+    /// Keys that had reached `max_attempts`.
+    pub exhausted: u64,
+    /// Keys that were waiting for an operator to resolve them.
+    pub in_doubt: u64,
+    /// Retries that got their original verdict again.
+    pub replayed: u64,
+    /// Checks and claims that got no verdict (503).
+    pub undecided: u64,
+    /// `duplicate / (first + duplicate)`. Null if both are 0.
+    pub duplicate_rate: Option<f64>,
+}
+
+impl TallyBody {
+    pub fn new(region: Option<&str>, topic: &str, home: &str, counts: &Counts) -> Self {
+        Self {
+            region: region.map(str::to_owned),
+            home_region: home.to_owned(),
+            topic: topic.to_owned(),
+            first: counts.of(Verdict::First),
+            duplicate: counts.of(Verdict::Duplicate),
+            in_progress: counts.of(Verdict::InProgress),
+            mismatch: counts.of(Verdict::Mismatch),
+            outside_window: counts.of(Verdict::OutsideWindow),
+            exhausted: counts.of(Verdict::Exhausted),
+            in_doubt: counts.of(Verdict::InDoubt),
+            replayed: counts[Counter::Replayed],
+            undecided: counts[Counter::Undecided],
+            duplicate_rate: counts.duplicate_rate(),
+        }
+    }
+}
+
+/// Statistics of this instance since it started, or with `period` of all regions.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct StatsBody {
+    /// Region of this instance.
+    pub region: String,
+    /// Name of this instance.
+    pub instance: String,
+    /// The time that the counts cover, in milliseconds.
+    pub since_ms: u64,
+    /// With `period`: the totals of each region.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub regions: Option<Vec<RegionStatsBody>>,
+    /// One entry per topic and home region, and with `period` per serving region. Those without any checks or claims are omitted. The
+    /// entries of an `unknown` region are missing or too low.
+    pub stats: Vec<TallyBody>,
+}
+
+/// The requests that one region has served.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct RegionStatsBody {
+    /// Region name.
+    pub region: String,
+    /// `ok`, or `unknown` if a home of the region did not respond or none of its instances is reporting.
+    pub status: &'static str,
+    /// Why the status is `unknown`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+    /// Instances that stopped reporting in the past ten minutes without a clean shutdown. Their latest requests are missing.
+    pub silent_instances: Vec<String>,
+    /// Keys that were accepted. Null if unknown.
+    pub first: Option<u64>,
+    /// Keys that were already done. Null if unknown.
+    pub duplicate: Option<u64>,
+    /// Checks and claims that got no verdict (503). Null if unknown.
+    pub undecided: Option<u64>,
+    /// `duplicate / (first + duplicate)`. Null if unknown, or if both are 0.
+    pub duplicate_rate: Option<f64>,
+    /// The counts of each minute with requests, or of each quarter hour if the period exceeds an hour. Null if a home did not respond.
+    pub history: Option<Vec<StatsPointBody>>,
+}
+
+/// The counts of one minute or quarter hour.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct StatsPointBody {
+    /// Its start, by the home region's clock.
+    pub at: Option<String>,
+    /// Keys that were accepted.
+    pub first: u64,
+    /// Keys that were already done.
+    pub duplicate: u64,
+}

@@ -1,0 +1,68 @@
+-- Reads the stored verdict counts. The count of a period is a series' total minus its first row of
+-- dedup.stats_minutes in that period. Both entry points return JSON, or null in the wrong home.
+
+-- The resolution at which a period is stored, in minutes.
+CREATE OR REPLACE FUNCTION dedup.stats_step(p_minutes int) RETURNS int LANGUAGE sql IMMUTABLE AS $$
+  SELECT CASE WHEN p_minutes <= 60 THEN 1 ELSE 15 END $$;
+
+-- The first minute of a period that ends now, rounded down to that resolution.
+CREATE OR REPLACE FUNCTION dedup.stats_start(p_now int, p_minutes int) RETURNS int LANGUAGE sql IMMUTABLE AS $$
+  SELECT (p_now - p_minutes) / dedup.stats_step(p_minutes) * dedup.stats_step(p_minutes) $$;
+
+-- Returns each series' totals now and at the start of each period, and the instances' reports.
+CREATE OR REPLACE FUNCTION dedup.stats_v1(p_home uuid, p_secret bytea, p_periods int[]) RETURNS text
+  LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+  SET jit = off SET enable_seqscan = off AS $$
+DECLARE
+  v_now_ms bigint := dedup.now_ms();
+  v_starts int[] := ARRAY(SELECT dedup.stats_start((v_now_ms / 60000)::int, p) FROM unnest(p_periods) p);
+BEGIN
+  RETURN (
+    SELECT json_build_object(
+      'periods_ms', ARRAY(SELECT v_now_ms - s * 60000::bigint FROM unnest(v_starts) s),
+      'series', ARRAY(
+        SELECT json_build_array(t.topic, t.home, t.counts, ARRAY(
+          SELECT coalesce((SELECT m.counts FROM dedup.stats_minutes m
+                            WHERE (m.topic, m.home) = (t.topic, t.home) AND m.minute >= s
+                            ORDER BY m.minute LIMIT 1), t.counts)
+            FROM unnest(v_starts) s))
+          FROM dedup.stats_totals t
+         WHERE t.topic <> '*' AND t.minute >= ANY (v_starts)),
+      'reports', ARRAY(
+        SELECT json_build_object('overdue_ms', v_now_ms - r.due_ms, 'health', r.health)
+          FROM dedup.stats_reports r
+         WHERE r.due_ms > v_now_ms - 600000
+         ORDER BY r.due_ms DESC LIMIT 1000),
+      'conflicts', dedup.count_open_conflicts_v1(NULL))
+      FROM dedup.home h
+     WHERE h.home_id = p_home AND h.secret_id = p_secret);
+END $$;
+
+-- Returns the first and duplicate verdicts of some topics, or with null of all, for each step of a
+-- period that has any.
+CREATE OR REPLACE FUNCTION dedup.stats_history_v1(p_home uuid, p_secret bytea, p_topics text[], p_minutes int)
+  RETURNS text LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+  SET jit = off SET enable_seqscan = off SET enable_bitmapscan = off AS $$
+DECLARE
+  v_now_ms bigint := dedup.now_ms();
+  v_start  int := dedup.stats_start((v_now_ms / 60000)::int, p_minutes);
+  v_step   int := dedup.stats_step(p_minutes);
+BEGIN
+  RETURN (
+    SELECT json_build_object('now_ms', v_now_ms, 'step_ms', v_step * 60000, 'points', ARRAY(
+      SELECT json_build_array(d.step * v_step * 60000::bigint, sum(d.first), sum(d.duplicate))
+        FROM dedup.stats_totals t
+       CROSS JOIN LATERAL (
+         SELECT m.minute / v_step AS step,
+                greatest(lead(m.counts[1], 1, t.counts[1]) OVER w - m.counts[1], 0) AS first,
+                greatest(lead(m.counts[2], 1, t.counts[2]) OVER w - m.counts[2], 0) AS duplicate
+           FROM dedup.stats_minutes m
+          WHERE (m.topic, m.home) = (t.topic, t.home) AND m.minute >= v_start
+         WINDOW w AS (ORDER BY m.minute)) d
+       WHERE t.topic = ANY (coalesce(p_topics, '{*}'))
+       GROUP BY d.step))
+      FROM dedup.home h
+     WHERE h.home_id = p_home AND h.secret_id = p_secret);
+END $$;
+
+GRANT EXECUTE ON FUNCTION dedup.stats_v1, dedup.stats_history_v1 TO dedup_service;

@@ -1,0 +1,99 @@
+//! Counts of checks and claims by result.
+
+use std::array;
+use std::iter::Sum;
+use std::ops::{AddAssign, Index, Sub};
+
+use dedup_core::{Tier, Verdict};
+use serde::{Deserialize, Serialize};
+
+/// What is counted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Counter {
+    /// Requests that got this verdict.
+    Verdict(Verdict),
+    /// Retries that got their original verdict again.
+    Replayed,
+    /// Requests that got no verdict.
+    Undecided,
+    /// The duplicates that this tier found, without those of SQL callers.
+    DuplicateIn(Tier),
+}
+
+impl Counter {
+    /// The number of counters.
+    pub const COUNT: usize = 13;
+    /// Each request is in exactly one of the first so many.
+    const RESULTS: usize = 9;
+
+    /// Returns the position in [`Counts`]. Positions are stored, so they never change.
+    pub const fn position(self) -> usize {
+        match self {
+            Self::Verdict(Verdict::First) => 0,
+            Self::Verdict(Verdict::Duplicate) => 1,
+            Self::Verdict(Verdict::InProgress) => 2,
+            Self::Verdict(Verdict::Mismatch) => 3,
+            Self::Verdict(Verdict::OutsideWindow) => 4,
+            Self::Verdict(Verdict::Exhausted) => 5,
+            Self::Verdict(Verdict::InDoubt) => 6,
+            Self::Replayed => 7,
+            Self::Undecided => 8,
+            Self::DuplicateIn(Tier::Local) => 9,
+            Self::DuplicateIn(Tier::Hot) => 10,
+            Self::DuplicateIn(Tier::Warm) => 11,
+            Self::DuplicateIn(Tier::Cold) => 12,
+        }
+    }
+}
+
+/// A value for each [`Counter`].
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Counts(pub [u64; Counter::COUNT]);
+
+impl Counts {
+    /// Returns the number of checks and claims.
+    pub fn requests(&self) -> u64 {
+        self.0[..Counter::RESULTS].iter().sum()
+    }
+
+    /// Returns how many of them got this verdict.
+    pub fn of(&self, verdict: Verdict) -> u64 {
+        self[Counter::Verdict(verdict)]
+    }
+
+    /// Returns `duplicate / (first + duplicate)`, unless both are 0.
+    pub fn duplicate_rate(&self) -> Option<f64> {
+        let (first, duplicate) = (self.of(Verdict::First), self.of(Verdict::Duplicate));
+        (first + duplicate > 0).then(|| duplicate as f64 / (first + duplicate) as f64)
+    }
+}
+
+impl Index<Counter> for Counts {
+    type Output = u64;
+
+    fn index(&self, counter: Counter) -> &u64 {
+        &self.0[counter.position()]
+    }
+}
+
+impl AddAssign for Counts {
+    fn add_assign(&mut self, other: Self) {
+        self.0.iter_mut().zip(other.0).for_each(|(sum, count)| *sum += count);
+    }
+}
+
+impl Sub for Counts {
+    type Output = Self;
+
+    fn sub(self, other: Self) -> Self {
+        Self(array::from_fn(|at| self.0[at].saturating_sub(other.0[at])))
+    }
+}
+
+impl Sum for Counts {
+    fn sum<I: Iterator<Item = Self>>(all: I) -> Self {
+        let mut sum = Self::default();
+        all.for_each(|counts| sum += counts);
+        sum
+    }
+}

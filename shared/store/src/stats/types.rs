@@ -1,0 +1,98 @@
+//! What instances report, and what a home returns.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::Counts;
+
+/// One report of an instance to a home in its region.
+pub struct StatsReport<'a> {
+    /// Identifies the process until it exits.
+    pub process: Uuid,
+    /// Increases with each report. A retry keeps its number and its counts.
+    pub number: i64,
+    /// The next report is overdue after this time.
+    pub next_in: Duration,
+    /// The state of the instance.
+    pub health: &'a InstanceHealth,
+    /// The counts since the previous report.
+    pub series: &'a [NewCounts],
+}
+
+/// Counts of one topic and home that are not stored yet.
+#[derive(Debug, Serialize)]
+pub struct NewCounts {
+    /// Topic name.
+    pub topic: String,
+    /// Home of the keys.
+    pub home: String,
+    /// The counts.
+    pub counts: Counts,
+}
+
+/// What only the instance itself can observe.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct InstanceHealth {
+    /// Name of the instance.
+    pub instance: String,
+    /// It has shut down cleanly.
+    pub stopped: bool,
+    /// It is configured with Redis, but bypasses it.
+    pub redis_down: bool,
+    /// Names of the homes that it cannot use.
+    pub unreachable_homes: Vec<String>,
+}
+
+/// The statistics in one home.
+#[derive(Debug, Deserialize)]
+pub struct HomeStats {
+    /// The length of each requested period, after rounding its start.
+    pub periods_ms: Vec<u64>,
+    /// The series that changed in any of the periods.
+    pub series: Vec<SeriesStats>,
+    /// The latest report of each process of the past ten minutes, newest first.
+    pub reports: Vec<InstanceReport>,
+    /// Open conflicts of all topics.
+    pub conflicts: i64,
+}
+
+/// The counts of one topic and home.
+#[derive(Debug, Deserialize)]
+pub struct SeriesStats {
+    /// Topic name.
+    pub topic: String,
+    /// Home of the keys.
+    pub home: String,
+    totals: Counts,
+    totals_at_starts: Vec<Counts>,
+}
+
+impl SeriesStats {
+    /// Returns the counts of the requested period with this index.
+    pub fn counts(&self, period: usize) -> Counts {
+        self.totals_at_starts.get(period).map(|start| self.totals - *start).unwrap_or_default()
+    }
+}
+
+/// The latest report of one process.
+#[derive(Debug, Deserialize)]
+pub struct InstanceReport {
+    /// Time since the next one was due. Negative while it is not.
+    pub overdue_ms: i64,
+    /// The state that it reported.
+    pub health: InstanceHealth,
+}
+
+/// Counts over time.
+#[derive(Debug, Deserialize)]
+pub struct StatsHistory {
+    /// The home's time.
+    pub now_ms: i64,
+    /// The length of a step.
+    pub step_ms: i64,
+    /// Start time, first verdicts and duplicates of each step with requests, in any order.
+    pub points: Vec<(i64, u64, u64)>,
+}
