@@ -136,10 +136,14 @@ impl Reader {
             Layout::Lines(plain) => {
                 let Some(length) = self.lines.append_to(&mut self.text)? else { return Ok(None) };
                 let line = &self.text[..length];
-                plain.read(if self.line > 1 && self.entry.is_verbatim { line } else { without_mark(line) }, self.line, &mut self.entry)
+                plain.read(
+                    if self.line > 1 && self.entry.checks.is_verbatim { line } else { without_mark(line) },
+                    self.line,
+                    &mut self.entry,
+                )
             }
         };
-        let content = if self.entry.is_verbatim { content } else { joined::check_encoding(&self.text).and(content) };
+        let content = if self.entry.checks.is_verbatim { content } else { joined::check_encoding(&self.text).and(content) };
         match content {
             Err(Bad::Unreadable(cause)) => Err(invalid(format!("line {}: {cause}", self.line))),
             content => Ok(Some(content.unwrap_or_else(Content::Bad))),
@@ -149,13 +153,15 @@ impl Reader {
     /// Returns the warnings about the records so far. `allows_indentation` applies to plain lines.
     pub fn warnings(&self, allows_indentation: bool) -> Vec<String> {
         let (of_layout, is_indented) = match &self.layout {
-            Layout::Lines(plain) => (plain.warning(), allows_indentation && plain.has_unpadded_line()),
-            Layout::Table(table) if table.skipped_rows > 0 => {
-                (Some(format!("warning: rows above the header were read as a title, not as data: {}", table.skipped_rows)), false)
-            }
-            _ => (None, false),
+            Layout::Lines(plain) => (plain.warnings(), allows_indentation && plain.has_unpadded_line()),
+            Layout::Table(table) => (table.warnings(), false),
+            _ => Default::default(),
         };
-        [of_layout, self.entry.padding.warning().filter(|_| !is_indented), self.entry.rounding.warning()].into_iter().flatten().collect()
+        of_layout
+            .into_iter()
+            .chain([self.entry.padding.warning().filter(|_| !is_indented), self.entry.checks.rounding.warning()])
+            .flatten()
+            .collect()
     }
 }
 
@@ -165,7 +171,7 @@ fn read_json(line: &[u8], key: &Pointer, group: Option<&Pointer>, time: Option<&
     }
     let text =
         key.text_in(line).map_err(|bad| if line.starts_with(b"[") { Bad::row(format!("{bad}; {JSON_ARRAY_ADVICE}")) } else { bad })?;
-    entry.check(text.as_bytes())?;
+    entry.checks.check(text.as_bytes())?;
     entry.key.extend_from_slice(entry.padding.apply(&text).as_bytes());
     let other = |pointer: &Pointer, option: &str| match pointer.raw_in(line)? {
         Some("null") => Ok(String::new()),

@@ -173,7 +173,8 @@ impl Service {
         if let Some(name) = requested {
             let topic = Topic::from_stored(name).map_err(|e| parameter("topic", e))?;
             caller.needs_topic(&topic)?;
-            return Ok(Some(vec![topic.to_string()]));
+            // The shared name in the statistics stands for any topic.
+            return Ok(Some(if name == OTHER_TOPICS && !caller.may_use_all() { Vec::new() } else { vec![topic.to_string()] }));
         }
         Ok((!caller.may_use_all()).then(|| self.store.topics().names_ever(|topic| caller.may_use(topic))))
     }

@@ -15,7 +15,7 @@ fn filter_and_import_reject_a_doubtful_file_before_recording_a_key() {
         let file = tempfile::NamedTempFile::new().unwrap();
         for (text, options, cause) in [
             ("id,n\nk1,0\n9.87654E+17,1\n", BY_ID, "rounded"),
-            ("k1\n----\n k2\n", &[], "screen output"),
+            ("k1\n id \n----\n k2\n", &[], "screen output"),
             ("k1\nCORP\\\\ann\n", &[], "--escape"),
             ("a1,0\nid,n\nk1,1\n", BY_ID, "above the header"),
             ("id,n\nk1,0\nn,id\n1,k2\n", BY_ID, "second file"),

@@ -12,17 +12,26 @@ pub struct Entry {
     pub group: String,
     pub time: String,
     pub padding: Padding,
-    pub(super) rounding: Rounding,
-    pub(super) is_verbatim: bool,
+    pub checks: KeyChecks,
 }
 
 impl Entry {
     pub(super) fn new(format: &FormatArgs) -> Self {
-        Self { padding: Padding { trim: format.trim, count: 0 }, is_verbatim: format.verbatim, ..Self::default() }
+        let checks = KeyChecks { is_verbatim: format.verbatim, ..KeyChecks::default() };
+        Self { padding: Padding { trim: format.trim, count: 0 }, checks, ..Self::default() }
     }
+}
 
+/// Finds damaged keys, unless `--verbatim` is given.
+#[derive(Debug, Default)]
+pub struct KeyChecks {
+    pub(super) rounding: Rounding,
+    pub(super) is_verbatim: bool,
+}
+
+impl KeyChecks {
     /// Rejects a key, or a part of one, that looks damaged.
-    pub(super) fn check(&mut self, key: &[u8]) -> Result<(), Bad> {
+    pub fn check(&mut self, key: &[u8]) -> Result<(), Bad> {
         if self.is_verbatim {
             return Ok(());
         }

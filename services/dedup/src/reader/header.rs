@@ -4,6 +4,7 @@ use std::io;
 
 use super::decoration::{SCREEN_OUTPUT, is_frame};
 use super::fields::Fields;
+use super::joined::SecondHeader;
 use super::lines::LineReader;
 use super::options::{Escape, FormatArgs};
 use super::sniff::has_time;
@@ -92,15 +93,16 @@ pub fn read_start(lines: &mut LineReader, text: &mut Vec<u8>, format: &FormatArg
 
 /// Fails if one of the numbered rows above the header fits the table, and so is unlikely to be a title.
 fn reject_data(rows: &[(u64, Vec<u8>)], table: &Table, format: &FormatArgs) -> io::Result<()> {
-    for (number, row) in rows.iter().filter(|(_, row)| !row.starts_with(b"# ")) {
+    for (number, row) in rows.iter().filter(|(_, row)| !format.verbatim && !matches!(row[..], [b'#', next, ..] if !next.is_ascii_digit())) {
         let mut fields = Fields::new(table.fields.delimiter, format);
         fields.feed(row.strip_suffix(b"\n").unwrap_or(row));
         let key = fields.get(table.key[0]).unwrap_or_default().trim_ascii();
         let values = fields.iter().filter(|field| !field.trim_ascii().is_empty()).count();
-        if fields.len() >= table.width && !key.is_empty() && (values > 1 || !key.contains(&b' ')) {
+        let is_labelled = fields.get(0).is_some_and(|label| label.ends_with(b":"));
+        if fields.len() >= table.width && !is_labelled && !key.is_empty() && (values > 1 || !key.contains(&b' ')) {
             return Err(invalid(format!(
-                "line {number}: {} looks like a data row above the header, as after `sort`; move the header to the top, or put a \
-                 blank line below a title",
+                "line {number}: {} looks like a data row above the header, as after `sort`; move the header to the top, or pass \
+                 --verbatim if it is a title",
                 quoted(row.trim_ascii())
             )));
         }
@@ -162,6 +164,7 @@ fn table(fields: Fields, has_header: bool, format: &FormatArgs, extra: &ExtraCol
         escape: format.escape.or(format.verbatim.then_some(Escape::None)),
         skipped_rows: 0,
         rows_read: 0,
+        second_header: SecondHeader::default(),
         is_quoting_stated: format.quote.is_some(),
         fields,
     })

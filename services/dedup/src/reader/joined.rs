@@ -1,8 +1,9 @@
 //! Recognizes where a second file begins, after `cat`.
 
-use super::Bad;
 use super::fields::Fields;
 use super::header::DELIMITERS;
+use super::{Bad, quoted};
+use crate::input::without_mark;
 
 const ADVICE: &str = "process each file separately, or pass --verbatim if the line is data";
 
@@ -32,25 +33,56 @@ pub fn is_same_header(row: &Fields, header: &[Vec<u8>]) -> bool {
     (0..row.len().max(header.len())).all(|at| is_same_name(row.get(at).unwrap_or_default(), header.get(at).map_or(&[], Vec::as_slice)))
 }
 
-/// Rejects a row that looks like the header of another file. `key` is the index of a key column.
-pub fn check_row(row: &Fields, header: &[Vec<u8>], key: usize, has_mark: bool) -> Result<(), Bad> {
-    // The other file may have another delimiter.
-    let cells = || row.iter().flat_map(|field| field.splitn(if row.len() == 1 { usize::MAX } else { 1 }, |byte| DELIMITERS.contains(byte)));
-    let has = |name: &[u8]| !name.is_empty() && cells().any(|cell| is_same_name(cell, name));
-    let names = || header.iter().filter(|name| !name.is_empty());
-    // Keys nearly always contain a digit, and names do not start with one.
-    let looks_like_names = !row.get(key).unwrap_or_default().iter().any(u8::is_ascii_digit)
-        && cells().all(|cell| !cell.trim_ascii().first().is_some_and(u8::is_ascii_digit));
-    let is_header = if looks_like_names {
-        has_mark || has(&header[key]) || names().filter(|name| has(name)).count() > 1
-    } else {
-        names().nth(1).is_some() && names().all(|name| has(name))
-    };
-    if is_header {
-        Err(Bad::unreadable(format!("this looks like the header of a second file, whose columns may differ; {ADVICE}")))
-    } else {
+/// Watches the rows of a table for the header of another file.
+#[derive(Default)]
+pub struct SecondHeader {
+    rows: u64,
+    has_key_without_digit: bool,
+    /// The first row that could be either a header or data.
+    doubtful_row: Option<String>,
+}
+
+impl SecondHeader {
+    /// Rejects a row, written as `text`, that looks like a header. `key` is the index of a key column.
+    pub fn check(&mut self, text: &[u8], row: &Fields, header: &[Vec<u8>], key: usize) -> Result<(), Bad> {
+        // The other file may have another delimiter.
+        let pieces = if row.len() == 1 { usize::MAX } else { 1 };
+        let cells = || row.iter().flat_map(|field| field.splitn(pieces, |byte| DELIMITERS.contains(byte)));
+        let has = |name: &[u8]| !name.is_empty() && cells().any(|cell| is_same_name(cell, name));
+        let shared_names = || header.iter().filter(|name| has(name)).count();
+        let has_digit = |value: &[u8]| value.iter().any(u8::is_ascii_digit);
+        let key_has_digit = has_digit(row.get(key).unwrap_or_default());
+        let has_key_name = has(&header[key]);
+        let is_header = if cells().any(|cell| cell.trim_ascii().first().is_some_and(u8::is_ascii_digit)) {
+            has_key_name && header.len() > 1 && shared_names() == header.len()
+        } else if key_has_digit {
+            has_key_name && shared_names() > 1
+        } else {
+            // A value can equal a column's name, as in `ann@example.com,email`.
+            let is_unlike_keys =
+                row.len() == 1 || (!self.has_key_without_digit && self.rows > 0 && is_word(row.get(key).unwrap_or_default()));
+            if has_key_name || (has_digit(&header[key]) && !self.has_key_without_digit && cells().all(is_word)) {
+                self.doubtful_row.get_or_insert_with(|| quoted(text.trim_ascii()));
+            }
+            without_mark(text).len() < text.len() || shared_names() > 1 || (has_key_name && is_unlike_keys)
+        };
+        self.has_key_without_digit |= !key_has_digit;
+        self.rows += 1;
+        // Without a final line end, the last row of a file runs into the next header.
+        let is_run_together = row.len() > header.len() && shared_names() >= header.len().saturating_sub(1).max(1);
+        if is_header || is_run_together {
+            return Err(Bad::unreadable(format!("this looks like the header of a second file, whose columns may differ; {ADVICE}")));
+        }
         Ok(())
     }
+
+    pub fn warning(&self) -> Option<String> {
+        self.doubtful_row.as_ref().map(|row| format!("warning: the row {row} was read as data, but may be a header"))
+    }
+}
+
+fn is_word(value: &[u8]) -> bool {
+    value.iter().all(|byte| byte.is_ascii_alphabetic() || b" _".contains(byte))
 }
 
 fn is_same_name(one: &[u8], other: &[u8]) -> bool {

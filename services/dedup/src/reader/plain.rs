@@ -18,6 +18,8 @@ const ID_SPACES_MAX: usize = 2;
 pub struct PlainLines {
     escape: Option<Escape>,
     possible_escapes: u64,
+    has_underline: bool,
+    follows_padded_line: bool,
     has_unpadded_line: bool,
 }
 
@@ -28,13 +30,14 @@ impl PlainLines {
 
     /// Reads line `number` into `entry`.
     pub fn read(&mut self, line: &[u8], number: u64, entry: &mut Entry) -> Result<Content, Bad> {
-        if !entry.is_verbatim {
+        if !entry.checks.is_verbatim {
             self.check(line, number, entry)?;
         }
         let unescaped = (self.escape == Some(Escape::Backslash)).then(|| unescape_line(line)).transpose()?;
         let line = unescaped.as_deref().unwrap_or(line);
         // Most lines begin and end with a visible ASCII character, and need no decoding.
         let may_be_padded = [line.first(), line.last()].into_iter().flatten().any(|byte| !byte.is_ascii_graphic());
+        self.follows_padded_line = line.ends_with(b" ") || line.starts_with(b" ");
         self.has_unpadded_line |= !may_be_padded && !line.is_empty();
         let text = if may_be_padded { std::str::from_utf8(line).ok() } else { None };
         entry.key.extend_from_slice(text.map_or(line, |text| entry.padding.apply(text).as_bytes()));
@@ -43,7 +46,10 @@ impl PlainLines {
 
     fn check(&mut self, line: &[u8], number: u64, entry: &mut Entry) -> Result<(), Bad> {
         let is_underlined = (2..=UNDERLINE_LINES).contains(&number) && line.len() > 3 && is_underline(line);
-        if is_underlined || (number <= FRAME_LINES && is_frame(line)) {
+        // Clients pad their columns or separate them. A bare line of dashes is common in logs.
+        let has_columns = || self.follows_padded_line || line.iter().any(|byte| !b"-=".contains(byte));
+        self.has_underline |= is_underlined;
+        if (is_underlined && has_columns()) || (number <= FRAME_LINES && is_frame(line)) {
             return Err(Bad::unreadable(SCREEN_OUTPUT));
         }
         if is_row_count(line) {
@@ -53,6 +59,7 @@ impl PlainLines {
         if matches!(line.trim_ascii_start(), [b'{', ..] | [b'[', b'{' | b'"', ..]) {
             return Ok(());
         }
+        let line = line.strip_prefix(b"\"").and_then(|rest| rest.strip_suffix(b"\"")).unwrap_or(line);
         let is_id = memchr_iter(b' ', line).nth(ID_SPACES_MAX).is_none() && memchr(b'"', line).is_none();
         if self.escape.is_none() && memchr(b'\\', line).is_some() && may_be_escaped(line) {
             // The other escapes stand for control characters, which no valid key has.
@@ -61,7 +68,7 @@ impl PlainLines {
             }
             self.possible_escapes += 1;
         }
-        if is_id { entry.check(line) } else { Ok(()) }
+        if is_id { entry.checks.check(line) } else { Ok(()) }
     }
 
     /// Indented text has such a line, but the output of `psql --tuples-only` has none.
@@ -69,12 +76,11 @@ impl PlainLines {
         self.has_unpadded_line
     }
 
-    pub fn warning(&self) -> Option<String> {
+    pub fn warnings(&self) -> [Option<String>; 2] {
         let count = self.possible_escapes;
-        (count > 0).then(|| {
-            format!(
-                "warning: backslashes were kept in {count} of the keys; a database dump needs --escape backslash, other text --escape none"
-            )
-        })
+        let escapes =
+            format!("backslashes were kept in {count} of the keys; a database dump needs --escape backslash, other text --escape none");
+        let underline = "an underlined heading, as in a database client's screen output, was read as keys";
+        [(count > 0, escapes.as_str()), (self.has_underline, underline)].map(|(applies, text)| applies.then(|| format!("warning: {text}")))
     }
 }

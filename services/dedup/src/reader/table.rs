@@ -25,6 +25,7 @@ pub struct Table {
     /// Titles and comments above the header.
     pub skipped_rows: usize,
     pub rows_read: u64,
+    pub second_header: joined::SecondHeader,
 }
 
 impl Table {
@@ -32,7 +33,7 @@ impl Table {
     pub fn read(&mut self, text: &[u8], entry: &mut Entry) -> Result<Content, Bad> {
         self.rows_read += 1;
         let fields = &self.fields;
-        if !entry.is_verbatim && self.rows_read <= 1 + u64::from(self.header.is_none()) && is_underline(text.trim_ascii()) {
+        if !entry.checks.is_verbatim && self.rows_read <= 1 + u64::from(self.header.is_none()) && is_underline(text.trim_ascii()) {
             return Err(Bad::unreadable(SCREEN_OUTPUT));
         }
         if fields.iter().all(|field| field.trim_ascii().is_empty()) || (fields.len() == 1 && fields.iter().all(is_row_count)) {
@@ -44,8 +45,8 @@ impl Table {
             if (self.width > 1 || has_mark) && joined::is_same_header(fields, header) {
                 return Ok(Content::Blank);
             }
-            if !entry.is_verbatim {
-                joined::check_row(fields, header, self.key[0], has_mark)?;
+            if !entry.checks.is_verbatim {
+                self.second_header.check(text, fields, header, self.key[0])?;
             }
         }
         self.check_syntax()?;
@@ -61,7 +62,7 @@ impl Table {
             if value.trim().is_empty() {
                 return Err(Bad::row(format!("the key column {} is empty or NULL", self.name(*index))));
             }
-            entry.check(value.as_bytes())?;
+            entry.checks.check(value.as_bytes())?;
             if nth > 0 && value.contains(&self.separator) {
                 let (value, separator) = (quoted(value.as_bytes()), &self.separator);
                 return Err(Bad::row(format!("{value} contains {separator:?}, so joined keys may collide; pass another --key-separator")));
@@ -76,6 +77,14 @@ impl Table {
             entry.time.push_str(String::from_utf8_lossy(time).trim());
         }
         Ok(Content::Entry)
+    }
+
+    pub fn warnings(&self) -> [Option<String>; 2] {
+        let skipped = self.skipped_rows;
+        [
+            (skipped > 0).then(|| format!("warning: rows above the header were read as a title, not as data: {skipped}")),
+            self.second_header.warning(),
+        ]
     }
 
     fn check_syntax(&self) -> Result<(), Bad> {

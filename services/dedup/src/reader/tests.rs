@@ -215,6 +215,7 @@ fn ids_damaged_by_a_spreadsheet_are_rejected() {
         }
         assert_rejected(format!("shop;id\na;{id}\n"), "--key-column shop --key-column id", "spreadsheet");
     }
+    assert_rejected("\"9,87654E+17\"\n", "", "spreadsheet");
     assert_keys("1e18\n5e123456\n1.5e3\nv1.2e+18\n", "", &["1e18", "5e123456", "1.5e3", "v1.2e+18"]);
     assert_keys("id,amount\n7,1.5E+18\n", "--key-column id", &["7"]);
     assert!(warnings("987654321098765000\n987654321098766000\n", "").contains("rounded"));
@@ -241,6 +242,7 @@ fn screen_output_of_database_clients_is_rejected() {
     }
     assert_rejected("id\nk1\n(1 row)\n", "", "line 3: this looks like a database client's screen output");
     assert_keys("id\nk1\n\n(1 row affected)\n", "--key-column id", &["k1"]);
+    assert!(warnings("Starting\n--------\nready\n", "").contains("underlined"));
     assert_keys("---\na: 1\n---\n", "", &["---", "a: 1", "---"]);
     assert!(warnings(" k1\n k2\n\n", "").contains("--trim"));
     assert_eq!(warnings("error\n  at main\n", ""), "");
@@ -266,7 +268,7 @@ fn data_above_the_header_is_rejected() {
         assert_rejected(text, "--key-column id", "line 1: ");
         assert_rejected(text, "--key-column id", "above the header");
     }
-    for title in ["Orders\n", "Open orders,\n", "# id list, sorted\n", "Exported,today\n\n"] {
+    for title in ["Orders\n", "Account:,7\n", "Open orders,\n", "# id list, sorted\n", "Exported,today\n\n"] {
         assert_keys(format!("{title}id,n\nk1,y\n"), "--key-column id", &["k1"]);
         assert!(warnings(&format!("{title}id,n\nk1,y\n"), "--key-column id").contains("above the header"));
     }
@@ -274,9 +276,12 @@ fn data_above_the_header_is_rejected() {
 
 #[test]
 fn concatenated_files_must_have_the_same_columns_and_encoding() {
-    for second in ["city,id", "\u{feff}City,ID", "zip,id", "line1,city,id", "id;city", "\u{feff}town,key"] {
+    for second in ["city,id", "\u{feff}City,ID", "zip,id", "line1,city,id", "2,Bonncity,id", "id;city", "\u{feff}town,key"] {
         assert_rejected(format!("id,city\n1,Rome\n{second}\nOslo,2\n"), "--key-column id", "line 3: this looks like the header");
     }
+    assert_keys("email,channel\nann@example.com,email\n", "--key-column email", &["ann@example.com"]);
+    assert!(warnings("user,role\nann,admin\nteam,user\n", "--key-column user").contains("may be a header"));
+    assert!(warnings("a1,x\nid,n\nk1,y\n", "--key-column 1 --header").contains("may be a header"));
     assert_rejected("id\n1\nid\n2\n", "--key-column id", "second file");
     assert_rejected("k1\u{feff}k2\n", "", "byte order mark");
     assert_keys("id,city\n1,Rome\n\u{feff}\"ID\",\"City\"\r\n2,id\n", "--key-column id", &["1", "2"]);

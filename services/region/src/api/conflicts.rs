@@ -30,8 +30,8 @@ const ACKNOWLEDGED_MAX: i32 = 10_000;
 
 /// List conflicts
 ///
-/// A conflict is a key that two regions granted independently, so its work may have been done twice. Each pair of grants is listed once,
-/// newest first.
+/// A conflict is a key that two regions granted independently, so its work may have been done twice. The newest come first.
+/// The manual's page on consistency modes says when a conflict can be missing.
 #[utoipa::path(get, path = "/v1/conflicts", tag = "operators",
     params(
         ("topic" = Option<String>, Query, description = "Filter by topic. Default: all topics that the caller may use."),

@@ -60,7 +60,7 @@ pub fn by_region<'a, const N: usize>(
 }
 
 impl<'a, const N: usize> Region<'a, N> {
-    fn new(name: &'a str) -> Self {
+    pub fn new(name: &'a str) -> Self {
         Self { name, unknown: None, series: BTreeMap::new(), periods_ms: [0; N], instances: Vec::new(), silent_instances: BTreeSet::new() }
     }
 

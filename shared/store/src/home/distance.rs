@@ -54,8 +54,8 @@ impl Home {
             self.connections.done(&line, prepared.is_ok());
         };
         if self.is_distant() {
-            // The last slot is the operators'.
-            join_all((0..=self.settings.connections).filter(|slot| !self.connections.is_open(*slot)).map(open)).await;
+            // The last two slots are for operators, and for the journal and statistics.
+            join_all((0..self.settings.connections + 2).filter(|slot| !self.connections.is_open(*slot)).map(open)).await;
         }
     }
 }

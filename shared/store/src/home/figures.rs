@@ -1,10 +1,9 @@
 //! What gauges show of the stores themselves: read every some seconds in the background, so that a scrape waits for nobody.
 
-use crate::{Rejection, watched};
+use crate::watched;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use dedup_core::HomeId;
 use tokio_util::sync::CancellationToken;
 
 use super::{Home, Homes};
@@ -16,7 +15,7 @@ use crate::postgres::call_gauges;
 const EVERY: Duration = Duration::from_secs(5);
 const PATIENCE: Duration = Duration::from_secs(2);
 /// Claim texts looked at in one reading; where there are more, open claims are counted too low.
-const SCAN: i32 = 5_000;
+pub(crate) const SCAN: i32 = 5_000;
 
 /// The latest readings.
 #[derive(Clone, Default)]
@@ -73,15 +72,6 @@ impl Figures {
     /// Of the region's Redis, if it answered.
     pub fn hot(&self) -> Option<HotFigures> {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner).hot
-    }
-}
-
-impl Homes {
-    /// Reads the figures of a home in any region.
-    pub async fn figures(&self, home: HomeId, deadline: Instant) -> Result<HomeFigures, Rejection> {
-        let home = self.get(home);
-        let figures = home.direct(deadline, async |client, identity| call_gauges(client, identity, SCAN).await).await?;
-        figures.ok_or_else(|| home.other_home())
     }
 }
 

@@ -109,7 +109,7 @@ impl Keys {
     }
 
     fn key<'e>(&mut self, args: &'e KeyArgs, entry: &'e mut Entry) -> anyhow::Result<Option<FileKey<'e>>> {
-        let Entry { key, group, time, padding, .. } = entry;
+        let Entry { key, group, time, padding, checks } = entry;
         let text = std::str::from_utf8(key).ok().context("invalid UTF-8; pass --encoding, such as --encoding windows-1252")?;
         let is_plain = !args.format.selects_field();
         let (key, seen_ms) = if is_plain && text.trim().is_empty() {
@@ -118,6 +118,7 @@ impl Keys {
             // White space around the object is not part of its key.
             padding.count -= u64::from(text.trim().len() < text.len());
             let KeyLine { key, first_seen_ms } = parse_object(text)?;
+            checks.check(key.as_bytes())?;
             (Cow::Owned(padding.apply(&key).to_owned()), first_seen_ms)
         } else {
             (Cow::Borrowed(text), (!time.is_empty()).then(|| args.parse_time(time)).transpose()?)
