@@ -11,7 +11,7 @@ RUN_SUITES := sh tests/support/run.sh
 PACKAGED := $(or $(DEDUP_BIN),target/packaged/dedup)
 # These have no tight deadlines and do not run Maven in the checkout, so they can run beside others.
 BACKGROUND_SUITES := differential,install,model,operator,compose,charts,openapi,kubernetes,monitoring,dist,recipes
-SLOW_SUITES := rust-slow console brokers,clients,typescript,go+$(BACKGROUND_SUITES) jvm
+SLOW_SUITES := rust-slow postgres18 console brokers,clients,typescript,go+$(BACKGROUND_SUITES) jvm
 
 help: ## Show this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)

@@ -1,13 +1,19 @@
 #!/bin/sh
 # Runs the storage, SQL, cold tier and failover tests on several Postgres versions.
 #
-#   sh tests/suite/matrix.sh [VERSION...]        (default: debian 16 17 18)
+#   sh tests/suite/matrix.sh [--quick] [VERSION...]        (default: debian 16 17 18)
+#
+# --quick skips the tests named slow_*.
 set -eu
 cd "$(dirname "$0")/../.."
 . tests/support/lib.sh
 
 filters='cold:: sql_callers:: fitness:: homes:: identity:: rotation:: rows:: races:: windows:: claims::
-    kills:: unknown:: operators:: tls:: providers:: telemetry::sql_callers::'
+    kills:: unknown:: operators:: tls:: providers:: telemetry::sql_callers:: stats::'
+if [ "${1:-}" = --quick ]; then
+    filters="$filters --skip slow_"
+    shift
+fi
 
 # Copy the executables, so that a build during this long run does not change them.
 make_work_dir
@@ -43,7 +49,7 @@ for major; do
     (cd tests && DEDUP_POSTGRES_BIN=$bin "$work/suite" --test-threads 3 $filters) 2>&1 |
         tee "$log" | grep -E '^test .*FAILED|^test result' || :
     result=$(sed -n 's/^test result: [A-Za-z]*\. \([0-9]* passed\); \([0-9]* failed\);.*/\1, \2/p' "$log")
-    case $result in *' 0 failed') ;; *) failed=1 ;; esac
+    case $result in *' 0 failed') ;; *) failed=1 && sed -n '/^failures:/,$p' "$log" ;; esac
     echo "$major | ${result:-did not run} | $(($(date +%s) - began)) s" >>"$work/table"
 done
 cat "$work/table"

@@ -42,6 +42,7 @@ look_up() {
     brokers-full) minutes=150 command='sh tests/brokers/run.sh all' ;;
     brokers-speed) minutes=40 command='sh tests/brokers/run.sh speed' ;;
     pooler) minutes=45 command='sh tests/pooler/run.sh' ;;
+    postgres18) minutes=30 command='sh tests/suite/matrix.sh --quick 18' ;;
     matrix) minutes=180 command='sh tests/suite/matrix.sh' ;;
     schemathesis) minutes=60 command='sh tests/openapi/schemathesis.sh' ;;
     image) minutes=30 command='sh tests/packaging/image.sh' ;;
