@@ -1,15 +1,13 @@
 //! The console's pages, as a browser without scripts sees them. (`tests/console/run.sh` looks at them with a real one.)
 
-#![expect(clippy::print_stdout, reason = "figures for whoever looks, by --nocapture")]
-
 mod access;
+mod overview;
 mod wording;
 
 use std::sync::OnceLock;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use dedup_testbed::{Testbed, wait_until};
-use futures_util::future::join_all;
 use reqwest::header::HeaderMap;
 use reqwest::{Client, Method, Url};
 use serde_json::json;
@@ -17,8 +15,7 @@ use serde_json::json;
 use crate::api::{call, check, claim, post, topic, topic_with};
 use crate::away::Cut;
 use crate::callers::callers;
-use crate::harness::{measure, options, run, shared, url};
-use crate::pace::waited;
+use crate::harness::{options, run, shared, url};
 
 /// What came back.
 #[derive(Debug)]
@@ -411,75 +408,6 @@ fn conflicts_are_counted_until_somebody_has_seen_to_them() {
         assert_eq!(cut.conflicts("").await[0]["note"], json!(fields[1].1));
         overview("it is counted no more", false).await;
         cut.testbed.stop().await.unwrap();
-    });
-}
-
-/// The overview shows what is answered, while it is answered.
-#[test]
-fn the_overview_moves() {
-    run(async {
-        let testbed = shared().await;
-        let visitor = Visitor::new(&testbed.region("us").instances[1].url());
-        let t = topic(&visitor.url, "console-rates").await;
-        for _ in 0..40 {
-            check(&visitor.url, &t, json!({"key": "us:again"})).await;
-        }
-        wait_until("the overview shows the topic's rate", Duration::from_secs(40), || async {
-            let page = visitor.open(&format!("/console?topic={t}")).await;
-            if page.has("Home us").html.contains("97.5%") { Ok(()) } else { Err(page.html) }
-        })
-        .await;
-    });
-}
-
-/// Processor time of a process, in hundredths of a second.
-fn used(pid: u32) -> u64 {
-    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap();
-    let fields: Vec<&str> = stat.rsplit_once(')').unwrap().1.split_whitespace().collect();
-    fields[11].parse::<u64>().unwrap() + fields[12].parse::<u64>().unwrap()
-}
-
-/// With a hundred topics in three homes the overview comes at once and is small, and fifty people who look at it cost what one does.
-#[test]
-fn slow_fifty_visitors_and_a_hundred_topics_are_cheap() {
-    measure(async || {
-        let testbed = Testbed::start(options(&["eu", "us", "ap"], 1)).await.unwrap();
-        let instance = &testbed.region("eu").instances[0];
-        let visitor = Visitor::new(&instance.url());
-        let topics = join_all((0..100).map(|n| topic(&visitor.url, if n % 2 == 0 { "even" } else { "odd" }))).await;
-        for topic in &topics {
-            let items: Vec<_> =
-                ["eu", "us", "ap"].iter().flat_map(|home| (0..4).map(move |n| json!({"key": format!("{home}:{}", n % 2)}))).collect();
-            let told = post(&visitor.url, &format!("/v1/topics/{topic}/checks/batch"), json!({"items": items})).await;
-            assert_eq!(told.body["counts"], json!({"first": 6, "duplicate": 6}), "{told:?}");
-        }
-        // What other tests take of the processors is no part of it: the best of several looks.
-        let (mut page, mut took) = (visitor.wait_for_overview(&["busiest of 300"]).await, Duration::MAX);
-        for _ in 0..10 {
-            let begun = Instant::now();
-            page = visitor.open("/console").await;
-            took = took.min(waited(begun));
-        }
-        page.has("Showing the 24 busiest of 300.");
-        let mut bytes = page.html.len();
-        for part in page.html.split("\"/console/assets/").skip(1) {
-            bytes += visitor.open(&format!("/console/assets/{}", part.split('"').next().unwrap())).await.html.len();
-        }
-        println!("the overview of 300 topics and homes took {took:?} and {bytes} bytes in all");
-        assert!(took < Duration::from_millis(50) && bytes < 150_000, "{took:?}, {bytes} bytes");
-
-        const SECONDS: u64 = 5;
-        let before = used(instance.pid());
-        for _ in 0..SECONDS {
-            let second = tokio::time::sleep(Duration::from_secs(1));
-            assert!(join_all((0..50).map(|_| visitor.open("/console/live"))).await.iter().all(|page| page.status == 200));
-            second.await;
-        }
-        let share = (used(instance.pid()) - before) as f64 / SECONDS as f64;
-        println!("50 visitors of the overview took {share} % of a core");
-        // (Asked for are 2 % of the throughput; an optimised build needs a fraction of this.)
-        assert!(share < 20.0, "{share} %");
-        testbed.stop().await.unwrap();
     });
 }
 
