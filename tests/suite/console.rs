@@ -15,7 +15,7 @@ use serde_json::json;
 use crate::api::{call, check, claim, post, topic, topic_with};
 use crate::away::Cut;
 use crate::callers::callers;
-use crate::harness::{options, run, shared, url};
+use crate::harness::{options, run, url};
 
 /// What came back.
 #[derive(Debug)]

@@ -34,10 +34,15 @@ pub async fn run(args: StatsArgs) -> anyhow::Result<ExitCode> {
     } else {
         let mut rows = vec![["REGION", "TOPIC", "HOME", "FIRST", "DUPLICATE", "UNDECIDED", "DUPLICATE_RATE"].map(str::to_owned)];
         for region in items(&stats["regions"]) {
-            rows.push(row(region));
-            rows.extend(items(&stats["stats"]).filter(|series| series["region"] == region["region"]).map(row));
+            rows.push(row(region, ""));
+            // The stored counts of an unknown region may lack its latest requests.
+            let bound = if region["status"] == "ok" { "" } else { ">=" };
+            rows.extend(items(&stats["stats"]).filter(|series| series["region"] == region["region"]).map(|series| row(series, bound)));
         }
         table(&rows);
+    }
+    if let (Some(topic), None) = (&args.topic, items(&stats["stats"]).next()) {
+        note(&format!("no requests are known for {topic} in this period; `dedup topics list` shows the topics"));
     }
     let mut code = ExitCode::SUCCESS;
     for region in items(&stats["regions"]) {
@@ -57,10 +62,10 @@ fn items(array: &Value) -> impl Iterator<Item = &Value> {
     array.as_array().into_iter().flatten()
 }
 
-fn row(counts: &Value) -> [String; 7] {
+fn row(counts: &Value, bound: &str) -> [String; 7] {
     let missing = || if counts["first"].is_null() { "unknown" } else { "-" }.to_owned();
     let name = |field: &str| counts[field].as_str().unwrap_or("(all)").to_owned();
-    let count = |field: &str| counts[field].as_u64().map_or_else(missing, |count| count.to_string());
+    let count = |field: &str| counts[field].as_u64().map_or_else(missing, |count| format!("{bound}{count}"));
     let rate = counts["duplicate_rate"].as_f64().map_or_else(missing, |rate| format!("{:.1}%", rate * 100.0));
     [name("region"), name("topic"), name("home_region"), count("first"), count("duplicate"), count("undecided"), rate]
 }

@@ -90,7 +90,9 @@ impl Splitter {
         if !self.block.lines.is_empty() {
             take(std::mem::take(&mut self.block));
         }
-        reader.warnings(true).iter().for_each(|warning| note(warning));
+        for warning in reader.warnings(true) {
+            note(&format!("{warning}. If you run again, add --resume with this run's id, or the printed keys count as duplicates"));
+        }
         ended
     }
 

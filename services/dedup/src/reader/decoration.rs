@@ -2,7 +2,7 @@
 
 /// The message for such an input.
 pub const SCREEN_OUTPUT: &str = "this looks like a database client's screen output, whose decoration would become part of the keys; \
-    export with psql --csv or mysql --batch, or pass --verbatim if it is data";
+    export with psql --csv or mysql --batch and pass --key-column, or pass --verbatim if it is data";
 
 /// Returns whether the line is the border of a box, or the start of a numbered record.
 pub fn is_frame(line: &[u8]) -> bool {
@@ -28,4 +28,9 @@ pub fn is_row_count(line: &[u8]) -> bool {
     let digits = line.iter().take_while(|byte| byte.is_ascii_digit()).count();
     let rest = line[digits..].strip_prefix(b" rows").or_else(|| line[digits..].strip_prefix(b" row"));
     digits > 0 && rest.is_some_and(|rest| matches!(rest, b")" | b" affected)" | b" selected.") || rest.starts_with(b" in set ("))
+}
+
+/// Returns whether the line has the form `name = value` or `'value'`, as in two of sqlite3's modes.
+pub fn is_labelled_or_quoted(line: &[u8]) -> bool {
+    matches!(line, [b'\'', .., b'\'']) || line.windows(3).any(|part| part == b" = ")
 }

@@ -84,7 +84,7 @@ pub fn read_start(lines: &mut LineReader, text: &mut Vec<u8>, format: &FormatArg
             let advice = if first.starts_with("\"{") {
                 "for JSON Lines, use --key /FIELD"
             } else {
-                "move the header to the top, or use column numbers"
+                "move the header to the top, or use column numbers if there is none"
             };
             Err(invalid(format!("found no header with the columns {}; the first row is {first} ({advice})", wanted.join(", "))))
         }

@@ -50,35 +50,38 @@ impl SecondHeader {
         let cells = || row.iter().flat_map(|field| field.splitn(pieces, |byte| DELIMITERS.contains(byte)));
         let has = |name: &[u8]| !name.is_empty() && cells().any(|cell| is_same_name(cell, name));
         let shared_names = || header.iter().filter(|name| has(name)).count();
-        let has_digit = |value: &[u8]| value.iter().any(u8::is_ascii_digit);
-        let key_has_digit = has_digit(row.get(key).unwrap_or_default());
-        let has_key_name = has(&header[key]);
-        let is_header = if cells().any(|cell| cell.trim_ascii().first().is_some_and(u8::is_ascii_digit)) {
-            has_key_name && header.len() > 1 && shared_names() == header.len()
-        } else if key_has_digit {
-            has_key_name && shared_names() > 1
-        } else {
-            // A value can equal a column's name, as in `ann@example.com,email`.
-            let is_unlike_keys =
-                row.len() == 1 || (!self.has_key_without_digit && self.rows > 0 && is_word(row.get(key).unwrap_or_default()));
-            if has_key_name || (has_digit(&header[key]) && !self.has_key_without_digit && cells().all(is_word)) {
-                self.doubtful_row.get_or_insert_with(|| quoted(text.trim_ascii()));
-            }
-            without_mark(text).len() < text.len() || shared_names() > 1 || (has_key_name && is_unlike_keys)
-        };
-        self.has_key_without_digit |= !key_has_digit;
-        self.rows += 1;
+        let value = row.get(key).unwrap_or_default();
         // Without a final line end, the last row of a file runs into the next header.
         let is_run_together = row.len() > header.len() && shared_names() >= header.len().saturating_sub(1).max(1);
+        let mut is_doubtful = false;
+        let is_header = if cells().any(|cell| cell.trim_ascii().first().is_some_and(u8::is_ascii_digit)) {
+            has(&header[key]) && header.len() > 1 && shared_names() == header.len()
+        } else if has_digit(value) {
+            has(&header[key]) && shared_names() > 1
+        } else {
+            // One shared name needs more evidence, because a value can equal it, as in `ann@example.com,email`.
+            let (shared, is_unlike_keys) = (shared_names(), !self.has_key_without_digit && cells().all(is_word));
+            is_doubtful = shared > 0 || (is_unlike_keys && (self.rows > 0 || has_digit(&header[key])));
+            without_mark(text).len() < text.len() || shared > 1 || (shared == 1 && (row.len() == 1 || (is_unlike_keys && self.rows > 0)))
+        };
         if is_header || is_run_together {
             return Err(Bad::unreadable(format!("this looks like the header of a second file, whose columns may differ; {ADVICE}")));
         }
+        if is_doubtful || is_same_name(value, b"total") || is_same_name(value, b"grand total") {
+            self.doubtful_row.get_or_insert_with(|| quoted(text.trim_ascii()));
+        }
+        self.has_key_without_digit |= !has_digit(value);
+        self.rows += 1;
         Ok(())
     }
 
     pub fn warning(&self) -> Option<String> {
-        self.doubtful_row.as_ref().map(|row| format!("warning: the row {row} was read as data, but may be a header"))
+        self.doubtful_row.as_ref().map(|row| format!("warning: the row {row} was read as data, but may be a header or a total"))
     }
+}
+
+fn has_digit(value: &[u8]) -> bool {
+    value.iter().any(u8::is_ascii_digit)
 }
 
 fn is_word(value: &[u8]) -> bool {

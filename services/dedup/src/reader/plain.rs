@@ -2,7 +2,7 @@
 
 use memchr::{memchr, memchr_iter};
 
-use super::decoration::{SCREEN_OUTPUT, is_frame, is_row_count, is_underline};
+use super::decoration::{SCREEN_OUTPUT, is_frame, is_labelled_or_quoted, is_row_count, is_underline};
 use super::escapes::{ambiguous_escape, may_be_escaped, unescape_line};
 use super::options::Escape;
 use super::{Bad, Content, Entry};
@@ -18,7 +18,7 @@ const ID_SPACES_MAX: usize = 2;
 pub struct PlainLines {
     escape: Option<Escape>,
     possible_escapes: u64,
-    has_underline: bool,
+    may_be_decorated: bool,
     follows_padded_line: bool,
     has_unpadded_line: bool,
 }
@@ -48,7 +48,7 @@ impl PlainLines {
         let is_underlined = (2..=UNDERLINE_LINES).contains(&number) && line.len() > 3 && is_underline(line);
         // Clients pad their columns or separate them. A bare line of dashes is common in logs.
         let has_columns = || self.follows_padded_line || line.iter().any(|byte| !b"-=".contains(byte));
-        self.has_underline |= is_underlined;
+        self.may_be_decorated |= is_underlined || (number == 1 && is_labelled_or_quoted(line));
         if (is_underlined && has_columns()) || (number <= FRAME_LINES && is_frame(line)) {
             return Err(Bad::unreadable(SCREEN_OUTPUT));
         }
@@ -80,7 +80,8 @@ impl PlainLines {
         let count = self.possible_escapes;
         let escapes =
             format!("backslashes were kept in {count} of the keys; a database dump needs --escape backslash, other text --escape none");
-        let underline = "an underlined heading, as in a database client's screen output, was read as keys";
-        [(count > 0, escapes.as_str()), (self.has_underline, underline)].map(|(applies, text)| applies.then(|| format!("warning: {text}")))
+        let decoration = "the first lines resemble a database client's screen output; any labels, quotes or underlines were read as keys";
+        [(count > 0, escapes.as_str()), (self.may_be_decorated, decoration)]
+            .map(|(applies, text)| applies.then(|| format!("warning: {text}")))
     }
 }

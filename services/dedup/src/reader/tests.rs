@@ -242,7 +242,9 @@ fn screen_output_of_database_clients_is_rejected() {
     }
     assert_rejected("id\nk1\n(1 row)\n", "", "line 3: this looks like a database client's screen output");
     assert_keys("id\nk1\n\n(1 row affected)\n", "--key-column id", &["k1"]);
-    assert!(warnings("Starting\n--------\nready\n", "").contains("underlined"));
+    for text in ["Starting\n--------\nready\n", "   id = k1\n", "'k1'\n"] {
+        assert!(warnings(text, "").contains("screen output"), "{text}");
+    }
     assert_keys("---\na: 1\n---\n", "", &["---", "a: 1", "---"]);
     assert!(warnings(" k1\n k2\n\n", "").contains("--trim"));
     assert_eq!(warnings("error\n  at main\n", ""), "");
@@ -276,12 +278,14 @@ fn data_above_the_header_is_rejected() {
 
 #[test]
 fn concatenated_files_must_have_the_same_columns_and_encoding() {
-    for second in ["city,id", "\u{feff}City,ID", "zip,id", "line1,city,id", "2,Bonncity,id", "id;city", "\u{feff}town,key"] {
+    for second in ["city,id", "\u{feff}City,ID", "zip,id", "city,order_id", "line1,city,id", "2,Bonncity,id", "id;city", "\u{feff}town,key"]
+    {
         assert_rejected(format!("id,city\n1,Rome\n{second}\nOslo,2\n"), "--key-column id", "line 3: this looks like the header");
     }
     assert_keys("email,channel\nann@example.com,email\n", "--key-column email", &["ann@example.com"]);
     assert!(warnings("user,role\nann,admin\nteam,user\n", "--key-column user").contains("may be a header"));
     assert!(warnings("a1,x\nid,n\nk1,y\n", "--key-column 1 --header").contains("may be a header"));
+    assert!(warnings("id,n\nk1,1\nTotal,1\n", "--key-column id").contains("a total"));
     assert_rejected("id\n1\nid\n2\n", "--key-column id", "second file");
     assert_rejected("k1\u{feff}k2\n", "", "byte order mark");
     assert_keys("id,city\n1,Rome\n\u{feff}\"ID\",\"City\"\r\n2,id\n", "--key-column id", &["1", "2"]);
