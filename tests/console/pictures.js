@@ -9,7 +9,7 @@ const pictures = path.join(__dirname, '../../docs/pictures');
 
 (async () => {
   const browser = await launch();
-  const wide = await open(browser, { width: 900, height: 1000 });
+  const wide = await open(browser, { width: 900, height: 960 });
   await wide.goto(`${eu.url}/console`);
   // The storm begins after 45 s.
   await wide.getByText('The duplicate rate rose sharply').first().waitFor({ timeout: 180_000 });

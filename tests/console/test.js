@@ -92,8 +92,7 @@ const steps = {
     const seen = new Set();
     await until('three different rates', async () => seen.add(await rate.innerText()).size >= 3);
     await page.locator('#hour canvas').waitFor();
-    const drawn = await page.evaluate(drawnShareOfChart);
-    assert(drawn > 0.8, `the lines of a fresh instance cover ${drawn} of the chart's width`);
+    await until('the lines of a fresh deployment span the chart', async () => (await page.evaluate(drawnShareOfChart)) > 0.8);
     let asked = 0;
     page.on('request', () => { asked += 1; });
     const hide = (hidden) => page.evaluate((hidden) => {

@@ -13,7 +13,7 @@ use crate::report::{Extra, median, say_extra};
 
 const CONNECTIONS_PER_INSTANCE: u32 = 4;
 /// Longer than the console keeps what it has read.
-const CACHE_TIME: Duration = Duration::from_secs(11);
+const CACHE_TIME: Duration = Duration::from_secs(10);
 const DISCARD_REPORTS: &str = "CREATE OR REPLACE FUNCTION dedup.record_stats_v1(p_home uuid, p_secret bytea, p_process uuid,
     p_number bigint, p_next_in_ms bigint, p_health text, p_series text) RETURNS boolean LANGUAGE sql AS 'SELECT true'";
 /// Adds the rows that a day of constant traffic leaves.

@@ -24,9 +24,11 @@ pub type Region<'a> = regions::Region<'a, 3>;
 /// A snapshot is reused for a multiple of the time that it took to read, which bounds the load on the home.
 const REUSE_FACTOR: u32 = 30;
 const REUSE_MIN: Duration = Duration::from_secs(1);
-const REUSE_MAX: Duration = Duration::from_secs(10);
+const REUSE_MAX: Duration = Duration::from_secs(5);
 /// How long a page waits for a slow home. The read continues, and a later update shows it.
 const PAGE_WAIT: Duration = Duration::from_millis(800);
+/// The same, if the page can show the previous snapshot instead.
+const UPDATE_WAIT: Duration = Duration::from_millis(100);
 
 /// One read of a home.
 pub struct Snapshot {
@@ -76,7 +78,8 @@ impl Slot {
                 drop(reading);
             });
         }
-        drop(tokio::time::timeout(PAGE_WAIT, self.reading.lock()).await);
+        let wait = if latest(READ_TIMEOUT - PAGE_WAIT).is_some() { UPDATE_WAIT } else { PAGE_WAIT };
+        drop(tokio::time::timeout(wait, self.reading.lock()).await);
         latest(READ_TIMEOUT)
     }
 }

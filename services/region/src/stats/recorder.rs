@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dedup_core::HomeId;
-use dedup_store::{InstanceHealth, NewCounts, StatsReport, Store, watched};
+use dedup_store::{HotTier, InstanceHealth, NewCounts, StatsReport, Store, watched};
 use futures_util::future::join_all;
 use tokio::sync::{mpsc, oneshot};
 use uuid::Uuid;
@@ -18,6 +18,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(30);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// An instance counts as silent once its report is this late.
 const GRACE: Duration = Duration::from_secs(10);
+/// A report stands for many seconds, so it leaves out shorter outages.
+const OUTAGE_MIN: Duration = Duration::from_secs(3);
 /// How long a reader waits for this instance's latest counts.
 const FLUSH_WAIT: Duration = Duration::from_millis(200);
 const STOP_WAIT: Duration = Duration::from_secs(1);
@@ -122,8 +124,11 @@ impl Task {
         InstanceHealth {
             instance: self.instance.clone(),
             stopped,
-            redis_down: self.store.hot().is_some_and(|hot| !hot.health().up),
-            unreachable_homes: homes.filter(|home| home.tried && !home.up).map(|home| home.name).collect(),
+            redis_down: self.store.hot().map(HotTier::health).is_some_and(|hot| !hot.up && hot.since.elapsed() >= OUTAGE_MIN),
+            unreachable_homes: homes
+                .filter(|home| home.tried && !home.up && home.since.elapsed() >= OUTAGE_MIN)
+                .map(|home| home.name)
+                .collect(),
         }
     }
 }
