@@ -31,7 +31,7 @@ fn slow_every_input_is_read_and_no_output_is_lost() {
         let marked = filter(&url, &t, &["--region", "eu"], "\u{feff}a\r\nb\r\n").await;
         assert_eq!((marked.code, marked.out.as_str()), (Some(0), "\u{feff}a\r\nb\r\n"), "{}", marked.err);
         let plain = filter(&url, &t, &["--region", "eu"], "a\n\u{feff}b\n").await;
-        assert_eq!(plain.out, "\u{feff}b\n", "only at the beginning it is a mark");
+        assert_eq!((plain.code, plain.out.as_str()), (Some(0), ""), "a second file's mark is not part of its first key");
         let json = filter(&url, &topic("marked-json"), &["--region", "eu", "--key", "/id"], "\u{feff}{\"id\":1}\n{\"id\":1}\n").await;
         assert_eq!((json.code, json.out.as_str()), (Some(0), "\u{feff}{\"id\":1}\n"), "{}", json.err);
         let twice = filter(&url, &topic("twice"), &["--region", "eu", "--key", "/id"], "{\"id\":1,\"id\":2}\n{\"id\":3}\n").await;
