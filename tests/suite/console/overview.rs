@@ -1,6 +1,6 @@
 //! The overview follows the traffic, and is cheap to watch.
 
-#![expect(clippy::print_stdout, reason = "figures for whoever looks, by --nocapture")]
+#![expect(clippy::print_stdout, reason = "prints measurements with --nocapture")]
 
 use std::time::{Duration, Instant};
 
@@ -31,7 +31,7 @@ fn the_overview_moves() {
     });
 }
 
-/// Processor time of a process, in hundredths of a second.
+/// CPU time of a process, in hundredths of a second.
 fn used(pid: u32) -> u64 {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap();
     let fields: Vec<&str> = stat.rsplit_once(')').unwrap().1.split_whitespace().collect();
