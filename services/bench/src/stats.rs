@@ -28,8 +28,8 @@ pub struct StatsArgs {
     /// Number of active topics
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=3000))]
     topics: u32,
-    /// Duration of each measurement in seconds; with 1,000 topics, an instance reports every 20 s
-    #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u64).range(1..=120))]
+    /// Duration of each measurement in seconds; with 1,000 topics, an instance reports every 30 s
+    #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u64).range(1..=120))]
     seconds: u64,
     /// Number of rounds, each with and without stored statistics
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=50))]
@@ -95,7 +95,9 @@ async fn overview_time(testbed: &Testbed, args: &StatsArgs) -> anyhow::Result<Ex
 async fn throughput_ratio(testbed: &Testbed, args: &StatsArgs) -> anyhow::Result<Extra> {
     let definition = "SELECT pg_get_functiondef('dedup.record_stats_v1'::regproc)";
     let store_reports: String = testbed.region("eu").postgres.connect("postgres").await.query_one(definition, &[]).await?.get(0);
-    let mut ratios = Vec::new();
+    // A warm-up keeps the full-page writes after the checkpoint out of the first round.
+    keys_per_second(testbed, args).await?;
+    let (mut ratios, mut baselines) = (Vec::new(), Vec::new());
     for round in 0..args.rounds {
         let mut rates = [0.0; 2];
         for index in if round % 2 == 0 { [0, 1] } else { [1, 0] } {
@@ -103,9 +105,17 @@ async fn throughput_ratio(testbed: &Testbed, args: &StatsArgs) -> anyhow::Result
             rates[index] = keys_per_second(testbed, args).await?;
         }
         ratios.push(rates[0] / rates[1]);
+        baselines.push(rates[1]);
     }
     let value = median(&mut ratios);
-    let note = format!("new keys/s with stored statistics over without; rounds from {:.2} to {:.2}", ratios[0], ratios[ratios.len() - 1]);
+    let (baseline, last) = (median(&mut baselines), ratios.len() - 1);
+    let note = format!(
+        "new keys/s with stored statistics over without; rounds from {:.2} to {:.2}; the baseline itself varies from {:.2} to {:.2}",
+        ratios[0],
+        ratios[last],
+        baselines[0] / baseline,
+        baselines[last] / baseline
+    );
     Ok(Extra { name: "stats_throughput_ratio", value, unit: "×", note })
 }
 

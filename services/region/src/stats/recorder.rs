@@ -13,7 +13,7 @@ use super::counters::Counters;
 
 /// The pause between reports grows with their size, which bounds the load on Postgres.
 const PAUSE_MIN: Duration = Duration::from_secs(5);
-const PAUSE_PER_SERIES: Duration = Duration::from_millis(5);
+const PAUSE_PER_SERIES: Duration = Duration::from_millis(10);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// An instance counts as silent once its report is this late.

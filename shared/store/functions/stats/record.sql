@@ -3,6 +3,13 @@
 CREATE OR REPLACE FUNCTION dedup.stats_minute() RETURNS int LANGUAGE sql AS $$
   SELECT (dedup.now_ms() / 60000)::int $$;
 
+-- Written out, so that Postgres inlines it. A subquery with unnest is slower.
+CREATE OR REPLACE FUNCTION dedup.add_counts(a bigint[], b bigint[]) RETURNS bigint[]
+  LANGUAGE sql IMMUTABLE AS $$
+  SELECT ARRAY[a[1] + b[1], a[2] + b[2], a[3] + b[3], a[4] + b[4], a[5] + b[5], a[6] + b[6],
+               a[7] + b[7], a[8] + b[8], a[9] + b[9], a[10] + b[10], a[11] + b[11],
+               a[12] + b[12], a[13] + b[13]] $$;
+
 -- Returns the verdicts of SQL callers since the previous call. A failover can lower a counter.
 CREATE OR REPLACE FUNCTION dedup.take_sql_counts() RETURNS TABLE (topic text, counts bigint[])
   LANGUAGE sql AS $$
@@ -59,7 +66,7 @@ BEGIN
   )
   INSERT INTO dedup.stats_totals AS t SELECT a.topic, a.home, p_minute, a.counts FROM added a
     ON CONFLICT (topic, home) DO UPDATE
-    SET minute = p_minute, counts = ARRAY(SELECT u.a + u.b FROM unnest(t.counts, excluded.counts) u(a, b));
+    SET minute = p_minute, counts = dedup.add_counts(t.counts, excluded.counts);
 END $$;
 
 -- Deletes expired rows, and those in the future after the clock was set back.
@@ -84,7 +91,7 @@ END $$;
 CREATE OR REPLACE FUNCTION dedup.record_stats_v1(p_home uuid, p_secret bytea, p_process uuid,
     p_number bigint, p_next_in_ms bigint, p_health text, p_series text) RETURNS boolean
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
-  SET jit = off SET enable_seqscan = off SET lock_timeout = '1s' AS $$
+  SET jit = off SET enable_seqscan = off SET lock_timeout = '4s' AS $$
 DECLARE
   v_minute int;
 BEGIN
