@@ -6,7 +6,7 @@ use dedup_testbed::{Mode, Testbed, wait_until};
 use reqwest::Method;
 use serde_json::json;
 
-use crate::api::{call, claim, complete, post, topic};
+use crate::api::{call, claim, complete, get, post, topic};
 use crate::harness::{alone, options, run};
 
 /// Waits until every instance has reported to the home since this call, which shows that its change feed is connected.
@@ -225,14 +225,18 @@ fn p9_unknown_stays_unknown_across_repetitions() {
         one.fails(503, "claim-outcome-unknown");
         two.fails(503, "claim-outcome-unknown");
         assert_eq!((other.status, &other.body["applied"]), (503, &json!("no")), "{other:?}");
-        // The home is away by now, or soon.
-        proxy.set_mode(Mode::Refuse);
-        proxy.cut();
-        wait_until("the home is seen to be away", Duration::from_secs(10), || async {
-            let r = ask("other", "400").await;
-            if r.code() == "home-unavailable" { Ok(()) } else { Err(format!("{r:?}")) }
-        })
-        .await;
+        // A request that is sent on a connection as it breaks stays unknown, so none is sent until the home counts as down.
+        let disconnect = async || {
+            proxy.set_mode(Mode::Refuse);
+            proxy.cut();
+            wait_until("the home is down", Duration::from_secs(10), || async {
+                let regions = get(&url, "/v1/regions").await;
+                if regions.body["homes"][0]["state"] == "down" { Ok(()) } else { Err(format!("{regions:?}")) }
+            })
+            .await;
+        };
+        disconnect().await;
+        ask("other", "400").await.fails(503, "home-unavailable");
         ask("r", "400").await.fails(503, "claim-outcome-unknown");
         proxy.set_mode(Mode::Pass);
         let settled = wait_until("it is settled", Duration::from_secs(10), || async {
@@ -243,13 +247,8 @@ fn p9_unknown_stays_unknown_across_repetitions() {
         .is("first");
         assert_eq!(settled.body["replayed"], json!(true));
         // Settled: a refusal now is one of this attempt, which is known.
-        proxy.set_mode(Mode::Refuse);
-        proxy.cut();
-        wait_until("the home is seen to be away", Duration::from_secs(10), || async {
-            let r = ask("r", "400").await;
-            if r.code() == "home-unavailable" && r.body["applied"] == "no" { Ok(()) } else { Err(format!("{r:?}")) }
-        })
-        .await;
+        disconnect().await;
+        assert_eq!(ask("r", "400").await.fails(503, "home-unavailable").body["applied"], "no");
         testbed.stop().await.unwrap();
     });
 }
