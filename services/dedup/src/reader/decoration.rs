@@ -30,7 +30,7 @@ pub fn is_row_count(line: &[u8]) -> bool {
     digits > 0 && rest.is_some_and(|rest| matches!(rest, b")" | b" affected)" | b" selected.") || rest.starts_with(b" in set ("))
 }
 
-/// Returns whether the line has the form `name = value` or `'value'`, as in two of sqlite3's modes.
+/// Returns whether the line has the form `name = value`, `'value'` or `| value |`, as in some of sqlite3's modes.
 pub fn is_labelled_or_quoted(line: &[u8]) -> bool {
-    matches!(line, [b'\'', .., b'\'']) || line.windows(3).any(|part| part == b" = ")
+    matches!(line, [b'\'', .., b'\''] | [b'|', b' ', .., b' ', b'|']) || line.windows(3).any(|part| part == b" = ")
 }

@@ -22,7 +22,7 @@ impl Entry {
     }
 }
 
-/// Finds damaged keys, unless `--verbatim` is given.
+/// Finds damaged keys. With `--verbatim`, those of a spreadsheet cause a warning and others pass.
 #[derive(Debug, Default)]
 pub struct KeyChecks {
     pub(super) rounding: Rounding,
@@ -33,6 +33,7 @@ impl KeyChecks {
     /// Rejects a key, or a part of one, that looks damaged.
     pub fn check(&mut self, key: &[u8]) -> Result<(), Bad> {
         if self.is_verbatim {
+            self.rounding.damaged += u64::from(self.rounding.check(key).is_err());
             return Ok(());
         }
         joined::check_key(key)?;

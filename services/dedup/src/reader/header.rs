@@ -101,8 +101,8 @@ fn reject_data(rows: &[(u64, Vec<u8>)], table: &Table, format: &FormatArgs) -> i
         let is_labelled = fields.get(0).is_some_and(|label| label.ends_with(b":"));
         if fields.len() >= table.width && !is_labelled && !key.is_empty() && (values > 1 || !key.contains(&b' ')) {
             return Err(invalid(format!(
-                "line {number}: {} looks like a data row above the header, as after `sort`; move the header to the top, or pass \
-                 --verbatim if it is a title",
+                "line {number}: {} looks like a data row above the header, as after `sort`; move the header to the top, or, if it is \
+                 a title, add a blank line below it or pass --verbatim",
                 quoted(row.trim_ascii())
             )));
         }

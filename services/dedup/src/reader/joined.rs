@@ -53,16 +53,18 @@ impl SecondHeader {
         let value = row.get(key).unwrap_or_default();
         // Without a final line end, the last row of a file runs into the next header.
         let is_run_together = row.len() > header.len() && shared_names() >= header.len().saturating_sub(1).max(1);
-        let mut is_doubtful = false;
-        let is_header = if cells().any(|cell| cell.trim_ascii().first().is_some_and(u8::is_ascii_digit)) {
-            has(&header[key]) && header.len() > 1 && shared_names() == header.len()
+        let (has_key_name, has_mark) = (has(&header[key]), without_mark(text).len() < text.len());
+        let mut is_doubtful = has_key_name || has_mark;
+        let is_header = if cells().any(is_number_or_address) {
+            has_key_name && (has_mark || (header.len() > 1 && shared_names() == header.len()))
         } else if has_digit(value) {
-            has(&header[key]) && shared_names() > 1
+            has_key_name && (has_mark || shared_names() > 1)
         } else {
             // One shared name needs more evidence, because a value can equal it, as in `ann@example.com,email`.
             let (shared, is_unlike_keys) = (shared_names(), !self.has_key_without_digit && cells().all(is_word));
             is_doubtful = shared > 0 || (is_unlike_keys && (self.rows > 0 || has_digit(&header[key])));
-            without_mark(text).len() < text.len() || shared > 1 || (shared == 1 && (row.len() == 1 || (is_unlike_keys && self.rows > 0)))
+            let is_all_names = is_unlike_keys && self.rows > 0 && cells().all(|cell| !cell.is_empty());
+            has_mark || shared > 1 || (shared == 1 && (row.len() == 1 || is_all_names))
         };
         if is_header || is_run_together {
             return Err(Bad::unreadable(format!("this looks like the header of a second file, whose columns may differ; {ADVICE}")));
@@ -82,6 +84,10 @@ impl SecondHeader {
 
 fn has_digit(value: &[u8]) -> bool {
     value.iter().any(u8::is_ascii_digit)
+}
+
+fn is_number_or_address(value: &[u8]) -> bool {
+    value.trim_ascii().split_first().is_some_and(|(first, rest)| first.is_ascii_digit() || rest.contains(&b'@'))
 }
 
 fn is_word(value: &[u8]) -> bool {

@@ -30,7 +30,9 @@ impl PlainLines {
 
     /// Reads line `number` into `entry`.
     pub fn read(&mut self, line: &[u8], number: u64, entry: &mut Entry) -> Result<Content, Bad> {
-        if !entry.checks.is_verbatim {
+        if entry.checks.is_verbatim {
+            entry.checks.check(line)?;
+        } else {
             self.check(line, number, entry)?;
         }
         let unescaped = (self.escape == Some(Escape::Backslash)).then(|| unescape_line(line)).transpose()?;
@@ -56,7 +58,7 @@ impl PlainLines {
             return Err(Bad::ambiguous(SCREEN_OUTPUT));
         }
         // JSON has escapes of its own.
-        if matches!(line.trim_ascii_start(), [b'{', ..] | [b'[', b'{' | b'"', ..]) {
+        if matches!(line.trim_ascii_start(), [b'{' | b'[', ..]) && line.contains(&b'"') {
             return Ok(());
         }
         let line = line.strip_prefix(b"\"").and_then(|rest| rest.strip_suffix(b"\"")).unwrap_or(line);

@@ -4,15 +4,18 @@ use super::{Bad, quoted};
 
 /// The significant digits that spreadsheets keep.
 const PRECISION: usize = 15;
-const ERROR_VALUES: [&[u8]; 6] = [b"#N/A", b"#VALUE!", b"#REF!", b"#NAME?", b"#NUM!", b"#DIV/0!"];
 const ADVICE: &str = "export the ids as text, or pass --verbatim if it is the real key";
 
 /// What the keys of one input show of rounding.
 #[derive(Debug, Default)]
 pub struct Rounding {
-    /// Digits beyond the precision, over all numeric keys.
+    /// Clearly damaged keys that `--verbatim` let through.
+    pub damaged: u64,
+    /// Numeric keys with only zeros beyond the precision, and the number of those zeros.
+    round_numbers: u64,
     zeros: usize,
-    has_exact_number: bool,
+    /// Numeric keys with another digit beyond the precision.
+    exact_numbers: u64,
 }
 
 impl Rounding {
@@ -22,13 +25,16 @@ impl Rounding {
         if is_scientific(id) {
             return Err(Bad::ambiguous(format!("{} looks like an id that a spreadsheet has rounded; {ADVICE}", quoted(value))));
         }
-        if ERROR_VALUES.contains(&id) {
+        if is_error_value(id) || is_error_value(value) {
             return Err(Bad::ambiguous(format!("{} is a spreadsheet's error value; {ADVICE}", quoted(value))));
         }
-        if !self.has_exact_number && id.iter().all(|byte| byte.is_ascii_digit() || b",. '".contains(byte)) {
-            for digit in id.iter().filter(|byte| byte.is_ascii_digit()).skip(PRECISION) {
-                self.zeros += 1;
-                self.has_exact_number |= *digit != b'0';
+        if id.len() > PRECISION && id.iter().all(|byte| byte.is_ascii_digit() || b",. '".contains(byte)) {
+            let excess = || id.iter().filter(|byte| byte.is_ascii_digit()).skip(PRECISION);
+            if excess().any(|digit| *digit != b'0') {
+                self.exact_numbers += 1;
+            } else if excess().next().is_some() {
+                self.round_numbers += 1;
+                self.zeros += excess().count();
             }
         }
         Ok(())
@@ -36,14 +42,28 @@ impl Rounding {
 
     /// Real ids can end in zeros too, so this is only a warning.
     pub fn warning(&self) -> Option<String> {
-        (self.zeros > 2 && !self.has_exact_number)
-            .then(|| format!("warning: all long numeric keys have only zeros after digit {PRECISION}; a spreadsheet may have rounded them"))
+        if self.damaged > 0 {
+            return Some(format!("warning: a spreadsheet may have rounded or replaced {} of the keys", self.damaged));
+        }
+        (self.zeros > 2 && self.round_numbers > self.exact_numbers).then(|| {
+            format!("warning: most long numeric keys have only zeros after digit {PRECISION}; a spreadsheet may have rounded them")
+        })
     }
 }
 
 fn without_region(key: &[u8]) -> &[u8] {
     let name = key.iter().take_while(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(byte)).count();
     key[name..].strip_prefix(b":").unwrap_or(key)
+}
+
+/// Matches `#N/A`, `#VALUE!` and their translations, and LibreOffice's `Err:502`.
+fn is_error_value(value: &[u8]) -> bool {
+    match value {
+        b"#N/A" | b"#N/B" | b"#N/D" | b"#NV" => true,
+        [b'#', name @ .., b'!' | b'?'] => name.len() > 2 && !name.iter().any(|byte| byte.is_ascii_lowercase() || *byte == b' '),
+        [b'E', b'r', b'r', b':', b'5', b'0'..=b'4', b'0'..=b'9'] => true,
+        _ => false,
+    }
 }
 
 /// Matches `1.23457E+18`, `1,23457E+018`, `1.2e18` and `1E+18`, but not `1e18`, which can be hexadecimal.

@@ -206,19 +206,21 @@ fn warnings(input: &str, options: &str) -> String {
 
 #[test]
 fn ids_damaged_by_a_spreadsheet_are_rejected() {
-    for id in ["9.87654E+17", "9,87654E+17", "9.87654321098765E+017", "9.9e+17", "9.87654E17", "1E+18", "-9.8E+17", "eu:9.8E+17", "#N/A"] {
+    let rounded = ["9.87654E+17", "9,87654E+17", "9.87654321098765E+017", "9.9e+17", "9.87654E17", "1E+18", "-9.8E+17", "eu:9.8E+17"];
+    for id in rounded.into_iter().chain(["#N/A", "#NV", "#DIV/0!", "#¡VALOR!", "Err:502"]) {
         for (text, options) in
             [(format!("{id}\n"), ""), (format!("n;id\n1;{id}\n"), "--key-column id"), (format!("{{\"id\":\"{id}\"}}\n"), "--key /id")]
         {
             assert_rejected(&text, options, "spreadsheet");
             assert_keys(&text, &format!("{options} --verbatim"), &[id]);
+            assert!(warnings(&text, &format!("{options} --verbatim")).contains("spreadsheet"), "{text}");
         }
         assert_rejected(format!("shop;id\na;{id}\n"), "--key-column shop --key-column id", "spreadsheet");
     }
     assert_rejected("\"9,87654E+17\"\n", "", "spreadsheet");
     assert_keys("1e18\n5e123456\n1.5e3\nv1.2e+18\n", "", &["1e18", "5e123456", "1.5e3", "v1.2e+18"]);
     assert_keys("id,amount\n7,1.5E+18\n", "--key-column id", &["7"]);
-    assert!(warnings("987654321098765000\n987654321098766000\n", "").contains("rounded"));
+    assert!(warnings("987654321098765000\n987654321098766000\n987654321098765001\n", "").contains("rounded"));
     assert_eq!(warnings("987654321098765000\n987654321098765001\n", ""), "");
 }
 
@@ -242,7 +244,7 @@ fn screen_output_of_database_clients_is_rejected() {
     }
     assert_rejected("id\nk1\n(1 row)\n", "", "line 3: this looks like a database client's screen output");
     assert_keys("id\nk1\n\n(1 row affected)\n", "--key-column id", &["k1"]);
-    for text in ["Starting\n--------\nready\n", "   id = k1\n", "'k1'\n"] {
+    for text in ["Starting\n--------\nready\n", "   id = k1\n", "'k1'\n", "| k1 |\n"] {
         assert!(warnings(text, "").contains("screen output"), "{text}");
     }
     assert_keys("---\na: 1\n---\n", "", &["---", "a: 1", "---"]);
@@ -253,6 +255,7 @@ fn screen_output_of_database_clients_is_rejected() {
 #[test]
 fn a_dump_of_one_column_needs_the_escape_option() {
     assert_rejected("k1\nCORP\\\\ann\n", "", "line 2: \"CORP\\\\ann\" may contain an escape");
+    assert_rejected(r"{CORP}\\ann", "", "--escape");
     assert_rejected("\\N\n", "", "--escape");
     assert_rejected("\\N\n", "--escape backslash", "NULL");
     assert_rejected("a\\\nb\n", "--escape backslash", "continues on the next line");
@@ -299,4 +302,18 @@ fn concatenated_files_must_have_the_same_columns_and_encoding() {
         }
     }
     assert_rejected("k1\n\u{feff}k2\n", "--encoding windows-1252", "another encoding");
+}
+
+#[test]
+fn a_second_header_with_digits_in_its_names_is_noticed() {
+    for second in ["address2,id", "2025,id"] {
+        assert_rejected(format!("id,n\nk1,x\n\u{feff}{second}\nx,k2\n"), "--key-column id", "second file");
+        assert!(warnings(&format!("id,n\nk1,x\n{second}\nx,k2\n"), "--key-column id").contains("may be a header"));
+    }
+}
+
+#[test]
+fn values_that_equal_column_names_are_data() {
+    assert_keys("user,email,channel\nbob1,b@x.c,sms\nann,,email\n", "--key-column user", &["bob1", "ann"]);
+    assert_keys("email,phone,preferred,fallback\na@b.c,+1555,email,phone\n", "--key-column email", &["a@b.c"]);
 }
