@@ -58,12 +58,10 @@ fn table_head(subject: &str) -> Markup {
 }
 
 fn rate_cells(region: &Region<'_>, counts: &[Counts; 3]) -> Markup {
-    let current = |figure: String| if region.unknown.is_some() { "?".to_owned() } else { figure };
+    let if_known = |figure: String| if region.unknown.is_some() { "?".to_owned() } else { figure };
     html! {
-        td.n { (current(percent(counts[NOW].duplicate_rate()))) }
-        td.n { (percent(counts[HOUR].duplicate_rate())) }
-        td.n { (percent(counts[DAY].duplicate_rate())) }
-        td.n { (current(a_second(per_second(region, counts[NOW].requests())))) }
+        @for period in [NOW, HOUR, DAY] { td.n { (if_known(percent(counts[period].duplicate_rate()))) } }
+        td.n { (if_known(a_second(per_second(region, counts[NOW].requests())))) }
     }
 }
 
