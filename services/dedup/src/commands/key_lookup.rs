@@ -16,7 +16,7 @@ pub async fn lookup(client: &Client, key: KeyArgs) -> anyhow::Result<ExitCode> {
     match found {
         Ok(found) => explain(&topic, &found),
         Err(error) => {
-            // What the caches hold can be told without the home.
+            // The cached entries are available without the home.
             say_caches(error.problem().and_then(|problem| problem.extra.get("caches")));
             return Err(explained(error));
         }
@@ -24,7 +24,7 @@ pub async fn lookup(client: &Client, key: KeyArgs) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// The tiers in the order in which a question meets them; the home has the last word.
+/// Prints the tiers in lookup order.
 fn say_caches(caches: Option<&Value>) {
     for cache in caches.and_then(Value::as_array).into_iter().flatten() {
         let state = shown(cache.get("state"));
@@ -47,8 +47,8 @@ fn explain(topic: &str, found: &Lookup) {
         shown(get("served_by"))
     ));
     say_caches(get("caches"));
-    let truth = get("home");
-    let state = shown(truth.and_then(|truth| truth.get("state")));
+    let home = get("home");
+    let state = shown(home.and_then(|home| home.get("state")));
     let meaning = match state.as_str() {
         "absent" => "no record; the next request returns first",
         "released" => "the owner or an operator released the claim; the next request returns first",
@@ -60,16 +60,16 @@ fn explain(topic: &str, found: &Lookup) {
         "done" => "already processed; requests return duplicate",
         _ => "",
     };
-    let at = shown(truth.and_then(|truth| truth.get("at")));
+    let at = shown(home.and_then(|home| home.get("at")));
     say(format!("home   {state}: {meaning} (home time {at})"));
     if state == "absent" {
         say("       each consumer group has its own records; if your consumer sets another group, pass --group");
     }
-    if let Some(stand_in) = truth.and_then(|truth| truth.get("decided_in")).and_then(Value::as_str) {
-        say(format!("       provisional: decided by the fallback home {stand_in}"));
+    if let Some(fallback_home) = home.and_then(|home| home.get("decided_in")).and_then(Value::as_str) {
+        say(format!("       provisional: decided by the fallback home {fallback_home}"));
     }
-    if let Some(record) = truth.and_then(|truth| truth.get("record")).and_then(Value::as_object) {
-        // First the story of the record in its own order, then whatever a newer service adds.
+    if let Some(record) = home.and_then(|home| home.get("record")).and_then(Value::as_object) {
+        // Known fields come first, then those that a newer service adds.
         let known = FIELDS.iter().filter_map(|name| Some((*name, record.get(*name)?)));
         let others = record.iter().map(|(name, value)| (name.as_str(), value)).filter(|(name, _)| !FIELDS.contains(name));
         for (name, value) in known.chain(others) {

@@ -18,7 +18,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(30);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// An instance counts as silent once its report is this late.
 const GRACE: Duration = Duration::from_secs(10);
-/// A report stands for many seconds, so it leaves out shorter outages.
+/// Shorter outages are not reported, because an alert lasts until the next report.
 const OUTAGE_MIN: Duration = Duration::from_secs(3);
 /// How long a reader waits for this instance's latest counts.
 const FLUSH_WAIT: Duration = Duration::from_millis(200);

@@ -23,7 +23,7 @@ pub enum Counter {
 impl Counter {
     /// The number of counters.
     pub const COUNT: usize = 13;
-    /// Each request is in exactly one of the first so many.
+    /// The number of result counters, which come first. Each request adds to exactly one.
     const RESULTS: usize = 9;
 
     /// Returns the position in [`Counts`]. Positions are stored, so they never change.
