@@ -33,7 +33,7 @@ def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--seed", type=int, default=1, help="of the first episode (default: 1)")
     limit = parser.add_mutually_exclusive_group()
-    limit.add_argument("--seconds", type=float, default=180, help="run this long (default: 180)")
+    limit.add_argument("--seconds", type=float, default=90, help="run this long (default: 90)")
     limit.add_argument("--episodes", type=int, help="run this many episodes")
     parser.add_argument("--keep-going", action="store_true", help="continue after a failed episode")
     parser.add_argument(

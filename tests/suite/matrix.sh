@@ -3,16 +3,17 @@
 #
 #   sh tests/suite/matrix.sh [--quick] [VERSION...]        (default: debian 16 17 18)
 #
-# --quick skips the tests named slow_*.
+# --quick runs only the short storage, SQL and managed-provider tests.
 set -eu
 cd "$(dirname "$0")/../.."
 . tests/support/lib.sh
 
-filters='cold:: sql_callers:: fitness:: homes:: identity:: rotation:: rows:: races:: windows:: claims::
-    kills:: unknown:: operators:: tls:: providers:: telemetry::sql_callers:: stats::'
+filters='sql_callers:: fitness:: rotation:: rows:: races:: windows:: claims:: providers:: stats::'
 if [ "${1:-}" = --quick ]; then
-    filters="$filters --skip slow_"
+    filters="$filters cold::life:: cold::import:: cold::export:: --skip slow_"
     shift
+else
+    filters="$filters cold:: homes:: identity:: kills:: unknown:: operators:: tls::"
 fi
 
 # Copy the executables, so that a build during this long run does not change them.

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Runs random faults, then the model and operator tests, the JVM and recipe tests, the fuzz tests, the races and
+# Runs random faults, then the model and operator tests, the JVM, client and recipe tests, the fuzz tests, the races and
 # the cold tier simulations at full size. Takes hours.
 #
 #   sh tests/suite/soak.sh [DEDUP-CHAOS OPTION...]        (default: --minutes 60)
@@ -16,7 +16,9 @@ sh tests/operator/run.sh --seconds 3600 --seed "$seed"
 sh tests/jvm/run.sh starter
 sh tests/jvm/run.sh differential
 sh tests/jvm/run.sh shop --kills 50
+export DEDUP_TEST_LEAK_KEYS=100000
 DEDUP_TEST_SINGLE_PERCENT=100 sh tests/clients/typescript/run.sh
+sh tests/clients/go/run.sh
 sh tests/recipes/run.sh --kills 100
 echo "seed of the fuzz and property tests: $seed"
 export DEDUP_TEST_SECONDS=43200 DEDUP_FUZZ_SEED="$seed" PROPTEST_RNG_SEED="$seed"

@@ -6,14 +6,17 @@ import { text } from 'node:stream/consumers';
 import { OutcomeUnknown, PermanentFailure } from 'dedup-client';
 import { client, newTopic, raise, range, until } from './support.mjs';
 
-const KEYS = 100_000;
+// `make soak` uses five times as many keys with the same limits.
+const KEYS = Number(process.env.DEDUP_TEST_LEAK_KEYS ?? 20_000);
 const GROUP_SIZE = 250;
+// A multiple of 100 groups, so that the warm-up includes single keys.
+const WARM_UP_START = 100_000_000;
 // The other keys go through processBatch, which shares the loop and is much faster. `make soak` sets 100.
 const SINGLE_PERCENT = Number(process.env.DEDUP_TEST_SINGLE_PERCENT ?? 2);
-// Less than 20 bytes per key.
 const HEAP_GROWTH_BYTES_MAX = 2e6;
+const THREAD_OBJECTS_GROWTH_MAX = 10_000;
 
-test('memory, timers, listeners and threads return to their baseline after 100,000 keys', async () => {
+test('memory, timers, listeners and threads return to their baseline after many keys', async () => {
   let thread;
   process.once('worker', (worker) => (thread = worker));
   const topic = await newTopic();
@@ -52,12 +55,12 @@ test('memory, timers, listeners and threads return to their baseline after 100,0
     threads: readdirSync('/proc/self/task').length,
   });
 
-  await consume(KEYS, KEYS + 2000);
+  await consume(WARM_UP_START, WARM_UP_START + 2000);
   const before = { heap: heap(), handles: handles(), threadObjects: await threadObjects() };
   runs = 0;
   await consume(0, KEYS);
   assert.equal(runs, KEYS);
   assert.deepEqual(handles(), before.handles);
   await until(() => heap() - before.heap < HEAP_GROWTH_BYTES_MAX);
-  await until(async () => (await threadObjects()) - before.threadObjects < KEYS / 10);
+  await until(async () => (await threadObjects()) - before.threadObjects < THREAD_OBJECTS_GROWTH_MAX);
 });
