@@ -150,6 +150,8 @@ impl Run<'_> {
             if retry && status != Some(200) {
                 calls.retried += 1;
                 let other = (first + 1) % ports.len();
+                // This client does not notice when an earlier restart has closed an idle connection.
+                connections[other] = None;
                 status = ask(&mut connections[other], ports[other], &body).await;
             }
             calls.latency_us.record(u64::try_from(due.elapsed().as_micros())?.max(1))?;
