@@ -167,7 +167,7 @@ fn every_table_and_every_wait_has_a_bound_that_is_written_down() {
             .await
             .unwrap()
             .iter()
-            .map(|r| (r.get(0), r.get::<_, String>(1).replace("ms", " ms").replace("1s", "1 s")))
+            .map(|r| (r.get(0), r.get::<_, String>(1).replace('s', " s").replace("m s", " ms")))
             .collect();
         assert_eq!(first_cells("Waits"), waits);
         // Nobody takes the lock that all callers share for himself alone.
