@@ -57,7 +57,7 @@ def compare(boot: str, jars: list[Path], options: argparse.Namespace) -> list[Re
     command = [
         *("setpriv", "--pdeathsig", "KILL", "java", "-Xmx1g", "-XX:+UseSerialGC"),
         *("-XX:TieredStopAtLevel=1", "-XX:ReservedCodeCacheSize=160m", "-Xms512m"),
-        # Class loading would cause full collections, whose pauses can fail a RocketMQ connection.
+        # Avoids full collections while classes load.
         "-XX:MetaspaceSize=256m",
         f"-Duser.home={directory}",
         f"-Dpatience.seconds={options.patience}",

@@ -68,7 +68,7 @@ final class RocketMq implements Framework {
                 "org.apache.rocketmq.spring.core.RocketMQListener"));
         int threads = setup.has(THREADS, "one") ? 1 : 4;
         source.classAnnotations.add("""
-                @RocketMQMessageListener(topic = "${test.name}", consumerGroup = "${test.name}", instanceName = "${test.name}",
+                @RocketMQMessageListener(topic = "${test.name}", consumerGroup = "${test.name}",
                         consumeMode = ConsumeMode.%s, messageModel = MessageModel.%s, maxReconsumeTimes = %d,
                         consumeThreadNumber = %d, consumeThreadMax = %d, suspendCurrentQueueTimeMillis = 20)""".formatted(
                         setup.get(CONSUME_MODE).replace("`", ""),

@@ -46,6 +46,9 @@ final class RocketMqTopic implements Destination, ConsumeMessageHook {
     /** Makes a consumer that has not started yet read from the beginning, and find new topics quickly. */
     void watch(DefaultMQPushConsumer watched) {
         consumer = watched;
+        // Consumers with the same instance name share a client, which one can close while another starts.
+        // The annotation does not resolve placeholders in this name.
+        watched.setInstanceName(name);
         watched.setConsumeFromWhere(ConsumeFromWhere.CONSUME_FROM_FIRST_OFFSET);
         watched.setPollNameServerInterval(1_000);
         watched.setHeartbeatBrokerInterval(1_000);
