@@ -2,10 +2,10 @@
 
 import uuid
 
-from api import wait_for
+from testkit import Json
+
 from clock import ARCHIVE_ROUNDING_MS, STEP_MS, format_time
 from cluster import REGIONS
-from deployment import Json
 from entities import MACHINES
 from keys import Key
 from report import show, show_time

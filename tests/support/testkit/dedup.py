@@ -6,6 +6,7 @@ import signal
 from contextlib import ExitStack
 from pathlib import Path
 
+from .deployment import SECRET
 from .instance import Instance
 from .paths import ROOT
 from .ports import free_port
@@ -15,6 +16,14 @@ from .redis import Redis
 from .server import Server
 
 DEDUP_BIN = Path(os.environ.get("DEDUP_BIN", ROOT / "target/debug/dedup")).resolve()
+# The defaults can expire on a busy machine.
+LONG_LIMITS = {
+    "DEDUP_REQUEST_DEADLINE_MS": "60000",
+    "DEDUP_LIMITS__HEADER_TIMEOUT_MS": "60000",
+    "DEDUP_REDIS__TIMEOUT_MS": "1000",
+}
+# Raises a debug build's internal timeouts. `Dedup` omits it, because outages would wait for them.
+LONG_STORE_TIMEOUTS = {"DEDUP_TEST_TIMEOUT_MS": "10000"}
 CONFIG = """\
 region = "eu"
 instance = "eu-test"
@@ -62,7 +71,8 @@ class Dedup(Server):
         self.admin_dsn = self.postgres.dsn("dedup")
         self.admin_jdbc_url = f"{self.jdbc_url}?user=postgres&password={self.postgres.password}"
         self.env = {
-            "DEDUP_SECRET": secrets.token_hex(32),
+            "DEDUP_SECRET": SECRET,
+            **LONG_LIMITS,
             "DEDUP_OWNER_PASSWORD": self.postgres.password,
             "DEDUP_HOME_EU_PASSWORD": self.postgres.password,
             "DEDUP_JANITOR_PASSWORD": self.postgres.password,
@@ -121,7 +131,8 @@ class DedupStart(Server):
     It restarts a killed child at once, so use `Dedup` to stage an outage.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, binary: Path = DEDUP_BIN) -> None:
+        self.binary = binary
         self.api = Instance(free_port())
         self.url = f"http://127.0.0.1:{self.api.port}"
 
@@ -130,7 +141,8 @@ class DedupStart(Server):
         self.directory.chmod(0o755)
         options = [f"--data-dir={self.directory}/data", f"--listen=127.0.0.1:{self.api.port}"]
         log = self.directory / "start.log"
-        return Process([DEDUP_BIN, "start", *options], log, death_signal=signal.SIGTERM)
+        env = LONG_LIMITS | LONG_STORE_TIMEOUTS | {"DEDUP_DRAIN_MS": "0"}
+        return Process([self.binary, "start", *options], log, env, death_signal=signal.SIGTERM)
 
     def _is_ready(self) -> bool:
-        return "Region main: " in self.process.output() and self.api.is_ready()
+        return "Ready" in self.process.output() and self.api.is_ready()

@@ -8,8 +8,8 @@ import socket
 import subprocess
 import sys
 
-# The Rust testbed, `dedup start` and `dedup demo` use ports from 15,000 (shared/embedded), and
-# Linux gives those from 32,768 to outgoing connections.
+# The Rust testbed reserves these with the same locks. `dedup start` and `dedup demo` use ports from
+# 15,000, and Linux gives those from 32,768 to outgoing connections.
 PORTS = range(10_000, 15_000)
 
 _reservations: list[socket.socket] = []

@@ -24,10 +24,7 @@ SETTINGS = {
 
 
 class Postgres(Server):
-    """The superuser is `postgres`, with `password`. With `trust`, no login needs a password.
-
-    The version is DEDUP_POSTGRES_BIN's, or else the newest (or `oldest`) that is installed.
-    """
+    """The superuser is `postgres`, with `password`. With `trust`, no login needs a password."""
 
     def __init__(
         self,
@@ -39,9 +36,7 @@ class Postgres(Server):
     ) -> None:
         self._settings = {**SETTINGS, "shared_buffers": f"{cache_mb}MB", **(settings or {})}
         self._auth = "trust" if trust else "scram-sha-256"
-        self._programs = sorted(Path("/usr/lib/postgresql").glob("*/bin"), reverse=not oldest)
-        if directory := os.environ.get("DEDUP_POSTGRES_BIN"):
-            self._programs = [Path(directory)]
+        self._oldest = oldest
         self.port = free_port()
         self.password = secrets.token_hex(16)
 
@@ -50,7 +45,7 @@ class Postgres(Server):
         return self.directory / "data"
 
     def program(self, name: str) -> str:
-        return find_program(name, *self._programs)
+        return postgres_program(name, oldest=self._oldest)
 
     def dsn(self, database: str, user: str = "postgres") -> str:
         return f"postgresql://{user}:{self.password}@127.0.0.1:{self.port}/{database}"
@@ -122,6 +117,14 @@ class AppPostgres(Postgres):
                 f"CREATE DATABASE {self.database} OWNER {self.user}",
             )
             self._has_user = True
+
+
+def postgres_program(name: str, *, oldest: bool = False) -> str:
+    """Searches DEDUP_POSTGRES_BIN, or else the newest or oldest installed version."""
+    if directory := os.environ.get("DEDUP_POSTGRES_BIN"):
+        return find_program(name, directory)
+    versions = sorted(Path("/usr/lib/postgresql").glob("*/bin"), reverse=not oldest)
+    return find_program(name, *versions)
 
 
 def _has_exited(pid: int) -> bool:
