@@ -6,22 +6,22 @@
     <groupId>dedup</groupId>
     <artifactId>dedup-parent</artifactId>
     <version>0.2.0</version>
-    <relativePath>../../../shared/pom.xml</relativePath>
+    <relativePath>../../../../shared/pom.xml</relativePath>
   </parent>
-  <artifactId>dedup-test-rocketmq</artifactId>
+  <artifactId>dedup-test-kafka</artifactId>
   <packaging>pom</packaging>
-  <description>The class path of the Apache RocketMQ servers that the tests start. See servers/jars.py.</description>
+  <description>The class path of the Apache Kafka broker that the tests start. See testkit/brokers/jars.py.</description>
 
   <dependencies>
     <dependency>
-      <groupId>org.apache.rocketmq</groupId>
-      <artifactId>rocketmq-broker</artifactId>
-      <version>5.5.0</version>
+      <groupId>org.apache.kafka</groupId>
+      <artifactId>kafka_2.13</artifactId>
+      <version>4.4.0</version>
     </dependency>
     <dependency>
-      <groupId>org.apache.rocketmq</groupId>
-      <artifactId>rocketmq-namesrv</artifactId>
-      <version>5.5.0</version>
+      <groupId>org.slf4j</groupId>
+      <artifactId>slf4j-simple</artifactId>
+      <version>1.7.36</version>
     </dependency>
   </dependencies>
 </project>

@@ -3,8 +3,7 @@
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from .host import accepts_connections, free_port, work_dir
-from .process import Process, find_program
+from .. import Process, accepts_connections, find_program, free_port, work_dir
 
 
 @contextmanager
@@ -31,7 +30,9 @@ def rabbitmq() -> Iterator[str]:
             # Makes the script exec the node instead of forking it, so that signals reach it.
             "RABBITMQ_ALLOW_INPUT": "1",
             "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS": (
-                "-noinput -kernel inet_dist_use_interface {127,0,0,1} +S 1:1 +sbwt none"
+                "-noinput -kernel inet_dist_use_interface {127,0,0,1} +S 1:1"
+                # Idle schedulers would otherwise spin.
+                " +sbwt none +sbwtdcpu none +sbwtdio none"
             ),
         }
         # Otherwise the node starts its own port mapper, which outlives it.

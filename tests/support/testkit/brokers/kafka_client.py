@@ -25,9 +25,9 @@ from confluent_kafka.admin import (  # type: ignore[attr-defined]  # documented,
 )
 from confluent_kafka.cimpl import NewTopic
 
-from servers import wait_until
+from .. import wait_until
 
-TIMEOUT_S = 120
+TIMEOUT_S = 240
 T = TypeVar("T")
 
 # librdkafka reports every failed connection while a test has killed the broker.
@@ -67,12 +67,13 @@ class Cluster:
 
     def create(self, topic: str, partitions: int, config: dict[str, str] | None = None) -> None:
         request = NewTopic(topic, partitions, 1, config=config or {})
-        self.admin.create_topics([request])[topic].result(TIMEOUT_S)
+        self.admin.create_topics([request], request_timeout=TIMEOUT_S)[topic].result(TIMEOUT_S)
         # The controller responds before the broker has learned of the topic.
         wait_until(lambda: self.exists(topic))
 
     def exists(self, topic: str) -> bool:
-        return topic in self.admin.list_topics(timeout=TIMEOUT_S).topics
+        found = self.admin.list_topics(timeout=TIMEOUT_S).topics.get(topic)
+        return found is not None and all(each.leader >= 0 for each in found.partitions.values())
 
     def recreate(self, topic: str) -> None:
         self.admin.delete_topics([topic])[topic].result(TIMEOUT_S)

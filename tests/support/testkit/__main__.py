@@ -1,4 +1,7 @@
-"""Starts servers, runs a command with their addresses in its environment, and stops them."""
+"""Starts servers, runs a command with their addresses in its environment, and stops them.
+
+The command and its descendants share the brokers: see `testkit.brokers.shared`.
+"""
 
 import os
 import subprocess
@@ -6,8 +9,15 @@ import sys
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
+from functools import partial
 
-from . import AppPostgres, Dedup, Kafka, MySql, RocketMq, rabbitmq
+from . import AppPostgres, Dedup, MySql
+from .brokers.sharing import address_variable, shared
+
+
+def start_broker(name: str, variable: str, stack: ExitStack) -> dict[str, str]:
+    address = stack.enter_context(shared(name))
+    return {variable: address, address_variable(name): address}
 
 
 def start_dedup(stack: ExitStack) -> dict[str, str]:
@@ -30,9 +40,10 @@ def database_variables(prefix: str, server: MySql | AppPostgres) -> dict[str, st
 
 
 SERVERS: dict[str, Callable[[ExitStack], dict[str, str]]] = {
-    "kafka": lambda stack: {"KAFKA_BOOTSTRAP_SERVERS": stack.enter_context(Kafka()).address},
-    "rocketmq": lambda stack: {"ROCKETMQ_NAME_SERVER": stack.enter_context(RocketMq()).address},
-    "rabbitmq": lambda stack: {"RABBITMQ_URL": stack.enter_context(rabbitmq())},
+    "kafka": partial(start_broker, "kafka", "KAFKA_BOOTSTRAP_SERVERS"),
+    "rocketmq": partial(start_broker, "rocketmq", "ROCKETMQ_NAME_SERVER"),
+    "rabbitmq": partial(start_broker, "rabbitmq", "RABBITMQ_URL"),
+    "nats": partial(start_broker, "nats", "NATS_URL"),
     "dedup": start_dedup,
     "mysql": lambda stack: database_variables("MYSQL", stack.enter_context(MySql())),
     "postgres": lambda stack: database_variables("POSTGRES", stack.enter_context(AppPostgres())),
@@ -43,7 +54,7 @@ def main(arguments: list[str]) -> int:
     separator = arguments.index("--") if "--" in arguments else len(arguments)
     names, command = set(arguments[:separator]), arguments[separator + 1 :]
     if not command or not names or not names <= SERVERS.keys():
-        print(f"usage: python -m servers {{{'|'.join(SERVERS)}}}... -- COMMAND...", file=sys.stderr)
+        print(f"usage: python -m testkit {{{'|'.join(SERVERS)}}}... -- COMMAND...", file=sys.stderr)
         return 2
     env = dict(os.environ)
     with ExitStack() as stack:

@@ -1,22 +1,21 @@
 """Apache RocketMQ: one name server and one broker."""
 
-import json
-import socket
-import struct
 from collections.abc import Mapping
 from contextlib import ExitStack
 from pathlib import Path
 
-from .host import ROOT, accepts_connections, free_port, free_ports, wait_until
-from .jars import class_path
-from .process import JavaProcess, Process, find_program
-from .server import Server
+from .. import (
+    JavaProcess,
+    Process,
+    Server,
+    accepts_connections,
+    find_program,
+    free_port,
+    free_ports,
+)
+from .jars import MODULES, SKIP_VERIFICATION, class_path
+from .rocketmq_client import BROKER_NAME, find_broker
 
-# Request codes of RocketMQ's remoting protocol. Its admin tool would start a JVM for each call.
-CREATE_TOPIC = 17
-GET_ROUTE = 105
-
-BROKER_NAME = "test-broker"
 SETTINGS = {
     "brokerName": BROKER_NAME,
     "brokerIP1": "127.0.0.1",
@@ -50,27 +49,13 @@ class RocketMq(Server):
         self._starts = 0
         self.address = f"127.0.0.1:{self._name_server_port}"
 
-    def create_topic(self, name: str, queues: int = 1) -> None:
-        fields = {
-            "topic": name,
-            "defaultTopic": "TBW102",
-            "readQueueNums": str(queues),
-            "writeQueueNums": str(queues),
-            "perm": "6",
-            "topicFilterType": "SINGLE_TAG",
-            "order": "false",
-        }
-        if error := _request(self._broker_port, CREATE_TOPIC, fields):
-            raise RuntimeError(f"cannot create the RocketMQ topic {name}: {error}")
-        wait_until(lambda: self._has_route(name), what=f"the route of {name}")
-
     def start(self) -> None:
         self._starts = self._count_starts()
         super().start()
 
     def _prepare(self, cleanup: ExitStack) -> Process:
         jars = class_path("rocketmq")
-        java = ["-cp", f"{self._compile_plugin(jars)}:{jars}"]
+        java = [*SKIP_VERIFICATION, "-cp", f"{self._compile_plugin(jars)}:{jars}"]
         java.append(f"-Drocketmq.home.dir={self.directory}")
         java += [f"--add-opens=java.base/{p}=ALL-UNNAMED" for p in ("java.nio", "sun.nio.ch")]
         java.append("--add-opens=java.base/jdk.internal.ref=ALL-UNNAMED")
@@ -97,7 +82,7 @@ class RocketMq(Server):
         services = classes / "META-INF/service"
         services.mkdir(parents=True)
         (services / "org.apache.rocketmq.store.ha.HAService").write_text("NoReplication\n")
-        source = ROOT / "tests/jvm/rocketmq/NoReplication.java"
+        source = MODULES / "rocketmq/NoReplication.java"
         javac = [find_program("javac"), "-J-XX:TieredStopAtLevel=1", "-proc:none", "-cp", jars]
         Process([*javac, "-d", classes, source], self.directory / "javac.log").run()
         return classes
@@ -109,23 +94,7 @@ class RocketMq(Server):
 
     def _is_ready(self) -> bool:
         # The name server keeps the route of a killed broker for a while.
-        return self._count_starts() > self._starts and self._has_route(BROKER_NAME)
+        return self._count_starts() > self._starts and bool(find_broker(self.address))
 
     def _count_starts(self) -> int:
         return self.process.output().count("boot success")
-
-    def _has_route(self, topic: str) -> bool:
-        return _request(self._name_server_port, GET_ROUTE, {"topic": topic}) is None
-
-
-def _request(port: int, code: int, fields: dict[str, str]) -> str | None:
-    """Sends one request and returns its error, if any."""
-    header = json.dumps({"code": code, "language": "OTHER", "extFields": fields}).encode()
-    with (
-        socket.create_connection(("127.0.0.1", port), timeout=60) as connection,
-        connection.makefile("rb") as stream,
-    ):
-        connection.sendall(struct.pack(">II", 4 + len(header), len(header)) + header)
-        length, header_length = struct.unpack(">II", stream.read(8))
-        response = json.loads(stream.read(length - 4)[:header_length])
-    return f"code {response['code']}: {response.get('remark')}" if response["code"] else None
