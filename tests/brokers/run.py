@@ -16,7 +16,6 @@ import time
 from pathlib import Path
 
 from dedup_client import Client
-from testkit.brokers import shared
 
 import faults
 from answers import EveryAnswer
@@ -57,7 +56,7 @@ def main() -> None:
     known = [test.__name__ for test in [*faults.TESTS[args.broker], *WAYS]]
     if set(args.only or ()) - set(known):
         parser.error(f"--only takes: {' '.join(known)}")
-    with shared(args.broker) as url:
+    with broker.server() as url:
         tests = [test for test in faults.TESTS[args.broker] if not args.only or test.__name__ in args.only]
         faults.run(tests, broker.Broker, url, regions, region)
         half = args.crashes // 2

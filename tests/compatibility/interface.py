@@ -4,8 +4,7 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
-from testkit import Instance, run
-from testkit.deployment import Deployment
+from deployment import Deployment, Instance, run
 
 SQL_FUNCTIONS = """
 SELECT proname || '(' || pg_get_function_arguments(oid) || ')'

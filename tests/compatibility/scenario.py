@@ -1,8 +1,6 @@
 """Stores the kinds of data that every release supports."""
 
-from testkit import Json
-from testkit.deployment import DAY_MS
-
+from deployment import DAY_MS, Json
 from steps import Recording, completion, pick, token
 
 RESULT = {"status": 201, "media_type": "text/plain", "headers": {"location": "/7"}, "body": "paid"}

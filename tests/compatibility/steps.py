@@ -3,8 +3,7 @@
 import json
 from dataclasses import dataclass, field
 
-from testkit import Instance, Json
-from testkit.deployment import Deployment
+from deployment import Deployment, Instance, Json
 
 
 @dataclass

@@ -3,8 +3,7 @@
 set -eu
 cd "$(dirname "$0")/../.."
 . tests/support/lib.sh
-. tests/support/java.sh
 
 apt_install lint
 has mvn || skip_suite 'Maven is not installed'
-build_java
+quietly 600 mvn --batch-mode --file tests/jvm/pom.xml spotless:check test-compile

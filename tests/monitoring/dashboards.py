@@ -4,8 +4,7 @@ import json
 import re
 from dataclasses import dataclass
 
-from testkit import Json
-
+from deployment import Json
 from prometheus_server import INFRA, Prometheus
 from traffic import Period
 

@@ -5,8 +5,7 @@ import re
 import time
 from collections.abc import Iterator
 
-from testkit import Json
-
+from deployment import Json
 from layout import Layout
 from processes import Result
 from traffic import check, new_keys, request_id, stored_keys

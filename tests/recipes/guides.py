@@ -2,7 +2,7 @@
 
 import re
 
-from testkit import ROOT
+from servers.host import ROOT
 
 
 def code_blocks(guide: str, language: str) -> list[str]:

@@ -1,12 +1,13 @@
 import signal
 
 import pytest
-from testkit import DedupStart
+
+from servers import start_service
 
 
 @pytest.fixture(scope="session")
 def service():
-    # KeyboardInterrupt would wait for every running scenario. The servers end with this process.
-    signal.signal(signal.SIGINT, signal.SIG_DFL)
-    with DedupStart() as service:
-        yield service
+    # Unwind the fixtures on SIGTERM too, so that a deadline leaves no process behind.
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    with start_service() as url:
+        yield url

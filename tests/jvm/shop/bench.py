@@ -5,8 +5,8 @@ import statistics
 import sys
 
 import psycopg
-from testkit import Dedup
-from testkit.brokers import Kafka
+
+from servers import Dedup, Kafka
 
 from . import CheckError
 from .rounds import add_counts, listeners

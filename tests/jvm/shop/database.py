@@ -6,7 +6,8 @@ from typing import Any
 
 import psycopg
 import pymysql
-from testkit import AppPostgres, Dedup, MySql
+
+from servers import AppPostgres, Dedup, MySql
 
 from . import EXAMPLE, REPOSITORY
 

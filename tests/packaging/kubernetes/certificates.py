@@ -1,6 +1,6 @@
 """Certificate authorities for one test run."""
 
-from testkit import run
+from processes import run
 
 
 class Authority:

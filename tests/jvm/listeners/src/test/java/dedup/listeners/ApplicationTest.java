@@ -2,7 +2,6 @@ package dedup.listeners;
 
 import static org.assertj.core.api.Assertions.assertThat;
 
-import dedup.testkit.TcpProxy;
 import dedup.client.Claim;
 import dedup.client.Grant;
 import dedup.client.Refusal;
@@ -37,7 +36,7 @@ abstract class ApplicationTest {
     static final String KEY = "#body == 'keyless' ? null : #body.split('=')[0]";
 
     static final String JDBC = "DataSource|JdbcTemplate|DataSourceTransactionManager|Transaction";
-    static final Duration PATIENCE = Duration.ofSeconds(Long.getLong("test.patience.seconds", 240));
+    static final Duration PATIENCE = Duration.ofSeconds(Long.getLong("test.patience.seconds", 90));
 
     private static final URI DATABASE =
             URI.create(Servers.variable("DEDUP_JDBC_URL").substring("jdbc:".length()));

@@ -2,7 +2,6 @@ package dedup.listeners;
 
 import static org.assertj.core.api.Assertions.assertThat;
 
-import dedup.testkit.TcpProxy;
 import dedup.client.Check;
 import dedup.spring.RetryLaterException;
 import java.util.List;

@@ -3,7 +3,6 @@ package dedup.listeners;
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.junit.jupiter.api.Assertions.assertTimeout;
 
-import dedup.testkit.TcpProxy;
 import dedup.spring.IdempotencyObserver.Outcome;
 import dedup.spring.Idempotent;
 import dedup.spring.RetryLaterException;

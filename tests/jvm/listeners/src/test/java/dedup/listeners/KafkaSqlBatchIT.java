@@ -2,7 +2,6 @@ package dedup.listeners;
 
 import static org.assertj.core.api.Assertions.assertThat;
 
-import dedup.testkit.TcpProxy;
 import dedup.spring.Idempotent;
 import java.util.List;
 import org.junit.jupiter.api.Test;
