@@ -133,11 +133,42 @@ def full_exports(rec: Recording) -> None:
     rec.imported.complete("complete an exported claim", claim)
 
 
+def statistics(rec: Recording) -> None:
+    rec.topic("counted")
+    for key in ("eu:1", "eu:2", "eu:1"):
+        rec.check("counted", {"key": key})
+    rec.deployment.sql("SELECT FROM dedup.check('counted', 'eu:sql')", user="dedup_caller")
+    rec.deployment.wait_for_sql("counts[1] = 3 FROM dedup.stats_totals WHERE topic = 'counted'")
+    counts = {"region": "eu", "home_region": "eu", "first": 3, "duplicate": 1}
+    rec.migrated.get("stored statistics", "/v1/stats?period=24h&topic=counted", {"stats": [counts]})
+
+
+def ownership_maps(rec: Recording) -> None:
+    """Waits for the maps. A release that misreads one suspends its home, which fails every step."""
+    for home in rec.deployment.homes:
+        rec.deployment.wait_for_sql("map <> '{}' AND checkpoint > 0 FROM dedup.ownership", home)
+
+
+def inbox_keys(rec: Recording) -> None:
+    """Consumers compare their inbox rows with a claim's `key_id` and the time of a forget."""
+    rec.topic("inbox")
+    body = {"key": "eu:forgotten"}
+    key_id = pick(rec.claim("inbox", body), "key_id")
+    rec.operate("inbox", "records/forget", **body)
+    path, keys = "/v1/topics/inbox/records/last-forgotten", {"keys": [body["key"], "eu:unknown"]}
+    times = rec.post(path, keys)
+    for steps in (rec.migrated, rec.imported):
+        steps.post("time of a forget", path, keys, times)
+        steps.claim("key id", "inbox", body, "first", **key_id)
+
+
 # A function runs if the release has this command or flag.
 BY_COMMAND: dict[str, Callable[[Recording], None]] = {
     "topics create --pinned-region": pinned_topics,
     "reshard": shards,
     "export --format": full_exports,
+    "stats --period": statistics,
+    "recover": ownership_maps,
 }
 # A function runs if the release's OpenAPI document has its route.
 BY_ROUTE: dict[str, Callable[[Recording], None]] = {
@@ -145,5 +176,6 @@ BY_ROUTE: dict[str, Callable[[Recording], None]] = {
     "/v1/topics/{topic}/tokens": issued_keys,
     "/v1/ids": ids,
     "/v1/machines": machines,
+    "/v1/topics/{topic}/records/last-forgotten": inbox_keys,
     "/v1/conflicts": fallback_homes,
 }
