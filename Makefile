@@ -7,6 +7,8 @@
 .PHONY: setup-run setup-dist packaged kafka-jars debug debug-workspace
 
 RUN_SUITES := sh tests/support/run.sh
+# Benchmarks need a real disk, and fault tests keep the history of a failed run there.
+RUN_ON_DISK := env TMPDIR=$(or $(TMPDIR),/tmp) $(RUN_SUITES)
 # The executable that goes into packages. Set DEDUP_BIN to supply one instead of building it.
 PACKAGED := $(or $(DEDUP_BIN),target/packaged/dedup)
 # These have no tight deadlines and do not run Maven in the checkout, so they can run beside others.
@@ -104,29 +106,29 @@ pooler: tools-pooler debug-workspace ## Test SQL callers and drivers behind PgBo
 	@$(RUN_SUITES) pooler -- $(ARGS)
 
 speed: tools-brokers build ## Measure consumer throughput with and without the service
-	@env DEDUP_BIN=target/release/dedup $(RUN_SUITES) brokers-speed -- $(ARGS)
+	@env DEDUP_BIN=target/release/dedup $(RUN_ON_DISK) brokers-speed -- $(ARGS)
 
 jvm-speed: tools-jvm build ## Measure the starter's batch listener and the Kafka relay
-	@env DEDUP_BIN=target/release/dedup $(RUN_SUITES) jvm -- $(or $(ARGS),speed)
+	@env DEDUP_BIN=target/release/dedup $(RUN_ON_DISK) jvm -- $(or $(ARGS),speed)
 
 python-speed: build ## Compare the Python client's throughput with AWS Lambda Powertools
-	@env DEDUP_BIN=target/release/dedup $(RUN_SUITES) python-speed -- $(ARGS)
+	@env DEDUP_BIN=target/release/dedup $(RUN_ON_DISK) python-speed -- $(ARGS)
 
 typescript-speed: build ## Compare the TypeScript client's throughput with AWS Lambda Powertools
-	@env DEDUP_BIN=target/release/dedup $(RUN_SUITES) typescript-speed -- $(ARGS)
+	@env DEDUP_BIN=target/release/dedup $(RUN_ON_DISK) typescript-speed -- $(ARGS)
 
 matrix: debug-workspace ## Run the storage and failover tests on Postgres 15 to 18; ARGS=18
 	@$(RUN_SUITES) matrix -- $(ARGS)
 
 chaos: debug-workspace ## Inject each fault once and check the recorded history
-	@$(RUN_SUITES) chaos -- --seconds 4
+	@$(RUN_ON_DISK) chaos -- --seconds 4
 
 ha: debug-workspace ## Test Patroni switchover and failover under load; ARGS="--seconds 300"
 	@sh infra/setup.sh ha
-	@$(RUN_SUITES) chaos -- patroni $(or $(ARGS),--seconds 25)
+	@$(RUN_ON_DISK) chaos -- patroni $(or $(ARGS),--seconds 25)
 
 soak: debug-workspace ## Run faults, fuzzing and a simulated year (hours); ARGS="--minutes 60 --seed 1"
-	@$(RUN_SUITES) soak -- $(ARGS)
+	@$(RUN_ON_DISK) soak -- $(ARGS)
 
 schemathesis: tools-openapi debug ## Fuzz the REST API from its OpenAPI document
 	@$(RUN_SUITES) schemathesis

@@ -139,12 +139,24 @@ while [ $# -gt 0 ]; do
 done
 [ -n "$lists" ] || { echo "usage: $0 SUITE... [-- ARGUMENT...]" >&2 && exit 2; }
 
+# The tests create hundreds of databases, which is faster in memory. They kill processes, never the
+# machine, so no result depends on a disk.
+scratch=''
+if [ -z "${TMPDIR:-}" ] &&
+    [ "$(df --block-size=G --output=avail /dev/shm 2>/dev/null | tr -dc 0-9)" -ge 7 ] 2>/dev/null &&
+    ! grep -q ' /dev/shm .*noexec' /proc/mounts; then
+    # The name is short because the paths of Unix sockets are limited.
+    scratch=$(mktemp -d /dev/shm/XXXX)
+    chmod 1777 "$scratch"
+    export TMPDIR="$scratch"
+fi
+
 summary=$(mktemp)
 background_log=$(mktemp)
 TEST_SKIPS_FILE=$(mktemp)
 export TEST_SKIPS_FILE
 session='' interrupted=''
-trap 'stop_session; rm -f "$summary" "$background_log" "$TEST_SKIPS_FILE"' EXIT
+trap 'stop_session; rm -rf "$summary" "$background_log" "$TEST_SKIPS_FILE" "$scratch"' EXIT
 trap 'interrupted=129' HUP
 trap 'interrupted=130' INT
 trap 'interrupted=143' TERM

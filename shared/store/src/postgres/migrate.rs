@@ -31,7 +31,7 @@ pub enum MigrateError {
     Postgres(#[from] tokio_postgres::Error),
     /// A migration failed, or what was applied differs from what this program has.
     #[error("a migration failed")]
-    Refinery(#[from] refinery::Error),
+    Refinery(#[from] refinery_core::Error),
     /// Somebody migrated it with a newer program.
     #[error(
         "the database has schema version {found}, newer than this binary's {SCHEMA_VERSION}; run `dedup migrate` with the newer binary \

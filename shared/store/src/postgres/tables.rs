@@ -1,14 +1,40 @@
 //! The numbered migrations, which create and change tables.
 
-use refinery::Migration;
+use refinery_core::{Migration, Runner};
 use tokio_postgres::{Client, Transaction};
 
 use super::functions;
 use super::roles::{self, Access};
 
-mod embedded {
-    refinery::embed_migrations!("migrations");
+macro_rules! migration_files {
+    ($($name:literal),* $(,)?) => { &[$(($name, include_str!(concat!("../../migrations/", $name, ".sql")))),*] };
 }
+
+/// The name and text of each migration, in order.
+const FILES: &[(&str, &str)] = migration_files![
+    "V1__baseline",
+    "V2__policies",
+    "V3__machines",
+    "V4__answers_without_the_home",
+    "V5__decided_where_asked",
+    "V6__forgotten_here_only",
+    "V7__claims_that_moved_open",
+    "V8__reconciliation",
+    "V9__event_decisions",
+    "V10__ids_and_windows",
+    "V11__console_sessions",
+    "V12__imports",
+    "V13__timeline",
+    "V14__import_summary",
+    "V15__shards",
+    "V16__planned_shards",
+    "V17__request_path",
+    "V18__ownership_map",
+    "V19__replica_identity",
+    "V20__janitor_clock",
+    "V21__forgotten_keys",
+    "V22__stats",
+];
 
 /// Converts the schema of release 21d8ba1 into the baseline migration's.
 const FIRST_RELEASE_TABLES: &str = include_str!("../../upgrades/21d8ba1_tables.sql");
@@ -25,9 +51,7 @@ const RECORD: &str = r#"
 
 /// Returns all migrations, the baseline first.
 pub(super) fn migrations() -> Vec<Migration> {
-    let mut migrations = embedded::migrations::runner().get_migrations().clone();
-    migrations.sort();
-    migrations
+    FILES.iter().map(|(name, sql)| Migration::unapplied(name, sql).expect("a test parses the names")).collect()
 }
 
 /// Creates the schema and all tables of a new home.
@@ -71,8 +95,8 @@ fn sql(migration: &Migration) -> &str {
 
 /// Applies the pending migrations to a home in use. Each attempt waits only briefly for a lock,
 /// because requests queue behind it. The caller sets `lock_timeout`.
-pub(super) async fn update(client: &mut Client) -> Result<(), refinery::Error> {
-    let mut runner = embedded::migrations::runner();
+pub(super) async fn update(client: &mut Client) -> Result<(), refinery_core::Error> {
+    let mut runner = Runner::new(&migrations());
     runner.set_migration_table_name("dedup.schema_history");
     let mut attempt = 1;
     loop {
@@ -84,7 +108,7 @@ pub(super) async fn update(client: &mut Client) -> Result<(), refinery::Error> {
     }
 }
 
-fn is_lock_timeout(error: &refinery::Error) -> bool {
+fn is_lock_timeout(error: &refinery_core::Error) -> bool {
     let mut source = std::error::Error::source(error);
     while let Some(cause) = source {
         if let Some(postgres) = cause.downcast_ref::<tokio_postgres::Error>() {
@@ -93,4 +117,16 @@ fn is_lock_timeout(error: &refinery::Error) -> bool {
         source = cause.source();
     }
     false
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_migration_is_embedded_in_order() {
+        let listed = include_str!("../../migrations/SHA256SUMS").lines();
+        let expected: Vec<i32> = (1..).take(listed.count()).collect();
+        assert_eq!(migrations().iter().map(Migration::version).collect::<Vec<_>>(), expected);
+    }
 }
