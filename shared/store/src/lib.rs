@@ -56,6 +56,7 @@ pub use stats::{Counter, Counts, HomeStats, InstanceHealth, InstanceReport, NewC
 pub use store::Store;
 pub use tools::chain::chain;
 pub(crate) use tools::sabotage;
+pub use tools::timeouts::longer_in_tests;
 pub use tools::watched;
 pub use topics::Topics;
 pub use topics::types::{DeleteOutcome, ForgotAll, PutOutcome, PutTopic, TopicSpec, TopicTag, TopicsError};

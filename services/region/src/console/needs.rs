@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use dedup_store::longer_in_tests;
 use dedup_store::{HomeFigures, HomeHealth};
 use futures_util::future::join_all;
 
@@ -38,7 +39,7 @@ const REDIS_DOWN_EFFECT: &str = "Verdicts are still correct, but more duplicates
 
 /// Returns each home's number of open conflicts in the topics of `scope`, or `None` if it is unknown.
 pub async fn open_conflicts(service: &Service, homes: &[Option<Arc<Snapshot>>], scope: Option<&[String]>) -> Vec<Option<i64>> {
-    let deadline = Instant::now() + Duration::from_secs(1);
+    let deadline = Instant::now() + longer_in_tests(Duration::from_secs(1));
     let counts =
         service.store.table().iter().zip(homes).map(async |((id, _), snapshot)| match (snapshot.as_ref()?.stats.conflicts, scope) {
             (1.., Some(topics)) => service.store.count_conflicts(id, topics, deadline).await.ok(),

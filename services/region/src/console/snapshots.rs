@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwapOption;
 use dedup_core::{HomeId, HomeTable};
+use dedup_store::longer_in_tests;
 use dedup_store::{HomeFigures, HomeStats, Homes, watched};
 use futures_util::future::{join, join_all};
 use tokio::sync::Mutex;
@@ -79,7 +80,7 @@ impl Slot {
             });
         }
         let wait = if latest(READ_TIMEOUT - PAGE_WAIT).is_some() { UPDATE_WAIT } else { PAGE_WAIT };
-        drop(tokio::time::timeout(wait, self.reading.lock()).await);
+        drop(tokio::time::timeout(longer_in_tests(wait), self.reading.lock()).await);
         latest(READ_TIMEOUT)
     }
 }

@@ -18,6 +18,7 @@ use dedup_runtime::metrics::Metrics;
 use dedup_runtime::shutdown::Shutdown;
 use dedup_runtime::tls::Certificates;
 use dedup_runtime::traces::Traces;
+use dedup_store::longer_in_tests;
 use dedup_store::watched;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
@@ -97,7 +98,7 @@ async fn run(config: Config, reread: Reread, ready_file: Option<PathBuf>) -> Res
     }
     service.recorder.stop().await;
     store_stop.cancel();
-    service.store.homes().signed_off(SIGN_OFF).await;
+    service.store.homes().signed_off(longer_in_tests(SIGN_OFF)).await;
     tracing::info!("stopped");
     signals.abort();
     telemetry.goodbye().await;

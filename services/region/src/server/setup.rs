@@ -8,6 +8,7 @@ use dedup_core::Secret;
 use dedup_runtime::config::{Config, HomeConfig, RedisConfig};
 use dedup_runtime::metrics::{Identity, Metrics, MetricsError, SERIES_MAX_DEFAULT};
 use dedup_runtime::traces::Traces;
+use dedup_store::longer_in_tests;
 use dedup_store::{
     Around, ConnectError, Durability, Figures, HomeLogin, HomeSettings, Homes, HotKind, HotSettings, HotTier, LocalTier, PgTarget, Store,
     StoreMetrics, Survey, Topics,
@@ -84,7 +85,7 @@ pub fn hot_settings(redis: &RedisConfig) -> HotSettings {
         kind,
         user: redis.user.clone(),
         password: redis.password.clone(),
-        timeout: Duration::from_millis(redis.timeout_ms),
+        timeout: longer_in_tests(Duration::from_millis(redis.timeout_ms)),
         ttl_max: Duration::from_millis(redis.ttl_ms_max),
     }
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dedup_core::HomeId;
+use dedup_store::longer_in_tests;
 use dedup_store::{HotTier, InstanceHealth, NewCounts, StatsReport, Store, watched};
 use futures_util::future::join_all;
 use tokio::sync::{mpsc, oneshot};
@@ -59,7 +60,7 @@ impl Recorder {
             _ = self.0.send(Flush { is_last, _done }).await;
             _ = done.await;
         };
-        _ = tokio::time::timeout(wait, reported).await;
+        _ = tokio::time::timeout(longer_in_tests(wait), reported).await;
     }
 }
 

@@ -83,7 +83,7 @@ impl Home {
     pub async fn await_spread(&self, pos: i64, wait: Duration, deadline: Instant) -> Option<Vec<FeedRow>> {
         let until = deadline.min(Instant::now() + wait);
         // A call that times out closes the operators' connection, so start one only if it has time to finish.
-        let call_time = self.timeout(Duration::ZERO, 2);
+        let call_time = self.network_time(2);
         let mut pause = SPREAD_PAUSE_MIN;
         let mut last = None;
         while Instant::now() + call_time < until {

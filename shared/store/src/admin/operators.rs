@@ -13,6 +13,7 @@ use crate::admin::types::{
     Resolution, Spread,
 };
 use crate::home::Home;
+use crate::longer_in_tests;
 use crate::machines::calls::call_event_claim;
 use crate::postgres::FeedRow;
 use crate::topics::retry::home_topic;
@@ -26,7 +27,7 @@ const SPREAD_ROUND_TRIPS: u32 = 8;
 
 impl Store {
     fn spread_wait(&self) -> Duration {
-        SPREAD_WAIT + self.inner.homes.longest_round_trip() * SPREAD_ROUND_TRIPS
+        longer_in_tests(SPREAD_WAIT) + self.inner.homes.longest_round_trip() * SPREAD_ROUND_TRIPS
     }
 
     /// Forgets a key in its home and in every cache of every instance, and waits a moment for these.

@@ -7,6 +7,7 @@ use dedup_core::{ClaimToken, Digest, HomeId, Key, TopicPolicy};
 use futures_util::future::join_all;
 
 use crate::Store;
+use crate::longer_in_tests;
 use crate::machines::calls::call_event_claim;
 use crate::{AdminAction, FinishOp, FinishOutcome, Rejection};
 
@@ -63,7 +64,7 @@ impl Store {
     pub(crate) async fn forget_copies(&self, own: HomeId, digest: Digest, action: &AdminAction<'_>, deadline: Instant) {
         let homes = &self.inner.homes;
         let holders: BTreeSet<HomeId> = homes.iter().flat_map(|home| home.copy_holders(own)).filter(|id| *id != own).collect();
-        let deadline = deadline.min(Instant::now() + COPIES_WAIT);
+        let deadline = deadline.min(Instant::now() + longer_in_tests(COPIES_WAIT));
         join_all(holders.iter().map(|id| homes.get(*id).forget_for_another(digest, action, deadline))).await;
     }
 

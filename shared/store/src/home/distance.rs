@@ -10,6 +10,7 @@ use super::{Home, Homes};
 use crate::batch::operation::Operation;
 use crate::claims::decide_call::Decide;
 use crate::claims::finish_call::Finish;
+use crate::longer_in_tests;
 use crate::machines::operation::Apply;
 use crate::postgres::Connection;
 
@@ -27,7 +28,12 @@ pub(crate) const BULK_ROUND_TRIPS: u32 = 8;
 impl Home {
     /// Returns `local`, a timeout for a nearby home, plus the time of `round_trips` to this one.
     pub(crate) fn timeout(&self, local: Duration, round_trips: u32) -> Duration {
-        local + self.round_trip().unwrap_or(UNMEASURED) * round_trips
+        longer_in_tests(local) + self.network_time(round_trips)
+    }
+
+    /// Returns the time of `round_trips` to this home.
+    pub(crate) fn network_time(&self, round_trips: u32) -> Duration {
+        self.round_trip().unwrap_or(UNMEASURED) * round_trips
     }
 
     /// Returns how long a handshake with a healthy server takes at most.

@@ -19,6 +19,7 @@ use super::status::ResponseInfo;
 use super::{Home, Known, epoch_of};
 use crate::cache::hot::HotTier;
 use crate::cache::local::LocalTier;
+use crate::longer_in_tests;
 use crate::postgres::quorum::splits;
 use crate::postgres::{
     Cause, Feed, Identity, Pulse, ShardState, call_feed_gone, call_feed_seen, call_forgets, call_heartbeat, call_hello, call_pulse,
@@ -102,7 +103,7 @@ struct Life {
 /// The process ends in good order, and its caches with it: the home need not wait for it any more.
 async fn sign_off(life: &Life, reader: &Reader) {
     if let (Some(feed), Some(_)) = (&life.feed, life.seen) {
-        let _ = tokio::time::timeout(GOODBYE, call_feed_gone(&feed.client, reader.process)).await;
+        let _ = tokio::time::timeout(longer_in_tests(GOODBYE), call_feed_gone(&feed.client, reader.process)).await;
     }
 }
 
@@ -231,7 +232,7 @@ async fn watch(
 /// Renews the primary's confirmation by its standbys, until that fails.
 async fn keep_confirmed(home: &Home, feed: &Feed) -> Result<Infallible, Cause> {
     // The last confirmation dates from the start of its heartbeat, which takes two round trips.
-    let mut pause = PULSE.saturating_sub(home.timeout(Duration::ZERO, 2));
+    let mut pause = PULSE.saturating_sub(home.network_time(2));
     loop {
         tokio::time::sleep(pause).await;
         let began = Instant::now();

@@ -3,5 +3,6 @@
 pub mod chain;
 pub mod digest_hash;
 pub mod sabotage;
+pub mod timeouts;
 pub mod trace;
 pub mod watched;

@@ -11,6 +11,7 @@ use uuid::Uuid;
 
 use super::{AWAY, BUSY, Topics, applied, closed_wait_ms, tag};
 use crate::home::Home;
+use crate::longer_in_tests;
 use crate::postgres::{Closing, TopicRow, call_await_closed, call_close_topic, call_entities_in, call_open_topic};
 use crate::topics::types::{DeleteOutcome, PutOutcome, TopicTag, TopicsError};
 use crate::{Applied, Rejection, watched};
@@ -75,7 +76,7 @@ impl Topics {
         let done = self.change_closed(old, change, closing, deadline).await;
         let undecided = matches!(&done, Err(TopicsError::Refused(refusal)) if refusal.applied == Applied::Unknown);
         if done.is_err() && !undecided {
-            let soon = Instant::now() + Duration::from_secs(1) + self.homes.longest_round_trip();
+            let soon = Instant::now() + longer_in_tests(Duration::from_secs(1)) + self.homes.longest_round_trip();
             join_all(self.homes.iter().map(|h| h.direct(soon, async |client, _| call_open_topic(client, topic, closing, false).await)))
                 .await;
         }

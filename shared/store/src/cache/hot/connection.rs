@@ -11,6 +11,7 @@ use redis::{Cmd, ConnectionInfo, FromRedisValue, IntoConnectionInfo, Pipeline, R
 use secrecy::{ExposeSecret, SecretString};
 
 use super::{HotKind, HotSettings};
+use crate::longer_in_tests;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Response timeout in a cluster, including redirections. Lookups time out much earlier.
@@ -41,7 +42,7 @@ impl Connector {
         let config = ConnectionManagerConfig::new()
             .set_number_of_retries(1)
             .set_min_delay(Duration::from_millis(100))
-            .set_connection_timeout(Some(CONNECT_TIMEOUT))
+            .set_connection_timeout(Some(longer_in_tests(CONNECT_TIMEOUT)))
             .set_response_timeout(Some(response_timeout));
         let nodes = nodes(&settings.url)?;
         let with_login = |node: &ConnectionInfo| login(node, settings.user.as_deref(), settings.password.as_ref());
@@ -63,8 +64,8 @@ impl Connector {
             }
             HotKind::Cluster => {
                 let client = ClusterClient::builder(nodes.iter().map(with_login))
-                    .connection_timeout(CONNECT_TIMEOUT)
-                    .response_timeout(CLUSTER_TIMEOUT)
+                    .connection_timeout(longer_in_tests(CONNECT_TIMEOUT))
+                    .response_timeout(longer_in_tests(CLUSTER_TIMEOUT))
                     .retries(3)
                     .min_retry_wait(5)
                     .max_retry_wait(100);

@@ -9,6 +9,7 @@ use super::connection::{Connection, rejects_writes};
 use super::keys;
 use super::tier::Inner;
 use crate::chain;
+use crate::longer_in_tests;
 
 /// Includes the time to connect. The connection's response timeout also applies.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(1500);
@@ -32,7 +33,7 @@ pub(super) async fn run(inner: Arc<Inner>, stop: CancellationToken) {
         };
         let mut command = redis::cmd("DEL");
         command.arg(keys::probe_keys(&inner.prefix, matches!(*connection, Connection::Cluster(_))));
-        let should_reconnect = match tokio::time::timeout(PROBE_TIMEOUT, connection.query::<()>(&command)).await {
+        let should_reconnect = match tokio::time::timeout(longer_in_tests(PROBE_TIMEOUT), connection.query::<()>(&command)).await {
             Ok(Ok(())) => {
                 inner.record_successful_probe();
                 false

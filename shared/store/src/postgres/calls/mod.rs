@@ -22,6 +22,7 @@ use uuid::Uuid;
 
 use super::outcome::{CallError, Cause, classify};
 use crate::ReadPosition;
+use crate::longer_in_tests;
 
 /// The expected home. Calls verify it, so that a connection to another database changes nothing.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -65,7 +66,7 @@ type Argument<'a> = (&'a (dyn ToSql + Sync), tokio_postgres::types::Type);
 const PREPARE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub async fn prepare(client: &Client, sql: &str) -> Result<Statement, CallError> {
-    let prepared = tokio::time::timeout(PREPARE_TIMEOUT, client.prepare_cached(sql)).await;
+    let prepared = tokio::time::timeout(longer_in_tests(PREPARE_TIMEOUT), client.prepare_cached(sql)).await;
     prepared.map_err(|_| CallError::NotSent("timed out preparing a statement".into()))?.map_err(|e| match classify(e) {
         // Preparing changes nothing.
         CallError::Unknown(why) => CallError::NotSent(why),
