@@ -18,7 +18,7 @@ use reqwest::Method;
 use serde_json::{Value, json};
 
 use crate::api::{Reply, call, check, claim, complete, get, metrics, post, release, series, topic_with};
-use crate::harness::{dedup_bin, options, run};
+use crate::harness::{dedup_bin, options, run, timed};
 
 fn policy(consistency: &str) -> Value {
     json!({"window_ms": 86_400_000, "consistency": consistency, "lease_ms": 60_000})
@@ -118,7 +118,7 @@ fn exact(answer: Reply, verdict: &str) -> Reply {
 /// is in the home afterwards, with its times, tokens and results; topics that do not want this are told 503 as ever.
 #[test]
 fn a_region_decides_for_a_home_that_is_away_and_tells_it_later() {
-    run(async {
+    timed(async {
         let cut = Cut::start().await;
         let (here, other, t) = (cut.url(0), cut.url(1), &cut.topic);
         let strong = topic_with(&here, "strong", json!({"window_ms": 86_400_000})).await;

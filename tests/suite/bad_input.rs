@@ -1,10 +1,12 @@
 //! Bad input: every caller's mistake has one clear problem with the field named, and nothing is lost or half done (cases A2, C4, N1, N3).
 
+use dedup_testbed::Testbed;
 use reqwest::Method;
 use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::api::{call, check, claim, get, post, put, topic, topic_with};
-use crate::harness::{run, url};
+use crate::harness::{options, run, timed, url};
 
 /// Bodies that are not what they should be.
 /// Seen to fail without the look at the depth of a body, with a parser that takes an array for an object, and with texts of any length.
@@ -306,9 +308,9 @@ fn topics_are_checked_when_set() {
 /// Seen to fail without the time limit of a head, and without that of a body.
 #[test]
 fn slow_broken_http_is_refused_and_harms_nobody() {
-    use tokio::io::{AsyncReadExt, AsyncWriteExt};
-    run(async {
-        let url = url("eu", 0).await;
+    timed(async {
+        let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();
+        let url = testbed.region("eu").instances[0].url();
         let t = topic(&url, "http").await;
         let address = url.trim_start_matches("http://").to_owned();
         let raw = |bytes: Vec<u8>| {

@@ -3,7 +3,7 @@
 use serde_json::Value;
 use tokio::process::Command;
 
-use crate::harness::{alone, dedup_bin, error_of, stdout_of};
+use crate::harness::{dedup_bin, error_of, run, stdout_of};
 
 fn bench(args: &[&str]) -> Command {
     let mut command = Command::new(dedup_bin());
@@ -21,7 +21,7 @@ async fn rows_of(command: &mut Command) -> Vec<Value> {
 
 #[test]
 fn slow_steady_rows_are_measured_beside_their_baselines() {
-    alone(async {
+    run(async {
         let names = ["duplicates_batch_steady", "first_single_steady", "first_batch_steady", "pairs_batch_steady"];
         let rows = rows_of(&mut bench(&["--steady-keys", "20000", "--only", &names.join(",")])).await;
         assert_eq!(rows.iter().map(|row| &row["name"]).collect::<Vec<_>>(), names);
@@ -31,7 +31,7 @@ fn slow_steady_rows_are_measured_beside_their_baselines() {
 
 #[test]
 fn slow_the_scale_benchmark_resumes_only_with_its_own_size() {
-    alone(async {
+    run(async {
         let dir = tempfile::tempdir().unwrap();
         let scale = |keys, stop_at| bench(&["scale", "--keys", keys, "--stop-at", stop_at, "--dir", dir.path().to_str().unwrap()]);
         let before = rows_of(&mut scale("100000", "0")).await;
@@ -44,7 +44,7 @@ fn slow_the_scale_benchmark_resumes_only_with_its_own_size() {
 
 #[test]
 fn slow_cpu_time_is_measured_without_each_mechanism() {
-    alone(async {
+    run(async {
         let files = ["claim-texts", "current-state", "key-identity", "lookup"].map(|name| format!("../services/bench/without/{name}.sql"));
         let report = stdout_of(&mut bench(&["cpu", "--only", "pair_batch,is_first,check_many", "--sql", &files.join(",")])).await;
         assert_eq!(report.matches("µs per key, bare").count(), 3, "{report}");
@@ -53,7 +53,7 @@ fn slow_cpu_time_is_measured_without_each_mechanism() {
 
 #[test]
 fn slow_stored_statistics_are_measured() {
-    alone(async {
+    run(async {
         let rows = rows_of(&mut bench(&["stats", "--topics", "4"])).await;
         assert!(rows.len() == 3 && rows.iter().all(|row| row["value"].as_f64() > Some(0.0)), "{rows:?}");
     });

@@ -9,7 +9,7 @@ use serde_json::json;
 
 use crate::api::{call, check, post, topic, topic_with};
 use crate::cold::{Cold, all_are, check_all, number};
-use crate::harness::{alone, measure, options, run};
+use crate::harness::{alone, options, run};
 use crate::waits::{WAIT, slowest_claim};
 
 fn bulk(n: usize) -> i64 {
@@ -60,7 +60,7 @@ fn slow_a_long_forget_log_keeps_no_instance_out() {
 /// Seen to fail with a publishing that moves the tombstones while claims wait (300,000 of them: 2.7 s).
 #[test]
 fn slow_many_tombstones_and_old_rows_make_nobody_wait() {
-    measure(async || {
+    alone(async {
         let mut cold = Cold::start("warm_ms = 0\nforgets_keep_ms = 3600000\naudit_keep_ms = 3600000\n").await;
         let url = cold.url();
         let t = topic_with(&url, "graves", json!({"window_ms": 30 * 86_400_000_i64})).await;
@@ -111,7 +111,7 @@ fn slow_many_tombstones_and_old_rows_make_nobody_wait() {
 /// Seen to fail with a look that removes what is past while claims wait (2 million rows: 3.2 s).
 #[test]
 fn slow_many_bounds_of_use_make_nobody_wait() {
-    measure(async || {
+    alone(async {
         let cold = Cold::start("warm_ms = 86400000\n").await;
         let url = cold.url();
         cold.janitor().kill9().await;

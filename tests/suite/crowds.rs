@@ -13,7 +13,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
 use crate::api::{check, claim, complete, metrics, series, topic};
-use crate::harness::{measure, options};
+use crate::harness::{alone, options};
 
 /// p99 of single first checks, one after the other: the best of several windows, since whatever else this machine does comes and goes,
 /// while what a test does to the service is there in all of them.
@@ -43,7 +43,7 @@ pub async fn hurt_nobody(url: &str, topic: &str, before: Duration, during: Durat
 /// Seen to fail with a handler that waits for a body on the thread that serves all others.
 #[test]
 fn slow_silent_sockets_hurt_nobody() {
-    measure(async || {
+    alone(async {
         let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();
         let instance = &testbed.region("eu").instances[0];
         let url = instance.url();
@@ -115,7 +115,7 @@ async fn all_there(url: &str, callers: usize) {
 /// Seen to fail with callers that each look for themselves.
 #[test]
 fn slow_two_thousand_waiting_callers_cost_a_few_statements() {
-    measure(async || {
+    alone(async {
         const CALLERS: usize = 2000;
         let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();
         let url = testbed.region("eu").instances[0].url();
@@ -157,7 +157,7 @@ fn slow_two_thousand_waiting_callers_cost_a_few_statements() {
 /// Seen to fail without the rest between two looks at a key in progress.
 #[test]
 fn slow_polling_callers_hurt_nobody() {
-    measure(async || {
+    alone(async {
         let crowd = std::env::var("DEDUP_CROWD").map_or(500, |n| n.parse::<usize>().unwrap());
         let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();
         let url = testbed.region("eu").instances[0].url();

@@ -32,8 +32,7 @@ struct Instance {
 
 impl Instance {
     async fn start() -> Self {
-        let mut options = options(&["eu"], 1);
-        options.extra_config = "request_deadline_ms = 30000".into();
+        let options = options(&["eu"], 1);
         let testbed = Testbed::start(options).await.unwrap();
         testbed.region("eu").postgres.connect("postgres").await.batch_execute(PAUSE_DECISIONS).await.unwrap();
         let url = testbed.region("eu").instances[0].url();

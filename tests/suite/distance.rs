@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use tokio::process::Command;
 
 use crate::api::{call, check, claim, complete, get, post, topic, topic_with};
-use crate::harness::{dedup_bin, options, run, stdout_of};
+use crate::harness::{dedup_bin, options, stdout_of, timed};
 use crate::tls::{Authority, restart_with, serve_tls};
 
 /// Each way takes 170 to 230 ms.
@@ -79,7 +79,7 @@ impl Distant {
 
 #[test]
 fn slow_a_distant_home_serves_every_operation() {
-    run(async {
+    timed(async {
         let distant = Distant::start(0).await;
         let (url, eu, us) = (&distant.url, distant.testbed.region("eu"), distant.testbed.region("us"));
         assert_eq!(distant.us().await["state"], "up", "a ready instance has connected");
@@ -117,7 +117,7 @@ fn slow_a_distant_home_serves_every_operation() {
 
 #[test]
 fn slow_a_distant_home_fails_over_while_its_old_primary_stays_silent() {
-    run(async {
+    timed(async {
         let distant = Distant::start(2).await;
         let (name, us) = (topic(&distant.url, "failover").await, distant.testbed.region("us"));
         // Longer than a confirmation lasts, which this instance alone must renew over the link.
@@ -146,7 +146,7 @@ fn slow_a_distant_home_fails_over_while_its_old_primary_stays_silent() {
 
 #[test]
 fn slow_a_journal_reaches_a_distant_home() {
-    run(async {
+    timed(async {
         let distant = Distant::start(0).await;
         let url = &distant.url;
         let name = topic_with(url, "journal", json!({"window_ms": 86_400_000, "consistency": "available"})).await;

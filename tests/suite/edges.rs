@@ -15,7 +15,7 @@ use tokio::net::{TcpSocket, TcpStream};
 
 use crate::api::{call, check, claim, get, http, metrics, post, series, topic};
 use crate::crowds::{hurt_nobody, p99};
-use crate::harness::{measure, options};
+use crate::harness::{alone, options, timed};
 use crate::telemetry::scrape::rss_kb;
 
 const MIB: u64 = 1024;
@@ -30,7 +30,7 @@ fn request(path: &str, body: &str) -> String {
 /// Seen to fail without a bound (the answers took 420 MiB), and without an end of connections that take nothing.
 #[test]
 fn slow_callers_that_read_nothing_are_bounded_and_cut_off() {
-    measure(async || {
+    alone(async {
         let mut small = options(&["eu"], 1);
         small.extra_tables.push_str("[limits]\nunsent_bytes = 16777216\nstalled_ms = 5000\n");
         let testbed = Testbed::start(small).await.unwrap();
@@ -91,7 +91,7 @@ fn slow_callers_that_read_nothing_are_bounded_and_cut_off() {
 /// Seen to fail with connections that may stall for ever.
 #[test]
 fn slow_a_connection_is_not_answered_far_ahead() {
-    measure(async || {
+    timed(async {
         let mut short = options(&["eu"], 1);
         short.extra_tables.push_str("[limits]\nstalled_ms = 3000\n");
         let testbed = Testbed::start(short).await.unwrap();
@@ -149,7 +149,7 @@ async fn impatient(url: &str, path: &str, callers: usize, patience: Duration, ti
 /// Seen to fail with a list made for each who asked: the next page took 5 s.
 #[test]
 fn slow_lists_are_not_made_for_callers_that_have_left() {
-    measure(async || {
+    alone(async {
         let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();
         let url = testbed.region("eu").instances[0].url();
         let t = topic(&url, "lists").await;
@@ -182,7 +182,7 @@ fn slow_lists_are_not_made_for_callers_that_have_left() {
 /// Seen to fail with series for every topic there is (20 MiB a scrape), and with a collection for each who asked (1.9 GB held).
 #[test]
 fn slow_a_thousand_topics_and_scrapers_that_give_up() {
-    measure(async || {
+    alone(async {
         let mut many = options(&["eu"], 1);
         many.extra_tables.push_str("[telemetry]\ntopics_max = 1000\n");
         let testbed = Testbed::start(many).await.unwrap();

@@ -6,14 +6,13 @@ use dedup_testbed::wait_until;
 use serde_json::json;
 
 use crate::api::{check, claim, complete, post, topic};
-use crate::harness::{alone, run, shared, url};
-use crate::pace::waited;
+use crate::harness::{run, shared, timed, url};
 
 /// A forgotten key is first again on every instance of every region within a second, however warm the caches were.
 /// Seen to fail with a feed that does not read the forget log.
 #[test]
 fn a_forgotten_key_is_first_again_everywhere() {
-    alone(async {
+    timed(async {
         let urls = [url("eu", 0).await, url("eu", 1).await, url("us", 0).await, url("us", 1).await];
         let t = topic(&urls[0], "forget").await;
         for round in 0..urls.len() * 2 {
@@ -35,7 +34,7 @@ fn a_forgotten_key_is_first_again_everywhere() {
                 if believed { Err(format!("{r:?}")) } else { Ok(()) }
             })
             .await;
-            assert!(waited(began) < Duration::from_secs(1), "heard within a second: {:?}", began.elapsed());
+            assert!(began.elapsed() < Duration::from_secs(1), "heard within a second: {:?}", began.elapsed());
             check(other, &t, json!({"key": key})).await.is("first");
             let again =
                 post(other, &format!("/v1/topics/{t}/records/forget"), json!({"key": format!("{key}-never"), "reason": "test"})).await;

@@ -9,8 +9,7 @@ use serde_json::{Value, json};
 use tokio_postgres::{Client, error::SqlState};
 
 use crate::api::{Reply, check, claim, complete, get, post, topic, topic_with};
-use crate::harness::{alone, measure, options, run, shared, url};
-use crate::pace::waited;
+use crate::harness::{alone, options, run, shared, timed, url};
 
 async fn forget_all(url: &str, topic: &str, body: Value) -> Reply {
     post(url, &format!("/v1/topics/{topic}/records/forget-all"), body).await
@@ -43,7 +42,7 @@ async fn check_in_sql(app: &Client, topic: &str, key: &str, group: &str) -> (Str
 /// Seen to fail with ends that do not look at floors, with open claims listed all the same, and with SQL callers that stay with generation 0 of the group.
 #[test]
 fn p1_p5_a_forgotten_topic_is_forgotten_everywhere_at_once() {
-    alone(async {
+    run(async {
         let urls = all_urls().await;
         let (t, other) =
             (topic_with(&urls[0], "forget-topic", json!({"window_ms": "forever"})).await, topic(&urls[0], "not-forgotten").await);
@@ -181,7 +180,7 @@ fn p6_a_group_whose_forgetting_commits_late_is_forgotten_in_every_cache() {
 /// Seen to fail with a loss of the reply that is told as `home-unavailable`, not applied.
 #[test]
 fn p9_a_forgetting_whose_reply_is_lost_is_not_called_undone() {
-    run(async {
+    timed(async {
         let mut options = options(&["eu"], 1);
         options.proxies = true;
         let testbed = Testbed::start(options).await.unwrap();
@@ -212,7 +211,7 @@ async fn within(deadline_ms: &str, method: reqwest::Method, url: &str, path: &st
 
 #[test]
 fn an_open_transaction_is_reported_as_the_cause_and_leaves_the_topic_usable() {
-    run(async {
+    timed(async {
         let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();
         let url = testbed.region("eu").instances[0].url();
         let t = topic(&url, "forget-blocked").await;
@@ -255,7 +254,7 @@ fn a_forget_all_that_times_out_reopens_its_topic() {
 /// Seen to fail without the repair of generations, and with homes that take questions asked with an older copy of the topic.
 #[test]
 fn a_home_that_is_away_forgets_later() {
-    run(async {
+    timed(async {
         let testbed = Testbed::start(options(&["eu", "us"], 1)).await.unwrap();
         let (eu, us) = (testbed.region("eu").instances[0].url(), testbed.region("us").instances[0].url());
         let t = topic(&eu, "forget-away").await;
@@ -354,7 +353,7 @@ fn a_thousand_groups_can_be_forgotten_singly() {
 /// Seen to fail with a forgetting that needs a moment without callers (`pending` for as long as they go on).
 #[test]
 fn slow_steady_sql_callers_postpone_no_forgetting() {
-    measure(async || {
+    alone(async {
         let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();
         let url = testbed.region("eu").instances[0].url();
         let (t, other) = (topic(&url, "steady").await, topic(&url, "other").await);
@@ -399,7 +398,7 @@ fn slow_steady_sql_callers_postpone_no_forgetting() {
                     gone = &mut forgetting => break gone,
                     answer = check(&url, &other, key) => answer.is("first"),
                 };
-                slowest = slowest.max(waited(asked));
+                slowest = slowest.max(asked.elapsed());
             };
             assert_eq!((gone.status, &gone.body["homes"]), (200, &json!({"eu": "applied"})), "{gone:?}");
             assert!(slowest < Duration::from_millis(500), "a claim of another topic waited {slowest:?}");

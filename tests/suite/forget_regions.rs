@@ -7,8 +7,7 @@ use redis::AsyncCommands;
 use serde_json::{Value, json};
 
 use crate::api::{Reply, check, post, topic};
-use crate::harness::{alone, options, run, shared, with_long_redis_timeout};
-use crate::pace::waited;
+use crate::harness::{options, run, shared, timed};
 
 async fn forget(url: &str, topic: &str, key: &str) -> Reply {
     let gone = post(url, &format!("/v1/topics/{topic}/records/forget"), json!({"key": key, "reason": "test"})).await;
@@ -37,7 +36,7 @@ async fn warm(urls: &[String], topic: &str, key: &str) {
 /// Seen to fail with an answer that says `done` without waiting.
 #[test]
 fn done_is_true_the_moment_it_is_said() {
-    alone(async {
+    timed(async {
         let all = [urls(shared().await.region("eu")), urls(shared().await.region("us"))].concat();
         let t = topic(&all[0], "forget-done").await;
         let mut took = Vec::new();
@@ -46,7 +45,7 @@ fn done_is_true_the_moment_it_is_said() {
             warm(&all, &t, &key).await;
             let began = Instant::now();
             let gone = forget(&all[k % 4], &t, &key).await;
-            took.push(waited(began));
+            took.push(began.elapsed());
             assert_eq!(gone.body["regions"], json!({"eu": "done", "us": "done"}), "{gone:?}");
             assert!(gone.body.get("unheard").is_none(), "{gone:?}");
             check(&all[(k + 1 + k / 4 % 3) % 4], &t, json!({"key": key})).await.is("first");
@@ -61,7 +60,7 @@ fn done_is_true_the_moment_it_is_said() {
 /// Seen to fail with a feed that waits for Redis before it goes on.
 #[test]
 fn a_forget_does_not_need_redis() {
-    alone(async {
+    timed(async {
         let testbed = Testbed::start(options(&["eu", "us"], 2)).await.unwrap();
         let us = testbed.region("us");
         let all = [urls(testbed.region("eu")), urls(us)].concat();
@@ -115,7 +114,7 @@ fn a_forget_does_not_need_redis() {
 /// Seen to fail with an answer that calls a region without a live instance `done`.
 #[test]
 fn slow_killed_instances_are_pending_until_they_are_back() {
-    alone(async {
+    timed(async {
         let testbed = Testbed::start(options(&["eu", "us"], 2)).await.unwrap();
         let (eu, us) = (testbed.region("eu"), testbed.region("us"));
         let all = [urls(eu), urls(us)].concat();
@@ -130,7 +129,7 @@ fn slow_killed_instances_are_pending_until_they_are_back() {
             let began = Instant::now();
             let gone = forget(&all[round % 2], &t, &key).await;
             assert_eq!(states(&gone), (json!("done"), json!("pending")), "{gone:?}");
-            assert!(waited(began) < Duration::from_secs(1), "{:?}", began.elapsed());
+            assert!(began.elapsed() < Duration::from_secs(1), "{:?}", began.elapsed());
             // The same when the home has not heard of them for long.
             let owner = eu.postgres.connect("dedup_owner").await;
             owner.execute("UPDATE dedup.feeds SET heard_ms = heard_ms - 60000 WHERE region = 'us'", &[]).await.unwrap();
@@ -163,7 +162,7 @@ fn slow_killed_instances_are_pending_until_they_are_back() {
 /// Seen to fail with processes that do not sign off, and with an answer that waits for nobody.
 #[test]
 fn ended_is_done_and_frozen_is_pending() {
-    alone(async {
+    timed(async {
         let testbed = Testbed::start(options(&["eu", "us"], 1)).await.unwrap();
         let (eu, us) = (testbed.region("eu"), testbed.region("us"));
         let all = [urls(eu), urls(us)].concat();
@@ -178,7 +177,7 @@ fn ended_is_done_and_frozen_is_pending() {
             if r.verdict() == "first" { Ok(()) } else { Err(format!("{r:?}")) }
         })
         .await;
-        assert!(waited(began) < Duration::from_secs(1), "{:?}", began.elapsed());
+        assert!(began.elapsed() < Duration::from_secs(1), "{:?}", began.elapsed());
         warm(&all, &t, "eu:ended").await;
         assert!(us.instances[0].sigterm_and_wait(Duration::from_secs(10)).await.success());
         assert_eq!(forget(&all[0], &t, "eu:ended").await.body["regions"], json!({"eu": "done", "us": "done"}));
@@ -194,7 +193,7 @@ fn ended_is_done_and_frozen_is_pending() {
 #[test]
 fn a_late_back_fill_resurrects_nothing() {
     run(async {
-        let testbed = Testbed::start(with_long_redis_timeout(options(&["eu", "us"], 2))).await.unwrap();
+        let testbed = Testbed::start(options(&["eu", "us"], 2)).await.unwrap();
         let all = [urls(testbed.region("eu")), urls(testbed.region("us"))].concat();
         let t = topic(&all[0], "forget-late").await;
         for (round, key) in ["eu:a", "us:b", "eu:c"].into_iter().enumerate() {
@@ -258,7 +257,7 @@ fn a_late_back_fill_resurrects_nothing() {
 /// Seen to fail with a log that is read as of some time ago and taken for complete.
 #[test]
 fn who_was_away_for_long_believes_nothing_old() {
-    run(async {
+    timed(async {
         let mut options = options(&["eu"], 2);
         options.redis = false;
         let testbed = Testbed::start(options).await.unwrap();
@@ -288,7 +287,7 @@ fn who_was_away_for_long_believes_nothing_old() {
 /// Seen to fail with a feed that only reads beyond the highest position it ever saw, and with an answer that compares positions alone.
 #[test]
 fn a_log_that_lost_its_end_is_read_anew() {
-    alone(async {
+    run(async {
         let testbed = Testbed::start(options(&["eu"], 2)).await.unwrap();
         let all = urls(testbed.region("eu"));
         let t = topic(&all[0], "forget-lost").await;

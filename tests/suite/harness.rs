@@ -1,13 +1,13 @@
 //! Servers that tests share, and the ones a test has for itself.
 
-#![expect(clippy::print_stdout, reason = "a test that needed another try says so")]
-
-use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::cell::Cell;
 use std::path::PathBuf;
 use std::sync::{OnceLock, PoisonError, RwLock};
 use std::time::Duration;
 
-use dedup_testbed::{Deadline, Options, Pooling, Testbed};
+pub use dedup_testbed::dedup_bin;
+use dedup_testbed::{Deadline, LONG_TIMEOUTS, Options, Pooling, Testbed};
+use futures_util::future::LocalBoxFuture;
 use serde_json::json;
 use tokio::process::Command;
 use tokio::runtime::Runtime;
@@ -18,38 +18,45 @@ use crate::api::check;
 /// Held by each test, and by one that measures alone.
 static MACHINE: RwLock<()> = RwLock::new(());
 
-/// Runs a test beside others.
-pub fn run<T>(test: impl Future<Output = T>) -> T {
+thread_local! {
+    static TIMEOUTS: Cell<&'static [(&'static str, &'static str)]> = const { Cell::new(&LONG_TIMEOUTS) };
+}
+
+/// Runs a test beside many others. Its servers have long timeouts, so the machine's speed cannot change its result.
+pub fn run(test: impl Future<Output = ()>) {
     let _shared = MACHINE.read().unwrap_or_else(PoisonError::into_inner);
-    block_on(test)
+    block_on(&LONG_TIMEOUTS, Box::pin(test));
 }
 
-/// Runs a test that judges times beside verdicts: while no other test does, and once, since a wrong verdict now and then is wrong.
-pub fn alone<T>(test: impl Future<Output = T>) -> T {
-    let _alone = MACHINE.write().unwrap_or_else(PoisonError::into_inner);
-    block_on(test)
+/// Runs a test of a deadline, lease or timeout. Its own servers have the product's real timeouts.
+/// `run.sh` starts these tests, which mostly wait, after the busy ones have ended.
+pub fn timed(test: impl Future<Output = ()>) {
+    let _shared = MACHINE.read().unwrap_or_else(PoisonError::into_inner);
+    block_on(&[], Box::pin(test));
 }
 
-/// Runs a test that judges times or memory and nothing else: while no other test does, and up to three times, since machines that run tests have more to do than that.
-/// What such a test looks for is there each time; what disturbs it comes and goes.
-pub fn measure(test: impl AsyncFn()) {
-    const TRIES: usize = 3;
+/// Like [`timed`], but no other test runs meanwhile. Use it to measure latency under load.
+pub fn alone(test: impl Future<Output = ()>) {
     let _alone = MACHINE.write().unwrap_or_else(PoisonError::into_inner);
-    for left in (0..TRIES).rev() {
-        match catch_unwind(AssertUnwindSafe(|| block_on(test()))) {
-            Ok(()) => return,
-            Err(failure) if left == 0 => resume_unwind(failure),
-            Err(_) => println!("measured again"),
-        }
-    }
+    block_on(&[], Box::pin(test));
+}
+
+/// Returns the environment variables that set the timeouts of the current test's servers.
+pub fn timeouts() -> Vec<(String, String)> {
+    owned(TIMEOUTS.get())
+}
+
+fn owned(variables: &[(&str, &str)]) -> Vec<(String, String)> {
+    variables.iter().map(|&(name, value)| (name.into(), value.into())).collect()
 }
 
 /// One runtime for all tests: the servers they share must outlive each of them.
-fn block_on<T>(test: impl Future<Output = T>) -> T {
-    let _deadline = Deadline::start();
-    crate::pace::watch();
+/// The future is boxed, so that the runtime is compiled once and not for each test.
+fn block_on(timeouts: &'static [(&str, &str)], test: LocalBoxFuture<'_, ()>) {
     static RUNTIME: OnceLock<Runtime> = OnceLock::new();
-    RUNTIME.get_or_init(|| Runtime::new().unwrap()).block_on(test)
+    TIMEOUTS.set(timeouts);
+    let _deadline = Deadline::start();
+    RUNTIME.get_or_init(|| Runtime::new().unwrap()).block_on(test);
 }
 
 /// Returns how often to repeat a race or a fault. `make soak` multiplies it.
@@ -57,24 +64,13 @@ pub fn repetitions(usual: usize) -> usize {
     usual * crate::cold::number("DEDUP_REPEAT", 1)
 }
 
-/// The executable built beside this test.
-pub fn dedup_bin() -> PathBuf {
-    if let Some(bin) = std::env::var_os("DEDUP_BIN") {
-        return bin.into();
-    }
-    let mut path = std::env::current_exe().unwrap();
-    path.pop();
-    path.pop();
-    path.push("dedup");
-    assert!(path.exists(), "{} is missing: build it with `cargo build`, or run `make test`", path.display());
-    path
-}
-
 /// Options for a testbed of a test's own.
 pub fn options(regions: &[&str], instances: usize) -> Options {
     let mut options = Options::new(dedup_bin());
     options.regions = regions.iter().map(|r| (*r).to_owned()).collect();
     options.instances = instances;
+    options.copies_schema = true;
+    options.env = timeouts();
     // `tests/pooler/run.sh` runs the tests of callers in SQL behind a PgBouncer.
     options.pooler = match std::env::var("DEDUP_POOLER").as_deref() {
         Ok("session") => Some(Pooling::Session),
@@ -84,20 +80,15 @@ pub fn options(regions: &[&str], instances: usize) -> Options {
     options
 }
 
-/// For tests that expect hits in Redis. On a busy machine, the default timeout of 20 ms opens the circuit breaker.
-pub fn with_long_redis_timeout(mut options: Options) -> Options {
-    for region in &options.regions {
-        for n in 1..=options.instances {
-            options.instance_env.push((format!("{region}-{n}"), "DEDUP_REDIS__TIMEOUT_MS".into(), "1000".into()));
-        }
-    }
-    options
+/// Shared servers have long timeouts, whichever kind of test starts them.
+fn shared_options(regions: &[&str]) -> Options {
+    Options { env: owned(&LONG_TIMEOUTS), ..options(regions, 2) }
 }
 
 /// `eu` and `us` with two instances each, shared by all tests that hurt nobody.
 pub async fn shared() -> &'static Testbed {
     static SHARED: OnceCell<Testbed> = OnceCell::const_new();
-    SHARED.get_or_init(|| async { Testbed::start(with_long_redis_timeout(options(&["eu", "us"], 2))).await.unwrap() }).await
+    SHARED.get_or_init(|| async { Testbed::start(shared_options(&["eu", "us"])).await.unwrap() }).await
 }
 
 /// `dedup COMMAND` over the stores of the shared testbed, and the folder with its configuration: that of an instance of `eu` on a free port, with `keys`
@@ -116,7 +107,8 @@ pub async fn own_process(command: &str, keys: &str, tables: &str) -> (Command, P
     if command == "serve" {
         run.arg("--ready-file").arg(dir.join("ready"));
     }
-    run.env("DEDUP_SECRET", testbed.secret_hex())
+    run.envs(timeouts())
+        .env("DEDUP_SECRET", testbed.secret_hex())
         .env("DEDUP_HOME_EU_PASSWORD", region.postgres.password())
         .env("DEDUP_HOME_US_PASSWORD", testbed.region("us").postgres.password())
         .env("DEDUP_JANITOR_PASSWORD", region.postgres.password())
@@ -139,7 +131,7 @@ pub struct Clocked {
 /// `eu` with two instances and a clock of its own.
 pub async fn clocked() -> MutexGuard<'static, Clocked> {
     static CLOCKED: OnceCell<Mutex<Clocked>> = OnceCell::const_new();
-    let start = || async { Mutex::new(Clocked::start(options(&["eu"], 2)).await) };
+    let start = || async { Mutex::new(Clocked::start(shared_options(&["eu"])).await) };
     CLOCKED.get_or_init(start).await.lock().await
 }
 

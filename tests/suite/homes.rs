@@ -7,8 +7,7 @@ use dedup_testbed::{Mode, Testbed, wait_until};
 use serde_json::{Value, json};
 
 use crate::api::{check, claim, get, post, topic};
-use crate::harness::{alone, options, run, url};
-use crate::pace::waited;
+use crate::harness::{options, run, timed, url};
 
 /// Case T1: any instance answers for any home, directly; a batch mixes homes and is answered in request order.
 /// Seen to fail with answers put together home by home instead of in the order asked.
@@ -43,7 +42,7 @@ fn case_t1_any_instance_answers_for_any_home() {
 /// Seen to fail with a build that decides a dead home's keys in its own Postgres.
 #[test]
 fn case_t1_t2_p9_a_dead_home_fails_only_its_own_keys() {
-    alone(async {
+    timed(async {
         let mut options = options(&["eu", "us"], 1);
         options.proxies = true;
         let testbed = Testbed::start(options).await.unwrap();
@@ -91,7 +90,7 @@ fn case_t1_t2_p9_a_dead_home_fails_only_its_own_keys() {
         let refused = check(&here, &t, json!({"key": "us:k"})).await.fails(503, "home-unavailable");
         assert_eq!(refused.body["applied"], json!("no"));
         assert!(refused.body["request_id"].is_string());
-        assert!(waited(began) < Duration::from_secs(1));
+        assert!(began.elapsed() < Duration::from_secs(1));
         let while_dead = local(200, "dead").await;
         assert!(while_dead < normal * 3 + Duration::from_millis(20), "local checks took {while_dead:?}, before {normal:?}");
         assert!(get(&here, "/readyz").await.status == 200, "it can answer for its own keys");
@@ -145,7 +144,7 @@ fn case_t2_local_questions_stay_local() {
 /// Seen to fail with distances taken from the pulse.
 #[test]
 fn a_busy_home_is_not_a_distant_one() {
-    run(async {
+    timed(async {
         let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();
         let (eu, owner) = (testbed.region("eu"), testbed.region("eu").postgres.connect("dedup_owner").await);
         let pulse: String = owner.query_one("SELECT pg_get_functiondef('dedup.pulse_v1'::regproc)", &[]).await.unwrap().get(0);

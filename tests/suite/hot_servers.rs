@@ -9,7 +9,7 @@ use redis::AsyncCommands;
 use serde_json::{Value, json};
 
 use crate::api::{check, metrics, post, series, topic};
-use crate::harness::{dedup_bin, options, run, with_long_redis_timeout};
+use crate::harness::{dedup_bin, options, run};
 use crate::tiers::script;
 
 const FOUND_AGAIN: Duration = Duration::from_secs(30);
@@ -19,7 +19,7 @@ async fn started(kind: RedisKind) -> Testbed {
     let mut options = options(&["eu"], 2);
     options.redis_kind = kind;
     options.extra_tables.push_str("[local]\nbytes = 0\n");
-    Testbed::start(with_long_redis_timeout(options)).await.unwrap()
+    Testbed::start(options).await.unwrap()
 }
 
 async fn primaries(region: &Region) -> Vec<&Redis> {

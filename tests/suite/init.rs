@@ -109,7 +109,7 @@ fn start_unit(instance: &str, etc: &str) -> Child {
 
 /// All regions are on one machine here, so each gets ports of its own.
 fn move_ports(etc: &str, region: &str) -> String {
-    let free = || std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    let free = || format!("127.0.0.1:{}", dedup_testbed::free_port().unwrap());
     let (address, admin, file) = (free(), free(), format!("{etc}/{region}.toml"));
     let text = fs::read_to_string(&file).unwrap();
     fs::write(&file, text.replace("0.0.0.0:8080", &address).replace("0.0.0.0:9090", &admin)).unwrap();

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use tokio_postgres::Client;
 
 use crate::api::{Reply, call, post, topic};
-use crate::harness::{options, run};
+use crate::harness::{options, run, timed};
 use crate::machines::{machine, switch};
 
 async fn within(deadline_ms: u32, url: &str, path: &str, body: Value) -> Reply {
@@ -29,7 +29,7 @@ async fn wait_for_blocked_calls(root: &Client, calls: i64) {
 fn other_topics_are_served_while_large_batches_occupy_their_connections() {
     run(async {
         let mut options = options(&["eu"], 1);
-        options.extra_config = "request_deadline_ms = 60000".into();
+        options.env.push(("DEDUP_REQUEST_DEADLINE_MS".into(), "60000".into()));
         let testbed = Testbed::start(options).await.unwrap();
         let url = testbed.region("eu").instances[0].url();
         let slow = [machine(&url, "a", switch()).await, machine(&url, "b", switch()).await, machine(&url, "c", switch()).await];
@@ -65,9 +65,9 @@ fn other_topics_are_served_while_large_batches_occupy_their_connections() {
 
 #[test]
 fn a_batch_returns_before_its_deadline_although_one_key_is_held() {
-    run(async {
+    timed(async {
         let mut options = options(&["eu"], 1);
-        options.extra_config = "request_deadline_ms = 60000".into();
+        options.env.push(("DEDUP_REQUEST_DEADLINE_MS".into(), "60000".into()));
         let testbed = Testbed::start(options).await.unwrap();
         let url = testbed.region("eu").instances[0].url();
         let t = topic(&url, "held").await;

@@ -9,8 +9,7 @@ use serde_json::{Value, json};
 use tokio::process::{Child, Command};
 
 use crate::api::{check, get, metrics, series, topic};
-use crate::harness::{measure, own_process};
-use crate::pace::waited;
+use crate::harness::{own_process, timed};
 
 /// What takes the log, and holds it open.
 enum Log {
@@ -47,7 +46,7 @@ async fn stop(mut child: Child, what: &str) {
 /// first line; with a reader asleep no answer at all, health included.
 #[test]
 fn slow_a_log_that_nobody_takes_hurts_nobody() {
-    measure(async || {
+    timed(async {
         for (what, log) in [("full", Log::Full), ("gone", Log::Gone), ("asleep", Log::Asleep)] {
             let (child, dir) = start("serve", &log).await;
             wait_until("it listens", Duration::from_secs(20), || async {
@@ -67,7 +66,7 @@ fn slow_a_log_that_nobody_takes_hurts_nobody() {
                 check(&url, &t, json!({"key": format!("eu:{k}")})).await.is("first");
                 assert_eq!(get(&url, "/healthz").await.status, 200);
                 crate::api::call(reqwest::Method::POST, &url, "/v1/topics/%00/check", Some(vec![b'{'; 100]), &[]).await.unwrap();
-                assert!(waited(began) < Duration::from_secs(3), "{what}: {:?}", began.elapsed());
+                assert!(began.elapsed() < Duration::from_secs(3), "{what}: {:?}", began.elapsed());
             }
             wait_until("lines are counted", Duration::from_secs(20), || async {
                 get(&url, "/v1/no-such-path").await;

@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use crate::api::{claim, post, topic, topic_with};
-use crate::harness::{run, url};
+use crate::harness::{run, timed, url};
 
 fn question(key: &str) -> ClaimRequest {
     ClaimRequest { lease_ms: Some(1_000), ..ClaimRequest::new(key) }
@@ -21,7 +21,7 @@ fn question(key: &str) -> ClaimRequest {
 /// Seen to fail with a lease that is not extended.
 #[test]
 fn work_is_done_once_and_what_fails_again() {
-    run(async {
+    timed(async {
         let url = url("eu", 0).await;
         let t = topic(&url, "once").await;
         let client = Client::new(&url).unwrap();
@@ -84,7 +84,7 @@ fn a_lost_lease_stops_the_handler_and_only_a_failure_releases() {
 
 #[test]
 fn a_claim_that_waited_longer_than_its_lease_still_runs() {
-    run(async {
+    timed(async {
         let url = url("eu", 0).await;
         let t = topic(&url, "once-waited").await;
         claim(&url, &t, json!({"key": "eu:k", "lease_ms": 3_000})).await.is("first");

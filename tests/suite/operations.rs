@@ -1,21 +1,22 @@
 //! Running it: start and stop, metrics, documents, the demo, the doctor, group commit at work.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use dedup_testbed::Testbed;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
+use tokio::sync::Semaphore;
 
 use crate::api::{check, claim, complete, get, metrics, post, series, topic};
-use crate::harness::{alone, dedup_bin, measure, options, run, shared, url};
-use crate::pace::waited;
+use crate::harness::{alone, dedup_bin, options, run, shared, timed, url};
 
 /// The batcher works: with 64 connections of single first claims, at least 10 keys share a commit on average, so throughput is far above
 /// one commit a key; and an idle service answers a single claim at once (there is no timer to wait for).
 /// Seen to fail with a batcher that sends each question in a call of its own.
 #[test]
 fn slow_group_commit_shares_commits_when_busy_and_waits_for_nothing_when_idle() {
-    measure(async || {
+    alone(async {
         // Requests gather while a commit waits for the disk. In /dev/shm it would not wait at all.
         let mut options = options(&["eu"], 1);
         options.postgres_settings.extend([("commit_delay".into(), "5000".into()), ("commit_siblings".into(), "0".into())]);
@@ -146,8 +147,9 @@ fn stopping_answers_what_was_asked() {
         let instance = &testbed.region("eu").instances[0];
         let url = instance.url();
         let t = topic(&url, "stop").await;
+        let served_callers = Arc::new(Semaphore::new(0));
         let caller = |c: usize| {
-            let (url, t) = (url.clone(), t.clone());
+            let (url, t, served_callers) = (url.clone(), t.clone(), Arc::clone(&served_callers));
             async move {
                 let mut answered = 0;
                 for k in 0.. {
@@ -156,6 +158,7 @@ fn stopping_answers_what_was_asked() {
                         Ok(reply) => {
                             reply.is("first");
                             answered += 1;
+                            served_callers.add_permits(usize::from(answered == 1));
                         }
                         // A connection refused or closed is fine if nothing came of the question: that is looked at below.
                         Err(_) => return answered,
@@ -165,7 +168,7 @@ fn stopping_answers_what_was_asked() {
             }
         };
         let callers: Vec<_> = (0..64).map(|c| tokio::spawn(caller(c))).collect();
-        tokio::time::sleep(Duration::from_millis(300)).await;
+        served_callers.acquire_many(64).await.unwrap().forget();
         let began = Instant::now();
         let status = instance.sigterm_and_wait(Duration::from_secs(20)).await;
         assert!(status.success(), "{status:?}");
@@ -372,7 +375,7 @@ fn a_full_queue_refuses_at_once() {
                 let began = Instant::now();
                 let path = format!("/v1/topics/{t}/checks/batch");
                 let r = crate::api::call(reqwest::Method::POST, &url, &path, Some(body), &[("dedup-deadline-ms", "2000")]).await.unwrap();
-                (waited(began), r.body["results"][999]["problem"]["code"].as_str().unwrap_or("?").to_owned())
+                (began.elapsed(), r.body["results"][999]["problem"]["code"].as_str().unwrap_or("?").to_owned())
             }
         };
         let answers = join_all((0..40).map(batch)).await;
@@ -395,7 +398,7 @@ fn a_full_queue_refuses_at_once() {
 /// Seen to fail with a readiness that stays on while draining.
 #[test]
 fn readiness_goes_off_first() {
-    alone(async {
+    timed(async {
         let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();
         let instance = &testbed.region("eu").instances[0];
         let url = instance.url();
@@ -405,7 +408,7 @@ fn readiness_goes_off_first() {
         let body = json!({"key": "eu:k", "wait_ms": 5000}).to_string().into_bytes();
         let path = format!("/v1/topics/{t}/claims");
         crate::api::call(reqwest::Method::POST, &url, &path, Some(body), &[("dedup-deadline-ms", "400")]).await.unwrap().is("in_progress");
-        assert!(waited(began) < Duration::from_millis(900), "{:?}", began.elapsed());
+        assert!(began.elapsed() < Duration::from_millis(900), "{:?}", began.elapsed());
         instance.kill9().await;
         let text = std::fs::read_to_string(instance.config_path()).unwrap().replace("drain_ms = 0", "drain_ms = 1500");
         std::fs::write(instance.config_path(), text).unwrap();

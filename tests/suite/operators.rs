@@ -7,7 +7,7 @@ use dedup_testbed::{Mode, Testbed};
 use serde_json::{Value, json};
 
 use crate::api::{check, claim, complete, get, post, release, topic, topic_with};
-use crate::harness::{clocked, dedup_bin, options, run, url};
+use crate::harness::{clocked, dedup_bin, options, run, timed, url};
 
 /// All pages of a list, each of at most `limit` entries; the entries under `name`.
 async fn pages(url: &str, path: &str, name: &str, limit: usize) -> Vec<Value> {
@@ -162,7 +162,7 @@ fn an_open_claim_is_found_behind_thousands_of_done_ones() {
 /// Seen to fail with a list that leaves out such a home without a word, and with one that gives the first home the whole deadline.
 #[test]
 fn a_home_that_cannot_be_asked_is_named() {
-    run(async {
+    timed(async {
         let mut options = options(&["eu", "us"], 1);
         options.proxies = true;
         let testbed = Testbed::start(options).await.unwrap();

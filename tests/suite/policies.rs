@@ -6,7 +6,7 @@ use dedup_testbed::{Testbed, wait_until};
 use serde_json::{Value, json};
 
 use crate::api::{Reply, check, claim, complete, get, post, put, topic, topic_with};
-use crate::harness::{clocked, options, run, shared, url};
+use crate::harness::{Clocked, clocked, options, run, shared, url};
 
 const HOUR: i64 = 3_600_000;
 
@@ -59,7 +59,7 @@ fn attempts_are_bounded_and_begin_anew_when_resolved() {
     run(async {
         let url = url("eu", 0).await;
         let t = topic_with(&url, "attempts", json!({"window_ms": HOUR, "max_attempts": 2})).await;
-        let ask = |owner: &str| json!({"key": "eu:poison", "owner": owner, "lease_ms": 1000});
+        let ask = |owner: &str| json!({"key": "eu:poison", "owner": owner});
         let first = claim(&url, &t, ask("a")).await.is("first");
         release(&url, &first.text("claim_token"), "it broke").await;
         let second = claim(&url, &t, ask("b")).await.is("first");
@@ -217,7 +217,7 @@ fn an_observer_is_never_stopped() {
 #[test]
 fn an_issued_key_is_first_once() {
     run(async {
-        let testbed = Testbed::start(options(&["eu"], 2)).await.unwrap();
+        let testbed = Clocked::start(options(&["eu"], 2)).await.testbed;
         let region = testbed.region("eu");
         region.redis.as_ref().expect("a Redis").kill9().await;
         let urls: Vec<String> = region.instances.iter().map(|i| i.url()).collect();

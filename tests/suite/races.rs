@@ -8,7 +8,6 @@ use serde_json::{Value, json};
 
 use crate::api::{check, claim, post, topic};
 use crate::harness::{alone, options, repetitions, run, shared, url};
-use crate::pace::waited;
 
 /// Every instance asks for the same cold keys at once; answers of one key.
 async fn storm(urls: &[String], topic: &str, keys: std::ops::Range<usize>, callers: usize) -> (usize, usize) {
@@ -193,6 +192,6 @@ fn a_busy_home_comes_back_to_a_held_key() {
             _ = others => unreachable!("they go on for ever"),
         };
         answer.is("duplicate");
-        assert!(waited(committed) < Duration::from_secs(1), "{:?} after the commit", committed.elapsed());
+        assert!(committed.elapsed() < Duration::from_secs(1), "{:?} after the commit", committed.elapsed());
     });
 }

@@ -11,7 +11,7 @@ use futures_util::future::join_all;
 use tokio::time::sleep;
 
 use crate::api::topic;
-use crate::harness::{run, shared, url};
+use crate::harness::{run, shared, timed, url};
 
 const MESSAGES: usize = 60;
 
@@ -115,7 +115,7 @@ fn slow_lost_requests_and_replies_lose_no_message() {
 /// asked again once it is back.
 #[test]
 fn another_region_answers_while_the_own_is_away() {
-    run(async {
+    timed(async {
         let own = Proxy::start(shared().await.region("eu").instances[0].port()).await.unwrap();
         let t = topic(&url("eu", 0).await, "fallback").await;
         let client = Client::new(&format!("http://127.0.0.1:{}", own.port())).unwrap().with_timeout(Duration::from_secs(1));

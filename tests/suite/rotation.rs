@@ -13,9 +13,8 @@ use tokio_postgres::{Client, types::ToSql};
 use uuid::Uuid;
 
 use crate::api::{check, metrics, series, topic};
-use crate::harness::{measure, options, run};
+use crate::harness::{alone, options, run};
 use crate::lock_timeouts::assert_retryable;
-use crate::pace::waited;
 
 /// How long a load may take on a machine that is busy with other things. It ends as soon as it has seen enough.
 const PATIENCE: Duration = Duration::from_secs(90);
@@ -181,7 +180,7 @@ async fn bearable(url: &str, topic: &str) -> Duration {
     while begun.elapsed() < Duration::from_secs(2) {
         let asked = Instant::now();
         check(url, topic, json!({"key": format!("eu:{:016x}", rand::random::<u64>())})).await.is("first");
-        slowest = slowest.max(waited(asked));
+        slowest = slowest.max(asked.elapsed());
     }
     Duration::from_millis(250) + slowest * 3
 }
@@ -190,7 +189,7 @@ async fn bearable(url: &str, topic: &str) -> Duration {
 /// Seen to fail with a rotation that needs a moment without callers (in 40 s none of 95 attempts).
 #[test]
 fn slow_steady_sql_callers_postpone_no_rotation() {
-    measure(async || {
+    alone(async {
         let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();
         let url = testbed.region("eu").instances[0].url();
         let t = topic(&url, "steady").await;
@@ -227,7 +226,7 @@ fn slow_steady_sql_callers_postpone_no_rotation() {
                     row = &mut rotating => break row.unwrap().get(0),
                     answer = check(&url, &t, key) => answer.is("first"),
                 };
-                slowest = slowest.max(waited(asked));
+                slowest = slowest.max(asked.elapsed());
             };
             rotations += usize::from(done == "rotated");
         }
@@ -251,7 +250,7 @@ fn slow_steady_sql_callers_postpone_no_rotation() {
 /// as unknown).
 #[test]
 fn slow_a_long_transaction_postpones_rotation_and_delays_nobody() {
-    measure(async || {
+    alone(async {
         let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();
         let url = testbed.region("eu").instances[0].url();
         let t = topic(&url, "long").await;
@@ -273,7 +272,7 @@ fn slow_a_long_transaction_postpones_rotation_and_delays_nobody() {
         while !rotating.is_finished() {
             let began = Instant::now();
             check(&url, &t, json!({"key": format!("eu:{k}")})).await.is("first");
-            slowest = slowest.max(waited(began));
+            slowest = slowest.max(began.elapsed());
             k += 1;
         }
         let (janitor, said) = rotating.await.unwrap();

@@ -7,7 +7,6 @@ use serde_json::{Value, json};
 
 use crate::api::{check, claim, metrics, post, put, release, series, settled, topic};
 use crate::harness::{alone, clocked, dedup_bin, options, run, shared, url};
-use crate::pace::waited;
 
 /// A row as a check would leave it, in the caller's own transaction: the key is held until that ends.
 pub async fn hold(tx: &tokio_postgres::Transaction<'_>, topic: &str, key: &str) {
@@ -34,7 +33,7 @@ fn slow_a_held_key_costs_only_itself() {
                 for k in 0..n {
                     let began = Instant::now();
                     check(&url, &t, json!({"key": format!("eu:{tag}-{k}")})).await.is("first");
-                    times.push(waited(began));
+                    times.push(began.elapsed());
                 }
                 times
             }

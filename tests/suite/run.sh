@@ -6,33 +6,49 @@ set -eu
 cd "$(dirname "$0")/../.."
 . tests/support/lib.sh
 
-# Prints the names of the tests that begin with `alone` or `measure` of harness.rs.
-exclusive_tests() {
-    grep -rhE -B 1 --include '*.rs' '^    (alone|measure)\(' tests/suite | sed -n 's/^fn \([a-z0-9_]*\)().*/\1/p'
-}
-
-# With --workspace, this also builds target/debug/dedup, which the black-box tests run.
-cargo_test() { cargo test --locked --workspace --no-fail-fast "$@"; }
-
 case ${1:-} in
-quick) threads=4 selection='-- --skip slow_' exclusive=$(exclusive_tests | grep -v slow_) ;;
-slow) threads=3 selection='--tests -- slow_' exclusive=$(exclusive_tests | grep slow_) ;;
+quick) selection='-- --skip slow_' by_name='-v ^slow_' ;;
+slow) selection='--tests -- slow_' by_name='^slow_' ;;
 *) fail "usage: $0 quick|slow [ARGUMENT...]" ;;
 esac
 shift
 
+# Prints the names of the selected tests that begin with the given function of harness.rs.
+tests_using() {
+    # shellcheck disable=SC2086  # a list of words
+    grep -rh -B 1 --include '*.rs' "^    $1(" tests/suite | sed -n 's/^fn \([a-z0-9_]*\)().*/\1/p' | grep $by_name
+}
+
+# With --workspace, this also builds target/debug/dedup, which the black-box tests run.
+status=0
+cargo_test() { cargo test --locked --workspace --no-fail-fast "$@" || status=$?; }
+
+has_no_temporary_files() { [ -z "$(ls -A "$TMPDIR")" ]; }
+
+make_work_dir
+export TMPDIR="$work/tmp" TEST_TIMES_FILE="$work/times"
+mkdir -m 1777 "$TMPDIR"
+: >"$TEST_TIMES_FILE"
 # The tests often wait for servers, so two cores can run more than two at a time.
-export RUST_TEST_THREADS="${RUST_TEST_THREADS:-$threads}"
+export RUST_TEST_THREADS="${RUST_TEST_THREADS:-6}"
 # `make soak` runs the property and fuzz tests with new seeds.
 export PROPTEST_RNG_SEED="${PROPTEST_RNG_SEED:-1}"
+# Some tests open thousands of connections.
+prlimit --pid $$ --nofile="$(prlimit --nofile --raw --noheadings --output HARD)"
 
 # shellcheck disable=SC2046,SC2086  # lists of words
 if [ $# -gt 0 ]; then
     cargo_test $selection "$@"
 else
-    # Exclusive tests run last. Between the others, each would idle the machine until all running tests have ended.
-    status=0
-    cargo_test $selection $(printf -- '--skip %s ' $exclusive) || status=$?
-    cargo_test --test suite -- --test-threads 1 $exclusive || status=$?
-    exit "$status"
+    timed=$(tests_using timed)
+    alone=$(tests_using alone)
+    cargo_test $selection $(printf -- '--skip %s ' $timed $alone)
+    cargo_test --test suite -- --test-threads 4 $timed
+    cargo_test --test suite -- --test-threads 1 $alone
 fi
+
+echo 'Slowest tests:'
+sort -rn "$TEST_TIMES_FILE" | sed -n 1,10p
+# The shared servers stop only after their test program has exited.
+wait_until 60 has_no_temporary_files || fail "the tests left these files in $TMPDIR: $(ls -A "$TMPDIR")"
+exit "$status"

@@ -5,19 +5,18 @@ mod existing_database;
 mod local_stores;
 
 use std::fs::{self, File};
-use std::net::TcpListener;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
-use dedup_testbed::{free_port, wait_until};
+use dedup_testbed::{free_ports, wait_until};
 use serde_json::json;
 use tempfile::TempDir;
 use tokio::process::{Child, Command};
 
 use crate::api::{call, check};
-use crate::harness::{dedup_bin, stdout_of};
+use crate::harness::{dedup_bin, stdout_of, timeouts};
 
 const TIMEOUT: Duration = Duration::from_secs(90);
 const NOBODY: u32 = 65_534;
@@ -40,8 +39,7 @@ pub struct Sandbox {
 
 impl Sandbox {
     pub fn new() -> Self {
-        let is_free = |port| TcpListener::bind(("127.0.0.1", port)).is_ok();
-        let port = (0..100).map(|_| free_port().unwrap()).find(|port| is_free(port + 1) && is_free(port + 2)).unwrap();
+        let port = free_ports(3).unwrap().start;
         Self { dir: tempfile::Builder::new().prefix("dedup-start.").tempdir().unwrap(), port, executable: dedup_bin(), uid: None }
     }
 
@@ -75,7 +73,7 @@ impl Sandbox {
         let mut command = Command::new("/usr/bin/setpriv");
         command.args(["--pdeathsig", "KILL", "/usr/bin/env", "--ignore-signal=INT,QUIT,HUP"]).arg(&self.executable).args(args);
         command.env_clear().envs(std::env::vars().filter(|(name, _)| name == "PATH" || name == "DEDUP_POSTGRES_BIN"));
-        command.env("HOME", self.dir.path()).env("DEDUP_URL", self.url(0)).env("DEDUP_DATA_DIR", "data");
+        command.envs(timeouts()).env("HOME", self.dir.path()).env("DEDUP_URL", self.url(0)).env("DEDUP_DATA_DIR", "data");
         if let Some(uid) = self.uid {
             command.uid(uid).gid(uid);
         }

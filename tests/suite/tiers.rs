@@ -8,8 +8,7 @@ use redis::AsyncCommands;
 use serde_json::{Value, json};
 
 use crate::api::{check, claim, complete, metrics, post, release, series, topic};
-use crate::harness::{alone, options, run, url, with_long_redis_timeout};
-use crate::pace::waited;
+use crate::harness::{options, run, timed, url};
 
 async fn redis_of(testbed: &Testbed) -> redis::aio::MultiplexedConnection {
     let redis = testbed.region("eu").redis.as_ref().unwrap();
@@ -42,13 +41,12 @@ pub async fn script(urls: &[String], run: usize) -> Vec<String> {
 }
 
 /// P6: the same script, the same verdicts, whatever Redis does. Garbage and swapped values are misses and are counted.
-/// Seen to fail without the look-up's budget (frozen), and with values believed without their MAC (one record's value under another key made
+/// Seen to fail with values believed without their MAC (one record's value under another key made
 /// a duplicate of nothing).
 #[test]
 fn p6_redis_never_changes_a_verdict() {
-    alone(async {
+    run(async {
         let testbed = Testbed::start(options(&["eu"], 2)).await.unwrap();
-        let redis = testbed.region("eu").redis.as_ref().unwrap();
         let urls: Vec<String> = testbed.region("eu").instances.iter().map(|i| i.url()).collect();
         let mut direct = redis_of(&testbed).await;
         let normal = script(&urls, 0).await;
@@ -108,6 +106,18 @@ fn p6_redis_never_changes_a_verdict() {
         redis::cmd("CONFIG").arg(&["SET", "maxmemory", "1mb"]).query_async::<()>(&mut direct).await.unwrap();
         redis::cmd("CONFIG").arg(&["SET", "maxmemory-policy", "allkeys-random"]).query_async::<()>(&mut direct).await.unwrap();
         assert_eq!(script(&urls, 11).await, normal, "evicting");
+        testbed.stop().await.unwrap();
+    });
+}
+
+/// Seen to fail without the lookup's timeout.
+#[test]
+fn p6_an_unreachable_redis_changes_no_verdict() {
+    timed(async {
+        let testbed = Testbed::start(options(&["eu"], 2)).await.unwrap();
+        let redis = testbed.region("eu").redis.as_ref().unwrap();
+        let urls: Vec<String> = testbed.region("eu").instances.iter().map(|i| i.url()).collect();
+        let normal = script(&urls, 0).await;
         redis.sigstop().await;
         let began = std::time::Instant::now();
         assert_eq!(script(&urls, 12).await, normal, "frozen");
@@ -173,7 +183,7 @@ fn case_i2_in_progress_is_never_cached() {
 /// Seen to fail with a local tier that learns a check when it is asked instead of when it is committed.
 #[test]
 fn case_i1_i3_p2_caches_follow_the_commit_and_may_vanish() {
-    alone(async {
+    timed(async {
         let testbed = Testbed::start(options(&["eu"], 2)).await.unwrap();
         let region = testbed.region("eu");
         let urls: Vec<String> = region.instances.iter().map(|i| i.url()).collect();
@@ -222,7 +232,7 @@ fn case_i1_i3_p2_caches_follow_the_commit_and_may_vanish() {
         let refused = check(&urls[0], &t, json!({"key": "eu:new"})).await.fails(503, "home-unavailable");
         assert_eq!(refused.body["applied"], json!("no"));
         assert!(refused.retry_after.is_some());
-        assert!(waited(began) < Duration::from_secs(1), "refused at once while the home is known to be down");
+        assert!(began.elapsed() < Duration::from_secs(1), "refused at once while the home is known to be down");
         testbed.stop().await.unwrap();
     });
 }
@@ -267,7 +277,7 @@ fn p9_a_full_cache_takes_in_what_is_new() {
 #[test]
 fn redis_is_asked_while_it_finds_something() {
     run(async {
-        let testbed = Testbed::start(with_long_redis_timeout(options(&["eu"], 2))).await.unwrap();
+        let testbed = Testbed::start(options(&["eu"], 2)).await.unwrap();
         let urls: Vec<String> = testbed.region("eu").instances.iter().map(dedup_testbed::Service::url).collect();
         let t = topic(&urls[0], "worth").await;
         let batch = async |url: &str, keys: std::ops::Range<usize>| -> Vec<(String, String)> {
@@ -323,7 +333,7 @@ fn redis_is_asked_while_it_finds_something() {
 #[test]
 fn slow_a_redis_that_takes_no_writes_is_left_and_found_again() {
     run(async {
-        let testbed = Testbed::start(with_long_redis_timeout(options(&["eu"], 2))).await.unwrap();
+        let testbed = Testbed::start(options(&["eu"], 2)).await.unwrap();
         let redis = testbed.region("eu").redis.as_ref().unwrap();
         let urls: Vec<String> = testbed.region("eu").instances.iter().map(|i| i.url()).collect();
         let normal = script(&urls, 0).await;

@@ -1,6 +1,5 @@
 //! TLS to the stores: a certificate signed by a trusted root and made out to the host's name is taken, and no other.
 
-use std::net::TcpListener;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::Path;
 use std::time::Duration;
@@ -111,7 +110,7 @@ fn a_store_is_known_by_its_root_and_its_name() {
         let superuser = postgres.connect("postgres").await;
         superuser.batch_execute("ALTER SYSTEM SET ssl = on").await.unwrap();
         superuser.batch_execute("SELECT pg_reload_conf()").await.unwrap();
-        let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port().to_string();
+        let port = dedup_testbed::free_port().unwrap().to_string();
         let client = redis::Client::open(redis.url()).unwrap();
         let mut direct = client.get_multiplexed_async_connection().await.unwrap();
         let file = |name: &str| folder.join("redis").join(name).display().to_string();

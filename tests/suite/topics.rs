@@ -9,7 +9,7 @@ use reqwest::Method;
 use serde_json::json;
 
 use crate::api::{call, check, get, put, topic, wait_for_homes};
-use crate::harness::{clocked, dedup_bin, options, run, url};
+use crate::harness::{clocked, dedup_bin, options, run, timed, url};
 use crate::windows::span_ms;
 
 /// A topic set on one instance is known to all at once; `If-Match` guards against lost updates; the home's policy decides.
@@ -313,7 +313,7 @@ fn of_two_conditional_changes_in_a_cut_network_one_is_refused() {
 /// Seen to fail without the reopening, and with homes that open without asking the one that decides.
 #[test]
 fn p1_a_delete_that_is_left_half_done_ends_one_way_everywhere() {
-    run(async {
+    timed(async {
         let testbed = Testbed::start(options(&["eu", "us"], 1)).await.unwrap();
         let (eu, us) = (testbed.region("eu"), testbed.region("us"));
         let url = us.instances[0].url();

@@ -7,7 +7,7 @@ use reqwest::Method;
 use serde_json::json;
 
 use crate::api::{call, claim, complete, get, post, topic};
-use crate::harness::{alone, options, run};
+use crate::harness::{options, run, timed};
 
 /// Waits until every instance has reported to the home since this call, which shows that its change feed is connected.
 async fn wait_for_feeds(owner: &tokio_postgres::Client) {
@@ -25,7 +25,7 @@ async fn wait_for_feeds(owner: &tokio_postgres::Client) {
 /// And with a service that called a lost lease one although its own first attempt had released the key.
 #[test]
 fn case_m1_a_lost_reply_is_settled_by_the_same_request() {
-    alone(async {
+    timed(async {
         let mut options = options(&["eu", "us"], 1);
         options.proxies = true;
         let testbed = Testbed::start(options).await.unwrap();
@@ -155,7 +155,7 @@ fn case_m1_a_lost_reply_is_settled_by_the_same_request() {
 /// Seen to fail with a home that does not look at `not_after`.
 #[test]
 fn a_lost_request_claims_nothing() {
-    run(async {
+    timed(async {
         let mut options = options(&["eu"], 1);
         options.proxies = true;
         let testbed = Testbed::start(options).await.unwrap();
@@ -198,7 +198,7 @@ fn a_lost_request_claims_nothing() {
 /// Seen to fail with repetitions judged each by how far it got itself (`applied: no` behind an attempt that was applied).
 #[test]
 fn p9_unknown_stays_unknown_across_repetitions() {
-    run(async {
+    timed(async {
         let mut options = options(&["eu"], 1);
         options.proxies = true;
         let testbed = Testbed::start(options).await.unwrap();
@@ -257,7 +257,7 @@ fn p9_unknown_stays_unknown_across_repetitions() {
 /// Seen to fail with any error at the end of the wait taken for "as before".
 #[test]
 fn p9_a_wait_whose_grant_is_lost_is_not_told_an_older_answer() {
-    run(async {
+    timed(async {
         let mut options = options(&["eu"], 1);
         options.proxies = true;
         let testbed = Testbed::start(options).await.unwrap();

@@ -9,7 +9,7 @@ use dedup_testbed::{Region, Testbed, wait_until};
 use serde_json::json;
 
 use crate::api::{check, claim, complete, topic};
-use crate::harness::{dedup_bin, options, run};
+use crate::harness::{dedup_bin, options, run, timed};
 
 /// `dedup migrate` as the owner.
 async fn migrate(region: &Region, secret: &str, more: &[&str]) -> Output {
@@ -28,7 +28,7 @@ fn said(output: &Output) -> String {
 /// Seen to fail with functions that are not replaced where their digest differs.
 #[test]
 fn functions_are_replaced_at_once_under_load() {
-    run(async {
+    timed(async {
         let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();
         let region = testbed.region("eu");
         let url = region.instances[0].url();

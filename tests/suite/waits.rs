@@ -7,8 +7,7 @@ use serde_json::json;
 
 use crate::api::{call, check, claim, post, topic, topic_with};
 use crate::cold::{Cold, all_are, check_all};
-use crate::harness::{alone, measure, options, run};
-use crate::pace::waited;
+use crate::harness::{alone, options, run, timed};
 
 /// Longest that a key nobody holds may have to wait for its answer beside any deed. (Most wait for a millisecond; the machine is busy.)
 pub const WAIT: Duration = Duration::from_millis(500);
@@ -23,7 +22,7 @@ pub async fn slowest_claim<T>(url: &str, topic: &str, done: impl Future<Output =
         let asked = async { claim(url, topic, json!({"key": key})).await.is("first") };
         tokio::select! {
             done = &mut done => return (done, slowest),
-            _ = asked => slowest = slowest.max(waited(began)),
+            _ = asked => slowest = slowest.max(began.elapsed()),
         }
     }
 }
@@ -32,7 +31,7 @@ pub async fn slowest_claim<T>(url: &str, topic: &str, done: impl Future<Output =
 /// Seen to fail with one that takes the rotation lock (queued for 10 s, and all claims behind it).
 #[test]
 fn raising_the_epoch_waits_for_nobody() {
-    alone(async {
+    timed(async {
         let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();
         let (url, postgres) = (testbed.region("eu").instances[0].url(), &testbed.region("eu").postgres);
         let t = topic(&url, "epoch").await;
@@ -43,7 +42,7 @@ fn raising_the_epoch_waits_for_nobody() {
         let owner = postgres.connect("dedup_owner").await;
         let began = Instant::now();
         owner.execute("SELECT dedup.raise_epoch_v1('test')", &[]).await.unwrap();
-        assert!(waited(began) < WAIT, "{:?}", began.elapsed());
+        assert!(began.elapsed() < WAIT, "{:?}", began.elapsed());
         check(&url, &t, json!({"key": "eu:else"})).await.is("first");
         // Whoever was under way is granted with the old epoch's fences; whoever takes over has the new one's.
         let under_way: String = tx.query_one("SELECT fence FROM dedup.claim($1, 'eu:under-way')", &[&t]).await.unwrap().get(0);
@@ -63,7 +62,7 @@ fn raising_the_epoch_waits_for_nobody() {
 /// Seen to fail with looks that last as long as the header says (everybody else is refused for the minute).
 #[test]
 fn slow_a_callers_deadline_takes_the_home_from_nobody() {
-    run(async {
+    timed(async {
         let mut options = options(&["eu"], 1);
         options.proxies = true;
         let testbed = Testbed::start(options).await.unwrap();
@@ -104,7 +103,7 @@ fn slow_a_callers_deadline_takes_the_home_from_nobody() {
 /// Seen to fail with operators' calls on the lines of questions (claims waited two seconds).
 #[test]
 fn slow_operators_calls_make_no_claim_wait() {
-    measure(async || {
+    alone(async {
         let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();
         let eu = testbed.region("eu");
         let url = eu.instances[0].url();
@@ -138,7 +137,7 @@ fn slow_operators_calls_make_no_claim_wait() {
 /// Seen to fail with a sweep in one statement, which holds the texts it has removed while it waits for the caller.
 #[test]
 fn slow_a_sweep_beside_an_open_transaction_holds_nothing() {
-    measure(async || {
+    alone(async {
         let mut cold = Cold::start("warm_ms = 0\n").await;
         let url = cold.url();
         let t = topic_with(&url, "texts", json!({"window_ms": 60_000, "keep_key": "always"})).await;

@@ -1,17 +1,39 @@
-//! Deadlines and counted skips, which Rust's test harness lacks.
+//! Deadlines, timings and counted skips, which Rust's test harness lacks.
 
 use std::io::Write;
+use std::path::PathBuf;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const DEADLINE_SECONDS: u64 = 600;
+
+/// The environment for a `dedup` process whose test is not about timeouts. A busy machine does not reach these.
+pub const LONG_TIMEOUTS: [(&str, &str); 3] =
+    [("DEDUP_TEST_TIMEOUT_MS", "10000"), ("DEDUP_REQUEST_DEADLINE_MS", "30000"), ("DEDUP_LIMITS__HEADER_TIMEOUT_MS", "30000")];
+
+/// Returns `DEDUP_BIN`, or the executable that was built with the running test.
+///
+/// # Panics
+/// If that executable is missing.
+#[must_use]
+pub fn dedup_bin() -> PathBuf {
+    if let Some(path) = std::env::var_os("DEDUP_BIN") {
+        return path.into();
+    }
+    let mut path = std::env::current_exe().expect("the test has a path");
+    path.pop();
+    path.set_file_name("dedup");
+    assert!(path.exists(), "{} is missing: build it with `cargo build`, or run `make test`", path.display());
+    path
+}
 
 /// Ends the test program if the current test still holds this guard after `DEDUP_TEST_SECONDS` (default 600).
 /// Unlike an async timeout, it also catches a blocked thread. The watchdog then stops the servers.
 #[derive(Debug)]
 #[must_use = "the deadline ends when the guard is dropped"]
 pub struct Deadline {
+    began: Instant,
     _cancel: Sender<()>,
 }
 
@@ -27,7 +49,14 @@ impl Deadline {
                 std::process::exit(1);
             }
         });
-        Self { _cancel: cancel }
+        Self { began: Instant::now(), _cancel: cancel }
+    }
+}
+
+impl Drop for Deadline {
+    /// Records the test's duration, so that the runner can list the slowest tests.
+    fn drop(&mut self) {
+        report("TEST_TIMES_FILE", &format!("{:6.1} s  {}\n", self.began.elapsed().as_secs_f64(), test_name()));
     }
 }
 
@@ -39,7 +68,12 @@ pub fn skip(reason: &str) {
     assert!(std::env::var("CI").unwrap_or_default().is_empty(), "{reason} (skipping is not allowed when CI is set)");
     let line = format!("{}: {reason}\n", test_name());
     write!(std::io::stderr(), "skipped: {line}").ok();
-    if let Some(path) = std::env::var_os("TEST_SKIPS_FILE") {
+    report("TEST_SKIPS_FILE", &line);
+}
+
+/// Appends to the runner's file that `variable` names, if any.
+fn report(variable: &str, line: &str) {
+    if let Some(path) = std::env::var_os(variable) {
         let file = std::fs::OpenOptions::new().create(true).append(true).open(path);
         file.and_then(|mut file| file.write_all(line.as_bytes())).expect("the runner's file is writable");
     }

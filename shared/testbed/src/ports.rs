@@ -1,8 +1,54 @@
 //! Starts servers on free loopback ports.
 
-pub(crate) use dedup_embedded::ports::free;
+use std::collections::VecDeque;
+use std::io;
+use std::net::Ipv4Addr;
+use std::ops::Range;
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{SocketAddr, UnixListener};
+use std::sync::{Mutex, PoisonError};
+
+use tokio::net::TcpSocket;
 
 use crate::Error;
+
+/// Below the ports of `dedup start` and of outgoing connections, which could take a killed server's port.
+const PORTS: Range<u16> = 10_000..15_000;
+/// Each reservation takes a file descriptor. The servers of older ones have long ended, or hold their port.
+const RESERVATIONS_MAX: usize = 400;
+
+/// Returns a free port, and reserves it against the tests of all processes.
+///
+/// # Errors
+/// If no port is free.
+pub fn free() -> io::Result<u16> {
+    Ok(free_range(1)?.start)
+}
+
+/// Returns and reserves `count` consecutive ports.
+///
+/// # Errors
+/// If no such range is free.
+pub fn free_range(count: u16) -> io::Result<Range<u16>> {
+    let mut candidates = (0..1000).map(|_| rand::random_range(PORTS.start..PORTS.end - count)).map(|first| first..first + count);
+    candidates
+        .find(|ports| ports.clone().try_for_each(reserve).is_ok())
+        .ok_or_else(|| io::Error::new(io::ErrorKind::AddrNotAvailable, "cannot find a free TCP port on 127.0.0.1"))
+}
+
+/// An abstract socket is a machine-wide lock that ends with its process.
+fn reserve(port: u16) -> io::Result<()> {
+    static RESERVATIONS: Mutex<VecDeque<UnixListener>> = Mutex::new(VecDeque::new());
+    let lock = UnixListener::bind_addr(&SocketAddr::from_abstract_name(format!("dedup-test-port-{port}"))?)?;
+    // The probe does not listen: it could leak into a child that another thread is forking, and block the server's bind.
+    let probe = TcpSocket::new_v4()?;
+    probe.set_reuseaddr(true)?;
+    probe.bind((Ipv4Addr::LOCALHOST, port).into())?;
+    let mut reservations = RESERVATIONS.lock().unwrap_or_else(PoisonError::into_inner);
+    reservations.push_front(lock);
+    reservations.truncate(RESERVATIONS_MAX);
+    Ok(())
+}
 
 /// Starts a server on a free port. Between our look and its bind somebody else may take that one: then on another.
 pub(crate) async fn start_on_free<T>(start: impl AsyncFn(u16) -> Result<T, Error>) -> Result<T, Error> {

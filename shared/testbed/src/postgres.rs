@@ -18,6 +18,7 @@ use tokio_postgres::{Client, NoTls};
 
 use crate::pooler::Pooler;
 use crate::process::Spec;
+use crate::schema_template::SchemaTemplate;
 use crate::slot::{POLL, Slot};
 use crate::template::Template;
 use crate::user::User;
@@ -57,6 +58,7 @@ impl Postgres {
         region: &str,
         dir: &Path,
         settings: &[(String, String)],
+        schema: Option<&SchemaTemplate>,
         options: &Options,
         watchdog: &Arc<Watchdog>,
     ) -> Result<Self, Error> {
@@ -64,7 +66,7 @@ impl Postgres {
         let data = dir.join("postgres");
         let line = if options.postgres_lines { Some(line::Line::create(dir, watchdog).await?) } else { None };
         let settings: Vec<_> = settings.iter().cloned().chain(line.as_ref().map(line::Line::listen)).collect();
-        cluster::create(&template, &data, &settings, watchdog).await?;
+        cluster::create(&template, schema.map_or(&template.data, |schema| &schema.data), &data, &settings, watchdog).await?;
         if line.is_some() {
             line::Line::admit(&data)?;
         }
@@ -90,9 +92,9 @@ impl Postgres {
             new.start().await
         };
         ports::start_on_free(start).await?;
-        let superuser = new.try_connect("postgres", "postgres").await;
-        let superuser = superuser.map_err(|source| Error::Sql { what: "log in as superuser", source })?;
-        roles::create_owner(&superuser, &new.password).await?;
+        if schema.is_none() {
+            new.make_database().await?;
+        }
         if let Some(mode) = options.pooler {
             new.pooler = Some(Pooler::start(region, dir, mode, new.port(), &new.password, watchdog).await?);
         }

@@ -8,6 +8,7 @@ use futures_util::future::{try_join, try_join_all};
 use crate::config::{self, Home, Instance};
 use crate::process::{Spec, run_tool};
 use crate::redis::RedisServers;
+use crate::schema_template::SchemaTemplate;
 use crate::watchdog::{Kind, Watchdog};
 use crate::{Error, Janitor, Options, Patroni, Postgres, Redis, RedisKind, Region, Service, user};
 
@@ -40,13 +41,18 @@ pub(crate) fn homes(regions: &[Region], options: &Options) -> Vec<Home> {
 }
 
 /// Starts a region's Postgres and Redis.
-pub(crate) async fn stores(name: &str, options: &Options, watchdog: &Arc<Watchdog>) -> Result<Region, Error> {
+pub(crate) async fn stores(
+    name: &str,
+    schema: Option<&SchemaTemplate>,
+    options: &Options,
+    watchdog: &Arc<Watchdog>,
+) -> Result<Region, Error> {
     let dir = watchdog.dir().join(name);
     std::fs::create_dir(&dir).map_err(Error::io(format!("create the directory {}", dir.display())))?;
     // A primary that waits for standbys cannot even be set up before there are any.
     let (later, settings): (Vec<_>, Vec<_>) =
         options.postgres_settings.iter().cloned().partition(|(name, _)| options.standbys > 0 && name == "synchronous_standby_names");
-    let postgres = Postgres::create(name, &dir, &settings, options, watchdog);
+    let postgres = Postgres::create(name, &dir, &settings, schema, options, watchdog);
     let redis = async {
         match options.redis {
             true => RedisServers::create(options.redis_kind, name, &dir, &options.redis_args, watchdog).await,
@@ -110,7 +116,7 @@ fn redis_settings(region: &Region, kind: RedisKind) -> String {
 }
 
 impl Deployment<'_> {
-    /// Runs `dedup migrate` on the region's home, and makes the login roles.
+    /// Runs `dedup migrate` on the region's home.
     pub(crate) async fn migrate(&self, region: &Region) -> Result<(), Error> {
         let Self { homes, options, .. } = self;
         let dir = self.watchdog.dir().join(&region.name);
@@ -134,8 +140,7 @@ impl Deployment<'_> {
             user: None,
             log: dir.join("migrate.log"),
         };
-        run_tool(self.watchdog, &spec, MIGRATE_TIMEOUT).await?;
-        region.postgres.create_login_roles().await
+        run_tool(self.watchdog, &spec, MIGRATE_TIMEOUT).await
     }
 
     /// Starts the region's janitor.

@@ -57,20 +57,20 @@ impl Template {
         run_tool(&watchdog, &spec, INITDB_TIMEOUT).await?;
         Ok(Self { watchdog, data, password, user })
     }
+}
 
-    /// Copies the data folder to `target`, owners and modes included.
-    pub(crate) async fn copy_to(&self, target: &Path, watchdog: &Arc<Watchdog>) -> Result<(), Error> {
-        let spec = Spec {
-            name: "cp".into(),
-            kind: Kind::Tool,
-            program: "/bin/cp".into(),
-            args: vec!["-a".into(), self.data.clone().into(), target.into()],
-            env: Vec::new(),
-            user: None,
-            log: target.with_extension("cp.log"),
-        };
-        run_tool(watchdog, &spec, INITDB_TIMEOUT).await
-    }
+/// Copies a data directory to `target`, owners and modes included.
+pub(crate) async fn copy(source: &Path, target: &Path, watchdog: &Arc<Watchdog>) -> Result<(), Error> {
+    let spec = Spec {
+        name: "cp".into(),
+        kind: Kind::Tool,
+        program: "/bin/cp".into(),
+        args: vec!["-a".into(), source.into(), target.into()],
+        env: Vec::new(),
+        user: None,
+        log: target.with_extension("cp.log"),
+    };
+    run_tool(watchdog, &spec, INITDB_TIMEOUT).await
 }
 
 /// Removes what the testbeds of this process share. Without it that goes a moment after the process ended.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use futures_util::future::try_join_all;
 
 use crate::provision::{self, Deployment};
+use crate::schema_template::SchemaTemplate;
 use crate::slot::Slot;
 use crate::template::hex;
 use crate::watchdog::Watchdog;
@@ -68,12 +69,24 @@ impl Testbed {
     /// # Errors
     /// The first failure; by then everything that had been started is gone again.
     pub async fn start(options: Options) -> Result<Self, Error> {
+        let schema = if options.copies_schema { Some(SchemaTemplate::get(&options).await?) } else { None };
+        Self::start_from(schema, options).await
+    }
+
+    pub(crate) async fn start_from(schema: Option<&SchemaTemplate>, options: Options) -> Result<Self, Error> {
         (options.steps)("starting Postgres and Redis");
-        let mut new = Self::start_stores(options.clone()).await?;
+        let mut new = Self::start_stores_from(schema, &options).await?;
         (options.steps)("migrating the schemas");
         let homes = provision::homes(&new.regions, &options);
         let deployment = Deployment { homes: &homes, secret_hex: &new.secret_hex, options: &options, watchdog: &new.watchdog };
+        if let Some(schema) = schema {
+            let copies = new.regions.iter().zip(&homes);
+            try_join_all(copies.map(|(region, home)| schema.initialize(&region.postgres, home, &new.secret_hex))).await?;
+        }
         try_join_all(new.regions.iter().map(|region| deployment.migrate(region))).await?;
+        if schema.is_none() {
+            try_join_all(new.regions.iter().map(|region| region.postgres.create_login_roles())).await?;
+        }
         (options.steps)("starting the service instances");
         let instances = new.regions.iter().map(|region| deployment.serve(region));
         let instances = try_join_all(instances).await?;
@@ -95,11 +108,15 @@ impl Testbed {
     /// # Errors
     /// The first failure; by then everything that had been started is gone again.
     pub async fn start_stores(options: Options) -> Result<Self, Error> {
+        Self::start_stores_from(None, &options).await
+    }
+
+    async fn start_stores_from(schema: Option<&SchemaTemplate>, options: &Options) -> Result<Self, Error> {
         let watchdog = Arc::new(Watchdog::start()?);
         let secret_hex = options.secret_hex.clone().unwrap_or_else(|| hex(&rand::random::<[u8; 32]>()));
         let mut new = Self { regions: Vec::new(), prometheus: None, secret_hex, watchdog: Arc::clone(&watchdog) };
         let regions = options.regions.iter();
-        let regions = regions.map(|name| provision::stores(name, &options, &watchdog));
+        let regions = regions.map(|name| provision::stores(name, schema, options, &watchdog));
         new.regions = try_join_all(regions).await?;
         Ok(new)
     }

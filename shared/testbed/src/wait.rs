@@ -6,7 +6,10 @@ use tokio::time::Instant;
 
 use crate::slot::POLL;
 
-/// Asks every 20 ms until the condition gives a value, and returns it.
+const PAUSE_MAX: Duration = Duration::from_millis(500);
+
+/// Polls until the condition gives a value, and returns it. A slow condition, such as one that runs a
+/// program, is polled less often, so that it leaves the CPU to the work that it waits for.
 ///
 /// # Panics
 /// When `timeout` has passed, with the condition's last complaint in the message.
@@ -18,12 +21,13 @@ where
     let deadline = Instant::now() + timeout;
     let mut last = String::from("never answered");
     loop {
+        let began = Instant::now();
         match tokio::time::timeout_at(deadline, cond()).await {
             Ok(Ok(value)) => return value,
             Ok(Err(why)) => last = why,
             Err(_) => {}
         }
         assert!(Instant::now() < deadline, "{what}: not within {timeout:?}; last seen: {last}");
-        tokio::time::sleep(POLL).await;
+        tokio::time::sleep((began.elapsed() * 2).clamp(POLL, PAUSE_MAX)).await;
     }
 }

@@ -21,9 +21,10 @@ async fn post(url: &str, path: &str, body: Value) -> (u16, Value) {
 fn a_raised_epoch_lifts_fences_after_a_restore() {
     let _deadline = dedup_testbed::Deadline::start();
     tokio::runtime::Runtime::new().unwrap().block_on(async {
-        let bin = std::env::current_exe().unwrap().parent().unwrap().parent().unwrap().join("dedup");
+        let bin = dedup_testbed::dedup_bin();
         let mut options = Options::new(bin.clone());
         options.regions = vec!["eu".into()];
+        options.env = dedup_testbed::LONG_TIMEOUTS.map(|(name, value)| (name.into(), value.into())).into();
         let testbed = Testbed::start(options).await.unwrap();
         let eu = testbed.region("eu");
         let url = eu.instances[0].url();

@@ -4,25 +4,14 @@
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on should stop there")]
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use dedup_chaos::{Gates, Plan, Report, SABOTAGES, fault, run};
-use dedup_testbed::RedisKind;
+use dedup_testbed::{RedisKind, dedup_bin};
 use tokio::sync::Mutex;
 
 /// One run at a time: each wants the machine's two cores.
 static ONE: Mutex<()> = Mutex::const_new(());
-
-/// The executable built beside this test.
-fn dedup_bin() -> PathBuf {
-    if let Some(bin) = std::env::var_os("DEDUP_BIN") {
-        return bin.into();
-    }
-    let path = std::env::current_exe().unwrap().parent().unwrap().parent().unwrap().join("dedup");
-    assert!(path.exists(), "{} is missing: build it with `cargo build`, or run `make test`", path.display());
-    path
-}
 
 fn smoke(name: &str, seed: u64, sabotage: Option<&str>) -> Report {
     tokio::runtime::Runtime::new().unwrap().block_on(async {
@@ -43,19 +32,9 @@ fn smoke(name: &str, seed: u64, sabotage: Option<&str>) -> Report {
     })
 }
 
-/// One violation is the end. A run that says nothing (the checker ran out of time at a key, too little traffic, a machine too busy to
-/// recover in time) is no pass: it is done again with another seed, twice at most.
 fn passes(name: &str, seed: u64) {
-    let mut complaints = Vec::new();
-    for again in 0..3 {
-        let report = smoke(name, seed + 100 * again, None);
-        assert_eq!(report.outcome.bad_keys, 0, "{}", report.complaint());
-        if report.passes() {
-            return;
-        }
-        complaints.push(report.complaint());
-    }
-    panic!("no run said anything: {}", complaints.join("; "));
+    let report = smoke(name, seed, None);
+    assert!(report.outcome.bad_keys == 0 && report.passes(), "{}", report.complaint());
 }
 
 /// P1 to P6: instances are killed under load.
@@ -104,8 +83,8 @@ fn slow_a_broken_home_is_noticed() {
 /// The switch by which the rig breaks a program exists in builds made for that and in no other.
 #[test]
 fn no_ordinary_build_can_be_broken() {
-    let program = std::fs::read(dedup_bin()).unwrap();
-    assert!(!program.windows(14).any(|w| w == b"DEDUP_SABOTAGE"));
+    let grep = std::process::Command::new("grep").args(["-qF", "DEDUP_SABOTAGE"]).arg(dedup_bin()).status().unwrap();
+    assert_eq!(grep.code(), Some(1), "grep exits with 1 if it finds no match");
 }
 
 /// P3: a wait for the standbys that somebody cancels is nobody's word, however often it is asked for again.

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::{Cut, policy};
 use crate::api::{check, claim, complete, get, post, put, release};
-use crate::harness::{options, run};
+use crate::harness::{options, run, timed};
 use crate::machines::with;
 
 impl Cut {
@@ -231,7 +231,7 @@ fn forgetting_removes_the_key_from_conflicts() {
 
 #[test]
 fn a_topic_is_not_reported_missing_while_a_home_cannot_be_read() {
-    run(async {
+    timed(async {
         let mut options = options(&["eu", "us"], 1);
         options.proxies = true;
         let testbed = Testbed::start(options).await.unwrap();

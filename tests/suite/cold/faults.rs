@@ -8,8 +8,7 @@ use serde_json::json;
 
 use super::{Cold, all_are, check_all, number};
 use crate::api::{check, claim, complete, topic_with};
-use crate::harness::{measure, run};
-use crate::pace::waited;
+use crate::harness::{alone, run};
 
 /// P1, P3 (F40): killed at every point, one after the other, and started again, the janitor goes on: no key is forgotten early, none is
 /// given twice, an open claim keeps its fence, and nothing is left over.
@@ -100,7 +99,7 @@ fn slow_p3_a_janitor_killed_at_every_point_forgets_nothing_and_leaves_nothing() 
 /// Seen to fail with a rotation that waits for the writer, and with a detach that is not concurrent and waits for the reader.
 #[test]
 fn slow_long_readers_and_writers_delay_the_janitor_and_nobody_else() {
-    measure(async || {
+    alone(async {
         let mut cold = Cold::start("warm_ms = 86400000\n").await;
         let url = cold.url();
         let t = topic_with(&url, "reader", json!({"window_ms": 30 * 86_400_000_i64})).await;
@@ -118,7 +117,7 @@ fn slow_long_readers_and_writers_delay_the_janitor_and_nobody_else() {
             while began.elapsed() < length {
                 let one = Instant::now();
                 check(&url, &t, json!({"key": format!("eu:n{k}")})).await.is("first");
-                slowest = slowest.max(waited(one));
+                slowest = slowest.max(one.elapsed());
                 k += 1;
             }
             (slowest, k)

@@ -10,7 +10,7 @@ use tokio::process::{Child, Command};
 
 use super::{Release, describe_schema};
 use crate::api::{call, check, metrics, put};
-use crate::harness::{dedup_bin, error_of, options, run, shared, stdout_of};
+use crate::harness::{dedup_bin, error_of, options, run, shared, stdout_of, timeouts};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -63,7 +63,7 @@ impl Deployment {
         let mut command = Command::new(dedup_bin());
         command.args(args).arg("--config").arg(self.testbed.dir().join("dedup.toml")).kill_on_drop(true);
         command.envs(["OWNER", "JANITOR", "HOME_EU", "HOME_US"].map(|login| (format!("DEDUP_{login}_PASSWORD"), self.eu().password())));
-        command.env("DEDUP_SECRET", self.expected["secret"].as_str().unwrap());
+        command.envs(timeouts()).env("DEDUP_SECRET", self.expected["secret"].as_str().unwrap());
         command
     }
 

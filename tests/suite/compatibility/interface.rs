@@ -1,6 +1,7 @@
 //! Routes, fields, flags, settings and SQL functions of a release are never removed.
 
-use std::collections::BTreeSet;
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 use tokio::process::Command;
@@ -45,10 +46,14 @@ fn routes_and_fields_remain() {
 #[test]
 fn commands_flags_and_settings_remain() {
     run(async {
+        let mut help_texts = BTreeMap::new();
         for release in Release::all() {
             for line in release.text("flags.txt").lines() {
                 let (flags, command): (Vec<&str>, Vec<&str>) = line.split(' ').partition(|word| word.starts_with('-'));
-                let help = stdout_of(Command::new(dedup_bin()).args(command).arg("--help")).await;
+                let help = match help_texts.entry(command.join(" ")) {
+                    Entry::Occupied(known) => known.into_mut(),
+                    Entry::Vacant(new) => new.insert(stdout_of(Command::new(dedup_bin()).args(command).arg("--help")).await),
+                };
                 let options = help.lines().flat_map(|line| line.split_whitespace().take_while(|word| word.starts_with('-')));
                 let options: Vec<&str> = options.map(|option| option.trim_end_matches(',')).collect();
                 assert!(flags.iter().all(|flag| options.contains(flag)), "{release:?}: dedup {line}");

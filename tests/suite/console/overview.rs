@@ -10,8 +10,7 @@ use serde_json::json;
 
 use super::Visitor;
 use crate::api::{check, post, topic};
-use crate::harness::{measure, options, run, shared};
-use crate::pace::waited;
+use crate::harness::{alone, options, run, shared};
 
 /// The overview shows what is answered, while it is answered.
 #[test]
@@ -41,7 +40,7 @@ fn used(pid: u32) -> u64 {
 /// With a hundred topics in three homes the overview comes at once and is small, and fifty people who look at it cost what one does.
 #[test]
 fn slow_fifty_visitors_and_a_hundred_topics_are_cheap() {
-    measure(async || {
+    alone(async {
         let testbed = Testbed::start(options(&["eu", "us", "ap"], 1)).await.unwrap();
         let instance = &testbed.region("eu").instances[0];
         let visitor = Visitor::new(&instance.url());
@@ -57,7 +56,7 @@ fn slow_fifty_visitors_and_a_hundred_topics_are_cheap() {
         for _ in 0..10 {
             let begun = Instant::now();
             page = visitor.open("/console").await;
-            took = took.min(waited(begun));
+            took = took.min(begun.elapsed());
         }
         page.has("Showing the 24 busiest of 300.");
         let mut bytes = page.html.len();

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::{Instance, caller};
 use crate::api::topic;
-use crate::harness::{alone, run, url};
+use crate::harness::{alone, timed, url};
 
 fn keys(n: usize) -> Value {
     json!({"detail": "verdict", "items": (0..n).map(|_| json!({"key": format!("eu:{:032x}", rand::random::<u128>())})).collect::<Vec<_>>()})
@@ -19,7 +19,7 @@ fn keys(n: usize) -> Value {
 /// A batch counts its keys, and is refused as a whole; what was claimed can be ended all the same; nobody else is refused; and the clients come back in time.
 #[test]
 fn a_quota_counts_keys_and_says_when_there_are_more() {
-    alone(async {
+    timed(async {
         let t = topic(&url("eu", 0).await, "quota").await;
         let few = caller("few", "role = \"use\"\nkeys_per_second = 10");
         let eu = Instance::start(&(few + &caller("free", "role = \"use\""))).await;
@@ -78,21 +78,12 @@ async fn answered_beside_a_flood(eu: &Arc<Instance>, t: &str) -> usize {
 /// One tenant that floods does not starve another: with a quota on the one, the other gets clearly more answers than without.
 #[test]
 fn a_flood_does_not_starve_the_others() {
-    run(async {
+    alone(async {
         let t = topic(&url("eu", 0).await, "flood").await;
         let quota = "requests_per_second = 5\nkeys_per_second = 1000";
         let callers = |quota: &str| caller("flood", &format!("role = \"use\"\n{quota}")) + &caller("quiet", "role = \"use\"");
         let (with, without) = (Arc::new(Instance::start(&callers(quota)).await), Arc::new(Instance::start(&callers("")).await));
-        let (mut best, mut told) = (0.0_f64, Vec::new());
-        // The machine may be busy with something else for one of them.
-        for _ in 0..6 {
-            let (free, bounded) = (answered_beside_a_flood(&without, &t).await, answered_beside_a_flood(&with, &t).await);
-            told.push((free, bounded));
-            best = best.max(bounded as f64 / free as f64);
-            if best > 1.5 {
-                return;
-            }
-        }
-        panic!("answers in two seconds without and with a quota on the flood: {told:?}");
+        let (free, bounded) = (answered_beside_a_flood(&without, &t).await, answered_beside_a_flood(&with, &t).await);
+        assert!(bounded * 2 > free * 3, "{free} responses in two seconds without a quota on the flood, and {bounded} with one");
     });
 }

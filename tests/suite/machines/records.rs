@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::{caller, entity, event, machine, order, some, sql, with};
 use crate::api::{call, post, topic};
 use crate::cold::Cold;
-use crate::harness::{clocked, run, shared, url};
+use crate::harness::{clocked, run, shared, timed, url};
 
 /// Rows that the home has of an entity and one of its events, in all tables.
 async fn traces(machine: &str, name: &str, id: &str) -> i64 {
@@ -46,7 +46,7 @@ fn a_rollback_leaves_neither_state_nor_event() {
 /// Seen to fail with a call that is given up for one held entity.
 #[test]
 fn a_held_entity_costs_only_itself() {
-    run(async {
+    timed(async {
         let url = url("eu", 1).await;
         let (mut holder, other) = (caller().await, caller().await);
         let m = machine(&url, "held", order()).await;

@@ -10,8 +10,7 @@ use serde_json::json;
 use super::backend::{Backend, header};
 use super::{Proxy, Told};
 use crate::api::{http, post, topic_with};
-use crate::harness::{alone, options, run, url};
-use crate::pace::waited;
+use crate::harness::{options, run, timed, url};
 
 /// A day; leases of five seconds.
 fn policy(on_lapse: &str) -> serde_json::Value {
@@ -63,7 +62,7 @@ fn a_backend_that_dies_leaves_it_to_the_topic() {
 /// A backend that takes longer than the lease keeps its key, and a client that leaves does not stop it.
 #[test]
 fn long_work_keeps_its_key() {
-    run(async {
+    timed(async {
         let (service, backend) = (url("eu", 0).await, Backend::start().await);
         let t = topic_with(&service, "proxy-long", json!({"window_ms": 86_400_000, "lease_ms": 1_000})).await;
         let proxy = Proxy::start(&service, &backend.url(), &t, &["--wait-ms", "10000"]).await;
@@ -79,7 +78,7 @@ fn long_work_keeps_its_key() {
 /// Seen to fail with a proxy that waits for a silent service as long for each request as for the first.
 #[test]
 fn slow_without_the_service_it_refuses_or_says_that_it_passes() {
-    alone(async {
+    timed(async {
         let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();
         let (instance, backend) = (&testbed.region("eu").instances[0], Backend::start().await);
         let t = topic_with(&instance.url(), "proxy-away", policy("hold")).await;
@@ -102,7 +101,7 @@ fn slow_without_the_service_it_refuses_or_says_that_it_passes() {
         passes.post("n", "{}", &[]).await.is_effect(4);
         let began = Instant::now();
         passes.post("o", "{}", &[]).await.is_effect(5);
-        assert!(waited(began) < Duration::from_secs(3), "{:?}", began.elapsed());
+        assert!(began.elapsed() < Duration::from_secs(3), "{:?}", began.elapsed());
         instance.sigcont().await;
         testbed.stop().await.unwrap();
     });

@@ -9,8 +9,7 @@ use uuid::Uuid;
 
 use super::{caller, code, effects, sql_check, sql_claim, text, traces};
 use crate::api::{check, settled, topic};
-use crate::harness::{alone, options, run, shared, url};
-use crate::pace::waited;
+use crate::harness::{options, run, shared, timed, url};
 
 /// Effect and record are committed together; a rollback (also to a savepoint) leaves no trace of either, in no table and no cache.
 /// Attacks the promise "exactly once" of the table of ways. Seen to fail with a check that answers without
@@ -67,7 +66,7 @@ fn effect_and_record_come_together_or_not_at_all() {
 /// Seen to fail without the functions' own lock_timeout (SQL callers wait for good).
 #[test]
 fn p2_a_key_held_by_a_caller_is_busy_until_it_commits_or_rolls_back() {
-    alone(async {
+    timed(async {
         let t = topic(&url("eu", 0).await, "heldsql").await;
         let (mut holder, mut other) = (caller().await, caller().await);
         // (A machine may stand still once; whoever waits too long does so each time.)
@@ -87,7 +86,7 @@ fn p2_a_key_held_by_a_caller_is_busy_until_it_commits_or_rolls_back() {
                 assert_eq!(code(&error), "55P03", "{sql}: {error}");
                 let said = error.as_db_error().unwrap();
                 assert!(said.message().starts_with("key-busy:") && said.hint().unwrap().contains("try again"), "{said:?}");
-                *shortest = waited(began).min(*shortest);
+                *shortest = began.elapsed().min(*shortest);
                 save.rollback().await.unwrap();
                 assert_eq!(sql_check(&waiting, &t, &format!("eu:{}", Uuid::from_u128(rand::random()))).await.unwrap(), "first");
                 let timeout: String = waiting.query_one("SHOW lock_timeout", &[]).await.unwrap().get(0);

@@ -12,8 +12,7 @@ use serde_json::json;
 
 use super::receiver::{Collector, attribute};
 use crate::api::{Reply, call, check, claim, get, metrics, series, topic};
-use crate::harness::{measure, options, run};
-use crate::pace::waited;
+use crate::harness::{options, run, timed};
 
 async fn testbed(regions: &[&str], telemetry: &str) -> Testbed {
     let mut options = options(regions, 1);
@@ -207,7 +206,7 @@ fn sampling_is_configured_and_callers_are_capped() {
 /// Seen to fail with a call that logs outside of its span, and with a service that logs what it is asked for.
 #[test]
 fn logs_carry_trace_ids_and_no_keys() {
-    run(async {
+    timed(async {
         let collector = Collector::start().await;
         let tables = format!("otlp_endpoint = \"{}\"\notlp_metrics = false", collector.url());
         let testbed = testbed(&["eu"], &tables).await;
@@ -243,7 +242,7 @@ fn logs_carry_trace_ids_and_no_keys() {
 /// Seen to fail with a last push that is waited for as long as it takes, and with requests that wait until their spans are pushed.
 #[test]
 fn slow_a_dead_or_slow_collector_hurts_nobody() {
-    measure(async || {
+    timed(async {
         let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = silent.local_addr().unwrap().port();
         let held = tokio::spawn(async move {
@@ -266,7 +265,7 @@ fn slow_a_dead_or_slow_collector_hurts_nobody() {
             while Instant::now() < until {
                 let began = Instant::now();
                 check(&instance.url(), &t, json!({"key": format!("eu:{n}")})).await.is("first");
-                slowest = slowest.max(waited(began));
+                slowest = slowest.max(began.elapsed());
                 n += 1;
             }
             assert!(slowest < Duration::from_secs(2), "{endpoint}: {slowest:?}");

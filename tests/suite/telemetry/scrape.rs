@@ -11,7 +11,7 @@ use serde_json::json;
 
 use crate::api::{check, claim, complete, metrics, post, series, topic};
 use crate::cold::number;
-use crate::harness::{measure, options, run};
+use crate::harness::{options, run};
 
 const PAGE: &str = include_str!("../../../docs/reference/metrics.md");
 
@@ -134,7 +134,7 @@ fn the_scrape_is_what_the_operators_page_says() {
 /// and, for the memory, with an in-process tier without a bound.
 #[test]
 fn slow_no_caller_makes_series() {
-    measure(async || {
+    run(async {
         let mut few = options(&["eu"], 1);
         // The in-process tier is full soon, and grows no more.
         few.extra_tables.push_str("[local]\nbytes = 1048576\n");

@@ -10,7 +10,7 @@ use crate::harness::{options, run};
 
 async fn start(variables: &[(&str, &str)], tables: &str) -> Testbed {
     let mut options = options(&["eu"], 1);
-    options.env = variables.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
+    options.env.extend(variables.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())));
     options.extra_tables = tables.to_owned();
     Testbed::start(options).await.unwrap()
 }

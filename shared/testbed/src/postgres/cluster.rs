@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::template::Template;
+use crate::template::{self, Template};
 use crate::watchdog::Watchdog;
 use crate::{Error, user};
 
@@ -26,9 +26,15 @@ const SETTINGS: &[(&str, &str)] = &[
     ("dynamic_shared_memory_type", "mmap"),
 ];
 
-/// Makes the data folder `data`. Settings given by the caller come last and so win.
-pub(crate) async fn create(template: &Template, data: &Path, own: &[(String, String)], watchdog: &Arc<Watchdog>) -> Result<(), Error> {
-    template.copy_to(data, watchdog).await?;
+/// Copies the data directory `source` to `data`. Settings given by the caller come last and so win.
+pub(crate) async fn create(
+    template: &Template,
+    source: &Path,
+    data: &Path,
+    own: &[(String, String)],
+    watchdog: &Arc<Watchdog>,
+) -> Result<(), Error> {
+    template::copy(source, data, watchdog).await?;
     let mut text = String::from("# Written by the testbed; all else is the server's default.\n");
     let lines = SETTINGS.iter().copied().chain(own.iter().map(|(name, value)| (name.as_str(), value.as_str())));
     for (name, value) in lines {
