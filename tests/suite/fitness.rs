@@ -6,7 +6,7 @@ use dedup_testbed::{Testbed, wait_until};
 use serde_json::json;
 
 use crate::api::{check, get, topic};
-use crate::harness::{options, run, shared};
+use crate::harness::{options, run, shared, timed};
 
 /// A home that may forget what it acknowledged stops the start, and the message names the setting; with permission it is used all the same.
 /// Seen to fail without the look at the settings.
@@ -185,7 +185,7 @@ fn a_home_that_changes_under_the_service_is_noticed() {
 /// Seen to fail with confirmations of which the later one stays, here by the same test.
 #[test]
 fn slow_a_clock_set_back_takes_no_home_down_for_as_long() {
-    run(async {
+    timed(async {
         let mut options = options(&["eu"], 1);
         options.standbys = 1;
         options.proxies = false;
@@ -214,10 +214,12 @@ fn slow_a_clock_set_back_takes_no_home_down_for_as_long() {
             }
         };
         for (function, up) in [(&text, true), (&stays, false)] {
-            owner.batch_execute(function).await.unwrap();
+            // Otherwise a heartbeat could replace the confirmation before the check.
+            owner.batch_execute(&stays).await.unwrap();
             assert!(answers(Duration::from_secs(10)).await, "it is up before");
             root.batch_execute(back).await.unwrap();
             assert_eq!(check(&url, &t, json!({"key": "eu:then"})).await.status, 503, "a confirmation from the future counts for nothing");
+            owner.batch_execute(function).await.unwrap();
             assert_eq!(answers(Duration::from_secs(5)).await, up);
         }
         testbed.stop().await.unwrap();

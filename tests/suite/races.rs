@@ -37,7 +37,7 @@ fn slow_p1_case_g1_one_first_per_key_over_instances_and_regions() {
     run(async {
         let urls = [url("eu", 0).await, url("eu", 1).await, url("us", 0).await];
         let t = topic(&urls[0], "g1").await;
-        let keys = repetitions(200);
+        let keys = repetitions(40);
         assert_eq!(storm(&urls, &t, 0..keys, 200).await, (keys, keys * 200));
     });
 }

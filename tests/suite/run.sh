@@ -23,6 +23,7 @@ tests_using() {
 status=0
 cargo_test() { cargo test --locked --workspace --no-fail-fast "$@" || status=$?; }
 
+# shellcheck disable=SC2317  # wait_until calls it
 has_no_temporary_files() { [ -z "$(ls -A "$TMPDIR")" ]; }
 
 make_work_dir

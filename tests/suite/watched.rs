@@ -6,14 +6,14 @@ use dedup_testbed::{Testbed, wait_until};
 use serde_json::json;
 
 use crate::api::{check, claim, complete, metrics, series, topic};
-use crate::harness::{options, run};
+use crate::harness::{options, run, timed};
 
 /// Each task that the process cannot do without ends it when it panics, with a code that says so and a line that names it; a service manager starts it
 /// again, and it works.
 /// Seen to fail with tasks that nobody watches: the process stays up, ready, and hears of no forget.
 #[test]
 fn slow_a_task_that_panics_ends_the_process() {
-    run(async {
+    timed(async {
         for task in ["decide", "finish", "feed", "filters", "topics", "figures", "hot-look-up"] {
             let file = std::env::temp_dir().join(format!("dedup-panic-{}-{task}", std::process::id()));
             let mut options = options(&["eu"], 1);

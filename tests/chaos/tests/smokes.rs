@@ -78,6 +78,7 @@ fn slow_a_broken_home_is_noticed() {
     let report = smoke("none", 6, Some("fence-not-raised"));
     assert!(report.outcome.bad_keys > 0 && report.outcome.by_invariant.contains_key("I4"), "{}", report.complaint());
     assert!(report.outcome.shown.as_deref().is_some_and(|s| s.contains("seed 6")), "{}", report.complaint());
+    std::fs::remove_file(report.history.unwrap()).unwrap();
 }
 
 /// The switch by which the rig breaks a program exists in builds made for that and in no other.
