@@ -4,16 +4,18 @@
 .PHONY: help run demo setup build package dist sbom test test-dist test-jvm test-slow test-all lint lint-quick deny doc
 .PHONY: model operator openapi clients differential console brokers pooler speed jvm-speed python-speed matrix chaos ha soak schemathesis image
 .PHONY: typescript go recipes typescript-speed
-.PHONY: setup-run setup-dist packaged kafka-jars debug debug-workspace
+.PHONY: setup-run setup-dist packaged test-exclusive test-concurrent debug debug-workspace
 
 RUN_SUITES := sh tests/support/run.sh
-# Benchmarks need a real disk, and fault tests keep the history of a failed run there.
-RUN_ON_DISK := env TMPDIR=$(or $(TMPDIR),/tmp) $(RUN_SUITES)
 # The executable that goes into packages. Set DEDUP_BIN to supply one instead of building it.
 PACKAGED := $(or $(DEDUP_BIN),target/packaged/dedup)
-# These have no tight deadlines and do not run Maven in the checkout, so they can run beside others.
-BACKGROUND_SUITES := differential,install,model,operator,compose,charts,openapi,kubernetes,monitoring,dist,recipes
-SLOW_SUITES := rust-slow postgres18 console brokers,clients,typescript,go+$(BACKGROUND_SUITES) jvm
+# Benchmarks need a real disk, and fault tests keep the history of a failed run there.
+RUN_ON_DISK := env TMPDIR=$(or $(TMPDIR),/tmp) $(RUN_SUITES)
+# These assert latencies or recovery times, so no other suite runs beside them.
+EXCLUSIVE_SUITES := rust-slow console
+# The longest come first, so that both cores stay busy until the end.
+CONCURRENT_SUITES := spring install conformance python-client dist relay recipes brokers differential postgres18 shop \
+	operator monitoring model go typescript java-client kubernetes jvm-unit generated-clients compose charts openapi
 
 help: ## Show this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -53,17 +55,15 @@ test-dist: tools-packaging dist ## Build a release, install each file and dedupl
 test-jvm: tools-jvm debug ## Test the Spring Boot starter and the Kafka relay on real brokers; ARGS="shop --kills 200"
 	@$(RUN_SUITES) jvm -- $(ARGS)
 
-test-slow: debug-workspace tools-slow kafka-jars ## Run the long Rust tests and the client, browser, broker, JVM and packaging suites
-	@$(RUN_SUITES) $(SLOW_SUITES)
+test-slow: test-exclusive test-concurrent ## Run the long Rust tests and the client, browser, broker, JVM and packaging suites
 
-test-all: debug-workspace tools-slow kafka-jars ## Run test and test-slow with one summary
-	@$(RUN_SUITES) rust $(SLOW_SUITES)
+test-all: test test-slow ## Run test and test-slow
 
 lint: lint-quick ## Check formatting and lint the Rust, Java, shell and Python code and the workflows
 	@$(RUN_SUITES) clippy
 
 lint-quick: tools-lint ## Run all of these lints except Clippy
-	@$(RUN_SUITES) rustfmt,scripts+java
+	@$(RUN_SUITES) --jobs 2 java rustfmt scripts python
 
 deny: ## Check licences and dependency rules with cargo-deny
 	@$(RUN_SUITES) deny
@@ -81,7 +81,7 @@ openapi: tools-openapi debug ## Validate the OpenAPI document
 	@$(RUN_SUITES) openapi
 
 clients: tools-clients debug-workspace ## Test the Java and Python clients, and run the conformance suite on all clients
-	@$(RUN_SUITES) clients
+	@$(RUN_SUITES) --jobs 2 java-client python-client conformance generated-clients
 
 typescript: setup debug ## Lint and test the TypeScript client
 	@$(RUN_SUITES) typescript -- $(ARGS)
@@ -89,7 +89,7 @@ typescript: setup debug ## Lint and test the TypeScript client
 go: setup debug ## Lint and test the Go client
 	@$(RUN_SUITES) go -- $(ARGS)
 
-recipes: tools-recipes debug kafka-jars ## Crash the BullMQ, SQS, kafkajs and franz-go examples; ARGS="--kills 100"
+recipes: tools-recipes debug ## Crash the BullMQ, SQS, kafkajs and franz-go examples; ARGS="--kills 100"
 	@$(RUN_SUITES) recipes -- $(ARGS)
 
 differential: tools-clients tools-jvm debug ## Compare every Spring and Python set-up with and without dedup
@@ -136,6 +136,12 @@ schemathesis: tools-openapi debug ## Fuzz the REST API from its OpenAPI document
 image: debug ## Build the container image and run it with Podman (needs root)
 	@$(RUN_SUITES) image
 
+test-exclusive: debug-workspace tools-console
+	@$(RUN_SUITES) $(EXCLUSIVE_SUITES)
+
+test-concurrent: debug-workspace tools-slow
+	@. tests/support/lib.sh && use_python && exec python -m testkit kafka rabbitmq -- $(RUN_SUITES) --jobs 4 $(CONCURRENT_SUITES)
+
 setup-run:
 	@sh infra/setup.sh run
 
@@ -152,10 +158,6 @@ endif
 # If that fails, the suites report each missing tool.
 tools-%:
 	@sh infra/setup.sh $* || true
-
-# The dist and recipes suites need Kafka, and must not start this Maven run while another suite builds.
-kafka-jars:
-	@cd tests/jvm && python3 -B -c 'from servers.jars import class_path; class_path("kafka")' || true
 
 # Do not add -p to a debug build: it changes the feature set and recompiles dependencies.
 debug: setup-run

@@ -7,10 +7,14 @@ set -eu
 program=$(realpath -e "$1") destination=$(realpath -m "$2")
 cd "$(dirname "$0")/../.."
 . tests/support/lib.sh
+. tests/support/java.sh
 umask 022
 
 # archive NAME DIRECTORY ENTRY
-archive() { tar -czf "$out/$1.tar.gz" --sort=name --owner=0 --group=0 --numeric-owner -C "$2" "$3"; }
+archive() {
+    tar -cf "$out/$1.tar.gz" --use-compress-program "gzip -${DIST_GZIP_LEVEL:-6}" \
+        --sort=name --owner=0 --group=0 --numeric-owner -C "$2" "$3"
+}
 
 build_server() {
     name=dedup-$version-linux-$(uname -m)
@@ -33,8 +37,9 @@ build_chart() {
 }
 
 build_wheel() {
-    pip_install "$PWD/target/infra/venv" flit_core==3.12.0
-    quietly 120 target/infra/venv/bin/pip wheel --no-deps --no-build-isolation --wheel-dir "$out" ./shared/client-python
+    use_uv
+    quietly 400 "$uv" build --wheel --no-create-gitignore --build-constraints tests/support/requirements.txt \
+        --out-dir "$out" shared/client-python
 }
 
 # `make test-dist` compiles the crate, so Cargo need not verify it.
@@ -70,7 +75,7 @@ build_java() {
         LICENSE infra/release/pom.xml shared services/kafka-relay
     tar -xf "$work/java.tar" -C "$work/java"
     plugins=org.apache.maven.plugins
-    quietly 1200 mvn --batch-mode --no-transfer-progress --file "$work/java/infra/release/pom.xml" \
+    with_maven_lock mvn --batch-mode --no-transfer-progress --file "$work/java/infra/release/pom.xml" \
         -Pdist -Dmaven.test.skip -Ddoclint=all,-missing -DdetectOfflineLinks=false \
         -DadditionalJOption=-J-XX:TieredStopAtLevel=1 -DaltDeploymentRepository="dist::file://$out/maven" \
         org.cyclonedx:cyclonedx-maven-plugin:2.9.3:makeAggregateBom package \

@@ -23,6 +23,9 @@ import (
 // Only a failing test waits this long.
 const patience = time.Minute
 
+// For a lease that the client must renew in time. Renewal starts after a third of it.
+const keptLease = 12 * time.Second
+
 var (
 	serviceURL  = os.Getenv("DEDUP_TEST_URL")
 	background  = context.Background()

@@ -19,7 +19,8 @@ func (f *fixture) runProgram(source string, modules ...string) string {
 	}
 	goCommand := func(arguments ...string) string {
 		command := exec.Command("go", arguments...)
-		command.Dir, command.Env = root, append(os.Environ(), "GOPROXY=off", "GOWORK=off")
+		// With cgo, which only the race detector needs, the standard library would be compiled once more.
+		command.Dir, command.Env = root, append(os.Environ(), "GOPROXY=off", "GOWORK=off", "CGO_ENABLED=0")
 		output, err := command.CombinedOutput()
 		if err != nil {
 			f.Fatalf("go %v: %v\n%s", arguments, err, output)

@@ -89,7 +89,7 @@ func TestEveryRequestCarriesTheTrace(t *testing.T) {
 	f.batch(context.WithValue(background, traceKey{}, trace), strings.Fields("a b c"), on("b", func() error {
 		f.await("a lease is extended", extended.Load)
 		return errDeclined
-	}), WithLease(6*time.Second))
+	}), WithLease(keptLease))
 	f.equal(f.states("a", "c"), "done released")
 }
 

@@ -69,6 +69,12 @@
       <version>6.2.19</version>
       <scope>test</scope>
     </dependency>
+    <dependency>
+      <groupId>org.junit.platform</groupId>
+      <artifactId>junit-platform-console</artifactId>
+      <version>1.14.5</version>
+      <scope>test</scope>
+    </dependency>
   </dependencies>
 
   <build>
@@ -85,6 +91,18 @@
             <arg>-Xdoclint:all,-missing</arg>
           </compilerArgs>
         </configuration>
+        <executions>
+          <execution>
+            <id>default-testCompile</id>
+            <configuration>
+              <!-- The testkit is not a dependency, so that the client builds by itself. -->
+              <compileSourceRoots>
+                <root>${project.basedir}/src/test/java</root>
+                <root>${project.basedir}/../../tests/support/java/src/main/java</root>
+              </compileSourceRoots>
+            </configuration>
+          </execution>
+        </executions>
       </plugin>
       <plugin>
         <artifactId>maven-install-plugin</artifactId>
@@ -238,38 +256,4 @@
       </plugin>
     </plugins>
   </build>
-
-  <profiles>
-    <!-- `mvn -Pintegration verify` needs DEDUP_DEMO, the path given to the demo as its ready file. -->
-    <profile>
-      <id>integration</id>
-      <build>
-        <plugins>
-          <plugin>
-            <artifactId>maven-failsafe-plugin</artifactId>
-            <version>3.5.4</version>
-            <configuration>
-              <!-- Tests see only the shaded jar, as users do. The JSON tests run again to check the relocation. -->
-              <classpathDependencyExcludes>
-                <exclude>com.fasterxml.jackson.core:jackson-core</exclude>
-              </classpathDependencyExcludes>
-              <includes>
-                <include>**/*IT.java</include>
-                <include>**/Json*Test.java</include>
-              </includes>
-              <failIfNoTests>true</failIfNoTests>
-            </configuration>
-            <executions>
-              <execution>
-                <goals>
-                  <goal>integration-test</goal>
-                  <goal>verify</goal>
-                </goals>
-              </execution>
-            </executions>
-          </plugin>
-        </plugins>
-      </build>
-    </profile>
-  </profiles>
 </project>

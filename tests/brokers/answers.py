@@ -7,8 +7,8 @@ from __future__ import annotations
 
 import inspect
 import json
+import random
 import re
-import sys
 import tempfile
 from collections.abc import Callable
 from pathlib import Path
@@ -17,6 +17,8 @@ from typing import Any
 import httpx
 import psycopg
 from dedup_client import AsyncClient, Client, Duplicate, FailedForGood, StoredResult, Unsettled, Work
+from testkit.http_server import Request, Response
+from testkit.proxy import HttpProxy
 
 from crashes import Life, die, end_of
 from ways import Way, names, start, surrounded
@@ -46,6 +48,15 @@ ROWS = {
 # `token-expires-before-the-completion` test them.
 RETRIED_BY_THE_CLIENT = ("400 or 413 with `retry_without`", "401 on complete")
 OUTAGE = {ROWS["503 with `applied: no`"], ROWS["The same on complete"]}
+
+
+class Lossy(HttpProxy):
+    """Drops a fifth of the requests and a fifth of the responses."""
+
+    def handle(self, request: Request) -> Response | None:
+        roll = random.randrange(5)
+        response = self.forward(request) if roll > 0 else None
+        return response if roll > 1 else None
 
 
 class EveryAnswer(Way):
@@ -87,11 +98,8 @@ class EveryAnswer(Way):
         return {"id": f"{self.name}/{name}", "amount": 1}
 
     def consume(self, life: Life) -> None:
-        sys.path.append(str(ROOT / "shared" / "client-python" / "tests"))
-        from faulty import Faulty, lossy
-
         self.consumer.charge = surrounded(self.consumer.charge, self.charges.charge)
-        with Faulty(lossy, upstream=self.services[0]) as line:
+        with Lossy(self.services[0]) as line:
             client = (AsyncClient if inspect.iscoroutinefunction(self.consumer.charge) else Client)(line.url, *self.services[1:])
             start(self.consumer.consume(self.broker.url, self.consumer.in_three_phases(self.overheard(client))))
 
@@ -131,7 +139,7 @@ class EveryAnswer(Way):
             self.charges.kill_home()
 
     def operate(self, call: str, **what: str) -> None:
-        httpx.post(f"{self.services[0]}/v1/topics/{self.topic}/{call}", json={**what, "reason": "test"}).raise_for_status()
+        httpx.post(f"{self.services[0]}/v1/topics/{self.topic}/{call}", json={**what, "reason": "test"}, timeout=60).raise_for_status()
 
     def left(self) -> int:
         try:

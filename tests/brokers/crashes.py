@@ -12,7 +12,9 @@ import traceback
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
-from typing import NoReturn, TypeAlias, TypeVar
+from typing import NoReturn, TypeAlias
+
+from testkit import wait_until
 
 POINTS = ("before the effect", "after the effect", "before the ack")
 AT_ANY_MOMENT = "at any moment"
@@ -20,10 +22,8 @@ AT_ANY_MOMENT = "at any moment"
 FIRST_CODE = 100
 CHANCE = 0.25
 LOOK_S = 0.5
-WAIT_S = 90
 PR_SET_PDEATHSIG = 1
 
-T = TypeVar("T")
 Consume: TypeAlias = "Callable[[Life], object]"
 
 
@@ -66,7 +66,7 @@ def keep_running(consumers: Sequence[Consume], crashes: int, left: Callable[[], 
                 if died.total() == crashes // 2:
                     halfway()
             elif time.monotonic() < looked + LOOK_S:
-                time.sleep(0.005)
+                time.sleep(0.02)
             elif left():
                 looked = time.monotonic()
             else:
@@ -75,14 +75,6 @@ def keep_running(consumers: Sequence[Consume], crashes: int, left: Callable[[], 
         for pid in alive:
             os.kill(pid, signal.SIGKILL)
             os.waitpid(pid, 0)
-
-
-def wait_until(condition: Callable[[], T], what: str) -> T:
-    deadline = time.monotonic() + WAIT_S
-    while not (found := condition()):
-        assert time.monotonic() < deadline, f"timed out waiting for {what}"
-        time.sleep(0.1)
-    return found
 
 
 @contextmanager
@@ -100,7 +92,7 @@ def end_of(consume: Consume, check: Callable[[], None] = lambda: None) -> int:
     """Returns the exit code of a consumer that exits by itself. Calls `check` while it waits."""
     with running(consume) as pid:
         return wait_until(
-            lambda: check() or os.waitid(os.P_PID, pid, os.WEXITED | os.WNOHANG | os.WNOWAIT), "the consumer's exit"
+            lambda: check() or os.waitid(os.P_PID, pid, os.WEXITED | os.WNOHANG | os.WNOWAIT), what="the consumer's exit"
         ).si_status
 
 

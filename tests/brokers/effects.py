@@ -15,8 +15,7 @@ from typing import Any
 
 import psycopg
 from psycopg.conninfo import make_conninfo
-
-from link import Link
+from testkit.proxy import TcpProxy
 
 # Ids with this word are under a unique key, the others under none.
 UNIQUE = "/unique-"
@@ -71,11 +70,11 @@ class Charges:
 
 
 @contextmanager
-def linked(dsn: str) -> Iterator[tuple[Link, str]]:
+def linked(dsn: str) -> Iterator[tuple[TcpProxy, str]]:
     """Yields a link to the home's primary, and a connection string that goes through it."""
     with psycopg.connect(dsn) as connection:
         port = connection.info.port
-    with Link(port) as link:
+    with TcpProxy(port, record=True) as link:
         yield link, make_conninfo(dsn, host="127.0.0.1", port=link.port)
 
 

@@ -11,10 +11,11 @@ from urllib.parse import urlsplit
 import psycopg
 from dedup_client import Advice, Client
 from psycopg.conninfo import make_conninfo
+from testkit import wait_until
+from testkit.proxy import TcpProxy
 
-from crashes import end_of, running, wait_until
+from crashes import end_of, running
 from effects import Charges, linked
-from link import Link
 from ways import names, start, surrounded
 
 # The limit for failures, and RabbitMQ's delivery limit.
@@ -65,22 +66,22 @@ class Case:
         return lambda _: start(self.consumer.consume(url or self.broker.url, surrounded(self.consumer.charge, handle)))
 
     def dead_letters(self):
-        return wait_until(self.broker.dead_letters, "a dead letter")
+        return wait_until(self.broker.dead_letters, what="a dead letter")
 
     def expect_charges(self, *orders):
         expected = {order["id"]: 1 for order in orders}
-        wait_until(lambda: self.expect_no_dead_letter() or self.charges.books().effects == expected, f"the charges {expected}")
+        wait_until(lambda: self.expect_no_dead_letter() or self.charges.books().effects == expected, what=f"the charges {expected}")
 
     def expect_no_dead_letter(self):
         assert not self.broker.dead(), "a good order was dead-lettered"
 
     def expect_calls(self, count):
-        wait_until(lambda: self.expect_no_dead_letter() or self.calls() >= count, f"{count} calls of the handler")
+        wait_until(lambda: self.expect_no_dead_letter() or self.calls() >= count, what=f"{count} calls of the handler")
 
     @contextmanager
     def linked_broker(self):
         port = urlsplit(self.broker.url).port
-        with Link(port) as link:
+        with TcpProxy(port, record=True) as link:
             yield link, self.broker.url.replace(f":{port}", f":{link.port}")
 
 
@@ -116,8 +117,8 @@ def database_errors_of_the_work_reach_a_dead_letter(case):
     # Reading removes the dead letters from RabbitMQ and NATS.
     dead = []
     with running(case.sql_consumer(case.charges.dsn)):
-        wait_until(lambda: dead.extend(case.broker.dead()) or names(dead) == names(failing), "a dead letter for each failing order")
-        wait_until(lambda: case.charges.books().effects == {good["id"]: 1}, "the good order's charge")
+        wait_until(lambda: dead.extend(case.broker.dead()) or names(dead) == names(failing), what="a dead letter for each failing order")
+        wait_until(lambda: case.charges.books().effects == {good["id"]: 1}, what="the good order's charge")
     assert case.calls() <= len(failing) * 2 * LIMIT + 1, f"{case.calls()} calls"
 
 
@@ -153,7 +154,7 @@ def a_lost_broker_connection_is_restored(case):
     with case.linked_broker() as (link, url), running(case.scripted_consumer([Advice.HOLD], url)):
         case.expect_calls(1)
         link.cut()
-        wait_until(lambda: link.refused, "an attempt to reconnect")
+        wait_until(lambda: link.refused, what="an attempt to reconnect")
         before = case.calls()
         link.restore()
         case.expect_calls(before + 2)
@@ -202,15 +203,15 @@ def an_old_message_stays_old_in_the_retry_topic(case):
 
     def consume(_):
         case.consumer.charge = case.charges.charge
-        client = Client(f"http://127.0.0.1:{link.port}", deadline_ms=200)
+        client = Client(f"http://127.0.0.1:{link.port}", deadline_ms=1000)
         case.consumer.consume(case.broker.url, case.consumer.in_three_phases(client))
 
-    with Link(urlsplit(case.service).port) as link:
+    with TcpProxy(urlsplit(case.service).port) as link:
         link.cut()
         with running(consume):
-            wait_until(case.broker.retried, "the move to the retry topic")
+            wait_until(case.broker.retried, what="the move to the retry topic")
             link.restore()
-            wait_until(lambda: not case.broker.left(), "the end of the retry topic")
+            wait_until(lambda: not case.broker.left(), what="the end of the retry topic")
     assert not case.charges.books().effects, "an order older than the window was charged"
     [retried], [letter] = case.broker.retried(), case.dead_letters()
     assert retried["timestamp"] != int(expected["sent-at"]), "the retry topic kept the timestamp"
@@ -235,8 +236,8 @@ def a_partition_keeps_its_order(case):
 
     with running(consume):
         # The group has no offsets to read until its first member has joined.
-        wait_until(case.calls, "the first charge")
-        wait_until(lambda: not case.broker.left(), "the end of the topic")
+        wait_until(case.calls, what="the first charge")
+        wait_until(lambda: not case.broker.left(), what="the end of the topic")
     with psycopg.connect(case.charges.dsn) as reader:
         charged = [key for (key,) in reader.execute("SELECT id FROM shop.charges ORDER BY at")]
     assert charged == [ids[0], *ids[2:]], charged

@@ -11,15 +11,15 @@ from pathlib import Path
 import psycopg
 from dedup_client import Client
 from psycopg.conninfo import make_conninfo
+from testkit import wait_until
 
-from crashes import wait_until
 from effects import linked
 
 LEDGER = Path(__file__).parents[2] / "infra" / "examples" / "ledger.py"
 
 
 def start(dsn):
-    command = ["timeout", "120", LEDGER, "--dsn", dsn, "--schema", "ledger", "--topic", "ledger", "--crashes", "10"]
+    command = ["timeout", "280", LEDGER, "--dsn", dsn, "--schema", "ledger", "--topic", "ledger", "--crashes", "10"]
     return subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
 
 
@@ -41,9 +41,9 @@ def main():
     with psycopg.connect(eu["postgres"]) as admin:
         admin.execute("GRANT dedup_app TO bookkeeper")
     with linked(dsn) as (link, linked_dsn), start(linked_dsn) as ledger:
-        wait_until(lambda: link.accepted > 2 or ledger.poll() is not None, "the first deliveries")
+        wait_until(lambda: link.accepted > 2 or ledger.poll() is not None, what="the first deliveries")
         link.cut()
-        wait_until(lambda: link.refused > 30 or ledger.poll() is not None, "attempts to reconnect")
+        wait_until(lambda: link.refused > 30 or ledger.poll() is not None, what="attempts to reconnect")
         link.restore()
         output = ledger.communicate()[0]
     assert ledger.returncode == 0 and link.refused > 30, output

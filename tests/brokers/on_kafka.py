@@ -15,9 +15,6 @@ from confluent_kafka.admin import AdminClient, NewTopic, OffsetSpec
 
 import consumer
 import producer
-from local_brokers import kafka as server
-
-__all__ = ["Broker", "server"]
 
 TIMEOUT_S = 60
 # Older than the tests' window of one day, but within Kafka's default retention.

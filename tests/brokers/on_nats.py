@@ -13,9 +13,7 @@ from nats.js.errors import NotFoundError
 
 import consumer
 import producer
-from local_brokers import nats as server
 
-__all__ = ["Broker", "server"]
 T = TypeVar("T")
 
 

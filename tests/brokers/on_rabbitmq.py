@@ -10,9 +10,6 @@ import pika
 
 import consumer
 import producer
-from local_brokers import rabbitmq as server
-
-__all__ = ["Broker", "server"]
 
 
 class Broker:

@@ -17,10 +17,10 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-import local_brokers
+from testkit import DEDUP_BIN
+from testkit.brokers import private
 
 EXAMPLES = Path(__file__).parents[2] / "infra" / "examples"
-DEDUP = os.environ.get("DEDUP_BIN", str(Path(__file__).parents[2] / "target" / "debug" / "dedup"))
 BROKERS = {"rabbitmq": ["rabbitmq"], "nats": ["nats"], "kafka": ["kafka"], "saga": ["rabbitmq", "nats"]}
 ADDRESSES = {"rabbitmq": "amqp://guest:guest@localhost", "nats": "nats://localhost:4223", "kafka": "localhost:9092"}
 # When a reader would press Ctrl-C.
@@ -31,7 +31,7 @@ CONSUMES_S = {"rabbitmq": 6, "nats": 6, "kafka": 20}
 def dedup_start() -> Iterator[dict[str, str]]:
     """Runs the regions of `make run` on free ports, and yields the replacements that point a README at them."""
     with tempfile.TemporaryDirectory() as data:
-        command = [DEDUP, "start", "--regions", "eu,us,ap", "--listen", "127.0.0.1:0", "--data-dir", data]
+        command = [DEDUP_BIN, "start", "--regions", "eu,us,ap", "--listen", "127.0.0.1:0", "--data-dir", data]
         with subprocess.Popen(["timeout", "--foreground", "-k", "60", "300", *command], stdout=subprocess.PIPE, text=True) as process:
             try:
                 ready = re.match(r"Region eu: http://(\S+)", process.stdout.readline())
@@ -72,7 +72,7 @@ def main() -> None:
     args = parser.parse_args()
     for example in args.examples:
         with ExitStack() as running:
-            urls = {ADDRESSES[broker]: running.enter_context(getattr(local_brokers, broker)()) for broker in BROKERS[example]}
+            urls = {ADDRESSES[broker]: running.enter_context(private(broker)) for broker in BROKERS[example]}
             service = running.enter_context(dedup_start())
             follow(example, urls | service)
 

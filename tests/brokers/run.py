@@ -16,6 +16,7 @@ import time
 from pathlib import Path
 
 from dedup_client import Client
+from testkit.brokers import shared
 
 import faults
 from answers import EveryAnswer
@@ -56,7 +57,7 @@ def main() -> None:
     known = [test.__name__ for test in [*faults.TESTS[args.broker], *WAYS]]
     if set(args.only or ()) - set(known):
         parser.error(f"--only takes: {' '.join(known)}")
-    with broker.server() as url:
+    with shared(args.broker) as url:
         tests = [test for test in faults.TESTS[args.broker] if not args.only or test.__name__ in args.only]
         faults.run(tests, broker.Broker, url, regions, region)
         half = args.crashes // 2

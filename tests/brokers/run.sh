@@ -10,26 +10,16 @@ cd "$(dirname "$0")/../.."
 . tests/support/lib.sh
 
 tools=$PWD/target/brokers
-venv=$tools/venv
-python=$venv/bin/python
 ready=$tools/demo.json
-export PYTHONWARNINGS=ignore::DeprecationWarning PYTHONPATH="$PWD/tests/jvm"
+export PYTHONWARNINGS=ignore::DeprecationWarning
 
 mode=${1:-smoke}
 case $mode in
-smoke) crashes=24 kafka_crashes=6 seconds=600 ;;
+smoke) crashes=24 kafka_crashes=6 seconds=1200 ;;
 all) crashes=${2:-1000} kafka_crashes=${2:-1000} seconds=3600 ;;
 speed) orders=${2:-2000} seconds=1500 ;;
 *) fail "usage: $0 smoke|all [CRASHES]|speed [ORDERS]" ;;
 esac
-
-# lint DIRECTORY [DIRECTORY IT IMPORTS FROM]
-lint() {
-    set -- --isolated --no-cache --quiet --line-length 140 --target-version py310 \
-        --config "src = ['$1', '${2:-$1}']" "$1"
-    "$venv/bin/ruff" check --select B,C4,E,F,I,N,PIE,RET,SIM,UP,W "$@"
-    "$venv/bin/ruff" format --check "$@"
-}
 
 # crash_consumers BROKER...: runs the brokers concurrently, because each run mostly waits.
 crash_consumers() {
@@ -37,7 +27,7 @@ crash_consumers() {
     for broker; do
         if [ "$broker" = kafka ]; then count=$kafka_crashes; else count=$crashes; fi
         spawn "$tools/$broker.log" timeout --foreground --verbose "$seconds" \
-            "$python" tests/brokers/run.py "$broker" --demo "$ready" --crashes "$count"
+            python tests/brokers/run.py "$broker" --demo "$ready" --crashes "$count"
         runs="$runs $broker:$pid"
     done
     for run in $runs; do
@@ -50,18 +40,12 @@ crash_consumers() {
 
 mkdir -p "$tools"
 apt_install brokers
-pip_install "$venv" httpx==0.28.1 'psycopg[binary]==3.3.10' psycopg-pool==3.3.4 pika==1.5.2 \
-    nats-py==2.17.0 confluent-kafka==2.16.2 'flit_core==3.*' ruff==0.17.7 ||
-    skip_suite 'the Python packages could not be installed'
-quietly 120 "$venv/bin/pip" install --no-deps --no-build-isolation --force-reinstall ./shared/client-python
+use_python || skip_suite 'the Python packages could not be installed'
 
-for example in rabbitmq nats kafka; do
-    lint "infra/examples/$example"
+for example in rabbitmq nats; do
     # Each directory has its own copy, so that it works when copied alone.
     cmp infra/examples/kafka/database.py "infra/examples/$example/database.py"
 done
-lint infra/examples/saga infra/examples/rabbitmq
-lint tests/brokers infra/examples/rabbitmq
 
 # From here on, the positional parameters are the available brokers.
 set --
@@ -74,7 +58,7 @@ if has java && has mvn; then set -- "$@" kafka; else skip 'Kafka needs Java and 
 
 if [ "$mode" = speed ]; then
     start_demo "$ready" --no-traffic --instances 1
-    within "$seconds" "$python" tests/brokers/speed.py "$@" --demo "$ready" --orders "$orders"
+    within "$seconds" python tests/brokers/speed.py "$@" --demo "$ready" --orders "$orders"
     exit
 fi
 
@@ -83,17 +67,17 @@ rm -f "$ready"
 spawn "$tools/regions.log" "${DEDUP_CHAOS_BIN:-target/debug/dedup-chaos}" --dedup "$DEDUP_BIN" --stand "$ready"
 regions=$pid
 wait_until_ready test -s "$ready"
-within 300 "$python" tests/brokers/ledger.py --demo "$ready"
+within 300 python tests/brokers/ledger.py --demo "$ready"
 crash_consumers "$@"
 [ "$mode" = all ] || exit 0
 
 case $* in
 'rabbitmq nats'*)
-    within "$seconds" "$python" tests/brokers/saga.py --demo "$ready" --crashes "$crashes"
+    within "$seconds" python tests/brokers/saga.py --demo "$ready" --crashes "$crashes"
     set -- "$@" saga
     ;;
 *) skip 'the saga example needs RabbitMQ and NATS' ;;
 esac
 
 stop "$regions" INT || :
-within 600 "$python" tests/brokers/readmes.py "$@"
+within 600 python tests/brokers/readmes.py "$@"

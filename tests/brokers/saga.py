@@ -23,9 +23,10 @@ from typing import Any
 import pika
 import psycopg
 from dedup_client import Client
+from testkit import wait_until
+from testkit.brokers import private
 
-import local_brokers
-from crashes import Life, keep_running, running, wait_until
+from crashes import Life, keep_running, running
 from effects import kill_primary, linked
 from ways import mind_the_ack, start, surrounded
 
@@ -95,13 +96,13 @@ class Saga:
             processes.enter_context(running(process("rabbitmq", "orders", "orders", "orders", self.rabbitmq, eu)))
             processes.enter_context(running(process("rabbitmq", "relay", None, "orders", self.rabbitmq, eu)))
             # The relay sends two copies.
-            wait_until(lambda: cancellations() > 2 * (LIMIT + 2), "more deliveries than the limit")
+            wait_until(lambda: cancellations() > 2 * (LIMIT + 2), what="more deliveries than the limit")
             link.cut()
             self.say([order | {"id": f"eu:{order['order']}/place", "step": "place"}])
-            wait_until(lambda: link.refused > 2, "attempts to reconnect")
+            wait_until(lambda: link.refused > 2, what="attempts to reconnect")
             link.restore()
             with psycopg.connect(self.homes["eu"], autocommit=True) as reader:
-                wait_until(lambda: reader.execute("SELECT 1 FROM shop.orders WHERE cancelled").fetchone(), "the cancelled order")
+                wait_until(lambda: reader.execute("SELECT 1 FROM shop.orders WHERE cancelled").fetchone(), what="the cancelled order")
 
     def customers_say(self, orders: list[dict[str, Any]]) -> None:
         """Every order twice, a third of them cancelled; in any order, so a cancellation may come first."""
@@ -221,7 +222,7 @@ def main() -> None:
     with Client(regions["eu"]["url"]) as client:
         for service in ("orders", "payments", "stock"):
             client.put_topic(service, {"window_ms": 86_400_000})
-    with local_brokers.rabbitmq() as rabbitmq, local_brokers.nats() as nats:
+    with private("rabbitmq") as rabbitmq, private("nats") as nats:
         saga = Saga(regions, rabbitmq, nats)
         saga.early_cancellation()
         began, died = time.monotonic(), Counter[str]()

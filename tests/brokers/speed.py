@@ -25,8 +25,7 @@ from typing import Any
 import psycopg
 from dedup_client import Advice, Check, Client, Complete, First, Grant, sql
 from psycopg_pool import ConnectionPool
-
-import local_brokers
+from testkit.brokers import private
 
 EXAMPLES = Path(__file__).parents[2] / "infra" / "examples"
 BATCH = 100
@@ -104,8 +103,6 @@ WAYS = {
 
 
 class RabbitMQ:
-    server = staticmethod(local_brokers.rabbitmq)
-
     def __init__(self, url: str, queue: str) -> None:
         import consumer
 
@@ -140,8 +137,6 @@ class RabbitMQ:
 
 
 class Kafka:
-    server = staticmethod(local_brokers.kafka)
-
     def __init__(self, url: str, topic: str) -> None:
         import consumer
 
@@ -222,7 +217,7 @@ def measure(name: str, args: argparse.Namespace, region: dict[str, Any]) -> None
     sys.path.insert(0, str(EXAMPLES / name))
     for module in ("consumer", "producer"):
         sys.modules.pop(module, None)
-    with BROKERS[name].server() as url:
+    with private(name) as url:
         for kind, orders in (("one by one", args.orders), ("batches", args.orders * 10)):
             rates: dict[str, list[float]] = {way: [] for way in WAYS}
             for _ in range(args.rounds):

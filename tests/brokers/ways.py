@@ -41,7 +41,7 @@ class Way:
         self.services, self.crashes, self.consumers = services, crashes, load.consumers
         self.charges = Charges(home)
         self.consumer, self.in_sql = importlib.import_module("consumer"), importlib.import_module("consumer_sql")
-        self.broker = broker(url, f"orders-{type(self).__name__}", load.tries)
+        self.broker = broker(url, f"orders-{type(self).__name__}-{uuid.uuid4().hex[:8]}", load.tries)
         self.name = f"{region}:{uuid.uuid4().hex[:8]}"
         self.good = [{"id": f"{self.name}{UNIQUE if n % 2 else '/'}{n}", "amount": n} for n in range(max(crashes, 30))]
         self.poison = [

@@ -2,7 +2,9 @@
 
 from collections.abc import Callable
 
-from deployment import DAY_MS, wait_until
+from testkit import wait_until
+from testkit.deployment import DAY_MS
+
 from steps import Recording, completion, pick, token
 
 
@@ -89,7 +91,11 @@ def fallback_homes(rec: Recording) -> None:
 
     deployment.sql("ALTER DATABASE us ALLOW_CONNECTIONS false")
     deployment.sql("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = 'us'")
-    wait_until("eu to decide for us", lambda: rec.check("available", {"key": "us:outage"}))
+    wait_until(
+        lambda: rec.check("available", {"key": "us:outage"}),
+        what="eu to decide for us",
+        ignore=(RuntimeError,),
+    )
     moved = rec.claim("available", {"key": "us:moved"})
     deployment.sql("ALTER DATABASE us ALLOW_CONNECTIONS true")
     deployment.wait_for_sql("count(*) = 0 FROM dedup.journal")

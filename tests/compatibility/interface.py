@@ -4,7 +4,8 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
-from deployment import Deployment, Instance, run
+from testkit import Instance, run
+from testkit.deployment import Deployment
 
 SQL_FUNCTIONS = """
 SELECT proname || '(' || pg_get_function_arguments(oid) || ')'

@@ -6,11 +6,13 @@ import json
 from collections.abc import Iterable
 from pathlib import Path
 
+from testkit import Json, run
+from testkit.deployment import SECRET, Deployment, deploy
+
 import features
 import interface
 import scenario
 import start_directory
-from deployment import SECRET, Deployment, Json, deploy, run
 from steps import Recording, replay
 
 SAMPLE_CONFIG = Path(__file__).resolve().parents[2] / "infra" / "dedup.toml"

@@ -3,7 +3,6 @@
 
 import argparse
 import random
-import signal
 import sys
 import threading
 import time
@@ -15,7 +14,10 @@ from functools import partial
 from itertools import groupby
 from pathlib import Path
 
-from deployment import Deployment, Json, Session, background, deploy, wait_until
+from testkit import Json, wait_until
+from testkit.deployment import Deployment, deploy
+from testkit.psql import Session
+
 from upgrade_load import DEFINITIONS, TRY_FUNCTION, Key, Ledger, RestCaller, SqlCaller
 
 INSTANCES, REST_WORKERS, SQL_WORKERS = 2, 4, 2
@@ -79,13 +81,13 @@ def start_instances(
 def start_janitors(stack: ExitStack, deployment: Deployment) -> None:
     for region in deployment.homes:
         config = deployment.config(region, segment_ms=SEGMENT_MS)
-        stack.enter_context(background(deployment.executable, "janitor", "--config", config))
+        stack.enter_context(deployment.process("janitor", "--config", config))
 
 
 def start_load(stack: ExitStack, deployment: Deployment, ledger: Ledger) -> Load:
     deployment.sql(TRY_FUNCTION)
-    url = deployment.url("eu", "dedup_caller")
-    sessions = [stack.enter_context(closing(Session(url))) for _ in range(SQL_WORKERS)]
+    connect = partial(Session, deployment.postgres, "eu", "dedup_caller")
+    sessions = [stack.enter_context(closing(connect())) for _ in range(SQL_WORKERS)]
     return Load(ledger, [SqlCaller(session, ledger) for session in sessions])
 
 
@@ -93,7 +95,11 @@ def define_topics(callers: list[RestCaller]) -> None:
     for path, body in DEFINITIONS.items():
         callers[0].instance.call("PUT", f"/v1/{path}", body)
         for caller in callers:
-            wait_until(path, partial(caller.instance.call, "GET", f"/v1/{path}"))
+            wait_until(
+                partial(caller.instance.call, "GET", f"/v1/{path}"),
+                what=path,
+                ignore=(RuntimeError,),
+            )
 
 
 def wait_for_rotations(deployment: Deployment, count: int) -> None:
@@ -166,13 +172,10 @@ def main() -> int:
     parser.add_argument("old_executable", type=Path, help="the release to upgrade from")
     parser.add_argument("new_executable", type=Path, help="the release to upgrade to")
     arguments = parser.parse_args()
-    # Exiting by exception stops the servers and deletes their data.
-    for number in (signal.SIGTERM, signal.SIGHUP):
-        signal.signal(number, lambda *_: sys.exit(1))
     ledger = Ledger()
     try:
         executable = arguments.old_executable.resolve()
-        with deploy(executable, ["eu", "us"], "--max_connections=200") as old:
+        with deploy(executable, ["eu", "us"]) as old:
             old.reset()
             upgrade(old, replace(old, executable=arguments.new_executable.resolve()), ledger)
         verify_grants(ledger)

@@ -1,6 +1,8 @@
 """Stores the kinds of data that every release supports."""
 
-from deployment import DAY_MS, Json
+from testkit import Json
+from testkit.deployment import DAY_MS
+
 from steps import Recording, completion, pick, token
 
 RESULT = {"status": 201, "media_type": "text/plain", "headers": {"location": "/7"}, "body": "paid"}

@@ -3,14 +3,14 @@
 
 import argparse
 import signal
-import subprocess
 import sys
 import uuid
 from collections import Counter
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
-from deployment import DAY_MS, ENVIRONMENT, TIMEOUT_S, Deployment, Instance, deploy, wait_until
+from testkit import Instance, wait_until
+from testkit.deployment import DAY_MS, Deployment, deploy
 
 SHARDS = ["eu", "eu2", "eu3"]
 TOPIC = "/v1/topics/orders"
@@ -34,7 +34,7 @@ def expect(instance: Instance, keys: list[str], verdict: str) -> None:
         assert verdicts == {verdict: len(keys)}, f"expected {verdict}, got {dict(verdicts)}"
         return True
 
-    wait_until("a verdict for every key", is_decided)
+    wait_until(is_decided, what="a verdict for every key", ignore=(RuntimeError,))
 
 
 @dataclass
@@ -71,14 +71,9 @@ class Keys:
 def kill_reshard_at(deployment: Deployment, failpoint: str) -> None:
     file = deployment.directory / "failpoint"
     file.write_text(failpoint)
-    done = subprocess.run(
-        [deployment.executable, *RESHARD, "--config", deployment.config()],
-        env=ENVIRONMENT | {"DEDUP_FAILPOINT_FILE": str(file)},
-        cwd=deployment.directory,
-        capture_output=True,
-        timeout=TIMEOUT_S,
-    )
-    assert done.returncode == -signal.SIGABRT, f"did not stop at {failpoint}: {done}"
+    env = {"DEDUP_FAILPOINT_FILE": str(file)}
+    with deployment.process(*RESHARD, "--config", deployment.config(), env=env) as reshard:
+        assert reshard.wait() == -signal.SIGABRT, f"did not stop at {failpoint}"
 
 
 def prepare(old: Deployment, instance: Instance, state: str) -> Keys:
@@ -147,11 +142,8 @@ def main() -> int:
     parser.add_argument("old_executable", type=Path, help="the release to upgrade from")
     parser.add_argument("new_executable", type=Path, help="the release to upgrade to")
     arguments = parser.parse_args()
-    # Exiting by exception stops the servers and deletes their data.
-    for number in (signal.SIGTERM, signal.SIGHUP):
-        signal.signal(number, lambda *_: sys.exit(1))
     executable = arguments.old_executable.resolve()
-    with deploy(executable, [*SHARDS, "us"], "--max_connections=200") as old:
+    with deploy(executable, [*SHARDS, "us"]) as old:
         old.shards, old.regions = {"eu": SHARDS}, dict.fromkeys(SHARDS, "eu")
         for state in STATES:
             keys = upgrade(old, arguments.new_executable.resolve(), state)

@@ -4,11 +4,11 @@ A cluster is large and tied to one Postgres version, so the fixture holds its pa
 """
 
 import shutil
-import tempfile
 import tomllib
 from pathlib import Path
 
-from deployment import Instance, background, dump, free_port, wait_until
+from testkit import DedupStart
+from testkit.deployment import dump
 
 # What a later release must find in its place.
 STORED_PATHS = ["start.toml", "main/postgres/data/PG_VERSION"]
@@ -16,19 +16,16 @@ STORED_PATHS = ["start.toml", "main/postgres/data/PG_VERSION"]
 
 def record(executable: Path, output: Path) -> None:
     output.mkdir(exist_ok=True)
-    instance = Instance(free_port())
-    with tempfile.TemporaryDirectory(prefix="dedup-record-") as parent:
-        data = Path(parent) / "data"
-        options = ["--data-dir", str(data), "--listen", f"127.0.0.1:{instance.port}"]
-        with background(executable, "start", *options):
-            wait_until("/readyz", lambda: instance.request("GET", "/readyz")[0] == 200)
-            body = {"key": "order:1", "window_ms": "forever"}
-            instance.call("POST", "/v1/topics/default/checks", body)
-            manifest = tomllib.loads((data / "start.toml").read_text())
-            login = f"postgres:{manifest['superuser_password']}"
-            port = manifest["regions"][0]["postgres_port"]
-            url = f"postgresql://{login}@127.0.0.1:{port}/dedup"
-            (output / "main.dump").write_text(dump(url, "--create"))
+    with DedupStart(executable) as server:
+        data = server.directory / "data"
+        body = {"key": "order:1", "window_ms": "forever"}
+        server.api.call("POST", "/v1/topics/default/checks", body)
+        manifest = tomllib.loads((data / "start.toml").read_text())
+        login = f"postgres:{manifest['superuser_password']}"
+        port = manifest["regions"][0]["postgres_port"]
+        url = f"postgresql://{login}@127.0.0.1:{port}/dedup"
+        (output / "main.dump").write_text(dump(url, "--create"))
+        server.process.stop()
         paths = [path for path in STORED_PATHS if (data / path).exists()]
         if paths != STORED_PATHS:
             raise RuntimeError(f"expected {STORED_PATHS} in the data directory, found {paths}")

@@ -3,7 +3,8 @@
 import json
 from dataclasses import dataclass, field
 
-from deployment import Deployment, Instance, Json
+from testkit import Instance, Json
+from testkit.deployment import Deployment
 
 
 @dataclass

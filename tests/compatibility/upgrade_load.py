@@ -9,7 +9,10 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from deployment import DAY_MS, Instance, Json, Session
+from testkit import Instance, Json
+from testkit.deployment import DAY_MS
+from testkit.psql import Session
+
 from steps import completion, token
 
 TOPIC: Json = {"window_ms": DAY_MS, "lease_ms": 3_600_000}

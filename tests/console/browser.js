@@ -10,6 +10,9 @@ const faults = [];
 
 exports.faults = faults;
 
+/** Only a failing test waits this long. */
+exports.TIMEOUT_MS = 120_000;
+
 exports.launch = () => {
   const found = spawnSync('sh', ['-c', 'command -v chromium'], { encoding: 'utf8' }).stdout.trim();
   return chromium.launch({ executablePath: found, args: ['--no-sandbox', '--disable-gpu', ...QUIET] });
@@ -18,7 +21,7 @@ exports.launch = () => {
 /** A page in a profile of its own, or in that of `like`. */
 exports.open = async (browser, { width = 1280, height = 900, dark = false, like } = {}) => {
   const context = like?.context() ?? (await browser.newContext({ viewport: { width, height }, colorScheme: dark ? 'dark' : 'light' }));
-  context.setDefaultTimeout(20_000);
+  context.setDefaultTimeout(exports.TIMEOUT_MS);
   const page = await context.newPage();
   await page.addInitScript(() => addEventListener('securitypolicyviolation', (e) => console.error(`rule broken: ${e.violatedDirective} ${e.blockedURI}`)));
   page.on('console', (message) => {

@@ -5,9 +5,9 @@ const { createHash } = require('node:crypto');
 const { spawn, spawnSync } = require('node:child_process');
 const fs = require('node:fs');
 const path = require('node:path');
-const { faults, launch, open } = require('./browser.js');
+const { faults, launch, open, TIMEOUT_MS } = require('./browser.js');
 
-const [ready, tools, dedup] = process.argv.slice(2);
+const [ready, tools, dedup, screenshots] = process.argv.slice(2);
 const demo = JSON.parse(fs.readFileSync(ready, 'utf8'));
 const [eu, us] = demo.regions;
 const axe = fs.readFileSync(require.resolve('axe-core/axe.min.js'), 'utf8');
@@ -18,25 +18,27 @@ const post = async (url, body, headers = {}) => {
 };
 const claim = (url, key, more = {}) => post(`${url}/v1/topics/payments/claims`, { key, ...more });
 
-async function until(what, holds, ms = 20_000) {
+async function until(what, holds) {
   const begun = Date.now();
   while (!(await holds())) {
-    assert(Date.now() - begun < ms, `${what}: not within ${ms} ms`);
+    assert(Date.now() - begun < TIMEOUT_MS, `${what}: not within ${TIMEOUT_MS} ms`);
     await new Promise((done) => setTimeout(done, 50));
   }
   return Date.now() - begun;
 }
 
-/** Looks at a page as it is: nothing serious for axe, no scrolling to the side; keeps a picture. */
+/** Looks at a page as it is: nothing serious for axe, no scrolling to the side. */
 async function look(page, name) {
   const { width } = page.viewportSize();
-  const dark = await page.evaluate(() => matchMedia('(prefers-color-scheme: dark)').matches);
+  if (screenshots) {
+    const dark = await page.evaluate(() => matchMedia('(prefers-color-scheme: dark)').matches);
+    await page.screenshot({ path: path.join(screenshots, `${name}-${width}${dark ? '-dark' : ''}.png`), fullPage: true });
+  }
   const wide = await page.evaluate(() => document.documentElement.scrollWidth);
   assert(wide <= width, `${name} is ${wide} px wide, of ${width}`);
-  await page.screenshot({ path: path.join(tools, `${name}-${width}${dark ? '-dark' : ''}.png`), fullPage: true });
   // (By the driver, which the page's rules do not bind.)
   await page.evaluate(axe);
-  const { violations } = await page.evaluate(() => axe.run());
+  const violations = await page.evaluate(async () => (await axe.run({ resultTypes: ['violations'] })).violations);
   const serious = violations.filter((v) => ['serious', 'critical'].includes(v.impact));
   assert.deepEqual(serious.map((v) => `${v.id}: ${v.nodes.map((n) => n.target).join(' ')}`), [], name);
 }
@@ -93,19 +95,23 @@ const steps = {
     await until('three different rates', async () => seen.add(await rate.innerText()).size >= 3);
     await page.locator('#hour canvas').waitFor();
     await until('the lines of a fresh deployment span the chart', async () => (await page.evaluate(drawnShareOfChart)) > 0.8);
-    let asked = 0;
-    page.on('request', () => { asked += 1; });
-    const hide = (hidden) => page.evaluate((hidden) => {
-      Object.defineProperty(document, 'hidden', { value: hidden, configurable: true });
-      document.dispatchEvent(new Event('visibilitychange'));
-    }, hidden);
-    await hide(true);
-    await page.waitForTimeout(300);
-    asked = 0;
-    await page.waitForTimeout(2500);
-    assert.equal(asked, 0, 'a hidden page asks for nothing');
-    await hide(false);
-    await until('it goes on', () => asked > 0, 2000);
+    // The page counts its own requests, because the driver learns of them only after a delay.
+    const [whileHidden, onceVisible] = await page.evaluate(async () => {
+      const hide = (hidden) => {
+        Object.defineProperty(document, 'hidden', { value: hidden, configurable: true });
+        document.dispatchEvent(new Event('visibilitychange'));
+      };
+      const original = fetch;
+      let requests = 0;
+      window.fetch = (...args) => { requests += 1; return original(...args); };
+      hide(true);
+      await new Promise((done) => setTimeout(done, 2800));
+      const before = requests;
+      hide(false);
+      return [before, requests];
+    });
+    assert.equal(whileHidden, 0, 'a hidden page asks for nothing');
+    assert(onceVisible > 0, 'a page that becomes visible refreshes at once');
     await look(page, 'overview');
   },
 
@@ -164,7 +170,6 @@ const steps = {
     await look(page, 'in-doubt');
     await page.getByRole('button', { name: 'us:refund-' }).click();
     assert.equal(await page.locator('.standing').innerText(), 'In doubt');
-    await page.context().close();
   },
 
   async 'lists, by the navigation, on wide and narrow screens, light and dark'({ browser, page }) {
@@ -196,14 +201,14 @@ const steps = {
     signal('SIGSTOP');
     try {
       let n = 0;
-      await until('eu decides', async () => (await ask(eu.url, `us:probe-${n += 1}`)).certainty === 'provisional', 40_000);
+      await until('eu decides', async () => (await ask(eu.url, `us:probe-${n += 1}`)).certainty === 'provisional');
       assert.equal((await ask(eu.url, 'us:reader-1', 'mailer-7')).verdict, 'first');
     } finally {
       signal('SIGCONT');
     }
     const page = await open(browser, { width: 360, height: 740 });
     await page.goto(`${us.url}/console`);
-    await page.getByRole('listitem').filter({ hasText: 'accepted in two regions' }).getByRole('link').click({ timeout: 60_000 });
+    await page.getByRole('listitem').filter({ hasText: 'accepted in two regions' }).getByRole('link').click();
     // (The demo's clicks are in conflict by now, too.)
     await page.goto(`${us.url}/console/conflicts?topic=newsletters&open=true`);
     await page.getByText('mailer-7').waitFor();
@@ -292,9 +297,11 @@ const steps = {
   try {
     const page = await open(browser);
     for (const [name, step] of Object.entries(steps)) {
+      const begun = Date.now();
       await step({ browser, page, folder });
       assert.deepEqual(faults, [], name);
-      console.log(`console: ${name}`);
+      for (const context of browser.contexts()) if (context !== page.context()) await context.close();
+      console.log(`console: ${name} (${Date.now() - begun} ms)`);
     }
   } finally {
     await browser.close();

@@ -1,48 +1,66 @@
 #!/bin/sh
 # Tests the Java modules on Apache Kafka, Apache RocketMQ and RabbitMQ. See README.md.
 #
-#   sh tests/jvm/run.sh                     every test once
-#   sh tests/jvm/run.sh PART [OPTION...]    starter, differential, shop, relay, recipe, or a benchmark
-#   sh tests/jvm/run.sh spring              starter on Spring Boot 4 and differential on 3
-#   sh tests/jvm/run.sh speed               the benchmarks: shop.bench, shop.inbox_bench and relay.bench
+#   sh tests/jvm/run.sh                       CI's parts: unit, client, spring, shop-quick and relay
+#   sh tests/jvm/run.sh unit                  the JUnit tests that need no server
+#   sh tests/jvm/run.sh client [CLASS]        the Java client against `dedup demo`
+#   sh tests/jvm/run.sh starter               listeners and web
+#   sh tests/jvm/run.sh listeners|web [CLASS] on each Spring Boot in BOOT_VERSIONS (default: 3 4)
+#   sh tests/jvm/run.sh spring                starter on Spring Boot 4, differential on 3, and recipe
+#   sh tests/jvm/run.sh PART [OPTION...]      differential, shop, relay, recipe, or a benchmark
+#   sh tests/jvm/run.sh speed                 the benchmarks: shop.bench, shop.inbox_bench and relay.bench
 set -eu
 cd "$(dirname "$0")/../.."
 . tests/support/lib.sh
+. tests/support/java.sh
 
-venv=$PWD/target/jvm/venv
-python=$venv/bin/python
-export PYTHONPATH="$PWD/tests/jvm"
-
-lint() (
-    cd tests/jvm
-    quietly 120 "$venv/bin/ruff" check --no-cache .
-    quietly 120 "$venv/bin/ruff" format --no-cache --check .
-    quietly 300 "$venv/bin/mypy" --cache-dir "$venv/../mypy" servers differential shop relay recipe
+test_units() (
+    # Spring would bind these to dedup.url and dedup.token.
+    unset DEDUP_URL DEDUP_TOKEN DEDUP_TOKEN_FILE
+    for module in shared/client-java shared/spring-boot-starter services/kafka-relay tests/jvm/differential/boot3; do
+        # The auto-configurations in spring-boot-health cannot run on Spring Boot 3.
+        junit "$module" '.*Test' "target/classes:$(class_path "$module" /spring-boot-health/)"
+    done
 )
+
+# The tests see only the shaded jar, as users do. The JSON tests run again to check the relocation.
+test_client() {
+    make_work_dir
+    # Build a copy, because other suites are using the jar in the checkout.
+    tar --exclude target -cf - LICENSE shared/client-java | tar -C "$work" -xf -
+    with_maven_lock sh "$work/shared/client-java/build.sh" "$work"
+    start_demo "$work/demo.json" --no-traffic --instances 1
+    (
+        export DEDUP_DEMO="$work/demo.json"
+        junit shared/client-java "${1:-.*IT|Json.*Test}" \
+            "$work/dedup-client.jar:$(class_path shared/client-java /jackson-core/)"
+    )
+    stop "$pid" || :
+}
 
 require_mysql() { mysql_install || skip_suite 'MySQL could not be installed'; }
 
-on_servers() {
-    require_mysql
-    within 3300 "$python" -m servers kafka rocketmq rabbitmq dedup mysql postgres -- "$@"
-}
+on_servers() { require_mysql && within 3300 python -m testkit kafka rocketmq rabbitmq dedup mysql postgres -- "$@"; }
 
-# The main build covers only Spring Boot 3.
-test_differential() {
-    quietly 900 mvn --batch-mode --file tests/jvm/pom.xml --projects differential --also-make \
-        -Pboot4 -DskipTests package
-    within 3300 "$python" -m differential "$@"
-}
+run_module() { within 3300 env --chdir tests/jvm python -m "$@"; }
 
 run_part() {
     part=$1
     shift
     case $part in
-    starter) on_servers sh tests/jvm/starter.sh "$@" ;;
-    differential) test_differential "$@" ;;
-    spring) on_servers sh -ec "BOOT_VERSIONS=4 sh tests/jvm/starter.sh; '$python' -m differential --boot 3" ;;
-    shop | shop.inbox_bench) require_mysql && within 3300 "$python" -m "$part" "$@" ;;
-    relay | recipe | shop.bench | relay.bench) within 3300 "$python" -m "$part" "$@" ;;
+    unit) test_units ;;
+    client) test_client "$@" ;;
+    listeners) on_servers sh tests/jvm/starter.sh listeners "$@" ;;
+    web) within 3300 python -m testkit dedup -- sh tests/jvm/starter.sh web "$@" ;;
+    starter) on_servers sh tests/jvm/starter.sh 'listeners web' ;;
+    # `make soak` repeats these two parts on the other Spring Boot version and on RocketMQ.
+    spring)
+        on_servers sh -ec "BOOT_VERSIONS=4 sh tests/jvm/starter.sh 'listeners web'
+            cd tests/jvm; python -m differential --boot 3; python -m recipe"
+        ;;
+    shop-quick) run_part shop --broker kafka --kills 2 ;;
+    shop | shop.inbox_bench) require_mysql && run_module "$part" "$@" ;;
+    differential | relay | recipe | shop.bench | relay.bench) run_module "$part" "$@" ;;
     speed) run_part shop.bench && run_part shop.inbox_bench && run_part relay.bench ;;
     *) fail "unknown part '$part'; the parts are listed at the top of $0" ;;
     esac
@@ -50,19 +68,15 @@ run_part() {
 
 apt_install jvm
 has mvn || skip_suite 'Maven is not installed'
-pip_install "$venv" -r tests/jvm/requirements.txt || skip_suite 'the Python packages could not be installed'
+use_python || skip_suite 'the Python packages could not be installed'
+build_java
 
 if [ $# -gt 0 ]; then
-    quietly 900 mvn --batch-mode --file tests/jvm/pom.xml -DskipTests package
     run_part "$@"
 else
-    lint
-    quietly 900 mvn --batch-mode --file tests/jvm/pom.xml package
-    # `make soak` repeats these tests on the other Spring Boot version, and the shop on RocketMQ.
-    for each in spring recipe 'shop --broker kafka --kills 2' relay; do
+    for each in unit client spring shop-quick relay; do
         began=$(date +%s)
-        # shellcheck disable=SC2086  # a part and its options
-        run_part $each
+        run_part "$each"
         echo "$each took $(($(date +%s) - began)) s"
     done
 fi

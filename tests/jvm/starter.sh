@@ -1,15 +1,38 @@
 #!/bin/sh
 # Tests the same starter jar on each Spring Boot version in BOOT_VERSIONS (default: 3 4).
-# run.sh starts the servers and runs the unit tests.
+# run.sh builds it and starts the servers.
+#
+#   sh tests/jvm/starter.sh 'MODULE...' [CLASS]
 set -eu
 cd "$(dirname "$0")/../.."
 . tests/support/lib.sh
+. tests/support/java.sh
 
-export DEDUP_BIN="${DEDUP_BIN:-$PWD/target/debug/dedup}"
+classes=${2:-.*IT}
 
+run_tests() { junit "$module" "$classes" "$(class_path "$module")" "-Djava.io.tmpdir=$work" "$@"; }
+
+test_web() {
+    expected=$(sed -n 's|.*<spring-boot.version>\(.*\)<.*|\1|p' "$module/pom.xml" shared/pom.xml | head -n 1)
+    run_tests "-Dexpected.boot.version=$expected"
+}
+
+# Applications start concurrently, and each would reset the shared logging system.
+test_listeners() {
+    run_tests -Dorg.springframework.boot.logging.LoggingSystem=none -Dtest.log=target/applications.log \
+        -Dliquibase.analytics.enabled=false -Drocketmq.log.root=target/rocketmq -Drocketmq.log.level=WARN \
+        "-Drocketmq.client.localOffsetStoreDir=$work" -Drocketmq.client.rebalance.waitInterval=500 \
+        -Dcom.rocketmq.remoting.client.connect.timeout=60000
+}
+
+make_work_dir
 for version in ${BOOT_VERSIONS:-3 4}; do
-    if [ "$version" = 4 ]; then profile=-Pboot4; else profile=-P!boot4; fi
-    quietly 1500 mvn --batch-mode --file tests/jvm/pom.xml --projects listeners,web --also-make \
-        "$profile" --threads 2 -Dtest=none -Dsurefire.failIfNoSpecifiedTests=false verify "$@"
-    echo "PASS: the starter on Spring Boot $version"
+    runs='' status=0
+    for name in $1; do
+        module=tests/jvm/$name/boot$version
+        "test_$name" &
+        runs="$runs $!"
+    done
+    for run in $runs; do wait "$run" || status=1; done
+    [ "$status" = 0 ]
 done

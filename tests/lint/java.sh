@@ -3,7 +3,8 @@
 set -eu
 cd "$(dirname "$0")/../.."
 . tests/support/lib.sh
+. tests/support/java.sh
 
 apt_install lint
 has mvn || skip_suite 'Maven is not installed'
-quietly 600 mvn --batch-mode --file tests/jvm/pom.xml spotless:check test-compile
+build_java

@@ -2,10 +2,10 @@
 
 import uuid
 
-from api import wait_for
+from testkit import Json, wait_until
+
 from clock import ARCHIVE_ROUNDING_MS, STEP_MS, format_time
 from cluster import REGIONS
-from deployment import Json
 from entities import MACHINES
 from keys import Key
 from report import show, show_time
@@ -132,9 +132,9 @@ def archive(world: World) -> str:
     # The janitor rotates only a segment that is old enough.
     world.clock.tick(ARCHIVE_ROUNDING_MS)
     config = cluster.restart_janitor(home, archiving=True)
-    wait_for(
-        "archiving",
+    wait_until(
         lambda: "no maintenance is due" in cluster.dedup(config, "janitor", "--dry-run"),
+        what="archiving",
     )
     cluster.restart_janitor(home)
     mark_archived(world, home)

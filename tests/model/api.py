@@ -1,25 +1,13 @@
-"""An HTTP client for one instance, and the helper that waits for conditions."""
+"""An HTTP client for one instance."""
 
 import json
 import time
 from collections.abc import Callable
 from http.client import HTTPConnection, RemoteDisconnected
-from typing import TypeVar
+
+from testkit import TIMEOUT_S, Json, wait_until
 
 from clock import parse_time
-from deployment import TIMEOUT_S, Json
-
-T = TypeVar("T")
-
-
-def wait_for(description: str, condition: Callable[[], T | None]) -> T:
-    """Polls until the condition returns a true value, and returns that value."""
-    deadline = time.monotonic() + TIMEOUT_S
-    while not (value := condition()):
-        if time.monotonic() > deadline:
-            raise TimeoutError(f"timed out waiting for: {description}")
-        time.sleep(0.02)
-    return value
 
 
 def parse_times(body: Json) -> Json:
@@ -75,7 +63,7 @@ class Api:
             return "http_status" not in response and bool(until(response))
 
         try:
-            wait_for(f"{method} {path} {body}", attempt)
+            wait_until(attempt, what=f"{method} {path} {body}")
         except TimeoutError as error:
             raise TimeoutError(f"{error}; last response: {response}") from None
         return response

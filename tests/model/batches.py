@@ -5,8 +5,9 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from functools import partial
 
+from testkit import Json
+
 from cluster import REGIONS
-from deployment import Json
 from key_endings import check_ending, draw_body, is_ending_racing
 from key_requests import UNAVAILABLE, body_of, check_response, deciders, is_racing, new_request
 from keys import Key

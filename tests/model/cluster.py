@@ -6,14 +6,15 @@ from contextlib import ExitStack, closing, contextmanager
 from itertools import permutations
 from pathlib import Path
 
-from api import Api, wait_for
+from testkit import Redis, run, wait_until
+from testkit.deployment import ENVIRONMENT, NOT_DURABLE, Deployment, deploy
+from testkit.proxy import TcpProxy
+from testkit.psql import Session
+
+from api import Api
 from clock import ARCHIVE_ROUNDING_MS, Clock
-from deployment import Deployment, Session, background, deploy, free_port, run
-from link import Link
 
 REGIONS = ["ap", "eu", "us"]
-# No server crashes in this test, so it needs no durability.
-POSTGRES_OPTIONS = ["--fsync=off", "--full_page_writes=off", "--max_connections=200", "--jit=off"]
 CONFIG = """
 region = "{region}"
 listen = "127.0.0.1:0"
@@ -48,14 +49,14 @@ connections = 1
 class Cluster:
     def __init__(self, deployment: Deployment, stack: ExitStack) -> None:
         self.deployment = deployment
-        self.clock = Clock(deployment.directory / "postgres")
+        self.clock = Clock(deployment.postgres.data)
         self.links = {
-            pair: stack.enter_context(closing(Link(deployment.port)))
+            pair: stack.enter_context(TcpProxy(deployment.port))
             for pair in permutations(REGIONS, 2)
         }
         self.apis: dict[str, Api] = {}
         self.sessions: dict[str, Session] = {}
-        self._redis_ports = {region: self._start_redis(stack) for region in REGIONS}
+        self._redis_ports = {region: stack.enter_context(Redis()).port for region in REGIONS}
         self._files = 0
         self.databases = {home: home for home in REGIONS}
         for home in REGIONS:
@@ -101,13 +102,15 @@ class Cluster:
 
         def attempt() -> list[str]:
             try:
-                return [run(self.deployment.executable, *arguments, "--config", config)]
+                return [
+                    run(self.deployment.executable, *arguments, "--config", config, env=ENVIRONMENT)
+                ]
             except RuntimeError as error:
                 if "failed to connect to Postgres" not in str(error):
                     raise
                 return []
 
-        return wait_for(f"dedup {arguments[0]} to connect", attempt)[0]
+        return wait_until(attempt, what=f"dedup {arguments[0]} to connect")[0]
 
     def create_database(self, home: str, database: str) -> None:
         self.deployment.sql(f"CREATE DATABASE {database} OWNER dedup_owner", "postgres")
@@ -117,9 +120,8 @@ class Cluster:
     @contextmanager
     def instance(self, config: Path) -> Iterator[Api]:
         ready = self.new_file("json")
-        executable = self.deployment.executable
-        with background(executable, "serve", "--config", config, "--ready-file", ready):
-            text = wait_for("an instance to listen", lambda: ready.exists() and ready.read_text())
+        with self.deployment.process("serve", "--config", config, "--ready-file", ready) as process:
+            text = process.wait_until_ready(lambda: ready.exists() and ready.read_text())
             port = int(json.loads(str(text))["listen"].rpartition(":")[2])
             with closing(Api(port)) as api:
                 api.call("GET", "/readyz")
@@ -128,8 +130,8 @@ class Cluster:
     def start(self) -> None:
         for region in REGIONS:
             self.restart_janitor(region)
-            url = self.deployment.url(self.databases[region])
-            self.sessions[region] = self._instances.enter_context(closing(Session(url)))
+            session = Session(self.deployment.postgres, self.databases[region])
+            self.sessions[region] = self._instances.enter_context(closing(session))
             self.apis[region] = self._instances.enter_context(self.instance(self.config(region)))
 
     def stop(self) -> None:
@@ -140,22 +142,13 @@ class Cluster:
     def restart_janitor(self, region: str, *, archiving: bool = False) -> Path:
         config = self.config(region, archiving=archiving)
         self._janitors[region].close()
-        self._janitors[region].enter_context(
-            background(self.deployment.executable, "janitor", "--config", config)
-        )
+        self._janitors[region].enter_context(self.deployment.process("janitor", "--config", config))
         return config
-
-    def _start_redis(self, stack: ExitStack) -> int:
-        port = free_port()
-        options = ["--bind", "127.0.0.1", "--port", str(port), "--save", ""]
-        options += ["--dir", str(self.deployment.directory), "--logfile", "/dev/null"]
-        stack.enter_context(background("redis-server", *options))
-        return port
 
 
 @contextmanager
 def start_cluster(executable: Path) -> Iterator[Cluster]:
-    with deploy(executable, REGIONS, *POSTGRES_OPTIONS) as deployment, ExitStack() as stack:
+    with deploy(executable, REGIONS, jit="off", **NOT_DURABLE) as deployment, ExitStack() as stack:
         cluster = Cluster(deployment, stack)
         cluster.start()
         yield cluster

@@ -5,8 +5,9 @@ from collections.abc import Iterator
 from itertools import product
 from weakref import WeakKeyDictionary
 
+from testkit import Json
+
 from api import Api
-from deployment import Json
 from grants import Grant, may_overlap, must_overlap
 from keys import Key
 from report import ViolationError, show, show_time

@@ -2,8 +2,9 @@
 
 from dataclasses import dataclass, field, replace
 
+from testkit import Json
+
 from clock import duration_ms
-from deployment import Json
 from records import Record, Request, decide
 from report import Subject
 from topics import Policy

@@ -2,8 +2,9 @@
 
 from dataclasses import replace
 
+from testkit import Json
+
 from cluster import REGIONS
-from deployment import Json
 from entities import EVENTS, INITIAL, TRANSITIONS, Call, Entity, Event
 from key_endings import draw_ending
 from records import Request, end_options

@@ -3,8 +3,9 @@
 from collections.abc import Iterator
 from dataclasses import replace
 
+from testkit import Json
+
 from cluster import REGIONS
-from deployment import Json
 from grants import Grant
 from keys import Key
 from records import Record, end_options

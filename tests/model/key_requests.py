@@ -2,10 +2,11 @@
 
 from dataclasses import asdict
 
+from testkit import Json
+
 from clock import STEP_MS
 from cluster import REGIONS
 from conflicts import check_exclusive
-from deployment import Json
 from grants import Grant
 from keys import Key
 from records import Record, Request, decide, describe_archived

@@ -1,12 +1,11 @@
 """Runs random operations against three regions and compares each response with a model."""
 
 import argparse
-import os
-import signal
 import sys
 import time
 from contextlib import suppress
-from pathlib import Path
+
+from testkit import DEDUP_BIN
 
 from admin import define, definitions
 from cluster import start_cluster
@@ -63,12 +62,8 @@ def find_problems(world: World) -> list[str]:
 
 def main() -> int:
     arguments = parse_arguments()
-    # Exiting by exception stops the servers and deletes their data.
-    for number in (signal.SIGTERM, signal.SIGHUP):
-        signal.signal(number, lambda *_: sys.exit(1))
-    executable = Path(os.environ.get("DEDUP_BIN", "target/debug/dedup")).resolve()
     print(f"seed {arguments.seed}", flush=True)
-    with start_cluster(executable) as cluster:
+    with start_cluster(DEDUP_BIN) as cluster:
         world = World(cluster, Report(arguments.seed), keep_going=arguments.keep_going)
         began = time.monotonic()
         with suppress(StopError):

@@ -3,8 +3,9 @@
 from dataclasses import dataclass, replace
 from enum import IntEnum
 
+from testkit import Json
+
 from clock import ARCHIVE_ROUNDING_MS
-from deployment import Json
 from topics import Policy
 
 LEASE_LOST: Json = {"code": "lease-lost"}

@@ -4,8 +4,9 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 
+from testkit import Json
+
 from clock import STEP_MS
-from deployment import Json
 
 # Fields that tell two responses apart at a glance.
 HEADLINE_FIELDS = ["verdict", "code", "state"]

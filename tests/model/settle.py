@@ -6,9 +6,9 @@ The SQL in this file only tells the test when to continue. Every check uses the 
 from collections.abc import Iterable
 from itertools import product
 
-from api import wait_for
+from testkit import Json, wait_until
+
 from cluster import REGIONS
-from deployment import Json
 from keys import ABANDONED_AFTER_MS, Key
 from records import Record, describe_archived, verdict_for_stranger
 from report import matches, show, unexpected
@@ -45,7 +45,7 @@ def wait_for_journals(world: World) -> None:
         return not since and waiting == "0"
 
     try:
-        wait_for("journals to be delivered", lambda: all(map(is_sent, REGIONS)))
+        wait_until(lambda: all(map(is_sent, REGIONS)), what="journals to be delivered")
     except TimeoutError:
         for region, table in product(REGIONS, ["sides", "journal"]):
             rows = world.cluster.sessions[region].value(f"SELECT jsonb_agg(t) FROM dedup.{table} t")
@@ -74,7 +74,7 @@ def wait_for_forgets(world: World) -> None:
             sessions[region].value(behind) == "0" for region in regions
         )
 
-    wait_for("forget logs to be read", lambda: all(map(is_read, REGIONS)))
+    wait_until(lambda: all(map(is_read, REGIONS)), what="forget logs to be read")
 
 
 def wait_for_links(world: World) -> None:

@@ -3,8 +3,9 @@
 from dataclasses import asdict, dataclass, replace
 from random import Random
 
+from testkit import Json
+
 from clock import duration_ms
-from deployment import Json
 
 WINDOWS_MS = [duration_ms(steps) for steps in (1, 3, 8, 20)]
 LEASES_MS = [duration_ms(steps) for steps in (0, 0, 1, 4)]

@@ -8,9 +8,10 @@ from heapq import merge
 from random import Random
 from typing import TypeVar
 
+from testkit import TIMEOUT_S, Json
+
 from cluster import REGIONS, Cluster
 from conflicts import ConflictAudit
-from deployment import TIMEOUT_S, Json
 from entities import MACHINES, Entity
 from keys import Key
 from report import Report, Subject, ViolationError, show

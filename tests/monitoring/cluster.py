@@ -1,24 +1,14 @@
 """Two instances and a proxy in eu, one instance in us, and another service beside them."""
 
-import subprocess
-import threading
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
-from deployment import (
-    DAY_MS,
-    ENVIRONMENT,
-    TIMEOUT_S,
-    Deployment,
-    Instance,
-    background,
-    deploy,
-    free_port,
-    run,
-    wait_until,
-)
+from testkit import Instance, Process, Redis, free_port, run
+from testkit.dedup import LONG_STORE_TIMEOUTS
+from testkit.deployment import DAY_MS, Deployment, deploy
+from testkit.http_server import HttpServer, Request, Response
+
 from prometheus_server import PROMETHEUS3, PUSHED_JOB, SETUPS, start_prometheus
 
 INSTANCES = ["eu-1", "eu-2", "us-1"]
@@ -34,20 +24,11 @@ orders_total{otel_metric_overflow="true"} 1
 """
 
 
-class Neighbour(BaseHTTPRequestHandler):
+class Neighbour(HttpServer):
     """Serves another service's metrics, and is the proxy's backend."""
 
-    def do_GET(self) -> None:
-        self.send_response(200)
-        self.send_header("Content-Type", "text/plain; version=0.0.4")
-        self.send_header("Content-Length", str(len(NEIGHBOUR_METRICS)))
-        self.end_headers()
-        self.wfile.write(NEIGHBOUR_METRICS)
-
-    do_POST = do_GET  # noqa: N815
-
-    def log_message(self, *_: object) -> None:
-        pass
+    def handle(self, request: Request) -> Response:
+        return Response(200, NEIGHBOUR_METRICS, [("content-type", "text/plain; version=0.0.4")])
 
 
 class Cluster:
@@ -55,16 +36,11 @@ class Cluster:
         self.deployment = deployment
         self.apis = {name: Instance(free_port()) for name in PROCESSES}
         self.admin = {name: Instance(free_port()) for name in PROCESSES}
-        self._running: dict[str, subprocess.Popen[bytes]] = {}
+        self._running: dict[str, Process] = {}
         directory = deployment.directory
 
-        self._neighbour = stack.enter_context(ThreadingHTTPServer(("127.0.0.1", 0), Neighbour))
-        threading.Thread(target=self._neighbour.serve_forever, daemon=True).start()
-        stack.callback(self._neighbour.shutdown)
-
-        self._redis_port = free_port()
-        options = ["--bind", "127.0.0.1", "--port", str(self._redis_port), "--save", ""]
-        stack.enter_context(background("redis-server", *options, "--logfile", "/dev/null"))
+        self._neighbour = stack.enter_context(Neighbour())
+        self._redis = stack.enter_context(Redis())
 
         # It expires within a week, so that an alert fires.
         options = ["-x509", "-newkey", "ed25519", "-nodes", "-days", "3", "-subj", "/CN=localhost"]
@@ -73,7 +49,7 @@ class Cluster:
         ports = {name: admin.port for name, admin in self.admin.items()}
         self.prometheus = {
             setup: stack.enter_context(
-                start_prometheus(setup, directory / setup, ports, self._neighbour.server_port)
+                start_prometheus(setup, directory / setup, ports, self._neighbour.port)
             )
             for setup in SETUPS
         }
@@ -85,7 +61,7 @@ class Cluster:
             return [
                 "proxy",
                 f"--url=http://127.0.0.1:{self.apis['eu-1'].port}",
-                f"--upstream=http://127.0.0.1:{self._neighbour.server_port}",
+                f"--upstream=http://127.0.0.1:{self._neighbour.port}",
                 "--topic=other-calls",
                 "--region=eu",
                 f"--listen={listen}",
@@ -95,7 +71,7 @@ class Cluster:
         path = self.deployment.config(region, self.apis[name].port)
         text = f'instance = "{name}"\nadmin_listen = "{admin}"\n{path.read_text()}'
         if region == "eu":
-            text += f'[redis]\nurl = "redis://127.0.0.1:{self._redis_port}"\ntimeout_ms = 1000\n'
+            text += f'[redis]\nurl = "{self._redis.url}"\ntimeout_ms = 1000\n'
         else:
             text += f'[tls]\ncertificate = "{directory}/cert"\nkey = "{directory}/key"\n'
             text += "admin = false\n"
@@ -104,7 +80,7 @@ class Cluster:
 
     def start(self, name: str) -> None:
         namespace, service = PUSHED_JOB.split("/")
-        environment = ENVIRONMENT | {
+        environment = LONG_STORE_TIMEOUTS | {
             "OTEL_SERVICE_NAME": service,
             "OTEL_RESOURCE_ATTRIBUTES": f"service.namespace={namespace}",
         }
@@ -114,14 +90,13 @@ class Cluster:
                 "OTEL_EXPORTER_OTLP_METRICS_ENDPOINT": receiver,
                 "OTEL_METRIC_EXPORT_INTERVAL": "1000",
             }
-        command = [self.deployment.executable, *self._arguments(name)]
-        self._running[name] = subprocess.Popen(command, env=environment)
-        wait_until(f"{name} to start", lambda: self.admin[name].request("GET", "/readyz")[0] == 200)
+        process = self.deployment.process(*self._arguments(name), env=environment)
+        self._running[name] = process
+        process.start()
+        process.wait_until_ready(self.admin[name].is_ready)
 
     def kill(self, name: str) -> None:
-        process = self._running.pop(name)
-        process.kill()
-        process.wait(TIMEOUT_S)
+        self._running.pop(name).kill()
 
     def kill_all(self) -> None:
         for name in list(self._running):
@@ -143,6 +118,6 @@ class Cluster:
 
 @contextmanager
 def start_cluster(executable: Path) -> Iterator[Cluster]:
-    with deploy(executable, ["eu", "us"], "--jit=off") as deployment, ExitStack() as stack:
+    with deploy(executable, ["eu", "us"], jit="off") as deployment, ExitStack() as stack:
         deployment.reset()
         yield Cluster(deployment, stack)

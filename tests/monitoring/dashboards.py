@@ -4,7 +4,8 @@ import json
 import re
 from dataclasses import dataclass
 
-from deployment import Json
+from testkit import Json
+
 from prometheus_server import INFRA, Prometheus
 from traffic import Period
 

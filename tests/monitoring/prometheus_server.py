@@ -5,15 +5,12 @@ import os
 import re
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
 from pathlib import Path
-from urllib.error import HTTPError
 from urllib.parse import urlencode
-from urllib.request import urlopen
 
-from deployment import TIMEOUT_S, Json, background, free_port, wait_until
+from testkit import ROOT, Instance, Json, Process, free_port
 
-INFRA = Path(__file__).resolve().parents[2] / "infra"
+INFRA = ROOT / "infra"
 # The directory of `prometheus` and `promtool` version 3. Without it, version 2 imitates them.
 PROMETHEUS3 = os.environ.get("PROMETHEUS3_BIN") and Path(os.environ["PROMETHEUS3_BIN"]).resolve()
 SETUPS = ["prometheus2", "prometheus3", "otlp"]
@@ -41,17 +38,9 @@ AS_PUSHED = [
 ]
 
 
-@dataclass
-class Prometheus:
-    port: int
-
+class Prometheus(Instance):
     def get(self, path: str, **parameters: object) -> Json:
-        url = f"http://127.0.0.1:{self.port}/api/v1/{path}?{urlencode(parameters)}"
-        try:
-            with urlopen(url, timeout=TIMEOUT_S) as response:
-                return json.load(response)["data"]
-        except HTTPError as error:
-            raise RuntimeError(f"{parameters}: {error.read().decode()}") from None
+        return self.call("GET", f"/api/v1/{path}?{urlencode(parameters)}")["data"]
 
     def query(self, expr: str, at: float | None = None) -> list[tuple[Json, float]]:
         """Returns the labels and the value of each series."""
@@ -104,7 +93,7 @@ def start_prometheus(
     }
     (directory / "prometheus.yml").write_text(json.dumps(config))
     is_version_3 = PROMETHEUS3 and setup != "prometheus2"
-    with background(
+    command = [
         PROMETHEUS3 / "prometheus" if is_version_3 else "prometheus",
         f"--config.file={directory}/prometheus.yml",
         f"--storage.tsdb.path={directory}/data",
@@ -112,6 +101,7 @@ def start_prometheus(
         f"--query.lookback-delta={LOOKBACK}",
         "--log.level=error",
         *(["--web.enable-otlp-receiver"] if is_version_3 else []),
-    ):
-        wait_until(f"{setup} to start", lambda: server.query("vector(1)"))
+    ]
+    with Process(command, directory / "prometheus.log") as process:
+        process.wait_until_ready(lambda: server.request("GET", "/-/ready")[0] == 200)
         yield server

@@ -8,9 +8,7 @@ cd "$(dirname "$0")/../.."
 
 apt_install monitoring
 has prometheus || skip_suite 'prometheus is not installed'
-venv=$PWD/target/monitoring/venv
-pip_install "$venv" "$(cat infra/grafana/requirements.txt)" pytest==9.2.0 PyYAML==6.0.3 mypy==2.4.1 ruff==0.17.7 ||
-    skip_suite 'the Python packages could not be installed'
+use_python || skip_suite 'the Python packages could not be installed'
 
 # Prometheus 3.13.5, without the service discovery plugins.
 build_prometheus3() (
@@ -29,7 +27,5 @@ if [ "${1:-}" = prometheus3 ]; then
     build_prometheus3 "$PROMETHEUS3_BIN"
 fi
 
-"$venv/bin/ruff" check --no-cache infra/grafana tests/monitoring
-"$venv/bin/ruff" format --no-cache --check infra/grafana tests/monitoring
-(cd infra/grafana && "$venv/bin/mypy" --cache-dir "$venv/../mypy" build.py)
-"$venv/bin/pytest" -p no:cacheprovider -q tests/monitoring "$@"
+make_work_dir
+pytest -p no:cacheprovider -q --basetemp "$work/tests" tests/monitoring "$@"

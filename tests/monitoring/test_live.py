@@ -1,16 +1,14 @@
 """Dashboards and alerts show what happened, however the metrics were collected."""
 
-import os
 import re
 import time
-from pathlib import Path
 
 import pytest
+from testkit import DEDUP_BIN, wait_until
 
 import traffic
 from cluster import INSTANCES, PROCESSES, start_cluster
 from dashboards import BOARDS, Viewer, find_panel
-from deployment import wait_until
 from prometheus_server import INFRA, PUSHED_JOB, SETUPS
 
 TOPICS = "rest|sql|both"
@@ -29,7 +27,7 @@ def near(ratios):
 
 @pytest.fixture(scope="module")
 def cluster():
-    with start_cluster(Path(os.environ["DEDUP_BIN"])) as cluster:
+    with start_cluster(DEDUP_BIN) as cluster:
         yield cluster
 
 
@@ -94,7 +92,7 @@ def test_the_duplicate_rate_includes_sql_callers(view):
     assert view.values("overview", "Duplicate rate", region="us") == near({"duplicate rate": 0.5})
 
 
-def test_stored_statistics_equal_the_metrics(cluster, view):
+def test_stored_statistics_equal_the_metrics(cluster, period, view):
     by = "by (region, home_region, topic, verdict)"
     verdicts = 'verdict=~"first|duplicate"'
     expr = f"""sum {by} (
@@ -109,10 +107,14 @@ def test_stored_statistics_equal_the_metrics(cluster, view):
         rows = cluster.apis["eu-2"].call("GET", "/v1/stats?period=24h")["stats"]
         return {key(row, v): row[v] for row in rows for v in ["first", "duplicate"] if row[v]}
 
-    rows = view.prometheus.query(expr)
+    rows = view.prometheus.query(expr, period.end)
     scraped = {key(labels, labels["verdict"]): count for labels, count in rows}
     assert scraped["us", "us", "sql", "duplicate"] == 200
-    wait_until(f"the stored counts to equal {scraped}", lambda: stored() == scraped)
+    wait_until(
+        lambda: stored() == scraped,
+        what=f"the stored counts to equal {scraped}",
+        ignore=(RuntimeError,),
+    )
 
 
 def test_the_documented_queries_work(view):
@@ -195,7 +197,9 @@ def test_stopped_instances_fire_alerts(cluster, period):
     def wait_for(alert, label, expected):
         for setup, server in cluster.prometheus.items():
             description = f"{alert} for {expected} in {setup}"
-            wait_until(description, lambda server=server: server.firing(alert, label) == expected)
+            wait_until(
+                lambda server=server: server.firing(alert, label) == expected, what=description
+            )
 
     cluster.kill("eu-2")
     wait_for("DedupInstanceDown", "instance", {"eu-2"})
@@ -212,4 +216,4 @@ def test_stopped_instances_fire_alerts(cluster, period):
 
     cluster.kill_all()
     pushed = cluster.prometheus["otlp"]
-    wait_until("DedupNoInstances", lambda: pushed.firing("DedupNoInstances", "job"))
+    wait_until(lambda: pushed.firing("DedupNoInstances", "job"), what="DedupNoInstances")

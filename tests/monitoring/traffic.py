@@ -5,8 +5,10 @@ import time
 from dataclasses import dataclass
 from urllib.request import Request, urlopen
 
+from testkit import TIMEOUT_S, wait_until
+from testkit.deployment import DAY_MS
+
 from cluster import INSTANCES, PROCESSES, Cluster
-from deployment import DAY_MS, TIMEOUT_S, wait_until
 
 # First and duplicate verdicts by region and topic. Region us has only SQL callers.
 REST = {("eu", "rest"): (300, 100), ("eu", "both"): (300, 100)}
@@ -78,7 +80,7 @@ def wait_for_samples(cluster: Cluster, metric: str, sources: int) -> None:
     """Waits until every server has a new sample with that many different instance labels."""
     expr = f"count(count by (instance) (timestamp({metric}) > {time.time()})) == {sources}"
     for setup, server in cluster.prometheus.items():
-        wait_until(f"{expr} in {setup}", lambda server=server: server.query(expr))
+        wait_until(lambda server=server: server.query(expr), what=f"{expr} in {setup}")
 
 
 def wait_for_sql_counts(cluster: Cluster) -> None:
@@ -89,7 +91,18 @@ def wait_for_sql_counts(cluster: Cluster) -> None:
         instances = sum(name.startswith(region) for name in INSTANCES)
         expr = f"count({series} == {duplicates}) == {instances}"
         for setup, server in cluster.prometheus.items():
-            wait_until(f"{expr} in {setup}", lambda server=server, expr=expr: server.query(expr))
+            wait_until(
+                lambda server=server, expr=expr: server.query(expr), what=f"{expr} in {setup}"
+            )
+
+
+def fully_scraped_time(cluster: Cluster) -> float | None:
+    """Returns the current time, unless a scrape has just timed out and left its series stale."""
+    now = time.time()
+    wait_for_samples(cluster, "dedup_log_lines_dropped_total", len(PROCESSES))
+    failures = "min_over_time(up[8s]) == 0"
+    has_gaps = any(server.query(failures, now) for server in cluster.prometheus.values())
+    return None if has_gaps else now
 
 
 def send(cluster: Cluster) -> Period:
@@ -111,6 +124,5 @@ def send(cluster: Cluster) -> Period:
     time.sleep(max(0, start + PERIOD_S_MIN - time.time()))
     # The recording rules must have seen the traffic too.
     wait_for_samples(cluster, "region:dedup_duplicate:ratio_rate5m{region='us'}", 1)
-    wait_for_samples(cluster, "dedup_log_lines_dropped_total", len(PROCESSES))
-    end = time.time()
+    end = wait_until(lambda: fully_scraped_time(cluster), what="scrapes without a timeout")
     return Period(end, math.ceil(end - start))

@@ -12,15 +12,15 @@ document=${1:-$tools/openapi.json}
 [ $# -gt 0 ] || within 60 "$DEDUP_BIN" openapi >"$document"
 apt_install openapi
 
-if pip_install "$tools/venv" openapi-spec-validator==0.9.0; then
-    within 60 "$tools/venv/bin/openapi-spec-validator" "$document"
+if use_python; then
+    within 600 openapi-spec-validator "$document"
 else
     skip 'openapi-spec-validator could not be installed'
 fi
 
 export REDOCLY_TELEMETRY=off REDOCLY_SUPPRESS_UPDATE_NOTICE=true
 if npm_install "$tools" @redocly/cli@2.77.0; then
-    quietly 60 "$tools/node_modules/.bin/redocly" lint --extends recommended "$document"
+    quietly 600 "$tools/node_modules/.bin/redocly" lint --extends recommended "$document"
     echo 'redocly: OK'
 else
     skip 'Redocly could not be installed'

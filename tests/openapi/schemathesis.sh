@@ -9,9 +9,7 @@ set -eu
 cd "$(dirname "$0")/../.."
 . tests/support/lib.sh
 
-venv=$PWD/target/schemathesis
-apt_install openapi
-pip_install "$venv" 'schemathesis==4.*' || skip_suite 'Schemathesis could not be installed'
+use_uv || skip_suite 'uv could not be installed'
 
 case ${1:-} in
 http*)
@@ -27,5 +25,6 @@ esac
 
 checks=not_a_server_error,status_code_conformance,content_type_conformance
 checks=$checks,response_schema_conformance,allow_header_conformance
-"$venv/bin/schemathesis" --config-file tests/openapi/schemathesis.toml run "$url/openapi.json" \
+"$uv" tool run --from 'schemathesis==4.*' schemathesis \
+    --config-file tests/openapi/schemathesis.toml run "$url/openapi.json" \
     --url "$url" --max-examples 150 --workers 2 --continue-on-failure --checks "$checks" "$@"

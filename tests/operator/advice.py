@@ -5,7 +5,8 @@ import re
 import time
 from collections.abc import Iterator
 
-from deployment import Json
+from testkit import Json
+
 from layout import Layout
 from processes import Result
 from traffic import check, new_keys, request_id, stored_keys

@@ -3,9 +3,10 @@
 import time
 from collections.abc import Callable
 
+from testkit import run
+
 from advice import insist, settle
 from configuration import edit_prefixes, start_outdated
-from deployment import run
 from resharding import reshard
 from traffic import probe
 from world import Backup, World
@@ -102,4 +103,4 @@ def raise_epochs(world: World, homes: list[str]) -> None:
 
 def epoch(world: World, home: str) -> int:
     database = world.layout.databases[home]
-    return int(world.environment.postgres.sql("SELECT epoch FROM dedup.home", database))
+    return int(world.environment.deployment.sql("SELECT epoch FROM dedup.home", database))

@@ -23,7 +23,7 @@ def try_instance(world: World, layout: Layout) -> None:
     with closing(world.serve(layout, region, "an instance with another file")) as server:
         server.wait_for_start()
         probe(world, server)
-        world.log(f"its instance in {region} {'runs' if server.is_running else 'has exited'}")
+        world.log(f"its instance in {region} {'runs' if server.running else 'has exited'}")
         # The operator believes in this file, and so uses it for the advised commands.
         follow(world, str(server.send("GET", "/v1/regions")), layout)
         probe(world, server)

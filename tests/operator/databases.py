@@ -2,7 +2,8 @@
 
 import os
 
-from deployment import Deployment, wait_until
+from testkit import wait_until
+from testkit.deployment import Deployment
 
 CLOCK_FILE = "operator_clock"
 # The size of a sparse file holds the offset, so that all homes step at once.
@@ -29,7 +30,7 @@ class Databases:
     def __init__(self, server: Deployment) -> None:
         self._server = server
         self._names: list[str] = []
-        self._clock = server.directory / "postgres" / CLOCK_FILE
+        self._clock = server.postgres.data / CLOCK_FILE
         self._clock.write_bytes(b"")
         self.clock_offset_s = 0
 
@@ -76,4 +77,6 @@ class Databases:
 
     def _retry(self, script: str) -> None:
         """Postgres waits only 5 s for a database's sessions to end."""
-        wait_until(script, lambda: self._server.sql(script, "postgres") == "")
+        wait_until(
+            lambda: self._server.sql(script, "postgres") == "", what=script, ignore=(RuntimeError,)
+        )

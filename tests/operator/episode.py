@@ -5,10 +5,11 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from random import Random
 
+from testkit import run
+
 from advice import apply_everywhere, attempts, insist, settle
 from backups import back_up, restore, run_and_lose
 from configuration import add_homes, add_prefix, edit_prefixes, start_outdated
-from deployment import run
 from imports import finish_imports, import_keys, resume_import
 from layout import REGIONS, Layout
 from oracle import WINDOWS_S

@@ -3,8 +3,9 @@
 import time
 from contextlib import closing
 
+from testkit.psql import Session
+
 from advice import follow, insist
-from deployment import Session
 from layout import Layout
 from processes import Result
 from world import KeyImport, World
@@ -23,7 +24,7 @@ def run_import(world: World, command: str, layout: Layout, *, interrupt: bool) -
         return world.dedup(command, layout)
     query = world.random.choice([BEGUN, PROGRESSED, PROGRESSED, PROGRESSED])
     database = layout.databases[command.split()[2]]
-    with closing(Session(world.environment.postgres.url(database))) as session:
+    with closing(Session(world.environment.deployment.postgres, database)) as session:
         before = session.value(query)
         return world.dedup(command, layout, kill_when=lambda: session.value(query) != before)
 

@@ -1,9 +1,7 @@
 """Plays an operator who restores, moves and imports, and checks that no key is accepted twice."""
 
 import argparse
-import os
 import resource
-import signal
 import sys
 import tempfile
 import time
@@ -15,18 +13,11 @@ from itertools import count, islice
 from pathlib import Path
 from random import Random
 
-from deployment import background, deploy, free_port, run, wait_until
+from testkit import DEDUP_BIN, Redis, run
+from testkit.deployment import NOT_DURABLE, deploy
+
 from episode import play
 from world import Environment, EpisodeError, World
-
-# No server crashes in this test, so it needs no durability.
-POSTGRES_OPTIONS = [
-    "--fsync=off",
-    "--full_page_writes=off",
-    "--max_connections=200",
-    "--jit=off",
-    "--autovacuum=off",
-]
 
 
 def parse_arguments() -> argparse.Namespace:
@@ -45,21 +36,20 @@ def parse_arguments() -> argparse.Namespace:
 
 @contextmanager
 def start_servers(arguments: argparse.Namespace) -> Iterator[Environment]:
-    executable = Path(os.environ.get("DEDUP_BIN", "target/debug/dedup")).resolve()
-    has_recover = "\n  recover " in run(executable, "--help")
-    with deploy(executable, [], *POSTGRES_OPTIONS) as postgres:
-        port = free_port()
-        options = ["--bind", "127.0.0.1", "--port", str(port), "--save", ""]
-        options += ["--dir", str(postgres.directory), "--logfile", "/dev/null"]
-        with background("redis-server", *options):
-            wait_until("Redis", lambda: run("redis-cli", "-p", str(port), "PING"))
-            yield Environment(postgres, port, has_recover, arguments.patience, arguments.verbose)
+    has_recover = "\n  recover " in run(DEDUP_BIN, "--help")
+    with (
+        deploy(DEDUP_BIN, [], jit="off", autovacuum="off", **NOT_DURABLE) as deployment,
+        Redis() as redis,
+    ):
+        yield Environment(
+            deployment, redis.port, has_recover, arguments.patience, arguments.verbose
+        )
 
 
 def run_episode(environment: Environment, seed: int, deadline: float, totals: Counter[str]) -> bool:
     began = time.monotonic()
     with (
-        tempfile.TemporaryDirectory(dir=environment.postgres.directory) as directory,
+        tempfile.TemporaryDirectory(dir=environment.deployment.directory) as directory,
         closing(World(environment, Path(directory), Random(seed))) as world,
     ):
         try:
@@ -67,7 +57,7 @@ def run_episode(environment: Environment, seed: int, deadline: float, totals: Co
         except Exception as error:
             print(f"\nSteps of seed {seed}:", *world.history, sep="\n")
             for server in world.servers.values():
-                print(f"Log of {server.name}:", *server.output.splitlines()[-4:], sep="\n  ")
+                print(f"Log of {server.name}:", *server.output().splitlines()[-4:], sep="\n  ")
             reason = error if isinstance(error, EpisodeError) else traceback.format_exc()
             print(f"FAIL seed {seed}: {reason}")
             print(f'Repeat it with: make operator ARGS="--seed {seed} --episodes 1"\n', flush=True)
@@ -80,9 +70,6 @@ def run_episode(environment: Environment, seed: int, deadline: float, totals: Co
 
 def main() -> int:
     arguments = parse_arguments()
-    # Exiting by exception stops the servers and deletes their data.
-    for number in (signal.SIGTERM, signal.SIGHUP):
-        signal.signal(number, lambda *_: sys.exit(1))
     # Failpoints abort the process.
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     failed: list[int] = []

@@ -4,4 +4,5 @@ set -eu
 cd "$(dirname "$0")/../.."
 . tests/support/lib.sh
 
-exec env PYTHONPATH=tests/compatibility python3 tests/operator/main.py "$@"
+use_python || skip_suite 'the Python packages could not be installed'
+exec python tests/operator/main.py "$@"

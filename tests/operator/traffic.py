@@ -66,7 +66,9 @@ def check_by_sql(world: World, home: str, keys: list[Key]) -> int:
         if home not in world.unrecovered:
             with suppress(RuntimeError):
                 database = world.layout.databases[home]
-                rows = world.environment.postgres.sql(script, database, "dedup_caller").splitlines()
+                rows = world.environment.deployment.sql(
+                    script, database, "dedup_caller"
+                ).splitlines()
         for index, verdict, fence in (row.split("|") for row in rows):
             if verdict == "first":
                 world.oracle.first(keys[int(index)], home, fence, "SQL", sent)

@@ -1,5 +1,6 @@
 """The state of one episode: the deployment, and the operator's unfinished work."""
 
+import signal
 import threading
 import time
 from collections.abc import Callable
@@ -8,11 +9,12 @@ from itertools import count
 from pathlib import Path
 from random import Random
 
+from testkit.deployment import Deployment
+
 from databases import Databases
-from deployment import Deployment
 from layout import REGIONS, Layout, region_of
 from oracle import Key, Oracle
-from processes import COMMAND_TIMEOUT_S, Process, Result, Server
+from processes import Command, Result, Server
 
 OWNER_COMMANDS = {"migrate", "raise-epoch", "recover", "reshard"}
 
@@ -25,7 +27,7 @@ class EpisodeError(Exception):
 class Environment:
     """The servers and options that all episodes share."""
 
-    postgres: Deployment
+    deployment: Deployment
     redis_port: int
     has_recover: bool
     patience_s: float
@@ -66,7 +68,7 @@ class World:
         self.environment = environment
         self.directory = directory
         self.random = random
-        self.databases = Databases(environment.postgres)
+        self.databases = Databases(environment.deployment)
         self.oracle = Oracle()
         # Guards the oracle. No request is in flight while another thread holds it.
         self.lock = threading.RLock()
@@ -87,7 +89,7 @@ class World:
         self._has_janitors = random.random() < 0.5
         # Imports and forget-all share a topic, so that they interact.
         self.topic = random.choice(["orders", "texts"])
-        self._janitors: list[Process] = []
+        self._janitors: list[Command] = []
         self._file_numbers = count()
         self._began = time.monotonic()
 
@@ -108,7 +110,7 @@ class World:
     def config(self, layout: Layout, region: str, *, caches: bool = False) -> Path:
         path = self.directory / f"{next(self._file_numbers)}.toml"
         redis_port = self.environment.redis_port if caches else None
-        path.write_text(layout.toml(region, self.environment.postgres.port, redis_port))
+        path.write_text(layout.toml(region, self.environment.deployment.port, redis_port))
         return path
 
     def dedup(
@@ -125,8 +127,7 @@ class World:
         if words[0] in OWNER_COMMANDS:
             words += ["--owner", "dedup_owner"]
         config = self.config(layout or self.layout, region)
-        process = Process(self.environment.postgres.executable, config, *words, failpoint=failpoint)
-        result = process.finish(COMMAND_TIMEOUT_S, kill_when)
+        result = Command(config, *words, failpoint=failpoint).finish(kill_when)
         ending = f"killed {failpoint}" if result.was_killed else f"exit {result.status}"
         self.log(f"dedup {command}: {ending}")
         lines = result.output.splitlines()
@@ -140,28 +141,27 @@ class World:
 
     def serve(self, layout: Layout, region: str, name: str, *, caches: bool = False) -> Server:
         config = self.config(layout, region, caches=caches)
-        return Server(self.environment.postgres.executable, config, name)
+        return Server(config, name)
 
     def start(self) -> None:
         """Starts the instances that are not running. Only `us` has caches."""
         for region in REGIONS:
-            if region not in self.servers or not self.servers[region].is_running:
+            if region not in self.servers or not self.servers[region].running:
                 name = f"instance {region}"
                 self.servers[region] = self.serve(self.layout, region, name, caches=region == "us")
         if self._has_janitors and not self._janitors:
-            executable = self.environment.postgres.executable
             for region in REGIONS:
                 config = self.config(self.layout, region)
-                self._janitors.append(Process(executable, config, "janitor"))
+                self._janitors.append(Command(config, "janitor"))
         for server in self.servers.values():
             server.wait_for_start()
 
     def stop(self) -> None:
         processes = [*self.servers.values(), *self._janitors]
         for process in processes:
-            process.interrupt()
+            process.send_signal(signal.SIGTERM)
         for process in processes:
-            process.finish(COMMAND_TIMEOUT_S)
+            process.finish()
         self._janitors = []
 
     def install(self, layout: Layout) -> None:

@@ -6,6 +6,7 @@ cd "$(dirname "$0")/../.."
 . tests/packaging/tools.sh
 
 apt_install packaging
-install_validators || skip_suite 'the Python validators could not be installed'
+use_python || skip_suite 'the Python packages could not be installed'
 use_helm
-within 300 "$venv/bin/pytest" tests/packaging/test_chart.py "$@"
+make_work_dir
+pytest --basetemp "$work/tests" tests/packaging/test_chart.py "$@"

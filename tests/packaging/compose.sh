@@ -3,12 +3,11 @@
 set -eu
 cd "$(dirname "$0")/../.."
 . tests/support/lib.sh
-. tests/packaging/tools.sh
 
-compose() { within 60 "$venv/bin/python" tests/packaging/compose.py "$@"; }
+compose() { within 60 python tests/packaging/compose.py "$@"; }
 
 apt_install packaging
-install_validators || skip_suite 'the Python validators could not be installed'
+use_python || skip_suite 'the Python packages could not be installed'
 make_work_dir
 
 # A published digest is a token that works wherever the example is copied.
@@ -47,5 +46,5 @@ else
 fi
 
 compose check
-within 60 "$venv/bin/hadolint" infra/container/Containerfile
+within 60 hadolint infra/container/Containerfile
 echo 'Compose file and Containerfile: OK'

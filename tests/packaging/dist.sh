@@ -9,9 +9,7 @@ cd "$(dirname "$0")/../.."
 apt_install packaging
 apt_install dist
 for tool in dpkg-deb objcopy mvn; do has "$tool" || skip_suite "$tool is not installed"; done
-install_validators || skip_suite 'the Python validators could not be installed'
-pip_install "$venv" "$(grep ^confluent-kafka tests/jvm/requirements.txt)" ||
-    skip_suite 'the Kafka client could not be installed'
+use_python || skip_suite 'the Python packages could not be installed'
 use_helm
 use_node || skip_suite 'Node.js 20.19 or newer is not installed'
 use_go || skip_suite 'Go 1.26 or newer is not installed'
@@ -22,10 +20,9 @@ make_work_dir
 if [ -n "${DEDUP_DIST:-}" ]; then
     cp -R "$DEDUP_DIST" "$work/dist"
 else
-    # This package is not shipped, so use the fastest compression.
-    DPKG_DEB_COMPRESSOR_TYPE=gzip DPKG_DEB_COMPRESSOR_LEVEL=1 sh infra/release/dist.sh "$DEDUP_BIN" "$work/dist"
+    # These files are not shipped, so use the fastest compression.
+    DIST_GZIP_LEVEL=1 DPKG_DEB_COMPRESSOR_TYPE=none sh infra/release/dist.sh "$DEDUP_BIN" "$work/dist"
 fi
 
 hide_rust
-WORK_DIR=$work PYTHONPATH=tests/jvm within 1500 "$venv/bin/pytest" --basetemp "$work/tests" \
-    tests/packaging/artifacts "$@"
+WORK_DIR=$work pytest --basetemp "$work/tests" tests/packaging/artifacts "$@"

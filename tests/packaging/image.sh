@@ -11,7 +11,7 @@ mkdir -p "$tools" target/container
 apt_install image
 for tool in buildah podman runc mmdebstrap; do has "$tool" || skip_suite "$tool is not installed"; done
 sh tests/packaging/compose.sh
-postgres=$(dirname "$(find /usr/lib/postgresql -name initdb | sort -V | tail -n 1)")
+use_python || skip_suite 'the Python packages could not be installed'
 
 printf '[storage]\ndriver = "vfs"\nrunroot = "%s/run"\ngraphroot = "%s/graph"\n' "$tools" "$tools" >"$tools/storage.conf"
 export CONTAINERS_STORAGE_CONF="$tools/storage.conf"
@@ -32,29 +32,23 @@ started=''
 finish() {
     # shellcheck disable=SC2086  # a list of words on purpose
     [ -z "$started" ] || podman rm --force $started >/dev/null 2>&1 || :
-    for region in eu us ap; do
-        [ ! -f "$work/$region/postmaster.pid" ] || as_postgres "$postgres/pg_ctl" stop --silent -m immediate -D "$work/$region" || :
-    done
     clean_up
 }
 trap finish EXIT
-as_postgres() { setpriv --reuid=postgres --regid=postgres --clear-groups "$@"; }
 
 cp infra/compose/new-token.sh "$work"
 sh "$work/new-token.sh" >/dev/null
 # shellcheck source=/dev/null
 . "$work/.env"
 export DEDUP_TOKEN DEDUP_TOKEN_SHA256
-compose() { target/infra/venv/bin/python tests/packaging/compose.py "$@"; }
+compose() { python tests/packaging/compose.py "$@"; }
 
-mkdir "$work/sockets"
+address=127.0.0.1:$(free_port) admin_address=127.0.0.1:$(free_port)
 for region in eu us ap; do
-    install -d -o postgres "$work/$region" "$work/sockets/$region"
-    as_postgres "$postgres/initdb" --no-sync --auth=trust -D "$work/$region" >"$tools/initdb.log"
-    as_postgres "$postgres/pg_ctl" start --silent --wait -D "$work/$region" -l "$work/$region/log" -o "-c listen_addresses= -k $work/sockets/$region"
-    "$postgres/psql" --quiet -v ON_ERROR_STOP=1 -h "$work/sockets/$region" -U postgres -f shared/store/bootstrap.sql
-    # Ports that are free here.
-    sed 's/^\(listen = ".*\):8080/\1:18080/; s/^\(admin_listen = ".*\):9090/\1:19090/' "infra/compose/$region.toml" >"$work/$region.toml"
+    spawn "$tools/postgres-$region.log" python tests/packaging/image_postgres.py "$work/sockets/$region"
+    wait_until_ready test -S "$work/sockets/$region/.s.PGSQL.5432"
+    sed "s/^listen = .*/listen = '$address'/; s/^admin_listen = .*/admin_listen = '$admin_address'/" \
+        "infra/compose/$region.toml" >"$work/$region.toml"
 done
 
 # run OPTION REGION SERVICE: runs a service of compose.yaml, on the host's network because bridges do not work everywhere.
@@ -65,7 +59,7 @@ run() {
     podman --runtime runc run --quiet "$option" --network host --ulimit nofile=1024:1024 --ulimit nproc=1024:1024 --no-healthcheck \
         --read-only --cap-drop all --security-opt no-new-privileges --env-file "$work/environment" \
         -v "$work/$region.toml:/etc/dedup/dedup.toml:ro" -v "$PWD/infra/compose/topics.toml:/etc/dedup/topics.toml:ro" -v "$work/sockets:/sockets" \
-        dedup $(compose command "$service" | sed 's,http://eu:8080,http://127.0.0.1:18080,')
+        dedup $(compose command "$service" | sed "s,http://eu:8080,http://$address,")
 }
 for region in eu us ap; do run --rm "$region" "migrate-$region"; done
 serve=$(run --detach eu eu)
@@ -81,7 +75,7 @@ until inside /usr/bin/dedup healthcheck --config /etc/dedup/dedup.toml; do
     sleep 0.5
 done
 run --rm eu topics
-answer=$(curl -sS -m 30 -H "Authorization: Bearer $DEDUP_TOKEN" -H 'Content-Type: application/json' -d '{"key":"us:1"}' http://127.0.0.1:18080/v1/topics/orders/checks)
+answer=$(curl -sS -m 30 -H "Authorization: Bearer $DEDUP_TOKEN" -H 'Content-Type: application/json' -d '{"key":"us:1"}' "http://$address/v1/topics/orders/checks")
 case $answer in *'"verdict":"first"'*) ;; *) fail "$answer" ;; esac
 podman logs "$janitor" 2>&1 | grep -q '"became leader"' || { podman logs "$janitor"; fail 'the janitor does not lead'; }
 # shellcheck disable=SC2046  # a list of words

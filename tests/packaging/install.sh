@@ -12,9 +12,9 @@ make_work_dir
 # target/debug/dedup and the working tree's crates with those of the commit.
 sh tests/support/copy-dependencies.sh target "$work/target"
 
-# Optimising would take most of the time, and checks nothing more. Unlike a profile setting, a wrapper
-# keeps the copied dependencies valid.
-printf '#!/bin/sh\nexec "$@" -C opt-level=0\n' >"$work/rustc"
+# Optimisation and debug assertions slow the build, and check nothing about the installation. Unlike a
+# profile setting, a wrapper keeps the copied dependencies valid.
+printf '#!/bin/sh\nexec "$@" -C opt-level=0 -C debug-assertions=off\n' >"$work/rustc"
 chmod +x "$work/rustc"
 export RUSTC_WRAPPER="$work/rustc"
 

@@ -8,7 +8,7 @@ cd "$(dirname "$0")/../.."
 
 apt_install packaging
 for tool in openssl prometheus; do has "$tool" || skip_suite "$tool is not installed"; done
-install_validators || skip_suite 'the Python validators could not be installed'
+use_python || skip_suite 'the Python packages could not be installed'
 use_helm
 use_conda etcd etcd=3.4.16
 use_conda kubernetes kubernetes-server=1.34.3
@@ -24,4 +24,4 @@ else
 fi
 
 hide_rust
-WORK_DIR=$work within 600 "$venv/bin/pytest" tests/packaging/kubernetes "$@"
+WORK_DIR=$work pytest tests/packaging/kubernetes "$@"

@@ -6,13 +6,8 @@ set -eu
 cd "$(dirname "$0")/../.."
 . tests/support/lib.sh
 
-start() {
-    spawn "$work/start.log" "$DEDUP_BIN" start --data-dir "$work/data" --listen "$address"
-    wait_until_ready grep -q '^Ready' "$work/start.log"
-}
-
 fail_with_log() {
-    cat "$work/start.log" >&2
+    cat "$work/dedup.log" >&2
     fail "$@"
 }
 
@@ -30,13 +25,13 @@ address=127.0.0.1:$(free_port)
     printf '%s\n' 'urn:uuid:7' '2026-12-01T10:00:00Z/7'
 } >keys.txt
 
-start
+start_dedup "$address"
 filter
 cmp keys.txt new.txt || fail_with_log 'the first run did not print each key exactly once'
 
 killed=$pid
 kill -s KILL "$killed"
-start
+start_dedup "$address"
 reap 10 "$killed" || :
 filter
 [ ! -s new.txt ] || fail_with_log "$(wc -l <new.txt) keys were lost after kill -9"

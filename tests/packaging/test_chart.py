@@ -5,6 +5,7 @@ import re
 import shutil
 import subprocess
 import tempfile
+from functools import cache
 from pathlib import Path
 
 import kubernetes_validate
@@ -28,7 +29,8 @@ def render(values, *options):
     result = helm("template", *options, "dedup", values=values)
     assert result.returncode == 0, result.stderr
     assert not re.search("level=(WARN|ERROR)|warning:", result.stderr)
-    return {(r["kind"], r["metadata"]["name"]): r for r in yaml.safe_load_all(result.stdout) if r}
+    resources = yaml.load_all(result.stdout, yaml.CSafeLoader)
+    return {(r["kind"], r["metadata"]["name"]): r for r in resources if r}
 
 
 def error(values, *options):
@@ -72,6 +74,13 @@ def egress_ports(policy):
     return {port["port"] for rule in policy["spec"]["egress"] for port in rule["ports"]}
 
 
+@cache
+def assert_matches_schemas(resource):
+    """Takes JSON. Validation is slow, and most resources are the same for all values."""
+    for version in KUBERNETES_VERSIONS:
+        kubernetes_validate.validate(json.loads(resource), version, strict=True)
+
+
 def assert_valid(values, directory):
     linted = helm("lint", "--strict", "--quiet", values=values)
     assert linted.returncode == 0, linted.stdout
@@ -90,8 +99,7 @@ def assert_valid(values, directory):
             source = ROOT / f"infra/prometheus/dedup.{name.removeprefix('dedup-')}.yml"
             assert spec == yaml.safe_load(source.read_text())
         elif kind != "ServiceMonitor":
-            for version in KUBERNETES_VERSIONS:
-                kubernetes_validate.validate(resource, version, strict=True)
+            assert_matches_schemas(json.dumps(resource))
     config = directory / "dedup.toml"
     config.write_text(resources["ConfigMap", "dedup"]["data"]["dedup.toml"])
     subprocess.run([DEDUP, "check-config", "--config", config], check=True)

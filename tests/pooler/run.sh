@@ -30,7 +30,7 @@ start_pgbouncer() {
 }
 
 test_drivers() {
-    if ! pip_install "$tools/venv" 'psycopg[binary]==3.3.10' psycopg2-binary==2.9.13 asyncpg==0.32.0; then
+    if ! use_python; then
         skip 'the Python drivers could not be installed'
         return
     fi
@@ -48,7 +48,7 @@ test_drivers() {
     fi
     start_demo "$tools/demo.json" --no-traffic --instances 1
     start_pgbouncer
-    within 600 "$tools/venv/bin/python" tests/pooler/drivers.py "$port" "$(dsn_field password)" "$@"
+    within 600 python tests/pooler/drivers.py "$port" "$(dsn_field password)" "$@"
 }
 
 # The ledger example sets its schema in the `options` connection parameter, which PgBouncer rejects.

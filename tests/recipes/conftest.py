@@ -1,18 +1,16 @@
 """Fixtures. A test that takes `recipe` runs on every consumer, unless it parametrizes `kind`."""
 
 import os
-import threading
 import uuid
 from collections.abc import Iterator
 from contextlib import closing
 
 import pytest
+from testkit import Redis, work_dir
 
 from harness import Recipe
 from observer import Observer
 from queues import GO, NODE, BullMq, KafkaTopic, Queue, Sqs
-from servers import work_dir
-from support import Redis
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -45,8 +43,9 @@ def queue(kind: str) -> Iterator[Queue]:
 
 @pytest.fixture
 def recipe(queue: Queue) -> Iterator[Recipe]:
-    with work_dir() as directory, Observer(os.environ["TEST_DEDUP"]) as observer:
-        threading.Thread(target=observer.serve_forever, daemon=True).start()
-        with closing(Recipe(queue, observer, directory)) as recipe:
-            yield recipe
-        observer.shutdown()
+    with (
+        work_dir() as directory,
+        Observer(os.environ["TEST_DEDUP"]) as observer,
+        closing(Recipe(queue, observer, directory)) as recipe,
+    ):
+        yield recipe

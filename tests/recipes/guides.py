@@ -2,7 +2,7 @@
 
 import re
 
-from servers.host import ROOT
+from testkit import ROOT
 
 
 def code_blocks(guide: str, language: str) -> list[str]:

@@ -5,9 +5,10 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
+from testkit import Process
+
 from observer import Observer, Point
-from queues import TIMEOUT_S, Queue
-from servers import Process
+from queues import NODE_ENV, TIMEOUT_S, Queue
 from support import call
 
 DEADLINE_S = 240
@@ -40,7 +41,12 @@ class Recipe:
 
     def start(self, **env: str) -> Process:
         number, url = len(self.consumers), self.observer.url
-        env = self.queue.env | {"DEDUP_URL": url, "PAYMENTS_URL": f"{url}/payments/{number}"} | env
+        env = (
+            NODE_ENV
+            | self.queue.env
+            | {"DEDUP_URL": url, "PAYMENTS_URL": f"{url}/payments/{number}"}
+            | env
+        )
         consumer = Process(self.queue.command, self._directory / f"consumer-{number}.log", env)
         self.consumers.append(consumer)
         consumer.start()

@@ -4,11 +4,12 @@ import os
 import sys
 
 import pytest
+from testkit import Dedup
+from testkit.brokers import shared
 
-from servers import Dedup, Kafka
 from support import Moto
 
 if __name__ == "__main__":
-    with Dedup() as dedup, Moto() as moto, Kafka() as kafka:
-        os.environ.update(TEST_DEDUP=dedup.url, TEST_SQS=moto.url, TEST_KAFKA=kafka.address)
+    with Dedup() as dedup, Moto() as moto, shared("kafka") as kafka:
+        os.environ.update(TEST_DEDUP=dedup.url, TEST_SQS=moto.url, TEST_KAFKA=kafka)
         sys.exit(pytest.main())

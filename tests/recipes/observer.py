@@ -3,17 +3,13 @@
 Both can block a request, so that a test can kill an unmodified consumer at an exact point.
 """
 
-import json
 import threading
-import urllib.error
-import urllib.request
 from collections import Counter, defaultdict
-from contextlib import suppress
 from dataclasses import dataclass, field
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any, Literal
 
-from support import http
+from testkit.http_server import Request, Response
+from testkit.proxy import HttpProxy
 
 Point = Literal["before_effect", "after_effect", "after_completion"]
 
@@ -34,12 +30,8 @@ class Effect:
     sequence: int
 
 
-class Observer(ThreadingHTTPServer):
-    request_queue_size = 128
-
+class Observer(HttpProxy):
     def __init__(self, dedup_url: str) -> None:
-        super().__init__(("127.0.0.1", 0), _Handler)
-        self.url = f"http://127.0.0.1:{self.server_port}"
         self.effects: list[Effect] = []
         self.verdicts: Counter[str] = Counter()
         self.claims: list[dict[str, Any]] = []
@@ -48,10 +40,10 @@ class Observer(ThreadingHTTPServer):
         # For each order, the error statuses of its next payments.
         self.failures: dict[str, list[int]] = defaultdict(list)
         self.dedup_is_down = False
-        self._dedup_url = dedup_url
         self._gates: dict[Point, Gate] = {}
         self._keys_by_token: dict[str, str] = {}
         self._lock = threading.Lock()
+        super().__init__(dedup_url)
 
     def block(self, point: Point) -> Gate:
         gate = self._gates[point] = Gate()
@@ -66,27 +58,22 @@ class Observer(ThreadingHTTPServer):
         self._pass("after_effect")
         return 200
 
-    def forward(self, path: str, body: bytes) -> tuple[int, str, bytes]:
-        """Returns the status, media type and body of dedup's response."""
+    def handle(self, request: Request) -> Response:
+        if request.path.startswith("/payments/"):
+            consumer = int(request.path.removeprefix("/payments/"))
+            return Response(self.charge(request.json.get("id", ""), consumer))
         if self.dedup_is_down:
             self.verdicts["outage"] += 1
             raise ConnectionAbortedError
-        headers = {"content-type": "application/json"}
-        request = urllib.request.Request(self._dedup_url + path, body or None, headers)
-        try:
-            response = http.open(request, timeout=120)
-        except urllib.error.HTTPError as error:
-            response = error
-        with response:
-            content = response.read()
-        if body and response.status == 200:
-            sent, received = json.loads(body), json.loads(content)
+        response = self.forward(request)
+        if request.body and response.status == 200:
+            sent, received = request.json, response.json
             items, results = sent.get("items", [sent]), received.get("results", [received])
             for item, result in zip(items, results, strict=True):
                 self._record(item, result)
-            if path.startswith("/v1/claims/complete"):
+            if request.path.startswith("/v1/claims/complete"):
                 self._pass("after_completion")
-        return response.status, response.headers["content-type"], content
+        return response
 
     def _record(self, item: dict[str, Any], result: dict[str, Any]) -> None:
         with self._lock:
@@ -105,33 +92,3 @@ class Observer(ThreadingHTTPServer):
             gate.opened.wait()
             if gate.drop:
                 raise ConnectionAbortedError
-
-
-class _Handler(BaseHTTPRequestHandler):
-    server: Observer
-
-    def do_POST(self) -> None:
-        with suppress(ConnectionError):
-            length = int(self.headers.get("content-length", 0))
-            body = self.rfile.read(length)
-            if len(body) < length:
-                return
-            if self.path.startswith("/payments/"):
-                consumer = int(self.path.removeprefix("/payments/"))
-                status = self.server.charge(json.loads(body).get("id", ""), consumer)
-                self._respond(status, "text/plain", b"")
-            else:
-                self._respond(*self.server.forward(self.path, body))
-
-    def do_GET(self) -> None:
-        self.do_POST()
-
-    def log_message(self, *_: object) -> None:
-        pass
-
-    def _respond(self, status: int, media_type: str, body: bytes) -> None:
-        self.send_response(status)
-        self.send_header("content-type", media_type)
-        self.send_header("content-length", str(len(body)))
-        self.end_headers()
-        self.wfile.write(body)

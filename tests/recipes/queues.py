@@ -6,13 +6,14 @@ from abc import ABC, abstractmethod
 from typing import Any
 
 from confluent_kafka import Consumer, KafkaException, Message, Producer, TopicPartition
-from confluent_kafka.admin import AdminClient
+from testkit import ROOT, Process, Redis, wait_until
+from testkit.brokers.kafka_client import Cluster
 
-from servers import Kafka, Process, wait_until
-from servers.host import ROOT
-from support import AWS_ENV, Redis, call
+from support import AWS_ENV, call, redis_cli
 
 NODE = ROOT / "target/recipes/tree/infra/examples/node/dist"
+# Node.js 22 then compiles each module once, instead of at every start.
+NODE_ENV = {"NODE_COMPILE_CACHE": str(ROOT / "target/recipes/node-cache")}
 GO = ROOT / "target/recipes/go-consumer"
 # The session timeout, visibility timeout, job lock and lease.
 TIMEOUT_S = 8
@@ -57,7 +58,7 @@ class BullMq(Queue):
 
     def send(self, *orders: str | None) -> None:
         command = ["node", str(NODE / "bullmq-send.js"), *map(order_json, orders)]
-        Process(command, self._redis.directory / "send.log", self.env).run()
+        Process(command, self._redis.directory / "send.log", NODE_ENV | self.env).run()
         self._sent += len(orders)
 
     def pending(self) -> int:
@@ -67,10 +68,10 @@ class BullMq(Queue):
         return self._count("failed")
 
     def attempts_made(self, job: int) -> int:
-        return int(self._redis.command("HGET", f"{self._prefix}:{job}", "atm") or 0)
+        return int(redis_cli(self._redis, "HGET", f"{self._prefix}:{job}", "atm") or 0)
 
     def _count(self, state: str) -> int:
-        return int(self._redis.command("ZCARD", f"{self._prefix}:{state}"))
+        return int(redis_cli(self._redis, "ZCARD", f"{self._prefix}:{state}"))
 
 
 class Sqs(Queue):
@@ -129,8 +130,7 @@ class KafkaTopic(Queue):
     """A topic with two partitions. `send` uses the first."""
 
     def __init__(self, name: str, command: list[str]) -> None:
-        kafka = Kafka()
-        kafka.address = os.environ["TEST_KAFKA"]
+        kafka = Cluster(os.environ["TEST_KAFKA"])
         self.command = command
         self.group = f"{name}-billing"
         self.env = {
@@ -140,10 +140,10 @@ class KafkaTopic(Queue):
         }
         self._name = name
         self._dead = TopicPartition(f"{name}.dead", 0, 0)
-        kafka.create_topic(name, partitions=2)
-        kafka.create_topic(self._dead.topic)
+        kafka.create(name, partitions=2)
+        kafka.create(self._dead.topic, partitions=1)
         config: dict[str, Any] = {"bootstrap.servers": kafka.address, "log_level": 3}
-        self._admin = AdminClient(config)
+        self._admin = kafka.admin
         self._producer = Producer(config | {"max.in.flight": 1})
         self._reader = Consumer(config | {"group.id": self.group, "enable.auto.commit": False})
         self._sent = 0

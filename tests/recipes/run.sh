@@ -9,34 +9,30 @@ cd "$(dirname "$0")/../.."
 . tests/support/lib.sh
 
 tools=$PWD/target/recipes
-venv=$tools/venv
 
-# Builds a copy, because the typescript suite may be building the client in the checkout.
-build_npm_project() (
-    copy=$tools/tree/$1
-    mkdir -p "$copy"
-    rm -rf "$copy/src" "$copy/dist"
-    tar -C "$1" --exclude node_modules --exclude dist -cf - . | tar -C "$copy" -xf -
-    cd "$copy"
-    install_once node_modules env LOCK="$(cksum package-lock.json)" npm ci --no-audit --no-fund
-    quietly 400 npm run build
+# Builds the examples next to a copy of the built client, so that npm cannot change the original.
+build_node_examples() (
+    build_typescript_client
+    examples=infra/examples/node
+    rm -rf "$tools/tree/shared" "$tools/tree/$examples/src" "$tools/tree/$examples/dist"
+    mkdir -p "$tools/tree"
+    tar --exclude node_modules -cf - shared/client-typescript/package.json shared/client-typescript/dist "$examples" |
+        tar -C "$tools/tree" -xf -
+    cd "$tools/tree/$examples"
+    when_changed node_modules/.installed "$(cksum package-lock.json)" quietly 900 npm ci --no-audit --no-fund
+    quietly 600 npm run build
+    quietly 600 npm run lint
 )
 
 apt_install recipes
 { has java && has mvn; } || skip_suite 'Kafka needs Java and Maven'
 use_node || skip_suite 'Node.js could not be installed'
 use_go || skip_suite 'Go could not be installed'
-pip_install "$venv" --no-compile -r tests/recipes/requirements.txt || skip_suite 'the Python packages could not be installed'
+use_python || skip_suite 'the Python packages could not be installed'
 
-build_npm_project shared/client-typescript
-build_npm_project infra/examples/node
-quietly 400 npm --prefix "$tools/tree/infra/examples/node" run lint
-quietly 400 go build -C infra/examples/go -buildvcs=false -o "$tools/go-consumer" .
+build_node_examples
+quietly 900 go build -C infra/examples/go -buildvcs=false -o "$tools/go-consumer" .
 go_lint infra/examples/go
 
 cd tests/recipes
-quietly 120 "$venv/bin/ruff" check --no-cache .
-quietly 120 "$venv/bin/ruff" format --no-cache --check .
-quietly 400 "$venv/bin/mypy" --cache-dir "$tools/mypy" .
-# Without cached bytecode, each worker would compile pytest again.
-PYTHONPATH=$PWD/../jvm PYTHONDONTWRITEBYTECODE='' PYTHONPYCACHEPREFIX=$tools/pycache "$venv/bin/python" main.py "$@"
+python main.py "$@"

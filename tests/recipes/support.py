@@ -1,14 +1,12 @@
-"""JSON over HTTP, and the servers that tests/jvm/servers lacks."""
+"""JSON over HTTP, and the servers that testkit lacks."""
 
 import json
-import subprocess
 import sys
 import urllib.request
 from contextlib import ExitStack
 from typing import Any
 
-from servers import Process, accepts_connections, free_port
-from servers.server import Server
+from testkit import Process, Redis, Server, accepts_connections, free_port, run
 
 http = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
@@ -29,20 +27,8 @@ def call(
         return json.load(response)
 
 
-class Redis(Server):
-    def __init__(self) -> None:
-        self.port = free_port()
-
-    def command(self, *words: str) -> str:
-        command = ["redis-cli", "-e", "-p", str(self.port), *words]
-        return subprocess.check_output(command, text=True, timeout=120).strip()
-
-    def _prepare(self, cleanup: ExitStack) -> Process:
-        command = ["redis-server", "--bind", "127.0.0.1", "--port", str(self.port)]
-        return Process(command, self.directory / "redis.log")
-
-    def _is_ready(self) -> bool:
-        return accepts_connections(self.port)
+def redis_cli(redis: Redis, *words: str) -> str:
+    return run("redis-cli", "-e", "-p", str(redis.port), *words).strip()
 
 
 class Moto(Server):

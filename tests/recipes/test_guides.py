@@ -1,9 +1,9 @@
 """The guides show the code that the other tests run."""
 
 import pytest
+from testkit import ROOT
 
 from guides import code_blocks
-from servers.host import ROOT
 
 
 @pytest.mark.parametrize(

@@ -10,9 +10,10 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from typing import Any
 
+from testkit import Dedup, Redis, wait_until
+
 from guides import code_blocks
-from servers import Dedup, wait_until
-from support import Redis, call
+from support import call, redis_cli
 
 GUIDE = "redis-set-nx.md"
 CALLS, REDIS_ONLY, OBSERVE, BOTH, IMPORT, ENFORCE, DEDUP_ONLY = code_blocks(GUIDE, "sh")
@@ -79,7 +80,7 @@ def check_migration(shell: Shell) -> list[str]:
             effects.update(consumer.result())
         assert effects == Counter(ids)
 
-    shell.redis.command("SET", "unrelated", "1")
+    redis_cli(shell.redis, "SET", "unrelated", "1")
     deliver(REDIS_ONLY, REDIS_ONLY, during=OBSERVE)
     deliver(REDIS_ONLY, BOTH)
     deliver(BOTH, BOTH, during=IMPORT)

@@ -3,11 +3,12 @@
 
 # Exit status of a suite that was skipped entirely, as in Automake.
 SKIP_STATUS=77
+REPOSITORY=$PWD
 
 DEDUP_BIN=$(realpath -m "${DEDUP_BIN:-target/debug/dedup}")
 # Debian installs pgbouncer and nats-server outside a normal user's PATH.
 export DEDUP_BIN PATH="$PATH:/usr/sbin"
-# Keep bytecode out of the checkout.
+# Keep bytecode out of the source directories. use_python caches it in target/pycache.
 [ -n "${PYTHONPYCACHEPREFIX:-}" ] || export PYTHONDONTWRITEBYTECODE=1
 # Maven and the test JVMs that it starts (argLine) exit too soon to repay much compilation.
 export MAVEN_OPTS="-XX:TieredStopAtLevel=1 -XX:CompileThresholdScaling=4 -XX:MetaspaceSize=192m \
@@ -57,15 +58,8 @@ wait_until() {
     done
 }
 
-# Outside the ephemeral range, where any connection could take a port before its server binds it.
-free_port() {
-    python3 -c '
-import contextlib, random, socket
-for port in random.sample(range(7_000, 10_000), 3_000):
-    with contextlib.suppress(OSError), socket.create_server(("127.0.0.1", port)):
-        print(port)
-        break'
-}
+# free_port: prints a loopback port that no other test receives until this script exits.
+free_port() { python3 -I "$REPOSITORY/tests/support/testkit/ports.py" $$; }
 
 # Background processes
 
@@ -117,6 +111,18 @@ start_demo() {
     wait_until_ready test -s "$1"
 }
 
+# start_dedup ADDRESS: runs `dedup start` in $work/dedup and logs to $work/dedup.log.
+# Sets $address to the HOST:PORT that it bound. Pass 127.0.0.1:0 for a free port.
+# The timeouts are long, so that they do not expire on a busy machine.
+start_dedup() {
+    spawn "${work:?}/dedup.log" env -u DEDUP_POSTGRES_URL -u DEDUP_REDIS_URL DEDUP_DRAIN_MS=0 DEDUP_TEST_TIMEOUT_MS=10000 \
+        DEDUP_REQUEST_DEADLINE_MS=60000 DEDUP_LIMITS__HEADER_TIMEOUT_MS=60000 DEDUP_REDIS__TIMEOUT_MS=1000 \
+        "$DEDUP_BIN" start --data-dir "$work/dedup" --listen "$1"
+    wait_until_ready grep -q '^Ready' "$spawn_log"
+    # shellcheck disable=SC2034  # read by the caller
+    address=$(sed -n 's|.*Region main: .*http://||p' "$spawn_log")
+}
+
 # Temporary directory
 
 work=''
@@ -135,43 +141,84 @@ clean_up() {
 trap clean_up EXIT
 trap 'exit 1' INT TERM HUP
 
-# Tool installation
+# Tool installation. Suites may call these functions at the same time.
+
+# lock NAME: waits for an exclusive lock, and holds it until the calling subshell exits.
+lock() { mkdir -p "$REPOSITORY/target/locks" && exec 9>"$REPOSITORY/target/locks/$1" && flock 9; }
 
 # apt_install GROUP: installs a group of infra/setup.sh if possible. Callers then check for each tool.
-apt_install() { sh infra/setup.sh "$1" || :; }
+apt_install() { (lock apt && sh infra/setup.sh "$1") || :; }
 
-# install_once DIRECTORY COMMAND...: runs the command unless it has already succeeded for the directory.
-install_once() (
-    stamp=$1/.installed
-    shift
-    grep -qsxF -- "$*" "$stamp" && exit
-    quietly 400 "$@" && echo "$*" >>"$stamp"
+# when_changed STAMP_FILE KEY COMMAND...: runs the command unless its last run succeeded with this key.
+when_changed() (
+    stamp=$(realpath -m "$1") key=$2
+    shift 2
+    lock "$(echo "$stamp" | cksum | tr ' ' -)" || exit
+    [ "$(cat "$stamp" 2>/dev/null)" != "$key" ] || exit 0
+    rm -f "$stamp"
+    ("$@") && printf '%s\n' "$key" >"$stamp"
 )
 
-# pip_install VENV ARGUMENT...: creates the virtual environment if needed and installs into it.
-pip_install() (
-    venv=$1
-    shift
-    if [ -n "${TEST_UV:-}" ]; then
-        # The suites still install the project's own package with pip, as users do.
-        "$venv/bin/pip" --version >/dev/null 2>&1 || { rm -rf "$venv" && quietly 120 "$TEST_UV" venv "$venv"; } || exit
-        install_once "$venv" "$TEST_UV" pip install --python "$venv" pip==26.3.1 "$@"
-        exit
-    fi
-    # A virtual environment stops working when the checkout is moved.
-    "$venv/bin/pip" --version >/dev/null 2>&1 || quietly 120 python3 -m venv --clear "$venv" || exit
-    install_once "$venv" "$venv/bin/pip" install --disable-pip-version-check "$@"
+# use_uv: sets $uv to the path of uv, which installs Python packages ten times faster than pip.
+use_uv() {
+    uv=$REPOSITORY/target/uv/bin/uv
+    when_changed "$REPOSITORY/target/uv/.installed" "$UV_REQUIREMENT" install_uv
+}
+
+UV_REQUIREMENT=uv==0.12.21
+
+install_uv() {
+    cd "$REPOSITORY" && apt_install venv &&
+        quietly 400 python3 -m venv --clear target/uv &&
+        quietly 400 target/uv/bin/pip install "$UV_REQUIREMENT"
+}
+
+# use_python: puts the shared virtual environment first on PATH. It holds the packages of
+# requirements.txt, testkit and the Python client.
+use_python() {
+    use_uv && update_python_environment || return
+    export PATH="$REPOSITORY/target/python/bin:$PATH" PYTHONPYCACHEPREFIX="$REPOSITORY/target/pycache"
+    unset PYTHONDONTWRITEBYTECODE
+}
+
+update_python_environment() (
+    cd "$REPOSITORY" && lock python || exit
+    venv=$PWD/target/python
+    requirements=$(cksum tests/support/requirements.txt)
+    client=$(cd shared/client-python && find pyproject.toml README.md src -type f ! -name '*.pyc' -exec cksum {} + | sort)
+    # A virtual environment stops working when the checkout moves or Python is upgraded.
+    python=$(find_python) &&
+        when_changed "$venv/.created" "$venv $python" create_python_environment "$venv" "$python" &&
+        when_changed "$venv/.requirements" "$requirements" \
+            quietly 900 "$uv" pip sync --python "$venv" tests/support/requirements.txt || exit
+    # Test the client as users get it: as a wheel that pip installs. `uv pip sync` removes it.
+    when_changed "$venv/.client" "$requirements $client" \
+        quietly 400 "$venv/bin/pip" install --no-deps --no-build-isolation --force-reinstall ./shared/client-python
 )
+
+# Prefers the distribution's Python. Unlike pyenv's, it is built with profile-guided optimisation.
+find_python() {
+    for candidate in /usr/bin/python3 python3; do
+        "$candidate" -c 'import os, sys
+sys.exit(1) if sys.version_info < (3, 11) else print(os.path.realpath(sys.executable))' 2>/dev/null && return
+    done
+    fail 'the tests require Python 3.11 or newer'
+}
+
+# create_python_environment DIRECTORY INTERPRETER
+create_python_environment() {
+    rm -rf "$1" && quietly 120 "$uv" venv --python "$2" "$1" &&
+        echo "$REPOSITORY/tests/support" >"$(echo "$1"/lib/python*/site-packages)/testkit.pth"
+}
 
 # npm_install DIRECTORY PACKAGE...: installs into DIRECTORY/node_modules.
 npm_install() {
-    install_once "$1/node_modules" npm install --no-fund --no-audit --no-save --prefix "$@"
+    when_changed "$1/node_modules/.installed" "$*" quietly 900 npm install --no-fund --no-audit --no-save --prefix "$@"
 }
 
-# build_typescript_client: builds its dist directory unless that is current. Suites may call it at the same time.
+# build_typescript_client: builds its dist directory unless that is current.
 build_typescript_client() (
-    cd shared/client-typescript || exit
-    exec 9<package.json && flock 9 || exit
+    cd "$REPOSITORY/shared/client-typescript" && lock typescript || exit
     [ -n "$(find node_modules/.package-lock.json -newer package-lock.json 2>/dev/null)" ] ||
         quietly 600 npm ci --no-fund --no-audit || exit
     [ -e dist/index.d.ts ] && [ -z "$(find src ./*.json build.mjs -newer dist/index.d.ts)" ] && exit
@@ -180,17 +227,19 @@ build_typescript_client() (
 
 # conda_install NAME PACKAGE=VERSION [OPTION]: installs from conda-forge and prints the bin directory.
 conda_install() (
-    prefix=$PWD/target/conda/$1
+    prefix=$REPOSITORY/target/conda/$1
+    shift
+    when_changed "$prefix/.installed" "$1" create_conda_environment "$prefix" "$@" && echo "$prefix/bin"
+)
+
+create_conda_environment() (
+    directory=$1
+    shift
     client=$(command -v micromamba || command -v mamba || command -v conda) ||
-        fail "installing $2 requires micromamba, mamba or conda"
-    # Suites that run side by side may need the same tool.
-    mkdir -p "${prefix%/*}" && exec 9>"$prefix.lock" && flock 9 || exit
-    if ! grep -qsxF "$2" "$prefix/.installed"; then
-        rm -rf "$prefix"
-        quietly 400 "$client" create --yes --prefix "$prefix" --override-channels --channel conda-forge ${3:+"$3"} "$2" || exit
-        echo "$2" >"$prefix/.installed"
-    fi
-    echo "$prefix/bin"
+        fail "installing $1 requires micromamba, mamba or conda"
+    # All environments share one package cache.
+    lock conda && rm -rf "$directory" &&
+        quietly 900 "$client" create --yes --prefix "$directory" --override-channels --channel conda-forge "$@"
 )
 
 # mysql_install: exports MYSQLD, the path of a MySQL server. Installs one unless MYSQLD is already set.
@@ -204,6 +253,8 @@ mysql_install() {
 
 # use_go: puts Go 1.26 or newer on PATH. Debian 12's is too old for the linters and the examples.
 use_go() {
+    # One value for all suites, because Go compiles the standard library again for each.
+    export CGO_ENABLED=0
     go version 2>/dev/null | awk -F '[. ]' '$4 >= 26 { found = 1 } END { exit !found }' && return
     go_bin=$(conda_install go go-nocgo=1.26) || return
     PATH=$go_bin:$PATH

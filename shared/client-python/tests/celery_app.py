@@ -17,7 +17,7 @@ app = Celery(broker=os.environ["REDIS_URL"], backend=os.environ["REDIS_URL"])
 
 def record(name):
     """Appends a mark to a file and returns the number of marks."""
-    with Path(name).open("a") as file:
+    with Path(os.environ["LEDGER"], name).open("a") as file:
         file.write("x")
         return file.tell()
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import json
 import os
-import time
 import uuid
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -20,6 +19,21 @@ from sqlalchemy.ext.asyncio import create_async_engine
 from dedup_client import AsyncClient, Client
 
 pytest_plugins = ["inbox_fixtures"]
+
+# For a lease that the client must renew in time. Renewal starts after a third, which leaves six seconds for a busy machine.
+KEPT_LEASE_MS = 9000
+
+# No test needs a public CA, and every new httpx client would parse the whole bundle.
+os.environ.pop("SSL_CERT_FILE", None)
+os.environ["SSL_CERT_DIR"] = os.devnull
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_collection_modifyitems(items):
+    """Keeps tests in one xdist process if they share the schema `shop`, the MySQL server or a module's fixtures."""
+    groups = {item.path: name for name in ("dialect", "connection") for item in items if name in item.fixturenames}
+    for item in items:
+        item.add_marker(pytest.mark.xdist_group(groups.get(item.path, item.path.stem)))
 
 
 @dataclass(frozen=True)
@@ -125,8 +139,8 @@ def hold_topic(demo):
     return topic
 
 
-def wait_until(condition):
-    deadline = time.monotonic() + 30
-    while not condition():
-        assert time.monotonic() < deadline, "the condition was not met within 30 s"
-        time.sleep(0.02)
+@pytest.fixture
+def single_attempt(monkeypatch):
+    """Makes a failed call give up at once. A short deadline would do that too, but could also expire before the first attempt."""
+    for name in "BACKOFF_S", "BACKOFF_S_MAX":
+        monkeypatch.setattr(f"dedup_client._attempts.{name}", 3600)

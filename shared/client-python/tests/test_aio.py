@@ -7,7 +7,7 @@ from collections.abc import Coroutine
 from typing import Any
 
 import httpx
-from conftest import Demo
+from conftest import KEPT_LEASE_MS, Demo
 
 from dedup_client import AsyncClient, Claim, Done, Duplicate, Grant, Released, Unsettled, Work, http_claim
 from dedup_client.asgi import IdempotencyMiddleware, Receive, Scope, Send, header
@@ -57,7 +57,7 @@ def test_a_lost_lease_cancels_the_handler(demo: Demo) -> None:
                     raise
 
             key = demo.key()
-            result = await client.process_once("payments", Claim(key, lease_ms=6000), work)
+            result = await client.process_once("payments", Claim(key, lease_ms=KEPT_LEASE_MS), work)
         assert isinstance(result, Unsettled)
         assert (result.problem.code, cancelled) == ("lease-lost", [True])
 

@@ -9,7 +9,8 @@ from fastapi import BackgroundTasks, FastAPI, Response
 from fastapi.middleware.gzip import GZipMiddleware
 from fastapi.responses import FileResponse, StreamingResponse
 from faulty import Faulty, pass_on, reply
-from web_support import code, new_topic, post_asgi, wait_until
+from testkit import wait_until
+from web_support import code, new_topic, post_asgi
 
 from dedup_client import AsyncClient, InDoubt, http_claim
 from dedup_client.asgi import IdempotencyMiddleware
@@ -135,7 +136,7 @@ def test_a_lost_lease_neither_cancels_nor_releases(options, demo, client, status
         wait_until(lambda: isinstance(client.claim(topic, http_claim(None, "acme", "k", "POST", "/pay", b"")), InDoubt))
 
     def reject_extensions(server, request):
-        return (reply(503, {}) if "extend" in request.path else pass_on)(server, request)
+        return (reply(503, {}) if charges and "extend" in request.path else pass_on)(server, request)
 
     with Faulty(reject_extensions, upstream=demo.eu) as service:
         app.add_middleware(IdempotencyMiddleware, **options | {"client": AsyncClient(service.url), "topic": topic})

@@ -8,8 +8,9 @@ from datetime import datetime, timezone
 from typing import Any
 
 import pytest
-from conftest import wait_until
+from conftest import KEPT_LEASE_MS
 from faulty import Faulty, Step, late, lose_reply, lose_request, reply
+from testkit import free_port, wait_until
 
 from dedup_client import (
     Advice,
@@ -125,12 +126,10 @@ def test_the_next_address_after_a_failure() -> None:
     assert (len(own.seen), len(other.seen)) == (1, 0)
 
 
-def test_nobody_there_is_known_to_have_done_nothing() -> None:
+def test_nobody_there_is_known_to_have_done_nothing(single_attempt: None) -> None:
     """Seen to fail with a refused connection taken for a lost reply."""
-    with Faulty(FIRST) as gone:
-        pass
     with pytest.raises(DedupError) as raised:
-        Client(gone.url, deadline_ms=300).check("emails", "eu:a")
+        Client(f"http://127.0.0.1:{free_port()}").check("emails", "eu:a")
     assert (raised.value.code, raised.value.problem.applied, raised.value.problem.advice) == ("no-reply", "no", Advice.HOLD)
 
 
@@ -223,9 +222,9 @@ def test_an_observers_lease_is_not_extended_without_end() -> None:
     def work(_: object) -> None:
         wait_until(lambda: len(server.seen) > 1)
         # Leaves time for a second extension, which must not come.
-        time.sleep(1.5)
+        time.sleep(KEPT_LEASE_MS / 2000)
 
-    granted = reply(200, {"verdict": "first", "claim_token": "x", "lease_ms_left": 3000})
+    granted = reply(200, {"verdict": "first", "claim_token": "x", "lease_ms_left": KEPT_LEASE_MS})
     with Faulty(granted, reply(200, {"state": "in_progress", "enforced": False})) as server:
         Client(server.url).process_once("payments", "eu:a", work)
     assert [request.path.rsplit("/", 1)[1] for request in server.seen] == ["claims", "extend", "complete"]

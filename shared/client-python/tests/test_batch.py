@@ -1,11 +1,11 @@
 """`process_batch` in both clients."""
 
-import json
 import time
 import uuid
 
 import pytest
 from celery.exceptions import SoftTimeLimitExceeded
+from conftest import KEPT_LEASE_MS
 from faulty import Faulty, lose_reply, pass_on, reply
 
 from dedup_client import (
@@ -103,7 +103,7 @@ def test_a_service_with_a_lower_batch_limit(demo, connect):
 
 def test_an_undecided_key_is_claimed_again(demo, connect):
     def hide_first_grant(server, request):
-        body = json.loads(pass_on(server, request)[1])
+        body = pass_on(server, request).json
         body["results"][0] = {"problem": {"code": "claim-outcome-unknown", "status": 503, "applied": "unknown"}}
         return reply(200, body)(server, request)
 
@@ -111,9 +111,9 @@ def test_an_undecided_key_is_claimed_again(demo, connect):
         assert kinds(process(connect(line.url), [(demo.key(), 1), (demo.key(), 2)])) == [Done, Done]
 
 
-def test_an_outage_holds_every_message(demo, connect):
+def test_an_outage_holds_every_message(demo, connect, single_attempt):
     with Faulty(reply(503, {"applied": "no"})) as server:
-        results = process(connect(server.url, deadline_ms=300), [(demo.key(), 1), (demo.key(), 2)])
+        results = process(connect(server.url), [(demo.key(), 1), (demo.key(), 2)])
     assert [(one.advice, one.ran) for one in results] == [(Advice.HOLD, False)] * 2
 
 
@@ -132,11 +132,13 @@ def test_a_soft_time_limit_stops_the_batch(demo, client):
 
 def test_finished_and_waiting_leases_are_extended(demo, client, connect):
     def handler(*_):
-        time.sleep(0.4)
+        time.sleep(KEPT_LEASE_MS / 10_000)
         assert set(kinds(client.claim_batch("payments", keys))) == {InProgress}
 
     keys = [demo.key() for _ in range(12)]
-    assert kinds(connect(demo.eu).process_batch("payments", keys, handler, key=lambda key: Claim(key, lease_ms=4000))) == [Done] * 12
+    assert (
+        kinds(connect(demo.eu).process_batch("payments", keys, handler, key=lambda key: Claim(key, lease_ms=KEPT_LEASE_MS))) == [Done] * 12
+    )
 
 
 def test_a_handler_does_not_start_under_an_expired_lease(demo, client, connect):

@@ -1,53 +1,29 @@
 """The Celery recipe under a real prefork worker, with Redis as broker and result backend."""
 
 import gc
-import os
-import signal
-import subprocess
-import sys
-import time
 import uuid
-from contextlib import contextmanager
-from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 from celery import Celery
 from celery.exceptions import SoftTimeLimitExceeded, TimeLimitExceeded
+from conftest import KEPT_LEASE_MS
+from testkit import TIMEOUT_S, Redis, wait_until
+from web_support import python_module
 
 from dedup_client import Claim, Client, MissingKey, PayloadMismatch, RetryLater, idempotent
-
-TIMEOUT_S = 120
-
-
-def wait_until(condition):
-    deadline = time.monotonic() + TIMEOUT_S
-    while not condition():
-        assert time.monotonic() < deadline, "timed out"
-        time.sleep(0.05)
-
-
-@contextmanager
-def running(command, **options):
-    with subprocess.Popen(command, start_new_session=True, **options) as process:
-        try:
-            yield
-        finally:
-            os.killpg(process.pid, signal.SIGKILL)
 
 
 @pytest.fixture(scope="module")
 def worker(demo, tmp_path_factory):
     directory = tmp_path_factory.mktemp("celery")
-    socket, topic = directory / "redis.sock", f"celery-{uuid.uuid4().hex}"
-    url = f"redis+socket://{socket}"
+    topic = f"celery-{uuid.uuid4().hex}"
     with Client(demo.eu) as client:
-        client.put_topic(topic, {"window_ms": 600_000, "lease_ms": 3000, "on_lapse": "hold", "pinned_region": "eu"})
-    environment = os.environ | {"DEDUP_URL": demo.eu, "TOPIC": topic, "REDIS_URL": url, "PYTHONPATH": str(Path(__file__).parent)}
-    command = [sys.executable, "-m", "celery", "-A", "celery_app", "worker", "--pool=prefork", "--concurrency=3", "--without-mingle"]
-    with running(["redis-server", "--port", "0", "--unixsocket", socket, "--save", ""], cwd=directory):
-        wait_until(socket.exists)
-        with running(command, cwd=directory, env=environment), Celery(broker=url, backend=url) as app:
+        client.put_topic(topic, {"window_ms": 600_000, "lease_ms": KEPT_LEASE_MS, "on_lapse": "hold", "pinned_region": "eu"})
+    command = ["celery", "-A", "celery_app", "worker", "--pool=prefork", "--concurrency=3", "--without-mingle"]
+    with Redis() as redis:
+        variables = {"DEDUP_URL": demo.eu, "TOPIC": topic, "REDIS_URL": redis.url, "LEDGER": str(directory)}
+        with python_module(*command, variables=variables), Celery(broker=redis.url, backend=redis.url) as app:
             yield SimpleNamespace(
                 pay=lambda order, **options: app.send_task("shop.pay", [order], **options),
                 send=app.send_task,
@@ -76,7 +52,7 @@ def test_autoretry_runs_a_failed_task_again(worker):
 
 
 def test_forked_worker_renews_its_lease(worker):
-    tasks = [worker.pay({"id": "slow", "seconds": 7}) for _ in range(2)]
+    tasks = [worker.pay({"id": "slow", "seconds": 2 * KEPT_LEASE_MS / 1000 + 1}) for _ in range(2)]
     wait_until(lambda: any(task.ready() or "in_doubt" in str(task.result) for task in tasks))
     assert not any("in_doubt" in str(task.result) for task in tasks)
     assert worker.count("slow.effects") == 1
@@ -86,7 +62,7 @@ def test_forked_worker_renews_its_lease(worker):
 def test_time_limit_does_not_charge_twice(worker, limit, error):
     order = {"id": limit, "seconds": TIMEOUT_S}
     with pytest.raises(error):
-        worker.pay(order, **{limit: 3}).get(TIMEOUT_S)
+        worker.pay(order, **{limit: 6}).get(TIMEOUT_S)
     wait_until_in_doubt(worker.pay(order))
     assert worker.count(f"{limit}.effects") == 1
 

@@ -8,7 +8,8 @@ from pathlib import Path
 
 import httpx
 import pytest
-from web_support import KEY, code, new_topic, serve, wait_until
+from testkit import wait_until
+from web_support import KEY, code, new_topic, serve
 
 from dedup_client import Client, InDoubt, http_claim
 
@@ -118,7 +119,7 @@ def test_a_truncated_request_does_not_use_its_key(customer, rest):
 @pytest.mark.parametrize("framework", ["flask", "django"])
 def test_a_worker_timeout_leaves_the_key_in_doubt(demo, client, tmp_path, framework):
     topic = new_topic(client, lease_ms=2000)
-    with serve(*SERVERS[framework], "--timeout=4", DEDUP_URL=demo.eu, TOPIC=topic, LEDGER=str(tmp_path)) as http:
+    with serve(*SERVERS[framework], "--timeout=6", DEDUP_URL=demo.eu, TOPIC=topic, LEDGER=str(tmp_path)) as http:
         customer = Customer(http, tmp_path)
         with suppress(httpx.TransportError):
             assert customer.pay("block").status_code == 500

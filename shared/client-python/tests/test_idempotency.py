@@ -4,9 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import os
-import subprocess
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -17,6 +14,7 @@ import pytest
 from conftest import Demo
 from faulty import Faulty, reply
 from test_aio import Shop
+from testkit import DEDUP_BIN, Process
 
 from dedup_client import AsyncClient, http_claim, http_response
 from dedup_client.asgi import IdempotencyMiddleware, header
@@ -46,18 +44,11 @@ def test_answers(row: list[Any]) -> None:
 @contextmanager
 def proxy(demo: Demo, upstream: str, folder: Path) -> Iterator[str]:
     ready = folder / "proxy.json"
-    command = [os.environ["DEDUP_BIN"], "proxy", "--url", demo.eu, "--upstream", upstream, "--topic", "payments", "--region", "eu"]
+    command = [DEDUP_BIN, "proxy", "--url", demo.eu, "--upstream", upstream, "--topic", "payments", "--region", "eu"]
     command += ["--caller-header", "x-customer", "--drain-ms", "0", "--listen", "127.0.0.1:0", "--admin-listen", "127.0.0.1:0"]
-    with subprocess.Popen([*command, "--ready-file", str(ready)]) as process:
-        try:
-            patience = time.monotonic() + 20
-            while not ready.exists():
-                assert process.poll() is None
-                assert time.monotonic() < patience
-                time.sleep(0.02)
-            yield f"http://{json.loads(ready.read_text())['listen']}"
-        finally:
-            process.terminate()
+    with Process([*command, "--ready-file", ready], folder / "proxy.log") as process:
+        process.wait_until_ready(ready.exists)
+        yield f"http://{json.loads(ready.read_text())['listen']}"
 
 
 def test_the_proxy_and_the_middleware_know_each_others_requests(demo: Demo, tmp_path: Path) -> None:

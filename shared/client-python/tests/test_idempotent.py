@@ -17,6 +17,7 @@ from types import SimpleNamespace
 import fastapi
 import pydantic
 import pytest
+from conftest import KEPT_LEASE_MS
 from fastapi.testclient import TestClient
 from faulty import Faulty, pass_on, reply
 
@@ -107,7 +108,7 @@ def test_unknown_outcome_keeps_the_key(once, error):
 
 
 def test_lost_lease_is_retried(topic, client):
-    @idempotent(topic, key="order", lease_ms=1000)
+    @idempotent(topic, key="order", lease_ms=KEPT_LEASE_MS)
     async def pay(order):
         client.release(current_work().grant.claim_token)
         await asyncio.sleep(60)

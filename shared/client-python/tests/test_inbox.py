@@ -1,6 +1,5 @@
 """Inbox mode: crashes, results, forgetting and pruning."""
 
-import json
 import os
 import signal
 import subprocess
@@ -12,9 +11,9 @@ from decimal import Decimal
 
 import inbox_stores
 import pytest
-from conftest import wait_until
 from faulty import Faulty, pass_on, reply
 from inbox_fixtures import POLICY, fail, lost_completions, on_postgres, on_servers, wait_for_pruning, with_each_framework, with_session
+from testkit import wait_until
 
 from dedup_client import Client, ConfigurationError, FailedForGood, ResultUnavailable, RetryLater
 from dedup_client._inbox import lookup
@@ -143,8 +142,8 @@ def test_observe_mode_commits_without_a_row(consumer, store, database):
 @with_session
 def test_an_older_service_is_refused(consumer, store, database):
     def without_key_id(server, request):
-        status, body, headers = pass_on(server, request)
-        return status, json.dumps({**json.loads(body), "key_id": None}).encode(), headers
+        response = pass_on(server, request)
+        return reply(response.status, response.json | {"key_id": None})(server, request)
 
     with Faulty(without_key_id, upstream=consumer.url) as service, pytest.raises(ConfigurationError, match="upgrade the service"):
         consumer.payer(store, client=Client(service.url))("a")

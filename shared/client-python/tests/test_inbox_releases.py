@@ -7,17 +7,14 @@ from decimal import Decimal
 from pathlib import Path
 
 import pytest
-from inbox_fixtures import ROOT, Database, on_servers, wait_for_pruning
+from inbox_fixtures import Database, on_servers, wait_for_pruning
 from inbox_stores import STORES
 from sqlalchemy import URL
+from testkit import ROOT, AppPostgres, Dedup, MySql
 
 from dedup_client import Client, idempotent
 
-sys.path.append(str(ROOT / "tests" / "jvm"))
-from servers import AppPostgres, Dedup, MySql
-
-# The recorded key ids depend on the secret, and on the topics, groups and keys below.
-SETTINGS = {"DEDUP_SECRET": bytes(range(32)).hex()}
+# The recorded key ids depend on testkit's fixed secret, and on the topics, groups and keys below.
 RESULTS = {"none": None, "größe": "é💶", "decimal": Decimal("9.90"), "object": {"bytes": b"\xff\0", "list": [1, True]}}
 # Covers rows with and without an expiry.
 WINDOWS = {"mysql": "forever", "postgresql": 86_400_000}
@@ -44,7 +41,7 @@ def deliver_all(service, release, database, framework):
 @pytest.fixture(scope="module")
 def empty_service():
     """Grants every key, so only a row can stop a handler."""
-    with Dedup(SETTINGS) as service:
+    with Dedup() as service:
         yield service
 
 
@@ -82,7 +79,7 @@ def record(service, release, database):
 
 
 def main(directory):
-    with Dedup(SETTINGS) as service, MySql() as mysql, AppPostgres() as postgres:
+    with Dedup() as service, MySql() as mysql, AppPostgres() as postgres:
         for driver, server in ("mysql+pymysql", mysql), ("postgresql+psycopg", postgres):
             url = URL.create(driver, server.user, server.password, "127.0.0.1", server.port, server.database)
             with closing(Database(url)) as database:

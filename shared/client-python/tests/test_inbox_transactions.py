@@ -5,12 +5,12 @@ from contextlib import closing, suppress
 from types import SimpleNamespace
 
 import pytest
-from conftest import wait_until
 from django.db import transaction
 from django.http import HttpResponse
 from inbox_fixtures import fail, on_mysql, on_postgres, on_servers, with_django, with_each_framework, with_session, with_sqlalchemy
 from inbox_stores import ConnectionStore, DjangoStore, Entry, SessionStore
 from sqlalchemy.orm import Session
+from testkit import wait_until
 
 from dedup_client import INBOX, ConfigurationError, Inbox
 

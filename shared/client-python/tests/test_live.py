@@ -11,7 +11,8 @@ from threading import Barrier
 
 import httpx
 import pytest
-from conftest import Demo, wait_until
+from conftest import KEPT_LEASE_MS, Demo
+from testkit import wait_until
 
 from dedup_client import (
     Advice,
@@ -50,7 +51,7 @@ def test_all_calls(demo: Demo, client: Client) -> None:
     assert client.lookup("emails", key)["home"]["state"] == "done"
 
     key = demo.key("us")
-    grant = client.claim("payments", Claim(key, owner="me", lease_ms=5000))
+    grant = client.claim("payments", Claim(key, owner="me", lease_ms=45_000))
     assert isinstance(grant, Grant)
     assert isinstance(client.claim("payments", key), InProgress)
     assert client.extend(grant.claim_token, 60_000, "half way").lease_ms_left > 50_000
@@ -168,11 +169,11 @@ def test_the_lease_is_kept_while_the_handler_runs(demo: Demo, client: Client) ->
     """Seen to fail with a lease that is never extended."""
 
     def work(_: Work) -> None:
-        time.sleep(6.5)
+        time.sleep(KEPT_LEASE_MS / 1000 + 0.5)
         assert isinstance(client.claim("payments", key), InProgress)
 
     key = demo.key()
-    assert isinstance(client.process_once("payments", Claim(key, lease_ms=6000), work), Done)
+    assert isinstance(client.process_once("payments", Claim(key, lease_ms=KEPT_LEASE_MS), work), Done)
 
 
 def test_a_lost_lease_is_told_to_the_handler(demo: Demo, client: Client) -> None:
@@ -184,7 +185,7 @@ def test_a_lost_lease_is_told_to_the_handler(demo: Demo, client: Client) -> None
         work.raise_if_lost()
 
     key = demo.key()
-    result = client.process_once("payments", Claim(key, lease_ms=6000), work)
+    result = client.process_once("payments", Claim(key, lease_ms=KEPT_LEASE_MS), work)
     assert isinstance(result, Unsettled)
     assert (result.problem.code, result.ran, result.advice) == ("lease-lost", True, Advice.HOLD)
 

@@ -52,11 +52,11 @@ def test_checks(demo: Demo) -> None:
     assert lost > 0, "a new request id for each repetition goes unnoticed"
 
 
-def claim(*acknowledged: type) -> Deliver:
+def claim(*acknowledged: type, lease_ms: int = 1000) -> Deliver:
     """The first worker dies at once; the message is delivered again until it is acknowledged."""
 
     def deliver(client: Client, key: str, effect: Callable[[object], None]) -> None:
-        assert isinstance(client.claim("payments", Claim(key, lease_ms=1000)), Grant)
+        assert isinstance(client.claim("payments", Claim(key, lease_ms=lease_ms)), Grant)
         while True:
             result = client.process_once("payments", key, effect)
             if result.advice is Advice.ACK or isinstance(result, acknowledged):
@@ -69,7 +69,7 @@ def claim(*acknowledged: type) -> Deliver:
 def test_claims(demo: Demo) -> None:
     """Seen to fail with `in_progress` acknowledged."""
     assert lost_and_doubled(demo, claim()) == (0, 0)
-    lost, _ = lost_and_doubled(demo, claim(InProgress))
+    lost, _ = lost_and_doubled(demo, claim(InProgress, lease_ms=600_000))
     assert lost > 0, "an acknowledged in_progress goes unnoticed"
 
 

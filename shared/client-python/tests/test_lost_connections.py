@@ -14,19 +14,23 @@ import requests
 from conftest import state
 
 
+def connect_timeout(url):
+    return 0.3 if "slow" in url else 30
+
+
 def with_requests(url):
     with requests.Session() as session:
         session.trust_env = False
-        session.post(url, data=b"charge", timeout=(0.3, 30))
+        session.post(url, data=b"charge", timeout=(connect_timeout(url), 30))
 
 
 def with_httpx(url):
-    httpx.post(url, content=b"charge", trust_env=False, verify=False, timeout=httpx.Timeout(30, connect=0.3))
+    httpx.post(url, content=b"charge", trust_env=False, verify=False, timeout=httpx.Timeout(30, connect=connect_timeout(url)))
 
 
 def with_async_httpx(url):
     async def post():
-        async with httpx.AsyncClient(trust_env=False, verify=False, timeout=httpx.Timeout(30, connect=0.3)) as http:
+        async with httpx.AsyncClient(trust_env=False, verify=False, timeout=httpx.Timeout(30, connect=connect_timeout(url))) as http:
             await http.post(url, content=b"charge")
 
     asyncio.run(post())
@@ -34,14 +38,17 @@ def with_async_httpx(url):
 
 def with_aiohttp(url):
     async def post():
-        async with aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(sock_connect=0.3)) as http, http.post(url, data=b"charge") as reply:
+        async with (
+            aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(sock_connect=connect_timeout(url))) as http,
+            http.post(url, data=b"charge") as reply,
+        ):
             await reply.read()
 
     asyncio.run(post())
 
 
 def with_urllib(url):
-    with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(url, b"charge", 0.3 if "slow" in url else 30) as reply:
+    with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(url, b"charge", connect_timeout(url)) as reply:
         reply.read()
 
 

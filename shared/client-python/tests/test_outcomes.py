@@ -15,8 +15,9 @@ import httpx
 import pytest
 import requests
 from celery.exceptions import Ignore, SoftTimeLimitExceeded
-from conftest import wait_until
+from conftest import KEPT_LEASE_MS
 from faulty import Faulty, pass_on, reply
+from testkit import wait_until
 
 from dedup_client import (
     Advice,
@@ -235,7 +236,8 @@ def test_a_failure_after_an_outage_is_not_released(demo, client, connect, hold_t
     with Faulty(service, upstream=demo.eu) as line, futures.ThreadPoolExecutor() as pool:
         result = connect(line.url).process_once(hold_topic, Claim(key := demo.key(), lease_ms=1000), lambda work: pool.submit(charge, work))
     assert isinstance(result, Unsettled)
-    assert isinstance(client.claim(hold_topic, key), InDoubt)
+    # The lease expires in the client first.
+    assert isinstance(client.claim(hold_topic, Claim(key, wait_ms=20_000)), InDoubt)
 
 
 def test_extensions_resume_after_an_outage(demo, client, hold_topic):
@@ -257,7 +259,7 @@ def test_a_long_retry_after_does_not_lose_the_lease(demo):
         work.raise_if_lost()
 
     with Faulty(pass_on, reply(503, {"retry_after_ms": 60_000}), pass_on, upstream=demo.eu) as line:
-        assert isinstance(Client(line.url).process_once("payments", Claim(demo.key(), lease_ms=6000), charge), Done)
+        assert isinstance(Client(line.url).process_once("payments", Claim(demo.key(), lease_ms=KEPT_LEASE_MS), charge), Done)
 
 
 def test_a_missing_key_never_runs_the_handler(demo, connect):

@@ -3,7 +3,6 @@
 import asyncio
 import copy
 import gc
-import json
 import multiprocessing
 import os
 import pickle
@@ -12,8 +11,8 @@ from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 
 import httpx
 import pytest
-from conftest import wait_until
 from faulty import Faulty, pass_on, reply
+from testkit import wait_until
 
 from dedup_client import AsyncClient, Claim, Client, DedupError, Done, Event, FailedForGood, First, LeaseLost, Problem, StoredResult
 from dedup_client.errors import OutcomeUnknown
@@ -155,7 +154,7 @@ def test_a_grant_for_another_key_does_not_run_the_handler(demo, client, connect)
 @pytest.mark.parametrize("change", [lambda results: results[::-1], lambda results: results[:1], lambda results: [1, 2]])
 def test_a_batch_response_must_match_item_by_item(demo, change):
     def tamper(server, request):
-        return reply(200, {"results": change(json.loads(pass_on(server, request)[1])["results"])})(server, request)
+        return reply(200, {"results": change(pass_on(server, request).json["results"])})(server, request)
 
     with Faulty(tamper, upstream=demo.eu) as line, pytest.raises(DedupError, match="wrong-response"):
         Client(line.url).check_batch("emails", [demo.key(), demo.key()])

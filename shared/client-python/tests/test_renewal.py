@@ -7,12 +7,11 @@ from concurrent.futures import ThreadPoolExecutor
 
 import httpx
 import pytest
-from conftest import wait_until
+from conftest import KEPT_LEASE_MS
 from faulty import Faulty, pass_on, reply
+from testkit import wait_until
 
 from dedup_client import AsyncClient, Claim, Done, Duplicate, InProgress, asgi, http_claim
-
-LEASE_MS = 4000
 
 UNDER_GEVENT = """
 import sys, time
@@ -30,16 +29,18 @@ print(type(Client(sys.argv[1]).process_once("payments", Claim(sys.argv[2], lease
 
 def test_a_blocked_event_loop_keeps_its_lease(demo, client):
     def outlasts_lease(key, topic="payments"):
-        return isinstance(client.claim(topic, Claim(key, wait_ms=LEASE_MS + 500)), InProgress)
+        return isinstance(client.claim(topic, Claim(key, wait_ms=KEPT_LEASE_MS + 500)), InProgress)
 
     async def block(work, *_):
         return outlasts_lease(work.grant.key)
 
     async def single(http=None):
-        return (await AsyncClient(demo.eu, http=http).process_once("payments", Claim(demo.key(), lease_ms=LEASE_MS), block)).value
+        return (await AsyncClient(demo.eu, http=http).process_once("payments", Claim(demo.key(), lease_ms=KEPT_LEASE_MS), block)).value
 
     async def batch():
-        results = await AsyncClient(demo.eu).process_batch("payments", [demo.key()], block, key=lambda key: Claim(key, lease_ms=LEASE_MS))
+        results = await AsyncClient(demo.eu).process_batch(
+            "payments", [demo.key()], block, key=lambda key: Claim(key, lease_ms=KEPT_LEASE_MS)
+        )
         return results[0].value
 
     async def middleware():
@@ -48,13 +49,13 @@ def test_a_blocked_event_loop_keeps_its_lease(demo, client):
             await send({"type": "http.response.start", "status": status, "headers": []})
             await send({"type": "http.response.body"})
 
-        client.put_topic(topic := demo.key("blocked").replace(":", "-"), {"window_ms": 60_000, "lease_ms": LEASE_MS})
+        client.put_topic(topic := demo.key("blocked").replace(":", "-"), {"window_ms": 60_000, "lease_ms": KEPT_LEASE_MS})
         protected = asgi.IdempotencyMiddleware(app, AsyncClient(demo.eu), topic, lambda _: "me", region="eu")
         async with httpx.AsyncClient(transport=httpx.ASGITransport(protected)) as http:
             return (await http.post("http://shop/", headers={"idempotency-key": topic})).is_success
 
     def under_gevent():
-        command = [sys.executable, "-c", UNDER_GEVENT, demo.eu, key := demo.key(), str(LEASE_MS)]
+        command = [sys.executable, "-c", UNDER_GEVENT, demo.eu, key := demo.key(), str(KEPT_LEASE_MS)]
         with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as worker:
             assert worker.stdout.readline() == "started\n"
             kept = outlasts_lease(key)

@@ -10,7 +10,7 @@ import fastapi
 import flask
 import psycopg
 import pytest
-from conftest import state, wait_until
+from conftest import KEPT_LEASE_MS, state
 from fastapi.testclient import TestClient
 from faulty import Faulty, pass_on, reply
 from flask_sqlalchemy import SQLAlchemy
@@ -19,6 +19,7 @@ from sqlalchemy import insert, select, text
 from sqlalchemy.exc import DataError
 from sqlalchemy.ext.asyncio import AsyncSession
 from sqlalchemy.orm import Session
+from testkit import wait_until
 
 from dedup_client import Advice, AsyncClient, Claim, Client, Done, Duplicate, Grant, InProgress, asgi, idempotent, wsgi
 
@@ -145,8 +146,9 @@ def test_a_handler_that_committed_elsewhere_is_not_part_of_the_block(demo, clien
 
 def test_the_lease_lasts_until_the_commit_and_other_threads_wait(demo, client, engine):
     with Session(engine) as session, ThreadPoolExecutor() as pool:
-        add(client, session, key := demo.key(), lease_ms=2000)
-        assert isinstance(pool.submit(client.process_once, "payments", Claim(key, wait_ms=2500), pytest.fail).result(), InProgress)
+        add(client, session, key := demo.key(), lease_ms=KEPT_LEASE_MS)
+        waiting = Claim(key, wait_ms=KEPT_LEASE_MS + 500)
+        assert isinstance(pool.submit(client.process_once, "payments", waiting, pytest.fail).result(), InProgress)
         session.commit()
     assert state(client, key) == "done"
 

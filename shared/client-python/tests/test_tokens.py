@@ -3,8 +3,9 @@
 import threading
 
 import pytest
-from conftest import state, wait_until
+from conftest import KEPT_LEASE_MS, state
 from faulty import Faulty, pass_on, reply
+from testkit import wait_until
 
 from dedup_client import Advice, AsyncClient, Claim, Client, DedupError, Done, First, InProgress, idempotent
 
@@ -88,7 +89,7 @@ def test_renewal_outlasts_an_expired_token(demo, client, connect, gate, file):
         assert isinstance(client.claim("payments", key), InProgress)
 
     key = demo.key()
-    assert isinstance(connect(gate.url, token_file=file).process_once("payments", Claim(key, lease_ms=2000), handler), Done)
+    assert isinstance(connect(gate.url, token_file=file).process_once("payments", Claim(key, lease_ms=KEPT_LEASE_MS), handler), Done)
 
 
 def test_a_completion_waits_for_the_new_token(demo, client, connect, gate, file):

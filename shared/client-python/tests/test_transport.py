@@ -8,8 +8,8 @@ import time
 from contextlib import contextmanager, suppress
 
 import pytest
-from conftest import wait_until
 from faulty import Faulty, reply
+from testkit import wait_until
 
 from dedup_client import Client, DedupError
 
@@ -80,9 +80,9 @@ def test_surplus_bytes_are_never_the_next_response():
 @pytest.mark.parametrize(
     "response", [PLAIN[:-1], CHUNKED[:-20], b"SSH-2.0\r\n\r\n", PLAIN.replace(b"7", b"-7"), PLAIN.replace(b"7", b"7\r\nContent-Length: 8")]
 )
-def test_a_broken_response_is_a_lost_response(response):
+def test_a_broken_response_is_a_lost_response(single_attempt, response):
     with serving(response, close=True) as (url, _), pytest.raises(DedupError) as raised:
-        Client(url, deadline_ms=200).get_topic("t")
+        Client(url).get_topic("t")
     assert (raised.value.code, raised.value.problem.applied) == ("no-reply", "unknown")
 
 
@@ -114,8 +114,8 @@ def test_proxy_variables_apply_except_to_loopback(monkeypatch, connect):
     assert [request.path for request in proxy.seen + server.seen] == [f"{remote}/v1/topics/t", "/base/v1/topics/t"]
 
 
-def test_an_invalid_token_is_neither_sent_nor_shown(connect):
+def test_an_invalid_token_is_neither_sent_nor_shown(connect, single_attempt):
     with Faulty(reply(200, {})) as server, pytest.raises(DedupError) as raised:
-        connect(server.url, token="secret\r\nx: y", deadline_ms=200).get_topic("t")
+        connect(server.url, token="secret\r\nx: y").get_topic("t")
     assert not server.seen
     assert "secret" not in str(raised.value)

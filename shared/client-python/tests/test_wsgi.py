@@ -7,7 +7,8 @@ from itertools import repeat
 from wsgiref.validate import validator
 
 import pytest
-from web_support import code, environ, new_topic, post_wsgi, wait_until
+from testkit import wait_until
+from web_support import code, environ, new_topic, post_wsgi
 
 from dedup_client import Duplicate, http_claim
 from dedup_client.wsgi import IdempotencyMiddleware

@@ -3,7 +3,7 @@
 import os
 from pathlib import Path
 
-from web_support import wait_until
+from testkit import wait_until
 
 from dedup_client import AsyncClient, Client, asgi, wsgi
 

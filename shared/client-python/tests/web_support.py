@@ -2,16 +2,14 @@
 
 import asyncio
 import os
-import signal
 import socket
-import subprocess
 import sys
-import time
 import uuid
 from contextlib import contextmanager
 from pathlib import Path
 
 import httpx
+from testkit import TIMEOUT_S, Process, work_dir
 from werkzeug.test import EnvironBuilder
 
 KEY = {"idempotency-key": "k"}
@@ -21,14 +19,6 @@ def new_topic(client, **policy):
     topic = f"web-{uuid.uuid4().hex}"
     client.put_topic(topic, {"window_ms": 3_600_000, "default_region": "eu", "on_lapse": "hold", **policy})
     return topic
-
-
-def wait_until(condition):
-    deadline = time.monotonic() + 60
-    while not (result := condition()):
-        assert time.monotonic() < deadline, "the condition was not met within 60 seconds"
-        time.sleep(0.05)
-    return result
 
 
 def code(response):
@@ -66,17 +56,27 @@ def environ(url="/pay", *, headers=KEY, **options):
 
 
 @contextmanager
+def python_module(*arguments, variables, cwd=Path(__file__).parent, pass_fds=()):
+    """Runs `python -m ARGUMENTS` in the background, and prints its log afterwards."""
+    command = [sys.executable, "-m", *arguments]
+    with work_dir() as logs, Process(command, logs / "log", os.environ | variables, cwd=cwd, pass_fds=pass_fds, group=True) as process:
+        try:
+            yield
+        finally:
+            print(process.output())
+
+
+@contextmanager
 def serve(server, *arguments, **variables):
     """Runs gunicorn or uvicorn on a socket that is already listening, and yields a client for it."""
     with socket.create_server(("127.0.0.1", 0)) as listener:
         fd, url = listener.fileno(), f"http://127.0.0.1:{listener.getsockname()[1]}"
         bind = ["--bind", f"fd://{fd}", "--no-control-socket"] if server == "gunicorn" else ["--fd", str(fd)]
-        command = [sys.executable, "-m", server, *bind, *arguments]
-        process = subprocess.Popen(command, cwd=Path(__file__).parent, env=os.environ | variables, pass_fds=[fd], start_new_session=True)
-    try:
-        with httpx.Client(base_url=url, timeout=60, headers={"connection": "close"}, trust_env=False) as http:
-            assert http.get("/missing").status_code == 404
+        with (
+            python_module(server, *bind, *arguments, variables=variables, pass_fds=[fd]),
+            httpx.Client(base_url=url, timeout=60, headers={"connection": "close"}, trust_env=False) as http,
+        ):
+            # Requests now fail at once if the server exits.
+            listener.close()
+            assert http.get("/missing", timeout=TIMEOUT_S).status_code == 404
             yield http
-    finally:
-        os.killpg(process.pid, signal.SIGKILL)
-        process.wait()

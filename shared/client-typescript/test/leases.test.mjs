@@ -106,10 +106,10 @@ test('the wait for an expired lease ends at the deadline', async (t) => {
 });
 
 test('a call that waits for longer than its own lease takes over from a crashed worker', async () => {
-  const topic = await newTopic({ lease_ms: 5000 });
+  const topic = await newTopic({ lease_ms: 10_000 });
   await claim(topic, 'a');
   const handler = ({ attempt, previous, signal }) => [attempt, previous.ended, signal.aborted];
-  const { value } = await client.processOnce(topic, 'a', handler, { waitMs: Infinity, leaseMs: 4000 });
+  const { value } = await client.processOnce(topic, 'a', handler, { waitMs: Infinity, leaseMs: 9000 });
   assert.deepEqual(value, [2, 'lapsed', false]);
 });
 

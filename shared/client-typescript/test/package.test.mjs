@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict';
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import test from 'node:test';
 import { buildSync } from 'esbuild';
 import { claim, newTopic, node } from './support.mjs';
 
-function scratch(t, parent) {
-  const directory = mkdtempSync(`${parent}/scratch-`);
+function scratch(t) {
+  const directory = mkdtempSync(`${tmpdir()}/scratch-`);
   t.after(() => rmSync(directory, { recursive: true }));
   return directory;
 }
@@ -19,7 +19,7 @@ test('a minified bundle runs without the package, and exits without close()', as
     ['esm', 'mjs'],
     ['cjs', 'cjs'],
   ]) {
-    const outfile = `${scratch(t, tmpdir())}/bundle.${extension}`;
+    const outfile = `${scratch(t)}/bundle.${extension}`;
     const stdin = { contents: program(await newTopic()), resolveDir: '.' };
     buildSync({ stdin, outfile, format, bundle: true, minify: true, keepNames: true, platform: 'node' });
     assert.equal(await node([outfile]), 'paid\n');
@@ -27,7 +27,7 @@ test('a minified bundle runs without the package, and exits without close()', as
 });
 
 test('preloaded modules do not run again in the renewal thread', async (t) => {
-  const preload = `${scratch(t, tmpdir())}/preload.cjs`;
+  const preload = `${scratch(t)}/preload.cjs`;
   writeFileSync(preload, "require('assert')(require('worker_threads').isMainThread)");
   assert.equal(
     await node(['--input-type=module', '-e', program(await newTopic())], { NODE_OPTIONS: `-r ${preload}` }),
@@ -48,8 +48,10 @@ test('without permission to start a thread, nothing is claimed', async () => {
 });
 
 test("the README's examples and the type assertions compile, and the examples run", async (t) => {
-  // Inside the package, so that its name resolves.
-  const directory = scratch(t, 'test');
+  const directory = scratch(t);
+  mkdirSync(`${directory}/node_modules`);
+  symlinkSync(process.cwd(), `${directory}/node_modules/dedup-client`);
+  symlinkSync(`${process.cwd()}/node_modules/@types`, `${directory}/node_modules/@types`);
   const blocks = [...readFileSync('README.md', 'utf8').matchAll(/```ts\n(.*?)```/gs)].map(([, code]) => code);
   writeFileSync(`${directory}/readme.mts`, [readFileSync('test/readme-fixtures.mts'), ...blocks].join('\n'));
   for (const extension of ['mts', 'cts'])

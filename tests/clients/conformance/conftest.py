@@ -1,13 +1,12 @@
 import signal
 
 import pytest
-
-from servers import start_service
+from testkit import DedupStart
 
 
 @pytest.fixture(scope="session")
 def service():
-    # Unwind the fixtures on SIGTERM too, so that a deadline leaves no process behind.
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
-    with start_service() as url:
-        yield url
+    # KeyboardInterrupt would wait for every running scenario. The servers end with this process.
+    signal.signal(signal.SIGINT, signal.SIG_DFL)
+    with DedupStart() as service:
+        yield service

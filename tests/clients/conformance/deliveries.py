@@ -9,7 +9,7 @@ import zlib
 from contextlib import closing
 from http.client import HTTPException
 
-from servers import connect, wait_until
+from servers import TIMEOUT_S, connect
 
 COMPRESSORS = {None: bytes, "gzip": gzip.compress, "deflate": zlib.compress}
 
@@ -52,14 +52,15 @@ class Delivery:
         headers = header_pairs({"content-type": "application/x-receipt", **plan.get("headers", {})})
         self.planned_response = plan.get("status", 201), headers, body_bytes(plan, f"receipt {self.id}")
 
-    def send(self, url, method, target, headers, body):
+    def send(self, port, method, target, headers, body):
         self.sent = {"target": target, "body": body}
-        self.connection = connect(url)
+        self.connection = connect(port)
         self.connection.putrequest(method, target, skip_accept_encoding=True)
         for name, value in [*headers, ("content-length", len(body))]:
             self.connection.putheader(name, value)
         self.connection.endheaders(body)
-        threading.Thread(target=self.receive, daemon=True).start()
+        self.receiver = threading.Thread(target=self.receive, daemon=True)
+        self.receiver.start()
 
     def receive(self):
         with closing(self.connection):
@@ -75,7 +76,8 @@ class Delivery:
         self.connection.sock.shutdown(socket.SHUT_RDWR)
 
     def wait(self):
-        wait_until(lambda: self.done, "the response")
+        self.receiver.join(TIMEOUT_S)
+        assert self.done, "timed out waiting for the response"
         assert not isinstance(self.error, TimeoutError), "timed out waiting for the response"
 
     def check_effects(self):
@@ -88,9 +90,9 @@ class Delivery:
 class Message(Delivery):
     default_action = "return"
 
-    def start(self, url, config, default_key, key=None, key_bytes=0, **fields):
+    def start(self, port, config, default_key, key=None, key_bytes=0, **fields):
         body = json.dumps({"delivery": self.id, "topic": config["topic"], "key": (key or default_key).ljust(key_bytes, "k"), **fields})
-        self.send(url, "POST", "/", [("content-type", "application/json")], body.encode())
+        self.send(port, "POST", "/", [("content-type", "application/json")], body.encode())
 
     def check(self, first, kind, **expected):
         assert self.error is None, str(self)
@@ -106,11 +108,11 @@ class Message(Delivery):
 class Request(Delivery):
     default_action = "respond"
 
-    def start(self, url, config, default_key, key=None, key_bytes=0, method="POST", target="/pay", headers=None, body="{}"):
+    def start(self, port, config, default_key, key=None, key_bytes=0, method="POST", target="/pay", headers=None, body="{}"):
         defaults = {"x-delivery": self.id, "x-caller": "acme", "content-type": "application/json"}
         key_header, *_ = as_list(config["key_header"] or "idempotency-key")
         defaults[key_header.lower()] = (key or default_key).ljust(key_bytes, "k")
-        self.send(url, method, target, header_pairs(defaults | (headers or {})), body.encode("latin-1"))
+        self.send(port, method, target, header_pairs(defaults | (headers or {})), body.encode("latin-1"))
 
     def check(self, first, kind, **expected):
         for effect in self.effects:

@@ -1,14 +1,14 @@
 """Counts effects. This server is the callback of every adapter and the backend of the proxy."""
 
-import json
+import os
 import socket
 import struct
 from base64 import b64decode, b64encode
 
-from servers import Server
+from testkit.http_server import HttpServer, Response, encode_head, json_response
 
 
-class Effects(Server):
+class Effects(HttpServer):
     def __init__(self):
         super().__init__()
         self.deliveries = {}
@@ -16,24 +16,22 @@ class Effects(Server):
         self.refusing = socket.socket()
         self.refusing.bind(("127.0.0.1", 0))
 
-    def server_close(self):
-        super().server_close()
+    def close(self):
+        super().close()
         self.refusing.close()
 
-    def serve_request(self, request):
+    def handle(self, request):
         if request.path == "/callback":
-            self.serve_callback(request)
-        elif request.path.startswith("/provider/"):
-            self.serve_provider(request)
-        else:
-            self.serve_backend(request)
+            return self.serve_callback(request)
+        if request.path.startswith("/provider/"):
+            return self.serve_provider(request)
+        return self.serve_backend(request)
 
     def serve_provider(self, request):
         """Closes or resets the connection without a response, after the request has been read."""
-        request.close_connection = True
         if request.path == "/provider/reset":
             request.connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
-            request.connection.close()
+            os.close(request.connection.detach())
 
     def provider_url(self, delivery):
         if delivery.action == "connection_refused":
@@ -41,7 +39,7 @@ class Effects(Server):
         return f"{self.url}/provider/{delivery.plan.get('by', 'close')}"
 
     def serve_callback(self, request):
-        message = json.loads(request.body)
+        message = request.json
         delivery = self.deliveries[message["delivery"]]
         if delivery.action == "background" and delivery.effects and not delivery.background_started:
             delivery.background_started = True
@@ -52,23 +50,24 @@ class Effects(Server):
         status, headers, body = delivery.planned_response
         response = {"status": status, "headers": headers, "body_base64": b64encode(body).decode()}
         plan = {"action": delivery.action, "text": delivery.text, "url": self.provider_url(delivery), "ms": delivery.plan.get("ms", 0)}
-        request.respond_json(200, plan | response)
+        return json_response(200, plan | response)
 
     def serve_backend(self, request):
         delivery = self.deliveries[request.headers["x-delivery"]]
-        delivery.effects.append({"body": request.body, "target": request.requestline.split()[1]})
+        delivery.effects.append({"body": request.body, "target": request.path})
         delivery.gate.wait()
         status, headers, body = delivery.planned_response
         if delivery.action == "respond":
-            request.respond(status, headers, body)
-            return
+            return Response(status, body, headers)
         if delivery.action in ("stream", "break_off"):
             first_line, line_feed, rest = body.partition(b"\n")
-            request.send_head(status, [*headers, ("transfer-encoding", "chunked")])
-            request.write_chunk(first_line + line_feed)
+            head = encode_head(f"HTTP/1.1 {status} Status", [*headers, ("transfer-encoding", "chunked"), ("connection", "close")])
+            request.connection.sendall(head + chunk(first_line + line_feed))
         if delivery.action == "stream":
             delivery.tail.wait()
-            request.write_chunk(rest)
-            request.write_chunk(b"")
-        else:
-            request.close_connection = True
+            request.connection.sendall(chunk(rest) + chunk(b""))
+        return None
+
+
+def chunk(data):
+    return b"%x\r\n%b\r\n" % (len(data), data)

@@ -4,9 +4,10 @@ import json
 import secrets
 import time
 from collections import Counter
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
-from servers import Server, call
+from testkit.http_server import json_response
+from testkit.proxy import HttpProxy
 
 UNAVAILABLE = {"status": 503, "code": "home-unavailable", "title": "Outage", "applied": "no", "retry": "any", "retry_after_ms": 200}
 FORBIDDEN = {"status": 403, "code": "topic-not-permitted", "title": "Forbidden"}
@@ -49,11 +50,11 @@ class Traffic:
         return problem
 
 
-class Relay(Server):
-    def __init__(self, service, token_file):
+class Relay(HttpProxy):
+    def __init__(self, service_url, token_file):
         """With a `token_file`, the relay accepts only its current token."""
-        super().__init__()
-        self.service, self.token_file = service, token_file
+        super().__init__(service_url)
+        self.token_file = token_file
         self.traffic, self.grants = {}, {}
         self.token, self.rejected_tokens = None, 0
         if token_file:
@@ -76,20 +77,19 @@ class Relay(Server):
         key = self.grants[item["claim_token"]][0] if "claim_token" in item else item.get("key", "")
         return next((traffic for part, traffic in self.traffic.copy().items() if part in key), Traffic())
 
-    def serve_request(self, request):
+    def handle(self, request):
         # The service's probes need no token.
-        if self.token and request.path.startswith("/v1/") and request.headers["authorization"] != f"Bearer {self.token}":
+        if self.token and request.path.startswith("/v1/") and request.headers.get("authorization") != f"Bearer {self.token}":
             self.rejected_tokens += 1
-            request.respond_json(401, UNAUTHENTICATED)
-            return
+            return json_response(401, UNAUTHENTICATED)
         operation = request.path.removesuffix("/batch").rpartition("/")[2]
-        body = json.loads(request.body or b"null")
+        body = request.json
         items = body.get("items", [body]) if body else []
         extended = [self.traffic_of(item) for item in items if operation == "extend"]
         for traffic in extended:
             traffic.extensions_in_flight.add(request)
         try:
-            self.serve_items(request, operation, body, items)
+            return self.serve_items(request, operation, body, items)
         finally:
             for traffic in extended:
                 traffic.extensions_in_flight.discard(request)
@@ -97,12 +97,11 @@ class Relay(Server):
     def serve_items(self, request, operation, body, items):
         problems = [self.traffic_of(item).refuse(operation, item) for item in items]
         if problems and all(problems):
-            request.respond_json(problems[0]["status"], problems[0])
-            return
+            return json_response(problems[0]["status"], problems[0])
         if any(problems):
             # A client may renew the leases of several scenarios in one batch.
             body["items"] = items = [item for item, problem in zip(items, problems, strict=True) if not problem]
-        status, response = self.forward(request, operation, body, items)
+        status, response = self.forward_items(request, operation, body, items)
         if any(problems) and status == 200:
             results = iter(response["results"])
             response["results"] = [{"problem": problem} if problem else next(results) for problem in problems]
@@ -110,16 +109,19 @@ class Relay(Server):
             if (traffic.fault, operation) == ("stall", "claims"):
                 traffic.stall()
             if traffic.fault == f"lose_{operation}_response":
-                traffic.fault, request.close_connection = None, True
-                return
-        request.respond_json(status, response)
+                traffic.fault = None
+                return None
+        return json_response(status, response)
 
-    def forward(self, request, operation, body, items):
+    def forward_items(self, request, operation, body, items):
         leases_ms = [self.traffic_of(item).lease_ms for item in items]
         if edit := {"claims": self.edit_claim, "extend": self.edit_extension, "complete": self.edit_completion}.get(operation):
             for item in items:
                 edit(item, self.traffic_of(item))
-        status, response = call(self.service, request.command, request.path, body)
+        # Without the client's `dedup-deadline-ms` header, the service applies its own long deadline.
+        edited = replace(request, headers={"content-type": "application/json"}, body=request.body and json.dumps(body).encode())
+        received = self.forward(edited)
+        status, response = received.status, received.json
         if operation == "claims" and status == 200:
             for item, lease_ms, result in zip(items, leases_ms, response.get("results", [response]), strict=True):
                 if "claim_token" in result:

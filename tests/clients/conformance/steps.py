@@ -2,12 +2,20 @@
 
 import json
 import secrets
+import threading
 import time
+from contextlib import nullcontext
+from datetime import datetime
 from hashlib import sha256
 
 from deliveries import Message, Request, expand
 from relay import FAULTS
-from servers import call, call_ok, wait_until
+from servers import wait_until
+
+# Paces the start of overlapping scenarios to the speed of the machine, so that no short lease is spent in a queue.
+STARTING = threading.Semaphore(4)
+POLL_S_MAX = 3
+EXPIRED = "in_doubt", "lapsed"
 
 
 def digest(text):
@@ -22,6 +30,7 @@ def substitute(steps, name, value):
 class Run:
     def __init__(self, target, kind):
         self.target, self.config, self.relay, self.effects = target, target.config, target.relay, target.effects
+        self.api = target.service.api
         self.delivery_type = {"handler": Message, "http": Request}[kind]
         # The key is also a JSON integer that does not fit into 64 bits.
         self.key = str(10**29 + secrets.randbelow(10**29))
@@ -35,16 +44,23 @@ class Run:
             for number, step in enumerate(substitute(steps, "KEY", self.key), 1):
                 (name, value), *arguments = step.items()
                 try:
-                    getattr(self, f"step_{name}")(value, **dict(arguments))
+                    with STARTING if number == 1 else nullcontext():
+                        getattr(self, f"step_{name}")(value, **dict(arguments))
                     for delivery in self.deliveries:
                         delivery.check_effects()
-                except AssertionError as error:
+                except (AssertionError, TimeoutError) as error:
                     raise AssertionError(f"step {number}: {error}\n{json.dumps(step)}") from error
         finally:
             self.traffic.fault = None
             for delivery in self.deliveries:
                 delivery.gate.set()
                 delivery.tail.set()
+
+    def warm_up(self):
+        """Makes a new process load its code before a short limit applies."""
+        delivery = self.deliver({}, runs={})
+        delivery.gate.set()
+        delivery.wait()
 
     def deliver(self, request, runs=None, lease_ms=None):
         delivery = self.delivery_type(runs)
@@ -53,7 +69,7 @@ class Run:
         self.traffic.lease_ms = lease_ms
         if runs is not None:
             self.first = delivery
-        delivery.start(self.target.url, self.config, self.key, **request)
+        delivery.start(self.target.port, self.config, self.key, **request)
         return delivery
 
     def check(self, delivery, expect, first=None):
@@ -62,14 +78,22 @@ class Run:
         delivery.check(first or self.first, **expand(expect, "kind"))
 
     def call_topic(self, path, **body):
-        return call_ok(self.relay.service, "POST", f"/v1/topics/{self.config['topic']}/{path}", body)
+        return self.api.call("POST", f"/v1/topics/{self.config['topic']}/{path}", body)
 
     def service_key(self):
         return self.traffic.claims[-1]["key"]
 
-    def state(self, key=None):
+    def state(self, key=None, await_expiry=False):
         home = self.call_topic("records/lookup", key=key or self.service_key())["home"]
-        return "lapsed" if home["state"] == "in_progress" and home["record"]["ends_at"] < home["at"] else home["state"]
+        if home["state"] != "in_progress":
+            return home["state"]
+        left_s = (datetime.fromisoformat(home["record"]["ends_at"]) - datetime.fromisoformat(home["at"])).total_seconds()
+        if left_s < 0:
+            return "lapsed"
+        if await_expiry:
+            # An earlier lookup would only use CPU time.
+            time.sleep(min(left_s, POLL_S_MAX))
+        return "in_progress"
 
     def step_send(self, request, expect, runs=None, lease_ms=None):
         delivery = self.deliver(request, runs, lease_ms)
@@ -121,7 +145,7 @@ class Run:
         {"expire": self.relay.expire_token, "replace": self.relay.replace_token}[change]()
 
     def step_ready(self, expected):
-        wait_until(lambda: (call(self.target.admin_url, "GET", "/readyz")[0] == 200) == expected, f"readiness to be {expected}")
+        wait_until(lambda: (self.target.admin.request("GET", "/readyz")[0] == 200) == expected, f"readiness to be {expected}")
 
     def step_logged(self, text):
         wait_until(lambda: text.lower() in self.target.read_log().lower(), f"{text!r} in the log")
@@ -142,7 +166,7 @@ class Run:
 
     def step_state(self, expected, key=None):
         self.wait_for_state(expected, key)
-        if expected in ("in_doubt", "lapsed"):
+        if expected in EXPIRED:
             # An extension that was sent before the handler ended or the fault began can arrive late and revive the lease.
             if all(delivery.done for delivery in self.deliveries):
                 self.traffic.abandoned_tokens = frozenset(self.traffic.claim_tokens)
@@ -150,7 +174,7 @@ class Run:
             self.wait_for_state(expected, key)
 
     def wait_for_state(self, expected, key):
-        [state] = wait_until(lambda: {self.state(key)} & {expected, "done", "released"}, f"the state {expected}")
+        [state] = wait_until(lambda: {self.state(key, expected in EXPIRED)} & {expected, "done", "released"}, f"the state {expected}")
         assert state == expected, f"the key is {state}"
 
     def step_next_state(self, expected):
@@ -170,13 +194,13 @@ class Run:
     def step_seed(self, key, hashed, result=None, legacy=False, released=False, **claim):
         grant = self.call_topic("claims", key=key, fingerprint=digest(hashed), **claim)
         if released:
-            call_ok(self.relay.service, "POST", "/v1/claims/release", {"claim_token": grant["claim_token"]})
+            self.api.call("POST", "/v1/claims/release", {"claim_token": grant["claim_token"]})
         if result:
             self.first = Request({"status": result["status"], "body": result["body"]})
             if not legacy:
                 result["headers"] = {"dedup-fingerprint": digest(hashed), **result.get("headers", {})}
             completion = {"claim_token": grant["claim_token"], "outcome": "succeeded", "result": result}
-            call_ok(self.relay.service, "POST", "/v1/claims/complete", completion)
+            self.api.call("POST", "/v1/claims/complete", completion)
 
     def step_stored(self, key, hashed, headers=None, compared=True):
         record = self.call_topic("claims", key=key, fingerprint=digest(hashed))

@@ -9,9 +9,11 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
 import pytest
+from testkit import DEDUP_BIN, ROOT, TIMEOUT_S
+from testkit.http_server import HttpServer, Response
 
 from senders import SENDERS, TARGET
-from servers import DEDUP_BIN, ROOT, TIMEOUT_S, Server, call_ok, connect, start_proxy
+from servers import connect, start_proxy
 
 SECRET, WRONG_SECRET = ("whsec_" + b64encode(byte * 24).decode() for byte in (b"a", b"b"))
 ACCEPTED, REPLAYED, REJECTED = (200, None), (200, "true"), (400, None)
@@ -23,7 +25,7 @@ def read_recipes():
     return {heading: [shlex.split(line) for line in lines] for heading, lines in commands.items() if lines}
 
 
-class Endpoint(Server):
+class Endpoint(HttpServer):
     """A backend that verifies signatures and records the deliveries that it accepts."""
 
     def __init__(self, sender):
@@ -32,15 +34,13 @@ class Endpoint(Server):
         self.proxy = self.admin = self.log = None
         self.accepted, self.failures = [], []
 
-    def serve_request(self, request):
-        headers = {name.lower(): value for name, value in request.headers.items()}
-        if not self.sender.verify(SECRET, headers, request.body.decode()):
-            request.respond(400, [], b"bad signature")
-        elif self.failures:
-            request.respond(self.failures.pop(), [], b"failed")
-        else:
-            self.accepted.append((request.path, request.body.decode()))
-            request.respond(200, [], b"ok")
+    def handle(self, request):
+        if not self.sender.verify(SECRET, request.headers, request.body.decode()):
+            return Response(400, b"bad signature")
+        if self.failures:
+            return Response(self.failures.pop(), b"failed")
+        self.accepted.append((request.path, request.body.decode()))
+        return Response(200, b"ok")
 
     def deliver(self, delivery_id, attempt=1, secret=SECRET):
         body = self.sender.payload(delivery_id, attempt)
@@ -57,11 +57,11 @@ class Endpoint(Server):
 def endpoint(request, service, tmp_path_factory):
     create_topic, (command, *arguments) = read_recipes()[request.param]
     assert command == "proxy"
-    subprocess.run([DEDUP_BIN, *create_topic, "--url", service], check=True, timeout=TIMEOUT_S)
+    subprocess.run([DEDUP_BIN, *create_topic, "--url", service.url], check=True, timeout=TIMEOUT_S)
     index = arguments.index("--upstream")
     del arguments[index : index + 2]
     log = tmp_path_factory.mktemp("webhooks") / "proxy.log"
-    with Endpoint(SENDERS[request.param]) as endpoint, start_proxy(service, [*arguments, "--upstream", endpoint.url], log) as proxy:
+    with Endpoint(SENDERS[request.param]) as endpoint, start_proxy(service.url, [*arguments, "--upstream", endpoint.url], log) as proxy:
         (endpoint.proxy, endpoint.admin), endpoint.log = proxy, log
         yield endpoint
 
@@ -100,9 +100,7 @@ def test_another_event_is_delivered(endpoint, event):
 
 def test_delivery_without_an_id_is_rejected_counted_and_logged(endpoint):
     assert [endpoint.post({}, "{}") for _ in range(2)] == [REJECTED] * 2
-    with closing(connect(endpoint.admin)) as connection:
-        connection.request("GET", "/metrics")
-        assert re.search(r"(?m)^dedup_proxy_missing_ids_total\S* 2$", connection.getresponse().read().decode())
+    assert re.search(r"(?m)^dedup_proxy_missing_ids_total\S* 2$", endpoint.admin.request("GET", "/metrics")[1])
 
 
 def test_concurrent_deliveries_take_effect_once(endpoint, event):
@@ -119,8 +117,8 @@ def test_replay_does_not_verify_the_signature(endpoint, event):
 
 @pytest.mark.parametrize("source", ["--key-header=webhook-id", "--key-json=/id"])
 def test_proxy_rejects_a_topic_with_max_attempts(service, source):
-    call_ok(service, "PUT", "/v1/topics/limited", {"window_ms": 3_600_000, "max_attempts": 3})
-    addresses = ["--url", service, "--upstream", service, "--listen", "127.0.0.1:0", "--admin-listen", "127.0.0.1:0"]
+    service.api.call("PUT", "/v1/topics/limited", {"window_ms": 3_600_000, "max_attempts": 3})
+    addresses = ["--url", service.url, "--upstream", service.url, "--listen", "127.0.0.1:0", "--admin-listen", "127.0.0.1:0"]
     result = subprocess.run([DEDUP_BIN, "proxy", "--topic=limited", source, *addresses], capture_output=True, text=True, timeout=TIMEOUT_S)
     assert result.returncode != 0
     assert "max_attempts" in result.stderr

@@ -11,14 +11,14 @@ from generated.models import AnswerBody, CheckItem, ClaimBatch, ClaimItem, Compl
 client = Client(base_url=sys.argv[1])
 key = f"eu:{uuid.uuid4().hex}"
 
-answer = check.sync("emails", client=client, body=CheckItem(key=key))
+answer = check.sync("default", client=client, body=CheckItem(key=f"{key}/checked"))
 assert isinstance(answer, AnswerBody) and answer.verdict == "first", answer
 
-answer = claim.sync("payments", client=client, body=ClaimItem(key=key))
+answer = claim.sync("default", client=client, body=ClaimItem(key=key))
 assert isinstance(answer, AnswerBody) and isinstance(answer.claim_token, str), answer
 ended = complete.sync(client=client, body=CompleteRequest(claim_token=answer.claim_token, outcome=OutcomeWord.SUCCEEDED))
 assert isinstance(ended, SettledBody) and ended.state == "done", ended
 
-batch = claim_batch.sync("payments", client=client, body=ClaimBatch(items=[ClaimItem(key=key), ClaimItem(key="bad"), ClaimItem(key=f"{key}/2")]))
+batch = claim_batch.sync("default", client=client, body=ClaimBatch(items=[ClaimItem(key=key), ClaimItem(key=""), ClaimItem(key=f"{key}/2")]))
 told = [item.problem.code if isinstance(item, ProblemItem) else item.verdict for item in batch.results]
 assert told == ["duplicate", "invalid-field", "first"], told

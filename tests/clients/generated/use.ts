@@ -10,16 +10,16 @@ function expect(expected: unknown, actual: unknown): void {
 
 async function main(): Promise<void> {
     const client = createClient({ baseUrl: process.argv[2], throwOnError: true });
-    const path = { topic: 'payments' };
+    const path = { topic: 'default' };
     const key = `eu:${crypto.randomUUID()}`;
 
-    expect('first', (await check({ client, path: { topic: 'emails' }, body: { key }, throwOnError: true })).data.verdict);
+    expect('first', (await check({ client, path, body: { key: `${key}/checked` }, throwOnError: true })).data.verdict);
 
     const { data: granted } = await claim({ client, path, body: { key }, throwOnError: true });
     const end = { claim_token: granted.claim_token ?? '', outcome: 'succeeded' as const };
     expect('done', (await complete({ client, body: end, throwOnError: true })).data.state);
 
-    const items = [{ key }, { key: 'bad' }, { key: `${key}/2` }];
+    const items = [{ key }, { key: '' }, { key: `${key}/2` }];
     const { data: batch } = await claimBatch({ client, path, body: { items }, throwOnError: true });
     expect(['duplicate', 'invalid-field', 'first'], batch.results.map(item => ('problem' in item ? item.problem.code : item.verdict)));
 }

@@ -11,10 +11,8 @@ cd "$(dirname "$0")/../../.."
 has redis-server || skip_suite 'redis-server is not installed'
 case ${1:-} in
 python)
-    pip_install "$PWD/target/clients/speed-venv" httpx==0.28.1 'aws-lambda-powertools[redis]==3.42.1' \
-        boto3==1.45.8 redis==8.2.1 || skip_suite 'aws-lambda-powertools could not be installed'
-    export PYTHONPATH=shared/client-python/src
-    interpreter=target/clients/speed-venv/bin/python script=compare.py
+    use_python || skip_suite 'the Python packages could not be installed'
+    interpreter=python script=compare.py
     ;;
 typescript)
     use_node || skip_suite 'Node.js 20.19 or newer is not installed'
@@ -34,9 +32,6 @@ spawn "$work/redis.log" redis-server --bind 127.0.0.1 --port "$redis_port" --dir
     --save '' --appendonly yes --appendfsync always
 wait_until_ready grep -q 'Ready to accept' "$work/redis.log"
 
-unset DEDUP_POSTGRES_URL DEDUP_REDIS_URL
-address=127.0.0.1:$(free_port)
-spawn "$work/dedup.log" "$DEDUP_BIN" start --listen "$address" --data-dir "$work/dedup"
-wait_until_ready grep -q '^Ready' "$work/dedup.log"
+start_dedup 127.0.0.1:0
 
 within 900 "$interpreter" "tests/clients/speed/$script" "http://$address" "$redis_port" "$@"

@@ -18,10 +18,7 @@ others='tests/clients/conformance/adapters/typescript tests/clients/speed/*.mjs 
 }
 
 make_work_dir
-unset DEDUP_POSTGRES_URL DEDUP_REDIS_URL
-address=127.0.0.1:$(free_port)
-spawn "$work/dedup.log" "$DEDUP_BIN" start --listen "$address" --data-dir "$work/dedup"
-wait_until_ready grep -q '^Ready' "$work/dedup.log"
+start_dedup 127.0.0.1:0
 
 cd "$client"
-within 1200 env DEDUP_TEST_URL="http://$address" node --expose-gc --test --test-concurrency=1 --test-reporter=spec "$@"
+within 1200 env DEDUP_TEST_URL="http://$address" node --expose-gc --test --test-concurrency=3 --test-reporter=spec "$@"

@@ -10,17 +10,17 @@ from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from servers.host import ROOT
+from testkit import ROOT
 
 from . import starter, table
 from .result import Result
 
 OUTPUT = ROOT / "target/jvm/differential"
-BUILDS = {"3": "target", "4": "target/boot4"}
+BUILDS = {"3": "boot3/target", "4": "boot4/target"}
 SERVERS = {
-    "kafka": "KAFKA_BOOTSTRAP_SERVERS",
-    "rocketmq": "ROCKETMQ_NAME_SERVER",
-    "rabbitmq": "RABBITMQ_URL",
+    "kafka": "TEST_KAFKA",
+    "rocketmq": "TEST_ROCKETMQ",
+    "rabbitmq": "TEST_RABBITMQ",
     "dedup": "DEDUP_JDBC_URL",
 }
 
@@ -39,7 +39,7 @@ def parse_options() -> argparse.Namespace:
         "--starter", metavar="SOURCE", help="test the starter of another commit or checkout"
     )
     parser.add_argument("--parallel", type=int, default=16, help="set-ups at once in each JVM")
-    parser.add_argument("--patience", type=int, default=90, help="seconds that one event may take")
+    parser.add_argument("--patience", type=int, default=240, help="seconds that one event may take")
     return parser.parse_args()
 
 
@@ -57,6 +57,7 @@ def compare(boot: str, jars: list[Path], options: argparse.Namespace) -> list[Re
     command = [
         *("setpriv", "--pdeathsig", "KILL", "java", "-Xmx1g", "-XX:+UseSerialGC"),
         *("-XX:TieredStopAtLevel=1", "-XX:ReservedCodeCacheSize=160m", "-Xms512m"),
+        *("-XX:CompileThresholdScaling=4", "-XX:-UsePerfData"),
         # Avoids full collections while classes load.
         "-XX:MetaspaceSize=256m",
         f"-Duser.home={directory}",
@@ -94,7 +95,7 @@ def compare(boot: str, jars: list[Path], options: argparse.Namespace) -> list[Re
 def main() -> int:
     options = parse_options()
     if missing := [name for name, variable in SERVERS.items() if variable not in os.environ]:
-        servers = [sys.executable, "-m", "servers", *missing, "--"]
+        servers = [sys.executable, "-m", "testkit", *missing, "--"]
         os.execv(sys.executable, [*servers, sys.executable, "-m", "differential", *sys.argv[1:]])
 
     jars = starter.build(options.starter, output(options) / "starter") if options.starter else []

@@ -9,10 +9,16 @@
     <relativePath>../../../shared/pom.xml</relativePath>
   </parent>
   <artifactId>dedup-differential-test</artifactId>
-  <description>The applications that `python -m differential` compares. Add -Pboot4 for Spring Boot 4.</description>
+  <packaging>pom</packaging>
+  <description>The applications that `python -m differential` compares.</description>
+
+  <!-- Each compiles the sources in this directory against one Spring Boot version. -->
+  <modules>
+    <module>boot3</module>
+    <module>boot4</module>
+  </modules>
 
   <properties>
-    <build.path>target</build.path>
     <kafka.group>org.springframework.kafka</kafka.group>
     <kafka.artifact>spring-kafka</kafka.artifact>
     <rabbitmq.artifact>spring-boot-starter-amqp</rabbitmq.artifact>
@@ -77,10 +83,26 @@
       <artifactId>junit-jupiter</artifactId>
       <scope>test</scope>
     </dependency>
+    <dependency>
+      <groupId>org.junit.platform</groupId>
+      <artifactId>junit-platform-console</artifactId>
+      <scope>test</scope>
+    </dependency>
+    <dependency>
+      <groupId>dedup</groupId>
+      <artifactId>dedup-testkit</artifactId>
+      <version>${project.version}</version>
+    </dependency>
   </dependencies>
 
   <build>
-    <directory>${project.basedir}/${build.path}</directory>
+    <sourceDirectory>../src/main/java</sourceDirectory>
+    <testSourceDirectory>../src/test/java</testSourceDirectory>
+    <resources>
+      <resource>
+        <directory>../src/main/resources</directory>
+      </resource>
+    </resources>
     <plugins>
       <plugin>
         <artifactId>maven-dependency-plugin</artifactId>
@@ -99,18 +121,4 @@
       </plugin>
     </plugins>
   </build>
-
-  <profiles>
-    <profile>
-      <id>boot4</id>
-      <properties>
-        <spring-boot.version>4.2.0</spring-boot.version>
-        <build.path>target/boot4</build.path>
-        <kafka.group>org.springframework.boot</kafka.group>
-        <kafka.artifact>spring-boot-starter-kafka</kafka.artifact>
-        <rabbitmq.artifact>spring-boot-starter-rabbitmq</rabbitmq.artifact>
-        <stream.version>5.1.1</stream.version>
-      </properties>
-    </profile>
-  </profiles>
 </project>

@@ -4,7 +4,7 @@ import shutil
 import subprocess
 from pathlib import Path
 
-from servers.host import ROOT
+from testkit import ROOT
 
 MODULES = {"client-java": "dedup-client", "spring-boot-starter": "dedup-spring-boot-starter"}
 BUILD_TIMEOUT_S = 900
@@ -15,7 +15,7 @@ def build(source: str, directory: Path) -> list[Path]:
     shutil.rmtree(directory, ignore_errors=True)
     shared = directory / "shared"
     shared.mkdir(parents=True)
-    if (checkout := Path(source) / "shared").is_dir():
+    if (checkout := ROOT / source / "shared").is_dir():
         shutil.copy(checkout / "pom.xml", shared)
         for module in MODULES:
             shutil.copytree(

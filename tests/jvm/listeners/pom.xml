@@ -9,13 +9,16 @@
     <relativePath>../../../shared/pom.xml</relativePath>
   </parent>
   <artifactId>dedup-listener-tests</artifactId>
-  <description>
-    Tests @Idempotent in Spring Boot applications on real servers. Run it with
-    "python -m servers kafka rocketmq rabbitmq mysql postgres dedup -- mvn verify", and add -Pboot4 for Spring Boot 4.
-  </description>
+  <packaging>pom</packaging>
+  <description>Tests @Idempotent in Spring Boot applications on real servers.</description>
+
+  <!-- Each compiles the sources in this directory against one Spring Boot version. -->
+  <modules>
+    <module>boot3</module>
+    <module>boot4</module>
+  </modules>
 
   <properties>
-    <build.path>target</build.path>
     <excluded.tests>**/Boot4*.java</excluded.tests>
     <kafka.group>org.springframework.kafka</kafka.group>
     <kafka.artifact>spring-kafka</kafka.artifact>
@@ -102,10 +105,26 @@
       <artifactId>awaitility</artifactId>
       <scope>test</scope>
     </dependency>
+    <dependency>
+      <groupId>org.junit.platform</groupId>
+      <artifactId>junit-platform-console</artifactId>
+      <scope>test</scope>
+    </dependency>
+    <dependency>
+      <groupId>dedup</groupId>
+      <artifactId>dedup-testkit</artifactId>
+      <version>${project.version}</version>
+      <scope>test</scope>
+    </dependency>
   </dependencies>
 
   <build>
-    <directory>${project.basedir}/${build.path}</directory>
+    <testSourceDirectory>../src/test/java</testSourceDirectory>
+    <testResources>
+      <testResource>
+        <directory>../src/test/resources</directory>
+      </testResource>
+    </testResources>
     <plugins>
       <plugin>
         <artifactId>maven-compiler-plugin</artifactId>
@@ -121,62 +140,6 @@
           <skipIfEmpty>true</skipIfEmpty>
         </configuration>
       </plugin>
-      <plugin>
-        <artifactId>maven-failsafe-plugin</artifactId>
-        <configuration>
-          <argLine>-Xmx768m -XX:TieredStopAtLevel=1 -XX:+UseSerialGC</argLine>
-          <failIfNoTests>true</failIfNoTests>
-          <forkedProcessTimeoutInSeconds>900</forkedProcessTimeoutInSeconds>
-          <systemPropertyVariables>
-            <test.log>${project.build.directory}/applications.log</test.log>
-            <!-- Applications start concurrently, and each would reset the shared logging system. -->
-            <org.springframework.boot.logging.LoggingSystem>none</org.springframework.boot.logging.LoggingSystem>
-            <liquibase.analytics.enabled>false</liquibase.analytics.enabled>
-            <rocketmq.log.root>${project.build.directory}/rocketmq</rocketmq.log.root>
-            <rocketmq.client.localOffsetStoreDir>${project.build.directory}/rocketmq</rocketmq.client.localOffsetStoreDir>
-            <rocketmq.client.rebalance.waitInterval>500</rocketmq.client.rebalance.waitInterval>
-          </systemPropertyVariables>
-        </configuration>
-        <executions>
-          <execution>
-            <goals>
-              <goal>integration-test</goal>
-              <goal>verify</goal>
-            </goals>
-          </execution>
-        </executions>
-      </plugin>
     </plugins>
   </build>
-
-  <profiles>
-    <profile>
-      <id>boot4</id>
-      <properties>
-        <spring-boot.version>4.2.0</spring-boot.version>
-        <build.path>target/boot4</build.path>
-        <excluded.tests>none</excluded.tests>
-        <kafka.group>org.springframework.boot</kafka.group>
-        <kafka.artifact>spring-boot-starter-kafka</kafka.artifact>
-        <rabbitmq.artifact>spring-boot-starter-rabbitmq</rabbitmq.artifact>
-      </properties>
-      <dependencies>
-        <dependency>
-          <groupId>tools.jackson.core</groupId>
-          <artifactId>jackson-databind</artifactId>
-          <scope>test</scope>
-        </dependency>
-        <dependency>
-          <groupId>org.springframework.boot</groupId>
-          <artifactId>spring-boot-flyway</artifactId>
-          <scope>test</scope>
-        </dependency>
-        <dependency>
-          <groupId>org.springframework.boot</groupId>
-          <artifactId>spring-boot-liquibase</artifactId>
-          <scope>test</scope>
-        </dependency>
-      </dependencies>
-    </profile>
-  </profiles>
 </project>

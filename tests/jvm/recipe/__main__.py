@@ -3,20 +3,19 @@
 from contextlib import ExitStack
 from pathlib import Path
 
-import httpx
-
-from servers import Dedup, JavaProcess, RocketMq, wait_until, work_dir
-from servers.host import ROOT
+from testkit import ROOT, Dedup, JavaProcess, Json, wait_until, work_dir
+from testkit.brokers import shared
+from testkit.brokers.rocketmq_client import create_topic
+from testkit.proxy import TcpProxy
 
 JAR = ROOT / "infra/examples/rocketmq/target/rocketmq-example.jar"
+JAVA_OPTIONS = ["-Dcom.rocketmq.remoting.client.connect.timeout=60000", "-Drocketmq.log.level=WARN"]
 TOPICS = ["orders", "control", "failing", "outage", "refunds"]
 OBSERVED = [f"%{kind}%{topic}-billing" for topic in TOPICS for kind in ("RETRY", "DLQ")]
 
 
-def post(dedup: Dedup, path: str, **body: object) -> httpx.Response:
-    response = httpx.post(f"{dedup.url}/v1/{path}", json=body, timeout=60, trust_env=False)
-    assert response.is_success, response.text
-    return response
+def post(dedup: Dedup, path: str, **body: object) -> Json:
+    return dedup.api.call("POST", f"/v1/{path}", body)
 
 
 def wait_for(process: JavaProcess, text: str) -> None:
@@ -36,39 +35,41 @@ class Scenarios:
         self.stack = stack
         self.directory = stack.enter_context(work_dir())
         self.dedup = stack.enter_context(Dedup())
-        self.unreachable = stack.enter_context(Dedup())
-        self.rocket = stack.enter_context(RocketMq())
+        self.proxy = stack.enter_context(TcpProxy(self.dedup.api.port))
+        self.name_server = stack.enter_context(shared("rocketmq"))
         # Clients notice a topic that appears later only after 30 s.
         for topic in TOPICS + OBSERVED:
-            self.rocket.create_topic(topic)
+            create_topic(self.name_server, topic)
         self.dedup.create_topic("orders")
         self.dedup.create_topic("failing", lease_ms=2000)
-        self.unreachable.create_topic("outage")
-        self.unreachable.kill()
+        self.dedup.create_topic("outage")
+        self.proxy.cut()
         claim = post(self.dedup, "topics/orders/claims", key="held", lease_ms=3_600_000)
-        self.foreign_claim = claim.json()["claim_token"]
+        self.foreign_claim = claim["claim_token"]
 
         source = str(Path(__file__).with_name("Probe.java"))
-        self.probe = self.java("probe", source, self.rocket.address, self.dedup.url, *OBSERVED)
-        self.orders = self.consumer("orders", self.dedup)
-        self.outage = self.consumer("outage", self.unreachable)
-        self.refunds = self.consumer("refunds", self.dedup)
+        self.probe = self.java("probe", source, self.name_server, self.dedup.url, *OBSERVED)
+        self.orders = self.consumer("orders", self.dedup.url)
+        self.outage = self.consumer("outage", self.proxy.url)
+        self.refunds = self.consumer("refunds", self.dedup.url)
 
     def java(self, name: str, *arguments: str) -> JavaProcess:
-        process = JavaProcess(["-cp", JAR, *arguments], self.directory / f"{name}.log")
+        process = JavaProcess(
+            [*JAVA_OPTIONS, "-cp", JAR, *arguments], self.directory / f"{name}.log"
+        )
         return self.stack.enter_context(process)
 
-    def consumer(self, topic: str, dedup: Dedup) -> JavaProcess:
-        return self.java(topic, "example.OrderConsumer", self.rocket.address, topic, dedup.url)
+    def consumer(self, topic: str, url: str) -> JavaProcess:
+        return self.java(topic, "example.OrderConsumer", self.name_server, topic, url)
 
     def resend(self) -> None:
         wait_for(self.orders, "charged resent: 1")
-        arguments = [self.rocket.address, "orders", "resent", "1"]
+        arguments = [self.name_server, "orders", "resent", "1"]
         producer = self.java("producer", "example.OrderProducer", *arguments)
         assert producer.wait(240) == 0, producer.output()
 
         def was_skipped() -> bool:
-            metrics = httpx.get(f"{self.dedup.url}/metrics", timeout=60, trust_env=False).text
+            metrics = self.dedup.api.request("GET", "/metrics")[1]
             labels = ('topic="orders"', 'verdict="duplicate"')
             return any(all(label in line for label in labels) for line in metrics.splitlines())
 
@@ -112,7 +113,7 @@ class Scenarios:
 
     def end_of_outage(self) -> None:
         wait_for(self.outage, "waiting for during-outage: no-reply")
-        self.unreachable.start()
+        self.proxy.restore()
         wait_for(self.outage, "charged during-outage: 5")
         passed("a message outwaits an outage")
 

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 
 from . import delivery, expiry, faults, logins, stops
-from .route import Stack, start_stack
+from .route import Stack, share_classes, start_stack
 
 PARALLEL_TESTS = 4
 
@@ -45,6 +45,7 @@ def main() -> int:
 
     print(f"seed {options.seed}", flush=True)
     with start_stack() as stack:
+        share_classes(stack)
         with ThreadPoolExecutor(PARALLEL_TESTS) as pool:
             passed = list(pool.map(lambda test: attempt(test, stack), parallel))
         passed += [attempt(test, stack) for test in serial]

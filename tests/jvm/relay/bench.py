@@ -11,8 +11,9 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from urllib.parse import urlsplit
 
+from testkit.brokers.kafka_client import TIMEOUT_S
+
 from .route import Relay, Route, start_stack
-from .topics import TIMEOUT_S
 
 TARGET_RATIO = 0.6
 BATCH_SIZE = 1000

@@ -3,10 +3,10 @@
 import time
 
 import httpx
+from testkit.brokers.kafka_client import TIMEOUT_S, Record, send
 
 from .gate import Gate
-from .route import Route, Stack
-from .topics import TIMEOUT_S, Record, send
+from .route import SHORT_TIMEOUTS, Route, Stack
 
 LAST_WEEK_MS = int(time.time() - 6 * 86_400) * 1000
 
@@ -80,7 +80,7 @@ def test_an_offset_reset_replays_and_another_target_is_independent(stack: Stack)
 def test_a_zombie_is_fenced_and_then_recovers(stack: Stack) -> None:
     with Route(stack, "zombie") as route, Gate(stack.dedup.url) as gate:
         route.write(record("a"), record("b"))
-        zombie = route.start(url=gate.url)
+        zombie = route.start(url=gate.url, properties=SHORT_TIMEOUTS)
         zombie.wait(gate.checked.is_set, "its check")
         with zombie.frozen():
             gate.opened.set()
@@ -104,7 +104,9 @@ def test_a_held_key_delays_only_its_partition_within_bounded_memory(stack: Stack
         records = [record("before"), record("held"), *copies, record("after")]
         stack.cluster.write(route.source, records, **{"compression.type": "lz4"})
 
-        relay = route.start(properties={"max.poll.interval.ms": 4000})
+        relay = route.start(
+            properties=dict.fromkeys([*SHORT_TIMEOUTS, "max.poll.interval.ms"], 8000)
+        )
         relay.wait_for_log("Waiting at held.in partition 0 offset 1: its key is in_progress")
         members = stack.cluster.members(route.group)
         # The second warning comes after ten seconds, which exceeds all of the relay's timeouts.
@@ -125,14 +127,14 @@ def crash_between_check_and_write(stack: Stack) -> None:
     with Route(stack, "crash") as route, Gate(stack.dedup.url) as gate:
         firsts = [record(f"key-{n}") for n in range(100)]
         route.write(*firsts, *(each._replace(value=b"resent") for each in firsts))
-        relay = route.start(url=gate.url, instance_id="only")
+        relay = route.start(url=gate.url, instance_id="only", properties=SHORT_TIMEOUTS)
         relay.wait(gate.checked.is_set, "its check")
         relay.process.kill()
         assert route.forwarded() == []
 
         # Without the service's memory, the replay is answered from Redis or Postgres.
         stack.dedup.kill()
-        relay = route.start(instance_id="only")
+        relay = route.start(instance_id="only", properties=SHORT_TIMEOUTS)
         relay.wait_for_log("Waiting for the dedup service")
         stack.dedup.start()
         route.catch_up(relay)

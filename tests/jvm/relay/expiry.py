@@ -2,9 +2,10 @@
 
 import time
 
+from testkit.brokers.kafka_client import Record
+
 from .delivery import record
 from .route import Route, Stack
-from .topics import Record
 
 DAY_MS = 86_400_000
 

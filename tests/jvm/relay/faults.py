@@ -7,10 +7,10 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 
 from confluent_kafka import KafkaError
+from testkit.brokers.kafka_client import TIMEOUT_S, Record, send
 
 from .delivery import LAST_WEEK_MS
-from .route import Relay, Route, Stack
-from .topics import TIMEOUT_S, Record, send
+from .route import SHORT_TIMEOUTS, Relay, Route, Stack
 
 PARTITIONS = 4
 BURST, BURST_INTERVAL_S = 20, 0.04
@@ -60,7 +60,7 @@ class Pair:
 
     def start(self, name: str) -> Relay:
         flags = ["--instance-id=named"] if name == "named" else []
-        return self.route.start(*flags, key="header:id", batch_size="50")
+        return self.route.start(*flags, properties=SHORT_TIMEOUTS, key="header:id", batch_size="50")
 
     def wait_until_flowing(self) -> None:
         """Waits until both relays have partitions, so that the next fault interrupts real work."""

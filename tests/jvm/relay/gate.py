@@ -1,14 +1,12 @@
 """A proxy that stops a relay between its check and its write."""
 
 import threading
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
-import httpx
-
-from .topics import TIMEOUT_S
+from testkit.http_server import Request, Response, json_response
+from testkit.proxy import HttpProxy
 
 
-class Gate:
+class Gate(HttpProxy):
     """Passes every request to the service, but withholds the verdicts until it is opened.
 
     While `token` is set, it rejects requests with any other bearer token.
@@ -18,46 +16,19 @@ class Gate:
         self.checked = threading.Event()
         self.opened = threading.Event()
         self.token: str | None = None
-        gate = self
+        super().__init__(service_url)
 
-        class Handler(BaseHTTPRequestHandler):
-            def forward(self) -> None:
-                body = self.rfile.read(int(self.headers.get("content-length", 0)))
-                if gate.token and self.headers["authorization"] != f"Bearer {gate.token}":
-                    response = httpx.Response(401, json={"code": "unauthenticated"})
-                else:
-                    response = httpx.request(
-                        self.command,
-                        service_url + self.path,
-                        content=body,
-                        headers={"content-type": "application/json"},
-                        timeout=TIMEOUT_S,
-                        trust_env=False,
-                    )
-                if response.json().get("counts", {}).get("first"):
-                    gate.checked.set()
-                    gate.opened.wait()
-                try:
-                    self.send_response(response.status_code)
-                    self.send_header("content-length", str(len(response.content)))
-                    self.end_headers()
-                    self.wfile.write(response.content)
-                except ConnectionError:
-                    pass  # The test has killed the relay.
+    def handle(self, request: Request) -> Response:
+        if self.token and request.headers.get("authorization") != f"Bearer {self.token}":
+            return json_response(401, {"code": "unauthenticated"})
+        # The service does not know the token.
+        request.headers.pop("authorization", None)
+        response = self.forward(request)
+        if response.json.get("counts", {}).get("first"):
+            self.checked.set()
+            self.opened.wait()
+        return response
 
-            do_GET = do_POST = forward  # noqa: N815
-
-            def log_message(self, *_: object) -> None:
-                pass
-
-        self.server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
-        self.url = f"http://127.0.0.1:{self.server.server_port}"
-
-    def __enter__(self) -> "Gate":
-        threading.Thread(target=self.server.serve_forever, daemon=True).start()
-        return self
-
-    def __exit__(self, *_: object) -> None:
+    def close(self) -> None:
         self.opened.set()
-        self.server.shutdown()
-        self.server.server_close()
+        super().close()

@@ -4,11 +4,12 @@ import subprocess
 from pathlib import Path
 from zipfile import ZipFile
 
+from testkit.brokers.kafka_client import TIMEOUT_S
+
 from .delivery import record
 from .gate import Gate
 from .route import JAR, Route, Stack
 from .sasl import OAUTH_MODULE, SECURITY, TokenEndpoint
-from .topics import TIMEOUT_S
 
 PLUGIN_SOURCE = Path(__file__).parent / "plugin/PasswordFileLogin.java"
 PLUGIN_CLASS = "example.PasswordFileLogin"
@@ -33,7 +34,7 @@ def test_oauth_gets_its_token_from_an_endpoint(stack: Stack) -> None:
             "sasl.login.callback.handler.class": (
                 f"{SECURITY}.oauthbearer.OAuthBearerLoginCallbackHandler"
             ),
-            "sasl.oauthbearer.token.endpoint.url": endpoint.url,
+            "sasl.oauthbearer.token.endpoint.url": f"{endpoint.url}/token",
         }
 
     sasl = stack.sasl

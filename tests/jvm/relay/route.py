@@ -9,19 +9,22 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from servers import Dedup, JavaProcess, Kafka, wait_until, work_dir
+from testkit import Dedup, JavaProcess, wait_until, work_dir
+from testkit.brokers import Kafka
+from testkit.brokers.kafka_client import TIMEOUT_S, Cluster, Record
 
 from .sasl import Sasl
-from .topics import TIMEOUT_S, Cluster, Record
 
 BUILT_JAR = Path(__file__).parents[3] / "services/kafka-relay/target/dedup-kafka-relay.jar"
 JAR = Path(os.environ.get("RELAY_JAR", BUILT_JAR))
 WINDOW_MS = 86_400_000
-SHORT_TIMEOUTS = {
-    "session.timeout.ms": 3000,
+TIMEOUTS = {
     "heartbeat.interval.ms": 300,
-    "transaction.timeout.ms": 4000,
+    "session.timeout.ms": 45_000,
+    "transaction.timeout.ms": 60_000,
 }
+# For tests that wait until Kafka gives up on a relay, or that must outlast these timeouts.
+SHORT_TIMEOUTS: dict[str, object] = {"session.timeout.ms": 3000, "transaction.timeout.ms": 4000}
 
 
 @dataclass
@@ -31,6 +34,7 @@ class Stack:
     cluster: Cluster
     directory: Path
     sasl: Sasl
+    java_options: tuple[str, ...] = ()
 
 
 @contextmanager
@@ -39,6 +43,18 @@ def start_stack(optimize: bool = False) -> Iterator[Stack]:
     sasl = Sasl()
     with work_dir() as directory, sasl.broker(directory, optimize) as kafka, Dedup() as dedup:
         yield Stack(kafka, dedup, Cluster(kafka.address), directory, sasl)
+
+
+def share_classes(stack: Stack) -> None:
+    """Archives the classes that one relay loads, so that the later relays start faster."""
+    archive = stack.directory / "relay.jsa"
+    stack.java_options = (f"-XX:ArchiveClassesAtExit={archive}", "-Xlog:cds*=off")
+    with Route(stack, "classes") as route:
+        route.write(Record(0, b"key", b"value"))
+        relay = route.start()
+        route.catch_up(relay)
+        relay.stop()
+    stack.java_options = (f"-XX:SharedArchiveFile={archive}",)
 
 
 class Relay:
@@ -112,7 +128,7 @@ class Route(ExitStack):
         """Starts a relay. Each keyword argument replaces or adds an option."""
         base = self.stack.directory / f"{self.name}-{len(self.processes)}"
         config, log = base.with_suffix(".properties"), base.with_suffix(".log")
-        settings = SHORT_TIMEOUTS | (properties or {})
+        settings = TIMEOUTS | (properties or {})
         config.write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
         options = {
             "bootstrap_server": self.cluster.address,
@@ -125,7 +141,7 @@ class Route(ExitStack):
             "kafka_config": str(config),
         } | overrides
         arguments = [f"--{name.replace('_', '-')}={value}" for name, value in options.items()]
-        command = ["-jar", str(JAR), *arguments, *flags]
+        command = [*self.stack.java_options, "-jar", str(JAR), *arguments, *flags]
         process = JavaProcess(command, log, heap_mb=512, env=env, optimize=optimize)
         process.start()
         self.callback(process.kill)

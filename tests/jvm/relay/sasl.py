@@ -4,12 +4,12 @@ import base64
 import hmac
 import json
 import secrets
-import threading
 import time
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
-from servers import Kafka, free_port
+from testkit import free_port
+from testkit.brokers import Kafka
+from testkit.http_server import HttpServer, Request, Response, json_response
 
 SECURITY = "org.apache.kafka.common.security"
 OAUTH_MODULE = f"{SECURITY}.oauthbearer.OAuthBearerLoginModule required"
@@ -51,6 +51,7 @@ class Sasl:
             {"listener.security.protocol.map": protocols}
             | {f"listener.name.sasl.{name}": value for name, value in listener.items()},
             optimize,
+            killable=True,
             listeners=[f"SASL://{self.address}"],
             java_options=[f"-Dorg.apache.kafka.sasl.oauthbearer.allowed.urls={keys.as_uri()}"],
         )
@@ -62,33 +63,15 @@ class Sasl:
         return f"{signed}.{encode(hmac.digest(self._signing_key, signed.encode(), 'sha256'))}"
 
 
-class TokenEndpoint:
+class TokenEndpoint(HttpServer):
     """Grants tokens to the OAuth client `relay` with the secret `sasl.password`."""
 
     def __init__(self, sasl: Sasl) -> None:
-        expected = "Basic " + base64.b64encode(f"relay:{sasl.password}".encode()).decode()
+        self._sasl = sasl
+        super().__init__()
 
-        class Handler(BaseHTTPRequestHandler):
-            def do_POST(self) -> None:
-                self.rfile.read(int(self.headers["content-length"]))
-                known = self.headers["authorization"] == expected
-                grant = {"access_token": sasl.issue_token()}
-                body = json.dumps(grant if known else {"error": "invalid_client"}).encode()
-                self.send_response(200 if known else 401)
-                self.send_header("content-length", str(len(body)))
-                self.end_headers()
-                self.wfile.write(body)
-
-            def log_message(self, *_: object) -> None:
-                pass
-
-        self._server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
-        self.url = f"http://127.0.0.1:{self._server.server_port}/token"
-
-    def __enter__(self) -> "TokenEndpoint":
-        threading.Thread(target=self._server.serve_forever, daemon=True).start()
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self._server.shutdown()
-        self._server.server_close()
+    def handle(self, request: Request) -> Response:
+        expected = "Basic " + base64.b64encode(f"relay:{self._sasl.password}".encode()).decode()
+        if request.headers.get("authorization") != expected:
+            return json_response(401, {"error": "invalid_client"})
+        return json_response(200, {"access_token": self._sasl.issue_token()})

@@ -5,12 +5,11 @@ import secrets
 from functools import partial
 
 import httpx
-
-from servers import Dedup, Process
+from testkit import Dedup, Process
+from testkit.brokers.kafka_client import TIMEOUT_S
 
 from .delivery import record
 from .route import WINDOW_MS, Route, Stack
-from .topics import TIMEOUT_S
 
 
 def test_an_archived_key_stops_the_relay_until_it_may_dead_letter(stack: Stack) -> None:

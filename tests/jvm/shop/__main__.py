@@ -8,7 +8,7 @@ from contextlib import ExitStack, closing
 from pathlib import Path
 from random import Random
 
-from servers import AppPostgres, Dedup, MySql, work_dir
+from testkit import AppPostgres, Dedup, MySql, work_dir
 
 from . import CheckError
 from .app import ShopApp

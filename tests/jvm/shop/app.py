@@ -5,7 +5,7 @@ import subprocess
 from pathlib import Path
 from zipfile import ZipFile
 
-from servers import JavaProcess
+from testkit import JavaProcess
 
 from . import EXAMPLE, CheckError
 

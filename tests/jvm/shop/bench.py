@@ -5,8 +5,8 @@ import statistics
 import sys
 
 import psycopg
-
-from servers import Dedup, Kafka
+from testkit import Dedup
+from testkit.brokers import Kafka
 
 from . import CheckError
 from .rounds import add_counts, listeners

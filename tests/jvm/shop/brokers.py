@@ -1,25 +1,23 @@
 """What the test needs from each broker: topics, short timings, offsets and dead letters."""
 
-import json
-import re
-import socket
-import struct
 from contextlib import closing
-from typing import Any, Protocol
+from typing import Protocol
 
 from confluent_kafka import Consumer, TopicPartition
-
-from servers import Kafka, RocketMq
+from testkit.brokers import Kafka, RocketMq
+from testkit.brokers.kafka_client import Cluster
+from testkit.brokers.rocketmq_client import (
+    GET_MAX_OFFSET,
+    NOT_FOUND,
+    QUERY_CONSUMER_OFFSET,
+    SEND_MESSAGE,
+    create_topic,
+    find_broker,
+    request,
+)
 
 TOPIC = "shop-events"
 PARTITIONS = 4
-
-# Codes of RocketMQ's remoting protocol.
-SEND_MESSAGE = 10
-QUERY_CONSUMER_OFFSET = 14
-GET_MAX_OFFSET = 30
-GET_ROUTE = 105
-NOT_FOUND = 22
 
 
 class Broker(Protocol):
@@ -44,7 +42,7 @@ class KafkaBroker:
     name = "kafka"
 
     def __init__(self) -> None:
-        self.server = Kafka()
+        self.server = Kafka(killable=True)
 
     def settings(self) -> dict[str, str]:
         return {
@@ -57,7 +55,7 @@ class KafkaBroker:
 
     def create_topics(self, groups: list[str]) -> None:
         for topic in (TOPIC, f"{TOPIC}-dlt"):
-            self.server.create_topic(topic, PARTITIONS)
+            Cluster(self.server.address).create(topic, PARTITIONS)
 
     def redeliver(self, message: bytes) -> None:
         """Kafka does this by itself, when the consumer's session expires."""
@@ -95,17 +93,19 @@ class RocketMqBroker:
         return {"ROCKETMQ_NAME_SERVER": self.server.address}
 
     def create_topics(self, groups: list[str]) -> None:
-        self.server.create_topic(TOPIC, PARTITIONS)
+        create_topic(self.server.address, TOPIC, PARTITIONS)
         # Otherwise, consumers only find their retry topic at the next route refresh, after 30 s.
         for group in groups:
-            self.server.create_topic(f"%RETRY%{group}", 1)
+            create_topic(self.server.address, f"%RETRY%{group}", 1)
 
     def redeliver(self, message: bytes) -> None:
         """Sends a copy to every queue, because a silent consumer keeps its own for two minutes."""
         fields: dict[str, object] = {"producerGroup": "test", "topic": TOPIC, "defaultTopic": TOPIC}
         fields |= {"defaultTopicQueueNums": PARTITIONS, "sysFlag": 0, "flag": 0, "bornTimestamp": 0}
         for queue in range(PARTITIONS):
-            _request(self._broker_address(), SEND_MESSAGE, fields | {"queueId": queue}, message)
+            request(
+                find_broker(self.server.address), SEND_MESSAGE, fields | {"queueId": queue}, message
+            )
 
     def is_drained(self, group: str) -> bool:
         queues = [(TOPIC, number) for number in range(PARTITIONS)] + [(f"%RETRY%{group}", 0)]
@@ -120,30 +120,9 @@ class RocketMqBroker:
     def _end(self, topic: str, queue: int) -> int:
         return self._offset(GET_MAX_OFFSET, topic=topic, queueId=queue)
 
-    def _broker_address(self) -> str:
-        _, route = _request(self.server.address, GET_ROUTE, {"topic": TOPIC})
-        return str(re.findall(r"127\.0\.0\.1:\d+", route)[0])
-
     def _offset(self, code: int, **fields: object) -> int:
-        response, _ = _request(self._broker_address(), code, fields)
+        response, _ = request(find_broker(self.server.address), code, fields)
         return 0 if response["code"] == NOT_FOUND else int(response["extFields"]["offset"])
-
-
-def _request(
-    address: str, code: int, fields: dict[str, object], body: bytes = b""
-) -> tuple[dict[str, Any], str]:
-    """Returns the header and the body of RocketMQ's response."""
-    host, port = address.split(":")
-    texts = {name: str(value) for name, value in fields.items()}
-    header = json.dumps({"code": code, "language": "OTHER", "extFields": texts}).encode()
-    with socket.create_connection((host, int(port)), 60) as link, link.makefile("rb") as stream:
-        link.sendall(struct.pack(">II", 4 + len(header) + len(body), len(header)) + header + body)
-        length, header_length = struct.unpack(">II", stream.read(8))
-        frame = stream.read(length - 4)
-    response = json.loads(frame[:header_length])
-    if response["code"] not in (0, NOT_FOUND):
-        raise RuntimeError(f"RocketMQ rejected request {code}: {response.get('remark')}")
-    return response, frame[header_length:].decode()
 
 
 BROKERS: dict[str, type[Broker]] = {"kafka": KafkaBroker, "rocketmq": RocketMqBroker}

@@ -6,8 +6,7 @@ from typing import Any
 
 import psycopg
 import pymysql
-
-from servers import AppPostgres, Dedup, MySql
+from testkit import AppPostgres, Dedup, MySql
 
 from . import EXAMPLE, REPOSITORY
 

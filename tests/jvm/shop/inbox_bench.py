@@ -7,7 +7,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from statistics import median
 
-from servers import AppPostgres, Dedup, Kafka, MySql
+from testkit import AppPostgres, Dedup, MySql
+from testkit.brokers import Kafka
 
 from . import CheckError
 from .database import Database, MySqlDatabase, create_database

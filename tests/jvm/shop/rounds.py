@@ -8,7 +8,9 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from functools import partial
 
-from servers import JavaProcess, Kafka, wait_until, work_dir
+from testkit import JavaProcess, wait_until, work_dir
+from testkit.brokers import Kafka
+from testkit.brokers.kafka_client import Cluster
 
 from . import REPOSITORY, CheckError
 
@@ -47,7 +49,7 @@ def listeners(
     if not (TARGET / "classpath.txt").exists():
         raise CheckError(f"{TARGET} is not built; run `mvn -f tests/jvm/pom.xml package`")
     topic = f"payments-{secrets.token_hex(4)}"
-    kafka.create_topic(topic, arguments.concurrency)
+    Cluster(kafka.address).create(topic, arguments.concurrency)
     with work_dir() as directory:
         pipe, properties = directory / "rounds", directory / "bench.properties"
         os.mkfifo(pipe)

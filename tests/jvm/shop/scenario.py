@@ -9,7 +9,7 @@ from functools import partial
 from itertools import cycle, islice
 from random import Random
 
-from servers import AppPostgres, Dedup, MySql
+from testkit import AppPostgres, Dedup, MySql
 
 from . import CheckError
 from .brokers import Broker

@@ -9,7 +9,14 @@
     <relativePath>../../../shared/pom.xml</relativePath>
   </parent>
   <artifactId>dedup-web-tests</artifactId>
-  <description>Tests the starter's filter, metrics and health indicator, and @DedupTest. Needs DEDUP_URL and DEDUP_BIN.</description>
+  <packaging>pom</packaging>
+  <description>Tests the starter's filter, metrics and health indicator, and @DedupTest.</description>
+
+  <!-- Each compiles the sources in this directory against one Spring Boot version. -->
+  <modules>
+    <module>boot3</module>
+    <module>boot4</module>
+  </modules>
 
   <properties>
     <web.starter>spring-boot-starter-web</web.starter>
@@ -65,9 +72,20 @@
       <artifactId>spring-boot-starter-test</artifactId>
       <scope>test</scope>
     </dependency>
+    <dependency>
+      <groupId>org.junit.platform</groupId>
+      <artifactId>junit-platform-console</artifactId>
+      <scope>test</scope>
+    </dependency>
   </dependencies>
 
   <build>
+    <testSourceDirectory>../src/test/java</testSourceDirectory>
+    <testResources>
+      <testResource>
+        <directory>../src/test/resources</directory>
+      </testResource>
+    </testResources>
     <plugins>
       <plugin>
         <artifactId>maven-jar-plugin</artifactId>
@@ -75,39 +93,6 @@
           <skipIfEmpty>true</skipIfEmpty>
         </configuration>
       </plugin>
-      <plugin>
-        <artifactId>maven-failsafe-plugin</artifactId>
-        <configuration>
-          <argLine>-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Xmx256m "-Djava.io.tmpdir=${project.build.directory}"</argLine>
-          <failIfNoTests>true</failIfNoTests>
-          <forkedProcessTimeoutInSeconds>600</forkedProcessTimeoutInSeconds>
-          <redirectTestOutputToFile>true</redirectTestOutputToFile>
-          <systemPropertyVariables>
-            <expected.boot.version>${spring-boot.version}</expected.boot.version>
-          </systemPropertyVariables>
-        </configuration>
-        <executions>
-          <execution>
-            <goals>
-              <goal>integration-test</goal>
-              <goal>verify</goal>
-            </goals>
-          </execution>
-        </executions>
-      </plugin>
     </plugins>
   </build>
-
-  <profiles>
-    <profile>
-      <id>boot4</id>
-      <properties>
-        <spring-boot.version>4.2.0</spring-boot.version>
-        <web.starter>spring-boot-starter-webmvc</web.starter>
-      </properties>
-      <build>
-        <directory>${project.basedir}/target/boot4</directory>
-      </build>
-    </profile>
-  </profiles>
 </project>

@@ -1,8 +1,9 @@
 """The release under test, and the steps of docs/install.md."""
 
 import os
-import subprocess
 from pathlib import Path
+
+import testkit
 
 from repository import VERSION, code_blocks
 
@@ -14,16 +15,10 @@ IS_REAL_RELEASE = bool(os.environ.get("DEDUP_DIST"))
 
 def run(*command: str | Path, cwd: Path = DIST, **variables: str | Path) -> str:
     """Returns the output of a command, which must succeed. It inherits no dedup settings."""
-    env: dict[str, str | Path] = {
-        name: value
-        for name, value in os.environ.items()
-        if not name.startswith(("DEDUP_", "PYTHONPATH")) or name == "DEDUP_POSTGRES_BIN"
-    }
-    result = subprocess.run(
-        command, cwd=cwd, env=env | variables, capture_output=True, text=True, timeout=900
-    )
-    assert result.returncode == 0, f"{command}\n{result.stdout[-4000:]}\n{result.stderr[-4000:]}"
-    return result.stdout
+    env = {name: value for name, value in os.environ.items() if not name.startswith("DEDUP_")}
+    env.pop("PYTHONPATH", None)
+    env |= {name: str(value) for name, value in variables.items()}
+    return testkit.run(*command, cwd=cwd, env=env, timeout=1800)
 
 
 def artifact(pattern: str) -> Path:

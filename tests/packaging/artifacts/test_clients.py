@@ -50,8 +50,6 @@ def reuse_compiled_dependencies(workspace: Path) -> None:
     """
     manifest = (ROOT / "Cargo.toml").read_text().replace("members = [", 'members = ["consumer",')
     manifest = manifest.replace('"shared/client"', f'"consumer/dedup-client-{VERSION}"')
-    manifest += "[profile.dev.package.dedup-client]\nopt-level = 0\n"
-    manifest += "[profile.dev.package.consumer]\nopt-level = 0\n"
     (workspace / "Cargo.toml").write_text(manifest)
     shutil.copy(ROOT / "Cargo.lock", workspace)
     for name in ["services", "shared", "tests"]:

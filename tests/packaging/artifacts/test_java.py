@@ -2,12 +2,14 @@
 
 import shutil
 from pathlib import Path
+from uuid import uuid4
 from xml.etree import ElementTree
 from zipfile import ZipFile
 
 import pytest
-from relay.topics import Cluster, Record
-from servers import JavaProcess, Kafka
+from testkit import JavaProcess
+from testkit.brokers import shared
+from testkit.brokers.kafka_client import Cluster, Record
 
 from installation import CONSUMERS, DIST, artifact, follow_guide, run, snippet
 from repository import ROOT, VERSION
@@ -55,7 +57,8 @@ def test_maven_resolves_the_starter(project: Path, url: str) -> None:
             (local / group.name).symlink_to(group)
     insert(project / "pom.xml", "<!-- docs/install.md -->", snippet("Maven", "xml"))
     options = ["--batch-mode", f"-Dmaven.repo.local={local}", "-Dmdep.outputFile=class-path"]
-    run("mvn", *options, "compiler:compile", "dependency:build-classpath", cwd=project)
+    goals = ["compiler:compile", "dependency:build-classpath"]
+    run("flock", ROOT / "target/maven.lock", "mvn", *options, *goals, cwd=project)
     libraries = (project / "class-path").read_text()
     assert_deduplicates(f"{project}/target/classes:{libraries}", local, url, "maven")
 
@@ -63,22 +66,25 @@ def test_maven_resolves_the_starter(project: Path, url: str) -> None:
 def test_gradle_resolves_the_starter(project: Path, url: str) -> None:
     insert(project / "build.gradle", "// docs/install.md", snippet("Gradle", "groovy"))
     options = ["--no-daemon", "--quiet", f"--gradle-user-home={ROOT}/target/infra/gradle"]
-    class_path = run("gradle", *options, "classPath", cwd=project, JAVA_TOOL_OPTIONS=QUICK_START)
+    tuning = f"{QUICK_START} -XX:CompileThresholdScaling=4 -XX:+UseSerialGC -XX:MetaspaceSize=192m"
+    class_path = run("gradle", *options, "classPath", cwd=project, JAVA_TOOL_OPTIONS=tuning)
     assert_deduplicates(class_path.strip(), project / "maven", url, "gradle")
 
 
 def test_relay_forwards_each_key_once(executable: Path, url: str, tmp_path: Path) -> None:
     run(executable, "topics", "create", "relayed", "--window=1d", DEDUP_URL=url)
-    settings = {"offsets.topic.num.partitions": 1, "transaction.state.log.num.partitions": 1}
-    with Kafka(settings) as kafka:
-        cluster = Cluster(kafka.address)
-        for topic in ["in", "out", "dead"]:
+    source, target, dead = (f"{name}-{uuid4().hex}" for name in ["in", "out", "dead"])
+    with shared("kafka") as address:
+        cluster = Cluster(address)
+        for topic in [source, target, dead]:
             cluster.create(topic, 1)
         command = ["-jar", str(artifact("dedup-kafka-relay-{}.jar")), "--key=record"]
-        command += [f"--bootstrap-server={kafka.address}", f"--url={url}", "--topic=relayed"]
+        command += [f"--bootstrap-server={address}", f"--url={url}", "--topic=relayed"]
+        command += [f"--source={source}", f"--target={target}", f"--dead-letter={dead}"]
         # With one key per request, only the service can detect the duplicate.
-        command += ["--source=in", "--target=out", "--dead-letter=dead", "--batch-size=1"]
-        cluster.write("in", [Record(0, key, b"") for key in [b"a", b"a", b"b"]])
+        command += ["--batch-size=1"]
+        cluster.write(source, [Record(0, key, b"") for key in [b"a", b"a", b"b"]])
+        group = f"dedup-relay:{source}:{target}"
         with JavaProcess(command, tmp_path / "relay.log", heap_mb=512) as relay:
-            relay.wait_until_ready(lambda: cluster.committed("dedup-relay:in:out", "in", 1) == [3])
-            assert [record.key for record in cluster.read("out", 1)] == [b"a", b"b"]
+            relay.wait_until_ready(lambda: cluster.committed(group, source, 1) == [3])
+            assert [record.key for record in cluster.read(target, 1)] == [b"a", b"b"]

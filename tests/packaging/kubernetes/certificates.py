@@ -1,6 +1,6 @@
 """Certificate authorities for one test run."""
 
-from processes import run
+from testkit import run
 
 
 class Authority:

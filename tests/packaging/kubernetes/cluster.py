@@ -1,12 +1,13 @@
 """A Kubernetes control plane on loopback: etcd, the API server and the workload controllers."""
 
 import json
-import os
 import secrets
-import subprocess
+import ssl
+
+from testkit import Process, free_port, run
 
 from certificates import Authority
-from processes import Process, free_port, run
+from pods import request
 
 ISSUER = "https://kubernetes.default.svc.cluster.local"
 CONTROLLERS = "deployment,replicaset,job,serviceaccount,garbagecollector"
@@ -16,40 +17,44 @@ class Cluster:
     def __init__(self, directory, stack):
         self.directory = directory
         self.authority = Authority(directory / "cluster-ca")
-        self.url = f"https://127.0.0.1:{free_port()}"
+        self.port = free_port()
+        self.url = f"https://127.0.0.1:{self.port}"
+        self._tls = ssl.create_default_context(cafile=self.authority.certificate), "kubernetes"
         token = secrets.token_hex()
         (directory / "tokens.csv").write_text(f"{token},admin,admin,system:masters\n")
         self.credentials = {"token": token}
         self.admin = Namespace(self, "default")
 
         server = stack.enter_context(self._start_api_server(self._start_etcd(stack)))
-        server.wait_until(lambda: self.admin.succeeds("get", "--raw=/readyz"))
-        stack.enter_context(
-            Process(
-                directory / "controllers.log",
-                *("kube-controller-manager", f"--controllers={CONTROLLERS}"),
-                f"--kubeconfig={self.admin.environment['KUBECONFIG']}",
-                f"--flex-volume-plugin-dir={directory}/plugins",
-                *("--secure-port=0", "--leader-elect=false"),
-            )
-        ).wait_until(lambda: self.admin.succeeds("get", "serviceaccount/default"))
+        server.wait_until_ready(lambda: self.request("/readyz")[0] == 200)
+        command = [
+            *("kube-controller-manager", f"--controllers={CONTROLLERS}"),
+            f"--kubeconfig={self.admin.environment['KUBECONFIG']}",
+            f"--flex-volume-plugin-dir={directory}/plugins",
+            *("--secure-port=0", "--leader-elect=false"),
+        ]
+        controllers = stack.enter_context(Process(command, directory / "controllers.log"))
+        controllers.wait_until_ready(lambda: self.admin.read("serviceaccounts")["items"])
+
+    def request(self, path):
+        headers = {"Authorization": f"Bearer {self.credentials['token']}"}
+        return request(self.port, "GET", path, self._tls, headers)
 
     def _start_etcd(self, stack):
         client, peer = (f"http://127.0.0.1:{free_port()}" for _ in range(2))
         command = ["etcd", f"--data-dir={self.directory}/etcd", f"--initial-cluster=default={peer}"]
         command += [f"--listen-client-urls={client}", f"--advertise-client-urls={client}"]
         command += [f"--listen-peer-urls={peer}", f"--initial-advertise-peer-urls={peer}"]
-        stack.enter_context(Process(self.directory / "etcd.log", *command))
+        stack.enter_context(Process(command, self.directory / "etcd.log"))
         return client
 
     def _start_api_server(self, etcd):
         certificate, key = self.authority.issue("kubernetes", "IP:127.0.0.1")
         signing_key = self.directory / "service-accounts.key"
         run("openssl", "genrsa", "-out", signing_key, "2048")
-        return Process(
-            self.directory / "api-server.log",
+        command = [
             *("kube-apiserver", f"--etcd-servers={etcd}", "--authorization-mode=RBAC"),
-            *("--bind-address=127.0.0.1", f"--secure-port={self.url.rsplit(':', 1)[1]}"),
+            *("--bind-address=127.0.0.1", f"--secure-port={self.port}"),
             *("--advertise-address=127.0.0.1", "--endpoint-reconciler-type=none"),
             *(f"--tls-cert-file={certificate}", f"--tls-private-key-file={key}"),
             f"--token-auth-file={self.directory}/tokens.csv",
@@ -57,7 +62,8 @@ class Cluster:
             f"--service-account-key-file={signing_key}",
             f"--service-account-signing-key-file={signing_key}",
             "--service-cluster-ip-range=10.96.0.0/24",
-        )
+        ]
+        return Process(command, self.directory / "api-server.log")
 
     def create_namespace(self, name):
         """Creates a namespace that enforces the restricted pod security standard."""
@@ -71,6 +77,7 @@ class Namespace:
     """Runs kubectl and helm in one namespace, isolated from the user's own clusters."""
 
     def __init__(self, cluster, name):
+        self.cluster = cluster
         self.name = name
         self.directory = cluster.directory / name
         self.directory.mkdir()
@@ -89,7 +96,6 @@ class Namespace:
         path.touch(mode=0o600)
         path.write_text(json.dumps({"apiVersion": "v1", "kind": "Config", **config}))
         self.environment = {
-            "PATH": os.environ["PATH"],
             "HOME": str(cluster.directory),
             "KUBECONFIG": str(path),
         }
@@ -97,18 +103,24 @@ class Namespace:
     def kubectl(self, *arguments, **options):
         return run("kubectl", *arguments, env=self.environment, **options)
 
-    def succeeds(self, *arguments):
-        command = ["kubectl", "--request-timeout=10s", *arguments]
-        return subprocess.run(command, env=self.environment, capture_output=True).returncode == 0
+    def read(self, path):
+        """Reads core resources without starting kubectl, which is too slow for polling."""
+        status, text = self.cluster.request(f"/api/v1/namespaces/{self.name}/{path}")
+        assert status == 200, text
+        return json.loads(text)
+
+    def events(self):
+        return "\n".join(event["message"] for event in self.read("events")["items"])
 
     def get(self, *arguments):
         return json.loads(self.kubectl("get", "--output=json", *arguments))
 
     def apply(self, resource):
-        self.kubectl("apply", "--filename=-", input=json.dumps(resource))
+        self.kubectl("apply", "--filename=-", stdin=json.dumps(resource))
 
     def shell(self, script):
-        """Starts a script, such as a block from the documentation, in the namespace's directory."""
+        """Returns an unstarted script, such as a documented one, for the namespace's directory."""
         command = ["bash", "-euo", "pipefail", "-c", script]
         log = self.directory / "script.log"
-        return Process(log, *command, env=self.environment, cwd=self.directory)
+        log.unlink(missing_ok=True)
+        return Process(command, log, self.environment)

@@ -32,5 +32,5 @@ def cluster():
         cluster = Cluster(Path(os.environ["WORK_DIR"]), stack)
         for kind in ["ServiceMonitor", "PrometheusRule"]:
             cluster.admin.apply(custom_resource(kind))
-        cluster.admin.kubectl("wait", "--for=condition=established", "crd", "--all")
+        cluster.admin.kubectl("wait", "--for=condition=established", "crd", "--all", "--timeout=4m")
         yield cluster

@@ -1,7 +1,7 @@
 """Runs a pod's dedup container as a local process, in place of the kubelet.
 
-The process gets only the pod's arguments, variables and files. Two things differ: /etc moves into
-the pod's directory, and the listeners move to free loopback ports.
+The process gets only the pod's arguments, variables and files. Three things differ: /etc moves into
+the pod's directory, the listeners move to free loopback ports, and timeouts are longer.
 """
 
 import base64
@@ -12,13 +12,15 @@ import shutil
 import ssl
 import tomllib
 
-from processes import Process, free_port
+from testkit import TIMEOUT_S, Process, free_port
+from testkit.dedup import LONG_STORE_TIMEOUTS
+
 from repository import DEDUP
 
 
 def request(port, method, path, tls=None, headers=None, body=None):
     """Returns the status and body. `tls` is None, or an SSL context and the server's name."""
-    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=30)
+    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=TIMEOUT_S)
     try:
         connection.connect()
         if tls:
@@ -53,7 +55,7 @@ class Pod:
         return re.sub(r"/etc/(dedup|ssl)\b", lambda match: f"{self.root}{match[0]}", text)
 
     def secret(self, name):
-        data = self.namespace.get("secret", name)["data"]
+        data = self.namespace.read(f"secrets/{name}")["data"]
         return {key: base64.b64decode(value).decode() for key, value in data.items()}
 
     def _mount_volumes(self):
@@ -65,7 +67,7 @@ class Pod:
                 files = self.secret(source["secretName"])
             else:
                 source = volume["configMap"]
-                files = self.namespace.get("configmap", source["name"])["data"]
+                files = self.namespace.read(f"configmaps/{source['name']}")["data"]
             # Kubernetes makes root the owner of these files, and fsGroup their group.
             readable = 0o044 if "fsGroup" in self.spec["securityContext"] else 0o004
             assert source["defaultMode"] & readable, f"the pod cannot read {mount['name']}"
@@ -77,7 +79,7 @@ class Pod:
                 (path / name).chmod(source["defaultMode"])
 
     def _environment(self):
-        variables = {}
+        variables = LONG_STORE_TIMEOUTS | {"DEDUP_REQUEST_DEADLINE_MS": "60000"}
         for source in self.container["envFrom"]:
             variables |= self.secret(source["secretRef"]["name"])
         for variable in self.container["env"]:
@@ -86,13 +88,14 @@ class Pod:
             variables[variable["name"]] = self._relocate(variable.get("value", self.name))
         return variables
 
-    def start(self, command=None):
-        """Starts the container's command, or another one with the same configuration."""
+    def process(self, command=None):
+        """Returns the container's command, or another one with the same configuration."""
         arguments = self.container["args"]
         if command:
             arguments = [command, *arguments[1:3]]
         arguments = map(self._relocate, arguments)
-        return Process(self.root / "dedup.log", DEDUP, *arguments, env=self.environment)
+        variables = [f"{name}={value}" for name, value in self.environment.items()]
+        return Process(["env", "-i", *variables, DEDUP, *arguments], self.root / "dedup.log")
 
     def port(self, name):
         [port] = [port["containerPort"] for port in self.container["ports"] if port["name"] == name]

@@ -6,9 +6,9 @@ import shutil
 from pathlib import Path
 
 import yaml
+from testkit import wait_until
 
 from pods import Pod
-from processes import wait_until
 from repository import VERSION
 
 CHART = f"dedup-{VERSION}.tgz"
@@ -25,8 +25,8 @@ class Release(contextlib.AbstractContextManager):
 
     def next_pod(self, component):
         """Returns a pod of this component that no earlier call has returned, if there is one."""
-        selector = f"--selector=app.kubernetes.io/component={component}"
-        for resource in self.namespace.get("pods", selector)["items"]:
+        selector = f"labelSelector=app.kubernetes.io/component={component}"
+        for resource in self.namespace.read(f"pods?{selector}")["items"]:
             if resource["metadata"]["uid"] not in self.seen:
                 self.seen.add(resource["metadata"]["uid"])
                 # The cluster's CA stands for the public CAs in the image.
@@ -40,38 +40,41 @@ class Release(contextlib.AbstractContextManager):
     def migrate(self, script, command=None):
         """Runs a script that must start the migration job and wait for it. Returns the pod."""
         with self.namespace.shell(script) as shell:
-            pod = shell.wait_until(lambda: self.next_pod("migrate"))
-            with pod.start(command) as process:
-                process.finish()
-            assert shell.child.poll() is None, "the script did not wait for the job"
+            pod = shell.wait_until_ready(lambda: self.next_pod("migrate"))
+            pod.process(command).run()
+            assert shell.running, "the script did not wait for the job"
             pod.report(phase="Succeeded")
-            output = shell.finish()
-        assert "warning" not in output.lower(), output
+            assert shell.wait() == 0, shell.output()
+        assert "warning" not in shell.output().lower(), shell.output()
         return pod
 
     def roll_out(self):
         """Starts the new pods, probes the service, and stops the previous pods."""
         for component, deployment in [("serve", "dedup"), ("janitor", "dedup-janitor")]:
-            if component in self.running:
-                self.running[component].child.terminate()
-                self.running[component].finish()
+            if previous := self.running.get(component):
+                assert previous.stop() == 0, previous.output()
             pod = self.wait_for_pod(component)
-            process = self.running[component] = pod.start()
+            process = self.running[component] = pod.process()
+            process.start()
             if component == "serve":
-                process.wait_until(lambda pod=pod: pod.probe("startupProbe"))
+                process.wait_until_ready(lambda pod=pod: pod.probe("startupProbe"))
                 assert pod.probe("readinessProbe")
                 assert pod.probe("livenessProbe")
                 self.serve = pod
             else:
-                process.wait_until(lambda process=process: "became leader" in process.output())
+                process.wait_until_ready(
+                    lambda process=process: "became leader" in process.output()
+                )
             pod.report(phase="Running", conditions=[{"type": "Ready", "status": "True"}])
             self.namespace.kubectl("rollout", "status", f"deployment/{deployment}")
 
     def wait_for_pod(self, component):
-        return wait_until(
-            lambda: self.next_pod(component), lambda: self.namespace.kubectl("events")
-        )
+        try:
+            return wait_until(lambda: self.next_pod(component), what=f"a {component} pod")
+        except TimeoutError as error:
+            error.add_note(self.namespace.events())
+            raise
 
     def __exit__(self, *_):
         for process in self.running.values():
-            process.__exit__()
+            process.close()

@@ -1,8 +1,8 @@
 """Installs each example. Their databases do not exist, so the pods only run check-config."""
 
 import pytest
+from testkit import wait_until
 
-from processes import wait_until
 from release import Release
 from repository import EXAMPLES, example
 
@@ -19,7 +19,7 @@ def test_the_pods_of_each_example_are_admitted(cluster, name):
     release.migrate(release.upgrade_script(example(name)), command="check-config")
 
     for component in ["serve", "janitor"]:
-        release.wait_for_pod(component).start("check-config").finish()
+        release.wait_for_pod(component).process("check-config").run()
     assert release.namespace.get("jobs")["items"] == []
 
 
@@ -28,10 +28,8 @@ def test_the_namespace_rejects_a_privileged_pod(cluster):
     release = Release(cluster, "privileged")
     sidecar = {"name": "proxy", "image": "proxy", "securityContext": {"runAsUser": 0}}
     values = example("one") | {"sidecars": [sidecar], "migrate": {"enabled": False}}
-    release.namespace.shell(release.upgrade_script(values)).finish()
+    release.namespace.shell(release.upgrade_script(values)).run()
 
-    def events():
-        return release.namespace.kubectl("events")
-
-    wait_until(lambda: 'violates PodSecurity "restricted:latest"' in events(), events)
+    violation = 'violates PodSecurity "restricted:latest"'
+    wait_until(lambda: violation in release.namespace.events(), what=f"the event '{violation}'")
     assert release.namespace.get("pods")["items"] == []

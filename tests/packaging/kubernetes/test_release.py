@@ -1,16 +1,15 @@
 """Follows the documentation: installs a release, then upgrades it to TLS and service accounts."""
 
-import contextlib
 import json
 import ssl
 
 import pytest
 import yaml
+from testkit import Process, free_port, run
 
 from certificates import Authority
 from pods import request
-from postgres import Postgres
-from processes import Process, free_port, run
+from postgres import TlsPostgres
 from release import Release
 from repository import DEDUP, code_blocks
 
@@ -34,8 +33,8 @@ class Deployment(Release):
         self.authority = Authority(self.directory / "listener-ca")
         self.callers = Authority(self.directory / "callers-ca")
         self.is_secure = False
-        run(DEDUP, "init", f"--region=eu=127.0.0.1:{postgres.port}", cwd=self.directory, env={})
-        postgres.psql(f"--file={self.directory}/deployment/eu/bootstrap.sql")
+        run(DEDUP, "init", f"--region=eu=127.0.0.1:{postgres.port}", cwd=self.directory)
+        run(*postgres.psql("postgres"), f"--file={self.directory}/deployment/eu/bootstrap.sql")
         self.admin = (self.directory / "deployment/ops.token").read_text().strip()
         self.values = {"replicas": 1, "monitoring": {"operator": True}}
 
@@ -93,7 +92,7 @@ class Deployment(Release):
         for login in ["svc", "jan", "owner"]:
             self.store_certificate(f"postgres-{login}", self.postgres.authority, f"dedup_{login}")
         self.postgres.require_client_certificates()
-        self.namespace.shell(code_blocks(*RECIPE, "bash")[0]).finish()
+        self.namespace.shell(code_blocks(*RECIPE, "bash")[0]).run()
 
         [keywords] = code_blocks("containers.md", postgres, "text")
         address = f"host=db.test hostaddr=127.0.0.1 {keywords.strip()}"
@@ -110,8 +109,7 @@ class Deployment(Release):
 
 @pytest.fixture(scope="module")
 def dedup(cluster):
-    with contextlib.ExitStack() as stack:
-        deployment = stack.enter_context(Deployment(cluster, Postgres(cluster.directory, stack)))
+    with TlsPostgres() as postgres, Deployment(cluster, postgres) as deployment:
         deployment.install()
         deployment.secure()
         yield deployment
@@ -127,7 +125,7 @@ def shop(cluster):
 
 @pytest.fixture(scope="module")
 def token(shop):
-    return shop.shell(code_blocks(*RECIPE, "bash")[1]).finish().strip()
+    return shop.shell(code_blocks(*RECIPE, "bash")[1]).run().strip()
 
 
 def test_keys_survive_the_upgrade_to_tls(dedup):
@@ -156,16 +154,16 @@ def test_prometheus_scrapes_with_the_settings_of_the_service_monitor(dedup):
     config, port = dedup.directory / "prometheus.yml", free_port()
     config.write_text(yaml.safe_dump({"scrape_configs": [job]}))
     command = ["prometheus", f"--config.file={config}", f"--web.listen-address=127.0.0.1:{port}"]
-    command.append(f"--storage.tsdb.path={dedup.directory}/prometheus")
+    command += [f"--storage.tsdb.path={dedup.directory}/prometheus", "--log.level=debug"]
 
     def query(expression):
         status, text = request(port, "GET", f"/api/v1/query?query={expression}")
         return status == 200 and json.loads(text)["data"]["result"]
 
-    with Process(dedup.directory / "prometheus.log", *command) as prometheus:
-        [up] = prometheus.wait_until(lambda: query("up"))
-        assert up["value"][1] == "1", request(port, "GET", "/api/v1/targets")
-        [target] = query("target_info")
+    with Process(command, dedup.directory / "prometheus.log") as prometheus:
+        # The first scrapes can time out on a busy machine. The log has the error of each.
+        prometheus.wait_until_ready(lambda: query("up==1"))
+        [target] = prometheus.wait_until_ready(lambda: query("target_info"))
         assert target["metric"]["team"] == "platform"
 
 

@@ -2,6 +2,7 @@
 
 import argparse
 import re
+import shutil
 import signal
 import subprocess
 import sys
@@ -9,16 +10,17 @@ from concurrent.futures import ThreadPoolExecutor, as_completed
 from pathlib import Path
 
 from celery import Celery
+from testkit import ROOT, DedupStart, Postgres, Redis, work_dir
 
-from .comparison import Comparison, create_tables, group_by_process
+from .comparison import SCHEMA, Comparison, group_by_process
 from .frameworks import FRAMEWORKS, Setup, all_setups, subset
-from .gateway import start_gateway
+from .gateway import LEASE_MS, Gateway
 from .journal import Journal
 from .properties import Result
 from .table import with_table
 from .workers import Environment
 
-ROOT = Path(__file__).resolve().parents[4]
+LOGS = ROOT / "target/differential/logs"
 PAGE = ROOT / "docs/reference/supported-setups.md"
 CLIENT_SOURCE = "shared/client-python/src"
 GROUPS_AT_ONCE = 4
@@ -30,17 +32,15 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--write-table", action="store_true", help=f"run every set-up, and update {PAGE.name} if none fails")
     parser.add_argument("--only", metavar="REGEX", help="run the set-ups whose name or options match")
     parser.add_argument("--client", metavar="CHECKOUT_OR_COMMIT", help="test another version of the client")
-    for name in ("--service", "--broker", "--logs", "--scratch"):
-        parser.add_argument(name, required=True, help=argparse.SUPPRESS)
     arguments = parser.parse_args()
     if arguments.write_table and (arguments.only or arguments.client):
         parser.error("the table needs every set-up and this checkout's client; remove --only and --client")
     return arguments
 
 
-def find_client(version: str | None, scratch: Path) -> Path:
-    source = Path(version or ROOT).resolve() / CLIENT_SOURCE
-    if version is None or source.is_dir():
+def find_client(version: str, scratch: Path) -> Path:
+    source = ROOT / version / CLIENT_SOURCE
+    if source.is_dir():
         return source
     archive = subprocess.run(["git", "archive", version, CLIENT_SOURCE], cwd=ROOT, stdout=subprocess.PIPE)
     if archive.returncode:
@@ -50,15 +50,21 @@ def find_client(version: str | None, scratch: Path) -> Path:
 
 
 def run(setups: list[Setup], arguments: argparse.Namespace) -> list[Result]:
-    scratch = Path(arguments.scratch)
-    client = find_client(arguments.client, scratch)
-    create_tables()
+    shutil.rmtree(LOGS, ignore_errors=True)
+    LOGS.mkdir(parents=True)
     with (
-        start_gateway(arguments.service) as gateway,
-        Celery(broker=arguments.broker) as producer,
+        work_dir() as scratch,
+        DedupStart() as service,
+        Postgres(trust=True, settings={"fsync": "off", "max_connections": 600}) as database,
+        Redis() as broker,
+        Gateway(service) as gateway,
+        Celery(broker=broker.url) as producer,
         ThreadPoolExecutor(GROUPS_AT_ONCE) as pool,
     ):
-        environment = Environment(client, gateway.url, arguments.broker, Journal(scratch), Path(arguments.logs))
+        service.api.call("PUT", "/v1/topics/orders", {"window_ms": 3_600_000, "lease_ms": LEASE_MS})
+        database.execute("postgres", SCHEMA)
+        client = find_client(arguments.client, scratch) if arguments.client else None
+        environment = Environment(client, database, gateway.url, broker.url, Journal(scratch), LOGS)
         comparison, results = Comparison(environment, gateway, producer), []
         for group in as_completed(pool.submit(comparison.run, group) for group in group_by_process(setups)):
             for result in group.result():
@@ -87,7 +93,7 @@ def main() -> None:
     refused = sum(result.refusal is not None for result in results)
     print(f"{len(results)} set-ups: {len(results) - failed - refused} passed, {refused} refused at startup, {failed} failed")
     if failed:
-        sys.exit(f"The workers' logs are in {arguments.logs}.")
+        sys.exit(f"The workers' logs are in {LOGS}.")
     if arguments.write_table:
         PAGE.write_text(with_table(PAGE.read_text(), results))
     elif arguments.all and not (arguments.only or arguments.client) and with_table(PAGE.read_text(), results) != PAGE.read_text():

@@ -31,11 +31,6 @@ CREATE TABLE orders (
 """
 
 
-def create_tables() -> None:
-    with psycopg.connect() as connection:
-        connection.execute(SCHEMA)
-
-
 def group_by_process(setups: Iterable[Setup]) -> list[list[Setup]]:
     groups: dict[tuple[str | None, ...], list[Setup]] = {}
     for setup in setups:
@@ -65,7 +60,7 @@ class Comparison:
             played = {
                 setup.name: pool.submit(self._play, worker, setup, variant, turn) for setup in setups if setup.name not in worker.refusals
             }
-        with psycopg.connect() as connection:
+        with psycopg.connect(self.environment.database.dsn("postgres")) as connection:
             rows: dict[str, int] = dict(connection.execute("SELECT ref, count(*) FROM orders GROUP BY ref").fetchall())
 
         def outcome(ref: str, replies: list[Reply | None]) -> Outcome:

@@ -7,6 +7,7 @@ from http.client import HTTPConnection, HTTPException
 from typing import Any
 
 from celery import Celery
+from testkit import wait_until
 
 from .gateway import CLIENT_DEADLINE_MS, KeyState
 from .journal import Journal
@@ -58,9 +59,8 @@ def publish(producer: Celery, queue: str, task: str, order: Order, journal: Jour
     """Sends the task once. All retries are the worker's."""
     earlier = len(journal.read(order["ref"], "ends"))
     producer.send_task(task, [order], queue=queue)
-    deadline = time.monotonic() + DELIVERY_TIMEOUT_S
-    while len(ends := journal.read(order["ref"], "ends")) == earlier:
-        if time.monotonic() > deadline:
-            return None
-        time.sleep(0.1)
-    return Reply(*json.loads(ends[earlier]))
+    try:
+        ends = wait_until(lambda: journal.read(order["ref"], "ends")[earlier:], DELIVERY_TIMEOUT_S)
+    except TimeoutError:
+        return None
+    return Reply(*json.loads(ends[0]))

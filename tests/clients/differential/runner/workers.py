@@ -1,22 +1,20 @@
 """Starts and stops the server or Celery worker that hosts a group of set-ups."""
 
 import json
-import os
 import signal
 import socket
-import subprocess
 import sys
-import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
+from testkit import Postgres, Process
+
 from .frameworks import Setup
 from .gateway import CLIENT_DEADLINE_MS
 from .journal import Journal
 
-START_TIMEOUT_S = 180
 STOP_TIMEOUT_S = 60
 THREADS = 64
 PREFORK_PROCESSES = 12
@@ -24,8 +22,9 @@ PREFORK_PROCESSES = 12
 
 @dataclass(frozen=True)
 class Environment:
-    client: Path
-    """The directory that contains the package `dedup_client`."""
+    client: Path | None
+    """A directory whose `dedup_client` replaces the installed one."""
+    database: Postgres
     dedup_url: str
     broker_url: str
     journal: Journal
@@ -52,30 +51,24 @@ def start_worker(environment: Environment, setups: Sequence[Setup], variant: str
         "broker_url": environment.broker_url,
         "dedup": {"url": environment.dedup_url, "deadline_ms": CLIENT_DEADLINE_MS} if variant == "dedup" else None,
     }
-    path = [Path(__file__).parents[1], *([environment.client] if variant == "dedup" else [])]
-    variables = os.environ | {"SHOP_SETTINGS": json.dumps(settings), "PYTHONPATH": os.pathsep.join(map(str, path))}
+    variables = {
+        "SHOP_SETTINGS": json.dumps(settings),
+        "PGHOST": "127.0.0.1",
+        "PGPORT": str(environment.database.port),
+        "PGUSER": "postgres",
+    }
+    if environment.client:
+        variables["PYTHONPATH"] = str(environment.client)
     log = environment.logs / f"{name}.log"
-    with socket.create_server(("127.0.0.1", 0), backlog=1024) as listener, log.open("w") as output:
-        # The worker must not outlive a runner that is killed.
-        command = ["setpriv", "--pdeathsig=KILL", sys.executable, "-m", *_command(setups[0], name, listener.fileno())]
-        process = subprocess.Popen(
-            command, env=variables, stdout=output, stderr=output, pass_fds=[listener.fileno()], start_new_session=True
-        )
-        try:
-            deadline = time.monotonic() + START_TIMEOUT_S
-            while not (started := environment.journal.read(name, "refusals")):
-                if process.poll() is not None or time.monotonic() > deadline:
-                    raise RuntimeError(f"{name} did not start:\n{log.read_text()[-3000:]}")
-                time.sleep(0.1)
+    with socket.create_server(("127.0.0.1", 0), backlog=1024) as listener:
+        command = [sys.executable, "-m", *_command(setups[0], name, listener.fileno())]
+        with Process(command, log, variables, cwd=Path(__file__).parents[1], pass_fds=[listener.fileno()], group=True) as process:
+            started = process.wait_until_ready(lambda: environment.journal.read(name, "refusals"))
             yield Worker(name, f"127.0.0.1:{listener.getsockname()[1]}", json.loads(started[0]))
             # A graceful stop lets the transactions end that outlive their response.
-            process.terminate()
-            with suppress(subprocess.TimeoutExpired):
+            process.send_signal(signal.SIGTERM)
+            with suppress(RuntimeError):
                 process.wait(STOP_TIMEOUT_S)
-        finally:
-            with suppress(ProcessLookupError):
-                os.killpg(process.pid, signal.SIGKILL)
-            process.wait()
 
 
 def _command(setup: Setup, name: str, listener: int) -> list[str]:

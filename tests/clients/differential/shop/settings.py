@@ -13,6 +13,10 @@ SETTINGS = json.loads(os.environ["SHOP_SETTINGS"])
 PROCESS = next(iter(SETTINGS["setups"].values()))
 journal = Journal(Path(SETTINGS["journal"]))
 
+if SETTINGS["dedup"] is None:
+    # The plain variant must run without the client, so make its import fail.
+    assert sys.modules.setdefault("dedup_client", None) is None
+
 
 def build_all(build):
     """Calls `build(name, options)` for each set-up, and tells the runner which ones the client refused."""

@@ -9,11 +9,14 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import dedup.client.Faulty.Step;
+import dedup.testkit.Ports;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
+import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.TimeUnit;
 import org.junit.jupiter.api.Test;
 
 /** The rules of repeats, against a server that fails as told. */
@@ -55,11 +58,12 @@ public class AttemptsTest {
     /** Seen to fail with the last attempt's word taken for all. */
     @Test
     public void testWhatMayHaveBeenAppliedStaysUnknown() throws Exception {
-        try (Faulty server = new Faulty(null, LOSE_REPLY, BUSY); Faulty other = new Faulty(null, BUSY)) {
+        Step pastDeadline = busy("no", 70_000);
+        try (Faulty server = new Faulty(null, LOSE_REPLY, BUSY, pastDeadline); Faulty other = new Faulty(null, BUSY, pastDeadline)) {
             Claim claim = Claim.of("eu:a");
-            Problem unknown = assertThrows(DedupException.class, () -> within(1_000, server).claim("payments", claim)).problem();
+            Problem unknown = assertThrows(DedupException.class, () -> within(60_000, server).claim("payments", claim)).problem();
             assertEquals(List.of("key-busy", true), List.of(unknown.code(), unknown.applied()));
-            Problem no = assertThrows(DedupException.class, () -> within(1_000, other).claim("payments", claim)).problem();
+            Problem no = assertThrows(DedupException.class, () -> within(60_000, other).claim("payments", claim)).problem();
             assertEquals(List.of("key-busy", false), List.of(no.code(), no.applied()));
         }
     }
@@ -73,30 +77,30 @@ public class AttemptsTest {
             assertTrue(System.nanoTime() - began > 300_000_000);
         }
         // By header alone; and there is no time for that.
-        try (Faulty server = new Faulty(null, (self, request) -> Faulty.message(503, "retry-after: 7\r\n", "<html>"))) {
-            Problem problem = assertThrows(DedupException.class, () -> within(2_000, server).check("emails", Check.of("eu:a"))).problem();
-            assertEquals(List.of(1, Duration.ofSeconds(7)), List.of(server.seen.size(), problem.retryAfter()));
+        try (Faulty server = new Faulty(null, (self, request) -> Faulty.message(503, "retry-after: 70\r\n", "<html>"))) {
+            Problem problem = assertThrows(DedupException.class, () -> within(60_000, server).check("emails", Check.of("eu:a"))).problem();
+            assertEquals(List.of(1, Duration.ofSeconds(70)), List.of(server.seen.size(), problem.retryAfter()));
         }
     }
 
     /** Seen to fail with attempts that may take longer than is left. */
     @Test
     public void testTheDeadlineEndsIt() throws Exception {
-        try (Faulty server = new Faulty(null, Faulty.late(5_000, FIRST))) {
+        try (Faulty server = new Faulty(null, Faulty.late(30_000, FIRST))) {
             long began = System.nanoTime();
-            Problem problem = assertThrows(DedupException.class, () -> within(1_000, server).check("emails", Check.of("eu:a"))).problem();
+            Problem problem = assertThrows(DedupException.class, () -> within(6_000, server).check("emails", Check.of("eu:a"))).problem();
             long tookMs = (System.nanoTime() - began) / 1_000_000;
-            assertTrue(tookMs > 800 && tookMs < 4_000);
+            assertTrue(tookMs > 5_800 && tookMs < 9_000);
             assertEquals(List.of("no-reply", true, 2), List.of(problem.code(), problem.applied(), server.seen.size()));
             // The service is told to give up before we do.
-            assertEquals("450", server.seen.get(0).headers().get("dedup-deadline-ms"));
+            assertEquals("2700", server.seen.get(0).headers().get("dedup-deadline-ms"));
         }
     }
 
     @Test
     public void testCallersMistakesAreNotRepeated() throws Exception {
         try (Faulty server = new Faulty(null, reply(403, Map.of("code", "topic-not-permitted", "status", 403)))) {
-            Problem problem = assertThrows(DedupException.class, () -> within(2_000, server).check("emails", Check.of("eu:a"))).problem();
+            Problem problem = assertThrows(DedupException.class, () -> within(60_000, server).check("emails", Check.of("eu:a"))).problem();
             assertEquals(List.of(1, Advice.STOP), List.of(server.seen.size(), problem.advice()));
         }
     }
@@ -117,10 +121,11 @@ public class AttemptsTest {
     /** Seen to fail with a refused connection taken for a lost reply. */
     @Test
     public void testNobodyThereIsKnownToHaveDoneNothing() throws Exception {
-        Faulty gone = new Faulty(null, FIRST);
-        gone.close();
-        Problem problem = assertThrows(DedupException.class, () -> within(300, gone).check("emails", Check.of("eu:a"))).problem();
-        assertEquals(List.of("no-reply", false, Advice.HOLD), List.of(problem.code(), problem.applied(), problem.advice()));
+        try (var gone = Ports.refuse()) {
+            DedupClient client = DedupClient.of("http://127.0.0.1:" + gone.getLocalPort()).withTimes(Duration.ofSeconds(10), Duration.ofSeconds(3));
+            Problem problem = assertThrows(DedupException.class, () -> client.check("emails", Check.of("eu:a"))).problem();
+            assertEquals(List.of("no-reply", false, Advice.HOLD), List.of(problem.code(), problem.applied(), problem.advice()));
+        }
     }
 
     /** Seen to fail with {@code of_index} left as it came. */
@@ -145,8 +150,8 @@ public class AttemptsTest {
     @Test
     public void testItemsThatWereDecidedSurviveTheEndOfTheOthers() throws Exception {
         Map<String, Object> granted = Map.of("verdict", "first", "claim_token", "x");
-        try (Faulty server = new Faulty(null, reply(200, Map.of("results", List.of(UNDECIDED, granted))), LOSE_REPLY)) {
-            List<Item<ClaimDecision>> answers = within(1_000, server).claimBatch("emails", List.of(Claim.of("us:b"), Claim.of("eu:a")));
+        try (Faulty server = new Faulty(null, reply(200, Map.of("results", List.of(UNDECIDED, granted))), LOSE_REPLY, busy("no", 70_000))) {
+            List<Item<ClaimDecision>> answers = within(60_000, server).claimBatch("emails", List.of(Claim.of("us:b"), Claim.of("eu:a")));
             assertInstanceOf(Grant.class, answers.get(1).either(answer -> answer, problem -> problem));
             Problem problem = assertInstanceOf(Problem.class, answers.get(0).either(answer -> answer, other -> other));
             assertEquals(List.of(true, Advice.HOLD), List.of(problem.applied(), problem.advice()));
@@ -198,10 +203,16 @@ public class AttemptsTest {
     /** Seen to fail with a lease of which nothing is said taken for 0 ms. */
     @Test
     public void testAnObserversLeaseIsNotExtendedWithoutEnd() throws Exception {
-        Map<String, Object> granted = Map.of("verdict", "first", "claim_token", "x", "lease_ms_left", 300);
-        try (Faulty server = new Faulty(null, reply(200, granted), reply(200, Map.of("state", "in_progress", "enforced", false)))) {
+        Map<String, Object> granted = Map.of("verdict", "first", "claim_token", "x", "lease_ms_left", 4_500);
+        CountDownLatch extended = new CountDownLatch(1);
+        Step observed = (server, request) -> {
+            extended.countDown();
+            return reply(200, Map.of("state", "in_progress", "enforced", false)).reply(server, request);
+        };
+        try (Faulty server = new Faulty(null, reply(200, granted), observed)) {
             DedupClient.of(server.url).processOnce("payments", "eu:a", work -> {
-                Thread.sleep(500);
+                assertTrue(extended.await(4, TimeUnit.MINUTES));
+                Thread.sleep(4_000);
                 return null;
             });
             List<String> paths = List.of("/v1/topics/payments/claims", "/v1/claims/extend", "/v1/claims/complete");

@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dedup.testkit.Ports;
 import java.io.ByteArrayInputStream;
 import java.io.DataInputStream;
 import java.io.IOException;
@@ -12,7 +13,6 @@ import java.io.PrintWriter;
 import java.io.StringWriter;
 import java.net.ConnectException;
 import java.net.HttpURLConnection;
-import java.net.InetAddress;
 import java.net.ServerSocket;
 import java.net.Socket;
 import java.net.SocketException;
@@ -92,11 +92,11 @@ class ConnectionErrorsTest {
     @ParameterizedTest
     @MethodSource("faults")
     void onlyAConnectionLostAfterSendingIsUnknown(Library library, Fault fault) throws IOException {
-        ServerSocket server = listen();
-        try (server) {
-            URI uri = uri(server, fault == Fault.FAILED_HANDSHAKE ? "https" : "http");
-            if (fault == Fault.REFUSED) server.close();
-            else Once.inBackground("server", () -> serve(server, fault, false));
+        try (ServerSocket server = Ports.listen();
+                Socket refusing = Ports.refuse()) {
+            int port = fault == Fault.REFUSED ? refusing.getLocalPort() : server.getLocalPort();
+            URI uri = uri(port, fault == Fault.FAILED_HANDSHAKE ? "https" : "http");
+            Once.inBackground("server", () -> serve(server, fault, false));
             Exception error = assertThrows(Exception.class, () -> post(library, uri));
             assertEquals(fault.unknown, Failures.isOutcomeUnknown(error), () -> trace(error));
         }
@@ -104,8 +104,8 @@ class ConnectionErrorsTest {
 
     @Test
     void aRefusedResendOfALostRequestIsUnknown() throws IOException {
-        try (ServerSocket server = listen()) {
-            URI uri = uri(server, "http");
+        try (ServerSocket server = Ports.listen()) {
+            URI uri = uri(server.getLocalPort(), "http");
             Once.inBackground("server", () -> serve(server, Fault.CLOSED_WITHOUT_RESPONSE, true));
             Exception error = assertThrows(ConnectException.class, () -> post(Library.URL_CONNECTION, uri));
             assertTrue(Failures.isOutcomeUnknown(error), () -> trace(error));
@@ -206,12 +206,8 @@ class ConnectionErrorsTest {
         if (status != 200) throw new IOException("status " + status);
     }
 
-    private static ServerSocket listen() throws IOException {
-        return new ServerSocket(0, 10, InetAddress.getByName("127.0.0.1"));
-    }
-
-    private static URI uri(ServerSocket server, String scheme) {
-        return URI.create(scheme + "://127.0.0.1:" + server.getLocalPort() + "/");
+    private static URI uri(int port, String scheme) {
+        return URI.create(scheme + "://127.0.0.1:" + port + "/");
     }
 
     private static void serve(ServerSocket server, Fault fault, boolean once) {

@@ -1,10 +1,9 @@
 package dedup.client;
 
+import dedup.testkit.TcpProxy;
 import java.io.BufferedInputStream;
 import java.io.IOException;
 import java.io.InputStream;
-import java.net.InetAddress;
-import java.net.ServerSocket;
 import java.net.Socket;
 import java.net.URI;
 import java.net.http.HttpClient;
@@ -20,7 +19,7 @@ import java.util.TreeMap;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.ThreadLocalRandom;
 
-/** A server that fails as told: by itself it answers what it is given; before the real service it loses and passes on. */
+/** Scripts the HTTP responses of a {@link TcpProxy}. Without an upstream, it is a stub of the service. */
 final class Faulty implements AutoCloseable {
     record Request(String method, String path, Map<String, String> headers, String body) {
         @SuppressWarnings("unchecked")
@@ -62,21 +61,16 @@ final class Faulty implements AutoCloseable {
 
     final List<Request> seen = new CopyOnWriteArrayList<>();
     final String url;
-    private final ServerSocket socket = new ServerSocket(0, 100, InetAddress.getLoopbackAddress());
+    private final TcpProxy proxy;
     private final Deque<Step> steps = new ArrayDeque<>();
     private final String upstream;
 
     /** Takes a step per request, then goes on with the last one. */
     Faulty(String upstream, Step... steps) throws IOException {
         this.upstream = upstream;
-        this.url = "http://127.0.0.1:" + socket.getLocalPort();
         Collections.addAll(this.steps, steps);
-        start(() -> {
-            while (true) {
-                Socket line = socket.accept();
-                start(() -> serve(line));
-            }
-        });
+        this.proxy = new TcpProxy(this::serve);
+        this.url = "http://" + proxy.address();
     }
 
     static Step reply(int status, Object body) {
@@ -108,41 +102,23 @@ final class Faulty implements AutoCloseable {
         return seen.stream().map(request -> request.json().get("request_id")).toList();
     }
 
-    private interface Task {
-        void run() throws Exception;
-    }
-
-    private static void start(Task task) {
-        Thread thread = new Thread(() -> {
-            try {
-                task.run();
-            } catch (Exception closed) {
-                // The test, or its client, has left.
-            }
-        });
-        thread.setDaemon(true);
-        thread.start();
-    }
-
     private void serve(Socket line) throws Exception {
-        try (line) {
-            InputStream in = new BufferedInputStream(line.getInputStream());
-            String[] first = read(in).split(" ");
-            if (first.length < 3) return;
-            Map<String, String> headers = new TreeMap<>(String.CASE_INSENSITIVE_ORDER);
-            for (String header = read(in); !header.isEmpty(); header = read(in)) {
-                headers.put(header.substring(0, header.indexOf(':')), header.substring(header.indexOf(':') + 1).strip());
-            }
-            int length = Integer.parseInt(headers.getOrDefault("content-length", "0"));
-            Request request = new Request(first[0], first[1], headers, new String(in.readNBytes(length), StandardCharsets.UTF_8));
-            Step step;
-            synchronized (steps) {
-                seen.add(request);
-                step = steps.size() == 1 ? steps.peek() : steps.remove();
-            }
-            String reply = step.reply(this, request);
-            if (reply != null) line.getOutputStream().write(reply.getBytes(StandardCharsets.UTF_8));
+        InputStream in = new BufferedInputStream(line.getInputStream());
+        String[] first = read(in).split(" ");
+        if (first.length < 3) return;
+        Map<String, String> headers = new TreeMap<>(String.CASE_INSENSITIVE_ORDER);
+        for (String header = read(in); !header.isEmpty(); header = read(in)) {
+            headers.put(header.substring(0, header.indexOf(':')), header.substring(header.indexOf(':') + 1).strip());
         }
+        int length = Integer.parseInt(headers.getOrDefault("content-length", "0"));
+        Request request = new Request(first[0], first[1], headers, new String(in.readNBytes(length), StandardCharsets.UTF_8));
+        Step step;
+        synchronized (steps) {
+            seen.add(request);
+            step = steps.size() == 1 ? steps.peek() : steps.remove();
+        }
+        String reply = step.reply(this, request);
+        if (reply != null) line.getOutputStream().write(reply.getBytes(StandardCharsets.UTF_8));
     }
 
     private static String read(InputStream in) throws IOException {
@@ -153,6 +129,6 @@ final class Faulty implements AutoCloseable {
 
     @Override
     public void close() throws IOException {
-        socket.close();
+        proxy.close();
     }
 }

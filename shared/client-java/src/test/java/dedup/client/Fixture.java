@@ -40,10 +40,10 @@ final class Fixture {
     }
 
     static void waitUntil(BooleanSupplier condition) throws InterruptedException {
-        long deadline = System.nanoTime() + Duration.ofSeconds(30).toNanos();
+        long deadline = System.nanoTime() + Duration.ofMinutes(4).toNanos();
         while (!condition.getAsBoolean()) {
-            if (System.nanoTime() - deadline > 0) throw new AssertionError("the condition was not met in 30 seconds");
-            Thread.sleep(20);
+            if (System.nanoTime() - deadline > 0) throw new AssertionError("the condition was not met in 4 minutes");
+            Thread.sleep(50);
         }
     }
 }

@@ -70,10 +70,10 @@ public class LiveIT {
         assertInstanceOf(Refusal.Mismatch.class, client.check("emails", Check.of(key).fingerprint("b")));
         assertEquals("done", Fields.of(client.lookup("emails", key, null).get("home")).text("state"));
 
-        Grant first = grant(Claim.of(key).owner("me").lease(SECOND));
+        Grant first = grant(Claim.of(key).owner("me").lease(Duration.ofMinutes(1)));
         assertInstanceOf(Refusal.InProgress.class, client.claim("payments", Claim.of(key)));
-        Settled extended = client.extend(first.claimToken(), Duration.ofMinutes(1), "half way");
-        assertTrue(extended.leaseLeft().toSeconds() > 50);
+        Settled extended = client.extend(first.claimToken(), Duration.ofMinutes(5), "half way");
+        assertTrue(extended.leaseLeft().toSeconds() > 290);
         assertEquals("released", client.release(first.claimToken(), "not today").state());
         Grant second = grant(Claim.of(key));
         Grant.Previous previous = second.previous().get();
@@ -213,7 +213,7 @@ public class LiveIT {
         AtomicInteger ran = new AtomicInteger();
         CountDownLatch start = new CountDownLatch(50);
         ExecutorService threads = Executors.newFixedThreadPool(50);
-        Claim claim = Claim.of(key).waitFor(Duration.ofSeconds(10));
+        Claim claim = Claim.of(key).waitFor(Duration.ofMinutes(2));
         List<Future<Processed<String>>> deliveries = new ArrayList<>();
         for (int n = 0; n < 50; n++) {
             deliveries.add(threads.submit(() -> {
@@ -230,8 +230,8 @@ public class LiveIT {
     /** Seen to fail with a lease that is never extended. */
     @Test
     public void testTheLeaseIsKeptWhileTheHandlerRuns() {
-        assertInstanceOf(Processed.Done.class, client.processOnce("payments", Claim.of(key).lease(Duration.ofSeconds(2)), work -> {
-            Thread.sleep(2_500);
+        assertInstanceOf(Processed.Done.class, client.processOnce("payments", Claim.of(key).lease(Duration.ofSeconds(6)), work -> {
+            Thread.sleep(7_000);
             return assertInstanceOf(Refusal.InProgress.class, client.claim("payments", Claim.of(key))).verdict();
         }));
     }
@@ -254,12 +254,12 @@ public class LiveIT {
     /** How often a message takes effect whose first worker is killed. */
     private int effectsAfterAKill(String key, Set<String> acknowledged) throws Exception {
         String java = Path.of(System.getProperty("java.home"), "bin", "java").toString();
-        Process worker = new ProcessBuilder(java, "-cp", System.getProperty("java.class.path"), KilledWorker.class.getName(), eu, key)
+        Process worker = new ProcessBuilder(java, "-XX:TieredStopAtLevel=1", "-XX:-UsePerfData", "-cp", System.getProperty("java.class.path"), KilledWorker.class.getName(), eu, key)
             .redirectError(ProcessBuilder.Redirect.INHERIT).start();
         assertEquals("at work", worker.inputReader().readLine());
         worker.destroyForcibly().waitFor();
         AtomicInteger effects = new AtomicInteger();
-        for (int delivery = 0; delivery < 100; delivery++) {
+        for (int delivery = 0; delivery < 1_000; delivery++) {
             Processed<Integer> result = client.processOnce("payments", key, work -> {
                 assertEquals("killed", work.grant().previous().get().owner());
                 return effects.incrementAndGet();

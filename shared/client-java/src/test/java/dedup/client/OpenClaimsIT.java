@@ -15,7 +15,7 @@ import java.util.concurrent.TimeoutException;
 import org.junit.jupiter.api.Test;
 
 class OpenClaimsIT {
-    private static final Duration SHORT_LEASE = Duration.ofSeconds(3);
+    private static final Duration SHORT_LEASE = Duration.ofSeconds(5);
 
     @Test
     void completesThePrefixAndReleasesTheRest() {

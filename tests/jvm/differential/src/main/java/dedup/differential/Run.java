@@ -2,6 +2,8 @@ package dedup.differential;
 
 import dedup.client.Claim;
 import dedup.client.Grant;
+import dedup.testkit.TcpProxy;
+import java.net.URI;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
@@ -12,7 +14,7 @@ import java.util.function.BooleanSupplier;
 /** Takes one application through the script. */
 final class Run implements AutoCloseable {
     /** How long one event may take. It only matters if the consumer is stuck, or the machine very busy. */
-    private static final Duration PATIENCE = Duration.ofSeconds(Long.getLong("patience.seconds", 90));
+    private static final Duration PATIENCE = Duration.ofSeconds(Long.getLong("patience.seconds", 240));
 
     private static final Duration DEADLINE = Duration.ofSeconds(4);
     /** Longer than all retries of any set-up, so that a wait that counts as a failure loses its message. */
@@ -25,7 +27,7 @@ final class Run implements AutoCloseable {
     private final boolean dedup;
     private final Application application;
     private final Destination destination;
-    private final Gate gate = new Gate();
+    private final TcpProxy proxy = new TcpProxy(URI.create(Servers.variable("DEDUP_URL")));
 
     Run(Case tested, boolean dedup) {
         this.setup = tested.setup();
@@ -72,14 +74,14 @@ final class Run implements AutoCloseable {
     public void close() {
         application.close();
         destination.close();
-        gate.close();
+        proxy.close();
     }
 
     private void addDedup() {
         Servers.DEDUP.putTopic(
                 application.name, Map.of("window_ms", 3_600_000, "default_region", "eu", "lease_ms", 3_000));
         application.autoConfigure("dedup\\.spring\\.DedupAutoConfiguration");
-        application.set("dedup.url", gate.url());
+        application.set("dedup.url", "http://" + proxy.address());
         application.set("dedup.region", "eu");
         application.set("dedup.deadline", DEADLINE.toMillis());
         application.set("dedup.wait", "200ms");
@@ -92,15 +94,15 @@ final class Run implements AutoCloseable {
                 Grant grant = (Grant) Servers.DEDUP.claim(
                         application.name, Claim.of("eu:" + Script.HELD).lease(Duration.ofMinutes(5)));
                 destination.send(event.bodies());
-                awaitContact(() -> gate.hasForwarded(Script.HELD));
+                awaitContact(() -> proxy.count(Script.HELD) > 0);
                 // The worker's last sign of life. Nobody completes or releases its claim.
                 Servers.DEDUP.extend(grant.claimToken(), RETRIES.plusSeconds(1), null);
             }
             case OUTAGE -> {
-                gate.cut();
+                proxy.cut();
                 destination.send(event.bodies());
-                if (awaitContact(gate::hasRefused)) sleep(DEADLINE.plus(RETRIES));
-                gate.restore();
+                if (awaitContact(proxy::hasRefused)) sleep(DEADLINE.plus(RETRIES));
+                proxy.restore();
             }
         }
     }

@@ -7,7 +7,7 @@ import java.util.concurrent.Callable;
 import javax.sql.DataSource;
 import org.springframework.jdbc.core.JdbcTemplate;
 
-/** The servers that {@code python -m servers} has started. */
+/** The servers that {@code python -m testkit} has started. */
 final class Servers {
     static final DedupClient DEDUP = DedupClient.of(variable("DEDUP_URL"));
 

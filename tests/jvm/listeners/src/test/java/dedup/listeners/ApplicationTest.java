@@ -5,6 +5,7 @@ import static org.assertj.core.api.Assertions.assertThat;
 import dedup.client.Claim;
 import dedup.client.Grant;
 import dedup.client.Refusal;
+import dedup.testkit.TcpProxy;
 import java.net.URI;
 import java.time.Duration;
 import java.util.ArrayList;
@@ -36,7 +37,7 @@ abstract class ApplicationTest {
     static final String KEY = "#body == 'keyless' ? null : #body.split('=')[0]";
 
     static final String JDBC = "DataSource|JdbcTemplate|DataSourceTransactionManager|Transaction";
-    static final Duration PATIENCE = Duration.ofSeconds(Long.getLong("test.patience.seconds", 90));
+    static final Duration PATIENCE = Duration.ofSeconds(Long.getLong("test.patience.seconds", 240));
 
     private static final URI DATABASE =
             URI.create(Servers.variable("DEDUP_JDBC_URL").substring("jdbc:".length()));

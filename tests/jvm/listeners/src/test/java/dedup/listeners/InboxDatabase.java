@@ -1,5 +1,6 @@
 package dedup.listeners;
 
+import dedup.testkit.TcpProxy;
 import java.net.URI;
 import java.util.List;
 import java.util.Map;

@@ -4,6 +4,7 @@ import static org.assertj.core.api.Assertions.assertThat;
 
 import dedup.client.Check;
 import dedup.spring.RetryLaterException;
+import dedup.testkit.TcpProxy;
 import java.util.List;
 import java.util.Locale;
 import java.util.Map;

@@ -6,6 +6,7 @@ import static org.junit.jupiter.api.Assertions.assertTimeout;
 import dedup.spring.IdempotencyObserver.Outcome;
 import dedup.spring.Idempotent;
 import dedup.spring.RetryLaterException;
+import dedup.testkit.TcpProxy;
 import java.io.UncheckedIOException;
 import java.net.SocketTimeoutException;
 import java.time.Duration;

@@ -3,6 +3,7 @@ package dedup.listeners;
 import static org.assertj.core.api.Assertions.assertThat;
 
 import dedup.spring.Idempotent;
+import dedup.testkit.TcpProxy;
 import java.util.List;
 import org.springframework.beans.factory.annotation.Autowired;
 import org.springframework.kafka.annotation.KafkaListener;

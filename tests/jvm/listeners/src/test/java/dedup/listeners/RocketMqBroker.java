@@ -50,7 +50,7 @@ final class RocketMqBroker implements Broker {
             Message message = new Message(topic, body.getBytes(StandardCharsets.UTF_8));
             // The shared producer gives up on a route lookup that waits 3 s behind those of other tests.
             SendResult result = Awaitility.await()
-                    .atMost(Duration.ofSeconds(90))
+                    .atMost(ApplicationTest.PATIENCE)
                     .pollDelay(Duration.ZERO)
                     .pollInSameThread()
                     .ignoreExceptionsMatching(error -> error instanceof MQClientException failure

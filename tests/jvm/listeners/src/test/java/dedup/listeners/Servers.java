@@ -6,7 +6,7 @@ import java.util.Objects;
 import javax.sql.DataSource;
 import org.springframework.jdbc.core.JdbcTemplate;
 
-/** The servers that {@code python -m servers} has started. */
+/** The servers that {@code python -m testkit} has started. */
 final class Servers {
     static final DedupClient DEDUP = DedupClient.of(variable("DEDUP_URL"));
 
@@ -25,7 +25,7 @@ final class Servers {
     private Servers() {}
 
     static String variable(String name) {
-        return Objects.requireNonNull(System.getenv(name), name + " is not set; run the tests with python -m servers");
+        return Objects.requireNonNull(System.getenv(name), name + " is not set; run the tests with tests/jvm/run.sh");
     }
 
     private static DataSource adminPool() {

@@ -17,7 +17,7 @@ import org.springframework.context.ConfigurableApplicationContext;
 /** A running {@link TestApplication} with its own topic. An interrupted key stays blocked for the whole test. */
 final class App implements AutoCloseable, BeforeEachCallback, AfterAllCallback {
     static final String SERVICE_URL =
-            Objects.requireNonNull(System.getenv("DEDUP_URL"), "run these tests with: python -m servers dedup -- ...");
+            Objects.requireNonNull(System.getenv("DEDUP_URL"), "run these tests with tests/jvm/run.sh");
     static final DedupClient SERVICE = DedupClient.of(SERVICE_URL);
 
     final String topic = "web-" + UUID.randomUUID();

@@ -21,7 +21,7 @@ final class SecuredService implements AutoCloseable {
             trap '' HUP INT TERM PIPE
             directory=$(mktemp -d -t dedup-test.XXXXXXXX)
             chmod 755 "$directory"
-            env --default-signal "${DEDUP_BIN:-../../../target/debug/dedup}" \
+            env --default-signal "$DEDUP_BIN" \
                 start --data-dir "$directory/data" --listen 127.0.0.1:0 2>&1 &
             exec >/dev/null 2>&1
             read -r _

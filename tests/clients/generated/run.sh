@@ -1,0 +1,43 @@
+#!/bin/sh
+# Generates Python and TypeScript clients from the OpenAPI document, and calls the service with them.
+set -eu
+cd "$(dirname "$0")/../../.."
+. tests/support/lib.sh
+
+tools=$PWD/target/clients/generators
+
+test_python() (
+    cd "$work/python"
+    quietly 600 openapi-python-client generate --path ../openapi.json --output-path generated --meta none
+    quietly 600 python -B use.py "http://$address"
+    echo 'generated Python client: OK'
+)
+
+test_typescript() (
+    cd "$work/typescript"
+    quietly 600 "$tools/node_modules/.bin/openapi-ts" --input "$work/openapi.json" --output generated \
+        --client @hey-api/client-fetch
+    quietly 600 "$tools/node_modules/.bin/tsc" --strict --target es2022 --lib es2022,dom,dom.iterable \
+        --module nodenext --skipLibCheck --outDir js use.ts
+    quietly 600 node js/use.js "http://$address"
+    echo 'generated TypeScript client: OK'
+)
+
+apt_install run
+apt_install openapi
+make_work_dir
+install -D -t "$work/python" tests/clients/generated/use.py
+install -D -t "$work/typescript" tests/clients/generated/use.ts
+within 600 "$DEDUP_BIN" openapi >"$work/openapi.json"
+start_dedup 127.0.0.1:0
+
+if use_python; then
+    test_python
+else
+    skip 'openapi-python-client could not be installed'
+fi
+if npm_install "$tools" @hey-api/openapi-ts@0.99.0 typescript@5.9.3; then
+    test_typescript
+else
+    skip '@hey-api/openapi-ts could not be installed'
+fi

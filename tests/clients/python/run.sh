@@ -1,0 +1,19 @@
+#!/bin/sh
+# Tests the installed Python client against a demo. Arguments go to pytest.
+set -eu
+cd "$(dirname "$0")/../../.."
+. tests/support/lib.sh
+
+apt_install test
+use_python || skip_suite 'the Python packages could not be installed'
+mysql_install
+make_work_dir
+export DEDUP_DEMO="$work/demo.json"
+start_demo "$DEDUP_DEMO" --no-traffic --instances 1
+
+cd shared/client-python
+# Several processes overlap the tests that wait for leases. conftest.py assigns the groups.
+within 1800 pytest -q -p no:cacheprovider -n 3 --dist loadgroup --durations 10 \
+    --basetemp "$work/pytest" --junit-xml "$work/pytest.xml" "$@"
+grep -o '<skipped [^>]*' "$work/pytest.xml" | sed 's/.*message="\([^"]*\).*/\1/' |
+    while read -r reason; do skip "pytest: $reason"; done

@@ -1,0 +1,13 @@
+<?xml version="1.0" encoding="UTF-8"?>
+<project xmlns="http://maven.apache.org/POM/4.0.0" xmlns:xsi="http://www.w3.org/2001/XMLSchema-instance"
+    xsi:schemaLocation="http://maven.apache.org/POM/4.0.0 http://maven.apache.org/xsd/maven-4.0.0.xsd">
+  <modelVersion>4.0.0</modelVersion>
+  <parent>
+    <groupId>dedup</groupId>
+    <artifactId>dedup-parent</artifactId>
+    <version>0.2.0</version>
+    <relativePath>../../../shared/pom.xml</relativePath>
+  </parent>
+  <artifactId>dedup-testkit</artifactId>
+  <description>The fault proxy and the port picker of the Java tests.</description>
+</project>

@@ -1,0 +1,54 @@
+# shellcheck shell=sh disable=SC2034  # the runner reads the variables
+# The list of test suites.
+
+# Sets the deadline (minutes) and command of a suite. Deadlines allow for a first build and downloads.
+look_up() {
+    case $1 in
+    rust) minutes=45 command='sh tests/suite/run.sh quick' ;;
+    rust-slow) minutes=60 command='sh tests/suite/run.sh slow' ;;
+    model) minutes=60 command='sh tests/model/run.sh' ;;
+    operator) minutes=90 command='sh tests/operator/run.sh' ;;
+    openapi) minutes=10 command='sh tests/openapi/run.sh' ;;
+    python-client) minutes=30 command='sh tests/clients/python/run.sh' ;;
+    java-client) minutes=30 command='sh tests/jvm/run.sh client' ;;
+    generated-clients) minutes=15 command='sh tests/clients/generated/run.sh' ;;
+    conformance) minutes=30 command='sh tests/clients/conformance/run.sh' ;;
+    differential) minutes=30 command='sh tests/clients/differential/run.sh' ;;
+    typescript) minutes=30 command='sh tests/clients/typescript/run.sh' ;;
+    go) minutes=30 command='sh tests/clients/go/run.sh' ;;
+    recipes) minutes=30 command='sh tests/recipes/run.sh' ;;
+    python-speed) minutes=20 command='sh tests/clients/speed/run.sh python' ;;
+    typescript-speed) minutes=20 command='sh tests/clients/speed/run.sh typescript' ;;
+    console) minutes=15 command='sh tests/console/run.sh' ;;
+    monitoring) minutes=60 command='sh tests/monitoring/run.sh' ;;
+    brokers) minutes=30 command='sh tests/brokers/run.sh smoke' ;;
+    jvm) minutes=60 command='sh tests/jvm/run.sh' ;;
+    jvm-unit) minutes=30 command='sh tests/jvm/run.sh unit' ;;
+    spring) minutes=40 command='sh tests/jvm/run.sh spring' ;;
+    shop) minutes=30 command='sh tests/jvm/run.sh shop-quick' ;;
+    relay) minutes=30 command='sh tests/jvm/run.sh relay' ;;
+    dist) minutes=40 command='sh tests/packaging/dist.sh' ;;
+    install) minutes=30 command='sh tests/packaging/install.sh' ;;
+    compose) minutes=10 command='sh tests/packaging/compose.sh' ;;
+    charts) minutes=10 command='sh tests/packaging/charts.sh' ;;
+    kubernetes) minutes=15 command='sh tests/packaging/kubernetes.sh' ;;
+    rustfmt) minutes=5 command='cargo fmt --all --check' ;;
+    clippy) minutes=30 command='cargo clippy --locked --workspace --all-targets -- -D warnings' ;;
+    java) minutes=15 command='sh tests/lint/java.sh' ;;
+    python) minutes=15 command='sh tests/lint/python.sh' ;;
+    scripts) minutes=10 command='sh tests/lint/scripts.sh' ;;
+    deny) minutes=10 command='sh tests/lint/deny.sh' ;;
+    doc) minutes=30 command='env RUSTDOCFLAGS=-Dwarnings cargo doc --locked --workspace --no-deps' ;;
+    brokers-full) minutes=150 command='sh tests/brokers/run.sh all' ;;
+    brokers-speed) minutes=40 command='sh tests/brokers/run.sh speed' ;;
+    pooler) minutes=45 command='sh tests/pooler/run.sh' ;;
+    postgres18) minutes=30 command='sh tests/suite/matrix.sh --quick 18' ;;
+    matrix) minutes=180 command='sh tests/suite/matrix.sh' ;;
+    schemathesis) minutes=60 command='sh tests/openapi/schemathesis.sh' ;;
+    image) minutes=30 command='sh tests/packaging/image.sh' ;;
+    dashboards) minutes=10 command='sh infra/grafana/check/schema.sh' ;;
+    chaos) minutes=120 command=${DEDUP_CHAOS_BIN:-target/debug/dedup-chaos} ;;
+    soak) minutes=1440 command='sh tests/suite/soak.sh' ;;
+    *) echo "unknown suite '$1'; the suites are listed in tests/support/suites.sh" >&2 && exit 2 ;;
+    esac
+}
