@@ -3,10 +3,10 @@
 use serde_json::Value;
 use tokio::process::Command;
 
-use crate::harness::{dedup_bin, error_of, run, stdout_of};
+use crate::harness::{dedup_command, error_of, run, stdout_of};
 
 fn bench(args: &[&str]) -> Command {
-    let mut command = Command::new(dedup_bin());
+    let mut command = dedup_command();
     command.arg("bench").args(args).args(["--seconds", "1", "--rounds", "1"]).kill_on_drop(true);
     command
 }

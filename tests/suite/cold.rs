@@ -96,7 +96,7 @@ impl Cold {
     /// A command of the home's own, `import` or `export`.
     pub fn command(&self, command: &str, args: &[&str]) -> tokio::process::Command {
         let password = self.region().postgres.password();
-        let mut run = tokio::process::Command::new(crate::harness::dedup_bin());
+        let mut run = crate::harness::dedup_command();
         run.args([command, "--config"]).arg(self.janitor().config_path()).args(args);
         run.env("DEDUP_JANITOR_PASSWORD", password).env("DEDUP_HOME_EU_PASSWORD", password);
         run
@@ -109,7 +109,7 @@ impl Cold {
 
     /// What the janitor would do now.
     pub async fn plan(&self) -> String {
-        let output = tokio::process::Command::new(crate::harness::dedup_bin())
+        let output = crate::harness::dedup_command()
             .args(["janitor", "--dry-run", "--config"])
             .arg(self.janitor().config_path())
             .env("DEDUP_JANITOR_PASSWORD", self.region().postgres.password())

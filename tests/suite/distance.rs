@@ -6,10 +6,9 @@ use dedup_testbed::{Mode, Postgres, Proxy, Testbed, wait_until};
 use futures_util::future::join_all;
 use reqwest::Method;
 use serde_json::{Value, json};
-use tokio::process::Command;
 
 use crate::api::{call, check, claim, complete, get, post, topic, topic_with};
-use crate::harness::{dedup_bin, options, stdout_of, timed};
+use crate::harness::{dedup_command, options, stdout_of, timed};
 use crate::tls::{Authority, restart_with, serve_tls};
 
 /// Each way takes 170 to 230 ms.
@@ -83,7 +82,7 @@ fn slow_a_distant_home_serves_every_operation() {
         let distant = Distant::start(0).await;
         let (url, eu, us) = (&distant.url, distant.testbed.region("eu"), distant.testbed.region("us"));
         assert_eq!(distant.us().await["state"], "up", "a ready instance has connected");
-        let mut doctor = Command::new(dedup_bin());
+        let mut doctor = dedup_command();
         doctor.args(["doctor", "--config"]).arg(eu.instances[0].config_path());
         doctor.env("DEDUP_HOME_EU_PASSWORD", eu.postgres.password()).env("DEDUP_HOME_US_PASSWORD", us.postgres.password());
         let doctor = tokio::spawn(async move { stdout_of(&mut doctor).await });

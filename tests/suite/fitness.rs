@@ -262,7 +262,7 @@ fn slow_quorums_that_can_split_are_refused() {
                 if regions.contains(why) { Ok(()) } else { Err(regions) }
             })
             .await;
-            let mut doctor = tokio::process::Command::new(crate::harness::dedup_bin());
+            let mut doctor = crate::harness::dedup_command();
             doctor.args(["doctor", "--config"]).arg(eu.instances[0].config_path()).env("DEDUP_HOME_EU_PASSWORD", eu.postgres.password());
             let out = doctor.output().await.unwrap();
             assert!(!out.status.success() && String::from_utf8_lossy(&out.stdout).contains(why), "{setting}: {out:?}");

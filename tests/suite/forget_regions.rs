@@ -7,7 +7,7 @@ use redis::AsyncCommands;
 use serde_json::{Value, json};
 
 use crate::api::{Reply, check, post, topic};
-use crate::harness::{options, run, shared, timed};
+use crate::harness::{alone, options, run, timed};
 
 async fn forget(url: &str, topic: &str, key: &str) -> Reply {
     let gone = post(url, &format!("/v1/topics/{topic}/records/forget"), json!({"key": key, "reason": "test"})).await;
@@ -36,8 +36,9 @@ async fn warm(urls: &[String], topic: &str, key: &str) {
 /// Seen to fail with an answer that says `done` without waiting.
 #[test]
 fn done_is_true_the_moment_it_is_said() {
-    timed(async {
-        let all = [urls(shared().await.region("eu")), urls(shared().await.region("us"))].concat();
+    alone(async {
+        let testbed = Testbed::start(options(&["eu", "us"], 2)).await.unwrap();
+        let all = [urls(testbed.region("eu")), urls(testbed.region("us"))].concat();
         let t = topic(&all[0], "forget-done").await;
         let mut took = Vec::new();
         for k in 0..40 {

@@ -46,6 +46,13 @@ pub fn timeouts() -> Vec<(String, String)> {
     owned(TIMEOUTS.get())
 }
 
+/// Returns a `dedup` command with the current test's timeouts.
+pub fn dedup_command() -> Command {
+    let mut command = Command::new(dedup_bin());
+    command.envs(timeouts());
+    command
+}
+
 fn owned(variables: &[(&str, &str)]) -> Vec<(String, String)> {
     variables.iter().map(|&(name, value)| (name.into(), value.into())).collect()
 }
@@ -102,13 +109,12 @@ pub async fn own_process(command: &str, keys: &str, tables: &str) -> (Command, P
     let listen = format!("127.0.0.1:{}", region.instances[0].port());
     let config = dir.join("config.toml");
     std::fs::write(&config, format!("{keys}\n{}\n{tables}", text.replacen(&listen, "127.0.0.1:0", 1))).unwrap();
-    let mut run = Command::new(dedup_bin());
+    let mut run = dedup_command();
     run.args([command, "--config"]).arg(&config);
     if command == "serve" {
         run.arg("--ready-file").arg(dir.join("ready"));
     }
-    run.envs(timeouts())
-        .env("DEDUP_SECRET", testbed.secret_hex())
+    run.env("DEDUP_SECRET", testbed.secret_hex())
         .env("DEDUP_HOME_EU_PASSWORD", region.postgres.password())
         .env("DEDUP_HOME_US_PASSWORD", testbed.region("us").postgres.password())
         .env("DEDUP_JANITOR_PASSWORD", region.postgres.password())
@@ -196,7 +202,7 @@ impl Clocked {
 pub async fn stdout_of(command: &mut Command) -> String {
     let output = command.output().await.unwrap();
     let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
-    assert!(output.status.success(), "{:?}: {stdout}{}", command.as_std().get_args(), String::from_utf8_lossy(&output.stderr));
+    assert!(output.status.success(), "{:?}: {}{stdout}", command.as_std().get_args(), String::from_utf8_lossy(&output.stderr));
     stdout
 }
 

@@ -9,7 +9,7 @@ use redis::AsyncCommands;
 use serde_json::{Value, json};
 
 use crate::api::{check, metrics, post, series, topic};
-use crate::harness::{dedup_bin, options, run};
+use crate::harness::{dedup_command, options, run};
 use crate::tiers::script;
 
 const FOUND_AGAIN: Duration = Duration::from_secs(30);
@@ -48,7 +48,7 @@ async fn hot(url: &str, t: &str, keys: usize) {
 async fn doctor(testbed: &Testbed) -> String {
     let region = testbed.region("eu");
     let redis = region.redis.as_ref().unwrap().password();
-    let mut command = tokio::process::Command::new(dedup_bin());
+    let mut command = dedup_command();
     command.args(["doctor", "--config"]).arg(region.instances[0].config_path());
     command.env("DEDUP_HOME_EU_PASSWORD", region.postgres.password()).env("DEDUP_REDIS_PASSWORD", redis);
     let out = command.env("DEDUP_REDIS_SENTINEL_PASSWORD", redis).output().await.unwrap();

@@ -13,7 +13,7 @@ use tokio::process::Child;
 
 use crate::api::{Reply, call};
 use crate::documents::{blocks, root};
-use crate::harness::{dedup_bin, options, run};
+use crate::harness::{dedup_bin, options, run, timeouts};
 
 const REGIONS: [&str; 3] = ["eu", "us", "ap"];
 
@@ -104,7 +104,7 @@ fn start_unit(instance: &str, etc: &str) -> Child {
     let log = fs::File::create(format!("{etc}/{instance}.log")).unwrap();
     let mut command = tokio::process::Command::new(dedup_bin());
     command.args(program.split(' ').skip(1)).env_clear().envs(environment.lines().map(|line| line.split_once('=').unwrap()));
-    command.stderr(log).stdin(Stdio::null()).kill_on_drop(true).spawn().unwrap()
+    command.envs(timeouts()).stderr(log).stdin(Stdio::null()).kill_on_drop(true).spawn().unwrap()
 }
 
 /// All regions are on one machine here, so each gets ports of its own.

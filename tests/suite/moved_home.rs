@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::api::{check, claim, complete, post, release, topic_with, wait_for_homes};
 use crate::away::Cut;
 use crate::cold::Cold;
-use crate::harness::{dedup_bin, error_of, run, shared, stdout_of};
+use crate::harness::{dedup_command, error_of, run, shared, stdout_of};
 use crate::machines::{entity, event, machine, switch, with};
 
 const DAY_MS: i64 = 86_400_000;
@@ -191,7 +191,7 @@ fn journals_and_conflicts_move_with_their_home() {
         let new = new_home(cut.testbed.secret_hex()).await;
         let file = cut.testbed.dir().join("eu.ndjson");
         let carry = async || {
-            let mut export = tokio::process::Command::new(dedup_bin());
+            let mut export = dedup_command();
             export.args(["export", "--output"]).arg(&file).arg("--config").arg(eu.instances[0].config_path());
             export.env("DEDUP_SECRET", cut.testbed.secret_hex()).env("DEDUP_JANITOR_PASSWORD", eu.postgres.password());
             stdout_of(&mut export).await;

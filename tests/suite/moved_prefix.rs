@@ -5,11 +5,10 @@ use std::time::Duration;
 
 use dedup_testbed::{Service, Testbed, wait_until};
 use serde_json::json;
-use tokio::process::Command;
 
 use crate::api::{check, claim, complete, get, post, put, topic_with};
 use crate::cold::{all_are, check_all};
-use crate::harness::{dedup_bin, options, run};
+use crate::harness::{dedup_command, options, run};
 use crate::machines::{event, machine, switch};
 
 /// Says in a configuration which prefixes a home owns.
@@ -30,7 +29,7 @@ async fn restart(instance: &Service) {
 async fn dedup(testbed: &Testbed, region: &str, args: &[&str]) {
     let region = testbed.region(region);
     let password = region.postgres.password();
-    let mut command = Command::new(dedup_bin());
+    let mut command = dedup_command();
     command.args(args).arg("--config").arg(region.instances[0].config_path()).env("DEDUP_SECRET", testbed.secret_hex());
     for name in ["DEDUP_OWNER_PASSWORD", "DEDUP_JANITOR_PASSWORD", "DEDUP_HOME_EU_PASSWORD", "DEDUP_HOME_US_PASSWORD"] {
         command.env(name, password);

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 
 use crate::api::{check, claim, complete, get, metrics, post, series, topic};
-use crate::harness::{alone, dedup_bin, options, run, shared, timed, url};
+use crate::harness::{alone, dedup_command, options, run, shared, timed, url};
 
 /// The batcher works: with 64 connections of single first claims, at least 10 keys share a commit on average, so throughput is far above
 /// one commit a key; and an idle service answers a single claim at once (there is no timer to wait for).
@@ -262,7 +262,7 @@ fn the_doctor_finds_what_is_wrong() {
         let testbed = shared().await;
         let region = testbed.region("eu");
         let doctor = |password: String| {
-            let mut command = tokio::process::Command::new(dedup_bin());
+            let mut command = dedup_command();
             command.args(["doctor", "--config"]).arg(region.instances[0].config_path());
             command.env("DEDUP_HOME_EU_PASSWORD", password).env("DEDUP_HOME_US_PASSWORD", testbed.region("us").postgres.password());
             command.env("DEDUP_REDIS_PASSWORD", region.redis.as_ref().unwrap().password());
@@ -284,7 +284,7 @@ fn the_doctor_finds_what_is_wrong() {
 fn the_demo_starts_three_regions_and_leaves_nothing() {
     run(async {
         let file = std::env::temp_dir().join(format!("dedup-demo-{}.json", std::process::id()));
-        let mut demo = tokio::process::Command::new(dedup_bin())
+        let mut demo = dedup_command()
             .args(["demo", "--no-traffic", "--instances", "2", "--ready-file"])
             .arg(&file)
             .stdout(std::process::Stdio::null())
@@ -330,7 +330,7 @@ fn a_ready_file_belongs_to_one_demo_and_goes_with_it() {
     run(async {
         let file = std::env::temp_dir().join(format!("dedup-demos-{}.json", std::process::id()));
         let demo = || {
-            let mut demo = tokio::process::Command::new(dedup_bin());
+            let mut demo = dedup_command();
             demo.args(["demo", "--no-traffic", "--ready-file"]).arg(&file).kill_on_drop(true);
             demo.stdout(std::process::Stdio::null()).stderr(std::process::Stdio::piped());
             demo

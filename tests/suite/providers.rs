@@ -14,7 +14,7 @@ use serde_json::json;
 use tokio::process::Command;
 
 use crate::api::check;
-use crate::harness::{dedup_bin, options};
+use crate::harness::{dedup_command, options};
 use crate::start::FAST_ARCHIVING;
 
 /// One home without Redis.
@@ -45,7 +45,7 @@ fn dedup(testbed: &Testbed, postgres: &str, settings: &str, args: &[&str]) -> Co
     let home = format!("[[homes]]\nname = \"eu\"\nregion = \"eu\"\nprefixes = [\"eu\"]\npostgres = {postgres:?}\n{settings}");
     std::fs::write(&config, format!("region = \"eu\"\n{home}")).unwrap();
     let password = testbed.region("eu").postgres.password();
-    let mut command = Command::new(dedup_bin());
+    let mut command = dedup_command();
     command.args(args).arg("--config").arg(config).kill_on_drop(true);
     command.env("DEDUP_SECRET", testbed.secret_hex()).env("DEDUP_HOME_EU_PASSWORD", password).env("DEDUP_OWNER_PASSWORD", password);
     command

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use tokio::process::{Child, Command};
 
 use crate::api::{http, topic, topic_with};
-use crate::harness::{dedup_bin, run, url};
+use crate::harness::{dedup_command, run, url};
 use backend::{Backend, header};
 
 /// A proxy of a test's own; gone with it.
@@ -35,7 +35,7 @@ impl Proxy {
     }
 
     pub async fn start_without_region(service: &str, upstream: &str, topic: &str, more: &[&str]) -> Self {
-        Self::spawn(Command::new(dedup_bin()), service, upstream, topic, more).await
+        Self::spawn(dedup_command(), service, upstream, topic, more).await
     }
 
     async fn spawn(mut command: Command, service: &str, upstream: &str, topic: &str, more: &[&str]) -> Self {

@@ -6,7 +6,7 @@ use dedup_testbed::{Testbed, wait_until};
 use serde_json::{Value, json};
 
 use crate::api::{check, claim, metrics, post, put, release, series, settled, topic};
-use crate::harness::{alone, clocked, dedup_bin, options, run, shared, url};
+use crate::harness::{alone, clocked, dedup_command, options, run, shared, url};
 
 /// A row as a check would leave it, in the caller's own transaction: the key is held until that ends.
 pub async fn hold(tx: &tokio_postgres::Transaction<'_>, topic: &str, key: &str) {
@@ -251,7 +251,7 @@ fn migrations_can_run_twice_and_at_once() {
         let postgres = &testbed.region("eu").postgres;
         let password = postgres.password().to_owned();
         let migrate = |config: &std::path::Path, secret: &str| {
-            let mut command = tokio::process::Command::new(dedup_bin());
+            let mut command = dedup_command();
             command
                 .args(["migrate", "--owner", "dedup_owner", "--config"])
                 .arg(config)

@@ -18,7 +18,7 @@ use tokio::process::Command;
 
 use crate::api::{check, claim, complete, get, metrics, post, series, topic, topic_with};
 use crate::cold::{all_are, check_all};
-use crate::harness::{dedup_bin, error_of, options, run, stdout_of};
+use crate::harness::{dedup_command, error_of, options, run, stdout_of};
 use crate::machines::{entity, event, machine, switch};
 
 const SHARDS: [&str; 3] = ["eu", "eu2", "eu3"];
@@ -46,7 +46,7 @@ fn keys(name: &str, count: usize) -> impl Iterator<Item = String> + Clone {
 /// A command with the configuration of the first instance, and every password.
 fn dedup(testbed: &Testbed, args: &[&str]) -> Command {
     let eu = testbed.region("eu");
-    let mut command = Command::new(dedup_bin());
+    let mut command = dedup_command();
     command.args(args).arg("--config").arg(eu.instances[0].config_path()).kill_on_drop(true);
     let homes = testbed.regions().iter().map(|home| format!("HOME_{}", home.name.to_uppercase()));
     command.envs(homes.chain(["OWNER".into(), "JANITOR".into()]).map(|name| (format!("DEDUP_{name}_PASSWORD"), eu.postgres.password())));

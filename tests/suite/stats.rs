@@ -9,7 +9,7 @@ use tokio::process::Command;
 use crate::api::{claim, get, topic, topic_with};
 use crate::cold::check_all;
 use crate::console::Visitor;
-use crate::harness::{Clocked, dedup_bin, options, run, stdout_of, url};
+use crate::harness::{Clocked, dedup_command, options, run, stdout_of, url};
 
 const TIMEOUT: Duration = Duration::from_secs(40);
 const MINUTE: Duration = Duration::from_secs(60);
@@ -31,7 +31,7 @@ async fn wait_for_counts(url: &str, query: &str, expected: Value) -> Value {
 }
 
 fn dedup(url: &str, args: &[&str]) -> Command {
-    let mut command = Command::new(dedup_bin());
+    let mut command = dedup_command();
     command.args(args).args(["--url", url]);
     command
 }

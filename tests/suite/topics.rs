@@ -9,7 +9,7 @@ use reqwest::Method;
 use serde_json::json;
 
 use crate::api::{call, check, get, put, topic, wait_for_homes};
-use crate::harness::{clocked, dedup_bin, options, run, timed, url};
+use crate::harness::{clocked, dedup_command, options, run, timed, url};
 use crate::windows::span_ms;
 
 /// A topic set on one instance is known to all at once; `If-Match` guards against lost updates; the home's policy decides.
@@ -95,7 +95,7 @@ fn a_home_that_was_away_is_repaired() {
         let file = std::env::temp_dir().join(format!("dedup-topics-{}.toml", std::process::id()));
         std::fs::write(&file, "[topics.filed]\nwindow_ms = 60000\n").unwrap();
         let apply = async || {
-            let mut command = tokio::process::Command::new(dedup_bin());
+            let mut command = dedup_command();
             let out = command.args(["topics", "apply", "--url", &url]).arg(&file).output().await.unwrap();
             (out.status.code(), String::from_utf8(out.stdout).unwrap(), String::from_utf8(out.stderr).unwrap())
         };

@@ -9,11 +9,11 @@ use dedup_testbed::{Region, Testbed, wait_until};
 use serde_json::json;
 
 use crate::api::{check, claim, complete, topic};
-use crate::harness::{dedup_bin, options, run, timed};
+use crate::harness::{dedup_command, options, run, timed};
 
 /// `dedup migrate` as the owner.
 async fn migrate(region: &Region, secret: &str, more: &[&str]) -> Output {
-    let mut command = tokio::process::Command::new(dedup_bin());
+    let mut command = dedup_command();
     command.args(["migrate", "--owner", "dedup_owner", "--config"]).arg(region.instances[0].config_path()).args(more);
     command.env("DEDUP_OWNER_PASSWORD", region.postgres.password()).env("DEDUP_SECRET", secret);
     command.output().await.unwrap()

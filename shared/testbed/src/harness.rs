@@ -12,6 +12,12 @@ const DEADLINE_SECONDS: u64 = 600;
 pub const LONG_TIMEOUTS: [(&str, &str); 3] =
     [("DEDUP_TEST_TIMEOUT_MS", "10000"), ("DEDUP_REQUEST_DEADLINE_MS", "30000"), ("DEDUP_LIMITS__HEADER_TIMEOUT_MS", "30000")];
 
+/// Returns [`LONG_TIMEOUTS`] if a test started this process with them, so that `dedup demo` and `dedup bench` pass them on.
+pub(crate) fn inherited_timeouts() -> Vec<(String, String)> {
+    let is_under_test = cfg!(debug_assertions) && std::env::var_os("DEDUP_TEST_TIMEOUT_MS").is_some();
+    if is_under_test { LONG_TIMEOUTS.map(|(name, value)| (name.into(), value.into())).into() } else { Vec::new() }
+}
+
 /// Returns `DEDUP_BIN`, or the executable that was built with the running test.
 ///
 /// # Panics

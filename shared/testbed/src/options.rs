@@ -86,7 +86,7 @@ impl Options {
             redis_args: Vec::new(),
             extra_config: String::new(),
             extra_tables: String::new(),
-            env: Vec::new(),
+            env: crate::harness::inherited_timeouts(),
             instance_env: Vec::new(),
             steps: |_| (),
         }

@@ -26,6 +26,7 @@ use crate::watchdog::{Kind, Watchdog};
 use crate::{Error, Options, ports, programs};
 
 pub use line::{Lost, no_lines_here};
+pub(crate) use roles::fast_verifier;
 
 /// Crash recovery included.
 const START_TIMEOUT: Duration = Duration::from_secs(60);

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use tokio::sync::OnceCell;
 
 use crate::config::Home;
+use crate::postgres::fast_verifier;
 use crate::template::Template;
 use crate::{Error, Options, Postgres, Testbed};
 
@@ -37,6 +38,10 @@ impl SchemaTemplate {
         let failed = |source| Error::Sql { what: "prepare the schema template", source };
         let home = owner.query_one("SELECT schema, min_client, functions FROM dedup.home", &[]).await.map_err(failed)?;
         owner.batch_execute(REMOVE_IDENTITY).await.map_err(failed)?;
+        let superuser = postgres.connect("postgres").await;
+        superuser.batch_execute(&format!("ALTER ROLE postgres PASSWORD '{}'", fast_verifier(postgres.password()))).await.map_err(failed)?;
+        // Otherwise every copy sets the catalog's hint bits again, and autovacuum analyses it.
+        superuser.batch_execute("VACUUM (FREEZE, ANALYZE) pg_attribute, pg_class, pg_depend, pg_proc, pg_type").await.map_err(failed)?;
         postgres.stop_fast().await;
         let data = Template::get().await?.data.with_file_name("migrated");
         std::fs::rename(testbed.dir().join("template/postgres"), &data).map_err(Error::io("move the schema template"))?;

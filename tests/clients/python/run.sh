@@ -9,7 +9,7 @@ use_python || skip_suite 'the Python packages could not be installed'
 mysql_install
 make_work_dir
 export DEDUP_DEMO="$work/demo.json"
-start_demo "$DEDUP_DEMO" --no-traffic --instances 1
+DEDUP_TEST_TIMEOUT_MS=10000 start_demo "$DEDUP_DEMO" --no-traffic --instances 1
 
 cd shared/client-python
 # Several processes overlap the tests that wait for leases. conftest.py assigns the groups.

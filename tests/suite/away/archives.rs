@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::Cut;
 use crate::api::{check, claim, complete, put, release, topic_with};
-use crate::harness::{dedup_bin, options, run, stdout_of};
+use crate::harness::{dedup_command, options, run, stdout_of};
 
 /// No caches, and a janitor that archives and drops as early as it may.
 const EAGER: &str = "[local]\nbytes = 0\n[janitor]\npause_ms = 20\nlayout_pause_ms = 20\nclock_hold_ms = 0\n\
@@ -35,7 +35,7 @@ async fn start_with(janitor: &str) -> Cut {
 impl Cut {
     fn janitor_command(&self, region: &str, args: &[&str]) -> tokio::process::Command {
         let region = self.testbed.region(region);
-        let mut command = tokio::process::Command::new(dedup_bin());
+        let mut command = dedup_command();
         command.args(args).arg("--config").arg(region.janitor.as_ref().unwrap().config_path());
         command.env("DEDUP_SECRET", self.testbed.secret_hex()).env("DEDUP_JANITOR_PASSWORD", region.postgres.password());
         command

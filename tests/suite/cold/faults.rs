@@ -168,7 +168,7 @@ fn without_a_janitor_claims_go_on_and_two_are_as_good_as_one() {
         }
         let held = claim(&url, &t, json!({"key": "eu:held", "lease_ms": 3_600_000})).await.is("first");
         cold.janitor().start().await.unwrap();
-        let second = tokio::process::Command::new(crate::harness::dedup_bin())
+        let second = crate::harness::dedup_command()
             .args(["janitor", "--config"])
             .arg(cold.janitor().config_path())
             .env("DEDUP_JANITOR_PASSWORD", cold.region().postgres.password())

@@ -4,18 +4,17 @@ use std::time::Duration;
 
 use dedup_testbed::{Testbed, wait_until};
 use serde_json::json;
-use tokio::process::Command;
 
 use super::{all_are, check_all};
 use crate::api::{get, topic_with};
-use crate::harness::{dedup_bin, options, run, stdout_of};
+use crate::harness::{dedup_command, options, run, stdout_of};
 
 const KEYS: usize = 20_000;
 
 async fn import(testbed: &Testbed, home: &str, topic: &str) {
     let (region, file) = (testbed.region(home), testbed.dir().join("keys.txt"));
     std::fs::write(&file, (0..KEYS).map(|k| format!("{home}:{k}\n")).collect::<String>()).unwrap();
-    let mut command = Command::new(dedup_bin());
+    let mut command = dedup_command();
     command.args(["import", "--topic", topic, "--config"]).arg(region.janitor.as_ref().unwrap().config_path()).arg(file);
     command.env("DEDUP_JANITOR_PASSWORD", region.postgres.password());
     command.env("DEDUP_HOME_EU_PASSWORD", testbed.region("eu").postgres.password());

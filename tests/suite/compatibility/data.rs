@@ -10,7 +10,7 @@ use tokio::process::{Child, Command};
 
 use super::{Release, describe_schema};
 use crate::api::{call, check, metrics, put};
-use crate::harness::{dedup_bin, error_of, options, run, shared, stdout_of, timeouts};
+use crate::harness::{dedup_command, error_of, options, run, shared, stdout_of};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -60,10 +60,10 @@ impl Deployment {
     }
 
     fn dedup(&self, args: &[&str]) -> Command {
-        let mut command = Command::new(dedup_bin());
+        let mut command = dedup_command();
         command.args(args).arg("--config").arg(self.testbed.dir().join("dedup.toml")).kill_on_drop(true);
         command.envs(["OWNER", "JANITOR", "HOME_EU", "HOME_US"].map(|login| (format!("DEDUP_{login}_PASSWORD"), self.eu().password())));
-        command.envs(timeouts()).env("DEDUP_SECRET", self.expected["secret"].as_str().unwrap());
+        command.env("DEDUP_SECRET", self.expected["secret"].as_str().unwrap());
         command
     }
 
@@ -177,7 +177,7 @@ fn the_upgrade_of_the_first_release_is_atomic_and_keeps_its_key_rule() {
         let lines = deployment.testbed.dir().join("lines");
         std::fs::write(&lines, "order:1\nNote:\nnew:1\n").unwrap();
         let filter = ["filter", "--url", &deployment.url, "--topic", topic];
-        assert_eq!(stdout_of(Command::new(dedup_bin()).args(filter).arg(lines)).await, "new:1\n");
+        assert_eq!(stdout_of(dedup_command().args(filter).arg(lines)).await, "new:1\n");
 
         let old_janitor = "SELECT home_id, name, region, secret_id, schema, in_recovery FROM dedup.home_v1()";
         let error = deployment.eu().connect("dedup_jan").await.query(old_janitor, &[]).await.unwrap_err();

@@ -4,14 +4,13 @@ use std::time::Duration;
 
 use dedup_testbed::wait_until;
 use serde_json::json;
-use tokio::process::Command;
 
 use super::Visitor;
 use crate::api::{claim, topic_with};
-use crate::harness::{dedup_bin, run, stdout_of, url};
+use crate::harness::{dedup_command, run, stdout_of, url};
 
 async fn dedup(url: &str, args: &[&str]) -> String {
-    let output = stdout_of(Command::new(dedup_bin()).args(args).args(["--url", url])).await;
+    let output = stdout_of(dedup_command().args(args).args(["--url", url])).await;
     output.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 

@@ -9,7 +9,7 @@ use dedup_testbed::{Testbed, wait_until};
 use tokio::io::AsyncWriteExt;
 use tokio::process::{Child, Command};
 
-use crate::harness::dedup_bin;
+use crate::harness::dedup_command;
 
 /// How a run ended.
 #[derive(Debug)]
@@ -21,7 +21,7 @@ pub struct Ended {
 
 /// `dedup filter` on a topic of its own making.
 pub fn command(url: &str, topic: &str, args: &[&str]) -> Command {
-    let mut command = Command::new(dedup_bin());
+    let mut command = dedup_command();
     for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("DEDUP_")) {
         command.env_remove(name);
     }

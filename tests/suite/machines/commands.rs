@@ -3,11 +3,11 @@
 use dedup_client::{Client, Event, EventBatch, EventVerdict};
 
 use super::{machine, order};
-use crate::harness::{dedup_bin, run, url};
+use crate::harness::{dedup_command, run, url};
 
 /// What a command prints; its complaint if it fails.
 async fn dedup(url: &str, args: &[&str]) -> Result<String, String> {
-    let output = tokio::process::Command::new(dedup_bin()).args(args).args(["--url", url]).output().await.unwrap();
+    let output = dedup_command().args(args).args(["--url", url]).output().await.unwrap();
     let text = |bytes| String::from_utf8(bytes).unwrap();
     if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
 }

@@ -1,16 +1,13 @@
 //! The example of the demo: orders whose producers repeat themselves, overtake each other, and cancel while the customer pays.
 
-use crate::harness::{dedup_bin, run};
+use crate::harness::{dedup_command, run};
 
 /// A short demo ends with books that balance, by arrival and by event time: whatever was paid and cancelled, or sent back, was refunded once.
 /// Seen to fail with homes that let a cancelled order be paid.
 #[test]
 fn slow_the_books_of_the_demos_orders_balance() {
     run(async {
-        let demo = tokio::process::Command::new(dedup_bin())
-            .args(["demo", "--seconds", "5", "--rate", "1500", "--instances", "1"])
-            .kill_on_drop(true)
-            .output();
+        let demo = dedup_command().args(["demo", "--seconds", "5", "--rate", "1500", "--instances", "1"]).kill_on_drop(true).output();
         let output = tokio::time::timeout(std::time::Duration::from_secs(120), demo).await.expect("the demo ends").unwrap();
         let (told, complaint) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
         assert!(

@@ -8,7 +8,7 @@ use tokio::process::Command;
 
 use super::{dedup, direct, expect, one_home, reload};
 use crate::api::{check, claim, complete, topic};
-use crate::harness::{dedup_bin, run};
+use crate::harness::{dedup_command, run};
 use crate::tls::{Authority, restart_with, serve_tls};
 
 /// Starts a home that accepts only TLS for the service. Returns it with the path of its CA's certificate.
@@ -192,7 +192,7 @@ fn init_takes_urls_and_host_lists_and_never_shows_a_password() {
     run(async {
         let dir = tempfile::tempdir().unwrap();
         let init = |to: &str, args: &[&str]| {
-            let mut command = Command::new(dedup_bin());
+            let mut command = dedup_command();
             command.args(["init", "--to", to]).args(args).current_dir(dir.path());
             command
         };

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use tokio::net::{TcpListener, TcpStream};
-use tokio::process::Command;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
@@ -12,7 +11,7 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use super::Proxy;
 use super::backend::Backend;
 use crate::api::topic;
-use crate::harness::{dedup_bin, run, url};
+use crate::harness::{dedup_command, run, url};
 use crate::tls::Authority;
 
 /// Terminates TLS in front of a local port, and returns the HTTPS URL.
@@ -39,7 +38,7 @@ fn an_https_backend_needs_a_trusted_certificate_for_its_name() {
         let roots = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&roots, trusted.pem()).unwrap();
         let post = async |certificate| {
-            let mut command = Command::new(dedup_bin());
+            let mut command = dedup_command();
             command.env("SSL_CERT_FILE", roots.path());
             let upstream = serve_tls(certificate, backend.port).await;
             Proxy::spawn(command, &service, &upstream, &t, &["--region", "eu"]).await.post("k", "{}", &[]).await

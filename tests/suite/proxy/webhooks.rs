@@ -2,13 +2,12 @@
 
 use reqwest::Method;
 use serde_json::Value;
-use tokio::process::Command;
 
 use super::Proxy;
 use super::backend::Backend;
 use crate::api::{metrics, series, topic};
 use crate::console::Visitor;
-use crate::harness::{dedup_bin, run, stdout_of, url};
+use crate::harness::{dedup_command, run, stdout_of, url};
 
 #[test]
 fn a_skipped_delivery_can_be_found_and_forgotten_by_its_id() {
@@ -16,7 +15,7 @@ fn a_skipped_delivery_can_be_found_and_forgotten_by_its_id() {
         let service = url("eu", 0).await;
         let (topic, backend, log) =
             (topic(&service, "webhook-keys").await, Backend::start().await, tempfile::NamedTempFile::new().unwrap());
-        let mut command = Command::new(dedup_bin());
+        let mut command = dedup_command();
         command.stdout(log.reopen().unwrap()).stderr(log.reopen().unwrap());
         let options = ["--region", "eu", "--key-json", "/id", "--caller-header", "x-shop"];
         let proxy = Proxy::spawn(command, &service, &backend.url(), &topic, &options).await;
@@ -24,9 +23,8 @@ fn a_skipped_delivery_can_be_found_and_forgotten_by_its_id() {
         deliver(r#"{"id":"evt_1"}"#).await.is_effect(1);
         assert_eq!(deliver(r#"{"id":"evt_1"}"#).await.header("idempotent-replayed"), Some("true"));
 
-        let keys = async |args: &[&str]| {
-            stdout_of(Command::new(dedup_bin()).arg("keys").args(args).args(["--url", &service, "--topic", &topic])).await
-        };
+        let keys =
+            async |args: &[&str]| stdout_of(dedup_command().arg("keys").args(args).args(["--url", &service, "--topic", &topic])).await;
         let scope = ["--region", "eu", "--path", "/hook", "--caller", "acme", "evt_1"];
         let found = keys(&[&["lookup"], &scope[..]].concat()).await;
         assert!(found.contains("home   done"), "{found}");

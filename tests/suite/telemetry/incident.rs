@@ -6,7 +6,7 @@ use dedup_testbed::wait_until;
 use serde_json::{Value, json};
 
 use crate::api::{http, post, put};
-use crate::harness::{dedup_bin, run};
+use crate::harness::{alone, dedup_command};
 
 const DASHBOARDS: [(&str, &str); 5] = [
     ("overview", include_str!("../../../infra/grafana/dashboards/overview.json")),
@@ -70,11 +70,12 @@ async fn policies(url: &str) {
 
 /// `dedup demo --incident` starts Prometheus with the rules; when the clients of one region retry heavily, the alert for that region fires,
 /// and for no other. Then every query of every panel, variable, annotation and recording rule gives data, and no rule is in trouble.
+/// The demo's rules compare rates over 2.5 s, so other tests that stall a region would fire its alert too.
 #[test]
 fn slow_the_incident_fires_and_every_query_has_data() {
-    run(async {
+    alone(async {
         let file = std::env::temp_dir().join(format!("dedup-incident-{}.json", std::process::id()));
-        let mut demo = tokio::process::Command::new(dedup_bin())
+        let mut demo = dedup_command()
             .args(["demo", "--incident", "--seconds", "0", "--rate", "400", "--instances", "2", "--ready-file"])
             .arg(&file)
             .stdout(std::process::Stdio::null())

@@ -111,21 +111,23 @@ mod tests {
 
     #[test]
     fn the_bound_is_never_below_home_time() {
+        let began = Instant::now();
         let clock = HomeClock::new();
         assert_eq!(clock.bound_ms(), None);
         assert_eq!(clock.not_after_ms(Duration::from_secs(1)), i64::MAX);
         let sent = Instant::now();
         clock.observe(1_000_000, sent);
         let bound = clock.bound_ms().expect("learnt");
-        assert!((1_000_000..1_000_100).contains(&bound), "{bound}");
+        let margin_ms = || i64::try_from(began.elapsed().as_millis()).expect("short") + 5;
+        assert!((1_000_000..1_000_000 + margin_ms()).contains(&bound), "{bound}");
         // A reply that took long bounds more loosely and does not replace a fresh one; a home clock that stepped does.
         std::thread::sleep(Duration::from_millis(30));
         clock.observe(1_000_010, sent);
-        assert!(clock.bound_ms().expect("learnt") < 1_000_000 + i64::try_from(sent.elapsed().as_millis()).expect("short") + 5);
+        assert!(clock.bound_ms().expect("learnt") < 1_000_000 + margin_ms());
         clock.observe(1_005_000, sent);
         assert!(clock.bound_ms().expect("learnt") >= 1_005_000, "a step forward is followed at once");
         clock.observe(900_000, sent);
-        assert!(clock.bound_ms().expect("learnt") < 900_100);
+        assert!(clock.bound_ms().expect("learnt") < 900_000 + margin_ms());
         assert!(clock.cache_bound_ms().expect("learnt") >= 1_005_000, "what was past stays past");
     }
     /// As if the machine had been suspended: what is past by then is not believed, and neither is anything after half a day without a word.

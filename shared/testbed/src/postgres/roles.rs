@@ -29,7 +29,7 @@ pub(crate) async fn create_logins(superuser: &Client, password: &str) -> Result<
 
 /// Returns a SCRAM verifier (RFC 5802) with one iteration, which is enough for a random 128-bit password.
 /// Tests log in thousands of times, and Postgres 15 has no setting for the iteration count.
-fn fast_verifier(password: &str) -> String {
+pub(crate) fn fast_verifier(password: &str) -> String {
     let hmac = |key: &[u8], message: &[u8]| {
         Hmac::<Sha256>::new_from_slice(key).expect("HMAC accepts any key length").chain_update(message).finalize().into_bytes()
     };

@@ -2,10 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use super::{Postgres, START_TIMEOUT};
-use crate::Error;
-use crate::process::{Spec, run_tool};
-use crate::watchdog::Kind;
+use super::Postgres;
+use crate::{Error, template};
 
 impl Postgres {
     /// Takes a disk snapshot, replacing any earlier one. The server is frozen meanwhile, and keeps its connections.
@@ -51,15 +49,6 @@ impl Postgres {
         if target.exists() {
             std::fs::remove_dir_all(target).map_err(Error::io("remove a data directory"))?;
         }
-        let spec = Spec {
-            name: "cp".into(),
-            kind: Kind::Tool,
-            program: "/bin/cp".into(),
-            args: vec!["-a".into(), source.into(), target.into()],
-            env: Vec::new(),
-            user: None,
-            log: self.data.with_extension("snapshot.log"),
-        };
-        run_tool(&self.slot.watchdog(), &spec, START_TIMEOUT).await
+        template::copy(source, target, &self.slot.watchdog()).await
     }
 }
