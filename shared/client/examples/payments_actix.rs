@@ -18,7 +18,7 @@ async fn pay(amount: String, payments: web::Data<AtomicU32>) -> HttpResponse {
     HttpResponse::Created().body(format!("payment {number}: {amount}\n"))
 }
 
-#[actix_web::main]
+#[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let service = std::env::args().nth(1).unwrap_or_else(|| "http://127.0.0.1:8080".to_owned());
     // The home of the keys is the same wherever this API is deployed.

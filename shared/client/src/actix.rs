@@ -6,7 +6,7 @@
 //! use dedup_client::actix::{IdempotencyKey, header};
 //! use dedup_client::idempotency::Rules;
 //!
-//! #[actix_web::main]
+//! #[tokio::main]
 //! async fn main() -> Result<(), Box<dyn std::error::Error>> {
 //!     let client = Client::new("http://127.0.0.1:8080")?;
 //!     let rules = Rules { region: Some("eu".into()), ..Rules::new("payments") };

@@ -139,7 +139,7 @@ impl MessageBody for Pieces {
 mod tests {
     use super::*;
 
-    #[actix_web::test]
+    #[tokio::test]
     async fn room_is_counted_and_given_back() {
         let unsent = Arc::new(Unsent::new(100));
         let large = unsent.hold(1_000).expect("alone");

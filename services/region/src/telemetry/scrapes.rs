@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     /// Seen to fail with a collection for each who asks.
-    #[actix_web::test]
+    #[tokio::test]
     async fn those_who_wait_share_one_collection_and_few_may() {
         let (scrapes, unsent) = (Scrapes::default(), Arc::new(Unsent::new(1 << 20)));
         let text = async |collect| to_bytes(scrapes.text(&unsent, collect).await?).await.map_err(|error| failed(&error.to_string()));

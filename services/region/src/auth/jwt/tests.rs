@@ -96,7 +96,7 @@ async fn ask(issuer: &Issuer, token: &str) -> Result<Caller, String> {
     issuer.identify(token, Sha256::digest(token).into()).await.map_err(|problem| format!("{} {}", problem.code.as_str(), problem.detail))
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn each_kind_of_key_signs_for_itself_alone() {
     let file = NamedTempFile::new().expect("a file");
     let signers = [es256("a"), ecdsa("b", "ES384", &ECDSA_P384_SHA384_FIXED_SIGNING, "P-384"), ed25519("c")];
@@ -113,7 +113,7 @@ async fn each_kind_of_key_signs_for_itself_alone() {
     assert!(ask(&issuer, &stolen).await.is_err_and(|why| why.contains("signature")));
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn a_token_without_a_true_signature_is_nobodys() {
     let file = NamedTempFile::new().expect("a file");
     let signer = es256("a");
@@ -141,7 +141,7 @@ async fn a_token_without_a_true_signature_is_nobodys() {
     ask(&issuer, &good).await.expect("the key itself is good");
 }
 
-#[actix_web::test]
+#[tokio::test]
 async fn claims_decide_who_may_what() {
     let file = NamedTempFile::new().expect("a file");
     let signer = es256("a");
@@ -175,7 +175,7 @@ async fn claims_decide_who_may_what() {
 }
 
 /// A new key is fetched when a token names it, once for all who wait and not again for the next ones; while it cannot be, callers are told to come back.
-#[actix_web::test]
+#[tokio::test]
 async fn a_new_key_is_fetched_when_it_is_needed() {
     let file = NamedTempFile::new().expect("a file");
     let (old, new) = (es256("old"), es256("new"));
@@ -195,7 +195,7 @@ async fn a_new_key_is_fetched_when_it_is_needed() {
 }
 
 /// Claims of any kind, truly signed: each token is somebody's or nobody's, and nothing panics.
-#[actix_web::test]
+#[tokio::test]
 async fn wild_claims_are_taken_or_refused() {
     let file = NamedTempFile::new().expect("a file");
     let signer = es256("a");
