@@ -36,6 +36,14 @@ def pytest_collection_modifyitems(items):
         item.add_marker(pytest.mark.xdist_group(groups.get(item.path, item.path.stem)))
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport():
+    """Escapes lone surrogates in captured logs, because xdist cannot send them between processes."""
+    report = yield
+    report.sections = [(title, text.encode(errors="backslashreplace").decode()) for title, text in report.sections]
+    return report
+
+
 @dataclass(frozen=True)
 class Demo:
     eu: str

@@ -32,14 +32,14 @@ class Endpoint(HttpServer):
         super().__init__()
         self.sender = sender
         self.proxy = self.admin = self.log = None
-        self.accepted, self.failures = [], []
+        self.delivered, self.failures = [], []
 
     def handle(self, request):
         if not self.sender.verify(SECRET, request.headers, request.body.decode()):
             return Response(400, b"bad signature")
         if self.failures:
             return Response(self.failures.pop(), b"failed")
-        self.accepted.append((request.path, request.body.decode()))
+        self.delivered.append((request.path, request.body.decode()))
         return Response(200, b"ok")
 
     def deliver(self, delivery_id, attempt=1, secret=SECRET):
@@ -68,7 +68,7 @@ def endpoint(request, service, tmp_path_factory):
 
 @pytest.fixture
 def event(endpoint):
-    endpoint.accepted.clear()
+    endpoint.delivered.clear()
     return str(uuid.uuid4())
 
 
@@ -79,23 +79,23 @@ def test_every_recipe_is_tested():
 def test_bad_signature_does_not_use_up_the_id(endpoint, event):
     assert endpoint.deliver(event, 1, WRONG_SECRET) == REJECTED
     assert endpoint.deliver(event, 2) == ACCEPTED
-    assert endpoint.accepted == [(TARGET, endpoint.sender.payload(event, 2))]
+    assert endpoint.delivered == [(TARGET, endpoint.sender.payload(event, 2))]
 
 
 def test_backend_failure_does_not_use_up_the_id(endpoint, event):
     endpoint.failures = [500]
     assert [endpoint.deliver(event, attempt) for attempt in (1, 2, 3)] == [(500, None), ACCEPTED, REPLAYED]
-    assert endpoint.accepted == [(TARGET, endpoint.sender.payload(event, 2))]
+    assert endpoint.delivered == [(TARGET, endpoint.sender.payload(event, 2))]
 
 
 def test_redelivery_with_new_signature_and_metadata_is_a_duplicate(endpoint, event):
     assert [endpoint.deliver(event, attempt) for attempt in (1, 1, 2)] == [ACCEPTED, REPLAYED, REPLAYED]
-    assert endpoint.accepted == [(TARGET, endpoint.sender.payload(event, 1))]
+    assert endpoint.delivered == [(TARGET, endpoint.sender.payload(event, 1))]
 
 
 def test_another_event_is_delivered(endpoint, event):
     assert [endpoint.deliver(other) for other in (event, f"{event}-2", f"{event}/2")] == [ACCEPTED] * 3
-    assert len(endpoint.accepted) == 3
+    assert len(endpoint.delivered) == 3
 
 
 def test_delivery_without_an_id_is_rejected_counted_and_logged(endpoint):
@@ -107,12 +107,12 @@ def test_concurrent_deliveries_take_effect_once(endpoint, event):
     with ThreadPoolExecutor(8) as pool:
         responses = list(pool.map(endpoint.deliver, [event] * 8, range(8)))
     assert [response for response in responses if response not in (REPLAYED, (409, None))] == [ACCEPTED]
-    assert len(endpoint.accepted) == 1
+    assert len(endpoint.delivered) == 1
 
 
 def test_replay_does_not_verify_the_signature(endpoint, event):
     assert [endpoint.deliver(event), endpoint.deliver(event, 2, WRONG_SECRET)] == [ACCEPTED, REPLAYED]
-    assert len(endpoint.accepted) == 1
+    assert len(endpoint.delivered) == 1
 
 
 @pytest.mark.parametrize("source", ["--key-header=webhook-id", "--key-json=/id"])

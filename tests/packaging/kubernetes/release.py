@@ -45,7 +45,9 @@ class Release(contextlib.AbstractContextManager):
             assert shell.running, "the script did not wait for the job"
             pod.report(phase="Succeeded")
             assert shell.wait() == 0, shell.output()
-        assert "warning" not in shell.output().lower(), shell.output()
+        # Helm sometimes logs the cancellation of its own watch, which is not about the chart.
+        lines = [line for line in shell.output().splitlines() if "watch ended" not in line]
+        assert not any("warning" in line.lower() for line in lines), shell.output()
         return pod
 
     def roll_out(self):

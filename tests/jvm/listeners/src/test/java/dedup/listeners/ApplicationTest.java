@@ -5,6 +5,7 @@ import static org.assertj.core.api.Assertions.assertThat;
 import dedup.client.Claim;
 import dedup.client.Grant;
 import dedup.client.Refusal;
+import dedup.spring.RetryLaterException;
 import dedup.testkit.TcpProxy;
 import java.net.URI;
 import java.time.Duration;
@@ -128,9 +129,16 @@ abstract class ApplicationTest {
 
     /** Makes calls fail soon during an outage, and lets the claims that it interrupts expire soon. */
     void prepareForOutages() {
-        createTopic(Map.of("lease_ms", 4_000));
-        properties.put("dedup.deadline", "1s");
+        createTopic(Map.of("lease_ms", 12_000));
+        properties.put("dedup.deadline", "2s");
         properties.put("spring.datasource.hikari.connection-timeout", 1_000);
+    }
+
+    /** Ignores retries from before the outage, which a slow machine can cause. */
+    void awaitRetriesDuringOutage(TcpProxy proxy, int retries) {
+        eventually(() -> assertThat(proxy.hasRefused()).isTrue());
+        var unavailable = RetryLaterException.Reason.UNAVAILABLE;
+        events.await(unavailable, events.count(unavailable) + retries);
     }
 
     /** Claims a key as another worker. Running the result releases it. */

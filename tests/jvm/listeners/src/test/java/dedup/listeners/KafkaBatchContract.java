@@ -116,7 +116,7 @@ abstract class KafkaBatchContract extends ApplicationTest {
             throw new UnsupportedOperationException("a failure that names no message");
         });
         startWith("a", "b");
-        events.await(RetryLaterException.Reason.UNAVAILABLE, 4);
+        awaitRetriesDuringOutage(keyStore(), 4);
 
         keyStore().restore();
 

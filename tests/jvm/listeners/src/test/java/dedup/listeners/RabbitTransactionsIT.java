@@ -3,7 +3,6 @@ package dedup.listeners;
 import static org.assertj.core.api.Assertions.assertThat;
 
 import dedup.spring.Idempotent;
-import dedup.spring.RetryLaterException;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
@@ -29,7 +28,7 @@ class RabbitTransactionsIT extends ApplicationTest {
         work.during("a", database::cut);
         rabbit.send("a", "a", "b");
         startApplication("Rabbit|" + JDBC, Listener.class, Ledger.class);
-        events.await(RetryLaterException.Reason.UNAVAILABLE, 4);
+        awaitRetriesDuringOutage(database, 4);
 
         database.restore();
 

@@ -36,7 +36,7 @@ class SqlModeIT extends TransactionContract {
         String receipt = deposit("a");
         database.cut();
         CompletableFuture<List<String>> calls = inBackground(() -> List.of(deposit("a"), deposit("b")));
-        events.await(RetryLaterException.Reason.UNAVAILABLE, 2);
+        awaitRetriesDuringOutage(database, 2);
 
         database.restore();
 
