@@ -14,8 +14,8 @@ RUN_ON_DISK := env TMPDIR=$(or $(TMPDIR),/tmp) $(RUN_SUITES)
 # These assert latencies or recovery times, so no other suite runs beside them.
 EXCLUSIVE_SUITES := rust-slow console
 # The longest come first, so that both cores stay busy until the end.
-CONCURRENT_SUITES := spring install conformance python-client dist relay recipes brokers differential postgres18 shop \
-	operator monitoring model go typescript java-client kubernetes jvm-unit generated-clients compose charts openapi
+CONCURRENT_SUITES := spring relay conformance shop dist postgres18 python-client recipes brokers java-client model \
+	operator differential monitoring typescript go kubernetes jvm-unit generated-clients charts compose openapi
 
 help: ## Show this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -56,6 +56,7 @@ test-jvm: tools-jvm debug ## Test the Spring Boot starter and the Kafka relay on
 	@$(RUN_SUITES) jvm -- $(ARGS)
 
 test-slow: test-exclusive test-concurrent ## Run the long Rust tests and the client, browser, broker, JVM and packaging suites
+	@$(RUN_SUITES) install
 
 test-all: test test-slow ## Run test and test-slow
 
@@ -140,7 +141,7 @@ test-exclusive: debug-workspace tools-console
 	@$(RUN_SUITES) $(EXCLUSIVE_SUITES)
 
 test-concurrent: debug-workspace tools-slow
-	@. tests/support/lib.sh && use_python && exec python -m testkit kafka rabbitmq -- $(RUN_SUITES) --jobs 4 $(CONCURRENT_SUITES)
+	@. tests/support/lib.sh && use_python && exec python -m testkit kafka rabbitmq -- $(RUN_SUITES) --jobs 3 $(CONCURRENT_SUITES)
 
 setup-run:
 	@sh infra/setup.sh run
