@@ -1,12 +1,12 @@
 #!/bin/sh
 # Tests the Java modules on Apache Kafka, Apache RocketMQ and RabbitMQ. See README.md.
 #
-#   sh tests/jvm/run.sh                       CI's parts: unit, client, spring, shop-quick and relay
+#   sh tests/jvm/run.sh                       CI's parts: unit, client, spring, recipe, shop-quick and relay
 #   sh tests/jvm/run.sh unit                  the JUnit tests that need no server
 #   sh tests/jvm/run.sh client [CLASS]        the Java client against `dedup demo`
 #   sh tests/jvm/run.sh starter               listeners and web
 #   sh tests/jvm/run.sh listeners|web [CLASS] on each Spring Boot in BOOT_VERSIONS (default: 3 4)
-#   sh tests/jvm/run.sh spring                starter on Spring Boot 4, differential on 3, and recipe
+#   sh tests/jvm/run.sh spring                starter on Spring Boot 4, and differential on 3
 #   sh tests/jvm/run.sh PART [OPTION...]      differential, shop, relay, recipe, or a benchmark
 #   sh tests/jvm/run.sh speed                 the benchmarks: shop.bench, shop.inbox_bench and relay.bench
 set -eu
@@ -56,7 +56,7 @@ run_part() {
     # `make soak` repeats these two parts on the other Spring Boot version and on RocketMQ.
     spring)
         on_servers sh -ec "BOOT_VERSIONS=4 sh tests/jvm/starter.sh 'listeners web'
-            cd tests/jvm; python -m differential --boot 3; python -m recipe"
+            cd tests/jvm; python -m differential --boot 3"
         ;;
     shop-quick) run_part shop --broker kafka --kills 2 ;;
     shop | shop.inbox_bench) require_mysql && run_module "$part" "$@" ;;
@@ -74,7 +74,7 @@ build_java
 if [ $# -gt 0 ]; then
     run_part "$@"
 else
-    for each in unit client spring shop-quick relay; do
+    for each in unit client spring recipe shop-quick relay; do
         began=$(date +%s)
         run_part "$each"
         echo "$each took $(($(date +%s) - began)) s"

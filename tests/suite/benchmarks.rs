@@ -3,7 +3,7 @@
 use serde_json::Value;
 use tokio::process::Command;
 
-use crate::harness::{dedup_command, error_of, run, stdout_of};
+use crate::harness::{alone, dedup_command, error_of, run, stdout_of};
 
 fn bench(args: &[&str]) -> Command {
     let mut command = dedup_command();
@@ -19,9 +19,10 @@ async fn rows_of(command: &mut Command) -> Vec<Value> {
     serde_json::from_slice::<Value>(&std::fs::read(file).unwrap()).unwrap()["rows"].as_array().unwrap().clone()
 }
 
+/// pgbench counts its 64 logins towards its duration. Beside other tests, they can use all of it.
 #[test]
 fn slow_steady_rows_are_measured_beside_their_baselines() {
-    run(async {
+    alone(async {
         let names = ["duplicates_batch_steady", "first_single_steady", "first_batch_steady", "pairs_batch_steady"];
         let rows = rows_of(&mut bench(&["--steady-keys", "20000", "--only", &names.join(",")])).await;
         assert_eq!(rows.iter().map(|row| &row["name"]).collect::<Vec<_>>(), names);

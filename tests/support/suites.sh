@@ -25,6 +25,7 @@ look_up() {
     jvm) minutes=60 command='sh tests/jvm/run.sh' ;;
     jvm-unit) minutes=30 command='sh tests/jvm/run.sh unit' ;;
     spring) minutes=40 command='sh tests/jvm/run.sh spring' ;;
+    rocketmq-example) minutes=20 command='sh tests/jvm/run.sh recipe' ;;
     shop) minutes=30 command='sh tests/jvm/run.sh shop-quick' ;;
     relay) minutes=30 command='sh tests/jvm/run.sh relay' ;;
     dist) minutes=40 command='sh tests/packaging/dist.sh' ;;
