@@ -1,27 +1,32 @@
 #!/bin/sh
 # Runs the Rust tests of the workspace. `slow` selects those named slow_*, `quick` all others.
 #
-#   sh tests/suite/run.sh quick|slow [TEST HARNESS ARGUMENT...]
+#   sh tests/suite/run.sh quick|slow [FILTER...]
+#
+# The filters are those of `cargo test`. Set RUST_TEST_NOCAPTURE=1 to see the output of passing tests.
 set -eu
 cd "$(dirname "$0")/../.."
 . tests/support/lib.sh
 
-case ${1:-} in
-quick) selection='-- --skip slow_' by_name='-v ^slow_' ;;
-slow) selection='--tests -- slow_' by_name='^slow_' ;;
-*) fail "usage: $0 quick|slow [ARGUMENT...]" ;;
+speed=${1:-}
+case $speed in
+quick) by_name='-v -E (^|::)slow_' ;;
+slow) by_name='-E (^|::)slow_' ;;
+*) fail "usage: $0 quick|slow [FILTER...]" ;;
 esac
 shift
 
-# Prints the names of the selected tests that begin with the given function of harness.rs.
-tests_using() {
-    # shellcheck disable=SC2086  # a list of words
-    grep -rh -B 1 --include '*.rs' "^    $1(" tests/suite | sed -n 's/^fn \([a-z0-9_]*\)().*/\1/p' | grep $by_name
-}
+# Prints a pattern for each test that begins with the given function of harness.rs.
+tests_using() { grep -rh -B 1 --include '*.rs' "^    $1(" tests/suite | sed -n 's/^fn \([a-z0-9_]*\)().*/::\1$/p'; }
 
-# With --workspace, this also builds target/debug/dedup, which the black-box tests run.
 status=0
 cargo_test() { cargo test --locked --workspace --no-fail-fast "$@" || status=$?; }
+
+# run_tests THREADS NAMES
+run_tests() {
+    # shellcheck disable=SC2086  # a list of words
+    [ -z "$2" ] || cargo_test --tests -- --test-threads "$1" --exact $2
+}
 
 # shellcheck disable=SC2317  # wait_until calls it
 has_no_temporary_files() { [ -z "$(ls -A "$TMPDIR")" ]; }
@@ -30,23 +35,25 @@ make_work_dir
 export TMPDIR="$work/tmp" TEST_TIMES_FILE="$work/times"
 mkdir -m 1777 "$TMPDIR"
 : >"$TEST_TIMES_FILE"
-# The tests often wait for servers, so two cores can run more than two at a time.
-export RUST_TEST_THREADS="${RUST_TEST_THREADS:-6}"
 # `make soak` runs the property and fuzz tests with new seeds.
 export PROPTEST_RNG_SEED="${PROPTEST_RNG_SEED:-1}"
 # Some tests open thousands of connections.
 prlimit --pid $$ --nofile="$(prlimit --nofile --raw --noheadings --output HARD)"
 
-# shellcheck disable=SC2046,SC2086  # lists of words
-if [ $# -gt 0 ]; then
-    cargo_test $selection "$@"
-else
-    timed=$(tests_using timed)
-    alone=$(tests_using alone)
-    cargo_test $selection $(printf -- '--skip %s ' $timed $alone)
-    cargo_test --test suite -- --test-threads 4 $timed
-    cargo_test --test suite -- --test-threads 1 $alone
-fi
+# With --workspace, this also builds target/debug/dedup, which the black-box tests run.
+cargo test --locked --workspace --no-run
+cargo test --locked --workspace --tests --quiet -- --list "$@" >"$work/list"
+# shellcheck disable=SC2086  # a list of words
+sed -n 's/: test$//p' "$work/list" | grep $by_name >"$work/selected" ||
+    fail "no $speed test matches '$*'; the suite rust-slow runs the tests named slow_…, and the suite rust all others"
+tests_using timed >"$work/timed"
+tests_using alone >"$work/alone"
+
+[ "$speed" = slow ] || [ $# -gt 0 ] || cargo_test --doc
+# The tests often wait for servers, so two cores can run more than two at a time.
+run_tests "${RUST_TEST_THREADS:-6}" "$(grep -v -f "$work/timed" -f "$work/alone" "$work/selected")"
+run_tests 4 "$(grep -f "$work/timed" "$work/selected")"
+run_tests 1 "$(grep -f "$work/alone" "$work/selected")"
 
 echo 'Slowest tests:'
 sort -rn "$TEST_TIMES_FILE" | sed -n 1,10p
