@@ -142,7 +142,7 @@ test-exclusive: debug-workspace tools-console
 	@$(RUN_SUITES) $(EXCLUSIVE_SUITES)
 
 test-concurrent: debug-workspace tools-slow
-	@. tests/support/lib.sh && use_python && exec python -m testkit kafka rabbitmq -- $(RUN_SUITES) --jobs 3 $(CONCURRENT_SUITES)
+	@sh tests/support/with-brokers.sh $(RUN_SUITES) --jobs 3 $(CONCURRENT_SUITES)
 
 setup-run:
 	@sh infra/setup.sh run
