@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Records the compatibility fixtures of one release. See README.md."""
 
 import argparse

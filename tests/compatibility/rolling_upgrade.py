@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Upgrades a deployment under load, and checks that each key is granted exactly once."""
 
 import argparse

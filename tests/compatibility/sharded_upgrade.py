@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Upgrades deployments that are sharded or in the middle of a move, and checks their keys."""
 
 import argparse
