@@ -19,6 +19,8 @@ STREAM = "orders"
 WORKERS = 8
 ACK_WAIT_S = 30
 PAUSE_S = 1
+# How long a request to the server may take.
+TIMEOUT_S = 5
 # A message is dead-lettered after this many exceptions in a row.
 FAILURES_MAX = 20
 
@@ -79,7 +81,7 @@ async def settle(stream, message, handle):
     match advice:
         case Advice.ACK:
             # Returns once the broker has taken it: a lost acknowledgement would only bring a duplicate, but a late one.
-            await message.ack_sync()
+            await message.ack_sync(TIMEOUT_S)
         case Advice.HOLD:
             await message.nak(delay=PAUSE_S)
         case Advice.DEAD_LETTER:
@@ -96,14 +98,18 @@ def is_outage(error):
 
 async def consume(url, handle):
     connection = await nats.connect(url)
-    stream = connection.jetstream()
-    await declare(stream)
+    stream = connection.jetstream(timeout=TIMEOUT_S)
+
+    async def subscribe():
+        await declare(stream)
+        return await stream.pull_subscribe(f"{STREAM}.new", durable="charge", config=ConsumerConfig(ack_wait=ACK_WAIT_S))
 
     async def work():
-        config = ConsumerConfig(ack_wait=ACK_WAIT_S)
-        subscription = await stream.pull_subscribe(f"{STREAM}.new", durable="charge", config=config)
+        subscription = None
         while True:
             try:
+                # Subscribing is inside the loop, so that an outage at startup is retried too.
+                subscription = subscription or await subscribe()
                 [message] = await subscription.fetch(1, timeout=5)
                 await settle(stream, message, handle)
             except Exception as error:

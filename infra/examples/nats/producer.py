@@ -14,7 +14,7 @@ import consumer
 
 async def send(url, orders):
     async with await nats.connect(url) as connection:
-        stream = connection.jetstream()
+        stream = connection.jetstream(timeout=consumer.TIMEOUT_S)
         await consumer.declare(stream)
         for order in orders:
             await stream.publish(f"{consumer.STREAM}.new", json.dumps(order).encode())

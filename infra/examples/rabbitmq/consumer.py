@@ -13,6 +13,7 @@ from hashlib import sha256
 
 import pika
 from dedup_client import Advice, Claim, Client
+from pika.adapters.utils.connection_workflow import AMQPConnectorStackTimeout
 
 QUEUE = "orders"
 WORKERS = 8
@@ -51,7 +52,8 @@ def declare(channel):
 
 def is_outage(error):
     rejected = re.search("ACCESS_REFUSED|NOT_ALLOWED", repr(error))
-    return isinstance(error, pika.exceptions.AMQPConnectionError | OSError) and not rejected
+    # pika reports a handshake that timed out with an exception outside its AMQPError hierarchy.
+    return isinstance(error, pika.exceptions.AMQPConnectionError | AMQPConnectorStackTimeout | OSError) and not rejected
 
 
 def consume(url, handle):
