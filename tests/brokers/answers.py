@@ -16,11 +16,13 @@ from typing import Any
 
 import httpx
 import psycopg
-from dedup_client import AsyncClient, Client, Duplicate, FailedForGood, StoredResult, Unsettled, Work
+from dedup_client import AsyncClient, Client, Duplicate, FailedForGood, InProgress, StoredResult, Unsettled, Work
+from testkit import TIMEOUT_S
 from testkit.http_server import Request, Response
 from testkit.proxy import HttpProxy
 
 from crashes import Life, die, end_of
+from topics import create_topic
 from ways import Way, names, start, surrounded
 
 ROOT = Path(__file__).parents[2]
@@ -48,6 +50,8 @@ ROWS = {
 # `token-expires-before-the-completion` test them.
 RETRIED_BY_THE_CLIENT = ("400 or 413 with `retry_without`", "401 on complete")
 OUTAGE = {ROWS["503 with `applied: no`"], ROWS["The same on complete"]}
+# No live worker may lose its lease. The test itself shortens the lease of the worker that dies.
+LEASE_MS = 60_000
 
 
 class Lossy(HttpProxy):
@@ -75,8 +79,8 @@ class EveryAnswer(Way):
             self.broker.send(done[:1])
             # There is no such topic yet.
             assert end_of(self.consume) == 1, "a consumer goes on though its configuration is wrong"
-            with Client(*self.services) as client:
-                client.put_topic(self.topic, {"window_ms": 86_400_000, "lease_ms": 3000, "max_attempts": 3, "on_lapse": "hold"})
+            # Every consumer can use up an attempt of the stolen order before the first has noted its lost lease.
+            create_topic(self.services, self.topic, lease_ms=LEASE_MS, max_attempts=self.tries, on_lapse="hold")
             self.broker.send(done + aside)
             self.settle(0)
             self.broker.send([done[0], aside[0], forged])
@@ -98,7 +102,7 @@ class EveryAnswer(Way):
         return {"id": f"{self.name}/{name}", "amount": 1}
 
     def consume(self, life: Life) -> None:
-        self.consumer.charge = surrounded(self.consumer.charge, self.charges.charge)
+        self.consumer.charge = surrounded(self.consumer.charge, self.charges.charge, after=lambda *_: self.charges.disconnect())
         with Lossy(self.services[0]) as line:
             client = (AsyncClient if inspect.iscoroutinefunction(self.consumer.charge) else Client)(line.url, *self.services[1:])
             start(self.consumer.consume(self.broker.url, self.consumer.in_three_phases(self.overheard(client))))
@@ -130,6 +134,8 @@ class EveryAnswer(Way):
     def after(self, name: str, work: Work) -> None:
         """Between the effect and its record."""
         if name == "dies":
+            (self.folder / "token.new").write_text(work.grant.claim_token)
+            (self.folder / "token.new").rename(self.folder / "token")
             die("after the effect")
         if name == "overruled":
             with Client(*self.services) as other_worker:
@@ -139,16 +145,27 @@ class EveryAnswer(Way):
             self.charges.kill_home()
 
     def operate(self, call: str, **what: str) -> None:
-        httpx.post(f"{self.services[0]}/v1/topics/{self.topic}/{call}", json={**what, "reason": "test"}, timeout=60).raise_for_status()
+        self.request("POST", f"topics/{self.topic}/{call}", json={**what, "reason": "test"})
+
+    def request(self, method: str, path: str, **options: Any) -> Any:
+        return httpx.request(method, f"{self.services[0]}/v1/{path}", timeout=TIMEOUT_S, **options).raise_for_status().json()
 
     def left(self) -> int:
         try:
+            self.expire_dead_workers_lease()
             self.look_after_doubts()
         except (psycopg.OperationalError, httpx.HTTPError):
             # The home is away.
             return 1
         # RabbitMQ does not count a message that a consumer has. Stopping that consumer would use up the message's deliveries.
         return super().left() + len(self.unhandled_outages(self.noted()))
+
+    def expire_dead_workers_lease(self) -> None:
+        """Waits for an `in_progress` first. With a short lease, a late redelivery would see only `in_doubt`."""
+        token = self.folder / "token"
+        if token.exists() and "InProgress" in self.noted():
+            self.request("POST", "claims/extend", json={"claim_token": token.read_text(), "lease_ms": 1000})
+            token.unlink()
 
     def unhandled_outages(self, noted: set[str]) -> list[dict[str, Any]]:
         return [order for order in self.outages if f"handled {order['id']}" not in noted]
@@ -159,10 +176,10 @@ class EveryAnswer(Way):
         if "InDoubt" not in noted:
             return
         if noted >= OUTAGE:
-            reply = httpx.get(f"{self.services[0]}/v1/claims", params={"topic": self.topic, "state": "in_doubt"}).raise_for_status()
+            reply = self.request("GET", "claims", params={"topic": self.topic, "state": "in_doubt"})
             # Read after the list, so that the books include all that the listed claims did.
             effects = self.charges.books().effects
-            for claim in reply.json()["claims"]:
+            for claim in reply["claims"]:
                 self.operate("records/resolve", key=claim["key"], **{"as": "succeeded" if claim["key"] in effects else "retry"})
         elif not self.unhandled_outages(noted):
             # Waiting for their effects could take for ever: one of them may itself be in doubt, or held behind such an order.
@@ -180,7 +197,9 @@ class EveryAnswer(Way):
     def note_result(self, result: Any, _topic: str, question: Any, *_: object) -> None:
         more = result.problem.code if isinstance(result, Unsettled) else result.outcome if isinstance(result, Duplicate) else None
         self.note(type(result).__name__, *([more] if more else []))
-        self.note("handled", question.key)
+        # After `in_progress`, another consumer is still working on the order.
+        if not isinstance(result, InProgress):
+            self.note("handled", question.key)
 
     def note_reply(self, reply: Any, step: Any) -> None:
         call = step.url.rpartition("/")[2]

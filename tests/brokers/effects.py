@@ -5,16 +5,15 @@ from __future__ import annotations
 import os
 import signal
 import threading
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from itertools import pairwise
-from pathlib import Path
 from typing import Any
 
 import psycopg
 from psycopg.conninfo import make_conninfo
+from testkit import wait_until
 from testkit.proxy import TcpProxy
 
 # Ids with this word are under a unique key, the others under none.
@@ -65,28 +64,27 @@ class Charges:
 
     def kill_home(self) -> None:
         kill_primary(self._admin)
-        # A dead connection would fail the next charge, and use up an attempt of its order.
-        self._mine = threading.local()
+
+    def disconnect(self) -> None:
+        """Closes this thread's connection, so that the next charge does not fail on a primary that was killed meanwhile."""
+        self._mine.connection.close()
 
 
 @contextmanager
-def linked(dsn: str) -> Iterator[tuple[TcpProxy, str]]:
+def linked(dsn: str, proxy: type[TcpProxy] = TcpProxy) -> Iterator[tuple[TcpProxy, str]]:
     """Yields a link to the home's primary, and a connection string that goes through it."""
     with psycopg.connect(dsn) as connection:
         port = connection.info.port
-    with TcpProxy(port, record=True) as link:
+    with proxy(port, record=True) as link:
         yield link, make_conninfo(dsn, host="127.0.0.1", port=link.port)
 
 
 def kill_primary(home: str) -> None:
     """As its superuser. A standby takes its place (`dedup-chaos --stand`)."""
     standbys = "SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming' AND application_name <> 'pg_basebackup'"
-    with suppress(psycopg.OperationalError), psycopg.connect(home, autocommit=True) as victim:
+    with suppress(psycopg.OperationalError, ProcessLookupError), psycopg.connect(home, autocommit=True) as victim:
+        # Not the backend's parent: if another consumer kills the primary first, that is an unrelated process.
+        [postmaster] = victim.execute("SELECT split_part(pg_read_file('postmaster.pid'), chr(10), 1)::int").fetchone()
         # The one that was killed last may still be on its way back.
-        deadline = time.monotonic() + 120
-        while (victim.execute(standbys).fetchone() or [0])[0] < 2:
-            if time.monotonic() > deadline:
-                raise TimeoutError("the home has fewer than two streaming standbys")
-            time.sleep(0.1)
-        status = Path(f"/proc/{victim.info.backend_pid}/status").read_text()
-        os.kill(int(status.partition("PPid:")[2].split()[0]), signal.SIGKILL)
+        wait_until(lambda: victim.execute(standbys).fetchone()[0] >= 2, what="two streaming standbys")
+        os.kill(postmaster, signal.SIGKILL)

@@ -2,10 +2,10 @@
 
 import importlib
 import tempfile
-import time
 import uuid
 from contextlib import contextmanager
 from pathlib import Path
+from types import SimpleNamespace
 from urllib.parse import urlsplit
 
 import psycopg
@@ -23,12 +23,30 @@ LIMIT = 3
 HEADERS = {"trace-id": "4bf92f35"}
 
 
+class LosesOneResponse(TcpProxy):
+    """Drops the first response that contains the marker. To the client, the server has stalled."""
+
+    def __init__(self, upstream_port, marker):
+        self.marker, self.lost = marker, False
+        super().__init__(upstream_port)
+
+    def serve(self, connection):
+        def sendall(data):
+            if self.lost or self.marker not in data:
+                connection.sendall(data)
+            else:
+                self.lost = True
+
+        super().serve(SimpleNamespace(recv=connection.recv, sendall=sendall, shutdown=connection.shutdown))
+
+
 class Case:
-    """One test's own queue, table and order."""
+    """One test's own queue, table and order. Timeouts are long, because each one that expires causes extra calls of the handler."""
 
     def __init__(self, broker, url, regions, region, journal):
         self.consumer, self.in_sql = importlib.import_module("consumer"), importlib.import_module("consumer_sql")
-        importlib.import_module("database").WAIT_S = 0.5
+        self.database = importlib.import_module("database")
+        self.database.WAIT_S = 60
         name = uuid.uuid4().hex[:8]
         self.broker = broker(url, f"faults-{name}", LIMIT)
         self.service, self.admin = regions[region]["url"], regions[region]["postgres"]
@@ -36,6 +54,11 @@ class Case:
         self.charges = Charges(self.admin)
         self.order = {"id": f"{region}:{name}", "amount": 1}
         self.journal = journal
+
+    def shorten_timeouts(self):
+        """For tests that wait for a timeout. They must not set an upper limit on the calls."""
+        self.database.WAIT_S = 0.5
+        self.broker.redeliver_quickly()
 
     def note(self, *_):
         with self.journal.open("a") as journal:
@@ -79,14 +102,15 @@ class Case:
         wait_until(lambda: self.expect_no_dead_letter() or self.calls() >= count, what=f"{count} calls of the handler")
 
     @contextmanager
-    def linked_broker(self):
+    def linked_broker(self, proxy=lambda port: TcpProxy(port, record=True)):
         port = urlsplit(self.broker.url).port
-        with TcpProxy(port, record=True) as link:
+        with proxy(port) as link:
             yield link, self.broker.url.replace(f":{port}", f":{link.port}")
 
 
 def configuration_errors_stop(case):
     """There are more stops than RabbitMQ's delivery limit allows, as under a supervisor that restarts the consumer."""
+    case.shorten_timeouts()
     orders = [{"id": f"{case.order['id']}/{n}", "amount": 1} for n in range(3)]
     case.broker.send(orders)
     with psycopg.connect(case.admin, autocommit=True) as admin:
@@ -123,6 +147,7 @@ def database_errors_of_the_work_reach_a_dead_letter(case):
 
 
 def a_database_outage_holds(case):
+    case.shorten_timeouts()
     earlier = {"id": f"{case.order['id']}/earlier", "amount": 1}
     case.broker.send([earlier])
     with linked(case.charges.dsn) as (link, dsn), running(case.sql_consumer(dsn)):
@@ -150,6 +175,7 @@ def failures_reach_a_dead_letter_with_time_and_headers(case):
 
 
 def a_lost_broker_connection_is_restored(case):
+    case.shorten_timeouts()
     case.broker.send([case.order])
     with case.linked_broker() as (link, url), running(case.scripted_consumer([Advice.HOLD], url)):
         case.expect_calls(1)
@@ -158,6 +184,20 @@ def a_lost_broker_connection_is_restored(case):
         before = case.calls()
         link.restore()
         case.expect_calls(before + 2)
+
+
+def a_broker_timeout_at_startup_is_retried(case):
+    case.broker.send([case.order])
+
+    def consume(life):
+        # A second worker could receive the order without a retry.
+        case.consumer.WORKERS = 1
+        case.scripted_consumer([Advice.STOP], case.broker.time_out_quickly(url))(life)
+
+    with case.linked_broker(lambda port: LosesOneResponse(port, case.broker.STARTUP_RESPONSE)) as (link, url):
+        end_of(consume)
+    assert link.lost, "no response was dropped"
+    assert case.calls(), "the consumer exited before it received the order"
 
 
 def a_rejected_broker_login_stops(case):
@@ -255,18 +295,17 @@ TESTS = {
     "rabbitmq": [
         *COMMON,
         a_lost_broker_connection_is_restored,
+        a_broker_timeout_at_startup_is_retried,
         failures_are_returned_with_basic_reject,
         a_replayed_dead_letter_can_be_held,
         a_rejected_broker_login_stops,
     ],
-    "nats": [*COMMON, a_lost_broker_connection_is_restored],
+    "nats": [*COMMON, a_lost_broker_connection_is_restored, a_broker_timeout_at_startup_is_retried],
     "kafka": [*COMMON, an_old_message_stays_old_in_the_retry_topic, a_partition_keeps_its_order],
 }
 
 
-def run(tests, broker, url, regions, region):
-    for test in tests:
-        began = time.monotonic()
-        with tempfile.NamedTemporaryFile() as journal:
-            test(Case(broker, url, regions, region, Path(journal.name)))
-        print(f"  {test.__name__} ({time.monotonic() - began:.0f} s): passed", flush=True)
+def run(test, broker, url, regions, region):
+    with tempfile.NamedTemporaryFile() as journal:
+        test(Case(broker, url, regions, region, Path(journal.name)))
+    return "passed"

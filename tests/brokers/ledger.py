@@ -9,13 +9,25 @@ import subprocess
 from pathlib import Path
 
 import psycopg
-from dedup_client import Client
 from psycopg.conninfo import make_conninfo
 from testkit import wait_until
+from testkit.proxy import TcpProxy
 
 from effects import linked
+from topics import create_topic
 
 LEDGER = Path(__file__).parents[2] / "infra" / "examples" / "ledger.py"
+
+
+class FailsAtFirstDeliveries(TcpProxy):
+    """Cuts itself, because the ledger could finish before a polling test does."""
+
+    def serve(self, connection):
+        # The first connection creates the tables.
+        if self.accepted > 2 and not self.refused:
+            self.cut()
+        else:
+            super().serve(connection)
 
 
 def start(dsn):
@@ -27,8 +39,7 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--demo", type=Path, required=True, help="the file that `dedup-chaos --stand` wrote")
     [eu] = (region for region in json.loads(parser.parse_args().demo.read_text())["regions"] if region["name"] == "eu")
-    with Client(eu["url"]) as client:
-        client.put_topic("ledger", {"window_ms": 86_400_000})
+    create_topic([eu["url"]], "ledger")
     with psycopg.connect(eu["postgres"]) as admin:
         admin.execute("DROP SCHEMA IF EXISTS ledger CASCADE; DROP ROLE IF EXISTS bookkeeper")
         admin.execute("CREATE ROLE bookkeeper LOGIN PASSWORD 'test'; CREATE SCHEMA ledger AUTHORIZATION bookkeeper")
@@ -40,9 +51,7 @@ def main():
 
     with psycopg.connect(eu["postgres"]) as admin:
         admin.execute("GRANT dedup_app TO bookkeeper")
-    with linked(dsn) as (link, linked_dsn), start(linked_dsn) as ledger:
-        wait_until(lambda: link.accepted > 2 or ledger.poll() is not None, what="the first deliveries")
-        link.cut()
+    with linked(dsn, FailsAtFirstDeliveries) as (link, linked_dsn), start(linked_dsn) as ledger:
         wait_until(lambda: link.refused > 30 or ledger.poll() is not None, what="attempts to reconnect")
         link.restore()
         output = ledger.communicate()[0]

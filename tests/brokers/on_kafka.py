@@ -12,11 +12,11 @@ from typing import Any
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic, OffsetSpec
+from testkit import TIMEOUT_S
 
 import consumer
 import producer
 
-TIMEOUT_S = 60
 # Older than the tests' window of one day, but within Kafka's default retention.
 OUTDATED_MS = 2 * 86_400_000
 
@@ -29,7 +29,11 @@ class Broker:
         self._consume(name)
         consumer.WORKERS, consumer.PAUSE_S, consumer.FAILURES_MAX = 1, 0.2, tries
         # A new group does not wait for the killed members of an earlier test.
-        consumer.SETTINGS |= {"group.id": name, "session.timeout.ms": 1500, "heartbeat.interval.ms": 300, "fetch.wait.max.ms": 100}
+        consumer.SETTINGS |= {"group.id": name, "session.timeout.ms": 60_000, "heartbeat.interval.ms": 300, "fetch.wait.max.ms": 100}
+
+    def redeliver_quickly(self) -> None:
+        """Shortens the wait for a dead consumer's partitions. A slow consumer then loses its partitions too."""
+        consumer.SETTINGS["session.timeout.ms"] = 1500
 
     def _consume(self, topic: str) -> None:
         consumer.TOPIC = topic

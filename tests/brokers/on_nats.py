@@ -10,6 +10,7 @@ from typing import Any, TypeVar
 import nats
 from nats.js import JetStreamContext
 from nats.js.errors import NotFoundError
+from testkit import TIMEOUT_S
 
 import consumer
 import producer
@@ -18,10 +19,23 @@ T = TypeVar("T")
 
 
 class Broker:
+    # Part of a response that a consumer needs before it can receive messages.
+    STARTUP_RESPONSE = b"stream_create_response"
+
     def __init__(self, url: str, name: str, tries: int) -> None:
         self.url = url
         consumer.STREAM = name
-        consumer.WORKERS, consumer.ACK_WAIT_S, consumer.PAUSE_S, consumer.FAILURES_MAX = 2, 1, 0.3, tries
+        consumer.WORKERS, consumer.ACK_WAIT_S, consumer.PAUSE_S, consumer.FAILURES_MAX = 2, 60, 0.3, tries
+        consumer.TIMEOUT_S = TIMEOUT_S
+
+    def redeliver_quickly(self) -> None:
+        """Shortens the wait for a dead consumer's messages. A slow consumer then loses its messages too."""
+        consumer.ACK_WAIT_S = 1
+
+    def time_out_quickly(self, url: str) -> str:
+        """Shortens this process's request timeout, and returns the URL to use."""
+        consumer.TIMEOUT_S = 2
+        return url
 
     def send(self, orders: list[dict[str, Any]]) -> None:
         asyncio.run(producer.send(self.url, orders))
@@ -35,7 +49,7 @@ class Broker:
             await consumer.declare(stream)
             subject = f"{consumer.STREAM}.new"
             await stream.publish(subject, json.dumps(order).encode(), headers=headers | {"Nats-Msg-Id": order["id"]})
-            stored = await (await stream.subscribe(subject, ordered_consumer=True)).next_msg(60)
+            stored = await (await stream.subscribe(subject, ordered_consumer=True)).next_msg(TIMEOUT_S)
             return headers | {"Original-Nats-Msg-Id": order["id"], "Sent-At": stored.metadata.timestamp.isoformat()}
 
         return self._ask(publish)
@@ -61,9 +75,9 @@ class Broker:
             subscription = await stream.pull_subscribe(f"{consumer.STREAM}.dead", durable="undertaker")
             found = []
             while (await subscription.consumer_info()).num_pending:
-                for message in await subscription.fetch(100):
-                    found.append({"order": json.loads(message.data), "headers": message.headers or {}})
-                    await message.ack()
+                [message] = await subscription.fetch(1, TIMEOUT_S)
+                found.append({"order": json.loads(message.data), "headers": message.headers or {}})
+                await message.ack_sync(TIMEOUT_S)
             return found
 
         return self._ask(take)
@@ -71,6 +85,6 @@ class Broker:
     def _ask(self, question: Callable[[JetStreamContext], Awaitable[T]]) -> T:
         async def connected() -> T:
             async with await nats.connect(self.url) as connection:
-                return await question(connection.jetstream())
+                return await question(connection.jetstream(timeout=TIMEOUT_S))
 
         return asyncio.run(connected())

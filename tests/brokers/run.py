@@ -13,13 +13,15 @@ import random
 import signal
 import sys
 import time
+import traceback
+from collections.abc import Callable
 from pathlib import Path
 
-from dedup_client import Client
 from testkit.brokers import shared
 
 import faults
 from answers import EveryAnswer
+from topics import create_topic
 from ways import Load, OneTransaction, ThreePhases, WithoutTheService
 
 EXAMPLES = Path(__file__).parents[2] / "infra" / "examples"
@@ -28,6 +30,21 @@ HOMES = {"rabbitmq": "eu", "nats": "us", "kafka": "ap"}
 WAYS = ThreePhases, OneTransaction, EveryAnswer, WithoutTheService
 # (Each rebalance costs a group a second, however many of its members died.)
 FEW, MANY = Load(consumers=3, tries=12), Load(consumers=10, tries=60)
+# Each crash blocks a key for this long. A live worker that lost its lease could charge after its successor, with a lower fence.
+LEASE_MS = 10_000
+
+
+def run_test(name: str, test: Callable[[], str]) -> None:
+    """After a failure, the last line of the output names the test and the error. run.sh repeats that line."""
+    began = time.monotonic()
+    try:
+        result = test()
+    except (Exception, SystemExit) as error:
+        traceback.print_exc()
+        ours = [frame for frame in traceback.extract_tb(error.__traceback__) if Path(frame.filename).parent == Path(__file__).parent]
+        where = f"{Path(ours[-1].filename).name}:{ours[-1].lineno}"
+        sys.exit(f"{name} failed after {time.monotonic() - began:.0f} s at {where}: {error!r}")
+    print(f"  {name} ({time.monotonic() - began:.0f} s): {result}", flush=True)
 
 
 def main() -> None:
@@ -50,23 +67,21 @@ def main() -> None:
     services = sorted((other["url"] for other in regions.values()), key=lambda url: url != regions[region]["url"])
     home = regions[region]["postgres"]
     load = FEW if args.crashes < 100 else MANY
-    with Client(*services) as client:
-        client.put_topic("orders", {"window_ms": 86_400_000, "lease_ms": 1000, "max_attempts": load.tries})
+    create_topic(services, "orders", lease_ms=LEASE_MS, max_attempts=load.tries)
     sys.path.insert(0, str(EXAMPLES / args.broker))
     broker = importlib.import_module(f"on_{args.broker}")
     known = [test.__name__ for test in [*faults.TESTS[args.broker], *WAYS]]
     if set(args.only or ()) - set(known):
         parser.error(f"--only takes: {' '.join(known)}")
     with shared(args.broker) as url:
-        tests = [test for test in faults.TESTS[args.broker] if not args.only or test.__name__ in args.only]
-        faults.run(tests, broker.Broker, url, regions, region)
+        for test in faults.TESTS[args.broker]:
+            if not args.only or test.__name__ in args.only:
+                run_test(test.__name__, lambda test=test: faults.run(test, broker.Broker, url, regions, region))
         half = args.crashes // 2
         for way, crashes in zip(WAYS, (half, half, 0, 4), strict=True):
             if args.only and way.__name__ not in args.only:
                 continue
-            began = time.monotonic()
-            figures = way(broker.Broker, url, region, services, home, crashes, load).run()
-            print(f"  {way.__name__} ({time.monotonic() - began:.0f} s): {figures}", flush=True)
+            run_test(way.__name__, lambda way=way, crashes=crashes: way(broker.Broker, url, region, services, home, crashes, load).run())
 
 
 if __name__ == "__main__":

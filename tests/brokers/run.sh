@@ -21,6 +21,14 @@ speed) orders=${2:-2000} seconds=1500 ;;
 *) fail "usage: $0 smoke|all [CRASHES]|speed [ORDERS]" ;;
 esac
 
+# report_failure BROKER: CI keeps only the error line and the next three, so they repeat the end of
+# the log without stack frames. A consumer's own exception is among the three.
+report_failure() {
+    ending=$(grep -a -v -E '^(%|    |  File |Traceback |During handling |The above exception |$)' "$tools/$1.log" | tail -n 4)
+    printf 'error: consumer tests failed on %s: %s\n' "$1" "$(printf '%s\n' "$ending" | tail -n 1)"
+    printf '%s\n' "$ending" | sed '$d; s/^ */  /'
+}
+
 # crash_consumers BROKER...: runs the brokers concurrently, because each run mostly waits.
 crash_consumers() {
     runs='' failed=''
@@ -35,7 +43,8 @@ crash_consumers() {
         # Lines starting with % are librdkafka's reports of the connections that the test kills.
         grep -v '^%' "$tools/${run%:*}.log" || :
     done
-    [ -z "$failed" ] || fail "consumer tests failed on:$failed"
+    for broker in $failed; do report_failure "$broker" >&2; done
+    [ -z "$failed" ] || exit 1
 }
 
 mkdir -p "$tools"
@@ -64,7 +73,8 @@ fi
 
 # Unlike the demo, dedup-chaos gives each home standbys to fail over to.
 rm -f "$ready"
-spawn "$tools/regions.log" "${DEDUP_CHAOS_BIN:-target/debug/dedup-chaos}" --dedup "$DEDUP_BIN" --stand "$ready"
+# With DEDUP_TEST_TIMEOUT_MS, it passes long timeouts to its instances.
+spawn "$tools/regions.log" env DEDUP_TEST_TIMEOUT_MS=10000 "${DEDUP_CHAOS_BIN:-target/debug/dedup-chaos}" --dedup "$DEDUP_BIN" --stand "$ready"
 regions=$pid
 wait_until_ready test -s "$ready"
 within 300 python tests/brokers/ledger.py --demo "$ready"

@@ -13,6 +13,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any
 
+import psycopg
 from dedup_client import Advice, FailedForGood
 
 from crashes import Life, keep_running
@@ -38,10 +39,13 @@ class Way:
     def __init__(
         self, broker: Callable[..., Any], url: str, region: str, services: Sequence[str], home: str, crashes: int, load: Load
     ) -> None:
-        self.services, self.crashes, self.consumers = services, crashes, load.consumers
+        self.services, self.crashes, self.consumers, self.tries = services, crashes, load.consumers, load.tries
         self.charges = Charges(home)
         self.consumer, self.in_sql = importlib.import_module("consumer"), importlib.import_module("consumer_sql")
         self.broker = broker(url, f"orders-{type(self).__name__}-{uuid.uuid4().hex[:8]}", load.tries)
+        # No assertion here limits redeliveries or holds, so a slow consumer may reach these timeouts.
+        self.broker.redeliver_quickly()
+        importlib.import_module("database").WAIT_S = 0.5
         self.name = f"{region}:{uuid.uuid4().hex[:8]}"
         self.good = [{"id": f"{self.name}{UNIQUE if n % 2 else '/'}{n}", "amount": n} for n in range(max(crashes, 30))]
         self.poison = [
@@ -139,7 +143,11 @@ class WithoutTheService(Way):
             order = json.loads(body)
             if order["amount"] < 0:
                 return Advice.DEAD_LETTER
-            self.charges.charge(order, None)
+            try:
+                self.charges.charge(order, None)
+            except psycopg.OperationalError:
+                # Otherwise a slow failover would dead-letter the orders before enough consumers have crashed.
+                return Advice.HOLD
             life.point("after the effect")
             return Advice.ACK
 

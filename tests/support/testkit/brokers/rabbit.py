@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from .. import Process, accepts_connections, find_program, free_port, work_dir
+from .. import TIMEOUT_S, Process, accepts_connections, find_program, free_port, work_dir
 
 
 @contextmanager
@@ -13,7 +13,11 @@ def rabbitmq() -> Iterator[str]:
     program = find_program("rabbitmq-server", "/usr/lib/rabbitmq/bin")
     port, epmd_port = free_port(), free_port()
     with work_dir() as directory:
-        (directory / "rabbitmq.conf").write_text(f"listeners.tcp.1 = 127.0.0.1:{port}\n")
+        (directory / "rabbitmq.conf").write_text(
+            f"listeners.tcp.1 = 127.0.0.1:{port}\n"
+            # The default of 10 s would disconnect a client that stalls on a busy machine.
+            f"handshake_timeout = {TIMEOUT_S * 1000}\n"
+        )
         (directory / "plugins").write_text("[].")
         env = {
             "PATH": "/usr/bin:/bin",
