@@ -21,6 +21,8 @@ listen = "127.0.0.1:0"
 http_workers = 1
 drain_ms = 0
 allow_weak_durability = true
+[limits]
+header_timeout_ms = 60000
 [log]
 level = "off"
 [redis]

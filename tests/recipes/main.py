@@ -6,10 +6,11 @@ import sys
 import pytest
 from testkit import Dedup
 from testkit.brokers import shared
+from testkit.dedup import LONG_STORE_TIMEOUTS
 
 from support import Moto
 
 if __name__ == "__main__":
-    with Dedup() as dedup, Moto() as moto, shared("kafka") as kafka:
+    with Dedup(LONG_STORE_TIMEOUTS) as dedup, Moto() as moto, shared("kafka") as kafka:
         os.environ.update(TEST_DEDUP=dedup.url, TEST_SQS=moto.url, TEST_KAFKA=kafka)
         sys.exit(pytest.main())

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from testkit import Dedup, Redis, wait_until
+from testkit.dedup import LONG_STORE_TIMEOUTS
 
 from guides import code_blocks
 from support import call, redis_cli
@@ -52,7 +53,7 @@ class Shell:
 
 
 def test_the_guide() -> None:
-    with Dedup() as dedup, Redis() as redis:
+    with Dedup(LONG_STORE_TIMEOUTS) as dedup, Redis() as redis:
         shell = Shell(dedup, redis)
         check_equivalent_calls(shell)
         ids = check_migration(shell)
