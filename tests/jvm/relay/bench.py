@@ -102,7 +102,10 @@ def main() -> None:
     count = options.batches * BATCH_SIZE
 
     results = []
-    with start_stack(optimize=True) as stack, Route(stack, "bench", PARTITIONS) as route:
+    with (
+        start_stack(optimize=True) as stack,
+        Route(stack, "bench", PARTITIONS, metrics=True) as route,
+    ):
         relay = route.start(properties=PROPERTIES, optimize=True)
         relay.wait_for_log("Relaying partitions")
         for number in range(-options.warm_up, options.rounds):

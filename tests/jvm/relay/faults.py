@@ -2,6 +2,7 @@
 
 import random
 import threading
+import time
 from collections import Counter
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -9,11 +10,18 @@ from concurrent.futures import ThreadPoolExecutor
 from confluent_kafka import KafkaError
 from testkit.brokers.kafka_client import TIMEOUT_S, Record, send
 
-from .delivery import LAST_WEEK_MS
+from .losses import event_id, locate
 from .route import SHORT_TIMEOUTS, Relay, Route, Stack
 
 PARTITIONS = 4
-BURST, BURST_INTERVAL_S = 20, 0.04
+BURST = 20
+# The quiet rate keeps a transaction open most of the time, so rebalances still interrupt work.
+BUSY_INTERVAL_S, QUIET_INTERVAL_S = 0.04, 0.25
+BUSY_S = 2
+# Kafka forgets a producer whose last timestamp is older than producer.id.expiration.ms (one day)
+# when it restarts, and then accepts any sequence number. If it rejects one batch and accepts the
+# next, librdkafka reports both as delivered, and the first never reaches the source.
+FIRST_TIMESTAMP_MS = int(time.time() - 3600) * 1000
 RECORDS_MAX = 2_000_000
 # "named" has an --instance-id. Restarts of "anonymous" cause rebalances and transaction timeouts.
 VICTIMS = ("anonymous", "broker", "named", "service")
@@ -34,10 +42,31 @@ def traffic(seed: int) -> Iterator[Record]:
         # The value and timestamp differ between copies, which shows which copy was forwarded.
         headers = (("trace", b"%d" % serial), ("id" if roll < 0.99 else "no-id", b"%d" % event))
         key, value = b"customer-%d" % (event % 100), b"%d" % serial
-        yield Record(event % PARTITIONS, key, value, headers, LAST_WEEK_MS + serial)
+        yield Record(event % PARTITIONS, key, value, headers, FIRST_TIMESTAMP_MS + serial)
 
 
-def produce(route: Route, seed: int, done: threading.Event) -> list[Record]:
+class Pace:
+    """Runs the producer at its full rate only around faults.
+
+    At a constant rate, a slower machine would give the relays more records to catch up with.
+    """
+
+    def __init__(self) -> None:
+        self.done = threading.Event()
+        self._busy_until = 0.0
+
+    def speed_up(self) -> None:
+        """Returns when the producer has noticed."""
+        self._busy_until = time.monotonic() + QUIET_INTERVAL_S + BUSY_S
+        time.sleep(QUIET_INTERVAL_S)
+
+    def wait_for_next_burst(self) -> bool:
+        """Returns false if the traffic is to end."""
+        busy = time.monotonic() < self._busy_until
+        return not self.done.wait(BUSY_INTERVAL_S if busy else QUIET_INTERVAL_S)
+
+
+def produce(route: Route, seed: int, pace: Pace) -> list[Record]:
     producer = route.cluster.producer(**{"message.timeout.ms": 0})
     errors: list[KafkaError] = []
     sent = []
@@ -45,7 +74,7 @@ def produce(route: Route, seed: int, done: threading.Event) -> list[Record]:
         send(producer, route.source, record, errors)
         sent.append(record)
         producer.poll(0)
-        if len(sent) % BURST == 0 and done.wait(BURST_INTERVAL_S):
+        if len(sent) % BURST == 0 and not pace.wait_for_next_burst():
             break
     assert producer.flush(TIMEOUT_S) == 0 and not errors, errors
     return sent
@@ -80,18 +109,20 @@ class Pair:
         self.relays["anonymous"] = self.start("anonymous")
 
 
-def inject(stack: Stack, pair: Pair, kills: int, rng: random.Random) -> Counter[str]:
+def inject(stack: Stack, pair: Pair, pace: Pace, kills: int, rng: random.Random) -> Counter[str]:
     faults: Counter[str] = Counter()
     victims: list[str] = []
     for _ in range(kills):
         if not victims:
             victims = rng.sample(VICTIMS, len(VICTIMS))
             pair.wait_until_flowing()
+            pace.speed_up()
             pair.restart_cleanly()
             faults["SIGTERM"] += 1
         pair.wait_until_flowing()
-        # Catching up ends just after a commit. Spread the kills over the next transactions.
-        threading.Event().wait(rng.uniform(0, 0.4))
+        pace.speed_up()
+        # Spread the kills over the phases of a transaction.
+        time.sleep(rng.uniform(0, 0.4))
         victim = victims.pop()
         if victim in pair.relays:
             pair.kill(victim)
@@ -113,12 +144,19 @@ def verify(route: Route, sent: list[Record]) -> str:
         else:
             keyless.append(record.value)
     forwarded = route.forwarded()
-    counts = Counter(dict(record.headers)["id"] for record in forwarded)
-    lost, twice = len(firsts.keys() - counts.keys()), counts.total() - len(counts)
-    assert (lost, twice) == (0, 0), f"of {len(firsts)} keys, {lost} lost and {twice} repeated"
+    counts = Counter(map(event_id, forwarded))
+    lost = [key for key in firsts if key not in counts]
+    repeated = [key for key, count in counts.items() if count > 1]
+    assert not lost and not repeated, (
+        f"of {len(firsts)} keys, {len(lost)} lost and {len(repeated)} repeated: "
+        + locate(route, lost + repeated)
+    )
     expected = sorted(firsts.values(), key=lambda record: record.partition)
     for got, wanted in zip(forwarded, expected, strict=True):
-        assert got == wanted, f"wrong copy, order or content: {got} instead of {wanted}"
+        assert got == wanted, (
+            f"wrong copy, order or content: {locate(route, map(event_id, (got, wanted)))}\n"
+            f"{got} instead of {wanted}"
+        )
     letters = Counter(record.value for record in route.dead_letters())
     assert letters == Counter(keyless), "each record without an id must be dead-lettered once"
     assert keyless and len(sent) > len(firsts) + len(keyless), "the traffic was too simple"
@@ -126,16 +164,16 @@ def verify(route: Route, sent: list[Record]) -> str:
 
 
 def run(stack: Stack, kills: int, seed: int) -> str:
-    done = threading.Event()
-    with Route(stack, "faults", PARTITIONS) as route, ThreadPoolExecutor(1) as pool:
+    pace = Pace()
+    with Route(stack, "faults", PARTITIONS, metrics=True) as route, ThreadPoolExecutor(1) as pool:
         pair = Pair(route)
-        producing = pool.submit(produce, route, seed, done)
+        producing = pool.submit(produce, route, seed, pace)
         try:
-            faults = inject(stack, pair, kills, random.Random(seed))
+            faults = inject(stack, pair, pace, kills, random.Random(seed))
             pair.wait_until_flowing()
             assert not producing.done(), "the traffic ended before the faults"
         finally:
-            done.set()
+            pace.done.set()
         sent = producing.result()
         pair.wait_until_flowing()
         return f"{verify(route, sent)}; faults: {dict(faults)}"

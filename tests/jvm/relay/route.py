@@ -11,6 +11,7 @@ from typing import Any
 
 from testkit import Dedup, JavaProcess, wait_until, work_dir
 from testkit.brokers import Kafka
+from testkit.brokers.jars import SKIP_VERIFICATION
 from testkit.brokers.kafka_client import TIMEOUT_S, Cluster, Record
 
 from .sasl import Sasl
@@ -25,6 +26,8 @@ TIMEOUTS = {
 }
 # For tests that wait until Kafka gives up on a relay, or that must outlast these timeouts.
 SHORT_TIMEOUTS: dict[str, object] = {"session.timeout.ms": 3000, "transaction.timeout.ms": 4000}
+# Registering the Kafka clients' metrics takes a fifth of the CPU time of a relay's start.
+NO_METRICS: dict[str, object] = {"metric.reporters": "", "enable.metrics.push": "false"}
 
 
 @dataclass
@@ -46,15 +49,20 @@ def start_stack(optimize: bool = False) -> Iterator[Stack]:
 
 
 def share_classes(stack: Stack) -> None:
-    """Archives the classes that one relay loads, so that the later relays start faster."""
+    """Runs one relay as users do, and archives its classes so that later relays start faster."""
     archive = stack.directory / "relay.jsa"
     stack.java_options = (f"-XX:ArchiveClassesAtExit={archive}", "-Xlog:cds*=off")
-    with Route(stack, "classes") as route:
+    with Route(stack, "classes", metrics=True) as route:
         route.write(Record(0, b"key", b"value"))
         relay = route.start()
         route.catch_up(relay)
         relay.stop()
-    stack.java_options = (f"-XX:SharedArchiveFile={archive}",)
+    stack.java_options = (
+        f"-XX:SharedArchiveFile={archive}",
+        *SKIP_VERIFICATION,
+        # No test uses TLS, but the HTTP client would parse every root certificate.
+        "-Djavax.net.ssl.trustStore=NONE",
+    )
 
 
 class Relay:
@@ -97,7 +105,10 @@ class Relay:
 
 
 class Route(ExitStack):
-    """Creates the topics, including a dedup topic called `name`. Kills its relays on exit."""
+    """Creates the topics, including a dedup topic called `name`. Kills its relays on exit.
+
+    With `metrics`, the relays keep Kafka's default metrics reporters.
+    """
 
     def __init__(
         self,
@@ -105,12 +116,15 @@ class Route(ExitStack):
         name: str,
         partitions: int = 1,
         source_config: dict[str, str] | None = None,
+        *,
+        metrics: bool = False,
     ) -> None:
         super().__init__()
         self.stack, self.cluster = stack, stack.cluster
         self.name, self.partitions = name, partitions
         self.source, self.target, self.dead = f"{name}.in", f"{name}.out", f"{name}.dead"
         self.group = f"dedup-relay:{self.source}:{self.target}"
+        self.properties = TIMEOUTS | ({} if metrics else NO_METRICS)
         self.processes: list[JavaProcess] = []
         self.cluster.create(self.source, partitions, source_config)
         self.cluster.create(self.target, partitions)
@@ -128,7 +142,7 @@ class Route(ExitStack):
         """Starts a relay. Each keyword argument replaces or adds an option."""
         base = self.stack.directory / f"{self.name}-{len(self.processes)}"
         config, log = base.with_suffix(".properties"), base.with_suffix(".log")
-        settings = TIMEOUTS | (properties or {})
+        settings = self.properties | (properties or {})
         config.write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
         options = {
             "bootstrap_server": self.cluster.address,

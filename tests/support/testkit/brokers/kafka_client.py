@@ -108,13 +108,19 @@ class Cluster:
 
     def read(self, topic: str, partitions: int) -> list[Record]:
         """Returns all committed records, by partition and then by offset."""
+        return [record for _, record in self.read_with_offsets(topic, partitions)]
+
+    def read_with_offsets(
+        self, topic: str, partitions: int, isolation: str = "read_committed"
+    ) -> list[tuple[int, Record]]:
+        """Like `read`. With `read_uncommitted`, it also returns aborted records."""
         consumer = Consumer(
             {
                 **self.settings,
                 "group.id": "unused",
                 "enable.auto.commit": False,
                 "enable.partition.eof": True,
-                "isolation.level": "read_committed",
+                "isolation.level": isolation,
                 "fetch.wait.max.ms": 10,
             }
         )
@@ -131,15 +137,14 @@ class Cluster:
             partition = message.partition()
             if message.error() is None:
                 headers, timestamp = tuple(message.headers() or ()), message.timestamp()[1]
-                records.append(
-                    Record(partition, message.key(), message.value(), headers, timestamp)
-                )
+                record = Record(partition, message.key(), message.value(), headers, timestamp)
+                records.append((message.offset(), record))
                 continue
             at_end = message.error().code() == KafkaError._PARTITION_EOF
             if at_end and partition in ends and message.offset() >= ends[partition]:
                 del ends[partition]
         consumer.close()
-        return sorted(records, key=lambda record: record.partition)
+        return sorted(records, key=lambda entry: entry[1].partition)
 
     def ends(self, topic: str, partitions: int) -> list[int]:
         """Returns the high watermarks. AdminClient.list_offsets fails after a broker restart."""
