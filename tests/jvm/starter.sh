@@ -10,7 +10,13 @@ cd "$(dirname "$0")/../.."
 
 classes=${2:-.*IT}
 
-run_tests() { junit "$module" "$classes" "$(class_path "$module")" "-Djava.io.tmpdir=$work" "$@"; }
+# The Spring settings save searches of the whole class path at each start of an application.
+# Keep bytecode verification: it finds classes of the starter that do not link on a Spring Boot version.
+run_tests() {
+    junit "$module" "$classes" "$(class_path "$module")" "-Djava.io.tmpdir=$work" \
+        -Dspring.config.location=classpath:/application.properties -Dspring.main.log-startup-info=false \
+        -Dspring.backgroundpreinitializer.ignore=true "$@"
+}
 
 test_web() {
     expected=$(sed -n 's|.*<spring-boot.version>\(.*\)<.*|\1|p' "$module/pom.xml" shared/pom.xml | head -n 1)

@@ -64,6 +64,10 @@ def compare(boot: str, jars: list[Path], options: argparse.Namespace) -> list[Re
         f"-Dpatience.seconds={options.patience}",
         # Applications start concurrently, and each would reset the shared logging system.
         "-Dorg.springframework.boot.logging.LoggingSystem=none",
+        # These save searches of the whole class path at each start of an application.
+        "-Dspring.config.location=classpath:/application.properties",
+        "-Dspring.main.log-startup-info=false",
+        "-Dspring.backgroundpreinitializer.ignore=true",
         "-Drocketmq.log.level=ERROR",
         "-Dcom.rocketmq.remoting.client.connect.timeout=60000",
         "-Drocketmq.client.rebalance.waitInterval=500",
