@@ -13,15 +13,25 @@ const DESCRIBE: &str = "
     UNION ALL SELECT (to_timestamp(created_ms / 1000.0) > pg_postmaster_start_time())::text FROM dedup.ownership
     ORDER BY 1";
 
+async fn describe_homes(options: Options) -> Vec<String> {
+    let testbed = Testbed::start(Options { secret_hex: Some("ab".repeat(32)), redis: false, ..options }).await.unwrap();
+    let mut description = Vec::new();
+    for home in testbed.regions() {
+        let rows = home.postgres.connect("postgres").await.query(DESCRIBE, &[]).await.unwrap();
+        description.extend(rows.iter().map(|row| format!("{}: {}", home.name, row.get::<_, &str>(0))));
+    }
+    description
+}
+
 #[test]
 fn a_copied_home_equals_a_migrated_one() {
     run(async {
-        let describe = async |copies_schema| -> Vec<String> {
-            let options = Options { copies_schema, secret_hex: Some("ab".repeat(32)), ..options(&["eu"], 0) };
-            let testbed = Testbed::start(options).await.unwrap();
-            let rows = testbed.region("eu").postgres.connect("postgres").await.query(DESCRIBE, &[]).await.unwrap();
-            rows.iter().map(|row| row.get(0)).collect()
-        };
-        assert_eq!(describe(true).await, describe(false).await);
+        // The source of a move is an ordinary home.
+        for add_home in [Options::shard, Options::prepare_reshard] {
+            let mut options = options(&["eu"], 0);
+            add_home(&mut options, "eu", &["eu", "eu-b"]);
+            let copied = describe_homes(options.clone()).await;
+            assert_eq!(copied, describe_homes(Options { copies_schema: false, ..options }).await);
+        }
     });
 }

@@ -25,7 +25,7 @@ pub struct Options {
     pub redis_kind: RedisKind,
     /// The `dedup` executable.
     pub dedup_bin: PathBuf,
-    /// Whether homes start as copies of one migrated cluster. Not for Patroni or shards.
+    /// Whether homes start as copies of one migrated cluster. Not for Patroni.
     pub copies_schema: bool,
     /// Lines for `postgresql.conf` (name, value as it would stand there, quotes included); they win over the testbed's. `{region}` in
     /// `synchronous_standby_names` is the region's name, which is that of its first primary.
@@ -105,7 +105,6 @@ impl Options {
             self.without_prefix.push(home.clone());
             self.regions.push(home);
         }
-        self.copies_schema = false;
         self.extra_tables += &format!("\n[shards]\n{region} = {homes:?}\n");
     }
 

@@ -127,15 +127,16 @@ impl Deployment<'_> {
         let mut env =
             vec![("DEDUP_OWNER_PASSWORD".into(), region.postgres.password().into()), ("DEDUP_SECRET".into(), self.secret_hex.into())];
         env.extend_from_slice(&options.env);
+        let mut args = vec!["migrate".into(), "--config".into(), config.into(), "--owner".into(), "dedup_owner".into()];
+        if options.copies_schema {
+            // A copy is an existing home, so adding a sharded prefix to it needs confirmation.
+            args.extend(["--new-prefix".into(), instance.region.into()]);
+        }
         let spec = Spec {
             name: format!("dedup migrate of {}", region.name),
             kind: Kind::Tool,
             program: options.dedup_bin.clone(),
-            args: ["migrate", "--config"]
-                .map(Into::into)
-                .into_iter()
-                .chain([config.into(), "--owner".into(), "dedup_owner".into()])
-                .collect(),
+            args,
             env,
             user: None,
             log: dir.join("migrate.log"),
