@@ -7,7 +7,7 @@ use serde_json::json;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, Error};
 
-use crate::api::{check, claim, complete, metrics, post, series, settled, topic};
+use crate::api::{check, claim, complete, metrics, post, series, topic};
 use crate::harness::{options, run};
 
 /// Asserts that a contended SQL call failed with a lock timeout, in either of its forms.
@@ -94,7 +94,7 @@ fn a_batch_waits_for_a_slow_call_of_another_instance() {
             .await;
             slow_call.commit().await.unwrap();
         };
-        let (batch, ()) = tokio::join!(settled(&url, &path, &items, "10000"), commit);
+        let (batch, ()) = tokio::join!(post(&url, &path, items), commit);
         assert_eq!([0, 1].map(|item| batch.body["results"][item]["verdict"].as_str()), [Some("duplicate"), Some("first")], "{batch:?}");
         testbed.stop().await.unwrap();
     });
