@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import json
 import os
 import uuid
@@ -10,6 +11,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any
 
+import certifi
 import psycopg
 import pytest
 from psycopg.conninfo import conninfo_to_dict
@@ -23,9 +25,16 @@ pytest_plugins = ["inbox_fixtures"]
 # For a lease that the client must renew in time. Renewal starts after a third, which leaves six seconds for a busy machine.
 KEPT_LEASE_MS = 9000
 
-# No test needs a public CA, and every new httpx client would parse the whole bundle.
-os.environ.pop("SSL_CERT_FILE", None)
-os.environ["SSL_CERT_DIR"] = os.devnull
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection():
+    """Hides the imported frameworks from the garbage collector, which would scan them in every full collection."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.freeze()
+        gc.enable()
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -42,6 +51,19 @@ def pytest_runtest_makereport():
     report = yield
     report.sections = [(title, text.encode(errors="backslashreplace").decode()) for title, text in report.sections]
     return report
+
+
+@pytest.fixture(scope="session", autouse=True)
+def small_ca_bundle(tmp_path_factory):
+    """Every httpx client and PyMySQL connection parses the CA bundle. No test needs a public CA, but an empty bundle is an error."""
+    bundle = tmp_path_factory.mktemp("ca") / "bundle.pem"
+    first, end_marker, _ = certifi.contents().partition("-----END CERTIFICATE-----")
+    bundle.write_text(f"{first}{end_marker}\n")
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("SSL_CERT_FILE", str(bundle))
+        # httpx uses this bundle with `trust_env=False`.
+        patch.setattr(certifi, "where", lambda: str(bundle))
+        yield
 
 
 @dataclass(frozen=True)

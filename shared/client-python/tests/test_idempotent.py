@@ -7,7 +7,6 @@ import os
 import pickle
 import subprocess
 import sys
-import time
 import uuid
 from concurrent.futures import ProcessPoolExecutor
 from functools import wraps
@@ -20,6 +19,7 @@ import pytest
 from conftest import KEPT_LEASE_MS
 from fastapi.testclient import TestClient
 from faulty import Faulty, pass_on, reply
+from pool_tasks import pooled
 
 from dedup_client import (
     Advice,
@@ -281,11 +281,6 @@ def test_concurrent_tasks_have_their_own_claims(topic):
         current_work()
 
 
-@idempotent("payments", key="order", wait_ms=20_000)
-def pooled(order):
-    return os.getpid(), time.time_ns()
-
-
 @pytest.mark.parametrize("method", ["fork", "spawn"])
 def test_process_pools(topic, demo, method):
     pooled(demo.key())
@@ -333,11 +328,20 @@ class Shop:
         return assert_type(await self.ship(1), bytes)
 """
 
+# The decorator's signature uses no third-party types, so mypy need not analyze SQLAlchemy, psycopg and httpx.
+MYPY_CONFIG = """
+[mypy]
+strict = True
+follow_imports = skip
+
+[mypy-dedup_client.*]
+follow_imports = silent
+"""
+
 
 def test_mypy_sees_the_original_types(tmp_path):
-    subprocess.run(
-        [sys.executable, "-m", "mypy", "--strict", "--follow-imports=silent", "-c", TYPED], cwd=tmp_path, check=True, timeout=300
-    )
+    (tmp_path / "mypy.ini").write_text(MYPY_CONFIG)
+    subprocess.run([sys.executable, "-m", "mypy", "--cache-dir", os.devnull, "-c", TYPED], cwd=tmp_path, check=True, timeout=300)
 
 
 def test_two_functions_without_a_group_get_a_warning_at_import(topic, caplog):

@@ -12,6 +12,7 @@ from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 import httpx
 import pytest
 from faulty import Faulty, pass_on, reply
+from pool_tasks import decline
 from testkit import wait_until
 
 from dedup_client import AsyncClient, Claim, Client, DedupError, Done, Event, FailedForGood, First, LeaseLost, Problem, StoredResult
@@ -129,10 +130,6 @@ def test_a_supplied_httpx_client_is_never_dropped_silently():
         assert server.seen[0].headers["x-own"] == "1"
         with pytest.raises(TypeError, match="http="):
             pickle.dumps(client)
-
-
-def decline(_):
-    httpx.Response(402, request=httpx.Request("POST", "/pay")).raise_for_status()
 
 
 def test_a_process_pool_returns_results_and_errors(demo, client):

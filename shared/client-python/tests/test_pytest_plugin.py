@@ -9,6 +9,7 @@ import tempfile
 from pathlib import Path
 
 import pytest
+from doc_examples import GUIDE, example
 
 SUITE = """
 import asyncio, pathlib, pytest
@@ -43,17 +44,19 @@ def test_own_policy_is_kept(dedup_client):
 """
 
 
-def run_suite(directory, suite=SUITE, **variables):
-    (directory / "test_app.py").write_text(suite)
+def run_suite(directory, **variables):
+    (directory / "test_app.py").write_text(SUITE)
+    (directory / "test_guide.py").write_text(example(GUIDE, "Test with pytest"))
     command = [sys.executable, "-m", "pytest", "-q"]
     return subprocess.run(command, cwd=directory, env=os.environ | variables, capture_output=True, text=True, timeout=300)
 
 
-def test_fixtures_isolate_tests_and_clean_up(tmp_path):
+def test_fixtures_run_the_guides_example_isolate_tests_and_clean_up(tmp_path):
     with tempfile.TemporaryDirectory() as scratch:
         os.chmod(scratch, 0o755)
         result = run_suite(tmp_path, TMPDIR=scratch, DEDUP_POSTGRES_URL="must be ignored", DEDUP_URL="must be ignored")
         assert result.returncode == 0, result.stdout
+        assert "5 passed" in result.stdout
         assert list(Path(scratch).iterdir()) == []
     with socket.socket() as probe:
         assert probe.connect_ex(("127.0.0.1", int((tmp_path / "url").read_text().rpartition(":")[2]))) != 0

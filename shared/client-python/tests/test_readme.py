@@ -1,4 +1,4 @@
-"""Runs the examples of the README and docs/guides/python.md. test_celery.py runs the Celery recipe."""
+"""Runs the examples of the README and docs/guides/python.md. test_celery.py and test_pytest_plugin.py run the others."""
 
 import uuid
 from array import array
@@ -7,11 +7,10 @@ from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
-from doc_examples import GUIDE, README, example, run_example
+from doc_examples import GUIDE, README, run_example
 from fastapi import FastAPI
 from fastapi.testclient import TestClient
 from test_machines import machine
-from test_pytest_plugin import run_suite
 
 from dedup_client import idempotent
 
@@ -85,8 +84,3 @@ def test_guide_batch(strings):
     queue.poll.return_value = messages("1", "1", None, "2")
     run_example(GUIDE, "Process batches", strings, queue=queue, charge=charge)
     assert [name for name, *_ in queue.method_calls] == ["poll", "ack", "ack", "reject", "requeue"]
-
-
-def test_guide_testing(tmp_path):
-    result = run_suite(tmp_path, example(GUIDE, "Test with pytest"))
-    assert result.returncode == 0, result.stdout
