@@ -13,6 +13,7 @@ from prometheus_server import PROMETHEUS3, PUSHED_JOB, SETUPS, start_prometheus
 
 INSTANCES = ["eu-1", "eu-2", "us-1"]
 PROCESSES = [*INSTANCES, "proxy"]
+LONG_TIMEOUTS = LONG_STORE_TIMEOUTS | {"DEDUP_LIMITS__HEADER_TIMEOUT_MS": "60000"}
 # Far above anything that dedup reports, so that a sum that includes them stands out.
 NEIGHBOUR_METRICS = b"""\
 process_cpu_seconds_total 1e12
@@ -80,7 +81,7 @@ class Cluster:
 
     def start(self, name: str) -> None:
         namespace, service = PUSHED_JOB.split("/")
-        environment = LONG_STORE_TIMEOUTS | {
+        environment = LONG_TIMEOUTS | {
             "OTEL_SERVICE_NAME": service,
             "OTEL_RESOURCE_ATTRIBUTES": f"service.namespace={namespace}",
         }
@@ -94,6 +95,15 @@ class Cluster:
         self._running[name] = process
         process.start()
         process.wait_until_ready(self.admin[name].is_ready)
+
+    @contextmanager
+    def unmonitored_instance(self) -> Iterator[Instance]:
+        """Runs an instance in eu that no Prometheus server scrapes."""
+        api = Instance(free_port())
+        config = self.deployment.config("eu", api.port)
+        with self.deployment.process("serve", "--config", config, env=LONG_TIMEOUTS) as process:
+            process.wait_until_ready(api.is_ready)
+            yield api
 
     def kill(self, name: str) -> None:
         self._running.pop(name).kill()

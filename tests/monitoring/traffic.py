@@ -60,7 +60,7 @@ def other_calls(cluster: Cluster, name: str) -> None:
 
 def prepare(cluster: Cluster) -> None:
     """Starts the processes and creates every series, because rate() misses a first sample."""
-    with cluster.deployment.serve() as api:
+    with cluster.unmonitored_instance() as api:
         for topic in ["rest", "sql", "both", "aged", "other-calls"]:
             api.call("PUT", f"/v1/topics/{topic}", {"window_ms": 7 * DAY_MS})
         api.call("PUT", "/v1/topics/observed", {"window_ms": DAY_MS, "mode": "observe"})
