@@ -2,7 +2,7 @@
 # Tests the Java modules on Apache Kafka, Apache RocketMQ and RabbitMQ. See README.md.
 #
 #   sh tests/jvm/run.sh                       CI's parts: unit, client, spring, recipe, shop-quick and relay
-#   sh tests/jvm/run.sh unit                  the JUnit tests that need no server
+#   sh tests/jvm/run.sh unit [CLASS]          the JUnit tests that need no server
 #   sh tests/jvm/run.sh client [CLASS]        the Java client against `dedup demo`
 #   sh tests/jvm/run.sh starter               listeners and web
 #   sh tests/jvm/run.sh listeners|web [CLASS] on each Spring Boot in BOOT_VERSIONS (default: 3 4)
@@ -14,14 +14,27 @@ cd "$(dirname "$0")/../.."
 . tests/support/lib.sh
 . tests/support/java.sh
 
-test_units() (
-    # Spring would bind these to dedup.url and dedup.token.
-    unset DEDUP_URL DEDUP_TOKEN DEDUP_TOKEN_FILE
-    for module in shared/client-java shared/spring-boot-starter services/kafka-relay tests/jvm/differential/boot3; do
-        # The auto-configurations in spring-boot-health cannot run on Spring Boot 3.
-        junit "$module" '.*Test' "target/classes:$(class_path "$module" /spring-boot-health/)"
+# test_units [CLASS]: uses Surefire, as `mvn install` does. Other suites are using the build, so this
+# run must not rewrite it. The compile phase only lets the modules find each other's classes.
+test_units() {
+    modules='shared/client-java shared/spring-boot-starter services/kafka-relay tests/jvm/differential/boot3'
+    for module in $modules; do rm -rf "$module/target/surefire-reports"; done
+    with_maven_lock mvn --batch-mode --no-transfer-progress --file tests/jvm/pom.xml --also-make \
+        --projects "$(for module in $modules; do echo "../../$module"; done | paste -sd ,)" \
+        -Dmaven.main.skip -Dmaven.resources.skip ${1:+"-Dtest=$1" -Dsurefire.failIfNoSpecifiedTests=false} \
+        compile surefire:test
+    total=0
+    for module in $modules; do
+        count=$(cat "$module"/target/surefire-reports/TEST-*.xml 2>/dev/null | grep -c '<testcase ' || :)
+        if [ "$count" -gt 0 ]; then
+            echo "PASS: $module: $count tests successful"
+        elif [ -z "${1:-}" ]; then
+            fail "Surefire ran no test in $module"
+        fi
+        total=$((total + count))
     done
-)
+    [ "$total" -gt 0 ] || fail "no unit test matches '$1'"
+}
 
 # The tests see only the shaded jar, as users do. The JSON tests run again to check the relocation.
 test_client() {
@@ -48,7 +61,7 @@ run_part() {
     part=$1
     shift
     case $part in
-    unit) test_units ;;
+    unit) test_units "$@" ;;
     client) test_client "$@" ;;
     listeners) on_servers sh tests/jvm/starter.sh listeners "$@" ;;
     web) within 3300 python -m testkit dedup -- sh tests/jvm/starter.sh web "$@" ;;
