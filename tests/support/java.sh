@@ -1,18 +1,30 @@
 # shellcheck shell=sh
 # Builds the Java modules and runs their JUnit tests. Source lib.sh first.
 
+# Saves several seconds at each start. The unit and client tests keep the JVM's bytecode verification.
+SKIP_VERIFICATION='-XX:+UnlockDiagnosticVMOptions -XX:-BytecodeVerificationRemote'
+
 # build_java: checks the formatting of every Java module, compiles it and its tests with javac's
-# lints as errors, and packages it. Returns at once if no source has changed.
+# lints as errors, and packages it. Returns at once if no source has changed and no module was cleaned.
 build_java() (
-    cd "$REPOSITORY" && mkdir -p target/jvm || exit
-    sources=$(find LICENSE shared/pom.xml shared/client-java shared/junit shared/spring-boot-starter \
-        services/kafka-relay infra/examples/rocketmq infra/examples/spring-shop tests/jvm \
-        tests/support/java tests/support/java.sh tests/clients/conformance/adapters/java \
-        tests/clients/conformance/adapters/spring -name target -prune -o -type f \
+    cd "$REPOSITORY" && mkdir -p target/jvm && lock java || exit
+    sources=$(find_in_modules -name target -prune -o -type f \
         \( -path '*/src/*' -o -name '*.java' -o -name pom.xml -o -name java.sh -o -name LICENSE \) \
         -exec cksum {} + | sort | cksum)
-    when_changed target/jvm/.built "$PWD $sources" build_java_modules
+    list_built_modules | cmp -s - target/jvm/.modules || rm -f target/jvm/.built
+    when_changed target/jvm/.built "$PWD $sources" build_java_modules && list_built_modules >target/jvm/.modules
 )
+
+# find_in_modules EXPRESSION...: runs find on the inputs and modules of the build.
+find_in_modules() {
+    find LICENSE shared/pom.xml shared/client-java shared/junit shared/spring-boot-starter \
+        services/kafka-relay infra/examples/rocketmq infra/examples/spring-shop tests/jvm \
+        tests/support/java tests/support/java.sh tests/clients/conformance/adapters/java \
+        tests/clients/conformance/adapters/spring "$@"
+}
+
+# `mvn clean` deletes these files, and a plain `mvn package` does not restore them.
+list_built_modules() { find_in_modules -path '*/target/*' -prune -name '*classpath.txt' -print | sort; }
 
 build_java_modules() {
     with_maven_lock mvn --batch-mode --no-transfer-progress --file tests/jvm/pom.xml -DskipTests \
@@ -27,7 +39,7 @@ build_java_modules() {
 # with_maven_lock COMMAND...: two Maven runs that download at once can corrupt the local repository.
 with_maven_lock() (
     exec 8>"$REPOSITORY/target/maven.lock" && flock 8 || exit
-    export MAVEN_OPTS="-XX:+UseSerialGC -Xms768m $MAVEN_OPTS"
+    export MAVEN_OPTS="-XX:+UseSerialGC -Xms768m $SKIP_VERIFICATION $MAVEN_OPTS"
     quietly 1500 "$@"
 )
 
