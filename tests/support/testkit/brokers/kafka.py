@@ -23,6 +23,8 @@ SETTINGS = {
     "share.coordinator.state.topic.min.isr": 1,
     # A busy machine must not end the start.
     "initial.broker.registration.timeout.ms": 240_000,
+    # An idle controller would replicate an empty record twice a second, which only feeds a metric.
+    "metadata.max.idle.interval.ms": 0,
     # Shortened periods.
     "transaction.abort.timed.out.transaction.cleanup.interval.ms": 1000,
     "group.initial.rebalance.delay.ms": 0,
