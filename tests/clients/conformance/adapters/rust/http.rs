@@ -1,6 +1,7 @@
 //! An application behind the actix-web middleware and behind the tower layer.
 
 use std::error::Error;
+use std::time::Duration;
 
 use actix_web::{App, HttpRequest, HttpResponse, HttpServer, web};
 use axum::Router;
@@ -79,7 +80,7 @@ impl Action {
         let action: Self = driver.report_effect(effect).await;
         assert!(action.action != "raise", "the driver requested a panic");
         if action.action == "block" {
-            std::thread::sleep(std::time::Duration::from_millis(action.ms));
+            std::thread::sleep(Duration::from_millis(action.ms));
         }
         action
     }
@@ -118,7 +119,9 @@ pub async fn serve_actix(listener: TcpListener, client: Client, driver: Driver, 
         let app = App::new().app_data(web::Data::new(driver.clone())).app_data(web::PayloadConfig::new(2 << 20));
         app.wrap(middleware.clone()).default_service(web::to(handle_actix))
     };
-    Ok(HttpServer::new(app).workers(1).disable_signals().listen(listener.into_std()?)?.run().await?)
+    // Zero disables the 5 s limit for request headers, which a busy machine can exceed.
+    let server = HttpServer::new(app).workers(1).disable_signals().client_request_timeout(Duration::ZERO);
+    Ok(server.listen(listener.into_std()?)?.run().await?)
 }
 
 async fn handle_actix(request: HttpRequest, body: Bytes, driver: web::Data<Driver>) -> HttpResponse {
