@@ -7,20 +7,19 @@ cd "$(dirname "$0")/../../.."
 
 apt_install clients
 use_python || skip_suite 'the Python packages could not be installed'
-selection='test_'
 if use_node && use_go; then
     build_typescript_client
     quietly 900 go build -C tests/clients/conformance/adapters/go -buildvcs=false -o "$PWD/target/clients/go-adapter" .
 else
     skip 'TypeScript and Go conformance: Node.js or Go could not be installed'
-    selection="$selection and not typescript- and not go-"
+    set -- --without=typescript --without=go "$@"
 fi
 if has javac; then
     build_java
 else
     skip 'Java and Spring conformance: javac is not installed'
-    selection="$selection and not java- and not spring-"
+    set -- --without=java --without=spring "$@"
 fi
 
 make_work_dir
-within 1800 pytest -q -p no:cacheprovider --basetemp "$work/pytest" tests/clients/conformance -k "$selection" "$@"
+within 1800 pytest -q -p no:cacheprovider --basetemp "$work/pytest" tests/clients/conformance "$@"
