@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import signal
 import sys
 from contextlib import ExitStack
 from pathlib import Path
@@ -17,12 +18,25 @@ from servers import start_proxy
 ADAPTERS = Path(__file__).parent / "adapters"
 JAVA_CLASSPATH = os.environ.get("DEDUP_CONFORMANCE_CLASSPATH", f"{ROOT}/target/jvm/dedup-client.jar:{ROOT}/target/jvm/adapter")
 SPRING_BUILD = Path(os.environ.get("DEDUP_CONFORMANCE_SPRING", ADAPTERS / "spring/target")).resolve()
+# No adapter uses TLS, and parsing the CA certificates is a quarter of the Java adapter's startup.
+NO_TRUST_STORE = "-Djavax.net.ssl.trustStore=NONE"
 COMMANDS = {
-    "python": [sys.executable, ADAPTERS / "python/main.py"],
     "rust": [ROOT / os.environ.get("DEDUP_CONFORMANCE_BIN", "target/debug/dedup-conformance")],
     "typescript": ["node", ADAPTERS / "typescript/main.mjs"],
     "go": [ROOT / "target/clients/go-adapter"],
 }
+
+
+def python_launcher(mode, log):
+    return Process([sys.executable, ADAPTERS / "python/main.py", mode], log, death_signal=signal.SIGTERM)
+
+
+def spring_launcher(mode, log):
+    classpath = f"{SPRING_BUILD / 'classes'}:{(SPRING_BUILD / 'classpath.txt').read_text()}"
+    return JavaProcess([NO_TRUST_STORE, "-cp", classpath, "dedup.conformance.Launcher", mode], log, heap_mb=256)
+
+
+LAUNCHERS = {"python": python_launcher, "spring": spring_launcher}
 
 
 def proxy_flags(config):
@@ -46,8 +60,8 @@ class Target:
         self.name, self.service, self.log = name, service, log
         log.touch()
         self.resources = ExitStack()
-        # A Spring target keeps its JVM when the settings change.
-        self.jvm, self.launcher = ExitStack(), None
+        # Python and Spring targets keep their launcher when the settings change.
+        self.launcher_process, self.launcher = ExitStack(), None
 
     def describe(self, error):
         return f"{type(error).__name__}: {error}\nEnd of the target's log:\n{self.read_log()[-1500:]}"
@@ -70,17 +84,15 @@ class Target:
 
     def start_adapter(self, config):
         language, mode = self.name.split("-", 1)
-        if language == "spring":
-            self.launcher = self.launcher or self.start_launcher(mode)
+        if language in LAUNCHERS:
+            self.launcher = self.launcher or Instance(listen(self.launcher_process, LAUNCHERS[language](mode, self.log)))
+            self.log.write_text("")
             return int(self.launcher.request("POST", "/", config)[1])
         if language == "java":
-            return listen(self.resources, JavaProcess(["-cp", JAVA_CLASSPATH, "Adapter", mode, json.dumps(config)], self.log, heap_mb=256))
+            arguments = [NO_TRUST_STORE, "-cp", JAVA_CLASSPATH, "Adapter", mode, json.dumps(config)]
+            return listen(self.resources, JavaProcess(arguments, self.log, heap_mb=256))
         return listen(self.resources, Process([*COMMANDS[language], mode, json.dumps(config)], self.log, group=True))
 
-    def start_launcher(self, mode):
-        classpath = f"{SPRING_BUILD / 'classes'}:{(SPRING_BUILD / 'classpath.txt').read_text()}"
-        return Instance(listen(self.jvm, JavaProcess(["-cp", classpath, "dedup.conformance.Launcher", mode], self.log, heap_mb=256)))
-
     def close(self):
-        self.jvm.close()
+        self.launcher_process.close()
         self.resources.close()

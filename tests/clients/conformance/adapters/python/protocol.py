@@ -6,7 +6,9 @@ import time
 from base64 import b64decode, b64encode
 from urllib.request import ProxyHandler, build_opener
 
-MODE, CONFIG = sys.argv[1], json.loads(sys.argv[2])
+MODE = sys.argv[1]
+# main.py fills this before it imports an adapter.
+CONFIG = {}
 METHODS = ["POST", "PATCH", "PUT"]
 opener = build_opener(ProxyHandler({}))
 
