@@ -6,6 +6,7 @@ from pathlib import Path
 from zipfile import ZipFile
 
 from testkit import JavaProcess
+from testkit.brokers.jars import SKIP_VERIFICATION
 
 from . import EXAMPLE, CheckError
 
@@ -83,8 +84,8 @@ class ShopApp:
     ) -> ShopProcess:
         """Starts a JVM with a copy of the shop for each set of properties.
 
-        With `record`, it uses all of Spring Boot's auto-configuration, as the example does, and a
-        graceful exit writes the archive that later processes load.
+        With `record`, it uses bytecode verification and all of Spring Boot's auto-configuration,
+        as the example does, and a graceful exit writes the archive that later processes load.
         """
         name = f"{role}-{len(self.processes)}"
         arguments = [*JAVA_OPTIONS, f"-Drocketmq.log.root={self.directory}/rocketmq-client"]
@@ -92,6 +93,7 @@ class ShopApp:
             arguments.append(f"-XX:ArchiveClassesAtExit={self._archive}")
         elif self._archive.exists():
             arguments += [f"-XX:SharedArchiveFile={self._archive}", "-Dworker.trimmed=true"]
+            arguments += SKIP_VERIFICATION
         arguments += ["-cp", self._class_path, "worker.Worker", f"{name}.breakpoint"]
         arguments += [self._write(f"{name}-{index}", each) for index, each in enumerate(copies)]
         self.processes.append(ShopProcess(arguments, self.directory / f"{name}.log"))

@@ -21,6 +21,8 @@ from .workers import Point, Workers
 Fault = Callable[[], None]
 
 WAIT_S = 300
+# A worker starts six applications, which can exceed WAIT_S on a saturated machine.
+START_WAIT_S = 900
 # Shorter than a service outage, so that the client gives up and the listener container sees it.
 CLIENT_DEADLINE_S = 3
 SERVICE_OUTAGE_S = CLIENT_DEADLINE_S + 1
@@ -75,10 +77,12 @@ class Scenario:
         outages: list[Fault] = [self._kill_broker, self._kill_databases, self._kill_service]
         plan: list[Fault] = [self._pause_and_kill] * max(1, kills // 50)
         plan += islice(cycle(crashes), kills - len(plan))
+        # A worker that is killed last needs no replacement, which saves the start of a JVM.
+        last = plan.pop()
         plan += pauses * max(1, kills // 50) + outages * max(1, kills // 50)
         plan += [self._leave] * (kills // 40)
         self.random.shuffle(plan)
-        return plan
+        return [*plan, last]
 
     def _leave(self) -> None:
         self._run_briefly()
@@ -181,7 +185,8 @@ class Scenario:
 
     def _hold(self, point: Point, event_types: str) -> dict[Deployment, str]:
         """Sends events until the oldest worker holds one in every mode. Returns their ids."""
-        self._wait("a worker to start", lambda: bool(self.workers.oldest.logged["Ready"]))
+        worker = self.workers.oldest
+        self._wait("a worker to start", lambda: bool(worker.logged["Ready"]), START_WAIT_S)
         self._catch_up()
         self.workers.set_breakpoint(point, event_types)
         self.traffic.burst()
@@ -204,8 +209,8 @@ class Scenario:
     def _has_caught_up(self, deployment: Deployment) -> bool:
         return deployment.count_applied() >= len(self.traffic.events)
 
-    def _wait(self, what: str, condition: Callable[[], bool]) -> None:
-        deadline = time.monotonic() + WAIT_S
+    def _wait(self, what: str, condition: Callable[[], bool], timeout_s: int = WAIT_S) -> None:
+        deadline = time.monotonic() + timeout_s
         while True:
             for process in [self.traffic.sender, *self.workers.running]:
                 process.poll()
@@ -213,5 +218,5 @@ class Scenario:
             if condition():
                 return
             if time.monotonic() > deadline:
-                raise CheckError(f"waited {WAIT_S} s for {what}")
+                raise CheckError(f"waited {timeout_s} s for {what}")
             time.sleep(0.1)
