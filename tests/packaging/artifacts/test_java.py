@@ -9,13 +9,21 @@ from zipfile import ZipFile
 import pytest
 from testkit import JavaProcess
 from testkit.brokers import shared
+from testkit.brokers.jars import SKIP_VERIFICATION
 from testkit.brokers.kafka_client import Cluster, Record
 
 from installation import CONSUMERS, DIST, artifact, follow_guide, run, snippet
 from repository import ROOT, VERSION
 
 MODULES = [each.text for each in ElementTree.parse(ROOT / "shared/pom.xml").findall("*/{*}module")]
-QUICK_START = "-XX:TieredStopAtLevel=1"
+QUICK_START = [
+    "-XX:TieredStopAtLevel=1",
+    "-XX:CompileThresholdScaling=4",
+    "-XX:+UseSerialGC",
+    "-XX:MetaspaceSize=192m",
+]
+# Only Maven and Gradle skip bytecode verification. The JVMs that run our jars keep it.
+BUILD_OPTIONS = " ".join([*QUICK_START, *SKIP_VERIFICATION])
 
 
 @pytest.fixture
@@ -34,7 +42,7 @@ def assert_deduplicates(class_path: str, repository: Path, url: str, key: str) -
     assert len(ours) == 2
     for jar in ours:
         assert jar.read_bytes() == (DIST / "maven" / jar.relative_to(repository)).read_bytes()
-    output = run("java", QUICK_START, "-cp", class_path, "shop.Consumer", key, DEDUP_URL=url)
+    output = run("java", *QUICK_START, "-cp", class_path, "shop.Consumer", key, DEDUP_URL=url)
     assert output.splitlines().count(f"handled {key}") == 1
 
 
@@ -58,7 +66,8 @@ def test_maven_resolves_the_starter(project: Path, url: str) -> None:
     insert(project / "pom.xml", "<!-- docs/install.md -->", snippet("Maven", "xml"))
     options = ["--batch-mode", f"-Dmaven.repo.local={local}", "-Dmdep.outputFile=class-path"]
     goals = ["compiler:compile", "dependency:build-classpath"]
-    run("flock", ROOT / "target/maven.lock", "mvn", *options, *goals, cwd=project)
+    lock = ROOT / "target/maven.lock"
+    run("flock", lock, "mvn", *options, *goals, cwd=project, JAVA_TOOL_OPTIONS=BUILD_OPTIONS)
     libraries = (project / "class-path").read_text()
     assert_deduplicates(f"{project}/target/classes:{libraries}", local, url, "maven")
 
@@ -66,8 +75,7 @@ def test_maven_resolves_the_starter(project: Path, url: str) -> None:
 def test_gradle_resolves_the_starter(project: Path, url: str) -> None:
     insert(project / "build.gradle", "// docs/install.md", snippet("Gradle", "groovy"))
     options = ["--no-daemon", "--quiet", f"--gradle-user-home={ROOT}/target/infra/gradle"]
-    tuning = f"{QUICK_START} -XX:CompileThresholdScaling=4 -XX:+UseSerialGC -XX:MetaspaceSize=192m"
-    class_path = run("gradle", *options, "classPath", cwd=project, JAVA_TOOL_OPTIONS=tuning)
+    class_path = run("gradle", *options, "classPath", cwd=project, JAVA_TOOL_OPTIONS=BUILD_OPTIONS)
     assert_deduplicates(class_path.strip(), project / "maven", url, "gradle")
 
 
