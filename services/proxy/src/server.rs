@@ -14,7 +14,7 @@ use dedup_runtime::Environment;
 use dedup_runtime::config::TelemetryConfig;
 use dedup_runtime::metrics::{CONTENT_TYPE, Identity, Metrics, MetricsError, SERIES_MAX_DEFAULT};
 use dedup_runtime::{Shutdown, unread, whole_file};
-use dedup_store::{chain, watched};
+use dedup_store::{chain, longer_in_tests, watched};
 use hyper::header::HeaderName;
 use serde_json::json;
 use tokio::runtime::Handle;
@@ -205,7 +205,7 @@ fn bind(
     let server = HttpServer::new(move || App::new().configure(paths.clone()))
         .workers(workers)
         .max_connections(CONNECTIONS / workers)
-        .client_request_timeout(HEAD_TIMEOUT)
+        .client_request_timeout(longer_in_tests(HEAD_TIMEOUT))
         // Longer than the idle time of common clients and balancers, so that they close first.
         .keep_alive(Duration::from_secs(75))
         .client_disconnect_timeout(Duration::from_secs(1))

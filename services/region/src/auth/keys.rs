@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
-use dedup_store::chain;
+use dedup_store::{chain, longer_in_tests};
 use jsonwebtoken::jwk::{AlgorithmParameters, Jwk, PublicKeyUse};
 use jsonwebtoken::{Algorithm, DecodingKey};
 use serde::Deserialize;
@@ -58,7 +58,7 @@ impl Keys {
     /// `from`: a path, or an `http://` or `https://` URL.
     pub fn new(from: &str) -> Result<Self, reqwest::Error> {
         let source = if from.contains("://") {
-            let client = reqwest::Client::builder().timeout(TIMEOUT).redirect(reqwest::redirect::Policy::none());
+            let client = reqwest::Client::builder().timeout(longer_in_tests(TIMEOUT)).redirect(reqwest::redirect::Policy::none());
             // Common firewall rules reject requests without one.
             let client = client.user_agent(concat!("dedup/", env!("CARGO_PKG_VERSION")));
             // (Where there are no root certificates at all, a client for them cannot be made.)

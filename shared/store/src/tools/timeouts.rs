@@ -5,7 +5,7 @@ use std::time::Duration;
 
 /// Returns `timeout`. A debug build raises it to `DEDUP_TEST_TIMEOUT_MS`, if that is set.
 ///
-/// Use it where the service gives up waiting for a store, never for an interval or for a limit that
+/// Use it where the service gives up waiting for a peer, never for an interval or for a limit that
 /// a verdict depends on.
 #[must_use]
 #[expect(clippy::disallowed_methods, reason = "this is a test switch, not a setting")]
