@@ -2,18 +2,20 @@
 
 use std::time::Duration;
 
-use dedup_testbed::wait_until;
+use dedup_testbed::{Service, Testbed, wait_until};
 use serde_json::json;
 
 use crate::api::{check, claim, complete, post, topic};
-use crate::harness::{run, shared, timed, url};
+use crate::harness::{options, run, shared, timed, url};
 
 /// A forgotten key is first again on every instance of every region within a second, however warm the caches were.
 /// Seen to fail with a feed that does not read the forget log.
 #[test]
 fn a_forgotten_key_is_first_again_everywhere() {
     timed(async {
-        let urls = [url("eu", 0).await, url("eu", 1).await, url("us", 0).await, url("us", 1).await];
+        // With the shared servers' long timeouts, the forget call itself would wait for a slow instance.
+        let testbed = Testbed::start(options(&["eu", "us"], 2)).await.unwrap();
+        let urls: Vec<String> = testbed.regions().iter().flat_map(|region| &region.instances).map(Service::url).collect();
         let t = topic(&urls[0], "forget").await;
         for round in 0..urls.len() * 2 {
             let key = format!("eu:{round}");
@@ -40,6 +42,7 @@ fn a_forgotten_key_is_first_again_everywhere() {
                 post(other, &format!("/v1/topics/{t}/records/forget"), json!({"key": format!("{key}-never"), "reason": "test"})).await;
             assert_eq!((again.status, again.body["removed"].clone()), (200, json!(false)));
         }
+        testbed.stop().await.unwrap();
     });
 }
 

@@ -116,7 +116,7 @@ fn an_oversized_result_does_not_prevent_the_completion() {
 
 #[test]
 fn a_handler_that_blocks_its_runtime_keeps_its_lease() {
-    run(async {
+    timed(async {
         let url = url("eu", 0).await;
         let t = topic(&url, "once-blocked").await;
         let (started, unblock) = (tokio::sync::oneshot::channel(), std::sync::mpsc::channel::<()>());
