@@ -13,9 +13,9 @@ PACKAGED := $(or $(DEDUP_BIN),target/packaged/dedup)
 RUN_ON_DISK := env TMPDIR=$(or $(TMPDIR),/tmp) $(RUN_SUITES)
 # These assert latencies or recovery times, so no other suite runs beside them. The example keeps
 # RocketMQ's default timeout of 3 s, which aborts its startup on a busy machine.
-EXCLUSIVE_SUITES := rust-slow console rocketmq-example
+EXCLUSIVE_SUITES := rust-slow postgres18 console rocketmq-example
 # The longest come first, so that both cores stay busy until the end.
-CONCURRENT_SUITES := spring relay conformance shop dist postgres18 python-client recipes brokers java-client model \
+CONCURRENT_SUITES := spring relay conformance shop dist python-client recipes brokers java-client model \
 	operator differential monitoring typescript go kubernetes jvm-unit generated-clients charts compose openapi
 
 help: ## Show this list
