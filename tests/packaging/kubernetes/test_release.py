@@ -146,7 +146,8 @@ def test_prometheus_scrapes_with_the_settings_of_the_service_monitor(dedup):
     roots.write_text(dedup.serve.secret(source["name"])[source["key"]])
     job = {
         "job_name": "dedup",
-        "scrape_interval": "1s",
+        # The interval also limits the time of a scrape, and a busy machine needs more than 1 s.
+        "scrape_interval": "10s",
         "scheme": endpoint["scheme"],
         "tls_config": {"ca_file": str(roots), "server_name": endpoint["tlsConfig"]["serverName"]},
         "static_configs": [{"targets": [f"127.0.0.1:{dedup.serve.port(endpoint['port'])}"]}],
@@ -161,8 +162,8 @@ def test_prometheus_scrapes_with_the_settings_of_the_service_monitor(dedup):
         return status == 200 and json.loads(text)["data"]["result"]
 
     with Process(command, dedup.directory / "prometheus.log") as prometheus:
-        # The first scrapes can time out on a busy machine. The log has the error of each.
-        prometheus.wait_until_ready(lambda: query("up==1"))
+        [up] = prometheus.wait_until_ready(lambda: query("up"))
+        assert up["value"][1] == "1", prometheus.output()
         [target] = prometheus.wait_until_ready(lambda: query("target_info"))
         assert target["metric"]["team"] == "platform"
 
