@@ -65,7 +65,7 @@ run_part() {
     client) test_client "$@" ;;
     listeners) on_servers sh tests/jvm/starter.sh listeners "$@" ;;
     web) within 3300 python -m testkit dedup -- sh tests/jvm/starter.sh web "$@" ;;
-    starter) on_servers sh tests/jvm/starter.sh 'listeners web' ;;
+    starter) on_servers sh tests/jvm/starter.sh 'listeners web' "$@" ;;
     # `make soak` repeats these two parts on the other Spring Boot version and on RocketMQ.
     spring)
         on_servers sh -ec "BOOT_VERSIONS=4 sh tests/jvm/starter.sh 'listeners web'

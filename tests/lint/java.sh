@@ -7,4 +7,6 @@ cd "$(dirname "$0")/../.."
 
 apt_install lint
 has mvn || skip_suite 'Maven is not installed'
+# An earlier build may have used another JDK, with other lints.
+rm -f target/jvm/.built
 build_java

@@ -1,9 +1,7 @@
 #!/bin/sh
 # Runs the Rust tests of the workspace. `slow` selects those named slow_*, `quick` all others.
 #
-#   sh tests/suite/run.sh quick|slow [FILTER...]
-#
-# The filters are those of `cargo test`. Set RUST_TEST_NOCAPTURE=1 to see the output of passing tests.
+#   sh tests/suite/run.sh quick|slow [FILTER...] [--exact] [--skip FILTER] [--nocapture]
 set -eu
 cd "$(dirname "$0")/../.."
 . tests/support/lib.sh
@@ -15,6 +13,13 @@ slow) by_name='-E (^|::)slow_' ;;
 *) fail "usage: $0 quick|slow [FILTER...]" ;;
 esac
 shift
+for argument; do
+    case $argument in
+    --nocapture | --no-capture) export RUST_TEST_NOCAPTURE=1 ;;
+    --exact | --skip | --skip=*) ;;
+    -*) fail "$argument is not supported; use --exact, --skip or --nocapture, or set RUST_TEST_THREADS" ;;
+    esac
+done
 
 # Prints a pattern for each test that begins with the given function of harness.rs.
 tests_using() { grep -rh -B 1 --include '*.rs' "^    $1(" tests/suite | sed -n 's/^fn \([a-z0-9_]*\)().*/::\1$/p'; }
