@@ -12,6 +12,7 @@ import psycopg
 from dedup_client import Advice, Client
 from psycopg.conninfo import make_conninfo
 from testkit import wait_until
+from testkit.brokers.nats_server import nats
 from testkit.proxy import TcpProxy
 
 from crashes import end_of, running
@@ -200,6 +201,19 @@ def a_broker_timeout_at_startup_is_retried(case):
     assert case.calls(), "the consumer exited before it received the order"
 
 
+def a_server_without_jetstream_stops(case):
+    from nats.js.errors import ServiceUnavailableError
+
+    def consume(life):
+        try:
+            case.scripted_consumer([Advice.ACK], url)(life)
+        except ServiceUnavailableError:
+            case.note()
+
+    with nats(jetstream=False) as url:
+        assert end_of(consume) == 1 and case.calls() == 1
+
+
 def a_rejected_broker_login_stops(case):
     from pika.exceptions import ProbableAuthenticationError
 
@@ -300,7 +314,7 @@ TESTS = {
         a_replayed_dead_letter_can_be_held,
         a_rejected_broker_login_stops,
     ],
-    "nats": [*COMMON, a_lost_broker_connection_is_restored, a_broker_timeout_at_startup_is_retried],
+    "nats": [*COMMON, a_lost_broker_connection_is_restored, a_broker_timeout_at_startup_is_retried, a_server_without_jetstream_stops],
     "kafka": [*COMMON, an_old_message_stays_old_in_the_retry_topic, a_partition_keeps_its_order],
 }
 

@@ -101,15 +101,18 @@ async def consume(url, handle):
     stream = connection.jetstream(timeout=TIMEOUT_S)
 
     async def subscribe():
-        await declare(stream)
-        return await stream.pull_subscribe(f"{STREAM}.new", durable="charge", config=ConsumerConfig(ack_wait=ACK_WAIT_S))
-
-    async def work():
-        subscription = None
+        # Retry only timeouts here. At startup, "unavailable" usually means that JetStream is disabled.
         while True:
             try:
-                # Subscribing is inside the loop, so that an outage at startup is retried too.
-                subscription = subscription or await subscribe()
+                await declare(stream)
+                return await stream.pull_subscribe(f"{STREAM}.new", durable="charge", config=ConsumerConfig(ack_wait=ACK_WAIT_S))
+            except asyncio.TimeoutError:
+                print("NATS did not respond in time; subscribing again", file=sys.stderr)
+
+    async def work():
+        subscription = await subscribe()
+        while True:
+            try:
                 [message] = await subscription.fetch(1, timeout=5)
                 await settle(stream, message, handle)
             except Exception as error:
