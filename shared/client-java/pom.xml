@@ -256,4 +256,22 @@
       </plugin>
     </plugins>
   </build>
+
+  <profiles>
+    <!-- Lets `mvn -DskipTests install` work in a copy of shared/, which lacks the testkit's sources. -->
+    <profile>
+      <id>without-testkit</id>
+      <activation>
+        <property>
+          <name>skipTests</name>
+        </property>
+        <file>
+          <missing>${basedir}/../../tests/support/java</missing>
+        </file>
+      </activation>
+      <properties>
+        <maven.test.skip>true</maven.test.skip>
+      </properties>
+    </profile>
+  </profiles>
 </project>

@@ -42,6 +42,7 @@ test_client() {
     # Build a copy, because other suites are using the jar in the checkout.
     tar --exclude target -cf - LICENSE shared/client-java | tar -C "$work" -xf -
     with_maven_lock sh "$work/shared/client-java/build.sh" "$work"
+    with_maven_lock mvn --batch-mode --file "$work/shared/client-java/pom.xml" -DskipTests test-compile
     DEDUP_TEST_TIMEOUT_MS=10000 start_demo "$work/demo.json" --no-traffic --instances 1
     (
         export DEDUP_DEMO="$work/demo.json"
