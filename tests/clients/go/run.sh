@@ -14,5 +14,9 @@ make_work_dir
 start_dedup 127.0.0.1:0
 
 # The race detector needs cgo. conda-forge's Go disables it and sets no C compiler.
+status=0
 within 900 env CGO_ENABLED=1 CC="${CC:-gcc}" DEDUP_TEST_URL="http://$address" \
-    go test -C shared/client-go -race -count=1 -vet=off -parallel=8 "$@"
+    go test -C shared/client-go -race -count=1 -vet=off -parallel=8 "$@" >"$work/test.log" 2>&1 || status=$?
+cat "$work/test.log"
+! grep -q 'no tests to run' "$work/test.log" || fail "no test matches '$*'"
+exit "$status"
