@@ -124,6 +124,22 @@ pub async fn settled(url: &str, path: &str, body: &Value, deadline_ms: &str) -> 
     }
 }
 
+/// Returns the round-trip time that the instance at `url` has measured to the home `eu`.
+pub async fn round_trip_ms(url: &str) -> f64 {
+    let regions = get(url, "/v1/regions").await;
+    let home = regions.body["homes"].as_array().unwrap().iter().find(|home| home["name"] == "eu");
+    home.and_then(|home| home["round_trip_ms"].as_f64()).unwrap_or_else(|| panic!("{regions:?}"))
+}
+
+/// Waits until the instance at `url` treats the home `eu` as local. On a busy machine, its first pings are too slow for that.
+pub async fn wait_until_local(url: &str) {
+    wait_until("the home counts as local", Duration::from_secs(120), || async {
+        let measured = round_trip_ms(url).await;
+        if measured <= 2.0 { Ok(()) } else { Err(format!("{measured} ms")) }
+    })
+    .await;
+}
+
 /// Waits until the instance at `url` reaches every home. After a network fault, each instance reconnects on its own schedule.
 pub async fn wait_for_homes(url: &str) {
     wait_until("all homes are up", Duration::from_secs(30), || async {

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use tokio_postgres::Client;
 use uuid::Uuid;
 
-use crate::api::{check, claim, complete, post, put, topic, topic_with};
+use crate::api::{check, claim, complete, post, put, topic, topic_with, wait_until_local};
 use crate::harness::{options, run};
 
 /// Starts a deployment in which every request reaches the home.
@@ -15,7 +15,10 @@ async fn without_caches() -> Testbed {
     let mut options = options(&["eu"], 1);
     options.redis = false;
     options.extra_tables = "[local]\nbytes = 0\n".into();
-    Testbed::start(options).await.unwrap()
+    let testbed = Testbed::start(options).await.unwrap();
+    // A remote home never gets the fast path.
+    wait_until_local(&testbed.region("eu").instances[0].url()).await;
+    testbed
 }
 
 /// Each kind of change, with the tables whose triggers must notice it.

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use dedup_testbed::{Mode, Testbed, wait_until};
 use serde_json::{Value, json};
 
-use crate::api::{check, claim, get, post, topic};
+use crate::api::{check, claim, get, post, round_trip_ms, topic, wait_until_local};
 use crate::harness::{options, run, timed, url};
 
 /// Case T1: any instance answers for any home, directly; a batch mixes homes and is answered in request order.
@@ -139,6 +139,14 @@ fn case_t2_local_questions_stay_local() {
     });
 }
 
+async fn add_10_ms_to_heartbeats(testbed: &Testbed) {
+    let owner = testbed.region("eu").postgres.connect("dedup_owner").await;
+    let pulse: String = owner.query_one("SELECT pg_get_functiondef('dedup.pulse_v1'::regproc)", &[]).await.unwrap().get(0);
+    let busy = pulse.replacen("$function$", "$function$ SELECT pg_sleep(0.01);", 1);
+    assert_ne!(busy, pulse);
+    owner.batch_execute(&busy).await.unwrap();
+}
+
 /// A home next door that is busy stays next door: questions to it share calls, where each call to a distant one goes by itself. What its pulse
 /// takes says how busy it is.
 /// Seen to fail with distances taken from the pulse.
@@ -146,21 +154,40 @@ fn case_t2_local_questions_stay_local() {
 fn a_busy_home_is_not_a_distant_one() {
     timed(async {
         let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();
-        let (eu, owner) = (testbed.region("eu"), testbed.region("eu").postgres.connect("dedup_owner").await);
-        let pulse: String = owner.query_one("SELECT pg_get_functiondef('dedup.pulse_v1'::regproc)", &[]).await.unwrap().get(0);
-        let busy = pulse.replacen("$function$", "$function$ SELECT pg_sleep(0.01);", 1);
-        assert_ne!(busy, pulse);
-        owner.batch_execute(&busy).await.unwrap();
+        let eu = testbed.region("eu");
+        add_10_ms_to_heartbeats(&testbed).await;
         eu.instances[0].kill9().await;
         eu.instances[0].start().await.unwrap();
+        let url = eu.instances[0].url();
+        wait_until_local(&url).await;
         for _ in 0..3 {
             tokio::time::sleep(Duration::from_millis(1100)).await;
-            let regions = get(&eu.instances[0].url(), "/v1/regions").await;
-            let home =
-                regions.body["homes"].as_array().unwrap().iter().find(|r| r["name"] == "eu").unwrap_or_else(|| panic!("{regions:?}"));
-            let told = home["round_trip_ms"].as_f64().unwrap_or_else(|| panic!("{regions:?}"));
+            let told = round_trip_ms(&url).await;
             assert!(told < 10.0, "{told} ms, and a pulse takes 10");
         }
+        testbed.stop().await.unwrap();
+    });
+}
+
+/// Seen to fail with an instance that takes its later measurements from the heartbeat.
+#[test]
+fn a_home_that_was_busy_at_startup_is_measured_again() {
+    run(async {
+        let mut options = options(&["eu"], 1);
+        options.proxies = true;
+        let testbed = Testbed::start(options).await.unwrap();
+        let (instance, proxy) = (&testbed.region("eu").instances[0], testbed.region("eu").proxy.as_ref().unwrap());
+        add_10_ms_to_heartbeats(&testbed).await;
+        instance.kill9().await;
+        proxy.set_delay(Duration::from_millis(30));
+        instance.start().await.unwrap();
+        assert!(round_trip_ms(&instance.url()).await >= 30.0);
+        proxy.set_delay(Duration::ZERO);
+        wait_until("the round-trip time falls", Duration::from_secs(120), || async {
+            let measured = round_trip_ms(&instance.url()).await;
+            if measured < 10.0 { Ok(()) } else { Err(format!("{measured} ms")) }
+        })
+        .await;
         testbed.stop().await.unwrap();
     });
 }

@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 
-use crate::api::{check, claim, complete, get, metrics, post, series, topic};
+use crate::api::{check, claim, complete, get, metrics, post, series, topic, wait_until_local};
 use crate::harness::{alone, dedup_command, options, run, shared, timed, url};
 
 /// The batcher works: with 64 connections of single first claims, at least 10 keys share a commit on average, so throughput is far above
@@ -23,6 +23,7 @@ fn slow_group_commit_shares_commits_when_busy_and_waits_for_nothing_when_idle() 
         let testbed = Testbed::start(options).await.unwrap();
         let url = testbed.region("eu").instances[0].url();
         let t = topic(&url, "commit").await;
+        wait_until_local(&url).await;
         let mut idle = Vec::new();
         for k in 0..50 {
             let began = Instant::now();

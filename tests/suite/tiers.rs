@@ -7,7 +7,7 @@ use dedup_testbed::{Testbed, wait_until};
 use redis::AsyncCommands;
 use serde_json::{Value, json};
 
-use crate::api::{check, claim, complete, metrics, post, release, series, topic};
+use crate::api::{check, claim, complete, metrics, post, release, series, topic, wait_until_local};
 use crate::harness::{options, run, timed, url};
 
 async fn redis_of(testbed: &Testbed) -> redis::aio::MultiplexedConnection {
@@ -280,6 +280,10 @@ fn redis_is_asked_while_it_finds_something() {
         let testbed = Testbed::start(options(&["eu"], 2)).await.unwrap();
         let urls: Vec<String> = testbed.region("eu").instances.iter().map(dedup_testbed::Service::url).collect();
         let t = topic(&urls[0], "worth").await;
+        // For a remote home, an instance always reads from Redis.
+        for url in &urls {
+            wait_until_local(url).await;
+        }
         let batch = async |url: &str, keys: std::ops::Range<usize>| -> Vec<(String, String)> {
             let items: Vec<Value> = keys.map(|k| json!({"key": format!("eu:{k}")})).collect();
             let reply = post(url, &format!("/v1/topics/{t}/checks/batch"), json!({"items": items})).await;

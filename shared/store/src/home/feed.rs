@@ -45,8 +45,10 @@ const GOODBYE: Duration = Duration::from_millis(500);
 /// How long a primary may take to be confirmed: longer than a promoted standby holds back.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
 const CONFIRM_PAUSE: Duration = Duration::from_millis(100);
-/// Measurements of a home's round-trip time, at most.
+/// Maximum number of pings before a home serves.
 const PINGS: usize = 5;
+/// Not a multiple of [`PULSE`], so that pings do not always queue behind the heartbeat.
+const PING_INTERVAL: Duration = Duration::from_millis(730);
 const STALE_KEYS_PAUSE: Duration = Duration::from_millis(5);
 const NO_RESPONSE: &str = "timed out waiting for Postgres";
 const UNCONFIRMED: &str = "no synchronous standby has recently confirmed this primary, so its results cannot be trusted";
@@ -129,6 +131,7 @@ async fn try_follow(home: &Home, caches: &Caches, reader: &Reader, life: &mut Li
         ended = keep_map_current(home, feed) => ended,
         () = home.login_rejected.notified() => Err("Postgres rejected the login of a new connection".into()),
         never = keep_lines_open(home) => match never {},
+        never = keep_measuring(home, feed) => match never {},
     }
 }
 
@@ -260,6 +263,20 @@ async fn measure(home: &Home, feed: &Feed) -> Result<(), Cause> {
     Ok(())
 }
 
+/// Lowers the round-trip time if a later ping is faster, because all of [`measure`]'s pings can be slow on a busy machine.
+/// The heartbeat's time would not do: it includes a query, which alone can exceed [`LOCAL_ROUND_TRIP`].
+async fn keep_measuring(home: &Home, feed: &Feed) -> Infallible {
+    while home.is_remote() {
+        tokio::time::sleep(PING_INTERVAL).await;
+        let sent = Instant::now();
+        // The heartbeat detects a connection that has failed or hangs.
+        if feed.client.batch_execute("/* dedup: feed */").await.is_ok() {
+            home.round_trip_us.fetch_min(micros(sent.elapsed()), Ordering::Relaxed);
+        }
+    }
+    std::future::pending().await
+}
+
 fn micros(took: Duration) -> i64 {
     i64::try_from(took.as_micros()).unwrap_or(i64::MAX).max(1)
 }
@@ -309,7 +326,6 @@ async fn pulse(home: &Home, feed: &Feed, caches: &Caches, topics_seen: Option<i6
     if incarnation == 0 {
         return Err("the database became a standby".into());
     }
-    home.round_trip_us.fetch_min(micros(sent.elapsed()), Ordering::Relaxed);
     if !home.observe(&ResponseInfo { home_ms, incarnation, sent }) {
         return Err("response came from an outdated primary".into());
     }
