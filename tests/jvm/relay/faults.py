@@ -54,14 +54,19 @@ class Pace:
     def __init__(self) -> None:
         self.done = threading.Event()
         self._busy_until = 0.0
+        self._acknowledged = threading.Event()
+        self._acknowledged.set()
 
     def speed_up(self) -> None:
-        """Returns when the producer has noticed."""
-        self._busy_until = time.monotonic() + QUIET_INTERVAL_S + BUSY_S
-        time.sleep(QUIET_INTERVAL_S)
+        """Returns when the producer runs at its full rate."""
+        self._acknowledged.clear()
+        assert self._acknowledged.wait(TIMEOUT_S), "the producer has stopped"
 
     def wait_for_next_burst(self) -> bool:
         """Returns false if the traffic is to end."""
+        if not self._acknowledged.is_set():
+            self._busy_until = time.monotonic() + BUSY_S
+            self._acknowledged.set()
         busy = time.monotonic() < self._busy_until
         return not self.done.wait(BUSY_INTERVAL_S if busy else QUIET_INTERVAL_S)
 
