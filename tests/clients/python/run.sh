@@ -10,8 +10,6 @@ mysql_install
 make_work_dir
 export DEDUP_DEMO="$work/demo.json"
 DEDUP_TEST_TIMEOUT_MS=10000 start_demo "$DEDUP_DEMO" --no-traffic --instances 1
-# No test uses the demo's Prometheus or its service in `ap`, and both use CPU time while idle.
-pgrep -P "$pid" -f 'prometheus --config|dedup serve .*/ap-1.toml' | xargs -r kill
 
 cd shared/client-python
 # Compile the imported modules once. With an empty cache, every pytest process would compile them all.
