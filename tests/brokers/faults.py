@@ -214,6 +214,18 @@ def a_server_without_jetstream_stops(case):
         assert end_of(consume) == 1 and case.calls() == 1
 
 
+def a_user_without_jetstream_permission_stops(case):
+    def consume(life):
+        try:
+            case.scripted_consumer([Advice.ACK], case.broker.time_out_quickly(url.replace("//", "//app:secret@")))(life)
+        except TimeoutError:
+            case.note()
+
+    user = '{user: app, password: secret, permissions: {publish: {deny: "$JS.API.>"}}}'
+    with nats(config=f"authorization {{users: [{user}]}}") as url:
+        assert end_of(consume) == 1 and case.calls() == 1
+
+
 def a_rejected_broker_login_stops(case):
     from pika.exceptions import ProbableAuthenticationError
 
@@ -314,7 +326,13 @@ TESTS = {
         a_replayed_dead_letter_can_be_held,
         a_rejected_broker_login_stops,
     ],
-    "nats": [*COMMON, a_lost_broker_connection_is_restored, a_broker_timeout_at_startup_is_retried, a_server_without_jetstream_stops],
+    "nats": [
+        *COMMON,
+        a_lost_broker_connection_is_restored,
+        a_broker_timeout_at_startup_is_retried,
+        a_server_without_jetstream_stops,
+        a_user_without_jetstream_permission_stops,
+    ],
     "kafka": [*COMMON, an_old_message_stays_old_in_the_retry_topic, a_partition_keeps_its_order],
 }
 

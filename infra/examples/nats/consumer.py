@@ -21,6 +21,8 @@ ACK_WAIT_S = 30
 PAUSE_S = 1
 # How long a request to the server may take.
 TIMEOUT_S = 5
+# NATS reports a missing permission as a timeout, so the attempts to subscribe need a limit.
+SUBSCRIBE_ATTEMPTS = 5
 # A message is dead-lettered after this many exceptions in a row.
 FAILURES_MAX = 20
 
@@ -102,11 +104,13 @@ async def consume(url, handle):
 
     async def subscribe():
         # Retry only timeouts here. At startup, "unavailable" usually means that JetStream is disabled.
-        while True:
+        for attempt in range(1, SUBSCRIBE_ATTEMPTS + 1):
             try:
                 await declare(stream)
                 return await stream.pull_subscribe(f"{STREAM}.new", durable="charge", config=ConsumerConfig(ack_wait=ACK_WAIT_S))
             except asyncio.TimeoutError:
+                if attempt == SUBSCRIBE_ATTEMPTS:
+                    raise
                 print("NATS did not respond in time; subscribing again", file=sys.stderr)
 
     async def work():
