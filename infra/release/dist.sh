@@ -36,10 +36,11 @@ build_chart() {
     quietly 120 helm package infra/helm/dedup --destination "$out"
 }
 
+# Uses pip, because uv would ignore a mirror in pip.conf.
 build_wheel() {
-    use_uv
-    quietly 400 "$uv" build --wheel --no-create-gitignore --build-constraints tests/support/requirements.txt \
-        --out-dir "$out" shared/client-python
+    quietly 120 python3 -m venv "$work/venv"
+    quietly 400 "$work/venv/bin/pip" install flit_core==3.12.0
+    quietly 120 "$work/venv/bin/pip" wheel --no-deps --no-build-isolation --wheel-dir "$out" ./shared/client-python
 }
 
 # `make test-dist` compiles the crate, so Cargo need not verify it.
