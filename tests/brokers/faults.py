@@ -201,6 +201,14 @@ def a_broker_timeout_at_startup_is_retried(case):
     assert case.calls(), "the consumer exited before it received the order"
 
 
+def the_stream_is_declared_once(case):
+    """At an account's limit of streams, NATS 2.9 rejects a second declaration."""
+    case.broker.send([case.order])
+    with case.linked_broker() as (link, url):
+        end_of(case.scripted_consumer([Advice.STOP], url))
+    assert case.calls() and link.sent.count(b"$JS.API.STREAM.CREATE") == 1
+
+
 def a_server_without_jetstream_stops(case):
     from nats.js.errors import ServiceUnavailableError
 
@@ -330,6 +338,7 @@ TESTS = {
         *COMMON,
         a_lost_broker_connection_is_restored,
         a_broker_timeout_at_startup_is_retried,
+        the_stream_is_declared_once,
         a_server_without_jetstream_stops,
         a_user_without_jetstream_permission_stops,
     ],

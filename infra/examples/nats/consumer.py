@@ -7,7 +7,9 @@ import asyncio
 import json
 import logging
 import sys
+from collections.abc import Awaitable, Callable
 from hashlib import sha256
+from typing import TypeVar
 
 import nats
 from dedup_client import Advice, AsyncClient, Claim
@@ -21,10 +23,12 @@ ACK_WAIT_S = 30
 PAUSE_S = 1
 # How long a request to the server may take.
 TIMEOUT_S = 5
-# NATS reports a missing permission as a timeout, so the attempts to subscribe need a limit.
-SUBSCRIBE_ATTEMPTS = 5
+# NATS reports a missing permission as a timeout, so the attempts at startup need a limit.
+STARTUP_ATTEMPTS = 5
 # A message is dead-lettered after this many exceptions in a row.
 FAILURES_MAX = 20
+
+T = TypeVar("T")
 
 
 async def charge(order, fence):
@@ -98,23 +102,24 @@ def is_outage(error):
     return isinstance(error, asyncio.TimeoutError | NoServersError | NoRespondersError | NoStreamResponseError | ServiceUnavailableError)
 
 
+async def retry_timeouts(request: Callable[[], Awaitable[T]]) -> T:
+    """Repeats a request at startup. "Unavailable" is not retried, because it usually means that JetStream is disabled."""
+    for _ in range(STARTUP_ATTEMPTS - 1):
+        try:
+            return await request()
+        except asyncio.TimeoutError:
+            print("NATS did not respond in time; trying again", file=sys.stderr)
+    return await request()
+
+
 async def consume(url, handle):
     connection = await nats.connect(url)
     stream = connection.jetstream(timeout=TIMEOUT_S)
-
-    async def subscribe():
-        # Retry only timeouts here. At startup, "unavailable" usually means that JetStream is disabled.
-        for attempt in range(1, SUBSCRIBE_ATTEMPTS + 1):
-            try:
-                await declare(stream)
-                return await stream.pull_subscribe(f"{STREAM}.new", durable="charge", config=ConsumerConfig(ack_wait=ACK_WAIT_S))
-            except asyncio.TimeoutError:
-                if attempt == SUBSCRIBE_ATTEMPTS:
-                    raise
-                print("NATS did not respond in time; subscribing again", file=sys.stderr)
+    await retry_timeouts(lambda: declare(stream))
 
     async def work():
-        subscription = await subscribe()
+        config = ConsumerConfig(ack_wait=ACK_WAIT_S)
+        subscription = await retry_timeouts(lambda: stream.pull_subscribe(f"{STREAM}.new", durable="charge", config=config))
         while True:
             try:
                 [message] = await subscription.fetch(1, timeout=5)
