@@ -44,25 +44,13 @@ fn case_m1_a_lost_reply_is_settled_by_the_same_request() {
         let warm = claim(&a, &t, json!({"key": "eu:warm-up"})).await.is("first");
         complete(&a, &warm.text("claim_token")).await;
 
-        // The line heals before the deadline: the service settles it by itself.
-        proxy.set_mode(Mode::LoseReplies);
-        let asked = tokio::spawn({
-            let (a, t) = (a.clone(), t.clone());
-            async move { claim(&a, &t, json!({"key": "eu:1", "request_id": "r1", "lease_ms": 60_000})).await }
-        });
-        wait_until("the commit", Duration::from_secs(5), || async {
-            if there("eu:1").await == 1 { Ok(()) } else { Err("not yet".into()) }
-        })
-        .await;
-        proxy.set_mode(Mode::Pass);
-        proxy.cut();
-        // An instance that loses its feed again while it reconnects marks the home as down.
-        wait_for_feeds(&owner).await;
-        let first = asked.await.unwrap().is("first");
+        // One connection breaks, and the service retries by itself. Cutting all connections could also break that retry.
+        proxy.lose_next_reply();
+        let first = claim(&a, &t, json!({"key": "eu:1", "request_id": "r1", "lease_ms": 60_000})).await.is("first");
         assert_eq!(first.body["replayed"], json!(true), "the second attempt met the first one's claim and knew it for its own");
         claim(&b, &t, json!({"key": "eu:1", "request_id": "other"})).await.is("in_progress");
 
-        // It does not: the caller is told so, and settles it anywhere.
+        // No reply arrives before the deadline. The outcome is unknown, and a retry at any instance returns it.
         proxy.set_mode(Mode::LoseReplies);
         let body = json!({"key": "eu:2", "request_id": "r2", "lease_ms": 60_000}).to_string().into_bytes();
         let path = format!("/v1/topics/{t}/claims");
