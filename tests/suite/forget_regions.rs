@@ -31,6 +31,17 @@ async fn warm(urls: &[String], topic: &str, key: &str) {
     }
 }
 
+/// Warms new keys until the last instance finds one in its Redis. Instances drop their writes while Redis is slow or was recently down.
+async fn new_key_in_redis(urls: &[String], topic: &str) -> String {
+    wait_until("a new key is in Redis", Duration::from_secs(30), || async {
+        let key = format!("eu:{}", rand::random::<u64>());
+        warm(urls, topic, &key).await;
+        let found = post(urls.last().unwrap(), &format!("/v1/topics/{topic}/records/lookup"), json!({"key": key})).await;
+        if found.body["caches"][1]["state"] == "believed" { Ok(key) } else { Err(format!("{found:?}")) }
+    })
+    .await
+}
+
 /// `done` is true the moment it is said: no instance of the region answers from a cache any more. With all instances connected it is said
 /// of every region, within a few milliseconds of the 300 that a forget may wait.
 /// Seen to fail with an answer that says `done` without waiting.
@@ -72,22 +83,10 @@ fn a_forget_does_not_need_redis() {
         assert_eq!(forget(&all[0], &t, "us:down").await.body["regions"], json!({"eu": "done", "us": "done"}));
         check(&all[3], &t, json!({"key": "us:down"})).await.is("first");
         redis.start().await.unwrap();
-        wait_until("Redis is asked again", Duration::from_secs(10), || async {
-            check(&all[2], &t, json!({"key": format!("eu:{}", rand::random::<u32>())})).await.is("first");
-            let n: usize = redis::cmd("DBSIZE").query_async(&mut redis_of(us).await).await.unwrap();
-            if n > 0 { Ok(()) } else { Err("Redis is empty".to_owned()) }
-        })
-        .await;
-        for (round, restart) in [false, true].into_iter().enumerate() {
-            let key = format!("eu:{round}");
+        for restart in [false, true] {
             // us-1 and Redis know the key, us-2 does not yet.
-            warm(&all[..3], &t, &key).await;
+            let key = new_key_in_redis(&all[..3], &t).await;
             let mut direct = redis_of(us).await;
-            wait_until("the back-fill", Duration::from_secs(5), || async {
-                let n: usize = redis::cmd("DBSIZE").query_async(&mut direct.clone()).await.unwrap();
-                if n > 0 { Ok(()) } else { Err("Redis is empty".to_owned()) }
-            })
-            .await;
             let held: Vec<String> = direct.keys("*").await.unwrap();
             redis.sigstop().await;
             let gone = forget(&all[0], &t, &key).await;
