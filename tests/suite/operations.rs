@@ -405,11 +405,6 @@ fn readiness_goes_off_first() {
         let url = instance.url();
         let t = topic(&url, "drain").await;
         claim(&url, &t, json!({"key": "eu:k", "lease_ms": 60_000})).await.is("first");
-        let began = Instant::now();
-        let body = json!({"key": "eu:k", "wait_ms": 5000}).to_string().into_bytes();
-        let path = format!("/v1/topics/{t}/claims");
-        crate::api::call(reqwest::Method::POST, &url, &path, Some(body), &[("dedup-deadline-ms", "400")]).await.unwrap().is("in_progress");
-        assert!(began.elapsed() < Duration::from_millis(900), "{:?}", began.elapsed());
         instance.kill9().await;
         let text = std::fs::read_to_string(instance.config_path()).unwrap().replace("drain_ms = 0", "drain_ms = 1500");
         std::fs::write(instance.config_path(), text).unwrap();
@@ -418,7 +413,16 @@ fn readiness_goes_off_first() {
             let (url, t) = (url.clone(), t.clone());
             async move { claim(&url, &t, json!({"key": "eu:k", "wait_ms": 30_000})).await }
         });
-        tokio::time::sleep(Duration::from_millis(300)).await;
+        dedup_testbed::wait_until("the claim waits", Duration::from_secs(10), || async {
+            if series(&metrics(&url).await, "dedup_waiting_claims", &[]) > 0.0 { Ok(()) } else { Err("no claim waits".into()) }
+        })
+        .await;
+        // Only the first waiter polls. A poll that is in flight at its caller's deadline would have an unknown outcome.
+        let began = Instant::now();
+        let body = json!({"key": "eu:k", "wait_ms": 30_000}).to_string().into_bytes();
+        let path = format!("/v1/topics/{t}/claims");
+        crate::api::call(reqwest::Method::POST, &url, &path, Some(body), &[("dedup-deadline-ms", "2000")]).await.unwrap().is("in_progress");
+        assert!(began.elapsed() < Duration::from_millis(2500), "{:?}", began.elapsed());
         let pid = instance.pid().to_string();
         let told = Instant::now();
         assert!(std::process::Command::new("kill").args(["-TERM", &pid]).status().unwrap().success());
