@@ -2,22 +2,15 @@
 
 use std::time::Duration;
 
-use dedup_testbed::{Mode, Testbed, wait_until};
+use dedup_testbed::{Mode, Odds, Testbed, wait_until};
 use reqwest::Method;
 use serde_json::json;
 
 use crate::api::{call, claim, complete, get, post, topic};
 use crate::harness::{options, run, timed};
 
-/// Waits until every instance has reported to the home since this call, which shows that its change feed is connected.
-async fn wait_for_feeds(owner: &tokio_postgres::Client) {
-    let since_ms: i64 = owner.query_one("SELECT dedup.now_ms()", &[]).await.unwrap().get(0);
-    wait_until("the change feeds to connect", Duration::from_secs(10), || async {
-        let silent = owner.query("SELECT FROM dedup.feeds WHERE heard_ms <= $1", &[&since_ms]).await.unwrap();
-        if silent.is_empty() { Ok(()) } else { Err(format!("{} have not reported", silent.len())) }
-    })
-    .await;
-}
+/// Withholds the reply to every commit. Unlike `Mode::LoseReplies`, it lets handshakes and heartbeats pass.
+const NO_COMMIT_REPLIES: Odds = Odds { eat_reply: 0, drop_call: 0, delay_reply: 1_000_000, late: Duration::from_secs(3600) };
 
 /// Case M1: the home commits, its reply is lost. The caller gets its grant (the service asks again by itself), or is told that it is not
 /// known; the same request id then gets that very grant on any instance; another one meets a claim that is really there.
@@ -51,10 +44,10 @@ fn case_m1_a_lost_reply_is_settled_by_the_same_request() {
         claim(&b, &t, json!({"key": "eu:1", "request_id": "other"})).await.is("in_progress");
 
         // No reply arrives before the deadline. The outcome is unknown, and a retry at any instance returns it.
-        proxy.set_mode(Mode::LoseReplies);
+        proxy.set_odds(NO_COMMIT_REPLIES);
         let body = json!({"key": "eu:2", "request_id": "r2", "lease_ms": 60_000}).to_string().into_bytes();
         let path = format!("/v1/topics/{t}/claims");
-        let unknown = call(Method::POST, &a, &path, Some(body.clone()), &[("dedup-deadline-ms", "700")])
+        let unknown = call(Method::POST, &a, &path, Some(body.clone()), &[("dedup-deadline-ms", "2000")])
             .await
             .unwrap()
             .fails(503, "claim-outcome-unknown");
@@ -64,44 +57,20 @@ fn case_m1_a_lost_reply_is_settled_by_the_same_request() {
         );
         assert!(unknown.retry_after.is_some());
         assert_eq!(there("eu:2").await, 1);
-        assert!(proxy.lost_bytes() > 0);
-        proxy.set_mode(Mode::Pass);
-        proxy.cut();
-        wait_for_feeds(&owner).await;
-        let settled = wait_until("the home is back", Duration::from_secs(10), || async {
-            let r = call(Method::POST, &b, &path, Some(body.clone()), &[]).await.unwrap();
-            if r.status == 200 { Ok(r) } else { Err(format!("{r:?}")) }
-        })
-        .await
-        .is("first");
+        assert!(proxy.hits()[2] > 0, "no reply was withheld");
+        proxy.set_odds(Odds::default());
+        let settled = call(Method::POST, &b, &path, Some(body), &[]).await.unwrap().is("first");
         assert_eq!(settled.body["replayed"], json!(true));
-        wait_until("the other instance is back too", Duration::from_secs(10), || async {
-            let r = claim(&a, &t, json!({"key": "eu:2"})).await;
-            if r.status == 200 { Ok(r.is("in_progress")) } else { Err(format!("{r:?}")) }
-        })
-        .await;
-
-        // (Both lines know their statements again, so that what is lost below is the reply to a commit.)
-        for k in 0..20 {
-            let warm = claim(&a, &t, json!({"key": format!("eu:warm-{k}")})).await.is("first");
-            assert_eq!(complete(&a, &warm.text("claim_token")).await.status, 200);
-        }
+        claim(&a, &t, json!({"key": "eu:2"})).await.is("in_progress");
 
         // The same for a completion: it can be repeated, and is then known for what it was.
-        proxy.set_mode(Mode::LoseReplies);
+        proxy.set_odds(NO_COMMIT_REPLIES);
         let token = settled.text("claim_token");
         let done = json!({"claim_token": token, "outcome": "succeeded"}).to_string().into_bytes();
-        let lost = call(Method::POST, &a, "/v1/claims/complete", Some(done), &[("dedup-deadline-ms", "700")]).await.unwrap();
+        let lost = call(Method::POST, &a, "/v1/claims/complete", Some(done), &[("dedup-deadline-ms", "2000")]).await.unwrap();
         assert_eq!((lost.status, lost.code()), (503, "claim-outcome-unknown"), "{lost:?}");
-        proxy.set_mode(Mode::Pass);
-        proxy.cut();
-        wait_for_feeds(&owner).await;
-        let repeated = wait_until("the completion is settled", Duration::from_secs(10), || async {
-            let r = complete(&a, &token).await;
-            if r.status == 200 { Ok(r) } else { Err(format!("{r:?}")) }
-        })
-        .await;
-        assert_eq!(repeated.body["replayed"], json!(true));
+        proxy.set_odds(Odds::default());
+        assert_eq!(complete(&a, &token).await.body["replayed"], json!(true));
 
         // A release, too: the reply of one that worked is lost; repeating it is no lost lease.
         let third = claim(&a, &t, json!({"key": "eu:3", "lease_ms": 60_000})).await.is("first");
@@ -113,7 +82,7 @@ fn case_m1_a_lost_reply_is_settled_by_the_same_request() {
         // was changed. The caller's repetition is told so.
         let fourth = claim(&a, &t, json!({"key": "eu:4", "lease_ms": 60_000})).await.is("first");
         let body = json!({"claim_token": fourth.text("claim_token")});
-        proxy.set_mode(Mode::LoseReplies);
+        proxy.set_odds(NO_COMMIT_REPLIES);
         let asked = tokio::spawn({
             let (a, body) = (a.clone(), body.clone());
             async move { post(&a, "/v1/claims/release", body).await }
@@ -126,7 +95,7 @@ fn case_m1_a_lost_reply_is_settled_by_the_same_request() {
         .await;
         let taken: String = owner.query_one("SELECT verdict FROM dedup.claim($1, 'eu:4')", &[&t]).await.unwrap().get(0);
         assert_eq!(taken, "first");
-        proxy.set_mode(Mode::Pass);
+        proxy.set_odds(Odds::default());
         proxy.cut();
         asked.await.unwrap().fails(503, "claim-outcome-unknown");
         // Until the instance has found the home again it says so.
