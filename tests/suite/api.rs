@@ -109,19 +109,9 @@ pub async fn check(url: &str, topic: &str, body: Value) -> Reply {
     post(url, &format!("/v1/topics/{topic}/checks"), body).await
 }
 
-/// Posts with a deadline, up to three times while the outcome is unknown, which is the correct response
-/// if the machine stalls at the deadline. Send a busy key without a request id: once an id's outcome is
-/// unknown, it stays unknown until the key gets a verdict.
-pub async fn settled(url: &str, path: &str, body: &Value, deadline_ms: &str) -> Reply {
-    let mut tries = 0;
-    loop {
-        let bytes = body.to_string().into_bytes();
-        let reply = call(Method::POST, url, path, Some(bytes), &[("dedup-deadline-ms", deadline_ms)]).await.unwrap();
-        tries += 1;
-        if tries == 3 || !reply.body.to_string().contains("claim-outcome-unknown") {
-            return reply;
-        }
-    }
+/// Posts with the caller's own deadline.
+pub async fn post_within(deadline_ms: u64, url: &str, path: &str, body: Value) -> Reply {
+    call(Method::POST, url, path, Some(body.to_string().into_bytes()), &[("dedup-deadline-ms", &deadline_ms.to_string())]).await.unwrap()
 }
 
 /// Returns the round-trip time that the instance at `url` has measured to the home `eu`.

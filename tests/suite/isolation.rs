@@ -3,17 +3,12 @@
 use std::time::Duration;
 
 use dedup_testbed::{Testbed, wait_until};
-use reqwest::Method;
 use serde_json::{Value, json};
 use tokio_postgres::Client;
 
-use crate::api::{Reply, call, post, topic};
+use crate::api::{post, post_within, topic};
 use crate::harness::{options, run, timed};
 use crate::machines::{machine, switch};
-
-async fn within(deadline_ms: u32, url: &str, path: &str, body: Value) -> Reply {
-    call(Method::POST, url, path, Some(body.to_string().into_bytes()), &[("dedup-deadline-ms", &deadline_ms.to_string())]).await.unwrap()
-}
 
 async fn wait_for_blocked_calls(root: &Client, calls: i64) {
     wait_until("the calls are blocked", Duration::from_secs(20), || async {
@@ -51,9 +46,11 @@ fn other_topics_are_served_while_large_batches_occupy_their_connections() {
         let batches = futures_util::future::join_all(paths.iter().map(|path| post(&url, path, turns("eu:slow", 1_000))));
         let others = async {
             wait_for_blocked_calls(&root, 2).await;
-            within(10_000, &url, &format!("/v1/topics/{t}/checks"), json!({"key": "eu:1"})).await.is("first");
-            within(10_000, &url, &format!("/v1/machines/{other}/events"), json!({"entity": "eu:1", "event": "on"})).await.is("applied");
-            let batch = within(10_000, &url, &format!("/v1/machines/{other}/events/batch"), turns("eu:2", 100)).await;
+            post_within(10_000, &url, &format!("/v1/topics/{t}/checks"), json!({"key": "eu:1"})).await.is("first");
+            post_within(10_000, &url, &format!("/v1/machines/{other}/events"), json!({"entity": "eu:1", "event": "on"}))
+                .await
+                .is("applied");
+            let batch = post_within(10_000, &url, &format!("/v1/machines/{other}/events/batch"), turns("eu:2", 100)).await;
             assert_eq!(batch.body["results"][99]["version"], 100, "{batch:?}");
             root.batch_execute("SELECT pg_advisory_unlock(77)").await.unwrap();
         };

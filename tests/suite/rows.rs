@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use dedup_testbed::{Testbed, wait_until};
 use serde_json::{Value, json};
 
-use crate::api::{check, claim, metrics, post, put, release, series, settled, topic};
+use crate::api::{check, claim, metrics, post, post_within, put, release, series, topic};
 use crate::harness::{alone, clocked, dedup_command, options, run, shared, url};
 
 /// A row as a check would leave it, in the caller's own transaction: the key is held until that ends.
@@ -49,7 +49,7 @@ fn slow_a_held_key_costs_only_itself() {
                 tokio::spawn(async move {
                     let mut refused = 0;
                     while Instant::now() < until - Duration::from_millis(2500) {
-                        let r = settled(&url, &format!("/v1/topics/{t}/checks"), &json!({"key": "eu:held"}), "2000").await;
+                        let r = post_within(2000, &url, &format!("/v1/topics/{t}/checks"), json!({"key": "eu:held"})).await;
                         let r = r.fails(503, "key-busy");
                         assert_eq!(r.body["applied"], json!("no"));
                         refused += 1;
@@ -69,9 +69,9 @@ fn slow_a_held_key_costs_only_itself() {
         for asked in asking {
             assert!(asked.await.unwrap() >= 2);
         }
-        // A batch with the held key in it: the others get their verdicts, the held one waits for its deadline alone.
+        // A batch with the held key in it: the others get their verdicts.
         let items = json!([{"key": "eu:b1", "request_id": "b"}, {"key": "eu:held"}, {"key": "eu:b2", "request_id": "b"}]);
-        let batch = settled(&url, &format!("/v1/topics/{t}/checks/batch"), &json!({"items": items}), "1000").await;
+        let batch = post(&url, &format!("/v1/topics/{t}/checks/batch"), json!({"items": items})).await;
         let word = |r: &Value| r["verdict"].as_str().or(r["problem"]["code"].as_str()).unwrap().to_owned();
         let words: Vec<String> = batch.body["results"].as_array().unwrap().iter().map(word).collect();
         assert_eq!(words, ["first", "key-busy", "first"]);

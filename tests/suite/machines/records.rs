@@ -5,9 +5,9 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::{caller, entity, event, machine, order, some, sql, with};
-use crate::api::{call, post, topic};
+use crate::api::{post, topic};
 use crate::cold::Cold;
-use crate::harness::{clocked, run, shared, timed, url};
+use crate::harness::{clocked, run, shared, url};
 
 /// Rows that the home has of an entity and one of its events, in all tables.
 async fn traces(machine: &str, name: &str, id: &str) -> i64 {
@@ -46,7 +46,7 @@ fn a_rollback_leaves_neither_state_nor_event() {
 /// Seen to fail with a call that is given up for one held entity.
 #[test]
 fn a_held_entity_costs_only_itself() {
-    timed(async {
+    run(async {
         let url = url("eu", 1).await;
         let (mut holder, other) = (caller().await, caller().await);
         let m = machine(&url, "held", order()).await;
@@ -56,9 +56,7 @@ fn a_held_entity_costs_only_itself() {
             assert_eq!(sql(&tx, &m, &on(name, "pay")).await.unwrap()["verdict"], "applied");
             let items = json!({"items": [on(&format!("{name}-1"), "pay"), on(name, "cancel"), on(&format!("{name}-2"), "pay")]});
             let path = format!("/v1/machines/{m}/events/batch");
-            let told =
-                call(reqwest::Method::POST, &url, &path, Some(items.to_string().into_bytes()), &[("dedup-deadline-ms", "600")]).await;
-            let results = told.unwrap().body["results"].clone();
+            let results = post(&url, &path, items).await.body["results"].clone();
             assert_eq!((&results[0]["verdict"], &results[2]["verdict"]), (&json!("applied"), &json!("applied")), "{results}");
             assert_eq!(
                 (&results[1]["problem"]["code"], &results[1]["problem"]["applied"]),

@@ -8,7 +8,7 @@ use tokio_postgres::Client;
 use uuid::Uuid;
 
 use super::{caller, code, effects, sql_check, sql_claim, text, traces};
-use crate::api::{check, settled, topic};
+use crate::api::{check, post, topic};
 use crate::harness::{options, run, shared, timed, url};
 
 /// Effect and record are committed together; a rollback (also to a savepoint) leaves no trace of either, in no table and no cache.
@@ -69,15 +69,16 @@ fn p2_a_key_held_by_a_caller_is_busy_until_it_commits_or_rolls_back() {
     timed(async {
         let t = topic(&url("eu", 0).await, "heldsql").await;
         let (mut holder, mut other) = (caller().await, caller().await);
-        // (A machine may stand still once; whoever waits too long does so each time.)
-        let mut shortest = [Duration::MAX; 3];
         for (key, commit) in [("eu:c", true), ("eu:r", false)] {
             let tx = holder.transaction().await.unwrap();
             assert_eq!(sql_check(&tx, &t, key).await.unwrap(), "first");
-            let rest = settled(&url("eu", 1).await, &format!("/v1/topics/{t}/checks"), &json!({"key": key}), "1500").await;
-            assert_eq!(rest.fails(503, "key-busy").body["applied"], json!("no"));
+            // A batch reports the held key without waiting for its deadline. `rows.rs` covers single requests.
+            let items = json!({"items": [{"key": key}, {"key": "eu:other"}]});
+            let batch = post(&url("eu", 1).await, &format!("/v1/topics/{t}/checks/batch"), items).await;
+            let problem = &batch.body["results"][0]["problem"];
+            assert_eq!((&problem["code"], &problem["applied"]), (&json!("key-busy"), &json!("no")), "{batch:?}");
             let calls = ["SELECT dedup.check($1, $2)", "SELECT dedup.claim($1, $2)", "SELECT dedup.check_many($1, ARRAY['eu:free', $2])"];
-            for (sql, shortest) in calls.into_iter().zip(&mut shortest) {
+            for sql in calls {
                 let mut waiting = other.transaction().await.unwrap();
                 waiting.batch_execute("SET LOCAL lock_timeout = '7s'").await.unwrap();
                 let save = waiting.savepoint("s").await.unwrap();
@@ -86,7 +87,7 @@ fn p2_a_key_held_by_a_caller_is_busy_until_it_commits_or_rolls_back() {
                 assert_eq!(code(&error), "55P03", "{sql}: {error}");
                 let said = error.as_db_error().unwrap();
                 assert!(said.message().starts_with("key-busy:") && said.hint().unwrap().contains("try again"), "{said:?}");
-                *shortest = began.elapsed().min(*shortest);
+                assert!(began.elapsed() < Duration::from_secs(1), "{sql} waited {:?}", began.elapsed());
                 save.rollback().await.unwrap();
                 assert_eq!(sql_check(&waiting, &t, &format!("eu:{}", Uuid::from_u128(rand::random()))).await.unwrap(), "first");
                 let timeout: String = waiting.query_one("SHOW lock_timeout", &[]).await.unwrap().get(0);
@@ -102,7 +103,6 @@ fn p2_a_key_held_by_a_caller_is_busy_until_it_commits_or_rolls_back() {
             check(&url("eu", 1).await, &t, json!({"key": key})).await.is(truth);
             assert_eq!(sql_check(&other, &t, key).await.unwrap(), "duplicate");
         }
-        assert!(shortest.iter().all(|waited| *waited < Duration::from_secs(1)), "{shortest:?}");
     });
 }
 
