@@ -12,12 +12,11 @@ mod together;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use dedup_testbed::{Mode, Proxy, Region, Testbed, wait_until};
+use dedup_testbed::{Mode, Odds, Proxy, Region, Testbed, wait_until};
 use futures_util::future::join_all;
-use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::api::{Reply, call, check, claim, complete, get, metrics, post, release, series, topic_with};
+use crate::api::{Reply, check, claim, complete, get, metrics, post, post_within, release, series, topic_with};
 use crate::harness::{dedup_bin, options, run, timed};
 
 fn policy(consistency: &str) -> Value {
@@ -124,11 +123,10 @@ fn a_region_decides_for_a_home_that_is_away_and_tells_it_later() {
         let strong = topic_with(&here, "strong", json!({"window_ms": 86_400_000})).await;
         exact(check(&here, t, json!({"key": "us:known"})).await, "first");
         // Its reply is lost: what may have reached the home is decided by nobody else.
-        cut.us().proxy.as_ref().unwrap().set_mode(Mode::LoseReplies);
+        cut.line().set_odds(Odds::NO_COMMIT_REPLIES);
         let doubt = json!({"key": "us:doubt", "request_id": "d1"});
-        let (path, body) = (format!("/v1/topics/{t}/checks"), doubt.to_string().into_bytes());
-        let lost = call(Method::POST, &here, &path, Some(body), &[("dedup-deadline-ms", "700")]).await.unwrap();
-        lost.fails(503, "claim-outcome-unknown");
+        post_within(2000, &here, &format!("/v1/topics/{t}/checks"), doubt.clone()).await.fails(503, "claim-outcome-unknown");
+        cut.line().set_odds(Odds::default());
         cut.cut().await;
         check(&here, t, doubt.clone()).await.fails(503, "claim-outcome-unknown");
         check(&here, &strong, json!({"key": "us:x"})).await.fails(503, "home-unavailable");

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use dedup_testbed::{Mode, Testbed, wait_until};
+use dedup_testbed::{Testbed, wait_until};
 use serde_json::{Value, json};
 use tokio_postgres::{Client, error::SqlState};
 
@@ -180,25 +180,15 @@ fn p6_a_group_whose_forgetting_commits_late_is_forgotten_in_every_cache() {
 /// Seen to fail with a loss of the reply that is told as `home-unavailable`, not applied.
 #[test]
 fn p9_a_forgetting_whose_reply_is_lost_is_not_called_undone() {
-    timed(async {
+    run(async {
         let mut options = options(&["eu"], 1);
         options.proxies = true;
         let testbed = Testbed::start(options).await.unwrap();
         let eu = testbed.region("eu");
         let (url, proxy) = (eu.instances[0].url(), eu.proxy.as_ref().unwrap());
         let t = topic(&url, "forget-lost").await;
-        // As a claim under way: the forgetting waits for it, past the reading of the topics, whose replies are not to be lost.
-        let mut owner = eu.postgres.connect("dedup_owner").await;
-        let under_way = owner.transaction().await.unwrap();
-        under_way.execute("SELECT pg_advisory_xact_lock_shared(1684366453, 1)", &[]).await.unwrap();
-        let (path, body) = (format!("/v1/topics/{t}/records/forget-all"), json!({"reason": "lost"}).to_string().into_bytes());
-        let asked = tokio::spawn(async move {
-            crate::api::call(reqwest::Method::POST, &url, &path, Some(body), &[("dedup-deadline-ms", "4000")]).await.unwrap()
-        });
-        tokio::time::sleep(Duration::from_millis(600)).await;
-        proxy.set_mode(Mode::LoseReplies);
-        under_way.commit().await.unwrap();
-        let unknown = asked.await.unwrap().fails(503, "claim-outcome-unknown");
+        proxy.lose_next_reply();
+        let unknown = forget_all(&url, &t, json!({"reason": "lost"})).await.fails(503, "claim-outcome-unknown");
         assert_eq!(unknown.body["applied"], json!("unknown"), "{unknown:?}");
         testbed.stop().await.unwrap();
     });
@@ -211,7 +201,7 @@ async fn within(deadline_ms: &str, method: reqwest::Method, url: &str, path: &st
 
 #[test]
 fn an_open_transaction_is_reported_as_the_cause_and_leaves_the_topic_usable() {
-    timed(async {
+    alone(async {
         let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();
         let url = testbed.region("eu").instances[0].url();
         let t = topic(&url, "forget-blocked").await;

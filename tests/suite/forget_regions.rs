@@ -72,7 +72,7 @@ fn done_is_true_the_moment_it_is_said() {
 /// Seen to fail with a feed that waits for Redis before it goes on.
 #[test]
 fn a_forget_does_not_need_redis() {
-    timed(async {
+    alone(async {
         let testbed = Testbed::start(options(&["eu", "us"], 2)).await.unwrap();
         let us = testbed.region("us");
         let all = [urls(testbed.region("eu")), urls(us)].concat();
@@ -162,7 +162,7 @@ fn slow_killed_instances_are_pending_until_they_are_back() {
 /// Seen to fail with processes that do not sign off, and with an answer that waits for nobody.
 #[test]
 fn ended_is_done_and_frozen_is_pending() {
-    timed(async {
+    alone(async {
         let testbed = Testbed::start(options(&["eu", "us"], 1)).await.unwrap();
         let (eu, us) = (testbed.region("eu"), testbed.region("us"));
         let all = [urls(eu), urls(us)].concat();

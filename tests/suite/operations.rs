@@ -32,31 +32,21 @@ fn slow_group_commit_shares_commits_when_busy_and_waits_for_nothing_when_idle() 
         }
         idle.sort();
         assert!(idle[25] < Duration::from_millis(25), "idle: {:?}", idle[25]);
-        // What other tests take of the processors is missing from the callers: the best of several rounds tells what the batcher does.
-        let mut best = (0.0, String::new());
-        for round in 0..10 {
-            let before = metrics(&url).await;
-            let caller = |c: usize| {
-                let (url, t) = (url.clone(), t.clone());
-                async move {
-                    for k in 0..50 {
-                        check(&url, &t, json!({"key": format!("eu:{round}-{c}-{k}")})).await.is("first");
-                    }
+        let before = metrics(&url).await;
+        let caller = |c: usize| {
+            let (url, t) = (url.clone(), t.clone());
+            async move {
+                for k in 0..100 {
+                    check(&url, &t, json!({"key": format!("eu:{c}-{k}")})).await.is("first");
                 }
-            };
-            join_all((0..64).map(|c| tokio::spawn(caller(c)))).await.into_iter().for_each(|r| r.unwrap());
-            let after = metrics(&url).await;
-            let grown = |name: &str| series(&after, name, &[]) - series(&before, name, &[]);
-            let (keys, calls) = (grown("dedup_batch_size_sum"), grown("dedup_batch_size_count"));
-            assert!(keys >= 3200.0, "{keys}");
-            if keys / calls > best.0 {
-                best = (keys / calls, format!("{:.1} keys a commit ({keys} in {calls})", keys / calls));
             }
-            if best.0 >= 10.0 {
-                break;
-            }
-        }
-        assert!(best.0 >= 10.0, "{}", best.1);
+        };
+        join_all((0..64).map(|c| tokio::spawn(caller(c)))).await.into_iter().for_each(|r| r.unwrap());
+        let after = metrics(&url).await;
+        let grown = |name: &str| series(&after, name, &[]) - series(&before, name, &[]);
+        let (keys, calls) = (grown("dedup_batch_size_sum"), grown("dedup_batch_size_count"));
+        println!("{keys} keys in {calls} commits");
+        assert!(keys >= 6400.0 && keys / calls >= 10.0);
         testbed.stop().await.unwrap();
     });
 }
@@ -367,7 +357,7 @@ fn a_full_queue_refuses_at_once() {
         let t = topic(&url, "full").await;
         check(&url, &t, json!({"key": "eu:warm-up"})).await.is("first");
         let proxy = testbed.region("eu").proxy.as_ref().unwrap();
-        proxy.set_mode(dedup_testbed::Mode::LoseReplies);
+        proxy.set_odds(dedup_testbed::Odds::NO_COMMIT_REPLIES);
         let batch = |b: usize| {
             let items: Vec<Value> = (0..1000).map(|k| json!({"key": format!("eu:{b}-{k}")})).collect();
             let (url, t) = (url.clone(), t.clone());
@@ -383,7 +373,7 @@ fn a_full_queue_refuses_at_once() {
         let full: Vec<_> = answers.iter().filter(|(_, code)| code == "overloaded").collect();
         assert!(full.len() >= 15, "20,000 may wait: {answers:?}");
         assert!(full.iter().any(|(took, _)| *took < Duration::from_millis(1500)), "refused at once: {answers:?}");
-        proxy.set_mode(dedup_testbed::Mode::Pass);
+        proxy.set_odds(dedup_testbed::Odds::default());
         proxy.cut();
         dedup_testbed::wait_until("it recovers by itself", Duration::from_secs(10), || async {
             let r = check(&url, &t, json!({"key": "eu:after"})).await;

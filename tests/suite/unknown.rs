@@ -6,11 +6,8 @@ use dedup_testbed::{Mode, Odds, Testbed, wait_until};
 use reqwest::Method;
 use serde_json::json;
 
-use crate::api::{call, claim, complete, get, post, topic};
+use crate::api::{call, claim, complete, get, post, post_within, topic};
 use crate::harness::{options, run, timed};
-
-/// Withholds the reply to every commit. Unlike `Mode::LoseReplies`, it lets handshakes and heartbeats pass.
-const NO_COMMIT_REPLIES: Odds = Odds { eat_reply: 0, drop_call: 0, delay_reply: 1_000_000, late: Duration::from_secs(3600) };
 
 /// Case M1: the home commits, its reply is lost. The caller gets its grant (the service asks again by itself), or is told that it is not
 /// known; the same request id then gets that very grant on any instance; another one meets a claim that is really there.
@@ -44,7 +41,7 @@ fn case_m1_a_lost_reply_is_settled_by_the_same_request() {
         claim(&b, &t, json!({"key": "eu:1", "request_id": "other"})).await.is("in_progress");
 
         // No reply arrives before the deadline. The outcome is unknown, and a retry at any instance returns it.
-        proxy.set_odds(NO_COMMIT_REPLIES);
+        proxy.set_odds(Odds::NO_COMMIT_REPLIES);
         let body = json!({"key": "eu:2", "request_id": "r2", "lease_ms": 60_000}).to_string().into_bytes();
         let path = format!("/v1/topics/{t}/claims");
         let unknown = call(Method::POST, &a, &path, Some(body.clone()), &[("dedup-deadline-ms", "2000")])
@@ -64,7 +61,7 @@ fn case_m1_a_lost_reply_is_settled_by_the_same_request() {
         claim(&a, &t, json!({"key": "eu:2"})).await.is("in_progress");
 
         // The same for a completion: it can be repeated, and is then known for what it was.
-        proxy.set_odds(NO_COMMIT_REPLIES);
+        proxy.set_odds(Odds::NO_COMMIT_REPLIES);
         let token = settled.text("claim_token");
         let done = json!({"claim_token": token, "outcome": "succeeded"}).to_string().into_bytes();
         let lost = call(Method::POST, &a, "/v1/claims/complete", Some(done), &[("dedup-deadline-ms", "2000")]).await.unwrap();
@@ -82,7 +79,7 @@ fn case_m1_a_lost_reply_is_settled_by_the_same_request() {
         // was changed. The caller's repetition is told so.
         let fourth = claim(&a, &t, json!({"key": "eu:4", "lease_ms": 60_000})).await.is("first");
         let body = json!({"claim_token": fourth.text("claim_token")});
-        proxy.set_odds(NO_COMMIT_REPLIES);
+        proxy.set_odds(Odds::NO_COMMIT_REPLIES);
         let asked = tokio::spawn({
             let (a, body) = (a.clone(), body.clone());
             async move { post(&a, "/v1/claims/release", body).await }
@@ -120,13 +117,10 @@ fn a_lost_request_claims_nothing() {
         let proxy = eu.proxy.as_ref().unwrap();
         let a = eu.instances[0].url();
         let t = topic(&a, "lostreq").await;
-        claim(&a, &t, json!({"key": "eu:warm-up"})).await.is("first");
-        proxy.set_mode(Mode::LoseRequests);
+        proxy.delay_next_call(Duration::from_secs(3600));
         let path = format!("/v1/topics/{t}/claims");
-        let body = json!({"key": "eu:1", "request_id": "r1"}).to_string().into_bytes();
         // It cannot know that the bytes never arrived.
-        call(Method::POST, &a, &path, Some(body), &[("dedup-deadline-ms", "500")]).await.unwrap().fails(503, "claim-outcome-unknown");
-        proxy.set_mode(Mode::Pass);
+        post_within(2000, &a, &path, json!({"key": "eu:1", "request_id": "r1"})).await.fails(503, "claim-outcome-unknown");
         proxy.cut();
         wait_until("the home is back", Duration::from_secs(10), || async {
             let r = claim(&a, &t, json!({"key": "eu:1", "request_id": "r2"})).await;
@@ -134,10 +128,8 @@ fn a_lost_request_claims_nothing() {
         })
         .await;
         // Delayed beyond its deadline: the statement arrives when nobody waits any more and must do nothing.
-        proxy.set_delay(Duration::from_millis(800));
-        let body = json!({"key": "eu:late", "request_id": "r1"}).to_string().into_bytes();
-        call(Method::POST, &a, &path, Some(body), &[("dedup-deadline-ms", "300")]).await.unwrap().fails(503, "claim-outcome-unknown");
-        proxy.set_delay(Duration::ZERO);
+        proxy.delay_next_call(Duration::from_millis(2300));
+        post_within(2000, &a, &path, json!({"key": "eu:late", "request_id": "r1"})).await.fails(503, "claim-outcome-unknown");
         let owner = eu.postgres.connect("dedup_owner").await;
         tokio::time::sleep(Duration::from_millis(1200)).await;
         let n: i64 = owner
@@ -163,22 +155,23 @@ fn p9_unknown_stays_unknown_across_repetitions() {
         let proxy = eu.proxy.as_ref().unwrap();
         let url = eu.instances[0].url();
         let t = topic(&url, "again").await;
-        for k in 0..20 {
-            let warm = claim(&url, &t, json!({"key": format!("eu:warm-{k}")})).await.is("first");
-            assert_eq!(complete(&url, &warm.text("claim_token")).await.status, 200);
-        }
+        let owner = eu.postgres.connect("dedup_owner").await;
         let path = format!("/v1/topics/{t}/claims");
         let ask = |request: &'static str, deadline: &'static str| {
             let (url, path) = (&url, &path);
             let body = json!({"key": "eu:k", "request_id": request, "lease_ms": 60_000}).to_string().into_bytes();
             async move { call(Method::POST, url, path, Some(body), &[("dedup-deadline-ms", deadline)]).await.unwrap() }
         };
-        proxy.set_mode(Mode::LoseReplies);
-        let later = async |ms, request, deadline| {
-            tokio::time::sleep(Duration::from_millis(ms)).await;
-            ask(request, deadline).await
+        proxy.set_odds(Odds::NO_COMMIT_REPLIES);
+        let while_in_flight = async {
+            wait_until("the claim commits", Duration::from_secs(10), || async {
+                owner.query_opt("SELECT FROM dedup.claims", &[]).await.unwrap().ok_or_else(|| "no row".into())
+            })
+            .await;
+            tokio::join!(ask("r", "400"), ask("other", "400"))
         };
-        let (one, two, other) = tokio::join!(ask("r", "1500"), later(200, "r", "400"), later(200, "other", "400"));
+        let (one, (two, other)) = tokio::join!(ask("r", "3000"), while_in_flight);
+        proxy.set_odds(Odds::default());
         one.fails(503, "claim-outcome-unknown");
         two.fails(503, "claim-outcome-unknown");
         assert_eq!((other.status, &other.body["applied"]), (503, &json!("no")), "{other:?}");

@@ -66,8 +66,13 @@ fn long_work_keeps_its_key() {
         let (service, backend) = (url("eu", 0).await, Backend::start().await);
         let t = topic_with(&service, "proxy-long", json!({"window_ms": 86_400_000, "lease_ms": 1_000})).await;
         let proxy = Proxy::start(&service, &backend.url(), &t, &["--wait-ms", "10000"]).await;
-        let left = tokio::time::timeout(Duration::from_millis(500), proxy.post("k", "{}", &[("x-do", "slow=4000")])).await;
-        assert!(left.is_err());
+        let started = wait_until("the backend starts", Duration::from_secs(30), || async {
+            if backend.effects() == 1 { Ok(()) } else { Err("no effect yet".into()) }
+        });
+        tokio::select! {
+            response = proxy.post("k", "{}", &[("x-do", "slow=4000")]) => panic!("the client did not disconnect first: {response:?}"),
+            () = started => {}
+        }
         let told = proxy.post("k", "{}", &[]).await;
         assert!(told.header("idempotent-replayed").is_some() && told.body.starts_with(b"effect 1 "), "{told:?}");
         assert_eq!(backend.effects(), 1);
