@@ -14,7 +14,7 @@ use tokio_postgres::Client;
 
 use crate::chain;
 use crate::postgres::{ConnectError, Durability, HomeProblem, MigrateError, PgTarget, call_hello, check_home, connect_once, open_feed};
-use crate::{CLIENT_VERSION, SCHEMA_VERSION};
+use crate::{CLIENT_VERSION, SCHEMA_VERSION, longer_in_tests};
 
 pub use self::ownership::probe_ownership;
 pub use self::redis::probe_redis;
@@ -334,7 +334,7 @@ async fn notifications(target: &PgTarget, other: &Client) -> Finding {
         let feed = open_feed(target).await.map_err(|e| chain(&e))?;
         within(feed.client.batch_execute("LISTEN dedup_doctor /* dedup: doctor */")).await?;
         within(other.batch_execute("NOTIFY dedup_doctor /* dedup: doctor */")).await?;
-        timeout(PATIENCE, feed.notified()).await.ok().flatten().ok_or_else(|| "a test NOTIFY was not delivered".to_owned())
+        timeout(longer_in_tests(PATIENCE), feed.notified()).await.ok().flatten().ok_or_else(|| "a test NOTIFY was not delivered".to_owned())
     };
     match hears.await {
         Ok(()) => Finding::ok("direct: session state is preserved and LISTEN works"),
@@ -368,8 +368,9 @@ fn clock(home_ms: i64, asked: Instant) -> Finding {
 }
 
 async fn within<T>(asked: impl Future<Output = Result<T, tokio_postgres::Error>>) -> Result<T, String> {
-    match timeout(PATIENCE, asked).await {
+    let limit = longer_in_tests(PATIENCE);
+    match timeout(limit, asked).await {
         Ok(done) => done.map_err(|e| chain(&e)),
-        Err(_) => Err(format!("no response within {PATIENCE:?}")),
+        Err(_) => Err(format!("no response within {limit:?}")),
     }
 }

@@ -9,7 +9,7 @@ pub(crate) mod types;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use dedup_core::{Topic, TopicPolicy};
 use futures_util::future::join_all;
@@ -160,7 +160,8 @@ const NO_TOPIC: TopicTag = TopicTag { version: 0, stamp: None };
 /// reopen it and report the cause before the deadline.
 fn closed_wait_ms(deadline: Instant) -> i32 {
     let left = deadline.saturating_duration_since(Instant::now());
-    i32::try_from(left.as_millis() * 3 / 4).unwrap_or(i32::MAX).min(1000)
+    let wait = (left * 3 / 4).min(crate::longer_in_tests(Duration::from_secs(1)));
+    i32::try_from(wait.as_millis()).unwrap_or(i32::MAX)
 }
 
 fn tag(row: &TopicRow) -> TopicTag {

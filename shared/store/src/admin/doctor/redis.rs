@@ -6,11 +6,11 @@ use tokio::time::timeout;
 
 use super::{Finding, PATIENCE};
 use crate::cache::hot::{Connection, Connector, doctor_key, info_field};
-use crate::{HotKind, HotSettings, chain};
+use crate::{HotKind, HotSettings, chain, longer_in_tests};
 
 /// Looks at the region's Redis.
 pub async fn probe_redis(settings: &HotSettings) -> Vec<Finding> {
-    match timeout(2 * PATIENCE, look_at_redis(settings)).await {
+    match timeout(2 * longer_in_tests(PATIENCE), look_at_redis(settings)).await {
         Ok(Ok(findings)) => findings,
         Ok(Err(error)) => {
             let text = chain(&error);
@@ -32,7 +32,7 @@ pub async fn probe_redis(settings: &HotSettings) -> Vec<Finding> {
 }
 
 async fn look_at_redis(settings: &HotSettings) -> redis::RedisResult<Vec<Finding>> {
-    let connection = Connector::new(settings, PATIENCE)?.connect().await?;
+    let connection = Connector::new(settings, longer_in_tests(PATIENCE))?.connect().await?;
     let latency = latency(&connection, settings.timeout).await?;
     let mut findings = match connection.info().await {
         Ok(infos) => inspect(settings, &connection, &infos).await?,
