@@ -64,6 +64,13 @@ impl Cut {
             if answer.body["certainty"] == "provisional" { Ok(()) } else { Err(format!("{answer:?}")) }
         })
         .await;
+        for instance in &self.testbed.region("eu").instances {
+            wait_until("the instance knows of the outage", Duration::from_secs(30), || async {
+                let us = get(&instance.url(), "/v1/regions").await.body["homes"][1].clone();
+                if us["state"] == "down" && !us["journals"].is_null() { Ok(()) } else { Err(us.to_string()) }
+            })
+            .await;
+        }
     }
 
     pub async fn mend(&self) {

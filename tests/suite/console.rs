@@ -350,8 +350,9 @@ fn lists_say_what_rest_says() {
         visitor.open(&format!("/console/claims?topic={t}&state=released")).await.has("No claims found.");
         assert_eq!(visitor.open("/console/claims?state=x").await.status, 400);
 
-        check(&visitor.url, &t, json!({"key": "eu:twice"})).await.is("first");
-        check(&visitor.url, &t, json!({"key": "eu:twice"})).await.is("duplicate");
+        let twice = json!({"items": [{"key": "eu:twice"}, {"key": "eu:twice"}]});
+        let batch = post(&visitor.url, &format!("/v1/topics/{t}/checks/batch"), twice).await;
+        assert_eq!(batch.body["counts"], json!({"first": 1, "duplicate": 1}));
         visitor.open("/console/topics").await.has(&t).has("all within <b>1 s</b> of the first");
 
         let machine = format!("console-{:08x}", rand::random::<u32>());

@@ -196,17 +196,20 @@ fn a_late_back_fill_resurrects_nothing() {
         let testbed = Testbed::start(options(&["eu", "us"], 2)).await.unwrap();
         let all = [urls(testbed.region("eu")), urls(testbed.region("us"))].concat();
         let t = topic(&all[0], "forget-late").await;
+        // Flushing Redis between rounds would race with queued writes.
+        let mut earlier_names = Vec::new();
         for (round, key) in ["eu:a", "us:b", "eu:c"].into_iter().enumerate() {
             warm(&all, &t, key).await;
             let mut saved: Vec<(usize, String, Vec<u8>)> = Vec::new();
             for (at, region) in testbed.regions().iter().enumerate() {
                 let mut direct = redis_of(region).await;
-                wait_until("the back-fill", Duration::from_secs(5), || async {
-                    let keys: Vec<String> = direct.clone().keys("dedup:*").await.unwrap();
-                    if keys.is_empty() { Err("Redis is empty".to_owned()) } else { Ok(()) }
+                let names = wait_until("the back-fill", Duration::from_secs(5), || async {
+                    let mut names: Vec<String> = direct.clone().keys("dedup:*").await.unwrap();
+                    names.retain(|name| !earlier_names.contains(name));
+                    if names.is_empty() { Err("Redis has no new key".to_owned()) } else { Ok(names) }
                 })
                 .await;
-                for name in direct.keys::<_, Vec<String>>("dedup:*").await.unwrap() {
+                for name in names {
                     let value: Vec<u8> = redis::cmd("DUMP").arg(&name).query_async(&mut direct).await.unwrap();
                     saved.push((at, name, value));
                 }
@@ -244,9 +247,7 @@ fn a_late_back_fill_resurrects_nothing() {
             for url in &all {
                 check(url, &t, json!({"key": key, "request_id": "other"})).await.is("duplicate");
             }
-            for region in testbed.regions() {
-                redis_of(region).await.flushall::<()>().await.unwrap();
-            }
+            earlier_names.extend(saved.into_iter().map(|(_, name, _)| name));
         }
         testbed.stop().await.unwrap();
     });

@@ -173,12 +173,14 @@ fn what_cannot_be_a_repeat_is_told_so() {
         proxy.post("large", &"x".repeat(1_001), &[]).await.fails(413, "body-too-large");
         // Other methods need none.
         assert_eq!(proxy.send(Method::GET, "/effects", "", &[("x-do", "sum")]).await.status, 201);
-        let (slow, early) = tokio::join!(proxy.post("s", "{}", &[("x-do", "slow=1500")]), async {
+        let (slow, early) = tokio::join!(proxy.post("s", "{}", &[("x-do", "pause")]), async {
             wait_until("the first is at work", Duration::from_secs(10), || async {
                 if backend.effects() == 2 { Ok(()) } else { Err(String::new()) }
             })
             .await;
-            proxy.post("s", "{}", &[]).await
+            let early = proxy.post("s", "{}", &[]).await;
+            backend.resume();
+            early
         });
         slow.is_effect(2);
         assert!(early.fails(409, "in-progress").header("retry-after").is_some());

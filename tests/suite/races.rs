@@ -95,7 +95,9 @@ fn p1_checks_claims_and_batches_share_one_first() {
 #[test]
 fn case_n2_opposite_batches_do_not_deadlock() {
     run(async {
-        let urls = [url("eu", 0).await, url("eu", 1).await];
+        // Another test's SQL transaction in a shared home would make these batches give up with `key-busy`.
+        let testbed = dedup_testbed::Testbed::start(options(&["eu"], 2)).await.unwrap();
+        let urls = [0, 1].map(|n| testbed.region("eu").instances[n].url());
         let t = topic(&urls[0], "n2").await;
         for round in 0..40 {
             let keys: Vec<Value> = (0..500).map(|k| json!({"key": format!("eu:{round}-{k}")})).collect();
@@ -117,8 +119,9 @@ fn case_n2_opposite_batches_do_not_deadlock() {
             }
             assert!(firsts.len() == 500 && firsts.values().all(|n| *n == 1), "round {round}");
         }
-        let log = std::fs::read_to_string(shared().await.region("eu").postgres.log_path()).unwrap();
+        let log = std::fs::read_to_string(testbed.region("eu").postgres.log_path()).unwrap();
         assert!(!log.contains("deadlock detected"), "the server saw a deadlock");
+        testbed.stop().await.unwrap();
     });
 }
 

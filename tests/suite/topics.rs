@@ -263,7 +263,7 @@ fn of_two_conditional_changes_in_a_cut_network_one_is_refused() {
             let path = path.clone();
             async move {
                 let body = json!({"window_ms": window}).to_string().into_bytes();
-                call(Method::PUT, &url, &path, Some(body), &[("if-match", &tag), ("dedup-deadline-ms", "2000")]).await.unwrap()
+                call(Method::PUT, &url, &path, Some(body), &[("if-match", &tag)]).await.unwrap()
             }
         };
         eu.proxy.as_ref().unwrap().set_mode(Mode::Refuse);
@@ -279,6 +279,8 @@ fn of_two_conditional_changes_in_a_cut_network_one_is_refused() {
         assert_eq!(unconditional.status, 202, "{unconditional:?}");
         assert_ne!(unconditional.etag, Some(tag.clone()));
         eu.proxy.as_ref().unwrap().set_mode(Mode::Pass);
+        wait_for_homes(&a).await;
+        wait_for_homes(&b).await;
         wait_until("eu has it", Duration::from_secs(15), || async {
             let r = get(&a, &path).await;
             if r.etag == unconditional.etag && r.body["homes"] == json!({"eu": 2, "us": 2}) { Ok(()) } else { Err(format!("{r:?}")) }

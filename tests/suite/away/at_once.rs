@@ -4,21 +4,19 @@ use std::time::Duration;
 
 use dedup_testbed::{Mode, wait_until};
 use futures_util::future::join_all;
-use reqwest::Method;
 use serde_json::{Value, json};
 
 use super::{Cut, exact, policy, provisional};
-use crate::api::{Reply, call, check, claim, complete, get, post, put, release, topic_with, wait_for_homes};
+use crate::api::{Reply, check, claim, complete, get, post, post_within, put, release, topic_with, wait_for_homes};
 use crate::harness::{repetitions, run};
 
 /// Less than a trip over the line takes, which is [`ONE_WAY`] twice.
-const DEADLINE_MS: &str = "1100";
-const ONE_WAY: Duration = Duration::from_millis(650);
+const DEADLINE_MS: u64 = 3800;
+const ONE_WAY: Duration = Duration::from_secs(2);
 
 /// A question that cannot wait for a trip.
 async fn quick(url: &str, topic: &str, path: &str, body: Value) -> Reply {
-    let path = format!("/v1/topics/{topic}/{path}");
-    call(Method::POST, url, &path, Some(body.to_string().into_bytes()), &[("dedup-deadline-ms", DEADLINE_MS)]).await.unwrap()
+    post_within(DEADLINE_MS, url, &format!("/v1/topics/{topic}/{path}"), body).await
 }
 
 /// Keys of another region are decided without a trip there, as exactly as own ones by all instances of the region (P1, P4, P5): first claims, results, releases, extensions, batches,
@@ -30,6 +28,7 @@ fn a_region_decides_at_once_and_tells_the_home_after() {
         let (here, other, there, t) = (cut.url(0), cut.url(1), cut.us().instances[0].url(), &cut.topic);
         let issued = topic_with(&here, "issued", json!({"window_ms": 86_400_000, "consistency": "eventual", "keys": "issued"})).await;
         let strong = topic_with(&here, "strong", json!({"window_ms": 86_400_000})).await;
+        let token = post(&here, &format!("/v1/topics/{issued}/tokens"), json!({"region": "us"})).await.body["tokens"][0]["key"].clone();
         cut.line().set_delay(ONE_WAY);
         assert_eq!(quick(&here, &strong, "checks", json!({"key": "us:far"})).await.status, 503);
 
@@ -59,7 +58,6 @@ fn a_region_decides_at_once_and_tells_the_home_after() {
         let expected = [("first", "provisional"), ("first", "exact"), ("duplicate", "provisional"), ("duplicate", "provisional")];
         assert_eq!(told, expected.map(|(verdict, certainty)| (verdict.to_owned(), certainty.to_owned())));
         provisional(quick(&here, t, "checks", json!({"key": "us:late", "sent_at": "2020-01-01T00:00:00Z"})).await, "outside_window");
-        let token = post(&here, &format!("/v1/topics/{issued}/tokens"), json!({"region": "us"})).await.body["tokens"][0]["key"].clone();
         provisional(quick(&here, &issued, "checks", json!({"key": token})).await, "first");
         provisional(quick(&other, &issued, "checks", json!({"key": token})).await, "duplicate");
         quick(&here, &issued, "checks", json!({"key": "us:made-up"})).await.fails(422, "token-unknown");

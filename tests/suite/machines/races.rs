@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use dedup_testbed::wait_until;
+use dedup_testbed::{Testbed, wait_until};
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 
 use super::{Way, caller, entity, event, machine, order, switch};
 use crate::api::post;
-use crate::harness::{run, url};
+use crate::harness::{options, run, url};
 
 /// 64 callers at all instances and in SQL tell conflicting events of one new entity: one is applied, the others are rejected.
 /// Seen to fail with an entity that is not locked.
@@ -150,7 +150,9 @@ fn a_detour_is_noticed_by_its_version() {
 #[test]
 fn opposite_batches_of_events_do_not_deadlock() {
     run(async {
-        let urls = [url("eu", 0).await, url("eu", 1).await, url("us", 0).await];
+        // Another test's SQL transaction in a shared home would make these batches give up with `key-busy`.
+        let testbed = Testbed::start(options(&["eu", "us"], 2)).await.unwrap();
+        let urls = [("eu", 0), ("eu", 1), ("us", 0)].map(|(region, n)| testbed.region(region).instances[n].url());
         let m = machine(&urls[0], "opposite", switch()).await;
         for round in 0..10 {
             let items: Vec<Value> =
@@ -166,5 +168,6 @@ fn opposite_batches_of_events_do_not_deadlock() {
                 told.iter().map(|t| &t.body["counts"]).collect::<Vec<_>>()
             );
         }
+        testbed.stop().await.unwrap();
     });
 }

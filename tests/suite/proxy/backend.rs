@@ -19,6 +19,7 @@ struct Seen {
     begun: AtomicU64,
     broken: AtomicU64,
     heads: std::sync::Mutex<Vec<String>>,
+    resumed: tokio::sync::Notify,
 }
 
 /// A piece of text that is no UTF-8, so that it cannot pass as anything but bytes.
@@ -42,6 +43,11 @@ impl Backend {
 
     pub fn url(&self) -> String {
         format!("http://127.0.0.1:{}", self.port)
+    }
+
+    /// Lets a request with `x-do: pause` finish.
+    pub fn resume(&self) {
+        self.seen.resumed.notify_one();
     }
 
     /// How often something was done.
@@ -94,6 +100,7 @@ async fn serve(stream: TcpStream, seen: &Seen) -> std::io::Result<()> {
             // Done, and nobody is told.
             "die" => return Ok(()),
             "answer" => status = number,
+            "pause" => seen.resumed.notified().await,
             "slow" => tokio::time::sleep(Duration::from_millis(number)).await,
             "large" | "events" => answer = (0..number).map(|n| (n % 251) as u8).collect(),
             "hint" => stream.write_all(b"HTTP/1.1 103 Early Hints\r\nlink: </a>\r\n\r\n").await?,

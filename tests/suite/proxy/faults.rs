@@ -191,7 +191,7 @@ fn under_load_a_proxy_may_stop_and_may_die() {
     const KEYS: usize = 30;
     run(async {
         let (service, backend) = (url("eu", 0).await, Backend::start().await);
-        let held = json!({"window_ms": 86_400_000, "lease_ms": 2_000, "on_lapse": "hold"});
+        let held = json!({"window_ms": 86_400_000, "lease_ms": 10_000, "on_lapse": "hold"});
         let t = topic_with(&service, "proxy-load", held).await;
         let mut doubts = 0;
         for signal in ["-TERM", "-KILL"] {

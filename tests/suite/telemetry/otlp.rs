@@ -139,6 +139,8 @@ fn a_callers_trace_goes_on_to_the_home() {
         eu.sigcont().await;
         let verdicts: Vec<String> = join_all(asked).await.into_iter().map(|r| r.unwrap().verdict().to_owned()).collect();
         assert_eq!(verdicts.iter().filter(|v| *v == "first").count(), 1, "{verdicts:?}");
+        // The span of a call ends after its responses were sent. A shutdown exports all spans.
+        assert!(testbed.region("eu").instances[0].sigterm_and_wait(Duration::from_secs(30)).await.success());
         for (trace, _) in &parents {
             spans(&collector, trace, 4).await;
         }

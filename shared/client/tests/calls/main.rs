@@ -106,7 +106,7 @@ async fn a_lost_reply_is_asked_again_with_the_same_request_id() {
 #[tokio::test]
 async fn a_reply_that_never_comes_is_asked_again() {
     let server = Server::start(&[Step::Silence, FIRST]).await;
-    let client = server.client().with_timeout(Duration::from_millis(200));
+    let client = server.client().with_timeout(Duration::from_secs(2));
     assert!(is_first(client.claim("payments", &claim()).await));
     assert_eq!(server.request_ids().len(), 2);
 }
@@ -190,16 +190,17 @@ fn addresses_are_judged_at_once() {
 #[tokio::test]
 async fn the_deadline_ends_it() {
     let server = Server::start(&[Step::Silence, Step::Silence, Step::Silence]).await;
+    let client = server.client().with_deadline(Duration::from_secs(4));
     let began = std::time::Instant::now();
-    let told = server.client().with_deadline(Duration::from_millis(600)).claim("t", &claim()).await;
+    let told = client.claim("t", &claim()).await;
     assert!(matches!(told, Err(Error::Http(_))), "{told:?}");
-    assert!((500..1_500).contains(&began.elapsed().as_millis()), "{:?}", began.elapsed());
+    assert!((3_900..4_900).contains(&began.elapsed().as_millis()), "{:?}", began.elapsed());
     assert_eq!(server.seen().len(), 2);
-    assert!(server.seen()[0].0.contains("dedup-deadline-ms: 270"), "{}", server.seen()[0].0);
+    assert!(server.seen()[0].0.contains("dedup-deadline-ms: 1800"), "{}", server.seen()[0].0);
     // The service asks for more time than there is.
     const LATER: Step = Step::Reply(503, r#"{"code":"overloaded","applied":"no","retry_after_ms":7000}"#);
     let server = Server::start(&[LATER, FIRST]).await;
-    let told = server.client().with_deadline(Duration::from_secs(2)).claim("t", &claim()).await.expect_err("no time is left");
+    let told = server.client().with_deadline(Duration::from_secs(6)).claim("t", &claim()).await.expect_err("no time is left");
     assert_eq!((server.seen().len(), told.retry_after()), (1, Some(Duration::from_secs(7))));
 }
 
