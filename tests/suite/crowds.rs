@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use dedup_testbed::{Testbed, wait_until};
 use futures_util::future::join_all;
 use serde_json::json;
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::api::{check, claim, complete, metrics, series, topic};
@@ -84,30 +84,22 @@ async fn statements(url: &str) -> f64 {
     series(&metrics(url).await, "dedup_home_roundtrip_seconds_count", &[])
 }
 
-/// Waits until so many connections stand between this process and the instance, and the burst of first looks is over.
-async fn all_there(url: &str, callers: usize) {
-    let port: u16 = url.rsplit(':').next().unwrap().parse().unwrap();
-    let remote = format!(":{port:04X}");
-    // Column 2 of the kernel's table is the other end, column 3 the state: 01 is established.
-    let connected = || {
-        let table = std::fs::read_to_string("/proc/net/tcp").unwrap();
-        let columns = table.lines().map(|l| l.split_whitespace().collect::<Vec<_>>());
-        columns.filter(|c| c[2].ends_with(&remote) && c[3] == "01").count()
-    };
-    wait_until("every caller is connected", Duration::from_secs(20), || async {
-        let n = connected();
-        if n >= callers { Ok(()) } else { Err(format!("{n} of {callers}")) }
-    })
-    .await;
-    let mut last = (Instant::now(), statements(url).await);
-    for _ in 0..20 {
-        tokio::time::sleep(Duration::from_millis(250)).await;
-        let now = (Instant::now(), statements(url).await);
-        if (now.1 - last.1) / (now.0 - last.0).as_secs_f64() <= 50.0 {
-            return;
-        }
-        last = now;
+/// Sends a waiting claim for `eu:hot`. With thousands of them, an HTTP client's own CPU time would distort the measurement.
+async fn send_waiting_claim(url: &str, topic: &str) -> TcpStream {
+    let body = json!({"key": "eu:hot", "wait_ms": 30_000}).to_string();
+    let headers = format!("host: localhost\r\ncontent-type: application/json\r\ncontent-length: {}", body.len());
+    let mut socket = TcpStream::connect(url.trim_start_matches("http://")).await.unwrap();
+    socket.write_all(format!("POST /v1/topics/{topic}/claims HTTP/1.1\r\n{headers}\r\n\r\n{body}").as_bytes()).await.unwrap();
+    socket
+}
+
+/// Reads a response up to the end of its JSON body.
+async fn read_response(socket: &mut TcpStream) -> String {
+    let mut response = Vec::with_capacity(4096);
+    while !response.ends_with(b"}") {
+        assert_ne!(socket.read_buf(&mut response).await.unwrap(), 0, "the service closed the connection");
     }
+    String::from_utf8(response).unwrap()
 }
 
 /// 2,000 callers wait for one open claim: one look serves them all, so the home is asked a few times a second for that key, other keys
@@ -123,19 +115,15 @@ fn slow_two_thousand_waiting_callers_cost_a_few_statements() {
         p99(&url, &t, "warm-up").await;
         let before = p99(&url, &t, "before").await;
         let first = claim(&url, &t, json!({"key": "eu:hot", "lease_ms": 600_000})).await.is("first");
-        let caller = |_| {
-            let (url, t) = (url.clone(), t.clone());
-            tokio::spawn(async move {
-                loop {
-                    let answer = claim(&url, &t, json!({"key": "eu:hot", "wait_ms": 20_000})).await;
-                    if answer.verdict() == "duplicate" {
-                        return Instant::now();
-                    }
-                }
-            })
-        };
-        let callers: Vec<_> = (0..CALLERS).map(caller).collect();
-        all_there(&url, CALLERS).await;
+        let mut sockets = Vec::new();
+        for _ in 0..CALLERS {
+            sockets.push(send_waiting_claim(&url, &t).await);
+        }
+        wait_until("all claims wait", Duration::from_secs(20), || async {
+            let waiting = series(&metrics(&url).await, "dedup_waiting_claims", &[]);
+            if waiting >= CALLERS as f64 { Ok(()) } else { Err(format!("{waiting} of {CALLERS}")) }
+        })
+        .await;
         let (began, asked) = (Instant::now(), statements(&url).await);
         tokio::time::sleep(Duration::from_secs(3)).await;
         let rate = (statements(&url).await - asked) / began.elapsed().as_secs_f64();
@@ -144,9 +132,14 @@ fn slow_two_thousand_waiting_callers_cost_a_few_statements() {
         assert!(rate <= 50.0, "{rate:.1} statements a second for one key");
         let began = Instant::now();
         assert_eq!(complete(&url, &first.text("claim_token")).await.status, 200);
-        let ended = join_all(callers).await.into_iter().map(|c| c.unwrap()).max().unwrap();
-        println!("all told after {:?}", ended - began);
-        assert!(ended - began < Duration::from_secs(1), "{:?}", ended - began);
+        for socket in &mut sockets {
+            let response = read_response(socket).await;
+            assert!(response.contains(r#""verdict":"duplicate""#), "{response}");
+        }
+        let took = began.elapsed();
+        println!("all responses arrived within {took:?}");
+        assert!(took < Duration::from_secs(1), "{took:?}");
+        drop(sockets);
         hurt_nobody(&url, &t, before, during, |alone| alone * 3 / 2 + Duration::from_millis(5)).await;
         testbed.stop().await.unwrap();
     });
