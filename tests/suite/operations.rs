@@ -45,8 +45,7 @@ fn slow_group_commit_shares_commits_when_busy_and_waits_for_nothing_when_idle() 
         let after = metrics(&url).await;
         let grown = |name: &str| series(&after, name, &[]) - series(&before, name, &[]);
         let (keys, calls) = (grown("dedup_batch_size_sum"), grown("dedup_batch_size_count"));
-        println!("{keys} keys in {calls} commits");
-        assert!(keys >= 6400.0 && keys / calls >= 10.0);
+        assert!(keys >= 6400.0 && keys / calls >= 10.0, "{keys} keys in {calls} commits");
         testbed.stop().await.unwrap();
     });
 }

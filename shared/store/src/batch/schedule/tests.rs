@@ -316,7 +316,7 @@ impl World {
 fn a_locked_key_is_retried_only_if_the_reply_can_arrive_before_the_deadline() {
     for (time_left_ms, round_trip_ms, retries) in [(101, 0, 1), (100, 0, 0), (201, 50, 1), (200, 50, 0)] {
         let mut world = World::new(Lanes { calls_max: 1, is_remote: false });
-        world.take(Step::Request(vec![(0, 0, 0, time_left_ms)])).unwrap();
+        world.take(Step::Request(vec![(0, 0, 0, time_left_ms)])).expect("the invariants hold");
         let call = world.calls.remove(0);
         world.end_call(call, &[Reply::Locked], false);
         let batch = world.schedule.next_locked(world.now, Duration::from_millis(round_trip_ms));
