@@ -38,7 +38,7 @@ build_java_modules() {
 
 # with_maven_lock COMMAND...: two Maven runs that download at once can corrupt the local repository.
 with_maven_lock() (
-    exec 8>"$REPOSITORY/target/maven.lock" && flock 8 || exit
+    mkdir -p "$REPOSITORY/target" && exec 8>"$REPOSITORY/target/maven.lock" && flock 8 || exit
     export MAVEN_OPTS="-XX:+UseSerialGC -Xms768m $SKIP_VERIFICATION $MAVEN_OPTS"
     quietly 1500 "$@"
 )

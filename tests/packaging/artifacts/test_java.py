@@ -56,6 +56,12 @@ def test_each_module_has_classes_sources_and_javadoc(module: str) -> None:
             assert any("dedup/" in entry and entry.endswith(suffix) for entry in jar.namelist())
 
 
+def test_the_release_build_can_run_maven_without_a_target_directory(tmp_path: Path) -> None:
+    script = '. "$SUPPORT/lib.sh" && . "$SUPPORT/java.sh" && with_maven_lock touch ran'
+    run("sh", "-ec", script, cwd=tmp_path, SUPPORT=ROOT / "tests/support")
+    assert (tmp_path / "ran").exists()
+
+
 def test_maven_resolves_the_starter(project: Path, url: str) -> None:
     # Reuse downloaded third-party libraries, but nothing that `mvn install` may have left.
     local = project / "local-repository"
