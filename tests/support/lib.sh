@@ -252,12 +252,16 @@ mysql_install() {
 }
 
 # use_go: puts Go 1.26 or newer on PATH. Debian 12's is too old for the linters and the examples.
+# shellcheck disable=SC2089,SC2090  # Go parses the quotes in GOFLAGS
 use_go() {
-    # One value for all suites, because Go compiles the standard library again for each.
-    export CGO_ENABLED=0
-    go version 2>/dev/null | awk -F '[. ]' '$4 >= 26 { found = 1 } END { exit !found }' && return
-    go_bin=$(conda_install go go-nocgo=1.26) || return
-    PATH=$go_bin:$PATH
+    if ! go version 2>/dev/null | awk -F '[. ]' '$4 >= 26 { found = 1 } END { exit !found }'; then
+        go_bin=$(conda_install go go-nocgo=1.26) || return
+        PATH=$go_bin:$PATH
+    fi
+    # All suites use the same settings, because Go compiles the standard library again for each.
+    # That takes half the CPU time without debug information, inlining and frequent garbage collection.
+    GOFLAGS="'-gcflags=all=-dwarf=false -l' -ldflags=-w $(go env GOFLAGS)"
+    export GOFLAGS GOGC=400 CGO_ENABLED=0
 }
 
 # go_lint DIRECTORY: checks a Go module with gofmt, go vet and staticcheck. Call use_go first.
