@@ -9,4 +9,5 @@ apt_install packaging
 use_python || skip_suite 'the Python packages could not be installed'
 use_helm
 make_work_dir
-pytest --basetemp "$work/tests" tests/packaging/test_chart.py "$@"
+# Helm exits too soon to need garbage collection.
+GOGC=off pytest --basetemp "$work/tests" tests/packaging/test_chart.py "$@"

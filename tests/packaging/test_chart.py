@@ -19,9 +19,13 @@ TLS = '[tls]\ncertificate = "/etc/dedup/tls/tls.crt"\nkey = "/etc/dedup/tls/tls.
 DEFAULT_PORTS = {53, 4318, 5432, 6379}
 
 
+@cache
+def run_once(*command, stdin):
+    return subprocess.run(command, input=stdin, capture_output=True, text=True)
+
+
 def helm(*arguments, values, chart=CHART):
-    command = ["helm", *arguments, chart, "--values", "-"]
-    return subprocess.run(command, input=yaml.safe_dump(values), capture_output=True, text=True)
+    return run_once("helm", *arguments, chart, "--values", "-", stdin=yaml.safe_dump(values))
 
 
 def render(values, *options):

@@ -11,6 +11,8 @@ from pods import request
 
 ISSUER = "https://kubernetes.default.svc.cluster.local"
 CONTROLLERS = "deployment,replicaset,job,serviceaccount,garbagecollector"
+# Go programs use less CPU time if they rarely collect garbage.
+RARE_GC = {"GOGC": "800"}
 
 
 class Cluster:
@@ -33,19 +35,28 @@ class Cluster:
             f"--flex-volume-plugin-dir={directory}/plugins",
             *("--secure-port=0", "--leader-elect=false"),
         ]
-        controllers = stack.enter_context(Process(command, directory / "controllers.log"))
+        controllers = stack.enter_context(Process(command, directory / "controllers.log", RARE_GC))
         controllers.wait_until_ready(lambda: self.admin.read("serviceaccounts")["items"])
 
-    def request(self, path):
-        headers = {"Authorization": f"Bearer {self.credentials['token']}"}
-        return request(self.port, "GET", path, self._tls, headers)
+    def request(self, path, method="GET", body=None):
+        subtype = "strategic-merge-patch+json" if method == "PATCH" else "json"
+        headers = {
+            "Authorization": f"Bearer {self.credentials['token']}",
+            "Content-Type": f"application/{subtype}",
+        }
+        return request(self.port, method, path, self._tls, headers, body and json.dumps(body))
+
+    def write(self, path, body, method="POST"):
+        """Rejects unknown fields as kubectl does, without the cost of starting it."""
+        status, text = self.request(f"{path}?fieldValidation=Strict", method, body)
+        assert status in (200, 201), text
 
     def _start_etcd(self, stack):
         client, peer = (f"http://127.0.0.1:{free_port()}" for _ in range(2))
         command = ["etcd", f"--data-dir={self.directory}/etcd", f"--initial-cluster=default={peer}"]
         command += [f"--listen-client-urls={client}", f"--advertise-client-urls={client}"]
         command += [f"--listen-peer-urls={peer}", f"--initial-advertise-peer-urls={peer}"]
-        stack.enter_context(Process(command, self.directory / "etcd.log"))
+        stack.enter_context(Process(command, self.directory / "etcd.log", RARE_GC))
         return client
 
     def _start_api_server(self, etcd):
@@ -63,13 +74,13 @@ class Cluster:
             f"--service-account-signing-key-file={signing_key}",
             "--service-cluster-ip-range=10.96.0.0/24",
         ]
-        return Process(command, self.directory / "api-server.log")
+        return Process(command, self.directory / "api-server.log", RARE_GC)
 
     def create_namespace(self, name):
         """Creates a namespace that enforces the restricted pod security standard."""
         labels = {f"pod-security.kubernetes.io/{key}": "restricted" for key in ("enforce", "warn")}
         metadata = {"name": name, "labels": labels}
-        self.admin.apply({"apiVersion": "v1", "kind": "Namespace", "metadata": metadata})
+        self.write("/api/v1/namespaces", {"metadata": metadata})
         return Namespace(self, name)
 
 
@@ -79,6 +90,7 @@ class Namespace:
     def __init__(self, cluster, name):
         self.cluster = cluster
         self.name = name
+        self.path = f"/api/v1/namespaces/{name}"
         self.directory = cluster.directory / name
         self.directory.mkdir()
         server = {
@@ -95,17 +107,17 @@ class Namespace:
         path = self.directory / "kubeconfig"
         path.touch(mode=0o600)
         path.write_text(json.dumps({"apiVersion": "v1", "kind": "Config", **config}))
-        self.environment = {
+        self.environment = RARE_GC | {
             "HOME": str(cluster.directory),
             "KUBECONFIG": str(path),
         }
 
-    def kubectl(self, *arguments, **options):
-        return run("kubectl", *arguments, env=self.environment, **options)
+    def kubectl(self, *arguments):
+        return run("kubectl", *arguments, env=self.environment)
 
     def read(self, path):
         """Reads core resources without starting kubectl, which is too slow for polling."""
-        status, text = self.cluster.request(f"/api/v1/namespaces/{self.name}/{path}")
+        status, text = self.cluster.request(f"{self.path}/{path}")
         assert status == 200, text
         return json.loads(text)
 
@@ -115,8 +127,8 @@ class Namespace:
     def get(self, *arguments):
         return json.loads(self.kubectl("get", "--output=json", *arguments))
 
-    def apply(self, resource):
-        self.kubectl("apply", "--filename=-", stdin=json.dumps(resource))
+    def create(self, resources, name, **fields):
+        self.cluster.write(f"{self.path}/{resources}", {"metadata": {"name": name}, **fields})
 
     def shell(self, script):
         """Returns an unstarted script, such as a documented one, for the namespace's directory."""

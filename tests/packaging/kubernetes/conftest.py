@@ -8,6 +8,8 @@ import pytest
 
 from cluster import Cluster
 
+DEFINITIONS = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
+
 
 def custom_resource(kind):
     """Defines a kind of the Prometheus operator, without its schema."""
@@ -31,6 +33,6 @@ def cluster():
     with contextlib.ExitStack() as stack:
         cluster = Cluster(Path(os.environ["WORK_DIR"]), stack)
         for kind in ["ServiceMonitor", "PrometheusRule"]:
-            cluster.admin.apply(custom_resource(kind))
+            cluster.write(DEFINITIONS, custom_resource(kind))
         cluster.admin.kubectl("wait", "--for=condition=established", "crd", "--all", "--timeout=4m")
         yield cluster

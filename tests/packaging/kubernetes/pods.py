@@ -6,7 +6,6 @@ the pod's directory, the listeners move to free loopback ports, and timeouts are
 
 import base64
 import http.client
-import json
 import re
 import shutil
 import ssl
@@ -112,5 +111,5 @@ class Pod:
         return 200 <= status < 400
 
     def report(self, **status):
-        patch = json.dumps({"status": status})
-        self.namespace.kubectl("patch", "pod", self.name, "--subresource=status", "--patch", patch)
+        path = f"{self.namespace.path}/pods/{self.name}/status"
+        self.namespace.cluster.write(path, {"status": status}, "PATCH")

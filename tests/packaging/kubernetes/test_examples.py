@@ -10,11 +10,10 @@ from repository import EXAMPLES, example
 @pytest.mark.parametrize("name", EXAMPLES)
 def test_the_pods_of_each_example_are_admitted(cluster, name):
     release = Release(cluster, name)
-    kubectl = release.namespace.kubectl
-    kubectl("create", "serviceaccount", "dedup")
-    kubectl("create", "configmap", "postgres-roots", "--from-literal=ca.crt=unused")
+    release.namespace.create("serviceaccounts", "dedup")
+    release.namespace.create("configmaps", "postgres-roots", data={"ca.crt": "unused"})
     for secret in ["dedup", "dedup-janitor", "dedup-owner"]:
-        kubectl("create", "secret", "generic", secret, "--from-literal=UNUSED=1")
+        release.namespace.create("secrets", secret, stringData={"UNUSED": "1"})
 
     release.migrate(release.upgrade_script(example(name)), command="check-config")
 
@@ -32,4 +31,4 @@ def test_the_namespace_rejects_a_privileged_pod(cluster):
 
     violation = 'violates PodSecurity "restricted:latest"'
     wait_until(lambda: violation in release.namespace.events(), what=f"the event '{violation}'")
-    assert release.namespace.get("pods")["items"] == []
+    assert release.namespace.read("pods")["items"] == []

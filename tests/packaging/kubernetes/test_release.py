@@ -58,10 +58,7 @@ class Deployment(Release):
 
     def store(self, kind, name, files):
         options = [f"--from-file={key}={path}" for key, path in files.items()]
-        resource = self.namespace.kubectl(
-            "create", *kind.split(), name, *options, "--dry-run=client", "--output=json"
-        )
-        self.namespace.apply(json.loads(resource))
+        self.namespace.kubectl("create", *kind.split(), name, *options)
 
     def store_certificate(self, name, authority, subject):
         certificate, key = authority.issue(subject)
@@ -119,7 +116,7 @@ def dedup(cluster):
 def shop(cluster):
     namespace = cluster.create_namespace("shop")
     for account in ["payments", "catalog"]:
-        namespace.kubectl("create", "serviceaccount", account)
+        namespace.create("serviceaccounts", account)
     return namespace
 
 
@@ -180,7 +177,7 @@ def test_a_service_account_gets_exactly_its_role_and_topics(dedup, token):
 
 
 def test_other_service_accounts_and_audiences_are_rejected(dedup, shop):
-    dedup.namespace.kubectl("create", "serviceaccount", "payments")
+    dedup.namespace.create("serviceaccounts", "payments")
     for token in [
         shop.kubectl("create", "token", "catalog", "--audience=dedup"),
         dedup.namespace.kubectl("create", "token", "payments", "--audience=dedup"),
@@ -191,10 +188,8 @@ def test_other_service_accounts_and_audiences_are_rejected(dedup, shop):
 
 def test_the_callers_pod_in_the_recipe_is_valid(cluster):
     spec = yaml.safe_load(*code_blocks(*RECIPE, "yaml"))
-    cluster.admin.kubectl("create", "serviceaccount", spec["serviceAccountName"])
-    cluster.admin.apply(
-        {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "a"}, "spec": spec}
-    )
+    cluster.admin.create("serviceaccounts", spec["serviceAccountName"])
+    cluster.admin.create("pods", "a", spec=spec)
 
 
 def test_the_documented_migration_uses_the_releases_values_and_waits(dedup):
