@@ -1,4 +1,4 @@
-"""The running demo, whose addresses are in the file that DEDUP_DEMO names (`dedup demo --ready-file`)."""
+"""Fixtures for the regions that tests/clients/python/regions.py starts."""
 
 from __future__ import annotations
 
@@ -79,10 +79,7 @@ class Demo:
 
 @pytest.fixture(scope="session")
 def demo() -> Demo:
-    with open(os.environ["DEDUP_DEMO"]) as file:
-        regions = {region["name"]: region for region in json.load(file)["regions"]}
-    dsn = regions["eu"]["postgres"].replace("user=postgres", "user=dedup_caller")
-    return Demo(regions["eu"]["url"], regions["us"]["url"], dsn)
+    return Demo(**json.loads(os.environ["TEST_REGIONS"]))
 
 
 @pytest.fixture

@@ -140,9 +140,10 @@ class Deployment:
         return Process(command, self.log, env, death_signal=signal.SIGTERM)
 
     @contextmanager
-    def serve(self, region: str = "eu") -> Iterator[Instance]:
+    def serve(self, region: str = "eu", env: Mapping[str, str] | None = None) -> Iterator[Instance]:
         instance = Instance(free_port())
-        with self.process("serve", "--config", self.config(region, instance.port)) as process:
+        config = self.config(region, instance.port)
+        with self.process("serve", "--config", config, env=env) as process:
             process.wait_until_ready(instance.is_ready)
             yield instance
 
