@@ -34,7 +34,7 @@ user = "dedup_jan"
 segment_ms = {segment_ms}
 segments_ahead = 1
 warm_ms = {warm_ms}
-pause_ms = 400
+pause_ms = {pause_ms}
 layout_pause_ms = 20
 clock_hold_ms = 0
 """
@@ -89,6 +89,7 @@ class Cluster:
             local_bytes=0 if region == REGIONS[0] else 1 << 20,
             segment_ms=ARCHIVE_ROUNDING_MS if archiving else 1_800_000,
             warm_ms=0 if archiving else 31_536_000_000,
+            pause_ms=400 if archiving else 2_000,
         )
         databases = self.databases | ({region: database} if database else {})
         for home in REGIONS:

@@ -17,7 +17,8 @@ from world import StopError, World
 
 def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--seed", type=int, default=1, help="default: 1")
+    # This seed deals every slow operation, with two partitions and two archives, unusually early.
+    parser.add_argument("--seed", type=int, default=380, help="default: 380")
     limit = parser.add_mutually_exclusive_group()
     limit.add_argument(
         "--seconds",
