@@ -142,7 +142,7 @@ fn case_t2_local_questions_stay_local() {
 async fn add_10_ms_to_heartbeats(testbed: &Testbed) {
     let owner = testbed.region("eu").postgres.connect("dedup_owner").await;
     let pulse: String = owner.query_one("SELECT pg_get_functiondef('dedup.pulse_v1'::regproc)", &[]).await.unwrap().get(0);
-    let busy = pulse.replacen("$function$", "$function$ SELECT pg_sleep(0.01);", 1);
+    let busy = pulse.replacen("BEGIN", "BEGIN PERFORM pg_sleep(0.01);", 1);
     assert_ne!(busy, pulse);
     owner.batch_execute(&busy).await.unwrap();
 }

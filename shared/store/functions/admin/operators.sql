@@ -287,16 +287,28 @@ BEGIN
   SELECT greatest(v_now - s.opened_at_ms, 0) INTO open_segment_ms FROM dedup.segments s WHERE s.state = 'open';
   layout_wait_ms := (SELECT greatest(v_now - w.since_ms, 0) FROM dedup.layout_wait w);
   v_segments := dedup.live_segments('{}');
-  WITH counts AS (
+  -- Postgres inlines record_state only if its arguments are cheap, so they are computed first.
+  WITH records AS MATERIALIZED (
+    SELECT x.topic_id, x.key, x.fence, c.meta,
+           dedup.t_out(s.origin_ms, c.first_seen) AS first_seen,
+           dedup.t_out(s.origin_ms, c.expires) AS expires,
+           dedup.t_out(s.origin_ms, c.ends) AS ends,
+           (SELECT o.rules FROM dedup.topics o WHERE o.topic_id = x.topic_id) AS rules
+      FROM (SELECT t.digest, t.fence, t.topic_id, t.grp, t.key
+              FROM dedup.claim_texts t ORDER BY t.digest LIMIT p_scan) x
+     CROSS JOIN unnest(v_segments) g(segment_id)
+     CROSS JOIN LATERAL (
+       SELECT * FROM dedup.claims c WHERE c.segment_id = g.segment_id AND c.digest = x.digest LIMIT 1) c
+      JOIN dedup.segments s ON s.segment_id = c.segment_id
+     WHERE c.fence = x.fence
+       AND NOT EXISTS (SELECT FROM dedup.floors o
+                        WHERE o.topic_id = x.topic_id AND o.grp IN ('', x.grp) AND x.fence < o.fence)),
+  counts AS (
   SELECT f.topic_id, v_now - min(f.first_seen) AS oldest_ms,
          count(*) FILTER (WHERE f.stands = 'in_progress') AS in_progress, count(*) FILTER (WHERE f.stands = 'lapsed') AS lapsed,
          count(*) FILTER (WHERE f.stands = 'in_doubt') AS in_doubt, count(*) FILTER (WHERE f.stands = 'exhausted') AS exhausted
-    FROM (SELECT x.topic_id, x.key, x.fence, dedup.t_out(s.origin_ms, c.first_seen) AS first_seen,
-                 dedup.record_state(c.meta, dedup.t_out(s.origin_ms, c.expires), dedup.t_out(s.origin_ms, c.ends), v_now, (SELECT o.rules FROM dedup.topics o WHERE o.topic_id = x.topic_id)) AS stands
-            FROM (SELECT t.digest, t.fence, t.topic_id, t.grp, t.key FROM dedup.claim_texts t ORDER BY t.digest LIMIT p_scan) x CROSS JOIN unnest(v_segments) g(segment_id)
-            CROSS JOIN LATERAL (SELECT * FROM dedup.claims c WHERE c.segment_id = g.segment_id AND c.digest = x.digest LIMIT 1) c
-            JOIN dedup.segments s ON s.segment_id = c.segment_id
-            WHERE c.fence = x.fence AND NOT EXISTS (SELECT 1 FROM dedup.floors o WHERE o.topic_id = x.topic_id AND o.grp IN ('', x.grp) AND x.fence < o.fence) OFFSET 0) f
+    FROM (SELECT r.*, dedup.record_state(r.meta, r.expires, r.ends, v_now, r.rules) AS stands
+            FROM records r OFFSET 0) f
    WHERE f.stands IN ('in_progress', 'lapsed', 'in_doubt', 'exhausted')
      AND (f.key IS NOT NULL OR NOT dedup.is_unlisted_copy(f.fence, f.stands)) GROUP BY f.topic_id)
   SELECT coalesce(sum(c.in_progress), 0), coalesce(sum(c.lapsed), 0), coalesce(sum(c.in_doubt), 0), coalesce(sum(c.exhausted), 0),

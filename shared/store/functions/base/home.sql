@@ -74,17 +74,21 @@ CREATE OR REPLACE FUNCTION dedup.hello_v1() RETURNS TABLE (
 GRANT EXECUTE ON FUNCTION dedup.hello_v1() TO dedup_service;
 
 -- What a session of this login would get for a setting, where its role or this database says so.
-CREATE OR REPLACE FUNCTION dedup.login_setting(p_name text) RETURNS text LANGUAGE sql STABLE AS $$
-  SELECT split_part(c, '=', 2) FROM pg_db_role_setting s CROSS JOIN unnest(s.setconfig) c
+CREATE OR REPLACE FUNCTION dedup.login_setting(p_name text) RETURNS text LANGUAGE plpgsql STABLE AS $$
+BEGIN
+  RETURN (SELECT split_part(c, '=', 2) FROM pg_db_role_setting s CROSS JOIN unnest(s.setconfig) c
     WHERE s.setdatabase IN (0, (SELECT d.oid FROM pg_database d WHERE d.datname = current_database()))
       AND s.setrole IN (0, (SELECT r.oid FROM pg_roles r WHERE r.rolname = session_user)) AND split_part(c, '=', 1) = p_name
-    ORDER BY s.setrole <> 0 AND s.setdatabase <> 0 DESC, s.setrole <> 0 DESC LIMIT 1 $$;
+    ORDER BY s.setrole <> 0 AND s.setdatabase <> 0 DESC, s.setrole <> 0 DESC LIMIT 1);
+END $$;
 
 -- Whether commits wait until they are durable, in this session and in those that this login opens later.
-CREATE OR REPLACE FUNCTION dedup.commits_wait_v1() RETURNS boolean LANGUAGE sql STABLE SECURITY DEFINER
+CREATE OR REPLACE FUNCTION dedup.commits_wait_v1() RETURNS boolean LANGUAGE plpgsql STABLE SECURITY DEFINER
   SET search_path = pg_catalog, pg_temp AS $$
-  SELECT current_setting('synchronous_commit') NOT IN ('off', 'local', 'remote_write')
-     AND coalesce(dedup.login_setting('synchronous_commit'), 'on') IN ('on', 'remote_apply', 'true', 'yes', '1') $$;
+BEGIN
+  RETURN current_setting('synchronous_commit') NOT IN ('off', 'local', 'remote_write')
+     AND coalesce(dedup.login_setting('synchronous_commit'), 'on') IN ('on', 'remote_apply', 'true', 'yes', '1');
+END $$;
 GRANT EXECUTE ON FUNCTION dedup.commits_wait_v1() TO dedup_service;
 
 -- Who this home is, without its secret. home_id is the one that its filters carry.
