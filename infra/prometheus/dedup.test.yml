@@ -1,6 +1,7 @@
 # Tests when each alert fires and when it must not. Run with: promtool test rules dedup.test.yml
 # Cases for SQL callers and OTLP are in tests/monitoring.
-# For alerts that compare with a baseline, minutes 0 to 1500 build the baseline and the incident follows.
+# For alerts that compare with a baseline, the incident begins at minute 1500 in the first test, which fills the
+# whole 24 hours. In the others it begins at minute 180, because promtool evaluates every rule at every step.
 rule_files: [dedup.rules.yml, dedup.alerts.yml]
 evaluation_interval: 2m
 tests:
@@ -54,49 +55,49 @@ tests:
     interval: 1m
     input_series:
       - series: 'dedup_decisions_total{region="eu", home_region="eu", topic="storm", op="check", verdict="first", tier="warm", instance="a"}'
-        values: '0+600x1599'
+        values: '0+600x279'
       - series: 'dedup_decisions_total{region="eu", home_region="eu", topic="storm", op="check", verdict="duplicate", tier="warm", instance="a"}'
-        values: '0+300x1499 450000+3000x19 510000+300x79'
+        values: '0+300x179 54000+3000x19 114000+300x79'
     promql_expr_test:
       - expr: count by (region, topic) (ALERTS{alertname="DedupDuplicateRateJump", alertstate="firing"})
-        eval_time: 1516m
+        eval_time: 196m
         exp_samples:
           - { labels: '{region="eu", topic="storm"}', value: 1 }
       - expr: count by (region, topic) (ALERTS{alertname="DedupDuplicateRateJump", alertstate="firing"})
-        eval_time: 1540m
+        eval_time: 220m
         exp_samples: []
   - name: "undetected duplicates fire; a topic without duplicates, low volume and stopped traffic do not fire"
     interval: 1m
     input_series:
       - series: 'dedup_decisions_total{region="eu", home_region="eu", topic="broken", op="check", verdict="first", tier="warm", instance="a"}'
-        values: '0+600x1499 900000+900x59'
+        values: '0+600x179 108000+900x59'
       - series: 'dedup_decisions_total{region="eu", home_region="eu", topic="broken", op="check", verdict="duplicate", tier="warm", instance="a"}'
-        values: '0+300x1499 450000+0x59'
+        values: '0+300x179 54000+0x59'
       - series: 'dedup_decisions_total{region="eu", home_region="eu", topic="clean", op="check", verdict="first", tier="warm", instance="a"}'
-        values: '0+600x1559'
+        values: '0+600x239'
       - series: 'dedup_decisions_total{region="eu", home_region="eu", topic="clean", op="check", verdict="duplicate", tier="warm", instance="a"}'
-        values: '0+0x1559'
+        values: '0+0x239'
       - series: 'dedup_decisions_total{region="eu", home_region="eu", topic="few", op="check", verdict="first", tier="warm", instance="a"}'
-        values: '0+2x1559'
+        values: '0+2x239'
       - series: 'dedup_decisions_total{region="eu", home_region="eu", topic="few", op="check", verdict="duplicate", tier="warm", instance="a"}'
-        values: '0+2x1499 3000+0x59'
+        values: '0+2x179 360+0x59'
       - series: 'dedup_decisions_total{region="eu", home_region="eu", topic="ended", op="check", verdict="first", tier="warm", instance="a"}'
-        values: '0+600x1499 900000+0x59'
+        values: '0+600x179 108000+0x59'
       - series: 'dedup_decisions_total{region="eu", home_region="eu", topic="ended", op="check", verdict="duplicate", tier="warm", instance="a"}'
-        values: '0+300x1499 450000+0x59'
+        values: '0+300x179 54000+0x59'
       - series: 'dedup_decisions_total{region="eu", home_region="eu", topic="restarted", op="check", verdict="first", tier="warm", instance="a"}'
-        values: '0+600x1499 0+600x59'
+        values: '0+600x179 0+600x59'
       - series: 'dedup_decisions_total{region="eu", home_region="eu", topic="restarted", op="check", verdict="duplicate", tier="warm", instance="a"}'
-        values: '0+300x1499 0+300x59'
+        values: '0+300x179 0+300x59'
     promql_expr_test:
       - expr: count by (region, topic) (ALERTS{alertname="DedupDuplicateRateFell", alertstate="firing"})
-        eval_time: 1498m
+        eval_time: 178m
         exp_samples: []
       - expr: count by (region, topic) (ALERTS{alertname="DedupDuplicateRateFell", alertstate="firing"})
-        eval_time: 1510m
+        eval_time: 190m
         exp_samples: []
       - expr: count by (region, topic) (ALERTS{alertname="DedupDuplicateRateFell", alertstate="firing"})
-        eval_time: 1540m
+        eval_time: 220m
         exp_samples:
           - { labels: '{region="eu", topic="broken"}', value: 1 }
   - name: "a home that a whole region cannot reach fires for that region; one failing instance or a short outage does not fire"
@@ -186,17 +187,17 @@ tests:
     interval: 1m
     input_series:
       - series: 'dedup_lease_takeovers_total{region="eu"}'
-        values: '0+6x1499 9000+60x59'
+        values: '0+6x179 1080+60x59'
       - series: 'dedup_lease_takeovers_total{region="us"}'
-        values: '0+6x1559'
+        values: '0+6x239'
       - series: 'dedup_lease_takeovers_total{region="ap"}'
-        values: '0+0x1499 0+2x59'
+        values: '0+0x179 0+2x59'
     promql_expr_test:
       - expr: count by (region) (ALERTS{alertname="DedupLeaseTakeoversRising", alertstate="firing"})
-        eval_time: 1498m
+        eval_time: 178m
         exp_samples: []
       - expr: count by (region) (ALERTS{alertname="DedupLeaseTakeoversRising", alertstate="firing"})
-        eval_time: 1540m
+        eval_time: 220m
         exp_samples:
           - { labels: '{region="eu"}', value: 1 }
   - name: "lost leases fire above 1%; a single one or a small share does not fire"
@@ -430,17 +431,17 @@ tests:
     interval: 1m
     input_series:
       - series: 'dedup_decisions_total{region="eu", home_region="eu", topic="t", op="check", verdict="first", tier="warm", instance="a"}'
-        values: '0+600x1499 900000+0x59'
+        values: '0+600x179 108000+0x59'
       - series: 'dedup_decisions_total{region="us", home_region="eu", topic="t", op="check", verdict="first", tier="warm", instance="a"}'
-        values: '0+0x1559'
+        values: '0+0x239'
       - series: 'dedup_decisions_total{region="ap", home_region="eu", topic="t", op="check", verdict="first", tier="warm", instance="a"}'
-        values: '0+600x1499 0+600x59'
+        values: '0+600x179 0+600x59'
     promql_expr_test:
       - expr: count by (region) (ALERTS{alertname="DedupNoTraffic", alertstate="firing"})
-        eval_time: 1498m
+        eval_time: 178m
         exp_samples: []
       - expr: count by (region) (ALERTS{alertname="DedupNoTraffic", alertstate="firing"})
-        eval_time: 1530m
+        eval_time: 210m
         exp_samples:
           - { labels: '{region="eu"}', value: 1 }
   - name: "an instance that cannot be scraped fires; a healthy one does not fire"

@@ -6,7 +6,8 @@ use std::process::Command;
 const INFRA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../infra");
 
 fn runs(program: &str, args: &[&str]) {
-    let output = Command::new(program).args(args).current_dir(Path::new(INFRA).join("prometheus")).output();
+    // By default, promtool spends a sixth of its time on garbage collection.
+    let output = Command::new(program).args(args).env("GOGC", "800").current_dir(Path::new(INFRA).join("prometheus")).output();
     let output = output.unwrap_or_else(|e| panic!("{program} (`make setup` installs it): {e}"));
     let said = [output.stdout, output.stderr].map(|text| String::from_utf8_lossy(&text).into_owned()).concat();
     assert!(output.status.success(), "{program} {args:?}:\n{said}");
