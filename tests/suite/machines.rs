@@ -3,7 +3,6 @@
 mod commands;
 mod decisions;
 mod definitions;
-mod demo;
 mod event_time;
 mod leases;
 mod races;

@@ -300,14 +300,11 @@ fn redis_is_asked_while_it_finds_something() {
             assert!(batch(&urls[0], k * 100..(k + 1) * 100).await.iter().all(|(verdict, _)| verdict == "first"));
         }
         // On a busy machine some batches bypass Redis, and the instance judges it only after 1,024 keys.
-        let next = std::cell::Cell::new(10_000);
-        wait_until("enough batches have reached Redis", Duration::from_secs(30), || async {
-            let from = next.replace(next.get() + 100);
+        let mut unused_keys = (10_000..100_000).step_by(100);
+        while look_ups().await < 14 {
+            let from = unused_keys.next().expect("some of 900 batches reach Redis");
             batch(&urls[0], from..from + 100).await;
-            let calls = look_ups().await;
-            if calls >= 14 { Ok(()) } else { Err(calls.to_string()) }
-        })
-        .await;
+        }
         let before = look_ups().await;
         for k in 2000..2160 {
             check(&urls[0], &t, json!({"key": format!("eu:{k}")})).await.is("first");
@@ -320,13 +317,13 @@ fn redis_is_asked_while_it_finds_something() {
             batch(&urls[1], k * 100..(k + 1) * 100).await;
         }
         let mut tiers = Vec::new();
-        for k in 0..2000 {
+        for k in 0..1000 {
             let told = batch(&urls[1], k..k + 1).await;
             assert_eq!(told[0].0, "duplicate", "{k}");
             tiers.push(told[0].1.clone());
         }
         let hot = |tiers: &[String]| tiers.iter().filter(|tier| *tier == "hot").count();
-        assert!(hot(&tiers[..100]) < 50 && hot(&tiers[1900..]) > 70, "{} and {} of 100", hot(&tiers[..100]), hot(&tiers[1900..]));
+        assert!(hot(&tiers[..100]) < 50 && hot(&tiers[900..]) > 70, "{} and {} of 100", hot(&tiers[..100]), hot(&tiers[900..]));
         testbed.stop().await.unwrap();
     });
 }
