@@ -23,7 +23,7 @@ fn policy(consistency: &str) -> Value {
     json!({"window_ms": 86_400_000, "consistency": consistency, "lease_ms": 60_000})
 }
 
-/// `eu` with two instances, and `us`, whose line can be cut.
+/// `eu` and `us`, by default with two instances each. The link to the home of `us` can be cut.
 pub struct Cut {
     pub testbed: Testbed,
     pub topic: String,
@@ -35,7 +35,11 @@ impl Cut {
     }
 
     pub async fn with(consistency: &str) -> Self {
-        let mut options = options(&["eu", "us"], 2);
+        Self::with_instances(consistency, 2).await
+    }
+
+    async fn with_instances(consistency: &str, instances: usize) -> Self {
+        let mut options = options(&["eu", "us"], instances);
         options.proxies = true;
         let testbed = Testbed::start(options).await.unwrap();
         let topic = topic_with(&testbed.region("eu").instances[0].url(), "away", policy(consistency)).await;
@@ -82,8 +86,8 @@ impl Cut {
         let owner = self.testbed.region("eu").postgres.connect("dedup_owner").await;
         wait_until("the journal is empty, and everybody knows", Duration::from_secs(60), || async {
             let rows: i64 = owner.query_one("SELECT count(*) FROM dedup.journal", &[]).await.unwrap().get(0);
-            for url in [self.url(0), self.url(1), self.us().instances[0].url()] {
-                let regions = get(&url, "/v1/regions").await;
+            for instance in self.testbed.regions().iter().flat_map(|region| &region.instances) {
+                let regions = get(&instance.url(), "/v1/regions").await;
                 let us = regions.body["homes"].as_array().unwrap().iter().find(|home| home["name"] == "us").cloned().unwrap();
                 if rows > 0 || us["state"] != "up" || !us["journals"].is_null() {
                     return Err(format!("{rows} rows; {us}"));
@@ -102,7 +106,8 @@ impl Cut {
     }
 
     pub async fn conflicts(&self, query: &str) -> Vec<Value> {
-        let found = get(&self.url(1), &format!("/v1/conflicts?topic={}{query}", self.topic)).await;
+        let url = self.testbed.region("eu").instances.last().unwrap().url();
+        let found = get(&url, &format!("/v1/conflicts?topic={}{query}", self.topic)).await;
         assert_eq!((found.status, &found.body["incomplete"]), (200, &json!([])), "{found:?}");
         found.body["conflicts"].as_array().unwrap().clone()
     }

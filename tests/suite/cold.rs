@@ -26,8 +26,9 @@ use serde_json::{Value, json};
 use crate::api::{check, get};
 use crate::harness::options;
 
-/// No cache answers, so that each question reaches the home; a janitor that wastes no time.
-const TABLES: &str = "[local]\nbytes = 0\n[janitor]\npause_ms = 60\nlayout_pause_ms = 20\nclock_hold_ms = 0\n";
+/// No cache, so that each request reaches the home. An idle janitor round runs about 50 statements,
+/// so a shorter pause would keep a core busy.
+const TABLES: &str = "[local]\nbytes = 0\n[janitor]\npause_ms = 400\nlayout_pause_ms = 20\nclock_hold_ms = 0\n";
 
 /// `eu` with a janitor and a clock that the test moves.
 pub struct Cold {

@@ -16,7 +16,7 @@ use crate::api::{check, claim, complete, metrics, series, topic};
 use crate::harness::{alone, options};
 
 /// p99 of single first checks, one after the other: the best of several windows, since whatever else this machine does comes and goes,
-/// while what a test does to the service is there in all of them.
+/// while what a test does to the service is there in all of them. The first window also warms up the server.
 pub async fn p99(url: &str, topic: &str, tag: &str) -> Duration {
     let mut best = Duration::MAX;
     for window in 0..5 {
@@ -48,7 +48,6 @@ fn slow_silent_sockets_hurt_nobody() {
         let instance = &testbed.region("eu").instances[0];
         let url = instance.url();
         let t = topic(&url, "silent").await;
-        p99(&url, &t, "warm-up").await;
         let before = p99(&url, &t, "before").await;
         let address = url.trim_start_matches("http://").to_owned();
         let silent = join_all((0..2000).map(|_| TcpStream::connect(&address))).await;
@@ -112,7 +111,6 @@ fn slow_two_thousand_waiting_callers_cost_a_few_statements() {
         let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();
         let url = testbed.region("eu").instances[0].url();
         let t = topic(&url, "hot").await;
-        p99(&url, &t, "warm-up").await;
         let before = p99(&url, &t, "before").await;
         let first = claim(&url, &t, json!({"key": "eu:hot", "lease_ms": 600_000})).await.is("first");
         let mut sockets = Vec::new();
@@ -155,7 +153,6 @@ fn slow_polling_callers_hurt_nobody() {
         let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();
         let url = testbed.region("eu").instances[0].url();
         let t = topic(&url, "polled").await;
-        p99(&url, &t, "warm-up").await;
         let before = p99(&url, &t, "before").await;
         let first = claim(&url, &t, json!({"key": "eu:hot", "lease_ms": 600_000})).await.is("first");
         let answered = Arc::new(AtomicUsize::new(0));

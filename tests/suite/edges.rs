@@ -48,7 +48,6 @@ fn slow_callers_that_read_nothing_are_bounded_and_cut_off() {
         let items = json!({"items": items});
         let whole = post(&url, &path, items.clone()).await;
         assert_eq!(whole.body["counts"]["duplicate"], json!(16), "{whole:?}");
-        p99(&url, &t, "warm-up").await;
         let before = p99(&url, &t, "before").await;
         let rss_before = rss_kb(instance.pid());
         let address = url.trim_start_matches("http://").parse().unwrap();

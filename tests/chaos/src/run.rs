@@ -68,6 +68,8 @@ pub async fn run(plan: &Plan) -> anyhow::Result<Report> {
     let scratch = std::env::temp_dir().join(format!("dedup-chaos-{}-{}", std::process::id(), plan.seed));
     std::fs::create_dir_all(&scratch)?;
     (fault.prepare)(&mut options, &scratch)?;
+    // Patroni creates its own clusters.
+    options.copies_schema = !options.patroni;
     if let Some(sabotage) = plan.sabotage {
         options.env.extend(sabotage.env());
         options.instance_env.push(("eu-1".into(), "DEDUP_SABOTAGE_SKEW_MS".into(), "700".into()));

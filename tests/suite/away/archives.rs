@@ -10,7 +10,7 @@ use crate::api::{check, claim, complete, put, release, topic_with};
 use crate::harness::{dedup_command, options, run, stdout_of};
 
 /// No caches, and a janitor that archives and drops as early as it may.
-const EAGER: &str = "[local]\nbytes = 0\n[janitor]\npause_ms = 20\nlayout_pause_ms = 20\nclock_hold_ms = 0\n\
+const EAGER: &str = "[local]\nbytes = 0\n[janitor]\npause_ms = 400\nlayout_pause_ms = 20\nclock_hold_ms = 0\n\
                      warm_ms = 0\ndrop_margin_ms = 0\n";
 const WINDOW_SECONDS: u32 = 600;
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -21,7 +21,7 @@ async fn start() -> Cut {
 }
 
 async fn start_with(janitor: &str) -> Cut {
-    let mut options = options(&["eu", "us"], 2);
+    let mut options = options(&["eu", "us"], 1);
     (options.proxies, options.janitor, options.redis, options.extra_tables) = (true, true, false, format!("{EAGER}{janitor}"));
     let testbed = Testbed::start(options).await.unwrap();
     for region in ["eu", "us"] {

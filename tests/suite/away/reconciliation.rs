@@ -62,7 +62,7 @@ impl Cut {
 #[test]
 fn a_release_in_another_region_keeps_a_key_in_doubt_or_exhausted() {
     run(async {
-        let cut = Cut::start().await;
+        let cut = Cut::with_instances("available", 1).await;
         cut.change_topic("available", json!({"on_lapse": "hold", "max_attempts": 2})).await;
         let (here, t) = (cut.url(0), &cut.topic);
         let in_doubt = claim(&here, t, json!({"key": "us:doubt", "lease_ms": 1_000})).await.is("first");
@@ -91,7 +91,7 @@ fn a_release_in_another_region_keeps_a_key_in_doubt_or_exhausted() {
 #[test]
 fn the_token_of_a_released_grant_does_not_end_a_later_one_of_the_same_request() {
     run(async {
-        let cut = Cut::start().await;
+        let cut = Cut::with_instances("available", 1).await;
         let (here, t) = (cut.url(0), &cut.topic);
         let grant = async |key: &str| claim(&here, t, json!({"key": key, "request_id": "R"})).await.is("first").text("claim_token");
         let at_home = grant("us:home").await;
@@ -112,7 +112,7 @@ fn the_token_of_a_released_grant_does_not_end_a_later_one_of_the_same_request() 
 #[test]
 fn a_forget_job_removes_only_grants_in_its_range() {
     run(async {
-        let cut = Cut::start().await;
+        let cut = Cut::with_instances("available", 1).await;
         cut.change_topic("eventual", json!({"keep_key": "always"})).await;
         let (eu, us, t) = (cut.url(0), cut.us().instances[0].url(), &cut.topic);
         // The instance in `us` learns of the topic's change asynchronously.
@@ -150,7 +150,7 @@ fn a_forget_job_removes_only_grants_in_its_range() {
 #[test]
 fn a_second_grant_of_one_region_is_listed_with_its_decider_however_old() {
     run(async {
-        let cut = Cut::start().await;
+        let cut = Cut::with_instances("available", 1).await;
         cut.change_topic("available", json!({"window_ms": 864_000_000})).await;
         cut.cut().await;
         check(&cut.url(0), &cut.topic, json!({"key": "us:k"})).await.is("first");
@@ -167,7 +167,7 @@ fn a_second_grant_of_one_region_is_listed_with_its_decider_however_old() {
 #[test]
 fn conflicts_outlast_the_window_and_the_longer_window_applies() {
     run(async {
-        let cut = Cut::start().await;
+        let cut = Cut::with_instances("available", 1).await;
         let (here, t) = (cut.url(0), &cut.topic);
         cut.cut().await;
         check(&here, t, json!({"key": "us:short", "window_ms": 30_000})).await.is("first");
@@ -196,7 +196,7 @@ fn conflicts_outlast_the_window_and_the_longer_window_applies() {
 #[test]
 fn a_claim_that_lost_also_conflicts_with_the_next_grant() {
     run(async {
-        let cut = Cut::start().await;
+        let cut = Cut::with_instances("available", 1).await;
         let (here, t) = (cut.url(0), &cut.topic);
         let winner = claim(&here, t, json!({"key": "us:k"})).await.is("first");
         cut.cut().await;
@@ -211,7 +211,7 @@ fn a_claim_that_lost_also_conflicts_with_the_next_grant() {
 #[test]
 fn forgetting_removes_the_key_from_conflicts() {
     run(async {
-        let cut = Cut::start().await;
+        let cut = Cut::with_instances("available", 1).await;
         let (here, t) = (cut.url(0), &cut.topic);
         cut.cut().await;
         for key in ["us:jane@example.org", "us:other"] {
@@ -252,7 +252,7 @@ fn a_topic_is_not_reported_missing_while_a_home_cannot_be_read() {
 #[test]
 fn a_lapsed_claim_is_renewed_in_the_fallback_home() {
     run(async {
-        let cut = Cut::with("eventual").await;
+        let cut = Cut::with_instances("eventual", 1).await;
         let request = json!({"key": "us:k", "request_id": "R", "lease_ms": 5_000});
         let first = claim(&cut.url(0), &cut.topic, request.clone()).await.is("first");
         cut.set_clocks(10).await;

@@ -112,6 +112,8 @@ fn slow_a_move_copes_with_autovacuum_and_large_results() {
         let mut options = uncached(&["eu"]);
         options.extra_tables += "[limits]\nbody_bytes = 2097152\nresult_bytes = 1048576\n";
         options.postgres_settings.push(("autovacuum_naptime".into(), "1".into()));
+        // The default, pglz, would take much of the test's time.
+        options.postgres_settings.push(("default_toast_compression".into(), "lz4".into()));
         options.prepare_reshard("eu", &["eu2"]);
         let testbed = Testbed::start(options).await.unwrap();
         let url = testbed.region("eu").instances[0].url();
