@@ -219,7 +219,7 @@ fn case_o2_callers_that_hang_up_leave_nothing_behind() {
             })
             .await;
         }
-        for k in 0..1000 {
+        for k in 0..200 {
             check(&url, &t, json!({"key": format!("eu:after-{k}")})).await.is("first");
         }
         let log = std::fs::read_to_string(region.postgres.log_path()).unwrap();

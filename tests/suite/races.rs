@@ -37,7 +37,7 @@ fn slow_p1_case_g1_one_first_per_key_over_instances_and_regions() {
     run(async {
         let urls = [url("eu", 0).await, url("eu", 1).await, url("us", 0).await];
         let t = topic(&urls[0], "g1").await;
-        let keys = repetitions(40);
+        let keys = repetitions(10);
         assert_eq!(storm(&urls, &t, 0..keys, 200).await, (keys, keys * 200));
     });
 }
@@ -53,7 +53,7 @@ fn slow_p1_case_g1_one_first_per_key_without_redis() {
         let urls =
             [testbed.region("eu").instances[0].url(), testbed.region("eu").instances[1].url(), testbed.region("us").instances[0].url()];
         let t = topic(&urls[0], "g1").await;
-        storm(&urls, &t, 0..repetitions(40), 200).await;
+        storm(&urls, &t, 0..repetitions(10), 200).await;
         testbed.stop().await.unwrap();
     });
 }

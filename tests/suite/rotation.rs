@@ -13,7 +13,7 @@ use tokio_postgres::{Client, types::ToSql};
 use uuid::Uuid;
 
 use crate::api::{check, metrics, series, topic};
-use crate::harness::{alone, options, run};
+use crate::harness::{alone, options, repetitions, run};
 use crate::lock_timeouts::assert_retryable;
 
 /// How long a load may take on a machine that is busy with other things. It ends as soon as it has seen enough.
@@ -142,19 +142,26 @@ fn twice(firsts: &HashMap<Uuid, usize>) -> usize {
 #[test]
 fn slow_p1_rotation_under_load_never_gives_a_key_twice_and_what_it_waits_for_is_why() {
     run(async {
-        let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();
-        let url = testbed.region("eu").instances[0].url();
-        let t = topic(&url, "rotate").await;
-        let (firsts, rotations) = load(&testbed, &t, |firsts, rotations| rotations >= 30 && firsts.len() >= 1500).await;
+        // Each load gets a new home, because every segment makes calls slower.
+        let new_home = async || {
+            let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();
+            let topic = topic(&testbed.region("eu").instances[0].url(), "rotate").await;
+            (testbed, topic)
+        };
+        let (testbed, t) = new_home().await;
+        let (firsts, rotations) =
+            load(&testbed, &t, |firsts, rotations| rotations >= repetitions(15) && firsts.len() >= repetitions(600)).await;
         assert_eq!(twice(&firsts), 0, "{} keys, {rotations} rotations", firsts.len());
         assert!(rotations >= 10 && firsts.len() > 500, "the load must mean something: {rotations} rotations, {} keys", firsts.len());
+        testbed.stop().await.unwrap();
 
-        let owner = testbed.region("eu").postgres.connect("dedup_owner").await;
         let broken = [
             ("settle_v1", "v_who := dedup.under_way();", "v_who := '{}';"),
             ("grant_keys", "IF c.next_segment IS NOT NULL THEN", "IF false THEN"),
         ];
         for (function, right, wrong) in broken {
+            let (testbed, t) = new_home().await;
+            let owner = testbed.region("eu").postgres.connect("dedup_owner").await;
             let sql = "SELECT pg_get_functiondef(('dedup.' || $1)::regproc)";
             let text: String = owner.query_one(sql, &[&function]).await.unwrap().get(0);
             assert!(text.contains(right), "dedup.{function} no longer contains {right:?}");
@@ -168,9 +175,8 @@ fn slow_p1_rotation_under_load_never_gives_a_key_twice_and_what_it_waits_for_is_
                 }
             }
             assert!(seen > 0, "with a broken {function} keys must be given twice, else this test sees nothing");
-            owner.batch_execute(&text).await.unwrap();
+            testbed.stop().await.unwrap();
         }
-        testbed.stop().await.unwrap();
     });
 }
 

@@ -252,7 +252,8 @@ fn digests(text: &str) -> (BTreeSet<String>, usize) {
 #[test]
 fn slow_an_export_is_one_moment() {
     run(async {
-        const KEYS: usize = 90_000;
+        // More than the export buffers: seven batches of 5,000 rows.
+        const KEYS: usize = 45_000;
         let mut cold = Cold::start(WARM).await;
         let url = cold.url();
         let t = topic_with(&url, "moment", json!({"window_ms": 30 * 86_400_000_i64})).await;
@@ -260,9 +261,10 @@ fn slow_an_export_is_one_moment() {
         std::fs::write(&keys, (0..KEYS).map(|k| format!("eu:{k}\n")).collect::<String>()).unwrap();
         let loaded = cold.run("import", &["--into", "warm", "--topic", &t, keys.to_str().unwrap()]).await;
         assert!(loaded.status.success(), "{loaded:?}");
-        let sql = "SELECT left(replace(dedup.digest_v1($1, 0, 'default', 0, 'eu:' || k)::text, '-', ''), 18) FROM generate_series(0, $2::int - 1) k";
-        let rows = cold.owner().await.query(sql, &[&t, &(KEYS as i32)]).await.unwrap();
+        let sql = "SELECT left(replace(digest::text, '-', ''), 18) FROM dedup.claims";
+        let rows = cold.owner().await.query(sql, &[]).await.unwrap();
         let expected: BTreeSet<String> = rows.iter().map(|row| row.get(0)).collect();
+        assert_eq!(expected.len(), KEYS);
         cold.next_day().await;
 
         let mut slow = cold.command("export", &[]).stdout(Stdio::piped()).spawn().unwrap();

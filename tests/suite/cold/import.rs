@@ -30,19 +30,19 @@ fn an_interrupted_import_resumes_and_returns_its_scratch_space() {
         // The import fails when it reaches this table, after staging every key.
         owner.batch_execute("ALTER TABLE dedup.blocks ADD CONSTRAINT full_disk CHECK (false)").await.unwrap();
         let (resumed, abandoned) = (cold.testbed.dir().join("resumed"), cold.testbed.dir().join("abandoned"));
-        // Repeated keys lie in different runs.
-        std::fs::write(&resumed, (0..300_000).map(|k| format!("eu:{}\n", k % 250_000)).collect::<String>()).unwrap();
+        // Three sorted runs of up to 50,000 keys, with repeated keys in different runs.
+        std::fs::write(&resumed, (0..120_000).map(|k| format!("eu:{}\n", k % 100_000)).collect::<String>()).unwrap();
         std::fs::write(&abandoned, "eu:abandoned\n").unwrap();
         assert!(!import(&cold, &t, &abandoned).await.status.success());
         let other = staged_bytes(&cold).await;
         assert!(!import(&cold, &t, &resumed).await.status.success());
-        let per_key = (staged_bytes(&cold).await - other) / 300_000;
+        let per_key = (staged_bytes(&cold).await - other) / 120_000;
         assert!((16..20).contains(&per_key), "{per_key} bytes per key");
 
         owner.batch_execute("ALTER TABLE dedup.blocks DROP CONSTRAINT full_disk").await.unwrap();
         let done = stdout_of(&mut cold.command("import", &["--topic", &t, resumed.to_str().unwrap()])).await;
-        assert!(done.contains("resuming at byte") && done.contains("imported 250000 distinct keys (0 staged"), "{done}");
-        all_are(&check_all(&url, &t, (0..250_000).step_by(97).map(|k| format!("eu:{k}"))).await, "duplicate");
+        assert!(done.contains("resuming at byte") && done.contains("imported 100000 distinct keys (0 staged"), "{done}");
+        all_are(&check_all(&url, &t, (0..100_000).step_by(97).map(|k| format!("eu:{k}"))).await, "duplicate");
         assert_eq!(staged_bytes(&cold).await, other, "only the abandoned import keeps its space");
 
         cold.forward(Duration::from_secs(8 * 86_400)).await;

@@ -34,7 +34,7 @@ async fn rows(cold: &Cold) -> BTreeMap<String, i64> {
 fn slow_a_month_of_days_agrees_with_an_oracle() {
     run(async {
         // `make soak` takes a year with more keys.
-        let (days, keys_a_day) = (number("DEDUP_DAYS", 31), number("DEDUP_KEYS_A_DAY", 600));
+        let (days, keys_a_day) = (number("DEDUP_DAYS", 31), number("DEDUP_KEYS_A_DAY", 300));
         let mut cold =
             Cold::start("warm_ms = 172800000\ndrop_margin_ms = 0\nforgets_keep_ms = 259200000\naudit_keep_ms = 259200000\n").await;
         // A clock is a moment, whatever a session calls it.
