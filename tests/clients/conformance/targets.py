@@ -31,12 +31,16 @@ def python_launcher(mode, log):
     return Process([sys.executable, ADAPTERS / "python/main.py", mode], log, death_signal=signal.SIGTERM)
 
 
+def java_launcher(mode, log):
+    return JavaProcess([NO_TRUST_STORE, "-cp", JAVA_CLASSPATH, "Adapter", mode], log, heap_mb=256)
+
+
 def spring_launcher(mode, log):
     classpath = f"{SPRING_BUILD / 'classes'}:{(SPRING_BUILD / 'classpath.txt').read_text()}"
     return JavaProcess([NO_TRUST_STORE, "-cp", classpath, "dedup.conformance.Launcher", mode], log, heap_mb=256)
 
 
-LAUNCHERS = {"python": python_launcher, "spring": spring_launcher}
+LAUNCHERS = {"python": python_launcher, "java": java_launcher, "spring": spring_launcher}
 
 
 def proxy_flags(config):
@@ -60,7 +64,7 @@ class Target:
         self.name, self.service, self.log = name, service, log
         log.touch()
         self.resources = ExitStack()
-        # Python and Spring targets keep their launcher when the settings change.
+        # A launcher keeps running when the settings change.
         self.launcher_process, self.launcher = ExitStack(), None
 
     def describe(self, error):
@@ -88,9 +92,6 @@ class Target:
             self.launcher = self.launcher or Instance(listen(self.launcher_process, LAUNCHERS[language](mode, self.log)))
             self.log.write_text("")
             return int(self.launcher.request("POST", "/", config)[1])
-        if language == "java":
-            arguments = [NO_TRUST_STORE, "-cp", JAVA_CLASSPATH, "Adapter", mode, json.dumps(config)]
-            return listen(self.resources, JavaProcess(arguments, self.log, heap_mb=256))
         return listen(self.resources, Process([*COMMANDS[language], mode, json.dumps(config)], self.log, group=True))
 
     def close(self):

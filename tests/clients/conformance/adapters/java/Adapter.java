@@ -8,7 +8,6 @@ import java.net.URI;
 import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
 import java.net.http.HttpResponse;
-import java.nio.charset.StandardCharsets;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.Map;
@@ -18,22 +17,36 @@ import java.util.concurrent.Executors;
 public final class Adapter {
     private static final HttpClient HTTP = HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).build();
 
-    private Adapter() {}
+    private final String mode;
+    private HttpServer server;
+
+    private Adapter(String mode) {
+        this.mode = mode;
+    }
 
     public static void main(String[] arguments) throws IOException {
-        Map<?, ?> config = parse(arguments[1].getBytes(StandardCharsets.UTF_8));
+        HttpServer launcher = HttpServer.create(new InetSocketAddress("127.0.0.1", 0), 0);
+        launcher.createContext("/", new Adapter(arguments[0])::restart);
+        launcher.start();
+        System.out.println(launcher.getAddress().getPort());
+    }
+
+    /** Replaces the client and its server, which is faster than a new JVM. */
+    private void restart(HttpExchange exchange) throws IOException {
+        if (server != null) server.stop(0);
+        Map<?, ?> config = parse(exchange.getRequestBody().readAllBytes());
         DedupClient client = DedupClient.of((String) config.get("service"))
             .withTimes(Duration.ofSeconds(10), Duration.ofMillis((Long) config.get("deadline_ms")));
         if (config.get("token_file") instanceof String file) client = client.withTokenFile(Path.of(file));
-        HttpServer server = HttpServer.create(new InetSocketAddress("127.0.0.1", 0), 0);
-        server.createContext("/", switch (arguments[0]) {
+        server = HttpServer.create(new InetSocketAddress("127.0.0.1", 0), 0);
+        server.createContext("/", switch (mode) {
             case "handler" -> new HandlerTarget(client, config);
             case "http" -> new HttpTarget(HttpTarget.endpoint(client, config), config);
-            default -> throw new IllegalArgumentException("unknown mode " + arguments[0]);
+            default -> throw new IllegalArgumentException("unknown mode " + mode);
         });
-        server.setExecutor(Executors.newFixedThreadPool(64));
+        server.setExecutor(Executors.newCachedThreadPool());
         server.start();
-        System.out.println(server.getAddress().getPort());
+        send(exchange, 200, json(server.getAddress().getPort()));
     }
 
     /** Reports an effect to the driver and returns the next action. */
