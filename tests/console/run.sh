@@ -11,15 +11,15 @@ cd "$(dirname "$0")/../.."
 tools=$PWD/target/console
 script=test.js screenshots=''
 case ${1:-test} in
-test) set -- --rate 30 ;;
-screenshots) screenshots=$tools && set -- --rate 30 ;;
+test) set -- --rate 10 ;;
+screenshots) screenshots=$tools && set -- --rate 10 ;;
 pictures) script=pictures.js && set -- --incident ;;
 *) fail "usage: $0 [test|screenshots|pictures]" ;;
 esac
 
 mkdir -p "$tools"
 apt_install console
-has chromium || skip_suite 'Chromium is not installed'
+has chromium-headless-shell || has chromium || skip_suite 'Chromium is not installed'
 npm_install "$tools" playwright-core@1.66.0 axe-core@4.14.1 ||
     skip_suite 'playwright-core and axe-core could not be installed'
 
