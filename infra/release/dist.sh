@@ -38,13 +38,9 @@ build_chart() {
 
 # Uses pip, because uv would ignore a mirror in pip.conf.
 build_wheel() {
-    python=python3 flit=3.12.0
-    if ! python3 -c "import pip, flit_core; exit(flit_core.__version__ != '$flit')" 2>/dev/null; then
-        python=$work/venv/bin/python
-        quietly 120 python3 -m venv "$work/venv"
-        quietly 400 "$python" -m pip install "flit_core==$flit"
-    fi
-    quietly 120 "$python" -m pip wheel --no-deps --no-build-isolation --wheel-dir "$out" ./shared/client-python
+    quietly 120 python3 -m venv "$work/venv"
+    quietly 400 "$work/venv/bin/pip" install flit_core==3.12.0
+    quietly 120 "$work/venv/bin/pip" wheel --no-deps --no-build-isolation --wheel-dir "$out" ./shared/client-python
 }
 
 # `make test-dist` compiles the crate, so Cargo need not verify it.
