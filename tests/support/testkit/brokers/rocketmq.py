@@ -31,6 +31,8 @@ SETTINGS = {
     "maxIndexNum": 400_000,
     # Retries use delay levels. The wheel for arbitrary delays allocates large files.
     "timerWheelEnable": "false",
+    # The thread that saves these metrics spins for its first interval, which is 10 s by default.
+    "transactionMetricFlushInterval": 1000,
     # A busy machine must not make the broker reject sends.
     "brokerFastFailureEnable": "false",
     "osPageCacheBusyTimeOutMills": 60_000,
@@ -57,6 +59,8 @@ class RocketMq(Server):
         jars = class_path("rocketmq")
         java = [*SKIP_VERIFICATION, "-cp", f"{self._compile_plugin(jars)}:{jars}"]
         java.append(f"-Drocketmq.home.dir={self.directory}")
+        # No client uses TLS, and each server would take seconds to generate a certificate.
+        java.append("-Dtls.server.mode=disabled")
         java += [f"--add-opens=java.base/{p}=ALL-UNNAMED" for p in ("java.nio", "sun.nio.ch")]
         java.append("--add-opens=java.base/jdk.internal.ref=ALL-UNNAMED")
 
@@ -83,7 +87,9 @@ class RocketMq(Server):
         services.mkdir(parents=True)
         (services / "org.apache.rocketmq.store.ha.HAService").write_text("NoReplication\n")
         source = MODULES / "rocketmq/NoReplication.java"
-        javac = [find_program("javac"), "-J-XX:TieredStopAtLevel=1", "-proc:none", "-cp", jars]
+        # The compiler would index every jar.
+        own = ":".join(jar for jar in jars.split(":") if Path(jar).name.startswith("rocketmq-"))
+        javac = [find_program("javac"), "-J-XX:TieredStopAtLevel=1", "-proc:none", "-cp", own]
         Process([*javac, "-d", classes, source], self.directory / "javac.log").run()
         return classes
 
