@@ -50,15 +50,19 @@ def start_stack(optimize: bool = False) -> Iterator[Stack]:
 
 def share_classes(stack: Stack) -> None:
     """Runs one relay as users do, and archives its classes so that later relays start faster."""
-    archive = stack.directory / "relay.jsa"
-    stack.java_options = (f"-XX:ArchiveClassesAtExit={archive}", "-Xlog:cds*=off")
+    classes = stack.directory / "classes.txt"
+    archive = f"-XX:SharedArchiveFile={stack.directory}/relay.jsa"
+    stack.java_options = (f"-XX:DumpLoadedClassList={classes}",)
     with Route(stack, "classes", metrics=True) as route:
         route.write(Record(0, b"key", b"value"))
         relay = route.start()
         route.catch_up(relay)
         relay.stop()
+    # Unlike -XX:ArchiveClassesAtExit, this also archives old class files, such as picocli's.
+    dump = ["-Xshare:dump", f"-XX:SharedClassListFile={classes}", archive, "-cp", str(JAR)]
+    JavaProcess(dump, stack.directory / "dump.log", heap_mb=512).run()
     stack.java_options = (
-        f"-XX:SharedArchiveFile={archive}",
+        archive,
         *SKIP_VERIFICATION,
         # No test uses TLS, but the HTTP client would parse every root certificate.
         "-Djavax.net.ssl.trustStore=NONE",
