@@ -21,6 +21,13 @@
       <groupId>org.apache.rocketmq</groupId>
       <artifactId>rocketmq-client</artifactId>
       <version>5.5.0</version>
+      <exclusions>
+        <!-- Only the broker uses these 33 MB of native libraries. -->
+        <exclusion>
+          <groupId>org.apache.rocketmq</groupId>
+          <artifactId>rocketmq-rocksdb</artifactId>
+        </exclusion>
+      </exclusions>
     </dependency>
   </dependencies>
 
