@@ -69,7 +69,7 @@ check() {
         monitoring) check test venv ;;
         console)
             check test npm
-            has chromium || need chromium
+            has chromium-headless-shell || need chromium-headless-shell
             ;;
         brokers)
             check test venv maven rabbitmq
