@@ -3,7 +3,7 @@
 #
 #   sh tests/jvm/run.sh                       CI's parts: unit, client, spring, recipe, shop-quick and relay
 #   sh tests/jvm/run.sh unit [CLASS]          the JUnit tests that need no server
-#   sh tests/jvm/run.sh client [CLASS]        the Java client against `dedup demo`
+#   sh tests/jvm/run.sh client [CLASS]        the Java client against two regions
 #   sh tests/jvm/run.sh starter               listeners and web
 #   sh tests/jvm/run.sh listeners|web [CLASS] on each Spring Boot in BOOT_VERSIONS (default: 3 4)
 #   sh tests/jvm/run.sh spring                starter on Spring Boot 4, and differential on 3
@@ -43,13 +43,8 @@ test_client() {
     tar --exclude target -cf - LICENSE shared/client-java | tar -C "$work" -xf -
     with_maven_lock sh "$work/shared/client-java/build.sh" "$work"
     with_maven_lock mvn --batch-mode --file "$work/shared/client-java/pom.xml" -DskipTests test-compile
-    DEDUP_TEST_TIMEOUT_MS=10000 start_demo "$work/demo.json" --no-traffic --instances 1
-    (
-        export DEDUP_DEMO="$work/demo.json"
-        junit shared/client-java "${1:-.*IT|Json.*Test}" \
-            "$work/dedup-client.jar:$(class_path shared/client-java /jackson-core/)"
-    )
-    stop "$pid" || :
+    python tests/clients/regions.py sh -ec '. tests/support/lib.sh; . tests/support/java.sh; junit "$@"' sh \
+        shared/client-java "${1:-.*IT|Json.*Test}" "$work/dedup-client.jar:$(class_path shared/client-java /jackson-core/)"
 }
 
 require_mysql() { mysql_install || skip_suite 'MySQL could not be installed'; }

@@ -1,4 +1,4 @@
-"""Fixtures for the regions that tests/clients/python/regions.py starts."""
+"""Fixtures for the regions that tests/clients/regions.py starts."""
 
 from __future__ import annotations
 

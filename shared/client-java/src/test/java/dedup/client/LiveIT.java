@@ -11,7 +11,6 @@ import java.net.URI;
 import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
 import java.net.http.HttpResponse;
-import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.time.Instant;
@@ -27,7 +26,7 @@ import java.util.concurrent.Future;
 import java.util.concurrent.atomic.AtomicInteger;
 import org.junit.jupiter.api.Test;
 
-/** Against running regions, whose addresses are in the file that DEDUP_DEMO names ({@code dedup demo --ready-file}). */
+/** Runs against the regions that tests/clients/regions.py starts. */
 public class LiveIT {
     private static final Duration SECOND = Duration.ofSeconds(1);
 
@@ -36,12 +35,7 @@ public class LiveIT {
     private final String key = "eu:" + Question.newRequestId();
 
     static String url(String region) {
-        try {
-            List<?> regions = Fields.of(Json.read(Files.readString(Path.of(System.getenv("DEDUP_DEMO"))))).list("regions");
-            return regions.stream().map(Fields::of).filter(each -> each.text("name").equals(region)).findAny().orElseThrow().text("url");
-        } catch (IOException error) {
-            throw new IllegalStateException(error);
-        }
+        return Fields.of(Json.read(System.getenv("TEST_REGIONS"))).text(region);
     }
 
     static DedupClient client() {
