@@ -69,7 +69,7 @@ check() {
         monitoring) check test venv ;;
         console)
             check test npm
-            has chromium-headless-shell || need chromium-headless-shell
+            has chromium || need chromium
             ;;
         brokers)
             check test venv maven rabbitmq

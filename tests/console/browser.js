@@ -14,8 +14,7 @@ exports.faults = faults;
 exports.TIMEOUT_MS = 120_000;
 
 exports.launch = () => {
-  // The headless shell has the same engine, but spends no CPU time on browser windows.
-  const found = spawnSync('sh', ['-c', 'command -v chromium-headless-shell || command -v chromium'], { encoding: 'utf8' }).stdout.trim();
+  const found = spawnSync('sh', ['-c', 'command -v chromium'], { encoding: 'utf8' }).stdout.trim();
   return chromium.launch({ executablePath: found, args: ['--no-sandbox', '--disable-gpu', ...QUIET] });
 };
 

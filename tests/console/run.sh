@@ -19,7 +19,7 @@ esac
 
 mkdir -p "$tools"
 apt_install console
-has chromium-headless-shell || has chromium || skip_suite 'Chromium is not installed'
+has chromium || skip_suite 'Chromium is not installed'
 npm_install "$tools" playwright-core@1.66.0 axe-core@4.14.1 ||
     skip_suite 'playwright-core and axe-core could not be installed'
 
