@@ -26,9 +26,8 @@ use serde_json::{Value, json};
 use crate::api::{check, get};
 use crate::harness::options;
 
-/// No cache, so that each request reaches the home. An idle janitor round runs about 50 statements,
-/// so a shorter pause would keep a core busy.
-const TABLES: &str = "[local]\nbytes = 0\n[janitor]\npause_ms = 400\nlayout_pause_ms = 20\nclock_hold_ms = 0\n";
+/// No cache, so that each request reaches the home.
+const TABLES: &str = "[local]\nbytes = 0\n[janitor]\nlayout_pause_ms = 20\nclock_hold_ms = 0\n";
 
 /// `eu` with a janitor and a clock that the test moves.
 pub struct Cold {
@@ -42,13 +41,23 @@ impl Cold {
         Self::with_secret(None, janitor).await
     }
 
+    /// For tests that race with the janitor or need many of its rounds. An idle round runs about 50 statements,
+    /// so other tests use a longer pause.
+    pub async fn with_busy_janitor(janitor: &str) -> Self {
+        Self::with_pause(60, None, janitor).await
+    }
+
     /// A deployment with a given secret.
     pub async fn with_secret(secret_hex: Option<String>, janitor: &str) -> Self {
+        Self::with_pause(400, secret_hex, janitor).await
+    }
+
+    async fn with_pause(pause_ms: u32, secret_hex: Option<String>, janitor: &str) -> Self {
         let mut options = options(&["eu"], 1);
         options.secret_hex = secret_hex;
         options.redis = false;
         options.janitor = true;
-        options.extra_tables = format!("{TABLES}{janitor}");
+        options.extra_tables = format!("{TABLES}pause_ms = {pause_ms}\n{janitor}");
         Self { testbed: Testbed::start(options).await.unwrap(), offset_ms: 0 }
     }
 

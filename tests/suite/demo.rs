@@ -6,9 +6,9 @@ use crate::harness::{alone, dedup_command, stdout_of};
 /// 25 seconds give about 100 orders, enough for every outcome to occur.
 /// Seen to fail with homes that let a cancelled order be paid.
 #[test]
-fn slow_every_tier_catches_duplicates_and_each_order_is_refunded_at_most_once() {
+fn slow_every_tier_catches_duplicates_and_every_order_ends_as_expected() {
     alone(async {
-        let output = stdout_of(dedup_command().args(["demo", "--seconds", "25", "--rate", "200"])).await;
+        let output = stdout_of(dedup_command().args(["demo", "--seconds", "25", "--rate", "200"]).kill_on_drop(true)).await;
         let summary = output.lines().skip_while(|line| !line.contains("Postgres   archive")).nth(1).unwrap();
         let shares: Vec<&str> = summary.split_whitespace().skip(3).take(4).collect();
         assert!(shares.len() == 4 && shares.iter().all(|share| share.ends_with('%') && *share != "0%"), "{output}");

@@ -138,7 +138,7 @@ fn slow_operators_calls_make_no_claim_wait() {
 #[test]
 fn slow_a_sweep_beside_an_open_transaction_holds_nothing() {
     alone(async {
-        let mut cold = Cold::start("warm_ms = 0\n").await;
+        let mut cold = Cold::with_busy_janitor("warm_ms = 0\n").await;
         let url = cold.url();
         let t = topic_with(&url, "texts", json!({"window_ms": 60_000, "keep_key": "always"})).await;
         let lasting = topic_with(&url, "lasting", json!({"window_ms": 30 * 86_400_000_i64})).await;

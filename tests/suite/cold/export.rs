@@ -252,7 +252,7 @@ fn digests(text: &str) -> (BTreeSet<String>, usize) {
 #[test]
 fn slow_an_export_is_one_moment() {
     run(async {
-        // More than the export buffers: seven batches of 5,000 rows.
+        // Nine batches of 5,000 rows. The export buffers at most seven.
         const KEYS: usize = 45_000;
         let mut cold = Cold::start(WARM).await;
         let url = cold.url();
@@ -290,7 +290,7 @@ fn slow_an_export_is_one_moment() {
         assert_eq!((found.len(), whole, found.difference(&expected).count()), (KEYS, 1, 1), "all but the one forgotten, and the new one");
         cold.testbed.stop().await.unwrap();
 
-        let cold = Cold::start("segment_ms = 1000\nwarm_ms = 0\nsegments_ahead = 4\n").await;
+        let cold = Cold::with_busy_janitor("segment_ms = 1000\nwarm_ms = 0\nsegments_ahead = 4\n").await;
         let url = cold.url();
         let t = topic_with(&url, "hasty", json!({"window_ms": 30 * 86_400_000_i64})).await;
         let before = cold.janitor().said("dropped the tables");

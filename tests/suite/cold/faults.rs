@@ -100,7 +100,7 @@ fn slow_p3_a_janitor_killed_at_every_point_forgets_nothing_and_leaves_nothing() 
 #[test]
 fn slow_long_readers_and_writers_delay_the_janitor_and_nobody_else() {
     alone(async {
-        let mut cold = Cold::start("warm_ms = 86400000\n").await;
+        let mut cold = Cold::with_busy_janitor("warm_ms = 86400000\n").await;
         let url = cold.url();
         let t = topic_with(&url, "reader", json!({"window_ms": 30 * 86_400_000_i64})).await;
         all_are(&check_all(&url, &t, (0..100).map(|k| format!("eu:{k}"))).await, "first");
@@ -158,7 +158,7 @@ fn slow_long_readers_and_writers_delay_the_janitor_and_nobody_else() {
 #[test]
 fn without_a_janitor_claims_go_on_and_two_are_as_good_as_one() {
     run(async {
-        let mut cold = Cold::start("warm_ms = 86400000\n").await;
+        let mut cold = Cold::with_busy_janitor("warm_ms = 86400000\n").await;
         let url = cold.url();
         let t = topic_with(&url, "alone", json!({"window_ms": 90 * 86_400_000_i64})).await;
         cold.janitor().kill9().await;
@@ -196,7 +196,7 @@ fn without_a_janitor_claims_go_on_and_two_are_as_good_as_one() {
 fn slow_a_clock_that_steps_stops_the_janitor() {
     run(async {
         for way in ["beside it", "with its connection", "without it"] {
-            let mut cold = Cold::start("warm_ms = 0\n").await;
+            let mut cold = Cold::with_busy_janitor("warm_ms = 0\n").await;
             let config = std::fs::read_to_string(cold.janitor().config_path()).unwrap();
             std::fs::write(cold.janitor().config_path(), config.replace("clock_hold_ms = 0", "clock_hold_ms = 600000")).unwrap();
             said(cold.janitor(), "became leader", 1).await;
@@ -228,7 +228,7 @@ fn slow_a_clock_that_steps_stops_the_janitor() {
                 _ => cold.forward(Duration::from_secs(10 * 86_400)).await,
             }
             said(cold.janitor(), "clock jumped", 1).await;
-            // Rounds are 20 ms apart.
+            // Rounds are 60 ms apart.
             tokio::time::sleep(Duration::from_millis(500)).await;
             assert!(cold.plan().await.contains("rotat"), "{way}: {}", cold.plan().await);
             let segments = cold.segments().await;

@@ -108,7 +108,7 @@ fn imported_keys_are_remembered() {
 #[test]
 fn slow_rows_are_loaded_beside_claims() {
     run(async {
-        let mut cold = Cold::start("warm_ms = 86400000\n").await;
+        let mut cold = Cold::with_busy_janitor("warm_ms = 86400000\n").await;
         let url = cold.url();
         let t = topic_with(&url, "warm", json!({"window_ms": 30 * 86_400_000_i64, "lease_ms": 86_400_000})).await;
         // In an archive, in a sealed segment, and past its time in the open one.

@@ -43,10 +43,11 @@ fn slow_each_kind_of_input_is_read_once_and_counted() {
         let cold = Cold::start("").await;
         let url = cold.url();
         let dir = cold.testbed.dir();
+        // More than the 2,000 rows of one chunk.
         let lines = |lot: &str| {
-            (0..1_000).map(|k| format!("eu:{lot}-{k}\n")).collect::<String>() + "{\"key\": \"eu:old\", \"first_seen_ms\": 1}\n\n"
+            (0..2_100).map(|k| format!("eu:{lot}-{k}\n")).collect::<String>() + "{\"key\": \"eu:old\", \"first_seen_ms\": 1}\n\n"
         };
-        let keys = |lot: &str| (0..1_000).map(|k| format!("eu:{lot}-{k}")).collect::<Vec<_>>();
+        let keys = |lot: &str| (0..2_100).map(|k| format!("eu:{lot}-{k}")).collect::<Vec<_>>();
         for into in ["cold", "warm"] {
             let t = topic_with(&url, "inputs", json!({"window_ms": 30 * DAY_MS, "default_region": "eu"})).await;
             let args = ["--topic", &t, "--into", into];
@@ -66,16 +67,16 @@ fn slow_each_kind_of_input_is_read_once_and_counted() {
                 let text = said(&done);
                 assert!(done.status.success(), "{into} {lot}: {text}");
                 assert!(
-                    text.contains("1002 lines read: 1000 keys, 2 skipped (0 for other homes, 1 expired, 1 blank"),
+                    text.contains("2102 lines read: 2100 keys, 2 skipped (0 for other homes, 1 expired, 1 blank"),
                     "{into} {lot}: {text}"
                 );
                 all_are(&check_all(&url, &t, keys(lot).into_iter()).await, "duplicate");
-                let others = ["1000", "", "100\n"].map(|k| format!("eu:{lot}-{}x", k.trim())).into_iter();
+                let others = ["2100", "", "210\n"].map(|k| format!("eu:{lot}-{}x", k.trim())).into_iter();
                 all_are(&check_all(&url, &t, others).await, "first");
             }
             // The same again from a pipe is the same import.
             let again = in_shell(&cold, "cat f | import -", &args).await;
-            assert!(again.status.success() && (into == "cold" || said(&again).contains("imported 0 of 1000 keys")), "{}", said(&again));
+            assert!(again.status.success() && (into == "cold" || said(&again).contains("imported 0 of 2100 keys")), "{}", said(&again));
             std::fs::write(dir.join("f"), "\u{feff}marked\r\nsecond\r\n").unwrap();
             let done = in_shell(&cold, "import f", &args).await;
             assert!(said(&done).contains("2 lines read: 2 keys, 0 skipped"), "{}", said(&done));

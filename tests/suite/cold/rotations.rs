@@ -127,7 +127,7 @@ async fn load(cold: &Cold, topic: &str, filters: Vec<Filter>, salt: u64, seconds
 #[test]
 fn slow_p1_an_outdated_set_of_filters_never_gives_a_key_twice_and_the_skip_rule_is_why() {
     run(async {
-        let cold = Cold::start(HASTY).await;
+        let cold = Cold::with_busy_janitor(HASTY).await;
         let t = topic(&cold.url(), "skip").await;
         let service = cold.region().postgres.connect("dedup_svc").await;
         let salt = rand::random();
@@ -174,7 +174,7 @@ fn slow_p1_an_outdated_set_of_filters_never_gives_a_key_twice_and_the_skip_rule_
 #[test]
 fn p1_no_filter_is_made_of_a_segment_that_somebody_still_writes_to() {
     run(async {
-        let cold = Cold::start(HASTY).await;
+        let cold = Cold::with_busy_janitor(HASTY).await;
         let t = topic(&cold.url(), "unsettled").await;
         let home = home(&cold.owner().await).await;
         let rotator = cold.region().postgres.connect("dedup_jan").await;
@@ -206,7 +206,7 @@ fn p1_no_filter_is_made_of_a_segment_that_somebody_still_writes_to() {
 #[test]
 fn slow_p1_p7_keys_are_first_once_while_segments_become_archives() {
     run(async {
-        let cold = Cold::start(HASTY).await;
+        let cold = Cold::with_busy_janitor(HASTY).await;
         let t = topic(&cold.url(), "moving").await;
         let stop = Arc::new(AtomicBool::new(false));
         let rotating = tokio::spawn({
