@@ -1,6 +1,6 @@
 """Runs a command beside the regions `eu` and `us`, whose addresses it gets in TEST_REGIONS.
 
-They have the topics of `dedup demo`, whose third region, janitors and Prometheus would use more CPU time than the tests.
+`dedup demo` would add a third region, janitors and Prometheus, which the tests do not need.
 """
 
 import json

@@ -17,7 +17,7 @@ from world import StopError, World
 
 def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
-    # This seed deals every slow operation, with two partitions and two archives, unusually early.
+    # With the current workload, this seed reaches every slow operation unusually early.
     parser.add_argument("--seed", type=int, default=380, help="default: 380")
     limit = parser.add_mutually_exclusive_group()
     limit.add_argument(

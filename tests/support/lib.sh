@@ -259,7 +259,7 @@ use_go() {
         PATH=$go_bin:$PATH
     fi
     # All suites use the same settings, because Go compiles the standard library again for each.
-    # That takes half the CPU time without debug information, inlining and frequent garbage collection.
+    # These halve its CPU time: no debug information, no inlining, and less garbage collection.
     GOFLAGS="'-gcflags=all=-dwarf=false -l' -ldflags=-w $(go env GOFLAGS)"
     export GOFLAGS GOGC=400 CGO_ENABLED=0
 }

@@ -120,7 +120,7 @@ BEGIN
 END $$;
 
 -- What an instance's feed asks each second, and whenever it is notified: home time, how far the log and the topics are.
--- This function and those that it calls use PL/pgSQL, because Postgres plans a SQL function at each call.
+-- PL/pgSQL caches the plan. Before version 18, Postgres replans a SQL function in every statement.
 CREATE OR REPLACE FUNCTION dedup.pulse_v1(OUT home_ms bigint, OUT forget_pos bigint, OUT topics_change bigint, OUT segments_change bigint, OUT incarnation int, OUT durable boolean,
     OUT standbys text, OUT node text) LANGUAGE plpgsql VOLATILE SECURITY DEFINER
   SET search_path = pg_catalog, pg_temp AS $$
