@@ -43,7 +43,7 @@ test_client() {
     tar --exclude target -cf - LICENSE shared/client-java | tar -C "$work" -xf -
     with_maven_lock sh "$work/shared/client-java/build.sh" "$work"
     with_maven_lock mvn --batch-mode --file "$work/shared/client-java/pom.xml" -DskipTests test-compile
-    python tests/clients/regions.py sh -ec '. tests/support/lib.sh; . tests/support/java.sh; junit "$@"' sh \
+    python -m testkit regions -- sh -ec '. tests/support/lib.sh; . tests/support/java.sh; junit "$@"' sh \
         shared/client-java "${1:-.*IT|Json.*Test}" "$work/dedup-client.jar:$(class_path shared/client-java /jackson-core/)"
 }
 

@@ -1,6 +1,5 @@
 """Operations on topics, links and homes. They affect many keys and take longer."""
 
-import time
 import uuid
 
 from testkit import Json, wait_until
@@ -133,13 +132,10 @@ def archive(world: World) -> str:
     # The janitor rotates only a segment that is old enough.
     world.clock.tick(ARCHIVE_ROUNDING_MS)
     config = cluster.restart_janitor(home, archiving=True)
-
-    def is_archived() -> bool:
-        # Each poll starts a process and a Postgres backend.
-        time.sleep(0.5)
-        return "no maintenance is due" in cluster.dedup(config, "janitor", "--dry-run")
-
-    wait_until(is_archived, what="archiving")
+    wait_until(
+        lambda: "no maintenance is due" in cluster.dedup(config, "janitor", "--dry-run"),
+        what="archiving",
+    )
     cluster.restart_janitor(home)
     mark_archived(world, home)
     return "archive"

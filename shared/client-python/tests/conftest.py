@@ -1,4 +1,4 @@
-"""Fixtures for the regions that tests/clients/regions.py starts."""
+"""Fixtures for the regions that testkit.regions starts."""
 
 from __future__ import annotations
 

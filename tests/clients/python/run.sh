@@ -14,7 +14,7 @@ cd shared/client-python
 when_changed "$PYTHONPYCACHEPREFIX/.python-client" "$(cksum <../../tests/support/requirements.txt)" \
     quietly 900 pytest -p no:cacheprovider --collect-only
 # Several processes overlap the tests that wait for leases. conftest.py assigns the groups.
-within 1800 python ../../tests/clients/regions.py \
+within 1800 python -m testkit regions -- \
     pytest -q -p no:cacheprovider -n 3 --dist loadgroup --durations 10 \
     --basetemp "$work/pytest" --junit-xml "$work/pytest.xml" "$@"
 grep -o '<skipped [^>]*' "$work/pytest.xml" | sed 's/.*message="\([^"]*\).*/\1/' |

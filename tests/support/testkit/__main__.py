@@ -13,6 +13,7 @@ from functools import partial
 
 from . import AppPostgres, Dedup, MySql
 from .brokers.sharing import address_variable, shared
+from .regions import start_regions
 
 
 def start_broker(name: str, variable: str, stack: ExitStack) -> dict[str, str]:
@@ -45,6 +46,7 @@ SERVERS: dict[str, Callable[[ExitStack], dict[str, str]]] = {
     "rabbitmq": partial(start_broker, "rabbitmq", "RABBITMQ_URL"),
     "nats": partial(start_broker, "nats", "NATS_URL"),
     "dedup": start_dedup,
+    "regions": start_regions,
     "mysql": lambda stack: database_variables("MYSQL", stack.enter_context(MySql())),
     "postgres": lambda stack: database_variables("POSTGRES", stack.enter_context(AppPostgres())),
 }

@@ -26,7 +26,7 @@ import java.util.concurrent.Future;
 import java.util.concurrent.atomic.AtomicInteger;
 import org.junit.jupiter.api.Test;
 
-/** Runs against the regions that tests/clients/regions.py starts. */
+/** Runs against the regions that testkit.regions starts. */
 public class LiveIT {
     private static final Duration SECOND = Duration.ofSeconds(1);
 
