@@ -171,7 +171,7 @@ fn every_table_and_every_wait_has_a_bound_that_is_written_down() {
             .collect();
         assert_eq!(first_cells("Waits"), waits);
         // Nobody takes the lock that all callers share for himself alone.
-        let alone = "SELECT p.proname::text FROM pg_proc p WHERE p.pronamespace = 'dedup'::regnamespace AND p.prosrc ~ 'advisory_(xact_)?lock\\(1684366453, 1\\)'";
+        let alone = "SELECT p.proname::text FROM pg_proc p WHERE p.pronamespace = 'dedup'::regnamespace AND p.prosrc ~ 'advisory_(xact_)?lock\\(dedup.lock_class\\(\\), (1|dedup.layout_lock_id\\(\\))\\)'";
         let alone: Vec<String> = owner.query(alone, &[]).await.unwrap().iter().map(|r| r.get(0)).collect();
         assert_eq!(alone, Vec::<String>::new());
         testbed.stop().await.unwrap();

@@ -14,8 +14,8 @@ const LOOKUPS: [(&str, &str, &str); 4] = [
     (
         "past_grants",
         "past_grants_digest_until_ms_idx",
-        "SELECT dedup.take_one('us', e, NULL, t.topic_id, t.keep_key, ARRAY[s.segment_id], '{}', s.segment_id, s.origin_ms, NULL)
-           FROM entry JOIN dedup.topics t ON t.name = (e).topic, dedup.segments s WHERE s.state = 'open'",
+        "SELECT dedup.reconcile_entry(dedup.read_layout(), 'us', e, NULL, t.topic_id, t.keep_key)
+           FROM entry JOIN dedup.topics t ON t.name = (e).topic",
     ),
 ];
 

@@ -275,7 +275,8 @@ async fn exact(owner: &Client, args: &ColdArgs) -> anyhow::Result<Vec<Extra>> {
     let n = args.exact.unwrap_or(args.keys).min(args.keys);
     let wrong = async |from: u64, hit: bool| -> anyhow::Result<(i64, f64)> {
         let sql = format!(
-            "SELECT count(*) FROM generate_series({from}::bigint, {}) n CROSS JOIN LATERAL dedup.look_cold({SQL_DIGEST}, (SELECT dedup.live_archives('{{}}')), dedup.now_ms()) k WHERE (k.hit = 1) <> {hit}",
+            "SELECT count(*) FROM dedup.read_layout() c, generate_series({from}::bigint, {}) n
+              WHERE ((dedup.archived_fact({SQL_DIGEST}, c.archives, c.now_ms)).digest IS NOT NULL) <> {hit}",
             from + n - 1
         );
         let began = Instant::now();

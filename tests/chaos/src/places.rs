@@ -17,7 +17,7 @@ const HEARD: Duration = Duration::from_secs(45);
 
 /// Where a home always decides for another one, it gives back claims that were left alone for a minute; nobody waits for that here.
 const A_MINUTE_IS_A_SECOND: &str =
-    "DO $$ BEGIN EXECUTE replace(pg_get_functiondef('dedup.line_up(text)'::regprocedure), '- 60000', '- 1000'); END $$";
+    "DO $$ BEGIN EXECUTE replace(pg_get_functiondef('dedup.queue_deferred(text)'::regprocedure), '- 60000', '- 1000'); END $$";
 
 /// Waits until nobody has anything left to tell, and puts what came of it into the history.
 pub async fn read(rig: &Rig, world: &World) -> anyhow::Result<()> {

@@ -269,25 +269,25 @@ async fn read_chunk(owner: &tokio_postgres::Client, recorder: &Recorder, places:
     let keys: Vec<&str> = places.iter().map(|place| place.key.as_str()).collect();
     let rows = owner
         .query(
-            "SELECT x.n, dedup.fence_text(l.fence), l.meta & 7, dedup.now_ms(), l.expires, c.hit
+            "SELECT x.n, dedup.fence_text(l.fence), l.meta & 7, dedup.now_ms(), l.expires, c.kind = dedup.kind_archived()
              FROM unnest($1::text[], $2::text[], $3::text[]) WITH ORDINALITY x(topic, grp, key, n)
              JOIN dedup.topics t ON t.name = x.topic
              CROSS JOIN LATERAL dedup.digest_v1(x.topic, t.generation, x.grp, coalesce((t.groups ->> x.grp)::bigint, 0), x.key) d(digest)
-             LEFT JOIN LATERAL (SELECT l.* FROM dedup.find_rows(ARRAY[d.digest], dedup.live_segments('{}')) l
+             LEFT JOIN LATERAL (SELECT l.* FROM dedup.segment_rows(dedup.read_layout(), ARRAY[d.digest]) l
                WHERE l.fence >= 17592186044416  -- no reservation
                ORDER BY dedup.now_ms() >= CASE WHEN l.meta & 7 IN (1, 2) THEN greatest(l.expires, l.ends) ELSE l.expires END,
                  CASE l.meta & 7 WHEN 3 THEN 0 WHEN 4 THEN 2 ELSE 1 END, l.fence DESC LIMIT 1) l ON true
-             LEFT JOIN LATERAL dedup.look_cold(d.digest, coalesce(dedup.live_archives('{}'), '{}'), dedup.now_ms()) c ON l.fence IS NULL
+             LEFT JOIN LATERAL dedup.archived_facts(ARRAY[d.digest], (dedup.read_layout()).archives, dedup.now_ms()) c ON l.fence IS NULL
              ORDER BY x.n",
             &[&topics, &groups, &keys],
         )
         .await
         .context("the final reading")?;
     for (op, row) in ops.into_iter().zip(rows) {
-        let archived: Option<i32> = row.get(5);
+        let archived: Option<bool> = row.get(5);
         let verdict = match (row.get::<_, Option<i32>>(2), archived) {
-            (None, Some(2)) => anyhow::bail!("an archive cannot be read"),
-            (None, Some(1)) | (Some(3), _) => Verdict::Duplicate,
+            (None, Some(false)) => anyhow::bail!("an archive cannot be read"),
+            (None, Some(true)) | (Some(3), _) => Verdict::Duplicate,
             (None, _) => Verdict::Absent,
             (Some(4), _) => Verdict::Released,
             (Some(_), _) => Verdict::InProgress,
@@ -295,7 +295,7 @@ async fn read_chunk(owner: &tokio_postgres::Client, recorder: &Recorder, places:
         let mut answer = Answer::new(verdict);
         answer.fence = row.get::<_, Option<String>>(1).unwrap_or_default();
         answer.seen = Some(row.get(3));
-        answer.cold = archived == Some(1);
+        answer.cold = archived == Some(true);
         recorder.back(op, Out::Ok(answer));
     }
     Ok(())

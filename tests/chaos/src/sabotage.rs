@@ -30,7 +30,7 @@ pub const SABOTAGES: &[Sabotage] = &[
         name: "rotation-without-lock",
         what: "claims do not take the rotation lock",
         fault: "rotation-long",
-        edits: &[("lock_layout", "pg_advisory_xact_lock_shared(1684366453, 1) IS NOT NULL", "true")],
+        edits: &[("lock_layout", "pg_advisory_xact_lock_shared(dedup.lock_class(), dedup.layout_lock_id()) IS NOT NULL", "true")],
     },
     Sabotage {
         name: "rotation-without-waiting",
@@ -207,13 +207,13 @@ pub const SABOTAGES: &[Sabotage] = &[
         name: "taken-in-twice",
         what: "what a home is told twice it takes in twice",
         fault: "away-cut",
-        edits: &[("take_one", "IF dedup.is_taken(p_from, e) THEN RETURN; END IF;", "")],
+        edits: &[("reconcile_entry", "IF dedup.is_taken(p_from, e) THEN RETURN; END IF;", "")],
     },
     Sabotage {
         name: "past-grants-overlooked",
         what: "a grant that another home tells of is compared with the record alone, not with earlier grants of the key",
         fault: "away-cut",
-        edits: &[("take_one", "WHERE g.digest = e.digest", "WHERE false AND g.digest = e.digest")],
+        edits: &[("list_past_conflicts", "WHERE g.digest = e.digest", "WHERE false AND g.digest = e.digest")],
     },
     Sabotage {
         name: "held-key-stalls",

@@ -1,4 +1,4 @@
-//! Digest blocks: sorted digests of an archive, exact to 72 bits, a page at a time. `dedup.look_cold` in SQL reads the same bytes.
+//! Digest blocks: sorted digests of an archive, exact to 72 bits, a page at a time. `dedup.class_in_block` in SQL reads the same bytes.
 //!
 //! | at | bytes | what |
 //! |---|---|---|

@@ -1,4 +1,4 @@
--- What an export carries, besides the records and archives that the janitor reads itself.
+-- What an export carries, besides the records and archives that dedup-maintenance reads itself.
 
 -- Every table, and how it gets to another database. A test fails if a table is missing here.
 --   rows        as JSON rows, identified by key

@@ -18,95 +18,78 @@ BEGIN
   PERFORM nextval('dedup.fence_counter');   -- causes a checkpoint, which reveals a restore to before the import
 END $$;
 
--- One digest into the open segment, as done; false: there is a record of it that counts, which stays what it is. A shorter memory in an
--- archive is no reason to forget early.
-CREATE OR REPLACE FUNCTION dedup.load_one(p_digest uuid, p_first_seen bigint, p_expires bigint, p_failed boolean, p_segments int[], p_archives int[], p_current int, p_origin bigint, p_next int, p_fence bigint)
-  RETURNS boolean LANGUAGE plpgsql AS $$
+-- The records to write for imported keys: checks of no request, which no token can complete. It
+-- skips keys that have a record in a segment, or one in an archive that lasts at least as long.
+CREATE OR REPLACE FUNCTION dedup.imported_facts(c dedup.context, p_digests uuid[],
+    p_first_seen bigint[], p_expires bigint[], p_failed boolean[])
+  RETURNS dedup.fact[] LANGUAGE plpgsql AS $$
 DECLARE
-  v_now bigint;
+  v_found  dedup.found := dedup.search(p_digests, c.segments, c.archives, c.now_ms);
+  v_prefix bigint := dedup.fence_base();
 BEGIN
-  FOR round IN 1..5 LOOP
-    v_now := dedup.now_ms();
-    IF EXISTS (SELECT 1 FROM dedup.find_rows(ARRAY[p_digest], p_segments) l
-                WHERE v_now < dedup.present_until(l.meta, l.expires, l.ends)) THEN RETURN false; END IF;
-    IF EXISTS (SELECT 1 FROM dedup.look_cold(p_digest, p_archives, v_now) k WHERE k.hit = 1 AND k.expires >= p_expires) THEN RETURN false; END IF;
-    -- Two statements, as ever: what is past its time in the open segment is in the way.
-    DELETE FROM dedup.claims c WHERE c.segment_id = p_current AND c.digest = p_digest
-      AND v_now >= dedup.present_until(c.meta, dedup.t_out(p_origin, c.expires), dedup.t_out(p_origin, c.ends));
-    IF p_next IS NOT NULL THEN
-      CONTINUE WHEN NOT dedup.reserve(p_digest, p_next);
-    END IF;
-    INSERT INTO dedup.claims (digest, fence, request_hash, segment_id, fingerprint, first_seen, expires, ends, meta)
-      VALUES (p_digest, p_fence | nextval('dedup.fence_counter'), dedup.request_none(), p_current, 0, dedup.t_in(p_origin, p_first_seen), dedup.t_in(p_origin, p_expires),
-              dedup.t_in(p_origin, p_first_seen), dedup.completed_meta(dedup.check_meta(), p_failed, false))
-      ON CONFLICT DO NOTHING;
-    IF FOUND THEN RETURN true; END IF;
-  END LOOP;
-  RAISE EXCEPTION 'the record kept changing concurrently; gave up after 5 attempts' USING ERRCODE = 'lock_not_available';
+  RETURN ARRAY(
+    SELECT (dedup.kind_granted(), i.digest, v_prefix | nextval('dedup.fence_counter'),
+            dedup.request_none(), 0, i.first_seen, i.expires, i.first_seen,
+            dedup.completed_meta(dedup.check_meta(), i.failed, false), c.now_ms)::dedup.fact
+      FROM (SELECT unnest(p_digests) AS digest, unnest(p_first_seen) AS first_seen,
+                   unnest(p_expires) AS expires, unnest(p_failed) AS failed,
+                   unnest(v_found.records) AS own, unnest(v_found.archived) AS archived) i
+     WHERE NOT dedup.is_present((i.own).fact) AND ((i.archived).expires >= i.expires) IS NOT TRUE);
 END $$;
 
--- Some keys of an import into the open segment, sorted by digest; they are done records, as if a check of nobody's request had been granted, so no
--- token completes them. Whatever counts already is left alone. p_bytes: how much of the input is done with them (null: to be
--- continued); p_topic, p_until: topics in use, until when. held: indexes (from 1) of keys that somebody's open transaction holds.
-CREATE OR REPLACE FUNCTION dedup.import_warm_v1(p_import int, p_bytes bigint, p_digest uuid[], p_first_seen bigint[], p_expires bigint[], p_failed boolean[], p_topic int[], p_until bigint[],
-    OUT loaded int, OUT held int[])
-  LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET lock_timeout = '200ms' AS $$
+-- Imports a key that may have an expired row. Returns how many records it wrote.
+CREATE OR REPLACE FUNCTION dedup.import_key(c dedup.context, p_digest uuid, p_first_seen bigint,
+    p_expires bigint, p_failed boolean) RETURNS int LANGUAGE plpgsql AS $$
 DECLARE
-  v_layout   record;
-  v_segments int[];
-  v_archives int[];
-  v_fence    bigint;
-  v_now      bigint;
-  v_rest     int[];
-  v_put      uuid[];
-  v_digest   uuid;
-  i          int;
+  v_reservation bigint := dedup.reservation_of(p_digest);
+  v_facts       dedup.fact[] :=
+    dedup.imported_facts(c, ARRAY[p_digest], ARRAY[p_first_seen], ARRAY[p_expires], ARRAY[p_failed]);
 BEGIN
-  PERFORM pg_advisory_xact_lock_shared(1684366453, 1);   -- ROTATION, in a statement of its own
-  SELECT l.current_segment AS segment, l.next_segment AS next, s.origin_ms AS origin INTO v_layout FROM dedup.layout l JOIN dedup.segments s ON s.segment_id = l.current_segment;
+  IF cardinality(v_facts) = 0 THEN RETURN 0; END IF;
+  PERFORM dedup.remove_found(dedup.expired_row(c, p_digest));
+  PERFORM dedup.insert_copy(c, v_facts[1], v_reservation);
+  RETURN 1;
+END $$;
+
+-- Imports different keys, sorted by digest, into the open segment.
+--   p_bytes           how much of the input is done afterwards, or null
+--   p_topic, p_until  the topics of the keys, and until when they are in use
+--   held              the positions of keys that another transaction has locked, from 1
+CREATE OR REPLACE FUNCTION dedup.import_warm_v1(p_import int, p_bytes bigint, p_digest uuid[],
+    p_first_seen bigint[], p_expires bigint[], p_failed boolean[], p_topic int[], p_until bigint[],
+    OUT loaded int, OUT held int[])
+  LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
+  SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET lock_timeout = '200ms' AS $$
+DECLARE
+  v_locked   boolean := dedup.lock_layout();
+  c          dedup.context := dedup.read_layout();
+  v_facts    dedup.fact[];
+  v_inserted uuid[];
+BEGIN
   PERFORM dedup.guard_snapshot();
-  v_segments := dedup.live_segments('{}');
-  v_archives := coalesce(dedup.live_archives('{}'), '{}');
-  v_fence := dedup.fence_base();
-  v_now := dedup.now_ms();
-  PERFORM dedup.topic_used(t.topic, t.until, v_now) FROM unnest(p_topic, p_until) t(topic, until);
+  PERFORM dedup.topic_used(t.topic, t.until, c.now_ms) FROM unnest(p_topic, p_until) t(topic, until);
   PERFORM set_config('lock_timeout', '25ms', true);
-  loaded := 0;
   held := '{}';
   BEGIN
-    v_rest := ARRAY(SELECT n FROM generate_series(1, cardinality(p_digest)) n EXCEPT
-      SELECT l.n::int FROM dedup.find_rows(p_digest, v_segments) l WHERE v_now < dedup.present_until(l.meta, l.expires, l.ends));
-    IF cardinality(v_archives) > 0 THEN
-      v_rest := ARRAY(SELECT r FROM unnest(v_rest) r CROSS JOIN LATERAL dedup.look_cold(p_digest[r], v_archives, v_now) k WHERE NOT (k.hit = 1 AND k.expires >= p_expires[r]));
-    END IF;
-    WITH put AS (
-      INSERT INTO dedup.claims AS c (digest, fence, request_hash, segment_id, fingerprint, first_seen, expires, ends, meta)
-        SELECT p_digest[r], v_fence | nextval('dedup.fence_counter'), dedup.request_none(), v_layout.segment, 0, dedup.t_in(v_layout.origin, p_first_seen[r]),
-               dedup.t_in(v_layout.origin, p_expires[r]), dedup.t_in(v_layout.origin, p_first_seen[r]), dedup.completed_meta(dedup.check_meta(), p_failed[r], false)
-          FROM (SELECT r FROM unnest(v_rest) r ORDER BY r) x WHERE v_layout.next IS NULL   -- else key by key, below
-        ON CONFLICT DO NOTHING RETURNING c.digest)
-      SELECT array_agg(p.digest) INTO v_put FROM put p;
-    loaded := coalesce(cardinality(v_put), 0);
-    -- Those that lost to a commit of the last moment, and those whose old row is past its time and still there.
-    IF loaded < cardinality(v_rest) THEN
-      FOR v_digest IN SELECT p_digest[r] FROM unnest(v_rest) r EXCEPT SELECT unnest(v_put) LOOP
-        i := array_position(p_digest, v_digest);
-        loaded := loaded + dedup.load_one(v_digest, p_first_seen[i], p_expires[i], p_failed[i], v_segments, v_archives, v_layout.segment, v_layout.origin, v_layout.next, v_fence)::int;
-      END LOOP;
-    END IF;
+    v_facts := dedup.imported_facts(c, p_digest, p_first_seen, p_expires, p_failed);
+    v_inserted := ARRAY(SELECT dedup.insert_copies(c, v_facts) WHERE c.next_segment IS NULL);
+    SELECT cardinality(v_inserted)
+             + coalesce(sum(dedup.import_key(c, f.digest, f.first_seen, f.expires, dedup.is_failed(f.meta))), 0)
+      INTO loaded FROM unnest(v_facts) f WHERE f.digest NOT IN (SELECT unnest(v_inserted));
   EXCEPTION WHEN lock_not_available THEN
-    -- Key by key, so that only those that are held wait.
+    -- Key by key, so that only the locked ones wait.
     loaded := 0;
     PERFORM set_config('lock_timeout', '3ms', true);
     FOR i IN 1 .. cardinality(p_digest) LOOP
       BEGIN
-        loaded := loaded + dedup.load_one(p_digest[i], p_first_seen[i], p_expires[i], p_failed[i], v_segments, v_archives, v_layout.segment, v_layout.origin, v_layout.next, v_fence)::int;
+        loaded := loaded + dedup.import_key(c, p_digest[i], p_first_seen[i], p_expires[i], p_failed[i]);
       EXCEPTION WHEN lock_not_available THEN
         held := held || i;
       END;
     END LOOP;
   END;
-  UPDATE dedup.imports m SET bytes = coalesce(p_bytes, m.bytes), touched_ms = dedup.now_ms() WHERE m.number = p_import;
+  UPDATE dedup.imports m SET bytes = coalesce(p_bytes, m.bytes), touched_ms = dedup.now_ms()
+   WHERE m.number = p_import;
 END $$;
 
 GRANT EXECUTE ON FUNCTION dedup.import_topics_v1(), dedup.import_used_v1(int, bigint),
@@ -135,7 +118,7 @@ END $$;
 GRANT EXECUTE ON FUNCTION dedup.begin_import_v1(uuid, text, boolean, bigint) TO dedup_janitor;
 
 -- Creates the table in which an import sorts its keys, and returns the import's summary.
--- janitor/staging.rs describes the pages.
+-- `writer/staging.rs` in dedup-maintenance describes the pages.
 CREATE OR REPLACE FUNCTION dedup.create_staging_v1(p_import int) RETURNS text
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE

@@ -42,20 +42,17 @@ CREATE OR REPLACE FUNCTION dedup.is_in_job(j dedup.jobs, first_seen bigint) RETU
 CREATE OR REPLACE FUNCTION dedup.restore_grant(g dedup.past_grants, p_topic int)
   RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
-  v_layout record;
-  f        dedup.fact := (0, g.digest, dedup.fence_base() | nextval('dedup.fence_counter'),
+  f dedup.fact := (dedup.kind_found(), g.digest, dedup.fence_base() | nextval('dedup.fence_counter'),
     g.request_hash, g.fingerprint, g.first_seen_ms, g.expires_ms, g.ends_ms, g.meta, dedup.now_ms());
 BEGIN
   -- This home's tokens name the record's fence. Only those of other homes are looked up in dedup.taken.
   IF dedup.is_running(g.meta) AND g.decided_in = (SELECT h.name FROM dedup.home h) THEN
     f.fence := g.fence;
   END IF;
-  SELECT l.current_segment, l.next_segment, s.origin_ms INTO v_layout
-    FROM dedup.layout l JOIN dedup.segments s ON s.segment_id = l.current_segment;
   DELETE FROM dedup.past_grants o
    WHERE o.digest = g.digest AND o.decided_in = g.decided_in AND o.fence = g.fence;
   f.expires := greatest(f.expires, dedup.past_grants_until(g.digest));
-  PERFORM dedup.insert_row(f, NULL, v_layout.current_segment, v_layout.origin_ms, v_layout.next_segment);
+  PERFORM dedup.insert_copy(dedup.read_layout(), f, NULL);
   PERFORM dedup.store_grant_text(g, f.fence, p_topic, NULL);
   PERFORM dedup.set_origin(g, f);
 END $$;
@@ -71,7 +68,7 @@ DECLARE
      ORDER BY g.until_ms <= dedup.now_ms(), dedup.row_precedence(g.meta), g.first_seen_ms);
 BEGIN
   DELETE FROM dedup.journal e
-   WHERE e.digest = p_digest AND NOT e.moving AND dedup.is_in_job(j, e.first_seen_ms);
+   WHERE e.digest = p_digest AND NOT dedup.is_in_delivery(e) AND dedup.is_in_job(j, e.first_seen_ms);
   PERFORM dedup.forget_here(p_digest);
   INSERT INTO dedup.past_grants SELECT * FROM unnest(v_outside);
   IF v_outside[1].until_ms > dedup.now_ms() AND v_outside[1].topic IS NOT NULL THEN
@@ -87,22 +84,18 @@ CREATE OR REPLACE FUNCTION dedup.forget_losers(j dedup.jobs, p_digest uuid) RETU
   LANGUAGE plpgsql AS $$
 DECLARE
   v_reservation bigint := dedup.reservation_of(p_digest);
-  v_layout      record;
-  v_found       record;
+  c             dedup.context := dedup.read_layout();
+  v_found       dedup.found_record;
   f             dedup.fact;
 BEGIN
   DELETE FROM dedup.past_grants g WHERE g.digest = p_digest AND dedup.is_in_job(j, g.first_seen_ms);
-  SELECT r.* INTO v_found
-    FROM dedup.find_record(p_digest, dedup.live_segments('{}'), '{}', dedup.now_ms()) r;
-  f := v_found.f;
+  v_found := dedup.segment_record(c, p_digest);
+  f := v_found.fact;
   IF f.digest IS NULL THEN RETURN; END IF;
   f.expires := greatest((dedup.grant_of(f, 0)).expires_ms, dedup.past_grants_until(p_digest));
-  IF f.expires >= (v_found.f).expires THEN RETURN; END IF;
-  SELECT l.current_segment, l.next_segment, s.origin_ms INTO v_layout
-    FROM dedup.layout l JOIN dedup.segments s ON s.segment_id = l.current_segment;
-  PERFORM dedup.remove_row(v_found.f, v_found.segment_id, v_found.frozen);
-  PERFORM dedup.insert_row(f, v_reservation, v_layout.current_segment, v_layout.origin_ms,
-    v_layout.next_segment);
+  IF f.expires >= (v_found.fact).expires THEN RETURN; END IF;
+  PERFORM dedup.remove_found(v_found);
+  PERFORM dedup.insert_copy(c, f, v_reservation);
   PERFORM dedup.evict_from_caches(p_digest, dedup.now_ms());
 END $$;
 
@@ -119,7 +112,7 @@ DECLARE
   v_now    bigint;
   v_looked bigint := 0;
 BEGIN
-  PERFORM pg_advisory_xact_lock_shared(1684366453, 1);   -- ROTATION
+  PERFORM dedup.lock_layout();
   IF dedup.is_receiving() THEN RETURN; END IF;
   SELECT o.* INTO j FROM dedup.jobs o WHERE o.state <> 'done'
    ORDER BY o.created_ms, o.job_id LIMIT 1 FOR UPDATE;
@@ -135,7 +128,7 @@ BEGIN
         SELECT FROM dedup.floors o
          WHERE o.topic_id = x.topic_id AND o.grp IN ('', x.grp) AND x.fence < o.fence) AS in_group,
       EXISTS (
-        SELECT FROM dedup.find_rows(ARRAY[x.digest], dedup.live_segments('{}')) l
+        SELECT FROM dedup.segment_rows(dedup.read_layout(), ARRAY[x.digest]) l
          WHERE l.fence = x.fence AND dedup.is_in_job(j, l.first_seen)
            AND v_now < dedup.present_until(l.meta, l.expires, l.ends)) AS record_in_range,
       EXISTS (

@@ -70,7 +70,7 @@ DECLARE
 BEGIN
   IF NOT dedup.is_moving_v1()
     AND NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid IN ('dedup.claims'::regclass, 'dedup.forget_log'::regclass))
-    OR NOT pg_try_advisory_xact_lock_shared(1684366453, 31)   -- RESHARD
+    OR NOT dedup.try_exclude_move()
   THEN
     RETURN false;
   END IF;
@@ -127,14 +127,14 @@ BEGIN
          coalesce(array_agg(DISTINCT p.digest) FILTER (WHERE p.in_table = 'forget_log'), '{}')
     INTO taken, backlog, digests, records, forgotten FROM page p;
   lines := ARRAY(
-    SELECT dedup.row_line('claims', to_jsonb(l)) FROM dedup.find_rows(records, dedup.live_segments('{}')) l
+    SELECT dedup.row_line('claims', to_jsonb(l)) FROM dedup.segment_rows(dedup.read_layout(), records) l
     UNION ALL
     SELECT dedup.row_line('results', to_jsonb(r)) FROM dedup.results r WHERE r.digest = ANY (digests)
     UNION ALL
     (SELECT DISTINCT ON (x.digest) dedup.row_line('claim_texts', to_jsonb(x))
        FROM (SELECT * FROM dedup.claim_texts x WHERE x.digest = ANY (digests)
              UNION ALL
-             SELECT x.* FROM dedup.find_rows(digests, dedup.live_segments('{}')) l,
+             SELECT x.* FROM dedup.segment_rows(dedup.read_layout(), digests) l,
                              dedup.text_of(l.digest, l.fence, l.meta) x) x
       ORDER BY x.digest, x.fence DESC)
     UNION ALL
@@ -158,7 +158,7 @@ CREATE OR REPLACE FUNCTION dedup.send_topics_v1(OUT topics text, OUT floors text
          h.epoch
     FROM dedup.export_home_v1() h $$;
 
--- Hands the prefix over. The caller holds ROTATION exclusively, and the targets have every change.
+-- Hands the prefix over. The caller holds the layout lock exclusively, and the targets have every change.
 CREATE OR REPLACE FUNCTION dedup.switch_move_v1(p_prefix text) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
   m dedup.moves;
@@ -198,7 +198,7 @@ DECLARE
   m      dedup.moves := (SELECT o FROM dedup.moves o WHERE o.prefix = p_prefix AND o.state = 'switched');
   v_page uuid[];
 BEGIN
-  PERFORM pg_advisory_xact_lock_shared(1684366453, 1);   -- ROTATION
+  PERFORM dedup.lock_layout();
   -- Packed texts come first, so that one that is unpacked meanwhile is on a later page.
   IF p_after = '00000000-0000-0000-0000-000000000000' THEN
     PERFORM dedup.remove_foreign_claims(m, ARRAY(SELECT x FROM dedup.packed_texts p, dedup.current_texts(p) x));

@@ -73,31 +73,24 @@ CREATE OR REPLACE FUNCTION dedup.receive_lines_v1(p_replaced uuid[], p_records u
 DECLARE
   m        dedup.moves := dedup.incoming_move();
   v_lines  jsonb[] := p_lines;
-  v_now    bigint := dedup.now_ms();
-  v_layout record;
+  v_locked boolean := dedup.lock_layout();
+  c        dedup.context := dedup.read_layout();
   v_texts  dedup.claim_texts[];
 BEGIN
-  PERFORM pg_advisory_xact_lock_shared(1684366453, 1);   -- ROTATION
-  SELECT l.current_segment AS segment, s.origin_ms AS origin INTO v_layout
-    FROM dedup.layout l JOIN dedup.segments s ON s.segment_id = l.current_segment;
-  PERFORM dedup.forget_one(d, v_now) FROM unnest(p_forgotten) d;
+  PERFORM dedup.forget_one(d, c.now_ms) FROM unnest(p_forgotten) d;
   -- No segment is frozen during a move, so every row can be deleted.
-  DELETE FROM dedup.claims c WHERE c.digest = ANY (p_records);
+  DELETE FROM dedup.claims x WHERE x.digest = ANY (p_records);
   DELETE FROM dedup.results r WHERE r.digest = ANY (p_replaced);
   DELETE FROM dedup.claim_texts x WHERE x.digest = ANY (p_replaced);
   DELETE FROM dedup.event_decisions d WHERE d.record = ANY (p_replaced);
   PERFORM dedup.delete_entities(p_replaced);
 
-  INSERT INTO dedup.claims (digest, fence, request_hash, segment_id, fingerprint, first_seen, expires, ends, meta)
-    SELECT f.digest, f.fence, f.request_hash, v_layout.segment, f.fingerprint,
-           dedup.t_in(v_layout.origin, f.first_seen), dedup.t_in(v_layout.origin, f.expires),
-           dedup.t_in(v_layout.origin, f.ends), f.meta
-      FROM jsonb_populate_recordset(NULL::dedup.fact, dedup.rows_of(v_lines, 'claims')) f
-     WHERE v_now < dedup.present_until(f.meta, f.expires, f.ends)
-    ON CONFLICT DO NOTHING;
+  PERFORM dedup.insert_copies(c, ARRAY(
+    SELECT f FROM jsonb_populate_recordset(NULL::dedup.fact, dedup.rows_of(v_lines, 'claims')) f
+     WHERE c.now_ms < dedup.present_until(f.meta, f.expires, f.ends)));
   INSERT INTO dedup.results
     SELECT r.* FROM jsonb_array_elements(dedup.rows_of(v_lines, 'results')) j,
-      jsonb_populate_record(NULL::dedup.results, j || jsonb_build_object('segment_id', v_layout.segment)) r
+      jsonb_populate_record(NULL::dedup.results, j || jsonb_build_object('segment_id', c.current_segment)) r
     ON CONFLICT DO NOTHING;
   INSERT INTO dedup.event_decisions
     SELECT * FROM jsonb_populate_recordset(NULL::dedup.event_decisions, dedup.rows_of(v_lines, 'event_decisions'));
@@ -131,11 +124,13 @@ CREATE OR REPLACE FUNCTION dedup.missing_records_v1(p_rows uuid[], p_archived uu
   SELECT ARRAY(
     SELECT unnest(p_rows)
     EXCEPT
-    SELECT l.digest FROM dedup.find_rows(p_rows, dedup.live_segments('{}')) l
+    SELECT l.digest FROM dedup.segment_rows(dedup.read_layout(), p_rows) l
      WHERE dedup.is_done(l.meta) AND p_as_of < l.expires
     UNION ALL
-    SELECT d FROM unnest(p_archived) d
-     WHERE (dedup.look_cold(d, coalesce(dedup.live_archives('{}'), '{}'), p_as_of)).hit <> 1
+    (SELECT unnest(p_archived)
+     EXCEPT
+     SELECT f.digest FROM dedup.archived_facts(p_archived, (dedup.read_layout()).archives, p_as_of) f
+      WHERE f.kind = dedup.kind_archived())
     UNION ALL
     SELECT i.digest FROM dedup.own_entity_lines(dedup.incoming_move(), p_entities::jsonb[]) o,
            jsonb_populate_record(NULL::dedup.entities, o.line -> 'entity') i

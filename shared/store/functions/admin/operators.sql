@@ -16,13 +16,13 @@ DECLARE
   v_step     int;
   v_packed   dedup.claim_texts[];
 BEGIN
-  PERFORM pg_advisory_xact_lock_shared(1684366453, 1);
+  PERFORM dedup.lock_layout();
   home_ms := dedup.now_ms();
   incarnation := dedup.incarnation();
   IF NOT EXISTS (SELECT 1 FROM dedup.home h WHERE h.home_id = p_home AND h.secret_id = p_secret) THEN status := 'wrong-home'; RETURN; END IF;
   IF incarnation = 0 THEN RAISE EXCEPTION 'this server is a standby; connect to the primary' USING ERRCODE = '25006'; END IF;
   status := 'ok';
-  v_segments := dedup.live_segments('{}');
+  v_segments := (dedup.read_layout()).segments;
   -- Read first, so that a text that is unpacked meanwhile is seen twice rather than never.
   v_packed := ARRAY(
     SELECT x FROM dedup.packed_texts p, dedup.current_texts(p) x
@@ -82,21 +82,25 @@ BEGIN
   END LOOP;
 END $$;
 
--- What there is of a key for an operator to end. state: open (its lease alive or lapsed) · absent · expired · done · released · issued.
-CREATE OR REPLACE FUNCTION dedup.latest(p_digest uuid, p_now bigint, OUT state text, OUT segment_id int, OUT fence bigint, OUT meta int, OUT expires bigint) LANGUAGE plpgsql AS $$
-#variable_conflict use_column
+-- The record that an operator wants to end.
+-- state: open (even if its lease has expired), absent, expired, done, released or issued.
+CREATE OR REPLACE FUNCTION dedup.latest(p_digest uuid, p_now bigint, OUT state text,
+    OUT segment_id int, OUT fence bigint, OUT meta int, OUT expires bigint) LANGUAGE plpgsql AS $$
 DECLARE
-  v_past boolean;
+  c dedup.context := dedup.read_layout();
+  r dedup.found_record;
 BEGIN
-  SELECT l.segment_id, l.fence, l.meta, l.expires, p_now >= u.until_ms INTO segment_id, fence, meta, expires, v_past
-    FROM dedup.find_rows(ARRAY[p_digest], dedup.live_segments('{}')) l CROSS JOIN LATERAL (SELECT dedup.present_until(l.meta, l.expires, l.ends) AS until_ms) u
-    WHERE NOT dedup.is_reservation(l.fence)   -- no reservation (`reserve`)
-    ORDER BY p_now >= u.until_ms, dedup.row_precedence(l.meta), l.fence DESC LIMIT 1;
-  IF NOT FOUND THEN
-    state := CASE (dedup.look_cold(p_digest, coalesce(dedup.live_archives('{}'), '{}'), p_now)).hit WHEN 1 THEN 'done' ELSE 'absent' END;
-  ELSE
-    state := CASE WHEN v_past THEN 'expired' WHEN dedup.is_open(meta) THEN 'open' ELSE dedup.state_name(meta) END;
-  END IF;
+  c.now_ms := p_now;
+  r := dedup.segment_record(c, p_digest);
+  SELECT (r.stored).segment_id, (r.fact).fence, (r.fact).meta, (r.fact).expires
+    INTO segment_id, fence, meta, expires;
+  state := CASE
+    WHEN dedup.is_present(r.fact) AND dedup.is_open(meta) THEN 'open'
+    WHEN dedup.is_present(r.fact) THEN dedup.state_name(meta)
+    WHEN fence IS NOT NULL THEN 'expired'
+    WHEN EXISTS (SELECT FROM dedup.archived_facts(ARRAY[p_digest], c.archives, p_now) f
+                  WHERE f.kind = dedup.kind_archived()) THEN 'done'
+    ELSE 'absent' END;
 END $$;
 
 -- Ends an open claim (its lease alive or lapsed) of whoever holds it. The row gets a fence of its own, so that nothing the former owner
@@ -109,10 +113,10 @@ DECLARE
   r       record;
   v_fence bigint;
 BEGIN
-  PERFORM pg_advisory_xact_lock_shared(1684366453, 1);
+  PERFORM dedup.lock_layout();
   IF NOT EXISTS (SELECT 1 FROM dedup.home h WHERE h.home_id = p_home AND h.secret_id = p_secret) THEN status := 'wrong-home'; RETURN; END IF;
   status := 'ok';
-  PERFORM dedup.hold_journal(p_digest);
+  PERFORM dedup.lock_entries(p_digest);
   FOR round IN 1..5 LOOP
     home_ms := dedup.now_ms();
     SELECT o.* INTO r FROM dedup.latest(p_digest, home_ms) o;
@@ -126,7 +130,7 @@ BEGIN
     CONTINUE WHEN NOT FOUND;
     PERFORM dedup.unpack_texts(ARRAY[p_digest], ARRAY[r.fence]);
     UPDATE dedup.claim_texts t SET fence = v_fence WHERE t.digest = p_digest AND t.fence = r.fence RETURNING t.owner INTO owner;
-    PERFORM dedup.journal_ended(p_digest, r.fence, v_fence, dedup.released_meta(r.meta), home_ms, NULL);
+    PERFORM dedup.journal_operator_action(p_digest, r.fence, v_fence, dedup.released_meta(r.meta), home_ms, NULL);
     INSERT INTO dedup.audit (at_ms, actor, action, topic, grp, digest, reason) VALUES (home_ms, p_actor, 'force-release', p_topic, p_group, p_digest, p_reason);
     outcome := 'released'; state := 'released';
     RETURN;
@@ -149,10 +153,10 @@ DECLARE
   v_meta   int;
   v_keep   bigint;
 BEGIN
-  PERFORM pg_advisory_xact_lock_shared(1684366453, 1);
+  PERFORM dedup.lock_layout();
   IF NOT EXISTS (SELECT 1 FROM dedup.home h WHERE h.home_id = p_home AND h.secret_id = p_secret) THEN status := 'wrong-home'; RETURN; END IF;
   status := 'ok';
-  PERFORM dedup.hold_journal(p_digest);
+  PERFORM dedup.lock_entries(p_digest);
   FOR round IN 1..5 LOOP
     home_ms := dedup.now_ms();
     SELECT o.* INTO r FROM dedup.latest(p_digest, home_ms) o;
@@ -164,7 +168,7 @@ BEGIN
     UPDATE dedup.claims c SET meta = v_meta, fence = v_fence, ends = dedup.t_in((SELECT origin_ms FROM dedup.segments WHERE segment_id = r.segment_id), home_ms)
       WHERE c.segment_id = r.segment_id AND c.digest = p_digest AND c.fence = r.fence AND c.meta = r.meta;
     CONTINUE WHEN NOT FOUND;
-    PERFORM dedup.journal_ended(p_digest, r.fence, v_fence, v_meta, home_ms, p_reason);
+    PERFORM dedup.journal_operator_action(p_digest, r.fence, v_fence, v_meta, home_ms, p_reason);
     PERFORM dedup.unpack_texts(ARRAY[p_digest], ARRAY[r.fence]);
     SELECT t.owner, o.keep_key, o.keep_results_ms INTO k FROM dedup.topics o LEFT JOIN dedup.claim_texts t ON t.digest = p_digest AND t.fence = r.fence WHERE o.name = p_topic;
     owner := k.owner;
@@ -304,7 +308,7 @@ BEGIN
     INTO state, segments, seg_rows, seg_bytes FROM summed m;
   SELECT greatest(v_now - s.opened_at_ms, 0) INTO open_segment_ms FROM dedup.segments s WHERE s.state = 'open';
   layout_wait_ms := (SELECT greatest(v_now - w.since_ms, 0) FROM dedup.layout_wait w);
-  v_segments := dedup.live_segments('{}');
+  v_segments := (dedup.read_layout()).segments;
   -- Postgres inlines record_state only if its arguments are cheap, so they are computed first.
   WITH records AS MATERIALIZED (
     SELECT x.topic_id, x.key, x.fence, c.meta,

@@ -1,60 +1,68 @@
--- What the home knows of one digest: at most one row (none: absent).
+-- The record of one key, even an expired one. Its columns are null if there is none.
+-- The segment_id of an archived record is the negated id of its archive.
 CREATE OR REPLACE FUNCTION dedup.lookup_v1(p_home uuid, p_secret bytea, p_digest uuid,
     OUT status text, OUT as_of bigint, OUT incarnation int, OUT segment_id int, OUT segment_state text,
-    OUT digest uuid, OUT fence bigint, OUT request_hash bigint, OUT fingerprint int, OUT first_seen bigint, OUT expires bigint, OUT ends bigint, OUT meta int,
-    OUT owner text, OUT note text, OUT r_status int, OUT r_omitted boolean, OUT r_keep bigint, OUT r_media text, OUT r_headers text, OUT r_body bytea, OUT home_ms bigint)
+    OUT digest uuid, OUT fence bigint, OUT request_hash bigint, OUT fingerprint int,
+    OUT first_seen bigint, OUT expires bigint, OUT ends bigint, OUT meta int, OUT owner text,
+    OUT note text, OUT r_status int, OUT r_omitted boolean, OUT r_keep bigint, OUT r_media text,
+    OUT r_headers text, OUT r_body bytea, OUT home_ms bigint)
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
-#variable_conflict use_column
 DECLARE
-  v_home record;
-  r      record;
-  k      record;
+  v_locked   boolean := dedup.lock_layout();
+  c          dedup.context := dedup.read_layout();
+  r          dedup.found_record;
+  f          dedup.fact;
+  v_archived record;
 BEGIN
-  PERFORM pg_advisory_xact_lock_shared(1684366453, 1);
-  SELECT h.home_id, h.secret_id, (SELECT pos FROM dedup.forget_position) AS pos INTO v_home FROM dedup.home h;
-  home_ms := dedup.now_ms();
+  as_of := (SELECT p.pos FROM dedup.forget_position p);
+  home_ms := c.now_ms;
   incarnation := dedup.incarnation();
-  as_of := v_home.pos;
-  IF v_home.home_id <> p_home OR v_home.secret_id <> p_secret THEN status := 'wrong-home'; RETURN; END IF;
-  IF incarnation = 0 THEN RAISE EXCEPTION 'this server is a standby; connect to the primary' USING ERRCODE = '25006'; END IF;
-  status := 'ok';
-  SELECT l.*, s.state INTO r FROM dedup.find_rows(ARRAY[p_digest], dedup.live_segments('{}')) l JOIN dedup.segments s ON s.segment_id = l.segment_id
-    WHERE NOT dedup.is_reservation(l.fence)   -- no reservation (`reserve`)
-    ORDER BY home_ms >= dedup.present_until(l.meta, l.expires, l.ends),
-             dedup.row_precedence(l.meta), l.fence DESC LIMIT 1;
-  IF NOT FOUND OR (home_ms >= dedup.present_until(r.meta, r.expires, r.ends)) THEN
-    SELECT z.* INTO k FROM dedup.look_cold(p_digest, coalesce(dedup.live_archives('{}'), '{}'), home_ms) z;
-    IF k.hit = 2 THEN RAISE EXCEPTION 'an archive in this home is unreadable' USING ERRCODE = 'data_corrupted'; END IF;
-    IF k.hit = 1 THEN
-      segment_id := -k.archive; segment_state := 'cold'; digest := p_digest; fence := 0; request_hash := 0; fingerprint := 0;
-      first_seen := k.from_ms; expires := k.expires; ends := k.to_ms; meta := dedup.archived_meta(k.flags);
-      SELECT x.status, x.omitted, x.keep_until_ms, x.media_type, x.headers, x.body INTO r_status, r_omitted, r_keep, r_media, r_headers, r_body
-        FROM dedup.result_of(p_digest, 0, home_ms) x WHERE dedup.has_result(dedup.archived_meta(k.flags));
-      RETURN;
-    END IF;
-    IF r.digest IS NULL THEN RETURN; END IF;
+  IF NOT dedup.is_home(p_home, p_secret) THEN status := 'wrong-home'; RETURN; END IF;
+  IF incarnation = 0 THEN
+    RAISE EXCEPTION 'this server is a standby; connect to the primary' USING ERRCODE = '25006';
   END IF;
-  segment_id := r.segment_id; segment_state := r.state; digest := r.digest; fence := r.fence; request_hash := r.request_hash; fingerprint := r.fingerprint;
-  first_seen := r.first_seen; expires := r.expires; ends := r.ends; meta := r.meta;
-  SELECT t.owner, t.note INTO owner, note FROM dedup.text_of(p_digest, r.fence, r.meta) t;
-  SELECT x.status, x.omitted, x.keep_until_ms, x.media_type, x.headers, x.body INTO r_status, r_omitted, r_keep, r_media, r_headers, r_body
-    FROM dedup.result_of(p_digest, r.fence, home_ms) x;
+  status := 'ok';
+  r := dedup.segment_record(c, p_digest);
+  f := r.fact;
+  SELECT s.segment_id, s.state INTO segment_id, segment_state
+    FROM dedup.segments s WHERE s.segment_id = (r.stored).segment_id;
+  SELECT a.id, x AS fact INTO v_archived
+    FROM unnest(c.archives) WITH ORDINALITY a(id, n),
+         dedup.archived_facts(ARRAY[p_digest], ARRAY[a.id], c.now_ms) x
+   WHERE NOT dedup.is_present(f)
+   ORDER BY x.expires DESC NULLS LAST, a.n LIMIT 1;
+  IF FOUND THEN
+    f := v_archived.fact;
+    IF f.kind = dedup.kind_unreadable() THEN
+      RAISE EXCEPTION 'an archive in this home is unreadable' USING ERRCODE = 'data_corrupted';
+    END IF;
+    segment_id := -v_archived.id;
+    segment_state := 'cold';
+  ELSE
+    SELECT t.owner, t.note INTO owner, note FROM dedup.text_of(f.digest, f.fence, f.meta) t;
+  END IF;
+  SELECT f.digest, f.fence, f.request_hash, f.fingerprint, f.first_seen, f.expires, f.ends, f.meta
+    INTO digest, fence, request_hash, fingerprint, first_seen, expires, ends, meta;
+  SELECT x.status, x.omitted, x.keep_until_ms, x.media_type, x.headers, x.body
+    INTO r_status, r_omitted, r_keep, r_media, r_headers, r_body
+    FROM dedup.result_of(f.digest, f.fence, c.now_ms) x
+   WHERE f.kind = dedup.kind_found() OR dedup.has_result(f.meta);
 END $$;
 
--- Removes the records of one digest from all segments and archives and logs it for every instance's caches. The caller holds ROTATION, and
+-- Removes the records of one digest from all segments and archives and logs it for every instance's caches. The caller holds the layout lock, and
 -- notifies.
 CREATE OR REPLACE FUNCTION dedup.forget_one(p_digest uuid, p_now bigint, OUT removed boolean, OUT pos bigint) LANGUAGE plpgsql AS $$
 #variable_conflict use_column
 DECLARE
   r         record;
   v_archive int;
-  v_hit     int;
+  v_kind    int;
   v_looked  int[] := '{}';
   v_rounds  int := 0;
 BEGIN
   removed := false;
   LOOP
-    SELECT l.* INTO r FROM dedup.find_rows(ARRAY[p_digest], dedup.live_segments('{}')) l LIMIT 1;
+    SELECT l.* INTO r FROM dedup.segment_rows(dedup.read_layout(), ARRAY[p_digest]) l LIMIT 1;
     EXIT WHEN NOT FOUND;
     v_rounds := v_rounds + 1;
     IF v_rounds > 20 THEN RAISE EXCEPTION 'the record kept changing concurrently; gave up after 20 attempts' USING ERRCODE = '55P03'; END IF;
@@ -68,17 +76,17 @@ BEGIN
       DELETE FROM dedup.claim_texts t WHERE t.digest = p_digest AND t.fence = r.fence;
     END IF;
   END LOOP;
-  -- What is archived is not touched: a tombstone in each archive that holds the key. One that cannot be read gets it without a look. Its row is
+  -- What is archived is not touched: a tombstone in each archive that holds the key. One that cannot be read and may hold the key gets it too. Its row is
   -- held, so that it is not merged into another one meanwhile; was it, then that one is looked into.
   LOOP
     SELECT a.archive_id INTO v_archive FROM dedup.archives a WHERE a.state = 'live' AND NOT a.archive_id = ANY (v_looked) LIMIT 1;
     EXIT WHEN NOT FOUND;
     v_looked := v_looked || v_archive;
-    SELECT k.hit INTO v_hit FROM dedup.look_cold(p_digest, ARRAY[v_archive], p_now) k;
-    CONTINUE WHEN v_hit = 0;
+    SELECT f.kind INTO v_kind FROM dedup.archived_facts(ARRAY[p_digest], ARRAY[v_archive], p_now) f;
+    CONTINUE WHEN NOT FOUND;
     PERFORM 1 FROM dedup.archives a WHERE a.archive_id = v_archive AND a.state = 'live' FOR SHARE;
     CONTINUE WHEN NOT FOUND;
-    removed := removed OR v_hit = 1;
+    removed := removed OR v_kind = dedup.kind_archived();
     -- (Its segment's tables may still be there, and somebody may still be sent to look into them.)
     INSERT INTO dedup.tombstones (digest, place)
       SELECT p_digest, x.place FROM dedup.archives a, unnest(ARRAY[-v_archive, CASE WHEN a.level = 0 THEN a.inputs[1] END]) x(place)
@@ -108,9 +116,9 @@ CREATE OR REPLACE FUNCTION dedup.forget_v1(p_home uuid, p_secret bytea, p_digest
     OUT status text, OUT removed boolean, OUT pos bigint, OUT home_ms bigint)
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off SET lock_timeout = '1s' AS $$
 BEGIN
-  -- TAKING: a journal delivery that has already read the forget log would store the key again.
-  PERFORM pg_advisory_xact_lock_shared(1684366453, 21);
-  PERFORM pg_advisory_xact_lock_shared(1684366453, 1);
+  -- A journal delivery that has already read the forget log would store the key again.
+  PERFORM dedup.exclude_reconciliation();
+  PERFORM dedup.lock_layout();
   home_ms := dedup.now_ms();
   IF NOT EXISTS (SELECT 1 FROM dedup.home h WHERE h.home_id = p_home AND h.secret_id = p_secret) THEN status := 'wrong-home'; RETURN; END IF;
   SELECT o.removed, o.pos INTO removed, pos FROM dedup.forget_one(p_digest, home_ms) o;

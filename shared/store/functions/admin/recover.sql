@@ -53,11 +53,14 @@ DECLARE
   v_lines   jsonb[] := p_lines;
   v_records dedup.fact[] := ARRAY(
     SELECT f FROM jsonb_populate_recordset(NULL::dedup.fact, dedup.rows_before(m, v_lines, 'claims')) f);
+  c         dedup.context := dedup.read_layout();
+  v_found   dedup.found :=
+    dedup.search(ARRAY(SELECT f.digest FROM unnest(v_records) f), c.segments, '{}', c.now_ms);
 BEGIN
-  PERFORM dedup.remove_row((0, l.digest, l.fence, l.request_hash, l.fingerprint, l.first_seen, l.expires,
-                            l.ends, l.meta, NULL)::dedup.fact, l.segment_id, l.frozen)
-     FROM dedup.find_rows(ARRAY(SELECT f.digest FROM unnest(v_records) f), dedup.live_segments('{}')) l
-    WHERE (dedup.is_done(l.meta), l.fence) < (dedup.is_done(v_records[l.n].meta), v_records[l.n].fence);
+  PERFORM dedup.remove_found(i.own)
+     FROM (SELECT unnest(v_found.records) AS own, unnest(v_records) AS incoming) i
+    WHERE (dedup.is_done((i.own).fact.meta), (i.own).fact.fence)
+        < (dedup.is_done((i.incoming).meta), (i.incoming).fence);
   PERFORM dedup.restore_rows_v1(NULL, t, r::text)
      FROM unnest('{claims,results,event_decisions,claim_texts,forgotten_keys}'::text[]) t,
           dedup.rows_before(m, v_lines, t) r

@@ -66,7 +66,7 @@ DECLARE
   v_epochs    int := (SELECT coalesce(max(dedup.fence_epoch(o.fence)), 0) FROM dedup.floors o WHERE NOT v_same_name);
 BEGIN
   -- Held until the session ends: a second import would remove the rows of this one.
-  IF NOT pg_try_advisory_lock(1684366453, 30) THEN status := 'busy'; RETURN; END IF;
+  IF NOT dedup.try_lock_import() THEN status := 'busy'; RETURN; END IF;
   INSERT INTO dedup.import_sources AS s (home_id, run, same_name, fence_shift, exported_ms, imported_ms)
     VALUES (p_home, 1, v_same_name, dedup.fence_prefix(v_epochs, 0), p_exported_ms, dedup.now_ms())
     ON CONFLICT (home_id) DO UPDATE SET
@@ -146,7 +146,7 @@ DECLARE
   v_shift bigint := (SELECT s.fence_shift FROM dedup.import_sources s WHERE s.number = p_source);
   v_kept  record;
 BEGIN
-  PERFORM pg_advisory_xact_lock_shared(1684366453, 1);   -- ROTATION
+  PERFORM dedup.lock_layout();
   IF v_shift > 0 THEN
     SELECT jsonb_agg(r || jsonb_build_object('fence', (r ->> 'fence')::bigint + v_shift))
       INTO v_rows FROM jsonb_array_elements(v_rows) r;
@@ -191,7 +191,7 @@ DECLARE
   v_page  dedup.imported[];
   v_stale dedup.imported[];
 BEGIN
-  PERFORM pg_advisory_xact_lock_shared(1684366453, 1);   -- ROTATION
+  PERFORM dedup.lock_layout();
   v_page := ARRAY(SELECT m FROM dedup.imported m
     WHERE m.source = p_source AND m.kind = p_table AND m.id > p_after ORDER BY m.id LIMIT p_limit);
   last := v_page[p_limit].id;

@@ -5,24 +5,24 @@ CREATE OR REPLACE FUNCTION dedup.record_hash(fence bigint, meta int, ends bigint
   LANGUAGE sql STABLE AS $$
   SELECT dedup.json_hash(jsonb_build_array(fence, meta, CASE WHEN dedup.is_open(meta) THEN ends END)) $$;
 
--- Removes a record that an import wrote. Caches may hold it if it is done.
-CREATE OR REPLACE FUNCTION dedup.remove_record(f dedup.fact, p_segment int, p_frozen boolean,
-    p_exported_ms bigint) RETURNS void LANGUAGE plpgsql AS $$
+-- Removes a record that an import replaces. Caches may hold it if it is done.
+CREATE OR REPLACE FUNCTION dedup.remove_and_evict(r dedup.found_record, p_exported_ms bigint)
+  RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-  PERFORM dedup.remove_row(f, p_segment, p_frozen);
+  PERFORM dedup.remove_found(r);
   -- With the export's time, the forgets of a still newer export can be appended after this entry.
-  IF dedup.is_done(f.meta) THEN PERFORM dedup.evict_from_caches(f.digest, p_exported_ms); END IF;
+  PERFORM dedup.evict_from_caches((r.fact).digest, p_exported_ms) WHERE dedup.is_done((r.fact).meta);
 END $$;
 
 -- Imports the record of a key that may have a row here. A row that was written here stays, unless
 -- it has expired or leaves the key free while the imported one is done. Returns whether it wrote.
-CREATE OR REPLACE FUNCTION dedup.restore_record(p_source int, f dedup.fact, p_segments int[],
-    p_current int, p_origin bigint, p_next int) RETURNS boolean LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION dedup.restore_known_key(c dedup.context, p_source int, f dedup.fact)
+  RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
   v_now         bigint := dedup.now_ms();
   v_reservation bigint := dedup.reservation_of(f.digest);
-  v_found       record := dedup.find_record(f.digest, p_segments, '{}', v_now);
-  o             dedup.fact := v_found.f;
+  v_found       dedup.found_record := dedup.segment_record(c, f.digest);
+  o             dedup.fact := v_found.fact;
   v_strength    int := dedup.strength(o.meta, o.expires, o.ends, v_now, 0);
 BEGIN
   IF v_strength > 0
@@ -32,47 +32,38 @@ BEGIN
   THEN
     RETURN false;
   END IF;
-  PERFORM dedup.remove_record(o, v_found.segment_id, v_found.frozen,
+  PERFORM dedup.remove_and_evict(v_found,
     (SELECT s.exported_ms FROM dedup.import_sources s WHERE s.number = p_source));
-  PERFORM dedup.insert_row(f, v_reservation, p_current, p_origin, p_next);
+  PERFORM dedup.insert_copy(c, f, v_reservation);
   RETURN true;
 END $$;
 
 -- Imports a JSON array of records, with their fences. Returns how many of them the home holds now.
--- The caller holds ROTATION.
+-- The caller holds the layout lock.
 CREATE OR REPLACE FUNCTION dedup.restore_records(p_source int, p_rows jsonb) RETURNS int
   LANGUAGE plpgsql SET plan_cache_mode = force_generic_plan AS $$
 DECLARE
-  v_facts    dedup.fact[] := ARRAY(
+  c       dedup.context := dedup.read_layout();
+  v_facts dedup.fact[] := ARRAY(
     SELECT f FROM jsonb_populate_recordset(NULL::dedup.fact, p_rows) f ORDER BY f.digest);
-  v_digests  uuid[] := ARRAY(SELECT f.digest FROM unnest(v_facts) f);
-  v_segments int[] := dedup.live_segments('{}');
-  v_layout   record;
-  v_known    uuid[];
-  v_held     uuid[];   -- the home has these exactly as the file does
-  v_marks    record;
-  v_fact     dedup.fact;
+  v_found dedup.found :=
+    dedup.search(ARRAY(SELECT f.digest FROM unnest(v_facts) f), c.segments, '{}', c.now_ms);
+  v_new   dedup.fact[];
+  v_held  uuid[];   -- the home has these exactly as the file does
+  v_marks record;
+  v_fact  dedup.fact;
 BEGIN
-  SELECT l.current_segment AS segment, l.next_segment AS next, s.origin_ms AS origin INTO v_layout
-    FROM dedup.layout l JOIN dedup.segments s ON s.segment_id = l.current_segment;
-  SELECT coalesce(array_agg(l.digest), '{}'), coalesce(array_agg(l.digest) FILTER (
-           WHERE dedup.record_hash(l.fence, l.meta, l.ends) = dedup.record_hash(f.fence, f.meta, f.ends)
-             AND l.expires - f.expires BETWEEN 0 AND 999), '{}')   -- distant times are rounded up
-    INTO v_known, v_held
-    FROM dedup.find_rows(v_digests, v_segments) l CROSS JOIN LATERAL (SELECT (v_facts[l.n]).*) f;
-
-  -- New keys in one statement. During a rotation each needs a reservation, so they go one by one.
-  WITH inserted AS (
-    INSERT INTO dedup.claims AS c (digest, fence, request_hash, segment_id, fingerprint, first_seen,
-        expires, ends, meta)
-      SELECT f.digest, f.fence, f.request_hash, v_layout.segment, f.fingerprint,
-             dedup.t_in(v_layout.origin, f.first_seen), dedup.t_in(v_layout.origin, f.expires),
-             dedup.t_in(v_layout.origin, f.ends), f.meta
-        FROM unnest(v_facts) f WHERE v_layout.next IS NULL AND NOT f.digest = ANY (v_known)
-      ON CONFLICT DO NOTHING RETURNING c.digest)
-  SELECT v_held || array_agg(i.digest) INTO v_held FROM inserted i;
+  SELECT array_agg(f) FILTER (WHERE (o).digest IS NULL), array_agg((f).digest) FILTER (
+           WHERE dedup.record_hash((o).fence, (o).meta, (o).ends)
+                   = dedup.record_hash((f).fence, (f).meta, (f).ends)
+             AND (o).expires - (f).expires BETWEEN 0 AND 999)   -- distant times are rounded up
+    INTO v_new, v_held
+    FROM (SELECT unnest(v_facts) AS f, (unnest(v_found.records)).fact AS o) i;
+  IF c.next_segment IS NULL THEN
+    v_held := v_held || ARRAY(SELECT dedup.insert_copies(c, v_new));
+  END IF;
   FOR v_fact IN SELECT * FROM unnest(v_facts) f WHERE f.digest NOT IN (SELECT unnest(v_held)) LOOP
-    IF dedup.restore_record(p_source, v_fact, v_segments, v_layout.segment, v_layout.origin, v_layout.next) THEN
+    IF dedup.restore_known_key(c, p_source, v_fact) THEN
       v_held := v_held || v_fact.digest;
     END IF;
   END LOOP;
@@ -87,11 +78,11 @@ END $$;
 CREATE OR REPLACE FUNCTION dedup.remove_imported_record(m dedup.imported, p_exported_ms bigint)
   RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
-  v_found record := dedup.find_record(m.id, dedup.live_segments('{}'), '{}', dedup.now_ms());
-  f       dedup.fact := v_found.f;
+  v_found dedup.found_record := dedup.segment_record(dedup.read_layout(), m.id);
+  f       dedup.fact := v_found.fact;
 BEGIN
   IF dedup.record_hash(f.fence, f.meta, f.ends) <> m.hash THEN RETURN false; END IF;
-  PERFORM dedup.remove_record(f, v_found.segment_id, v_found.frozen, p_exported_ms);
+  PERFORM dedup.remove_and_evict(v_found, p_exported_ms);
   RETURN true;
 END $$;
 

@@ -24,7 +24,7 @@ DECLARE
   v_timeline int := dedup.timeline();
 BEGIN
   IF current_setting('synchronous_standby_names') = '' OR v_timeline = 0 THEN RETURN NULL; END IF;
-  IF NOT pg_try_advisory_xact_lock(1684366453, 10) THEN RETURN NULL; END IF;
+  IF NOT dedup.try_lock_heartbeat() THEN RETURN NULL; END IF;
   SELECT * INTO c FROM dedup.confirmed WHERE boot = pg_postmaster_start_time();
   IF c.at BETWEEN v_at - interval '400 ms' AND v_at THEN RETURN NULL; END IF;
   PERFORM set_config('synchronous_commit', 'on', true);

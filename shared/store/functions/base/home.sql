@@ -147,3 +147,9 @@ BEGIN
     VALUES (dedup.now_ms(), session_user, 'raise-epoch', '', '', '00000000-0000-0000-0000-000000000000', p_reason);
   RETURN v_epoch;
 END $$;
+
+CREATE OR REPLACE FUNCTION dedup.is_home(p_home uuid, p_secret bytea) RETURNS boolean
+  LANGUAGE plpgsql STABLE AS $$
+BEGIN
+  RETURN EXISTS (SELECT FROM dedup.home h WHERE h.home_id = p_home AND h.secret_id = p_secret);
+END $$;

@@ -1,32 +1,80 @@
--- The advisory locks of the request path. Most are shared, and each is held until the transaction ends.
--- They return a value because PL/pgSQL runs an assignment faster than PERFORM.
+-- The advisory locks. `postgres/locks.rs` names those that programs take themselves: 1 to 4, and 31.
+-- Releases that run side by side share the numbers, so none may change.
+--
+-- A lock is held until the transaction ends, unless its comment says otherwise. The functions
+-- return a value because PL/pgSQL runs an assignment faster than PERFORM.
 
--- ROTATION. Take it before the statement that reads the layout or a topic. Each step of a layout
--- or topic change waits for the transactions that held it during the previous step.
+-- The first key of every lock: "dedu" in ASCII.
+CREATE OR REPLACE FUNCTION dedup.lock_class() RETURNS int LANGUAGE sql IMMUTABLE AS $$
+  SELECT 1684366453 $$;
+
+CREATE OR REPLACE FUNCTION dedup.layout_lock_id() RETURNS int LANGUAGE sql IMMUTABLE AS $$
+  SELECT 1 $$;
+
+-- Take it before the statement that reads the layout or a topic. Each step of a layout or topic
+-- change waits for the transactions that held it during the previous step.
 CREATE OR REPLACE FUNCTION dedup.lock_layout() RETURNS boolean LANGUAGE sql AS $$
-  SELECT pg_advisory_xact_lock_shared(1684366453, 1) IS NOT NULL $$;
+  SELECT pg_advisory_xact_lock_shared(dedup.lock_class(), dedup.layout_lock_id()) IS NOT NULL $$;
 
--- SIDES. Take it before the statement that reads which home decides for an unreachable one.
+CREATE OR REPLACE FUNCTION dedup.lock_segment_creation() RETURNS boolean LANGUAGE sql AS $$
+  SELECT pg_advisory_xact_lock(dedup.lock_class(), 3) IS NOT NULL $$;
+
+CREATE OR REPLACE FUNCTION dedup.try_lock_heartbeat() RETURNS boolean LANGUAGE sql AS $$
+  SELECT pg_try_advisory_xact_lock(dedup.lock_class(), 10) $$;
+
+CREATE OR REPLACE FUNCTION dedup.try_lock_layout_wait() RETURNS boolean LANGUAGE sql AS $$
+  SELECT pg_try_advisory_xact_lock(dedup.lock_class(), 11) $$;
+
+-- Take it before the statement that reads which home decides for an unreachable one.
 CREATE OR REPLACE FUNCTION dedup.lock_fallback_state() RETURNS boolean LANGUAGE sql AS $$
-  SELECT pg_advisory_xact_lock_shared(1684366453, 20) IS NOT NULL $$;
+  SELECT pg_advisory_xact_lock_shared(dedup.lock_class(), 20) IS NOT NULL $$;
 
--- CALLER. It only marks an application's transaction, which may stay open for any time.
+-- Waits until every grant under the old fallback state is in the journal.
+CREATE OR REPLACE FUNCTION dedup.lock_fallback_change() RETURNS boolean LANGUAGE sql AS $$
+  SELECT pg_advisory_xact_lock(dedup.lock_class(), 20) IS NOT NULL $$;
+
+-- Deliveries take turns, because two of the same key would not see each other's grant.
+CREATE OR REPLACE FUNCTION dedup.lock_reconciliation() RETURNS boolean LANGUAGE sql AS $$
+  SELECT pg_advisory_xact_lock(dedup.lock_class(), 21) IS NOT NULL $$;
+
+CREATE OR REPLACE FUNCTION dedup.exclude_reconciliation() RETURNS boolean LANGUAGE sql AS $$
+  SELECT pg_advisory_xact_lock_shared(dedup.lock_class(), 21) IS NOT NULL $$;
+
+-- It is held until the session ends.
+CREATE OR REPLACE FUNCTION dedup.try_lock_import() RETURNS boolean LANGUAGE sql AS $$
+  SELECT pg_try_advisory_lock(dedup.lock_class(), 30) $$;
+
+-- Fails while `dedup reshard` or `dedup recover` is running.
+CREATE OR REPLACE FUNCTION dedup.try_exclude_move() RETURNS boolean LANGUAGE sql AS $$
+  SELECT pg_try_advisory_xact_lock_shared(dedup.lock_class(), 31) $$;
+
+CREATE OR REPLACE FUNCTION dedup.lock_leftover_copies() RETURNS boolean LANGUAGE sql AS $$
+  SELECT pg_advisory_xact_lock(dedup.lock_class(), 32) IS NOT NULL $$;
+
+-- It only marks an application's transaction, which may stay open for any time.
 CREATE OR REPLACE FUNCTION dedup.mark_sql_caller() RETURNS boolean LANGUAGE sql AS $$
-  SELECT pg_advisory_xact_lock_shared(1684366453, 40) IS NOT NULL $$;
+  SELECT pg_advisory_xact_lock_shared(dedup.lock_class(), 40) IS NOT NULL $$;
+
+-- It only saves the work of two sweeps at once.
+CREATE OR REPLACE FUNCTION dedup.try_lock_text_sweep() RETURNS boolean LANGUAGE sql AS $$
+  SELECT pg_try_advisory_xact_lock(dedup.lock_class(), 41) $$;
+
+CREATE OR REPLACE FUNCTION dedup.lock_statistics() RETURNS boolean LANGUAGE sql AS $$
+  SELECT pg_advisory_xact_lock(dedup.lock_class(), 50) IS NOT NULL $$;
+
+-- The other transactions that hold a lock in this database.
+CREATE OR REPLACE FUNCTION dedup.lock_holders(p_id int)
+  RETURNS TABLE (pid int, virtualtransaction text) LANGUAGE sql STABLE AS $$
+  SELECT l.pid, l.virtualtransaction FROM pg_locks l
+   WHERE (l.locktype, l.classid, l.objid, l.objsubid) = ('advisory', dedup.lock_class(), p_id, 2)
+     AND l.database = (SELECT d.oid FROM pg_database d WHERE d.datname = current_database())
+     AND l.granted AND l.pid IS DISTINCT FROM pg_backend_pid() $$;
 
 -- Whether another session's SQL caller may be the reason for a lock timeout.
 CREATE OR REPLACE FUNCTION dedup.is_sql_caller_open() RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
-  RETURN EXISTS (
-    SELECT FROM pg_locks l
-     WHERE (l.locktype, l.classid, l.objid, l.objsubid) = ('advisory', 1684366453, 40, 2)
-       AND l.database = (SELECT d.oid FROM pg_database d WHERE d.datname = current_database())
-       AND l.pid IS DISTINCT FROM pg_backend_pid());
+  RETURN EXISTS (SELECT FROM dedup.lock_holders(40));
 END $$;
-
--- TEXT_SWEEP. It is exclusive, and only saves the work of two sweeps at once.
-CREATE OR REPLACE FUNCTION dedup.try_lock_text_sweep() RETURNS boolean LANGUAGE sql AS $$
-  SELECT pg_try_advisory_xact_lock(1684366453, 41) $$;
 
 -- Rolls back work that was decided on rows that have changed since. The caller then reads them again.
 CREATE OR REPLACE FUNCTION dedup.record_changed() RETURNS void LANGUAGE plpgsql AS $$

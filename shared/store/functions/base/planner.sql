@@ -3,4 +3,3 @@
 -- the wrong one reads most of the table for each key, until autovacuum analyzes it again.
 CREATE OR REPLACE FUNCTION dedup.unindexed(condition boolean) RETURNS boolean
   LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$ SELECT condition IS TRUE $$;
-GRANT EXECUTE ON FUNCTION dedup.unindexed(boolean) TO dedup_janitor;

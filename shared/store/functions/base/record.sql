@@ -116,7 +116,7 @@ CREATE OR REPLACE FUNCTION dedup.reset_meta() RETURNS int
 CREATE OR REPLACE FUNCTION dedup.archived_meta(flags int) RETURNS int
   LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$ SELECT 3 | flags $$;
 
--- A row that dedup.reserve writes. It is done, so that the janitor never carries it forward.
+-- A row that reserve_keys writes. It is done, so that the janitor never carries it forward.
 CREATE OR REPLACE FUNCTION dedup.reservation_meta() RETURNS int
   LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$ SELECT dedup.with_attempt(dedup.check_meta(), 0) $$;
 
@@ -192,6 +192,6 @@ GRANT EXECUTE ON FUNCTION dedup.forever(), dedup.is_running(int), dedup.is_open(
   dedup.machine_rules(), dedup.is_machine(int), dedup.is_last_attempt(int, int)
   TO dedup_service, dedup_janitor;
 
--- The request hash of a row that take_one copied from an archive in order to extend its window.
+-- The request hash of a row that reconciliation copied from an archive in order to extend its window.
 CREATE OR REPLACE FUNCTION dedup.request_of_copy() RETURNS bigint LANGUAGE sql IMMUTABLE AS $$
   SELECT 1::bigint $$;

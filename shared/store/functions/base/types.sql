@@ -1,16 +1,16 @@
 -- Columns that types of the baseline were given since. An older function that is under way would find the type changed beneath it; so nobody may be under way:
--- each holds ROTATION. (Who comes meanwhile waits for this transaction, which replaces the functions, too.)
+-- each holds the layout lock. (Who comes meanwhile waits for this transaction, which replaces the functions, too.)
 DO $$
 BEGIN
   IF NOT EXISTS (SELECT 1 FROM pg_attribute a WHERE a.attrelid = 'dedup.answer'::regclass AND a.attname = 'would_be') THEN
-    PERFORM pg_advisory_xact_lock(1684366453, 1);
+    PERFORM pg_advisory_xact_lock(dedup.lock_class(), dedup.layout_lock_id());
     ALTER TYPE dedup.answer
       ADD ATTRIBUTE first_until timestamptz,    -- outside_window: only before that a key of which nothing is remembered is first
       ADD ATTRIBUTE enforced boolean,           -- false: the topic is only observed, and this is what it would have said:
       ADD ATTRIBUTE would_be text;
   END IF;
   IF NOT EXISTS (SELECT 1 FROM pg_attribute a WHERE a.attrelid = 'dedup.event_answer'::regclass AND a.attname = 'changed') THEN
-    PERFORM pg_advisory_xact_lock(1684366453, 1);
+    PERFORM pg_advisory_xact_lock(dedup.lock_class(), dedup.layout_lock_id());
     ALTER TYPE dedup.settled
       ADD ATTRIBUTE enforced boolean;           -- false: the topic is only observed, and the claim was not the one that counts; nothing was changed
     ALTER TYPE dedup.event_answer

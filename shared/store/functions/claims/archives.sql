@@ -41,7 +41,7 @@ END $$;
 -- block is damaged or missing. The first block starts at zero, so a digest beyond the end of the
 -- nearest block means that a block is missing.
 --
--- This function and archived_record are inlined, so their callers must disable sequential and
+-- This function and record_of_class are inlined, so their callers must disable sequential and
 -- bitmap scans. OFFSET 0 keeps the planner from repeating the lookup wherever `class` is used.
 CREATE OR REPLACE FUNCTION dedup.archived_class(p_digest uuid, p_archive int)
   RETURNS TABLE (class int) LANGUAGE sql STABLE AS $$
@@ -58,14 +58,14 @@ CREATE OR REPLACE FUNCTION dedup.archived_class(p_digest uuid, p_archive int)
           OFFSET 0) k
    WHERE k.class IS DISTINCT FROM -1 $$;
 
--- Turns a row of archived_class into a record, with `hit` as in look_cold. Returns no row if the
--- record has expired or was forgotten. The tombstones of an archive's source segment also apply,
--- until the janitor has moved them.
-CREATE OR REPLACE FUNCTION dedup.archived_record(p_digest uuid, p_archive int, p_class int,
+-- Turns a row of archived_class into a record. `expires` is null if the archive is unreadable.
+-- Returns no row if the record has expired or was forgotten. The tombstones of an archive's source
+-- segment also apply, until the janitor has moved them.
+CREATE OR REPLACE FUNCTION dedup.record_of_class(p_digest uuid, p_archive int, p_class int,
     p_now bigint)
-  RETURNS TABLE (hit int, expires bigint, flags int, from_ms bigint, to_ms bigint)
+  RETURNS TABLE (expires bigint, flags int, from_ms bigint, to_ms bigint)
   LANGUAGE sql STABLE AS $$
-  SELECT CASE WHEN a.expires IS NULL THEN 2 ELSE 1 END, a.expires, a.flags, a.from_ms, a.to_ms
+  SELECT a.expires, a.flags, a.from_ms, a.to_ms
     FROM (SELECT) one
     LEFT JOIN (SELECT x.class_expires[p_class + 1] AS expires, x.class_flags[p_class + 1] AS flags,
                       x.from_ms, x.to_ms, CASE WHEN x.level = 0 THEN x.inputs[1] END AS segment

@@ -31,20 +31,6 @@ CREATE OR REPLACE FUNCTION dedup.as_record(c dedup.claims, p_now bigint)
          r.digest, dedup.present_until(r.meta, r.expires, r.ends), dedup.row_precedence(r.meta), r.fence
     FROM dedup.decode_row(c) r $$;
 
--- Every row of these digests, including reservations. n is the digest's position, from 1.
-CREATE OR REPLACE FUNCTION dedup.find_rows(p_digests uuid[], p_segments int[])
-  RETURNS TABLE (n bigint, segment_id int, digest uuid, fence bigint, request_hash bigint,
-                 fingerprint int, first_seen bigint, expires bigint, ends bigint, meta int,
-                 frozen boolean)
-  LANGUAGE sql STABLE AS $$
-  SELECT d.n, r.*
-    FROM unnest(p_digests) WITH ORDINALITY d(digest, n)
-   CROSS JOIN unnest(p_segments) s(segment_id)
-   CROSS JOIN LATERAL (SELECT ROW(c.*)::dedup.claims AS stored FROM dedup.claims c
-                        WHERE c.segment_id = s.segment_id AND c.digest = d.digest LIMIT 1) c
-   CROSS JOIN dedup.decode_row(c.stored) r
-  OFFSET 0 $$;
-
 CREATE OR REPLACE FUNCTION dedup.find_candidate_rows(p_candidates uuid[], p_locations int[])
   RETURNS dedup.claims[] LANGUAGE plpgsql STABLE AS $$
 BEGIN
@@ -84,7 +70,7 @@ BEGIN
              ELSE (dedup.kind_archived(), m.digest, 0, 0, 0, r.from_ms, r.expires, r.to_ms,
                    dedup.archived_meta(r.flags), p_now)::dedup.fact END
       FROM unnest(p_candidates, p_archives, v_classes) m(digest, archive, class)
-     CROSS JOIN dedup.archived_record(m.digest, m.archive, m.class, p_now) r
+     CROSS JOIN dedup.record_of_class(m.digest, m.archive, m.class, p_now) r
      ORDER BY m.digest, r.expires DESC NULLS LAST, m.archive DESC);
 END $$;
 
@@ -164,33 +150,3 @@ CREATE OR REPLACE FUNCTION dedup.result_of(p_digest uuid, p_fence bigint, p_now 
    WHERE r.digest = p_digest AND (r.fence = p_fence OR p_fence = 0 AND r.keep_until_ms > p_now)
    ORDER BY r.fence DESC
    LIMIT 1 $$;
-
--- The key's record in the segments or archives. All fields are null if there is none.
--- An archived record has fence 0 and a negative segment_id.
-CREATE OR REPLACE FUNCTION dedup.find_record(p_digest uuid, p_segments int[], p_archives int[],
-    p_now bigint, OUT f dedup.fact, OUT segment_id int, OUT frozen boolean)
-  LANGUAGE plpgsql AS $$
-DECLARE
-  r record;
-BEGIN
-  SELECT l.* INTO r FROM dedup.find_rows(ARRAY[p_digest], p_segments) l
-   WHERE NOT dedup.is_reservation(l.fence)
-   ORDER BY p_now >= dedup.present_until(l.meta, l.expires, l.ends),
-            dedup.row_precedence(l.meta), l.fence DESC
-   LIMIT 1;
-  IF FOUND THEN
-    f := (0, p_digest, r.fence, r.request_hash, r.fingerprint, r.first_seen, r.expires, r.ends,
-          r.meta, p_now);
-    segment_id := r.segment_id;
-    frozen := r.frozen;
-    IF p_now < dedup.present_until(r.meta, r.expires, r.ends) THEN RETURN; END IF;
-  END IF;
-  IF cardinality(p_archives) = 0 THEN RETURN; END IF;
-  SELECT k.* INTO r FROM dedup.look_cold(p_digest, p_archives, p_now) k;
-  IF r.hit = 2 THEN PERFORM dedup.archive_unreadable(); END IF;
-  IF r.hit = 1 THEN
-    f := (6, p_digest, 0, 0, 0, r.from_ms, r.expires, r.to_ms, dedup.archived_meta(r.flags), p_now);
-    segment_id := -r.archive;
-    frozen := true;
-  END IF;
-END $$;

@@ -187,3 +187,16 @@ BEGIN
            WHERE v_call.status = 'ok' OFFSET 0) i;
 END $$;
 GRANT EXECUTE ON FUNCTION dedup.apply_events_v1 TO dedup_service;
+
+CREATE OR REPLACE FUNCTION dedup.sides_v1(OUT for_home text[], OUT apart boolean[], OUT epoch bigint[],
+    OUT at_once boolean[], OUT heard_incarnation int[], OUT heard_pos bigint[], OUT entries bigint[],
+    OUT age_ms bigint[], OUT in_home text[], OUT in_topic text[], OUT as_of_ms bigint, OUT conflicts bigint)
+  LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+  WITH s AS MATERIALIZED (SELECT * FROM dedup.fallback_states_v1())
+  SELECT *
+    FROM (SELECT array_agg(s.key_home), array_agg(s.is_unreachable), array_agg(s.epoch),
+                 array_agg(s.is_eventual), array_agg(s.forget_incarnation), array_agg(s.forget_pos),
+                 array_agg(s.entries), array_agg(s.age_ms) FROM s WHERE s.key_home IS NOT NULL) homes,
+         (SELECT array_agg(s.key_home), array_agg(t) FROM s, unnest(s.topics) t) topics,
+         (SELECT s.as_of_ms, s.conflicts FROM s LIMIT 1) own $$;
+GRANT EXECUTE ON FUNCTION dedup.sides_v1 TO dedup_service;

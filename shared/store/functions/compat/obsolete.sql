@@ -5,17 +5,20 @@ CREATE OR REPLACE FUNCTION dedup.drop_obsolete() RETURNS void LANGUAGE plpgsql A
 DECLARE
   v_names text[] := '{
     apply_alone, apply_by_entity, apply_entity, apply_one, apply_single_event, apply_to_entity,
-    ask_many, ask_one, batch_responses, change_claim, changed_too_often, changes_record,
-    choose_records, clear_origin, complete_claims, complete_open, conflict_side, decide, decide_alone,
-    decide_by_time, decide_event, decide_in_rounds, decide_key, decide_one, decide_others,
+    archived_record, ask_many, ask_one, at_once, batch_responses, change_claim, changed_too_often,
+    changes_record, choose_records, clear_origin, complete_claims, complete_open, conflict_side, decide,
+    decide_alone, decide_by_time, decide_event, decide_in_rounds, decide_key, decide_one, decide_others,
     decide_repeated_events, decide_rows, decision_of, delete_row, end_one, event_extras, event_request,
-    finish_alone, finish_claim, finish_one, finish_open_v2, finish_rows, found_elsewhere, grant_many,
-    grant_new, grant_new_checks, journaled, keep_decisions, keep_grant, keep_texts, known_event,
-    known_in, left_to_home, list_conflicts_of_regrant, look, lookup, observed, open_state, own_until,
-    place_event, read_machines, readable_archives, refenced, release_claim, renew_lease,
-    repeated_event, replace_record, replaced_by, replaced_record, resolve_maybes, restored_record,
-    revised_decision, settle_history, shape, shape_verdict, sorted_history, stands_now, steady,
-    store_decision, store_event, store_note, store_results, told_again, weight, with_result}';
+    find_record, find_rows, finish_alone, finish_claim, finish_one, finish_open_v2, finish_rows,
+    found_elsewhere, grant_many, grant_new, grant_new_checks, hold_journal, insert_row, journal_ended,
+    journaled, keep_decisions, keep_grant, keep_texts, known_event, known_in, left_to_home, line_up,
+    list_conflict_with_archive, list_conflicts_of_regrant, live_archives, live_segments, load_one, look,
+    lookup, not_granted, observed, open_state, own_until, place_event, read_machines, readable_archives,
+    refenced, release_claim, remove_record, remove_row, renew_lease, repeated_event, replace_record,
+    replaced_by, replaced_record, reserve, resolve_maybes, restore_record, restored_record,
+    retire_expired_row, revised_decision, settle_history, shape, shape_verdict, sorted_history,
+    stands_now, steady, store_decision, store_event, store_note, store_results, take_new, take_one,
+    told_again, weight, with_result}';
   -- These names remain, with other arguments.
   v_overloads regprocedure[] := ARRAY(SELECT to_regprocedure('dedup.' || s) FROM unnest(ARRAY[
     'decide_for_caller(dedup.context, dedup.topic_state, dedup.request[], uuid[], dedup.fact[])',

@@ -102,3 +102,15 @@ CREATE OR REPLACE FUNCTION dedup.store_map_v1(p_revision uuid, p_map text, p_sus
   SELECT dedup.store_map_v2(p_revision, p_map, p_suspended, p_has_lost_commits, p_checkpoint, p_received,
     (SELECT ARRAY[dedup.opened_with_ms(o), 0] FROM dedup.ownership o WHERE p_has_lost_commits)) IS NOT NULL $$;
 GRANT EXECUTE ON FUNCTION dedup.store_map_v1 TO dedup_service, dedup_janitor;
+
+-- Janitors up to release a5f59eaf verify archives with this. hit: 0 absent, 1 found, 2 unreadable.
+CREATE OR REPLACE FUNCTION dedup.look_cold(p_digest uuid, p_archives int[], p_now bigint, OUT hit int,
+    OUT archive int, OUT expires bigint, OUT flags int, OUT from_ms bigint, OUT to_ms bigint)
+  LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+  SELECT CASE f.kind WHEN dedup.kind_archived() THEN 1 WHEN dedup.kind_unreadable() THEN 2 ELSE 0 END,
+         a, f.expires, dedup.archive_flags(f.meta), f.first_seen, f.ends
+    FROM (SELECT) one
+    LEFT JOIN (unnest(p_archives) a CROSS JOIN dedup.archived_facts(ARRAY[p_digest], ARRAY[a], p_now) f) ON true
+   ORDER BY f.expires DESC NULLS LAST LIMIT 1 $$;
+GRANT EXECUTE ON FUNCTION dedup.look_cold TO dedup_janitor;
+REVOKE EXECUTE ON FUNCTION dedup.class_in_block, dedup.archived_class, dedup.unindexed FROM dedup_janitor;

@@ -9,7 +9,7 @@ CREATE OR REPLACE FUNCTION dedup.conflict_key(c dedup.conflicts) RETURNS text LA
 CREATE OR REPLACE FUNCTION dedup.need_home(p_home uuid, p_secret bytea) RETURNS void
   LANGUAGE plpgsql STABLE AS $$
 BEGIN
-  IF NOT EXISTS (SELECT FROM dedup.home h WHERE h.home_id = p_home AND h.secret_id = p_secret) THEN
+  IF NOT dedup.is_home(p_home, p_secret) THEN
     RAISE EXCEPTION 'wrong home: the home ID or secret does not match this database' USING ERRCODE = 'DD001';
   END IF;
 END $$;

@@ -15,7 +15,8 @@ BEGIN
     SELECT CASE WHEN p_topics[r.topic] = ANY (p_eventual) THEN
              (SELECT dedup.kind_elsewhere() FROM dedup.delivered_open(r.digest))
            ELSE
-             (SELECT CASE WHEN bool_or(j.moving AND NOT dedup.is_done(j.meta)) THEN dedup.kind_busy()
+             (SELECT CASE WHEN bool_or(dedup.is_in_delivery(j) AND NOT dedup.is_done(j.meta))
+                            THEN dedup.kind_busy()
                           WHEN count(*) = 0 AND p_topics[r.topic] <> ALL (v_available)
                             THEN dedup.kind_elsewhere() END
                 FROM dedup.journal j WHERE j.digest = r.digest) END
@@ -28,33 +29,6 @@ CREATE OR REPLACE FUNCTION dedup.delivered_open(p_digest uuid) RETURNS SETOF uui
   SELECT m.digest FROM dedup.moved_open m
    WHERE m.digest = p_digest AND m.until_ms > dedup.now_ms() OFFSET 0 $$;
 
--- Records the grants among p_facts, which has a fact or null for each request.
-CREATE OR REPLACE FUNCTION dedup.journal_grants(p_for text, p_topics text[], p_eventual text[],
-    p_requests dedup.request[], p_facts dedup.fact[]) RETURNS void LANGUAGE plpgsql AS $$
-BEGIN
-  -- A claim of the key may have been delivered since fallback_exclusions ran.
-  PERFORM dedup.key_busy()
-     FROM unnest(p_facts) WITH ORDINALITY f, dedup.delivered_open(f.digest)
-    WHERE f.kind = dedup.kind_granted() AND p_topics[p_requests[f.ordinality].topic] = ANY (p_eventual);
-  PERFORM dedup.end_taken_over(ARRAY(
-    SELECT f.digest FROM unnest(p_facts) f
-     WHERE f.kind = dedup.kind_granted() AND dedup.attempt_of(f.meta) > 1));
-  -- A negative id keeps a claim of an eventual topic out of the queue until it has ended.
-  INSERT INTO dedup.journal (id, for_home, digest, fence, request_hash, fingerprint, first_seen_ms,
-      expires_ms, ends_ms, meta, topic, generation, group_generation, grp, key, owner, replaced)
-    SELECT CASE WHEN dedup.is_open(f.meta) AND t.name = ANY (p_eventual) THEN -1 ELSE 1 END
-             * nextval('dedup.journal_id_seq'),
-           p_for, f.digest, f.fence, f.request_hash, f.fingerprint, f.first_seen, f.expires, f.ends,
-           f.meta, t.name, t.generation, coalesce((t.groups ->> r.grp)::bigint, 0), r.grp,
-           CASE WHEN t.keep_key <> 'never' THEN r.key END, r.owner,
-           CASE WHEN dedup.is_running(f.meta)
-                THEN (SELECT x.replaced FROM dedup.text_of(f.digest, f.fence, f.meta) x) END
-      FROM unnest(p_facts) WITH ORDINALITY f
-     CROSS JOIN LATERAL (SELECT (p_requests[f.ordinality]).*) r
-     CROSS JOIN LATERAL (SELECT * FROM dedup.topics t WHERE t.name = p_topics[r.topic] OFFSET 0) t
-     WHERE f.kind = dedup.kind_granted();
-END $$;
-
 -- As decide_v3, for keys of the home p_for. Every request has its group and key.
 CREATE OR REPLACE FUNCTION dedup.fallback_decide_v1(p_home uuid, p_secret bytea, p_not_after bigint,
     p_topics text[], p_revisions bigint[], p_filters uuid[], p_candidates uuid[], p_locations int[],
@@ -64,7 +38,7 @@ CREATE OR REPLACE FUNCTION dedup.fallback_decide_v1(p_home uuid, p_secret bytea,
   SET enable_seqscan = off AS $$
 DECLARE
   v_locked     boolean := dedup.lock_fallback_state();
-  v_eventual   text[] := dedup.at_once(p_for);
+  v_eventual   text[] := dedup.eventual_topics(p_for);
   v_exclusions int[] := dedup.fallback_exclusions(p_for, p_topics, v_eventual, p_requests);
   v_items      int[] := array_positions(v_exclusions, NULL);   -- those that this home decides
   v_facts      dedup.fact[] := array_fill(NULL::dedup.fact, ARRAY[cardinality(p_requests)]);
@@ -83,10 +57,7 @@ BEGIN
     d.item := v_items[d.item];
     v_facts[d.item] := (d.kind, p_digests[d.item], d.fence, d.request_hash, d.fingerprint,
                         d.first_seen, d.expires, d.ends, d.meta, d.at_ms)::dedup.fact;
-    IF d.kind = dedup.kind_renewed() THEN
-      UPDATE dedup.journal j SET ends_ms = d.ends
-       WHERE j.digest = p_digests[d.item] AND j.fence = d.fence;
-    END IF;
+    IF d.kind = dedup.kind_renewed() THEN PERFORM dedup.journal_renewal(v_facts[d.item]); END IF;
     RETURN NEXT d;
   END LOOP;
   IF d.status = 'ok' THEN
@@ -116,12 +87,12 @@ CREATE OR REPLACE FUNCTION dedup.finish_exclusion(r dedup.finish_request) RETURN
 DECLARE
   v_in_delivery boolean;
 BEGIN
-  SELECT j.moving AND dedup.is_open(j.meta) INTO v_in_delivery
+  SELECT dedup.is_in_delivery(j) AND dedup.is_open(j.meta) INTO v_in_delivery
     FROM dedup.journal j WHERE j.digest = r.digest AND j.fence = r.fence FOR UPDATE;
   IF FOUND THEN RETURN CASE WHEN v_in_delivery THEN 'busy' END; END IF;
   -- A delivered record may still be here. In an eventual topic, so may a later grant.
   RETURN CASE WHEN NOT EXISTS (
-    SELECT FROM dedup.find_rows(ARRAY[r.digest], dedup.live_segments('{}')) l
+    SELECT FROM dedup.segment_rows(dedup.read_layout(), ARRAY[r.digest]) l
      WHERE l.fence = r.fence
         OR EXISTS (SELECT FROM dedup.topics t WHERE t.name = r.topic AND dedup.is_eventual(t.rules)))
     THEN 'elsewhere' END;
@@ -147,18 +118,7 @@ BEGIN
     d.item := v_items[d.item];
     v_rows[i] := d;
     CONTINUE WHEN d.status NOT IN ('done', 'released', 'extended');
-    UPDATE dedup.journal j SET
-      meta = dedup.with_receipt(d.meta, NULL),
-      inbox_receipt = CASE p_operation WHEN 'complete' THEN dedup.receipt_of(p_requests[d.item]) END,
-      ends_ms = d.ends,
-      expires_ms = least(j.expires_ms, d.expires),
-      fingerprint = d.fingerprint,
-      owner = CASE p_operation WHEN 'not_started' THEN j.replaced ->> 'owner' ELSE j.owner END,
-      note = CASE p_operation WHEN 'not_started' THEN j.replaced ->> 'note'
-                              ELSE coalesce(p_requests[d.item].note, j.note) END,
-      id = CASE WHEN j.id < 0 AND NOT dedup.is_open(d.meta) THEN nextval('dedup.journal_id_seq')
-                ELSE j.id END
-     WHERE j.digest = p_requests[d.item].digest AND j.fence = d.fence;
+    PERFORM dedup.journal_finish(p_operation, p_requests[d.item], d);
   END LOOP;
   RETURN ARRAY(
     SELECT dedup.row_without_record(e.item::int, e.status)

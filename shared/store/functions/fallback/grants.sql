@@ -20,49 +20,6 @@ CREATE OR REPLACE FUNCTION dedup.set_reconciled_v1(p_until bigint) RETURNS void
     ON CONFLICT (one) DO UPDATE SET until_ms = excluded.until_ms $$;
 GRANT EXECUTE ON FUNCTION dedup.set_reconciled_v1(bigint) TO dedup_service;
 
--- Removes a row that find_record returned. Raises lock_not_available if it has changed since.
--- An archived record stays: a row in a segment takes precedence over it.
-CREATE OR REPLACE FUNCTION dedup.remove_row(f dedup.fact, p_segment int, p_frozen boolean)
-  RETURNS void LANGUAGE plpgsql AS $$
-DECLARE
-  v_origin bigint := (SELECT s.origin_ms FROM dedup.segments s WHERE s.segment_id = p_segment);
-BEGIN
-  IF p_segment IS NULL OR p_segment < 0 THEN RETURN; END IF;
-  IF p_frozen THEN
-    INSERT INTO dedup.tombstones (digest, place) VALUES (f.digest, p_segment) ON CONFLICT DO NOTHING;
-    RETURN;
-  END IF;
-  DELETE FROM dedup.claims x
-   WHERE x.segment_id = p_segment AND x.digest = f.digest
-     AND (x.fence, x.meta, dedup.t_out(v_origin, x.ends)) = (f.fence, f.meta, f.ends);
-  IF NOT FOUND THEN PERFORM dedup.key_busy(); END IF;
-END $$;
-
--- The fence of the digest's reservation in the open segment. Read it before looking for a record.
-CREATE OR REPLACE FUNCTION dedup.reservation_of(p_digest uuid) RETURNS bigint LANGUAGE plpgsql AS $$
-BEGIN
-  RETURN (SELECT c.fence FROM dedup.claims c
-           WHERE c.segment_id = (SELECT l.current_segment FROM dedup.layout l)
-             AND c.digest = p_digest AND dedup.is_reservation(c.fence));
-END $$;
-
--- Inserts a record into the open segment. The caller holds ROTATION and has removed the old row.
--- Raises lock_not_available if another transaction has granted the key since p_reservation was read.
-CREATE OR REPLACE FUNCTION dedup.insert_row(f dedup.fact, p_reservation bigint, p_current int,
-    p_origin bigint, p_next int) RETURNS void LANGUAGE plpgsql AS $$
-BEGIN
-  IF p_next IS NOT NULL AND NOT dedup.reserve(f.digest, p_next) THEN PERFORM dedup.key_busy(); END IF;
-  DELETE FROM dedup.claims c
-   WHERE c.segment_id = p_current AND c.digest = f.digest AND c.fence = p_reservation;
-  INSERT INTO dedup.claims (digest, fence, request_hash, segment_id, fingerprint, first_seen,
-      expires, ends, meta)
-    VALUES (f.digest, f.fence, f.request_hash, p_current, f.fingerprint,
-      dedup.t_in(p_origin, f.first_seen), dedup.t_in(p_origin, f.expires),
-      dedup.t_in(p_origin, f.ends), f.meta)
-    ON CONFLICT DO NOTHING;
-  IF NOT FOUND THEN PERFORM dedup.key_busy(); END IF;
-END $$;
-
 -- Until when to remember where a record came from. An archive rounds its end up by at most a day.
 CREATE OR REPLACE FUNCTION dedup.origin_until(first_seen bigint, expires bigint) RETURNS bigint
   LANGUAGE sql IMMUTABLE AS $$
@@ -186,15 +143,4 @@ BEGIN
                     WHERE g.digest = (i.f).digest AND dedup.unindexed(g.until_ms > (i.f).at_ms)
                       AND g.topic IS NOT NULL
                    OFFSET 0) g;
-END $$;
-
--- While a rotation is under way: puts a reservation of the digest into the next segment, so that whoever inserts there meets this transaction. It
--- never counts (its window has always been over, its fence is none that is granted), and each is another: who has seen one and
--- would put a record in its place finds it gone. false: there is a record by now.
-CREATE OR REPLACE FUNCTION dedup.reserve(p_digest uuid, p_next int) RETURNS boolean LANGUAGE plpgsql AS $$
-BEGIN
-  DELETE FROM dedup.claims c WHERE c.segment_id = p_next AND c.digest = p_digest AND dedup.is_reservation(c.fence);
-  INSERT INTO dedup.claims (digest, fence, request_hash, segment_id, fingerprint, first_seen, expires, ends, meta)
-    VALUES (p_digest, nextval('dedup.fence_counter'), 0, p_next, 0, -2147483648, -2147483648, -2147483648, dedup.reservation_meta()) ON CONFLICT DO NOTHING;
-  RETURN FOUND;
 END $$;

@@ -6,22 +6,22 @@
 CREATE OR REPLACE FUNCTION dedup.leftover_copies_v1(p_for text, p_digests uuid[]) RETURNS uuid[]
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
 DECLARE
+  c       dedup.context;
   v_until bigint := (SELECT max(m.touched_ms) FROM dedup.moves m WHERE m.state IN ('switched', 'done', 'received'));
 BEGIN
   IF v_until IS NULL THEN RETURN '{}'; END IF;
   IF NOT EXISTS (SELECT FROM dedup.sides s WHERE s.for_home = p_for AND s.at_once) THEN
     v_until := dedup.forever();
   END IF;
+  c := dedup.read_layout();
   RETURN ARRAY(
-    SELECT c.digest FROM (
-      SELECT l.digest FROM dedup.find_rows(p_digests, dedup.live_segments('{}')) l
+    SELECT k.digest FROM (
+      SELECT l.digest FROM dedup.segment_rows(c, p_digests) l
        WHERE l.first_seen <= v_until AND NOT dedup.is_reservation(l.fence)
       UNION
-      SELECT d FROM dedup.live_archives('{}') a, unnest(p_digests) d, dedup.look_cold(d, coalesce(a, '{}'), 0) k
-       WHERE k.hit = 1 AND k.to_ms <= v_until) c
-     WHERE NOT EXISTS (SELECT FROM dedup.journal j WHERE j.digest = c.digest)
-       AND NOT EXISTS (SELECT FROM dedup.find_rows(ARRAY[c.digest], dedup.live_segments('{}')) l
-                        WHERE l.first_seen > v_until));
+      SELECT f.digest FROM dedup.archived_facts(p_digests, c.archives, 0) f WHERE f.ends <= v_until) k
+     WHERE NOT EXISTS (SELECT FROM dedup.journal j WHERE j.digest = k.digest)
+       AND NOT EXISTS (SELECT FROM dedup.segment_rows(c, ARRAY[k.digest]) l WHERE l.first_seen > v_until));
 END $$;
 GRANT EXECUTE ON FUNCTION dedup.leftover_copies_v1(text, uuid[]) TO dedup_service;
 
@@ -30,8 +30,8 @@ CREATE OR REPLACE FUNCTION dedup.remove_leftover_copies(p_for text, p_digests uu
   LANGUAGE plpgsql SET lock_timeout = '1s' AS $$
 BEGIN
   IF dedup.leftover_copies_v1(p_for, p_digests) = '{}' THEN RETURN; END IF;
-  -- LEFTOVERS. Without it, a concurrent call would remove the grant that replaces a copy.
-  PERFORM dedup.lock_layout(), pg_advisory_xact_lock(1684366453, 32);
+  -- Without the second lock, a concurrent call would remove the grant that replaces a copy.
+  PERFORM dedup.lock_layout(), dedup.lock_leftover_copies();
   PERFORM dedup.forget_here(d) FROM unnest(dedup.leftover_copies_v1(p_for, p_digests)) d;
 END $$;
 

@@ -3,7 +3,7 @@
 -- until the step before it is settled.
 
 -- Takes one record that is not done out of a sealed segment: into the current one, unchanged, or away if it is past its time.
--- The caller holds ROTATION. true: there is nothing left of it in the segment that is not done.
+-- The caller holds the layout lock. true: there is nothing left of it in the segment that is not done.
 CREATE OR REPLACE FUNCTION dedup.carry_one(p_segment int, p_digest uuid, p_current int, p_origin bigint) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
   r        dedup.claims;
@@ -59,7 +59,7 @@ DECLARE
 BEGIN
   carried := 0;
   held := 0;
-  PERFORM pg_advisory_xact_lock_shared(1684366453, 1);
+  PERFORM dedup.lock_layout();
   SELECT l.current_segment, s.origin_ms INTO v_layout FROM dedup.layout l JOIN dedup.segments s ON s.segment_id = l.current_segment;
   IF NOT EXISTS (SELECT 1 FROM dedup.segments s WHERE s.segment_id = p_segment AND s.state = 'sealed') THEN RETURN; END IF;
   PERFORM set_config('lock_timeout', '5ms', true);
@@ -92,7 +92,7 @@ DECLARE
   v_moved   int;
   v_now     bigint := dedup.now_ms();
 BEGIN
-  PERFORM pg_advisory_xact_lock_shared(1684366453, 1);
+  PERFORM dedup.lock_layout();
   SELECT l.current_segment INTO v_current FROM dedup.layout l;
   IF v_current = p_segment THEN RETURN 0; END IF;
   WITH moved AS (
@@ -110,7 +110,7 @@ DECLARE
   v_purged int;
   v_now    bigint := dedup.now_ms();   -- a volatile call in the query could not use the index
 BEGIN
-  PERFORM pg_advisory_xact_lock_shared(1684366453, 1);
+  PERFORM dedup.lock_layout();
   UPDATE dedup.results r SET status = NULL, omitted = true, media_type = NULL, headers = '{}', body = NULL
     FROM (SELECT x.segment_id, x.digest, x.fence FROM dedup.results x WHERE x.keep_until_ms > 0 AND NOT x.omitted AND x.keep_until_ms <= v_now LIMIT p_limit) o
     WHERE r.segment_id = o.segment_id AND r.digest = o.digest AND r.fence = o.fence;
@@ -156,7 +156,7 @@ BEGIN
     SELECT array_agg(l.digest) INTO v_stay FROM unnest(v_late) l(digest)
       CROSS JOIN LATERAL (SELECT ARRAY(SELECT i.archive FROM unnest(a.inputs) i(archive)
         WHERE NOT EXISTS (SELECT 1 FROM dedup.tombstones t WHERE t.digest = l.digest AND dedup.unindexed(t.place = -i.archive))) AS others) w
-      WHERE cardinality(w.others) > 0 AND (dedup.look_cold(l.digest, w.others, dedup.now_ms())).hit > 0;
+      WHERE EXISTS (SELECT FROM dedup.archived_facts(ARRAY[l.digest], w.others, dedup.now_ms()));
     INSERT INTO dedup.tombstones (digest, place)
       SELECT l.digest, -p_archive FROM unnest(v_late) l(digest) WHERE v_stay IS NULL OR NOT l.digest = ANY (v_stay);
     UPDATE dedup.archives x SET state = 'dead', settled = false, waits_for = NULL WHERE x.archive_id = ANY (a.inputs);
@@ -231,29 +231,9 @@ CREATE OR REPLACE FUNCTION dedup.segments_v1(OUT place int, OUT state text, OUT 
 GRANT EXECUTE ON FUNCTION dedup.filters_v1(), dedup.filter_chunk_v1(uuid, int), dedup.segments_v1() TO dedup_service, dedup_janitor;
 GRANT EXECUTE ON FUNCTION dedup.carry_v1(int, uuid[]), dedup.freeze_v1(int), dedup.retire_v1(int), dedup.publish_v1(int), dedup.drop_archive_v1(int, bigint) TO dedup_janitor;
 
--- The exact look into the cold tier: one indexed read per archive. hit: 0 nothing that still counts · 1 found · 2 not found, and an
--- archive cannot be read, so nothing can be said. A key found is found, whatever the state of other archives.
-CREATE OR REPLACE FUNCTION dedup.look_cold(p_digest uuid, p_archives int[], p_now bigint, OUT hit int, OUT archive int, OUT expires bigint, OUT flags int, OUT from_ms bigint, OUT to_ms bigint)
-  LANGUAGE plpgsql STABLE SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_bitmapscan = off AS $$
-DECLARE
-  a       record;
-  v_class int;
-  v_bad   boolean := false;
-  i       int;
-BEGIN
-  hit := 0;
-  FOREACH i IN ARRAY p_archives LOOP
-    SELECT k.class INTO v_class FROM dedup.archived_class(p_digest, i) k;
-    CONTINUE WHEN NOT FOUND;
-    SELECT r.* INTO a FROM dedup.archived_record(p_digest, i, v_class, p_now) r;
-    CONTINUE WHEN NOT FOUND;
-    IF a.hit = 2 THEN
-      v_bad := true;
-    ELSIF hit = 0 OR a.expires > expires THEN
-      hit := 1; archive := i; expires := a.expires; flags := a.flags; from_ms := a.from_ms; to_ms := a.to_ms;
-    END IF;
-  END LOOP;
-  IF hit = 0 AND v_bad THEN hit := 2; END IF;
-END $$;
-GRANT EXECUTE ON FUNCTION dedup.look_cold(uuid, int[], bigint), dedup.class_in_block(bytea, uuid),
-  dedup.archived_class(uuid, int), dedup.archived_record(uuid, int, int, bigint) TO dedup_janitor;
+-- How many of these different digests a request would find in an archive, even an unpublished one.
+CREATE OR REPLACE FUNCTION dedup.count_archived_v1(p_digests uuid[], p_archive int, p_now bigint)
+  RETURNS bigint LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+  SELECT count(*) FROM dedup.archived_facts(p_digests, ARRAY[p_archive], p_now) f
+   WHERE f.kind = dedup.kind_archived() $$;
+GRANT EXECUTE ON FUNCTION dedup.count_archived_v1 TO dedup_janitor;

@@ -39,7 +39,7 @@ DECLARE
   v_id int;
   v_table text;
 BEGIN
-  PERFORM pg_advisory_xact_lock(1684366453, 3);   -- PREPARE: one at a time
+  PERFORM dedup.lock_segment_creation();
   SELECT coalesce(max(segment_id), 0) + 1 INTO v_id FROM dedup.segments;   -- never used twice: the newest ones are not removed
   FOREACH v_table IN ARRAY ARRAY['claims', 'results'] LOOP
     EXECUTE format('CREATE TABLE dedup.%I (LIKE dedup.%I INCLUDING DEFAULTS INCLUDING CONSTRAINTS)', v_table || '_s' || v_id, v_table);
@@ -53,13 +53,11 @@ BEGIN
   RETURN v_id;
 END $$;
 
--- Who is under way: the transactions that hold ROTATION, which every transaction takes before it reads the layout or a topic. What was committed
+-- Who is under way: the transactions that hold the layout lock, which every transaction takes before it reads the layout or a topic. What was committed
 -- before this was asked, all who are not named here have seen or will see. So a change need not stop anybody: it waits for those who are named,
 -- while others come and go.
 CREATE OR REPLACE FUNCTION dedup.under_way() RETURNS text[] LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
-  SELECT coalesce(array_agg(virtualtransaction), '{}') FROM pg_locks
-    WHERE locktype = 'advisory' AND classid = 1684366453 AND objid = 1 AND objsubid = 2 AND granted AND pid IS DISTINCT FROM pg_backend_pid()
-      AND database = (SELECT oid FROM pg_database WHERE datname = current_database()) $$;
+  SELECT ARRAY(SELECT l.virtualtransaction FROM dedup.lock_holders(dedup.layout_lock_id()) l) $$;
 
 -- Waits until those have ended, at most so long; answers who has not.
 CREATE OR REPLACE FUNCTION dedup.wait_for(p_who text[], p_ms int) RETURNS text[] LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
@@ -88,16 +86,16 @@ END $$;
 -- (pg_signal_backend).
 CREATE OR REPLACE FUNCTION dedup.end_callers_v1(p_ms bigint) RETURNS int LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
   SELECT count(pg_terminate_backend(u.pid))::int FROM (
-    SELECT DISTINCT l.pid FROM dedup.layout_wait w JOIN pg_locks l ON l.virtualtransaction = ANY (w.who)
-     WHERE w.since_ms <= dedup.now_ms() - p_ms AND l.pid <> pg_backend_pid()
-       AND l.locktype = 'advisory' AND l.classid = 1684366453 AND l.objid = 1 AND l.objsubid = 2 AND l.granted) u $$;
+    SELECT DISTINCT l.pid FROM dedup.layout_wait w, dedup.lock_holders(dedup.layout_lock_id()) l
+     WHERE w.since_ms <= dedup.now_ms() - p_ms AND l.virtualtransaction = ANY (w.who)
+       AND l.pid IS NOT NULL) u $$;
 
 -- Notes who has to end before the latest changes count as seen by all, and waits for them, at most so long. Answers how many changes are not
 -- settled yet. One session at a time does that; others wait for what it finds.
 CREATE OR REPLACE FUNCTION dedup.settle_v1(p_ms int) RETURNS int LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '1s' AS $$
 DECLARE
   v_until    timestamptz := clock_timestamp() + p_ms * interval '1 ms';
-  v_mine     boolean := pg_try_advisory_xact_lock(1684366453, 11);
+  v_mine     boolean := dedup.try_lock_layout_wait();
   v_segments int[];
   v_archives int[];
   v_who      text[];
@@ -179,17 +177,3 @@ END $$;
 GRANT EXECUTE ON FUNCTION dedup.prepare_segment_v1(), dedup.settle_v1(int), dedup.end_callers_v1(bigint), dedup.rotate_begin_v1(int), dedup.rotate_end_v1(), dedup.changed(text) TO dedup_janitor;
 REVOKE EXECUTE ON PROCEDURE dedup.rotate_v1(text) FROM PUBLIC;
 GRANT EXECUTE ON PROCEDURE dedup.rotate_v1(text) TO dedup_janitor;
-
--- Archives to look into: those whose filter the caller did not use; null: none.
-CREATE OR REPLACE FUNCTION dedup.live_archives(p_skip uuid[]) RETURNS int[] LANGUAGE plpgsql STABLE AS $$
-BEGIN
-  RETURN (SELECT array_agg(archive_id ORDER BY to_ms DESC) FROM dedup.archives WHERE state = 'live' AND NOT filter_id = ANY (p_skip));
-END $$;
-
--- Where to look: every live segment whose filter the caller did not use. The open one always. (plpgsql: a function in
--- plain SQL that cannot be inlined is parsed and planned anew in each call.)
-CREATE OR REPLACE FUNCTION dedup.live_segments(p_skip uuid[]) RETURNS int[] LANGUAGE plpgsql STABLE AS $$
-BEGIN
-  RETURN (SELECT array_agg(segment_id ORDER BY segment_id DESC) FROM dedup.segments
-    WHERE state IN ('open', 'next') OR (state IN ('sealed', 'frozen') AND (filter_id IS NULL OR NOT filter_id = ANY (p_skip))));
-END $$;

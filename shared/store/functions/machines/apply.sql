@@ -1,7 +1,7 @@
 -- Writes what machines/plan.sql has planned, for instances and SQL callers alike.
 --
 -- The plan reads without locks. If one of its entities or records has changed since, the write is
--- rolled back and planned again. Every caller locks in the same order: ROTATION, entities, records.
+-- rolled back and planned again. Every caller locks in the same order: layout, entities, records.
 
 CREATE OR REPLACE FUNCTION dedup.write_entities(p_digests uuid[], p_old dedup.entities[],
     p_new dedup.entities[]) RETURNS void LANGUAGE plpgsql AS $$

@@ -122,11 +122,11 @@ BEGIN
   v_due := ARRAY(SELECT d.record FROM dedup.event_decisions d WHERE d.check_ms < v_now
                   ORDER BY d.check_ms LIMIT p_limit FOR UPDATE SKIP LOCKED);
   IF v_due = '{}' THEN RETURN 0; END IF;
-  PERFORM pg_advisory_xact_lock_shared(1684366453, 1);   -- ROTATION
+  PERFORM dedup.lock_layout();
   UPDATE dedup.event_decisions d SET check_ms = r.check_ms
     FROM (SELECT l.digest, dedup.next_decision_check(
                    max(dedup.present_until(l.meta, l.expires, l.ends)), v_now) AS check_ms
-            FROM dedup.find_rows(v_due, dedup.live_segments('{}')) l GROUP BY l.digest) r
+            FROM dedup.segment_rows(dedup.read_layout(), v_due) l GROUP BY l.digest) r
    WHERE d.record = r.digest AND r.check_ms >= v_now;
   DELETE FROM dedup.event_decisions d
    WHERE d.record = ANY (v_due) AND dedup.unindexed(d.check_ms < v_now);

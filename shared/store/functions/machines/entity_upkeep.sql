@@ -32,7 +32,7 @@ END $$;
 CREATE OR REPLACE FUNCTION dedup.keep_live_decisions(m jsonb, p_entities uuid[], p_now bigint)
   RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
-  v_segments int[] := dedup.live_segments('{}');
+  c          dedup.context := dedup.read_layout();
   e          dedup.entities;
   v_history  dedup.entity_events[];
 BEGIN
@@ -41,7 +41,7 @@ BEGIN
       SELECT FROM dedup.entity_events h
        WHERE h.entity = o.digest
          AND (h.version = o.version OR EXISTS (SELECT FROM dedup.claim_texts x WHERE x.digest = h.record))
-         AND EXISTS (SELECT FROM dedup.find_rows(ARRAY[h.record], v_segments) l
+         AND EXISTS (SELECT FROM dedup.segment_rows(c, ARRAY[h.record]) l
                       WHERE p_now < dedup.present_until(l.meta, l.expires, l.ends)))
   LOOP
     v_history := (dedup.read_history(e.digest)).events;
@@ -65,7 +65,7 @@ DECLARE
   v_due uuid[];
   t     record;
 BEGIN
-  PERFORM pg_advisory_xact_lock_shared(1684366453, 1);   -- ROTATION
+  PERFORM dedup.lock_layout();
   IF dedup.is_receiving() THEN RETURN 0; END IF;
   FOR t IN SELECT o.topic_id, o.policies, o.policies -> 'machine' AS machine FROM dedup.topics o
             WHERE dedup.is_machine(o.rules) AND NOT o.deleted LOOP

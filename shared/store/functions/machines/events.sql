@@ -87,7 +87,7 @@ END $$;
 CREATE OR REPLACE FUNCTION dedup.event_claim_v1(p_machine text, p_key text)
   RETURNS uuid LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-  PERFORM pg_advisory_xact_lock_shared(1684366453, 1);   -- ROTATION
+  PERFORM dedup.lock_layout();
   RETURN (SELECT x.digest
     FROM dedup.topics t JOIN dedup.claim_texts x USING (topic_id)
     CROSS JOIN LATERAL dedup.latest(x.digest, dedup.now_ms()) l

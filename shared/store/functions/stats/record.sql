@@ -108,7 +108,7 @@ BEGIN
   -- Statistics must not hold a connection while a standby is missing.
   PERFORM set_config('synchronous_commit', 'local', true);
   -- One report at a time: they update the same rows in different orders.
-  PERFORM pg_advisory_xact_lock(1684366453, 50);
+  PERFORM dedup.lock_statistics();
   v_minute := dedup.stats_minute();
   PERFORM dedup.prune_stats(v_minute);
   IF NOT EXISTS (SELECT FROM dedup.stats_reports r WHERE r.process = p_process AND r.number >= p_number) THEN

@@ -1,0 +1,103 @@
+-- The fallback home's part of a delivery. An instance reads entries with journal_next_v1, gives them
+-- to take_in_v1 in the key's home, and acknowledges them with journal_moved_v1.
+
+CREATE OR REPLACE FUNCTION dedup.entry_result(j dedup.journal) RETURNS SETOF dedup.results
+  LANGUAGE sql STABLE AS $$
+  SELECT * FROM dedup.results r
+   WHERE dedup.has_result(j.meta) AND r.digest = j.digest AND r.fence = j.fence LIMIT 1 $$;
+
+-- The queued entries for p_for after the id p_after, with little more than 4 MB of results.
+-- One process, p_mover, delivers at a time, and keeps its turn for 10 s after each call.
+-- status: ok, wrong-home, or another if it is not its turn or p_for is unreachable again.
+CREATE OR REPLACE FUNCTION dedup.journal_next_v1(p_home uuid, p_secret bytea, p_for text,
+    p_mover uuid, p_limit int, p_after bigint DEFAULT 0, OUT status text, OUT ids bigint[],
+    OUT entries text[]) LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+  SET jit = off SET lock_timeout = '1s' SET plan_cache_mode = force_generic_plan
+  SET enable_seqscan = off SET enable_hashjoin = off SET enable_mergejoin = off AS $$
+DECLARE
+  v_now bigint := dedup.now_ms();
+BEGIN
+  IF NOT dedup.is_home(p_home, p_secret) THEN status := 'wrong-home'; RETURN; END IF;
+  UPDATE dedup.sides s SET mover = p_mover, mover_until_ms = v_now + 10000
+   WHERE s.for_home = p_for AND NOT s.apart
+     AND (s.mover = p_mover OR s.mover_until_ms NOT BETWEEN v_now AND v_now + 10000);
+  IF NOT FOUND THEN status := 'another'; RETURN; END IF;
+  IF p_after = 0 THEN PERFORM dedup.queue_deferred(p_for); END IF;
+  ids := ARRAY(
+    SELECT p.id
+      FROM (SELECT e.id, sum(e.bytes) OVER (ORDER BY e.id) - e.bytes AS bytes_before
+              FROM (SELECT j.id, coalesce((SELECT octet_length(r.body) FROM dedup.entry_result(j) r), 0) AS bytes
+                      FROM dedup.journal j
+                     WHERE j.for_home = p_for AND dedup.is_queued(j) AND j.id > p_after
+                     ORDER BY j.id LIMIT p_limit) e) p
+     WHERE p.bytes_before <= 4194304 ORDER BY p.id);
+  PERFORM dedup.mark_in_delivery(p_for, ids);
+  -- A separate statement sees the changes that the one above has waited for.
+  entries := ARRAY(
+    SELECT (to_jsonb(j) || coalesce(
+              (SELECT jsonb_build_object('result', r) FROM dedup.entry_result(j) r), '{}'))::text
+      FROM dedup.journal j WHERE j.for_home = p_for AND j.id = ANY (ids) ORDER BY j.id);
+  status := 'ok';
+END $$;
+
+-- Removes the records of delivered grants, with their results and texts.
+CREATE OR REPLACE FUNCTION dedup.remove_delivered(p_digests uuid[], p_fences bigint[]) RETURNS void
+  LANGUAGE plpgsql AS $$
+DECLARE
+  v_segment int;
+BEGIN
+  FOR v_segment IN SELECT s.segment_id FROM dedup.segments s WHERE s.state IN ('open', 'next', 'sealed') LOOP
+    DELETE FROM dedup.claims c USING unnest(p_digests, p_fences) i(digest, fence)
+     WHERE c.segment_id = v_segment AND c.digest = i.digest AND c.fence = i.fence;
+  END LOOP;
+  DELETE FROM dedup.results r USING unnest(p_digests, p_fences) i(digest, fence)
+   WHERE r.digest = i.digest AND r.fence = i.fence;
+  DELETE FROM dedup.claim_texts t USING unnest(p_digests, p_fences) i(digest, fence)
+   WHERE t.digest = i.digest AND t.fence = i.fence;
+END $$;
+
+-- Acknowledges entries that the key's home has reconciled. If this home decides `eventual` topics for
+-- it, the records of ended grants stay for their window. Returns ok or wrong-home.
+CREATE OR REPLACE FUNCTION dedup.journal_moved_v1(p_home uuid, p_secret bytea, p_for text,
+    p_ids bigint[]) RETURNS text LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+  SET jit = off SET lock_timeout = '1s' SET plan_cache_mode = force_generic_plan
+  SET enable_seqscan = off SET enable_hashjoin = off SET enable_mergejoin = off AS $$
+DECLARE
+  v_keeps_ended boolean := EXISTS (SELECT FROM dedup.sides s WHERE s.for_home = p_for AND s.at_once);
+  v_locked      boolean := dedup.lock_layout();
+  v_digests     uuid[];
+  v_fences      bigint[];
+BEGIN
+  IF NOT dedup.is_home(p_home, p_secret) THEN RETURN 'wrong-home'; END IF;
+  WITH delivered AS (
+    DELETE FROM dedup.journal j
+     WHERE j.for_home = p_for AND j.id = ANY (p_ids)
+       AND (dedup.is_in_delivery(j) OR NOT dedup.is_open(j.meta))
+    RETURNING j.digest, j.fence, j.meta, j.expires_ms),
+  delivered_open AS (
+    INSERT INTO dedup.moved_open AS m (digest, until_ms)
+      SELECT d.digest, max(d.expires_ms) FROM delivered d WHERE dedup.is_open(d.meta) GROUP BY 1
+      ON CONFLICT (digest) DO UPDATE SET until_ms = greatest(m.until_ms, excluded.until_ms))
+  SELECT array_agg(d.digest), array_agg(d.fence) INTO v_digests, v_fences
+    FROM delivered d WHERE NOT v_keeps_ended OR dedup.is_open(d.meta);
+  IF v_digests IS NULL THEN RETURN 'ok'; END IF;
+  PERFORM dedup.remove_delivered(v_digests, v_fences);
+  -- Open claims are never frozen or archived, and a later grant of the key must stay.
+  IF v_keeps_ended THEN RETURN 'ok'; END IF;
+  IF EXISTS (SELECT FROM dedup.segments s WHERE s.state IN ('frozen', 'cold'))
+    OR EXISTS (SELECT FROM dedup.archives a WHERE a.state = 'live')
+  THEN
+    PERFORM dedup.forget_here(d) FROM unnest(dedup.stored_keys(ARRAY(
+      SELECT d FROM unnest(v_digests) d WHERE NOT EXISTS (SELECT FROM dedup.journal j WHERE j.digest = d)))) d;
+  END IF;
+  RETURN 'ok';
+END $$;
+
+-- This home has delivered every grant that it made for p_for before the returned time.
+CREATE OR REPLACE FUNCTION dedup.delivered_until_v1(p_for text) RETURNS bigint
+  LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
+  SELECT least(dedup.now_ms(),
+    (SELECT min(j.first_seen_ms) FROM dedup.journal j WHERE j.for_home = p_for)) $$;
+
+GRANT EXECUTE ON FUNCTION dedup.journal_next_v1, dedup.journal_moved_v1, dedup.delivered_until_v1
+  TO dedup_service;

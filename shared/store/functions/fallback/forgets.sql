@@ -1,0 +1,121 @@
+-- Forgets in a fallback home: those of operators, and those in the log of a key's own home.
+
+-- Those of the digests that have a row, or may be in an archive.
+CREATE OR REPLACE FUNCTION dedup.stored_keys(p_digests uuid[]) RETURNS uuid[]
+  LANGUAGE plpgsql STABLE AS $$
+DECLARE
+  c dedup.context := dedup.read_layout();
+BEGIN
+  RETURN ARRAY(SELECT l.digest FROM dedup.segment_rows(c, p_digests) l
+               UNION
+               SELECT f.digest FROM dedup.archived_facts(p_digests, c.archives, c.now_ms) f);
+END $$;
+
+-- Forgets a key in this home only. Homes that follow this one's forget log keep it.
+-- Returns whether it had a record.
+CREATE OR REPLACE FUNCTION dedup.forget_here(p_digest uuid) RETURNS boolean LANGUAGE plpgsql AS $$
+DECLARE
+  r record := dedup.forget_one(p_digest, dedup.now_ms());
+BEGIN
+  UPDATE dedup.forget_log g SET here_only = true WHERE g.pos = r.pos;
+  RETURN r.removed;
+END $$;
+
+-- An operator's forget of another home's key, before that home gets it.
+-- Returns ok, removed if it had a record, busy if its entry is in delivery, or wrong-home.
+CREATE OR REPLACE FUNCTION dedup.journal_forget_v1(p_home uuid, p_secret bytea, p_digest uuid,
+    p_actor text, p_topic text, p_group text, p_reason text) RETURNS text
+  LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
+  SET lock_timeout = '1s' AS $$
+BEGIN
+  PERFORM dedup.lock_layout();
+  IF NOT dedup.is_home(p_home, p_secret) THEN RETURN 'wrong-home'; END IF;
+  PERFORM FROM dedup.journal j WHERE j.digest = p_digest FOR UPDATE;
+  IF NOT FOUND THEN
+    -- Without an entry, only `eventual` topics and `dedup reshard` leave a record here. A forget of
+    -- an unknown key would evict it from caches while its home still has it.
+    IF NOT EXISTS (SELECT FROM dedup.sides s WHERE s.at_once) AND NOT EXISTS (SELECT FROM dedup.moves)
+      OR dedup.stored_keys(ARRAY[p_digest]) = '{}'
+    THEN
+      RETURN 'ok';
+    END IF;
+  ELSIF EXISTS (SELECT FROM dedup.journal j WHERE j.digest = p_digest AND dedup.is_in_delivery(j)) THEN
+    RETURN 'busy';
+  END IF;
+  DELETE FROM dedup.journal j WHERE j.digest = p_digest;
+  IF NOT dedup.forget_here(p_digest) THEN RETURN 'ok'; END IF;
+  INSERT INTO dedup.audit (at_ms, actor, action, topic, grp, digest, reason)
+    VALUES (dedup.now_ms(), p_actor, 'forget', p_topic, p_group, p_digest, p_reason);
+  RETURN 'removed';
+END $$;
+
+-- Applies a page of p_for's forget log that ends at p_pos, to the grants from before each forget.
+-- It does nothing if the log has been followed that far already.
+CREATE OR REPLACE FUNCTION dedup.follow_forgets_v1(p_home uuid, p_secret bytea, p_for text,
+    p_incarnation int, p_pos bigint, p_digest uuid[], p_at bigint[]) RETURNS text
+  LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
+  SET lock_timeout = '1s' SET plan_cache_mode = force_generic_plan SET enable_seqscan = off AS $$
+DECLARE
+  v_locked boolean := dedup.lock_layout();
+  c        dedup.context;
+  v_digest uuid;
+BEGIN
+  IF NOT dedup.is_home(p_home, p_secret) THEN RETURN 'wrong-home'; END IF;
+  UPDATE dedup.sides s SET heard_incarnation = p_incarnation, heard_pos = p_pos
+   WHERE s.for_home = p_for AND (s.heard_incarnation, s.heard_pos) < (p_incarnation, p_pos);
+  IF NOT FOUND THEN RETURN 'ok'; END IF;
+  c := dedup.read_layout();
+  FOR v_digest IN
+    SELECT DISTINCT i.digest
+      FROM unnest(p_digest, p_at) i(digest, at_ms), dedup.segment_rows(c, ARRAY[i.digest]) l
+     WHERE l.first_seen <= i.at_ms
+  LOOP
+    DELETE FROM dedup.journal j WHERE j.digest = v_digest;
+    PERFORM dedup.forget_here(v_digest);
+  END LOOP;
+  -- An archive has no exact times. The journal has them until the key's home does (forgotten_v2).
+  c := dedup.read_layout();
+  PERFORM dedup.forget_here(i.digest)
+     FROM unnest(p_digest, p_at) i(digest, at_ms),
+          dedup.archived_facts(ARRAY[i.digest], c.archives, c.now_ms) f
+    WHERE c.archives <> '{}' AND f.first_seen <= i.at_ms
+      AND NOT EXISTS (SELECT FROM dedup.journal j WHERE j.digest = i.digest AND j.first_seen_ms > i.at_ms);
+  RETURN 'ok';
+END $$;
+
+-- As follow_forgets_v1, unless the log is no longer followed up to exactly p_from_*. A page that
+-- another task has applied in part may be out of date (see forgotten_v2).
+CREATE OR REPLACE FUNCTION dedup.follow_forgets_v2(p_home uuid, p_secret bytea, p_for text,
+    p_incarnation int, p_pos bigint, p_digest uuid[], p_at bigint[], p_from_incarnation int,
+    p_from_pos bigint) RETURNS text
+  LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '1s' AS $$
+BEGIN
+  PERFORM dedup.lock_layout();
+  IF NOT dedup.is_home(p_home, p_secret) THEN RETURN 'wrong-home'; END IF;
+  PERFORM FROM dedup.sides s WHERE s.for_home = p_for
+    AND s.heard_incarnation = p_from_incarnation AND s.heard_pos = p_from_pos FOR NO KEY UPDATE;
+  IF NOT FOUND THEN RETURN 'ok'; END IF;
+  RETURN dedup.follow_forgets_v1(p_home, p_secret, p_for, p_incarnation, p_pos, p_digest, p_at);
+END $$;
+
+-- In the key's home: its own forgets after a position in its log.
+CREATE OR REPLACE FUNCTION dedup.forgotten_v1(p_after bigint, p_limit int, OUT pos bigint,
+    OUT digest uuid, OUT at_ms bigint) RETURNS SETOF record
+  LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+  SELECT g.pos, g.digest, g.at_ms FROM dedup.forget_log g
+   WHERE g.pos > p_after AND NOT g.here_only ORDER BY g.pos LIMIT p_limit $$;
+
+-- As forgotten_v1, for the fallback home p_for. at_ms is null if that home has granted the key since.
+CREATE OR REPLACE FUNCTION dedup.forgotten_v2(p_after bigint, p_limit int, p_for text)
+  RETURNS TABLE (pos bigint, digest uuid, at_ms bigint)
+  LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
+  SELECT f.pos, f.digest, CASE WHEN NOT EXISTS (
+      SELECT FROM dedup.taken t WHERE t.digest = f.digest AND t.origin_until_ms > 0
+        AND t.decided_in = p_for AND t.first_seen_ms > f.at_ms
+      UNION ALL
+      SELECT FROM dedup.past_grants g WHERE g.digest = f.digest
+        AND g.decided_in = p_for AND g.first_seen_ms > f.at_ms) THEN f.at_ms END
+    FROM dedup.forgotten_v1(p_after, p_limit) f ORDER BY f.pos $$;
+
+GRANT EXECUTE ON FUNCTION dedup.journal_forget_v1, dedup.follow_forgets_v1, dedup.follow_forgets_v2,
+  dedup.forgotten_v1, dedup.forgotten_v2 TO dedup_service;
