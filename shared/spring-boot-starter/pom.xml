@@ -10,6 +10,11 @@
   <artifactId>dedup-spring-boot-starter</artifactId>
   <description>Runs Spring listeners, bean methods and HTTP requests once per key.</description>
 
+  <properties>
+    <!-- Keeps the internal packages out of the Javadoc. -->
+    <excludePackageNames>*.annotation,*.kafka,*.rabbit,*.rocketmq,*.stream,*.topic,*.transaction,*.verdict</excludePackageNames>
+  </properties>
+
   <dependencyManagement>
     <dependencies>
       <dependency>

@@ -1,6 +1,14 @@
 package dedup.spring;
 
 import dedup.client.DedupClient;
+import dedup.spring.annotation.Shutdown;
+import dedup.spring.kafka.KafkaContainers;
+import dedup.spring.rabbit.RabbitContainers;
+import dedup.spring.rocketmq.RocketMqContainers;
+import dedup.spring.stream.StreamBatchRejections;
+import dedup.spring.topic.TopicSetup;
+import dedup.spring.transaction.Inboxes;
+import dedup.spring.transaction.MethodTransaction;
 import java.lang.reflect.Method;
 import java.nio.file.Path;
 import org.aopalliance.intercept.MethodInterceptor;
@@ -26,7 +34,6 @@ import org.springframework.context.annotation.Configuration;
 import org.springframework.context.annotation.Import;
 import org.springframework.context.annotation.ImportBeanDefinitionRegistrar;
 import org.springframework.context.annotation.Role;
-import org.springframework.core.Ordered;
 import org.springframework.core.env.Environment;
 import org.springframework.core.type.AnnotatedTypeMetadata;
 import org.springframework.core.type.AnnotationMetadata;
@@ -38,9 +45,6 @@ import org.springframework.util.Assert;
 @EnableConfigurationProperties({DedupProperties.class, DedupTokenProperties.class, DedupInboxProperties.class})
 @Import(DedupAutoConfiguration.AutoProxyRegistrar.class)
 public class DedupAutoConfiguration {
-    /** Inside method security, so that stored results need authorization, and outside {@code @Transactional}. */
-    static final int ADVISOR_ORDER = Ordered.LOWEST_PRECEDENCE - 100;
-
     @Bean
     @ConditionalOnMissingBean
     @Conditional(OnUrlOrDisabled.class)
@@ -65,7 +69,8 @@ public class DedupAutoConfiguration {
             IdempotentMethods methods,
             Environment environment,
             DedupProperties properties) {
-        return new TopicSetup(client.getIfUnique(), methods, environment, properties.timeout());
+        return new TopicSetup(
+                client.getIfUnique(), methods.isEnabled(), methods::topics, environment, properties.timeout());
     }
 
     @Bean
@@ -78,7 +83,7 @@ public class DedupAutoConfiguration {
             }
         };
         DefaultPointcutAdvisor advisor = new DefaultPointcutAdvisor(pointcut, (MethodInterceptor) methods::invoke);
-        advisor.setOrder(ADVISOR_ORDER);
+        advisor.setOrder(MethodTransaction.ADVISOR_ORDER);
         return advisor;
     }
 
@@ -91,7 +96,7 @@ public class DedupAutoConfiguration {
     @Bean
     @Role(BeanDefinition.ROLE_INFRASTRUCTURE)
     static RocketMqContainers dedupRocketMqContainers() {
-        return new RocketMqContainers();
+        return new RocketMqContainers(IdempotentMethods::hasIdempotentMethod);
     }
 
     @Bean

@@ -1,11 +1,17 @@
 package dedup.spring;
 
+import dedup.spring.annotation.IdempotentCall;
+import dedup.spring.annotation.IdempotentMethod;
+import dedup.spring.annotation.RetryScope;
+import dedup.spring.annotation.SharedKeys;
+import dedup.spring.transaction.CommitMarker;
 import java.lang.reflect.Method;
 import java.util.Map;
 import java.util.Set;
 import java.util.TreeSet;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.stream.Collectors;
+import java.util.stream.Stream;
 import org.aopalliance.intercept.MethodInvocation;
 import org.apache.commons.logging.LogFactory;
 import org.springframework.aop.ProxyMethodInvocation;
@@ -83,6 +89,10 @@ public final class IdempotentMethods implements BeanPostProcessor, SmartInitiali
         if (!AnnotationUtils.isCandidateClass(type, Idempotent.class)) return null;
         return AnnotatedElementUtils.findMergedAnnotation(
                 AopUtils.getMostSpecificMethod(method, type), Idempotent.class);
+    }
+
+    static boolean hasIdempotentMethod(Class<?> type) {
+        return Stream.of(type.getMethods()).anyMatch(method -> annotation(method, type) != null);
     }
 
     /** The outermost advice. */

@@ -1,5 +1,6 @@
 package dedup.spring;
 
+import dedup.spring.annotation.RetryScope;
 import java.lang.reflect.Method;
 import org.aopalliance.intercept.MethodInterceptor;
 import org.springframework.aop.support.StaticMethodMatcherPointcutAdvisor;
@@ -15,8 +16,6 @@ import org.springframework.core.Ordered;
  * {@code @Transactional}, and runs inside them because it is registered after all configuration classes.
  */
 final class InnerAdvisors implements BeanDefinitionRegistryPostProcessor {
-    static final int ATTEMPT_ORDER = Ordered.LOWEST_PRECEDENCE - 1;
-
     @Override
     public void postProcessBeanDefinitionRegistry(BeanDefinitionRegistry registry) {
         register(registry, "dedupAttemptAdvisor", AroundTransaction.class);
@@ -50,7 +49,7 @@ final class InnerAdvisors implements BeanDefinitionRegistryPostProcessor {
         private static final long serialVersionUID = 1;
 
         AroundTransaction(IdempotentMethods methods) {
-            super(methods::invokeAttempt, ATTEMPT_ORDER);
+            super(methods::invokeAttempt, RetryScope.ATTEMPT_ORDER);
         }
     }
 

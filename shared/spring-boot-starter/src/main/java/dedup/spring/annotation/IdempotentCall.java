@@ -1,0 +1,332 @@
+package dedup.spring.annotation;
+
+import dedup.client.FailedForGoodException;
+import dedup.client.NoEffectException;
+import dedup.client.OutcomeUnknownException;
+import dedup.client.StoredResult;
+import dedup.spring.IdempotencyObserver.Outcome;
+import dedup.spring.Idempotent;
+import dedup.spring.MessageRejectedException;
+import dedup.spring.RetryLaterException;
+import dedup.spring.kafka.KafkaBatchFailures;
+import dedup.spring.kafka.KafkaHoldHandler;
+import dedup.spring.rocketmq.RocketMqDelivery;
+import dedup.spring.transaction.ClaimAttempt;
+import dedup.spring.transaction.ContainerTransaction;
+import dedup.spring.transaction.DatabaseErrors;
+import dedup.spring.transaction.KeyStore;
+import dedup.spring.transaction.KeylessAttempt;
+import dedup.spring.transaction.MethodTransaction;
+import dedup.spring.transaction.TransactionWatcher;
+import dedup.spring.verdict.Causes;
+import dedup.spring.verdict.Verdict;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Optional;
+import java.util.OptionalInt;
+import java.util.concurrent.CompletableFuture;
+import org.springframework.aop.ProxyMethodInvocation;
+import org.springframework.transaction.UnexpectedRollbackException;
+import org.springframework.util.ClassUtils;
+
+/**
+ * One intercepted call. A single message is a batch of one. Messages are processed in order, usually in one slice. A
+ * held message stops the batch. A rejected one is skipped and reported last, because some containers discard the whole
+ * batch for it. Only a slice that has not reached the method ever waits.
+ */
+public final class IdempotentCall {
+    private static final boolean HAS_KAFKA = ClassUtils.isPresent(
+            "org.springframework.kafka.listener.BatchListenerFailedException", IdempotentCall.class.getClassLoader());
+
+    private final IdempotentMethod method;
+    private final ProxyMethodInvocation invocation;
+    private final RetryScope retries;
+    private final long startedNs = System.nanoTime();
+    private Batch batch;
+    private ManualAcks acks;
+    private Object returnValue;
+    /** Whether the current slice has reached the method's body. */
+    private boolean started;
+    /** Whether the method has returned for any slice. Its future may still have failed. */
+    private boolean returned;
+    /** Whether a redelivery would skip everything that this call has processed, and undo none of it. */
+    private boolean repeatable = true;
+
+    public IdempotentCall(IdempotentMethod method, ProxyMethodInvocation invocation) {
+        this.method = method;
+        this.invocation = invocation;
+        retries = RetryScope.of(invocation);
+    }
+
+    public Object execute() throws Exception {
+        try {
+            processAll();
+            return finish();
+        } catch (Exception | Error error) {
+            // Even without a claim of its own, this method cannot speak for a handler that called it.
+            NoEffectException.consume(error);
+            if (acks != null && acks.abort(error) && error instanceof Exception) {
+                method.reporter.acknowledgmentRevoked(error);
+                return method.codec.nothing();
+            }
+            CallStack stack = new CallStack();
+            if (stack.caller() == Caller.ROCKETMQ) {
+                RocketMqDelivery.noteFailure(error);
+                // RocketMQ interrupts its listeners at shutdown. If the flag is still set when one fails, the consumer
+                // skips the message's retry and commits its offset.
+                Thread.interrupted();
+            }
+            if (belongsInFuture(error, stack)) return CompletableFuture.failedFuture(error);
+            if (stack.caller() == Caller.KAFKA && error instanceof MessageRejectedException) {
+                KafkaHoldHandler.expectRejection();
+            }
+            if (!started && (batch == null || !batch.hasFailed())) retries.noteOwnError(error);
+            throw error;
+        }
+    }
+
+    /**
+     * A container acknowledges a message when the listener's future ends, and may never after an exception. A listener
+     * can return the future of a service.
+     */
+    private boolean belongsInFuture(Throwable error, CallStack stack) {
+        if (!method.codec.returnsFuture() || stack.caller() == Caller.APPLICATION) return false;
+        return error instanceof MessageRejectedException ? stack.caller().isSpringAmqp() : returned;
+    }
+
+    private void processAll() throws Exception {
+        while (batch == null || !batch.isFinished()) {
+            started = false;
+            try {
+                if (batch == null) batch = new Batch(method, invocation.getArguments(), retries);
+                if (acks == null) acks = ManualAcks.of(method, batch, invocation.getArguments());
+                processSlice(List.copyOf(batch.nextSlice()));
+            } catch (Exception error) {
+                if (started) throw error;
+                RetryLaterException hold = asHold(error).orElseThrow(() -> error);
+                method.reporter.retry(hold);
+                method.waiter.awaitRetry(hold, Duration.ofNanos(System.nanoTime() - startedNs), repeatable);
+            }
+        }
+    }
+
+    private Object finish() {
+        if (!batch.hasFailed()) {
+            boolean settledRejections = acks.finish(!returned);
+            if (batch.firstRejection().isEmpty()) return returnValue;
+            if (settledRejections) return method.codec.nothing();
+        }
+        throw batch.firstFailure(new CallStack());
+    }
+
+    private Optional<RetryLaterException> asHold(Exception error) {
+        if (error instanceof RetryLaterException hold) return Optional.of(hold);
+        Optional<RetryLaterException> hold = DatabaseErrors.retryLater(error);
+        if (hold.isPresent()) method.transaction.noteDatabaseDown();
+        return hold;
+    }
+
+    private void processSlice(List<Batch.Entry> slice) throws Exception {
+        if (slice.isEmpty()) return;
+        KeyStore.Attempt attempt = begin(slice);
+        List<Verdict> verdicts = attempt.verdicts();
+        List<Batch.Entry> fresh = new ArrayList<>();
+        for (int position = 0; position < verdicts.size(); position++) {
+            if (verdicts.get(position) instanceof Verdict.Run) fresh.add(slice.get(position));
+        }
+        int decided = verdicts.size();
+        if (fresh.isEmpty()) {
+            attempt.succeed(0, null);
+        } else {
+            decided = run(attempt, slice.subList(0, decided), fresh);
+            repeatable &= slice.get(0).hasKey() && attempt.isRecorded() && !ContainerTransaction.isActive();
+        }
+        started = false;
+        for (int position = 0; position < decided; position++) {
+            settle(slice.get(position), verdicts.get(position));
+        }
+    }
+
+    private KeyStore.Attempt begin(List<Batch.Entry> slice) {
+        method.transaction.probeAfterOutage();
+        if (!slice.get(0).hasKey()) {
+            return new KeylessAttempt(slice.size(), method.opensTransaction() ? method.transaction : null);
+        }
+        long startNs = System.nanoTime();
+        try {
+            return method.store.begin(slice.stream().map(Batch.Entry::message).toList(), retries.claims());
+        } finally {
+            method.reporter.checked(Duration.ofNanos(System.nanoTime() - startNs));
+        }
+    }
+
+    private void settle(Batch.Entry entry, Verdict verdict) {
+        if (verdict instanceof Verdict.Hold hold) {
+            batch.hold(entry);
+            throw hold.error();
+        }
+        if (verdict instanceof Verdict.TryFormerFingerprint) {
+            batch.useFormerFingerprint(entry);
+            return;
+        }
+        batch.advancePast(entry);
+        if (verdict instanceof Verdict.Reject reject) batch.reject(entry, reject.error());
+        if (verdict instanceof Verdict.Skip skip) skip(entry, skip.result());
+    }
+
+    private void skip(Batch.Entry entry, StoredResult result) {
+        try {
+            returnValue = method.codec.decode(result);
+        } catch (MessageRejectedException unavailable) {
+            // Application code needs the value. A container only sends it as a reply, and sends none for null.
+            if (!new CallStack().isListener() || method.annotations.sendsTo() && method.codec.returnsPrimitive()) {
+                batch.reject(entry, unavailable);
+                return;
+            }
+            if (method.annotations.sendsTo()) method.reporter.noReply(unavailable);
+            returnValue = method.codec.nothing();
+        }
+        method.reporter.outcome(Outcome.DUPLICATE, 1);
+    }
+
+    /** Calls the method and ends the attempt. Returns how many of the slice's verdicts still apply. */
+    private int run(KeyStore.Attempt attempt, List<Batch.Entry> slice, List<Batch.Entry> fresh) throws Exception {
+        List<Object[]> messages = fresh.stream().map(Batch.Entry::arguments).toList();
+        started = true;
+        TransactionWatcher.reset();
+        boolean rolledBack;
+        try {
+            Object value = proceed(messages, fresh);
+            returned = true;
+            rolledBack =
+                    method.opensTransaction() ? retries.isMarkedRollbackOnly() : method.transaction.wasRolledBack();
+            returnValue = Results.await(value);
+            requireFinished(value);
+        } catch (Exception error) {
+            started = !method.transaction.failedToBegin(error);
+            if (!started) {
+                attempt.failBeforeStart(error);
+                throw error;
+            }
+            OptionalInt failed = HAS_KAFKA && method.signature.isBatch()
+                    ? KafkaBatchFailures.position(error, messages)
+                    : OptionalInt.empty();
+            if (failed.isPresent()) return failAt(attempt, slice, fresh.get(failed.getAsInt()), error);
+            failAll(attempt, fresh.get(0), error);
+            return slice.size();
+        } catch (Error error) {
+            attempt.fail(error);
+            throw error;
+        }
+        List<Batch.Entry> refused = acks.refused(fresh);
+        if (!refused.isEmpty()) {
+            return method.signature.isBatch() && !acks.refusesInOrder()
+                    ? refuseEach(attempt, slice, refused, rolledBack)
+                    : refuseAt(attempt, slice, refused.get(0), rolledBack);
+        }
+        if (rolledBack) {
+            attempt.fail(new UnexpectedRollbackException("the method marked its transaction as rollback-only"));
+        } else {
+            attempt.succeed(slice.size(), fresh.get(0).hasKey() ? method.codec.encode(returnValue) : null);
+        }
+        return slice.size();
+    }
+
+    private Object proceed(List<Object[]> messages, List<Batch.Entry> fresh) throws Exception {
+        Object[] arguments = method.signature.join(invocation.getArguments(), messages);
+        try {
+            return invocation
+                    .invocableClone(acks.watch(invocation.getMethod(), arguments, fresh))
+                    .proceed();
+        } catch (Exception | Error error) {
+            throw error;
+        } catch (Throwable other) {
+            throw new IllegalStateException(other);
+        }
+    }
+
+    /**
+     * A stream does its work after the key would be complete. This is an error only where it can cause no redelivery
+     * and cannot follow a commit.
+     */
+    private void requireFinished(Object value) {
+        if (value != null
+                && method.mode() == Idempotent.Mode.CLAIM
+                && !method.transaction.isDeclared()
+                && !method.annotations.isListener()
+                && Results.isUnfinished(value)
+                && new CallStack().caller() == Caller.APPLICATION) {
+            throw new IllegalArgumentException(
+                    "the method returned a " + value.getClass().getName()
+                            + " that has not run to its end; finish it in the method or return a future",
+                    new OutcomeUnknownException("the method may have had an effect before it returned"));
+        }
+    }
+
+    private void failAll(KeyStore.Attempt attempt, Batch.Entry first, Exception error) throws Exception {
+        // In a batch, the exception does not say which message failed.
+        Optional<FailedForGoodException> permanent = method.signature.isBatch() || error instanceof NoEffectException
+                ? Optional.empty()
+                : Causes.find(error, FailedForGoodException.class);
+        if (permanent.isEmpty()) {
+            if (method.opensTransaction() && method.transaction.isExemptFromRollback(error)) {
+                attempt.succeed(1, null);
+                if (first.hasKey()) retries.noteCommitted(first.arguments(), error);
+            } else {
+                attempt.fail(error);
+            }
+            throw error;
+        }
+        StoredResult result = permanent.get().result().orElse(null);
+        attempt.failPermanently(result);
+        String message = (first.hasKey() ? "key " + first.message().key() : "a message without a key")
+                + " failed permanently: " + permanent.get().getMessage();
+        batch.reject(
+                first, new MessageRejectedException(MessageRejectedException.Reason.FAILED, message, result, error));
+    }
+
+    /**
+     * Spring Kafka will commit the messages before the failed one. If their writes were rolled back, the next slice
+     * runs them again.
+     */
+    private int failAt(KeyStore.Attempt attempt, List<Batch.Entry> slice, Batch.Entry failed, Exception error) {
+        int position = slice.indexOf(failed);
+        batch.endAt(failed, error);
+        Throwable failure = KafkaBatchFailures.unwrap(error);
+        if (method.opensTransaction() || method.transaction.rollsBackOn(error)) {
+            attempt.failAt(0, position, failure);
+            return 0;
+        }
+        attempt.failAt(position, position, failure);
+        return position;
+    }
+
+    /** The method has handed back these messages and processed the others, which run again after a rollback. */
+    private int refuseEach(
+            KeyStore.Attempt attempt, List<Batch.Entry> slice, List<Batch.Entry> refused, boolean rolledBack) {
+        if (!rolledBack && !method.opensTransaction()) {
+            if (attempt instanceof ClaimAttempt claims)
+                claims.release(refused.stream().map(slice::indexOf).toList());
+            attempt.succeed(slice.size(), null);
+            return slice.size();
+        }
+        attempt.fail(new IllegalStateException("the listener handed a message of the batch back"));
+        if (MethodTransaction.isRollbackOnly())
+            throw new UnexpectedRollbackException("a nack has rolled its batch back");
+        batch.remove(refused);
+        return 0;
+    }
+
+    /** The method has handed this message and the later ones back to the broker. */
+    private int refuseAt(KeyStore.Attempt attempt, List<Batch.Entry> slice, Batch.Entry refused, boolean rolledBack) {
+        int position = slice.indexOf(refused);
+        int finished = rolledBack || method.opensTransaction() ? 0 : position;
+        boolean commitFails = !rolledBack && attempt.isRollbackOnly();
+        batch.endAt(refused, null);
+        attempt.failAt(finished, position, new IllegalStateException("the listener handed the message back"));
+        // As after @Transactional. The container must count this attempt, or it would allow more of them later.
+        if (commitFails) throw new UnexpectedRollbackException("a failed call marked the transaction as rollback-only");
+        return finished;
+    }
+}

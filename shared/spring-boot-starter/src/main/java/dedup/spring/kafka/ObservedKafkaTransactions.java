@@ -1,0 +1,48 @@
+package dedup.spring.kafka;
+
+import dedup.spring.transaction.ContainerTransaction;
+import org.springframework.kafka.core.ProducerFactory;
+import org.springframework.kafka.transaction.KafkaAwareTransactionManager;
+import org.springframework.transaction.TransactionDefinition;
+import org.springframework.transaction.TransactionStatus;
+import org.springframework.transaction.support.TransactionSynchronization;
+
+/** Reports the transactions of a listener container to {@link ContainerTransaction}. */
+record ObservedKafkaTransactions<K, V>(KafkaAwareTransactionManager<K, V> delegate)
+        implements KafkaAwareTransactionManager<K, V> {
+
+    @Override
+    public ProducerFactory<K, V> getProducerFactory() {
+        return delegate.getProducerFactory();
+    }
+
+    @Override
+    public TransactionStatus getTransaction(TransactionDefinition definition) {
+        TransactionStatus status = delegate.getTransaction(definition);
+        ContainerTransaction.begin();
+        return status;
+    }
+
+    @Override
+    public void commit(TransactionStatus status) {
+        int outcome = TransactionSynchronization.STATUS_UNKNOWN;
+        try {
+            boolean rollbackOnly = status.isRollbackOnly();
+            delegate.commit(status);
+            outcome = rollbackOnly
+                    ? TransactionSynchronization.STATUS_ROLLED_BACK
+                    : TransactionSynchronization.STATUS_COMMITTED;
+        } finally {
+            ContainerTransaction.end(outcome);
+        }
+    }
+
+    @Override
+    public void rollback(TransactionStatus status) {
+        try {
+            delegate.rollback(status);
+        } finally {
+            ContainerTransaction.end(TransactionSynchronization.STATUS_ROLLED_BACK);
+        }
+    }
+}

@@ -1,0 +1,2 @@
+/** Adapts Spring Kafka's containers to waits and rejections. Internal, not API. */
+package dedup.spring.kafka;

@@ -1,0 +1,48 @@
+package dedup.spring.rocketmq;
+
+import dedup.spring.Idempotent;
+import java.util.function.Predicate;
+import java.util.stream.Stream;
+import org.apache.commons.logging.LogFactory;
+import org.springframework.aop.support.AopUtils;
+import org.springframework.beans.BeanWrapper;
+import org.springframework.beans.BeanWrapperImpl;
+import org.springframework.beans.factory.config.BeanPostProcessor;
+
+/**
+ * Turns off RocketMQ's consume timeout for {@link Idempotent} listeners. It would redeliver a waiting message every 15
+ * minutes, and dead-letter it in the end. A redelivery cannot replace a slow listener, which still holds its key.
+ * Also installs {@link RocketMqDeadLetters}.
+ */
+public final class RocketMqContainers implements BeanPostProcessor {
+    /** By name, because the library is optional. */
+    private static final String CONTAINER = "org.apache.rocketmq.spring.support.DefaultRocketMQListenerContainer";
+
+    private final Predicate<Class<?>> hasIdempotentMethod;
+
+    public RocketMqContainers(Predicate<Class<?>> hasIdempotentMethod) {
+        this.hasIdempotentMethod = hasIdempotentMethod;
+    }
+
+    @Override
+    public Object postProcessAfterInitialization(Object bean, String name) {
+        if (!bean.getClass().getName().equals(CONTAINER)) return bean;
+        BeanWrapper container = new BeanWrapperImpl(bean);
+        boolean idempotent = Stream.of("rocketMQListener", "rocketMQReplyListener")
+                .flatMap(property -> Stream.ofNullable(container.getPropertyValue(property)))
+                .map(AopUtils::getTargetClass)
+                .anyMatch(hasIdempotentMethod);
+        if (idempotent) container.setPropertyValue("consumer.consumeTimeout", Integer.MAX_VALUE);
+        boolean broadcast =
+                String.valueOf(container.getPropertyValue("messageModel")).equals("BROADCASTING");
+        if (broadcast && idempotent) {
+            LogFactory.getLog(Idempotent.class)
+                    .warn("The RocketMQ consumer " + container.getPropertyValue("consumerGroup") + " uses BROADCASTING."
+                            + " Instances that share a dedup group process each key only once between them: set the"
+                            + " group of @Idempotent to a name for each instance, or use CLUSTERING. A broadcast is"
+                            + " never retried, so a failed message goes to the dead-letter topic at once.");
+        }
+        RocketMqDeadLetters.install(container.getPropertyValue("consumer"), broadcast);
+        return bean;
+    }
+}

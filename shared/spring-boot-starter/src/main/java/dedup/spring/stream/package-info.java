@@ -1,0 +1,2 @@
+/** Finishes Spring Cloud Stream batches after a rejection. Internal, not API. */
+package dedup.spring.stream;

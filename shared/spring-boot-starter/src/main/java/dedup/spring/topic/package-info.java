@@ -1,0 +1,2 @@
+/** Creates the declared topics at startup and reports missing ones. Internal, not API. */
+package dedup.spring.topic;

@@ -1,0 +1,231 @@
+package dedup.spring.transaction;
+
+import dedup.client.ClaimDecision;
+import dedup.client.Item;
+import dedup.client.NoEffectException;
+import dedup.client.OpenClaims;
+import dedup.client.Problem;
+import dedup.client.ReleaseKind;
+import dedup.client.StoredResult;
+import dedup.spring.IdempotencyObserver.Outcome;
+import dedup.spring.verdict.Reporter;
+import dedup.spring.verdict.Verdict;
+import java.sql.Connection;
+import java.util.ArrayList;
+import java.util.Collections;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+import org.springframework.transaction.support.TransactionSynchronization;
+import org.springframework.transaction.support.TransactionSynchronizationManager;
+
+/** Completes or releases claims once the outcome of the method, and of any enclosing transaction, is known. */
+public final class ClaimAttempt implements KeyStore.Attempt {
+    private final OpenClaims claims;
+    private List<Verdict> verdicts;
+    private final ThreadClaims own;
+    private final MethodTransaction transaction;
+    private final Reporter reporter;
+    private final Map<Integer, String> inboxReceipts = new HashMap<>();
+    private boolean recorded = true;
+    private boolean ended;
+    /** How many more keys run than are claimed. An inbox table can skip a granted key, and run a duplicate. */
+    private int unclaimed;
+
+    ClaimAttempt(
+            OpenClaims claims,
+            List<Verdict> verdicts,
+            ThreadClaims own,
+            MethodTransaction transaction,
+            Reporter reporter) {
+        this.claims = claims;
+        this.verdicts = verdicts;
+        this.own = own;
+        this.transaction = transaction;
+        this.reporter = reporter;
+        own.onAbandon(claims::close);
+    }
+
+    @Override
+    public List<Verdict> verdicts() {
+        return verdicts;
+    }
+
+    /** The service's decisions behind the verdicts, by position. */
+    Map<Integer, ClaimDecision> decisions() {
+        Map<Integer, ClaimDecision> decisions = new HashMap<>();
+        List<Item<ClaimDecision>> items = claims.decisions();
+        for (int position = 0; position < Math.min(verdicts.size(), items.size()); position++) {
+            if (items.get(position) instanceof Item.Answered<ClaimDecision> item)
+                decisions.put(position, item.answer());
+        }
+        return decisions;
+    }
+
+    /** Whether the only message repeats one that this thread has handled in inbox mode, and not yet committed. */
+    boolean isRepeat() {
+        return own.isInboxRepeat();
+    }
+
+    Optional<InboxKey> repeatedKey(Connection connection) {
+        return own.repeatedKey(connection);
+    }
+
+    /** For an attempt without grants, whose verdicts the inbox table has reviewed. */
+    ClaimAttempt withVerdicts(List<Verdict> reviewed) {
+        verdicts = reviewed;
+        return this;
+    }
+
+    void decidedByInbox(InboxAttempt attempt) {
+        own.noteInbox(attempt);
+        unclaimed = Collections.frequency(attempt.verdicts(), Verdict.RUN) - own.size();
+    }
+
+    void addReceipt(int position, String receipt) {
+        inboxReceipts.put(position, receipt);
+    }
+
+    void onDemand(Runnable end) {
+        own.onDemand(end);
+    }
+
+    boolean hasEnded() {
+        return ended;
+    }
+
+    /** Ends the attempt before the method has started, when no outcome can be unknown. */
+    void releaseUnstarted(String note) {
+        forget();
+        claims.releaseFrom(0, note, ReleaseKind.NOT_STARTED);
+        claims.close();
+    }
+
+    /** Gives up the keys at these positions. The attempt goes on with the others. */
+    public void release(List<Integer> positions) {
+        positions.forEach(own::remove);
+        claims.release(positions, "the listener handed the message back");
+        reporter.outcome(Outcome.FAILED, positions.size());
+    }
+
+    @Override
+    public void succeed(int count, StoredResult result) {
+        ended = true;
+        own.removeFrom(count);
+        claims.releaseFrom(count, "the batch failed at or before this message");
+        own.finish(result);
+        if (own.size() > 0 && transaction.commitsWithCaller()) {
+            TransactionSynchronizationManager.registerSynchronization(new AfterTransaction(result));
+        } else {
+            afterTransaction(TransactionSynchronization.STATUS_COMMITTED, result);
+        }
+    }
+
+    @Override
+    public void failPermanently(StoredResult result) {
+        complete(result, Outcome.FAILED);
+    }
+
+    @Override
+    public void fail(Throwable error) {
+        int keys = forget();
+        if (NoEffectException.consume(error)) {
+            claims.releaseFrom(0, error.toString(), ReleaseKind.NO_EFFECT);
+            claims.close();
+        } else if (DatabaseErrors.isRaisedWhileConnecting(error)) {
+            // The client would treat a connection timeout as an unknown outcome, but no statement was sent.
+            claims.releaseFrom(0, "the application's database was unreachable");
+            claims.close();
+        } else if (DatabaseErrors.isConnectionLost(error)) {
+            // The commit may have succeeded.
+            claims.close();
+        } else {
+            claims.fail(error);
+        }
+        reporter.outcome(Outcome.FAILED, keys);
+    }
+
+    @Override
+    public void failBeforeStart(Throwable error) {
+        int keys = countRun();
+        releaseUnstarted("not started: the transaction could not begin");
+        reporter.outcome(Outcome.FAILED, keys);
+    }
+
+    @Override
+    public void failAt(int finished, int failed, Throwable error) {
+        // The method received the later messages too, and may have worked on them in parallel.
+        claims.releaseFrom(failed + 1, "an earlier message of the batch failed");
+        claims.failAt(failed, error);
+        int keys = countRun();
+        own.removeFrom(finished);
+        unclaimed = 0;
+        reporter.outcome(Outcome.FAILED, finished == 0 ? keys : 1);
+        succeed(finished, null);
+    }
+
+    @Override
+    public boolean isRecorded() {
+        return recorded && own.size() == 0;
+    }
+
+    private void afterTransaction(int status, StoredResult result) {
+        if (status != TransactionSynchronization.STATUS_COMMITTED) {
+            reporter.outcome(Outcome.FAILED, forget());
+            if (status == TransactionSynchronization.STATUS_ROLLED_BACK) {
+                claims.releaseFrom(0, "the transaction was rolled back");
+            }
+            claims.close();
+        } else if (transaction.commitsWithContainer()) {
+            ContainerTransaction.afterCompletion(kafkaStatus -> afterTransaction(kafkaStatus, result));
+        } else {
+            complete(result, Outcome.PROCESSED);
+        }
+    }
+
+    private void complete(StoredResult result, Outcome outcome) {
+        int keys = forget();
+        List<Problem> problems = claims.complete(result, outcome == Outcome.FAILED, inboxReceipts);
+        recorded = problems.isEmpty();
+        reporter.unrecorded(problems);
+        reporter.outcome(outcome, keys);
+    }
+
+    private int countRun() {
+        return Math.max(0, own.size() + unclaimed);
+    }
+
+    private int forget() {
+        int keys = countRun();
+        own.removeFrom(0);
+        unclaimed = 0;
+        ended = true;
+        return keys;
+    }
+
+    private final class AfterTransaction implements TransactionSynchronization {
+        private final StoredResult result;
+        private final List<Object> laterSavepoints = new ArrayList<>();
+
+        AfterTransaction(StoredResult result) {
+            this.result = result;
+        }
+
+        @Override
+        public void savepoint(Object savepoint) {
+            laterSavepoints.add(savepoint);
+        }
+
+        @Override
+        public void savepointRollback(Object savepoint) {
+            if (!laterSavepoints.contains(savepoint)) afterCompletion(STATUS_ROLLED_BACK);
+        }
+
+        /** Does nothing after a rollback to an earlier savepoint, because no claim is open then. */
+        @Override
+        public void afterCompletion(int status) {
+            afterTransaction(status, result);
+        }
+    }
+}

@@ -1,0 +1,46 @@
+package dedup.spring.transaction;
+
+import java.time.Instant;
+import java.util.List;
+import java.util.Optional;
+
+/**
+ * A key and the rows to insert for it. Their grant and expiry times come from the clock of the key's home.
+ *
+ * <p>The stable row has an id that does not depend on the service's data. The other row has the service's
+ * {@code key_id}, which is the only one that clients and services of release 0.2.0 know.
+ *
+ * @param rows the stable row comes first, if there is one
+ * @param keptUntilMsMin null for a grant. Otherwise, rows that are pruned earlier belong to a previous life of the key
+ */
+record InboxKey(String key, List<InboxRow> rows, Long keptUntilMsMin) {
+    InboxRow row() {
+        return rows.get(0);
+    }
+
+    boolean isGranted() {
+        return keptUntilMsMin == null;
+    }
+
+    /** This key, for a call that follows the one that inserted its rows. */
+    InboxKey repeated() {
+        return new InboxKey(key, rows, row().keptUntilMs());
+    }
+
+    /**
+     * Whether an existing row shows that the work is done. For a grant, it does not if the key's window has ended since,
+     * or an operator has forgotten the key. The attempt number cannot show that: it also restarts after a restore, and
+     * rises if the first attempt after a forget fails.
+     */
+    boolean isProvenBy(InboxRow found, Optional<Instant> forgottenAt) {
+        long grantedAtMs = row().grantedAtMs();
+        if (found.isExpiredAt(grantedAtMs)) return false;
+        if (!isGranted()) return found.keptUntilMs() >= keptUntilMsMin;
+        // A forget-all changes the other row's id instead. An emptied service starts again at generation 0.
+        if (found.isStable() && row().generation() != 0 && found.generation() != row().generation()) return false;
+        return forgottenAt
+                .map(Instant::toEpochMilli)
+                .filter(atMs -> found.grantedAtMs() < atMs && atMs <= grantedAtMs)
+                .isEmpty();
+    }
+}

@@ -1,0 +1,137 @@
+package dedup.spring.transaction;
+
+import dedup.client.Claim;
+import dedup.client.ClaimDecision;
+import dedup.client.DedupClient;
+import dedup.client.DedupException;
+import dedup.client.Item;
+import dedup.client.OpenClaims;
+import dedup.client.Refusal;
+import dedup.client.ReleaseKind;
+import dedup.spring.verdict.KeyRouting;
+import dedup.spring.verdict.Message;
+import dedup.spring.verdict.Reporter;
+import dedup.spring.verdict.Verdict;
+import dedup.spring.verdict.Verdicts;
+import java.time.Duration;
+import java.time.Instant;
+import java.util.ArrayList;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+import java.util.function.Supplier;
+
+/** Claims keys through the REST API. */
+public final class ServiceKeyStore implements KeyStore {
+    private final DedupClient client;
+    private final String topic;
+    private final String group;
+    private final Duration lease;
+    private final MethodTransaction transaction;
+    private final Reporter reporter;
+    private final HeldKeys heldKeys;
+    private final KeyRouting routing;
+
+    /** The group and lease are null for the service's defaults. */
+    public ServiceKeyStore(
+            DedupClient client,
+            String topic,
+            String group,
+            Duration lease,
+            MethodTransaction transaction,
+            Reporter reporter,
+            HeldKeys heldKeys,
+            KeyRouting routing) {
+        this.client = client;
+        this.topic = topic;
+        this.group = group;
+        this.lease = lease;
+        this.transaction = transaction;
+        this.reporter = reporter;
+        this.heldKeys = heldKeys;
+        this.routing = routing;
+    }
+
+    @Override
+    public ClaimAttempt begin(List<Message> messages, RetryClaims retries) {
+        ThreadClaims own = new ThreadClaims(topic, group);
+        Optional<Verdict> repeated = own.verdict(messages.get(0));
+        if (repeated.isPresent()) {
+            if (repeated.get() instanceof Verdict.Skip) own.noteRepeat(messages.get(0));
+            return new ClaimAttempt(open(List.of()), List.of(repeated.get()), own, transaction, reporter);
+        }
+        List<Message> claimed = messages.stream()
+                .takeWhile(message -> own.verdict(message).isEmpty())
+                .toList();
+        OpenClaims claims = open(claimed);
+        if (claims.decisions().stream().anyMatch(Item.Answered.class::isInstance)) routing.noteAccepted();
+
+        List<Verdict> verdicts = new ArrayList<>();
+        for (Message message : claimed) {
+            Verdict verdict = verdict(message, claims.decisions().get(verdicts.size()));
+            if (verdict instanceof Verdict.Run) own.add(verdicts.size(), message);
+            verdicts.add(verdict);
+            if (verdict.endsSlice()) break;
+        }
+        for (int index = verdicts.size(); index < claimed.size(); index++) {
+            Message later = claimed.get(index);
+            if (verdict(later, claims.decisions().get(index)).endsSlice()) heldKeys.add(later.key());
+        }
+        // Keeping the later claims while waiting could deadlock two consumers, and running them would reorder messages.
+        claims.releaseFrom(
+                verdicts.size(), "not started: an earlier message of the batch had to wait", ReleaseKind.NOT_STARTED);
+        return new ClaimAttempt(claims, verdicts, own, transaction, reporter);
+    }
+
+    Map<String, Optional<Instant>> lastForgotten(List<String> keys) {
+        List<Optional<Instant>> times = call(() -> client.lastForgotten(topic, keys, group));
+        Map<String, Optional<Instant>> byKey = new HashMap<>();
+        for (int index = 0; index < keys.size(); index++) byKey.put(keys.get(index), times.get(index));
+        return byKey;
+    }
+
+    InboxKeyFactory inboxKeys(long pruneAtMs) {
+        return new InboxKeyFactory(topic, group, pruneAtMs);
+    }
+
+    private OpenClaims open(List<Message> messages) {
+        return call(() ->
+                client.openClaims(topic, messages.stream().map(this::claim).toList()));
+    }
+
+    private static <T> T call(Supplier<T> request) {
+        try {
+            return request.get();
+        } catch (DedupException error) {
+            throw Verdicts.retryLater(error.problem(), error);
+        } catch (RuntimeException error) {
+            throw Verdicts.misconfigured("cannot call the dedup service; check dedup.url: " + error, error);
+        }
+    }
+
+    private Claim claim(Message message) {
+        Claim claim = Claim.of(message.key());
+        if (group != null) claim = claim.group(group);
+        if (lease != null) claim = claim.lease(lease);
+        if (message.fingerprint() != null) claim = claim.fingerprint(message.fingerprint());
+        return message.sentAt() == null ? claim : claim.sentAt(message.sentAt());
+    }
+
+    private Verdict verdict(Message message, Item<ClaimDecision> item) {
+        return item.either(
+                decision -> decision.whenGranted(grant -> Verdict.RUN, refusal -> verdict(message, refusal)),
+                problem -> Verdicts.of(message.key(), problem, routing));
+    }
+
+    private static Verdict verdict(Message message, Refusal refusal) {
+        return refusal instanceof Refusal.Duplicate duplicate
+                ? Verdicts.of(
+                        message,
+                        "duplicate",
+                        duplicate.outcome(),
+                        duplicate.result().orElse(null),
+                        Duration.ZERO)
+                : Verdicts.of(message, refusal.verdict(), null, null, refusal.retryAfter());
+    }
+}
