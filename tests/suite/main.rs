@@ -42,6 +42,7 @@ mod incidents;
 mod init;
 mod isolation;
 mod kills;
+mod layers;
 mod lock_timeouts;
 mod logs;
 mod machines;

@@ -12,7 +12,7 @@ use crate::harness::dedup_bin;
 const FILE_LINES: usize = 500;
 /// What is at home in few places: who writes it elsewhere is in the wrong room (docs/architecture.md).
 const ROOMS: [(&str, &[&str], &[&str]); 3] = [
-    ("SQL", &["\"SELECT ", "\"INSERT INTO ", "\"UPDATE ", "\"DELETE FROM "], &["shared/store/", "services/bench/"]),
+    ("SQL", &["\"SELECT ", "\"INSERT INTO ", "\"UPDATE ", "\"DELETE FROM "], &["shared/store/", "shared/maintenance/", "services/bench/"]),
     (
         "an HTTP status",
         &["StatusCode", "HttpResponse::build"],
@@ -201,4 +201,21 @@ fn only_record_sql_decodes_the_record_format() {
         }
     }
     assert_eq!(found, [""; 0], "use the functions of record.sql");
+}
+
+/// `required_objects.sql` repeats the predicate of an index.
+#[test]
+fn only_entries_sql_decodes_the_state_of_a_journal_entry() {
+    assert_eq!(functions_with(&[".moving", "id < 0", "journal_id_seq"]), ["fallback/entries.sql", "health/required_objects.sql"]);
+}
+
+#[test]
+fn only_locks_sql_spells_the_class_of_advisory_locks() {
+    assert_eq!(functions_with(&["1684366453"]), ["base/locks.sql"]);
+}
+
+/// Returns the files of SQL functions that contain one of the patterns.
+fn functions_with(patterns: &[&str]) -> Vec<String> {
+    let matching = texts(&["sql"]).into_iter().filter(|(_, text)| patterns.iter().any(|pattern| text.contains(pattern)));
+    matching.filter_map(|(name, _)| Some(name.strip_prefix("shared/store/functions/")?.to_owned())).collect()
 }

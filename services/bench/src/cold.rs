@@ -276,7 +276,10 @@ async fn exact(owner: &Client, args: &ColdArgs) -> anyhow::Result<Vec<Extra>> {
     let wrong = async |from: u64, hit: bool| -> anyhow::Result<(i64, f64)> {
         let sql = format!(
             "SELECT count(*) FROM dedup.read_layout() c, generate_series({from}::bigint, {}) n
-              WHERE ((dedup.archived_fact({SQL_DIGEST}, c.archives, c.now_ms)).digest IS NOT NULL) <> {hit}",
+              WHERE {hit} <> EXISTS (
+                SELECT FROM unnest(c.archives) a, dedup.archived_class({SQL_DIGEST}, a) k,
+                            dedup.record_of_class({SQL_DIGEST}, a, k.class, c.now_ms) r
+                 WHERE r.expires IS NOT NULL)",
             from + n - 1
         );
         let began = Instant::now();

@@ -67,6 +67,8 @@ pub struct Rejection {
 }
 
 impl Rejection {
+    pub(crate) const HOME_UNAVAILABLE: Self = Self { kind: RejectionKind::HomeUnavailable, applied: Applied::No };
+
     /// Creates the rejection of a request that changed nothing.
     pub fn not_applied(kind: RejectionKind) -> Self {
         Self { kind, applied: Applied::No }

@@ -1,80 +1,126 @@
-//! The entry point of the service: the homes, the topics and the caches together.
+//! The entry point of the service. It starts the homes, their monitors and each subject.
 
+use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use dedup_core::{HomeTable, Secret};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use uuid::Uuid;
 
-use crate::{Homes, HotTier, LocalTier, Topics};
+use crate::home::filters;
+use crate::monitor::{Instance, Monitor};
+use crate::ownership::PositionStore;
+use crate::tiers::Tiers;
+use crate::{Admin, Claims, Fallbacks, HomeSettings, Homes, HotTier, LocalTier, Machines, StoreMetrics, Topics, watched};
 
-/// All tiers. Its operations are in `claims`, `machines`, `fallback` and `admin`.
-#[derive(Clone)]
-pub struct Store {
-    pub(crate) inner: Arc<Inner>,
+/// The configuration and caches of one instance.
+pub struct StoreSettings {
+    /// The instance's region.
+    pub region: String,
+    /// The instance's name.
+    pub instance: String,
+    /// In the order of the routing table.
+    pub homes: Vec<HomeSettings>,
+    /// The in-process cache.
+    pub local: LocalTier,
+    /// The Redis cache, if configured.
+    pub hot: Option<HotTier>,
+    /// How long a forget is remembered: at least as long as any cached value lives.
+    pub keep_forgets: Duration,
+    /// Memory for the filters of all homes, in bytes. With 0, none are loaded.
+    pub filter_bytes: u64,
+    /// A directory in which to remember the positions of the homes.
+    pub state_dir: Option<PathBuf>,
 }
 
-pub(crate) struct Inner {
-    pub homes: Homes,
-    pub topics: Topics,
-    pub local: LocalTier,
-    pub hot: Option<HotTier>,
-    pub secret: Secret,
+/// All tiers and the operations on them. Clones share them.
+#[derive(Clone)]
+pub struct Store(Arc<Parts>);
+
+struct Parts {
+    claims: Claims,
+    machines: Machines,
+    admin: Admin,
+    monitors: TaskTracker,
 }
 
 impl Store {
-    /// Creates a store. `hot` is `None` without Redis.
-    pub fn new(homes: Homes, topics: Topics, local: LocalTier, hot: Option<HotTier>, secret: Secret) -> Self {
-        Self { inner: Arc::new(Inner { homes, topics, local, hot, secret }) }
+    /// Starts the background tasks on the current runtime. They run until `stop`.
+    pub fn start(table: Arc<HomeTable>, secret: Secret, settings: StoreSettings, metrics: &StoreMetrics, stop: &CancellationToken) -> Self {
+        let StoreSettings { region, instance, homes: home_settings, local, hot, keep_forgets, filter_bytes, state_dir } = settings;
+        let homes = Homes::new(table, &home_settings, &region, metrics);
+        let positions = PositionStore { directory: state_dir, hot: hot.clone() };
+        let tiers = Arc::new(Tiers { homes: homes.clone(), local, hot, secret });
+        let fallbacks = Fallbacks::start(&homes, stop);
+        let (claims, machines) = (Claims::start(&tiers, &fallbacks, stop), Machines::start(&tiers));
+        let admin = Admin { tiers: Arc::clone(&tiers), topics: Topics::start(homes.clone(), stop.clone()), fallbacks: fallbacks.clone() };
+
+        let instance = Arc::new(Instance { process: Uuid::new_v4(), name: instance, tiers, fallbacks, positions, keep_forgets });
+        let monitors = TaskTracker::new();
+        for (home, settings) in homes.iter().zip(home_settings) {
+            let monitor = Monitor::new(Arc::clone(&instance), Arc::clone(home), settings.durability);
+            monitors.spawn(watched::watched("feed", monitor.run(stop.clone())));
+        }
+        monitors.close();
+        watched::know("call");
+        watched::spawn("filters", filters::run(homes, filter_bytes, stop.clone()));
+        Self(Arc::new(Parts { claims, machines, admin, monitors }))
     }
 
-    /// Returns the home databases.
-    pub fn homes(&self) -> &Homes {
-        &self.inner.homes
+    /// After the stop, waits until the homes know that this process and its caches end.
+    pub async fn signed_off(&self, timeout: Duration) {
+        let _ = tokio::time::timeout(timeout, self.0.monitors.wait()).await;
     }
 
-    /// Returns the routing table from key prefixes to homes.
-    pub fn table(&self) -> &Arc<HomeTable> {
-        self.inner.homes.table()
+    /// Returns the checks and claims.
+    pub fn claims(&self) -> &Claims {
+        &self.0.claims
+    }
+
+    /// Returns the state machines.
+    pub fn machines(&self) -> &Machines {
+        &self.0.machines
+    }
+
+    /// Returns the operations of operators.
+    pub fn admin(&self) -> &Admin {
+        &self.0.admin
     }
 
     /// Returns the topics of all homes.
     pub fn topics(&self) -> &Topics {
-        &self.inner.topics
+        &self.0.admin.topics
+    }
+
+    /// Returns the state of fallback homes, and their conflicts.
+    pub fn fallbacks(&self) -> &Fallbacks {
+        &self.0.admin.fallbacks
+    }
+
+    /// Returns the home databases.
+    pub fn homes(&self) -> &Homes {
+        &self.0.admin.tiers.homes
+    }
+
+    /// Returns the routing table from key prefixes to homes.
+    pub fn table(&self) -> &Arc<HomeTable> {
+        self.homes().table()
     }
 
     /// Returns the in-process cache.
     pub fn local(&self) -> &LocalTier {
-        &self.inner.local
+        &self.0.admin.tiers.local
     }
 
     /// Returns the Redis cache, if configured.
     pub fn hot(&self) -> Option<&HotTier> {
-        self.inner.hot.as_ref()
+        self.0.admin.tiers.hot.as_ref()
     }
 
     /// Returns the secret for digests and tokens.
     pub fn secret(&self) -> &Secret {
-        &self.inner.secret
+        &self.0.admin.tiers.secret
     }
-}
-
-/// Groups the positions of items by a label, such as their home, in the order of first appearance.
-pub(crate) fn group_positions<L: PartialEq>(labels: impl Iterator<Item = L>) -> Vec<(L, Vec<usize>)> {
-    let mut groups: Vec<(L, Vec<usize>)> = Vec::new();
-    for (position, label) in labels.enumerate() {
-        match groups.iter_mut().find(|(other, _)| *other == label) {
-            Some((_, positions)) => positions.push(position),
-            None => groups.push((label, vec![position])),
-        }
-    }
-    groups
-}
-
-/// Puts the results for the groups of [`group_positions`] back in the order of the items.
-pub(crate) fn in_item_order<L, T>(groups: &[(L, Vec<usize>)], mut results: Vec<Vec<T>>) -> Vec<T> {
-    if results.len() == 1 {
-        return results.swap_remove(0);
-    }
-    let mut all: Vec<(&usize, T)> = groups.iter().flat_map(|(_, items)| items).zip(results.into_iter().flatten()).collect();
-    all.sort_by_cached_key(|(item, _)| **item);
-    all.into_iter().map(|(_, result)| result).collect()
 }

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 
+use dedup_maintenance::doctor::{Finding, Grade, HomeProbe, probe_home, probe_hosts, probe_ownership, probe_redis};
 use dedup_runtime::Config;
 use dedup_runtime::config::TlsConfig;
 use dedup_runtime::tls::Certificates;
-use dedup_store::{Finding, Grade, HomeProbe, Survey, probe_home, probe_hosts, probe_ownership, probe_redis, remembered_positions};
+use dedup_store::{Survey, remembered_positions};
 use futures_util::future::join_all;
 
 use super::config::{self, ConfigArgs};

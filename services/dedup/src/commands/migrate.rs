@@ -4,11 +4,10 @@ use std::process::ExitCode;
 
 use anyhow::{Context, bail, ensure};
 use dedup_core::Secret;
+use dedup_maintenance::doctor::home_secret;
 use dedup_runtime::config::{HomeConfig, SECRET_ENV};
 use dedup_runtime::{Config, variable};
-use dedup_store::{
-    Access, MigrateError, Migrated, PgTarget, Plan, SCHEMA_VERSION, Survey, home_secret, migrate, plan_migration, separate_roles,
-};
+use dedup_store::{Access, MigrateError, Migrated, PgTarget, Plan, SCHEMA_VERSION, Survey, migrate, plan_migration, separate_roles};
 use secrecy::SecretString;
 
 use super::config::{self, ConfigArgs};

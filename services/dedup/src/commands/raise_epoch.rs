@@ -4,7 +4,8 @@ use std::process::ExitCode;
 
 use anyhow::{Context, bail};
 use dedup_core::Suspension;
-use dedup_store::{Finding, Grade, Survey, probe_hosts, raise_epoch};
+use dedup_maintenance::doctor::{Finding, Grade, probe_hosts};
+use dedup_store::{Survey, raise_epoch};
 
 use super::config::ConfigArgs;
 use super::migrate::owner_target;

@@ -5,8 +5,10 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::{Context, ensure};
+use dedup_maintenance::Session;
+use dedup_maintenance::recover::{Recovered, Recovery, RecoveryPlan};
 use dedup_stdio::output::say;
-use dedup_store::{Recovered, Recovery, RecoveryPlan, upgrade_schema};
+use dedup_store::upgrade_schema;
 
 use super::config::{self, ConfigArgs};
 use super::{init, ownership, start};
@@ -72,8 +74,8 @@ pub async fn run(args: RecoverArgs) -> anyhow::Result<ExitCode> {
     for step in upgraded.with_context(|| format!("cannot use home {name} as the schema's owner (--owner, DEDUP_OWNER_PASSWORD)"))?.applied {
         say(format!("{name}: applied {step}"));
     }
-    let home = dedup_janitor::connect_to(target, &config, home, super::janitor::reached).await?;
-    let recovery = Recovery { name, home, table: &table, logins: &logins, remembered, reason: &args.reason, report: say };
+    let home = Session { name: name.to_owned(), janitor: dedup_janitor::connect_to(target, &config, home, super::janitor::reached).await? };
+    let recovery = Recovery { home, table: &table, logins: &logins, remembered, reason: &args.reason, report: say };
     let Recovered { epoch, loss } = recovery.run().await.with_context(|| format!("home {name}"))?;
     say(format!("{name}: recovered with epoch {epoch}; instances drop its cached records and resume within a few seconds"));
     say(format!("{name}: {loss}"));

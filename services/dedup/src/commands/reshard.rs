@@ -4,10 +4,12 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
+use dedup_maintenance::Session;
+use dedup_maintenance::reshard::{Reshard, ReshardStep};
 use dedup_runtime::Config;
 use dedup_runtime::config::HomeConfig;
 use dedup_stdio::output::say;
-use dedup_store::{Janitor, Reshard, ReshardStep, Survey};
+use dedup_store::Survey;
 
 use super::config::ConfigArgs;
 use super::migrate::owner_target;
@@ -96,11 +98,11 @@ async fn find_move<'c>(args: &ReshardArgs, config: &'c Config) -> anyhow::Result
     }
 }
 
-async fn connect(args: &ReshardArgs, config: &Config, home: &HomeConfig) -> anyhow::Result<(String, Janitor)> {
+async fn connect(args: &ReshardArgs, config: &Config, home: &HomeConfig) -> anyhow::Result<Session> {
     let target = owner_target(home, args.owner.as_deref())?;
     let advice = "cannot use a home; run `dedup migrate` if it is new, and check --owner and DEDUP_OWNER_PASSWORD";
     let janitor = dedup_janitor::connect_to(&target, config, home, super::janitor::reached).await.context(advice)?;
-    Ok((home.name.clone(), janitor))
+    Ok(Session { name: home.name.clone(), janitor })
 }
 
 fn progress() -> impl FnMut(ReshardStep) {

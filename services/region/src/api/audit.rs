@@ -44,7 +44,7 @@ pub async fn list_deeds(
     let topics = service.scope(caller, params.get("topic"))?;
     let cursor = Cursor::parse(params.get("cursor"), service.store.table())?;
     let _turn = service.lists.take(request, deadline).await?;
-    let ask = async |home, before, most| service.store.audit(home, topics.as_deref(), before, most, deadline).await;
+    let ask = async |home, before, most| service.store.admin().audit(home, topics.as_deref(), before, most, deadline).await;
     let found = newest(service.store.table(), cursor, limit, ask).await?;
     let entries = found.entries.into_iter().map(|(home, entry)| DeedBody::new(home, entry)).collect();
     Ok(AuditBody { entries, next_cursor: found.next_cursor, incomplete: found.incomplete })

@@ -48,7 +48,8 @@ pub async fn forget_all(
     let group = asked.group.as_deref().map(|group| parse_group(Some(group))).transpose()?;
     let reason = check_reason(&asked.reason)?;
     let group = group.as_ref().map(|g| g.as_str());
-    let done = service.store.forget_all(&policy.topic, group, caller.name(), reason, deadline).await.map_err(|e| topics_problem(&e))?;
+    let done =
+        service.store.admin().forget_all(&policy.topic, group, caller.name(), reason, deadline).await.map_err(|e| topics_problem(&e))?;
     let (regions, unheard) = spread_body(done.regions);
     let homes = applied(done.homes);
     let all = homes.values().all(|state| *state == "applied");
@@ -93,7 +94,7 @@ pub async fn start_job(
     let group = group.map(|g| g.as_str().to_owned());
     let job = JobSpec { id, topic: policy.topic.clone(), group, from_ms, to_ms, dry_run: asked.dry_run };
     // Asked before anything is begun anywhere, so that no home begins what another refuses.
-    let known = asked.job_id.is_some().then(|| service.store.job(id, deadline));
+    let known = asked.job_id.is_some().then(|| service.store.admin().job(id, deadline));
     let known = match known {
         Some(known) => known.await,
         None => Vec::new(),
@@ -101,7 +102,7 @@ pub async fn start_job(
     if known.iter().filter_map(|(_, found)| found.as_ref().ok()?.as_ref()).any(|found| !found.is(&job)) {
         return Err(job_differs());
     }
-    let started = service.store.start_job(&job, caller.name(), reason, deadline).await;
+    let started = service.store.admin().start_job(&job, caller.name(), reason, deadline).await;
     if started.iter().any(|(_, s)| matches!(s, Ok(JobStarted::Differs))) {
         return Err(job_differs());
     }
@@ -137,7 +138,7 @@ pub async fn job(request: HttpRequest, path: Path<String>, service: Data<Service
     let _turn = service.lists.take(&request, deadline).await?;
     let missing = || Problem::new(Code::JobNotFound, "no reachable home region has a job with this id");
     let id = Uuid::try_parse(&path).map_err(|_| missing())?;
-    let found = service.store.job(id, deadline).await;
+    let found = service.store.admin().job(id, deadline).await;
     let spec = found.iter().find_map(|(_, j)| j.as_ref().ok().and_then(Option::as_ref)).map(|j| j.spec.clone());
     let spec = spec.filter(|spec| caller.may_use(&spec.topic)).ok_or_else(missing)?;
     let homes: BTreeMap<String, JobInHome> = found.into_iter().map(|(home, j)| (home, in_home(j))).collect();

@@ -78,7 +78,7 @@ pub async fn list_conflicts(
     };
     let cursor = Cursor::parse(params.get("cursor"), table)?;
     let _turn = service.lists.take(request, deadline).await?;
-    let ask = async |home, before, most| service.store.conflicts(home, &query, before, most, deadline).await;
+    let ask = async |home, before, most| service.store.fallbacks().conflicts(home, &query, before, most, deadline).await;
     let found = newest(table, cursor, limit, ask).await?;
     let conflicts = found.entries.into_iter().map(|(home, conflict)| ConflictBody::new(home, conflict)).collect();
     Ok(ConflictsBody { conflicts, next_cursor: found.next_cursor, incomplete: found.incomplete })
@@ -132,7 +132,12 @@ pub async fn acknowledge_conflict(
     let none = || Problem::new(Code::RecordNotFound, "the conflict does not exist");
     let (home, number) = parse_id(service, &id).ok_or_else(none)?;
     let topics = service.scope(caller, None)?;
-    let found = service.store.acknowledge_ids(home, &[number], topics.as_deref(), by, deadline).await.map_err(Problem::from_rejection)?;
+    let found = service
+        .store
+        .fallbacks()
+        .acknowledge_ids(home, &[number], topics.as_deref(), by, deadline)
+        .await
+        .map_err(Problem::from_rejection)?;
     let (_, topic) = found.into_iter().next().ok_or_else(none)?;
     Ok(AcknowledgedBody { id, topic })
 }
@@ -188,7 +193,7 @@ async fn acknowledge_ids(
     let topics = service.scope(caller, None)?;
     let call = async |(home, mut ids): (HomeId, BTreeMap<i64, &String>)| {
         let numbers: Vec<i64> = ids.keys().copied().collect();
-        let found = service.store.acknowledge_ids(home, &numbers, topics.as_deref(), by, deadline).await.map_err(|_| home)?;
+        let found = service.store.fallbacks().acknowledge_ids(home, &numbers, topics.as_deref(), by, deadline).await.map_err(|_| home)?;
         for (number, _) in &found {
             ids.remove(number);
         }
@@ -214,8 +219,9 @@ async fn acknowledge_topic(
     deadline: Instant,
 ) -> AcknowledgedManyBody {
     let table = service.store.table();
-    let calls =
-        table.iter().map(|(home, _)| service.store.acknowledge_topic(home, topic.as_str(), before_ms, ACKNOWLEDGED_MAX, by, deadline));
+    let calls = table
+        .iter()
+        .map(|(home, _)| service.store.fallbacks().acknowledge_topic(home, topic.as_str(), before_ms, ACKNOWLEDGED_MAX, by, deadline));
     let mut body = AcknowledgedManyBody::default();
     for ((_, home), result) in table.iter().zip(join_all(calls).await) {
         match result {

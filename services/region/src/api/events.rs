@@ -40,7 +40,7 @@ pub async fn event(request: HttpRequest, path: Path<String>, payload: Payload, s
     let machine = definition(&policy)?;
     let query = EventParser { store: &service.store, limits: service.limits(), policy: &policy, machine }.event(&item)?;
     traces::annotate(policy.topic.as_str(), "event", 1);
-    let answer = service.store.apply(&policy.topic, std::slice::from_ref(&query), begun.deadline).await.pop();
+    let answer = service.store.machines().apply(&policy.topic, std::slice::from_ref(&query), begun.deadline).await.pop();
     let answer = answer.expect("one event, one answer");
     service.decisions.count_events(&policy.topic, std::iter::once((query.entity.home(), &answer)));
     match answer {
@@ -139,7 +139,7 @@ async fn apply_each_once(
     queries: &mut [EventQuery<'_>],
     deadline: Instant,
 ) -> Vec<Result<EventAnswer, Rejection>> {
-    let mut answers = service.store.apply(&policy.topic, queries, deadline).await;
+    let mut answers = service.store.machines().apply(&policy.topic, queries, deadline).await;
     let (mut granted, mut positions, mut repeats) = (HashSet::new(), Vec::new(), Vec::new());
     for (position, (query, answer)) in queries.iter_mut().zip(&answers).enumerate() {
         if let (Some(_), RequestIdentity::Given(..), Ok(answer)) = (query.event_id, &query.request, answer)
@@ -152,7 +152,7 @@ async fn apply_each_once(
             repeats.push(query.clone());
         }
     }
-    for (position, answer) in positions.into_iter().zip(service.store.apply(&policy.topic, &repeats, deadline).await) {
+    for (position, answer) in positions.into_iter().zip(service.store.machines().apply(&policy.topic, &repeats, deadline).await) {
         answers[position] = answer;
     }
     answers
@@ -222,7 +222,7 @@ pub async fn look_at(
     let machine = definition(policy)?;
     let key = parse_key(entity, &service.limits(), policy, service.store.table()).map_err(|p| p.at("/entity"))?;
     let _turn = service.lookups.take(request, deadline).await?;
-    let found = service.store.entity(&policy.topic, &key, deadline).await;
+    let found = service.store.machines().entity(&policy.topic, &key, deadline).await;
     let found = found.map_err(|refusal| service.name_home(service.rejection_problem(caller, &policy.topic, refusal), key.home()))?;
     let found = if machine.order == Order::EventTime { found.map(|entity| entity.in_event_time(machine)) } else { found };
     let state = found.as_ref().map(|entity| machine.stands_in(Some(&entity.state), "").unwrap_or(&entity.state).to_owned());

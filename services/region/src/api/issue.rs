@@ -48,7 +48,7 @@ pub async fn tokens(request: HttpRequest, path: Path<String>, payload: Payload, 
         return Err(Problem::new(Code::KeysNotIssued, "the topic accepts any key; set its keys policy to issued to issue keys"));
     }
     caller.charge_keys(Kind::Decide, count)?;
-    let issued = service.store.issue(&policy.topic, (home, &prefix), lifetime_ms, count).await;
+    let issued = service.store.claims().issue(&policy.topic, (home, &prefix), lifetime_ms, count).await;
     let issued = issued.map_err(|refusal| service.rejection_problem(&caller, &policy.topic, refusal))?;
     let expires_at = time_text(issued.expires_ms).unwrap_or_default();
     let tokens = issued.keys.into_iter().map(|key| TokenBody { key, expires_at: expires_at.clone() }).collect();
@@ -68,7 +68,7 @@ pub async fn ids(request: HttpRequest, payload: Payload, service: Data<Service>)
     let asked: IdsRequest = body::parse(&body::read(&request, payload, service.limits().body_bytes).await?, service.limits().json_depth)?;
     let count = count(asked.count, IDS_MAX)?;
     let (home, prefix) = prefix(&service, asked.region.as_deref())?;
-    let first = service.store.next_ids(home, deadline).await.map_err(Problem::from_rejection)?;
+    let first = service.store.claims().next_ids(home, deadline).await.map_err(Problem::from_rejection)?;
     if asked.detail == IdsDetail::Range {
         return Ok(ok(&IdsBody { ids: None, prefix: Some(prefix), first: Some(first), count: Some(count) }));
     }

@@ -4,7 +4,7 @@ use actix_web::http::header::ContentType;
 use actix_web::web::{Data, Path};
 use actix_web::{HttpRequest, HttpResponse};
 use dedup_runtime::config::Role;
-use dedup_store::Side;
+use dedup_store::{FallbackPhase, FallbackState};
 use serde_json::{Value, json};
 
 use super::{json as respond, ok};
@@ -63,10 +63,10 @@ fn homes(service: &Service, why: bool) -> Value {
             "round_trip_ms": health.round_trip.map(|d| d.as_secs_f64() * 1000.0),
         });
         // What was decided in its place, by homes of this region.
-        let journals = service.store.homes().journals(&spec.name);
+        let journals = service.store.fallbacks().journals(&spec.name);
         if let (false, Value::Object(members)) = (journals.is_empty(), &mut home) {
-            let journal = |(stand_in, side): (String, Side)| {
-                json!({ "decided_in": stand_in, "stands_in": side.apart, "entries": side.entries, "oldest_ms": side.age_ms })
+            let journal = |(fallback, state): (String, FallbackState)| {
+                json!({ "decided_in": fallback, "stands_in": state.phase == FallbackPhase::Outage, "entries": state.entries, "oldest_ms": state.age_ms })
             };
             members.insert("journals".into(), journals.into_iter().map(journal).collect());
         }

@@ -111,7 +111,7 @@ async fn page(
             let homes_left = u32::try_from(table.len() - at).unwrap_or(1);
             let share = now + deadline.saturating_duration_since(now) / homes_left;
             let left = i32::try_from(limit - claims.len()).unwrap_or(i32::MAX);
-            match service.store.open_claims(id, topics, states, after, left, share).await {
+            match service.store.admin().open_claims(id, topics, states, after, left, share).await {
                 Ok(found) => {
                     claims.extend(found.claims.into_iter().map(|claim| OpenClaimBody::new(&spec.name, claim)));
                     match found.next {

@@ -88,7 +88,7 @@ pub async fn look_up<'a>(service: &Service, request: &HttpRequest, opened: &'a O
     let key = parse_key(&asked.key, &service.limits(), policy, service.store.table())?;
     let group = parse_group(asked.group.as_deref())?;
     let _turn = service.lookups.take(request, *deadline).await?;
-    let looked = service.store.lookup(&policy.topic, &group, &key, *deadline).await;
+    let looked = service.store.admin().lookup(&policy.topic, &group, &key, *deadline).await;
     let looked = looked.map_err(|refusal| service.name_home(service.rejection_problem(caller, &policy.topic, refusal), key.home()))?;
     Ok(Found { key, group, looked })
 }
@@ -118,7 +118,7 @@ pub async fn forget_key(service: &Service, opened: &Opened<ForgetRequest>) -> Re
     let group = parse_group(asked.group.as_deref())?;
     let reason = check_reason(&asked.reason)?;
     let action = AdminAction { actor: caller.name(), reason, topic: &policy.topic, group: &group };
-    let forgotten = store.forget(&key, &action, *deadline).await;
+    let forgotten = store.admin().forget(&key, &action, *deadline).await;
     let forgotten =
         forgotten.map_err(|refusal| service.name_home(service.rejection_problem(caller, &policy.topic, refusal), key.home()))?;
     let (regions, unheard) = spread_body(forgotten.regions);

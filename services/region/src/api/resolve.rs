@@ -53,8 +53,9 @@ pub async fn resolve_key(service: &Service, opened: &Opened<ResolveRequest>) -> 
     let reason = check_reason(&asked.reason)?;
     let action = AdminAction { actor: caller.name(), reason, topic: &policy.topic, group: &group };
     let refused = |refusal| service.rejection_problem(caller, &policy.topic, refusal);
-    let key = store.locate_claim(policy, key, *deadline).await.map_err(refused)?;
-    let done = store.resolve(&key, &how, &action, *deadline).await.map_err(|refusal| service.name_home(refused(refusal), key.home()))?;
+    let key = store.admin().locate_claim(policy, key, *deadline).await.map_err(refused)?;
+    let done =
+        store.admin().resolve(&key, &how, &action, *deadline).await.map_err(|refusal| service.name_home(refused(refusal), key.home()))?;
     let EndedAnywhere { ended, decided_in, incomplete } = done;
     let decided_in = decided_in.map(|id| service.home_name(id));
     let incomplete = incomplete.into_iter().map(|id| service.home_name(id)).collect();

@@ -42,7 +42,7 @@ pub async fn open_conflicts(service: &Service, homes: &[Option<Arc<Snapshot>>], 
     let deadline = Instant::now() + longer_in_tests(Duration::from_secs(1));
     let counts =
         service.store.table().iter().zip(homes).map(async |((id, _), snapshot)| match (snapshot.as_ref()?.stats.conflicts, scope) {
-            (1.., Some(topics)) => service.store.count_conflicts(id, topics, deadline).await.ok(),
+            (1.., Some(topics)) => service.store.fallbacks().count_conflicts(id, topics, deadline).await.ok(),
             (all, _) => Some(all),
         });
     join_all(counts).await

@@ -42,7 +42,7 @@ async fn identify(request: &HttpRequest, service: &Service) -> Result<Visitor, R
     let cookie = cookie(request);
     match cookie.and_then(|text| known(text, secret, service)) {
         // The signature identifies the session: other parts of the cookie have more than one spelling.
-        Some((caller, mac)) if !service.store.homes().session_has_ended(mac).await => {
+        Some((caller, mac)) if !service.store.admin().session_has_ended(mac).await => {
             Ok(Visitor { caller, signed_in: true, proof: proof(secret, cookie.unwrap_or_default()) })
         }
         _ => Err(Refused::sign_in(request, cookie.is_some())),
@@ -102,7 +102,7 @@ pub async fn sign_out(request: HttpRequest, payload: Payload, service: Data<Serv
     let visitor = identify(&request, &service).await?;
     Form::read_proven(&request, payload, &visitor).await?;
     if let Some((_, mac)) = cookie(&request).and_then(|text| known(text, service.store.secret(), &service)) {
-        service.store.homes().end_session(mac, LASTS_SECONDS.cast_signed()).await.map_err(Problem::from_rejection)?;
+        service.store.admin().end_session(mac, LASTS_SECONDS.cast_signed()).await.map_err(Problem::from_rejection)?;
     }
     Ok(with_cookie(&request, "/console", "", 0))
 }

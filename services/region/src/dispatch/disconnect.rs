@@ -28,14 +28,14 @@ pub async fn poll(
     is_disconnected: impl Fn() -> bool,
 ) -> Option<Result<Decision, Rejection>> {
     if matches!(request.request, RequestIdentity::Given(..)) {
-        return Some(store.decide(topic, &[request], deadline).await.pop().expect("one result per request"));
+        return Some(store.claims().decide(topic, &[request], deadline).await.pop().expect("one result per request"));
     }
     let (sender, receiver) = oneshot::channel();
     watched::spawn_call("waiting-look", {
         let (store, topic, request) = (store.clone(), topic.clone(), request.to_owned());
         async move {
             watched::point("waiting-look");
-            let decision = store.decide(&topic, &[&request], deadline).await.pop().expect("one result per request");
+            let decision = store.claims().decide(&topic, &[&request], deadline).await.pop().expect("one result per request");
             // If the handler is gone, the guard is dropped here or with the channel.
             let _ = sender.send(ReleaseGuard { decision: Some(decision), home: request.key.home(), topic, group: request.group, store });
         }
@@ -81,7 +81,7 @@ impl Drop for ReleaseGuard {
         let store = self.store.clone();
         watched::spawn_call("waiting-release", async move {
             let release = FinishOp::Release { kind: ReleaseKind::NotStarted, note: None };
-            if let Some(Err(rejection)) = store.finish(vec![(token, release)], Instant::now() + RELEASE_TIMEOUT).await.pop() {
+            if let Some(Err(rejection)) = store.claims().finish(vec![(token, release)], Instant::now() + RELEASE_TIMEOUT).await.pop() {
                 tracing::warn!(refusal = ?rejection.kind, "failed to release a disconnected caller's claim; its lease will expire");
             }
         });

@@ -98,7 +98,7 @@ async fn run(config: Config, reread: Reread, ready_file: Option<PathBuf>, state_
     }
     service.recorder.stop().await;
     store_stop.cancel();
-    service.store.homes().signed_off(longer_in_tests(SIGN_OFF)).await;
+    service.store.signed_off(longer_in_tests(SIGN_OFF)).await;
     tracing::info!("stopped");
     signals.abort();
     telemetry.goodbye().await;

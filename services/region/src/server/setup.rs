@@ -11,8 +11,8 @@ use dedup_runtime::metrics::{Identity, Metrics, MetricsError, SERIES_MAX_DEFAULT
 use dedup_runtime::traces::Traces;
 use dedup_store::longer_in_tests;
 use dedup_store::{
-    Around, ConnectError, Durability, Figures, HomeLogin, HomeSettings, Homes, HotKind, HotSettings, HotTier, LocalTier, PgTarget, Store,
-    StoreMetrics, Survey, Topics,
+    ConnectError, Durability, Figures, HomeLogin, HomeSettings, HotKind, HotSettings, HotTier, LocalTier, PgTarget, Store, StoreMetrics,
+    StoreSettings, Survey,
 };
 use tokio_util::sync::CancellationToken;
 
@@ -138,35 +138,33 @@ pub fn build(
     };
     // A cached value lives as long as Redis keeps it; so long its forget must be remembered.
     let keep_forgets = Duration::from_millis(config.redis.as_ref().map_or(0, |r| r.ttl_ms_max)).max(Duration::from_secs(3600));
-    let around = Around {
+    let settings = StoreSettings {
         region: config.process.region.clone(),
         instance: config.process.instance.clone(),
+        homes: settings,
         local: local.clone(),
         hot: hot.clone(),
         keep_forgets,
         filter_bytes: config.filters.bytes,
         state_dir,
-        metrics: store_metrics,
-        stop: stop.clone(),
     };
-    let homes = Homes::start(Arc::clone(&table), settings, &secret, &around);
-    let topics = Topics::start(homes.clone(), stop.clone());
-    let figures = Figures::start(&homes, hot.clone(), &config.process.region, stop);
+    let store = Store::start(Arc::clone(&table), secret, settings, &store_metrics, stop);
+    let figures = Figures::start(store.homes(), hot.clone(), stop);
     let region = config.process.region.clone();
     watch_tiers(
         &meter,
         &Sources {
             region,
-            homes: homes.clone(),
-            local: local.clone(),
-            hot: hot.clone(),
+            homes: store.homes().clone(),
+            fallbacks: store.fallbacks().clone(),
+            local,
+            hot,
             figures,
             filter_bytes_max: config.filters.bytes,
             topics_max: config.telemetry.topics_max,
         },
     );
     let decisions = Decisions::start(&meter, &config.process.region, table, config.telemetry.topics_max);
-    let store = Store::new(homes, topics, local, hot, secret);
     let recorder =
         Recorder::start(store.clone(), Arc::clone(&decisions.unrecorded), &config.process.region, config.process.instance.clone());
     let console = Console::new(store.table());

@@ -3,12 +3,19 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use dedup_core::{Group, HomeId, Key, Record, Tier, Topic};
+use deadpool_postgres::Client;
+use dedup_core::{Digest, Group, HomeId, Key, Record, StoredResult, Tier, Topic};
+use tokio_postgres::Row;
+use uuid::Uuid;
 
+use super::Admin;
+use crate::Rejection;
 use crate::cache::cached::Cached;
-use crate::cache::lookup::Validity;
+use crate::fallback::Fallback;
+use crate::postgres::calls::{confirmed, one, record, scalar, unreadable};
+use crate::postgres::{CallError, CallResult, Identity};
+use crate::tiers::Validity;
 use crate::topics::retry::home_topic;
-use crate::{Rejection, Store};
 
 /// What the home knows of a key.
 #[derive(Debug, Clone)]
@@ -49,27 +56,93 @@ pub struct LookedUp {
     pub at_once: bool,
 }
 
-impl Store {
+impl Admin {
     /// Reads a key in every tier without claiming; `Err` only where the home knows no such topic.
     pub async fn lookup(&self, topic: &Topic, group: &Group<'_>, key: &Key<'_>, deadline: Instant) -> Result<LookedUp, Rejection> {
-        let at_once = self.active_fallback(key.home(), topic).is_some_and(|fallback| fallback.is_eventual);
-        if let Some(looked) = self.lookup_in_fallback(topic, group, key, deadline).await {
+        let home = self.tiers.homes.get(key.home());
+        let fallback = self.fallbacks.active(home, topic);
+        let at_once = fallback.as_ref().is_some_and(|fallback| fallback.is_eventual);
+        if let Some(fallback) = fallback
+            && let Some(looked) = self.lookup_in_fallback(&fallback, topic, group, key, deadline).await
+        {
             // (No cache holds what is not in the key's home yet.)
             return Ok(LookedUp { caches: Vec::new(), home: Ok(looked), at_once });
         }
-        let home = self.inner.homes.get(key.home());
         let policy = home_topic(home, topic).await?;
-        let digest = policy.scope(&self.inner.secret, group).digest(key);
+        let digest = policy.scope(&self.tiers.secret, group).digest(key);
         let mut caches = Vec::new();
         let validity = Validity::of(home);
         let report = |tier, cached: Option<Cached>| {
             let state = cached.as_ref().map_or("absent", |c| validity.why_invalid(&digest, c).unwrap_or("believed"));
             TierReport { tier, record: cached.map(|c| c.record), state }
         };
-        caches.push(report(Tier::Local, self.inner.local.get(&digest)));
-        if let Some(hot) = &self.inner.hot {
+        caches.push(report(Tier::Local, self.tiers.local.get(&digest)));
+        if let Some(hot) = &self.tiers.hot {
             caches.push(report(Tier::Hot, hot.peek(digest).await));
         }
-        Ok(LookedUp { caches, home: home.lookup(digest, deadline).await, at_once })
+        Ok(LookedUp { caches, home: home.read(deadline, async |client, who| call_lookup(client, who, digest).await).await, at_once })
     }
+
+    /// Returns the key's record in a fallback home, unless it is only a copy that `dedup reshard` left.
+    async fn lookup_in_fallback(
+        &self,
+        Fallback { home, key_home, .. }: &Fallback<'_>,
+        topic: &Topic,
+        group: &Group<'_>,
+        key: &Key<'_>,
+        deadline: Instant,
+    ) -> Option<Looked> {
+        let digest = home_topic(home, topic).await.ok()?.scope(&self.tiers.secret, group).digest(key);
+        let looked = home.read(deadline, async |client, who| call_lookup(client, who, digest).await).await.ok()?;
+        looked.record.as_ref()?;
+        let sql = "SELECT dedup.leftover_copies_v1($1, ARRAY[$2::uuid]) = '{}' /* dedup: lookup */";
+        let is_grant: bool = home.direct(deadline, async |client, _| scalar(client, sql, &[&key_home.name, &digest.0]).await).await.ok()?;
+        is_grant.then_some(Looked { decided_in: Some(home.id), ..looked })
+    }
+}
+
+/// Reads one record without claiming.
+async fn call_lookup(client: &Client, who: &Identity, digest: Digest) -> Result<CallResult<Looked>, CallError> {
+    let row = one(
+        client,
+        "SELECT *, dedup.confirmed_v1() AS confirmed FROM dedup.lookup_v1($1, $2, $3) /* dedup: lookup */",
+        &[&who.home_id, &who.secret_id, &digest.0],
+    )
+    .await?;
+    let row = confirmed(row)?;
+    CallResult::read(&row, |_| read_lookup(&row)).map_err(unreadable)
+}
+
+fn read_lookup(row: &Row) -> Result<Looked, tokio_postgres::Error> {
+    let home_ms: i64 = row.try_get("home_ms")?;
+    let found: Option<Uuid> = row.try_get("digest")?;
+    let mut looked = Looked { record: None, segment: None, owner: None, note: None, home_ms, decided_in: None };
+    if found.is_some() {
+        let result = match row.try_get::<_, Option<bool>>("r_omitted")? {
+            Some(omitted) => Some(Arc::new(StoredResult {
+                status: row.try_get::<_, Option<i32>>("r_status")?.and_then(|s| i16::try_from(s).ok()),
+                media_type: row.try_get("r_media")?,
+                headers: row.try_get("r_headers")?,
+                body: row.try_get("r_body")?,
+                omitted,
+                keep_until_ms: row.try_get("r_keep")?,
+            })),
+            None => None,
+        };
+        looked.record = record(
+            row.try_get("fence")?,
+            row.try_get("request_hash")?,
+            row.try_get("fingerprint")?,
+            row.try_get("first_seen")?,
+            row.try_get("expires")?,
+            row.try_get("ends")?,
+            row.try_get("meta")?,
+            result,
+        )
+        .map(Arc::new);
+        looked.segment = Some((row.try_get("segment_id")?, row.try_get("segment_state")?));
+        looked.owner = row.try_get("owner")?;
+        looked.note = row.try_get("note")?;
+    }
+    Ok(looked)
 }

@@ -1,10 +1,46 @@
 //! Operator actions and diagnostics.
 
-pub mod doctor;
-pub mod figures;
-mod home_calls;
+mod audit;
+mod forget;
+mod jobs;
 mod last_forgotten;
 pub mod lookup;
-mod operators;
-pub mod segments;
+mod open_claims;
+mod sessions;
 pub mod types;
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use dedup_core::{Digest, Key};
+
+use self::types::AdminAction;
+use crate::fallback::Fallbacks;
+use crate::home::Home;
+use crate::machines::calls::call_event_claim;
+use crate::tiers::Tiers;
+use crate::topics::retry::home_topic;
+use crate::{Rejection, Topics};
+
+/// The operations of operators, over all homes and tiers.
+pub struct Admin {
+    pub(crate) tiers: Arc<Tiers>,
+    pub(crate) topics: Topics,
+    pub(crate) fallbacks: Fallbacks,
+}
+
+impl Admin {
+    async fn digest_of(&self, home: &Home, key: &Key<'_>, action: &AdminAction<'_>, deadline: Instant) -> Result<Digest, Rejection> {
+        // A key that is forgotten must be named by the topic's generation of now.
+        home.topics.refresh(Instant::now()).await;
+        let policy = home_topic(home, action.topic).await?;
+        // The listed key of an event's claim does not determine its digest, so the home looks it up.
+        if action.topic.machine().is_some() {
+            let find = async |client: &_, _: &_| call_event_claim(client, action.topic.as_str(), key.as_str()).await;
+            if let Some(digest) = home.direct(deadline, find).await? {
+                return Ok(digest);
+            }
+        }
+        Ok(policy.scope(&self.tiers.secret, action.group).digest(key))
+    }
+}

@@ -1,7 +1,6 @@
 //! The task that sends the batches of a [`Schedule`] to a home, and reports each finished call back to it.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use dedup_core::Digest;
@@ -12,7 +11,7 @@ use super::call::call;
 use super::item::Item;
 use super::operation::Operation;
 use crate::batch::job::Job;
-use crate::batch::schedule::{Batch, Ended, Entry, Schedule, Unfinished};
+use crate::batch::schedule::{Batch, Ended, Entry, Lanes, Schedule, Unfinished};
 use crate::home::Home;
 use crate::tools::trace::Traced;
 use crate::{Rejection, RejectionKind, watched};
@@ -46,13 +45,14 @@ impl<W: Operation> Drop for CallGuard<W> {
         }
         // After a panic or during shutdown, the call may already have reached the home.
         let pending = self.result_slots.drain(..).filter(|(job, index)| job.respond(*index, Err(Rejection::unknown()))).count();
-        let _ = self.home.queued.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |queued| Some(queued.saturating_sub(pending)));
+        self.home.backlog.remove(pending);
         self.end_call(Unfinished::default());
     }
 }
 
 pub struct Batcher<W: Operation> {
     home: Arc<Home>,
+    state: Arc<W::State>,
     schedule: Schedule<Item<W>>,
     ended: mpsc::UnboundedSender<Ended<Item<W>>>,
 }
@@ -60,12 +60,12 @@ pub struct Batcher<W: Operation> {
 impl<W: Operation> Batcher<W> {
     /// Runs until `submitted` is closed and all its items are done.
     #[expect(clippy::disallowed_methods, reason = "at most as many calls end as were begun, which the lanes bound")]
-    pub async fn run(home: Arc<Home>, mut submitted: mpsc::UnboundedReceiver<Vec<Item<W>>>) {
+    pub async fn run(home: Arc<Home>, state: Arc<W::State>, mut submitted: mpsc::UnboundedReceiver<Vec<Item<W>>>) {
         let (ended, mut ended_calls) = mpsc::unbounded_channel();
-        let mut this = Self { home, schedule: Schedule::new(Instant::now()), ended };
+        let mut this = Self { home, state, schedule: Schedule::new(Instant::now()), ended };
         let mut open = true;
         loop {
-            let wake = this.schedule.next_wake(this.home.lanes());
+            let wake = this.schedule.next_wake(this.lanes());
             tokio::select! {
                 items = submitted.recv(), if open => match items {
                     Some(items) => this.enqueue(items),
@@ -92,6 +92,10 @@ impl<W: Operation> Batcher<W> {
         }
     }
 
+    fn lanes(&self) -> Lanes {
+        Lanes { calls_max: self.home.link.calls_max(), is_remote: self.home.link.is_remote() }
+    }
+
     fn enqueue(&mut self, items: Vec<Item<W>>) {
         if let Some(rejection) = self.home.rejection() {
             items.into_iter().for_each(|item| item.respond(&self.home, Err(rejection)));
@@ -107,7 +111,7 @@ impl<W: Operation> Batcher<W> {
 
     /// Starts as many calls as the schedule allows.
     fn send(&mut self) {
-        while let Some(batch) = self.schedule.next(self.home.lanes(), Instant::now()) {
+        while let Some(batch) = self.schedule.next(self.lanes(), Instant::now()) {
             let entries = self.account_for(batch);
             if entries.is_empty() {
                 return;
@@ -121,7 +125,7 @@ impl<W: Operation> Batcher<W> {
             self.schedule.take_locked().into_iter().for_each(|item| item.respond(&self.home, Err(rejection)));
             return;
         }
-        let batch = self.schedule.next_locked(Instant::now(), self.home.round_trip().unwrap_or_default());
+        let batch = self.schedule.next_locked(Instant::now(), self.home.link.round_trip().unwrap_or_default());
         let entries = self.account_for(batch);
         if !entries.is_empty() {
             self.start(entries, true);
@@ -130,16 +134,16 @@ impl<W: Operation> Batcher<W> {
 
     fn account_for(&self, batch: Batch<Item<W>>) -> Vec<Entry<Item<W>>> {
         // Another attempt of these requests may commit, so they must not be rejected as "not applied".
-        batch.repeated.into_iter().for_each(|request| self.home.unknown_outcomes.insert(request));
+        batch.repeated.into_iter().for_each(|request| self.home.backlog.unknown_outcomes.insert(request));
         self.home.metrics.locked_keys(&self.home.spec.name, batch.locked);
-        self.home.queued.fetch_sub(batch.abandoned, Ordering::Relaxed);
+        self.home.backlog.remove(batch.abandoned);
         batch.busy.into_iter().for_each(|item| item.respond(&self.home, Err(Rejection::not_applied(RejectionKind::KeyBusy))));
         batch.entries
     }
 
     fn start(&self, entries: Vec<Entry<Item<W>>>, locked_lane: bool) {
         let digests: Vec<Digest> = entries.iter().map(|e| W::digest(&e.leader.request)).collect();
-        let home = Arc::clone(&self.home);
+        let (home, state) = (Arc::clone(&self.home), Arc::clone(&self.state));
         let result_slots = entries
             .iter()
             .flat_map(|e| std::iter::once(&e.leader).chain(&e.followers))
@@ -156,7 +160,7 @@ impl<W: Operation> Batcher<W> {
             let mut span = Traced::call(&home.spec.name, W::NAME, entries.len(), traced);
             let log = span.log_span();
             watched::point("call");
-            call(&home, entries, locked_lane, &mut unfinished, &mut span).instrument(log).await;
+            call(&home, &*state, entries, locked_lane, &mut unfinished, &mut span).instrument(log).await;
             guard.finish(unfinished);
         });
     }

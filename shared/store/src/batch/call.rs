@@ -7,10 +7,9 @@ use super::item::Item;
 use super::operation::{Call, Operation, Reply};
 use super::schedule::{Entry, KEYS_PER_CALL, Unfinished, Waiting};
 use crate::home::Home;
-use crate::home::connections::LargeCall;
-use crate::home::status::ResponseInfo;
+use crate::home::link::{Lane, LargeCall};
 use crate::postgres::calls::mismatched_response;
-use crate::postgres::{CallError, CallResult, Connection, Identity};
+use crate::postgres::{CallError, CallResult, Connection, Identity, TIMED_OUT};
 use crate::tools::trace::Traced;
 use crate::{Rejection, RejectionKind, chain, sabotage};
 
@@ -23,42 +22,44 @@ type Entries<W> = Vec<Entry<Item<W>>>;
 
 pub async fn call<W: Operation>(
     home: &Home,
+    state: &W::State,
     mut entries: Entries<W>,
     locked_lane: bool,
     unfinished: &mut Unfinished<Item<W>>,
     span: &mut Traced,
 ) {
     let large = |item: &Item<W>| Some(LargeCall { topic: item.class().large_topic?, is_oversized: item.size() > KEYS_PER_CALL });
-    let slot = home.slot(locked_lane, entries.first().and_then(|entry| large(&entry.leader)));
+    let large = entries.first().and_then(|entry| large(&entry.leader));
+    let slot = if locked_lane { home.link.slot(Lane::LockedKeys) } else { home.link.request_slot(large) };
     let connection = match slot.connection().await {
         Ok(connection) => connection,
         Err(error) => {
-            home.cannot_connect(&chain(&error));
-            home.recheck_login(&error);
-            home.record_failure(W::NAME, &CallError::NotSent(error.into()));
+            home.health.cannot_connect(&chain(&error));
+            home.health.recheck_login(&error);
+            home.health.record_failure(W::NAME, &CallError::NotSent(error.into()));
             span.failed("no connection");
             return reject(home, entries, RejectionKind::HomeUnavailable);
         }
     };
     // A separate step, because its failure leaves no outcome unknown.
     if let Err(error) = W::prepare(connection.client()).await {
-        home.connections.done(&connection, false);
+        home.link.connections.done(&connection, false);
         return handle_error(home, entries, &error, unfinished);
     }
     // Read while the requests still wait, so that none gets an identity from after its key has moved.
-    let known = home.identity();
+    let known = home.server.verified();
     let abandoned: Entries<W> = entries.extract_if(.., |entry| !entry.leader.job.sending(entry.leader.index)).collect();
-    home.queued.fetch_sub(abandoned.len(), Ordering::Relaxed);
+    home.backlog.remove(abandoned.len());
     unfinished.retry.extend(abandoned.into_iter().flat_map(|entry| entry.followers));
     if entries.is_empty() {
-        return home.connections.done(&connection, true);
+        return home.link.connections.done(&connection, true);
     }
     let sent = Instant::now();
     let result = match &known {
-        Some(known) => send(home, &connection, &known.identity, &entries).await,
+        Some(known) => send(home, state, &connection, &known.identity, &entries).await,
         None => Err(CallError::NotSent("not connected to the home yet".into())),
     };
-    home.connections.done(&connection, result.is_ok());
+    home.link.connections.done(&connection, result.is_ok());
     drop((connection, slot));
     let result = match result {
         Ok(result) => result,
@@ -69,7 +70,7 @@ pub async fn call<W: Operation>(
     };
     home.metrics.roundtrip(&home.spec.name, sent.elapsed(), entries.len());
     span.record_results(entries.len());
-    if !home.observe(&ResponseInfo { home_ms: result.home_ms, incarnation: result.incarnation, sent }) {
+    if !home.observe(result.home_ms, result.incarnation, sent) {
         return handle_error(home, entries, &CallError::Unknown("response came from an outdated primary".into()), unfinished);
     }
     match result.value {
@@ -83,6 +84,7 @@ pub async fn call<W: Operation>(
 
 async fn send<W: Operation>(
     home: &Home,
+    state: &W::State,
     connection: &Connection,
     identity: &Identity,
     entries: &[Entry<Item<W>>],
@@ -91,15 +93,15 @@ async fn send<W: Operation>(
     home.metrics.waited(&home.spec.name, now - jobs().map(|job| job.submitted).min().unwrap_or(now));
     let time = jobs().map(|job| job.deadline).max().unwrap_or(now).saturating_duration_since(now);
     let requests: Vec<&W::Request> = entries.iter().map(|entry| &entry.leader.request).collect();
-    let (warnings, filters) = (home.connections.warnings(), home.filters.load_full());
+    let (warnings, filters) = (home.link.connections.warnings(), home.filters.loaded());
 
-    let verified = (!home.is_remote()).then_some(&home.verified_topics);
-    let call = Call { client: connection.client(), identity, not_after_ms: home.clock.not_after_ms(time), filters: &filters, verified };
+    let (not_after_ms, is_remote) = (home.server.clock.not_after_ms(time), home.link.is_remote());
+    let call = Call { client: connection.client(), identity, not_after_ms, filters: &filters, is_remote, state };
     let result = tokio::time::timeout(time + CALL_GRACE, sabotaged(connection, W::call(&call, &requests))).await;
-    let result = result.unwrap_or_else(|_| Err(CallError::Unknown("timed out waiting for Postgres".into())));
+    let result = result.unwrap_or_else(|_| Err(CallError::Unknown(TIMED_OUT.into())));
     home.metrics.filters(&home.spec.name, filters.drain());
     // A warning is the only sign that a commit stopped waiting for its standbys.
-    if home.connections.warnings() != warnings && !sabotage::is("warnings-ignored") && !sabotage::is("cancel-on-timeout") {
+    if home.link.connections.warnings() != warnings && !sabotage::is("warnings-ignored") && !sabotage::is("cancel-on-timeout") {
         home.mark_unconfirmed(connection.client()).await;
         return result.and(Err(CallError::Unknown("Postgres raised a warning during the commit".into())));
     }
@@ -124,14 +126,14 @@ async fn sabotaged<T>(connection: &Connection, call: impl Future<Output = T>) ->
 /// Updates the home's health and its last write.
 fn record_outcome<W: Operation>(home: &Home, entries: &Entries<W>, replies: &[Reply<W::Response>], (incarnation, home_ms): (i32, i64)) {
     if replies.iter().all(|reply| matches!(reply, Reply::Locked(_))) {
-        return home.record_all_locked();
+        return home.health.is_probe_due.store(true, Ordering::Relaxed);
     }
     let write = entries.iter().zip(replies).find_map(|(entry, reply)| match reply {
         Reply::Done(response) => W::write(&entry.leader.request, response),
         _ => None,
     });
-    write.into_iter().for_each(|write| home.last_write.remember(write, incarnation, home_ms));
-    home.record_success(W::NAME, write.is_some());
+    write.into_iter().for_each(|write| home.server.last_write.remember(write, incarnation, home_ms));
+    home.health.record_success(W::NAME, write.is_some());
 }
 
 fn handle_replies<W: Operation>(home: &Home, entries: Entries<W>, replies: Vec<Reply<W::Response>>, unfinished: &mut Unfinished<Item<W>>) {
@@ -159,7 +161,7 @@ fn handle_replies<W: Operation>(home: &Home, entries: Entries<W>, replies: Vec<R
 async fn handle_status<W: Operation>(home: &Home, entries: Entries<W>, status: &str, unfinished: &mut Unfinished<Item<W>>) {
     match status {
         "stale-topics" => {
-            let is_reloaded = home.topics_as_of(Instant::now()).await;
+            let is_reloaded = home.topics.refresh(Instant::now()).await;
             reject(home, entries, if is_reloaded { RejectionKind::TopicUnknown } else { RejectionKind::HomeUnavailable });
         }
         // The home's clock may have stepped forward. This reply has corrected our estimate of it.
@@ -181,7 +183,7 @@ fn handle_error<W: Operation>(home: &Home, entries: Entries<W>, error: &CallErro
     tracing::warn!(home = %home.spec.name, keys = entries.len(), error = chain(error), "call to home database failed");
     home.metrics.home_error(&home.spec.name);
     if !matches!(error, CallError::NotApplied { is_retryable: true, .. }) {
-        home.record_failure(W::NAME, error);
+        home.health.record_failure(W::NAME, error);
     }
     for Entry { mut leader, followers } in entries {
         match error {
@@ -201,7 +203,7 @@ fn handle_error<W: Operation>(home: &Home, entries: Entries<W>, error: &CallErro
             CallError::NotApplied { is_retryable: true, .. } if leader.retries < RETRIES_MAX => retry(leader, unfinished),
             CallError::NotApplied { .. } => leader.respond(home, Err(Rejection::not_applied(RejectionKind::StoreUnavailable))),
             CallError::NotSent(_) | CallError::WrongNode => {
-                home.cannot_connect(&chain(error));
+                home.health.cannot_connect(&chain(error));
                 leader.respond(home, Err(Rejection::not_applied(RejectionKind::HomeUnavailable)));
             }
         }

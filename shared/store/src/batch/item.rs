@@ -1,11 +1,9 @@
 //! One request in a home's queue.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use dedup_core::Digest;
-use tokio::sync::mpsc;
 
 use super::job::Job;
 use super::operation::{LockHolder, Operation};
@@ -15,9 +13,6 @@ use crate::home::Home;
 
 /// How long an item of a batch waits for an application's transaction.
 const BATCH_LOCK_WAIT: Duration = Duration::from_millis(250);
-
-/// The input of a batcher. `Home::queued` bounds it.
-pub type Queue<W> = mpsc::UnboundedSender<Vec<Item<W>>>;
 
 /// How long a request waits for its home.
 #[derive(Debug, Clone, Copy)]
@@ -66,7 +61,7 @@ impl<W: Operation> Item<W> {
             W::count(response, &home.metrics);
         }
         self.job.respond(self.index, result);
-        home.queued.fetch_sub(1, Ordering::Relaxed);
+        home.backlog.remove(1);
     }
 }
 

@@ -1,12 +1,11 @@
 //! Group commit: requests that wait for the same home share a call.
 //!
-//! `submit` queues a caller's `item`s as a `job`. The `batcher` task takes a batch from the `schedule`, and `call` sends it.
+//! A `queue` takes a caller's `item`s as a `job`. The `batcher` task takes a batch from the `schedule`, and `call` sends it.
 
-pub mod batcher;
+mod batcher;
 mod call;
 pub mod item;
 mod job;
 pub mod operation;
-pub mod schedule;
-mod submit;
-pub mod unknown_outcomes;
+pub mod queue;
+mod schedule;

@@ -3,20 +3,19 @@
 use deadpool_postgres::Client;
 use dedup_core::{Digest, Topic};
 
-use crate::claims::fast_path::VerifiedTopics;
 use crate::home::filter_set::FilterSet;
 use crate::postgres::{CallError, CallResult, Identity, Write};
 use crate::{RejectionKind, StoreMetrics};
 
 /// What an operation needs besides its requests.
-pub struct Call<'a> {
+pub struct Call<'a, S> {
     pub client: &'a Client,
     pub identity: &'a Identity,
     /// The home does nothing after this time on its clock.
     pub not_after_ms: i64,
     pub filters: &'a FilterSet,
-    /// `None` for a remote home.
-    pub verified: Option<&'a VerifiedTopics>,
+    pub is_remote: bool,
+    pub state: &'a S,
 }
 
 /// The home's reply to one request. Only `Done` can have changed anything.
@@ -39,8 +38,10 @@ pub enum LockHolder {
 pub trait Operation: Send + Sync + 'static {
     type Request: Send + Sync + 'static;
     type Response: Send + 'static;
+    /// What the operation remembers about a home between calls.
+    type State: Send + Sync + 'static;
 
-    /// The name in traces.
+    /// The name in traces, and that of its batcher.
     const NAME: &'static str;
     /// Whether the home handles several requests for one digest in a call, one after another.
     const ALLOWS_EQUAL_KEYS: bool = false;
@@ -59,7 +60,7 @@ pub trait Operation: Send + Sync + 'static {
     fn prepare(client: &Client) -> impl Future<Output = Result<(), CallError>> + Send;
     /// Sends one or more requests, sorted by digest, in one transaction. The replies have the same order.
     fn call(
-        call: &Call<'_>,
+        call: &Call<'_, Self::State>,
         requests: &[&Self::Request],
     ) -> impl Future<Output = Result<CallResult<Vec<Reply<Self::Response>>>, CallError>> + Send;
     /// Returns the response to a request if it follows from an earlier response for the same digest.

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use dedup_core::{Digest, Record, RequestTerms, State, Tier};
+use dedup_core::{Record, State};
 use uuid::Uuid;
 
-use crate::{Decision, ReadPosition, sabotage};
+use crate::{ReadPosition, sabotage};
 
 /// A completed record, with the data needed to validate it.
 #[derive(Debug, Clone)]
@@ -27,15 +27,14 @@ impl Cached {
         cacheable.then(|| Self { record: Arc::clone(record), as_of: read_position.as_of, home_id, incarnation: read_position.incarnation })
     }
 
+    pub fn read_position(&self) -> ReadPosition {
+        ReadPosition { as_of: self.as_of, incarnation: self.incarnation }
+    }
+
     /// Estimates the size in memory in bytes, including the result and the cache's measured overhead.
     pub fn weight(&self) -> u32 {
         const ENTRY: usize = 400;
         let result = self.record.result.as_ref().map_or(0, |r| r.weight());
         u32::try_from(ENTRY + result).unwrap_or(u32::MAX)
-    }
-
-    /// Returns the decision for a request, unless it needs a write.
-    pub fn decide(&self, digest: Digest, terms: &RequestTerms, now_ms: i64, tier: Tier) -> Option<Decision> {
-        Decision::unchanged(digest, &self.record, terms, now_ms, tier, ReadPosition { as_of: self.as_of, incarnation: self.incarnation })
     }
 }

@@ -4,4 +4,3 @@ pub mod cached;
 pub mod digests;
 pub mod hot;
 pub mod local;
-pub mod lookup;

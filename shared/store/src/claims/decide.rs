@@ -6,20 +6,22 @@ use std::time::Instant;
 use dedup_core::{Digest, HomeId, KeepKey, Tier, Topic, TopicPolicy};
 use futures_util::future::join_all;
 
+use super::Claims;
 use super::first_until::time_limits;
+use super::provisional::is_unreachable;
 use super::request::{HomeRequest, Texts, TimeLimits};
 use crate::batch::item::Wait;
 use crate::cache::cached::Cached;
-use crate::fallback::routing::{Fallback, is_unreachable};
+use crate::fallback::Fallback;
 use crate::home::Home;
-use crate::store::{group_positions, in_item_order};
+use crate::tools::grouping::{group_positions, in_item_order};
 use crate::tools::trace::Traced;
 use crate::topics::retry::TopicRetry;
-use crate::{Decision, Rejection, RejectionKind, Request, Store, sabotage};
+use crate::{Decision, Rejection, RejectionKind, Request, sabotage};
 
 type Results = Vec<Result<Decision, Rejection>>;
 
-impl Store {
+impl Claims {
     /// Decides requests of one topic, and returns the results in order. For equal keys, use [`Self::decide_batch`].
     pub async fn decide(&self, topic: &Topic, requests: &[&Request<'_>], deadline: Instant) -> Results {
         let groups = group_positions(requests.iter().map(|request| request.key.home()));
@@ -32,10 +34,10 @@ impl Store {
     /// Decides the requests at `items` in their home, or in a fallback home if the topic allows that.
     async fn route(&self, id: HomeId, topic: &Topic, requests: &[&Request<'_>], items: &[usize], deadline: Instant) -> Results {
         // The boxes keep these rare futures from enlarging that of every request.
-        if let Some(fallback) = self.active_fallback(id, topic) {
+        if let Some(fallback) = self.fallbacks.active(self.tiers.homes.get(id), topic) {
             return Box::pin(self.decide_fallback_first(&fallback, topic, requests, items, deadline)).await;
         }
-        let results = self.decide_in_home(self.homes().get(id), None, topic, requests, items, deadline).await;
+        let results = self.decide_in_home(self.tiers.homes.get(id), None, topic, requests, items, deadline).await;
         if results.iter().any(is_unreachable) {
             return Box::pin(self.retry_in_fallback(id, topic, requests, items, results, deadline)).await;
         }
@@ -43,7 +45,7 @@ impl Store {
     }
 
     /// Uses the deciding home's copy of the topic, and retries if that turns out to be outdated.
-    pub(crate) async fn decide_in_home(
+    pub(super) async fn decide_in_home(
         &self,
         home: &Home,
         fallback: Option<&Fallback<'_>>,
@@ -69,16 +71,20 @@ impl Store {
         wait: Wait,
     ) -> Results {
         let digests = self.digests(policy, requests);
-        let decide = |item: usize, cached: &Cached, now_ms, tier| cached.decide(digests[item], &requests[item].terms(), now_ms, tier);
-        let hits = self.find_cached(home, &digests, decide).await;
+        let decide = |item: usize, cached: &Cached, now_ms, tier| {
+            Decision::unchanged(digests[item], &cached.record, &requests[item].terms(), now_ms, tier, cached.read_position())
+        };
+        let hits = self.tiers.find_cached(home, &digests, decide).await;
 
         let mut misses = Vec::with_capacity(hits.iter().filter(|hit| hit.is_none()).count());
         let mut known = Vec::with_capacity(requests.len());
         for ((request, digest), hit) in requests.iter().zip(digests).zip(hits) {
             // Only the key's home can resolve an earlier attempt that may have reached it.
-            let has_unknown_outcome =
-                || home.has_unknown_outcome(digest, request.request.hash(self.secret())) && !sabotage::is("provisional-in-doubt");
-            known.push(match (time_limits(policy, self.secret(), request), hit) {
+            let has_unknown_outcome = || {
+                home.backlog.unknown_outcomes.contains((digest, request.request.hash(&self.tiers.secret).get()))
+                    && !sabotage::is("provisional-in-doubt")
+            };
+            known.push(match (time_limits(policy, &self.tiers.secret, request), hit) {
                 (Err(rejection), _) => Some(Err(rejection)),
                 (Ok(_), Some(decision)) => Some(Ok(decision)),
                 (Ok(_), None) if fallback.is_some() && has_unknown_outcome() => Some(Err(Rejection::not_applied(RejectionKind::NotHere))),
@@ -93,7 +99,7 @@ impl Store {
             known.into_iter().map(|result| result.or_else(|| decided.next()).expect("each miss has a result")).collect();
         for (result, request) in results.iter_mut().zip(requests) {
             if let Ok(decision) = result {
-                decision.generation = policy.generation_tag(self.secret(), &request.group);
+                decision.generation = policy.generation_tag(&self.tiers.secret, &request.group);
             }
         }
         results
@@ -105,15 +111,15 @@ impl Store {
         }
         let deciding = fallback.map_or(home, |fallback| fallback.home);
         let mut span = Traced::tier("home", &deciding.spec.name, requests.len());
-        let mut results = deciding.submit(&deciding.decide_queue, requests, wait).await;
+        let mut results = self.queues(deciding.id).decide.submit(requests, wait).await;
         span.record_results(results.iter().flatten().count());
         drop(span);
         if let Some(fallback) = fallback {
-            fallback.mark_provisional(&mut results);
+            results.iter_mut().flatten().for_each(|decision| decision.decided_in = Some(fallback.home.id));
         } else {
             // An archived record lacks the fence, request id and fingerprint that a cache entry needs.
             let rows = results.iter().flatten().filter(|decision| decision.tier != Tier::Cold);
-            self.cache_records(home, rows.map(|decision| (decision.digest, &decision.record, decision.read_position)));
+            self.tiers.cache_records(home, rows.map(|decision| (decision.digest, &decision.record, decision.read_position)));
         }
         results
     }
@@ -122,7 +128,7 @@ impl Store {
         let mut digests = Vec::with_capacity(requests.len());
         for same_group in requests.chunk_by(|one, next| one.group == next.group) {
             let keys = same_group.iter().map(|request| &request.key);
-            digests.extend(self.local().digests.of(policy, &same_group[0].group, self.secret(), keys));
+            digests.extend(self.tiers.local.digests.of(policy, &same_group[0].group, &self.tiers.secret, keys));
         }
         digests
     }
@@ -141,7 +147,7 @@ impl Store {
         HomeRequest {
             digest,
             topic: Arc::clone(policy),
-            request_hash: request.request.hash(self.secret()),
+            request_hash: request.request.hash(&self.tiers.secret),
             fingerprint: request.fingerprint,
             window: request.window.unwrap_or(policy.window),
             lease_ms: request.claim.then(|| request.lease_ms.unwrap_or(policy.lease_ms)),

@@ -7,12 +7,12 @@ use dedup_core::{Digest, Fence, Fingerprint, Record, StoredResult, Tier, Topic, 
 use tokio_postgres::types::ToSql;
 use tokio_postgres::{Error, Row};
 
-use super::fast_path;
+use super::fast_path::{self, Call, VerifiedTopics};
 use super::request::HomeRequest;
 use super::response_rows::{query, read_record, sparse};
-use crate::batch::operation::{Call, LockHolder, Operation, Reply};
+use crate::batch::operation::{LockHolder, Operation, Reply};
 use crate::home::filter_set::FilterHits;
-use crate::postgres::calls::rows::array;
+use crate::postgres::calls::array;
 use crate::postgres::calls::{position_in, prepare, unreadable};
 use crate::postgres::{CallError, CallResult, Write};
 use crate::{Decision, ReadPosition, RejectionKind, StoreMetrics, sabotage};
@@ -53,6 +53,7 @@ pub struct Decide;
 impl Operation for Decide {
     type Request = HomeRequest;
     type Response = Decision;
+    type State = VerifiedTopics;
 
     const NAME: &'static str = "decide";
 
@@ -126,7 +127,7 @@ async fn send(call: &Call<'_>, requests: &[&HomeRequest], hits: &FilterHits<'_>)
     let key_home = requests.first().and_then(|request| request.key_home.as_ref()).map(|home| home.name.as_str());
     let params: [&(dyn ToSql + Sync); 20] = [
         &call.identity.home_id,
-        &call.identity.secret_id.as_slice(),
+        &call.identity.secret_id,
         &call.not_after_ms,
         &names,
         &revisions,

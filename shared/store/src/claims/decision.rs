@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use dedup_core::{Digest, HomeId, Judgement, Record, RequestTerms, Tier, Verdict, judge};
 
+use crate::ReadPosition;
+
 /// A verdict and the record behind it.
 #[derive(Debug, Clone)]
 pub struct Decision {
@@ -49,15 +51,6 @@ pub struct Previous {
     /// When it ended, in the home's time.
     #[serde(rename = "at")]
     pub at_ms: i64,
-}
-
-/// The point in a home's history at which a record was read. Caches use it to detect later forgets and failovers.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ReadPosition {
-    /// The position in the forget log, read no later than the record.
-    pub as_of: i64,
-    /// The epoch and the Postgres timeline in one number.
-    pub incarnation: i32,
 }
 
 impl Decision {

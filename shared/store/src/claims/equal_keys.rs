@@ -8,8 +8,9 @@ use std::time::Instant;
 
 use dedup_core::{RequestTerms, TopicPolicy, Verdict};
 
+use super::Claims;
 use super::first_until::time_limits;
-use crate::{Decision, Rejection, Request, Store};
+use crate::{Decision, Rejection, Request};
 
 /// The result of one item of a batch.
 #[derive(Debug, Clone)]
@@ -38,7 +39,7 @@ impl Decision {
     }
 }
 
-impl Store {
+impl Claims {
     /// Decides a batch of one topic, which may contain equal keys. The results are in request order.
     pub async fn decide_batch(&self, policy: &TopicPolicy, requests: &[&Request<'_>], deadline: Instant) -> Vec<BatchResult> {
         let mut results: Vec<Option<BatchResult>> = vec![None; requests.len()];
@@ -81,7 +82,7 @@ impl Store {
             Err(rejection) => return Some(Err(*rejection)),
         };
         if decision.verdict == Verdict::OutsideWindow {
-            let first_until_ms = time_limits(policy, self.secret(), request).ok()?.first_until_ms;
+            let first_until_ms = time_limits(policy, &self.tiers.secret, request).ok()?.first_until_ms;
             return (first_until_ms? <= decision.at_ms).then(|| Ok(Decision { first_until_ms, ..decision.clone() }));
         }
         // A request id that already got `first` in this batch is not a retry: the caller would do the work twice.

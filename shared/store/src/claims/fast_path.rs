@@ -15,9 +15,9 @@ use uuid::Uuid;
 use super::finish_call::{FinishRequest, ResultColumns};
 use super::request::HomeRequest;
 use super::response_rows::sparse;
-use crate::batch::operation::{Call, Reply};
+use crate::batch::operation::{self, Reply};
 use crate::home::filter_set::FilterHits;
-use crate::postgres::calls::rows::record;
+use crate::postgres::calls::record;
 use crate::postgres::calls::{mismatched_response, one, unreadable};
 use crate::postgres::{CallError, CallResult, Identity};
 use crate::{Decision, FinishOp, FinishOutcome, ReadPosition};
@@ -33,6 +33,7 @@ const FINISH_OPEN: &str = "SELECT dedup.finish_open_v3(
 /// A fence is the incarnation followed by a counter.
 const FENCE_COUNTER_BITS: u32 = 44;
 
+pub type Call<'a> = operation::Call<'a, VerifiedTopics>;
 type Replies<R> = Result<Option<CallResult<Vec<Reply<R>>>>, CallError>;
 
 /// What a general call has verified. It holds as long as the same server has the same version.
@@ -60,9 +61,14 @@ impl VerifiedTopics {
     }
 }
 
+/// A remote home has no fast path, because a miss would cost a further round trip.
+fn verified_topics<'a>(call: &Call<'a>) -> Option<&'a VerifiedTopics> {
+    (!call.is_remote).then_some(call.state)
+}
+
 /// Remembers the last row of a successful `dedup.decide_v3`, whose first request was `first`.
 pub fn remember(call: &Call<'_>, row: &Row, first: &HomeRequest, all_were_new: bool) -> Result<(), Error> {
-    let (Some(topics), Some(version), None) = (call.verified, row.try_get("version")?, &first.key_home) else { return Ok(()) };
+    let (Some(topics), Some(version), None) = (verified_topics(call), row.try_get("version")?, &first.key_home) else { return Ok(()) };
     let used_until_ms = row.try_get::<_, Option<i64>>("used_until")?.unwrap_or(0);
     let verified = Verified {
         version,
@@ -84,7 +90,7 @@ fn last_grant_ms(used_until_ms: i64, window: Window) -> i64 {
 }
 
 fn verified(call: &Call<'_>, topic: &Topic) -> Option<Verified> {
-    call.verified?.lock().get(topic).filter(|verified| verified.identity == *call.identity).cloned()
+    verified_topics(call)?.lock().get(topic).filter(|verified| verified.identity == *call.identity).cloned()
 }
 
 /// Grants requests that have the same topic, window and lease, if all their keys are new.
@@ -183,7 +189,7 @@ async fn send<R>(
     read: impl FnOnce(&[i64], i64, i64, ReadPosition) -> Vec<Reply<R>>,
 ) -> Replies<R> {
     let Some(values) = one(call.client, sql, params).await?.try_get::<_, Option<Vec<i64>>>(0).map_err(unreadable)? else {
-        if let Some(topics) = call.verified {
+        if let Some(topics) = verified_topics(call) {
             topics.lock().remove(&verified.policy.topic);
         }
         return Ok(None);

@@ -7,11 +7,12 @@ use std::time::Instant;
 use dedup_core::{ClaimToken, HomeId, InboxReceipt, Outcome, Record, ReleaseKind, StoredResult};
 use futures_util::future::join_all;
 
+use super::Claims;
 use super::finish_call::FinishRequest;
 use crate::batch::item::Wait;
-use crate::store::{group_positions, in_item_order};
+use crate::tools::grouping::{group_positions, in_item_order};
 use crate::tools::trace::Traced;
-use crate::{ReadPosition, Rejection, Store};
+use crate::{ReadPosition, Rejection};
 
 /// The lease of an extension that names none, if the topic is unknown.
 const DEFAULT_LEASE_MS: i64 = 30_000;
@@ -80,7 +81,7 @@ pub enum FinishOutcome {
 
 type Results = Vec<Result<FinishOutcome, Rejection>>;
 
-impl Store {
+impl Claims {
     /// Applies the operations, and returns the results in order. Those for the same key run one after another.
     pub async fn finish(&self, operations: Vec<(ClaimToken, FinishOp)>, deadline: Instant) -> Results {
         if operations.iter().all(|(token, _)| token.decided_in.is_none()) {
@@ -103,16 +104,16 @@ impl Store {
     }
 
     async fn finish_in_home(&self, id: HomeId, operations: &[(ClaimToken, FinishOp)], items: &[usize], deadline: Instant) -> Results {
-        let home = self.homes().get(id);
+        let home = self.tiers.homes.get(id);
         let request = |item: &usize| {
             let (token, mut op) = operations[*item].clone();
             if let FinishOp::Extend { lease_ms, .. } = &mut op {
-                lease_ms.get_or_insert_with(|| home.topic(&token.topic).map_or(DEFAULT_LEASE_MS, |copy| copy.policy.lease_ms));
+                lease_ms.get_or_insert_with(|| home.topics.get(&token.topic).map_or(DEFAULT_LEASE_MS, |copy| copy.policy.lease_ms));
             }
             FinishRequest { token, op }
         };
         let mut span = Traced::tier("home", &home.spec.name, items.len());
-        let results = home.submit(&home.finish_queue, items.iter().map(request).collect(), Wait::new(deadline, operations.len())).await;
+        let results = self.queues(id).finish.submit(items.iter().map(request).collect(), Wait::new(deadline, operations.len())).await;
         span.record_results(results.iter().flatten().count());
         drop(span);
         let records = items.iter().map(|item| &operations[*item].0).zip(&results).filter_map(|(token, result)| match result {
@@ -122,7 +123,7 @@ impl Store {
             }
             _ => None,
         });
-        self.cache_records(home, records);
+        self.tiers.cache_records(home, records);
         results
     }
 }

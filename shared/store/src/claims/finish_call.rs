@@ -8,9 +8,9 @@ use tokio_postgres::types::ToSql;
 use tokio_postgres::{Error, Row};
 use uuid::Uuid;
 
-use super::fast_path;
+use super::fast_path::{self, Call, VerifiedTopics};
 use super::response_rows::{query, read_record, sparse};
-use crate::batch::operation::{Call, LockHolder, Operation, Reply};
+use crate::batch::operation::{LockHolder, Operation, Reply};
 use crate::postgres::calls::{prepare, unreadable};
 use crate::postgres::{CallError, CallResult, Write};
 use crate::{FinishOp, FinishOutcome, ReadPosition, RejectionKind, StoreMetrics};
@@ -93,6 +93,7 @@ pub struct Finish;
 impl Operation for Finish {
     type Request = FinishRequest;
     type Response = FinishOutcome;
+    type State = VerifiedTopics;
 
     const NAME: &'static str = "finish";
 
@@ -123,7 +124,7 @@ impl Operation for Finish {
         let (first, results) = (requests[0], ResultColumns::new(requests));
         let params: [&(dyn ToSql + Sync); 17] = [
             &call.identity.home_id,
-            &call.identity.secret_id.as_slice(),
+            &call.identity.secret_id,
             &call.not_after_ms,
             &first.operation().1,
             &requests.iter().map(|r| r.token.digest.0).collect::<Vec<_>>(),

@@ -11,7 +11,53 @@ pub mod fast_path;
 pub mod finish;
 pub mod finish_call;
 mod first_until;
+mod ids;
 pub mod issue;
+mod provisional;
 pub mod request;
 pub mod response_rows;
 mod shards;
+mod text_sweep;
+
+use std::sync::Arc;
+
+use dedup_core::HomeId;
+use tokio_util::sync::CancellationToken;
+
+use self::decide_call::Decide;
+use self::fast_path::VerifiedTopics;
+use self::finish_call::Finish;
+use self::ids::IdQueue;
+use crate::batch::queue::Queue;
+use crate::fallback::Fallbacks;
+use crate::tiers::Tiers;
+use crate::watched;
+
+/// Checks, claims, issued keys and ids.
+pub struct Claims {
+    tiers: Arc<Tiers>,
+    fallbacks: Fallbacks,
+    /// In the order of the homes.
+    queues: Vec<Queues>,
+}
+
+struct Queues {
+    decide: Queue<Decide>,
+    finish: Queue<Finish>,
+    ids: IdQueue,
+}
+
+impl Claims {
+    pub(crate) fn start(tiers: &Arc<Tiers>, fallbacks: &Fallbacks, stop: &CancellationToken) -> Self {
+        let queues = |home| {
+            let verified = Arc::new(VerifiedTopics::default());
+            Queues { decide: Queue::start(home, Arc::clone(&verified)), finish: Queue::start(home, verified), ids: IdQueue::default() }
+        };
+        watched::spawn("text-sweep", text_sweep::run(tiers.homes.clone(), stop.clone()));
+        Self { tiers: Arc::clone(tiers), fallbacks: fallbacks.clone(), queues: tiers.homes.iter().map(queues).collect() }
+    }
+
+    fn queues(&self, home: HomeId) -> &Queues {
+        &self.queues[usize::from(home.0)]
+    }
+}

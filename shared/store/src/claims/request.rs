@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use dedup_core::{
-    Digest, Fence, Fingerprint, Group, HomeId, Key, Outcome, Record, RequestHash, RequestId, RequestTerms, Rules, Secret, State,
-    TopicPolicy, Verdict, Window, decode_time, encode_time,
+    Digest, Fence, Fingerprint, Group, Key, Outcome, Record, RequestHash, RequestId, RequestTerms, Rules, Secret, State, TopicPolicy,
+    Verdict, Window, decode_time, encode_time,
 };
 
+use crate::fallback::KeyHome;
 use crate::{Decision, ReadPosition};
 
 /// A parsed check or claim.
@@ -112,13 +113,6 @@ pub struct Texts {
     pub group: Group<'static>,
     pub key: Key<'static>,
     pub owner: Option<String>,
-}
-
-/// The home that a fallback home decides for.
-#[derive(Debug)]
-pub struct KeyHome {
-    pub id: HomeId,
-    pub name: String,
 }
 
 impl HomeRequest {

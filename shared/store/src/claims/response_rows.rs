@@ -7,7 +7,7 @@ use dedup_core::{Record, StoredResult};
 use tokio_postgres::types::ToSql;
 use tokio_postgres::{Error, Row};
 
-use crate::postgres::calls::rows::record;
+use crate::postgres::calls::record;
 use crate::postgres::calls::{confirmed, mismatched_response, prepare, unreadable};
 use crate::postgres::{CallError, classify};
 

@@ -1,14 +1,85 @@
-//! Listing, counting and acknowledging the conflicts of one home.
+//! Lists, counts and acknowledges the conflicts of one home.
 
 use std::time::Instant;
 
-use dedup_core::HomeId;
+use dedup_core::{Fence, HomeId};
+use serde::Deserialize;
+use tokio_postgres::Row;
 
-use crate::Store;
-use crate::postgres::{call_acknowledge_ids, call_acknowledge_topic, call_conflicts, call_count_conflicts};
-use crate::{Acknowledgement, Conflict, ConflictQuery, Rejection};
+use super::Fallbacks;
+use crate::Rejection;
+use crate::postgres::calls::{Identity, all, scalar};
 
-impl Store {
+/// Two grants of one key, none of which had ended when the other was given.
+#[derive(Debug, Clone)]
+pub struct Conflict {
+    /// Rises in its home.
+    pub id: i64,
+    /// When it was found, home time, ms.
+    pub found_ms: i64,
+    /// Topic.
+    pub topic: String,
+    /// Group.
+    pub group: String,
+    /// The key, where the topic keeps it.
+    pub key: Option<String>,
+    /// Both, the one that counts first.
+    pub sides: Vec<Granted>,
+    /// Somebody has seen to it: when, ms, and who.
+    pub acknowledged: Option<(i64, String)>,
+    /// What that one said.
+    pub note: Option<String>,
+}
+
+/// One side of a conflict, as of when it was found.
+#[derive(Debug, Clone, Deserialize)]
+pub struct Granted {
+    /// The home that granted the key.
+    pub decided_in: String,
+    /// Its fence.
+    #[serde(deserialize_with = "fence")]
+    pub fence: Fence,
+    /// `done`, `in_progress` or `released`.
+    pub state: String,
+    /// The work failed for good.
+    pub failed: bool,
+    /// When it was granted, ms.
+    #[serde(rename = "first_seen")]
+    pub first_seen_ms: i64,
+    /// End of the lease, completion or release, by state, ms.
+    #[serde(rename = "ends")]
+    pub ends_ms: i64,
+    /// Who had it.
+    pub owner: Option<String>,
+}
+
+fn fence<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Fence, D::Error> {
+    i64::deserialize(from).map(Fence)
+}
+
+/// Which conflicts to list.
+#[derive(Debug, Clone, Default)]
+pub struct ConflictQuery {
+    /// Of these topics; `None`: of all.
+    pub topics: Option<Vec<String>>,
+    /// One side was decided there.
+    pub decided_in: Option<String>,
+    /// Found since, ms.
+    pub since_ms: i64,
+    /// Only what nobody has acknowledged.
+    pub open: bool,
+}
+
+/// Who acknowledges conflicts, and why.
+#[derive(Debug, Clone, Copy)]
+pub struct Acknowledgement<'a> {
+    /// The caller's name.
+    pub actor: &'a str,
+    /// A note for other operators.
+    pub note: Option<&'a str>,
+}
+
+impl Fallbacks {
     /// Returns conflicts before an id, newest first.
     pub async fn conflicts(
         &self,
@@ -18,12 +89,20 @@ impl Store {
         limit: i32,
         deadline: Instant,
     ) -> Result<Vec<Conflict>, Rejection> {
-        self.inner.homes.get(home).direct(deadline, async |client, who| call_conflicts(client, who, query, before, limit).await).await
+        let sql = "SELECT c.* FROM unnest(coalesce($3::text[], '{NULL}')) t(name),
+                                   dedup.conflicts_v1($1, $2, t.name, $4, $5, $6, $7, $8::int) c
+                    ORDER BY c.id DESC LIMIT $8::int /* dedup: conflicts */";
+        let ConflictQuery { topics, decided_in, since_ms, open } = query;
+        let call = async |client: &_, who: &Identity| {
+            all(client, sql, &[&who.home_id, &who.secret_id, topics, decided_in, since_ms, open, &before, &limit], read_conflict).await
+        };
+        self.homes.get(home).direct(deadline, call).await
     }
 
     /// Counts the unacknowledged conflicts of some topics, up to 10,000.
     pub async fn count_conflicts(&self, home: HomeId, topics: &[String], deadline: Instant) -> Result<i64, Rejection> {
-        self.inner.homes.get(home).direct(deadline, async |client, _| call_count_conflicts(client, topics).await).await
+        let sql = "SELECT dedup.count_open_conflicts_v1($1) /* dedup: count conflicts */";
+        self.homes.get(home).direct(deadline, async |client, _| scalar(client, sql, &[&topics]).await).await
     }
 
     /// Acknowledges those of `ids` that belong to `topics` (`None`: to any topic). Returns each one's id and topic.
@@ -35,7 +114,12 @@ impl Store {
         by: Acknowledgement<'_>,
         deadline: Instant,
     ) -> Result<Vec<(i64, String)>, Rejection> {
-        self.inner.homes.get(home).direct(deadline, async |client, who| call_acknowledge_ids(client, who, ids, topics, by).await).await
+        let sql = "SELECT id, topic FROM dedup.acknowledge_ids_v1($1, $2, $3, $4, $5, $6) /* dedup: acknowledge */";
+        let read = |row: &Row| Ok((row.try_get(0)?, row.try_get(1)?));
+        let call = async |client: &_, who: &Identity| {
+            all(client, sql, &[&who.home_id, &who.secret_id, &ids, &topics, &by.actor, &by.note], read).await
+        };
+        self.homes.get(home).direct(deadline, call).await
     }
 
     /// Acknowledges at most `limit` open conflicts of a topic that were found before `before_ms`. Returns how many.
@@ -48,7 +132,24 @@ impl Store {
         by: Acknowledgement<'_>,
         deadline: Instant,
     ) -> Result<i64, Rejection> {
-        let call = async |client: &_, who: &_| call_acknowledge_topic(client, who, topic, before_ms, limit, by).await;
-        self.inner.homes.get(home).direct(deadline, call).await
+        let sql = "SELECT dedup.acknowledge_topic_v1($1, $2, $3, $4, $5, $6, $7) /* dedup: acknowledge */";
+        let call = async |client: &_, who: &Identity| {
+            scalar(client, sql, &[&who.home_id, &who.secret_id, &topic, &before_ms, &limit, &by.actor, &by.note]).await
+        };
+        self.homes.get(home).direct(deadline, call).await
     }
+}
+
+fn read_conflict(row: &Row) -> Result<Conflict, tokio_postgres::Error> {
+    let (at, by): (Option<i64>, Option<String>) = (row.try_get("acknowledged_ms")?, row.try_get("acknowledged_by")?);
+    Ok(Conflict {
+        id: row.try_get("id")?,
+        found_ms: row.try_get("found_ms")?,
+        topic: row.try_get("topic")?,
+        group: row.try_get("grp")?,
+        key: row.try_get("key")?,
+        sides: serde_json::from_str(row.try_get("sides")?).unwrap_or_default(),
+        acknowledged: at.map(|at| (at, by.unwrap_or_default())),
+        note: row.try_get("note")?,
+    })
 }

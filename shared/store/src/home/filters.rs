@@ -1,22 +1,60 @@
 //! Filters of a home's sealed segments and archives, loaded in the background.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
 use dedup_core::{Filter, FilterHead, FilterLoad};
 use tokio::sync::Notify;
+use tokio_postgres::Client;
 use tokio_util::sync::CancellationToken;
+use uuid::Uuid;
 
-use super::Home;
-use crate::home::filter_set::FilterSet;
-use crate::postgres::{Cause, FilterRow, call_filter_chunk, call_filters, connect_once};
+use super::filter_set::FilterSet;
+use super::{Home, Homes};
+use crate::postgres::{Cause, TIMED_OUT, connect_once};
 use crate::{chain, watched};
 
 /// A filter that could not be loaded is tried again after this.
 const AGAIN: Duration = Duration::from_secs(5);
 /// One call for the list or a chunk.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub struct Filters {
+    loaded: ArcSwap<FilterSet>,
+    /// The home's counter of layout changes, or -1 before its first heartbeat.
+    change: AtomicI64,
+    /// Wakes the loader, which all homes share.
+    changed: Arc<Notify>,
+}
+
+impl Filters {
+    pub fn new(changed: Arc<Notify>) -> Self {
+        Self { loaded: ArcSwap::default(), change: AtomicI64::new(-1), changed }
+    }
+
+    pub fn loaded(&self) -> Arc<FilterSet> {
+        self.loaded.load_full()
+    }
+
+    /// Takes the home's counter of layout changes.
+    pub fn observe(&self, change: i64) {
+        if self.change.swap(change, Ordering::AcqRel) != change {
+            self.changed.notify_one();
+        }
+    }
+}
+
+/// A filter of the home's list.
+#[derive(Debug, Clone)]
+struct FilterRow {
+    filter_id: Uuid,
+    place: i32,
+    bytes: u64,
+    chunks: i32,
+    head: Vec<u8>,
+}
 
 /// A home's list of filters, as of a state of its segments.
 struct Listed {
@@ -28,7 +66,7 @@ struct Listed {
 
 /// Keeps the filters of all homes, within `budget` bytes. Of what does not fit, the filters of other regions' homes stay away first, then
 /// the own ones; the largest first in both.
-pub async fn run(homes: Vec<Arc<Home>>, region: String, budget: u64, changed: Arc<Notify>, stop: CancellationToken) {
+pub async fn run(homes: Homes, budget: u64, stop: CancellationToken) {
     if budget == 0 {
         return;
     }
@@ -36,7 +74,7 @@ pub async fn run(homes: Vec<Arc<Home>>, region: String, budget: u64, changed: Ar
     loop {
         watched::point("filters");
         for (home, listed) in homes.iter().zip(&mut listed) {
-            let change = home.segments_change.load(Ordering::Acquire);
+            let change = home.filters.change.load(Ordering::Acquire);
             // What could not be loaded may have been mended since: the list is read anew for each try.
             if change >= 0 && listed.as_ref().is_none_or(|l| l.change != change || !l.complete) {
                 match within(list(home)).await {
@@ -45,7 +83,7 @@ pub async fn run(homes: Vec<Arc<Home>>, region: String, budget: u64, changed: Ar
                 }
             }
         }
-        let chosen = choose(&homes, &listed, &region, budget);
+        let chosen = choose(homes.iter().as_slice(), &listed, &homes.region, budget);
         // All homes share the budget, so all release their filters before any loads one.
         homes.iter().zip(&chosen).for_each(|(home, chosen)| release_others(home, chosen));
         for ((home, listed), chosen) in homes.iter().zip(&mut listed).zip(chosen) {
@@ -56,9 +94,9 @@ pub async fn run(homes: Vec<Arc<Home>>, region: String, budget: u64, changed: Ar
         let behind = homes
             .iter()
             .zip(&listed)
-            .any(|(home, l)| l.as_ref().is_none_or(|l| !l.complete || l.change != home.segments_change.load(Ordering::Acquire)));
+            .any(|(home, l)| l.as_ref().is_none_or(|l| !l.complete || l.change != home.filters.change.load(Ordering::Acquire)));
         tokio::select! {
-            () = changed.notified() => {}
+            () = homes.segments_changed.notified() => {}
             () = tokio::time::sleep(AGAIN), if behind => {}
             () = stop.cancelled() => return,
         }
@@ -82,25 +120,25 @@ fn choose(homes: &[Arc<Home>], listed: &[Option<Listed>], region: &str, budget: 
 }
 
 async fn within<T>(call: impl Future<Output = Result<T, Cause>>) -> Result<T, Cause> {
-    tokio::time::timeout(CALL_TIMEOUT, call).await.unwrap_or_else(|_| Err("timed out waiting for Postgres".into()))
+    tokio::time::timeout(CALL_TIMEOUT, call).await.unwrap_or_else(|_| Err(TIMED_OUT.into()))
 }
 
 async fn list(home: &Home) -> Result<Vec<FilterRow>, Cause> {
-    let client = connect_once(&home.settings.target).await?;
+    let client = connect_once(&home.link.target).await?;
     Ok(call_filters(&client).await?)
 }
 
 /// Returns the chosen filters that are loaded.
 fn loaded(home: &Home, chosen: &[FilterRow]) -> Vec<Arc<Filter>> {
-    let set = home.filters.load();
+    let set = home.filters.loaded();
     chosen.iter().filter_map(|row| set.get(row.filter_id).cloned()).collect()
 }
 
 /// Drops the filters that are not chosen. Their memory is freed when the calls in flight have ended.
 fn release_others(home: &Home, chosen: &[FilterRow]) {
     let kept = loaded(home, chosen);
-    if kept.len() < home.filters.load().size().0 {
-        home.filters.store(Arc::new(FilterSet::new(kept)));
+    if kept.len() < home.filters.loaded().size().0 {
+        home.filters.loaded.store(Arc::new(FilterSet::new(kept)));
     }
 }
 
@@ -108,12 +146,12 @@ fn release_others(home: &Home, chosen: &[FilterRow]) {
 async fn load(home: &Home, chosen: &[FilterRow]) -> bool {
     let mut kept = loaded(home, chosen);
     let mut complete = true;
-    for row in chosen.iter().filter(|row| !home.filters.load().has(row.filter_id)) {
+    for row in chosen.iter().filter(|row| !home.filters.loaded().has(row.filter_id)) {
         match load_one(home, row).await {
             Ok(filter) => {
                 tracing::debug!(home = %home.spec.name, place = row.place, bytes = row.bytes, "filter loaded");
                 kept.push(Arc::new(filter));
-                home.filters.store(Arc::new(FilterSet::new(kept.clone())));
+                home.filters.loaded.store(Arc::new(FilterSet::new(kept.clone())));
             }
             Err(why) => {
                 complete = false;
@@ -129,16 +167,16 @@ async fn load(home: &Home, chosen: &[FilterRow]) -> bool {
 }
 
 async fn load_one(home: &Home, row: &FilterRow) -> Result<Filter, Cause> {
-    let known = home.identity().ok_or("not connected to the home yet")?;
+    let known = home.server.verified().ok_or("not connected to the home yet")?;
     let mut load = FilterLoad::begin(&row.head)?;
     let FilterHead { filter_id, home_id, secret_id, place, .. } = *load.head();
     if (filter_id, place, load.head().body_bytes()) != (row.filter_id, row.place, row.bytes) {
         return Err("filter header does not match its segment or archive".into());
     }
-    if home_id != known.first_home_id || secret_id != known.identity.secret_id {
+    if home_id != known.first_home_id || known.identity.secret_id != secret_id {
         return Err("filter belongs to a different home".into());
     }
-    let client = connect_once(&home.settings.target).await?;
+    let client = connect_once(&home.link.target).await?;
     for n in 0..row.chunks {
         let chunk = within(async { Ok(call_filter_chunk(&client, row.filter_id, n).await?) }).await?;
         let chunk = chunk.ok_or("a filter chunk is missing")?;
@@ -147,4 +185,25 @@ async fn load_one(home: &Home, row: &FilterRow) -> Result<Filter, Cause> {
         load = pushed.await.map_err(|_| "failed to compute the filter checksum")??;
     }
     Ok(load.finish()?)
+}
+
+/// The filters that count.
+async fn call_filters(client: &Client) -> Result<Vec<FilterRow>, tokio_postgres::Error> {
+    let rows = client.query("SELECT filter_id, place, bytes, chunks, head FROM dedup.filters_v1() /* dedup: filters */", &[]).await?;
+    rows.iter()
+        .map(|row| {
+            Ok(FilterRow {
+                filter_id: row.try_get(0)?,
+                place: row.try_get(1)?,
+                bytes: u64::try_from(row.try_get::<_, i64>(2)?).unwrap_or(u64::MAX),
+                chunks: row.try_get(3)?,
+                head: row.try_get(4)?,
+            })
+        })
+        .collect()
+}
+
+/// One chunk of a filter; `None`: it is not there (any more).
+async fn call_filter_chunk(client: &Client, filter: Uuid, n: i32) -> Result<Option<Vec<u8>>, tokio_postgres::Error> {
+    client.query_one("SELECT dedup.filter_chunk_v1($1, $2) /* dedup: filter chunk */", &[&filter, &n]).await?.try_get(0)
 }

@@ -7,19 +7,21 @@ use std::time::Instant;
 use dedup_core::{Digest, EventVerdict, Fingerprint, Group, Judgement, Key, Record, RequestTerms, Rules, Tier, Topic, TopicPolicy, judge};
 use futures_util::future::join_all;
 
+use super::Machines;
+use super::calls::call_entity;
 use crate::batch::item::Wait;
 use crate::cache::cached::Cached;
 use crate::home::Home;
 use crate::machines::types::{CachedEvent, Entity, EntityEvents, Event, EventAnswer, EventQuery};
-use crate::store::{Store, group_positions};
+use crate::tools::grouping::group_positions;
 use crate::tools::trace::Traced;
 use crate::topics::retry::{TopicRetry, home_topic};
-use crate::{ReadPosition, Rejection, RejectionKind};
+use crate::{Rejection, RejectionKind};
 
 /// No entity has this version.
 const NO_VERSION: i64 = -1;
 
-impl Store {
+impl Machines {
     /// Applies events of one machine; answers in their order. Those of one entity that its home is asked for are applied in their order, all or none.
     pub async fn apply(&self, machine: &Topic, queries: &[EventQuery<'_>], deadline: Instant) -> Vec<Result<EventAnswer, Rejection>> {
         let homes = group_positions(queries.iter().map(|query| query.entity.home()));
@@ -27,7 +29,7 @@ impl Store {
         let asked = homes.iter().map(|(id, items)| {
             let queries: Vec<&EventQuery<'_>> = items.iter().map(|i| &queries[*i]).collect();
             async move {
-                let home = self.inner.homes.get(*id);
+                let home = self.tiers.homes.get(*id);
                 let mut following = TopicRetry::new(home, machine, queries.len(), deadline);
                 while let Some(policy) = following.policy().await {
                     let asks: Vec<&EventQuery<'_>> = following.pending.iter().map(|at| queries[*at]).collect();
@@ -52,7 +54,7 @@ impl Store {
         queries: &[&EventQuery<'_>],
         wait: Wait,
     ) -> Vec<Result<EventAnswer, Rejection>> {
-        let secret = &self.inner.secret;
+        let secret = &self.tiers.secret;
         let scope = policy.scope(secret, &Group::default());
         let is_known = |event: &str| policy.policies.machine.as_ref().is_none_or(|machine| machine.knows(event));
         let events: Vec<Event> = queries
@@ -90,7 +92,7 @@ impl Store {
         }
         if !asks.is_empty() {
             let mut span = Traced::tier("home", &home.spec.name, places.iter().map(Vec::len).sum());
-            let found = home.submit(&home.event_queue, asks, wait).await;
+            let found = self.queues[usize::from(home.id.0)].submit(asks, wait).await;
             span.record_results(found.iter().flatten().map(|events| events.iter().flatten().count()).sum());
             drop(span);
             for (places, found) in places.into_iter().zip(found) {
@@ -118,7 +120,7 @@ impl Store {
     /// What the caches know of events that were applied.
     async fn remembered(&self, home: &Arc<Home>, events: &[Event]) -> Vec<Option<EventAnswer>> {
         let digests: Vec<Digest> = events.iter().map(|event| event.record).collect();
-        self.find_cached(home, &digests, |i, cached, now_ms, tier| from_cache(&events[i], cached, now_ms, tier)).await
+        self.tiers.find_cached(home, &digests, |i, cached, now_ms, tier| from_cache(&events[i], cached, now_ms, tier)).await
     }
 
     /// After the commit: an event without a lease is done, and what it did goes up with its record.
@@ -130,16 +132,16 @@ impl Store {
             let replay = answer.compensate.clone().filter(|_| answer.changes.is_none());
             let cached = CachedEvent { effect: effect.clone(), replay };
             let record = Record { result: Some(Arc::new(cached.to_result())), ..Record::clone(record) };
-            self.cache_records(home, [(answer.digest, &Arc::new(record), answer.read_position)]);
+            self.tiers.cache_records(home, [(answer.digest, &Arc::new(record), answer.read_position)]);
         }
     }
 
     /// Reads an entity; `None`: there is none.
     pub async fn entity(&self, machine: &Topic, entity: &Key<'_>, deadline: Instant) -> Result<Option<Entity>, Rejection> {
-        let home = self.inner.homes.get(entity.home());
+        let home = self.tiers.homes.get(entity.home());
         let policy = home_topic(home, machine).await?;
-        let digest = policy.scope(&self.inner.secret, &Group::default()).digest(entity);
-        home.entity(digest, deadline).await
+        let digest = policy.scope(&self.tiers.secret, &Group::default()).digest(entity);
+        home.read(deadline, async |client, who| call_entity(client, who, digest).await).await
     }
 }
 
@@ -171,6 +173,6 @@ fn from_cache(event: &Event, cached: &Cached, now_ms: i64, tier: Tier) -> Option
         previous: None,
         owner: None,
         at_ms: now_ms,
-        read_position: ReadPosition { as_of: cached.as_of, incarnation: cached.incarnation },
+        read_position: cached.read_position(),
     })
 }

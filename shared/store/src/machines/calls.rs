@@ -6,13 +6,13 @@ use tokio_postgres::Row;
 
 use crate::machines::types::{Effect, Entity, PastEvent};
 use crate::postgres::CallError;
-use crate::postgres::calls::rows::array;
+use crate::postgres::calls::array;
 use crate::postgres::calls::{CallResult, Identity, confirmed, one, unreadable};
 
 /// Reads one entity; `None`: there is none.
 pub async fn call_entity(client: &Client, who: &Identity, entity: Digest) -> Result<CallResult<Option<Entity>>, CallError> {
     let sql = "SELECT *, dedup.confirmed_v1() AS confirmed FROM dedup.entity_v1($1, $2, $3) /* dedup: entity */";
-    let row = confirmed(one(client, sql, &[&who.home_id, &who.secret_id.as_slice(), &entity.0]).await?)?;
+    let row = confirmed(one(client, sql, &[&who.home_id, &who.secret_id, &entity.0]).await?)?;
     read_entity(&row).map_err(unreadable)
 }
 

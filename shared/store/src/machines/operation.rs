@@ -42,6 +42,7 @@ impl Operation for Apply {
     type Request = EntityEvents;
     /// One for each event.
     type Response = Answers;
+    type State = ();
 
     const NAME: &'static str = "events";
     const ALLOWS_EQUAL_KEYS: bool = true;
@@ -72,7 +73,7 @@ impl Operation for Apply {
         prepare(client, APPLY).await.map(drop)
     }
 
-    async fn call(call: &Call<'_>, requests: &[&EntityEvents]) -> Result<CallResult<Vec<Reply<Answers>>>, CallError> {
+    async fn call(call: &Call<'_, ()>, requests: &[&EntityEvents]) -> Result<CallResult<Vec<Reply<Answers>>>, CallError> {
         let rows = send(call, requests).await?;
         let first = confirmed(rows.first().ok_or_else(mismatched_response)?.clone())?;
         let replies = |read_position| {
@@ -90,7 +91,7 @@ impl Operation for Apply {
     }
 }
 
-async fn send(call: &Call<'_>, requests: &[&EntityEvents]) -> Result<Vec<Row>, CallError> {
+async fn send(call: &Call<'_, ()>, requests: &[&EntityEvents]) -> Result<Vec<Row>, CallError> {
     let events: Vec<&Event> = requests.iter().flat_map(|request| &request.events).collect();
     let entities: Vec<&EntityEvents> = requests.iter().flat_map(|request| std::iter::repeat_n(*request, request.events.len())).collect();
     let mut machines = Vec::with_capacity(1);
@@ -99,7 +100,7 @@ async fn send(call: &Call<'_>, requests: &[&EntityEvents]) -> Result<Vec<Row>, C
     let hits = call.filters.probe(events.iter().map(|event| &event.record));
     let params: [&(dyn ToSql + Sync); 20] = [
         &call.identity.home_id,
-        &call.identity.secret_id.as_slice(),
+        &call.identity.secret_id,
         &call.not_after_ms,
         &names,
         &revisions,

@@ -12,11 +12,14 @@ const ATTEMPTS: usize = 5;
 
 /// The result of `dedup.home_state_v1`.
 #[derive(Debug, Clone, Default, serde::Deserialize)]
-pub(crate) struct StoredState {
+pub struct StoredState {
+    /// Its prefixes, moves and copy of the map.
     pub state: HomeState,
     /// In hexadecimal.
     pub secret_id: String,
+    /// Why the home must not decide.
     pub suspended: Option<String>,
+    /// The time of its last checkpoint.
     pub checkpoint_ms: i64,
     /// `checkpoint_ms` at the last restart or restore.
     pub opened_with_ms: i64,
@@ -31,8 +34,8 @@ pub(crate) struct StoredState {
     pub loss: Option<Loss>,
     /// `None` if the schema predates the map.
     pub revision: Option<Uuid>,
-    pub is_confirmed: bool,
-    pub is_write_due: bool,
+    pub(crate) is_confirmed: bool,
+    pub(crate) is_write_due: bool,
 }
 
 impl StoredState {
@@ -44,16 +47,17 @@ impl StoredState {
 
 /// Whether an exchange adds the home's own position to the map.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Report {
+pub enum Report {
     /// The home is in use. Any database that it replaces is outdated from now on.
     Position,
     /// The same, even if the home has just written a checkpoint.
     FinalPosition,
+    /// The exchange only spreads the map.
     Nothing,
 }
 
 /// The outcome of an exchange.
-pub(crate) struct Exchanged {
+pub struct Exchanged {
     /// The home's state, with the merged map.
     pub state: HomeState,
     /// Why the home must not decide.
@@ -64,17 +68,14 @@ pub(crate) struct Exchanged {
     pub is_stored: bool,
 }
 
-pub(crate) async fn read_state(client: &impl GenericClient) -> Result<StoredState, tokio_postgres::Error> {
+/// Reads a home's state.
+pub async fn read_state(client: &impl GenericClient) -> Result<StoredState, tokio_postgres::Error> {
     let JsonText(stored) = client.query_typed_one("SELECT dedup.home_state_v1() /* dedup: ownership */", &[]).await?.try_get(0)?;
     Ok(stored)
 }
 
 /// Stores `known` in the home, and suspends or resumes the home accordingly.
-pub(crate) async fn exchange(
-    client: &impl GenericClient,
-    known: &OwnershipMap,
-    report: Report,
-) -> Result<Exchanged, tokio_postgres::Error> {
+pub async fn exchange(client: &impl GenericClient, known: &OwnershipMap, report: Report) -> Result<Exchanged, tokio_postgres::Error> {
     for _ in 1..ATTEMPTS {
         let exchanged = try_exchange(client, known, report).await?;
         if exchanged.is_stored {

@@ -13,24 +13,28 @@ use crate::chain;
 use crate::postgres::{Cause, ConnectError};
 
 /// The hosts in a home's connection string.
-pub(crate) struct Hosts {
+pub struct Hosts {
     /// The most advanced one comes first.
     pub primaries: Vec<Primary>,
     /// The address of every other host, and what is known of it.
     pub others: Vec<(String, String)>,
 }
 
-pub(crate) struct Primary {
-    pub address: String,
+/// A host that accepts writes.
+pub struct Primary {
+    pub(crate) address: String,
     /// Reaches only this host.
     pub login: HomeLogin,
-    pub client: Client,
+    pub(crate) client: Client,
+    /// Its state.
     pub stored: StoredState,
 }
 
 /// Describes a home with several primaries.
-pub(crate) struct PrimaryConflict {
+pub struct PrimaryConflict {
+    /// The finding.
     pub what: String,
+    /// What the operator should do.
     pub advice: String,
 }
 
@@ -82,6 +86,7 @@ impl Hosts {
         self.primaries.first().map(|primary| &primary.login)
     }
 
+    /// Describes the conflict if several hosts are primaries.
     pub fn conflict(&self) -> Option<PrimaryConflict> {
         let (ahead, behind) = self.primaries.split_first().filter(|(_, behind)| !behind.is_empty())?;
         let list = |name: fn(&Primary) -> String| behind.iter().map(name).collect::<Vec<_>>().join(" and ");

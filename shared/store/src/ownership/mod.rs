@@ -8,8 +8,8 @@ mod position_store;
 mod survey;
 mod tracker;
 
-pub(crate) use exchange::{Exchanged, Report, StoredState, exchange, read_state};
-pub(crate) use hosts::{Hosts, Primary};
+pub use exchange::{Exchanged, Report, StoredState, exchange, read_state};
+pub use hosts::{Hosts, Primary, PrimaryConflict};
 pub(crate) use position_store::PositionStore;
 pub use position_store::remembered_positions;
 pub use survey::{HomeLogin, Survey};

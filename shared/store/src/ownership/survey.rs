@@ -95,16 +95,18 @@ impl Survey {
         state.suspension(&map).filter(|_| state.completed_copy(&map).is_none())
     }
 
-    pub(crate) fn stored(&self, home: &str) -> Option<&StoredState> {
+    /// Returns the full state of a reachable home, unless its schema predates the map.
+    pub fn stored(&self, home: &str) -> Option<&StoredState> {
         self.homes.get(home).map(|(_, stored)| stored).filter(|stored| stored.revision.is_some())
     }
 
-    pub(crate) fn all_stored(&self) -> impl Iterator<Item = &StoredState> {
+    /// Returns the states of all reachable homes.
+    pub fn all_stored(&self) -> impl Iterator<Item = &StoredState> {
         self.homes.values().map(|(_, stored)| stored)
     }
 
     /// Returns the possible loss of a home that no operator has acknowledged, even if the home has yet to record it.
-    pub(crate) fn loss(&self, home: &str) -> Option<Loss> {
+    pub fn loss(&self, home: &str) -> Option<Loss> {
         let stored = self.stored(home)?;
         let mut map = stored.state.knowledge();
         map.merge(&self.map);
@@ -113,7 +115,7 @@ impl Survey {
     }
 
     /// Returns each home's name, and its topics as a JSON array.
-    pub(crate) async fn topics(&self) -> Result<Vec<(&str, String)>, String> {
+    pub async fn topics(&self) -> Result<Vec<(&str, String)>, String> {
         let mut topics = Vec::new();
         for (name, (client, _)) in self.homes.iter().filter(|(_, (_, stored))| stored.revision.is_some()) {
             let sql = "SELECT dedup.topic_definitions_v1() /* dedup: ownership */";

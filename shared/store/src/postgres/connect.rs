@@ -205,6 +205,7 @@ pub async fn connect_once(target: &PgTarget) -> Result<Client, ConnectError> {
 
 /// A connection that also receives notifications.
 pub struct Feed {
+    /// Runs its statements.
     pub client: Client,
     /// The index of the host that it has reached.
     pub host: usize,

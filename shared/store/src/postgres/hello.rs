@@ -135,7 +135,7 @@ impl HomeProblem {
 }
 
 /// Reads [`Hello`]. `Ok(None)`: there is no dedup schema that this role may use.
-pub(crate) async fn call_hello(client: &impl GenericClient) -> Result<Option<Hello>, tokio_postgres::Error> {
+pub async fn call_hello(client: &impl GenericClient) -> Result<Option<Hello>, tokio_postgres::Error> {
     use tokio_postgres::error::SqlState;
     // Asked for only where it is there: else each attempt would leave an error in the database's log.
     let there = "SELECT EXISTS (SELECT 1 FROM pg_proc p JOIN pg_namespace n ON n.oid = p.pronamespace WHERE n.nspname = 'dedup' AND p.proname = 'hello_v1') /* dedup: hello */";
@@ -189,7 +189,7 @@ pub async fn ask_home(target: &PgTarget) -> Result<Option<Hello>, ConnectError> 
 }
 
 /// Whether a home of that schema has the functions this program needs: a newer one has newer ones, which serve older programs too.
-pub(crate) fn serves(schema: i32, functions: &str) -> bool {
+pub fn serves(schema: i32, functions: &str) -> bool {
     schema > SCHEMA_VERSION || (schema == SCHEMA_VERSION && functions == functions_digest())
 }
 

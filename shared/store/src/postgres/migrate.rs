@@ -4,6 +4,7 @@ use dedup_core::{HomeId, HomeTable, Ownership, Secret, ShardMismatch};
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, Transaction};
 
+use super::AdvisoryLock;
 use super::connect::{ConnectError, connect_once};
 use super::functions::{self, SCHEMA_VERSION, functions_digest};
 use super::preflight::obstacle;
@@ -226,7 +227,8 @@ async fn apply(
 ) -> Result<Migrated, MigrateError> {
     let mut client = connect_exclusively(target).await?;
     // A switch between the plan and its commit would be undone.
-    if !client.query_one("SELECT pg_try_advisory_lock_shared(1684366453, 31) /* dedup: migrate */", &[]).await?.try_get::<_, bool>(0)? {
+    let lock = format!("SELECT pg_try_advisory_lock_shared({}) /* dedup: migrate */", AdvisoryLock::Move);
+    if !client.query_one(&lock, &[]).await?.try_get::<_, bool>(0)? {
         return Err(MigrateError::Resharding);
     }
     let plan = plan(&client, table, home, wanted).await?;
@@ -306,8 +308,7 @@ pub async fn separate_roles(target: &PgTarget) -> Result<(), MigrateError> {
           AND pg_has_role(to_regrole('dedup_janitor'), 'USAGE') /* dedup: roles */";
     client.query_opt(prepared, &[]).await?.ok_or(MigrateError::RolesMissing)?;
     transact(&mut client, async |tx| {
-        // The PREPARE lock keeps the janitor from adding a segment meanwhile.
-        tx.batch_execute("SELECT pg_advisory_xact_lock(1684366453, 3)").await?;
+        tx.batch_execute(&format!("SELECT pg_advisory_xact_lock({})", AdvisoryLock::SegmentCreation)).await?;
         functions::apply(tx, Access::SeparateRoles).await?;
         tx.batch_execute(&tables::grants()).await?;
         tx.batch_execute("SELECT dedup.give_segments_to_janitor()").await
@@ -318,7 +319,7 @@ pub async fn separate_roles(target: &PgTarget) -> Result<(), MigrateError> {
 /// Connects and waits for other migrations. Later lock waits are short, because requests queue behind them.
 async fn connect_exclusively(target: &PgTarget) -> Result<Client, MigrateError> {
     let client = connect_once(target).await?;
-    client.batch_execute("SELECT pg_advisory_lock(1684366453, 2) /* dedup: one migration at a time */").await?;
+    client.batch_execute(&format!("SELECT pg_advisory_lock({}) /* dedup: one migration at a time */", AdvisoryLock::Migration)).await?;
     client.batch_execute("SET lock_timeout = '250ms' /* dedup: migrate */").await?;
     Ok(client)
 }

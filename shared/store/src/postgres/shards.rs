@@ -2,8 +2,9 @@
 
 use dedup_core::Ownership;
 use tokio_postgres::GenericClient;
-use tokio_postgres::types::{FromSql, Type};
 use uuid::Uuid;
+
+use super::JsonText;
 
 /// The first schema version with shards.
 pub(super) const SHARDS_SINCE: i32 = 46;
@@ -30,19 +31,6 @@ impl ShardState {
     /// Returns the state of a home whose schema predates shards.
     pub(super) fn unsharded(prefixes: Vec<String>, home_id: Uuid) -> Self {
         Self { ownership: Ownership { prefixes, ..Ownership::default() }, handovers: Vec::new(), first_home_id: home_id }
-    }
-}
-
-/// A `text` column that holds JSON.
-pub(crate) struct JsonText<T>(pub T);
-
-impl<T: serde::de::DeserializeOwned> FromSql<'_> for JsonText<T> {
-    fn from_sql(_: &Type, raw: &[u8]) -> Result<Self, Box<dyn std::error::Error + Sync + Send>> {
-        Ok(Self(serde_json::from_slice(raw)?))
-    }
-
-    fn accepts(kind: &Type) -> bool {
-        *kind == Type::TEXT
     }
 }
 

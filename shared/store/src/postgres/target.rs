@@ -102,7 +102,8 @@ impl PgTarget {
         &self.warnings
     }
 
-    pub(crate) fn host_count(&self) -> usize {
+    /// Returns the number of hosts in the connection string.
+    pub fn host_count(&self) -> usize {
         self.hosts.len()
     }
 
@@ -127,11 +128,13 @@ impl PgTarget {
     }
 
     /// Returns the time in which every host gets `connect_timeout`, or `default` if that is not set.
-    pub(crate) fn connect_time_or(&self, default: Duration) -> Duration {
+    /// Returns the time limit for connecting, over all hosts.
+    pub fn connect_time_or(&self, default: Duration) -> Duration {
         self.connect_timeout.unwrap_or(default) + HOST_DELAY * (self.hosts.len() as u32 - 1)
     }
 
-    pub(crate) fn connect_time(&self) -> Duration {
+    /// Returns the time limit for connecting, over all hosts.
+    pub fn connect_time(&self) -> Duration {
         self.connect_time_or(CONNECT_TIMEOUT_DEFAULT)
     }
 

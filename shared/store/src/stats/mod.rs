@@ -1,8 +1,12 @@
-//! Verdict counts, which each region stores in its own home for a day.
+//! Verdict counts, which each region stores in its own home for a day, and the readings of gauges.
 
 mod calls;
 mod counts;
+mod figures;
+mod gauges;
 mod types;
 
 pub use counts::{Counter, Counts};
+pub use figures::{ClaimCounts, HomeFigures, SegmentFigures, SqlVerdicts};
+pub use gauges::Figures;
 pub use types::{HomeStats, InstanceHealth, InstanceReport, NewCounts, SeriesStats, StatsHistory, StatsReport};

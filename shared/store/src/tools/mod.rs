@@ -2,6 +2,7 @@
 
 pub mod chain;
 pub mod digest_hash;
+pub mod grouping;
 pub mod sabotage;
 pub mod timeouts;
 pub mod trace;

@@ -9,10 +9,10 @@ use dedup_core::{Topic, TopicPolicy};
 use futures_util::future::join_all;
 use uuid::Uuid;
 
+use super::calls::{call_await_closed, call_close_topic, call_entities_in, call_open_topic};
 use super::{AWAY, BUSY, Topics, applied, closed_wait_ms, tag};
-use crate::home::Home;
+use crate::home::{Closing, Home, TopicRow};
 use crate::longer_in_tests;
-use crate::postgres::{Closing, TopicRow, call_await_closed, call_close_topic, call_entities_in, call_open_topic};
 use crate::topics::types::{DeleteOutcome, PutOutcome, TopicTag, TopicsError};
 use crate::{Applied, Rejection, watched};
 

@@ -7,9 +7,9 @@ use dedup_core::{Topic, TopicPolicy};
 use futures_util::future::join_all;
 use uuid::Uuid;
 
+use super::calls::{call_await_closed, call_close_topic, call_open_topic, call_raise_generation};
 use super::{AWAY, BUSY, Topics, closed_wait_ms};
 use crate::home::Home;
-use crate::postgres::{call_await_closed, call_close_topic, call_open_topic, call_raise_generation};
 use crate::topics::types::{ForgotAll, GROUPS_MAX, TopicsError};
 use crate::{Applied, Rejection, watched};
 
@@ -73,7 +73,7 @@ pub async fn raise(
     deadline: Instant,
 ) -> Result<i64, Rejection> {
     loop {
-        if home.topic(&policy.topic).is_none_or(|c| c.row.deleted) {
+        if home.topics.get(&policy.topic).is_none_or(|c| c.row.deleted) {
             return Err(AWAY);
         }
         // The attempt can outlive the request. If it ended with a request that times out or
@@ -88,7 +88,7 @@ pub async fn raise(
         };
         match raised? {
             Some(pos) => {
-                home.topics_as_of(Instant::now()).await;
+                home.topics.refresh(Instant::now()).await;
                 return Ok(pos);
             }
             None if Instant::now() + RAISE_PAUSE + ATTEMPT_TIME_MIN < deadline => tokio::time::sleep(RAISE_PAUSE).await,

@@ -1,5 +1,6 @@
 //! Topics over all homes: every home keeps a copy and decides by it; the higher (version, stamp) wins everywhere.
 
+mod calls;
 mod closed;
 mod forget;
 mod put;
@@ -16,8 +17,8 @@ use futures_util::future::join_all;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use crate::home::{Home, Homes};
-use crate::postgres::{TopicRow, call_put_topic};
+use self::calls::call_put_topic;
+use crate::home::{Home, Homes, TopicRow};
 use crate::topics::types::TopicTag;
 use crate::{Applied, Rejection, RejectionKind};
 
@@ -29,7 +30,7 @@ pub struct Topics {
 
 impl Topics {
     /// Topics of the homes, with a task that repairs homes that lag behind.
-    pub fn start(homes: Homes, stop: CancellationToken) -> Self {
+    pub(crate) fn start(homes: Homes, stop: CancellationToken) -> Self {
         let this = Self { homes };
         repair::start(this.clone(), stop);
         this
@@ -37,7 +38,7 @@ impl Topics {
 
     /// The newest copy any reachable home has, tombstones too, with the highest generations of all.
     fn newest(&self, topic: &Topic) -> Option<TopicRow> {
-        let copies: Vec<Arc<TopicRow>> = self.homes.iter().filter_map(|h| h.topic(topic)).map(|c| c.row).collect();
+        let copies: Vec<Arc<TopicRow>> = self.homes.iter().filter_map(|h| h.topics.get(topic)).map(|c| c.row).collect();
         let mut newest = TopicRow::clone(copies.iter().max_by_key(|row| row.rank())?);
         copies.iter().for_each(|row| newest.policy.catch_up(&row.policy));
         Some(newest)
@@ -64,20 +65,20 @@ impl Topics {
     /// No home was ever reached.
     pub async fn find_definition(&self, topic: &Topic) -> Result<Option<Arc<TopicPolicy>>, Rejection> {
         match self.find(topic).await {
-            Err(_) if self.homes.iter().any(|home| home.topics_loaded()) => Ok(None),
+            Err(_) if self.homes.iter().any(|home| home.topics.is_loaded()) => Ok(None),
             found => found,
         }
     }
 
     /// A topic's policy as known right now.
     pub fn known(&self, topic: &Topic) -> Option<Arc<TopicPolicy>> {
-        self.homes.iter().filter_map(|h| h.topic(topic)).max_by_key(|c| c.row.rank()).filter(|c| !c.row.deleted).map(|c| c.policy)
+        self.homes.iter().filter_map(|h| h.topics.get(topic)).max_by_key(|c| c.row.rank()).filter(|c| !c.row.deleted).map(|c| c.policy)
     }
 
     /// Reads the topics of all homes; of each in turn, whether that worked.
     async fn refresh(&self) -> Vec<bool> {
         let asked = Instant::now();
-        join_all(self.homes.iter().map(|h| async move { h.rejection().is_none() && h.topics_as_of(asked).await })).await
+        join_all(self.homes.iter().map(|h| async move { h.rejection().is_none() && h.topics.refresh(asked).await })).await
     }
 
     /// Names of all live topics: those that every home that answers has by now.
@@ -91,7 +92,7 @@ impl Topics {
         let mut names: Vec<Topic> = self
             .homes
             .iter()
-            .flat_map(|h| h.topics().values().filter(|c| !c.row.deleted).map(|c| c.policy.topic.clone()).collect::<Vec<_>>())
+            .flat_map(|h| h.topics.all().values().filter(|c| !c.row.deleted).map(|c| c.policy.topic.clone()).collect::<Vec<_>>())
             .collect();
         names.sort();
         names.dedup();
@@ -100,14 +101,14 @@ impl Topics {
 
     /// Returns the names that `wanted` accepts, including those of deleted topics.
     pub fn names_ever(&self, wanted: impl Fn(&Topic) -> bool) -> Vec<String> {
-        let of_home = |home: &Arc<Home>| home.topics().keys().filter(|topic| wanted(topic)).map(Topic::to_string).collect::<Vec<_>>();
+        let of_home = |home: &Arc<Home>| home.topics.all().keys().filter(|topic| wanted(topic)).map(Topic::to_string).collect::<Vec<_>>();
         self.homes.iter().flat_map(of_home).collect::<BTreeSet<_>>().into_iter().collect()
     }
 
     /// All live topics with the version each home has (0: none).
     pub async fn list(&self) -> Vec<(Arc<TopicPolicy>, Vec<(String, i64)>)> {
         self.refresh().await;
-        let mut names: Vec<Topic> = self.homes.iter().flat_map(|h| h.topics().keys().cloned().collect::<Vec<_>>()).collect();
+        let mut names: Vec<Topic> = self.homes.iter().flat_map(|h| h.topics.all().keys().cloned().collect::<Vec<_>>()).collect();
         names.sort();
         names.dedup();
         names
@@ -118,7 +119,7 @@ impl Topics {
 
     /// Version of a topic in each home (0: none).
     pub fn versions(&self, topic: &Topic) -> Vec<(String, i64)> {
-        self.homes.iter().map(|h| (h.spec.name.clone(), h.topic(topic).map_or(0, |c| c.policy.version))).collect()
+        self.homes.iter().map(|h| (h.spec.name.clone(), h.topics.get(topic).map_or(0, |c| c.policy.version))).collect()
     }
 
     /// What a topic is, for `ETag`.
@@ -129,7 +130,7 @@ impl Topics {
     /// Whether the newest copy is the one that is meant. A bare version may mean two contents that were put at once: then the whole tag is needed.
     fn is_meant(&self, topic: &Topic, row: Option<&TopicRow>, wanted: TopicTag) -> bool {
         let same = |stamp: Uuid| {
-            self.homes.iter().filter_map(|h| h.topic(topic)).all(|c| c.policy.version != wanted.version || c.row.stamp == stamp)
+            self.homes.iter().filter_map(|h| h.topics.get(topic)).all(|c| c.policy.version != wanted.version || c.row.stamp == stamp)
         };
         row.map_or(wanted.version == 0, |row| {
             row.policy.version == wanted.version && wanted.stamp.map_or_else(|| same(row.stamp), |stamp| stamp == row.stamp)
@@ -172,7 +173,7 @@ fn tag(row: &TopicRow) -> TopicTag {
 /// only in the place of a certain stamp.
 async fn offer(home: &Arc<Home>, row: &TopicRow, next: Option<Option<Uuid>>, deadline: Instant) -> Result<(i64, Uuid), Rejection> {
     // What was forgotten elsewhere is forgotten here by its own call, which sees to the claims under way.
-    let here = home.topic(&row.policy.topic).filter(|c| !c.row.deleted && !row.deleted);
+    let here = home.topics.get(&row.policy.topic).filter(|c| !c.row.deleted && !row.deleted);
     if here.as_ref().is_some_and(|c| c.policy.is_behind(&row.policy)) {
         let (actor, reason) = LATER;
         forget::raise(home, &row.policy, actor, "", reason, deadline).await?;
@@ -182,7 +183,7 @@ async fn offer(home: &Arc<Home>, row: &TopicRow, next: Option<Option<Uuid>>, dea
     }
     let of = next.flatten();
     let kept = home.direct(deadline, async |client, _| call_put_topic(client, row, next.is_some(), of).await).await?;
-    home.topics_after_change().await;
+    home.topics.refresh_after_change().await;
     Ok(kept)
 }
 

@@ -8,8 +8,7 @@ use dedup_core::{Topic, TopicPolicy};
 use uuid::Uuid;
 
 use super::{AWAY, NO_TOPIC, Topics, applied, offer, tag};
-use crate::home::Home;
-use crate::postgres::TopicRow;
+use crate::home::{Home, TopicRow};
 use crate::topics::types::{PutOutcome, PutTopic, TopicSpec, TopicsError};
 use crate::{Applied, Rejection, RejectionKind};
 

@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 use dedup_core::Topic;
 use tokio_util::sync::CancellationToken;
 
+use super::calls::call_open_topic;
 use super::{Topics, offer};
-use crate::home::Home;
-use crate::postgres::{Closing, call_open_topic};
+use crate::home::{Closing, Home};
 use crate::watched;
 
 const EVERY: Duration = Duration::from_secs(2);
@@ -31,12 +31,12 @@ impl Topics {
     /// not any more.
     async fn reopen(&self) {
         let closed = |home: &Home| -> Vec<(Topic, Closing)> {
-            home.topics().iter().filter_map(|(name, c)| c.row.closing.filter(|c| c.over).map(|c| (name.clone(), c))).collect()
+            home.topics.all().iter().filter_map(|(name, c)| c.row.closing.filter(|c| c.over).map(|c| (name.clone(), c))).collect()
         };
         let looked = Instant::now();
         for home in self.homes.iter().filter(|h| h.rejection().is_none()) {
             // What is known may be old; whether it is over only shows when it is read again.
-            if !home.topics().values().any(|c| c.row.closing.is_some()) || !home.topics_as_of(looked).await {
+            if !home.topics.all().values().any(|c| c.row.closing.is_some()) || !home.topics.refresh(looked).await {
                 continue;
             }
             for (topic, closing) in closed(home) {
@@ -44,10 +44,10 @@ impl Topics {
                 if closing.deletes
                     && let Some(decider) = self.decider().filter(|decider| !Arc::ptr_eq(decider, home))
                 {
-                    if decider.rejection().is_some() || !decider.topics_as_of(looked).await {
+                    if decider.rejection().is_some() || !decider.topics.refresh(looked).await {
                         continue;
                     }
-                    let there = decider.topic(&topic).map(|c| c.row);
+                    let there = decider.topics.get(&topic).map(|c| c.row);
                     if there.as_ref().is_some_and(|row| row.stamp == closing.id) {
                         continue; // Deleted: the repair brings the tombstone.
                     }
@@ -69,15 +69,15 @@ impl Topics {
     /// Gives every home that can be reached the newest copy of every topic: what a PUT could not reach then is reached now.
     async fn repair(&self) {
         self.reopen().await;
-        let mut names: Vec<Topic> = self.homes.iter().flat_map(|h| h.topics().keys().cloned().collect::<Vec<_>>()).collect();
+        let mut names: Vec<Topic> = self.homes.iter().flat_map(|h| h.topics.all().keys().cloned().collect::<Vec<_>>()).collect();
         names.sort();
         names.dedup();
         for name in names {
             let Some(newest) = self.newest(&name) else { continue };
             for home in self.homes.iter() {
-                let lags = home.topic(&name).is_none_or(|c| c.row.rank() < newest.rank() || c.policy.is_behind(&newest.policy));
-                if lags && home.rejection().is_none() && home.topics_loaded() {
-                    let kept = offer(home, &newest, None, Instant::now() + home.timeout(Duration::from_secs(2), 8)).await;
+                let lags = home.topics.get(&name).is_none_or(|c| c.row.rank() < newest.rank() || c.policy.is_behind(&newest.policy));
+                if lags && home.rejection().is_none() && home.topics.is_loaded() {
+                    let kept = offer(home, &newest, None, Instant::now() + home.link.timeout(Duration::from_secs(2), 8)).await;
                     let applied = kept.is_ok_and(|kept| kept >= newest.rank());
                     tracing::info!(
                         home = %home.spec.name, topic = %name, version = newest.policy.version, applied,

@@ -67,7 +67,7 @@ impl<'a, A> TopicRetry<'a, A> {
         const PAUSE: Duration = Duration::from_millis(20);
         while Instant::now() + PAUSE < self.deadline {
             tokio::time::sleep(PAUSE).await;
-            if !self.home.topics_as_of(Instant::now()).await {
+            if !self.home.topics.refresh(Instant::now()).await {
                 continue;
             }
             match live(self.home, self.topic) {
@@ -88,10 +88,10 @@ pub(crate) async fn home_topic(home: &Home, topic: &Topic) -> Result<Arc<TopicPo
     if let Some(rejection) = home.rejection() {
         return Err(rejection);
     }
-    let is_current = home.topics_as_of(Instant::now()).await;
+    let is_current = home.topics.refresh(Instant::now()).await;
     live(home, topic).ok_or(Rejection::not_applied(if is_current { RejectionKind::TopicUnknown } else { RejectionKind::HomeUnavailable }))
 }
 
 fn live(home: &Home, topic: &Topic) -> Option<Arc<TopicPolicy>> {
-    home.topic(topic).filter(|copy| !copy.row.deleted).map(|copy| copy.policy)
+    home.topics.get(topic).filter(|copy| !copy.row.deleted).map(|copy| copy.policy)
 }

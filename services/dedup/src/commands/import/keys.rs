@@ -5,13 +5,11 @@ use std::borrow::Cow;
 use anyhow::{Context, bail, ensure};
 use dedup_core::FOREVER_MS;
 use dedup_core::timestamp::{self, TimestampError};
-use dedup_store::ImportRow;
+use dedup_maintenance::import::{Bytes, Chunk, LINE_BYTES_MAX, Parser};
+use dedup_maintenance::{KeyRecord, Scopes, Tier};
 
-use super::input::Bytes;
-use super::lines::{Chunk, Chunks, LINE_BYTES_MAX, Purpose, read_ahead};
 use super::options::KeyArgs;
 use super::warnings::Warnings;
-use crate::commands::own_home::Scopes;
 use crate::reader::{Content, RECORD_BYTES_MAX, Reader, quoted};
 
 /// How far the clock that wrote a time may be ahead of the home's.
@@ -35,7 +33,7 @@ pub struct FileKey<'a> {
     pub key: Cow<'a, str>,
     pub group: &'a str,
     /// `None` if the key belongs to another home.
-    pub row: Option<ImportRow>,
+    pub row: Option<KeyRecord>,
 }
 
 #[derive(serde::Deserialize)]
@@ -45,37 +43,34 @@ struct KeyLine {
     first_seen_ms: Option<i64>,
 }
 
+impl Parser for Keys {
+    fn parse(&mut self, file: Bytes, from: u64, tier: Tier, send: &mut dyn FnMut(Chunk) -> bool) -> anyhow::Result<()> {
+        let (home_ms, mut chunk) = (self.home_ms, Chunk { end: from, ..Chunk::default() });
+        let warnings = self.for_each(file, from, |_, key, position| {
+            chunk.end = position;
+            match key.map(|key| key.row) {
+                None => chunk.skipped.other += 1,
+                Some(None) => chunk.skipped.foreign += 1,
+                Some(Some(row)) if row.expires_ms <= home_ms => chunk.skipped.expired += 1,
+                Some(Some(row)) => chunk.keys.push(row),
+            }
+            !chunk.is_full(tier) || send(chunk.take())
+        })?;
+        warnings.iter().for_each(|warning| dedup_stdio::output::note(warning));
+        send(chunk);
+        Ok(())
+    }
+
+    fn check(&mut self, file: Bytes) -> anyhow::Result<()> {
+        self.for_each(file, 0, |_, _, _| true).map(drop)
+    }
+}
+
 impl Keys {
     pub fn new(topic: &str, args: KeyArgs, scopes: Scopes, home_ms: i64) -> anyhow::Result<Self> {
         let stored = scopes.topic(topic).context("--topic")?;
         let warnings = Warnings::new(args.region.as_deref(), stored.policies.pinned_region.is_some());
         Ok(Self { topic: topic.to_owned(), window_ms: stored.window_ms, args, scopes, home_ms, warnings })
-    }
-
-    /// Reads the whole file and keeps nothing. The first bad record ends it.
-    pub fn check(&mut self, file: Bytes) -> anyhow::Result<()> {
-        self.for_each(file, 0, |_, _, _| true).map(drop)
-    }
-
-    /// Reads the records after the first `from` bytes, on a thread of its own.
-    pub fn start(mut self, file: Bytes, from: u64, purpose: Purpose) -> Chunks {
-        read_ahead(move |sender| {
-            let (home_ms, mut chunk) = (self.home_ms, Chunk { at: from, ..Chunk::default() });
-            let warnings = self.for_each(file, from, |_, key, position| {
-                chunk.at = position;
-                match key.map(|key| key.row) {
-                    None => chunk.other += 1,
-                    Some(None) => chunk.foreign += 1,
-                    Some(Some(row)) if row.expires_ms <= home_ms => chunk.past += 1,
-                    Some(Some(row)) => chunk.rows.push(row),
-                }
-                let next = || Chunk { at: position, ..Chunk::default() };
-                chunk.rows.len() < purpose.rows() || sender.blocking_send(Ok(std::mem::replace(&mut chunk, next()))).is_ok()
-            })?;
-            warnings.iter().for_each(|warning| dedup_stdio::output::note(warning));
-            sender.blocking_send(Ok(chunk)).ok();
-            Ok(())
-        })
     }
 
     /// Calls `visit` with each record after the first `from` bytes, and with the position of its end, while it returns true.
@@ -131,7 +126,7 @@ impl Keys {
         let Some((topic, digest)) = digest else { return Ok(Some(FileKey { key, group, row: None })) };
         let first_seen_ms = self.first_seen(seen_ms)?;
         let expires_ms = if self.window_ms == FOREVER_MS { FOREVER_MS } else { first_seen_ms.saturating_add(self.window_ms) };
-        let row = ImportRow { digest, expires_ms, first_seen_ms, topic: Some(topic), failed: false, has_result: false };
+        let row = KeyRecord { digest, expires_ms, first_seen_ms, topic: Some(topic), failed: false, has_result: false };
         Ok(Some(FileKey { key, group, row: Some(row) }))
     }
 

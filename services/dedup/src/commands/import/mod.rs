@@ -1,33 +1,27 @@
 //! `dedup import`: keys that another system has seen, or what another home remembered, become memory of a home.
 
-mod input;
 mod keys;
-mod lines;
-mod load;
 mod options;
 mod preview;
 mod report;
-mod resume;
-mod target;
 mod warnings;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::time::Instant;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
+use dedup_maintenance::Tier;
+use dedup_maintenance::import::{Dependencies, Import, Input, check_for_keys};
+use dedup_stdio::output::note;
+use encoding_rs::Encoding;
 use tokio::task::spawn_blocking;
 
+use self::keys::Keys;
+use self::options::KeyArgs;
+use self::report::Report;
 use super::config::ConfigArgs;
-use super::memory_file::{End, Header};
-use super::own_home::OwnHome;
-use crate::reader::reject_table;
-use dedup_stdio::output::note;
-use input::Input;
-use keys::Keys;
-use lines::{FullState, Lines, Purpose};
-use options::KeyArgs;
-use resume::Dependencies;
+use super::own_home;
+use crate::reader::{decode, reject_table};
 
 /// What `dedup import` takes.
 #[derive(Debug, clap::Args)]
@@ -77,111 +71,46 @@ enum Into {
 /// Loads the file.
 pub async fn run(args: ImportArgs) -> anyhow::Result<ExitCode> {
     args.keys.validate(args.topic.is_some())?;
-    let home = OwnHome::open(&args.config, args.home.as_deref()).await?;
-    let input = spawn_blocking({
-        let (file, export, encoding) = (args.file.clone(), args.topic.is_none(), args.keys.format.encoding);
-        move || Input::open(&file, export, encoding)
-    })
-    .await??;
-    match (&args.topic, &input.export) {
-        (Some(topic), _) => import_keys(&args, topic, home, &input).await?,
-        (None, export) => import_export(&args, export.as_ref().context("the file is not an export")?, home, &input).await?,
-    }
+    let (mut home, scopes) = own_home::open(&args.config, args.home.as_deref()).await?;
+    let (file, expects_export, encoding) = (args.file.clone(), args.topic.is_none(), args.keys.format.encoding);
+    let input = spawn_blocking(move || open(&file, expects_export, encoding)).await??;
+    let tier = args.into.map(|into| if into == Into::Warm { Tier::Warm } else { Tier::Cold });
+    let mut report = Report::new(tier == Some(Tier::Warm), input.bytes);
+    let import = Import { home: &mut home, input: &input, tier, report: &mut |event| report.event(event) };
+    let summary = if let Some(topic) = &args.topic {
+        check_for_keys(&import.home.home_state().await?, scopes.table())?;
+        let home_ms = import.home.janitor.now_ms().await?;
+        let dependencies = Dependencies::of_keys(scopes.topic(topic).context("--topic")?, scopes.table());
+        let keys = Keys::new(topic, args.keys.clone(), scopes, home_ms)?;
+        if !args.keys.format.selects_field() && !args.keys.whole_lines {
+            reject_table(Box::new(input.read()?), &input.name).with_context(|| input.name.clone())?;
+        }
+        if args.dry_run {
+            return preview::print(keys, input.read()?, topic, home_ms).map(|()| ExitCode::SUCCESS);
+        }
+        import.keys(keys, dependencies, (topic, args.keys.group.as_deref().unwrap_or("default")), &args.keys.identity()).await?
+    } else {
+        import.export(scopes).await?
+    };
+    report.summary(&home.name, &summary);
     Ok(ExitCode::SUCCESS)
 }
 
-async fn import_keys(args: &ImportArgs, topic: &str, home: OwnHome, input: &Input) -> anyhow::Result<()> {
-    let OwnHome { name, mut janitor, home_ms, scopes, state } = home;
-    target::check_for_keys(&state, scopes.table())?;
-    let dependencies = Dependencies::of_keys(scopes.topic(topic).context("--topic")?, scopes.table());
-    let mut keys = Keys::new(topic, args.keys.clone(), scopes, home_ms)?;
-    if !args.keys.format.selects_field() && !args.keys.whole_lines {
-        reject_table(Box::new(input.read()?), &input.name).with_context(|| input.name.clone())?;
+/// Opens and decodes the file, and checks that it is of the kind that the options expect.
+fn open(path: &Path, expects_export: bool, encoding: Option<&'static Encoding>) -> anyhow::Result<Input> {
+    let (name, file) = crate::input::open(Some(path))?;
+    let mut input = Input::new(name.clone(), file, path)?;
+    let decoded = decode(input.read()?, encoding).with_context(|| name.clone())?;
+    if decoded.is_converted {
+        let copy = Input::copy_of(&name, decoded.stream).with_context(|| format!("cannot decode {name} to a temporary file"))?;
+        input.check_unchanged()?;
+        input = copy;
     }
-    if args.dry_run {
-        return preview::print(keys, input.read()?, topic, home_ms);
+    let is_export = input.is_export()?;
+    ensure!(is_export || !expects_export, "{name}: line 1 is not an export header; to import a list of keys, pass --topic");
+    ensure!(!is_export || expects_export, "{name}: this file is an export, which includes its topics; omit --topic");
+    if input.bytes == 0 {
+        note(&format!("{name} is empty"));
     }
-    let warm = args.into == Some(Into::Warm);
-    if warm {
-        // Rows take effect as they are loaded, so validate all of them first.
-        let file = input.read()?;
-        keys = spawn_blocking(move || keys.check(file).map(|()| keys)).await??;
-        input.is_unchanged()?;
-    }
-    let scope = (topic, args.keys.group.as_deref().unwrap_or("default"));
-    let (import, from) = dependencies.begin(&janitor, input.id(Some(scope), args.into, &args.keys.identity()), warm, input.bytes).await?;
-    let (began, file) = (Instant::now(), input.read()?);
-    let counts = if warm {
-        load::warm(&janitor, import, keys.start(file, from, Purpose::Load), None).await?
-    } else {
-        load::cold(&mut janitor, import, input, keys.start(file, from, Purpose::Stage), None, None).await?
-    };
-    dependencies.verify(&janitor).await?;
-    report::print(&name, &counts, warm, None, began.elapsed());
-    Ok(())
-}
-
-async fn import_export(args: &ImportArgs, (header, end): &(Header, End), home: OwnHome, input: &Input) -> anyhow::Result<()> {
-    let OwnHome { name, mut janitor, home_ms, mut scopes, state } = home;
-    let warm = args.into == Some(Into::Warm);
-    let source = header.source.as_ref().filter(|_| input::is_restorable(header, janitor.secret_id()));
-
-    // Validate the file against the topics that the import would leave, before anything is written.
-    if let Some(home) = source {
-        target::check_for_export(&state, scopes.table(), home)?;
-        if header.home != name {
-            target::check_in_service(&state)?;
-        }
-        scopes.renew(janitor.restore_begin(&header.home, home, header.exported_at_ms, true).await??.topics)?;
-    }
-    input::check(header, end, warm, janitor.secret_id(), &scopes)?;
-    if header.source.is_some() && source.is_none() {
-        note("the export was created with a different secret, so its claims, results and other state cannot be imported");
-    }
-    let tables = janitor.importable_tables().await?;
-    let (archives_done, drop_horizon_ms) = (args.into == Some(Into::Cold), janitor.drop_horizon_ms().await?);
-    let full = source.map(|_| FullState { tables, is_same_home: header.home == name, archives_done, drop_horizon_ms });
-    let mut lines = Lines::new(end.clone(), scopes, home_ms, warm, full);
-    if warm || source.is_some() || end.entities > 0 {
-        // Rows and entities count as they come, so the file is read through before the first does.
-        let file = input.read()?;
-        lines = spawn_blocking(move || lines.check(file)).await??;
-        input.is_unchanged()?;
-    }
-
-    let mut restore = None;
-    let replaced = source.filter(|_| header.home == name);
-    if replaced.is_some() {
-        janitor.begin_replacement().await?;
-    }
-    if let Some(home) = source {
-        let begun = janitor.restore_begin(&header.home, home, header.exported_at_ms, false).await??;
-        for topic in &begun.kept_topics {
-            note(&format!("{topic} is defined differently here than in the export; keeping the existing definition"));
-        }
-        lines.renew(begun.topics)?;
-        restore = Some(begun.restore);
-    }
-    let topics = header.generations.keys().filter_map(|topic| lines.scopes().topic(topic).ok());
-    let dependencies = Dependencies::of_export(topics, lines.scopes().table());
-    let (import, from) = dependencies.begin(&janitor, input.id(None, args.into, ""), warm, input.bytes).await?;
-    let (began, file) = (Instant::now(), input.read()?);
-    let seen_ms = (end.short_digests > 0).then_some(header.exported_at_ms);
-    let counts = if warm {
-        load::warm(&janitor, import, lines.start(file, from, Purpose::Load), restore).await?
-    } else {
-        load::cold(&mut janitor, import, input, lines.start(file, from, Purpose::Stage), seen_ms, restore).await?
-    };
-    let removed = match restore {
-        Some(restore) => Some(janitor.restore_end(restore).await?),
-        None => None,
-    };
-    dependencies.verify(&janitor).await?;
-    if let Some(home) = replaced
-        && let Some(suspended) = janitor.end_replacement(home, header.exported_at_ms).await?
-    {
-        note(&suspended);
-    }
-    report::print(&name, &counts, warm, removed, began.elapsed());
-    Ok(())
+    Ok(input)
 }

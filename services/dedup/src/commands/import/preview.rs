@@ -1,9 +1,9 @@
 //! `dedup import --dry-run`.
 
 use dedup_core::FOREVER_MS;
+use dedup_maintenance::import::Bytes;
 use dedup_region::time_text;
 
-use super::input::Bytes;
 use super::keys::Keys;
 use dedup_stdio::output::{note, say};
 

@@ -1,51 +1,99 @@
-//! The summary that an import prints.
+//! The progress and the summary that an import prints.
 
-use std::time::Duration;
+use std::time::Instant;
 
-use super::load::Counts;
-use dedup_stdio::output::{note, say};
+use dedup_maintenance::import::{Event, Skipped, Summary};
+use dedup_stdio::output::{Progress, note, say};
 
-/// Prints the summary. `removed` counts the rows of earlier imports that a format 2 export no longer had.
-pub fn print(home: &str, counts: &Counts, warm: bool, removed: Option<u64>, took: Duration) {
-    let Counts { taken, kept, foreign, past, other, .. } = *counts;
-    let took = took.as_secs_f64();
-    let rate = taken as f64 / took;
-    let (read, new) = counts.entities;
-    let entities = if read > 0 { format!("{read} entities ({new} imported), ") } else { String::new() };
-    let (rows, restored) = counts.state;
-    let state = if removed.is_some() { format!("{rows} rows, ") } else { String::new() };
-    let foreign = foreign + counts.home_bound.values().sum::<u64>();
-    let lines = format!(
-        "{} lines read: {taken} keys, {entities}{state}{} skipped \
-         ({foreign} for other homes, {past} expired, {other} blank or metadata)",
-        counts.lines(),
-        foreign + past + other,
-    );
-    if let Some(removed) = removed {
-        let own = rows.saturating_sub(restored);
-        say(format!(
-            "{home}: restored {restored} records and other rows, kept the existing version of {own}, \
-             and removed {removed} left by an earlier import"
-        ));
+/// Staged keys between two lines of progress.
+const KEYS_PER_LINE: u64 = 1_000_000;
+
+/// Prints the events of one import.
+pub struct Report {
+    warm: bool,
+    input_bytes: u64,
+    began: Instant,
+    progress: Progress,
+    keys: u64,
+}
+
+impl Report {
+    pub fn new(warm: bool, input_bytes: u64) -> Self {
+        Self {
+            warm,
+            input_bytes,
+            began: Instant::now(),
+            progress: Progress::new(if warm { "keys loaded" } else { "keys staged" }),
+            keys: 0,
+        }
     }
-    say(if removed.is_some() && taken == 0 {
-        format!("{home}: finished in {took:.1} s; {lines}")
-    } else if warm {
-        format!(
-            "{home}: imported {kept} of {taken} keys ({} already stored or claimed, left unchanged) in {took:.1} s \
+
+    pub fn event(&mut self, event: Event) {
+        match event {
+            Event::Note(text) => note(&text),
+            Event::StartingOver => {
+                say("starting over: the interrupted run is too old, or the topics, prefixes or stored keys have changed since")
+            }
+            Event::Started(from) => {
+                *self = Self::new(self.warm, self.input_bytes);
+                if from > 0 {
+                    say(format!("resuming at byte {from} of {}", self.input_bytes));
+                }
+            }
+            Event::Keys(0) => {}
+            Event::Keys(more) => {
+                self.keys += more;
+                self.progress.add(more);
+                if !self.warm && self.keys % KEYS_PER_LINE < more {
+                    say(format!("{} keys staged, {:.0} keys/s", self.keys, self.keys as f64 / self.began.elapsed().as_secs_f64()));
+                }
+            }
+            Event::InputEnded => self.progress.end(),
+        }
+    }
+
+    pub fn summary(&self, home: &str, summary: &Summary) {
+        let Summary { keys: taken, new_keys: kept, removed, .. } = *summary;
+        let Skipped { foreign, expired: past, other, ref home_bound } = summary.skipped;
+        let took = self.began.elapsed().as_secs_f64();
+        let rate = taken as f64 / took;
+        let (read, new) = summary.entities;
+        let entities = if read > 0 { format!("{read} entities ({new} imported), ") } else { String::new() };
+        let (rows, restored) = summary.rows;
+        let state = if removed.is_some() { format!("{rows} rows, ") } else { String::new() };
+        let foreign = foreign + home_bound.values().sum::<u64>();
+        let lines = format!(
+            "{} lines read: {taken} keys, {entities}{state}{} skipped \
+         ({foreign} for other homes, {past} expired, {other} blank or metadata)",
+            taken + read + rows + foreign + past + other,
+            foreign + past + other,
+        );
+        if let Some(removed) = removed {
+            let own = rows.saturating_sub(restored);
+            say(format!(
+                "{home}: restored {restored} records and other rows, kept the existing version of {own}, \
+             and removed {removed} left by an earlier import"
+            ));
+        }
+        say(if removed.is_some() && taken == 0 {
+            format!("{home}: finished in {took:.1} s; {lines}")
+        } else if self.warm {
+            format!(
+                "{home}: imported {kept} of {taken} keys ({} already stored or claimed, left unchanged) in {took:.1} s \
              ({rate:.0} keys/s); {lines}",
-            taken - kept
-        )
-    } else {
-        format!("{home}: imported {kept} distinct keys ({taken} staged in this run) in {took:.1} s ({rate:.0} keys/s); {lines}")
-    });
-    let left = |table: &str| counts.home_bound.get(table).copied().unwrap_or_default();
-    if left("journal") + left("conflicts") > 0 {
-        note(&format!(
-            "{} journal entries and {} conflicts were not imported, because the source home has a different name; \
+                taken - kept
+            )
+        } else {
+            format!("{home}: imported {kept} distinct keys ({taken} staged in this run) in {took:.1} s ({rate:.0} keys/s); {lines}")
+        });
+        let left = |table: &str| home_bound.get(table).copied().unwrap_or_default();
+        if left("journal") + left("conflicts") > 0 {
+            note(&format!(
+                "{} journal entries and {} conflicts were not imported, because the source home has a different name; \
              keep the source home running until its journal is empty",
-            left("journal"),
-            left("conflicts")
-        ));
+                left("journal"),
+                left("conflicts")
+            ));
+        }
     }
 }

@@ -5,8 +5,8 @@ use std::path::Path;
 
 use anyhow::{Context, anyhow, ensure};
 use dedup_embedded::{Postgres, Redis, Supervisor, ports};
+use dedup_maintenance::doctor::{Grade, probe_redis};
 use dedup_runtime::Config;
-use dedup_store::{Grade, probe_redis};
 use secrecy::ExposeSecret;
 
 use super::args::StartArgs;

@@ -5,8 +5,9 @@ use std::path::PathBuf;
 use anyhow::Context;
 use dedup_client::{Client, Readiness};
 use dedup_embedded::{ChildSpec, Log, Postgres, Redis, Supervisor, create_private_dir};
+use dedup_maintenance::doctor::home_refusal;
 use dedup_runtime::Config;
-use dedup_store::{PgTarget, create_database, home_refusal};
+use dedup_store::{PgTarget, create_database};
 use futures_util::future::join_all;
 
 use super::data_dir::Manifest;

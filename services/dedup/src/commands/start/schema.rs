@@ -2,9 +2,10 @@
 
 use anyhow::{Context, anyhow, ensure};
 use dedup_core::{KeyRouting, Secret};
+use dedup_maintenance::doctor::{home_refusal, home_secret};
 use dedup_runtime::Config;
 use dedup_runtime::config::HomeConfig;
-use dedup_store::{Access, MigrateError, ask_home, chain, create_default_topic, home_refusal, home_secret, migrate, uses_separate_roles};
+use dedup_store::{Access, MigrateError, ask_home, chain, create_default_topic, migrate, uses_separate_roles};
 use futures_util::future::try_join_all;
 
 use super::data_dir::Manifest;

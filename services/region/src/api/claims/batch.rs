@@ -116,7 +116,7 @@ async fn respond(call: &Call<'_>, policy: &TopicPolicy, detail: Detail, parsed: 
 async fn decide(call: &Call<'_>, policy: &TopicPolicy, requests: &[&Request<'_>]) -> Vec<BatchResult> {
     let service = call.service;
     traces::annotate(policy.topic.as_str(), call.op.as_str(), requests.len());
-    let results = service.store.decide_batch(policy, requests, call.deadline).await;
+    let results = service.store.claims().decide_batch(policy, requests, call.deadline).await;
     let decisions =
         requests.iter().zip(&results).filter_map(|(request, result)| Some((request.key.home(), result.decision.as_ref().ok()?)));
     service.decisions.count_decisions(&policy.topic, call.op, decisions);

@@ -103,7 +103,7 @@ async fn respond(call: &Call<'_>, policy: &TopicPolicy, request: &Request<'_>, w
 }
 
 async fn decide(call: &Call<'_>, policy: &TopicPolicy, request: &Request<'_>) -> Result<Decision, Rejection> {
-    call.service.store.decide(&policy.topic, &[request], call.deadline).await.pop().expect("one result per request")
+    call.service.store.claims().decide(&policy.topic, &[request], call.deadline).await.pop().expect("one result per request")
 }
 
 /// Decides a claim, then polls for up to `wait_ms` while the verdict is `in_progress`.

@@ -109,7 +109,7 @@ async fn single<R: FinishRequest>(request: &HttpRequest, payload: Payload, servi
     if is_placeholder(&token) {
         return Ok(ok(&unenforced_body(&op)));
     }
-    let outcome = service.store.finish(vec![(token.clone(), op.clone())], deadline).await.pop().expect("one result per operation");
+    let outcome = service.store.claims().finish(vec![(token.clone(), op.clone())], deadline).await.pop().expect("one result per operation");
     service.decisions.record_duration(R::OP, Tier::Warm, started.elapsed());
     response_body(service, &token, &op, R::OP, outcome).map(|body| ok(&body))
 }
@@ -133,7 +133,7 @@ async fn batch<R: FinishRequest, B: DeserializeOwned>(
     };
     let parsed: Vec<Result<(ClaimToken, FinishOp), Problem>> = items.iter().map(|raw| parse_raw(raw)).collect();
     let operations = parsed.iter().flatten().filter(|(token, _)| !is_placeholder(token)).cloned().collect();
-    let mut outcomes = service.store.finish(operations, deadline).await.into_iter();
+    let mut outcomes = service.store.claims().finish(operations, deadline).await.into_iter();
     service.decisions.record_duration(R::OP, Tier::Warm, started.elapsed());
     let results = parsed
         .iter()

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dedup_store::{Figures, HomeFigures, Homes, HotTier, LocalTier, watched};
+use dedup_store::{Fallbacks, Figures, HomeFigures, Homes, HotTier, LocalTier, watched};
 use opentelemetry::KeyValue;
 use opentelemetry::metrics::{AsyncInstrument, Meter};
 
@@ -15,6 +15,8 @@ use crate::http::connections::Connections;
 pub struct Sources {
     pub region: String,
     pub homes: Homes,
+    /// The state of fallback homes.
+    pub fallbacks: Fallbacks,
     pub local: LocalTier,
     pub hot: Option<HotTier>,
     pub figures: Figures,
@@ -242,8 +244,8 @@ fn homes(meter: &Meter, sources: &Sources) {
 fn journals(meter: &Meter, sources: &Sources) {
     let what = "Approximate number of fallback grants not yet reconciled with their home region";
     gauge(meter, sources, ("dedup_journal_entries", "", what), |s, observer| {
-        for (home, side) in s.homes.untold() {
-            observer.observe(whole(side.entries), &s.of_home(&home));
+        for (home, state) in s.fallbacks.states() {
+            observer.observe(whole(state.entries), &s.of_home(&home));
         }
     });
     let s = sources.clone();
@@ -252,14 +254,14 @@ fn journals(meter: &Meter, sources: &Sources) {
         .with_unit("s")
         .with_description("Age of the oldest fallback grant not yet reconciled with its home region")
         .with_callback(move |observer| {
-            for (home, side) in s.homes.untold() {
-                observer.observe(seconds(side.age_ms), &s.of_home(&home));
+            for (home, state) in s.fallbacks.states() {
+                observer.observe(seconds(state.age_ms), &s.of_home(&home));
             }
         })
         .build();
     let what = "Unacknowledged conflicts (keys granted by two regions) in a home database of this region";
     gauge(meter, sources, ("dedup_conflicts", "", what), |s, observer| {
-        for (home, conflicts) in s.homes.conflicts() {
+        for (home, conflicts) in s.fallbacks.open_conflicts() {
             observer.observe(whole(conflicts), &s.of_home(&home));
         }
     });

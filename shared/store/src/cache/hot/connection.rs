@@ -32,7 +32,9 @@ enum Kind {
 /// A multiplexed connection that reconnects automatically. Clones share it.
 #[derive(Clone)]
 pub enum Connection {
+    /// To one server, or to the primary that Sentinel names.
     Server(ConnectionManager),
+    /// To a cluster.
     Cluster(ClusterConnection),
 }
 

@@ -13,7 +13,7 @@ mod tier;
 mod value;
 mod writes;
 
-pub(crate) use connection::{Connection, Connector, info_field};
-pub(crate) use keys::doctor_key;
+pub use connection::{Connection, Connector, info_field};
+pub use keys::doctor_key;
 pub(crate) use positions::read_position;
 pub use tier::{HotFigures, HotHealth, HotKind, HotSettings, HotTier};

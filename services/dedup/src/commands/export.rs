@@ -1,0 +1,124 @@
+//! `dedup export`: what a home remembers, as lines that `dedup import` takes.
+
+use std::io::{self, Write};
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::Instant;
+
+use anyhow::Context;
+use dedup_maintenance::ReadScope;
+use dedup_maintenance::export::{ExportError, Summary, VERSION, export};
+use dedup_runtime::WholeFile;
+use dedup_stdio::output::{Progress, note};
+
+use super::config::ConfigArgs;
+use super::own_home;
+
+/// What `dedup export` takes.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Writes one JSON object per line: a header, the home's state, and a line count. The state includes topics,
+machines, claims, results, entities, journals and conflicts. Only a deployment with the same secret can import all of it.
+With another secret, only completed keys of topics with keep_key = \"always\" can be imported.
+
+Environment:
+  DEDUP_JANITOR_PASSWORD      password of janitor.user
+  DEDUP_HOME_<NAME>_PASSWORD  password of the user in the home's `postgres` setting; not needed if DEDUP_SECRET is set
+  DEDUP_SECRET                deployment secret, used to hash keys (default: read from the home)")]
+pub struct ExportArgs {
+    #[command(flatten)]
+    config: ConfigArgs,
+    /// Home to export (default: the region's only home)
+    #[arg(long, value_name = "NAME")]
+    home: Option<String>,
+    /// Export only this topic. Includes only records whose key text is stored, because other records do not identify their topic
+    #[arg(long)]
+    topic: Option<String>,
+    /// Export only this consumer group of the topic
+    #[arg(long, requires = "topic")]
+    group: Option<String>,
+    /// File format version. Format 1 is for older versions of dedup and has only completed records and entities (default: 2, or 1 with
+    /// --topic)
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..=i64::from(VERSION)), conflicts_with = "topic")]
+    format: Option<u32>,
+    /// Output file (default: standard output). It is written as FILE.part and renamed when complete. Symbolic links are followed; devices
+    /// and pipes are written directly
+    #[arg(long, value_name = "FILE")]
+    output: Option<PathBuf>,
+}
+
+impl ExportArgs {
+    /// Whether it writes to a file.
+    pub fn has_output(&self) -> bool {
+        self.output.is_some()
+    }
+}
+
+/// Writes all of it, as it is at one moment.
+pub async fn run(args: ExportArgs) -> anyhow::Result<ExitCode> {
+    let (mut home, scopes) = own_home::open(&args.config, args.home.as_deref()).await?;
+    let topic = args.topic.as_deref().map(|topic| scopes.topic(topic).map(|known| known.id)).transpose()?;
+    if topic.is_some() {
+        note("exporting only records whose key text is stored (keep_key = \"always\"); other records do not identify their topic");
+    }
+    let full = topic.is_none() && args.format != Some(1);
+    if !full {
+        note("format 1 omits open and released claims, results, request ids, fingerprints, journals and conflicts");
+    }
+    let scope = ReadScope { topic, group: args.group, full };
+    let out = match args.output.as_deref() {
+        Some(path) => Out::File(WholeFile::create(path).with_context(|| format!("cannot write to {}", path.display()))?),
+        None => Out::Stdout(io::stdout()),
+    };
+    let output = args.output.as_deref().map_or_else(|| "standard output".to_owned(), |path| path.display().to_string());
+    let cannot_write = || format!("cannot write to {output}");
+    let (began, mut progress) = (Instant::now(), Progress::new("records"));
+    let exported = export(&mut home, scopes, &scope, out, |records| progress.add(records)).await;
+    progress.end();
+    let (Summary { end, unfinished, unreachable }, out) = match exported {
+        Ok(exported) => exported,
+        Err(ExportError::Home(error)) => return Err(error.into()),
+        Err(ExportError::Output(error)) => return Err(error).with_context(cannot_write),
+    };
+    if let Out::File(file) = out {
+        file.commit().with_context(cannot_write)?;
+    }
+    let took = began.elapsed().as_secs_f64();
+    note(&format!(
+        "{}: exported {} records ({} keys, {} digests, {} short digests of archived records) and {} entities in {took:.1} s \
+         ({:.0} lines/s), plus {} rows of other state; skipped {} open, released or issued records and {} of deleted or forgotten topics",
+        home.name,
+        end.dedup_export_end - end.entities - end.rows,
+        end.keys,
+        end.digests,
+        end.short_digests,
+        end.entities,
+        end.dedup_export_end as f64 / took,
+        end.rows,
+        unfinished,
+        unreachable
+    ));
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Where lines go.
+#[derive(Debug)]
+enum Out {
+    File(WholeFile),
+    Stdout(io::Stdout),
+}
+
+impl Write for Out {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        match self {
+            Self::File(file) => file.write(bytes),
+            Self::Stdout(stdout) => stdout.write(bytes),
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        match self {
+            Self::File(file) => file.flush(),
+            Self::Stdout(stdout) => stdout.flush(),
+        }
+    }
+}

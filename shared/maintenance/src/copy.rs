@@ -1,0 +1,63 @@
+//! Copies a snapshot of one home straight into others, for a move or a recovery.
+
+use futures_util::future::try_join_all;
+use uuid::Uuid;
+
+use crate::format::TableLine;
+use crate::reader::{Page, ReadScope, Record, RecordId, read};
+use crate::writer::{Changes, KeyWriter, Origin, Rows, write_rows, write_topics};
+use crate::{Error, KeyRecord, Session, Tier};
+
+/// Why a home is copied.
+#[derive(Clone, Copy)]
+pub enum Purpose<'a> {
+    /// The targets are new, and get the source's topics too.
+    Move,
+    /// The target has missed this move, which is given as JSON.
+    Refill(&'a str),
+}
+
+/// Copies everything. `progress` receives the number of records, entities and rows so far.
+pub async fn copy(
+    source: &mut Session,
+    targets: &mut [Session],
+    id: Uuid,
+    purpose: Purpose<'_>,
+    mut progress: impl FnMut(u64),
+) -> Result<(), Error> {
+    let mut writers = try_join_all(targets.iter().map(|target| KeyWriter::open(target, id, Tier::Cold))).await?;
+    let (mut origin, mut copied, no_changes) = (Origin::default(), 0, Changes::default());
+    let mut write = async |page| {
+        let (lines, archived) = match page {
+            Page::Start { at_ms, home, .. } => {
+                origin.seen_until_ms = Some(at_ms);
+                if matches!(purpose, Purpose::Move) {
+                    write_topics(targets, home.topics.get(), "[]", home.epoch).await?;
+                }
+                return Ok(());
+            }
+            Page::Records(records) => (records.iter().filter_map(line).collect(), records.iter().filter_map(archived_key).collect()),
+            Page::Rows(lines) | Page::Entities(lines) => (lines, Vec::new()),
+        };
+        let rows = match purpose {
+            Purpose::Move => Rows::Moved { changes: &no_changes, lines: &lines },
+            Purpose::Refill(missed) => Rows::Refilled { missed, lines: &lines },
+        };
+        try_join_all(targets.iter().map(|target| write_rows(target, rows))).await?;
+        try_join_all(targets.iter_mut().zip(&mut writers).map(|(target, writer)| writer.write(target, &archived, 0))).await?;
+        copied += (lines.len() + archived.len()) as u64;
+        progress(copied);
+        Ok(())
+    };
+    read(source, &ReadScope { full: true, ..ReadScope::default() }, &mut write).await?;
+    try_join_all(targets.iter_mut().zip(writers).map(|(target, writer)| writer.finish(target, origin))).await.map(drop)
+}
+
+fn line(record: &Record) -> Option<String> {
+    Some(serde_json::to_string(&TableLine { table: "claims", row: record.row? }).expect("a row can be written as JSON"))
+}
+
+fn archived_key(record: &Record) -> Option<KeyRecord> {
+    let Record { id: RecordId::Short(key), first_seen_ms, expires_ms, failed, has_result, .. } = *record else { return None };
+    Some(KeyRecord { digest: key.lowest(), expires_ms, first_seen_ms, topic: None, failed, has_result })
+}

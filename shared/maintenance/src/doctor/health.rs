@@ -1,0 +1,114 @@
+//! Checks whether requests to a home can succeed, and whether it has one primary.
+
+use std::time::Duration;
+
+use dedup_store::ownership::{HomeLogin, Hosts};
+use dedup_store::postgres::{ConnectError, PgTarget, call_diagnosis, call_heartbeat, call_probe, connect_once, open_feed};
+use dedup_store::{chain, longer_in_tests};
+use tokio_postgres::Client;
+use tokio_postgres::error::SqlState;
+
+use super::{Finding, within};
+
+/// Longer than a promoted standby holds back.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(4);
+const CONFIRM_PAUSE: Duration = Duration::from_millis(100);
+
+/// Returns the login of the home's most advanced primary, and a finding if it has several hosts.
+pub async fn probe_hosts(login: HomeLogin) -> (HomeLogin, Option<Finding>) {
+    if login.service.host_count() == 1 {
+        return (login, None);
+    }
+    let hosts = Hosts::read(&login, login.service.connect_time()).await;
+    let finding = match hosts.conflict() {
+        Some(conflict) => Some(Finding::fail(format!("hosts: {}", conflict.what), conflict.advice)),
+        None => hosts.primaries.first().map(|primary| {
+            let others: String = hosts.others.iter().map(|(address, why)| format!("; {address} {why}")).collect();
+            Finding::ok(format!("hosts: the primary is {}{others}", primary.describe()))
+        }),
+    };
+    (hosts.leader().cloned().unwrap_or(login), finding)
+}
+
+/// Returns why the home refuses all requests until an operator acts. The text includes the remedy.
+pub async fn home_refusal(target: &PgTarget) -> Option<String> {
+    refusal(&call_probe(&connect_once(target).await.ok()?, false).await.err()?)
+}
+
+fn refusal(error: &tokio_postgres::Error) -> Option<String> {
+    let error = error.as_db_error()?;
+    (error.code().code() == "DD002" || *error.code() == SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE).then(|| error.message().to_owned())
+}
+
+/// Returns what to do about a failed connection.
+pub(super) fn connection_advice(error: &ConnectError, password_env: &str) -> String {
+    match error {
+        ConnectError::ReadOnly => "point the home at its primary, or turn default_transaction_read_only off".to_owned(),
+        ConnectError::Connect(error) if error.code() == Some(&SqlState::TOO_MANY_CONNECTIONS) => {
+            "end other sessions, or raise max_connections or the CONNECTION LIMIT of the role or database".to_owned()
+        }
+        // The server has answered, and not about the login.
+        ConnectError::Connect(error) if error.code().is_some_and(|code| !matches!(&code.code()[..2], "08" | "28" | "3D")) => {
+            "fix the cause that Postgres names".to_owned()
+        }
+        _ => format!(
+            "check host, port, user, dbname, the password in {password_env} and the network; \
+             a server that is not on loopback needs TLS with a certificate that this machine trusts"
+        ),
+    }
+}
+
+/// Checks the schema's objects, tries a request, and repeats what instances report. The schema must be current.
+pub(super) async fn check(client: &Client, home: &str, is_suspended: bool) -> Vec<Finding> {
+    let diagnosis = match within(call_diagnosis(client)).await {
+        Ok(diagnosis) => diagnosis,
+        Err(why) => {
+            return vec![Finding::fail(
+                format!("objects: {why}"),
+                "look for blocking locks in pg_stat_activity, and check the Postgres log",
+            )];
+        }
+    };
+    let repair = format!("wait for any running restore to end, or else run `dedup recover --home {home}`");
+    let describe = |faults: &[String]| format!("objects: missing or invalid: {}", faults.join("; "));
+    let mut findings = vec![match (diagnosis.essential_faults.as_slice(), diagnosis.other_faults.as_slice()) {
+        ([], []) => Finding::ok("objects: all indexes, constraints, triggers and partitions are valid"),
+        ([], others) => Finding::warn(describe(others), repair),
+        (essential, others) => Finding::fail(describe(&[essential, others].concat()), repair),
+    }];
+    // The lines about objects and ownership explain those refusals.
+    if diagnosis.essential_faults.is_empty() && !is_suspended {
+        findings.push(try_request(client).await);
+    }
+    let reported = |(instance, why)| Finding::fail(format!("instance {instance}: {why}"), "fix that cause; the instance resumes by itself");
+    findings.extend(diagnosis.failing_instances.into_iter().map(reported));
+    findings
+}
+
+async fn try_request(client: &Client) -> Finding {
+    match within(async { Ok(call_probe(client, true).await) }).await {
+        Ok(Ok(())) => Finding::ok("requests: a test key was stored and rolled back"),
+        Ok(Err(error)) => match refusal(&error).as_deref().and_then(|why| why.split_once("; ")) {
+            Some((what, advice)) => Finding::fail(format!("requests: {what}"), advice),
+            None => Finding::fail(format!("requests: {}", chain(&error)), "fix the cause that Postgres names"),
+        },
+        Err(why) => Finding::fail(format!("requests: {why}"), "look for blocking locks in pg_stat_activity"),
+    }
+}
+
+/// Checks that enough synchronous standbys confirm commits, as instances do.
+pub(super) async fn confirmation(target: &PgTarget) -> Finding {
+    let confirmed = async {
+        let feed = open_feed(target).await.ok()?;
+        while !call_heartbeat(&feed.client, || feed.warnings()).await.ok()? {
+            tokio::time::sleep(CONFIRM_PAUSE).await;
+        }
+        Some(())
+    };
+    match tokio::time::timeout(longer_in_tests(CONFIRM_TIMEOUT), confirmed).await {
+        Ok(Some(())) => Finding::ok("replication: the synchronous standbys confirm commits"),
+        _ => {
+            Finding::fail("replication: no synchronous standby confirms this primary", "start the standbys, and check pg_stat_replication")
+        }
+    }
+}

@@ -1,0 +1,179 @@
+//! Writes a snapshot of a home in the export format.
+
+use std::collections::HashMap;
+use std::io::{self, BufWriter, Write};
+use std::sync::mpsc::sync_channel;
+
+pub use crate::format::{End, VERSION};
+use crate::format::{Header, Id, RowKey, TableLine, begin_line, hex};
+use crate::reader::{KeyText, Page, Record, RecordId, RecordRow, SourceHome, read};
+use crate::{Error, HomeTopic, ReadScope, Scopes, Session};
+
+/// Pages that may wait for the output.
+const PAGES_AHEAD: usize = 4;
+
+/// What an export has written and skipped.
+#[derive(Debug, Default)]
+pub struct Summary {
+    /// The counts in its last line.
+    pub end: End,
+    /// Open, released or issued records, which format 1 omits.
+    pub unfinished: u64,
+    /// Records of deleted or forgotten topics, which no request can reach.
+    pub unreachable: u64,
+}
+
+/// Why an export is incomplete. It has no last line then.
+#[derive(Debug)]
+pub enum ExportError {
+    /// The home could not be read.
+    Home(Error),
+    /// The output could not be written.
+    Output(io::Error),
+}
+
+/// Writes the export on a thread of its own, and returns the output. `progress` receives the number of records in each page.
+pub async fn export<W: Write + Send + 'static>(
+    home: &mut Session,
+    scopes: Scopes,
+    scope: &ReadScope,
+    out: W,
+    mut progress: impl FnMut(u64),
+) -> Result<(Summary, W), ExportError> {
+    let mut encoder = Encoder {
+        out: BufWriter::with_capacity(1 << 20, out),
+        home: home.name.clone(),
+        secret_id: hex(&home.janitor.secret_id()),
+        is_full: scope.full,
+        scopes,
+        topics: HashMap::new(),
+        summary: Summary::default(),
+    };
+    let (sender, pages) = sync_channel(PAGES_AHEAD);
+    let thread = std::thread::spawn(move || pages.into_iter().try_for_each(|page| encoder.page(page)).map(|()| encoder));
+    let mut send = async move |page| {
+        if let Page::Records(records) = &page {
+            progress(records.len() as u64);
+        }
+        sender.send(page).map_err(|_| Error::Refused("the output is closed".into()))
+    };
+    let was_read = read(home, scope, &mut send).await;
+    drop(send);
+    // An output error comes first, because it also ends the read.
+    let encoder = thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)).map_err(ExportError::Output)?;
+    was_read.map_err(ExportError::Home)?;
+    encoder.finish().map_err(ExportError::Output)
+}
+
+/// Turns pages into lines.
+struct Encoder<W: Write> {
+    out: BufWriter<W>,
+    home: String,
+    secret_id: String,
+    is_full: bool,
+    scopes: Scopes,
+    /// The names of topics by number.
+    topics: HashMap<i32, String>,
+    summary: Summary,
+}
+
+impl<W: Write> Encoder<W> {
+    fn page(&mut self, page: Page) -> io::Result<()> {
+        let (lines, count) = match page {
+            Page::Start { at_ms, topics, home } => return self.header(at_ms, topics, home),
+            Page::Records(records) => return records.iter().try_for_each(|record| self.record(record)),
+            Page::Rows(lines) => (lines, &mut self.summary.end.rows),
+            Page::Entities(lines) => (lines, &mut self.summary.end.entities),
+        };
+        *count += lines.len() as u64;
+        lines.iter().try_for_each(|line| writeln!(self.out, "{line}"))
+    }
+
+    fn finish(mut self) -> io::Result<(Summary, W)> {
+        let end = &mut self.summary.end;
+        end.dedup_export_end = end.keys + end.digests + end.short_digests + end.entities + end.rows;
+        write_line(&mut self.out, end)?;
+        self.out.flush()?;
+        Ok((self.summary, self.out.into_inner().map_err(io::IntoInnerError::into_error)?))
+    }
+
+    fn header(&mut self, at_ms: i64, topics: Vec<HomeTopic>, home: SourceHome) -> io::Result<()> {
+        let header = Header {
+            dedup_export: if self.is_full { VERSION } else { 1 },
+            source: self.is_full.then_some(home),
+            home: self.home.clone(),
+            secret_id: self.secret_id.clone(),
+            exported_at_ms: at_ms,
+            generations: topics.iter().map(|topic| (topic.name.clone(), topic.generation)).collect(),
+            groups: topics.iter().filter(|t| !t.groups.is_empty()).map(|t| (t.name.clone(), t.groups.clone())).collect(),
+            pinned: topics.iter().filter(|t| t.policies.pinned_region.is_some()).map(|t| t.name.clone()).collect(),
+        };
+        self.topics = topics.iter().map(|topic| (topic.id, topic.name.clone())).collect();
+        self.scopes.renew(topics).map_err(io::Error::other)?;
+        write_line(&mut self.out, &header)
+    }
+
+    fn record(&mut self, record: &Record) -> io::Result<()> {
+        if !record.is_duplicate {
+            return self.unfinished(record);
+        }
+        let Some(id) = identify(record, &self.topics, &mut self.scopes) else {
+            self.summary.unreachable += 1;
+            return Ok(());
+        };
+        match id {
+            Id::Key { .. } => self.summary.end.keys += 1,
+            Id::Digest(RecordId::Digest(_)) => self.summary.end.digests += 1,
+            Id::Digest(RecordId::Short(_)) => self.summary.end.short_digests += 1,
+        }
+        begin_line(&mut self.out, &id, record.first_seen_ms, record.expires_ms, record.failed)?;
+        if self.is_full && record.has_result {
+            self.out.write_all(b",\"has_result\":true")?;
+        }
+        if let Some(row) = record.row.as_ref().filter(|_| self.is_full) {
+            self.out.write_all(b",\"row\":")?;
+            serde_json::to_writer(&mut self.out, row)?;
+        }
+        self.out.write_all(b"}\n")
+    }
+
+    /// Writes an open, released or just expired record as a table row. Its line must not look like that of a duplicate.
+    fn unfinished(&mut self, record: &Record) -> io::Result<()> {
+        #[derive(serde::Serialize)]
+        struct Row {
+            #[serde(flatten)]
+            row: RecordRow,
+            #[serde(flatten)]
+            key: RowKey,
+        }
+        let Some(row) = record.row.filter(|_| self.is_full) else {
+            self.summary.unfinished += 1;
+            return Ok(());
+        };
+        let key = |text: &KeyText| RowKey { topic_name: self.topics.get(&text.topic).cloned(), key: Some(text.key.clone()) };
+        let row = Row { row, key: record.text.as_ref().map(key).unwrap_or_default() };
+        self.summary.end.rows += 1;
+        write_line(&mut self.out, &TableLine { table: "claims", row })
+    }
+}
+
+/// Names a record by its key if an import can derive the digest from that. Returns `None` if its topic was deleted or forgotten.
+fn identify<'a>(record: &'a Record, topics: &'a HashMap<i32, String>, scopes: &mut Scopes) -> Option<Id<'a>> {
+    let Some(KeyText { topic, group, key }) = &record.text else { return Some(Id::Digest(record.id)) };
+    let topic = topics.get(topic)?;
+    // The listed key of an event does not determine its digest.
+    if topic.starts_with("machine/") {
+        return Some(Id::Digest(record.id));
+    }
+    match scopes.digest(topic, group, key) {
+        // The digest includes the topic's generation, which a forget raises.
+        Ok(Some((_, digest))) => record.id.matches(&digest).then_some(Id::Key { topic, group, key }),
+        // This configuration routes the key elsewhere, so an import would skip it.
+        Ok(None) | Err(_) => Some(Id::Digest(record.id)),
+    }
+}
+
+fn write_line(out: &mut impl Write, object: &impl serde::Serialize) -> io::Result<()> {
+    serde_json::to_writer(&mut *out, object)?;
+    out.write_all(b"\n")
+}

@@ -1,0 +1,114 @@
+//! The input file of an import.
+
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom, Take, Write};
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::time::SystemTime;
+
+use anyhow::{Context, ensure};
+use sha2::{Digest as _, Sha256};
+use uuid::Uuid;
+
+use crate::format::{END, End, HEADER, Header, VERSION, hex, without_bom};
+
+/// The last line of an export is within this many bytes of its end.
+const TAIL_BYTES: u64 = 4096;
+const COPY_BUFFER_BYTES: usize = 256 << 10;
+
+/// Reads an input up to the end that it had when it was opened.
+pub type Bytes = BufReader<Take<File>>;
+
+/// An input that can be read more than once. Pipes and decoded input are copied to an unnamed temporary file.
+pub struct Input {
+    /// Its name in messages.
+    pub name: String,
+    /// Its size.
+    pub bytes: u64,
+    file: File,
+    /// `None` for a temporary copy.
+    modified: Option<SystemTime>,
+    /// Lets a later run recognise it.
+    identity: String,
+}
+
+impl Input {
+    /// Takes the opened `path`, where `-` is standard input.
+    pub fn new(name: String, file: File, path: &Path) -> anyhow::Result<Self> {
+        let metadata = file.metadata().with_context(|| name.clone())?;
+        // Files under /proc report a size of zero.
+        if metadata.is_file() && metadata.len() > 0 && path != Path::new("-") {
+            let modified = metadata.modified().with_context(|| name.clone())?;
+            // Unlike the modification time, a copy cannot preserve the change time.
+            let identity = format!("{}\0{modified:?}\0{}.{}", path.display(), metadata.ctime(), metadata.ctime_nsec());
+            return Ok(Self { name, file, bytes: metadata.len(), modified: Some(modified), identity });
+        }
+        Self::copy_of(&name, file).with_context(|| format!("cannot copy {name} to a temporary file"))
+    }
+
+    /// Copies a stream to a temporary file. Its checksum identifies it.
+    pub fn copy_of(name: &str, mut stream: impl Read) -> io::Result<Self> {
+        let (mut file, mut sum, mut bytes, mut buffer) = (tempfile::tempfile()?, Sha256::new(), 0, vec![0; COPY_BUFFER_BYTES]);
+        loop {
+            let part = match stream.read(&mut buffer) {
+                Ok(0) => return Ok(Self { name: name.to_owned(), file, bytes, modified: None, identity: hex(&sum.finalize()) }),
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+                read => &buffer[..read?],
+            };
+            file.write_all(part)?;
+            sum.update(part);
+            bytes += part.len() as u64;
+        }
+    }
+
+    /// Starts at the beginning. Readers share one file position, so only one may be in use.
+    pub fn read(&self) -> anyhow::Result<Bytes> {
+        let mut file = self.file.try_clone().with_context(|| self.name.clone())?;
+        file.rewind().with_context(|| self.name.clone())?;
+        Ok(BufReader::with_capacity(1 << 20, file.take(self.bytes)))
+    }
+
+    /// Fails if the file has been written to since it was opened, because lines may then be missing or cut.
+    pub fn check_unchanged(&self) -> anyhow::Result<()> {
+        let Some(modified) = self.modified else { return Ok(()) };
+        let metadata = self.file.metadata().with_context(|| self.name.clone())?;
+        let is_unchanged = metadata.len() == self.bytes && metadata.modified().ok() == Some(modified);
+        ensure!(is_unchanged, "{}: the file changed during the import; import it again once it is complete", self.name);
+        Ok(())
+    }
+
+    /// Whether it begins with the header of an export.
+    pub fn is_export(&self) -> anyhow::Result<bool> {
+        let mut start = Vec::new();
+        self.read()?.take(TAIL_BYTES).read_to_end(&mut start).with_context(|| self.name.clone())?;
+        Ok(without_bom(&start).starts_with(HEADER.as_bytes()))
+    }
+
+    /// Identifies an import of this input with these options.
+    pub(super) fn import_id(&self, topic_and_group: Option<(&str, &str)>, options: &str) -> Uuid {
+        // The leading 2 is the staging format. Keys that an earlier version staged are in another table.
+        let sum = Sha256::digest(format!("2{topic_and_group:?}\0{options}\0{}\0{}", self.identity, self.bytes));
+        Uuid::from_bytes(std::array::from_fn(|index| sum[index]))
+    }
+
+    /// Reads the first and the last line of an export.
+    pub(super) fn header_and_end(&self) -> anyhow::Result<(Header, End)> {
+        let (mut line, mut file) = (Vec::new(), &self.file);
+        self.read()?.read_until(b'\n', &mut line)?;
+        let header: Header = serde_json::from_slice(without_bom(&line)).context("line 1 is not a valid export header")?;
+        ensure!(
+            (1..=VERSION).contains(&header.dedup_export),
+            "the export has format {}, but this version reads formats 1 to {VERSION}; upgrade dedup, or export with --format",
+            header.dedup_export
+        );
+        file.seek(SeekFrom::Start(self.bytes.saturating_sub(TAIL_BYTES)))?;
+        let mut tail = Vec::new();
+        file.take(TAIL_BYTES).read_to_end(&mut tail)?;
+        let tail = String::from_utf8_lossy(&tail);
+        let last = tail.trim_end().lines().next_back().unwrap_or_default();
+        let truncated =
+            "the export is truncated: its end marker is missing or invalid. Nothing was imported; copy or export the file again";
+        ensure!(last.starts_with(END), truncated);
+        Ok((header, serde_json::from_str(last).context(truncated)?))
+    }
+}

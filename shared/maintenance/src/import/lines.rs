@@ -1,0 +1,228 @@
+//! Parses and validates the lines of an export.
+
+use std::collections::BTreeMap;
+use std::io::{BufRead, Read as _};
+
+use anyhow::{Context, bail, ensure};
+use dedup_core::{Digest, FOREVER_MS, Topic};
+use serde_json::value::RawValue;
+
+use super::restore::TableScope;
+use super::{Bytes, Chunk, Parser};
+use crate::format::{END, ENTITY, End, HEADER, Line, Outcome, RowKey, TABLE, TableLine, parse_digest, without_bom};
+use crate::reader::{RecordId, RecordRow};
+use crate::{KeyRecord, Scopes, Tier};
+
+/// The latest time in a line. JSON parsers of any language read it exactly, and sums cannot overflow.
+const MS_MAX: i64 = 1 << 53;
+/// The longest line of a key.
+pub const LINE_BYTES_MAX: u64 = 64 << 10;
+/// The longest entity, table row or header.
+const STATE_BYTES_MAX: u64 = 64 << 20;
+/// Entities or table rows in one transaction, and their bytes.
+const STATE_LINES: usize = 500;
+const STATE_BYTES: u64 = 4 << 20;
+
+/// The meaning of a line.
+enum Parsed {
+    Key(KeyRecord),
+    Entity(i32, String),
+    Row { table: String, row: String },
+    HomeBound(String),
+    Foreign,
+    Expired,
+    Other,
+}
+
+/// How to import the full state of a format 2 export.
+pub struct FullState {
+    pub tables: BTreeMap<String, TableScope>,
+    /// The exported home has the name of this one.
+    pub is_same_home: bool,
+    /// Done records are archived, which drops their fingerprints and request ids.
+    pub archives_done: bool,
+    /// Records that expired after this home time are imported, because an undelivered journal may overlap them.
+    pub drop_horizon_ms: i64,
+}
+
+/// Reads the lines of an export.
+pub struct Lines {
+    pub scopes: Scopes,
+    home_ms: i64,
+    warm: bool,
+    full: Option<FullState>,
+    /// Including the header and the end marker.
+    expected_lines: u64,
+    /// The number of the last line that was read.
+    number: u64,
+    has_ended: bool,
+}
+
+impl Parser for Lines {
+    fn parse(&mut self, mut file: Bytes, from: u64, tier: Tier, send: &mut dyn FnMut(Chunk) -> bool) -> anyhow::Result<()> {
+        // Every run must mark the whole state, so a resumed one skips only the keys that are staged.
+        let (from, staged) = if self.full.is_some() { (0, from) } else { (from, 0) };
+        self.number = count_lines(&mut file, from)?;
+        self.has_ended = self.number == self.expected_lines;
+        let (mut chunk, mut text, mut state_bytes) = (Chunk { end: from, ..Chunk::default() }, Vec::new(), 0);
+        while let Some((parsed, bytes)) = self.next(&mut file, &mut text)? {
+            chunk.end += bytes;
+            state_bytes += if matches!(parsed, Parsed::Entity(..) | Parsed::Row { .. }) { bytes } else { 0 };
+            match parsed {
+                Parsed::Key(key) if chunk.end > staged => chunk.keys.push(key),
+                Parsed::Entity(machine, line) => chunk.entities.push((machine, line)),
+                Parsed::Row { table, row } => chunk.rows.push((table, row)),
+                Parsed::HomeBound(table) => *chunk.skipped.home_bound.entry(table).or_default() += 1,
+                Parsed::Foreign => chunk.skipped.foreign += 1,
+                Parsed::Expired => chunk.skipped.expired += 1,
+                Parsed::Key(_) | Parsed::Other => chunk.skipped.other += 1,
+            }
+            if chunk.is_full(tier) || chunk.entities.len() + chunk.rows.len() == STATE_LINES || state_bytes > STATE_BYTES {
+                state_bytes = 0;
+                if !send(chunk.take()) {
+                    return Ok(());
+                }
+            }
+        }
+        ensure!(
+            self.has_ended && self.number == self.expected_lines,
+            "the export is incomplete or corrupt: expected {} lines, found {}. Nothing was imported; copy or export it again",
+            self.expected_lines,
+            self.number
+        );
+        send(chunk);
+        Ok(())
+    }
+
+    fn check(&mut self, file: Bytes) -> anyhow::Result<()> {
+        self.parse(file, 0, Tier::Warm, &mut |_| true)
+    }
+}
+
+impl Lines {
+    pub fn new(end: &End, scopes: Scopes, home_ms: i64, warm: bool, full: Option<FullState>) -> Self {
+        Self { scopes, home_ms, warm, full, expected_lines: end.dedup_export_end + 2, number: 0, has_ended: false }
+    }
+
+    /// Returns the next line and its length, or `None` at the end.
+    fn next(&mut self, file: &mut Bytes, text: &mut Vec<u8>) -> anyhow::Result<Option<(Parsed, u64)>> {
+        text.clear();
+        let bytes = file.take(STATE_BYTES_MAX + 1).read_until(b'\n', text).with_context(|| format!("line {}", self.number + 1))?;
+        if bytes == 0 {
+            return Ok(None);
+        }
+        self.number += 1;
+        let parsed = self.decode(text).with_context(|| format!("line {}", self.number))?;
+        Ok(Some((parsed, bytes as u64)))
+    }
+
+    fn decode(&mut self, line: &[u8]) -> anyhow::Result<Parsed> {
+        let is_state = self.number == 1 || [ENTITY, TABLE].iter().any(|start| line.starts_with(start.as_bytes()));
+        let bytes_max = if is_state { STATE_BYTES_MAX } else { LINE_BYTES_MAX };
+        ensure!(line.len() as u64 <= bytes_max, "the line exceeds the limit of {} KiB", bytes_max >> 10);
+        let line = if self.number == 1 { without_bom(line) } else { line };
+        let text = std::str::from_utf8(line).context("invalid UTF-8")?;
+        self.line(text.trim_end_matches(['\n', '\r']))
+    }
+
+    fn line(&mut self, text: &str) -> anyhow::Result<Parsed> {
+        ensure!(!self.has_ended, "unexpected data after the export's end marker");
+        if text.starts_with(HEADER) && self.number == 1 {
+            return Ok(Parsed::Other);
+        }
+        if text.starts_with(END) {
+            self.has_ended = true;
+            return Ok(Parsed::Other);
+        }
+        if text.starts_with(TABLE) {
+            return self.table_row(text);
+        }
+        if text.starts_with(ENTITY) { self.entity(text) } else { self.record(text) }
+    }
+
+    fn entity(&self, text: &str) -> anyhow::Result<Parsed> {
+        #[derive(serde::Deserialize)]
+        struct Entity {
+            machine: String,
+            entity: Named,
+        }
+        #[derive(serde::Deserialize)]
+        struct Named {
+            name: String,
+        }
+        let Entity { machine, entity } = serde_json::from_str(text).context("invalid entity")?;
+        let machine = self.scopes.topic(Topic::of_machine(&machine)?.as_str())?;
+        Ok(if self.scopes.owns(machine, &entity.name) { Parsed::Entity(machine.id, text.to_owned()) } else { Parsed::Foreign })
+    }
+
+    fn table_row(&self, text: &str) -> anyhow::Result<Parsed> {
+        let TableLine { table, row } = serde_json::from_str::<TableLine<'_, &RawValue>>(text).context("invalid table row")?;
+        let Some(full) = &self.full else { return Ok(Parsed::Other) };
+        let scope = full.tables.get(table).with_context(|| format!("unknown table {table:?}; upgrade dedup"))?;
+        let RowKey { topic_name, key } = serde_json::from_str(row.get()).context("invalid table row")?;
+        if table == "claims" {
+            serde_json::from_str::<RecordRow>(row.get()).context("invalid claim record")?;
+        }
+        let topic = topic_name.and_then(|name| self.scopes.topic(&name).ok());
+        // A home also holds the keys that it decided for other homes, and keeps them when it moves.
+        Ok(match (scope, topic.zip(key)) {
+            (TableScope::SameHome, _) if !full.is_same_home => Parsed::HomeBound(table.to_owned()),
+            (_, Some((topic, key))) if !full.is_same_home && !self.scopes.may_own_claim(topic, &key) => Parsed::Foreign,
+            _ => Parsed::Row { table: table.to_owned(), row: row.get().to_owned() },
+        })
+    }
+
+    fn record(&mut self, text: &str) -> anyhow::Result<Parsed> {
+        let line: Line<'_> = serde_json::from_str(text).context("invalid export record")?;
+        let (topic, digest) = match (&line.topic, &line.group, &line.key, &line.digest) {
+            (Some(topic), Some(group), Some(key), None) => match self.scopes.digest(topic, group, key)? {
+                Some((topic, digest)) => (Some(topic), digest),
+                None if self.full.as_ref().is_some_and(|full| full.is_same_home) => {
+                    bail!("the configuration gives this key of the exported home to another home; use the source's current [shards]")
+                }
+                None => return Ok(Parsed::Foreign),
+            },
+            (None, None, None, Some(digest)) => (None, self.digest(digest)?),
+            _ => bail!("a record must have either topic, group and key, or only a digest"),
+        };
+        ensure!(line.expires_ms == FOREVER_MS || line.expires_ms <= MS_MAX, "expires_ms is too large; use \"forever\" for no expiry");
+        if let Some(row) = line.row.filter(|_| self.full.as_ref().is_some_and(|full| !full.archives_done)) {
+            return Ok(Parsed::Row { table: "claims".to_owned(), row: serde_json::to_string(&row)? });
+        }
+        let has_result = line.has_result && self.full.is_some();
+        ensure!((0..=MS_MAX).contains(&line.first_seen_ms), "first_seen_ms is out of range; it must be in milliseconds since 1970");
+        if line.expires_ms <= self.full.as_ref().map_or(self.home_ms, |full| full.drop_horizon_ms) {
+            return Ok(Parsed::Expired);
+        }
+        // The clock of the exported home may have been ahead.
+        let (first_seen_ms, failed) = (line.first_seen_ms.min(self.home_ms), line.outcome == Outcome::Failed);
+        Ok(Parsed::Key(KeyRecord { digest, expires_ms: line.expires_ms, first_seen_ms, topic, failed, has_result }))
+    }
+
+    fn digest(&self, text: &str) -> anyhow::Result<Digest> {
+        match parse_digest(text) {
+            Some(RecordId::Digest(digest)) => Ok(digest),
+            Some(RecordId::Short(_)) if self.warm => {
+                bail!("a short (18-digit) digest of an archived record cannot be imported into the warm tier; use --into cold")
+            }
+            Some(RecordId::Short(key)) => Ok(key.lowest()),
+            _ => bail!("digest must have 32 or 18 hexadecimal digits"),
+        }
+    }
+}
+
+/// Skips `bytes`, and counts their lines so that errors name the right one.
+fn count_lines(input: &mut impl BufRead, bytes: u64) -> std::io::Result<u64> {
+    let (mut left, mut lines) = (bytes, 0);
+    while left > 0 {
+        let buffer = input.fill_buf()?;
+        let n = buffer.len().min(usize::try_from(left).unwrap_or(usize::MAX));
+        if n == 0 {
+            break;
+        }
+        lines += buffer[..n].iter().filter(|b| **b == b'\n').count() as u64;
+        input.consume(n);
+        left -= n as u64;
+    }
+    Ok(lines)
+}

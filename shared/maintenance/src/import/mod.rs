@@ -1,0 +1,207 @@
+//! Imports a list of keys, or the export of a home. An interrupted import resumes when it is repeated.
+
+mod checks;
+mod chunk;
+mod input;
+mod lines;
+mod restore;
+mod resume;
+
+use anyhow::Context;
+use tokio::task::spawn_blocking;
+use uuid::Uuid;
+
+pub use self::checks::check_for_keys;
+pub use self::chunk::{Chunk, Parser, Skipped};
+pub use self::input::{Bytes, Input};
+pub use self::lines::LINE_BYTES_MAX;
+use self::lines::{FullState, Lines};
+pub use self::resume::Dependencies;
+use crate::format::{End, Header};
+use crate::reader::SourceHome;
+use crate::writer::{KeyWriter, Origin, Restore, Rows, write_rows};
+use crate::{Error, Scopes, Session, Tier};
+
+/// The progress of an import.
+#[derive(Debug)]
+pub enum Event {
+    /// Something that the operator should know.
+    Note(String),
+    /// The progress of an earlier run had to be discarded.
+    StartingOver,
+    /// Writing begins after this many bytes of the input, which an earlier run has written.
+    Started(u64),
+    /// This many more keys have been written.
+    Keys(u64),
+    /// The whole input has been read.
+    InputEnded,
+}
+
+/// What an import has done.
+#[derive(Debug, Default)]
+pub struct Summary {
+    /// Keys that this run has written.
+    pub keys: u64,
+    /// Distinct keys in the archive, or new keys in the segment.
+    pub new_keys: u64,
+    /// Entities that were read, and those that were written.
+    pub entities: (u64, u64),
+    /// Table rows that were read, and those that the home holds now.
+    pub rows: (u64, u64),
+    /// The lines that were not imported.
+    pub skipped: Skipped,
+    /// After a restore, the rows of earlier imports that the export no longer had.
+    pub removed: Option<u64>,
+}
+
+/// One import.
+pub struct Import<'a> {
+    /// The home that receives the records.
+    pub home: &'a mut Session,
+    /// The file.
+    pub input: &'a Input,
+    /// The default is the cold tier, but the records of a full export then keep their own.
+    pub tier: Option<Tier>,
+    /// Progress callback.
+    pub report: &'a mut dyn FnMut(Event),
+}
+
+impl Import<'_> {
+    /// Imports the keys of a topic and group. `options` describes the settings of the parser.
+    pub async fn keys(
+        mut self,
+        mut parser: impl Parser,
+        dependencies: Dependencies,
+        topic_and_group: (&str, &str),
+        options: &str,
+    ) -> anyhow::Result<Summary> {
+        if self.is_warm() {
+            parser = self.check(parser).await?;
+        }
+        let id = self.input.import_id(Some(topic_and_group), &format!("{}{options}", self.is_warm()));
+        let summary = self.write(id, &dependencies, parser, Origin::default()).await?;
+        dependencies.verify(self.home).await.map(|()| summary)
+    }
+
+    /// Imports an export. If it has the home's full state and the same secret, that is a restore.
+    pub async fn export(mut self, scopes: Scopes) -> anyhow::Result<Summary> {
+        let (header, end) = &self.input.header_and_end().with_context(|| self.input.name.clone())?;
+        let source = header.source.as_ref().filter(|_| checks::is_restorable(header, self.home.janitor.secret_id()));
+        let mut lines = self.validate_export(header, end, source, scopes).await?;
+        let mut origin = Origin { seen_until_ms: (end.short_digests > 0).then_some(header.exported_at_ms), restore: None };
+        let replaced = source.filter(|_| header.home == self.home.name);
+        if replaced.is_some() {
+            restore::begin_replacement(self.home).await?;
+        }
+        if let Some(source) = source {
+            let begun = restore::begin(self.home, header, source, false).await?;
+            for topic in &begun.kept_topics {
+                self.note(format!("{topic} is defined differently here than in the export; keeping the existing definition"));
+            }
+            lines.scopes.renew(begun.topics)?;
+            origin.restore = Some(begun.restore);
+        }
+        let topics = header.generations.keys().filter_map(|topic| lines.scopes.topic(topic).ok());
+        let dependencies = Dependencies::of_export(topics, lines.scopes.table());
+        // In format 2, `--into cold` stages other lines than the default does.
+        let options = if header.source.is_some() { format!("{:?}", self.tier) } else { self.is_warm().to_string() };
+        let mut summary = self.write(self.input.import_id(None, &options), &dependencies, lines, origin).await?;
+        if let Some(restore) = origin.restore {
+            summary.removed = Some(restore::end(self.home, restore).await?);
+        }
+        dependencies.verify(self.home).await?;
+        if let Some(source) = replaced
+            && let Some(suspended) = restore::end_replacement(self.home, source, header.exported_at_ms).await?
+        {
+            self.note(suspended);
+        }
+        Ok(summary)
+    }
+
+    /// Validates an export against the topics that the import would leave, and writes nothing.
+    async fn validate_export(
+        &mut self,
+        header: &Header,
+        end: &End,
+        source: Option<&SourceHome>,
+        mut scopes: Scopes,
+    ) -> anyhow::Result<Lines> {
+        let (is_same_home, is_warm) = (header.home == self.home.name, self.is_warm());
+        if let Some(source) = source {
+            let state = self.home.home_state().await?;
+            checks::check_for_export(&state, scopes.table(), source)?;
+            if !is_same_home {
+                checks::check_in_service(&state)?;
+            }
+            scopes.renew(restore::begin(self.home, header, source, true).await?.topics)?;
+        }
+        checks::check_digests(header, end, is_warm, self.home.janitor.secret_id(), &scopes, self.report)?;
+        if header.source.is_some() && source.is_none() {
+            self.note("the export was created with a different secret, so its claims, results and other state cannot be imported".into());
+        }
+        let (tables, drop_horizon_ms) = (restore::importable_tables(self.home).await?, self.home.janitor.drop_horizon_ms().await?);
+        let full = source.map(|_| FullState { tables, is_same_home, archives_done: self.tier == Some(Tier::Cold), drop_horizon_ms });
+        let lines = Lines::new(end, scopes, self.home.janitor.now_ms().await?, is_warm, full);
+        if is_warm || source.is_some() || end.entities > 0 { self.check(lines).await } else { Ok(lines) }
+    }
+
+    /// Rows and entities take effect as they are written, so the whole file must be valid before the first one is.
+    async fn check<P: Parser>(&self, mut parser: P) -> anyhow::Result<P> {
+        let file = self.input.read()?;
+        let parser = spawn_blocking(move || parser.check(file).map(|()| parser)).await??;
+        self.input.check_unchanged().map(|()| parser)
+    }
+
+    async fn write(&mut self, id: Uuid, dependencies: &Dependencies, parser: impl Parser, origin: Origin) -> anyhow::Result<Summary> {
+        let tier = self.tier.unwrap_or(Tier::Cold);
+        if dependencies.begin(self.home, id, tier).await? {
+            (self.report)(Event::StartingOver);
+        }
+        let (mut writer, mut summary) = (KeyWriter::open(self.home, id, tier).await?, Summary::default());
+        (self.report)(Event::Started(writer.resume_at));
+        let mut chunks = chunk::parse_ahead(parser, self.input.read()?, writer.resume_at, tier);
+        while let Some(chunk) = chunks.recv().await {
+            let chunk = self.discard_if_rejected(&writer, chunk).await?;
+            self.write_rows(&chunk, origin.restore, &mut summary).await?;
+            // A resumed restore passes over the staged keys again, and must not move the recorded position back.
+            writer.write(self.home, &chunk.keys, chunk.end.max(writer.resume_at)).await?;
+            summary.keys += chunk.keys.len() as u64;
+            summary.skipped.add(chunk.skipped);
+            (self.report)(Event::Keys(chunk.keys.len() as u64));
+        }
+        (self.report)(Event::InputEnded);
+        if tier == Tier::Cold {
+            self.discard_if_rejected(&writer, self.input.check_unchanged()).await?;
+        }
+        summary.new_keys = writer.finish(self.home, origin).await?;
+        Ok(summary)
+    }
+
+    async fn write_rows(&self, chunk: &Chunk, restore: Option<Restore>, summary: &mut Summary) -> Result<(), Error> {
+        for rows in chunk.rows.chunk_by(|(a, _), (b, _)| a == b) {
+            let (Some(restore), Some((table, _))) = (restore, rows.first()) else { continue };
+            let rows: Vec<&str> = rows.iter().map(|(_, row)| row.as_str()).collect();
+            summary.rows.0 += rows.len() as u64;
+            summary.rows.1 += write_rows(self.home, Rows::Restored { restore, table, rows: &rows }).await?;
+        }
+        summary.entities.0 += chunk.entities.len() as u64;
+        summary.entities.1 += write_rows(self.home, Rows::Entities { restore, lines: &chunk.entities }).await?;
+        Ok(())
+    }
+
+    /// Rejected input has to change, which starts a new import. Its staged keys would never be used.
+    async fn discard_if_rejected<T>(&self, writer: &KeyWriter, read: anyhow::Result<T>) -> anyhow::Result<T> {
+        if read.is_err() {
+            writer.discard_staged(self.home).await.ok();
+        }
+        read
+    }
+
+    fn is_warm(&self) -> bool {
+        self.tier == Some(Tier::Warm)
+    }
+
+    fn note(&mut self, text: String) {
+        (self.report)(Event::Note(text));
+    }
+}

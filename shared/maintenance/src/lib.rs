@@ -1,0 +1,22 @@
+//! The operator's tools: export, import, reshard, recover and doctor.
+//!
+//! Records leave a home only through `reader`, and enter one only through `writer`. Nothing here prints; progress goes to a callback.
+
+mod copy;
+pub mod doctor;
+pub mod export;
+mod format;
+pub mod import;
+mod reader;
+pub mod recover;
+pub mod reshard;
+mod scopes;
+mod session;
+mod topics;
+mod writer;
+
+pub use reader::ReadScope;
+pub use scopes::Scopes;
+pub use session::{Error, Session};
+pub use topics::HomeTopic;
+pub use writer::{KeyRecord, Tier};

@@ -1,0 +1,84 @@
+//! The records of an archive, joined with the texts of their keys.
+
+use std::collections::{HashSet, VecDeque};
+
+use dedup_core::{Digest, Key72};
+use dedup_store::segments::{ArchiveReader, Class};
+use tokio_postgres::{Portal, Row, Transaction};
+
+use super::{KeyText, Page, PageSink, ROWS, Record, RecordId, Snapshot};
+use crate::Error;
+
+impl Snapshot<'_> {
+    pub(super) async fn read_archives(&self, sink: &mut impl PageSink) -> Result<(), Error> {
+        let sql = "SELECT archive_id, from_ms, class_expires, class_flags FROM dedup.archives
+                    WHERE state = 'live' ORDER BY archive_id /* dedup: export */";
+        for row in &self.tx.query(sql, &[]).await? {
+            let (archive, expires, flags): (i32, Vec<i64>, Vec<i32>) = (row.try_get(0)?, row.try_get(2)?, row.try_get(3)?);
+            let classes = expires.into_iter().zip(flags).map(|(expires_ms, flags)| Class { expires_ms, flags }).collect();
+            self.read_archive(ArchiveReader::new(archive, classes, self.forgotten(archive).await?), row.try_get(1)?, sink).await?;
+        }
+        Ok(())
+    }
+
+    /// The tombstones of the archive's segment apply too, until the janitor has moved them.
+    async fn forgotten(&self, archive: i32) -> Result<HashSet<Key72>, Error> {
+        let sql = "SELECT t.digest FROM dedup.archives a
+                     JOIN dedup.tombstones t ON t.place IN (-a.archive_id, CASE a.level WHEN 0 THEN a.inputs[1] END)
+                    WHERE a.archive_id = $1 /* dedup: export */";
+        self.tx.query(sql, &[&archive]).await?.iter().map(|row| short_digest(row, 0)).collect()
+    }
+
+    async fn read_archive(&self, mut archive: ArchiveReader, first_seen_ms: i64, sink: &mut impl PageSink) -> Result<(), Error> {
+        let sql = "SELECT topic_id, grp, key, digest FROM dedup.claim_texts
+                    WHERE key IS NOT NULL AND ($1::int IS NULL OR topic_id = $1 AND ($2::text IS NULL OR grp = $2))
+                    ORDER BY digest /* dedup: export */";
+        let mut texts = Texts { portal: Some(self.tx.bind(sql, &[&self.scope.topic, &self.scope.group]).await?), rows: VecDeque::new() };
+        loop {
+            let keys = archive.next(&self.tx, self.horizon_ms).await?;
+            if keys.is_empty() {
+                return Ok(());
+            }
+            let mut records = Vec::with_capacity(keys.len());
+            for (key, class) in keys {
+                let text = texts.take(&self.tx, key).await?;
+                if self.scope.topic.is_none() || text.is_some() {
+                    let (id, expires_ms, failed, has_result) =
+                        (RecordId::Short(key), class.expires_ms, class.is_failed(), class.has_result());
+                    records.push(Record { id, text, first_seen_ms, expires_ms, failed, has_result, is_duplicate: true, row: None });
+                }
+            }
+            sink(Page::Records(records)).await?;
+        }
+    }
+}
+
+fn short_digest(row: &Row, column: usize) -> Result<Key72, Error> {
+    Ok(Key72::of(&Digest(row.try_get(column)?)))
+}
+
+/// The texts of keys in digest order. Those of archived records remain if their topic has `keep_key = "always"`.
+struct Texts {
+    /// `None` after the last row.
+    portal: Option<Portal>,
+    rows: VecDeque<(Key72, Option<KeyText>)>,
+}
+
+impl Texts {
+    /// Keys must be taken in digest order.
+    async fn take(&mut self, tx: &Transaction<'_>, key: Key72) -> Result<Option<KeyText>, Error> {
+        loop {
+            match (self.rows.front(), &self.portal) {
+                (Some((next, _)), _) if *next < key => drop(self.rows.pop_front()),
+                (Some((next, _)), _) if *next == key => return Ok(self.rows.pop_front().and_then(|(_, text)| text)),
+                (Some(_), _) | (None, None) => return Ok(None),
+                (None, Some(portal)) => {
+                    for row in &tx.query_portal(portal, ROWS).await? {
+                        self.rows.push_back((short_digest(row, 3)?, KeyText::decode(row)?));
+                    }
+                    self.portal.take_if(|_| self.rows.is_empty());
+                }
+            }
+        }
+    }
+}

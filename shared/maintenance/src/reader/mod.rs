@@ -1,0 +1,206 @@
+//! Reads everything that a home stores, as of one moment.
+//!
+//! A REPEATABLE READ transaction sees one layout and its rows, whatever the janitor moves meanwhile. Only a dropped table would
+//! be missing, so the reader locks the tables of all segments before its first page. It names each table rather than the
+//! parent, so that the janitor can still detach them.
+
+mod archive;
+mod record;
+
+use dedup_core::HomeState;
+use dedup_store::ownership::read_state;
+use futures_util::TryStreamExt;
+use serde_json::value::RawValue;
+use tokio_postgres::error::SqlState;
+use tokio_postgres::types::ToSql;
+use tokio_postgres::{IsolationLevel, Row, RowStream, Transaction};
+use uuid::Uuid;
+
+use self::record::Segment;
+pub use self::record::{KeyText, Record, RecordId, RecordRow};
+use crate::{Error, HomeTopic, Session};
+
+/// Records that are read at a time.
+const ROWS: i32 = 5_000;
+/// Entities that are read at a time, each with up to 256 events.
+const ENTITIES: i32 = 500;
+/// Rows of other tables that are read at a time.
+const TABLE_ROWS: i32 = 200;
+/// A page of lines ends with the line that reaches this size.
+pub const PAGE_BYTES: usize = 4 << 20;
+/// Snapshots that may lose a table before it is locked.
+const ATTEMPTS: usize = 10;
+
+/// Selects what is read. The default is all records and entities.
+#[derive(Debug, Clone, Default)]
+pub struct ReadScope {
+    /// Only the records whose stored text names the topic of this number.
+    pub topic: Option<i32>,
+    /// Only this group of that topic.
+    pub group: Option<String>,
+    /// Also the other tables, and the expired records that an undelivered journal may overlap.
+    pub full: bool,
+}
+
+/// The identity and topics of the home that is read.
+#[derive(Debug, serde::Serialize, serde::Deserialize)]
+pub struct SourceHome {
+    /// Identifies its database.
+    pub id: Uuid,
+    /// The highest epoch of its fences.
+    pub epoch: i32,
+    /// A JSON array of its topics and machines.
+    pub topics: Box<RawValue>,
+    /// Its prefixes, moves and ownership map. Earlier versions did not export them.
+    #[serde(default)]
+    pub state: Option<Box<HomeState>>,
+}
+
+/// A part of the snapshot.
+#[derive(Debug)]
+pub enum Page {
+    /// Always the first page.
+    Start {
+        at_ms: i64,
+        topics: Vec<HomeTopic>,
+        home: SourceHome,
+    },
+    Records(Vec<Record>),
+    /// Rows of other tables, as lines of an export.
+    Rows(Vec<String>),
+    /// Entities of state machines, as lines of an export.
+    Entities(Vec<String>),
+}
+
+/// Receives the pages. An error ends the read.
+pub trait PageSink: AsyncFnMut(Page) -> Result<(), Error> {}
+
+impl<T: AsyncFnMut(Page) -> Result<(), Error>> PageSink for T {}
+
+struct Snapshot<'a> {
+    tx: Transaction<'a>,
+    scope: &'a ReadScope,
+    at_ms: i64,
+    /// Records that had ended by then are left out.
+    horizon_ms: i64,
+    segments: Vec<Segment>,
+    /// The segments that still have a table of results.
+    with_results: Vec<i32>,
+}
+
+/// Passes a snapshot of the home to `sink`.
+pub async fn read(home: &mut Session, scope: &ReadScope, sink: &mut impl PageSink) -> Result<(), Error> {
+    let reached = home.janitor.reached;
+    let horizon_ms = if scope.full { home.janitor.drop_horizon_ms().await? } else { i64::MAX };
+    for attempt in 1.. {
+        let tx = home.janitor.client.build_transaction().isolation_level(IsolationLevel::RepeatableRead).read_only(true).start().await?;
+        let snapshot = Snapshot::take(tx, scope, horizon_ms).await?;
+        reached("export.snapshot");
+        match snapshot.lock_tables().await {
+            Err(error) if error.code() == Some(&SqlState::UNDEFINED_TABLE) && attempt < ATTEMPTS => snapshot.tx.rollback().await?,
+            locked => {
+                locked?;
+                reached("export.locked");
+                snapshot.read_all(sink).await?;
+                snapshot.tx.commit().await?;
+                break;
+            }
+        }
+    }
+    Ok(())
+}
+
+impl<'a> Snapshot<'a> {
+    async fn take(tx: Transaction<'a>, scope: &'a ReadScope, horizon_ms: i64) -> Result<Self, Error> {
+        // The sink may be slow.
+        let limits = "SET LOCAL idle_in_transaction_session_timeout = 0; SET LOCAL statement_timeout = 0;
+                      SET LOCAL lock_timeout = '30s' /* dedup: export */";
+        tx.batch_execute(limits).await?;
+        let sql = "SELECT segment_id, origin_ms, state = 'frozen' FROM dedup.segments
+                    WHERE state IN ('open', 'sealed', 'frozen') ORDER BY 1 /* dedup: export */";
+        let segment = |row: &Row| Ok(Segment { id: row.try_get(0)?, origin_ms: row.try_get(1)?, is_frozen: row.try_get(2)? });
+        let segments = tx.query(sql, &[]).await?.iter().map(segment).collect::<Result<_, Error>>()?;
+        let sql = "SELECT dedup.now_ms(), ARRAY(
+                     SELECT segment_id FROM dedup.segments
+                      WHERE parted AND state <> 'prepared' AND to_regclass('dedup.results_s' || segment_id) IS NOT NULL
+                      ORDER BY 1) /* dedup: export */";
+        let row = tx.query_one(sql, &[]).await?;
+        let at_ms = row.try_get(0)?;
+        Ok(Self { tx, scope, at_ms, horizon_ms: horizon_ms.min(at_ms), segments, with_results: row.try_get(1)? })
+    }
+
+    async fn lock_tables(&self) -> Result<(), tokio_postgres::Error> {
+        let claims = self.segments.iter().map(|segment| format!("claims_s{}", segment.id));
+        for table in claims.chain(self.with_results.iter().map(|segment| format!("results_s{segment}"))) {
+            self.tx.batch_execute(&format!("LOCK TABLE dedup.{table} IN ACCESS SHARE MODE /* dedup: export */")).await?;
+        }
+        Ok(())
+    }
+
+    /// Writers keep this order. Replacing a record appends to the forget log, and no record may be visible without its result.
+    async fn read_all(&self, sink: &mut impl PageSink) -> Result<(), Error> {
+        sink(Page::Start { at_ms: self.at_ms, topics: HomeTopic::read_all(&self.tx).await?, home: self.home().await? }).await?;
+        if self.scope.full {
+            self.read_table("forget_log", None, sink).await?;
+            for segment in &self.with_results {
+                self.read_table("results", Some(*segment), sink).await?;
+            }
+        }
+        for segment in &self.segments {
+            self.read_segment(segment, sink).await?;
+        }
+        self.read_archives(sink).await?;
+        if self.scope.topic.is_none() {
+            self.read_entities(sink).await?;
+        }
+        if self.scope.full {
+            let sql = "SELECT name FROM dedup.table_catalog_v1()
+                        WHERE key IS NOT NULL AND name NOT IN ('forget_log', 'results') /* dedup: export */";
+            for table in &self.tx.query(sql, &[]).await? {
+                self.read_table(table.try_get(0)?, None, sink).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn home(&self) -> Result<SourceHome, Error> {
+        let row = self.tx.query_one("SELECT home_id, epoch, topics FROM dedup.export_home_v1() /* dedup: export */", &[]).await?;
+        let topics = RawValue::from_string(row.try_get(2)?).expect("Postgres writes valid JSON");
+        Ok(SourceHome { id: row.try_get(0)?, epoch: row.try_get(1)?, topics, state: Some(Box::new(read_state(&self.tx).await?.state)) })
+    }
+
+    async fn read_table(&self, table: &str, segment: Option<i32>, sink: &mut impl PageSink) -> Result<(), Error> {
+        let sql = "SELECT dedup.export_rows_v1($1, $2) /* dedup: export */";
+        let cursor: String = self.tx.query_one(sql, &[&table, &segment]).await?.try_get(0)?;
+        let fetch = format!("FETCH {TABLE_ROWS} FROM {cursor} /* dedup: export */");
+        while send_lines(self.tx.query_raw(&fetch, [0; 0]).await?, Page::Rows, sink).await?.is_some() {}
+        Ok(self.tx.batch_execute(&format!("CLOSE {cursor}")).await?)
+    }
+
+    async fn read_entities(&self, sink: &mut impl PageSink) -> Result<(), Error> {
+        let (sql, mut after) = ("SELECT line, digest FROM dedup.export_entities_v1($1, $2) /* dedup: export */", Uuid::nil());
+        loop {
+            let params: [&(dyn ToSql + Sync); 2] = [&after, &ENTITIES];
+            let Some(last) = send_lines(self.tx.query_raw(sql, params).await?, Page::Entities, sink).await? else { return Ok(()) };
+            after = last.try_get(1)?;
+        }
+    }
+}
+
+/// Passes on the first column in pages of [`PAGE_BYTES`]. Returns the last row.
+async fn send_lines(rows: RowStream, page: fn(Vec<String>) -> Page, sink: &mut impl PageSink) -> Result<Option<Row>, Error> {
+    let (mut rows, mut lines, mut bytes, mut last) = (std::pin::pin!(rows), Vec::new(), 0, None);
+    while let Some(row) = rows.try_next().await? {
+        let line: String = last.insert(row).try_get(0)?;
+        bytes += line.len();
+        lines.push(line);
+        if bytes >= PAGE_BYTES {
+            sink(page(std::mem::take(&mut lines))).await?;
+            bytes = 0;
+        }
+    }
+    if !lines.is_empty() {
+        sink(page(lines)).await?;
+    }
+    Ok(last)
+}

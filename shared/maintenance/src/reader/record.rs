@@ -1,0 +1,145 @@
+//! The records of a segment. To export another column, add it to [`RecordRow`], its `COLUMNS` and its `decode`.
+
+use dedup_core::{Digest, Key72, Outcome, State, decode_time};
+use tokio_postgres::Row;
+use uuid::Uuid;
+
+use super::{Page, PageSink, ROWS, Snapshot};
+use crate::Error;
+
+/// A row of `dedup.claims`, with the field names of `dedup.fact`. Times are in ms.
+///
+/// This is part of the export format, so a new field needs `#[serde(default)]`.
+#[derive(Debug, Clone, Copy, serde::Serialize, serde::Deserialize)]
+pub struct RecordRow {
+    digest: Uuid,
+    fence: i64,
+    request_hash: i64,
+    fingerprint: i32,
+    first_seen: i64,
+    expires: i64,
+    ends: i64,
+    meta: i32,
+}
+
+impl RecordRow {
+    /// They follow the three columns of [`KeyText`].
+    const COLUMNS: &str = "c.digest, c.fence, c.request_hash, c.fingerprint, c.first_seen, c.expires, c.ends, c.meta";
+
+    fn decode(row: &Row, origin_ms: i64) -> Result<Self, Error> {
+        let time = |column: usize| row.try_get(column).map(|stored| decode_time(origin_ms, stored));
+        Ok(Self {
+            digest: row.try_get(3)?,
+            fence: row.try_get(4)?,
+            request_hash: row.try_get(5)?,
+            fingerprint: row.try_get(6)?,
+            first_seen: time(7)?,
+            expires: time(8)?,
+            ends: time(9)?,
+            meta: row.try_get(10)?,
+        })
+    }
+}
+
+/// The digest of a record.
+#[derive(Debug, Clone, Copy)]
+pub enum RecordId {
+    Digest(Digest),
+    /// An archive keeps only the first 72 bits.
+    Short(Key72),
+}
+
+impl RecordId {
+    pub fn matches(self, digest: &Digest) -> bool {
+        match self {
+            Self::Digest(own) => own == *digest,
+            Self::Short(key) => key == Key72::of(digest),
+        }
+    }
+}
+
+/// The stored text of a record's key.
+#[derive(Debug)]
+pub struct KeyText {
+    /// The topic's number in the home.
+    pub topic: i32,
+    pub group: String,
+    pub key: String,
+}
+
+impl KeyText {
+    /// Reads the first three columns.
+    pub(super) fn decode(row: &Row) -> Result<Option<Self>, Error> {
+        let Some(topic) = row.try_get(0)? else { return Ok(None) };
+        Ok(Some(Self { topic, group: row.try_get(1)?, key: row.try_get(2)? }))
+    }
+}
+
+/// A record of a segment or an archive.
+#[derive(Debug)]
+pub struct Record {
+    pub id: RecordId,
+    pub text: Option<KeyText>,
+    /// Of an archived record, the earliest time in its archive.
+    pub first_seen_ms: i64,
+    pub expires_ms: i64,
+    pub failed: bool,
+    pub has_result: bool,
+    /// It is archived, or it is done and has not expired.
+    pub is_duplicate: bool,
+    /// The whole row, unless the record is archived.
+    pub row: Option<RecordRow>,
+}
+
+/// A segment that lookups read.
+pub(super) struct Segment {
+    pub id: i32,
+    /// Its rows store times relative to this.
+    pub origin_ms: i64,
+    pub is_frozen: bool,
+}
+
+impl Snapshot<'_> {
+    pub(super) async fn read_segment(&self, segment: &Segment, sink: &mut impl PageSink) -> Result<(), Error> {
+        let (Segment { id, origin_ms, is_frozen }, columns) = (segment, RecordRow::COLUMNS);
+        // As in a lookup, a frozen segment contributes only done records that have not been forgotten.
+        let forgotten = format!("SELECT 1 FROM dedup.tombstones t WHERE t.digest = c.digest AND t.place = {id}");
+        let is_visible = if *is_frozen { format!("dedup.is_done(c.meta) AND NOT EXISTS ({forgotten})") } else { "true".into() };
+        let sql = format!(
+            "SELECT x.topic_id, x.grp, x.key, {columns}
+               FROM dedup.claims_s{id} c
+               LEFT JOIN dedup.all_texts x ON x.digest = c.digest AND x.key IS NOT NULL
+              WHERE {is_visible}
+                AND ($1::int IS NULL OR x.topic_id = $1 AND ($2::text IS NULL OR x.grp = $2)) /* dedup: export */"
+        );
+        let portal = self.tx.bind(&sql, &[&self.scope.topic, &self.scope.group]).await?;
+        loop {
+            let rows = self.tx.query_portal(&portal, ROWS).await?;
+            if rows.is_empty() {
+                return Ok(());
+            }
+            let records = rows.iter().filter_map(|row| self.record(row, *origin_ms).transpose());
+            sink(Page::Records(records.collect::<Result<_, _>>()?)).await?;
+        }
+    }
+
+    /// Returns `None` for a record that had ended by the horizon.
+    fn record(&self, found: &Row, origin_ms: i64) -> Result<Option<Record>, Error> {
+        let row = RecordRow::decode(found, origin_ms)?;
+        let Some((state, outcome, _, has_result, _)) = dedup_core::Record::unpack_meta(row.meta) else { return Ok(None) };
+        let until_ms = if matches!(state, State::InProgress | State::InDoubt) { row.expires.max(row.ends) } else { row.expires };
+        if until_ms <= self.horizon_ms {
+            return Ok(None);
+        }
+        Ok(Some(Record {
+            id: RecordId::Digest(Digest(row.digest)),
+            text: KeyText::decode(found)?,
+            first_seen_ms: row.first_seen,
+            expires_ms: row.expires,
+            failed: outcome == Outcome::Failed,
+            has_result,
+            is_duplicate: state == State::Done && self.at_ms < until_ms,
+            row: Some(row),
+        }))
+    }
+}

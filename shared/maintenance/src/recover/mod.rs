@@ -1,0 +1,167 @@
+//! Brings a restored home back into service.
+//!
+//! A suspended home stays so until the last step, so an interrupted recovery can simply be repeated.
+
+mod plan;
+mod refill;
+
+use std::time::Duration;
+
+use dedup_core::{HomeTable, Loss, OwnershipMap, PrefixMove, RecordedMove};
+use dedup_store::ownership::{HomeLogin, Report, StoredState, Survey, read_state};
+use dedup_store::{Janitor, chain};
+use serde_json::json;
+
+pub use self::plan::{LossReport, RecoveryPlan};
+use crate::{Error, Session, reshard};
+
+/// Running instances reconnect within this time, and report what they know of the home.
+const INSTANCES_RECONNECT: Duration = Duration::from_secs(3);
+/// How far a switch raises the epoch of a target above that of the source.
+const TARGET_EPOCHS: i32 = 3;
+
+/// One recovery.
+pub struct Recovery<'a> {
+    /// The restored home, as the schema's owner.
+    pub home: Session,
+    /// The configured routes.
+    pub table: &'a HomeTable,
+    /// All configured homes, the restored one first.
+    pub logins: &'a [HomeLogin],
+    /// What Redis knows of the home.
+    pub remembered: OwnershipMap,
+    /// For the audit log.
+    pub reason: &'a str,
+    /// Receives lines of progress.
+    pub report: fn(String),
+}
+
+/// The result of a recovery.
+#[derive(Debug)]
+pub struct Recovered {
+    /// The home's new epoch.
+    pub epoch: i32,
+    /// The loss that the recovery has acknowledged.
+    pub loss: LossReport,
+}
+
+impl Recovery<'_> {
+    /// Runs all steps.
+    ///
+    /// # Errors
+    /// The configuration contradicts the map, a home that is needed is unreachable, or a connection failed.
+    pub async fn run(mut self) -> Result<Recovered, Error> {
+        self.home.lock_exclusively().await?;
+        self.repair_schema().await?;
+        let survey = self.survey().await?;
+        for (_, topics) in survey.topics().await.map_err(Error::Refused)?.iter().filter(|(name, _)| *name != self.home.name) {
+            self.home.query_when_free("SELECT dedup.recover_topics_v1($1) /* dedup: recover */", &[topics]).await?;
+        }
+        let own = read_state(self.home.client()).await?;
+        let moves: Vec<&PrefixMove> = own.state.map.moves().iter().filter(|moved| moved.involves(&self.home.name)).collect();
+        let missed: Vec<&PrefixMove> = moves.iter().copied().filter(|moved| !own.state.has_switched(moved)).collect();
+        let mut refilled_until = Vec::new();
+        for moved in &missed {
+            refilled_until.push(self.refill(moved, &own, &survey).await?);
+        }
+        let refilled_until = refilled_until.into_iter().min();
+        let lost_from_ms = refilled_until.or(own.lost_from_ms);
+        // A refill shortens the loss only for the prefix that has moved.
+        let is_refilled = |prefix: &String| missed.iter().any(|moved| moved.prefix == *prefix);
+        let remaining = own.loss.filter(|_| missed.is_empty() || !own.state.ownership.prefixes.iter().all(is_refilled));
+        let after_refill = refilled_until.map(|from_ms| Loss { from_ms, until_ms: own.state.now_ms });
+        let loss = remaining.into_iter().chain(after_refill).reduce(Loss::union);
+        let loss = loss.map_or_else(|| LossReport::of(&own, &survey), LossReport::Detected);
+        self.home.reached("recover.refilled");
+        let epoch = self.resume(&own, &missed, lost_from_ms).await?;
+
+        let mut survey = Survey::read(self.logins).await;
+        survey.publish().await;
+        for moved in moves {
+            self.clean_up(moved, &survey).await?;
+        }
+        Ok(Recovered { epoch, loss })
+    }
+
+    async fn repair_schema(&self) -> Result<(), Error> {
+        let keys: i64 = self.home.query_when_free("SELECT dedup.repair_schema_v1() /* dedup: recover */", &[]).await?.try_get(0)?;
+        if keys > 0 {
+            (self.report)(format!("{keys} keys were accepted twice while a unique index was missing; each keeps one record"));
+        }
+        Ok(())
+    }
+
+    /// Gives the home the newest map, and checks the configuration against it.
+    async fn survey(&self) -> Result<Survey, Error> {
+        let mut survey = Survey::read(self.logins).await;
+        survey.map.merge(&self.remembered);
+        survey.publish().await;
+        self.wait_for_instances(&mut survey).await?;
+        let map = self.home.exchange_map(&survey.map, Report::Nothing).await?.state.map;
+        self.table.follow_moves(&map);
+        if let Some(mismatch) = self.table.mismatches(&map).first() {
+            return Err(Error::Refused(mismatch.to_string()));
+        }
+        for (name, why) in &survey.unreachable {
+            (self.report)(format!("continuing without home {name}, which may know of later moves, epochs or forgets: {why}"));
+        }
+        Ok(survey)
+    }
+
+    /// Fails if another database keeps granting keys under this name. Recovering a copy would suspend that one.
+    async fn wait_for_instances(&self, survey: &mut Survey) -> Result<(), Error> {
+        // The last checkpoints from before the restore may still be spreading during the first wait.
+        for _ in 0..2 {
+            let before = survey.map.position_of(&self.home.name);
+            tokio::time::sleep(INSTANCES_RECONNECT).await;
+            *survey = Survey::read(self.logins).await;
+            if survey.suspension(&self.home.name).is_none() || survey.map.position_of(&self.home.name) == before {
+                return Ok(());
+            }
+        }
+        let why = "another database is granting keys under this name; correct [[homes]], or stop that database if this one replaces it";
+        Err(Error::Refused(why.into()))
+    }
+
+    /// Records the home's prefixes and moves, and lets it decide again. Returns its new epoch.
+    async fn resume(&self, own: &StoredState, missed: &[&PrefixMove], lost_from_ms: Option<i64>) -> Result<i32, Error> {
+        let map = &own.state.map;
+        let row = |moved: &&PrefixMove| RecordedMove::switched(moved, &self.home.name);
+        // The epoch that the home got at a switch may not have reached any other home.
+        let of_switches = missed.iter().filter_map(|moved| Some(moved.epoch? + TARGET_EPOCHS));
+        let of_siblings = missed.iter().flat_map(|moved| &moved.homes).filter_map(|home| Some(map.position_of(home)?.epoch));
+        let above = of_switches.chain(of_siblings).max();
+        let ownership = own.state.ownership_in(map);
+        for prefix in own.state.ownership.prefixes.iter().filter(|prefix| !ownership.prefixes.contains(prefix)) {
+            let homes = map.homes_of(prefix).unwrap_or_default().join(", ");
+            (self.report)(format!(
+                "prefix {prefix} belongs to {homes}; any of its keys that this home has granted since are unknown there"
+            ));
+        }
+        let (ownership, moves) = (json!(ownership).to_string(), json!(missed.iter().map(row).collect::<Vec<_>>()).to_string());
+        let sql = "SELECT dedup.finish_recovery_v1($1, $2, $3, $4, $5) /* dedup: recover */";
+        let epoch = self.home.query_when_free(sql, &[&ownership, &moves, &above, &lost_from_ms, &self.reason]).await?.try_get(0)?;
+        self.home.exchange_map(map, Report::Position).await?.suspended.map_or(Ok(epoch), |why| Err(Error::Refused(why)))
+    }
+
+    /// Finishes a move in its source once no target needs the source's entities and open claims.
+    async fn clean_up(&self, moved: &PrefixMove, survey: &Survey) -> Result<(), Error> {
+        let mut in_source = survey.state(&moved.source).into_iter().flat_map(|state| &state.moves);
+        if in_source.any(|recorded| recorded.details.run == moved.run && recorded.state == "switched")
+            && moved.homes.iter().all(|home| survey.state(home).is_some_and(|state| state.has_switched(moved)))
+        {
+            reshard::clean_up(&self.connect(&moved.source).await?, &moved.prefix).await?;
+        }
+        Ok(())
+    }
+
+    /// Connects to a configured home as the schema's owner.
+    async fn connect(&self, name: &str) -> Result<Session, Error> {
+        let login = self.logins.iter().find(|login| login.name == name).expect("only configured homes are surveyed");
+        let region = &self.table.get(self.table.id_of(name).expect("the table has every configured home")).region;
+        let connected =
+            Janitor::connect(login.owner.as_ref().unwrap_or(&login.service), name, region, self.home.janitor.settings.clone(), |_| {});
+        let janitor = connected.await.map_err(|error| Error::Refused(format!("cannot use home {name} as its owner: {}", chain(&error))))?;
+        Ok(Session { name: name.to_owned(), janitor })
+    }
+}

@@ -1,0 +1,130 @@
+//! Finds out what a recovery would change and lose, without changing anything.
+
+use std::fmt;
+
+use dedup_core::{Loss, OwnershipMap, Suspension};
+use dedup_store::ownership::{HomeLogin, Hosts, Primary, StoredState, Survey, remembered_positions};
+use dedup_store::postgres::{Diagnosis, call_diagnosis};
+use dedup_store::{HotSettings, connect_once};
+
+use crate::Error;
+
+const EPOCH_MAX: i32 = 255;
+
+/// What a recovery knows about lost keys.
+#[derive(Debug, Clone, Copy)]
+pub enum LossReport {
+    /// Nothing suggests a loss.
+    None,
+    /// The deployment knows of a period that the home lacks.
+    Detected(Loss),
+    /// Postgres has restarted, and no other home can tell whether that was a restore.
+    Undetectable(Loss),
+}
+
+impl LossReport {
+    /// `own` is one of the survey's homes.
+    pub(super) fn of(own: &StoredState, survey: &Survey) -> Self {
+        if let Some(loss) = survey.loss(&own.state.name) {
+            return Self::Detected(loss);
+        }
+        let runs = own.state.runs.iter().filter(|run| run.epoch == own.state.position.epoch);
+        // A home that has restarted as well may have been restored together with this one.
+        let is_witness = |other: &StoredState| {
+            other.state.name != own.state.name
+                && !other.is_reopened
+                && other.state.runs.last().is_some_and(|run| run.opened_ms <= own.opened_with_ms)
+        };
+        if !own.is_reopened && runs.count() < 2 || survey.unreachable.is_empty() && survey.all_stored().any(is_witness) {
+            return Self::None;
+        }
+        Self::Undetectable(Loss { from_ms: own.opened_with_ms, until_ms: own.state.now_ms })
+    }
+}
+
+impl fmt::Display for LossReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::None => f.write_str("the deployment knows of no key that this database lacks"),
+            Self::Detected(loss) => loss.fmt(f),
+            Self::Undetectable(loss) => {
+                write!(f, "no later state of this home is known. If the last start of Postgres was a restore, {loss}")
+            }
+        }
+    }
+}
+
+/// The plan of one recovery.
+pub struct RecoveryPlan {
+    /// The logins of all homes. That of the recovered home reaches only the server that the plan describes.
+    pub logins: Vec<HomeLogin>,
+    /// What Redis knows of the home.
+    pub remembered: OwnershipMap,
+    /// The plan, for the operator.
+    pub lines: Vec<String>,
+}
+
+impl RecoveryPlan {
+    /// Plans the recovery of the home that comes first in `logins`.
+    ///
+    /// # Errors
+    /// The home has no primary or several, a restore is still running, or the epoch cannot rise.
+    pub async fn read(mut logins: Vec<HomeLogin>, redis: Option<&HotSettings>) -> Result<Self, Error> {
+        let hosts = Hosts::read(&logins[0], logins[0].service.connect_time()).await;
+        if let Some(conflict) = hosts.conflict() {
+            return Err(Error::Refused(format!("{}; {}. Nothing was changed", conflict.what, conflict.advice)));
+        }
+        let others = hosts.others.iter().map(|(address, why)| format!("{address} {why}"));
+        let Some(primary) = hosts.primaries.first() else {
+            let advice = "start its primary, restore a backup, or create an empty home with `dedup migrate`";
+            return Err(Error::Refused(format!("{}; {advice}", others.collect::<Vec<_>>().join("; "))));
+        };
+        logins[0] = primary.login.clone();
+        let diagnosis = diagnose(primary).await?;
+        let remembered = remembered_positions(&logins[..1], redis).await;
+        let mut survey = Survey::read(&logins).await;
+        survey.map.merge(&remembered);
+        let (name, own) = (&primary.login.name, survey.stored(&primary.login.name));
+        let epochs = survey.map.position_of(name).into_iter().chain([primary.stored.state.position]);
+        let epoch = epochs.map(|position| position.epoch).max().unwrap_or_default();
+        if epoch >= EPOCH_MAX {
+            let why = format!("the epoch cannot rise above {EPOCH_MAX}, because fences would repeat. Nothing was changed");
+            return Err(Error::Refused(why));
+        }
+
+        let mut lines = vec![format!("the recovery changes the database on {}", primary.describe())];
+        lines.extend(others.map(|other| format!("the listed host {other}")));
+        lines.extend(survey.unreachable.iter().map(|(name, why)| format!("home {name} cannot be read, and may know more: {why}")));
+        lines.extend(survey.suspension(name).map(|why| format!("the home is suspended because {why}")));
+        if let Some(Suspension::Superseded(server)) = survey.suspension(name) {
+            lines.push(format!("it suspends {server}. If that is only a copy, no key of this database is affected"));
+        }
+        let faults = diagnosis.essential_faults.iter().chain(&diagnosis.other_faults);
+        lines.extend(faults.map(|fault| format!("it repairs the missing or invalid {fault}")));
+        let missed = survey.map.moves().iter().filter(|moved| moved.involves(name) && !primary.stored.state.has_switched(moved));
+        lines.extend(
+            missed.map(|moved| format!("it copies back the keys from before the move of prefix {}, which shortens any loss", moved.prefix)),
+        );
+        lines.push(match own {
+            _ if diagnosis.is_partly_restored => {
+                "the restore is incomplete, so any key may be lost; repeat the restore instead if you can".into()
+            }
+            Some(own) => LossReport::of(own, &survey).to_string(),
+            None => "the schema is too old to show which keys may be lost; the recovery upgrades it and then reports that".into(),
+        });
+        Ok(Self { logins, remembered, lines })
+    }
+}
+
+/// Fails during a restore, whose missing rows a repair would hide.
+async fn diagnose(primary: &Primary) -> Result<Diagnosis, Error> {
+    let sql = "SELECT EXISTS (SELECT FROM pg_stat_activity WHERE datname = current_database() AND application_name = 'pg_restore'),
+                      EXISTS (SELECT FROM pg_proc WHERE pronamespace = to_regnamespace('dedup') AND proname = 'diagnosis_v1')
+               /* dedup: recover */";
+    let client = connect_once(primary.login.owner.as_ref().unwrap_or(&primary.login.service)).await?;
+    let row = client.query_one(sql, &[]).await?;
+    if row.try_get(0)? {
+        return Err(Error::Refused("pg_restore is running in this database; wait until it has ended".into()));
+    }
+    Ok(if row.try_get(1)? { call_diagnosis(&client).await? } else { Diagnosis::default() })
+}

@@ -1,0 +1,104 @@
+//! A connection to one home, and the lock that imports, moves and recoveries share.
+
+use std::time::{Duration, Instant};
+
+use dedup_core::{HomeState, OwnershipMap};
+use dedup_store::ownership::{Exchanged, Report, exchange, read_state};
+use dedup_store::postgres::{AdvisoryLock, is_lock_timeout};
+use dedup_store::{ConnectError, Janitor, JanitorError};
+use tokio_postgres::error::SqlState;
+use tokio_postgres::types::{FromSqlOwned, ToSql};
+use tokio_postgres::{Client, Row};
+
+/// How long to retry work whose rows another transaction has locked.
+pub const LOCKED_TIMEOUT: Duration = Duration::from_secs(60);
+const LOCKED_PAUSE: Duration = Duration::from_millis(100);
+
+/// Why work in a home failed. The command can be repeated.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// There is no connection.
+    #[error(transparent)]
+    Connect(#[from] ConnectError),
+    /// A statement failed.
+    #[error("SQL statement failed")]
+    Postgres(#[from] tokio_postgres::Error),
+    /// The schema is incomplete, or an archive could not be read or built.
+    #[error(transparent)]
+    Segments(#[from] JanitorError),
+    /// The operation is not possible now. The text says what to do.
+    #[error("{0}")]
+    Refused(String),
+}
+
+/// A connection to one home, as the janitor or the schema's owner.
+pub struct Session {
+    /// The home's name.
+    pub name: String,
+    /// Holds the connection, and builds archives.
+    pub janitor: Janitor,
+}
+
+impl Session {
+    pub(crate) fn client(&self) -> &Client {
+        &self.janitor.client
+    }
+
+    /// Names a step at which tests can kill the process.
+    pub(crate) fn reached(&self, step: &'static str) {
+        (self.janitor.reached)(step);
+    }
+
+    /// Runs a query that returns one value.
+    pub(crate) async fn scalar<T: FromSqlOwned>(&self, sql: &str, params: &[&(dyn ToSql + Sync)]) -> Result<T, Error> {
+        Ok(self.client().query_one(sql, params).await?.try_get(0)?)
+    }
+
+    /// Runs a query that returns one row, and repeats it while another transaction is in its way.
+    pub(crate) async fn query_when_free(&self, sql: &str, params: &[&(dyn ToSql + Sync)]) -> Result<Row, Error> {
+        let deadline = Instant::now() + LOCKED_TIMEOUT;
+        loop {
+            match self.client().query_one(sql, params).await {
+                Err(error) if is_lock_conflict(&error) && Instant::now() < deadline => tokio::time::sleep(LOCKED_PAUSE).await,
+                result => return Ok(result?),
+            }
+        }
+    }
+
+    /// Returns the home's prefixes, moves and copy of the ownership map.
+    pub async fn home_state(&self) -> Result<HomeState, Error> {
+        Ok(read_state(self.client()).await?.state)
+    }
+
+    pub(crate) async fn exchange_map(&self, known: &OwnershipMap, report: Report) -> Result<Exchanged, Error> {
+        let exchanged = Some(exchange(self.client(), known, report).await?).filter(|exchanged| exchanged.is_stored);
+        exchanged.ok_or_else(|| Error::Refused("an open transaction blocks the update of the ownership map; repeat the command".into()))
+    }
+
+    /// Excludes imports, moves and recoveries until the connection closes.
+    pub(crate) async fn lock_exclusively(&self) -> Result<(), Error> {
+        // The wait covers the janitor, and the session of a command that has just been killed.
+        let sql = format!("SET LOCAL lock_timeout = '5s'; SELECT pg_advisory_lock({}) /* dedup: reshard */", AdvisoryLock::Move);
+        match self.client().batch_execute(&sql).await {
+            Err(error) if is_lock_timeout(&error) => {
+                Err(Error::Refused(format!("another move, recovery or import is running in home {}; wait until it has ended", self.name)))
+            }
+            other => Ok(other?),
+        }
+    }
+
+    /// A move does not carry archives that appear during it, so imports and moves exclude each other.
+    pub(crate) async fn exclude_reshard(&self) -> Result<(), Error> {
+        self.janitor.verify_schema().await?;
+        let sql = format!("SELECT pg_try_advisory_lock_shared({}) AND NOT dedup.is_moving_v1() /* dedup: import */", AdvisoryLock::Move);
+        if self.scalar(&sql, &[]).await? {
+            return Ok(());
+        }
+        Err(Error::Refused("`dedup reshard` is unfinished in this home; finish or cancel it, then import".into()))
+    }
+}
+
+/// Whether a statement failed only because another transaction was in its way.
+pub fn is_lock_conflict(error: &tokio_postgres::Error) -> bool {
+    is_lock_timeout(error) || error.code() == Some(&SqlState::T_R_DEADLOCK_DETECTED)
+}

@@ -1,0 +1,69 @@
+//! Writes whole rows. Each SQL function decides whether the home's own version of a row wins.
+
+use futures_util::future::try_join_all;
+use uuid::Uuid;
+
+use crate::{Error, Session};
+
+/// A running import of a full export. `functions/restore.sql` explains how it replaces an older one.
+#[derive(Debug, Clone, Copy)]
+pub struct Restore {
+    pub source: i32,
+    pub run: i32,
+}
+
+/// The digests whose state a page of a move replaces; see `dedup.take_changes_v1`.
+#[derive(Debug, Default)]
+pub struct Changes {
+    pub replaced: Vec<Uuid>,
+    pub records: Vec<Uuid>,
+    pub forgotten: Vec<Uuid>,
+}
+
+/// The rows of one transaction.
+#[derive(Clone, Copy)]
+pub enum Rows<'a> {
+    /// JSON rows of one table, from a full export.
+    Restored { restore: Restore, table: &'a str, rows: &'a [&'a str] },
+    /// Entity lines from any export, each with the number of its machine.
+    Entities { restore: Option<Restore>, lines: &'a [(i32, String)] },
+    /// Lines from the source of a move.
+    Moved { changes: &'a Changes, lines: &'a [String] },
+    /// Lines that a restored home lacks, with the missed move as JSON.
+    Refilled { missed: &'a str, lines: &'a [String] },
+}
+
+/// Returns how many restored rows or entities the home holds now, and 0 for other rows. The call can be repeated.
+pub async fn write_rows(home: &Session, rows: Rows<'_>) -> Result<u64, Error> {
+    let written = match rows {
+        Rows::Entities { lines: [], .. } | Rows::Refilled { lines: [], .. } => return Ok(0),
+        Rows::Moved { changes, lines: [] } if changes.replaced.is_empty() => return Ok(0),
+        Rows::Restored { restore, table, rows } => {
+            let sql = "SELECT dedup.restore_rows_v1($1, $2, $3) /* dedup: import */";
+            home.query_when_free(sql, &[&restore.source, &table, &format!("[{}]", rows.join(","))]).await?.try_get(0)?
+        }
+        Rows::Entities { restore, lines } => {
+            let (machines, lines): (Vec<i32>, Vec<&str>) = lines.iter().map(|(machine, line)| (*machine, line.as_str())).unzip();
+            let sql = "SELECT dedup.import_entities_v2($1, $2, $3) /* dedup: import */";
+            home.query_when_free(sql, &[&restore.map(|restore| restore.source), &machines, &lines]).await?.try_get(0)?
+        }
+        Rows::Moved { changes: Changes { replaced, records, forgotten }, lines } => {
+            let sql = "SELECT dedup.receive_lines_v1($1, $2, $3, $4) /* dedup: reshard */";
+            home.query_when_free(sql, &[replaced, records, forgotten, &lines]).await.map(|_| 0)?
+        }
+        Rows::Refilled { missed, lines } => {
+            home.query_when_free("SELECT dedup.refill_lines_v1($1, $2) /* dedup: recover */", &[&missed, &lines]).await.map(|_| 0)?
+        }
+    };
+    Ok(i32::unsigned_abs(written).into())
+}
+
+/// Gives the targets of a move the source's topics. Returns a description of one that still differs.
+pub async fn write_topics(targets: &[Session], topics: &str, floors: &str, epoch: i32) -> Result<Option<String>, Error> {
+    let write = async |target: &Session| {
+        let sql = "SELECT dedup.receive_topics_v1($1, $2, $3) /* dedup: reshard */";
+        let differing: Option<String> = target.query_when_free(sql, &[&topics, &floors, &epoch]).await?.try_get(0)?;
+        Ok::<_, Error>(differing.map(|topic| format!("topic {topic} differs in home {}", target.name)))
+    };
+    Ok(try_join_all(targets.iter().map(write)).await?.into_iter().flatten().next())
+}

@@ -1,0 +1,230 @@
+//! Lists open claims, and ends them for an operator.
+
+use std::time::Instant;
+
+use deadpool_postgres::Client;
+use dedup_core::{Digest, Fence, HomeId, Key, Topic, TopicPolicy};
+use futures_util::future::join_all;
+use tokio_postgres::Row;
+
+use super::Admin;
+use super::types::{AdminAction, Ended, EndedAnywhere, OpenAt, OpenClaim, OpenPage, OpenState, Resolution};
+use crate::Rejection;
+use crate::home::Home;
+use crate::machines::calls::call_event_claim;
+use crate::postgres::calls::{array, unreadable};
+use crate::postgres::{CallError, Identity, classify};
+
+/// The texts that one call scans, which takes the home a few milliseconds.
+const SCAN: i32 = 1000;
+
+impl Admin {
+    /// Open claims of one home; see [`OpenPage`].
+    pub async fn open_claims(
+        &self,
+        home: HomeId,
+        topics: &[Topic],
+        states: &[OpenState],
+        after: OpenAt,
+        limit: i32,
+        deadline: Instant,
+    ) -> Result<OpenPage, Rejection> {
+        let names: Vec<&str> = topics.iter().map(Topic::as_str).collect();
+        let (home, query) = (self.tiers.homes.get(home), OpenQuery { topics: &names, states, after, limit });
+        home.or_wrong_server(home.direct(deadline, async |client, who| call_open_claims(client, who, &query).await).await?)
+    }
+
+    /// Ends an open claim of whoever holds it, wherever it was granted: the next claim anywhere is `first`.
+    pub async fn force_release(&self, key: &Key<'_>, action: &AdminAction<'_>, deadline: Instant) -> Result<EndedAnywhere, Rejection> {
+        self.wherever_open(key, action, deadline, async |home, digest| {
+            home.direct(deadline, async |client, who| call_force_release(client, who, digest, action).await).await
+        })
+        .await
+    }
+
+    /// Says what became of work that nobody can or may end any more, wherever it was granted.
+    pub async fn resolve(
+        &self,
+        key: &Key<'_>,
+        how: &Resolution,
+        action: &AdminAction<'_>,
+        deadline: Instant,
+    ) -> Result<EndedAnywhere, Rejection> {
+        self.wherever_open(key, action, deadline, async |home, digest| {
+            home.direct(deadline, async |client, who| call_resolve(client, who, digest, how, action).await).await
+        })
+        .await
+    }
+
+    /// The key's own home is asked, and all that may have decided in its place.
+    async fn wherever_open(
+        &self,
+        key: &Key<'_>,
+        action: &AdminAction<'_>,
+        deadline: Instant,
+        end: impl AsyncFn(&Home, Digest) -> Result<Option<Ended>, Rejection>,
+    ) -> Result<EndedAnywhere, Rejection> {
+        let mut asked = vec![key.home()];
+        asked.extend(self.fallbacks.possible_holders(self.tiers.homes.get(key.home()), action.topic));
+        let one = async |id: &HomeId| {
+            let home = self.tiers.homes.get(*id);
+            home.or_wrong_server(end(home, self.digest_of(home, key, action, deadline).await?).await?)
+        };
+        let answers = join_all(asked.iter().map(one)).await;
+        let incomplete = asked.iter().zip(&answers).filter(|(_, answer)| answer.is_err()).map(|(id, _)| *id).collect();
+        let found = |wanted: fn(&Ended) -> bool| answers.iter().position(|answer| answer.as_ref().is_ok_and(wanted));
+        // Without a claim to end, the key's home has the say, unless it knows of nothing.
+        let at = found(|ended| matches!(ended, Ended::Ended { .. }))
+            .or_else(|| answers[0].is_err().then_some(0))
+            .or_else(|| found(|ended| !matches!(ended, Ended::NotOpen { state } if state == "absent")));
+        let at = at.unwrap_or_default();
+        let ended = answers.into_iter().nth(at).unwrap_or_else(|| Err(Rejection::unknown()))?;
+        Ok(EndedAnywhere { ended, decided_in: (at > 0).then_some(asked[at]), incomplete })
+    }
+
+    /// Returns the key in the shard that holds its claim. The claim of an event is listed as `entity#event_id`,
+    /// but lies in its entity's shard.
+    ///
+    /// # Errors
+    /// No shard has the claim, and one of them is unavailable.
+    pub async fn locate_claim<'k>(&self, policy: &TopicPolicy, key: Key<'k>, deadline: Instant) -> Result<Key<'k>, Rejection> {
+        let prefix = policy.policies.pinned_region.as_deref().or_else(|| key.as_str().split(':').next()).unwrap_or_default();
+        let shards = self.tiers.homes.table().homes_of(prefix).unwrap_or_default();
+        if policy.topic.machine().is_none() || shards.len() < 2 {
+            return Ok(key);
+        }
+        let find = async |id: &HomeId| {
+            let call = async |client: &_, _: &_| call_event_claim(client, policy.topic.as_str(), key.as_str()).await;
+            self.tiers.homes.get(*id).direct(deadline, call).await
+        };
+        let found = join_all(shards.iter().map(find)).await;
+        match found.iter().position(|digest| matches!(digest, Ok(Some(_)))) {
+            Some(at) => Ok(key.in_home(shards[at])),
+            None => found.into_iter().find_map(Result::err).map_or(Ok(key), Err),
+        }
+    }
+}
+
+/// What to list.
+struct OpenQuery<'a> {
+    topics: &'a [&'a str],
+    states: &'a [OpenState],
+    after: OpenAt,
+    limit: i32,
+}
+
+/// A page of open claims; `None`: another home answered.
+async fn call_open_claims(client: &Client, who: &Identity, query: &OpenQuery<'_>) -> Result<Option<OpenPage>, CallError> {
+    let states: Vec<&str> = query.states.iter().map(|s| s.as_str()).collect();
+    let row = client
+        .query_one(
+            "SELECT * FROM dedup.open_claims_v1($1, $2, $3, $4, $5, $6, $7, $8) /* dedup: open claims */",
+            &[&who.home_id, &who.secret_id, &query.topics, &states, &query.after.topic_id, &query.after.digest, &query.limit, &SCAN],
+        )
+        .await
+        .map_err(classify)?;
+    read_open(&row).map_err(unreadable)
+}
+
+fn read_open(row: &Row) -> Result<Option<OpenPage>, tokio_postgres::Error> {
+    if row.try_get::<_, &str>("status")? != "ok" {
+        return Ok(None);
+    }
+    let at_ms: i64 = row.try_get("home_ms")?;
+    let topic: Vec<String> = array(row, "topic")?;
+    let group: Vec<String> = array(row, "grp")?;
+    let key: Vec<Option<String>> = array(row, "key")?;
+    let owner: Vec<Option<String>> = array(row, "owner")?;
+    let note: Vec<Option<String>> = array(row, "note")?;
+    let state: Vec<String> = array(row, "state")?;
+    let fence: Vec<i64> = array(row, "fence")?;
+    let first_seen: Vec<i64> = array(row, "first_seen")?;
+    let expires: Vec<i64> = array(row, "expires")?;
+    let ends: Vec<i64> = array(row, "ends")?;
+    let meta: Vec<i32> = array(row, "meta")?;
+    let texts = topic.into_iter().zip(group).zip(key).zip(owner).zip(note);
+    let claim = |(i, ((((topic, group), key), owner), note))| {
+        Some(OpenClaim {
+            topic,
+            group,
+            key,
+            owner,
+            note,
+            state: OpenState::parse(state.get(i).map(String::as_str)?)?,
+            fence: Fence(*fence.get(i)?),
+            released: *meta.get(i)? & 7 == 4,
+            attempt: *meta.get(i)? >> 8,
+            first_seen_ms: *first_seen.get(i)?,
+            expires_ms: *expires.get(i)?,
+            ends_ms: *ends.get(i)?,
+            at_ms,
+        })
+    };
+    let claims = texts.enumerate().filter_map(claim).collect();
+    let next = match (row.try_get("at_topic")?, row.try_get("at_digest")?) {
+        (Some(topic_id), Some(digest)) => Some(OpenAt { topic_id, digest }),
+        _ => None,
+    };
+    Ok(Some(OpenPage { claims, next }))
+}
+
+/// Ends an open claim of whoever holds it; `None`: another home answered.
+async fn call_force_release(client: &Client, who: &Identity, digest: Digest, action: &AdminAction<'_>) -> Result<Option<Ended>, CallError> {
+    let row = client
+        .query_one(
+            "SELECT * FROM dedup.force_release_v1($1, $2, $3, $4, $5, $6, $7) /* dedup: force release */",
+            &[&who.home_id, &who.secret_id, &digest.0, &action.actor, &action.topic.as_str(), &action.group.as_str(), &action.reason],
+        )
+        .await
+        .map_err(classify)?;
+    read_ended(&row).map_err(unreadable)
+}
+
+fn read_ended(row: &Row) -> Result<Option<Ended>, tokio_postgres::Error> {
+    if row.try_get::<_, &str>("status")? != "ok" {
+        return Ok(None);
+    }
+    Ok(Some(match row.try_get("outcome")? {
+        "not-open" => Ended::NotOpen { state: row.try_get("state")? },
+        _ => Ended::Ended { attempt: row.try_get("attempt")?, fence: Fence(row.try_get("fence")?), owner: row.try_get("owner")? },
+    }))
+}
+
+/// Says what became of a record that is not done; `None`: another home answered.
+async fn call_resolve(
+    client: &Client,
+    who: &Identity,
+    digest: Digest,
+    how: &Resolution,
+    action: &AdminAction<'_>,
+) -> Result<Option<Ended>, CallError> {
+    let (word, result) = match how {
+        Resolution::Done { outcome, result } => (outcome.as_str(), result.as_ref()),
+        Resolution::Retry => ("retry", None),
+    };
+    let (hash, result) = (result.map(|(_, hash)| *hash), result.map(|(result, _)| result));
+    let sql = "SELECT * FROM dedup.resolve_v1($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14) /* dedup: resolve */";
+    let row = client
+        .query_one(
+            sql,
+            &[
+                &who.home_id,
+                &who.secret_id,
+                &digest.0,
+                &word,
+                &hash,
+                &result.and_then(|r| r.status).map(i32::from),
+                &result.is_some_and(|r| r.omitted),
+                &result.and_then(|r| r.media_type.as_deref()),
+                &result.map_or("{}", |r| r.headers.as_str()),
+                &result.and_then(|r| r.body.as_deref()),
+                &action.actor,
+                &action.topic.as_str(),
+                &action.group.as_str(),
+                &action.reason,
+            ],
+        )
+        .await
+        .map_err(classify)?;
+    read_ended(&row).map_err(unreadable)
+}

@@ -1,0 +1,87 @@
+//! Ids: whoever waits while a call is under way shares the next one.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use deadpool_postgres::Client;
+use dedup_core::HomeId;
+use tokio::sync::oneshot;
+
+use super::Claims;
+use crate::home::Home;
+use crate::home::link::Lane;
+use crate::postgres::calls::{confirmed, one, unreadable};
+use crate::postgres::{CallError, Identity};
+use crate::{Rejection, RejectionKind, watched};
+
+/// Longest one call takes; it serves callers with deadlines of their own.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+type FirstId = Result<String, Rejection>;
+
+/// Who waits for ids of one home.
+#[derive(Default)]
+pub struct IdQueue {
+    waiting: Mutex<Vec<oneshot::Sender<FirstId>>>,
+    /// Held while a call is under way.
+    turn: Arc<tokio::sync::Mutex<()>>,
+}
+
+impl IdQueue {
+    fn take(&self) -> Vec<oneshot::Sender<FirstId>> {
+        std::mem::take(&mut self.waiting.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}
+
+impl Claims {
+    /// The first of 10,000 ids that are this caller's alone: the others are behind it by their last four digits.
+    ///
+    /// # Errors
+    /// The home is unavailable.
+    pub async fn next_ids(&self, home: HomeId, deadline: Instant) -> Result<String, Rejection> {
+        let (ids, home) = (&self.queues(home).ids, self.tiers.homes.get(home));
+        let (tell, mut told) = oneshot::channel();
+        ids.waiting.lock().unwrap_or_else(PoisonError::into_inner).push(tell);
+        let late = tokio::time::sleep_until(deadline.into());
+        tokio::pin!(late);
+        tokio::select! {
+            biased;
+            told = &mut told => return told.unwrap_or(Err(Rejection::unknown())),
+            () = &mut late => return Err(Rejection::not_applied(RejectionKind::Overloaded)),
+            turn = Arc::clone(&ids.turn).lock_owned() => {
+                let callers = ids.take();
+                if !callers.is_empty() {
+                    let home = Arc::clone(home);
+                    // A task of its own: whoever began it may leave.
+                    watched::spawn_call("ids", async move {
+                        tell_ids(&home, callers).await;
+                        drop(turn);
+                    });
+                }
+            }
+        }
+        tokio::select! {
+            told = told => told.unwrap_or(Err(Rejection::unknown())),
+            () = late => Err(Rejection::not_applied(RejectionKind::Overloaded)),
+        }
+    }
+}
+
+async fn tell_ids(home: &Home, mut callers: Vec<oneshot::Sender<FirstId>>) {
+    callers.retain(|caller| !caller.is_closed());
+    let (count, deadline) = (i32::try_from(callers.len()).unwrap_or(i32::MAX), Instant::now() + home.link.timeout(PATIENCE, 2));
+    let called = home.call_on(Lane::LockedKeys, deadline, async |client, who| call_ids(client, who, count).await).await;
+    match called.and_then(|found| home.or_wrong_server(found)) {
+        // A caller that has left meanwhile leaves a gap.
+        Ok(ids) => callers.into_iter().zip(ids).for_each(|(caller, first)| drop(caller.send(Ok(first)))),
+        Err(rejection) => callers.into_iter().for_each(|caller| drop(caller.send(Err(rejection)))),
+    }
+}
+
+/// The first id of each of some calls; `None`: another home answered.
+async fn call_ids(client: &Client, who: &Identity, calls: i32) -> Result<Option<Vec<String>>, CallError> {
+    let sql = "SELECT *, dedup.confirmed_v1() AS confirmed FROM dedup.ids_v1($1, $2, $3) /* dedup: ids */";
+    let row = confirmed(one(client, sql, &[&who.home_id, &who.secret_id, &calls]).await?)?;
+    let status: &str = row.try_get("status").map_err(unreadable)?;
+    if status == "ok" { row.try_get("first").map_err(unreadable) } else { Ok(None) }
+}

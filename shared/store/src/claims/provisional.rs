@@ -1,0 +1,162 @@
+//! Decides and finishes claims through a fallback home.
+
+use std::time::Instant;
+
+use deadpool_postgres::Client;
+use dedup_core::{ClaimToken, Fence, HomeId, Topic};
+use futures_util::future::join_all;
+
+use super::Claims;
+use crate::fallback::Fallback;
+use crate::postgres::Identity;
+use crate::postgres::calls::{confirmed, one, unreadable};
+use crate::{Applied, Decision, FinishOp, FinishOutcome, Rejection, RejectionKind, Request, sabotage};
+
+/// What became of a provisional grant in the key's home.
+enum Reconciled {
+    /// Its entry has not arrived.
+    Unknown,
+    /// It counts, under this fence.
+    Kept(Fence),
+    /// Another grant counts.
+    Lost { conflict: Option<i64> },
+}
+
+/// Whether the home is unreachable and the request certainly had no effect.
+pub fn is_unreachable<A>(result: &Result<A, Rejection>) -> bool {
+    let unknown = sabotage::is("provisional-in-doubt") && matches!(result, Err(Rejection { applied: Applied::Unknown, .. }));
+    unknown || matches!(result, Err(Rejection { kind: RejectionKind::HomeUnavailable, applied: Applied::No }))
+}
+
+fn is_not_here<A>(result: &Result<A, Rejection>) -> bool {
+    matches!(result, Err(Rejection { kind: RejectionKind::NotHere, .. }))
+}
+
+impl Claims {
+    /// Tries the fallback home, then the key's home for declined requests, and the fallback again if that home is unreachable.
+    pub(super) async fn decide_fallback_first(
+        &self,
+        fallback: &Fallback<'_>,
+        topic: &Topic,
+        requests: &[&Request<'_>],
+        items: &[usize],
+        deadline: Instant,
+    ) -> Vec<Result<Decision, Rejection>> {
+        let id = fallback.key_home.id;
+        if fallback.is_eventual {
+            self.fallbacks.begin_eventual(fallback.home, self.tiers.homes.get(id), deadline).await;
+        }
+        let mut results = self.decide_in_fallback(fallback, topic, requests, items, deadline).await;
+        let (positions, remaining): (Vec<usize>, Vec<usize>) =
+            (0..items.len()).filter(|at| is_not_here(&results[*at])).map(|at| (at, items[at])).unzip();
+        if remaining.is_empty() {
+            return results;
+        }
+        let mut found = self.decide_in_home(self.tiers.homes.get(id), None, topic, requests, &remaining, deadline).await;
+        if found.iter().any(is_unreachable) {
+            found = self.retry_in_fallback(id, topic, requests, &remaining, found, deadline).await;
+        }
+        for (at, result) in positions.into_iter().zip(found) {
+            results[at] = result;
+        }
+        results
+    }
+
+    /// Retries the requests that never reached their home in the fallback home, if the topic allows that.
+    pub(super) async fn retry_in_fallback(
+        &self,
+        id: HomeId,
+        topic: &Topic,
+        requests: &[&Request<'_>],
+        items: &[usize],
+        mut results: Vec<Result<Decision, Rejection>>,
+        deadline: Instant,
+    ) -> Vec<Result<Decision, Rejection>> {
+        let home = self.tiers.homes.get(id);
+        let Some(fallback) = self.fallbacks.for_outage(home, topic) else {
+            return results;
+        };
+        if self.fallbacks.begin_outage(fallback.home, home, deadline).await.is_err() {
+            return results;
+        }
+        let (positions, unreachable): (Vec<usize>, Vec<usize>) =
+            (0..items.len()).filter(|at| is_unreachable(&results[*at])).map(|at| (at, items[at])).unzip();
+        let found = self.decide_in_fallback(&fallback, topic, requests, &unreachable, deadline).await;
+        for (at, result) in positions.into_iter().zip(found) {
+            // `NotHere` means that the key's home has just recovered. Keep the original error, so that the caller retries.
+            if !is_not_here(&result) {
+                results[at] = result;
+            }
+        }
+        results
+    }
+
+    async fn decide_in_fallback(
+        &self,
+        fallback: &Fallback<'_>,
+        topic: &Topic,
+        requests: &[&Request<'_>],
+        items: &[usize],
+        deadline: Instant,
+    ) -> Vec<Result<Decision, Rejection>> {
+        let home = self.tiers.homes.get(fallback.key_home.id);
+        if !self.tiers.homes.ownership.is_routed_correctly(home.id) {
+            return items.iter().map(|_| Err(Rejection::not_applied(RejectionKind::HomeUnavailable))).collect();
+        }
+        let results = self.decide_in_home(home, Some(fallback), topic, requests, items, deadline).await;
+        home.metrics.provisional(&home.spec.name, results.iter().flatten().filter(|decision| decision.decided_in.is_some()).count());
+        results
+    }
+
+    /// Finishes claims, of which some are provisional. Those go to their fallback home, or to the key's home once delivered.
+    pub(super) async fn finish_provisional(
+        &self,
+        mut operations: Vec<(ClaimToken, FinishOp)>,
+        deadline: Instant,
+    ) -> Vec<Result<FinishOutcome, Rejection>> {
+        let mut results = self.finish_with_successors(operations.clone(), deadline).await;
+        let moved = |(operation, result): (&(ClaimToken, FinishOp), &Result<FinishOutcome, Rejection>)| {
+            operation.0.decided_in.is_some() && (is_not_here(result) || is_unreachable(result))
+        };
+        let remaining: Vec<usize> = (0..operations.len()).filter(|at| moved((&operations[*at], &results[*at]))).collect();
+        let reconciled = join_all(remaining.iter().map(|at| self.reconciled(&operations[*at].0, deadline))).await;
+        let mut retries = Vec::new();
+        for (at, reconciled) in remaining.into_iter().zip(reconciled) {
+            let mut retry_with = |fence| {
+                (operations[at].0.fence, operations[at].0.decided_in) = (fence, None);
+                retries.push(at);
+            };
+            match reconciled {
+                Ok(Reconciled::Kept(fence)) => retry_with(fence),
+                Ok(Reconciled::Lost { conflict }) => {
+                    results[at] = Ok(FinishOutcome::LeaseLost { record: None, forgotten: false, conflict })
+                }
+                // Only the unreachable fallback home can know the claim.
+                Ok(Reconciled::Unknown) if is_unreachable(&results[at]) => {}
+                // Neither home has the claim. A fence that matches no grant makes the key's home return its current record.
+                Ok(Reconciled::Unknown) => retry_with(Fence(i64::MAX)),
+                Err(rejection) => results[at] = Err(rejection),
+            }
+        }
+        let found = self.finish_with_successors(retries.iter().map(|at| operations[*at].clone()).collect(), deadline).await;
+        for (at, result) in retries.into_iter().zip(found) {
+            results[at] = result;
+        }
+        results
+    }
+
+    async fn reconciled(&self, token: &ClaimToken, deadline: Instant) -> Result<Reconciled, Rejection> {
+        let homes = &self.tiers.homes;
+        let Some(decided_in) = token.decided_in.map(|id| &homes.get(id).spec.name) else { return Ok(Reconciled::Unknown) };
+        let sql = "SELECT *, dedup.confirmed_v1() AS confirmed FROM dedup.taken_v1($1, $2, $3, $4, $5) /* dedup: taken */";
+        let call = async |client: &Client, who: &Identity| {
+            let row = confirmed(one(client, sql, &[&who.home_id, &who.secret_id, &token.digest.0, decided_in, &token.fence.0]).await?)?;
+            Ok(match (row.try_get("known").map_err(unreadable)?, row.try_get("fence").map_err(unreadable)?) {
+                (Some(true), Some(fence)) => Reconciled::Kept(Fence(fence)),
+                (Some(true), None) => Reconciled::Lost { conflict: row.try_get("conflict").map_err(unreadable)? },
+                _ => Reconciled::Unknown,
+            })
+        };
+        homes.get(token.home).direct(deadline, call).await
+    }
+}

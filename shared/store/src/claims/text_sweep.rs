@@ -1,0 +1,41 @@
+//! Sweeps the packed claim texts of this region's homes; see `functions/claims/texts.sql`.
+//!
+//! The janitor does the same, but one of its rounds can take minutes, and every list of claims reads all packed texts.
+
+use std::time::Duration;
+
+use tokio_util::sync::CancellationToken;
+
+use crate::chain;
+use crate::home::link::Lane;
+use crate::home::{Home, Homes};
+use crate::postgres::calls::scalar;
+
+const PAUSE: Duration = Duration::from_secs(2);
+const PAGE_TIMEOUT: Duration = Duration::from_secs(2);
+
+pub async fn run(homes: Homes, stop: CancellationToken) {
+    let sweeps = async {
+        loop {
+            tokio::time::sleep(PAUSE).await;
+            for home in homes.own() {
+                sweep(home).await;
+            }
+        }
+    };
+    stop.run_until_cancelled(sweeps).await;
+}
+
+async fn sweep(home: &Home) {
+    let sql = "SELECT dedup.sweep_packed_texts_v1($1) /* dedup: sweep packed texts */";
+    let mut next = Some(0_i64);
+    while let Some(after) = next.filter(|_| home.rejection().is_none()) {
+        let page =
+            home.link.call(Lane::LockedKeys, home.link.timeout(PAGE_TIMEOUT, 4), async |client| scalar(client, sql, &[&after]).await);
+        next = page.await.unwrap_or_else(|error| {
+            // Requests and the health probe report a home that fails.
+            tracing::debug!(home = %home.spec.name, error = chain(&error), "cannot sweep packed claim texts");
+            None
+        });
+    }
+}

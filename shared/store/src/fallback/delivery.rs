@@ -1,0 +1,121 @@
+//! Delivers a fallback home's journal to the key's home.
+//!
+//! Every instance of the region tries, and the fallback home lets one at a time. An entry is sent until it is acknowledged, and
+//! the key's home recognises a repeat.
+
+use std::time::{Duration, Instant};
+
+use deadpool_postgres::Client;
+use futures_util::future::{join_all, try_join_all};
+use tokio::sync::Mutex;
+use uuid::Uuid;
+
+use super::{FallbackPhase, Pair, STABLE};
+use crate::Rejection;
+use crate::home::link::Lane;
+use crate::home::{Home, Homes};
+use crate::postgres::Identity;
+use crate::postgres::calls::{array, confirmed, one, scalar, unreadable};
+
+/// A page takes the key's home about 100 ms.
+const PAGE_ENTRIES: i32 = 2_000;
+/// Several pages fill a long link. If it breaks, their claims cannot be finished until it is back.
+const PAGES_IN_FLIGHT: usize = 4;
+/// After this time, the other journals get their turn.
+const ROUND: Duration = Duration::from_secs(5);
+/// Less than the 10 s for which a process keeps its turn.
+const CALL_TIMEOUT: Duration = Duration::from_secs(8);
+const WATERMARK_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A journal entry. Only the two homes read its contents; `functions/fallback/entries.sql` defines its states.
+struct Entry {
+    id: i64,
+    json: String,
+}
+
+impl Pair<'_> {
+    /// Ends the outage and delivers entries for one round. `courier` identifies this process.
+    pub(super) async fn deliver(&self, courier: Uuid) {
+        let Self { fallbacks, fallback, key_home, state } = self;
+        if !key_home.health.has_been_up_for(STABLE) || fallback.rejection().is_some() {
+            return;
+        }
+        let can_deliver = match state.phase {
+            FallbackPhase::Idle => false,
+            FallbackPhase::Outage => fallbacks.set_outage(fallback, key_home, state.epoch, false, call_deadline()).await.is_ok(),
+            FallbackPhase::Delivering => true,
+        };
+        // Forgets go first, while the journal still shows which archived grants are newer than they are.
+        if !can_deliver || !self.apply_forgets().await.is_none_or(|progress| progress.is_complete) {
+            return;
+        }
+        let (last_id, until) = (Mutex::new(0), Instant::now() + ROUND);
+        let pages = |_| async { while Instant::now() < until && self.deliver_page(courier, &last_id).await == Ok(true) {} };
+        join_all((0..PAGES_IN_FLIGHT).map(pages)).await;
+        fallback.health.heartbeat_now.notify_one();
+    }
+
+    /// Delivers the entries after `last_id`. Returns whether another page is likely. Entries of locked keys wait for the next round.
+    async fn deliver_page(&self, courier: Uuid, last_id: &Mutex<i64>) -> Result<bool, Rejection> {
+        let mut after = last_id.lock().await;
+        let entries = self.read_entries(courier, *after).await?;
+        let Some(last) = entries.last() else { return Ok(false) };
+        *after = last.id;
+        drop(after);
+        let Some(reconciled) = self.reconcile(&entries).await? else { return Ok(false) };
+        self.acknowledge(&reconciled).await?;
+        self.key_home.metrics.reconciled(&self.state.key_home, reconciled.len());
+        Ok(entries.len() > PAGE_ENTRIES as usize / 2)
+    }
+
+    /// Returns no entries if it is another process's turn.
+    async fn read_entries(&self, courier: Uuid, after: i64) -> Result<Vec<Entry>, Rejection> {
+        let sql = "SELECT *, dedup.confirmed_v1() AS confirmed FROM dedup.journal_next_v1($1, $2, $3, $4, $5, $6) /* dedup: journal */";
+        let call = async |client: &Client, who: &Identity| {
+            let row =
+                confirmed(one(client, sql, &[&who.home_id, &who.secret_id, &self.state.key_home, &courier, &PAGE_ENTRIES, &after]).await?)?;
+            let (ids, entries) = (array(&row, "ids").map_err(unreadable)?, array(&row, "entries").map_err(unreadable)?);
+            Ok(ids.into_iter().zip(entries).map(|(id, json)| Entry { id, json }).collect())
+        };
+        self.fallback.call_on(Lane::Bulk, call_deadline(), call).await
+    }
+
+    /// Returns the ids of the entries that the key's home has now, or `None` if it cannot take any yet.
+    async fn reconcile(&self, entries: &[Entry]) -> Result<Option<Vec<i64>>, Rejection> {
+        let sql = "SELECT *, dedup.confirmed_v1() AS confirmed FROM dedup.take_in_v1($1, $2, $3, $4) /* dedup: take in */";
+        let json: Vec<&str> = entries.iter().map(|entry| entry.json.as_str()).collect();
+        let call = async |client: &Client, who: &Identity| {
+            let row = confirmed(one(client, sql, &[&who.home_id, &who.secret_id, &self.fallback.spec.name, &json]).await?)?;
+            row.try_get::<_, Option<Vec<i32>>>("done").map_err(unreadable)
+        };
+        let id = |position: i32| Some(entries.get(usize::try_from(position - 1).ok()?)?.id);
+        Ok(self.key_home.call_on(Lane::Bulk, call_deadline(), call).await?.map(|done| done.into_iter().filter_map(id).collect()))
+    }
+
+    async fn acknowledge(&self, ids: &[i64]) -> Result<(), Rejection> {
+        let sql = "SELECT dedup.journal_moved_v1($1, $2, $3, $4) = 'ok', dedup.confirmed_v1() AS confirmed /* dedup: journal moved */";
+        let call = async |client: &Client, who: &Identity| {
+            confirmed(one(client, sql, &[&who.home_id, &who.secret_id, &self.state.key_home, &ids]).await?)?.try_get(0).map_err(unreadable)
+        };
+        let is_home: bool = self.fallback.call_on(Lane::Bulk, call_deadline(), call).await?;
+        self.fallback.or_wrong_server(is_home.then_some(()))
+    }
+}
+
+fn call_deadline() -> Instant {
+    Instant::now() + CALL_TIMEOUT
+}
+
+/// Tells a home until when all others have delivered their grants. It keeps later grants, because an entry may conflict with one.
+pub async fn advance_watermark(homes: &Homes, home: &Home) -> Result<(), Rejection> {
+    let deadline = Instant::now() + WATERMARK_TIMEOUT;
+    let others = homes.iter().filter(|other| other.id != home.id).map(|other| delivered_until(other, &home.spec.name, deadline));
+    let until_ms = try_join_all(others).await?.into_iter().min().unwrap_or(i64::MAX);
+    let sql = "SELECT dedup.set_reconciled_v1($1) /* dedup: reconciled */";
+    home.direct(deadline, async |client, _| one(client, sql, &[&until_ms]).await.map(drop)).await
+}
+
+async fn delivered_until(fallback: &Home, key_home: &str, deadline: Instant) -> Result<i64, Rejection> {
+    let sql = "SELECT dedup.delivered_until_v1($1) /* dedup: delivered */";
+    fallback.direct(deadline, async |client, _| scalar(client, sql, &[&key_home]).await).await
+}

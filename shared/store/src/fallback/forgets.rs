@@ -1,0 +1,82 @@
+//! Applies a home's forget log to the records that a fallback home keeps for `eventual` topics.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tokio_postgres::Row;
+use uuid::Uuid;
+
+use super::{Fallbacks, Pair};
+use crate::Rejection;
+use crate::home::Home;
+use crate::home::forgets::LogPosition;
+use crate::postgres::calls::all;
+
+const PAGE_ENTRIES: i32 = 5_000;
+/// The limit for a call, and for starting further pages.
+const TIMEOUT: Duration = Duration::from_secs(4);
+
+struct Forget {
+    pos: i64,
+    digest: Uuid,
+    /// `None` if the fallback home has granted the key again since, and must keep that grant.
+    at_ms: Option<i64>,
+}
+
+pub struct Progress {
+    position: LogPosition,
+    /// Whether it covers all that this instance has read of the log.
+    pub is_complete: bool,
+}
+
+impl Fallbacks {
+    pub(crate) fn notify_forgets(&self) {
+        self.forgets_read.notify_one();
+    }
+
+    pub(crate) fn followed_position(&self, key_home: &Home) -> Option<LogPosition> {
+        self.slot(key_home).followed.load().as_deref().copied()
+    }
+}
+
+impl Pair<'_> {
+    /// Applies new forgets. The monitor reports the position to the key's home, where forget requests wait for it.
+    pub(super) async fn follow_forgets(&self) {
+        let Some(Progress { position, .. }) = self.apply_forgets().await else { return };
+        if self.fallbacks.slot(self.key_home).followed.swap(Some(Arc::new(position))).as_deref() != Some(&position) {
+            self.key_home.health.heartbeat_now.notify_one();
+        }
+    }
+
+    /// Returns `None` if the fallback home does not follow the log.
+    pub(super) async fn apply_forgets(&self) -> Option<Progress> {
+        let (mut position, log) = (self.state.followed?, &self.key_home.forgets);
+        let (end, until) = (log.read(), Instant::now() + TIMEOUT);
+        while log.is_loaded() && position < end && Instant::now() < until {
+            let Ok(next) = self.apply_page(position, end).await else { break };
+            position = next;
+        }
+        Some(Progress { position, is_complete: position >= end })
+    }
+
+    /// Returns the new position. After a failover it reads the log from its start, which spares grants made since.
+    async fn apply_page(&self, from: LogPosition, end: LogPosition) -> Result<LogPosition, Rejection> {
+        let Self { fallbacks, fallback, key_home, state } = self;
+        let after = if from.incarnation == end.incarnation { from.pos } else { 0 };
+        let sql = "SELECT pos, digest, at_ms FROM dedup.forgotten_v2($1, $2, $3) /* dedup: forgotten */";
+        let read = |row: &Row| Ok(Forget { pos: row.try_get(0)?, digest: row.try_get(1)?, at_ms: row.try_get(2)? });
+        let call = async |client: &_, _: &_| all(client, sql, &[&after, &PAGE_ENTRIES, &fallback.spec.name], read).await;
+        let page = key_home.direct(Instant::now() + TIMEOUT, call).await?;
+
+        let last = page.last().map_or(0, |forget| forget.pos);
+        let to = LogPosition { pos: if page.len() == PAGE_ENTRIES as usize { last } else { last.max(end.pos) }, ..end };
+        let (digests, times): (Vec<Uuid>, Vec<i64>) = page.iter().filter_map(|forget| Some((forget.digest, forget.at_ms?))).unzip();
+        let sql = "SELECT dedup.follow_forgets_v2($1, $2, $3, $4, $5, $6, $7, $8, $9), dedup.confirmed_v1() AS confirmed \
+                   /* dedup: follow forgets */";
+        let params: [&(dyn tokio_postgres::types::ToSql + Sync); 7] =
+            [&state.key_home, &to.incarnation, &to.pos, &digests, &times, &from.incarnation, &from.pos];
+        fallbacks.change(fallback, sql, &params, Instant::now() + TIMEOUT).await?;
+        // Another task may have been faster.
+        Ok(fallbacks.state(fallback, &state.key_home).followed.unwrap_or(to))
+    }
+}

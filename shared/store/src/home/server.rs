@@ -1,0 +1,59 @@
+//! What an instance knows of the database behind a home: its identity, incarnation and clock.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI32, Ordering};
+
+use arc_swap::ArcSwapOption;
+use uuid::Uuid;
+
+use super::clock::HomeClock;
+use super::last_write::LastWrite;
+use crate::postgres::{Handover, Identity};
+
+/// The identity that the monitor has verified.
+#[derive(Debug, Clone)]
+pub struct Verified {
+    pub identity: Identity,
+    pub epoch: i32,
+    /// The home id in its filters.
+    pub first_home_id: Uuid,
+    pub handovers: Vec<Handover>,
+}
+
+/// An incarnation is the epoch times 2,048, plus the timeline.
+pub fn epoch_of(incarnation: i32) -> i32 {
+    incarnation / 2048
+}
+
+pub struct Server {
+    verified: ArcSwapOption<Verified>,
+    /// The highest that a response has shown.
+    incarnation: AtomicI32,
+    pub clock: HomeClock,
+    pub last_write: LastWrite,
+}
+
+impl Server {
+    pub fn new() -> Self {
+        Self { verified: ArcSwapOption::empty(), incarnation: AtomicI32::new(0), clock: HomeClock::new(), last_write: LastWrite::default() }
+    }
+
+    pub fn verified(&self) -> Option<Arc<Verified>> {
+        self.verified.load_full()
+    }
+
+    pub fn set_verified(&self, verified: Verified) {
+        self.verified.store(Some(Arc::new(verified)));
+    }
+
+    /// Returns the highest incarnation before this one, or 0.
+    pub fn raise_incarnation(&self, incarnation: i32) -> i32 {
+        self.incarnation.fetch_max(incarnation, Ordering::AcqRel)
+    }
+
+    /// Returns the home id and incarnation that a valid cache entry has.
+    pub fn cache_identity(&self) -> Option<(Uuid, i32)> {
+        let incarnation = self.incarnation.load(Ordering::Acquire);
+        self.verified.load().as_ref().filter(|_| incarnation > 0).map(|verified| (verified.identity.home_id, incarnation))
+    }
+}

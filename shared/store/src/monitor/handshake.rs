@@ -1,0 +1,150 @@
+//! Connects to a home, measures its distance, and verifies that it is the expected one.
+
+use std::convert::Infallible;
+use std::time::{Duration, Instant};
+
+use futures_util::StreamExt;
+use futures_util::future::{join_all, try_join3};
+use futures_util::stream::FuturesUnordered;
+
+use super::{HEARTBEAT_INTERVAL, Monitor};
+use crate::HomeProblem;
+use crate::batch::operation::Operation;
+use crate::claims::decide_call::Decide;
+use crate::claims::finish_call::Finish;
+use crate::home::DownReason;
+use crate::home::link::{DISTANT, LOCAL_ROUND_TRIP, Slot};
+use crate::home::server::Verified;
+use crate::machines::operation::Apply;
+use crate::postgres::{Cause, Feed, Identity, ShardState, call_heartbeat, call_hello, call_pulse, check_home, open_feed};
+
+const PING: &str = "/* dedup: feed */";
+/// The limit on pings before a home serves.
+const PINGS: usize = 5;
+/// Not a multiple of the heartbeat's interval, so that pings do not always queue behind it.
+const PING_INTERVAL: Duration = Duration::from_millis(730);
+/// Longer than a promoted standby holds back.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
+const CONFIRM_PAUSE: Duration = Duration::from_millis(100);
+const STALE_KEYS_PAUSE: Duration = Duration::from_millis(5);
+
+impl Monitor {
+    /// Connects, and reports the home as down once that takes longer than a healthy server would. Attempts
+    /// then overlap: the first may be merely slow, and a later one notices sooner that the network is back.
+    pub(super) async fn connect(&self) -> Result<Feed, DownReason> {
+        let (link, mut attempts) = (&self.home.link, FuturesUnordered::new());
+        loop {
+            attempts.push(open_feed(&link.target));
+            if let Ok(Some(result)) = tokio::time::timeout(link.handshake_time(), attempts.next()).await {
+                return Ok(result.map_err(Cause::from)?);
+            }
+            self.home.health.set_down(&DownReason::TimedOut);
+        }
+    }
+
+    pub(super) async fn handshake(&self, feed: &Feed) -> Result<(), DownReason> {
+        self.measure(feed).await?;
+        self.identify(feed).await?;
+        self.home.link.connections.use_host(feed.host);
+        self.open_connections().await;
+        self.call(feed.client.batch_execute("LISTEN dedup_forget /* dedup: feed */")).await?;
+        self.await_confirmation(feed).await
+    }
+
+    /// Measures before there is load. A busy nearby home that seemed remote would get smaller batches, and stay busy.
+    async fn measure(&self, feed: &Feed) -> Result<(), DownReason> {
+        let mut shortest = Duration::MAX;
+        for _ in 0..PINGS {
+            let sent = Instant::now();
+            self.call(feed.client.batch_execute(PING)).await?;
+            shortest = shortest.min(sent.elapsed());
+            if shortest <= LOCAL_ROUND_TRIP || shortest > DISTANT {
+                break;
+            }
+        }
+        self.home.link.set_round_trip(shortest);
+        Ok(())
+    }
+
+    /// Lowers the round-trip time if a later ping is faster, because all of the first pings can be slow on a busy machine.
+    /// The heartbeat's time would not do: it includes a query, which alone can exceed [`LOCAL_ROUND_TRIP`].
+    pub(super) async fn keep_measuring(&self, feed: &Feed) -> Infallible {
+        let link = &self.home.link;
+        while let Some(shortest) = link.round_trip().filter(|_| link.is_remote()) {
+            tokio::time::sleep(PING_INTERVAL).await;
+            let sent = Instant::now();
+            // The heartbeat detects a connection that has failed or hangs.
+            if feed.client.batch_execute(PING).await.is_ok() {
+                link.set_round_trip(shortest.min(sent.elapsed()));
+            }
+        }
+        std::future::pending().await
+    }
+
+    async fn identify(&self, feed: &Feed) -> Result<(), DownReason> {
+        let (home, tiers) = (&self.home, &self.instance.tiers);
+        let (table, secret_id) = (tiers.homes.table(), tiers.secret.id());
+        let hello = self.call(call_hello(&feed.client)).await?.ok_or(DownReason::NoSchema)?;
+        let problems = check_home(&hello, table, home.id, Some(secret_id), self.durability);
+        if problems.iter().all(HomeProblem::is_about_prefixes) {
+            self.verify_schema(&feed.client).await?;
+            // Without a usable timeline the home has no position. The heartbeat's error names the cause.
+            if hello.incarnation == 0 {
+                self.call(call_pulse(&feed.client)).await?;
+            }
+            self.verify_history(&feed.client, &hello).await?;
+        }
+        if !problems.is_empty() {
+            return Err(DownReason::Unfit(problems));
+        }
+        // The home rejects its old identity after a hand-over. Requests that were routed before it must not get the new one.
+        while table.has_stale_keys(home.id) {
+            home.health.set_down(&DownReason::AwaitsRoutedRequests);
+            tokio::time::sleep(STALE_KEYS_PAUSE).await;
+        }
+        let identity = Identity { home_id: hello.home_id, secret_id: secret_id.to_vec() };
+        if home.server.verified().is_some_and(|old| old.identity != identity || old.epoch != hello.epoch) {
+            tracing::warn!(home = %home.spec.name, "home identity or epoch changed; cached records invalidated");
+            home.link.connections.drop_all();
+            home.forgets.reset();
+        }
+        let ShardState { handovers, first_home_id, .. } = hello.shards;
+        home.server.set_verified(Verified { identity, epoch: hello.epoch, first_home_id, handovers });
+        Ok(())
+    }
+
+    /// Waits until the standbys confirm the primary, which takes some seconds after a promotion.
+    async fn await_confirmation(&self, feed: &Feed) -> Result<(), DownReason> {
+        let began = Instant::now();
+        while !self.call(call_heartbeat(&feed.client, || feed.warnings())).await? {
+            self.home.health.set_down(&DownReason::Unconfirmed);
+            if began.elapsed() > self.home.link.timeout(CONFIRM_TIMEOUT, 4) {
+                return Err(DownReason::Unconfirmed);
+            }
+            tokio::time::sleep(CONFIRM_PAUSE).await;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn keep_connections_open(&self) -> Infallible {
+        loop {
+            tokio::time::sleep(HEARTBEAT_INTERVAL).await;
+            self.open_connections().await;
+        }
+    }
+
+    /// Opens the missing connections to a distant home and prepares their statements. At 400 ms, both
+    /// together would use up a request's deadline.
+    async fn open_connections(&self) {
+        if self.home.link.is_distant() {
+            join_all(self.home.link.closed_slots().iter().map(|slot| self.open(slot))).await;
+        }
+    }
+
+    async fn open(&self, slot: &Slot<'_>) {
+        let Ok(connection) = slot.connection().await else { return };
+        let client = connection.client();
+        let prepared = try_join3(Decide::prepare(client), Finish::prepare(client), Apply::prepare(client)).await;
+        self.home.link.connections.done(&connection, prepared.is_ok());
+    }
+}

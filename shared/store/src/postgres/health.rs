@@ -1,0 +1,114 @@
+//! Calls that check whether a home can give verdicts.
+
+use dedup_core::{Digest, Fence, Record, State};
+use tokio_postgres::Client;
+use tokio_postgres::types::Type;
+
+use super::calls::{Argument, JsonText};
+
+/// A committed grant or completion.
+#[derive(Debug, Clone, Copy)]
+pub struct Write {
+    digest: Digest,
+    fence: Fence,
+    is_done: bool,
+    expires_ms: i64,
+}
+
+impl Write {
+    pub fn of(digest: Digest, record: &Record) -> Self {
+        Self { digest, fence: record.fence, is_done: record.state == State::Done, expires_ms: record.expires_ms }
+    }
+}
+
+/// What a home knows to be wrong with itself.
+#[derive(Debug, Default, serde::Deserialize)]
+pub struct Diagnosis {
+    /// The missing or invalid objects that verdicts depend on.
+    pub essential_faults: Vec<String>,
+    /// The other missing or invalid objects.
+    pub other_faults: Vec<String>,
+    /// The database was restored, and its schema has not been complete since.
+    pub is_partly_restored: bool,
+    /// Each instance whose requests keep failing, with the reason.
+    pub failing_instances: Vec<(String, String)>,
+}
+
+/// Returns why the schema cannot give verdicts, and makes the home refuse SQL callers meanwhile.
+pub async fn call_verify_schema(client: &Client) -> Result<Option<String>, tokio_postgres::Error> {
+    client.query_typed_one("SELECT dedup.verify_schema_v1() /* dedup: verify schema */", &[]).await?.try_get(0)
+}
+
+/// Fails as a request would. With `writes`, it also inserts a key and rolls it back.
+pub async fn call_probe(client: &Client, writes: bool) -> Result<(), tokio_postgres::Error> {
+    client.query_typed("SELECT dedup.probe_v1($1) /* dedup: probe */", &[(&writes, Type::BOOL)]).await.map(drop)
+}
+
+/// Reads what the home knows to be wrong with itself.
+pub async fn call_diagnosis(client: &Client) -> Result<Diagnosis, tokio_postgres::Error> {
+    let JsonText(diagnosis) = client.query_typed_one("SELECT dedup.diagnosis_v1() /* dedup: diagnosis */", &[]).await?.try_get(0)?;
+    Ok(diagnosis)
+}
+
+/// Makes the home record a loss if it was reopened after `at_ms` and lacks the write.
+pub async fn call_check_last_write(client: &Client, write: &Write, incarnation: i32, at_ms: i64) -> Result<(), tokio_postgres::Error> {
+    let arguments: [Argument<'_>; 6] = [
+        (&write.digest.0, Type::UUID),
+        (&write.fence.0, Type::INT8),
+        (&write.is_done, Type::BOOL),
+        (&write.expires_ms, Type::INT8),
+        (&incarnation, Type::INT4),
+        (&at_ms, Type::INT8),
+    ];
+    client.query_typed("SELECT dedup.check_last_write_v1($1, $2, $3, $4, $5, $6) /* dedup: last write */", &arguments).await.map(drop)
+}
+
+/// A home's time, change counters and durability settings.
+pub struct Pulse {
+    pub home_ms: i64,
+    pub forget_pos: i64,
+    pub topics_change: i64,
+    pub segments_change: i64,
+    pub incarnation: i32,
+    pub durable: bool,
+    pub standbys: String,
+    pub node: String,
+}
+
+pub async fn call_pulse(client: &Client) -> Result<Pulse, tokio_postgres::Error> {
+    // The function's column `durable` is for earlier releases, which rely on the login's default for synchronous_commit.
+    let sql = "SELECT home_ms, forget_pos, topics_change, segments_change, incarnation,
+            current_setting('fsync')::boolean AND current_setting('full_page_writes')::boolean, standbys, node
+        FROM dedup.pulse_v1() /* dedup: pulse */";
+    let row = client.query_typed_one(sql, &[]).await?;
+    Ok(Pulse {
+        home_ms: row.try_get(0)?,
+        forget_pos: row.try_get(1)?,
+        topics_change: row.try_get(2)?,
+        segments_change: row.try_get(3)?,
+        incarnation: row.try_get(4)?,
+        durable: row.try_get(5)?,
+        standbys: row.try_get(6)?,
+        node: row.try_get(7)?,
+    })
+}
+
+/// Has synchronous standbys confirm the primary, if it has any. Returns whether it can be trusted.
+/// `warnings` counts the warnings on this connection.
+pub async fn call_heartbeat(client: &Client, warnings: impl Fn() -> u64) -> Result<bool, tokio_postgres::Error> {
+    let before = warnings();
+    let sql = "SELECT dedup.heartbeat_v1(), dedup.confirmed_v1() /* dedup: heartbeat */";
+    let row = client.query_typed_one(sql, &[]).await?;
+    let Some(proof) = row.try_get::<_, Option<&str>>(0)? else { return row.try_get(1) };
+    // A warning means that the wait was cancelled, so no standby may have the commit.
+    if warnings() != before {
+        return call_mark_unconfirmed(client).await.map(|()| false);
+    }
+    let sql = "SELECT dedup.confirmed_v1() FROM dedup.confirm_v1($1) /* dedup: confirm */";
+    client.query_typed_one(sql, &[(&proof, Type::TEXT)]).await?.try_get(0)
+}
+
+/// Marks the primary as unconfirmed after a cancelled wait for replication.
+pub async fn call_mark_unconfirmed(client: &Client) -> Result<(), tokio_postgres::Error> {
+    client.batch_execute("SELECT dedup.doubt_v1() /* dedup: doubt */").await.map(drop)
+}

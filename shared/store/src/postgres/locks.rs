@@ -1,0 +1,24 @@
+//! The advisory locks that programs take themselves, partly before the SQL functions exist. `base/locks.sql` has the others.
+
+use std::fmt;
+
+/// An advisory lock. It is displayed as the two arguments of Postgres's lock functions.
+#[derive(Debug, Clone, Copy)]
+pub enum AdvisoryLock {
+    /// Shared by every transaction that reads the layout.
+    Layout = 1,
+    /// Lets one migration run at a time.
+    Migration = 2,
+    /// Held while a segment is created.
+    SegmentCreation = 3,
+    /// Held by the leading janitor.
+    JanitorLeader = 4,
+    /// Exclusive during a move or recovery, and shared by imports and migrations.
+    Move = 31,
+}
+
+impl fmt::Display for AdvisoryLock {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}, {}", i32::from_be_bytes(*b"dedu"), *self as i32)
+    }
+}

@@ -1,0 +1,83 @@
+//! Segments and archives as people see them.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use futures_util::future::join_all;
+use tokio_postgres::Row;
+use uuid::Uuid;
+
+use crate::home::Home;
+use crate::postgres::calls::all;
+use crate::{Homes, Rejection};
+
+/// One of them.
+#[derive(Debug, Clone)]
+pub struct SegmentInfo {
+    /// A segment's number, or minus an archive's.
+    pub place: i32,
+    /// `prepared`, `open`, `sealed`, `frozen`, `cold` (an archive that counts, or tables that are about to go), `built`, `dead`, `dropped`.
+    pub state: String,
+    /// From when, home time in ms.
+    pub from_ms: Option<i64>,
+    /// Until when.
+    pub to_ms: Option<i64>,
+    /// Keys; estimated where there is no filter.
+    pub keys: Option<i64>,
+    /// On disk.
+    pub bytes: Option<i64>,
+    /// Its filter, if it has one.
+    pub filter_id: Option<Uuid>,
+    /// The filter's size.
+    pub filter_bytes: Option<i64>,
+    /// Keys in the filter.
+    pub filter_keys: Option<i64>,
+    /// How often an archive's digests were merged.
+    pub level: Option<i32>,
+    /// End of an archive's last window, ms.
+    pub expires_ms: Option<i64>,
+    /// Its tables are there.
+    pub partition: Option<bool>,
+}
+
+impl SegmentInfo {
+    /// False positives to be expected of its filter.
+    pub fn estimated_fpr(&self) -> Option<f64> {
+        let blocks = u32::try_from(self.filter_bytes? / 32).ok().filter(|b| *b > 0)?;
+        Some(dedup_core::filter_fpr(u64::try_from(self.filter_keys?).ok()?, blocks))
+    }
+}
+
+impl Homes {
+    /// Returns each home's segments and archives, each with whether this instance has loaded its filter.
+    pub async fn segments(&self, deadline: Instant) -> Vec<(String, Result<Vec<(SegmentInfo, bool)>, Rejection>)> {
+        let sql = "SELECT * FROM dedup.segments_v1() ORDER BY to_ms NULLS LAST, place /* dedup: segments */";
+        let list = async |home: &Arc<Home>| {
+            let found = home.direct(deadline, async |client, _| all(client, sql, &[], read).await).await;
+            let filters = home.filters.loaded();
+            let with_filter = |info: SegmentInfo| {
+                let is_loaded = info.filter_id.is_some_and(|id| filters.has(id));
+                (info, is_loaded)
+            };
+            (home.spec.name.clone(), found.map(|found| found.into_iter().map(with_filter).collect()))
+        };
+        join_all(self.iter().map(list)).await
+    }
+}
+
+fn read(row: &Row) -> Result<SegmentInfo, tokio_postgres::Error> {
+    Ok(SegmentInfo {
+        place: row.try_get("place")?,
+        state: row.try_get("state")?,
+        from_ms: row.try_get("from_ms")?,
+        to_ms: row.try_get("to_ms")?,
+        keys: row.try_get("keys")?,
+        bytes: row.try_get("bytes")?,
+        filter_id: row.try_get("filter_id")?,
+        filter_bytes: row.try_get("filter_bytes")?,
+        filter_keys: row.try_get("filter_keys")?,
+        level: row.try_get("level")?,
+        expires_ms: row.try_get("expires_ms")?,
+        partition: row.try_get("partition")?,
+    })
+}

@@ -1,0 +1,61 @@
+//! Rounds the ends of windows, so that the records of an archive fall into few classes.
+
+use dedup_core::FOREVER_MS;
+
+/// The time between the drop horizon and now is divided into at most this many steps.
+const EXPIRED_STEPS: i64 = 1_024;
+
+/// How one archive rounds. Times are home times.
+#[derive(Debug, Clone, Copy)]
+pub struct Rounding {
+    /// Records that expired by then are left out.
+    pub horizon_ms: i64,
+    /// Windows that ended by then stay expired.
+    pub now_ms: i64,
+    /// Running windows end at a multiple of this.
+    pub base_ms: i64,
+}
+
+impl Rounding {
+    /// Rounds up, but keeps an expired record expired.
+    pub fn apply(self, expires_ms: i64) -> i64 {
+        let up = |step: i64| expires_ms.saturating_add(step - 1).div_euclid(step) * step;
+        match expires_ms {
+            FOREVER_MS => FOREVER_MS,
+            ms if ms <= self.now_ms => up(self.expired_step_ms()).min(self.now_ms),
+            _ => up(self.base_ms),
+        }
+    }
+
+    /// Returns [`Rounding::apply`] as an SQL expression.
+    pub fn sql(self, expires: &str) -> String {
+        let up = |step: i64| format!("({expires} + {step} - 1) / {step} * {step}");
+        let (now_ms, expired, running) = (self.now_ms, up(self.expired_step_ms()), up(self.base_ms));
+        format!(
+            "CASE WHEN {expires} = {FOREVER_MS} THEN {expires} WHEN {expires} <= {now_ms} THEN least({expired}, {now_ms}) ELSE {running} END"
+        )
+    }
+
+    /// For an archive that would have more classes than a block can number.
+    pub fn coarser(self) -> Self {
+        Self { base_ms: self.base_ms.saturating_mul(4), ..self }
+    }
+
+    /// Expired records are kept only to find conflicts, which a coarse step would invent.
+    fn expired_step_ms(self) -> i64 {
+        ((self.now_ms - self.horizon_ms) / EXPIRED_STEPS).max(1_000)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_running_windows_are_rounded_into_the_future() {
+        let rounding = Rounding { horizon_ms: 0, now_ms: 70_500, base_ms: 86_400_000 };
+        for (expires_ms, rounded) in [(1, 1_000), (70_000, 70_000), (70_001, 70_500), (70_501, 86_400_000), (FOREVER_MS, FOREVER_MS)] {
+            assert_eq!((rounding.apply(expires_ms), rounding.apply(rounded)), (rounded, rounded));
+        }
+    }
+}

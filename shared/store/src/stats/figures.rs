@@ -1,0 +1,134 @@
+//! What gauges show of a home.
+
+use deadpool_postgres::Client;
+use tokio_postgres::Row;
+
+use crate::postgres::calls::{array, unreadable};
+use crate::postgres::{CallError, Identity, classify};
+
+/// The claim texts that one reading scans. With more, open claims are counted too low.
+const SCAN: i32 = 5_000;
+
+/// What a home says of itself.
+#[derive(Debug, Clone, Default)]
+pub struct HomeFigures {
+    /// Bytes of the home's database.
+    pub database_bytes: i64,
+    /// Segments by state.
+    pub segments: Vec<SegmentFigures>,
+    /// How long the open segment has been open, ms.
+    pub open_segment_ms: i64,
+    /// How long changes of layout have been waiting for somebody's transaction, ms; 0: for nobody.
+    pub layout_wait_ms: i64,
+    /// Claims in progress whose lease is alive.
+    pub in_progress: i64,
+    /// Claims in progress whose lease has lapsed and which nobody has taken over.
+    pub lapsed: i64,
+    /// The same, where the topic lets nobody take over.
+    pub in_doubt: i64,
+    /// Claims that lapsed or were given back, of which no further attempt is allowed.
+    pub exhausted: i64,
+    /// Age of the oldest of all these since its grant, ms; 0 if there is none.
+    pub oldest_claim_ms: i64,
+    /// The same counts for each topic that has open claims.
+    pub claims_by_topic: Vec<(String, ClaimCounts)>,
+    /// The verdicts that SQL callers received, in a stable order.
+    pub sql_verdicts: Vec<SqlVerdicts>,
+}
+
+/// The verdicts of one topic's SQL callers. The counts go back if the database loses commits.
+#[derive(Debug, Clone)]
+pub struct SqlVerdicts {
+    /// `None` for the topics that share a counter.
+    pub topic: Option<String>,
+    /// The topic no longer exists.
+    pub deleted: bool,
+    /// Verdicts `first`.
+    pub first: i64,
+    /// Verdicts `duplicate`.
+    pub duplicate: i64,
+}
+
+/// The segments of one state.
+#[derive(Debug, Clone)]
+pub struct SegmentFigures {
+    /// `prepared`, `open`, `sealed`, `frozen` or `cold`.
+    pub state: String,
+    /// How many.
+    pub segments: i64,
+    /// Rows, as Postgres estimates.
+    pub rows: i64,
+    /// Bytes of records, results and their indexes.
+    pub bytes: i64,
+}
+
+/// The open claims of one topic.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, serde::Deserialize)]
+pub struct ClaimCounts {
+    /// With a live lease.
+    pub in_progress: i64,
+    /// With an expired lease.
+    pub lapsed: i64,
+    /// With an expired lease under `on_lapse: hold`.
+    pub in_doubt: i64,
+    /// Without attempts left.
+    pub exhausted: i64,
+    /// Age of the oldest one, in ms.
+    pub oldest_ms: i64,
+}
+
+impl HomeFigures {
+    /// Returns these figures with only the claims of topics that `visible` accepts.
+    #[must_use]
+    pub fn of_topics(mut self, visible: impl Fn(&str) -> bool) -> Self {
+        self.claims_by_topic.retain(|(topic, _)| visible(topic));
+        let counts = || self.claims_by_topic.iter().map(|(_, counts)| counts);
+        Self {
+            in_progress: counts().map(|counts| counts.in_progress).sum(),
+            lapsed: counts().map(|counts| counts.lapsed).sum(),
+            in_doubt: counts().map(|counts| counts.in_doubt).sum(),
+            exhausted: counts().map(|counts| counts.exhausted).sum(),
+            oldest_claim_ms: counts().map(|counts| counts.oldest_ms).max().unwrap_or_default(),
+            ..self
+        }
+    }
+}
+
+/// What gauges show of a home; `None`: another home answered.
+pub async fn call_gauges(client: &Client, who: &Identity) -> Result<Option<HomeFigures>, CallError> {
+    let sql = "SELECT * FROM dedup.gauges_v3($1, $2, $3) /* dedup: gauges */";
+    let gauges = async { client.query_one(&client.prepare_cached(sql).await?, &[&who.home_id, &who.secret_id, &SCAN]).await };
+    let sql = "SELECT * FROM dedup.sql_verdicts_v1() /* dedup: gauges */";
+    let verdicts = async { client.query(&client.prepare_cached(sql).await?, &[]).await };
+    // Pipelined, because the home may be distant.
+    let (row, verdicts) = tokio::try_join!(gauges, verdicts).map_err(classify)?;
+    read_gauges(&row, &verdicts).map_err(unreadable)
+}
+
+fn read_sql_verdicts(row: &Row) -> Result<SqlVerdicts, tokio_postgres::Error> {
+    let (topic, deleted) = (row.try_get("topic")?, row.try_get("deleted")?);
+    Ok(SqlVerdicts { topic, deleted, first: row.try_get("first")?, duplicate: row.try_get("duplicate")? })
+}
+
+fn read_gauges(row: &Row, verdicts: &[Row]) -> Result<Option<HomeFigures>, tokio_postgres::Error> {
+    if row.try_get::<_, &str>("status")? != "ok" {
+        return Ok(None);
+    }
+    let (states, segments): (Vec<String>, Vec<i64>) = (array(row, "state")?, array(row, "segments")?);
+    let (rows, bytes): (Vec<i64>, Vec<i64>) = (array(row, "seg_rows")?, array(row, "seg_bytes")?);
+    let by_state = states.into_iter().zip(segments).zip(rows).zip(bytes);
+    let number = |name: &str| row.try_get::<_, Option<i64>>(name).map(Option::unwrap_or_default);
+    Ok(Some(HomeFigures {
+        database_bytes: number("database_bytes")?,
+        segments: by_state.map(|(((state, segments), rows), bytes)| SegmentFigures { state, segments, rows, bytes }).collect(),
+        open_segment_ms: number("open_segment_ms")?,
+        layout_wait_ms: number("layout_wait_ms")?,
+        in_progress: number("in_progress")?,
+        lapsed: number("lapsed")?,
+        in_doubt: number("in_doubt")?,
+        exhausted: number("exhausted")?,
+        oldest_claim_ms: number("oldest_ms")?,
+        claims_by_topic: serde_json::from_str(row.try_get("by_topic")?).unwrap_or_default(),
+        sql_verdicts: verdicts.iter().map(read_sql_verdicts).collect::<Result<_, _>>()?,
+    }))
+}
