@@ -10,7 +10,7 @@ import java.util.TreeSet;
 import java.util.function.Supplier;
 
 /** Reads the application's topics from the service, which the role {@code use} may do. */
-final class ServiceProbe {
+record ServiceProbe(DedupClient client, boolean enabled, Supplier<Set<String>> topics) {
     /** For all topics together. */
     private static final Duration DEADLINE = Duration.ofSeconds(3);
 
@@ -18,16 +18,6 @@ final class ServiceProbe {
 
     /** The details hold only problem codes, because messages can quote a URL or a token. */
     record Report(boolean up, Map<String, Object> details) {}
-
-    private final DedupClient client;
-    private final boolean enabled;
-    private final Supplier<Set<String>> topics;
-
-    ServiceProbe(DedupClient client, boolean enabled, Supplier<Set<String>> topics) {
-        this.client = client;
-        this.enabled = enabled;
-        this.topics = topics;
-    }
 
     Report run() {
         // Without the indicator, a health group that names it would fail startup.

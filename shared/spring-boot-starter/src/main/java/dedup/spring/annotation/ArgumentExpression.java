@@ -171,9 +171,7 @@ final class ArgumentExpression {
                     () -> "the " + description + " uses '" + name + "', which " + type.getSimpleName()
                             + " does not have");
         }
-        for (int child = 0; child < node.getChildCount(); child++) {
-            requireRecordComponents(node.getChild(child), method, batch);
-        }
+        DeclaredTypes.children(node).forEach(child -> requireRecordComponents(child, method, batch));
     }
 
     private static ResolvableType variableType(String reference, Method method, boolean batch) {
@@ -192,16 +190,12 @@ final class ArgumentExpression {
 
     private static void collectVariables(SpelNode node, Set<String> variables) {
         if (node instanceof VariableReference) variables.add(node.toStringAST().substring(1));
-        for (int child = 0; child < node.getChildCount(); child++) {
-            collectVariables(node.getChild(child), variables);
-        }
+        DeclaredTypes.children(node).forEach(child -> collectVariables(child, variables));
     }
 
     private void collectOperands(SpelNode node) {
         if (node instanceof OpPlus) {
-            for (int child = 0; child < node.getChildCount(); child++) {
-                collectOperands(node.getChild(child));
-            }
+            DeclaredTypes.children(node).forEach(this::collectOperands);
         } else if (!(node instanceof Literal)) {
             operands.add(PARSER.parseRaw(node.toStringAST()));
         }

@@ -23,15 +23,10 @@ import org.springframework.util.StringUtils;
 /**
  * Decides whether the declarations fix the types in an expression. A type error then affects every message. With a map,
  * a JSON tree or a subclass, it is the fault of one message.
+ *
+ * @param references returns the type of {@code #parameter} or {@code @bean}, or {@link ResolvableType#NONE}
  */
-final class DeclaredTypes {
-    /** Returns the type of {@code #parameter} or {@code @bean}, or {@link ResolvableType#NONE}. */
-    private final Function<String, ResolvableType> references;
-
-    DeclaredTypes(Function<String, ResolvableType> references) {
-        this.references = references;
-    }
-
+record DeclaredTypes(Function<String, ResolvableType> references) {
     boolean areFixed(SpelNode node) {
         if (node instanceof Literal) return true;
         if (node instanceof OpPlus) return children(node).stream().allMatch(this::areFixed);
@@ -78,7 +73,7 @@ final class DeclaredTypes {
                         && !Map.class.isAssignableFrom(type);
     }
 
-    private static List<SpelNode> children(SpelNode node) {
+    static List<SpelNode> children(SpelNode node) {
         return IntStream.range(0, node.getChildCount()).mapToObj(node::getChild).toList();
     }
 }

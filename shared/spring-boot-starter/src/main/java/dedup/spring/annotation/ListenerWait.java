@@ -10,17 +10,7 @@ import dedup.spring.transaction.ThreadClaims;
  * Waits on a listener's thread. When its container stops, the wait ends with a throwable that no error handler will see.
  * If there is none, the thread stays where it is, so that its message is never acknowledged.
  */
-final class ListenerWait {
-    private final Shutdown shutdown;
-    private final CallStack stack;
-    private final ListenerAnnotations annotations;
-
-    ListenerWait(Shutdown shutdown, CallStack stack, ListenerAnnotations annotations) {
-        this.shutdown = shutdown;
-        this.stack = stack;
-        this.annotations = annotations;
-    }
-
+record ListenerWait(Shutdown shutdown, CallStack stack, ListenerAnnotations annotations) {
     /** Returns when the call should be attempted again. */
     void pause(RetryLaterException error, long delayMs) {
         if (stack.caller() == Caller.KAFKA && KafkaContainers.isRunningHere()) {

@@ -82,21 +82,21 @@ final class MessageReader {
     private String toKey(Object value) {
         String text = keyText(value);
         if (text.codePoints().allMatch(next -> Character.isWhitespace(next) || Character.isSpaceChar(next))) {
-            throw invalidKey("is blank");
+            throw key.unusable("is blank", null);
         }
         if (text.codePoints()
                 .anyMatch(next -> Character.isISOControl(next) || Character.getType(next) == Character.SURROGATE)) {
-            throw invalidKey("has a control character or an unpaired surrogate");
+            throw key.unusable("has a control character or an unpaired surrogate", null);
         }
         String full = prefix + text;
         if (full.getBytes(StandardCharsets.UTF_8).length > KEY_BYTES_MAX) {
-            throw invalidKey("is longer than " + KEY_BYTES_MAX + " bytes, including the region");
+            throw key.unusable("is longer than " + KEY_BYTES_MAX + " bytes, including the region", null);
         }
         return full;
     }
 
     private String keyText(Object value) {
-        if (value == null) throw invalidKey("is null, or has a part that is null");
+        if (value == null) throw key.unusable("is null, or has a part that is null", null);
         if (value instanceof Enum<?> constant) return constant.name();
         if (value instanceof byte[] bytes) {
             try {
@@ -105,7 +105,7 @@ final class MessageReader {
                         .decode(ByteBuffer.wrap(bytes))
                         .toString();
             } catch (CharacterCodingException malformed) {
-                throw invalidKey("is not valid UTF-8");
+                throw key.unusable("is not valid UTF-8", null);
             }
         }
         if (value instanceof CharSequence
@@ -158,10 +158,6 @@ final class MessageReader {
         if (!(value instanceof Long ms)) throw wrongType(sentAt, value, "an Instant, a zoned time or a long");
         // Kafka uses -1, and an unset field 0, for a missing time.
         return ms <= 0 ? null : Instant.ofEpochMilli(ms);
-    }
-
-    private MessageRejectedException invalidKey(String problem) {
-        return key.unusable(problem, null);
     }
 
     private static RuntimeException wrongType(ArgumentExpression expression, Object value, String expected) {

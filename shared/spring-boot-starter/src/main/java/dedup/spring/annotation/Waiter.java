@@ -19,21 +19,11 @@ import org.springframework.transaction.support.TransactionSynchronizationManager
  * Decides how a call waits for its next attempt. Listeners wait without a limit, because a container counts every
  * exception as a failed delivery, and drops or dead-letters the message after a few.
  */
-final class Waiter {
+record Waiter(Duration applicationWait, Shutdown shutdown, ListenerAnnotations annotations) {
     /** By default, waiting out a crashed worker's lease of 30 seconds does not count as a deadlock. */
     private static final int DEADLOCK_WAITS = 12;
     /** Nested methods take their keys in the order of the code, so they rarely deadlock. */
     private static final int NESTED_DEADLOCK_WAITS = 120;
-
-    private final Duration applicationWait;
-    private final Shutdown shutdown;
-    private final ListenerAnnotations annotations;
-
-    Waiter(Duration applicationWait, Shutdown shutdown, ListenerAnnotations annotations) {
-        this.applicationWait = applicationWait;
-        this.shutdown = shutdown;
-        this.annotations = annotations;
-    }
 
     /**
      * Returns when the call should be attempted again, or throws.

@@ -33,19 +33,13 @@ import org.springframework.util.ReflectionUtils;
  * Passes the rejected records of a batch to the application's recoverer, and lets the batch succeed. An exception would
  * redeliver the records behind them, abort the container's transaction, or stall asynchronous acknowledgments.
  */
-final class KafkaBatchRejections implements MethodInterceptor {
+record KafkaBatchRejections(Recoverer recoverer) implements MethodInterceptor {
     private interface Recoverer {
         boolean recover(ConsumerRecord<?, ?> record, Exception error, Consumer<?, ?> consumer);
     }
 
     /** Other kinds of error handling get an exception for the first rejection, once the rest is processed. */
     private static final Recoverer NO_RECOVERER = (record, error, consumer) -> false;
-
-    private final Recoverer recoverer;
-
-    private KafkaBatchRejections(Recoverer recoverer) {
-        this.recoverer = recoverer;
-    }
 
     static void install(AbstractMessageListenerContainer<?, ?> container) {
         ContainerProperties properties = container.getContainerProperties();

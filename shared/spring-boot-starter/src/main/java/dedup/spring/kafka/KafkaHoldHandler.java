@@ -19,7 +19,7 @@ import org.springframework.util.ReflectionUtils;
  * Redelivers records after a {@link HeldRecordException}, while the consumer keeps polling. The application's own error
  * handler sees only other exceptions, so waiting never uses up its retries.
  */
-public final class KafkaHoldHandler implements CommonErrorHandler {
+public record KafkaHoldHandler(CommonErrorHandler delegate) implements CommonErrorHandler {
     /** Leaves the delegate's own retry loop for batches, which counts every {@code Exception} as a failure. */
     private static final class LeaveRetries extends Error {
         private static final long serialVersionUID = 1;
@@ -34,16 +34,6 @@ public final class KafkaHoldHandler implements CommonErrorHandler {
 
     /** Whether the exception on its way to this thread's handler is a rejection. */
     private static final ThreadLocal<Boolean> REJECTING = ThreadLocal.withInitial(() -> false);
-
-    private final CommonErrorHandler delegate;
-
-    KafkaHoldHandler(CommonErrorHandler delegate) {
-        this.delegate = delegate;
-    }
-
-    CommonErrorHandler delegate() {
-        return delegate;
-    }
 
     public static void expectRejection() {
         REJECTING.set(KafkaContainers.acknowledgesRecordsAsynchronously());

@@ -28,13 +28,7 @@ import org.springframework.transaction.support.TransactionSynchronizationManager
  * Dead-letters only the rejected messages of a consumer batch. The container settles a batch as a whole, so this takes
  * some of the messages out of its hands.
  */
-final class RabbitBatchRejections implements MethodInterceptor {
-    private final SimpleMessageListenerContainer container;
-
-    private RabbitBatchRejections(SimpleMessageListenerContainer container) {
-        this.container = container;
-    }
-
+record RabbitBatchRejections(SimpleMessageListenerContainer container) implements MethodInterceptor {
     static void install(SimpleMessageListenerContainer container) {
         if (!container.isConsumerBatchEnabled() || container.getAcknowledgeMode() == AcknowledgeMode.MANUAL) return;
         ProxyFactory proxy = new ProxyFactory(container.getMessageListener());

@@ -18,18 +18,10 @@ import org.apache.rocketmq.remoting.exception.RemotingException;
  * Moves messages to {@code %DLQ%<group>} in the modes in which RocketMQ does not. An orderly consumer would retry a
  * rejected message for ever, and a broadcast consumer would drop a failed one.
  */
-final class RocketMqDeadLetters {
+record RocketMqDeadLetters(DefaultMQPushConsumer consumer, boolean dropsFailures) {
     private static final Log LOG = LogFactory.getLog(RocketMqDeadLetters.class);
     /** The delay level that makes the broker dead-letter a message without retries. */
     private static final int DEAD_LETTER_LEVEL = -1;
-
-    private final DefaultMQPushConsumer consumer;
-    private final boolean dropsFailures;
-
-    private RocketMqDeadLetters(DefaultMQPushConsumer consumer, boolean dropsFailures) {
-        this.consumer = consumer;
-        this.dropsFailures = dropsFailures;
-    }
 
     /** @param pushConsumer a consumer that has not started yet */
     static void install(Object pushConsumer, boolean broadcast) {

@@ -10,13 +10,11 @@ import dedup.client.StoredResult;
 import dedup.spring.IdempotencyObserver.Outcome;
 import dedup.spring.verdict.Reporter;
 import dedup.spring.verdict.Verdict;
-import java.sql.Connection;
 import java.util.ArrayList;
 import java.util.Collections;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
-import java.util.Optional;
 import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 
@@ -63,13 +61,8 @@ public final class ClaimAttempt implements KeyStore.Attempt {
         return decisions;
     }
 
-    /** Whether the only message repeats one that this thread has handled in inbox mode, and not yet committed. */
-    boolean isRepeat() {
-        return own.isInboxRepeat();
-    }
-
-    Optional<InboxKey> repeatedKey(Connection connection) {
-        return own.repeatedKey(connection);
+    ThreadClaims threadClaims() {
+        return own;
     }
 
     /** For an attempt without grants, whose verdicts the inbox table has reviewed. */
@@ -85,10 +78,6 @@ public final class ClaimAttempt implements KeyStore.Attempt {
 
     void addReceipt(int position, String receipt) {
         inboxReceipts.put(position, receipt);
-    }
-
-    void onDemand(Runnable end) {
-        own.onDemand(end);
     }
 
     boolean hasEnded() {

@@ -62,7 +62,7 @@ public final class InboxKeyStore implements KeyStore {
 
     private Attempt decide(ClaimAttempt claims, RetryClaims retries) {
         List<Verdict> verdicts = new ArrayList<>(claims.verdicts());
-        InboxKeyFactory factory = service.inboxKeys(inbox.pruneAtMs());
+        InboxKeyFactory factory = new InboxKeyFactory(service.topic(), service.group(), inbox.pruneAtMs());
         Map<Integer, InboxKey> keys = new TreeMap<>();
         InboxLookup lookup = new InboxLookup();
         claims.decisions().forEach((position, decision) -> {
@@ -70,9 +70,9 @@ public final class InboxKeyStore implements KeyStore {
             if (decision instanceof Grant grant && grant.wouldBe().isEmpty()) keys.put(position, factory.of(grant));
             if (decision instanceof Refusal refusal) lookup.add(position, refusal, factory);
         });
-        if (MethodTransaction.isActive() && claims.isRepeat()) {
+        if (MethodTransaction.isActive() && claims.threadClaims().isInboxRepeat()) {
             inTransaction(own -> {
-                        var key = claims.repeatedKey(own.connection());
+                        var key = claims.threadClaims().repeatedKey(own.connection());
                         own.endRead();
                         return key;
                     })

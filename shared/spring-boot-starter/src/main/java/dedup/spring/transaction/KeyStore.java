@@ -30,7 +30,9 @@ public interface KeyStore {
         void succeed(int count, StoredResult result);
 
         /** Records a permanent failure, if the store can do so without committing the method's writes. */
-        void failPermanently(StoredResult result);
+        default void failPermanently(StoredResult result) {
+            fail(new IllegalStateException("the method failed permanently"));
+        }
 
         void fail(Throwable error);
 

@@ -30,11 +30,6 @@ public final class KeylessAttempt implements KeyStore.Attempt {
     }
 
     @Override
-    public void failPermanently(StoredResult result) {
-        fail(new IllegalStateException("the method failed permanently"));
-    }
-
-    @Override
     public void fail(Throwable error) {
         if (status != null) transaction.rollBack(status, error);
     }

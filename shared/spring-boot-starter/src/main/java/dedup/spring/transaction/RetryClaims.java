@@ -23,7 +23,7 @@ public final class RetryClaims {
     /** Returns the previous attempt's claims if they are for the same messages, and otherwise new ones. */
     ClaimAttempt claim(List<Message> wanted, Supplier<ClaimAttempt> newClaims) {
         if (failed != null && !failed.hasEnded() && wanted.equals(messages)) {
-            failed.onDemand(null);
+            failed.threadClaims().onDemand(null);
             return failed;
         }
         endFailed();
@@ -40,7 +40,7 @@ public final class RetryClaims {
         }
         failed = claims;
         failure = error;
-        claims.onDemand(this::endFailed);
+        claims.threadClaims().onDemand(this::endFailed);
     }
 
     /** Ends claims that came from a failed attempt with that failure, because the method has started under them. */

@@ -22,37 +22,17 @@ import java.util.Map;
 import java.util.Optional;
 import java.util.function.Supplier;
 
-/** Claims keys through the REST API. */
-public final class ServiceKeyStore implements KeyStore {
-    private final DedupClient client;
-    private final String topic;
-    private final String group;
-    private final Duration lease;
-    private final MethodTransaction transaction;
-    private final Reporter reporter;
-    private final HeldKeys heldKeys;
-    private final KeyRouting routing;
-
-    /** The group and lease are null for the service's defaults. */
-    public ServiceKeyStore(
-            DedupClient client,
-            String topic,
-            String group,
-            Duration lease,
-            MethodTransaction transaction,
-            Reporter reporter,
-            HeldKeys heldKeys,
-            KeyRouting routing) {
-        this.client = client;
-        this.topic = topic;
-        this.group = group;
-        this.lease = lease;
-        this.transaction = transaction;
-        this.reporter = reporter;
-        this.heldKeys = heldKeys;
-        this.routing = routing;
-    }
-
+/** Claims keys through the REST API. The group and lease are null for the service's defaults. */
+public record ServiceKeyStore(
+        DedupClient client,
+        String topic,
+        String group,
+        Duration lease,
+        MethodTransaction transaction,
+        Reporter reporter,
+        HeldKeys heldKeys,
+        KeyRouting routing)
+        implements KeyStore {
     @Override
     public ClaimAttempt begin(List<Message> messages, RetryClaims retries) {
         ThreadClaims own = new ThreadClaims(topic, group);
@@ -89,10 +69,6 @@ public final class ServiceKeyStore implements KeyStore {
         Map<String, Optional<Instant>> byKey = new HashMap<>();
         for (int index = 0; index < keys.size(); index++) byKey.put(keys.get(index), times.get(index));
         return byKey;
-    }
-
-    InboxKeyFactory inboxKeys(long pruneAtMs) {
-        return new InboxKeyFactory(topic, group, pruneAtMs);
     }
 
     private OpenClaims open(List<Message> messages) {

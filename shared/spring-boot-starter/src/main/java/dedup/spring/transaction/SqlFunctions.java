@@ -14,7 +14,7 @@ import java.util.Objects;
 import java.util.function.Function;
 
 /** Calls dedup's SQL functions. A method with a return value needs a claim, because a check stores no result. */
-public final class SqlFunctions {
+public record SqlFunctions(String topic, String group, boolean storesResult) {
     private static final String COLUMNS = "SELECT verdict, outcome, result_media_type, result_body, claim_token FROM ";
     private static final String CHECK_MANY = COLUMNS
             + "dedup.check_many(topic => ?, grp => ?, keys => ?::text[], fingerprints => ?::text[],"
@@ -27,14 +27,8 @@ public final class SqlFunctions {
     /** @param claimToken null unless a claim was granted */
     record Decisions(List<Verdict> verdicts, String claimToken) {}
 
-    private final String topic;
-    private final String group;
-    private final boolean storesResult;
-
-    public SqlFunctions(String topic, String group, boolean storesResult) {
-        this.topic = topic;
-        this.group = Objects.requireNonNullElse(group, "default");
-        this.storesResult = storesResult;
+    public SqlFunctions {
+        group = Objects.requireNonNullElse(group, "default");
     }
 
     Decisions decide(Connection connection, List<Message> messages) throws SQLException {

@@ -9,23 +9,13 @@ import dedup.spring.verdict.Reporter;
 import dedup.spring.verdict.Verdict;
 import dedup.spring.verdict.Verdicts;
 import java.sql.SQLException;
+import java.util.Collections;
 import java.util.List;
 import org.springframework.jdbc.UncategorizedSQLException;
 
 /** Records keys on the connection of the method's transaction, so that they commit or roll back with its writes. */
-public final class SqlKeyStore implements KeyStore {
-    private final SqlFunctions functions;
-    private final MethodTransaction transaction;
-    private final Reporter reporter;
-    private final KeyRouting routing;
-
-    public SqlKeyStore(SqlFunctions functions, MethodTransaction transaction, Reporter reporter, KeyRouting routing) {
-        this.routing = routing;
-        this.functions = functions;
-        this.transaction = transaction;
-        this.reporter = reporter;
-    }
-
+public record SqlKeyStore(SqlFunctions functions, MethodTransaction transaction, Reporter reporter, KeyRouting routing)
+        implements KeyStore {
     @Override
     public Attempt begin(List<Message> messages, RetryClaims retries) {
         return begin(messages);
@@ -115,11 +105,6 @@ public final class SqlKeyStore implements KeyStore {
             }
         }
 
-        @Override
-        public void failPermanently(StoredResult result) {
-            fail(new IllegalStateException("the method failed permanently"));
-        }
-
         /** Rolls back for checked exceptions too. A commit would record the key of a message that is redelivered. */
         @Override
         public void fail(Throwable error) {
@@ -133,8 +118,7 @@ public final class SqlKeyStore implements KeyStore {
         }
 
         private void report(Outcome outcome) {
-            reporter.outcome(outcome, (int)
-                    verdicts().stream().filter(Verdict.Run.class::isInstance).count());
+            reporter.outcome(outcome, Collections.frequency(verdicts(), Verdict.RUN));
         }
     }
 }

@@ -96,6 +96,7 @@ public final class ThreadClaims {
         if (entry.owner().inbox != null) repeated = entry;
     }
 
+    /** Whether the only message repeats one that this thread has handled in inbox mode, and not yet committed. */
     boolean isInboxRepeat() {
         return repeated != null;
     }

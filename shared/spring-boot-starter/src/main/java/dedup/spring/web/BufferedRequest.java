@@ -30,7 +30,7 @@ final class BufferedRequest extends HttpServletRequestWrapper {
     BufferedRequest(HttpServletRequest request, byte[] body) {
         super(request);
         this.body = body;
-        this.stream = new BodyStream(new ByteArrayInputStream(body));
+        this.stream = new BodyStream();
     }
 
     static boolean isForm(HttpServletRequest request) {
@@ -102,11 +102,7 @@ final class BufferedRequest extends HttpServletRequestWrapper {
     }
 
     private final class BodyStream extends ServletInputStream {
-        private final ByteArrayInputStream bytes;
-
-        BodyStream(ByteArrayInputStream bytes) {
-            this.bytes = bytes;
-        }
+        private final ByteArrayInputStream bytes = new ByteArrayInputStream(body);
 
         @Override
         public int read() {

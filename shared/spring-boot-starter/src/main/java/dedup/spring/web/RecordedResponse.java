@@ -3,14 +3,20 @@ package dedup.spring.web;
 import dedup.client.IdempotentEndpoint.Response;
 import jakarta.servlet.ServletOutputStream;
 import jakarta.servlet.http.HttpServletResponse;
+import jakarta.servlet.http.HttpServletResponseWrapper;
 import java.io.IOException;
 import java.io.PrintWriter;
+import java.util.Collection;
+import java.util.HashMap;
 import java.util.List;
+import java.util.Locale;
 import java.util.Map;
+import java.util.Set;
+import java.util.concurrent.ConcurrentSkipListSet;
 import org.springframework.util.Assert;
 
 /** Records the application's response. The status and headers go to the real response at once, and the body later. */
-final class RecordedResponse extends HeaderTrackingResponse {
+final class RecordedResponse extends HttpServletResponseWrapper {
     private final int bytesMax;
     private final RecordedBody body;
     private boolean usesStream;
@@ -18,17 +24,26 @@ final class RecordedResponse extends HeaderTrackingResponse {
     private String writerCharset;
     private boolean hasStatus;
     private boolean error;
+    private Locale locale;
+
+    /** The headers that the application has set. Earlier filters set theirs for each retry, so those are not stored. */
+    private final Set<String> headerNames = new ConcurrentSkipListSet<>(String.CASE_INSENSITIVE_ORDER);
+
+    /** The application's {@code Content-Length}, or -1. */
+    private long declaredLength = -1;
 
     RecordedResponse(HttpServletResponse response, int bytesMax) {
         super(response);
         this.bytesMax = bytesMax;
         this.body = new RecordedBody(response, bytesMax);
+        // Redirects set this header inside the container.
+        headerNames.add("Location");
     }
 
     /** The error page keeps the application's headers, and replaces its body. */
     RecordedResponse forErrorPage(HttpServletResponse response) {
         RecordedResponse page = new RecordedResponse(response, bytesMax);
-        page.inheritHeaders(this);
+        page.headerNames.addAll(headerNames);
         return page;
     }
 
@@ -47,7 +62,7 @@ final class RecordedResponse extends HeaderTrackingResponse {
     }
 
     boolean isTruncated() {
-        return body.size() < declaredLength() && getStatus() != SC_NO_CONTENT && getStatus() != SC_NOT_MODIFIED;
+        return body.size() < declaredLength && getStatus() != SC_NO_CONTENT && getStatus() != SC_NOT_MODIFIED;
     }
 
     Response toResponse() {
@@ -61,6 +76,57 @@ final class RecordedResponse extends HeaderTrackingResponse {
     public void setStatus(int status) {
         super.setStatus(status);
         hasStatus = true;
+    }
+
+    @Override
+    public void setHeader(String name, String value) {
+        super.setHeader(name, value);
+        track(name, value);
+    }
+
+    @Override
+    public void addHeader(String name, String value) {
+        super.addHeader(name, value);
+        track(name, value);
+    }
+
+    @Override
+    public void setIntHeader(String name, int value) {
+        setHeader(name, Integer.toString(value));
+    }
+
+    @Override
+    public void addIntHeader(String name, int value) {
+        addHeader(name, Integer.toString(value));
+    }
+
+    @Override
+    public void setDateHeader(String name, long date) {
+        super.setDateHeader(name, date);
+        track(name, null);
+    }
+
+    @Override
+    public void addDateHeader(String name, long date) {
+        super.addDateHeader(name, date);
+        track(name, null);
+    }
+
+    @Override
+    public void setContentLength(int length) {
+        setContentLengthLong(length);
+    }
+
+    @Override
+    public void setContentLengthLong(long length) {
+        super.setContentLengthLong(length);
+        declaredLength = length;
+    }
+
+    @Override
+    public void setLocale(Locale locale) {
+        super.setLocale(locale);
+        this.locale = locale;
     }
 
     @Override
@@ -126,10 +192,32 @@ final class RecordedResponse extends HeaderTrackingResponse {
     @Override
     public void reset() {
         super.reset();
+        declaredLength = -1;
+        locale = null;
         body.discard(false);
         usesStream = false;
         writer = null;
         hasStatus = false;
+    }
+
+    private Map<String, List<String>> applicationHeaders() {
+        Map<String, List<String>> headers = new HashMap<>();
+        // Tomcat creates these two headers only when it commits the response.
+        if (getContentType() != null) headers.put("content-type", List.of(getContentType()));
+        if (locale != null) headers.put("content-language", List.of(locale.toLanguageTag()));
+        for (String name : headerNames) {
+            Collection<String> values = getHeaders(name);
+            if (!values.isEmpty()) headers.putIfAbsent(name.toLowerCase(Locale.ROOT), List.copyOf(values));
+        }
+        return headers;
+    }
+
+    private void track(String name, String value) {
+        if ("Content-Length".equalsIgnoreCase(name)) {
+            declaredLength = value != null && value.matches("[0-9]{1,18}") ? Long.parseLong(value) : -1;
+        } else if (name != null) {
+            headerNames.add(name);
+        }
     }
 
     private void keepWriterCharset() {
@@ -138,6 +226,6 @@ final class RecordedResponse extends HeaderTrackingResponse {
 
     private void dropBody() {
         body.discard(true);
-        forgetLength();
+        declaredLength = -1;
     }
 }
