@@ -5,7 +5,13 @@ import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 
 /** Ties a claim to a transaction that an earlier filter has opened, and that ends only after this filter returns. */
-record OuterTransaction(Admission admission) implements TransactionSynchronization {
+final class OuterTransaction implements TransactionSynchronization {
+    private final Admission admission;
+
+    private OuterTransaction(Admission admission) {
+        this.admission = admission;
+    }
+
     /** Does nothing outside a transaction. */
     static void join(Admission admission) {
         if (TransactionSynchronizationManager.isActualTransactionActive()
