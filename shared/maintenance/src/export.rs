@@ -32,14 +32,15 @@ pub enum ExportError {
     Output(io::Error),
 }
 
-/// Writes the export on a thread of its own, and returns the output. `progress` receives the number of records in each page.
+/// Writes the export on a thread of its own, and passes a complete one to `commit`. `progress` receives the number of records in each page.
 pub async fn export<W: Write + Send + 'static>(
     home: &mut Session,
     scopes: Scopes,
     scope: &ReadScope,
     out: W,
+    commit: fn(W) -> io::Result<()>,
     mut progress: impl FnMut(u64),
-) -> Result<(Summary, W), ExportError> {
+) -> Result<Summary, ExportError> {
     let mut encoder = Encoder {
         out: BufWriter::with_capacity(1 << 20, out),
         home: home.name.clone(),
@@ -62,7 +63,7 @@ pub async fn export<W: Write + Send + 'static>(
     // An output error comes first, because it also ends the read.
     let encoder = thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)).map_err(ExportError::Output)?;
     was_read.map_err(ExportError::Home)?;
-    encoder.finish().map_err(ExportError::Output)
+    encoder.finish(commit).map_err(ExportError::Output)
 }
 
 /// Turns pages into lines.
@@ -89,12 +90,12 @@ impl<W: Write> Encoder<W> {
         lines.iter().try_for_each(|line| writeln!(self.out, "{line}"))
     }
 
-    fn finish(mut self) -> io::Result<(Summary, W)> {
+    fn finish(mut self, commit: fn(W) -> io::Result<()>) -> io::Result<Summary> {
         let end = &mut self.summary.end;
         end.dedup_export_end = end.keys + end.digests + end.short_digests + end.entities + end.rows;
         write_line(&mut self.out, end)?;
         self.out.flush()?;
-        Ok((self.summary, self.out.into_inner().map_err(io::IntoInnerError::into_error)?))
+        commit(self.out.into_inner().map_err(io::IntoInnerError::into_error)?).map(|()| self.summary)
     }
 
     fn header(&mut self, at_ms: i64, topics: Vec<HomeTopic>, home: SourceHome) -> io::Result<()> {

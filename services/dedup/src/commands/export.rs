@@ -1,6 +1,6 @@
 //! `dedup export`: what a home remembers, as lines that `dedup import` takes.
 
-use std::io::{self, Write};
+use std::io;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Instant;
@@ -65,23 +65,19 @@ pub async fn run(args: ExportArgs) -> anyhow::Result<ExitCode> {
         note("format 1 omits open and released claims, results, request ids, fingerprints, journals and conflicts");
     }
     let scope = ReadScope { topic, group: args.group, full };
-    let out = match args.output.as_deref() {
-        Some(path) => Out::File(WholeFile::create(path).with_context(|| format!("cannot write to {}", path.display()))?),
-        None => Out::Stdout(io::stdout()),
-    };
     let output = args.output.as_deref().map_or_else(|| "standard output".to_owned(), |path| path.display().to_string());
     let cannot_write = || format!("cannot write to {output}");
     let (began, mut progress) = (Instant::now(), Progress::new("records"));
-    let exported = export(&mut home, scopes, &scope, out, |records| progress.add(records)).await;
-    progress.end();
-    let (Summary { end, unfinished, unreachable }, out) = match exported {
-        Ok(exported) => exported,
-        Err(ExportError::Home(error)) => return Err(error.into()),
-        Err(ExportError::Output(error)) => return Err(error).with_context(cannot_write),
+    let count = |records| progress.add(records);
+    let exported = match args.output.as_deref().map(WholeFile::create).transpose().with_context(cannot_write)? {
+        Some(file) => export(&mut home, scopes, &scope, file, WholeFile::commit, count).await,
+        None => export(&mut home, scopes, &scope, io::stdout(), |_| Ok(()), count).await,
     };
-    if let Out::File(file) = out {
-        file.commit().with_context(cannot_write)?;
-    }
+    progress.end();
+    let Summary { end, unfinished, unreachable } = exported.map_err(|error| match error {
+        ExportError::Home(error) => error.into(),
+        ExportError::Output(error) => anyhow::Error::from(error).context(cannot_write()),
+    })?;
     let took = began.elapsed().as_secs_f64();
     note(&format!(
         "{}: exported {} records ({} keys, {} digests, {} short digests of archived records) and {} entities in {took:.1} s \
@@ -98,27 +94,4 @@ pub async fn run(args: ExportArgs) -> anyhow::Result<ExitCode> {
         unreachable
     ));
     Ok(ExitCode::SUCCESS)
-}
-
-/// Where lines go.
-#[derive(Debug)]
-enum Out {
-    File(WholeFile),
-    Stdout(io::Stdout),
-}
-
-impl Write for Out {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        match self {
-            Self::File(file) => file.write(bytes),
-            Self::Stdout(stdout) => stdout.write(bytes),
-        }
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        match self {
-            Self::File(file) => file.flush(),
-            Self::Stdout(stdout) => stdout.flush(),
-        }
-    }
 }

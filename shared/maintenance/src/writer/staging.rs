@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, HashSet};
 
 use dedup_core::{Digest, FOREVER_MS, Key72};
 use dedup_store::JanitorError;
-use dedup_store::segments::{CLASSES_MAX, Class, NewArchive, Rounding, SortedKeys};
+use dedup_store::segments::{Built, CLASSES_MAX, Class, Plan, Rounding, Source};
 use futures_util::{StreamExt, pin_mut, stream};
 use tokio_postgres::binary_copy::BinaryCopyInWriter;
 use tokio_postgres::types::Type;
@@ -138,10 +138,11 @@ impl Staging {
             for (topic, until_ms) in &self.summary.used_until_ms {
                 tx.execute("SELECT dedup.import_used_v1($1, $2) /* dedup: import */", &[topic, &rounding.apply(*until_ms)]).await?;
             }
-            let (from_ms, to_ms) = self.summary.first_seen_ms;
-            let first_seen_ms = (from_ms, to_ms.max(origin.seen_until_ms.unwrap_or(i64::MIN).min(rounding.now_ms)));
-            let new = NewArchive { keys: self.summary.keys, classes, first_seen_ms, horizon_ms: rounding.horizon_ms };
-            let (archive, _) = *built.insert(builder.build(&tx, new, async || Sorted::open(&tx, &self, rounding).await).await?);
+            let mut plan = Plan::new(&tx, Vec::new()).await?;
+            (plan.keys, plan.classes, (plan.from_ms, plan.to_ms)) = (self.summary.keys, classes, self.summary.first_seen_ms);
+            plan.to_ms = plan.to_ms.max(origin.seen_until_ms.unwrap_or(i64::MIN).min(rounding.now_ms));
+            let source = || Sorted::open(&tx, &self, rounding);
+            let archive = built.insert(builder.build(&tx, &plan, rounding.horizon_ms, source).await?).archive;
             if let Some(Restore { source, run }) = origin.restore {
                 let sql = "UPDATE dedup.archives SET import_source = $2, import_run = $3 WHERE archive_id = $1 /* dedup: import */";
                 tx.execute(sql, &[&archive, &source, &run]).await?;
@@ -151,7 +152,7 @@ impl Staging {
         tx.commit().await?;
         drop_unused_staging(home).await?;
         home.reached("import.built");
-        let Some((archive, keys)) = built else { return Ok(0) };
+        let Some(Built { archive, keys, .. }) = built else { return Ok(0) };
         home.janitor.publish_built(archive).await?;
         Ok(keys)
     }
@@ -189,12 +190,12 @@ struct Sorted<'a> {
 }
 
 impl<'a> Sorted<'a> {
-    async fn open(tx: &'a Transaction<'a>, staging: &Staging, rounding: Rounding) -> Result<SortedKeys<'a>, JanitorError> {
+    async fn open(tx: &'a Transaction<'a>, staging: &Staging, rounding: Rounding) -> Result<Source<'a>, JanitorError> {
         // A sort in Postgres would copy the whole table to temporary files.
         tx.batch_execute("SET LOCAL enable_sort = off /* dedup: import */").await?;
         let portal = tx.bind(&format!("SELECT data FROM {} ORDER BY first /* dedup: import */", staging.table()), &[]).await?;
         tx.batch_execute("SET LOCAL enable_sort = on /* dedup: import */").await?;
-        Ok(stream::try_unfold(Self { tx, portal, rounding, pending: Vec::new() }, Self::next).boxed())
+        Ok(Source::Sorted(stream::try_unfold(Self { tx, portal, rounding, pending: Vec::new() }, Self::next).boxed()))
     }
 
     async fn next(mut self) -> Result<Option<(Vec<(Key72, Class)>, Self)>, JanitorError> {

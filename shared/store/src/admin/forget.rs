@@ -10,7 +10,8 @@ use tokio_postgres::Row;
 use super::Admin;
 use super::types::{AdminAction, Forgotten, ForgottenAll, Spread};
 use crate::home::Home;
-use crate::postgres::calls::{Identity, all, one, scalar, unreadable};
+use crate::home::link::Lane;
+use crate::postgres::calls::{Params, all, from_row};
 use crate::topics::retry::home_topic;
 use crate::{Applied, Rejection, RejectionKind, TopicsError, longer_in_tests};
 
@@ -136,11 +137,9 @@ impl Admin {
 async fn forget_at_home(home: &Home, digest: Digest, action: &AdminAction<'_>, deadline: Instant) -> Result<(bool, i64), Rejection> {
     let sql = "SELECT removed, pos FROM dedup.forget_v1($1, $2, $3, $4, $5, $6, $7) /* dedup: forget */";
     let (topic, group) = (action.topic.as_str(), action.group.as_str());
-    let call = async |client: &_, who: &Identity| {
-        let row = one(client, sql, &[&who.home_id, &who.secret_id, &digest.0, &action.actor, &topic, &group, &action.reason]).await?;
-        Ok(Option::zip(row.try_get(0).map_err(unreadable)?, row.try_get(1).map_err(unreadable)?))
-    };
-    let (removed, pos) = home.or_wrong_server(home.direct(deadline, call).await?)?;
+    let params: Params<'_> = &[&digest.0, &action.actor, &topic, &group, &action.reason];
+    let read = |row: &Row| Ok(Option::zip(row.try_get(0)?, row.try_get(1)?));
+    let (removed, pos) = home.query_one(Lane::Operators, deadline, sql, params, read).await?;
     // This instance applies its own forget at once, and the others when they read the log.
     home.forgets.note(pos, digest, home.server.clock.bound_ms().unwrap_or_default());
     home.health.heartbeat_now.notify_one();
@@ -151,12 +150,10 @@ async fn forget_at_home(home: &Home, digest: Digest, action: &AdminAction<'_>, d
 async fn forget_foreign_key(home: &Home, digest: Digest, action: &AdminAction<'_>, deadline: Instant) -> Result<bool, Rejection> {
     let sql = "SELECT dedup.journal_forget_v1($1, $2, $3, $4, $5, $6, $7) /* dedup: forget in journal */";
     let (topic, group) = (action.topic.as_str(), action.group.as_str());
+    let params: Params<'_> = &[&digest.0, &action.actor, &topic, &group, &action.reason];
+    let read = |row: &Row| Ok(Some(row.try_get::<_, String>(0)?).filter(|status| status != "wrong-home"));
     loop {
-        let call = async |client: &_, who: &Identity| {
-            scalar::<String>(client, sql, &[&who.home_id, &who.secret_id, &digest.0, &action.actor, &topic, &group, &action.reason]).await
-        };
-        match home.direct(deadline, call).await?.as_str() {
-            status @ "wrong-home" => return Err(home.mark_wrong_server(status)),
+        match home.query_one(Lane::Operators, deadline, sql, params, read).await?.as_str() {
             "busy" if Instant::now() + DELIVERY_POLL < deadline => tokio::time::sleep(DELIVERY_POLL).await,
             "busy" => return Err(Rejection::not_applied(RejectionKind::KeyBusy)),
             status => return Ok(status == "removed"),
@@ -168,8 +165,7 @@ async fn forget_foreign_key(home: &Home, digest: Digest, action: &AdminAction<'_
 /// the last known state of the instances.
 async fn await_spread(home: &Home, pos: i64, wait: Duration, deadline: Instant) -> Option<Vec<FeedRow>> {
     let sql = "SELECT region, instance, live, passed FROM dedup.feeds_v1($1) /* dedup: feeds */";
-    let read =
-        |row: &Row| Ok(FeedRow { region: row.try_get(0)?, instance: row.try_get(1)?, live: row.try_get(2)?, passed: row.try_get(3)? });
+    let read = |row: &Row| Ok(from_row!(row, FeedRow { region, instance, live, passed }));
     let until = deadline.min(Instant::now() + wait);
     // A call that times out closes the operators' connection, so start one only if it has time to finish.
     let call_time = home.link.network_time(2);

@@ -3,14 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use deadpool_postgres::Client;
 use dedup_core::{Group, HomeId, Key, Topic};
-use uuid::Uuid;
 
 use super::Admin;
 use crate::Rejection;
-use crate::postgres::calls::{confirmed, one, unreadable};
-use crate::postgres::{CallError, Identity};
+use crate::home::link::Lane;
 use crate::topics::retry::home_topic;
 
 impl Admin {
@@ -33,18 +30,12 @@ impl Admin {
             let home = self.tiers.homes.get(home);
             let scope = home_topic(home, topic).await?.scope(&self.tiers.secret, group);
             let digests: Vec<_> = indexes.iter().map(|&index| scope.digest(&keys[index]).0).collect();
-            let found = home.direct(deadline, async |client, identity| call_last_forgotten(client, identity, &digests).await).await?;
-            for (index, time) in indexes.into_iter().zip(home.or_wrong_server(found)?) {
+            let sql = "SELECT dedup.last_forgotten_v1($1, $2, $3), dedup.confirmed_v1() AS confirmed /* dedup: last forgotten */";
+            let found: Vec<Option<i64>> = home.query_one(Lane::Operators, deadline, sql, &[&digests], |row| row.try_get(0)).await?;
+            for (index, time) in indexes.into_iter().zip(found) {
                 times[index] = time;
             }
         }
         Ok(times)
     }
-}
-
-/// Reads when each digest was last forgotten. Returns `None` if the database is not the expected home.
-async fn call_last_forgotten(client: &Client, identity: &Identity, digests: &[Uuid]) -> Result<Option<Vec<Option<i64>>>, CallError> {
-    let sql = "SELECT dedup.last_forgotten_v1($1, $2, $3), dedup.confirmed_v1() AS confirmed /* dedup: last forgotten */";
-    let row = one(client, sql, &[&identity.home_id, &identity.secret_id, &digests]).await?;
-    confirmed(row)?.try_get(0).map_err(unreadable)
 }

@@ -3,19 +3,22 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use deadpool_postgres::Client;
-use dedup_core::{Digest, Group, HomeId, Key, Record, StoredResult, Tier, Topic};
+use dedup_core::{Group, HomeId, Key, Record, Tier, Topic};
 use tokio_postgres::Row;
 use uuid::Uuid;
 
 use super::Admin;
 use crate::Rejection;
 use crate::cache::cached::Cached;
+use crate::claims::response_rows::{read_record, read_result};
 use crate::fallback::Fallback;
-use crate::postgres::calls::{confirmed, one, record, scalar, unreadable};
-use crate::postgres::{CallError, CallResult, Identity};
+use crate::postgres::calls::{Decoded, scalar};
 use crate::tiers::Validity;
 use crate::topics::retry::home_topic;
+
+const LOOKUP: &str = "SELECT *, r_omitted AS omitted, r_status AS result_status, r_media AS media_type, r_headers AS headers,
+                             r_body AS body, r_keep AS keep_until_ms, dedup.confirmed_v1() AS confirmed
+                        FROM dedup.lookup_v1($1, $2, $3) /* dedup: lookup */";
 
 /// What the home knows of a key.
 #[derive(Debug, Clone)]
@@ -80,7 +83,7 @@ impl Admin {
         if let Some(hot) = &self.tiers.hot {
             caches.push(report(Tier::Hot, hot.peek(digest).await));
         }
-        Ok(LookedUp { caches, home: home.read(deadline, async |client, who| call_lookup(client, who, digest).await).await, at_once })
+        Ok(LookedUp { caches, home: home.read(deadline, LOOKUP, digest, read_lookup).await, at_once })
     }
 
     /// Returns the key's record in a fallback home, unless it is only a copy that `dedup reshard` left.
@@ -93,7 +96,7 @@ impl Admin {
         deadline: Instant,
     ) -> Option<Looked> {
         let digest = home_topic(home, topic).await.ok()?.scope(&self.tiers.secret, group).digest(key);
-        let looked = home.read(deadline, async |client, who| call_lookup(client, who, digest).await).await.ok()?;
+        let looked = home.read(deadline, LOOKUP, digest, read_lookup).await.ok()?;
         looked.record.as_ref()?;
         let sql = "SELECT dedup.leftover_copies_v1($1, ARRAY[$2::uuid]) = '{}' /* dedup: lookup */";
         let is_grant: bool = home.direct(deadline, async |client, _| scalar(client, sql, &[&key_home.name, &digest.0]).await).await.ok()?;
@@ -101,48 +104,12 @@ impl Admin {
     }
 }
 
-/// Reads one record without claiming.
-async fn call_lookup(client: &Client, who: &Identity, digest: Digest) -> Result<CallResult<Looked>, CallError> {
-    let row = one(
-        client,
-        "SELECT *, dedup.confirmed_v1() AS confirmed FROM dedup.lookup_v1($1, $2, $3) /* dedup: lookup */",
-        &[&who.home_id, &who.secret_id, &digest.0],
-    )
-    .await?;
-    let row = confirmed(row)?;
-    CallResult::read(&row, |_| read_lookup(&row)).map_err(unreadable)
-}
-
-fn read_lookup(row: &Row) -> Result<Looked, tokio_postgres::Error> {
-    let home_ms: i64 = row.try_get("home_ms")?;
-    let found: Option<Uuid> = row.try_get("digest")?;
-    let mut looked = Looked { record: None, segment: None, owner: None, note: None, home_ms, decided_in: None };
-    if found.is_some() {
-        let result = match row.try_get::<_, Option<bool>>("r_omitted")? {
-            Some(omitted) => Some(Arc::new(StoredResult {
-                status: row.try_get::<_, Option<i32>>("r_status")?.and_then(|s| i16::try_from(s).ok()),
-                media_type: row.try_get("r_media")?,
-                headers: row.try_get("r_headers")?,
-                body: row.try_get("r_body")?,
-                omitted,
-                keep_until_ms: row.try_get("r_keep")?,
-            })),
-            None => None,
-        };
-        looked.record = record(
-            row.try_get("fence")?,
-            row.try_get("request_hash")?,
-            row.try_get("fingerprint")?,
-            row.try_get("first_seen")?,
-            row.try_get("expires")?,
-            row.try_get("ends")?,
-            row.try_get("meta")?,
-            result,
-        )
-        .map(Arc::new);
+fn read_lookup(row: &Row) -> Decoded<Looked> {
+    let mut looked = Looked { record: None, segment: None, owner: None, note: None, home_ms: row.try_get("home_ms")?, decided_in: None };
+    if row.try_get::<_, Option<Uuid>>("digest")?.is_some() {
+        looked.record = read_record(row, read_result(row)?)?;
         looked.segment = Some((row.try_get("segment_id")?, row.try_get("segment_state")?));
-        looked.owner = row.try_get("owner")?;
-        looked.note = row.try_get("note")?;
+        (looked.owner, looked.note) = (row.try_get("owner")?, row.try_get("note")?);
     }
     Ok(looked)
 }

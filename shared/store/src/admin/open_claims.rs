@@ -2,18 +2,16 @@
 
 use std::time::Instant;
 
-use deadpool_postgres::Client;
-use dedup_core::{Digest, Fence, HomeId, Key, Topic, TopicPolicy};
+use dedup_core::{Fence, HomeId, Key, Topic, TopicPolicy};
 use futures_util::future::join_all;
 use tokio_postgres::Row;
 
 use super::Admin;
 use super::types::{AdminAction, Ended, EndedAnywhere, OpenAt, OpenClaim, OpenPage, OpenState, Resolution};
 use crate::Rejection;
-use crate::home::Home;
+use crate::home::link::Lane;
 use crate::machines::calls::call_event_claim;
-use crate::postgres::calls::{array, unreadable};
-use crate::postgres::{CallError, Identity, classify};
+use crate::postgres::calls::{Decoded, Params, array, if_ok};
 
 /// The texts that one call scans, which takes the home a few milliseconds.
 const SCAN: i32 = 1000;
@@ -30,16 +28,16 @@ impl Admin {
         deadline: Instant,
     ) -> Result<OpenPage, Rejection> {
         let names: Vec<&str> = topics.iter().map(Topic::as_str).collect();
-        let (home, query) = (self.tiers.homes.get(home), OpenQuery { topics: &names, states, after, limit });
-        home.or_wrong_server(home.direct(deadline, async |client, who| call_open_claims(client, who, &query).await).await?)
+        let states: Vec<&str> = states.iter().map(|state| state.as_str()).collect();
+        let sql = "SELECT * FROM dedup.open_claims_v1($1, $2, $3, $4, $5, $6, $7, $8) /* dedup: open claims */";
+        let params: Params<'_> = &[&names, &states, &after.topic_id, &after.digest, &limit, &SCAN];
+        self.tiers.homes.get(home).query_one(Lane::Operators, deadline, sql, params, |row| if_ok(row, read_page)).await
     }
 
     /// Ends an open claim of whoever holds it, wherever it was granted: the next claim anywhere is `first`.
     pub async fn force_release(&self, key: &Key<'_>, action: &AdminAction<'_>, deadline: Instant) -> Result<EndedAnywhere, Rejection> {
-        self.wherever_open(key, action, deadline, async |home, digest| {
-            home.direct(deadline, async |client, who| call_force_release(client, who, digest, action).await).await
-        })
-        .await
+        let sql = "SELECT * FROM dedup.force_release_v1($1, $2, $3, $4, $5, $6, $7) /* dedup: force release */";
+        self.wherever_open(key, action, deadline, sql, &[]).await
     }
 
     /// Says what became of work that nobody can or may end any more, wherever it was granted.
@@ -50,25 +48,35 @@ impl Admin {
         action: &AdminAction<'_>,
         deadline: Instant,
     ) -> Result<EndedAnywhere, Rejection> {
-        self.wherever_open(key, action, deadline, async |home, digest| {
-            home.direct(deadline, async |client, who| call_resolve(client, who, digest, how, action).await).await
-        })
-        .await
+        let (word, result) = match how {
+            Resolution::Done { outcome, result } => (outcome.as_str(), result.as_ref()),
+            Resolution::Retry => ("retry", None),
+        };
+        let (hash, result) = (result.map(|(_, hash)| *hash), result.map(|(result, _)| result));
+        let (status, omitted) = (result.and_then(|r| r.status).map(i32::from), result.is_some_and(|r| r.omitted));
+        let (media_type, body) = (result.and_then(|r| r.media_type.as_deref()), result.and_then(|r| r.body.as_deref()));
+        let headers = result.map_or("{}", |r| r.headers.as_str());
+        let sql = "SELECT * FROM dedup.resolve_v1($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14) /* dedup: resolve */";
+        self.wherever_open(key, action, deadline, sql, &[&word, &hash, &status, &omitted, &media_type, &headers, &body]).await
     }
 
-    /// The key's own home is asked, and all that may have decided in its place.
+    /// Calls the key's home and its fallback homes. The function takes the digest, `details` and the action.
     async fn wherever_open(
         &self,
         key: &Key<'_>,
         action: &AdminAction<'_>,
         deadline: Instant,
-        end: impl AsyncFn(&Home, Digest) -> Result<Option<Ended>, Rejection>,
+        sql: &str,
+        details: Params<'_>,
     ) -> Result<EndedAnywhere, Rejection> {
         let mut asked = vec![key.home()];
         asked.extend(self.fallbacks.possible_holders(self.tiers.homes.get(key.home()), action.topic));
         let one = async |id: &HomeId| {
             let home = self.tiers.homes.get(*id);
-            home.or_wrong_server(end(home, self.digest_of(home, key, action, deadline).await?).await?)
+            let (digest, topic, group) =
+                (self.digest_of(home, key, action, deadline).await?.0, action.topic.as_str(), action.group.as_str());
+            let params = [&[&digest as _], details, &[&action.actor, &topic, &group, &action.reason]].concat();
+            home.query_one(Lane::Operators, deadline, sql, &params, |row| if_ok(row, read_ended)).await
         };
         let answers = join_all(asked.iter().map(one)).await;
         let incomplete = asked.iter().zip(&answers).filter(|(_, answer)| answer.is_err()).map(|(id, _)| *id).collect();
@@ -105,31 +113,7 @@ impl Admin {
     }
 }
 
-/// What to list.
-struct OpenQuery<'a> {
-    topics: &'a [&'a str],
-    states: &'a [OpenState],
-    after: OpenAt,
-    limit: i32,
-}
-
-/// A page of open claims; `None`: another home answered.
-async fn call_open_claims(client: &Client, who: &Identity, query: &OpenQuery<'_>) -> Result<Option<OpenPage>, CallError> {
-    let states: Vec<&str> = query.states.iter().map(|s| s.as_str()).collect();
-    let row = client
-        .query_one(
-            "SELECT * FROM dedup.open_claims_v1($1, $2, $3, $4, $5, $6, $7, $8) /* dedup: open claims */",
-            &[&who.home_id, &who.secret_id, &query.topics, &states, &query.after.topic_id, &query.after.digest, &query.limit, &SCAN],
-        )
-        .await
-        .map_err(classify)?;
-    read_open(&row).map_err(unreadable)
-}
-
-fn read_open(row: &Row) -> Result<Option<OpenPage>, tokio_postgres::Error> {
-    if row.try_get::<_, &str>("status")? != "ok" {
-        return Ok(None);
-    }
+fn read_page(row: &Row) -> Decoded<OpenPage> {
     let at_ms: i64 = row.try_get("home_ms")?;
     let topic: Vec<String> = array(row, "topic")?;
     let group: Vec<String> = array(row, "grp")?;
@@ -161,70 +145,13 @@ fn read_open(row: &Row) -> Result<Option<OpenPage>, tokio_postgres::Error> {
         })
     };
     let claims = texts.enumerate().filter_map(claim).collect();
-    let next = match (row.try_get("at_topic")?, row.try_get("at_digest")?) {
-        (Some(topic_id), Some(digest)) => Some(OpenAt { topic_id, digest }),
-        _ => None,
-    };
-    Ok(Some(OpenPage { claims, next }))
+    let next = Option::zip(row.try_get("at_topic")?, row.try_get("at_digest")?).map(|(topic_id, digest)| OpenAt { topic_id, digest });
+    Ok(OpenPage { claims, next })
 }
 
-/// Ends an open claim of whoever holds it; `None`: another home answered.
-async fn call_force_release(client: &Client, who: &Identity, digest: Digest, action: &AdminAction<'_>) -> Result<Option<Ended>, CallError> {
-    let row = client
-        .query_one(
-            "SELECT * FROM dedup.force_release_v1($1, $2, $3, $4, $5, $6, $7) /* dedup: force release */",
-            &[&who.home_id, &who.secret_id, &digest.0, &action.actor, &action.topic.as_str(), &action.group.as_str(), &action.reason],
-        )
-        .await
-        .map_err(classify)?;
-    read_ended(&row).map_err(unreadable)
-}
-
-fn read_ended(row: &Row) -> Result<Option<Ended>, tokio_postgres::Error> {
-    if row.try_get::<_, &str>("status")? != "ok" {
-        return Ok(None);
-    }
-    Ok(Some(match row.try_get("outcome")? {
+fn read_ended(row: &Row) -> Decoded<Ended> {
+    Ok(match row.try_get("outcome")? {
         "not-open" => Ended::NotOpen { state: row.try_get("state")? },
         _ => Ended::Ended { attempt: row.try_get("attempt")?, fence: Fence(row.try_get("fence")?), owner: row.try_get("owner")? },
-    }))
-}
-
-/// Says what became of a record that is not done; `None`: another home answered.
-async fn call_resolve(
-    client: &Client,
-    who: &Identity,
-    digest: Digest,
-    how: &Resolution,
-    action: &AdminAction<'_>,
-) -> Result<Option<Ended>, CallError> {
-    let (word, result) = match how {
-        Resolution::Done { outcome, result } => (outcome.as_str(), result.as_ref()),
-        Resolution::Retry => ("retry", None),
-    };
-    let (hash, result) = (result.map(|(_, hash)| *hash), result.map(|(result, _)| result));
-    let sql = "SELECT * FROM dedup.resolve_v1($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14) /* dedup: resolve */";
-    let row = client
-        .query_one(
-            sql,
-            &[
-                &who.home_id,
-                &who.secret_id,
-                &digest.0,
-                &word,
-                &hash,
-                &result.and_then(|r| r.status).map(i32::from),
-                &result.is_some_and(|r| r.omitted),
-                &result.and_then(|r| r.media_type.as_deref()),
-                &result.map_or("{}", |r| r.headers.as_str()),
-                &result.and_then(|r| r.body.as_deref()),
-                &action.actor,
-                &action.topic.as_str(),
-                &action.group.as_str(),
-                &action.reason,
-            ],
-        )
-        .await
-        .map_err(classify)?;
-    read_ended(&row).map_err(unreadable)
+    })
 }

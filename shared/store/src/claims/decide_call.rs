@@ -3,17 +3,16 @@
 use std::sync::Arc;
 
 use deadpool_postgres::Client;
-use dedup_core::{Digest, Fence, Fingerprint, Record, StoredResult, Tier, Topic, Verdict};
+use dedup_core::{Digest, Fence, Fingerprint, Record, Tier, Topic, Verdict};
 use tokio_postgres::types::ToSql;
 use tokio_postgres::{Error, Row};
 
 use super::fast_path::{self, Call, VerifiedTopics};
 use super::request::HomeRequest;
-use super::response_rows::{query, read_record, sparse};
+use super::response_rows::{query, read_record, read_result, sparse};
 use crate::batch::operation::{LockHolder, Operation, Reply};
 use crate::home::filter_set::FilterHits;
-use crate::postgres::calls::array;
-use crate::postgres::calls::{position_in, prepare, unreadable};
+use crate::postgres::calls::{array, position_in, prepare, unreadable};
 use crate::postgres::{CallError, CallResult, Write};
 use crate::{Decision, ReadPosition, RejectionKind, StoreMetrics, sabotage};
 
@@ -181,16 +180,4 @@ fn read_reply(row: &Row, request: &HomeRequest, read_position: ReadPosition) -> 
         (kind::CONTENDED, _) => Reply::Locked(LockHolder::Service),
         _ => Reply::Locked(LockHolder::Any),
     })
-}
-
-fn read_result(row: &Row) -> Result<Option<Arc<StoredResult>>, Error> {
-    let Some(omitted) = row.try_get("omitted")? else { return Ok(None) };
-    Ok(Some(Arc::new(StoredResult {
-        status: row.try_get::<_, Option<i32>>("result_status")?.and_then(|status| i16::try_from(status).ok()),
-        media_type: row.try_get("media_type")?,
-        headers: row.try_get("headers")?,
-        body: row.try_get("body")?,
-        omitted,
-        keep_until_ms: row.try_get("keep_until_ms")?,
-    })))
 }

@@ -3,15 +3,14 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use deadpool_postgres::Client;
 use dedup_core::HomeId;
 use tokio::sync::oneshot;
+use tokio_postgres::Row;
 
 use super::Claims;
 use crate::home::Home;
 use crate::home::link::Lane;
-use crate::postgres::calls::{confirmed, one, unreadable};
-use crate::postgres::{CallError, Identity};
+use crate::postgres::calls::if_ok;
 use crate::{Rejection, RejectionKind, watched};
 
 /// Longest one call takes; it serves callers with deadlines of their own.
@@ -70,18 +69,11 @@ impl Claims {
 async fn tell_ids(home: &Home, mut callers: Vec<oneshot::Sender<FirstId>>) {
     callers.retain(|caller| !caller.is_closed());
     let (count, deadline) = (i32::try_from(callers.len()).unwrap_or(i32::MAX), Instant::now() + home.link.timeout(PATIENCE, 2));
-    let called = home.call_on(Lane::LockedKeys, deadline, async |client, who| call_ids(client, who, count).await).await;
-    match called.and_then(|found| home.or_wrong_server(found)) {
+    let sql = "SELECT *, dedup.confirmed_v1() AS confirmed FROM dedup.ids_v1($1, $2, $3) /* dedup: ids */";
+    let read = |row: &Row| if_ok(row, |row| row.try_get::<_, Option<Vec<String>>>("first")).map(Option::flatten);
+    match home.query_one(Lane::LockedKeys, deadline, sql, &[&count], read).await {
         // A caller that has left meanwhile leaves a gap.
         Ok(ids) => callers.into_iter().zip(ids).for_each(|(caller, first)| drop(caller.send(Ok(first)))),
         Err(rejection) => callers.into_iter().for_each(|caller| drop(caller.send(Err(rejection)))),
     }
-}
-
-/// The first id of each of some calls; `None`: another home answered.
-async fn call_ids(client: &Client, who: &Identity, calls: i32) -> Result<Option<Vec<String>>, CallError> {
-    let sql = "SELECT *, dedup.confirmed_v1() AS confirmed FROM dedup.ids_v1($1, $2, $3) /* dedup: ids */";
-    let row = confirmed(one(client, sql, &[&who.home_id, &who.secret_id, &calls]).await?)?;
-    let status: &str = row.try_get("status").map_err(unreadable)?;
-    if status == "ok" { row.try_get("first").map_err(unreadable) } else { Ok(None) }
 }

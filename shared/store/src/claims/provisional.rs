@@ -2,14 +2,13 @@
 
 use std::time::Instant;
 
-use deadpool_postgres::Client;
 use dedup_core::{ClaimToken, Fence, HomeId, Topic};
 use futures_util::future::join_all;
+use tokio_postgres::Row;
 
 use super::Claims;
 use crate::fallback::Fallback;
-use crate::postgres::Identity;
-use crate::postgres::calls::{confirmed, one, unreadable};
+use crate::home::link::Lane;
 use crate::{Applied, Decision, FinishOp, FinishOutcome, Rejection, RejectionKind, Request, sabotage};
 
 /// What became of a provisional grant in the key's home.
@@ -149,14 +148,13 @@ impl Claims {
         let homes = &self.tiers.homes;
         let Some(decided_in) = token.decided_in.map(|id| &homes.get(id).spec.name) else { return Ok(Reconciled::Unknown) };
         let sql = "SELECT *, dedup.confirmed_v1() AS confirmed FROM dedup.taken_v1($1, $2, $3, $4, $5) /* dedup: taken */";
-        let call = async |client: &Client, who: &Identity| {
-            let row = confirmed(one(client, sql, &[&who.home_id, &who.secret_id, &token.digest.0, decided_in, &token.fence.0]).await?)?;
-            Ok(match (row.try_get("known").map_err(unreadable)?, row.try_get("fence").map_err(unreadable)?) {
+        let read = |row: &Row| {
+            Ok(Some(match (row.try_get("known")?, row.try_get("fence")?) {
                 (Some(true), Some(fence)) => Reconciled::Kept(Fence(fence)),
-                (Some(true), None) => Reconciled::Lost { conflict: row.try_get("conflict").map_err(unreadable)? },
+                (Some(true), None) => Reconciled::Lost { conflict: row.try_get("conflict")? },
                 _ => Reconciled::Unknown,
-            })
+            }))
         };
-        homes.get(token.home).direct(deadline, call).await
+        homes.get(token.home).query_one(Lane::Operators, deadline, sql, &[&token.digest.0, decided_in, &token.fence.0], read).await
     }
 }

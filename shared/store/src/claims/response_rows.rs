@@ -4,11 +4,9 @@ use std::sync::Arc;
 
 use deadpool_postgres::Client;
 use dedup_core::{Record, StoredResult};
-use tokio_postgres::types::ToSql;
 use tokio_postgres::{Error, Row};
 
-use crate::postgres::calls::record;
-use crate::postgres::calls::{confirmed, mismatched_response, prepare, unreadable};
+use crate::postgres::calls::{Params, confirmed, from_row, mismatched_response, prepare, record, unreadable};
 use crate::postgres::{CallError, classify};
 
 /// Returns an optional argument as an array. It is null if no request has a value, and `unnest` then supplies the nulls.
@@ -17,12 +15,7 @@ pub fn sparse<'a, R, T>(requests: &[&'a R], value: impl Fn(&'a R) -> Option<T>) 
 }
 
 /// Runs a call. Returns the row that describes the call, and the row of each request if it has one.
-pub async fn query(
-    client: &Client,
-    sql: &str,
-    params: &[&(dyn ToSql + Sync)],
-    requests: usize,
-) -> Result<(Row, Vec<Option<Row>>), CallError> {
+pub async fn query(client: &Client, sql: &str, params: Params<'_>, requests: usize) -> Result<(Row, Vec<Option<Row>>), CallError> {
     let mut rows = client.query(&prepare(client, sql).await?, params).await.map_err(classify)?;
     let call = confirmed(rows.pop().ok_or_else(mismatched_response)?)?;
     let mut items = vec![None; requests];
@@ -39,4 +32,11 @@ pub fn read_record(row: &Row, result: Option<Arc<StoredResult>>) -> Result<Optio
     let (request_hash, fingerprint) = (row.try_get("request_hash")?, row.try_get("fingerprint")?);
     let (first_seen, expires, ends) = (row.try_get("first_seen")?, row.try_get("expires")?, row.try_get("ends")?);
     Ok(record(fence, request_hash, fingerprint, first_seen, expires, ends, row.try_get("meta")?, result).map(Arc::new))
+}
+
+/// Returns the stored result in a row, if it has one.
+pub fn read_result(row: &Row) -> Result<Option<Arc<StoredResult>>, Error> {
+    let Some(omitted) = row.try_get("omitted")? else { return Ok(None) };
+    let status = row.try_get::<_, Option<i32>>("result_status")?.and_then(|status| i16::try_from(status).ok());
+    Ok(Some(Arc::new(from_row!(row, StoredResult { media_type, headers, body, keep_until_ms; status, omitted }))))
 }

@@ -8,7 +8,8 @@ use tokio_postgres::Row;
 
 use super::Fallbacks;
 use crate::Rejection;
-use crate::postgres::calls::{Identity, all, scalar};
+use crate::home::link::Lane;
+use crate::postgres::calls::{Params, from_row, scalar};
 
 /// Two grants of one key, none of which had ended when the other was given.
 #[derive(Debug, Clone)]
@@ -93,10 +94,7 @@ impl Fallbacks {
                                    dedup.conflicts_v1($1, $2, t.name, $4, $5, $6, $7, $8::int) c
                     ORDER BY c.id DESC LIMIT $8::int /* dedup: conflicts */";
         let ConflictQuery { topics, decided_in, since_ms, open } = query;
-        let call = async |client: &_, who: &Identity| {
-            all(client, sql, &[&who.home_id, &who.secret_id, topics, decided_in, since_ms, open, &before, &limit], read_conflict).await
-        };
-        self.homes.get(home).direct(deadline, call).await
+        self.homes.get(home).query(deadline, sql, &[topics, decided_in, since_ms, open, &before, &limit], read_conflict).await
     }
 
     /// Counts the unacknowledged conflicts of some topics, up to 10,000.
@@ -116,10 +114,7 @@ impl Fallbacks {
     ) -> Result<Vec<(i64, String)>, Rejection> {
         let sql = "SELECT id, topic FROM dedup.acknowledge_ids_v1($1, $2, $3, $4, $5, $6) /* dedup: acknowledge */";
         let read = |row: &Row| Ok((row.try_get(0)?, row.try_get(1)?));
-        let call = async |client: &_, who: &Identity| {
-            all(client, sql, &[&who.home_id, &who.secret_id, &ids, &topics, &by.actor, &by.note], read).await
-        };
-        self.homes.get(home).direct(deadline, call).await
+        self.homes.get(home).query(deadline, sql, &[&ids, &topics, &by.actor, &by.note], read).await
     }
 
     /// Acknowledges at most `limit` open conflicts of a topic that were found before `before_ms`. Returns how many.
@@ -133,23 +128,13 @@ impl Fallbacks {
         deadline: Instant,
     ) -> Result<i64, Rejection> {
         let sql = "SELECT dedup.acknowledge_topic_v1($1, $2, $3, $4, $5, $6, $7) /* dedup: acknowledge */";
-        let call = async |client: &_, who: &Identity| {
-            scalar(client, sql, &[&who.home_id, &who.secret_id, &topic, &before_ms, &limit, &by.actor, &by.note]).await
-        };
-        self.homes.get(home).direct(deadline, call).await
+        let params: Params<'_> = &[&topic, &before_ms, &limit, &by.actor, &by.note];
+        self.homes.get(home).query_one(Lane::Operators, deadline, sql, params, |row| row.try_get(0).map(Some)).await
     }
 }
 
 fn read_conflict(row: &Row) -> Result<Conflict, tokio_postgres::Error> {
     let (at, by): (Option<i64>, Option<String>) = (row.try_get("acknowledged_ms")?, row.try_get("acknowledged_by")?);
-    Ok(Conflict {
-        id: row.try_get("id")?,
-        found_ms: row.try_get("found_ms")?,
-        topic: row.try_get("topic")?,
-        group: row.try_get("grp")?,
-        key: row.try_get("key")?,
-        sides: serde_json::from_str(row.try_get("sides")?).unwrap_or_default(),
-        acknowledged: at.map(|at| (at, by.unwrap_or_default())),
-        note: row.try_get("note")?,
-    })
+    let (group, sides) = (row.try_get("grp")?, serde_json::from_str(row.try_get("sides")?).unwrap_or_default());
+    Ok(from_row!(row, Conflict { id, found_ms, topic, key, note; group, sides, acknowledged: at.map(|at| (at, by.unwrap_or_default())) }))
 }

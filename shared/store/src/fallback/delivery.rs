@@ -5,17 +5,16 @@
 
 use std::time::{Duration, Instant};
 
-use deadpool_postgres::Client;
 use futures_util::future::{join_all, try_join_all};
 use tokio::sync::Mutex;
+use tokio_postgres::Row;
 use uuid::Uuid;
 
 use super::{FallbackPhase, Pair, STABLE};
 use crate::Rejection;
 use crate::home::link::Lane;
 use crate::home::{Home, Homes};
-use crate::postgres::Identity;
-use crate::postgres::calls::{array, confirmed, one, scalar, unreadable};
+use crate::postgres::calls::{array, one, scalar};
 
 /// A page takes the key's home about 100 ms.
 const PAGE_ENTRIES: i32 = 2_000;
@@ -71,34 +70,24 @@ impl Pair<'_> {
     /// Returns no entries if it is another process's turn.
     async fn read_entries(&self, courier: Uuid, after: i64) -> Result<Vec<Entry>, Rejection> {
         let sql = "SELECT *, dedup.confirmed_v1() AS confirmed FROM dedup.journal_next_v1($1, $2, $3, $4, $5, $6) /* dedup: journal */";
-        let call = async |client: &Client, who: &Identity| {
-            let row =
-                confirmed(one(client, sql, &[&who.home_id, &who.secret_id, &self.state.key_home, &courier, &PAGE_ENTRIES, &after]).await?)?;
-            let (ids, entries) = (array(&row, "ids").map_err(unreadable)?, array(&row, "entries").map_err(unreadable)?);
-            Ok(ids.into_iter().zip(entries).map(|(id, json)| Entry { id, json }).collect())
-        };
-        self.fallback.call_on(Lane::Bulk, call_deadline(), call).await
+        let read =
+            |row: &Row| Ok(Some(array(row, "ids")?.into_iter().zip(array(row, "entries")?).map(|(id, json)| Entry { id, json }).collect()));
+        self.fallback.query_one(Lane::Bulk, call_deadline(), sql, &[&self.state.key_home, &courier, &PAGE_ENTRIES, &after], read).await
     }
 
     /// Returns the ids of the entries that the key's home has now, or `None` if it cannot take any yet.
     async fn reconcile(&self, entries: &[Entry]) -> Result<Option<Vec<i64>>, Rejection> {
         let sql = "SELECT *, dedup.confirmed_v1() AS confirmed FROM dedup.take_in_v1($1, $2, $3, $4) /* dedup: take in */";
         let json: Vec<&str> = entries.iter().map(|entry| entry.json.as_str()).collect();
-        let call = async |client: &Client, who: &Identity| {
-            let row = confirmed(one(client, sql, &[&who.home_id, &who.secret_id, &self.fallback.spec.name, &json]).await?)?;
-            row.try_get::<_, Option<Vec<i32>>>("done").map_err(unreadable)
-        };
         let id = |position: i32| Some(entries.get(usize::try_from(position - 1).ok()?)?.id);
-        Ok(self.key_home.call_on(Lane::Bulk, call_deadline(), call).await?.map(|done| done.into_iter().filter_map(id).collect()))
+        let read = |row: &Row| Ok(Some(row.try_get::<_, Option<Vec<i32>>>("done")?.map(|done| done.into_iter().filter_map(id).collect())));
+        self.key_home.query_one(Lane::Bulk, call_deadline(), sql, &[&self.fallback.spec.name, &json], read).await
     }
 
     async fn acknowledge(&self, ids: &[i64]) -> Result<(), Rejection> {
         let sql = "SELECT dedup.journal_moved_v1($1, $2, $3, $4) = 'ok', dedup.confirmed_v1() AS confirmed /* dedup: journal moved */";
-        let call = async |client: &Client, who: &Identity| {
-            confirmed(one(client, sql, &[&who.home_id, &who.secret_id, &self.state.key_home, &ids]).await?)?.try_get(0).map_err(unreadable)
-        };
-        let is_home: bool = self.fallback.call_on(Lane::Bulk, call_deadline(), call).await?;
-        self.fallback.or_wrong_server(is_home.then_some(()))
+        let read = |row: &Row| Ok(row.try_get::<_, bool>(0)?.then_some(()));
+        self.fallback.query_one(Lane::Bulk, call_deadline(), sql, &[&self.state.key_home, &ids], read).await
     }
 }
 

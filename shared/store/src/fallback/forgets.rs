@@ -10,7 +10,7 @@ use super::{Fallbacks, Pair};
 use crate::Rejection;
 use crate::home::Home;
 use crate::home::forgets::LogPosition;
-use crate::postgres::calls::all;
+use crate::postgres::calls::{Params, all, from_row};
 
 const PAGE_ENTRIES: i32 = 5_000;
 /// The limit for a call, and for starting further pages.
@@ -64,7 +64,7 @@ impl Pair<'_> {
         let Self { fallbacks, fallback, key_home, state } = self;
         let after = if from.incarnation == end.incarnation { from.pos } else { 0 };
         let sql = "SELECT pos, digest, at_ms FROM dedup.forgotten_v2($1, $2, $3) /* dedup: forgotten */";
-        let read = |row: &Row| Ok(Forget { pos: row.try_get(0)?, digest: row.try_get(1)?, at_ms: row.try_get(2)? });
+        let read = |row: &Row| Ok(from_row!(row, Forget { pos, digest, at_ms }));
         let call = async |client: &_, _: &_| all(client, sql, &[&after, &PAGE_ENTRIES, &fallback.spec.name], read).await;
         let page = key_home.direct(Instant::now() + TIMEOUT, call).await?;
 
@@ -73,9 +73,8 @@ impl Pair<'_> {
         let (digests, times): (Vec<Uuid>, Vec<i64>) = page.iter().filter_map(|forget| Some((forget.digest, forget.at_ms?))).unzip();
         let sql = "SELECT dedup.follow_forgets_v2($1, $2, $3, $4, $5, $6, $7, $8, $9), dedup.confirmed_v1() AS confirmed \
                    /* dedup: follow forgets */";
-        let params: [&(dyn tokio_postgres::types::ToSql + Sync); 7] =
-            [&state.key_home, &to.incarnation, &to.pos, &digests, &times, &from.incarnation, &from.pos];
-        fallbacks.change(fallback, sql, &params, Instant::now() + TIMEOUT).await?;
+        let params: Params<'_> = &[&state.key_home, &to.incarnation, &to.pos, &digests, &times, &from.incarnation, &from.pos];
+        fallbacks.change(fallback, sql, params, Instant::now() + TIMEOUT).await?;
         // Another task may have been faster.
         Ok(fallbacks.state(fallback, &state.key_home).followed.unwrap_or(to))
     }

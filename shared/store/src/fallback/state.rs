@@ -5,13 +5,12 @@ use std::time::Instant;
 
 use deadpool_postgres::Client;
 use tokio_postgres::Row;
-use tokio_postgres::types::ToSql;
 
 use super::Fallbacks;
 use crate::Rejection;
 use crate::home::Home;
 use crate::home::forgets::LogPosition;
-use crate::postgres::calls::{confirmed, one, unreadable};
+use crate::postgres::calls::{Params, scalar};
 use crate::postgres::{Identity, classify};
 
 /// Which keys of another home a fallback home decides, besides those of `eventual` topics.
@@ -137,22 +136,12 @@ impl Fallbacks {
     }
 
     /// Calls a function that takes the home's identity and `params`, and returns a status. Then reads the new report.
-    pub(super) async fn change(
-        &self,
-        fallback: &Home,
-        sql: &str,
-        params: &[&(dyn ToSql + Sync)],
-        deadline: Instant,
-    ) -> Result<(), Rejection> {
-        let call = async |client: &Client, who: &Identity| {
-            let identity: [&(dyn ToSql + Sync); 2] = [&who.home_id, &who.secret_id];
-            let row = confirmed(one(client, sql, &[&identity, params].concat()).await?)?;
-            match row.try_get(0).map_err(unreadable)? {
-                "wrong-home" => Ok(None),
-                _ => read_fallback_report(client).await.map(Some).map_err(classify),
-            }
+    pub(super) async fn change(&self, fallback: &Home, sql: &str, params: Params<'_>, deadline: Instant) -> Result<(), Rejection> {
+        let call = async |client: &Client, who: &Identity| match scalar::<String>(client, sql, &who.with(params)).await?.as_str() {
+            "wrong-home" => Ok(None),
+            _ => read_fallback_report(client).await.map(Some).map_err(classify),
         };
-        self.set_report(fallback, fallback.or_wrong_server(fallback.direct(deadline, call).await?)?);
+        self.set_report(fallback, fallback.direct(deadline, call).await?.ok_or_else(|| fallback.mark_wrong_server("wrong-home"))?);
         Ok(())
     }
 

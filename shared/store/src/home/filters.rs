@@ -7,12 +7,13 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use dedup_core::{Filter, FilterHead, FilterLoad};
 use tokio::sync::Notify;
-use tokio_postgres::Client;
+use tokio_postgres::{Client, Row};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use super::filter_set::FilterSet;
 use super::{Home, Homes};
+use crate::postgres::calls::from_row;
 use crate::postgres::{Cause, TIMED_OUT, connect_once};
 use crate::{chain, watched};
 
@@ -190,17 +191,9 @@ async fn load_one(home: &Home, row: &FilterRow) -> Result<Filter, Cause> {
 /// The filters that count.
 async fn call_filters(client: &Client) -> Result<Vec<FilterRow>, tokio_postgres::Error> {
     let rows = client.query("SELECT filter_id, place, bytes, chunks, head FROM dedup.filters_v1() /* dedup: filters */", &[]).await?;
-    rows.iter()
-        .map(|row| {
-            Ok(FilterRow {
-                filter_id: row.try_get(0)?,
-                place: row.try_get(1)?,
-                bytes: u64::try_from(row.try_get::<_, i64>(2)?).unwrap_or(u64::MAX),
-                chunks: row.try_get(3)?,
-                head: row.try_get(4)?,
-            })
-        })
-        .collect()
+    let read =
+        |row: &Row| Ok(from_row!(row, FilterRow { filter_id, place, chunks, head; bytes: row.try_get::<_, i64>("bytes")?.unsigned_abs() }));
+    rows.iter().map(read).collect()
 }
 
 /// One chunk of a filter; `None`: it is not there (any more).

@@ -8,7 +8,7 @@ use dedup_core::{Digest, EventVerdict, Fingerprint, Group, Judgement, Key, Recor
 use futures_util::future::join_all;
 
 use super::Machines;
-use super::calls::call_entity;
+use super::calls::{ENTITY, read_entity};
 use crate::batch::item::Wait;
 use crate::cache::cached::Cached;
 use crate::home::Home;
@@ -141,7 +141,7 @@ impl Machines {
         let home = self.tiers.homes.get(entity.home());
         let policy = home_topic(home, machine).await?;
         let digest = policy.scope(&self.tiers.secret, &Group::default()).digest(entity);
-        home.read(deadline, async |client, who| call_entity(client, who, digest).await).await
+        home.read(deadline, ENTITY, digest, read_entity).await
     }
 }
 

@@ -28,6 +28,13 @@ pub struct Identity {
     pub secret_id: Vec<u8>,
 }
 
+impl Identity {
+    /// Returns the parameters of a function that takes the identity first.
+    pub fn with<'a>(&'a self, params: Params<'a>) -> Vec<&'a (dyn ToSql + Sync)> {
+        [&[&self.home_id as _, &self.secret_id as _], params].concat()
+    }
+}
+
 /// The result of a call, with the home's incarnation and time.
 #[derive(Debug)]
 pub struct CallResult<T> {
@@ -64,25 +71,40 @@ pub async fn prepare(client: &Client, sql: &str) -> Result<Statement, CallError>
     })
 }
 
-pub async fn one(client: &Client, sql: &str, params: &[&(dyn ToSql + Sync)]) -> Result<Row, CallError> {
-    let statement = prepare(client, sql).await?;
-    client.query_one(&statement, params).await.map_err(classify)
+/// The parameters of a statement.
+pub type Params<'a> = &'a [&'a (dyn ToSql + Sync)];
+
+/// Returns the only row. If it has a column `confirmed`, that must be true.
+pub async fn one(client: &Client, sql: &str, params: Params<'_>) -> Result<Row, CallError> {
+    let row = client.query_one(&prepare(client, sql).await?, params).await.map_err(classify)?;
+    if row.columns().iter().any(|column| column.name() == "confirmed") { confirmed(row) } else { Ok(row) }
 }
 
 /// Returns the first column of the only row.
-pub async fn scalar<T: FromSqlOwned>(client: &Client, sql: &str, params: &[&(dyn ToSql + Sync)]) -> Result<T, CallError> {
+pub async fn scalar<T: FromSqlOwned>(client: &Client, sql: &str, params: Params<'_>) -> Result<T, CallError> {
     one(client, sql, params).await?.try_get(0).map_err(unreadable)
 }
 
 /// Returns all rows, each decoded by `read`.
-pub async fn all<T>(
-    client: &Client,
-    sql: &str,
-    params: &[&(dyn ToSql + Sync)],
-    read: fn(&Row) -> Result<T, tokio_postgres::Error>,
-) -> Result<Vec<T>, CallError> {
+pub async fn all<T>(client: &Client, sql: &str, params: Params<'_>, read: fn(&Row) -> Decoded<T>) -> Result<Vec<T>, CallError> {
     let rows = client.query(&prepare(client, sql).await?, params).await.map_err(classify)?;
-    rows.iter().map(read).collect::<Result<_, _>>().map_err(unreadable)
+    rows.iter().map(read).collect::<Decoded<_>>().map_err(unreadable)
+}
+
+/// The result of decoding a row.
+pub type Decoded<T> = Result<T, tokio_postgres::Error>;
+
+/// Builds a struct from the columns that have the names of its fields. Other fields follow a semicolon.
+macro_rules! from_row {
+    ($row:expr, $type:ident { $($field:ident),+ $(; $($rest:tt)+)? }) => {
+        $type { $($field: $row.try_get(stringify!($field))?,)+ $($($rest)+)? }
+    };
+}
+pub(crate) use from_row;
+
+/// Reads a row only if its status is `ok`. Any other status comes from the wrong home.
+pub fn if_ok<T>(row: &Row, read: impl FnOnce(&Row) -> Decoded<T>) -> Decoded<Option<T>> {
+    (row.try_get::<_, &str>("status")? == "ok").then(|| read(row)).transpose()
 }
 
 /// Rejects a row from a primary that its standbys have not confirmed. It may have been replaced, or its commit may be lost.

@@ -4,7 +4,7 @@ use dedup_core::{Digest, Fence, Record, State};
 use tokio_postgres::Client;
 use tokio_postgres::types::Type;
 
-use super::calls::{Argument, JsonText};
+use super::calls::{Argument, JsonText, from_row};
 
 /// A committed grant or completion.
 #[derive(Debug, Clone, Copy)]
@@ -78,19 +78,10 @@ pub struct Pulse {
 pub async fn call_pulse(client: &Client) -> Result<Pulse, tokio_postgres::Error> {
     // The function's column `durable` is for earlier releases, which rely on the login's default for synchronous_commit.
     let sql = "SELECT home_ms, forget_pos, topics_change, segments_change, incarnation,
-            current_setting('fsync')::boolean AND current_setting('full_page_writes')::boolean, standbys, node
+            current_setting('fsync')::boolean AND current_setting('full_page_writes')::boolean AS durable, standbys, node
         FROM dedup.pulse_v1() /* dedup: pulse */";
     let row = client.query_typed_one(sql, &[]).await?;
-    Ok(Pulse {
-        home_ms: row.try_get(0)?,
-        forget_pos: row.try_get(1)?,
-        topics_change: row.try_get(2)?,
-        segments_change: row.try_get(3)?,
-        incarnation: row.try_get(4)?,
-        durable: row.try_get(5)?,
-        standbys: row.try_get(6)?,
-        node: row.try_get(7)?,
-    })
+    Ok(from_row!(row, Pulse { home_ms, forget_pos, topics_change, segments_change, incarnation, durable, standbys, node }))
 }
 
 /// Has synchronous standbys confirm the primary, if it has any. Returns whether it can be trusted.

@@ -18,29 +18,19 @@ use super::class::{CLASSES_MAX, Class};
 use super::filter::{CHUNK_BLOCKS, FilterWriter, Whose};
 use super::pace::Pace;
 use super::source::{Source, read_blocks};
-use super::{Janitor, JanitorError, Round};
+use super::{Janitor, JanitorError, Plan, Round};
 
 /// Blocks written at a time: about 1 MB.
 const WRITE: usize = 128;
 
-/// What is known of an archive before its digests are read.
-pub(super) struct Plan {
-    pub archive: i32,
-    pub level: i32,
-    pub inputs: Vec<i32>,
-    /// At most so many keys.
-    pub keys: u64,
-    pub classes: Vec<Class>,
-    pub from_ms: i64,
-    pub to_ms: i64,
-}
-
 /// What was written.
-pub(super) struct Built {
+pub struct Built {
+    /// Its number.
     pub archive: i32,
+    /// Its distinct keys.
     pub keys: u64,
-    pub blocks: i32,
-    pub filter_bytes: u64,
+    pub(super) blocks: i32,
+    filter_bytes: u64,
     filter_blocks: u32,
     filter: Uuid,
     filter_sum: [u8; 32],
@@ -356,7 +346,7 @@ impl Janitor {
     /// Builds and verifies the archive of a frozen segment, in one transaction, so that nothing of it is ever there in part. `None`: there
     /// is nothing to archive.
     async fn archive_segment(&mut self, segment: i32, round: &mut Round) -> Result<Option<i32>, JanitorError> {
-        let (whose, reached) = (self.whose(), self.reached);
+        let (builder, reached) = (self.archive_builder(), self.reached);
         let mut rounding = self.rounding().await?;
         let as_of = rounding.horizon_ms;
         let mut pace = Pace::new();
@@ -375,16 +365,7 @@ impl Janitor {
                 return Ok(None);
             }
             if rows.len() <= CLASSES_MAX {
-                let archive: i32 = tx.query_one("SELECT nextval('dedup.archive_counter')::int /* dedup: archive */", &[]).await?.get(0);
-                let mut plan = Plan {
-                    archive,
-                    level: 0,
-                    inputs: vec![segment],
-                    keys: 0,
-                    classes: Vec::with_capacity(rows.len()),
-                    from_ms: i64::MAX,
-                    to_ms: i64::MIN,
-                };
+                let mut plan = Plan::new(&tx, vec![segment]).await?;
                 for row in &rows {
                     plan.classes.push(Class { expires_ms: row.try_get(0)?, flags: row.try_get(1)? });
                     plan.keys += u64::try_from(row.try_get::<_, i64>(2)?).unwrap_or_default();
@@ -397,14 +378,7 @@ impl Janitor {
             rounding = rounding.coarser();
         };
         pace.rest().await;
-        let built = {
-            let mut source = Source::segment(&tx, segment, rounding).await?;
-            write(&tx, &mut source, &plan, whose, reached).await?
-        };
-        {
-            let mut source = Source::segment(&tx, segment, rounding).await?;
-            verify(&tx, &mut source, &plan, &built, as_of).await?;
-        }
+        let built = builder.build(&tx, &plan, as_of, || Source::segment(&tx, segment, rounding)).await?;
         reached("archive.verified");
         tx.commit().await?;
         reached("archive.built");

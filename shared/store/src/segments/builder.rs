@@ -1,22 +1,33 @@
-//! Builds and publishes an archive of keys that come from outside the home.
+//! Builds an archive of a segment, of other archives, or of keys that come from outside the home.
 
 use tokio_postgres::Transaction;
 
-use super::archive::{Plan, verify, write};
+use super::archive::{Built, verify, write};
 use super::filter::Whose;
-use super::source::{SortedKeys, Source};
+use super::source::Source;
 use super::{Class, Janitor, JanitorError, Round};
 
 /// What must be known of an archive before its keys are read.
-pub struct NewArchive {
+pub struct Plan {
+    pub(super) archive: i32,
+    pub(super) level: i32,
+    pub(super) inputs: Vec<i32>,
     /// An upper bound, which sizes the filter.
     pub keys: u64,
     /// The classes of all keys.
     pub classes: Vec<Class>,
-    /// The earliest and the latest time at which a key was first seen.
-    pub first_seen_ms: (i64, i64),
-    /// Every key expires after this time.
-    pub horizon_ms: i64,
+    /// The earliest time at which a key was first seen.
+    pub from_ms: i64,
+    /// The latest.
+    pub to_ms: i64,
+}
+
+impl Plan {
+    /// Numbers an archive that has no keys yet. It will replace the segment or the archives in `inputs`.
+    pub async fn new(tx: &Transaction<'_>, inputs: Vec<i32>) -> Result<Self, JanitorError> {
+        let archive = tx.query_one("SELECT nextval('dedup.archive_counter')::int /* dedup: archive */", &[]).await?.try_get(0)?;
+        Ok(Self { archive, level: 0, inputs, keys: 0, classes: Vec::new(), from_ms: i64::MAX, to_ms: i64::MIN })
+    }
 }
 
 /// Builds archives for one home.
@@ -26,19 +37,16 @@ pub struct ArchiveBuilder {
 }
 
 impl ArchiveBuilder {
-    /// Writes and verifies an archive, and so reads the keys twice. Returns its number and its count of distinct keys.
-    pub async fn build<'a>(
+    /// Writes and verifies an archive, and so opens its source twice. Every key must expire after `horizon_ms`.
+    pub async fn build<'a, F: Future<Output = Result<Source<'a>, JanitorError>>>(
         &self,
         tx: &Transaction<'_>,
-        new: NewArchive,
-        keys: impl AsyncFn() -> Result<SortedKeys<'a>, JanitorError>,
-    ) -> Result<(i32, u64), JanitorError> {
-        let archive = tx.query_one("SELECT nextval('dedup.archive_counter')::int /* dedup: archive */", &[]).await?.try_get(0)?;
-        let (from_ms, to_ms) = new.first_seen_ms;
-        let plan = Plan { archive, level: 0, inputs: Vec::new(), keys: new.keys, classes: new.classes, from_ms, to_ms };
-        let built = write(tx, &mut Source::Sorted(keys().await?), &plan, self.whose, self.reached).await?;
-        verify(tx, &mut Source::Sorted(keys().await?), &plan, &built, new.horizon_ms).await?;
-        Ok((archive, built.keys))
+        plan: &Plan,
+        horizon_ms: i64,
+        source: impl Fn() -> F,
+    ) -> Result<Built, JanitorError> {
+        let built = write(tx, &mut source().await?, plan, self.whose, self.reached).await?;
+        verify(tx, &mut source().await?, plan, &built, horizon_ms).await.map(|()| built)
     }
 }
 

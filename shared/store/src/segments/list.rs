@@ -8,7 +8,7 @@ use tokio_postgres::Row;
 use uuid::Uuid;
 
 use crate::home::Home;
-use crate::postgres::calls::all;
+use crate::postgres::calls::{all, from_row};
 use crate::{Homes, Rejection};
 
 /// One of them.
@@ -66,18 +66,8 @@ impl Homes {
 }
 
 fn read(row: &Row) -> Result<SegmentInfo, tokio_postgres::Error> {
-    Ok(SegmentInfo {
-        place: row.try_get("place")?,
-        state: row.try_get("state")?,
-        from_ms: row.try_get("from_ms")?,
-        to_ms: row.try_get("to_ms")?,
-        keys: row.try_get("keys")?,
-        bytes: row.try_get("bytes")?,
-        filter_id: row.try_get("filter_id")?,
-        filter_bytes: row.try_get("filter_bytes")?,
-        filter_keys: row.try_get("filter_keys")?,
-        level: row.try_get("level")?,
-        expires_ms: row.try_get("expires_ms")?,
-        partition: row.try_get("partition")?,
-    })
+    Ok(from_row!(
+        row,
+        SegmentInfo { place, state, from_ms, to_ms, keys, bytes, filter_id, filter_bytes, filter_keys, level, expires_ms, partition }
+    ))
 }

@@ -1,10 +1,10 @@
 //! Cold to merged: four neighbours of a level become one of the next, so that a year of days is at most twelve archives and a digest is
 //! written anew at most four times. What has ended or was forgotten is left behind.
 
-use super::archive::{self, Plan, forgotten};
+use super::archive::forgotten;
 use super::class::{CLASSES_MAX, Class};
 use super::source::{ArchiveReader, Source};
-use super::{Janitor, JanitorError, Round};
+use super::{Janitor, JanitorError, Plan, Round};
 
 /// Archives merged into one.
 const FAN_IN: i64 = 4;
@@ -47,10 +47,11 @@ impl Janitor {
     }
 
     async fn merge_archives(&mut self, inputs: Vec<i32>, round: &mut Round) -> Result<Option<i32>, JanitorError> {
-        let (whose, reached) = (self.whose(), self.reached);
+        let (builder, reached) = (self.archive_builder(), self.reached);
         let as_of = self.drop_horizon_ms().await?;
         let tx = self.client.transaction().await?;
-        let id: i32 = tx.query_one("SELECT nextval('dedup.archive_counter')::int /* dedup: archive */", &[]).await?.get(0);
+        let mut plan = Plan::new(&tx, inputs.clone()).await?;
+        let id = plan.archive;
         // What this transaction sees as forgotten it leaves out, and says so; what is forgotten from now on moves along when it is published.
         tx.execute(
             "UPDATE dedup.tombstones SET seen_by = $2 WHERE place IN (SELECT -i FROM unnest($1::int[]) i) /* dedup: merge */",
@@ -63,8 +64,6 @@ impl Janitor {
                 &[&inputs],
             )
             .await?;
-        let mut plan =
-            Plan { archive: id, level: 0, inputs: inputs.clone(), keys: 0, classes: Vec::new(), from_ms: i64::MAX, to_ms: i64::MIN };
         let mut classes_of: Vec<(i32, Vec<Class>)> = Vec::new();
         for row in &rows {
             let (expires, flags, keys): (Vec<i64>, Vec<i32>, Vec<i64>) = (row.try_get(4)?, row.try_get(5)?, row.try_get(6)?);
@@ -90,18 +89,12 @@ impl Janitor {
             tx.commit().await?;
             return Ok(None);
         }
-        let mut sources = Vec::new();
-        for _ in 0..2 {
-            let mut read = Vec::new();
-            for (archive, classes) in &classes_of {
-                read.push(ArchiveReader::new(*archive, classes.clone(), forgotten(&tx, -archive, id).await?));
-            }
-            sources.push(Source::archives(&tx, read, as_of));
+        let mut readers = Vec::new();
+        for (archive, classes) in classes_of {
+            readers.push(ArchiveReader::new(archive, classes, forgotten(&tx, -archive, id).await?));
         }
-        let [mut once, mut again] = sources.try_into().unwrap_or_else(|_| unreachable!("two were made"));
-        let built = archive::write(&tx, &mut once, &plan, whose, reached).await?;
-        archive::verify(&tx, &mut again, &plan, &built, as_of).await?;
-        drop((once, again));
+        let source = || std::future::ready(Ok(Source::Archives { tx: &tx, inputs: readers.clone(), as_of }));
+        let built = builder.build(&tx, &plan, as_of, source).await?;
         reached("merge.verified");
         tx.commit().await?;
         reached("merge.built");

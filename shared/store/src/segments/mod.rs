@@ -21,12 +21,13 @@ mod sweep;
 
 use std::time::{Duration, Instant};
 
-pub use builder::{ArchiveBuilder, NewArchive};
+pub use archive::Built;
+pub use builder::{ArchiveBuilder, Plan};
 pub use class::{CLASSES_MAX, Class};
 pub use clock::ClockGuard;
 pub use list::SegmentInfo;
 pub use rounding::Rounding;
-pub use source::{ArchiveReader, SortedKeys};
+pub use source::{ArchiveReader, SortedKeys, Source};
 
 use dedup_core::{BlockError, FilterError};
 use tokio_postgres::Client;

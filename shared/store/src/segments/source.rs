@@ -21,13 +21,15 @@ const BLOCKS: i64 = 16;
 pub type SortedKeys<'a> = BoxStream<'a, Result<Vec<(Key72, Class)>, JanitorError>>;
 
 /// A rising stream of digests; the same one may come twice.
-pub(super) enum Source<'a> {
+#[expect(missing_docs, reason = "only `Sorted` is made outside this crate")]
+pub enum Source<'a> {
     Segment { tx: &'a Transaction<'a>, portal: Portal, rounding: Rounding, ended: bool },
     Sorted(SortedKeys<'a>),
     Archives { tx: &'a Transaction<'a>, inputs: Vec<ArchiveReader>, as_of: i64 },
 }
 
 /// An archive that is read from its beginning to its end.
+#[derive(Clone)]
 pub struct ArchiveReader {
     pub(super) archive: i32,
     pub(super) classes: Vec<Class>,
@@ -96,7 +98,7 @@ pub(super) async fn read_blocks(tx: &Transaction<'_>, archive: i32, first: Optio
 
 impl<'a> Source<'a> {
     /// The done records of a frozen segment whose windows had not ended at the drop horizon.
-    pub async fn segment(tx: &'a Transaction<'a>, segment: i32, rounding: Rounding) -> Result<Self, JanitorError> {
+    pub(super) async fn segment(tx: &'a Transaction<'a>, segment: i32, rounding: Rounding) -> Result<Self, JanitorError> {
         let as_of = rounding.horizon_ms;
         let sql = format!(
             "SELECT c.digest, dedup.t_out(s.origin_ms, c.expires), dedup.archive_flags(c.meta) FROM dedup.claims_s{segment} c \
@@ -107,13 +109,8 @@ impl<'a> Source<'a> {
         Ok(Self::Segment { tx, portal: tx.bind(&statement, &[&as_of]).await?, rounding, ended: false })
     }
 
-    /// What still counts of archives.
-    pub fn archives(tx: &'a Transaction<'a>, inputs: Vec<ArchiveReader>, as_of: i64) -> Self {
-        Self::Archives { tx, inputs, as_of }
-    }
-
     /// The next digests; none: the end.
-    pub async fn next(&mut self) -> Result<Vec<(Key72, Class)>, JanitorError> {
+    pub(super) async fn next(&mut self) -> Result<Vec<(Key72, Class)>, JanitorError> {
         match self {
             Self::Segment { tx, portal, rounding, ended } => {
                 if *ended {

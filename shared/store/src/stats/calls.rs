@@ -7,12 +7,11 @@ use std::time::{Duration, Instant};
 use deadpool_postgres::Client;
 use dedup_core::HomeId;
 use serde::de::DeserializeOwned;
-use tokio_postgres::Row;
 
 use super::figures::call_gauges;
 use super::{HomeFigures, HomeStats, StatsHistory, StatsReport};
 use crate::home::link::Lane;
-use crate::postgres::calls::{one, unreadable};
+use crate::postgres::calls::{Params, scalar};
 use crate::postgres::{CallError, Identity, JsonText, TIMED_OUT};
 use crate::{Homes, chain};
 
@@ -21,13 +20,18 @@ const RECORD_TIMEOUT: Duration = Duration::from_secs(5);
 impl Homes {
     /// Stores a report. After an error, it may have been stored.
     pub async fn record_stats(&self, home: HomeId, report: &StatsReport<'_>) -> Result<(), String> {
-        let deadline = Instant::now() + RECORD_TIMEOUT;
-        self.call(home, deadline, async |client, identity| Ok(call_record_stats(client, identity, report).await?.then_some(()))).await
+        let sql = "SELECT dedup.record_stats_v1($1, $2, $3, $4, $5, $6, $7) /* dedup: record stats */";
+        let next_in_ms = i64::try_from(report.next_in.as_millis()).unwrap_or_default();
+        let [health, series] =
+            [serde_json::to_string(report.health), serde_json::to_string(report.series)].map(|json| json.expect("plain structs serialize"));
+        let params: Params<'_> = &[&report.process, &report.number, &next_in_ms, &health, &series];
+        let record = async |client: &_, who: &Identity| Ok(scalar::<bool>(client, sql, &who.with(params)).await?.then_some(()));
+        self.call(home, Instant::now() + RECORD_TIMEOUT, record).await
     }
 
     /// Reads a home's statistics for periods that end now, each given in minutes.
     pub async fn stats(&self, home: HomeId, periods: &[i32], deadline: Instant) -> Result<HomeStats, String> {
-        self.call(home, deadline, async |client, identity| call_stats(client, identity, periods).await).await
+        self.read_json(home, deadline, "SELECT dedup.stats_v1($1, $2, $3) /* dedup: stats */", &[&periods]).await
     }
 
     /// Reads the counts of these topics, or of all, over time.
@@ -38,12 +42,18 @@ impl Homes {
         minutes: i32,
         deadline: Instant,
     ) -> Result<StatsHistory, String> {
-        self.call(home, deadline, async |client, identity| call_stats_history(client, identity, topics, minutes).await).await
+        self.read_json(home, deadline, "SELECT dedup.stats_history_v1($1, $2, $3, $4) /* dedup: stats history */", &[&topics, &minutes])
+            .await
     }
 
     /// Reads the open claims and segments of a home in any region.
     pub async fn figures(&self, home: HomeId, deadline: Instant) -> Result<HomeFigures, String> {
         self.call(home, deadline, async |client, identity| call_gauges(client, identity).await).await
+    }
+
+    async fn read_json<T: DeserializeOwned>(&self, home: HomeId, deadline: Instant, sql: &str, params: Params<'_>) -> Result<T, String> {
+        let JsonText(value) = self.call(home, deadline, async |client, who| scalar(client, sql, &who.with(params)).await).await?;
+        Ok(value)
     }
 
     async fn call<T, F>(&self, home: HomeId, deadline: Instant, call: F) -> Result<T, String>
@@ -62,34 +72,4 @@ impl Homes {
         home.link.connections.done(&connection, result.is_ok());
         result.inspect_err(|error| tracing::debug!(home = %home.spec.name, error, "statistics call failed"))
     }
-}
-
-/// Stores a report. Returns false in the wrong home.
-async fn call_record_stats(client: &Client, home: &Identity, report: &StatsReport<'_>) -> Result<bool, CallError> {
-    let sql = "SELECT dedup.record_stats_v1($1, $2, $3, $4, $5, $6, $7) /* dedup: record stats */";
-    let next_in_ms = i64::try_from(report.next_in.as_millis()).unwrap_or_default();
-    let [health, series] =
-        [serde_json::to_string(report.health), serde_json::to_string(report.series)].map(|json| json.expect("plain structs serialize"));
-    let secret = home.secret_id.as_slice();
-    let row = one(client, sql, &[&home.home_id, &secret, &report.process, &report.number, &next_in_ms, &health, &series]).await?;
-    row.try_get(0).map_err(unreadable)
-}
-
-async fn call_stats(client: &Client, home: &Identity, periods: &[i32]) -> Result<Option<HomeStats>, CallError> {
-    let sql = "SELECT dedup.stats_v1($1, $2, $3) /* dedup: stats */";
-    parse(&one(client, sql, &[&home.home_id, &home.secret_id, &periods]).await?)
-}
-
-async fn call_stats_history(
-    client: &Client,
-    home: &Identity,
-    topics: Option<&[String]>,
-    minutes: i32,
-) -> Result<Option<StatsHistory>, CallError> {
-    let sql = "SELECT dedup.stats_history_v1($1, $2, $3, $4) /* dedup: stats history */";
-    parse(&one(client, sql, &[&home.home_id, &home.secret_id, &topics, &minutes]).await?)
-}
-
-fn parse<T: DeserializeOwned>(row: &Row) -> Result<Option<T>, CallError> {
-    Ok(row.try_get::<_, Option<JsonText<T>>>(0).map_err(unreadable)?.map(|json| json.0))
 }

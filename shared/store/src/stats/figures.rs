@@ -3,7 +3,7 @@
 use deadpool_postgres::Client;
 use tokio_postgres::Row;
 
-use crate::postgres::calls::{array, unreadable};
+use crate::postgres::calls::{Decoded, array, from_row, if_ok, unreadable};
 use crate::postgres::{CallError, Identity, classify};
 
 /// The claim texts that one reading scans. With more, open claims are counted too low.
@@ -102,23 +102,16 @@ pub async fn call_gauges(client: &Client, who: &Identity) -> Result<Option<HomeF
     let verdicts = async { client.query(&client.prepare_cached(sql).await?, &[]).await };
     // Pipelined, because the home may be distant.
     let (row, verdicts) = tokio::try_join!(gauges, verdicts).map_err(classify)?;
-    read_gauges(&row, &verdicts).map_err(unreadable)
+    if_ok(&row, |row| read_gauges(row, &verdicts)).map_err(unreadable)
 }
 
-fn read_sql_verdicts(row: &Row) -> Result<SqlVerdicts, tokio_postgres::Error> {
-    let (topic, deleted) = (row.try_get("topic")?, row.try_get("deleted")?);
-    Ok(SqlVerdicts { topic, deleted, first: row.try_get("first")?, duplicate: row.try_get("duplicate")? })
-}
-
-fn read_gauges(row: &Row, verdicts: &[Row]) -> Result<Option<HomeFigures>, tokio_postgres::Error> {
-    if row.try_get::<_, &str>("status")? != "ok" {
-        return Ok(None);
-    }
+fn read_gauges(row: &Row, verdicts: &[Row]) -> Decoded<HomeFigures> {
     let (states, segments): (Vec<String>, Vec<i64>) = (array(row, "state")?, array(row, "segments")?);
     let (rows, bytes): (Vec<i64>, Vec<i64>) = (array(row, "seg_rows")?, array(row, "seg_bytes")?);
     let by_state = states.into_iter().zip(segments).zip(rows).zip(bytes);
     let number = |name: &str| row.try_get::<_, Option<i64>>(name).map(Option::unwrap_or_default);
-    Ok(Some(HomeFigures {
+    let read_verdicts = |row: &Row| Ok(from_row!(row, SqlVerdicts { topic, deleted, first, duplicate }));
+    Ok(HomeFigures {
         database_bytes: number("database_bytes")?,
         segments: by_state.map(|(((state, segments), rows), bytes)| SegmentFigures { state, segments, rows, bytes }).collect(),
         open_segment_ms: number("open_segment_ms")?,
@@ -129,6 +122,6 @@ fn read_gauges(row: &Row, verdicts: &[Row]) -> Result<Option<HomeFigures>, tokio
         exhausted: number("exhausted")?,
         oldest_claim_ms: number("oldest_ms")?,
         claims_by_topic: serde_json::from_str(row.try_get("by_topic")?).unwrap_or_default(),
-        sql_verdicts: verdicts.iter().map(read_sql_verdicts).collect::<Result<_, _>>()?,
-    }))
+        sql_verdicts: verdicts.iter().map(read_verdicts).collect::<Decoded<_>>()?,
+    })
 }

@@ -6,6 +6,7 @@ use tokio_postgres::types::Type;
 use uuid::Uuid;
 
 use crate::home::TopicRow;
+use crate::postgres::calls::Params;
 use crate::postgres::{CallError, Identity, classify};
 
 /// Offers a copy; answers what the home has afterwards. `next`: only if its version is higher; `of`: and only in place of that stamp. One that the topic
@@ -13,31 +14,14 @@ use crate::postgres::{CallError, Identity, classify};
 pub async fn call_put_topic(client: &Client, row: &TopicRow, next: bool, of: Option<Uuid>) -> Result<(i64, Uuid), CallError> {
     let p = &row.policy;
     let sql = "SELECT version, stamp FROM dedup.put_topic_v2($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16) /* dedup: put topic */";
+    let TopicPolicy { version, generation, lease_ms, lease_max_ms, default_region, .. } = p;
+    let policies = serde_json::to_string(&p.policies).expect("words and numbers are JSON");
+    let identity: Params<'_> = &[&p.topic.as_str(), version, &row.stamp, generation, &groups_text(p), &row.deleted];
+    let settings: Params<'_> =
+        &[&p.window.to_stored(), lease_ms, lease_max_ms, &p.keep_key.as_str(), default_region, &p.keep_results_ms.unwrap_or(-1), &policies];
+    let conditions: Params<'_> = &[&next, &row.closing.is_some(), &of];
     let statement = client.prepare_cached(sql).await.map_err(classify)?;
-    let kept = client
-        .query_one(
-            &statement,
-            &[
-                &p.topic.as_str(),
-                &p.version,
-                &row.stamp,
-                &p.generation,
-                &groups_text(p),
-                &row.deleted,
-                &p.window.to_stored(),
-                &p.lease_ms,
-                &p.lease_max_ms,
-                &p.keep_key.as_str(),
-                &p.default_region,
-                &p.keep_results_ms.unwrap_or(-1),
-                &serde_json::to_string(&p.policies).expect("words and numbers are JSON"),
-                &next,
-                &row.closing.is_some(),
-                &of,
-            ],
-        )
-        .await
-        .map_err(classify)?;
+    let kept = client.query_one(&statement, &[identity, settings, conditions].concat()).await.map_err(classify)?;
     Ok((kept.get(0), kept.get(1)))
 }
 
@@ -90,10 +74,7 @@ pub async fn call_raise_generation(
     reason: &str,
 ) -> Result<Option<i64>, CallError> {
     let sql = "SELECT status, pos FROM dedup.raise_generation_v1($1, $2, $3, $4, $5, $6, $7, $8, $9) /* dedup: raise generation */";
-    let (topic, secret) = (policy.topic.as_str(), who.secret_id.as_slice());
-    let row = client
-        .query_one(sql, &[&who.home_id, &secret, &topic, &closing, &policy.generation, &groups_text(policy), &actor, &group, &reason])
-        .await
-        .map_err(classify)?;
+    let params: Params<'_> = &[&policy.topic.as_str(), &closing, &policy.generation, &groups_text(policy), &actor, &group, &reason];
+    let row = client.query_one(sql, &who.with(params)).await.map_err(classify)?;
     Ok(if row.get::<_, &str>(0) == "ok" { row.get(1) } else { None })
 }
