@@ -54,7 +54,7 @@ pub use routing::{
     HomeId, HomeSpec, HomeState, HomeTable, Loss, Ownership, OwnershipMap, Position, PrefixMove, RecordedMove, RouteError, Run, ShardMap,
     ShardMismatch, Suspension,
 };
-pub use secret::Secret;
+pub use secret::{Secret, hex, parse_hex_32};
 pub use segment_time::{FOREVER_MS, decode_time, encode_time};
 pub use shard::{SHARDS_MAX, shard_index};
 pub use topic::Topic;

@@ -18,6 +18,25 @@ pub struct Secret {
     sessions: Hmac<Sha256>,
 }
 
+/// Encodes a secret, id or checksum as lower-case hexadecimal digits.
+pub fn hex(bytes: &[u8]) -> String {
+    bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]).filter_map(|digit| char::from_digit(digit.into(), 16)).collect()
+}
+
+/// Decodes 64 hexadecimal digits.
+pub fn parse_hex_32(text: &str) -> Option<[u8; 32]> {
+    let text = text.as_bytes();
+    if text.len() != 64 {
+        return None;
+    }
+    let mut bytes = [0; 32];
+    for (byte, pair) in bytes.iter_mut().zip(text.chunks_exact(2)) {
+        let digit = |c: u8| char::from(c).to_digit(16);
+        *byte = u8::try_from(digit(pair[0])? * 16 + digit(pair[1])?).ok()?;
+    }
+    Some(bytes)
+}
+
 impl Secret {
     /// Takes 32 bytes.
     pub fn new(bytes: [u8; 32]) -> Self {
@@ -44,16 +63,7 @@ impl Secret {
 
     /// Parses 64 hexadecimal digits.
     pub fn parse_hex(text: &str) -> Option<Self> {
-        let text = text.as_bytes();
-        if text.len() != 64 {
-            return None;
-        }
-        let mut bytes = [0; 32];
-        for (byte, pair) in bytes.iter_mut().zip(text.chunks_exact(2)) {
-            let digit = |c: u8| char::from(c).to_digit(16);
-            *byte = u8::try_from(digit(pair[0])? * 16 + digit(pair[1])?).ok()?;
-        }
-        Some(Self::new(bytes))
+        parse_hex_32(text).map(Self::new)
     }
 
     /// Names the secret without telling it: equal ids, equal secrets.

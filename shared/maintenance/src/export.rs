@@ -5,7 +5,7 @@ use std::io::{self, BufWriter, Write};
 use std::sync::mpsc::sync_channel;
 
 pub use crate::format::{End, VERSION};
-use crate::format::{Header, Id, RowKey, TableLine, begin_line, hex};
+use crate::format::{Header, Id, RowKey, TableLine, begin_line};
 use crate::reader::{KeyText, Page, Record, RecordId, RecordRow, SourceHome, read};
 use crate::{Error, HomeTopic, ReadScope, Scopes, Session};
 
@@ -44,7 +44,7 @@ pub async fn export<W: Write + Send + 'static>(
     let mut encoder = Encoder {
         out: BufWriter::with_capacity(1 << 20, out),
         home: home.name.clone(),
-        secret_id: hex(&home.janitor.secret_id()),
+        secret_id: dedup_core::hex(&home.janitor.secret_id()),
         is_full: scope.full,
         scopes,
         topics: HashMap::new(),

@@ -163,7 +163,7 @@ async fn one(config: &Config, home: &HomeConfig, target: &PgTarget, secret: &mut
         },
     };
     if migrated.new_home {
-        tell_secret(config, home, &fresh::hex_of(&bytes));
+        tell_secret(config, home, &dedup_core::hex(&bytes));
         *secret = Some(new);
     } else {
         *secret = home_secret(target).await?;

@@ -22,6 +22,6 @@ pub fn run(command: &TokenCommand) -> anyhow::Result<ExitCode> {
     let TokenCommand::New = command;
     let token = fresh::hex()?;
     say(format!("token         {token}"));
-    say(format!("token_sha256  {}", fresh::hex_of(&Sha256::digest(token.as_bytes()))));
+    say(format!("token_sha256  {}", dedup_core::hex(&Sha256::digest(token.as_bytes()))));
     Ok(ExitCode::SUCCESS)
 }

@@ -1,8 +1,7 @@
 //! Turns any value into a key that the service accepts.
 
+use dedup_core::hex;
 use sha2::{Digest, Sha256};
-
-use crate::commands::fresh::hex_of;
 
 /// Longest key the service takes, bytes, region prefix included.
 const KEY_BYTES_MAX: usize = 512;
@@ -50,7 +49,7 @@ impl KeyRule {
             Ok(rest) if rest.len() <= most && can_be_a_key(rest) => keys.push_str(rest),
             _ => {
                 keys.push_str(DIGEST_MARK);
-                keys.push_str(&hex_of(&Sha256::digest(rest)));
+                keys.push_str(&hex(&Sha256::digest(rest)));
             }
         }
     }
@@ -86,7 +85,7 @@ mod tests {
     }
 
     fn digested(prefix: &str, rest: &[u8]) -> String {
-        format!("{prefix}line-sha256-{}", hex_of(&Sha256::digest(rest)))
+        format!("{prefix}line-sha256-{}", hex(&Sha256::digest(rest)))
     }
 
     #[test]

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant, SystemTime};
 use dedup_core::{HomeId, HomeTable, Ownership, Secret};
 use dedup_store::chain;
 use dedup_store::postgres::{
-    ConnectError, Durability, HomeProblem, MigrateError, PgTarget, call_hello, check_home, connect_once, open_feed, serves,
+    ConnectError, Durability, Hello, HomeProblem, JsonText, MigrateError, PgTarget, call_hello, check_home, connect_once, open_feed, serves,
 };
 use dedup_store::{CLIENT_VERSION, SCHEMA_VERSION, longer_in_tests};
 use tokio::time::timeout;
@@ -110,57 +110,54 @@ pub async fn home_secret(target: &PgTarget) -> Result<Option<Secret>, MigrateErr
 pub async fn probe_home(probe: &HomeProbe<'_>) -> HomeReport {
     let warning = |warning| Finding::warn(format!("settings: {warning}"), "correct the home's `postgres` setting or the environment");
     let mut report = HomeReport { findings: probe.target.warnings().iter().map(warning).collect(), secret_id: None, owner: None };
-    let client = match connect_once(probe.target).await {
-        Ok(client) => client,
-        Err(ConnectError::Tls { cause, advice }) => {
-            report.findings.push(Finding::fail(format!("connection: {cause}"), advice));
-            return report;
-        }
-        Err(error @ ConnectError::TransactionPooler) => {
-            report.findings.push(Finding::fail(format!("direct: {error}"), "change the host or port of this home"));
-            return report;
-        }
-        Err(error) => {
-            let advice = health::connection_advice(&error, probe.password_env);
-            report.findings.push(Finding::fail(format!("connection: {}", chain(&error)), advice));
-            return report;
-        }
-    };
-    let mut lacks_privileges = false;
+    let ended = check(probe, &mut report).await;
+    report.findings.extend(ended.err());
+    report
+}
+
+/// Fails with the finding that makes further checks impossible.
+async fn check(probe: &HomeProbe<'_>, report: &mut HomeReport) -> Result<(), Finding> {
+    let client = connect_once(probe.target).await.map_err(|error| match error {
+        ConnectError::Tls { cause, advice } => Finding::fail(format!("connection: {cause}"), advice),
+        ConnectError::TransactionPooler => Finding::fail(format!("direct: {error}"), "change the host or port of this home"),
+        _ => Finding::fail(format!("connection: {}", chain(&error)), health::connection_advice(&error, probe.password_env)),
+    })?;
+    let mut no_schema = Finding::fail(
+        "schema: the dedup schema is missing, or this user cannot access it",
+        "run `dedup migrate`, then as the schema owner grant the role dedup_service to this user",
+    );
     match within(facts(&client)).await {
         Ok(facts) => {
             report.findings.extend(facts.judge(probe));
-            lacks_privileges = facts.member && facts.has_home;
+            if facts.member && facts.has_home {
+                let what = "schema: dedup_service has lost its privileges, as after `pg_restore --no-privileges`";
+                no_schema = Finding::fail(what, "wait for any running restore to end, or else run `dedup migrate --separate-roles`");
+            }
             report.owner = facts.other_owner;
         }
         Err(why) => report.findings.push(Finding::fail(format!("connection: {why}"), "check the Postgres log")),
     }
     report.findings.push(notifications(probe.target, &client).await);
     report.findings.extend(publications::check(&client).await);
-    let asked = Instant::now();
-    let hello = match within(call_hello(&client)).await {
-        Ok(Some(hello)) => hello,
-        Ok(None) if lacks_privileges => {
-            let what = "schema: dedup_service has lost its privileges, as after `pg_restore --no-privileges`";
-            report.findings.push(Finding::fail(what, "wait for any running restore to end, or else run `dedup migrate --separate-roles`"));
-            return report;
-        }
-        Ok(None) => {
-            report.findings.push(Finding::fail(
-                "schema: the dedup schema is missing, or this user cannot access it",
-                "run `dedup migrate`, then as the schema owner grant the role dedup_service to this user",
-            ));
-            return report;
-        }
-        Err(why) => {
-            let advice = "wait for any running restore to end, and check the Postgres log";
-            report.findings.push(Finding::fail(format!("schema: cannot read the home's identity: {why}"), advice));
-            return report;
-        }
-    };
+    let (asked, advice) = (Instant::now(), "wait for any running restore to end, and check the Postgres log");
+    let hello = within(call_hello(&client)).await;
+    let hello = hello.map_err(|why| Finding::fail(format!("schema: cannot read the home's identity: {why}"), advice))?.ok_or(no_schema)?;
     report.secret_id = hello.secret_id.as_slice().try_into().ok();
-    let problems = check_home(&hello, probe.table, probe.home, probe.secret_id, Durability { allow_weak: false, ..probe.durability });
-    let id = hello.secret_id.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
+    check_identity(probe, &hello, report);
+    report.findings.push(clock(hello.home_ms, asked));
+    report.findings.extend(fences(&client).await);
+    if serves(hello.schema, &hello.functions) && hello.name == probe.table.get(probe.home).name {
+        report.findings.extend(health::check(&client, &hello.name, probe.is_suspended && hello.incarnation > 0).await);
+        if !hello.standbys.is_empty() && hello.incarnation > 0 {
+            report.findings.push(health::confirmation(probe.target).await);
+        }
+    }
+    Ok(())
+}
+
+fn check_identity(probe: &HomeProbe<'_>, hello: &Hello, report: &mut HomeReport) {
+    let problems = check_home(hello, probe.table, probe.home, probe.secret_id, Durability { allow_weak: false, ..probe.durability });
+    let id = dedup_core::hex(&hello.secret_id);
     let compared = if probe.secret_id.is_some() { "matches the deployment secret" } else { "the reference for the other homes" };
     let storage =
         if probe.durability.durable_storage { "provided by the storage (durable_storage)" } else { "fsync on, full_page_writes on" };
@@ -194,15 +191,6 @@ pub async fn probe_home(probe: &HomeProbe<'_>) -> HomeReport {
             report.findings.push(if allowed { Finding::warn(what, mend) } else { Finding::fail(what, mend) });
         }
     }
-    report.findings.push(clock(hello.home_ms, asked));
-    report.findings.extend(fences(&client).await);
-    if serves(hello.schema, &hello.functions) && hello.name == probe.table.get(probe.home).name {
-        report.findings.extend(health::check(&client, &hello.name, probe.is_suspended && hello.incarnation > 0).await);
-        if !hello.standbys.is_empty() && hello.incarnation > 0 {
-            report.findings.push(health::confirmation(probe.target).await);
-        }
-    }
-    report
 }
 
 fn describe_prefixes(ownership: &Ownership) -> String {
@@ -245,6 +233,7 @@ fn aspect_and_mend(problem: &HomeProblem) -> (&'static str, &'static str) {
 }
 
 /// What the server says of itself and of our login.
+#[derive(serde::Deserialize)]
 struct Facts {
     user: String,
     superuser: bool,
@@ -262,7 +251,7 @@ struct Facts {
 }
 
 async fn facts(client: &Client) -> Result<Facts, tokio_postgres::Error> {
-    let sql = "SELECT current_user::text AS me, r.rolsuper,
+    let sql = "SELECT to_json(facts)::text FROM (SELECT current_user::text AS user, r.rolsuper AS superuser,
          coalesce((SELECT pg_has_role(nspowner, 'USAGE') FROM pg_namespace WHERE nspname = 'dedup'), false) AS owner,
          (SELECT pg_get_userbyid(o)::text FROM coalesce((SELECT nspowner FROM pg_namespace WHERE nspname = 'dedup'),
             (SELECT datdba FROM pg_database WHERE datname = current_database())) o WHERE NOT pg_has_role(o, 'USAGE')) AS other_owner,
@@ -270,26 +259,13 @@ async fn facts(client: &Client) -> Result<Facts, tokio_postgres::Error> {
          EXISTS (SELECT FROM pg_proc WHERE proname = 'hello_v1' AND pronamespace = to_regnamespace('dedup')) AS has_home,
          (SELECT pg_get_userbyid(relowner)::text FROM pg_class WHERE relname = 'claims' AND relnamespace = to_regnamespace('dedup')) AS claims_owner,
          current_setting('server_version_num')::int AS version,
-         current_setting('max_connections')::int AS most,
-         current_setting('superuser_reserved_connections')::int + coalesce(current_setting('reserved_connections', true)::int, 0) AS reserved,
-         (SELECT sum(numbackends) FROM pg_stat_database)::int AS used,
+         current_setting('max_connections')::int AS connections_max,
+         current_setting('superuser_reserved_connections')::int + coalesce(current_setting('reserved_connections', true)::int, 0) AS connections_reserved,
+         (SELECT sum(numbackends) FROM pg_stat_database)::int AS connections_used,
          current_setting('synchronous_standby_names') AS standbys
-       FROM pg_roles r WHERE r.rolname = current_user /* dedup: doctor */";
-    let row = client.query_one(sql, &[]).await?;
-    Ok(Facts {
-        user: row.try_get("me")?,
-        superuser: row.try_get("rolsuper")?,
-        owner: row.try_get("owner")?,
-        other_owner: row.try_get("other_owner")?,
-        member: row.try_get("member")?,
-        has_home: row.try_get("has_home")?,
-        claims_owner: row.try_get("claims_owner")?,
-        version: row.try_get("version")?,
-        connections_max: row.try_get("most")?,
-        connections_reserved: row.try_get("reserved")?,
-        connections_used: row.try_get("used")?,
-        standbys: row.try_get("standbys")?,
-    })
+       FROM pg_roles r WHERE r.rolname = current_user) facts /* dedup: doctor */";
+    let JsonText(facts) = client.query_one(sql, &[]).await?.try_get(0)?;
+    Ok(facts)
 }
 
 impl Facts {

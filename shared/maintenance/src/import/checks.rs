@@ -5,7 +5,7 @@ use dedup_core::{HomeState, HomeTable};
 
 use super::Event;
 use crate::Scopes;
-use crate::format::{End, Header, hex};
+use crate::format::{End, Header};
 use crate::reader::SourceHome;
 use crate::topics::TopicRouting;
 
@@ -76,7 +76,7 @@ fn check_pins(header: &Header, scopes: &Scopes) -> anyhow::Result<()> {
 
 /// Whether the file has a home's full state, made with this home's secret.
 pub fn is_restorable(header: &Header, secret_id: [u8; 8]) -> bool {
-    header.source.is_some() && header.secret_id == hex(&secret_id)
+    header.source.is_some() && header.secret_id == dedup_core::hex(&secret_id)
 }
 
 /// Fails unless the digests in the file can match keys of this home.
@@ -92,7 +92,7 @@ pub fn check_digests(
     if end.digests + end.short_digests + end.entities == 0 && !is_restorable(header, secret_id) {
         return Ok(());
     }
-    let here = hex(&secret_id);
+    let here = dedup_core::hex(&secret_id);
     ensure!(
         header.secret_id == here,
         "the file has digests or entities hashed with a different secret (id {} in the file, {here} here), so no key would match. \

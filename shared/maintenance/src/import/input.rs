@@ -10,7 +10,7 @@ use anyhow::{Context, ensure};
 use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
 
-use crate::format::{END, End, HEADER, Header, VERSION, hex, without_bom};
+use crate::format::{END, End, HEADER, Header, VERSION, without_bom};
 
 /// The last line of an export is within this many bytes of its end.
 const TAIL_BYTES: u64 = 4096;
@@ -51,7 +51,9 @@ impl Input {
         let (mut file, mut sum, mut bytes, mut buffer) = (tempfile::tempfile()?, Sha256::new(), 0, vec![0; COPY_BUFFER_BYTES]);
         loop {
             let part = match stream.read(&mut buffer) {
-                Ok(0) => return Ok(Self { name: name.to_owned(), file, bytes, modified: None, identity: hex(&sum.finalize()) }),
+                Ok(0) => {
+                    return Ok(Self { name: name.to_owned(), file, bytes, modified: None, identity: dedup_core::hex(&sum.finalize()) });
+                }
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
                 read => &buffer[..read?],
             };

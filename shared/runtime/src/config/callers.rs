@@ -5,7 +5,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize, Serializer};
 
-use super::check::{Checker, LABEL, hex_32};
+use super::check::{Checker, LABEL};
 use super::effective::hidden;
 
 /// One caller: a bearer token, known only by its SHA-256, with a role and topics.
@@ -197,7 +197,7 @@ impl RawCaller {
     fn check(self, path: &str, check: &mut Checker) -> Option<CallerConfig> {
         check.name(&format!("{path}.name"), &self.name, 64, LABEL);
         let tokens = self.token_sha256.into_vec();
-        let digests: Option<Vec<_>> = tokens.iter().map(|text| hex_32(text).map(TokenDigest)).collect();
+        let digests: Option<Vec<_>> = tokens.iter().map(|text| dedup_core::parse_hex_32(text).map(TokenDigest)).collect();
         let least = usize::from(self.certificate.is_none() && self.claims.is_empty());
         let digests = digests.filter(|digests| (least..=TOKENS).contains(&digests.len()));
         if digests.is_none() {

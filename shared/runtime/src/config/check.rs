@@ -53,18 +53,3 @@ pub(super) const REGION: Alphabet = ("a-z 0-9 -", |byte| byte.is_ascii_lowercase
 
 /// Names in labels, prefixes of keys, topics.
 pub(super) const LABEL: Alphabet = ("A-Z a-z 0-9 . _ -", |byte| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-'));
-
-/// 64 hexadecimal digits as 32 bytes.
-pub(super) fn hex_32(text: &str) -> Option<[u8; 32]> {
-    let digits = text.as_bytes();
-    if digits.len() != 64 {
-        return None;
-    }
-    let mut bytes = [0; 32];
-    for (byte, pair) in bytes.iter_mut().zip(digits.chunks_exact(2)) {
-        let high = char::from(pair[0]).to_digit(16)?;
-        let low = char::from(pair[1]).to_digit(16)?;
-        *byte = u8::try_from(high * 16 + low).ok()?;
-    }
-    Some(bytes)
-}

@@ -2,7 +2,7 @@
 
 use secrecy::{ExposeSecret, SecretBox};
 
-use super::check::{Checker, hex_32};
+use super::check::Checker;
 
 /// The environment variable that holds the deployment's secret, 64 hexadecimal digits.
 pub const SECRET_ENV: &str = "DEDUP_SECRET";
@@ -27,7 +27,7 @@ impl Clone for DeploymentSecret {
 
 pub(super) fn check(env: &impl Fn(&str) -> Option<String>, check: &mut Checker) -> Option<DeploymentSecret> {
     let text = env(SECRET_ENV)?;
-    let bytes = hex_32(&text);
+    let bytes = dedup_core::parse_hex_32(&text);
     if bytes.is_none() {
         check.note(SECRET_ENV, format!("must be 64 hexadecimal digits (32 bytes); it has {} characters", text.chars().count()));
     }

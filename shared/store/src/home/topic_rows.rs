@@ -5,6 +5,8 @@ use tokio_postgres::types::Type;
 use tokio_postgres::{GenericClient, Row};
 use uuid::Uuid;
 
+use crate::postgres::calls::from_row;
+
 /// A topic as a home has it, tombstones too.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopicRow {
@@ -74,25 +76,15 @@ fn read(row: &Row, topic: Topic) -> Result<Option<TopicRow>, tokio_postgres::Err
     let Ok(groups) = serde_json::from_str(row.try_get("groups")?) else { return Ok(None) };
     let Ok(policies) = serde_json::from_str(row.try_get("policies")?) else { return Ok(None) };
     let Ok(shorter_windows) = serde_json::from_str(row.try_get("shorter_windows")?) else { return Ok(None) };
-    let policy = TopicPolicy {
-        topic,
-        version: row.try_get("version")?,
-        revision: row.try_get("revision")?,
-        generation: row.try_get("generation")?,
-        groups,
-        window: Window::from_stored(row.try_get("window_ms")?),
-        lease_ms: row.try_get("lease_ms")?,
-        lease_max_ms: row.try_get("lease_max_ms")?,
-        keep_key,
-        default_region: row.try_get("default_region")?,
-        keep_results_ms: Some(row.try_get("keep_results_ms")?).filter(|ms| *ms >= 0),
-        policies,
-        shorter_windows,
-    };
+    let window = Window::from_stored(row.try_get("window_ms")?);
+    let keep_results_ms = Some(row.try_get("keep_results_ms")?).filter(|ms| *ms >= 0);
+    let policy = from_row!(row, TopicPolicy {
+        version, revision, generation, lease_ms, lease_max_ms, default_region;
+        topic, groups, window, keep_key, keep_results_ms, policies, shorter_windows
+    });
     let closing = match row.try_get("closing")? {
         Some(id) => Some(Closing { id, deletes: row.try_get("closing_deletes")?, over: row.try_get("closing_over")? }),
         None => None,
     };
-    let (stamp, deleted, changed_ms) = (row.try_get("stamp")?, row.try_get("deleted")?, row.try_get("changed_ms")?);
-    Ok(Some(TopicRow { policy, stamp, deleted, changed_ms, closing }))
+    Ok(Some(from_row!(row, TopicRow { stamp, deleted, changed_ms; policy, closing })))
 }

@@ -142,7 +142,7 @@ async fn open_as(target: &PgTarget) -> Result<Option<(Client, StoredState)>, Cau
     }
     let Some(hello) = call_hello(&client).await? else { return Ok(None) };
     let state = HomeState { name: hello.name, inherited: hello.prefixes, ownership: hello.shards.ownership, ..HomeState::default() };
-    let secret_id = hello.secret_id.iter().map(|byte| format!("{byte:02x}")).collect();
+    let secret_id = dedup_core::hex(&hello.secret_id);
     Ok(Some((client, StoredState { state, secret_id, ..StoredState::default() })))
 }
 

@@ -134,7 +134,7 @@ pub fn mismatched_response() -> CallError {
 }
 
 /// A `text` column that holds JSON.
-pub(crate) struct JsonText<T>(pub T);
+pub struct JsonText<T>(pub T);
 
 impl<T: serde::de::DeserializeOwned> FromSql<'_> for JsonText<T> {
     fn from_sql(_: &Type, raw: &[u8]) -> Result<Self, Box<dyn std::error::Error + Sync + Send>> {

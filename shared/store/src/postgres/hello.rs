@@ -4,6 +4,7 @@ use dedup_core::{HomeId, HomeSpec, HomeTable, ShardMismatch};
 use tokio_postgres::GenericClient;
 use uuid::Uuid;
 
+use super::calls::from_row;
 use super::connect::{ConnectError, connect_once};
 use super::functions::{SCHEMA_VERSION, functions_digest};
 use super::quorum::splits;
@@ -157,29 +158,12 @@ pub async fn call_hello(client: &impl GenericClient) -> Result<Option<Hello>, to
         SHARDS_SINCE.. => call_shards(client).await?,
         _ => ShardState::unsharded(row.try_get("prefixes")?, row.try_get("home_id")?),
     };
-    Ok(Some(Hello {
-        shards,
-        home_id: row.try_get("home_id")?,
-        name: row.try_get("name")?,
-        region: row.try_get("region")?,
-        prefixes: row.try_get("prefixes")?,
-        secret_id: row.try_get("secret_id")?,
-        secret: row.try_get("secret")?,
-        epoch: row.try_get("epoch")?,
-        schema: row.try_get("schema")?,
-        min_client: row.try_get("min_client")?,
-        home_ms: row.try_get("home_ms")?,
-        incarnation: row.try_get("incarnation")?,
-        in_recovery: row.try_get("in_recovery")?,
-        fsync: row.try_get("fsync")?,
-        full_page_writes: row.try_get("full_page_writes")?,
-        synchronous_commit: row.try_get("synchronous_commit")?,
-        encoding: row.try_get("encoding")?,
-        // Release 21d8ba1 lacks these columns.
-        standbys: row.try_get("standbys").unwrap_or_default(),
-        node: row.try_get("node").unwrap_or_default(),
-        functions: row.try_get("functions").unwrap_or_default(),
-    }))
+    // Release 21d8ba1 lacks these columns.
+    let [standbys, node, functions] = ["standbys", "node", "functions"].map(|column| row.try_get(column).unwrap_or_default());
+    Ok(Some(from_row!(row, Hello {
+        home_id, name, region, prefixes, secret_id, secret, epoch, schema, min_client, home_ms, incarnation, in_recovery, fsync,
+        full_page_writes, synchronous_commit, encoding; shards, standbys, node, functions
+    })))
 }
 
 /// Asks a home who it is; `None`: it has no dedup schema that this role may use.

@@ -89,14 +89,13 @@ impl Topics {
 
     /// Names of all live topics known here; one made elsewhere a moment ago may be missing.
     pub fn names(&self) -> Vec<Topic> {
-        let mut names: Vec<Topic> = self
-            .homes
-            .iter()
-            .flat_map(|h| h.topics.all().values().filter(|c| !c.row.deleted).map(|c| c.policy.topic.clone()).collect::<Vec<_>>())
-            .collect();
-        names.sort();
-        names.dedup();
-        names
+        self.names_where(|row| !row.deleted).into_iter().collect()
+    }
+
+    /// Returns the names of the topics of which any home has an accepted copy.
+    fn names_where(&self, accepts: impl Fn(&TopicRow) -> bool) -> BTreeSet<Topic> {
+        let copies: Vec<_> = self.homes.iter().map(|home| home.topics.all()).collect();
+        copies.iter().flat_map(|copies| copies.iter()).filter(|(_, copy)| accepts(&copy.row)).map(|(name, _)| name.clone()).collect()
     }
 
     /// Returns the names that `wanted` accepts, including those of deleted topics.
@@ -108,13 +107,9 @@ impl Topics {
     /// All live topics with the version each home has (0: none).
     pub async fn list(&self) -> Vec<(Arc<TopicPolicy>, Vec<(String, i64)>)> {
         self.refresh().await;
-        let mut names: Vec<Topic> = self.homes.iter().flat_map(|h| h.topics.all().keys().cloned().collect::<Vec<_>>()).collect();
-        names.sort();
-        names.dedup();
-        names
-            .iter()
-            .filter_map(|name| self.newest(name).filter(|r| !r.deleted).map(|r| (Arc::new(r.policy), self.versions(name))))
-            .collect()
+        let with_versions =
+            |name: &Topic| self.newest(name).filter(|row| !row.deleted).map(|row| (Arc::new(row.policy), self.versions(name)));
+        self.names_where(|_| true).iter().filter_map(with_versions).collect()
     }
 
     /// Version of a topic in each home (0: none).

@@ -69,10 +69,7 @@ impl Topics {
     /// Gives every home that can be reached the newest copy of every topic: what a PUT could not reach then is reached now.
     async fn repair(&self) {
         self.reopen().await;
-        let mut names: Vec<Topic> = self.homes.iter().flat_map(|h| h.topics.all().keys().cloned().collect::<Vec<_>>()).collect();
-        names.sort();
-        names.dedup();
-        for name in names {
+        for name in self.names_where(|_| true) {
             let Some(newest) = self.newest(&name) else { continue };
             for home in self.homes.iter() {
                 let lags = home.topics.get(&name).is_none_or(|c| c.row.rank() < newest.rank() || c.policy.is_behind(&newest.policy));

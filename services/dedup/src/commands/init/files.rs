@@ -58,7 +58,7 @@ fn homes(regions: &[Region]) -> String {
 }
 
 fn config(region: &Region, homes: &str, token: &str) -> String {
-    let digest = fresh::hex_of(&Sha256::digest(token));
+    let digest = dedup_core::hex(&Sha256::digest(token));
     let redis = region.redis.as_ref().map_or_else(String::new, |url| format!("\n[redis]\nurl = \"{url}\"\n"));
     format!(
         "region = \"{}\"\n\

@@ -28,6 +28,6 @@ pub fn doctor_key() -> String {
 
 /// The part that all keys of a deployment share.
 pub fn prefix(secret: &Secret) -> String {
-    let id: String = secret.id().iter().map(|b| format!("{b:02x}")).collect();
+    let id: String = dedup_core::hex(&secret.id());
     format!("dedup:1:{id}:")
 }
