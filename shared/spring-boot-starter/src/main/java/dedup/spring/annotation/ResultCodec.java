@@ -16,7 +16,7 @@ import org.springframework.core.GenericTypeResolver;
 
 /** Stores a method's return value, and restores it for duplicates. */
 final class ResultCodec {
-    private static final Log LOG = LogFactory.getLog(ResultCodec.class);
+    private static final Log LOG = LogFactory.getLog("dedup.spring.ResultCodec");
     private static final String TEXT = "text/plain; charset=utf-8";
     private static final String BYTES = "application/octet-stream";
 

@@ -11,7 +11,7 @@ import org.springframework.util.ReflectionUtils;
 
 /** Takes this thread's consumer out of its group during a wait, without committing the rest of its poll. */
 public final class KafkaConsumerExit {
-    private static final Log LOG = LogFactory.getLog(KafkaConsumerExit.class);
+    private static final Log LOG = LogFactory.getLog("dedup.spring.KafkaConsumerExit");
 
     private KafkaConsumerExit() {}
 

@@ -19,7 +19,7 @@ import org.apache.rocketmq.remoting.exception.RemotingException;
  * rejected message for ever, and a broadcast consumer would drop a failed one.
  */
 record RocketMqDeadLetters(DefaultMQPushConsumer consumer, boolean dropsFailures) {
-    private static final Log LOG = LogFactory.getLog(RocketMqDeadLetters.class);
+    private static final Log LOG = LogFactory.getLog("dedup.spring.RocketMqDeadLetters");
     /** The delay level that makes the broker dead-letter a message without retries. */
     private static final int DEAD_LETTER_LEVEL = -1;
 

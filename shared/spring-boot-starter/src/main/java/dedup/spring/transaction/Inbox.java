@@ -15,7 +15,7 @@ import org.springframework.transaction.support.TransactionTemplate;
 
 /** Verifies and prunes the inbox table of one transaction manager, outside the transactions of methods. */
 final class Inbox {
-    private static final Log LOG = LogFactory.getLog(Inbox.class);
+    private static final Log LOG = LogFactory.getLog("dedup.spring.Inbox");
     private static final int PRUNE_BATCH_ROWS = 500;
 
     private interface Statements<T> {
