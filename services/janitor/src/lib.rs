@@ -64,7 +64,8 @@ fn settings(config: &Config) -> JanitorSettings {
     }
 }
 
-fn target(home: &HomeConfig, janitor: &JanitorConfig) -> Result<PgTarget, TendError> {
+/// Returns a home's address with the janitor's login.
+pub fn target(home: &HomeConfig, janitor: &JanitorConfig) -> Result<PgTarget, TendError> {
     PgTarget::parse(&home.postgres, None)
         .and_then(|target| target.with_user(&janitor.user, janitor.password.as_ref()).with_password_file(janitor.password_file.as_deref()))
         .map_err(|source| TendError::Target { home: home.name.clone(), source })
@@ -98,14 +99,6 @@ pub async fn tend(config: &Config, reached: fn(&'static str)) -> Result<(), Tend
     Ok(())
 }
 
-/// A janitor's connection to a home, for what is not part of its rounds.
-///
-/// # Errors
-/// No connection, or another home.
-pub async fn connect(config: &Config, home: &HomeConfig) -> Result<Janitor, TendError> {
-    connect_to(&target(home, &config.janitor)?, config, home, |_| {}).await
-}
-
 /// Connects to a home with the given login. `reached` is called with the name of each failpoint.
 ///
 /// # Errors
@@ -123,7 +116,7 @@ pub async fn plan(config: &Config) -> Result<Vec<(String, Vec<String>)>, TendErr
     let mut plans = Vec::new();
     for home in config.own_homes() {
         let failed = |source| TendError::Home { home: home.name.clone(), source };
-        let janitor = connect(config, home).await?;
+        let janitor = connect_to(&target(home, &config.janitor)?, config, home, |_| {}).await?;
         plans.push((home.name.clone(), janitor.plan().await.map_err(failed)?));
     }
     Ok(plans)

@@ -3,9 +3,9 @@
 use std::time::{Duration, Instant};
 
 use dedup_core::{HomeState, OwnershipMap};
-use dedup_store::ownership::{Exchanged, Report, exchange, read_state};
+use dedup_store::ownership::{Exchanged, HomeLogin, Hosts, Report, exchange, read_state};
 use dedup_store::postgres::{AdvisoryLock, is_lock_timeout};
-use dedup_store::{ConnectError, Janitor, JanitorError};
+use dedup_store::{ConnectError, Janitor, JanitorError, PgTarget};
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{FromSqlOwned, ToSql};
 use tokio_postgres::{Client, Row};
@@ -40,6 +40,17 @@ pub struct Session {
 }
 
 impl Session {
+    /// Takes a connection to `target`. Fails if several of its hosts are primaries, because it may have reached the outdated one.
+    pub async fn new(name: &str, janitor: Janitor, target: &PgTarget) -> Result<Self, Error> {
+        let login = HomeLogin { name: name.to_owned(), service: target.clone(), owner: None };
+        if target.host_count() > 1
+            && let Some(conflict) = Hosts::read(&login, target.connect_time()).await.conflict()
+        {
+            return Err(Error::Refused(format!("home {name}: {}; {}", conflict.what, conflict.advice)));
+        }
+        Ok(Self { name: login.name, janitor })
+    }
+
     pub(crate) fn client(&self) -> &Client {
         &self.janitor.client
     }

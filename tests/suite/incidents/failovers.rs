@@ -98,6 +98,11 @@ fn slow_an_old_primary_that_returns_is_named_and_cannot_be_recovered() {
                 outcome(&mut dedup(&testbed, &[command, "--home", "eu", "--owner", "dedup_owner", "--reason", "test"])).await;
             assert!(!passes && error.contains(&ahead) && error.contains(&behind), "{error}");
         }
+        // These connect as a reshard does, and would use whichever primary is listed first.
+        for command in [&["export"][..], &["import", "--topic", &t, "/dev/null"]] {
+            let (passes, error) = outcome(&mut dedup(&testbed, command)).await;
+            assert!(!passes && error.contains(&ahead) && error.contains(&behind), "{command:?}: {error}");
+        }
         region.instances[0].start().await.unwrap();
         assert_eq!(verdicts(&url, &t, keys("later", 16)).await, ["duplicate"; 16]);
         wait_until("the old primary is suspended", TIMEOUT, || async {

@@ -24,8 +24,9 @@ pub async fn open(config: &config::ConfigArgs, name: Option<&str>) -> anyhow::Re
         None => login(config.janitor.password.is_some(), "DEDUP_JANITOR_PASSWORD"),
     };
     let why = || format!("cannot connect to home {} as the janitor ({login})", home.name);
-    let janitor = dedup_janitor::connect(&config, home).await.with_context(why)?;
-    let session = Session { name: home.name.clone(), janitor };
+    let target = dedup_janitor::target(home, &config.janitor).with_context(why)?;
+    let janitor = dedup_janitor::connect_to(&target, &config, home, |_| {}).await.with_context(why)?;
+    let session = Session::new(&home.name, janitor, &target).await?;
     let scopes = Scopes::read(&session, secret, config.home_table(), config::home_id(&config, home)).await?;
     Ok((session, scopes))
 }

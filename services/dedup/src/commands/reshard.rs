@@ -102,7 +102,7 @@ async fn connect(args: &ReshardArgs, config: &Config, home: &HomeConfig) -> anyh
     let target = owner_target(home, args.owner.as_deref())?;
     let advice = "cannot use a home; run `dedup migrate` if it is new, and check --owner and DEDUP_OWNER_PASSWORD";
     let janitor = dedup_janitor::connect_to(&target, config, home, super::janitor::reached).await.context(advice)?;
-    Ok(Session { name: home.name.clone(), janitor })
+    Ok(Session::new(&home.name, janitor, &target).await?)
 }
 
 fn progress() -> impl FnMut(ReshardStep) {

@@ -159,9 +159,9 @@ impl Recovery<'_> {
     async fn connect(&self, name: &str) -> Result<Session, Error> {
         let login = self.logins.iter().find(|login| login.name == name).expect("only configured homes are surveyed");
         let region = &self.table.get(self.table.id_of(name).expect("the table has every configured home")).region;
-        let connected =
-            Janitor::connect(login.owner.as_ref().unwrap_or(&login.service), name, region, self.home.janitor.settings.clone(), |_| {});
+        let target = login.owner.as_ref().unwrap_or(&login.service);
+        let connected = Janitor::connect(target, name, region, self.home.janitor.settings.clone(), |_| {});
         let janitor = connected.await.map_err(|error| Error::Refused(format!("cannot use home {name} as its owner: {}", chain(&error))))?;
-        Ok(Session { name: name.to_owned(), janitor })
+        Session::new(name, janitor, target).await
     }
 }
