@@ -34,7 +34,7 @@ impl Admin {
         self.tiers.homes.get(home).query_one(Lane::Operators, deadline, sql, params, |row| if_ok(row, read_page)).await
     }
 
-    /// Ends an open claim of whoever holds it, wherever it was granted: the next claim anywhere is `first`.
+    /// Releases an open claim in any home that has granted it, so that the next claim is `first`.
     pub async fn force_release(&self, key: &Key<'_>, action: &AdminAction<'_>, deadline: Instant) -> Result<EndedAnywhere, Rejection> {
         let sql = "SELECT * FROM dedup.force_release_v1($1, $2, $3, $4, $5, $6, $7) /* dedup: force release */";
         self.wherever_open(key, action, deadline, sql, &[]).await

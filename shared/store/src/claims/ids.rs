@@ -1,4 +1,4 @@
-//! Ids: whoever waits while a call is under way shares the next one.
+//! Allocates ids. Requests that arrive during one call share the next call.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -51,7 +51,7 @@ impl Claims {
                 let callers = ids.take();
                 if !callers.is_empty() {
                     let home = Arc::clone(home);
-                    // A task of its own: whoever began it may leave.
+                    // The call has its own task, because the request that starts it may be cancelled.
                     watched::spawn_call("ids", async move {
                         tell_ids(&home, callers).await;
                         drop(turn);

@@ -26,9 +26,9 @@ pub struct Conflict {
     pub key: Option<String>,
     /// Both, the one that counts first.
     pub sides: Vec<Granted>,
-    /// Somebody has seen to it: when, ms, and who.
+    /// When it was acknowledged, in ms, and by which caller.
     pub acknowledged: Option<(i64, String)>,
-    /// What that one said.
+    /// That caller's note.
     pub note: Option<String>,
 }
 

@@ -24,7 +24,7 @@ pub struct Closing {
     /// Of a deletion the stamp of the tombstone to be.
     pub id: Uuid,
     pub deletes: bool,
-    /// Whoever closed it may not decide any more.
+    /// The closure has expired, so its change can no longer be applied.
     pub over: bool,
 }
 

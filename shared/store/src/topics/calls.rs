@@ -29,7 +29,7 @@ fn groups_text(policy: &TopicPolicy) -> String {
     serde_json::to_string(&policy.groups).expect("names and numbers are JSON")
 }
 
-/// Closes a topic for a while; its version there. `None`: somebody else has closed it, or there is none.
+/// Closes a topic for `ms` and returns its version, or `None` if it does not exist or another change has closed it.
 pub async fn call_close_topic(client: &Client, topic: &Topic, closing: Uuid, deletes: bool, ms: i32) -> Result<Option<i64>, CallError> {
     let sql = "SELECT status, version FROM dedup.close_topic_v1($1, $2, $3, $4) /* dedup: close topic */";
     let row = client
