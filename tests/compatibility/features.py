@@ -168,6 +168,39 @@ def inbox_keys(rec: Recording) -> None:
         steps.claim("key id", "inbox", body, "first", **key_id)
 
 
+def held_failures(rec: Recording) -> None:
+    """Stores a held failure, and a claim that a release of the kind `not_started` can undo."""
+    rec.topic("failures", on_failure="hold")
+    failed, retried = {"key": "eu:failed"}, {"key": "eu:retried"}
+    rec.post("/v1/claims/release", {**token(rec.claim("failures", failed)), "note": "timeout"})
+    rec.post("/v1/claims/release", {**token(rec.claim("failures", retried)), "kind": "no_effect"})
+    unstarted = {**token(rec.claim("failures", retried)), "kind": "not_started"}
+    for steps in (rec.migrated, rec.imported):
+        steps.claim("held failure", "failures", failed, "in_doubt")
+        steps.post("undo a claim", "/v1/claims/release", unstarted, {"state": "released"})
+        steps.claim("attempt of an undone claim", "failures", retried, "first", attempt=2)
+
+
+def inbox_receipts(rec: Recording) -> None:
+    rec.topic("receipts")
+    body, receipt = {"key": "eu:1"}, "0123456789abcdef"
+    claim = rec.claim("receipts", body)
+    rec.post("/v1/claims/complete", completion(claim, inbox_receipt=receipt))
+    for steps in (rec.migrated, rec.imported):
+        steps.claim("inbox receipt", "receipts", body, "duplicate", inbox_receipt=receipt)
+
+
+def packed_texts(rec: Recording) -> None:
+    """Claims in a batch keep their keys and owners in one shared row for their first seconds."""
+    rec.topic("packed")
+    items = [{"key": f"eu:{number}", "owner": "packer"} for number in range(8)]
+    claims = rec.post("/v1/topics/packed/claims/batch", {"items": items})["results"]
+    rec.deployment.wait_for_sql("count(*) > 0 FROM dedup.packed_texts")
+    for steps in (rec.migrated, rec.imported):
+        steps.claim("owner of a packed claim", "packed", items[0], "in_progress", owner="packer")
+        steps.complete("complete a packed claim", claims[1])
+
+
 # A function runs if the release has this command or flag.
 BY_COMMAND: dict[str, Callable[[Recording], None]] = {
     "topics create --pinned-region": pinned_topics,
@@ -175,6 +208,7 @@ BY_COMMAND: dict[str, Callable[[Recording], None]] = {
     "export --format": full_exports,
     "stats --period": statistics,
     "recover": ownership_maps,
+    "topics create --on-failure": held_failures,
 }
 # A function runs if the release's OpenAPI document has its route.
 BY_ROUTE: dict[str, Callable[[Recording], None]] = {
@@ -184,4 +218,9 @@ BY_ROUTE: dict[str, Callable[[Recording], None]] = {
     "/v1/machines": machines,
     "/v1/topics/{topic}/records/last-forgotten": inbox_keys,
     "/v1/conflicts": fallback_homes,
+}
+# A function runs if the release's schema has this table and column.
+BY_COLUMN: dict[tuple[str, str], Callable[[Recording], None]] = {
+    ("journal", "inbox_receipt"): inbox_receipts,
+    ("packed_texts", "digests"): packed_texts,
 }

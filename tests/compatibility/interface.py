@@ -12,6 +12,7 @@ SELECT proname || '(' || pg_get_function_arguments(oid) || ')'
   FROM pg_proc
  WHERE pronamespace = 'dedup'::regnamespace AND has_function_privilege('dedup_app', oid, 'EXECUTE')
 """
+PROGRAM_SOURCES = ["shared/store/src", "shared/maintenance/src", "services"]
 # Values for the settings that the sample configuration leaves empty. The files need not exist.
 PLACEHOLDERS = {
     "callers.token_sha256": "ab" * 32,
@@ -45,6 +46,22 @@ def flags(executable: Path, *command: str) -> Iterator[str]:
 
 def sql_functions(deployment: Deployment) -> list[str]:
     return deployment.sql(SQL_FUNCTIONS).splitlines()
+
+
+def has_column(deployment: Deployment, table: str, column: str) -> bool:
+    condition = f"attrelid = to_regclass('dedup.{table}') AND attname = '{column}'"
+    return deployment.sql(f"SELECT count(*) FROM pg_attribute WHERE {condition}") == "1"
+
+
+def sql_names(source: Path) -> Iterator[str]:
+    """Yields the name of every SQL function that the programs in a checkout may call."""
+    for directory in PROGRAM_SOURCES:
+        for file in (source / directory).rglob("*.rs"):
+            if not {"bench", "demo"} & set(file.relative_to(source).parts):
+                text = re.sub(r"^\s*//.*", "", file.read_text(), flags=re.MULTILINE)
+                yield from re.findall(r"\bdedup\.([a-z_0-9]+)\(", text)
+                # Some statements are put together from a versioned name and its arguments.
+                yield from re.findall(r"\b[a-z_]+_v\d+\b", text)
 
 
 def metrics(instance: Instance) -> list[str]:

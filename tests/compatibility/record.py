@@ -2,25 +2,20 @@
 
 import argparse
 import json
-from collections.abc import Iterable
 from pathlib import Path
 
-from testkit import Json, run
+from testkit import ROOT, Json, run
 from testkit.deployment import SECRET, Deployment, deploy
 
 import features
 import interface
 import scenario
 import start_directory
+from files import write_compressed, write_names
 from steps import Recording, replay
 
-SAMPLE_CONFIG = Path(__file__).resolve().parents[2] / "infra" / "dedup.toml"
 # The frozen clock is this far ahead of the recording, so one-second leases and windows have ended.
 CLOCK_LEAD_MS = 10_000
-
-
-def write_names(path: Path, names: Iterable[str]) -> None:
-    path.write_text("".join(f"{name}\n" for name in sorted(set(names))))
 
 
 def record_data(deployment: Deployment, routes: Json, commands: list[str], output: Path) -> Json:
@@ -35,10 +30,13 @@ def record_data(deployment: Deployment, routes: Json, commands: list[str], outpu
         for route, store in features.BY_ROUTE.items():
             if route in routes:
                 store(recording)
+        for (table, column), store in features.BY_COLUMN.items():
+            if interface.has_column(deployment, table, column):
+                store(recording)
         recording.expect_unchanged("audit", "/v1/audit")
     deployment.dedup("export", "--output", output / "export.bin")
     for home in deployment.homes:
-        (output / f"{home}.dump").write_text(deployment.dump(home))
+        write_compressed(output / f"{home}.dump.gz", deployment.dump(home))
     return {
         "secret": SECRET,
         "now_ms": int(deployment.sql("SELECT dedup.now_ms()")) + CLOCK_LEAD_MS,
@@ -76,20 +74,21 @@ def main() -> None:
     parser.add_argument("executable", type=Path, help="the release's dedup executable")
     parser.add_argument("output_dir", type=Path, help="directory for the fixtures")
     parser.add_argument(
-        "--sample-config",
+        "--source",
         type=Path,
-        default=SAMPLE_CONFIG,
-        help="the release's infra/dedup.toml (default: the one in this checkout)",
+        default=ROOT,
+        help="a checkout of the release (default: this one)",
     )
     arguments = parser.parse_args()
     executable, output = arguments.executable.resolve(), arguments.output_dir.resolve()
     output.mkdir(parents=True, exist_ok=True)
 
     openapi = run(executable, "openapi")
-    (output / "openapi.json").write_text(openapi)
+    write_compressed(output / "openapi.json.gz", openapi)
     commands = list(interface.flags(executable))
     write_names(output / "flags.txt", commands)
-    for name, text in interface.configs(arguments.sample_config.read_text()):
+    write_names(output / "sql-names.txt", interface.sql_names(arguments.source))
+    for name, text in interface.configs((arguments.source / "infra/dedup.toml").read_text()):
         (output / name).write_text(text)
         run(executable, "check-config", "--config", output / name)
 

@@ -10,6 +10,8 @@ from pathlib import Path
 from testkit import DedupStart
 from testkit.deployment import dump
 
+from files import write_compressed
+
 # What a later release must find in its place.
 STORED_PATHS = ["start.toml", "main/postgres/data/PG_VERSION"]
 
@@ -24,7 +26,7 @@ def record(executable: Path, output: Path) -> None:
         login = f"postgres:{manifest['superuser_password']}"
         port = manifest["regions"][0]["postgres_port"]
         url = f"postgresql://{login}@127.0.0.1:{port}/dedup"
-        (output / "main.dump").write_text(dump(url, "--create"))
+        write_compressed(output / "main.dump.gz", dump(url, "--create"))
         server.process.stop()
         paths = [path for path in STORED_PATHS if (data / path).exists()]
         if paths != STORED_PATHS:

@@ -1,14 +1,18 @@
 //! The data and the public names of every release in `tests/compatibility/releases` still work.
 
+mod adapters;
 mod data;
+mod functions;
 mod interface;
 mod start_directory;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
+use std::process::Command;
 
 use dedup_testbed::Postgres;
 use serde_json::Value;
+use tempfile::NamedTempFile;
 
 use crate::documents::root;
 
@@ -25,9 +29,24 @@ impl Release {
     }
 
     fn text(&self, file: &str) -> String {
-        let text = std::fs::read_to_string(self.0.join(file)).unwrap();
+        let path = self.0.join(file);
+        let bytes = if file.ends_with(".gz") {
+            let gzip = Command::new("gzip").arg("-dc").arg(&path).output().unwrap();
+            assert!(gzip.status.success(), "{}", String::from_utf8_lossy(&gzip.stderr));
+            gzip.stdout
+        } else {
+            std::fs::read(&path).unwrap()
+        };
+        let text = String::from_utf8(bytes).unwrap();
         assert!(!text.is_empty(), "{self:?}: {file}");
         text
+    }
+
+    /// Returns a temporary file with the uncompressed content of `file`.
+    fn unpacked(&self, file: &str) -> NamedTempFile {
+        let unpacked = NamedTempFile::new().unwrap();
+        std::fs::write(&unpacked, self.text(file)).unwrap();
+        unpacked
     }
 
     fn json(&self, file: &str) -> Value {

@@ -8,6 +8,7 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use tokio::process::{Child, Command};
 
+use super::functions::ReleasedFunctions;
 use super::{Release, describe_schema};
 use crate::api::{call, check, metrics, put};
 use crate::harness::{dedup_command, error_of, options, run, shared, stdout_of};
@@ -49,8 +50,9 @@ impl Deployment {
     async fn restored(release: &Release) -> Self {
         let deployment = Self::empty(release).await;
         for region in deployment.testbed.regions() {
-            let dump = release.0.join(format!("{}.dump", region.name));
-            stdout_of(Command::new("psql").args(["-X1", "-vON_ERROR_STOP=1", &region.postgres.dsn("postgres"), "-f"]).arg(dump)).await;
+            let dump = release.unpacked(&format!("{}.dump.gz", region.name));
+            stdout_of(Command::new("psql").args(["-X1", "-vON_ERROR_STOP=1", &region.postgres.dsn("postgres"), "-f"]).arg(dump.path()))
+                .await;
         }
         deployment
     }
@@ -118,10 +120,11 @@ fn contains(actual: &Value, expected: &Value) -> bool {
 }
 
 #[test]
-fn databases_migrate_with_their_verdicts_and_metrics() {
+fn databases_migrate_with_their_verdicts_metrics_and_functions() {
     run(async {
         for release in Release::all() {
             let deployment = Deployment::restored(&release).await;
+            let functions = ReleasedFunctions::read(&release, deployment.eu()).await;
             let _instance = deployment.migrate_and_serve().await;
             let (migrated, fresh) = (describe_schema(deployment.eu()).await, describe_schema(&shared().await.region("us").postgres).await);
             assert_eq!(migrated.symmetric_difference(&fresh).collect::<Vec<_>>(), [""; 0], "{release:?}");
@@ -133,6 +136,7 @@ fn databases_migrate_with_their_verdicts_and_metrics() {
                 if missing.is_empty() { Ok(()) } else { Err(format!("{release:?}: {missing:?}")) }
             })
             .await;
+            functions.call_all(deployment.eu()).await;
         }
     });
 }

@@ -37,7 +37,7 @@ fn routes_and_fields_remain() {
     run(async {
         let current = api_names(&serde_json::from_str(&stdout_of(Command::new(dedup_bin()).arg("openapi")).await).unwrap());
         for release in Release::all() {
-            let removed = &api_names(&release.json("openapi.json")) - &current;
+            let removed = &api_names(&release.json("openapi.json.gz")) - &current;
             assert!(removed.is_empty(), "{release:?}: {removed:#?}");
         }
     });

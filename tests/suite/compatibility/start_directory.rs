@@ -30,7 +30,8 @@ fn a_data_directory_keeps_its_keys() {
             let mut psql = Command::new("psql");
             psql.args(["-X", "-vON_ERROR_STOP=1", "-h127.0.0.1", "-Upostgres", "-p", setting(&new, "postgres_port")]);
             psql.args(["-c", &password("dedup_owner", "owner_password"), "-c", "DROP DATABASE dedup WITH (FORCE)"]);
-            psql.arg("-f").arg(release.0.join("start/main.dump")).args(["-c", &password("postgres", "superuser_password")]);
+            let dump = release.unpacked("start/main.dump.gz");
+            psql.arg("-f").arg(dump.path()).args(["-c", &password("postgres", "superuser_password")]);
             stdout_of(psql.env("PGPASSWORD", setting(&new, "superuser_password"))).await;
             running.stop().await;
             std::fs::write(&manifest, released).unwrap();

@@ -1,5 +1,6 @@
 """Several homes on one Postgres server, for tests that run dedup's commands themselves."""
 
+import gzip
 import json
 import signal
 import sys
@@ -100,7 +101,7 @@ class Deployment:
             self.sql(f"DROP DATABASE IF EXISTS {home} WITH (FORCE)", "postgres")
             self.sql(f"CREATE DATABASE {home} OWNER dedup_owner", "postgres")
             if dumps:
-                self.sql((dumps / f"{home}.dump").read_text(), home)
+                self.sql(gzip.decompress((dumps / f"{home}.dump.gz").read_bytes()).decode(), home)
         # `dedup migrate` also reads the other homes.
         for home in self.homes:
             self.dedup("migrate", "--owner", "dedup_owner", "--home", home)
