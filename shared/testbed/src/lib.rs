@@ -10,6 +10,7 @@
 mod config;
 mod error;
 mod harness;
+mod home_pool;
 mod janitor;
 mod options;
 mod patroni;

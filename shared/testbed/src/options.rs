@@ -27,6 +27,8 @@ pub struct Options {
     pub dedup_bin: PathBuf,
     /// Whether homes start as copies of one migrated cluster. Not for Patroni.
     pub copies_schema: bool,
+    /// Whether homes with default settings may come from a pool. Their files are then outside [`crate::Testbed::dir`].
+    pub borrows_homes: bool,
     /// Lines for `postgresql.conf` (name, value as it would stand there, quotes included); they win over the testbed's. `{region}` in
     /// `synchronous_standby_names` is the region's name, which is that of its first primary.
     pub postgres_settings: Vec<(String, String)>,
@@ -75,6 +77,7 @@ impl Options {
             redis_kind: RedisKind::default(),
             dedup_bin,
             copies_schema: false,
+            borrows_homes: false,
             postgres_settings: Vec::new(),
             proxies: false,
             redis_proxies: false,

@@ -1,6 +1,7 @@
 //! The Postgres of one region.
 
 mod backup;
+mod baseline;
 mod cluster;
 mod disk;
 mod faults;
@@ -25,6 +26,7 @@ use crate::user::User;
 use crate::watchdog::{Kind, Watchdog};
 use crate::{Error, Options, ports, programs};
 
+pub(crate) use baseline::Baseline;
 pub use line::{Lost, no_lines_here};
 pub(crate) use roles::fast_verifier;
 
@@ -66,7 +68,8 @@ impl Postgres {
         let template = Template::get().await?;
         let data = dir.join("postgres");
         let line = if options.postgres_lines { Some(line::Line::create(dir, watchdog).await?) } else { None };
-        let settings: Vec<_> = settings.iter().cloned().chain(line.as_ref().map(line::Line::listen)).collect();
+        let for_tests = cluster::TEST_SETTINGS.iter().filter(|_| schema.is_some()).map(|&(name, value)| (name.into(), value.into()));
+        let settings: Vec<_> = for_tests.chain(settings.iter().cloned()).chain(line.as_ref().map(line::Line::listen)).collect();
         cluster::create(&template, schema.map_or(&template.data, |schema| &schema.data), &data, &settings, watchdog).await?;
         if line.is_some() {
             line::Line::admit(&data)?;

@@ -14,6 +14,11 @@ pub(crate) fn runs(pid: u32, start: u64) -> bool {
     stat(pid).is_some_and(|s| field(&s, 22).and_then(|f| f.parse().ok()) == Some(start) && !matches!(field(&s, 3), Some("Z" | "X")))
 }
 
+/// Whether a child process has neither exited nor been stopped.
+pub(crate) fn is_responsive(pid: u32) -> bool {
+    stat(pid).is_some_and(|s| matches!(field(&s, 3), Some("R" | "S" | "D")))
+}
+
 /// Direct children of a process with their start, for Postgres: its backends leave the postmaster's process group.
 pub(crate) fn children(parent: u32) -> Vec<(u32, u64)> {
     let Ok(entries) = std::fs::read_dir("/proc") else {

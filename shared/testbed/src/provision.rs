@@ -40,19 +40,34 @@ pub(crate) fn homes(regions: &[Region], options: &Options) -> Vec<Home> {
     regions.iter().map(home).collect()
 }
 
+/// Where a region's Postgres comes from.
+#[derive(Debug)]
+pub(crate) enum HomeSource<'a> {
+    /// A new server, in the directory of the watchdog that owns it.
+    New {
+        schema: Option<&'a SchemaTemplate>,
+        owner: &'a Arc<Watchdog>,
+    },
+    Borrowed(Box<Postgres>),
+}
+
 /// Starts a region's Postgres and Redis.
-pub(crate) async fn stores(
-    name: &str,
-    schema: Option<&SchemaTemplate>,
-    options: &Options,
-    watchdog: &Arc<Watchdog>,
-) -> Result<Region, Error> {
+pub(crate) async fn stores(name: &str, home: HomeSource<'_>, options: &Options, watchdog: &Arc<Watchdog>) -> Result<Region, Error> {
     let dir = watchdog.dir().join(name);
     std::fs::create_dir(&dir).map_err(Error::io(format!("create the directory {}", dir.display())))?;
     // A primary that waits for standbys cannot even be set up before there are any.
     let (later, settings): (Vec<_>, Vec<_>) =
         options.postgres_settings.iter().cloned().partition(|(name, _)| options.standbys > 0 && name == "synchronous_standby_names");
-    let postgres = Postgres::create(name, &dir, &settings, schema, options, watchdog);
+    let postgres = async {
+        match home {
+            HomeSource::Borrowed(postgres) => Ok(*postgres),
+            HomeSource::New { schema, owner } => {
+                let dir = owner.dir().join(name);
+                std::fs::create_dir_all(&dir).map_err(Error::io(format!("create the directory {}", dir.display())))?;
+                Postgres::create(name, &dir, &settings, schema, options, owner).await
+            }
+        }
+    };
     let redis = async {
         match options.redis {
             true => RedisServers::create(options.redis_kind, name, &dir, &options.redis_args, watchdog).await,

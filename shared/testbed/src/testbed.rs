@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use futures_util::future::try_join_all;
 
-use crate::provision::{self, Deployment};
+use crate::home_pool::{Loan, Topology};
+use crate::provision::{self, Deployment, HomeSource};
 use crate::schema_template::SchemaTemplate;
 use crate::slot::Slot;
 use crate::template::hex;
@@ -19,6 +20,8 @@ pub struct Testbed {
     prometheus: Option<Prometheus>,
     secret_hex: String,
     watchdog: Arc<Watchdog>,
+    /// Set if the homes return to the pool.
+    loan: Option<Loan>,
 }
 
 /// One place of deployment.
@@ -75,18 +78,16 @@ impl Testbed {
 
     pub(crate) async fn start_from(schema: Option<&SchemaTemplate>, options: Options) -> Result<Self, Error> {
         (options.steps)("starting Postgres and Redis");
-        let mut new = Self::start_stores_from(schema, &options).await?;
-        (options.steps)("migrating the schemas");
+        let mut new = match Topology::of(&options) {
+            Some(topology) => Self::with_pooled_homes(topology, schema, &options).await?,
+            None => {
+                let mut new = Self::empty(options.secret_hex.clone())?;
+                new.start_new_homes(schema, &options, &Arc::clone(&new.watchdog)).await?;
+                new
+            }
+        };
         let homes = provision::homes(&new.regions, &options);
         let deployment = Deployment { homes: &homes, secret_hex: &new.secret_hex, options: &options, watchdog: &new.watchdog };
-        if let Some(schema) = schema {
-            let copies = new.regions.iter().zip(&homes);
-            try_join_all(copies.map(|(region, home)| schema.initialize(&region.postgres, home, &new.secret_hex))).await?;
-        }
-        try_join_all(new.regions.iter().map(|region| deployment.migrate(region))).await?;
-        if schema.is_none() {
-            try_join_all(new.regions.iter().map(|region| region.postgres.create_login_roles())).await?;
-        }
         (options.steps)("starting the service instances");
         let instances = new.regions.iter().map(|region| deployment.serve(region));
         let instances = try_join_all(instances).await?;
@@ -108,16 +109,54 @@ impl Testbed {
     /// # Errors
     /// The first failure; by then everything that had been started is gone again.
     pub async fn start_stores(options: Options) -> Result<Self, Error> {
-        Self::start_stores_from(None, &options).await
+        let mut new = Self::empty(options.secret_hex.clone())?;
+        let owner = Arc::clone(&new.watchdog);
+        new.start_stores_with(options.regions.iter().map(|_| HomeSource::New { schema: None, owner: &owner }).collect(), &options).await?;
+        Ok(new)
     }
 
-    async fn start_stores_from(schema: Option<&SchemaTemplate>, options: &Options) -> Result<Self, Error> {
-        let watchdog = Arc::new(Watchdog::start()?);
-        let secret_hex = options.secret_hex.clone().unwrap_or_else(|| hex(&rand::random::<[u8; 32]>()));
-        let mut new = Self { regions: Vec::new(), prometheus: None, secret_hex, watchdog: Arc::clone(&watchdog) };
-        let regions = options.regions.iter();
-        let regions = regions.map(|name| provision::stores(name, schema, options, &watchdog));
-        new.regions = try_join_all(regions).await?;
+    fn empty(secret_hex: Option<String>) -> Result<Self, Error> {
+        let secret_hex = secret_hex.unwrap_or_else(|| hex(&rand::random::<[u8; 32]>()));
+        Ok(Self { regions: Vec::new(), prometheus: None, secret_hex, watchdog: Arc::new(Watchdog::start()?), loan: None })
+    }
+
+    async fn start_stores_with(&mut self, homes: Vec<HomeSource<'_>>, options: &Options) -> Result<(), Error> {
+        let regions = options.regions.iter().zip(homes).map(|(name, home)| provision::stores(name, home, options, &self.watchdog));
+        self.regions = try_join_all(regions).await?;
+        Ok(())
+    }
+
+    /// Starts the stores, and migrates the homes. `owner` stops their Postgres.
+    async fn start_new_homes(&mut self, schema: Option<&SchemaTemplate>, options: &Options, owner: &Arc<Watchdog>) -> Result<(), Error> {
+        let sources = options.regions.iter().map(|_| HomeSource::New { schema, owner }).collect();
+        self.start_stores_with(sources, options).await?;
+        (options.steps)("migrating the schemas");
+        let homes = provision::homes(&self.regions, options);
+        let deployment = Deployment { homes: &homes, secret_hex: &self.secret_hex, options, watchdog: &self.watchdog };
+        if let Some(schema) = schema {
+            let copies = self.regions.iter().zip(&homes);
+            try_join_all(copies.map(|(region, home)| schema.initialize(&region.postgres, home, &self.secret_hex))).await?;
+        }
+        try_join_all(self.regions.iter().map(|region| deployment.migrate(region))).await?;
+        if schema.is_none() {
+            try_join_all(self.regions.iter().map(|region| region.postgres.create_login_roles())).await?;
+        }
+        Ok(())
+    }
+
+    /// Starts the stores with homes from the pool, or with new ones that join it afterwards.
+    async fn with_pooled_homes(topology: Topology, schema: Option<&SchemaTemplate>, options: &Options) -> Result<Self, Error> {
+        if let Some((loan, homes)) = Loan::borrow(&topology).await {
+            let mut new = Self::empty(Some(loan.secret_hex.clone()))?;
+            let sources = homes.into_iter().map(|home| HomeSource::Borrowed(Box::new(home))).collect();
+            new.start_stores_with(sources, options).await?;
+            new.loan = Some(loan);
+            return Ok(new);
+        }
+        let (mut new, owner) = (Self::empty(None)?, Arc::new(Watchdog::start()?));
+        new.start_new_homes(schema, options, &owner).await?;
+        let homes: Vec<&Postgres> = new.regions.iter().map(|region| &region.postgres).collect();
+        new.loan = Some(Loan::first(topology, &homes, &new.secret_hex, owner).await?);
         Ok(new)
     }
 
@@ -204,5 +243,8 @@ impl Drop for Testbed {
     fn drop(&mut self) {
         self.thaw();
         self.watchdog.close().ok();
+        if let Some(loan) = self.loan.take() {
+            loan.end(self.regions.drain(..).map(|region| region.postgres).collect());
+        }
     }
 }

@@ -9,6 +9,7 @@ use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, Command, Stdio};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 use crate::{Error, proc};
@@ -40,6 +41,7 @@ impl Kind {
 pub(crate) struct Watchdog {
     dir: PathBuf,
     script: Mutex<Option<(Child, ChildStdin)>>,
+    processes_started: AtomicUsize,
 }
 
 impl Watchdog {
@@ -62,7 +64,7 @@ impl Watchdog {
         if dir.as_os_str().is_empty() {
             return Err(Error::Watchdog("could not create a temporary directory"));
         }
-        Ok(Self { dir, script: Mutex::new(Some((child, stdin))) })
+        Ok(Self { dir, script: Mutex::new(Some((child, stdin))), processes_started: AtomicUsize::new(0) })
     }
 
     /// The folder that goes when this process goes.
@@ -73,7 +75,13 @@ impl Watchdog {
     /// From now on the process ends with us.
     pub(crate) fn add(&self, pid: u32, kind: Kind) -> Result<(), Error> {
         let start = proc::start_ticks(pid).ok_or(Error::Watchdog("was given a process that has already exited"))?;
+        self.processes_started.fetch_add(1, Ordering::Relaxed);
         self.tell(&format!("add {pid} {start} {}\n", kind.word()))
+    }
+
+    /// Returns how many processes were ever added.
+    pub(crate) fn processes_started(&self) -> usize {
+        self.processes_started.load(Ordering::Relaxed)
     }
 
     /// The process ended and was waited for. After a close there is nobody to tell, which is fine.

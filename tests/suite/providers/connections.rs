@@ -13,7 +13,7 @@ use crate::tls::{Authority, restart_with, serve_tls};
 
 /// Starts a home that accepts only TLS for the service. Returns it with the path of its CA's certificate.
 async fn tls_home(authority: &Authority, method: &str) -> (Testbed, String) {
-    let testbed = Testbed::start(one_home(0)).await.unwrap();
+    let testbed = Testbed::start(Options { borrows_homes: false, ..one_home(0) }).await.unwrap();
     let postgres = &testbed.region("eu").postgres;
     let (data, root) = (testbed.dir().join("eu/postgres"), testbed.dir().join("eu/postgres/root.pem"));
     std::fs::write(&root, authority.pem()).unwrap();
