@@ -72,3 +72,11 @@ fn slow_stored_statistics_are_measured() {
         assert!(rows.len() == 3 && rows.iter().all(|row| row["value"].as_f64() > Some(0.0)), "{rows:?}");
     });
 }
+
+#[test]
+fn slow_latency_is_measured_beside_each_crowd() {
+    run(async {
+        let rows = rows_of(&mut bench(&["crowds", "--callers", "20"])).await;
+        assert!(rows.len() == 4 && rows.iter().all(|row| row["value"].as_f64() > Some(0.0)), "{rows:?}");
+    });
+}

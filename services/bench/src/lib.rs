@@ -7,6 +7,7 @@
 
 mod cold;
 mod cpu;
+mod crowds;
 mod database_cpu;
 mod edge;
 mod events;
@@ -102,6 +103,8 @@ enum Part {
     Overload(overload::OverloadArgs),
     /// Measure latency and errors during a Redis failure, a remote home failure and rolling restarts
     Isolation(isolation::IsolationArgs),
+    /// Compare the latency of claims with and without a crowd of idle, waiting, polling or blocked callers
+    Crowds(crowds::CrowdsArgs),
     /// Compare throughput with and without TLS and JWT authentication
     Edge(edge::EdgeArgs),
     /// Compare a backend's throughput with and without `dedup proxy`
@@ -131,6 +134,7 @@ pub async fn run(args: BenchArgs) -> anyhow::Result<ExitCode> {
             Part::Eventual(eventual) => eventual::measure(eventual).await?,
             Part::Overload(overload) => overload::measure(overload).await?,
             Part::Isolation(isolation) => isolation::measure(isolation).await?,
+            Part::Crowds(crowds) => crowds::measure(crowds).await?,
             Part::Edge(edge) => edge::measure(edge).await?,
             Part::Proxy(proxy) => proxy::measure(proxy).await?,
             Part::Stats(stats) => stats::measure(stats).await?,
