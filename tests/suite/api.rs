@@ -159,8 +159,14 @@ pub async fn topic(url: &str, name: &str) -> String {
     topic_with(url, name, json!({"window_ms": 86_400_000})).await
 }
 
-/// A new topic of a given policy.
-pub async fn topic_with(url: &str, name: &str, policy: Value) -> String {
+/// As long as a test may run. The product's default of 30 s can expire on a busy machine, and the key is then `first` again.
+const LEASE_MS: u64 = 600_000;
+
+/// A new topic of a given policy. Unless the policy mentions the lease, no claim's lease expires during the test.
+pub async fn topic_with(url: &str, name: &str, mut policy: Value) -> String {
+    if policy.get("lease_ms").is_none() && policy.get("lease_max_ms").is_none() {
+        policy["lease_ms"] = json!(LEASE_MS);
+    }
     let name = format!("{name}-{:08x}", rand::random::<u32>());
     let put = put(url, &format!("/v1/topics/{name}"), policy).await;
     assert_eq!(put.status, 200, "{put:?}");

@@ -22,7 +22,7 @@ use crate::api::{Reply, check, claim, complete, get, metrics, post, post_within,
 use crate::harness::{dedup_bin, options, run, timed};
 
 fn policy(consistency: &str) -> Value {
-    json!({"window_ms": 86_400_000, "consistency": consistency, "lease_ms": 60_000})
+    json!({"window_ms": 86_400_000, "consistency": consistency, "lease_ms": 600_000})
 }
 
 /// `eu` and `us`, by default with two instances each. The link to the home of `us` can be cut.

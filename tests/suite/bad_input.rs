@@ -237,7 +237,7 @@ fn case_n1_p11_each_item_has_its_own_verdict() {
         crate::api::complete(&url, &done.text("claim_token")).await;
         claim(&url, &t, json!({"key": "us:busy"})).await.is("first");
         let items = json!([{"key": "eu:done"}, {"key": "us:new1"}, {"key": "us:busy"}, {"key": "bad"}, {"kee": 1}, {"key": "eu:new2"}, {"key": "eu:new2", "request_id": "x"}, 7]);
-        let batch = post(&url, &format!("/v1/topics/{t}/claims/batch"), json!({"items": items, "lease_ms": 60_000})).await;
+        let batch = post(&url, &format!("/v1/topics/{t}/claims/batch"), json!({"items": items, "lease_ms": 600_000})).await;
         let word = |r: &Value| r["verdict"].as_str().or(r["problem"]["code"].as_str()).unwrap().to_owned();
         let words: Vec<String> = batch.body["results"].as_array().unwrap().iter().map(word).collect();
         assert_eq!(

@@ -2,15 +2,20 @@
 //!
 //! Sizes are those of `make test`; `DEDUP_BULK=10` makes them ten times as large.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use dedup_testbed::{Testbed, wait_until};
+use futures_util::future::join_all;
 use serde_json::json;
 
 use crate::api::{call, check, post, topic, topic_with};
+use crate::blocking::{DeleteGate, claim_during, claim_new_keys};
 use crate::cold::{Cold, all_are, check_all, number};
-use crate::harness::{alone, options, run};
-use crate::waits::{WAIT, slowest_claim};
+use crate::harness::{options, run};
+
+/// Working through the bulk takes about 15 s of CPU time, which this test shares with five others.
+const BULK_TIMEOUT: Duration = Duration::from_secs(300);
+const READ_LOG_FUNCTION: &str = "SELECT pg_get_functiondef('dedup.forgets_v1(bigint, bigint, bigint, int)'::regprocedure)";
 
 fn bulk(n: usize) -> i64 {
     i64::try_from(n * number("DEDUP_BULK", 1)).unwrap()
@@ -20,7 +25,7 @@ fn bulk(n: usize) -> i64 {
 /// Seen to fail with a log that is read in one go before the home is up (6 million entries: down for good).
 #[test]
 fn slow_a_long_forget_log_keeps_no_instance_out() {
-    alone(async {
+    run(async {
         let testbed = Testbed::start(options(&["eu"], 2)).await.unwrap();
         let eu = testbed.region("eu");
         let (url, late) = (eu.instances[0].url(), &eu.instances[1]);
@@ -32,7 +37,11 @@ fn slow_a_long_forget_log_keeps_no_instance_out() {
         let entries = bulk(1_000_000);
         owner.execute(sql, &[&entries]).await.unwrap();
         owner.execute("UPDATE dedup.forget_position SET pos = $1, at_ms = dedup.now_ms()", &[&entries]).await.unwrap();
-        let began = Instant::now();
+        // Until this is undone, the instance gets the log's first page again and again.
+        let original: String = owner.query_one(READ_LOG_FUNCTION, &[]).await.unwrap().get(0);
+        let endless = original.replacen("BEGIN", "BEGIN v_from := 0; PERFORM pg_sleep(0.1);", 1);
+        assert_ne!(endless, original);
+        owner.batch_execute(&endless).await.unwrap();
         late.start().await.unwrap();
         let late = late.url();
         wait_until("it answers", Duration::from_secs(30), || async {
@@ -40,14 +49,15 @@ fn slow_a_long_forget_log_keeps_no_instance_out() {
             if reply.status == 200 { Ok(reply.is("duplicate")) } else { Err(format!("{reply:?}")) }
         })
         .await;
-        assert!(began.elapsed() < Duration::from_secs(5), "the first answer took {:?}", began.elapsed());
-        wait_until("it believes its cache again", Duration::from_secs(60), || async {
+        assert_ne!(check(&late, &t, json!({"key": "eu:known"})).await.is("duplicate").text("tier"), "local");
+        owner.batch_execute(&original).await.unwrap();
+        wait_until("it believes its cache again", BULK_TIMEOUT, || async {
             let reply = check(&late, &t, json!({"key": "eu:known"})).await.is("duplicate");
             if reply.text("tier") == "local" { Ok(()) } else { Err(format!("{reply:?}")) }
         })
         .await;
         post(&url, &format!("/v1/topics/{t}/records/forget"), json!({"key": "eu:known", "reason": "test"})).await;
-        wait_until("a forget is heard", Duration::from_secs(10), || async {
+        wait_until("a forget is heard", Duration::from_secs(30), || async {
             let reply = check(&late, &t, json!({"key": "eu:known"})).await;
             if reply.verdict() == "first" { Ok(()) } else { Err(format!("{reply:?}")) }
         })
@@ -60,7 +70,7 @@ fn slow_a_long_forget_log_keeps_no_instance_out() {
 /// Seen to fail with a publishing that moves the tombstones while claims wait (300,000 of them: 2.7 s).
 #[test]
 fn slow_many_tombstones_and_old_rows_make_nobody_wait() {
-    alone(async {
+    run(async {
         let mut cold = Cold::start("warm_ms = 0\nforgets_keep_ms = 3600000\naudit_keep_ms = 3600000\n").await;
         let url = cold.url();
         let t = topic_with(&url, "graves", json!({"window_ms": 30 * 86_400_000_i64})).await;
@@ -87,20 +97,24 @@ fn slow_many_tombstones_and_old_rows_make_nobody_wait() {
         let forgotten = post(&url, &format!("/v1/topics/{t}/records/forget"), json!({"key": "eu:7", "reason": "test"})).await;
         assert_eq!(forgotten.body["removed"], json!(true), "{forgotten:?}");
         let busy = topic_with(&url, "busy", json!({"window_ms": 86_400_000})).await;
+        let postgres = &cold.region().postgres;
+        let gates = join_all(["tombstones", "audit", "forget_log", "forgotten_keys"].map(|table| DeleteGate::close(postgres, table))).await;
         cold.janitor().start().await.unwrap();
-        let trimmed = async {
-            cold.settled().await;
-            wait_until("old rows are gone", Duration::from_secs(120), || async {
-                let sql = "SELECT (SELECT count(*) FROM dedup.tombstones WHERE place > 0), (SELECT count(*) FROM dedup.audit), \
+        join_all(gates.into_iter().map(async |gate| {
+            gate.wait_until_reached().await;
+            claim_new_keys(&url, &busy, 20).await;
+            gate.open().await;
+        }))
+        .await;
+        let trimmed = wait_until("old rows are gone", BULK_TIMEOUT, || async {
+            let sql = "SELECT (SELECT count(*) FROM dedup.tombstones WHERE place > 0), (SELECT count(*) FROM dedup.audit), \
                     (SELECT count(*) FROM dedup.forget_log) + (SELECT count(*) FROM dedup.forgotten_keys)";
-                let row = owner.query_one(sql, &[]).await.unwrap();
-                let left: [i64; 3] = [row.get(0), row.get(1), row.get(2)];
-                if left[0] == 0 && left[1] < 10 && left[2] < 10 { Ok(()) } else { Err(format!("{left:?}")) }
-            })
-            .await;
-        };
-        let ((), slowest) = slowest_claim(&url, &busy, trimmed).await;
-        assert!(slowest < WAIT, "a claim waited {slowest:?}");
+            let row = owner.query_one(sql, &[]).await.unwrap();
+            let left: [i64; 3] = [row.get(0), row.get(1), row.get(2)];
+            if left[0] == 0 && left[1] < 10 && left[2] < 10 { Ok(()) } else { Err(format!("{left:?}")) }
+        });
+        claim_during(&url, &busy, trimmed).await;
+        cold.settled().await;
         check(&url, &t, json!({"key": "eu:7"})).await.is("first");
         all_are(&check_all(&url, &t, (8..1000).map(|k| format!("eu:{k}"))).await, "duplicate");
         cold.testbed.stop().await.unwrap();
@@ -111,7 +125,7 @@ fn slow_many_tombstones_and_old_rows_make_nobody_wait() {
 /// Seen to fail with a look that removes what is past while claims wait (2 million rows: 3.2 s).
 #[test]
 fn slow_many_bounds_of_use_make_nobody_wait() {
-    alone(async {
+    run(async {
         let cold = Cold::start("warm_ms = 86400000\n").await;
         let url = cold.url();
         cold.janitor().kill9().await;
@@ -124,16 +138,18 @@ fn slow_many_bounds_of_use_make_nobody_wait() {
         let deleting = call(reqwest::Method::DELETE, &url, "/v1/topics/none", None, &[]);
         assert_eq!(deleting.await.unwrap().status, 404);
         let path = format!("/v1/topics/{gone}");
-        let (told, slowest) = slowest_claim(&url, &busy, call(reqwest::Method::DELETE, &url, &path, None, &[])).await;
-        assert_eq!(told.unwrap().status, 200);
-        assert!(slowest < WAIT, "a claim waited {slowest:?}");
+        let gate = DeleteGate::close(&cold.region().postgres, "topic_use").await;
+        let deleted = claim_during(&url, &busy, call(reqwest::Method::DELETE, &url, &path, None, &[])).await;
+        assert_eq!(deleted.unwrap().status, 200);
         cold.janitor().start().await.unwrap();
-        let swept = wait_until("they are swept", Duration::from_secs(120), || async {
+        gate.wait_until_reached().await;
+        claim_new_keys(&url, &busy, 20).await;
+        gate.open().await;
+        let swept = wait_until("they are swept", BULK_TIMEOUT, || async {
             let left: i64 = owner.query_one("SELECT count(*) FROM dedup.topic_use", &[]).await.unwrap().get(0);
             if left <= 3 { Ok(()) } else { Err(left.to_string()) }
         });
-        let ((), slowest) = slowest_claim(&url, &busy, swept).await;
-        assert!(slowest < WAIT, "a claim waited {slowest:?}");
+        claim_during(&url, &busy, swept).await;
         call(reqwest::Method::DELETE, &url, &format!("/v1/topics/{busy}"), None, &[]).await.unwrap().fails(409, "topic-in-use");
         cold.testbed.stop().await.unwrap();
     });

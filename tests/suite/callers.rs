@@ -38,7 +38,7 @@ fn callers_get_what_their_role_and_topics_allow() {
                 call(method, url, path, Some(body.to_string().into_bytes()), headers).await.unwrap()
             }
         };
-        let topic = json!({"window_ms": 60_000});
+        let topic = json!({"window_ms": 600_000});
         let post = |path, token, body| send(Method::POST, path, token, body);
         let put = |path, token| send(Method::PUT, path, token, topic.clone());
         put("/v1/topics/payments", "").await.fails(401, "unauthenticated");
@@ -56,7 +56,7 @@ fn callers_get_what_their_role_and_topics_allow() {
         post("/v1/topics/orders/checks", "use-token", json!({"kee": 1})).await.fails(400, "invalid-field");
         post("/v1/topics/orders/checks", "", json!({"kee": 1})).await.fails(401, "unauthenticated");
         // A machine is granted by its whole name: "pay*" alone would not do.
-        let machine = json!({"initial": "new", "final": ["paid"], "transitions": {"new": {"pay": "paid"}}, "window_ms": 60_000});
+        let machine = json!({"initial": "new", "final": ["paid"], "transitions": {"new": {"pay": "paid"}}, "window_ms": 600_000});
         for path in ["/v1/machines/payment", "/v1/machines/order"] {
             send(Method::PUT, path, "operate-token", machine.clone()).await.fails(403, "role-not-permitted");
             assert_eq!(send(Method::PUT, path, "admin-token", machine.clone()).await.status, 200);

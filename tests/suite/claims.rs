@@ -5,7 +5,7 @@ use std::time::Duration;
 use dedup_testbed::wait_until;
 use serde_json::{Value, json};
 
-use crate::api::{check, claim, complete, post, release, topic, topic_with};
+use crate::api::{check, claim, complete, post, put, release, topic, topic_with};
 use crate::harness::{clocked, run, url};
 
 /// Case A1: a worker dies; its lease lapses and the next claim takes over, long before the window ends.
@@ -43,13 +43,14 @@ fn case_a1_a_lapsed_lease_is_taken_over_with_a_higher_fence() {
 fn case_a2_every_claim_has_a_finite_lease() {
     run(async {
         let url = url("eu", 0).await;
-        let t = topic(&url, "a2").await;
+        let t = format!("a2-{:08x}", rand::random::<u32>());
+        put(&url, &format!("/v1/topics/{t}"), json!({"window_ms": 86_400_000})).await;
         let first = claim(&url, &t, json!({"key": "eu:k"})).await.is("first");
         assert_eq!(first.body["lease_ms_left"], json!(30_000));
         let refused = claim(&url, &t, json!({"key": "eu:k2", "lease_ms": 315_360_000_000u64})).await.fails(400, "invalid-field");
         assert_eq!((refused.text("pointer"), refused.body["max"].clone()), ("/lease_ms".into(), json!(86_400_000)));
         claim(&url, &t, json!({"key": "eu:k2", "lease_ms": 999})).await.fails(400, "invalid-field");
-        let cut = claim(&url, &t, json!({"key": "eu:k3", "lease_ms": 60_000, "window_ms": 5_000})).await.is("first");
+        let cut = claim(&url, &t, json!({"key": "eu:k3", "lease_ms": 600_000, "window_ms": 5_000})).await.is("first");
         assert_eq!(cut.body["lease_ms_left"], json!(5_000));
         assert_eq!(cut.body["lease_cut"], json!(true));
         for (lease, left, told) in [(60_000, 5_000, json!(true)), (4_000, 4_000, Value::Null)] {
@@ -128,8 +129,8 @@ fn case_b3_p5_an_old_token_frees_nobodys_claim() {
         let (a, b) = (url("eu", 0).await, url("us", 1).await);
         let t = topic(&a, "b3").await;
         let first = claim(&a, &t, json!({"key": "eu:k", "lease_ms": 1000})).await.is("first");
-        let second = wait_until("the take-over", Duration::from_secs(5), || async {
-            let r = claim(&b, &t, json!({"key": "eu:k", "lease_ms": 60_000})).await;
+        let second = wait_until("the take-over", Duration::from_secs(30), || async {
+            let r = claim(&b, &t, json!({"key": "eu:k", "lease_ms": 600_000})).await;
             if r.verdict() == "first" { Ok(r) } else { Err(format!("{r:?}")) }
         })
         .await;
@@ -228,7 +229,7 @@ fn case_d1_p10_a_release_is_seen_everywhere_at_once() {
         let mut fence = String::new();
         for i in 0..100 {
             let (here, there) = (&urls[i % 3], &urls[(i + 1) % 3]);
-            let first = claim(here, &t, json!({"key": "eu:k", "lease_ms": 60_000})).await.is("first");
+            let first = claim(here, &t, json!({"key": "eu:k", "lease_ms": 600_000})).await.is("first");
             assert_eq!(first.body["attempt"], json!(i + 1));
             assert!(first.text("fence") > fence);
             fence = first.text("fence");
@@ -266,7 +267,7 @@ fn p4_the_same_request_gets_the_same_grant() {
     run(async {
         let urls = [url("eu", 0).await, url("eu", 1).await, url("us", 0).await, url("us", 1).await];
         let t = topic(&urls[0], "p4").await;
-        let ask = json!({"key": "eu:k", "request_id": "r-1", "lease_ms": 60_000});
+        let ask = json!({"key": "eu:k", "request_id": "r-1", "lease_ms": 600_000});
         let first = claim(&urls[0], &t, ask.clone()).await.is("first");
         assert_eq!(first.body["replayed"], json!(false));
         for url in &urls {

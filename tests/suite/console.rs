@@ -145,7 +145,7 @@ fn a_session_is_its_callers_alone() {
         let [user, operator, admin] = ["use", "operate", "admin"].map(|role| format!("{role}-token"));
         let admin = Visitor::signed_in(&url, &admin).await;
         let bearer = [("authorization", "Bearer admin-token")];
-        let body = json!({"window_ms": 60_000}).to_string().into_bytes();
+        let body = json!({"window_ms": 600_000}).to_string().into_bytes();
         for path in ["/v1/topics/payments", "/v1/topics/orders"] {
             assert_eq!(call(Method::PUT, &url, path, Some(body.clone()), &bearer).await.unwrap().status, 200);
         }
@@ -307,7 +307,7 @@ fn a_key_is_explained_as_it_is_then_answered() {
             page
         };
         expect(&visitor, "eu:a", "first", "Postgres in home eu").await.has("No record");
-        let claimed = claim(&visitor.url, &t, json!({"key": "eu:a", "owner": "charge-7f9c", "lease_ms": 60_000})).await.is("first");
+        let claimed = claim(&visitor.url, &t, json!({"key": "eu:a", "owner": "charge-7f9c", "lease_ms": 600_000})).await.is("first");
         expect(&visitor, "eu:a", "in_progress", "Postgres in home eu").await.has("charge-7f9c claimed it on").has("lease expires in");
         crate::api::release(&visitor.url, &claimed.text("claim_token")).await;
         expect(&visitor, "eu:a", "first", "Postgres in home eu").await.has(">Released<").has("this would be attempt 2");
@@ -357,7 +357,7 @@ fn lists_say_what_rest_says() {
 
         let machine = format!("console-{:08x}", rand::random::<u32>());
         let table = json!({"created": {"pay": "paid"}, "paid": {"ship": "shipped"}});
-        let put = json!({"initial": "created", "final": ["shipped"], "transitions": table, "window_ms": 60_000});
+        let put = json!({"initial": "created", "final": ["shipped"], "transitions": table, "window_ms": 600_000});
         assert_eq!(crate::api::put(&visitor.url, &format!("/v1/machines/{machine}"), put).await.status, 200);
         let event = json!({"entity": "eu:order-1", "event": "pay", "event_id": "1"});
         assert_eq!(post(&visitor.url, &format!("/v1/machines/{machine}/events"), event).await.verdict(), "applied");

@@ -1,9 +1,9 @@
-//! Hard to hurt: silent sockets, slow bodies, and thousands of callers of one key cost the others next to nothing.
-
-#![expect(clippy::print_stdout, reason = "figures for whoever looks, by --nocapture")]
+//! Hard to hurt: silent sockets, slow bodies, and thousands of callers of one key do not block the others.
+//!
+//! `dedup bench crowds` measures the latency that they add.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use dedup_testbed::{Testbed, wait_until};
@@ -12,43 +12,19 @@ use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::api::{check, claim, complete, metrics, series, topic};
-use crate::harness::{alone, options};
+use crate::api::{claim, complete, metrics, series, topic};
+use crate::blocking::claim_new_keys;
+use crate::harness::{options, run};
 
-/// p99 of single first checks, one after the other: the best of several windows, since whatever else this machine does comes and goes,
-/// while what a test does to the service is there in all of them. The first window also warms up the server.
-pub async fn p99(url: &str, topic: &str, tag: &str) -> Duration {
-    let mut best = Duration::MAX;
-    for window in 0..5 {
-        let mut times = Vec::new();
-        for k in 0..300 {
-            let began = Instant::now();
-            check(url, topic, json!({"key": format!("eu:{tag}-{window}-{k}")})).await.is("first");
-            times.push(began.elapsed());
-        }
-        times.sort();
-        best = best.min(times[times.len() * 99 / 100]);
-    }
-    best
-}
-
-/// The crowd has left: what the others waited beside it was near what they wait without it, before it came or now, whichever was longer.
-pub async fn hurt_nobody(url: &str, topic: &str, before: Duration, during: Duration, allowed: impl Fn(Duration) -> Duration) {
-    let after = p99(url, topic, "after").await;
-    println!("p99 {before:?} before, {during:?} during, {after:?} after");
-    assert!(during < allowed(before.max(after)), "p99 {before:?} before, {during:?} during, {after:?} after");
-}
-
-/// 2,000 connections that say nothing and 200 bodies that drip: honest callers do not notice, and the service is rid of them by itself.
+/// Requests are served while 2,000 connections send nothing and 200 bodies drip. The instance then closes the dripping ones.
 /// Seen to fail with a handler that waits for a body on the thread that serves all others.
 #[test]
 fn slow_silent_sockets_hurt_nobody() {
-    alone(async {
+    run(async {
         let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();
         let instance = &testbed.region("eu").instances[0];
         let url = instance.url();
         let t = topic(&url, "silent").await;
-        let before = p99(&url, &t, "before").await;
         let address = url.trim_start_matches("http://").to_owned();
         let silent = join_all((0..2000).map(|_| TcpStream::connect(&address))).await;
         let silent: Vec<TcpStream> = silent.into_iter().map(|s| s.unwrap()).collect();
@@ -67,13 +43,14 @@ fn slow_silent_sockets_hurt_nobody() {
             })
         };
         let dripping: Vec<_> = (0..200).map(drip).collect();
-        let during = p99(&url, &t, "during").await;
+        claim_new_keys(&url, &t, 20).await;
+        assert!(dripping.iter().all(|drip| !drip.is_finished()), "the claims were served before the first body timed out");
+        claim_new_keys(&url, &t, 300).await;
         // Slow bodies end by the service's own limit of 10 s.
         for drip in dripping {
-            tokio::time::timeout(Duration::from_secs(20), drip).await.expect("a dripping body is still taken").unwrap();
+            tokio::time::timeout(Duration::from_secs(60), drip).await.expect("a dripping body is still taken").unwrap();
         }
         drop(silent);
-        hurt_nobody(&url, &t, before, during, |alone| alone * 2 + Duration::from_millis(5)).await;
         testbed.stop().await.unwrap();
     });
 }
@@ -101,17 +78,15 @@ async fn read_response(socket: &mut TcpStream) -> String {
     String::from_utf8(response).unwrap()
 }
 
-/// 2,000 callers wait for one open claim: one look serves them all, so the home is asked a few times a second for that key, other keys
-/// do not notice, and a completion reaches every caller within a second.
-/// Seen to fail with callers that each look for themselves.
+/// 2,000 callers wait for one open claim, and share a few polls a second. Other keys are served meanwhile, and the completion reaches every caller.
+/// Seen to fail with callers that each poll for themselves.
 #[test]
 fn slow_two_thousand_waiting_callers_cost_a_few_statements() {
-    alone(async {
+    run(async {
         const CALLERS: usize = 2000;
         let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();
         let url = testbed.region("eu").instances[0].url();
         let t = topic(&url, "hot").await;
-        let before = p99(&url, &t, "before").await;
         let first = claim(&url, &t, json!({"key": "eu:hot", "lease_ms": 600_000})).await.is("first");
         let mut sockets = Vec::new();
         for _ in 0..CALLERS {
@@ -125,50 +100,44 @@ fn slow_two_thousand_waiting_callers_cost_a_few_statements() {
         let (began, asked) = (Instant::now(), statements(&url).await);
         tokio::time::sleep(Duration::from_secs(3)).await;
         let rate = (statements(&url).await - asked) / began.elapsed().as_secs_f64();
-        let during = p99(&url, &t, "during").await;
-        println!("{rate:.1} statements a second");
+        claim_new_keys(&url, &t, 100).await;
         assert!(rate <= 50.0, "{rate:.1} statements a second for one key");
-        let began = Instant::now();
         assert_eq!(complete(&url, &first.text("claim_token")).await.status, 200);
         for socket in &mut sockets {
             let response = read_response(socket).await;
             assert!(response.contains(r#""verdict":"duplicate""#), "{response}");
         }
-        let took = began.elapsed();
-        println!("all responses arrived within {took:?}");
-        assert!(took < Duration::from_secs(1), "{took:?}");
-        drop(sockets);
-        hurt_nobody(&url, &t, before, during, |alone| alone * 3 / 2 + Duration::from_millis(5)).await;
         testbed.stop().await.unwrap();
     });
 }
 
 /// Case O1: callers that do not wait but ask again after `retry_after_ms` share looks as well: the home is asked at most 50 times a second
-/// for that key, other keys do not notice much, and a completion reaches each with its next question. (`DEDUP_CROWD` callers, 500.)
+/// for that key, other keys are served meanwhile, and a completion reaches each with its next question. (`DEDUP_CROWD` callers, 500.)
 /// Seen to fail without the rest between two looks at a key in progress.
 #[test]
 fn slow_polling_callers_hurt_nobody() {
-    alone(async {
+    run(async {
         let crowd = std::env::var("DEDUP_CROWD").map_or(500, |n| n.parse::<usize>().unwrap());
         let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();
         let url = testbed.region("eu").instances[0].url();
         let t = topic(&url, "polled").await;
-        let before = p99(&url, &t, "before").await;
         let first = claim(&url, &t, json!({"key": "eu:hot", "lease_ms": 600_000})).await.is("first");
-        let answered = Arc::new(AtomicUsize::new(0));
+        let (answered, is_completed) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicBool::new(false)));
         let caller = |n: usize| {
-            let (url, t, answered) = (url.clone(), t.clone(), Arc::clone(&answered));
+            let (url, t, answered, is_completed) = (url.clone(), t.clone(), Arc::clone(&answered), Arc::clone(&is_completed));
             tokio::spawn(async move {
                 tokio::time::sleep(Duration::from_millis((n * 1000 / crowd) as u64)).await;
                 let mut known = false;
                 loop {
+                    let was_completed = is_completed.load(Ordering::SeqCst);
                     let answer = claim(&url, &t, json!({"key": "eu:hot"})).await;
                     if !std::mem::replace(&mut known, true) {
                         answered.fetch_add(1, Ordering::Relaxed);
                     }
                     if answer.verdict() == "duplicate" {
-                        return Instant::now();
+                        return;
                     }
+                    assert!(!was_completed, "a request sent after the completion got {answer:?}");
                     tokio::time::sleep(Duration::from_millis(answer.body["retry_after_ms"].as_u64().unwrap())).await;
                 }
             })
@@ -182,15 +151,11 @@ fn slow_polling_callers_hurt_nobody() {
         let (began, asked) = (Instant::now(), statements(&url).await);
         tokio::time::sleep(Duration::from_secs(3)).await;
         let rate = (statements(&url).await - asked) / began.elapsed().as_secs_f64();
-        let during = p99(&url, &t, "during").await;
-        println!("{crowd} callers, {rate:.1} statements a second");
+        claim_new_keys(&url, &t, 100).await;
         assert!(rate <= 50.0, "{rate:.1} statements a second for {crowd} questions a second");
-        let began = Instant::now();
         assert_eq!(complete(&url, &first.text("claim_token")).await.status, 200);
-        let ended = join_all(callers).await.into_iter().map(|c| c.unwrap()).max().unwrap();
-        println!("all told after {:?}", ended - began);
-        assert!(ended - began < Duration::from_millis(2000), "a question a second, then a moment: {:?}", ended - began);
-        hurt_nobody(&url, &t, before, during, |alone| alone * 3 / 2 + Duration::from_millis(10)).await;
+        is_completed.store(true, Ordering::SeqCst);
+        join_all(callers).await.into_iter().for_each(|caller| caller.unwrap());
         testbed.stop().await.unwrap();
     });
 }

@@ -2,20 +2,20 @@
 
 #![expect(clippy::print_stdout, reason = "figures for whoever looks, by --nocapture")]
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::cell::Cell;
 use std::time::{Duration, Instant};
 
 use dedup_testbed::{Testbed, wait_until};
 use futures_util::future::join_all;
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use reqwest::Method;
 use serde_json::json;
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 
-use crate::api::{call, check, claim, get, http, metrics, post, series, topic};
-use crate::crowds::{hurt_nobody, p99};
-use crate::harness::{alone, options, timed};
+use crate::api::{call, check, claim, get, http, metrics, post, series, topic, wait_for_homes};
+use crate::blocking::claim_new_keys;
+use crate::harness::{options, run, timed};
 use crate::telemetry::scrape::rss_kb;
 
 const MIB: u64 = 1024;
@@ -30,7 +30,7 @@ fn request(path: &str, body: &str) -> String {
 /// Seen to fail without a bound (the answers took 420 MiB), and without an end of connections that take nothing.
 #[test]
 fn slow_callers_that_read_nothing_are_bounded_and_cut_off() {
-    alone(async {
+    timed(async {
         let mut small = options(&["eu"], 1);
         small.extra_tables.push_str("[limits]\nunsent_bytes = 16777216\nstalled_ms = 5000\n");
         let testbed = Testbed::start(small).await.unwrap();
@@ -48,7 +48,7 @@ fn slow_callers_that_read_nothing_are_bounded_and_cut_off() {
         let items = json!({"items": items});
         let whole = post(&url, &path, items.clone()).await;
         assert_eq!(whole.body["counts"]["duplicate"], json!(16), "{whole:?}");
-        let before = p99(&url, &t, "before").await;
+        claim_new_keys(&url, &t, 300).await;
         let rss_before = rss_kb(instance.pid());
         let address = url.trim_start_matches("http://").parse().unwrap();
         let asking = request(&path, &items.to_string());
@@ -61,7 +61,7 @@ fn slow_callers_that_read_nothing_are_bounded_and_cut_off() {
             socket
         }))
         .await;
-        let (refused, untaken) = wait_until("most of them to be refused", Duration::from_secs(5), || async {
+        let (refused, untaken) = wait_until("most of them to be refused", Duration::from_secs(30), || async {
             let text = metrics(&url).await;
             let refused = series(&text, "dedup_http_responses_total", &["status=\"503\""]);
             let connections = series(&text, "dedup_http_connections", &[]);
@@ -69,7 +69,7 @@ fn slow_callers_that_read_nothing_are_bounded_and_cut_off() {
             if refused > 300.0 && connections > 10.0 { Ok(told) } else { Err(format!("{told:?} by {connections} connections")) }
         })
         .await;
-        let during = p99(&url, &t, "during").await;
+        claim_new_keys(&url, &t, 300).await;
         let rss = rss_kb(instance.pid());
         println!("{refused} of 400 were refused, {untaken} bytes wait; {rss_before} KiB before, {rss} KiB then");
         assert!(rss < rss_before + 100 * MIB, "{rss_before} KiB grew to {rss} KiB");
@@ -81,7 +81,6 @@ fn slow_callers_that_read_nothing_are_bounded_and_cut_off() {
         .await;
         assert_eq!(post(&url, &path, items).await.status, 200, "there is room again");
         drop(deaf);
-        hurt_nobody(&url, &t, before, during, |before| before * 2 + Duration::from_millis(5)).await;
         testbed.stop().await.unwrap();
     });
 }
@@ -123,32 +122,29 @@ fn slow_a_connection_is_not_answered_far_ahead() {
     });
 }
 
-/// Asks again and again, and gives up each time after `patience`; how often.
-async fn impatient(url: &str, path: &str, callers: usize, patience: Duration, time: Duration) -> usize {
-    let (until, given_up) = (Instant::now() + time, Arc::new(AtomicUsize::new(0)));
-    let caller = || {
-        let (url, given_up) = (format!("{url}{path}"), Arc::clone(&given_up));
-        async move {
-            while Instant::now() < until {
-                let asked = http().get(&url).timeout(patience).send();
-                if let Ok(answer) = asked.await
-                    && answer.bytes().await.is_ok()
-                {
-                    continue;
-                }
-                given_up.fetch_add(1, Ordering::Relaxed);
+/// Scrapes on eight connections until 100 scrapes have been abandoned after `patience`.
+async fn abandon_scrapes(url: &str, patience: Duration) {
+    let abandoned = Cell::new(0);
+    let scraper = async |_| {
+        let mut patience = patience;
+        while abandoned.get() < 100 {
+            let scrape = async { http().get(format!("{url}/metrics")).timeout(patience).send().await?.error_for_status()?.bytes().await };
+            match scrape.await {
+                Ok(_) => patience /= 2,
+                Err(error) if error.is_timeout() => abandoned.set(abandoned.get() + 1),
+                // The limit on waiting scrapes was reached.
+                Err(_) => tokio::time::sleep(patience).await,
             }
         }
     };
-    join_all((0..callers).map(|_| caller())).await;
-    given_up.load(Ordering::Relaxed)
+    join_all((0..8).map(scraper)).await;
 }
 
-/// Lists that nobody waits for any more do not delay those who wait: 16 callers that give up after 0.1 s, over 30,000 open claims.
-/// Seen to fail with a list made for each who asked: the next page took 5 s.
+/// Four lists of 30,000 open claims run, and 64 more are queued when their clients disconnect. The queued ones are never built.
+/// Seen to fail with a queue that ignores disconnects.
 #[test]
 fn slow_lists_are_not_made_for_callers_that_have_left() {
-    alone(async {
+    run(async {
         let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();
         let url = testbed.region("eu").instances[0].url();
         let t = topic(&url, "lists").await;
@@ -158,21 +154,28 @@ fn slow_lists_are_not_made_for_callers_that_have_left() {
             assert_eq!(claimed.body["counts"]["first"], json!(1000), "{claimed:?}");
         }
         let path = format!("/v1/claims?topic={t}&limit=1000");
-        let timed = async || {
-            let began = Instant::now();
-            let page = get(&url, &path).await;
-            assert_eq!(page.body["claims"].as_array().map(Vec::len), Some(1000), "{}", page.status);
-            began.elapsed()
+        let mut owner = testbed.region("eu").postgres.connect("dedup_owner").await;
+        let lock = owner.transaction().await.unwrap();
+        lock.batch_execute("LOCK TABLE dedup.claims").await.unwrap();
+        // After a half-close, the instance takes the client for gone, but the test can still read the response.
+        let abandon_list = async |_| {
+            let mut socket = TcpStream::connect(url.trim_start_matches("http://")).await.unwrap();
+            socket.write_all(format!("GET {path} HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n").as_bytes()).await.unwrap();
+            socket.shutdown().await.unwrap();
+            let mut response = String::new();
+            socket.read_to_string(&mut response).await.unwrap();
+            response
         };
-        let mut quiet = Vec::new();
-        for _ in 0..5 {
-            quiet.push(timed().await);
-        }
-        quiet.sort();
-        let given_up = impatient(&url, &path, 16, Duration::from_millis(100), Duration::from_secs(6)).await;
-        let next = timed().await;
-        println!("a page takes {:?}; {given_up} pages were given up, and the next took {next:?}", quiet[2]);
-        assert!(next < quiet[2] * 6 + Duration::from_millis(500), "the next page took {next:?}, a quiet one {:?}", quiet[2]);
+        // The one list too many shows that the queue is full.
+        let mut lists: FuturesUnordered<_> = (0..4 + 64 + 1).map(abandon_list).collect();
+        let rejected = lists.next().await.unwrap();
+        assert!(rejected.contains("too many requests of this kind are queued"), "{rejected}");
+        lock.commit().await.unwrap();
+        let responses: Vec<String> = lists.collect().await;
+        let skipped = responses.iter().filter(|response| response.contains("closed the connection while the request was queued")).count();
+        assert!(skipped >= 64, "only {skipped} lists were skipped");
+        wait_for_homes(&url).await;
+        assert_eq!(get(&url, &path).await.body["claims"].as_array().map(Vec::len), Some(1000));
         testbed.stop().await.unwrap();
     });
 }
@@ -181,7 +184,7 @@ fn slow_lists_are_not_made_for_callers_that_have_left() {
 /// Seen to fail with series for every topic there is (20 MiB a scrape), and with a collection for each who asked (1.9 GB held).
 #[test]
 fn slow_a_thousand_topics_and_scrapers_that_give_up() {
-    alone(async {
+    run(async {
         let mut many = options(&["eu"], 1);
         many.extra_tables.push_str("[telemetry]\ntopics_max = 1000\n");
         let testbed = Testbed::start(many).await.unwrap();
@@ -216,18 +219,13 @@ fn slow_a_thousand_topics_and_scrapers_that_give_up() {
         let (all, rss_all) = (scraped().await, rss_kb(instance.pid()));
         println!("all in use: {all:?} and {rss_all} KiB");
         // (Half of what one takes, so that most of them give up on a fast machine, too.)
-        let given_up = impatient(&url, "/metrics", 8, all.2 / 2, Duration::from_secs(8)).await;
-        // (Until the last of those that gave up has its collection, there may be no room for one more.)
-        let began = Instant::now();
-        while call(Method::GET, &url, "/metrics", None, &[]).await.unwrap().status == 503 {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-        let waited = began.elapsed();
-        let (mut next, rss) = (scraped().await, rss_kb(instance.pid()));
-        next.2 += waited;
-        println!("{given_up} scrapes were given up: the next {next:?}, {rss} KiB");
-        assert!(given_up > 20, "{given_up}");
-        assert!(next.2 < all.2 * 3 + Duration::from_secs(1), "{next:?}, quiet {all:?}");
+        abandon_scrapes(&url, all.2 / 2).await;
+        wait_until("a scrape is accepted again", Duration::from_secs(60), || async {
+            let status = get(&url, "/metrics").await.status;
+            if status == 200 { Ok(()) } else { Err(status.to_string()) }
+        })
+        .await;
+        let rss = rss_kb(instance.pid());
         assert!(rss < rss_all + 100 * MIB, "{rss_all} KiB grew to {rss} KiB");
         assert_eq!(call(Method::GET, &url, "/v1/stats", None, &[]).await.unwrap().body["stats"].as_array().map(Vec::len), Some(1000));
         testbed.stop().await.unwrap();

@@ -58,7 +58,7 @@ fn p1_an_outdated_version_decides_nothing() {
     run(async {
         let testbed = without_caches().await;
         let region = testbed.region("eu");
-        assert_eq!(put(&region.instances[0].url(), "/v1/topics/t", json!({"window_ms": 60_000})).await.status, 200);
+        assert_eq!(put(&region.instances[0].url(), "/v1/topics/t", json!({"window_ms": 600_000})).await.status, 200);
         region.instances[0].kill9().await;
         let owner = region.postgres.connect("dedup_owner").await;
         let row = owner.query_one("SELECT version, pg_postmaster_start_time() FROM dedup.layout_summary", &[]).await.unwrap();

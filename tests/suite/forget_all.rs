@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use dedup_testbed::{Testbed, wait_until};
 use serde_json::{Value, json};
 use tokio_postgres::{Client, error::SqlState};
 
 use crate::api::{Reply, check, claim, complete, get, post, topic, topic_with};
+use crate::blocking::{LockWaits, claim_during};
 use crate::harness::{alone, options, run, shared, timed, url};
 
 async fn forget_all(url: &str, topic: &str, body: Value) -> Reply {
@@ -343,11 +344,12 @@ fn a_thousand_groups_can_be_forgotten_singly() {
 /// Seen to fail with a forgetting that needs a moment without callers (`pending` for as long as they go on).
 #[test]
 fn slow_steady_sql_callers_postpone_no_forgetting() {
-    alone(async {
+    run(async {
         let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();
         let url = testbed.region("eu").instances[0].url();
         let (t, other) = (topic(&url, "steady").await, topic(&url, "other").await);
         let postgres = &testbed.region("eu").postgres;
+        let lock_waits = LockWaits::watch(postgres).await;
         let stop = Arc::new(AtomicBool::new(false));
         let mut callers = Vec::new();
         for c in 0..8 {
@@ -377,21 +379,9 @@ fn slow_steady_sql_callers_postpone_no_forgetting() {
         tokio::time::sleep(Duration::from_millis(300)).await;
         for round in 0..5 {
             check(&url, &t, json!({"key": format!("eu:own-{round}")})).await.is("first");
-            let body = json!({"reason": "beside others"});
-            let forgetting = async { forget_all(&url, &t, body.clone()).await };
-            let mut forgetting = std::pin::pin!(forgetting);
-            let mut slowest = Duration::ZERO;
-            let gone = loop {
-                let asked = Instant::now();
-                let key = json!({"key": format!("eu:{:016x}", rand::random::<u64>())});
-                tokio::select! {
-                    gone = &mut forgetting => break gone,
-                    answer = check(&url, &other, key) => answer.is("first"),
-                };
-                slowest = slowest.max(asked.elapsed());
-            };
+            let gone = claim_during(&url, &other, forget_all(&url, &t, json!({"reason": "beside others"}))).await;
             assert_eq!((gone.status, &gone.body["homes"]), (200, &json!({"eu": "applied"})), "{gone:?}");
-            assert!(slowest < Duration::from_millis(500), "a claim of another topic waited {slowest:?}");
+            lock_waits.assert_no_request_waited();
             check(&url, &t, json!({"key": format!("eu:own-{round}")})).await.is("first");
         }
         stop.store(true, Ordering::Relaxed);

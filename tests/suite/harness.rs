@@ -35,7 +35,7 @@ pub fn timed(test: impl Future<Output = ()>) {
     block_on(&[], Box::pin(test));
 }
 
-/// Like [`timed`], but no other test runs meanwhile. Use it to measure latency under load.
+/// Like [`timed`], but no other test runs meanwhile. Use it for a timeout of under a second that the test cannot lengthen.
 pub fn alone(test: impl Future<Output = ()>) {
     let _alone = MACHINE.write().unwrap_or_else(PoisonError::into_inner);
     block_on(&[], Box::pin(test));
@@ -77,6 +77,7 @@ pub fn options(regions: &[&str], instances: usize) -> Options {
     options.regions = regions.iter().map(|r| (*r).to_owned()).collect();
     options.instances = instances;
     options.copies_schema = true;
+    options.borrows_homes = true;
     options.env = timeouts();
     // `tests/pooler/run.sh` runs the tests of callers in SQL behind a PgBouncer.
     options.pooler = match std::env::var("DEDUP_POOLER").as_deref() {
@@ -84,6 +85,14 @@ pub fn options(regions: &[&str], instances: usize) -> Options {
         Ok("transaction") => Some(Pooling::Transaction),
         _ => None,
     };
+    options
+}
+
+/// Like [`options`], with a request deadline that outlasts the test's HTTP client. Any response then shows that the
+/// instance did not wait for its deadline.
+pub fn options_without_deadline(regions: &[&str], instances: usize) -> Options {
+    let mut options = options(regions, instances);
+    options.env.push(("DEDUP_REQUEST_DEADLINE_MS".into(), "60000".into()));
     options
 }
 

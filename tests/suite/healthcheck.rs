@@ -1,11 +1,12 @@
 //! `dedup healthcheck`, as a container runtime or a script asks it.
 
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::process::Stdio;
+use std::time::Duration;
 
 use dedup_testbed::{Testbed, wait_until};
 
-use crate::harness::{dedup_bin, options, run};
+use crate::harness::{dedup_bin, dedup_command, options, run};
 
 /// Exit code, standard output and standard error.
 fn healthcheck(args: &[&str]) -> (i32, String, String) {
@@ -41,14 +42,17 @@ fn an_instance_that_takes_no_questions_is_not_healthy() {
         .await;
 
         instance.sigstop().await;
-        let began = Instant::now();
+        let mut patient = dedup_command();
+        patient.args(["healthcheck", "--timeout", "60", "--live", "--config"]).arg(config).stdout(Stdio::null());
+        let mut patient = patient.kill_on_drop(true).spawn().unwrap();
         for more in [&["--timeout", "1"][..], &["--timeout", "1", "--live"]] {
             let (code, said, why) = of_file(config, more);
             assert_eq!((code, said.as_str()), (1, ""), "{why}");
             assert!(why.contains("z: "), "{why}");
         }
-        assert!(began.elapsed() < Duration::from_secs(6), "{:?}", began.elapsed());
+        assert_eq!(patient.try_wait().unwrap(), None, "the check with the longer timeout still waits");
         instance.sigcont().await;
+        assert!(patient.wait().await.unwrap().success());
         instance.sigterm_and_wait(Duration::from_secs(40)).await;
 
         eu.postgres.start().await.unwrap();

@@ -101,7 +101,7 @@ fn a_detour_is_noticed_by_the_version_alone() {
         let url = url("eu", 0).await;
         let machine = format!("door-{:08x}", rand::random::<u32>());
         let definition =
-            json!({"initial": "shut", "transitions": {"shut": {"open": "open"}, "open": {"shut": "shut"}}, "window_ms": 60_000});
+            json!({"initial": "shut", "transitions": {"shut": {"open": "open"}, "open": {"shut": "shut"}}, "window_ms": 600_000});
         assert_eq!(put(&url, &format!("/v1/machines/{machine}"), definition).await.status, 200);
         let event = async |entity: &str, event: &str, version: Option<u64>| {
             let mut body = json!({"entity": entity, "event": event});

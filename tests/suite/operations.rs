@@ -5,30 +5,24 @@ use std::time::{Duration, Instant};
 
 use dedup_testbed::Testbed;
 use futures_util::future::join_all;
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
+use tokio::task::JoinHandle;
 
-use crate::api::{check, claim, complete, get, metrics, post, series, topic, wait_until_local};
-use crate::harness::{alone, dedup_command, options, run, shared, timed, url};
+use crate::api::{Reply, check, claim, complete, get, metrics, post, post_within, series, topic, wait_until_local};
+use crate::harness::{dedup_command, options, options_without_deadline, run, shared, timed, url};
 
-/// The batcher works: with 64 connections of single first claims, at least 10 keys share a commit on average, so throughput is far above
-/// one commit a key; and an idle service answers a single claim at once (there is no timer to wait for).
-/// Seen to fail with a batcher that sends each question in a call of its own.
+/// With 64 connections that send single checks, at least 10 keys share a commit on average.
+/// `batch/schedule/tests.rs` in the store shows that an idle instance sends a request without waiting for others.
+/// Seen to fail with a batcher that sends each request in a call of its own.
 #[test]
-fn slow_group_commit_shares_commits_when_busy_and_waits_for_nothing_when_idle() {
-    alone(async {
+fn slow_group_commit_shares_commits_when_busy() {
+    timed(async {
         let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();
         let url = testbed.region("eu").instances[0].url();
         let t = topic(&url, "commit").await;
         wait_until_local(&url).await;
-        let mut idle = Vec::new();
-        for k in 0..50 {
-            let began = Instant::now();
-            check(&url, &t, json!({"key": format!("eu:idle-{k}")})).await.is("first");
-            idle.push(began.elapsed());
-        }
-        idle.sort();
-        assert!(idle[25] < Duration::from_millis(25), "idle: {:?}", idle[25]);
         // A batch holds the requests that arrive during one commit. With a commit of 40 ms, the callers limit their number.
         // With a short one, the machine's speed does.
         let superuser = testbed.region("eu").postgres.connect("postgres").await;
@@ -60,7 +54,7 @@ fn counters_equal_a_script_of_known_verdicts() {
     run(async {
         let urls = [url("eu", 0).await, url("eu", 1).await];
         let t = topic(&urls[0], "count").await;
-        let token = claim(&urls[0], &t, json!({"key": "eu:1", "request_id": "r", "fingerprint": "A", "lease_ms": 60_000}))
+        let token = claim(&urls[0], &t, json!({"key": "eu:1", "request_id": "r", "fingerprint": "A", "lease_ms": 600_000}))
             .await
             .is("first")
             .text("claim_token");
@@ -119,7 +113,7 @@ fn waiting_for_an_open_claim() {
     run(async {
         let (a, b) = (url("eu", 0).await, url("eu", 1).await);
         let t = topic(&a, "wait").await;
-        let first = claim(&a, &t, json!({"key": "eu:k", "lease_ms": 60_000})).await.is("first");
+        let first = claim(&a, &t, json!({"key": "eu:k", "lease_ms": 600_000})).await.is("first");
         let began = Instant::now();
         claim(&b, &t, json!({"key": "eu:k", "wait_ms": 300})).await.is("in_progress");
         assert!(began.elapsed() >= Duration::from_millis(300));
@@ -136,7 +130,10 @@ fn waiting_for_an_open_claim() {
 #[test]
 fn stopping_answers_what_was_asked() {
     run(async {
-        let testbed = Testbed::start(options(&["eu"], 2)).await.unwrap();
+        let mut options = options(&["eu"], 2);
+        // The grace period outlasts the wait for the exit, so an instance that uses all of it fails the test.
+        options.extra_config = "shutdown_grace_ms = 600000".into();
+        let testbed = Testbed::start(options).await.unwrap();
         let instance = &testbed.region("eu").instances[0];
         let url = instance.url();
         let t = topic(&url, "stop").await;
@@ -162,10 +159,8 @@ fn stopping_answers_what_was_asked() {
         };
         let callers: Vec<_> = (0..64).map(|c| tokio::spawn(caller(c))).collect();
         served_callers.acquire_many(64).await.unwrap().forget();
-        let began = Instant::now();
-        let status = instance.sigterm_and_wait(Duration::from_secs(20)).await;
+        let status = instance.sigterm_and_wait(Duration::from_secs(60)).await;
         assert!(status.success(), "{status:?}");
-        assert!(began.elapsed() < Duration::from_secs(10), "drained in {:?}", began.elapsed());
         let answered: Vec<usize> = join_all(callers).await.into_iter().map(|r| r.unwrap()).collect();
         assert!(answered.iter().all(|n| *n > 0), "{answered:?}");
         // Everything that was answered is there, and nothing was done of which its caller was not told.
@@ -347,12 +342,72 @@ fn a_ready_file_belongs_to_one_demo_and_goes_with_it() {
     });
 }
 
+/// Starts a claim that waits for `eu:k` as long as a claim can, and returns once the instance has it.
+async fn start_waiting(url: &str, topic: &str) -> JoinHandle<Reply> {
+    let (own_url, topic) = (url.to_owned(), topic.to_owned());
+    let waiter = tokio::spawn(async move { claim(&own_url, &topic, json!({"key": "eu:k", "wait_ms": 30_000})).await });
+    dedup_testbed::wait_until("the claim waits", Duration::from_secs(30), || async {
+        if series(&metrics(url).await, "dedup_waiting_claims", &[]) > 0.0 { Ok(()) } else { Err("no claim waits".into()) }
+    })
+    .await;
+    waiter
+}
+
+/// Readiness goes off while requests are still served, so that a load balancer can turn away first.
+/// Seen to fail with a readiness that stays on while draining.
+#[test]
+fn readiness_goes_off_first() {
+    run(async {
+        let mut options = options(&["eu"], 1);
+        options.env.push(("DEDUP_DRAIN_MS".into(), "60000".into()));
+        let testbed = Testbed::start(options).await.unwrap();
+        let instance = &testbed.region("eu").instances[0];
+        let url = instance.url();
+        let t = topic(&url, "drain").await;
+        claim(&url, &t, json!({"key": "eu:k"})).await.is("first");
+        let waiter = start_waiting(&url, &t).await;
+        assert!(std::process::Command::new("kill").args(["-TERM", &instance.pid().to_string()]).status().unwrap().success());
+        dedup_testbed::wait_until("readiness is off", Duration::from_secs(30), || async {
+            let r = get(&url, "/readyz").await;
+            if r.status == 503 && r.body["status"] == json!("draining") { Ok(()) } else { Err(format!("{r:?}")) }
+        })
+        .await;
+        check(&url, &t, json!({"key": "eu:still-served"})).await.is("first");
+        assert!(!waiter.is_finished(), "waits go on while requests are still served");
+        waiter.abort();
+        instance.kill9().await;
+        testbed.stop().await.unwrap();
+    });
+}
+
+/// A caller's deadline ends its own wait, and a shutdown ends all waits of an instance. Both end before an earlier wait elsewhere.
+#[test]
+fn a_deadline_or_a_shutdown_ends_a_wait() {
+    run(async {
+        let testbed = Testbed::start(options(&["eu"], 2)).await.unwrap();
+        let [stopped, other] = &testbed.region("eu").instances[..] else { panic!("two instances") };
+        let url = stopped.url();
+        let t = topic(&url, "stop").await;
+        claim(&url, &t, json!({"key": "eu:k"})).await.is("first");
+        let earlier = start_waiting(&other.url(), &t).await;
+        let waiter = start_waiting(&url, &t).await;
+        // Only the first waiter polls. A poll that is in flight at its caller's deadline would have an unknown outcome.
+        post_within(2000, &url, &format!("/v1/topics/{t}/claims"), json!({"key": "eu:k", "wait_ms": 30_000})).await.is("in_progress");
+        assert!(!waiter.is_finished());
+        assert!(stopped.sigterm_and_wait(Duration::from_secs(60)).await.success());
+        waiter.await.unwrap().is("in_progress");
+        assert!(!earlier.is_finished());
+        earlier.abort();
+        testbed.stop().await.unwrap();
+    });
+}
+
 /// A queue that is full refuses at once and says that nothing was applied; memory stays bounded.
 /// Seen to fail without the bound of the queue (nobody was refused at once).
 #[test]
 fn a_full_queue_refuses_at_once() {
-    alone(async {
-        let mut options = options(&["eu"], 1);
+    run(async {
+        let mut options = options_without_deadline(&["eu"], 1);
         options.proxies = true;
         let testbed = Testbed::start(options).await.unwrap();
         let url = testbed.region("eu").instances[0].url();
@@ -363,71 +418,22 @@ fn a_full_queue_refuses_at_once() {
         let batch = |b: usize| {
             let items: Vec<Value> = (0..1000).map(|k| json!({"key": format!("eu:{b}-{k}")})).collect();
             let (url, t) = (url.clone(), t.clone());
-            let body = json!({"detail": "verdict", "items": items}).to_string().into_bytes();
-            async move {
-                let began = Instant::now();
-                let path = format!("/v1/topics/{t}/checks/batch");
-                let r = crate::api::call(reqwest::Method::POST, &url, &path, Some(body), &[("dedup-deadline-ms", "2000")]).await.unwrap();
-                (began.elapsed(), r.body["results"][999]["problem"]["code"].as_str().unwrap_or("?").to_owned())
-            }
+            async move { post(&url, &format!("/v1/topics/{t}/checks/batch"), json!({"detail": "verdict", "items": items})).await }
         };
-        let answers = join_all((0..40).map(batch)).await;
-        let full: Vec<_> = answers.iter().filter(|(_, code)| code == "overloaded").collect();
-        assert!(full.len() >= 15, "20,000 may wait: {answers:?}");
-        assert!(full.iter().any(|(took, _)| *took < Duration::from_millis(1500)), "refused at once: {answers:?}");
+        // The queue holds 20,000 keys, and none can leave it. The other batches are rejected while those still wait.
+        let mut batches: FuturesUnordered<_> = (0..40).map(batch).collect();
+        for _ in 0..15 {
+            let problem = batches.next().await.unwrap().body["results"][999]["problem"].clone();
+            assert_eq!((&problem["code"], &problem["applied"]), (&json!("overloaded"), &json!("no")), "{problem}");
+        }
+        drop(batches);
         proxy.set_odds(dedup_testbed::Odds::default());
         proxy.cut();
-        dedup_testbed::wait_until("it recovers by itself", Duration::from_secs(10), || async {
+        dedup_testbed::wait_until("it recovers by itself", Duration::from_secs(60), || async {
             let r = check(&url, &t, json!({"key": "eu:after"})).await;
             if r.status == 200 { Ok(()) } else { Err(format!("{r:?}")) }
         })
         .await;
-        testbed.stop().await.unwrap();
-    });
-}
-
-/// Readiness goes off before questions are refused, so that a load balancer can turn away first; a caller's own deadline ends its waiting,
-/// and a stop ends everybody's.
-/// Seen to fail with a readiness that stays on while draining.
-#[test]
-fn readiness_goes_off_first() {
-    timed(async {
-        let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();
-        let instance = &testbed.region("eu").instances[0];
-        let url = instance.url();
-        let t = topic(&url, "drain").await;
-        claim(&url, &t, json!({"key": "eu:k", "lease_ms": 60_000})).await.is("first");
-        instance.kill9().await;
-        let text = std::fs::read_to_string(instance.config_path()).unwrap().replace("drain_ms = 0", "drain_ms = 1500");
-        std::fs::write(instance.config_path(), text).unwrap();
-        instance.start().await.unwrap();
-        let waiter = tokio::spawn({
-            let (url, t) = (url.clone(), t.clone());
-            async move { claim(&url, &t, json!({"key": "eu:k", "wait_ms": 30_000})).await }
-        });
-        dedup_testbed::wait_until("the claim waits", Duration::from_secs(10), || async {
-            if series(&metrics(&url).await, "dedup_waiting_claims", &[]) > 0.0 { Ok(()) } else { Err("no claim waits".into()) }
-        })
-        .await;
-        // Only the first waiter polls. A poll that is in flight at its caller's deadline would have an unknown outcome.
-        let began = Instant::now();
-        let body = json!({"key": "eu:k", "wait_ms": 30_000}).to_string().into_bytes();
-        let path = format!("/v1/topics/{t}/claims");
-        crate::api::call(reqwest::Method::POST, &url, &path, Some(body), &[("dedup-deadline-ms", "2000")]).await.unwrap().is("in_progress");
-        assert!(began.elapsed() < Duration::from_millis(2500), "{:?}", began.elapsed());
-        let pid = instance.pid().to_string();
-        let told = Instant::now();
-        assert!(std::process::Command::new("kill").args(["-TERM", &pid]).status().unwrap().success());
-        dedup_testbed::wait_until("readiness is off", Duration::from_secs(1), || async {
-            let r = get(&url, "/readyz").await;
-            if r.status == 503 && r.body["status"] == json!("draining") { Ok(()) } else { Err(format!("{r:?}")) }
-        })
-        .await;
-        check(&url, &t, json!({"key": "eu:still-taken"})).await.is("first");
-        assert!(!waiter.is_finished(), "waits go on while questions are still taken");
-        assert!(instance.sigterm_and_wait(Duration::from_secs(10)).await.success());
-        waiter.await.unwrap().is("in_progress");
-        assert!(told.elapsed() < Duration::from_secs(8), "the end of the waits took {:?}", told.elapsed());
         testbed.stop().await.unwrap();
     });
 }

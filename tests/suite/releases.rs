@@ -9,7 +9,7 @@ use crate::harness::{clocked, dedup_command, error_of, run, stdout_of, url};
 use crate::machines::{entity, event, machine, switch, with};
 
 fn policy(fields: Value) -> Value {
-    with(json!({"window_ms": 86_400_000, "lease_ms": 60_000}), fields)
+    with(json!({"window_ms": 86_400_000, "lease_ms": 600_000}), fields)
 }
 
 #[test]
@@ -68,7 +68,7 @@ fn an_unstarted_claim_uses_no_attempt_and_hides_no_outcome() {
     run(async {
         let mut clocked = clocked().await;
         let url = clocked.url(0);
-        let topic = topic_with(&url, "unstarted", policy(json!({"max_attempts": 2}))).await;
+        let topic = topic_with(&url, "unstarted", policy(json!({"max_attempts": 2, "lease_ms": 60_000}))).await;
         for fingerprint in ["a", "b", "c"] {
             let grant = claim(&url, &topic, json!({"key": "eu:k", "fingerprint": fingerprint})).await.is("first");
             assert_eq!((&grant.body["attempt"], &grant.body["previous"]), (&json!(1), &Value::Null));
@@ -100,7 +100,7 @@ fn an_unstarted_event_does_not_change_its_entity_again() {
         let url = url("eu", 0).await;
         let machine = machine(&url, "unstarted", switch()).await;
         for _ in 0..2 {
-            let request = json!({"entity": "eu:lamp", "event": "on", "event_id": "e1", "lease_ms": 60_000});
+            let request = json!({"entity": "eu:lamp", "event": "on", "event_id": "e1", "lease_ms": 600_000});
             let grant = event(&url, &machine, request).await.is("applied");
             assert_eq!(grant.body["attempt"], 1);
             assert_eq!(release_as(&url, &grant, "not_started").await.status, 200);

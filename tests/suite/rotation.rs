@@ -13,7 +13,8 @@ use tokio_postgres::{Client, types::ToSql};
 use uuid::Uuid;
 
 use crate::api::{check, metrics, series, topic};
-use crate::harness::{alone, options, repetitions, run};
+use crate::blocking::{LockWaits, claim_during};
+use crate::harness::{options, repetitions, run};
 use crate::lock_timeouts::assert_retryable;
 
 /// How long a load may take on a machine that is busy with other things. It ends as soon as it has seen enough.
@@ -180,22 +181,11 @@ fn slow_p1_rotation_under_load_never_gives_a_key_twice_and_what_it_waits_for_is_
     });
 }
 
-/// How long a claim may take here without having waited for anybody: a busy machine is slow, too.
-async fn bearable(url: &str, topic: &str) -> Duration {
-    let (mut slowest, begun) = (Duration::ZERO, Instant::now());
-    while begun.elapsed() < Duration::from_secs(2) {
-        let asked = Instant::now();
-        check(url, topic, json!({"key": format!("eu:{:016x}", rand::random::<u64>())})).await.is("first");
-        slowest = slowest.max(asked.elapsed());
-    }
-    Duration::from_millis(250) + slowest * 3
-}
-
 /// Ordinary SQL callers (check, work, commit) postpone no rotation, however many there are, and nobody waits for one.
 /// Seen to fail with a rotation that needs a moment without callers (in 40 s none of 95 attempts).
 #[test]
 fn slow_steady_sql_callers_postpone_no_rotation() {
-    alone(async {
+    run(async {
         let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();
         let url = testbed.region("eu").instances[0].url();
         let t = topic(&url, "steady").await;
@@ -218,26 +208,16 @@ fn slow_steady_sql_callers_postpone_no_rotation() {
                 n
             }));
         }
-        let most = bearable(&url, &t).await;
+        let lock_waits = LockWaits::watch(postgres).await;
         let janitor = postgres.connect("dedup_jan").await;
-        let (mut rotations, mut slowest, began) = (0, Duration::ZERO, Instant::now());
+        let (mut rotations, began) = (0, Instant::now());
         while rotations < 5 && began.elapsed() < PATIENCE {
             janitor.execute("SELECT dedup.prepare_segment_v1()", &[]).await.unwrap();
-            let rotating = janitor.query_one("CALL dedup.rotate_v1(NULL)", &[]);
-            let mut rotating = std::pin::pin!(rotating);
-            let done: String = loop {
-                let asked = Instant::now();
-                let key = json!({"key": format!("eu:{:016x}", rand::random::<u64>())});
-                tokio::select! {
-                    row = &mut rotating => break row.unwrap().get(0),
-                    answer = check(&url, &t, key) => answer.is("first"),
-                };
-                slowest = slowest.max(asked.elapsed());
-            };
+            let done: String = claim_during(&url, &t, janitor.query_one("CALL dedup.rotate_v1(NULL)", &[])).await.unwrap().get(0);
             rotations += usize::from(done == "rotated");
         }
         assert!(rotations == 5, "{rotations} rotations in {:?}", began.elapsed());
-        assert!(slowest < most, "a claim waited {slowest:?}; {most:?} is what this machine explains");
+        lock_waits.assert_no_request_waited();
         stop.store(true, Ordering::Relaxed);
         for (c, caller) in callers.into_iter().enumerate() {
             let n = caller.await.unwrap();
@@ -256,7 +236,7 @@ fn slow_steady_sql_callers_postpone_no_rotation() {
 /// as unknown).
 #[test]
 fn slow_a_long_transaction_postpones_rotation_and_delays_nobody() {
-    alone(async {
+    run(async {
         let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();
         let url = testbed.region("eu").instances[0].url();
         let t = topic(&url, "long").await;
@@ -264,31 +244,18 @@ fn slow_a_long_transaction_postpones_rotation_and_delays_nobody() {
         let tx = owner.transaction().await.unwrap();
         crate::rows::hold(&tx, &t, "eu:held").await;
         let janitor = testbed.region("eu").postgres.connect("dedup_jan").await;
-        let most = bearable(&url, &t).await;
-        let rotating = tokio::spawn(async move {
-            let mut said = Vec::new();
-            for _ in 0..3 {
-                let done: String = janitor.query_one("CALL dedup.rotate_v1(NULL)", &[]).await.unwrap().get(0);
-                said.push(done);
-            }
-            (janitor, said)
-        });
-        let mut slowest = Duration::ZERO;
-        let mut k = 0;
-        while !rotating.is_finished() {
-            let began = Instant::now();
-            check(&url, &t, json!({"key": format!("eu:{k}")})).await.is("first");
-            slowest = slowest.max(began.elapsed());
-            k += 1;
+        let lock_waits = LockWaits::watch(&testbed.region("eu").postgres).await;
+        check(&url, &t, json!({"key": "eu:0"})).await.is("first");
+        for _ in 0..3 {
+            let done: String = claim_during(&url, &t, janitor.query_one("CALL dedup.rotate_v1(NULL)", &[])).await.unwrap().get(0);
+            assert_eq!(done, "held");
         }
-        let (janitor, said) = rotating.await.unwrap();
-        assert!(said.iter().all(|s| s == "held"), "{said:?}");
         wait_until("the gauge tells it", Duration::from_secs(20), || async {
             let waits = series(&metrics(&url).await, "dedup_layout_wait_seconds", &[]);
             if waits > 0.5 { Ok(()) } else { Err(format!("{waits}")) }
         })
         .await;
-        assert!(slowest < most, "a claim waited {slowest:?}; {most:?} is what this machine explains");
+        lock_waits.assert_no_request_waited();
         tx.commit().await.unwrap();
         let done: String = janitor.query_one("CALL dedup.rotate_v1(NULL)", &[]).await.unwrap().get(0);
         assert_eq!(done, "rotated");
@@ -325,7 +292,7 @@ fn a_take_over_between_two_rotations_loses_no_record() {
         steps("SELECT dedup.rotate_begin_v1(1000)").await;
         janitor.query_one("SELECT dedup.settle_v1(1000)", &[]).await.unwrap();
         tokio::time::sleep(Duration::from_millis(1100)).await;
-        let next = crate::api::claim(&url, &t, json!({"key": "eu:k", "lease_ms": 60_000})).await.is("first");
+        let next = crate::api::claim(&url, &t, json!({"key": "eu:k", "lease_ms": 600_000})).await.is("first");
         assert_eq!((&next.body["attempt"], &next.body["previous"]["owner"]), (&json!(2), &json!("one")), "{next:?}");
         assert!(next.text("fence") > first.text("fence"));
         let done: String = janitor.query_one("CALL dedup.rotate_v1(NULL)", &[]).await.unwrap().get(0);

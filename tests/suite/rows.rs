@@ -1,12 +1,14 @@
 //! The row rules of a home (design section 6): narrow rows, index probes only, held keys, two-statement re-claims, roles.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use dedup_testbed::{Testbed, wait_until};
+use futures_util::future::join_all;
 use serde_json::{Value, json};
 
 use crate::api::{check, claim, metrics, post, post_within, put, release, series, topic};
-use crate::harness::{alone, clocked, dedup_command, options, run, shared, url};
+use crate::blocking::{LockWaits, claim_during, claim_new_keys};
+use crate::harness::{clocked, dedup_command, options, run, shared, timed, url};
 
 /// A row as a check would leave it, in the caller's own transaction: the key is held until that ends.
 pub async fn hold(tx: &tokio_postgres::Transaction<'_>, topic: &str, key: &str) {
@@ -17,58 +19,27 @@ pub async fn hold(tx: &tokio_postgres::Transaction<'_>, topic: &str, key: &str) 
     tx.execute(sql, &[&topic, &key]).await.unwrap();
 }
 
-/// Somebody holds one key in an open transaction for 10 s while others keep asking for it: every other key stays within normal + 100 ms,
-/// and the held one is `key-busy` at its deadline, never `in_progress` (P2).
-/// Seen to fail without the function's own lock_timeout (everything waits), and with held keys left in the common lane.
+/// An open transaction holds one key while four callers keep retrying it. Other keys are served meanwhile, and the held one is `key-busy`
+/// at its deadline, never `in_progress` (P2). `batch/schedule/tests.rs` in the store shows that its retries stay out of the other keys' calls.
+/// Seen to fail without the function's own lock_timeout (everything waits).
 #[test]
 fn slow_a_held_key_costs_only_itself() {
-    alone(async {
+    timed(async {
         let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();
         let url = testbed.region("eu").instances[0].url();
         let t = topic(&url, "held").await;
-        let others = |n: usize, tag: String| {
-            let (url, t) = (url.clone(), t.clone());
-            async move {
-                let mut times = Vec::new();
-                for k in 0..n {
-                    let began = Instant::now();
-                    check(&url, &t, json!({"key": format!("eu:{tag}-{k}")})).await.is("first");
-                    times.push(began.elapsed());
-                }
-                times
-            }
-        };
-        let normal = others(300, "normal".into()).await.into_iter().max().unwrap();
+        let lock_waits = LockWaits::watch(&testbed.region("eu").postgres).await;
         let mut owner = testbed.region("eu").postgres.connect("dedup_owner").await;
         let tx = owner.transaction().await.unwrap();
         hold(&tx, &t, "eu:held").await;
-        let until = Instant::now() + Duration::from_secs(10);
-        let asking: Vec<_> = (0..4)
-            .map(|_| {
-                let (url, t) = (url.clone(), t.clone());
-                tokio::spawn(async move {
-                    let mut refused = 0;
-                    while Instant::now() < until - Duration::from_millis(2500) {
-                        let r = post_within(2000, &url, &format!("/v1/topics/{t}/checks"), json!({"key": "eu:held"})).await;
-                        let r = r.fails(503, "key-busy");
-                        assert_eq!(r.body["applied"], json!("no"));
-                        refused += 1;
-                    }
-                    refused
-                })
-            })
-            .collect();
-        let mut round = 0;
-        let mut all = Vec::new();
-        while Instant::now() < until {
-            all.extend(others(20, format!("r{round}")).await);
-            round += 1;
-        }
-        let slowest = all.into_iter().max().unwrap();
-        assert!(slowest < normal * 3 + Duration::from_millis(100), "another key took {slowest:?}; normal is {normal:?} at most");
-        for asked in asking {
-            assert!(asked.await.unwrap() >= 2);
-        }
+        let retries = join_all((0..4).map(async |_| {
+            for _ in 0..3 {
+                let r = post_within(2000, &url, &format!("/v1/topics/{t}/checks"), json!({"key": "eu:held"})).await;
+                assert_eq!(r.fails(503, "key-busy").body["applied"], json!("no"));
+            }
+        }));
+        tokio::join!(claim_during(&url, &t, retries), claim_new_keys(&url, &t, 300));
+        assert!(!lock_waits.of_requests().is_empty(), "the held key's requests waited for its lock");
         // A batch with the held key in it: the others get their verdicts.
         let items = json!([{"key": "eu:b1", "request_id": "b"}, {"key": "eu:held"}, {"key": "eu:b2", "request_id": "b"}]);
         let batch = post(&url, &format!("/v1/topics/{t}/checks/batch"), json!({"items": items})).await;
@@ -260,7 +231,7 @@ fn migrations_can_run_twice_and_at_once() {
             command.output()
         };
         let at_once = async |config: &std::path::Path| {
-            for out in futures_util::future::join_all((0..4).map(|_| migrate(config, testbed.secret_hex()))).await {
+            for out in join_all((0..4).map(|_| migrate(config, testbed.secret_hex()))).await {
                 let out = out.unwrap();
                 assert!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
             }
@@ -329,7 +300,7 @@ fn key_texts_are_kept_as_the_topic_says() {
         for (keep, open, done, checked) in
             [("open", Some("us:c"), None, None), ("always", Some("us:c"), Some("us:c"), Some("us:k")), ("never", None, None, None)]
         {
-            let t = crate::api::topic_with(&url, "keep", json!({"window_ms": 60_000, "keep_key": keep})).await;
+            let t = crate::api::topic_with(&url, "keep", json!({"window_ms": 600_000, "keep_key": keep})).await;
             let text = async |key: &str| -> Option<String> {
                 let sql = "SELECT key FROM dedup.all_texts WHERE digest = dedup.digest_v1($1, 0, 'default', 0, $2)";
                 owner.query_opt(sql, &[&t, &key]).await.unwrap().and_then(|r| r.get(0))

@@ -88,7 +88,7 @@ fn every_scheme_works_across_shards() {
         }
 
         let (m, issued) =
-            (machine(&url, "lamp", switch()).await, topic_with(&url, "issued", json!({"window_ms": 60_000, "keys": "issued"})).await);
+            (machine(&url, "lamp", switch()).await, topic_with(&url, "issued", json!({"window_ms": 600_000, "keys": "issued"})).await);
         for shard in SHARDS {
             let key = key_in(shard, "claimed");
             let claimed = claim(&url, &t, json!({"key": key})).await.is("first");
@@ -99,7 +99,7 @@ fn every_scheme_works_across_shards() {
 
             // The listed key of this event hashes to another shard than its entity.
             let id = (0..).map(|n| format!("e{n}")).find(|id| shard_of(&format!("{key}#{id}")) != shard).unwrap();
-            event(&url, &m, json!({"entity": key, "event": "on", "event_id": id, "lease_ms": 60_000})).await.is("applied");
+            event(&url, &m, json!({"entity": key, "event": "on", "event_id": id, "lease_ms": 600_000})).await.is("applied");
             assert_eq!(entity(&url, &m, &key).await["state"], "on");
             let path = format!("/v1/topics/machine%2F{m}/records/force-release");
             let released = post(&url, &path, json!({"key": format!("{key}#{id}"), "reason": "test"})).await;
@@ -162,7 +162,7 @@ fn a_sql_caller_on_the_wrong_shard_is_told_the_right_one() {
         let testbed = sharded().await;
         let url = testbed.region("eu").instances[0].url();
         let (t, m) = (topic(&url, "sql").await, machine(&url, "lamp", switch()).await);
-        let issued = topic_with(&url, "issued", json!({"window_ms": 60_000, "keys": "issued"})).await;
+        let issued = topic_with(&url, "issued", json!({"window_ms": 600_000, "keys": "issued"})).await;
         let caller = testbed.region("eu2").postgres.connect("dedup_caller").await;
         let unusual = ["eu:{a}b", "eu:{}{a}", "eu:{{a}}", "eu:}a{", "eu:{ä}ö", "eu:ö{", "eu:{a}{b}", "eu:\\{.*}"].map(String::from);
         let calls = [

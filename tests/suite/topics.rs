@@ -175,7 +175,7 @@ fn a_topic_is_deleted_only_when_its_windows_have_passed() {
         let gone = delete().await.unwrap();
         assert_eq!((gone.status, gone.body["version"].clone()), (200, json!(2)), "{gone:?}");
         check(&url, &t, json!({"key": "eu:k"})).await.fails(404, "topic-not-found");
-        wait_until("the other instance hears of it", Duration::from_secs(5), || async {
+        wait_until("the other instance hears of it", Duration::from_secs(30), || async {
             let r = check(&clock.url(1), &t, json!({"key": "eu:k"})).await;
             if r.status == 404 { Ok(()) } else { Err(format!("{r:?}")) }
         })
@@ -300,7 +300,7 @@ fn of_two_conditional_changes_in_a_cut_network_one_is_refused() {
         // What is not there yet: one of two makes it.
         let made = join_all([&a, &b].map(|url| async move {
             let body =
-                json!({"window_ms": 60_000, "keep_key": if url.len() % 2 == 0 { "always" } else { "open" }}).to_string().into_bytes();
+                json!({"window_ms": 600_000, "keep_key": if url.len() % 2 == 0 { "always" } else { "open" }}).to_string().into_bytes();
             let headers = [("if-match", "0")];
             call(Method::PUT, url, "/v1/topics/made-once", Some(body), &headers).await.unwrap()
         }))

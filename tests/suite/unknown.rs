@@ -36,13 +36,13 @@ fn case_m1_a_lost_reply_is_settled_by_the_same_request() {
 
         // One connection breaks, and the service retries by itself. Cutting all connections could also break that retry.
         proxy.lose_next_reply();
-        let first = claim(&a, &t, json!({"key": "eu:1", "request_id": "r1", "lease_ms": 60_000})).await.is("first");
+        let first = claim(&a, &t, json!({"key": "eu:1", "request_id": "r1", "lease_ms": 600_000})).await.is("first");
         assert_eq!(first.body["replayed"], json!(true), "the second attempt met the first one's claim and knew it for its own");
         claim(&b, &t, json!({"key": "eu:1", "request_id": "other"})).await.is("in_progress");
 
         // No reply arrives before the deadline. The outcome is unknown, and a retry at any instance returns it.
         proxy.set_odds(Odds::NO_COMMIT_REPLIES);
-        let body = json!({"key": "eu:2", "request_id": "r2", "lease_ms": 60_000}).to_string().into_bytes();
+        let body = json!({"key": "eu:2", "request_id": "r2", "lease_ms": 600_000}).to_string().into_bytes();
         let path = format!("/v1/topics/{t}/claims");
         let unknown = call(Method::POST, &a, &path, Some(body.clone()), &[("dedup-deadline-ms", "2000")])
             .await
@@ -70,21 +70,21 @@ fn case_m1_a_lost_reply_is_settled_by_the_same_request() {
         assert_eq!(complete(&a, &token).await.body["replayed"], json!(true));
 
         // A release, too: the reply of one that worked is lost; repeating it is no lost lease.
-        let third = claim(&a, &t, json!({"key": "eu:3", "lease_ms": 60_000})).await.is("first");
+        let third = claim(&a, &t, json!({"key": "eu:3", "lease_ms": 600_000})).await.is("first");
         let body = json!({"claim_token": third.text("claim_token")});
         assert_eq!(post(&a, "/v1/claims/release", body.clone()).await.body["replayed"], json!(false));
         assert_eq!(post(&b, "/v1/claims/release", body).await.body["replayed"], json!(true));
 
         // A release that worked, and the key claimed since: the service's own repetition finds the lease lost, and cannot say that nothing
         // was changed. The caller's repetition is told so.
-        let fourth = claim(&a, &t, json!({"key": "eu:4", "lease_ms": 60_000})).await.is("first");
+        let fourth = claim(&a, &t, json!({"key": "eu:4", "lease_ms": 600_000})).await.is("first");
         let body = json!({"claim_token": fourth.text("claim_token")});
         proxy.set_odds(Odds::NO_COMMIT_REPLIES);
         let asked = tokio::spawn({
             let (a, body) = (a.clone(), body.clone());
             async move { post(&a, "/v1/claims/release", body).await }
         });
-        wait_until("the release", Duration::from_secs(5), || async {
+        wait_until("the release", Duration::from_secs(30), || async {
             let sql = "SELECT meta & 7 FROM dedup.claims WHERE digest = dedup.digest_v1($1, 0, 'default', 0, 'eu:4')";
             let state: i32 = owner.query_one(sql, &[&t]).await.unwrap().get(0);
             if state == 4 { Ok(()) } else { Err(format!("state {state}")) }
@@ -159,7 +159,7 @@ fn p9_unknown_stays_unknown_across_repetitions() {
         let path = format!("/v1/topics/{t}/claims");
         let ask = |request: &'static str, deadline: &'static str| {
             let (url, path) = (&url, &path);
-            let body = json!({"key": "eu:k", "request_id": request, "lease_ms": 60_000}).to_string().into_bytes();
+            let body = json!({"key": "eu:k", "request_id": request, "lease_ms": 600_000}).to_string().into_bytes();
             async move { call(Method::POST, url, path, Some(body), &[("dedup-deadline-ms", deadline)]).await.unwrap() }
         };
         proxy.set_odds(Odds::NO_COMMIT_REPLIES);
@@ -216,11 +216,11 @@ fn p9_a_wait_whose_grant_is_lost_is_not_told_an_older_answer() {
         let url = eu.instances[0].url();
         let t = topic(&url, "wait").await;
         let app = eu.postgres.connect("dedup_caller").await;
-        let held = claim(&url, &t, json!({"key": "eu:w", "lease_ms": 60_000})).await.is("first");
+        let held = claim(&url, &t, json!({"key": "eu:w", "lease_ms": 600_000})).await.is("first");
         let path = format!("/v1/topics/{t}/claims");
         let waiter = |request: &'static str| {
             let (url, path) = (&url, &path);
-            let body = json!({"key": "eu:w", "request_id": request, "lease_ms": 60_000, "wait_ms": 3000}).to_string().into_bytes();
+            let body = json!({"key": "eu:w", "request_id": request, "lease_ms": 600_000, "wait_ms": 3000}).to_string().into_bytes();
             async move { call(Method::POST, url, path, Some(body), &[]).await.unwrap() }
         };
         let owner = eu.postgres.connect("dedup_owner").await;
@@ -246,7 +246,7 @@ fn p9_a_wait_whose_grant_is_lost_is_not_told_an_older_answer() {
         proxy.cut();
         let mut firsts = 0;
         for (request, r) in [("w1", &told[0]), ("w2", &told[1])] {
-            let body = json!({"key": "eu:w", "request_id": request, "lease_ms": 60_000});
+            let body = json!({"key": "eu:w", "request_id": request, "lease_ms": 600_000});
             let settled = wait_until("the home is back", Duration::from_secs(10), || async {
                 let r = claim(&url, &t, body.clone()).await;
                 if r.status == 200 { Ok(r) } else { Err(format!("{r:?}")) }

@@ -34,7 +34,7 @@ fn functions_are_replaced_at_once_under_load() {
         let url = region.instances[0].url();
         let t = topic(&url, "upgrade").await;
         let owner = region.postgres.connect("dedup_owner").await;
-        let held = claim(&url, &t, json!({"key": "eu:held", "lease_ms": 60_000})).await.is("first");
+        let held = claim(&url, &t, json!({"key": "eu:held", "lease_ms": 600_000})).await.is("first");
         // A rule of an older schema: a duplicate is called a mismatch.
         let text: String = owner.query_one("SELECT pg_get_functiondef('dedup.judge_v2'::regproc)", &[]).await.unwrap().get(0);
         let older = text.replace("THEN 7", "THEN 4").replace("ELSE 7", "ELSE 4");

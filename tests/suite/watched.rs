@@ -72,7 +72,7 @@ fn a_call_that_panics_gives_its_place_back() {
         let instance = &testbed.region("eu").instances[0];
         let url = instance.url();
         let t = topic(&url, "panics").await;
-        let open = claim(&url, &t, json!({"key": "eu:open", "lease_ms": 60_000})).await.is("first");
+        let open = claim(&url, &t, json!({"key": "eu:open", "lease_ms": 600_000})).await.is("first");
         std::fs::write(&file, "").unwrap();
         for n in 0..6 {
             check(&url, &t, json!({"key": format!("eu:{n}"), "request_id": "r"})).await.fails(503, "claim-outcome-unknown");

@@ -97,7 +97,7 @@ fn expired_grants_are_compared_after_archiving_and_merging() {
         let (us, t) = (cut.us().instances[0].url(), &cut.topic);
         cut.check_in_us("us:done").await;
         cut.check_in_us("us:again").await;
-        claim(&us, t, json!({"key": "us:lapsed", "lease_ms": 60_000})).await.is("first");
+        claim(&us, t, json!({"key": "us:lapsed", "lease_ms": 600_000})).await.is("first");
         let mut tokens = Vec::new();
         for key in ["us:done", "us:again", "us:lapsed"] {
             tokens.push(cut.claim_in_eu(key).await);

@@ -34,7 +34,9 @@ fn an_unstarted_claim_hides_no_expired_lease_of_either_home() {
     run(async {
         let cut = Cut::with_instances("available", 1).await;
         let url = cut.url(0);
-        let grant = async |key: &str, owner: &str| claim(&url, &cut.topic, json!({"key": key, "owner": owner})).await.is("first");
+        let grant = async |key: &str, owner: &str| {
+            claim(&url, &cut.topic, json!({"key": key, "owner": owner, "lease_ms": 60_000})).await.is("first")
+        };
         let (in_home, in_fallback) = (["us:a", "us:b"], ["us:c", "us:d"]);
         for key in in_home {
             grant(key, "crashed").await;

@@ -8,7 +8,8 @@ use serde_json::json;
 
 use super::{Cold, all_are, check_all, number};
 use crate::api::{check, claim, complete, topic_with};
-use crate::harness::{alone, run};
+use crate::blocking::{LockWaits, claim_during};
+use crate::harness::run;
 
 /// P1, P3 (F40): killed at every point, one after the other, and started again, the janitor goes on: no key is forgotten early, none is
 /// given twice, an open claim keeps its fence, and nothing is left over.
@@ -99,11 +100,12 @@ fn slow_p3_a_janitor_killed_at_every_point_forgets_nothing_and_leaves_nothing() 
 /// Seen to fail with a rotation that waits for the writer, and with a detach that is not concurrent and waits for the reader.
 #[test]
 fn slow_long_readers_and_writers_delay_the_janitor_and_nobody_else() {
-    alone(async {
+    run(async {
         let mut cold = Cold::with_busy_janitor("warm_ms = 86400000\n").await;
         let url = cold.url();
         let t = topic_with(&url, "reader", json!({"window_ms": 30 * 86_400_000_i64})).await;
         all_are(&check_all(&url, &t, (0..100).map(|k| format!("eu:{k}"))).await, "first");
+        let other = topic_with(&url, "other", json!({"window_ms": 86_400_000})).await;
         let mut reader = cold.owner().await;
         let reading = reader.build_transaction().isolation_level(tokio_postgres::IsolationLevel::RepeatableRead).start().await.unwrap();
         let seen: i64 = reading.query_one("SELECT count(*) FROM dedup.claims", &[]).await.unwrap().get(0);
@@ -112,33 +114,24 @@ fn slow_long_readers_and_writers_delay_the_janitor_and_nobody_else() {
         let writing = writer.transaction().await.unwrap();
         crate::rows::hold(&writing, &t, "eu:held").await;
         cold.forward(Duration::from_secs(86_400)).await;
-        let asked = async |from: u32, length: Duration| {
-            let (began, mut slowest, mut k) = (Instant::now(), Duration::ZERO, from);
-            while began.elapsed() < length {
-                let one = Instant::now();
-                check(&url, &t, json!({"key": format!("eu:n{k}")})).await.is("first");
-                slowest = slowest.max(one.elapsed());
-                k += 1;
-            }
-            (slowest, k)
-        };
+        let lock_waits = LockWaits::watch(&cold.region().postgres).await;
         // The writer keeps the rotation lock: nothing changes, and nobody waits.
-        let (slowest, next) = asked(0, Duration::from_secs(2)).await;
-        assert!(slowest < Duration::from_millis(500), "a claim waited {slowest:?} for the writer");
+        claim_during(&url, &other, tokio::time::sleep(Duration::from_secs(2))).await;
+        lock_waits.assert_no_request_waited();
         assert!(cold.plan().await.contains("rotat"), "{}", cold.plan().await);
         writing.commit().await.unwrap();
-        wait_until("the rotation", Duration::from_secs(5), || async {
+        wait_until("the rotation", Duration::from_secs(30), || async {
             if cold.plan().await.contains("rotat") { Err(String::from("still due")) } else { Ok(()) }
         })
         .await;
         cold.forward(Duration::from_secs(2 * 86_400)).await;
-        wait_until("the archive", Duration::from_secs(10), || async {
+        wait_until("the archive", Duration::from_secs(60), || async {
             if cold.archives().await > 0 { Ok(()) } else { Err(cold.plan().await) }
         })
         .await;
         // The reader has locks on the segment's table: it is archived and stays there, and nobody waits.
-        let (slowest, _) = asked(next, Duration::from_secs(3)).await;
-        assert!(slowest < Duration::from_millis(500), "a claim waited {slowest:?} for the reader");
+        claim_during(&url, &other, tokio::time::sleep(Duration::from_secs(3))).await;
+        lock_waits.assert_no_request_waited();
         assert!(cold.plan().await.contains("detach and drop"), "{}", cold.plan().await);
         // F29: the janitor dies in the middle of a detach.
         cold.janitor().kill9().await;
@@ -184,7 +177,7 @@ fn without_a_janitor_claims_go_on_and_two_are_as_good_as_one() {
         complete(&url, &held.text("claim_token")).await;
         check(&url, &t, json!({"key": "eu:held"})).await.is("duplicate");
         drop(second);
-        assert!(cold.janitor().sigterm_and_wait(Duration::from_secs(5)).await.success());
+        assert!(cold.janitor().sigterm_and_wait(Duration::from_secs(30)).await.success());
         cold.testbed.stop().await.unwrap();
     });
 }

@@ -1,16 +1,16 @@
 //! Callers at the edge: quotas, tokens of an identity provider, and what is told of those who are refused.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::cell::Cell;
 use std::time::{Duration, Instant};
 
 use dedup_client::{Batch, CheckRequest, Client};
+use futures_util::future::join_all;
 use reqwest::Method;
 use serde_json::{Value, json};
 
 use super::{Instance, caller};
 use crate::api::topic;
-use crate::harness::{alone, timed, url};
+use crate::harness::{run, timed, url};
 
 fn keys(n: usize) -> Value {
     json!({"detail": "verdict", "items": (0..n).map(|_| json!({"key": format!("eu:{:032x}", rand::random::<u128>())})).collect::<Vec<_>>()})
@@ -50,40 +50,41 @@ fn a_quota_counts_keys_and_says_when_there_are_more() {
     });
 }
 
-/// How many questions of one caller are answered within two seconds, one after the other, while another floods.
-async fn answered_beside_a_flood(eu: &Arc<Instance>, t: &str) -> usize {
-    let over = Arc::new(AtomicBool::new(false));
-    let flood = (0..8).map(|_| {
-        let (eu, over, path) = (Arc::clone(eu), Arc::clone(&over), format!("/v1/topics/{t}/checks/batch"));
-        tokio::spawn(async move {
-            // It does not care for what it is told. (Its own work must not take the processors that the answers need.)
-            while !over.load(Ordering::Relaxed) {
-                eu.call(Method::POST, &path, "flood-token", &keys(300)).await;
-                tokio::time::sleep(Duration::from_millis(10)).await;
-            }
-        })
-    });
-    let flood: Vec<_> = flood.collect();
-    tokio::time::sleep(Duration::from_millis(500)).await;
-    let (began, mut answered) = (Instant::now(), 0);
-    while began.elapsed() < Duration::from_secs(2) {
-        eu.check(t, "quiet-token", &format!("eu:{:032x}", rand::random::<u128>())).await.is("first");
-        answered += 1;
-    }
-    over.store(true, Ordering::Relaxed);
-    futures_util::future::join_all(flood).await;
-    answered
-}
-
-/// One tenant that floods does not starve another: with a quota on the one, the other gets clearly more answers than without.
+/// While one caller floods the instance, only its quota's worth of keys gets through, and another caller is served.
 #[test]
 fn a_flood_does_not_starve_the_others() {
-    alone(async {
+    run(async {
+        const BATCH: usize = 300;
         let t = topic(&url("eu", 0).await, "flood").await;
-        let quota = "requests_per_second = 5\nkeys_per_second = 1000";
-        let callers = |quota: &str| caller("flood", &format!("role = \"use\"\n{quota}")) + &caller("quiet", "role = \"use\"");
-        let (with, without) = (Arc::new(Instance::start(&callers(quota)).await), Arc::new(Instance::start(&callers("")).await));
-        let (free, bounded) = (answered_beside_a_flood(&without, &t).await, answered_beside_a_flood(&with, &t).await);
-        assert!(bounded * 2 > free * 3, "{free} responses in two seconds without a quota on the flood, and {bounded} with one");
+        let flooder = caller("flood", "role = \"use\"\nrequests_per_second = 5\nkeys_per_second = 1000");
+        let eu = Instance::start(&(flooder + &caller("quiet", "role = \"use\""))).await;
+        let (path, began) = (format!("/v1/topics/{t}/checks/batch"), Instant::now());
+        let (admitted, rejected) = (Cell::new(0), Cell::new(0));
+        let flood = join_all((0..8).map(async |_| {
+            loop {
+                let reply = eu.call(Method::POST, &path, "flood-token", &keys(BATCH)).await;
+                if reply.status == 200 {
+                    admitted.set(admitted.get() + BATCH);
+                } else {
+                    reply.fails(429, "quota-exceeded");
+                    rejected.set(rejected.get() + 1);
+                }
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        }));
+        let quiet = async {
+            let mut served = 0;
+            while served < 100 || rejected.get() < 100 {
+                eu.check(&t, "quiet-token", &format!("eu:{served}")).await.is("first");
+                served += 1;
+            }
+        };
+        tokio::select! {
+            () = quiet => {}
+            _ = flood => unreachable!("the flood never ends"),
+        }
+        // The bucket starts with one second's worth of keys.
+        let quota = 1000.0 * (1.0 + began.elapsed().as_secs_f64());
+        assert!(admitted.get() as f64 <= quota, "{} keys were admitted, and the quota allows {quota}", admitted.get());
     });
 }

@@ -61,7 +61,7 @@ fn another_event_with_the_id_of_a_released_one_is_a_mismatch() {
         let m = machine(&url("eu", 0).await, "released", order()).await;
         for way in WAYS {
             let send = async |name: &str| {
-                way.tell(&caller, &m, json!({"entity": format!("eu:{way:?}"), "event": name, "event_id": "e1", "lease_ms": 60_000})).await
+                way.tell(&caller, &m, json!({"entity": format!("eu:{way:?}"), "event": name, "event_id": "e1", "lease_ms": 600_000})).await
             };
             give_back(&send("pay").await).await;
             for other in ["cancel", "unknown"] {
@@ -82,7 +82,7 @@ fn skipped_and_overturned_events_stay_skipped_outside_the_history() {
             let e = format!("eu:{way:?}");
             let send = async |event: Value| way.tell(&caller, &m, event).await;
             send(at(&e, "pay", "p", 10)).await;
-            let ship = with(at(&e, "ship", "s", 20), json!({"lease_ms": 60_000}));
+            let ship = with(at(&e, "ship", "s", 20), json!({"lease_ms": 600_000}));
             give_back(&send(ship.clone()).await).await;
             let skipped = send(at(&e, "deliver", "d", 5)).await;
             assert_eq!(skipped["verdict"], "skipped");

@@ -72,7 +72,7 @@ fn an_event_that_is_given_up_is_known_still() {
     run(async {
         let (url, caller) = (url("eu", 1).await, caller().await);
         let with_jump =
-            json!({"initial": "off", "transitions": {"off": {"go": "on", "jump": "on"}, "on": {"go": "off"}}, "window_ms": 60_000});
+            json!({"initial": "off", "transitions": {"off": {"go": "on", "jump": "on"}, "on": {"go": "off"}}, "window_ms": 600_000});
         let mut without = with_jump.clone();
         without["transitions"]["off"] = json!({"go": "on"});
         for order in ["arrival", "event_time"] {
@@ -214,7 +214,7 @@ fn a_definition_changes_under_load() {
     run(async {
         let urls = [url("eu", 0).await, url("eu", 1).await, url("us", 0).await, url("us", 1).await];
         // Through `half` from `off` to `on`, and back at once.
-        let through = |ways: Value| json!({"initial": "off", "transitions": ways, "window_ms": 60_000});
+        let through = |ways: Value| json!({"initial": "off", "transitions": ways, "window_ms": 600_000});
         let long = through(json!({"off": {"push": "half"}, "half": {"push": "on"}, "on": {"push": "off"}}));
         let short = through(json!({"off": {"push": "on"}, "on": {"push": "off"}}));
         let m = machine(&urls[0], "load", long.clone()).await;

@@ -85,7 +85,7 @@ fn work_after_an_event_can_be_given_back() {
         let (url, caller) = (url("eu", 0).await, caller().await);
         let m = machine(&url, "lease-back", order()).await;
         for (i, way) in WAYS.into_iter().enumerate() {
-            let pay = json!({"entity": format!("eu:{i}"), "event": "pay", "event_id": "e", "lease_ms": 60_000, "owner": "w"});
+            let pay = json!({"entity": format!("eu:{i}"), "event": "pay", "event_id": "e", "lease_ms": 600_000, "owner": "w"});
             let token = |told: &Value| told["claim_token"].as_str().unwrap_or_else(|| panic!("{way:?} {told}")).to_owned();
             let first = way.tell(&caller, &m, pay.clone()).await;
             assert_eq!(release(&url, &token(&first)).await.status, 200);
@@ -99,9 +99,9 @@ fn work_after_an_event_can_be_given_back() {
         }
         // A redelivery of a lapsed or released one without a lease is done at once.
         let pay = |more: Value| with(json!({"entity": "eu:once", "event": "pay", "event_id": "e"}), more);
-        let first = event(&url, &m, pay(json!({"lease_ms": 60_000}))).await.is("applied");
+        let first = event(&url, &m, pay(json!({"lease_ms": 600_000}))).await.is("applied");
         assert_eq!(post(&url, "/v1/claims/release", json!({"claim_token": first.text("claim_token")})).await.status, 200);
         assert_eq!(event(&url, &m, pay(json!({}))).await.is("applied").body.get("claim_token"), None);
-        event(&url, &m, pay(json!({"lease_ms": 60_000}))).await.is("duplicate");
+        event(&url, &m, pay(json!({"lease_ms": 600_000}))).await.is("duplicate");
     });
 }

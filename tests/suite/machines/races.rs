@@ -90,7 +90,7 @@ fn versions_have_no_gaps() {
 fn no_event_is_lost_between_instances() {
     run(async {
         let urls = [url("eu", 0).await, url("eu", 1).await, url("us", 0).await, url("us", 1).await];
-        let counter = json!({"initial": "on", "transitions": {"on": {"tick": "on"}}, "window_ms": 60_000});
+        let counter = json!({"initial": "on", "transitions": {"on": {"tick": "on"}}, "window_ms": 600_000});
         let m = machine(&urls[0], "counter", counter).await;
         let tick = |i: usize, n: usize| json!({"entity": "eu:1", "event": "tick", "event_id": format!("{i}-{n}")});
         let by_rest = join_all(urls.iter().enumerate().map(|(i, url)| {

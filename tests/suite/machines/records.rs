@@ -27,7 +27,7 @@ fn a_rollback_leaves_neither_state_nor_event() {
         let url = url("eu", 0).await;
         let mut caller = caller().await;
         let m = machine(&url, "rollback", order()).await;
-        let pay = json!({"entity": "eu:1", "event": "pay", "event_id": "e1", "lease_ms": 5000});
+        let pay = json!({"entity": "eu:1", "event": "pay", "event_id": "e1", "lease_ms": 600_000});
         let tx = caller.transaction().await.unwrap();
         assert_eq!(sql(&tx, &m, &pay).await.unwrap()["verdict"], "applied");
         assert_eq!(sql(&tx, &m, &pay).await.unwrap()["verdict"], "in_progress", "of its own transaction");

@@ -1,7 +1,7 @@
 //! Something dies in the middle.
 
 use std::collections::HashSet;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use dedup_testbed::{Testbed, wait_until};
 use futures_util::future::join_all;
@@ -104,9 +104,13 @@ fn slow_without_the_service_it_refuses_or_says_that_it_passes() {
         // A service that hears and says nothing: once that is known, nobody waits long for it.
         instance.sigstop().await;
         passes.post("n", "{}", &[]).await.is_effect(4);
-        let began = Instant::now();
-        passes.post("o", "{}", &[]).await.is_effect(5);
-        assert!(began.elapsed() < Duration::from_secs(3), "{:?}", began.elapsed());
+        // The proxy that has yet to notice gets its request first, and responds later.
+        let passed = tokio::select! {
+            biased;
+            _ = late.post("p", "{}", &[]) => panic!("the proxy that knows of the outage waited as long as one that does not"),
+            passed = passes.post("o", "{}", &[]) => passed,
+        };
+        passed.is_effect(5);
         instance.sigcont().await;
         testbed.stop().await.unwrap();
     });

@@ -260,9 +260,9 @@ fn a_cancelled_conversion_leaves_nothing_behind() {
     run(async {
         let testbed = prepared(&SHARDS, 1).await;
         let url = testbed.region("eu").instances[0].url();
-        let loose = topic_with(&url, "loose", json!({"window_ms": 60_000, "consistency": "available"})).await;
+        let loose = topic_with(&url, "loose", json!({"window_ms": 600_000, "consistency": "available"})).await;
         error_of(&mut reshard(&testbed), &[&loose, "set it to strong"]).await;
-        assert_eq!(put(&url, &format!("/v1/topics/{loose}"), json!({"window_ms": 60_000, "consistency": "strong"})).await.status, 200);
+        assert_eq!(put(&url, &format!("/v1/topics/{loose}"), json!({"window_ms": 600_000, "consistency": "strong"})).await.status, 200);
         let (t, key) = (topic(&url, "cancel").await, key_in("eu2", "archived"));
         all_are(&check_all(&url, &t, keys("k", 30)).await, "first");
         stdout_of(&mut import(&testbed, &t, keys("archived", 30)).await).await;

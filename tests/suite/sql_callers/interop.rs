@@ -81,7 +81,7 @@ fn p4_p5_claims_of_sql_and_rest_are_one() {
 
         // Extended and released crosswise; the next owner is told by either.
         let ours = text(&sql_claim(&client, &t, "eu:3", None).await.unwrap(), "claim_token");
-        let extended = post(&rest, "/v1/claims/extend", json!({"claim_token": ours, "lease_ms": 60_000})).await;
+        let extended = post(&rest, "/v1/claims/extend", json!({"claim_token": ours, "lease_ms": 600_000})).await;
         assert_eq!(extended.status, 200, "{extended:?}");
         let row = client
             .query_one("SELECT state, lease_expires_at > now() + interval '100 s' FROM dedup.extend($1, 120000)", &[&ours])

@@ -14,7 +14,7 @@ use crate::lock_timeouts::assert_lock_timeout;
 #[test]
 fn p11_many_keys_come_in_order_and_opposite_orders_do_not_deadlock() {
     run(async {
-        let t = topic_with(&url("eu", 0).await, "many", json!({"window_ms": 60_000, "default_region": "eu", "keep_key": "always"})).await;
+        let t = topic_with(&url("eu", 0).await, "many", json!({"window_ms": 600_000, "default_region": "eu", "keep_key": "always"})).await;
         let client = caller().await;
         let many = "SELECT key, verdict, of_index, fence FROM dedup.check_many($1, $2, fingerprints => $3)";
         assert_eq!(sql_check(&client, &t, "old").await.unwrap(), "first");
@@ -81,7 +81,7 @@ async fn overlapping(mut client: Client, t: String, backwards: bool) -> usize {
 #[test]
 fn copies_of_a_locked_key_share_one_wait() {
     run(async {
-        let topic = topic_with(&url("eu", 0).await, "copies", json!({"window_ms": 60_000})).await;
+        let topic = topic_with(&url("eu", 0).await, "copies", json!({"window_ms": 600_000})).await;
         let (mut holder, other) = (caller().await, caller().await);
         let open = holder.transaction().await.unwrap();
         assert_eq!(sql_check(&open, &topic, "eu:locked").await.unwrap(), "first");

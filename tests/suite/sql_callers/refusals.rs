@@ -12,8 +12,8 @@ use crate::harness::{run, shared, url};
 fn bad_input_is_refused_by_name_and_changes_nothing() {
     run(async {
         let rest = url("eu", 0).await;
-        let t = topic_with(&rest, "bad", json!({"window_ms": 60_000, "lease_max_ms": 5000, "lease_ms": 2000})).await;
-        let us = topic_with(&rest, "badus", json!({"window_ms": 60_000, "default_region": "us"})).await;
+        let t = topic_with(&rest, "bad", json!({"window_ms": 600_000, "lease_max_ms": 5000, "lease_ms": 2000})).await;
+        let us = topic_with(&rest, "badus", json!({"window_ms": 600_000, "default_region": "us"})).await;
         let client = caller().await;
         let token = text(&sql_claim(&client, &t, "eu:token", None).await.unwrap(), "claim_token");
         let owner = shared().await.region("eu").postgres.connect("dedup_owner").await;

@@ -1,6 +1,6 @@
 //! The caller's transaction: what it holds, what it undoes, how it looks at the home, how durable it is.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use dedup_testbed::{Testbed, wait_until};
 use serde_json::json;
@@ -9,7 +9,7 @@ use uuid::Uuid;
 
 use super::{caller, code, effects, sql_check, sql_claim, text, traces};
 use crate::api::{check, post, topic};
-use crate::harness::{options, run, shared, timed, url};
+use crate::harness::{options, run, shared, url};
 
 /// Effect and record are committed together; a rollback (also to a savepoint) leaves no trace of either, in no table and no cache.
 /// Attacks the promise "exactly once" of the table of ways. Seen to fail with a check that answers without
@@ -66,7 +66,7 @@ fn effect_and_record_come_together_or_not_at_all() {
 /// Seen to fail without the functions' own lock_timeout (SQL callers wait for good).
 #[test]
 fn p2_a_key_held_by_a_caller_is_busy_until_it_commits_or_rolls_back() {
-    timed(async {
+    run(async {
         let t = topic(&url("eu", 0).await, "heldsql").await;
         let (mut holder, mut other) = (caller().await, caller().await);
         for (key, commit) in [("eu:c", true), ("eu:r", false)] {
@@ -80,18 +80,16 @@ fn p2_a_key_held_by_a_caller_is_busy_until_it_commits_or_rolls_back() {
             let calls = ["SELECT dedup.check($1, $2)", "SELECT dedup.claim($1, $2)", "SELECT dedup.check_many($1, ARRAY['eu:free', $2])"];
             for sql in calls {
                 let mut waiting = other.transaction().await.unwrap();
-                waiting.batch_execute("SET LOCAL lock_timeout = '7s'").await.unwrap();
+                waiting.batch_execute("SET LOCAL lock_timeout = '1h'").await.unwrap();
                 let save = waiting.savepoint("s").await.unwrap();
-                let began = Instant::now();
                 let error = save.query(sql, &[&t, &key]).await.expect_err(sql);
                 assert_eq!(code(&error), "55P03", "{sql}: {error}");
                 let said = error.as_db_error().unwrap();
                 assert!(said.message().starts_with("key-busy:") && said.hint().unwrap().contains("try again"), "{said:?}");
-                assert!(began.elapsed() < Duration::from_secs(1), "{sql} waited {:?}", began.elapsed());
                 save.rollback().await.unwrap();
                 assert_eq!(sql_check(&waiting, &t, &format!("eu:{}", Uuid::from_u128(rand::random()))).await.unwrap(), "first");
                 let timeout: String = waiting.query_one("SHOW lock_timeout", &[]).await.unwrap().get(0);
-                assert_eq!(timeout, "7s");
+                assert_eq!(timeout, "1h");
             }
             let truth = if commit {
                 tx.commit().await.unwrap();

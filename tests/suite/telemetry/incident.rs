@@ -58,7 +58,7 @@ fn queries(text: &str) -> Vec<String> {
 
 /// What the demo's own callers do not do: a message that comes too late, and a duplicate in a topic that is only observed.
 async fn policies(url: &str) {
-    for (topic, policy) in [("late", json!({"window_ms": 60_000})), ("observed", json!({"window_ms": 60_000, "mode": "observe"}))] {
+    for (topic, policy) in [("late", json!({"window_ms": 600_000})), ("observed", json!({"window_ms": 600_000, "mode": "observe"}))] {
         let put = put(url, &format!("/v1/topics/{topic}"), policy).await;
         assert_eq!(put.status, 200, "{put:?}");
         for _ in 0..2 {

@@ -244,36 +244,38 @@ fn logs_carry_trace_ids_and_no_keys() {
 /// Seen to fail with a last push that is waited for as long as it takes, and with requests that wait until their spans are pushed.
 #[test]
 fn slow_a_dead_or_slow_collector_hurts_nobody() {
-    timed(async {
+    run(async {
         let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = silent.local_addr().unwrap().port();
+        let (accepted, connections) = tokio::sync::watch::channel(0);
         let held = tokio::spawn(async move {
             let mut all = Vec::new();
             while let Ok((stream, _)) = silent.accept().await {
                 all.push(stream);
+                accepted.send_replace(all.len());
             }
         });
         // Port 9 of loopback: nobody listens there.
-        for endpoint in ["http://127.0.0.1:9".to_owned(), format!("http://127.0.0.1:{port}")] {
+        for (endpoint, exports) in [("http://127.0.0.1:9".to_owned(), 0), (format!("http://127.0.0.1:{port}"), 2)] {
             let tables =
                 format!("otlp_endpoint = \"{endpoint}\"\notlp_interval_ms = 1000\ntrace_ratio = 1.0\ntraces_per_second_max = 10000");
-            let testbed = testbed(&["eu"], &tables).await;
+            let mut options = options(&["eu"], 1);
+            options.extra_tables = format!("[telemetry]\n{tables}\n");
+            // The exports outlast this test's requests and its wait for the exit.
+            options.env.push(("OTEL_EXPORTER_OTLP_TIMEOUT".into(), "600000".into()));
+            let testbed = Testbed::start(options).await.unwrap();
             let instance = &testbed.region("eu").instances[0];
             let t = topic(&instance.url(), "away").await;
             check(&instance.url(), &t, json!({"key": "eu:once"})).await.is("first");
-            let until = Instant::now() + Duration::from_secs(4);
-            let mut slowest = Duration::ZERO;
-            let mut n = 0;
-            while Instant::now() < until {
-                let began = Instant::now();
-                check(&instance.url(), &t, json!({"key": format!("eu:{n}")})).await.is("first");
-                slowest = slowest.max(began.elapsed());
-                n += 1;
+            // One export of metrics and one of spans now hang.
+            connections.clone().wait_for(|accepted| *accepted >= exports).await.unwrap();
+            let n = 300;
+            for k in 0..n {
+                check(&instance.url(), &t, json!({"key": format!("eu:{k}")})).await.is("first");
             }
-            assert!(slowest < Duration::from_secs(2), "{endpoint}: {slowest:?}");
             assert_eq!(get(&instance.url(), "/readyz").await.status, 200);
             assert!(series(&metrics(&instance.url()).await, "dedup_decisions_total", &["verdict=\"first\""]) >= f64::from(n), "{endpoint}");
-            let status = instance.sigterm_and_wait(Duration::from_secs(8)).await;
+            let status = instance.sigterm_and_wait(Duration::from_secs(60)).await;
             assert!(status.success(), "{endpoint}: {status}");
             testbed.stop().await.unwrap();
         }

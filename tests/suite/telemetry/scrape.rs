@@ -64,7 +64,7 @@ fn the_scrape_is_what_the_operators_page_says() {
         let testbed = Testbed::start(options(&["eu", "us"], 1)).await.unwrap();
         let url = testbed.region("eu").instances[0].url();
         let t = topic(&url, "page").await;
-        let observed = crate::api::topic_with(&url, "observed", json!({"window_ms": 60_000, "mode": "observe"})).await;
+        let observed = crate::api::topic_with(&url, "observed", json!({"window_ms": 600_000, "mode": "observe"})).await;
         some_of_everything(&url, &t).await;
         check(&url, &t, json!({"key": "us:1"})).await.is("first");
         crate::api::put(&url, "/v1/machines/order", crate::machines::order()).await;
