@@ -4,19 +4,14 @@
 .PHONY: help run demo setup build package dist sbom test test-dist test-jvm test-slow test-all lint lint-quick deny doc
 .PHONY: model operator openapi clients differential console brokers pooler speed jvm-speed python-speed matrix chaos ha soak schemathesis image
 .PHONY: manual test-manual typescript go recipes typescript-speed
-.PHONY: setup-run setup-dist packaged test-exclusive test-concurrent debug debug-workspace
+.PHONY: setup-run setup-dist packaged test-exclusive test-concurrent test-extended suites debug debug-workspace
 
 RUN_SUITES := sh tests/support/run.sh
 # The executable that goes into packages. Set DEDUP_BIN to supply one instead of building it.
 PACKAGED := $(or $(DEDUP_BIN),target/packaged/dedup)
 # Benchmarks need a real disk, and fault tests keep the history of a failed run there.
 RUN_ON_DISK := env TMPDIR=$(or $(TMPDIR),/tmp) $(RUN_SUITES)
-# These assert latencies or recovery times, so no other suite runs beside them. The example keeps
-# RocketMQ's default timeout of 3 s, which aborts its startup on a busy machine.
-EXCLUSIVE_SUITES := rust-slow postgres18 console rocketmq-example
-# The longest come first, so that both cores stay busy until the end.
-CONCURRENT_SUITES := spring relay conformance shop dist python-client recipes brokers java-client model \
-	operator manual differential monitoring typescript go kubernetes jvm-unit generated-clients charts compose openapi
+suites_in = $(shell sh tests/support/groups.sh $(1))
 
 help: ## Show this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -63,16 +58,19 @@ test-manual: tools-console tools-dist ## Check the manual's links and open it in
 test-jvm: tools-jvm debug ## Test the Spring Boot starter and the Kafka relay on real brokers; ARGS="shop --kills 200"
 	@$(RUN_SUITES) jvm -- $(ARGS)
 
-test-slow: test-exclusive test-concurrent ## Run the long Rust tests and the client, browser, broker, JVM and packaging suites
-	@$(RUN_SUITES) install
+test-slow: test-exclusive test-concurrent ## Run the rest of CI's tests: the slow Rust tests, the model, the clients and the browser
 
-test-all: test test-slow ## Run test and test-slow
+test-all: ## Run every lint and test, including the matrices, recipes, packages and faults (hours)
+	@$(MAKE) --keep-going lint deny test test-slow test-extended
 
-lint: lint-quick ## Check formatting and lint the Rust, Java, shell and Python code and the workflows
+suites: setup debug-workspace ## Run suites by name; ARGS="relay recipes", or ARGS="upgrade -- a5f59eaf"
+	@$(RUN_SUITES) $(ARGS)
+
+lint: lint-quick ## Check formatting and lint the Rust, Java, shell and Python code, the examples and the workflows
 	@$(RUN_SUITES) clippy
 
 lint-quick: tools-lint ## Run all of these lints except Clippy
-	@$(RUN_SUITES) --jobs 2 java rustfmt scripts python
+	@$(RUN_SUITES) --jobs 2 $(call suites_in,quick-lints)
 
 deny: ## Check licences and dependency rules with cargo-deny
 	@$(RUN_SUITES) deny
@@ -130,11 +128,11 @@ matrix: debug-workspace ## Run the storage and failover tests on Postgres 15 to 
 	@$(RUN_SUITES) matrix -- $(ARGS)
 
 chaos: debug-workspace ## Inject each fault once and check the recorded history
-	@$(RUN_ON_DISK) chaos -- --seconds 4
+	@$(RUN_ON_DISK) faults
 
 ha: debug-workspace ## Test Patroni switchover and failover under load; ARGS="--seconds 300"
 	@sh infra/setup.sh ha
-	@$(RUN_ON_DISK) chaos -- patroni $(or $(ARGS),--seconds 25)
+	@$(RUN_ON_DISK) ha -- $(ARGS)
 
 soak: debug-workspace ## Run faults, fuzzing and a simulated year (hours); ARGS="--minutes 60 --seed 1"
 	@$(RUN_ON_DISK) soak -- $(ARGS)
@@ -146,10 +144,17 @@ image: debug ## Build the container image and run it with Podman (needs root)
 	@$(RUN_SUITES) image
 
 test-exclusive: debug-workspace tools-console
-	@$(RUN_SUITES) $(EXCLUSIVE_SUITES)
+	@$(RUN_SUITES) $(call suites_in,ci-exclusive)
 
 test-concurrent: debug-workspace tools-slow
-	@sh tests/support/with-brokers.sh $(RUN_SUITES) --jobs 3 $(CONCURRENT_SUITES)
+	@sh tests/support/with-brokers.sh $(RUN_SUITES) --jobs 3 $(call suites_in,ci-concurrent)
+
+test-extended: debug-workspace tools-all
+	@status=0; \
+	sh tests/support/with-brokers.sh $(RUN_SUITES) --jobs 3 $(call suites_in,extended-concurrent) || status=1; \
+	$(RUN_SUITES) $(call suites_in,extended-exclusive) || status=1; \
+	$(RUN_ON_DISK) $(call suites_in,faults) || status=1; \
+	exit $$status
 
 setup-run:
 	@sh infra/setup.sh run

@@ -7,6 +7,7 @@
 #   run     building and running: Postgres, Redis, a C compiler, CA certificates and curl
 #   test    run, plus the tools of `make test` and `make demo`
 #   slow    test, plus the tools of `make test-slow`
+#   all     the tools of `make test-all`
 #   dist    the tools of `make dist` and `make manual`
 #   lint, openapi, clients, console, monitoring, brokers, recipes, jvm, packaging, pooler, ha, image: the tools of that suite
 set -eu
@@ -55,7 +56,8 @@ check() {
             ls /usr/lib/*/faketime/libfaketime.so.1 >/dev/null 2>&1 || need faketime
             /usr/bin/python3 -c 'import psycopg2' 2>/dev/null || need python3 python3-psycopg2
             ;;
-        slow) check mariadb openapi clients console monitoring brokers recipes jvm packaging ;;
+        slow) check mariadb clients console jvm ;;
+        all) check lint slow openapi monitoring brokers recipes packaging dist pooler ha image ;;
         dist)
             check venv maven
             has objcopy || need binutils

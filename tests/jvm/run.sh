@@ -1,7 +1,7 @@
 #!/bin/sh
 # Tests the Java modules on Apache Kafka, Apache RocketMQ and RabbitMQ. See README.md.
 #
-#   sh tests/jvm/run.sh                       CI's parts: unit, client, spring, recipe, shop-quick and relay
+#   sh tests/jvm/run.sh                       the main parts: unit, client, spring, recipe, shop-quick and relay
 #   sh tests/jvm/run.sh unit [CLASS]          the JUnit tests that need no server
 #   sh tests/jvm/run.sh client [CLASS]        the Java client against two regions
 #   sh tests/jvm/run.sh starter               listeners and web
@@ -81,7 +81,6 @@ run_part() {
         within 3300 python -m testkit dedup mariadb -- sh tests/jvm/starter.sh listeners MariaDbSoak
         ;;
     traced) test_traced ;;
-    # `make soak` repeats these two parts on the other Spring Boot version and on RocketMQ.
     spring)
         require_mariadb
         on_servers sh -ec "BOOT_VERSIONS=4 sh tests/jvm/starter.sh 'listeners web'

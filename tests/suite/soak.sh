@@ -13,16 +13,11 @@ cd "$(dirname "$0")/../.."
 seed=$(date +%s)
 sh tests/model/run.sh --seconds 600 --seed "$seed"
 sh tests/operator/run.sh --seconds 3600 --seed "$seed"
-sh tests/jvm/run.sh starter
-sh tests/jvm/run.sh mariadb
-sh tests/jvm/run.sh differential
 sh tests/jvm/run.sh shop --kills 50
-sh tests/jvm/run.sh traced
 export DEDUP_TEST_LEAK_KEYS=100000
 DEDUP_TEST_SINGLE_PERCENT=100 sh tests/clients/typescript/run.sh
-sh tests/clients/typescript/runtimes.sh
-sh tests/clients/python/run.sh --versions
-sh tests/clients/go/run.sh --all-libraries
+sh tests/clients/python/run.sh
+sh tests/clients/go/run.sh
 sh tests/recipes/run.sh --kills 100
 echo "seed of the fuzz and property tests: $seed"
 export DEDUP_TEST_SECONDS=43200 DEDUP_FUZZ_SEED="$seed" PROPTEST_RNG_SEED="$seed"

@@ -1,5 +1,5 @@
 # shellcheck shell=sh disable=SC2034  # the runner reads the variables
-# The list of test suites.
+# The list of test suites. groups.sh says when each of them runs.
 
 # Sets the deadline (minutes) and command of a suite. Deadlines allow for a first build and downloads.
 look_up() {
@@ -16,6 +16,9 @@ look_up() {
     differential) minutes=30 command='sh tests/clients/differential/run.sh' ;;
     typescript) minutes=30 command='sh tests/clients/typescript/run.sh' ;;
     go) minutes=30 command='sh tests/clients/go/run.sh' ;;
+    python-versions) minutes=40 command='sh tests/clients/python/run.sh --versions' ;;
+    typescript-runtimes) minutes=30 command='sh tests/clients/typescript/runtimes.sh' ;;
+    go-libraries) minutes=30 command='sh tests/clients/go/run.sh --all-libraries' ;;
     recipes) minutes=30 command='sh tests/recipes/run.sh' ;;
     python-speed) minutes=20 command='sh tests/clients/speed/run.sh python' ;;
     typescript-speed) minutes=20 command='sh tests/clients/speed/run.sh typescript' ;;
@@ -25,12 +28,17 @@ look_up() {
     brokers) minutes=30 command='sh tests/brokers/run.sh smoke' ;;
     jvm) minutes=60 command='sh tests/jvm/run.sh' ;;
     jvm-unit) minutes=30 command='sh tests/jvm/run.sh unit' ;;
-    spring) minutes=40 command='sh tests/jvm/run.sh spring' ;;
+    spring) minutes=40 command='env BOOT_VERSIONS=4 sh tests/jvm/run.sh starter' ;;
+    spring-boot3) minutes=40 command='env BOOT_VERSIONS=3 sh tests/jvm/run.sh starter' ;;
+    spring-differential) minutes=60 command='sh tests/jvm/run.sh differential' ;;
+    spring-mariadb) minutes=30 command='sh tests/jvm/run.sh mariadb' ;;
+    spring-traced) minutes=40 command='sh tests/jvm/run.sh traced' ;;
     rocketmq-example) minutes=20 command='sh tests/jvm/run.sh recipe' ;;
     shop) minutes=30 command='sh tests/jvm/run.sh shop-quick' ;;
     relay) minutes=30 command='sh tests/jvm/run.sh relay' ;;
     dist) minutes=40 command='sh tests/packaging/dist.sh' ;;
     install) minutes=30 command='sh tests/packaging/install.sh' ;;
+    upgrade) minutes=45 command='sh tests/compatibility/upgrade.sh' ;;
     compose) minutes=10 command='sh tests/packaging/compose.sh' ;;
     charts) minutes=10 command='sh tests/packaging/charts.sh' ;;
     kubernetes) minutes=15 command='sh tests/packaging/kubernetes.sh' ;;
@@ -39,6 +47,7 @@ look_up() {
     java) minutes=15 command='sh tests/lint/java.sh' ;;
     python) minutes=15 command='sh tests/lint/python.sh' ;;
     scripts) minutes=10 command='sh tests/lint/scripts.sh' ;;
+    examples) minutes=15 command='sh tests/lint/examples.sh' ;;
     deny) minutes=10 command='sh tests/lint/deny.sh' ;;
     doc) minutes=30 command='env RUSTDOCFLAGS=-Dwarnings cargo doc --locked --workspace --no-deps' ;;
     brokers-full) minutes=150 command='sh tests/brokers/run.sh all' ;;
@@ -50,6 +59,8 @@ look_up() {
     image) minutes=30 command='sh tests/packaging/image.sh' ;;
     dashboards) minutes=10 command='sh infra/grafana/check/schema.sh' ;;
     chaos) minutes=120 command=${DEDUP_CHAOS_BIN:-target/debug/dedup-chaos} ;;
+    faults) minutes=120 command="${DEDUP_CHAOS_BIN:-target/debug/dedup-chaos} --seconds 4" ;;
+    ha) minutes=30 command='sh tests/chaos/ha.sh' ;;
     soak) minutes=1440 command='sh tests/suite/soak.sh' ;;
     *) echo "unknown suite '$1'; the suites are listed in tests/support/suites.sh" >&2 && exit 2 ;;
     esac

@@ -28,7 +28,7 @@ GROUPS_AT_ONCE = 4
 
 def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="run.sh", description=__doc__)
-    parser.add_argument("--all", action="store_true", help="run every set-up instead of the CI subset")
+    parser.add_argument("--all", action="store_true", help="run every set-up instead of the default subset")
     parser.add_argument("--write-table", action="store_true", help=f"run every set-up, and update {PAGE.name} if none fails")
     parser.add_argument("--only", metavar="REGEX", help="run the set-ups whose name or options match")
     parser.add_argument("--client", metavar="CHECKOUT_OR_COMMIT", help="test another version of the client")

@@ -1,0 +1,37 @@
+#!/bin/sh
+# Prints the suites of each group, one per line. The Makefile, CI and the GitHub workflow all read this file.
+#
+#   sh tests/support/groups.sh GROUP...
+set -eu
+
+# In the groups that run several suites at a time, the longest come first, so that both cores stay busy until the end.
+print_group() {
+    case $1 in
+    quick-lints) echo java rustfmt scripts python examples ;;
+    lints) print_group quick-lints && echo clippy deny ;;
+
+    # These depend on real timeouts, so no other suite runs beside them. The example keeps RocketMQ's
+    # default timeout of 3 s, which aborts its startup on a busy machine.
+    ci-exclusive) echo rust-slow console rocketmq-example ;;
+    ci-concurrent) echo conformance shop python-client java-client model typescript go jvm-unit ;;
+
+    extended-concurrent)
+        echo spring-differential spring relay dist recipes brokers spring-boot3 python-versions spring-traced operator manual
+        echo differential monitoring spring-mariadb typescript-runtimes go-libraries kubernetes generated-clients
+        echo charts compose openapi dashboards
+        ;;
+    # These run Cargo, or depend on real timeouts.
+    extended-exclusive) echo doc upgrade install matrix pooler schemathesis image ;;
+    faults) echo faults ha ;;
+
+    tests) echo rust && print_groups ci-exclusive ci-concurrent extended-concurrent extended-exclusive faults ;;
+    # Benchmarks, long repetitions, and other selections of the tests above.
+    on-demand) echo python-speed typescript-speed brokers-speed brokers-full soak chaos jvm postgres18 ;;
+    *) echo "unknown group '$1'; the groups are listed in $0" >&2 && exit 2 ;;
+    esac
+}
+
+print_groups() { for group; do print_group "$group"; done; }
+
+suites=$(print_groups "$@")
+echo "$suites" | tr ' ' '\n'
