@@ -46,12 +46,12 @@ impl Topology {
     }
 }
 
-/// What the pool knows about a set of homes while a testbed has them.
+/// The pool's record of one set of homes.
 #[derive(Debug)]
 pub(crate) struct Loan {
     pub(crate) secret_hex: String,
     topology: Topology,
-    /// It owns the servers, so that they outlive the testbed.
+    /// This watchdog owns the servers, so that they outlive the testbed.
     watchdog: Arc<Watchdog>,
     /// A restart, a backup or a standby adds to the watchdog's processes.
     processes_started: usize,
@@ -89,7 +89,7 @@ impl Loan {
     /// Returns the homes to the pool, or stops them.
     pub(crate) fn end(self, homes: Vec<Postgres>) {
         let is_intact = self.watchdog.processes_started() == self.processes_started && homes.iter().all(Postgres::is_responsive);
-        if !is_intact || thread::panicking() {
+        if !is_intact || !homes.iter().all(Postgres::is_small) || thread::panicking() {
             return;
         }
         let mut idle = idle();

@@ -184,7 +184,7 @@ impl Testbed {
         self.regions.iter().find(|r| r.name == name).unwrap_or_else(|| panic!("this testbed has no region {name}"))
     }
 
-    /// The folder with all data, configurations and logs; gone when this is.
+    /// The folder with all data, configurations and logs, except those of borrowed homes; gone when this is.
     #[must_use]
     pub fn dir(&self) -> &Path {
         self.watchdog.dir()
@@ -206,6 +206,7 @@ impl Testbed {
     }
 
     /// Ends every process and removes the folder; returns when that is done. Dropping does the same, without telling.
+    /// Borrowed homes return to their pool instead.
     ///
     /// # Errors
     /// If something could not be removed.

@@ -5,6 +5,9 @@ use tokio_postgres::Client;
 use super::Postgres;
 use crate::{Error, proc};
 
+/// A WAL file has 16 MB, and the directory also has one or two subdirectories.
+const WAL_ENTRIES_MAX: usize = 6;
+
 /// Everything that a test can change outside the database `dedup`.
 const SERVER_STATE: &str = "
     SELECT concat_ws(' ',
@@ -52,6 +55,11 @@ impl Postgres {
         superuser.batch_execute(&copy).await.map_err(failed)?;
         std::fs::write(&self.log, "").map_err(Error::io("empty the log of a home"))?;
         Ok(true)
+    }
+
+    /// Whether the server has written little. An idle home keeps its files, usually in memory, until its next reset.
+    pub(crate) fn is_small(&self) -> bool {
+        std::fs::read_dir(self.data.join("pg_wal")).is_ok_and(|entries| entries.count() <= WAL_ENTRIES_MAX)
     }
 
     /// Whether the postmaster has neither exited nor been frozen.

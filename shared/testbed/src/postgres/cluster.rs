@@ -26,7 +26,7 @@ const SETTINGS: &[(&str, &str)] = &[
     ("dynamic_shared_memory_type", "mmap"),
 ];
 
-/// Saves CPU time in servers that live for seconds: most of their writes are full pages, and most sessions are short.
+/// Saves CPU time in the servers of tests: most of their writes are full pages, and most sessions are short.
 pub(super) const TEST_SETTINGS: &[(&str, &str)] = &[("wal_compression", "lz4"), ("shared_preload_libraries", "plpgsql")];
 
 /// Copies the data directory `source` to `data`. Settings given by the caller come last and so win.
