@@ -50,10 +50,10 @@ def empty_service():
 def test_recorded_rows_are_skipped_and_return_their_results(release, dialect, empty_database, empty_service):
     for statement in (release / f"{dialect}.sql").read_text().split(";\n")[:-1]:
         empty_database.query(statement)
-    # Move the rows to the present, or they would expire.
+    # Move the rows to the present, or they would expire. The rows that describe the table have no times.
     age_ms = time.time_ns() // 1_000_000 - empty_database.query("SELECT max(granted_at_ms) FROM dedup_inbox")[0]
     for column in "granted_at_ms", "expires_at_ms", "prune_at_ms":
-        empty_database.query(f"UPDATE dedup_inbox SET {column} = {column} + {age_ms}")
+        empty_database.query(f"UPDATE dedup_inbox SET {column} = {column} + {age_ms} WHERE granted_at_ms > 0")
 
     for framework in "django", "session":
         assert deliver_all(empty_service, release, empty_database, framework) == []
