@@ -159,7 +159,7 @@ pub async fn topic(url: &str, name: &str) -> String {
     topic_with(url, name, json!({"window_ms": 86_400_000})).await
 }
 
-/// As long as a test may run. The product's default of 30 s can expire on a busy machine, and the key is then `first` again.
+/// This lease lasts until a test's own deadline. The product's default of 30 s can expire on a busy machine, and the key is then `first` again.
 const LEASE_MS: u64 = 600_000;
 
 /// A new topic of a given policy. Unless the policy mentions the lease, no claim's lease expires during the test.

@@ -42,7 +42,8 @@ fn case_a1_a_lapsed_lease_is_taken_over_with_a_higher_fence() {
 #[test]
 fn case_a2_every_claim_has_a_finite_lease() {
     run(async {
-        let url = url("eu", 0).await;
+        let clock = clocked().await;
+        let url = clock.url(0);
         let t = format!("a2-{:08x}", rand::random::<u32>());
         put(&url, &format!("/v1/topics/{t}"), json!({"window_ms": 86_400_000})).await;
         let first = claim(&url, &t, json!({"key": "eu:k"})).await.is("first");

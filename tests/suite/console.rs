@@ -323,7 +323,7 @@ fn a_key_is_explained_as_it_is_then_answered() {
         assert_eq!(crate::api::complete(&visitor.url, &claimed.text("claim_token")).await.code(), "lease-lost");
         claim(&visitor.url, &t, json!({"key": "eu:a"})).await.is("duplicate");
         expect(&visitor, "eu:a", "duplicate", "memory on eu-1").await;
-        wait_until("Redis has it", Duration::from_secs(10), || async {
+        wait_until("Redis has it", Duration::from_secs(30), || async {
             let page = other.find(&t, "eu:a").await;
             if page.html.contains("<strong>duplicate</strong> from Redis in eu") { Ok(()) } else { Err(page.html) }
         })

@@ -14,13 +14,13 @@ use tokio::net::TcpStream;
 
 use crate::api::{claim, complete, metrics, series, topic};
 use crate::blocking::claim_new_keys;
-use crate::harness::{options, run};
+use crate::harness::{options, run, timed};
 
 /// Requests are served while 2,000 connections send nothing and 200 bodies drip. The instance then closes the dripping ones.
 /// Seen to fail with a handler that waits for a body on the thread that serves all others.
 #[test]
 fn slow_silent_sockets_hurt_nobody() {
-    run(async {
+    timed(async {
         let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();
         let instance = &testbed.region("eu").instances[0];
         let url = instance.url();
@@ -111,9 +111,9 @@ fn slow_two_thousand_waiting_callers_cost_a_few_statements() {
     });
 }
 
-/// Case O1: callers that do not wait but ask again after `retry_after_ms` share looks as well: the home is asked at most 50 times a second
-/// for that key, other keys are served meanwhile, and a completion reaches each with its next question. (`DEDUP_CROWD` callers, 500.)
-/// Seen to fail without the rest between two looks at a key in progress.
+/// Case O1: callers that retry after `retry_after_ms` share lookups too, so the home gets at most 50 calls a second for their key.
+/// Other keys are served meanwhile, and each caller sees the completion with its next request. `DEDUP_CROWD` sets their number (500).
+/// Seen to fail without the pause between two lookups of a key in progress.
 #[test]
 fn slow_polling_callers_hurt_nobody() {
     run(async {

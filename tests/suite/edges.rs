@@ -141,7 +141,6 @@ async fn abandon_scrapes(url: &str, patience: Duration) {
 }
 
 /// Four lists of 30,000 open claims run, and 64 more are queued when their clients disconnect. The queued ones are never built.
-/// Seen to fail with a queue that ignores disconnects.
 #[test]
 fn slow_lists_are_not_made_for_callers_that_have_left() {
     run(async {
@@ -166,7 +165,7 @@ fn slow_lists_are_not_made_for_callers_that_have_left() {
             socket.read_to_string(&mut response).await.unwrap();
             response
         };
-        // The one list too many shows that the queue is full.
+        // The rejection of the 69th list shows that the other 68 have arrived.
         let mut lists: FuturesUnordered<_> = (0..4 + 64 + 1).map(abandon_list).collect();
         let rejected = lists.next().await.unwrap();
         assert!(rejected.contains("too many requests of this kind are queued"), "{rejected}");

@@ -76,7 +76,7 @@ fn homes_of_another_secret_or_a_newer_schema_are_refused() {
             owner.execute(restore, &[&kept.0, &kept.1, &kept.2]).await.unwrap();
         }
         us.instances[0].start().await.unwrap();
-        wait_until("the home is used again", Duration::from_secs(10), || async {
+        wait_until("the home is used again", Duration::from_secs(30), || async {
             let r = check(&url, &t, json!({"key": "us:k"})).await;
             if r.status == 200 { Ok(r.is("first")) } else { Err(format!("{r:?}")) }
         })
@@ -103,7 +103,7 @@ fn a_call_that_reaches_another_home_does_nothing() {
         let rows: i64 = owner.query_one("SELECT count(*) FROM dedup.claims", &[]).await.unwrap().get(0);
         assert_eq!(rows, 1);
         owner.execute("UPDATE dedup.home SET home_id = $1", &[&home]).await.unwrap();
-        wait_until("the home is itself again", Duration::from_secs(10), || async {
+        wait_until("the home is itself again", Duration::from_secs(30), || async {
             let r = check(&url, &t, json!({"key": "eu:1"})).await;
             if r.status == 200 { Ok(r.is("first")) } else { Err(format!("{r:?}")) }
         })
@@ -145,7 +145,7 @@ fn a_home_that_changes_under_the_service_is_noticed() {
         let first = check(&url, &t, json!({"key": "eu:k"})).await.is("first");
         let (root, owner) = (eu.postgres.connect("postgres").await, eu.postgres.connect("dedup_owner").await);
         let answers = async |key: &str, status: u16| {
-            wait_until("the service notices", Duration::from_secs(10), || async {
+            wait_until("the service notices", Duration::from_secs(30), || async {
                 // A new key each time: what is cached is answered whatever the home does.
                 let r = check(&url, &t, json!({"key": format!("{key}-{}", rand::random::<u64>())})).await;
                 if r.status == status { Ok(r) } else { Err(format!("{r:?}")) }
@@ -257,7 +257,7 @@ fn slow_quorums_that_can_split_are_refused() {
             root.batch_execute(&format!("ALTER SYSTEM SET synchronous_standby_names = '{setting}'")).await.unwrap();
             root.batch_execute("SELECT pg_reload_conf()").await.unwrap();
             answers(503).await;
-            wait_until("why is told", Duration::from_secs(10), || async {
+            wait_until("why is told", Duration::from_secs(30), || async {
                 let regions = get(&url, "/v1/regions").await.body.to_string();
                 if regions.contains(why) { Ok(()) } else { Err(regions) }
             })

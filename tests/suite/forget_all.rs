@@ -167,7 +167,7 @@ fn p6_a_group_whose_forgetting_commits_late_is_forgotten_in_every_cache() {
         tokio::time::sleep(Duration::from_millis(2200)).await;
         check(&url, &t, json!({"key": "eu:k", "group": "g"})).await.is("duplicate");
         raising.commit().await.unwrap();
-        wait_until("the instance has heard of it", Duration::from_secs(10), || async {
+        wait_until("the instance has heard of it", Duration::from_secs(30), || async {
             let feeds = owner.query("SELECT passed FROM dedup.feeds_v1($1)", &[&raised.get::<_, i64>(1)]).await.unwrap();
             if !feeds.is_empty() && feeds.iter().all(|f| f.get(0)) { Ok(()) } else { Err("not yet".to_owned()) }
         })

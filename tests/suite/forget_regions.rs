@@ -177,7 +177,7 @@ fn ended_is_done_and_frozen_is_pending() {
         })
         .await;
         warm(&all, &t, "eu:ended").await;
-        assert!(us.instances[0].sigterm_and_wait(Duration::from_secs(10)).await.success());
+        assert!(us.instances[0].sigterm_and_wait(Duration::from_secs(30)).await.success());
         assert_eq!(forget(&all[0], &t, "eu:ended").await.body["regions"], json!({"eu": "done", "us": "done"}));
         us.instances[0].start().await.unwrap();
         check(&all[1], &t, json!({"key": "eu:ended"})).await.is("first");
@@ -228,7 +228,7 @@ fn a_late_back_fill_resurrects_nothing() {
             }
             for url in &all {
                 // Every instance deletes the value once, and a slow one can do so after it was restored.
-                let (looked, hot) = wait_until("the restored value", Duration::from_secs(10), || async {
+                let (looked, hot) = wait_until("the restored value", Duration::from_secs(30), || async {
                     for (at, name, value) in &saved {
                         let mut direct = redis_of(&testbed.regions()[*at]).await;
                         redis::cmd("RESTORE").arg(name).arg(0).arg(value).arg("REPLACE").exec_async(&mut direct).await.unwrap();

@@ -35,7 +35,7 @@ pub fn timed(test: impl Future<Output = ()>) {
     block_on(&[], Box::pin(test));
 }
 
-/// Like [`timed`], but no other test runs meanwhile. Use it for a timeout of under a second that the test cannot lengthen.
+/// Like [`timed`], but no other test runs meanwhile. Use it for a short timeout that the test cannot lengthen, or a load that needs both cores.
 pub fn alone(test: impl Future<Output = ()>) {
     let _alone = MACHINE.write().unwrap_or_else(PoisonError::into_inner);
     block_on(&[], Box::pin(test));

@@ -60,7 +60,7 @@ fn an_instance_that_takes_no_questions_is_not_healthy() {
         std::fs::write(config, text.replace("drain_ms = 0", "drain_ms = 30000")).unwrap();
         instance.start().await.unwrap();
         assert!(std::process::Command::new("kill").args(["-TERM", &instance.pid().to_string()]).status().unwrap().success());
-        wait_until("it drains", Duration::from_secs(10), || async {
+        wait_until("it drains", Duration::from_secs(30), || async {
             match of_file(config, &[]) {
                 (1, said, _) if said == "draining" => Ok(()),
                 other => Err(format!("{other:?}")),

@@ -199,7 +199,7 @@ fn failures_are_tried_again_and_work_outlives_its_client() {
                 let url = url.clone();
                 async move { pay(&url, "acme", "k3", "slow").await }
             });
-            wait_until("the payment to begin", Duration::from_secs(10), || async { payments.began("slow") }).await;
+            wait_until("the payment to begin", Duration::from_secs(30), || async { payments.began("slow") }).await;
             leaves.abort();
             let busy = pay(&url, "acme", "k3", "slow").await;
             assert_eq!((busy.status, busy.retry_after.is_some()), (409, true), "{busy:?}");

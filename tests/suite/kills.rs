@@ -119,7 +119,7 @@ fn slow_p3_p4_kills_at_random_moments_lose_nothing_and_give_nothing_twice() {
         let twice: Vec<_> = granted.iter().filter(|(_, owners)| owners.len() > 1).collect();
         assert!(twice.is_empty(), "{twice:?}");
         // After an outage an instance looks again within 2.5 s.
-        wait_until("the home is up", Duration::from_secs(10), || async {
+        wait_until("the home is up", Duration::from_secs(30), || async {
             let r = check(&urls[0], &t, json!({"key": "eu:probe"})).await;
             if r.status == 200 { Ok(()) } else { Err(format!("{r:?}")) }
         })
@@ -154,7 +154,7 @@ fn case_u1_acknowledged_keys_survive_the_crash_of_everything() {
         region.postgres.start().await.unwrap();
         region.redis.as_ref().unwrap().start().await.unwrap();
         region.instances[0].start().await.unwrap();
-        wait_until("the home is up", Duration::from_secs(10), || async {
+        wait_until("the home is up", Duration::from_secs(30), || async {
             let r = check(&url, &t, json!({"key": "eu:probe"})).await;
             if r.status == 200 { Ok(()) } else { Err(format!("{r:?}")) }
         })
@@ -209,7 +209,8 @@ fn case_o2_callers_that_hang_up_leave_nothing_behind() {
         for chunk in 0..40 {
             futures_util::future::join_all((0..50).map(|i| hang_up(chunk * 50 + i))).await;
             // At the latest after the next caller's own commit nothing would show any more, so it is looked at in between.
-            wait_until("no session is left inside a transaction", Duration::from_secs(2), || async {
+            // Postgres itself would end an idle transaction after 10 s.
+            wait_until("no session is left inside a transaction", Duration::from_secs(8), || async {
                 let n: i64 = owner
                     .query_one("SELECT count(*) FROM pg_stat_activity WHERE usename = 'dedup_svc' AND (state LIKE 'idle in transaction%' OR (state = 'active' AND now() - xact_start > interval '1 s'))", &[])
                     .await

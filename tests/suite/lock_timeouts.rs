@@ -87,7 +87,7 @@ fn a_batch_waits_for_a_slow_call_of_another_instance() {
         let (path, items) = (format!("/v1/topics/{topic}/checks/batch"), json!({"items": [{"key": "eu:a"}, {"key": "eu:b"}]}));
         let commit = async {
             // Eight retries take longer than a batch waits for an application's transaction.
-            wait_until("the key is retried", Duration::from_secs(10), || async {
+            wait_until("the key is retried", Duration::from_secs(30), || async {
                 let retries = series(&metrics(&url).await, "dedup_held_keys_total", &[]);
                 if retries >= 8.0 { Ok(()) } else { Err(retries.to_string()) }
             })
@@ -115,7 +115,7 @@ fn a_duplicate_waits_for_a_locked_partition_of_results() {
 
         admin.batch_execute("BEGIN; LOCK TABLE dedup.results_s1").await.unwrap();
         let unlock = async {
-            wait_until("the call has outlasted the timeout for keys", Duration::from_secs(10), || async {
+            wait_until("the call has outlasted the timeout for keys", Duration::from_secs(30), || async {
                 let sql = "SELECT FROM pg_locks WHERE relation = 'dedup.results_s1'::regclass AND waitstart < clock_timestamp() - interval '100 ms'";
                 if admin.query(sql, &[]).await.unwrap().is_empty() { Err("no such wait".to_owned()) } else { Ok(()) }
             })

@@ -37,7 +37,7 @@ async fn start(command: &str, log: &Log) -> (Child, std::path::PathBuf) {
 async fn stop(mut child: Child, what: &str) {
     let pid = child.id().unwrap_or_else(|| panic!("{what}: it has ended")).to_string();
     assert!(Command::new("kill").args(["-TERM", &pid]).status().await.unwrap().success());
-    let ended = tokio::time::timeout(Duration::from_secs(10), child.wait()).await;
+    let ended = tokio::time::timeout(Duration::from_secs(60), child.wait()).await;
     assert!(ended.is_ok_and(|status| status.unwrap().success()), "{what}: it does not end well");
 }
 

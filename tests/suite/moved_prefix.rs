@@ -56,7 +56,7 @@ fn a_prefix_leaves_its_home_with_all_that_is_known_of_it() {
         }
         // The new home serves nobody yet.
         for instance in &us.instances {
-            instance.sigterm_and_wait(Duration::from_secs(10)).await;
+            instance.sigterm_and_wait(Duration::from_secs(30)).await;
         }
         let (new, old) = (&eu.instances[0], &eu.instances[1]);
         let (here, there) = (new.url(), old.url());

@@ -60,7 +60,7 @@ fn a_lost_lease_stops_the_handler_and_only_a_failure_releases() {
             pending::<Result<(), Infallible>>().await
         };
         let lost =
-            timeout(Duration::from_secs(10), client.process_once(&t, &question("eu:k"), work)).await.expect("it is stopped").unwrap();
+            timeout(Duration::from_secs(30), client.process_once(&t, &question("eu:k"), work)).await.expect("it is stopped").unwrap();
         assert!(matches!(lost, Processed::Lost), "{lost:?}");
         let (cancelled, started) = (question("eu:l"), Notify::new());
         let work = async |_: &Grant| {

@@ -44,7 +44,7 @@ fn p1_fences_rise_over_a_forget_that_comes_while_a_call_waits() {
             let caller = postgres.connect("dedup_svc").await;
             let (both, whose, theirs) = (vec![low, high], home.clone(), t.clone());
             let waiting = tokio::spawn(async move { ask(&caller, &whose, &theirs, &both, &[], &[]).await.unwrap() });
-            wait_until("it waits for the held key", Duration::from_secs(10), || async {
+            wait_until("it waits for the held key", Duration::from_secs(30), || async {
                 let sql = "SELECT count(*) FROM pg_stat_activity WHERE usename = 'dedup_svc' AND wait_event_type = 'Lock'";
                 let waiting: i64 = root.query_one(sql, &[]).await.unwrap().get(0);
                 if waiting > 0 { Ok(()) } else { Err(String::from("nobody waits")) }

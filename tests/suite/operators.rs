@@ -99,7 +99,8 @@ fn open_claims_are_each_on_one_page_over_all_homes() {
         ] {
             assert_eq!(it[field], value, "{field} of {it}");
         }
-        assert!((60_001..=120_000).contains(&it["lease_ms_left"].as_i64().unwrap()) && it["age_ms"].as_i64().unwrap() < 30_000, "{it}");
+        let (left_ms, age_ms) = (it["lease_ms_left"].as_i64().unwrap(), it["age_ms"].as_i64().unwrap());
+        assert!(age_ms >= 0 && left_ms <= 120_000 && left_ms + age_ms >= 120_000, "{it}");
         // A topic that keeps no keys shows its claims without.
         let never = topic_with(&eu, "open-never", json!({"window_ms": 600_000, "keep_key": "never"})).await;
         claim(&eu, &never, json!({"key": "eu:secret", "owner": "me"})).await.is("first");

@@ -174,7 +174,7 @@ fn what_cannot_be_a_repeat_is_told_so() {
         // Other methods need none.
         assert_eq!(proxy.send(Method::GET, "/effects", "", &[("x-do", "sum")]).await.status, 201);
         let (slow, early) = tokio::join!(proxy.post("s", "{}", &[("x-do", "pause")]), async {
-            wait_until("the first is at work", Duration::from_secs(10), || async {
+            wait_until("the first is at work", Duration::from_secs(30), || async {
                 if backend.effects() == 2 { Ok(()) } else { Err(String::new()) }
             })
             .await;

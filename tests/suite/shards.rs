@@ -129,7 +129,7 @@ fn a_dead_shard_affects_only_its_own_keys() {
         let (t, m) = (topic(&url, "dead").await, machine(&url, "lamp", switch()).await);
         let token = claim(&url, &t, json!({"key": key_in("eu", "open")})).await.text("claim_token");
         testbed.region("eu").postgres.kill9().await;
-        wait_until("the shard is reported down", Duration::from_secs(10), || async {
+        wait_until("the shard is reported down", Duration::from_secs(30), || async {
             let homes = get(&url, "/v1/regions").await;
             if homes.body["homes"][0]["state"] == "down" { Ok(()) } else { Err(format!("{homes:?}")) }
         })

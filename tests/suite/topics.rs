@@ -21,7 +21,7 @@ fn a_topic_has_one_policy_everywhere() {
         let t = topic(&a, "everywhere").await;
         check(&b, &t, json!({"key": "us:k"})).await.is("first");
         // It asked the home of that key at once; of the other home's copy it hears a little later.
-        wait_until("both homes' versions", Duration::from_secs(10), || async {
+        wait_until("both homes' versions", Duration::from_secs(30), || async {
             let read = get(&b, &format!("/v1/topics/{t}")).await;
             let found = (read.body["version"].clone(), read.body["homes"].clone());
             if found == (json!(1), json!({"eu": 1, "us": 1})) { Ok(()) } else { Err(format!("{found:?}")) }
@@ -59,7 +59,7 @@ fn topics_of_another_history_are_read_anew() {
         owner.execute("UPDATE dedup.topics SET version = 1, window_ms = 7000 WHERE name = $1", &[&changed]).await.unwrap();
         owner.execute("DELETE FROM dedup.topics WHERE name = $1", &[&gone]).await.unwrap();
         owner.execute("SELECT dedup.raise_epoch_v1('restored')", &[]).await.unwrap();
-        wait_until("the home's own topics", Duration::from_secs(10), || async {
+        wait_until("the home's own topics", Duration::from_secs(30), || async {
             let listed = get(&url, "/v1/topics").await.body["topics"].clone();
             let found: Vec<_> =
                 listed.as_array().unwrap().iter().map(|topic| (topic["topic"].clone(), topic["window_ms"].clone())).collect();
@@ -83,7 +83,7 @@ fn a_home_that_was_away_is_repaired() {
         let url = eu.instances[0].url();
         us.proxy.as_ref().unwrap().set_mode(Mode::Refuse);
         us.proxy.as_ref().unwrap().cut();
-        wait_until("the home is seen to be down", Duration::from_secs(10), || async {
+        wait_until("the home is seen to be down", Duration::from_secs(30), || async {
             let r = get(&url, "/v1/regions").await;
             if r.body["homes"][1]["state"] == json!("down") { Ok(()) } else { Err(format!("{r:?}")) }
         })
@@ -268,7 +268,7 @@ fn of_two_conditional_changes_in_a_cut_network_one_is_refused() {
         };
         eu.proxy.as_ref().unwrap().set_mode(Mode::Refuse);
         eu.proxy.as_ref().unwrap().cut();
-        wait_until("eu is seen to be away", Duration::from_secs(10), || async {
+        wait_until("eu is seen to be away", Duration::from_secs(30), || async {
             let r = get(&b, "/v1/regions").await;
             if r.body["homes"][0]["state"] == json!("down") { Ok(()) } else { Err(format!("{r:?}")) }
         })

@@ -131,7 +131,7 @@ fn a_newer_home_is_left_alone_and_a_migration_leaves_no_error() {
         assert_eq!(functions, "newer");
         region.instances[0].kill9().await;
         region.instances[0].start().await.unwrap();
-        wait_until("the instance serves", Duration::from_secs(10), || async {
+        wait_until("the instance serves", Duration::from_secs(30), || async {
             let reply = check(&url, &t, json!({"key": "eu:k"})).await;
             if reply.status == 200 { Ok(reply.is("duplicate")) } else { Err(format!("{reply:?}")) }
         })

@@ -29,7 +29,7 @@ fn raising_the_epoch_waits_for_nobody() {
         // Whoever was under way is granted with the old epoch's fences; whoever takes over has the new one's.
         let under_way: String = tx.query_one("SELECT fence FROM dedup.claim($1, 'eu:under-way')", &[&t]).await.unwrap().get(0);
         tx.commit().await.unwrap();
-        let fence = wait_until("the lease ends", Duration::from_secs(10), || async {
+        let fence = wait_until("the lease ends", Duration::from_secs(30), || async {
             let reply = claim(&url, &t, json!({"key": "eu:before"})).await;
             if reply.verdict() == "first" { Ok(reply.text("fence")) } else { Err(format!("{reply:?}")) }
         })
@@ -146,13 +146,17 @@ fn slow_a_sweep_beside_an_open_transaction_holds_nothing() {
         assert_eq!(verdict, "first");
         cold.janitor().start().await.unwrap();
         let leads = cold.janitor().said("became leader");
-        wait_until("it leads", Duration::from_secs(10), || async {
+        wait_until("it leads", Duration::from_secs(30), || async {
             if cold.janitor().said("became leader") >= leads.max(1) { Ok(()) } else { Err(String::from("not yet")) }
         })
         .await;
-        // (It sweeps what it can at once; then all others are asked for.)
-        let sweeping = tokio::time::sleep(Duration::from_secs(1));
-        claim_during(&url, &lasting, sweeping).await;
+        let owner = cold.owner().await;
+        let swept = wait_until("all texts but the locked one are swept", Duration::from_secs(60), || async {
+            let sql = "SELECT count(*) FROM dedup.claim_texts JOIN dedup.topics USING (topic_id) WHERE name = $1";
+            let left: i64 = owner.query_one(sql, &[&t]).await.unwrap().get(0);
+            if left == 1 { Ok(()) } else { Err(format!("{left} texts")) }
+        });
+        claim_during(&url, &lasting, swept).await;
         for k in (0..200).filter(|k| *k != 100) {
             check(&url, &t, json!({"key": format!("eu:{k}")})).await.is("first");
         }

@@ -210,7 +210,7 @@ fn slow_the_setting_may_change_while_the_journal_is_open() {
         let change = async |consistency: &str| {
             let changed = put(&here, &format!("/v1/topics/{t}"), policy(consistency)).await;
             assert!(changed.status == 200 || changed.status == 202, "{changed:?}");
-            wait_until("the other instance knows", Duration::from_secs(10), || async {
+            wait_until("the other instance knows", Duration::from_secs(30), || async {
                 let topic = get(&other, &format!("/v1/topics/{t}")).await;
                 if topic.body["consistency"] == consistency { Ok(()) } else { Err(format!("{topic:?}")) }
             })

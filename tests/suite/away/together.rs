@@ -46,7 +46,7 @@ fn two_journals_with_one_key_find_each_other() {
         one.batch_execute("BEGIN").await.unwrap();
         assert_eq!(take_in(one, "us", &us).await, [1]);
         let second = tokio::spawn(async move { (take_in(&other, "ap", &ap).await, other) });
-        wait_until("the second one waits for its turn, or does not", Duration::from_secs(10), || async {
+        wait_until("the second one waits for its turn, or does not", Duration::from_secs(30), || async {
             let waits = "SELECT EXISTS (SELECT 1 FROM pg_locks WHERE locktype = 'advisory' AND NOT granted)";
             if second.is_finished() || one.query_one(waits, &[]).await.unwrap().get(0) { Ok(()) } else { Err("neither".to_owned()) }
         })

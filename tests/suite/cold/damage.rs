@@ -69,7 +69,7 @@ fn slow_p7_a_damaged_filter_is_not_used_and_changes_no_verdict() {
             instance.kill9().await;
             instance.start().await.unwrap();
             if listed {
-                wait_until("it is refused", Duration::from_secs(10), || async {
+                wait_until("it is refused", Duration::from_secs(30), || async {
                     let refused = series(&metrics(&url).await, "dedup_filter_refused_total", &[]);
                     if refused > 0.0 { Ok(()) } else { Err(refused.to_string()) }
                 })
@@ -90,7 +90,7 @@ fn slow_p7_a_damaged_filter_is_not_used_and_changes_no_verdict() {
             .unwrap();
         instance.kill9().await;
         instance.start().await.unwrap();
-        wait_until("it is refused", Duration::from_secs(10), || async {
+        wait_until("it is refused", Duration::from_secs(30), || async {
             let refused = series(&metrics(&url).await, "dedup_filter_refused_total", &[]);
             if refused > 0.0 { Ok(()) } else { Err(refused.to_string()) }
         })

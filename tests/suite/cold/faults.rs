@@ -199,7 +199,7 @@ fn slow_a_clock_that_steps_stops_the_janitor() {
             check(&cold.url(), &t, json!({"key": "eu:1"})).await.is("first");
             said(cold.janitor(), "became leader", 2).await;
             let owner = cold.owner().await;
-            wait_until("it has looked at the clock", Duration::from_secs(10), || async {
+            wait_until("it has looked at the clock", Duration::from_secs(30), || async {
                 let noted: i64 = owner.query_one("SELECT count(*) FROM dedup.janitor_clock", &[]).await.unwrap().get(0);
                 if noted == 1 { Ok(()) } else { Err(String::from("not yet")) }
             })

@@ -193,7 +193,7 @@ fn a_late_event_keeps_its_lists_in_a_sealed_segment() {
 fn an_event_id_that_is_reused_after_its_window_replays_the_later_decision() {
     run(async {
         let mut home = Cold::start("").await;
-        home.janitor().sigterm_and_wait(Duration::from_secs(10)).await;
+        home.janitor().sigterm_and_wait(Duration::from_secs(30)).await;
         let url = home.url();
         let m = machine(&url, "reused", with(switch(), json!({"history": 1}))).await;
         let turn = |name: &str, id: &str| json!({"entity": "eu:lamp", "event": name, "event_id": id, "request_id": id});

@@ -104,7 +104,7 @@ fn slow_without_the_service_it_refuses_or_says_that_it_passes() {
         // A service that hears and says nothing: once that is known, nobody waits long for it.
         instance.sigstop().await;
         passes.post("n", "{}", &[]).await.is_effect(4);
-        // The proxy that has yet to notice gets its request first, and responds later.
+        // `late` does not know of the outage yet. It gets its request before `passes`, and must respond after it.
         let passed = tokio::select! {
             biased;
             _ = late.post("p", "{}", &[]) => panic!("the proxy that knows of the outage waited as long as one that does not"),

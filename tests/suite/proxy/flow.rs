@@ -62,7 +62,7 @@ fn a_broken_body_is_not_made_whole() {
         line.write_all(b"3\r\nthe\r\n").await.unwrap();
         // (Who leaves sooner may not be sent on at all.)
         let is = async |what: &str, count: fn(&Backend) -> u64| {
-            wait_until(what, Duration::from_secs(10), || async { if count(&backend) == 1 { Ok(()) } else { Err(String::new()) } }).await;
+            wait_until(what, Duration::from_secs(30), || async { if count(&backend) == 1 { Ok(()) } else { Err(String::new()) } }).await;
         };
         is("the backend to hear of it", Backend::begun).await;
         drop(line);

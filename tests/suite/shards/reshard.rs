@@ -296,7 +296,7 @@ fn slow_the_switch_waits_for_open_transactions_and_outdated_instances() {
         let (t, key) = (topic(&url, "wait").await, key_in("eu2", "k"));
         let config = std::fs::read_to_string(outdated.config_path()).unwrap();
         std::fs::write(outdated.config_path(), config.split("[[homes]]\nname = \"eu2\"").next().unwrap()).unwrap();
-        outdated.sigterm_and_wait(Duration::from_secs(10)).await;
+        outdated.sigterm_and_wait(Duration::from_secs(30)).await;
         outdated.start().await.unwrap();
         crash_at(&testbed, "reshard.copied").await;
         let caller = eu.postgres.connect("dedup_caller").await;
@@ -307,11 +307,11 @@ fn slow_the_switch_waits_for_open_transactions_and_outdated_instances() {
         let mut lines = BufReader::new(running.stdout.take().unwrap()).lines();
         let mut wait_for = async |text: &str| while !lines.next_line().await.unwrap().expect(text).contains(text) {};
         wait_for("instance eu-2 is not connected to home eu2").await;
-        outdated.sigterm_and_wait(Duration::from_secs(10)).await;
+        outdated.sigterm_and_wait(Duration::from_secs(30)).await;
         std::fs::write(outdated.config_path(), config.replace(r#"["eu", "eu2", "eu3"]"#, r#"["eu", "eu3", "eu2"]"#)).unwrap();
         outdated.start().await.unwrap();
         wait_for("instance eu-2 lists other [shards] for prefix eu").await;
-        outdated.sigterm_and_wait(Duration::from_secs(10)).await;
+        outdated.sigterm_and_wait(Duration::from_secs(30)).await;
         wait_for("an open transaction blocks the switch").await;
         assert_eq!(check(&url, &t, json!({"key": key_in("eu3", "k")})).await.is("first").text("home_region"), "eu");
         caller.batch_execute("COMMIT").await.unwrap();

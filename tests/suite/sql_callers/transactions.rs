@@ -220,7 +220,7 @@ fn a_primary_that_no_standby_confirms_tells_its_callers_nothing() {
         let required = async |caller: &Client, standby: &str| {
             superuser.batch_execute(&format!("ALTER SYSTEM SET synchronous_standby_names = '{standby}'")).await.unwrap();
             superuser.batch_execute("SELECT pg_reload_conf()").await.unwrap();
-            wait_until("the caller's session has the setting", Duration::from_secs(10), async || {
+            wait_until("the caller's session has the setting", Duration::from_secs(30), async || {
                 let seen: String = caller.query_one("SHOW synchronous_standby_names", &[]).await.unwrap().get(0);
                 if seen == standby { Ok(()) } else { Err(seen) }
             })

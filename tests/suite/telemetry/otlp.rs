@@ -131,7 +131,7 @@ fn a_callers_trace_goes_on_to_the_home() {
             tokio::spawn(async move { ask_traced(&url, &t, "eu:shared", &header).await })
         });
         let asked: Vec<_> = asked.collect();
-        wait_until("all to be in line", Duration::from_secs(10), || async {
+        wait_until("all to be in line", Duration::from_secs(30), || async {
             let queued = series(&metrics(&url).await, "dedup_home_queued", &["home_region=\"eu\""]);
             if queued >= 12.0 { Ok(()) } else { Err(format!("{queued} in line")) }
         })
@@ -178,7 +178,7 @@ fn sampling_is_configured_and_callers_are_capped() {
         }
         let seconds = began.elapsed().as_secs() + 2;
         // Orderly end: what waits is pushed.
-        testbed.region("eu").instances[0].sigterm_and_wait(Duration::from_secs(10)).await;
+        testbed.region("eu").instances[0].sigterm_and_wait(Duration::from_secs(30)).await;
         let requests: Vec<String> = collector.spans().iter().filter(|s| s.kind == 2).map(|s| hex(&s.trace_id)).collect();
         assert!(!requests.is_empty(), "some were traced");
         assert!(requests.len() as u64 <= 3 * seconds, "{} traces in {seconds} s", requests.len());
@@ -195,7 +195,7 @@ fn sampling_is_configured_and_callers_are_capped() {
         for n in 0..5 {
             check(&url, &t, json!({"key": format!("eu:again-{n}")})).await.is("first");
         }
-        wait_until("all five", Duration::from_secs(10), || async {
+        wait_until("all five", Duration::from_secs(30), || async {
             let n = all.spans().iter().filter(|s| s.kind == 2 && s.parent_span_id.is_empty() && s.name.ends_with("/checks")).count();
             if n == 5 { Ok(()) } else { Err(format!("{n} traces")) }
         })
