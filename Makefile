@@ -63,8 +63,8 @@ test-slow: test-exclusive test-concurrent ## Run the rest of CI's tests: the slo
 test-all: ## Run every lint and test, including the matrices, recipes, packages and faults (hours)
 	@$(MAKE) --keep-going lint deny test test-slow test-extended
 
-suites: setup debug-workspace ## Run suites by name; ARGS="relay recipes", or ARGS="upgrade -- a5f59eaf"
-	@$(RUN_SUITES) $(ARGS)
+suites: setup debug-workspace ## Run suites by name; ARGS="relay recipes"
+	@$(if $(filter $(call suites_in,faults),$(ARGS)),$(RUN_ON_DISK),$(RUN_SUITES)) $(ARGS)
 
 lint: lint-quick ## Check formatting and lint the Rust, Java, shell and Python code, the examples and the workflows
 	@$(RUN_SUITES) clippy
@@ -100,8 +100,7 @@ recipes: tools-recipes debug ## Crash the BullMQ, SQS, kafkajs and franz-go exam
 	@$(RUN_SUITES) recipes -- $(ARGS)
 
 differential: tools-clients tools-jvm debug ## Compare every Spring and Python set-up with and without dedup
-	@$(RUN_SUITES) differential -- --all
-	@$(RUN_SUITES) jvm -- differential --all
+	@$(RUN_SUITES) differential-pairs spring-pairs
 
 console: tools-console debug ## Test the console in Chromium; ARGS=pictures regenerates the screenshots
 	@$(RUN_SUITES) console -- $(ARGS)
@@ -147,7 +146,7 @@ test-exclusive: debug-workspace tools-console
 	@$(RUN_SUITES) $(call suites_in,ci-exclusive)
 
 test-concurrent: debug-workspace tools-slow
-	@sh tests/support/with-brokers.sh $(RUN_SUITES) --jobs 3 $(call suites_in,ci-concurrent)
+	@$(RUN_SUITES) --jobs 3 $(call suites_in,ci-concurrent)
 
 test-extended: debug-workspace tools-all
 	@status=0; \

@@ -20,6 +20,7 @@ esac
 mkdir -p "$tools"
 apt_install console
 has chromium || skip_suite 'Chromium is not installed'
+use_node || skip_suite 'Node.js could not be installed'
 npm_install "$tools" playwright-core@1.66.0 axe-core@4.14.1 ||
     skip_suite 'playwright-core and axe-core could not be installed'
 

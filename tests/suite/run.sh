@@ -50,7 +50,7 @@ cargo test --locked --workspace --no-run
 cargo test --locked --workspace --tests --quiet -- --list "$@" >"$work/list"
 # shellcheck disable=SC2086  # a list of words
 sed -n 's/: test$//p' "$work/list" | grep $by_name >"$work/selected" ||
-    fail "no $speed test matches '$*'; the suite rust-slow runs the tests named slow_…, and the suite rust all others"
+    fail "no $speed test matches '$*'; the suites rust-slow and benchmarks run the tests named slow_…, and the suite rust all others"
 tests_using timed >"$work/timed"
 tests_using alone >"$work/alone"
 

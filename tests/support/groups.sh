@@ -13,15 +13,15 @@ print_group() {
     # These depend on real timeouts, so no other suite runs beside them. The example keeps RocketMQ's
     # default timeout of 3 s, which aborts its startup on a busy machine.
     ci-exclusive) echo rust-slow console rocketmq-example ;;
-    ci-concurrent) echo conformance shop python-client java-client model typescript go jvm-unit ;;
+    ci-concurrent) echo python-client conformance shop java-client go typescript model jvm-unit ;;
 
     extended-concurrent)
         echo spring-differential spring relay dist recipes brokers spring-boot3 python-versions spring-traced operator manual
         echo differential monitoring spring-mariadb typescript-runtimes go-libraries kubernetes generated-clients
         echo charts compose openapi dashboards
         ;;
-    # These run Cargo, or depend on real timeouts.
-    extended-exclusive) echo doc upgrade install matrix pooler schemathesis image ;;
+    # These run Cargo, depend on real timeouts, or regenerate the same page of the manual.
+    extended-exclusive) echo doc benchmarks upgrade install matrix pooler differential-pairs spring-pairs schemathesis image ;;
     faults) echo faults ha ;;
 
     tests) echo rust && print_groups ci-exclusive ci-concurrent extended-concurrent extended-exclusive faults ;;

@@ -5,7 +5,8 @@
 look_up() {
     case $1 in
     rust) minutes=45 command='sh tests/suite/run.sh quick' ;;
-    rust-slow) minutes=60 command='sh tests/suite/run.sh slow' ;;
+    rust-slow) minutes=60 command='sh tests/suite/run.sh slow --skip benchmarks::' ;;
+    benchmarks) minutes=30 command='sh tests/suite/run.sh slow benchmarks::' ;;
     model) minutes=60 command='sh tests/model/run.sh' ;;
     operator) minutes=90 command='sh tests/operator/run.sh' ;;
     openapi) minutes=10 command='sh tests/openapi/run.sh' ;;
@@ -14,6 +15,7 @@ look_up() {
     generated-clients) minutes=15 command='sh tests/clients/generated/run.sh' ;;
     conformance) minutes=30 command='sh tests/clients/conformance/run.sh' ;;
     differential) minutes=30 command='sh tests/clients/differential/run.sh' ;;
+    differential-pairs) minutes=120 command='sh tests/clients/differential/run.sh --all' ;;
     typescript) minutes=30 command='sh tests/clients/typescript/run.sh' ;;
     go) minutes=30 command='sh tests/clients/go/run.sh' ;;
     python-versions) minutes=40 command='sh tests/clients/python/run.sh --versions' ;;
@@ -31,6 +33,7 @@ look_up() {
     spring) minutes=40 command='env BOOT_VERSIONS=4 sh tests/jvm/run.sh starter' ;;
     spring-boot3) minutes=40 command='env BOOT_VERSIONS=3 sh tests/jvm/run.sh starter' ;;
     spring-differential) minutes=60 command='sh tests/jvm/run.sh differential' ;;
+    spring-pairs) minutes=60 command='sh tests/jvm/run.sh differential --all' ;;
     spring-mariadb) minutes=30 command='sh tests/jvm/run.sh mariadb' ;;
     spring-traced) minutes=40 command='sh tests/jvm/run.sh traced' ;;
     rocketmq-example) minutes=20 command='sh tests/jvm/run.sh recipe' ;;

@@ -1,9 +1,12 @@
 #!/bin/sh
-# Checks the dashboards against Grafana's own schema types. Optional: needs node and npm, and downloads two packages into a folder of its own.
+# Checks the dashboards against Grafana's own schema types.
 set -eu
 here=$(cd "$(dirname "$0")" && pwd)
-work=$(mktemp -d)
-trap 'rm -rf "$work"' EXIT
+cd "$here/../../.."
+. tests/support/lib.sh
+
+use_node || skip_suite 'Node.js could not be installed'
+make_work_dir
 cp "$here/package.json" "$work"
 cd "$work"
 npm install --no-audit --no-fund --silent --ignore-scripts
@@ -19,7 +22,7 @@ TS
 cat >typed.js <<'JS'
 const board = JSON.parse(require('fs').readFileSync(process.argv[2]));
 // What only Prometheus knows of an annotation; the schema leaves it to the data source.
-for (const a of board.annotations.list) for (const own of ['expr', 'titleFormat', 'textFormat', 'step']) delete a[own];
+for (const a of board.annotations.list) for (const own of ['expr', 'titleFormat', 'textFormat', 'tagKeys', 'step']) delete a[own];
 // The SDK writes a table's footer where Grafana 10 and 11 read it. Later schemas have moved it.
 for (const panel of board.panels) if (panel.type === 'table') delete panel.options.footer;
 const json = (value) => JSON.stringify(value, null, 1);

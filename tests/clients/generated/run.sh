@@ -36,7 +36,7 @@ if use_python; then
 else
     skip 'openapi-python-client could not be installed'
 fi
-if npm_install "$tools" @hey-api/openapi-ts@0.99.0 typescript@5.9.3; then
+if use_node && npm_install "$tools" @hey-api/openapi-ts@0.99.0 typescript@5.9.3; then
     test_typescript
 else
     skip '@hey-api/openapi-ts could not be installed'

@@ -31,12 +31,12 @@ run_tests() {
 
 UNSUPPORTED_SQLALCHEMY=$(packages unsupported sqlalchemy==1.4.54)
 export UNSUPPORTED_SQLALCHEMY
-oldest=$(packages oldest django==4.2 sqlalchemy==2.0.0)
 cd shared/client-python
 
 if [ "${1:-}" = --versions ]; then
     shift
     set -- tests/test_*transaction*.py tests/test_*framework*.py tests/test_inbox_batch.py tests/test_inbox_async.py "$@"
+    oldest=$(packages oldest django==4.2 sqlalchemy==2.0.0)
     export PYTHONPATH="$oldest"
     run_tests python "$@"
     unset PYTHONPATH
@@ -54,7 +54,3 @@ when_changed "$PYTHONPYCACHEPREFIX/.python-client" "$(cksum <../../tests/support
     quietly 900 pytest -p no:cacheprovider --collect-only
 # Several processes overlap the tests that wait for leases. conftest.py assigns the groups.
 run_tests python -n 3 --dist loadgroup --durations 10 "$@"
-if [ $# -eq 0 ]; then
-    export PYTHONPATH="$oldest"
-    run_tests python tests/test_django_transactions.py tests/test_sqlalchemy_transactions.py
-fi
