@@ -257,7 +257,7 @@ fn slow_quorums_that_can_split_are_refused() {
             root.batch_execute(&format!("ALTER SYSTEM SET synchronous_standby_names = '{setting}'")).await.unwrap();
             root.batch_execute("SELECT pg_reload_conf()").await.unwrap();
             answers(503).await;
-            wait_until("why is told", Duration::from_secs(30), || async {
+            wait_until("the cause is reported", Duration::from_secs(30), || async {
                 let regions = get(&url, "/v1/regions").await.body.to_string();
                 if regions.contains(why) { Ok(()) } else { Err(regions) }
             })

@@ -169,7 +169,7 @@ fn case_g2_g3_losers_wait_for_the_winners_commit_or_rollback() {
     });
 }
 
-/// A key that somebody's transaction holds is decided after its commit, while requests for other keys keep coming.
+/// A request for a locked key gets its verdict once the locking transaction commits, even under constant traffic for other keys.
 /// Seen to fail with a pause between two looks that each other question began anew (`key-busy` after five seconds).
 #[test]
 fn a_busy_home_comes_back_to_a_held_key() {

@@ -231,7 +231,7 @@ fn slow_steady_sql_callers_postpone_no_rotation() {
     });
 }
 
-/// A long caller transaction only postpones rotation: it gives up within a second and no claim waits for it.
+/// A long caller transaction only postpones rotation: the rotation gives up, and no claim waits for it.
 /// Seen to fail with a rotation that queues without looking for such a transaction first, and with one that also waits for good (claims end
 /// as unknown).
 #[test]

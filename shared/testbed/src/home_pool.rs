@@ -1,6 +1,6 @@
 //! Running, migrated homes that one test after another borrows.
 //!
-//! Starting and migrating a home takes several times as long as copying its database. Each borrower gets a new copy,
+//! Starting and migrating a home costs more than copying its database. Each borrower gets a new copy,
 //! with the same secret and identity. A set of homes is discarded once a test has restarted or reconfigured any of them.
 
 use std::collections::VecDeque;
@@ -13,7 +13,7 @@ use crate::postgres::Baseline;
 use crate::watchdog::Watchdog;
 use crate::{Error, Options, Postgres};
 
-/// An idle home takes about 100 MB of memory and temporary files.
+/// Bounds the memory and temporary files that idle servers use.
 const IDLE_HOMES_MAX: usize = 12;
 
 /// The oldest first.

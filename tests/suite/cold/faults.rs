@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::{Cold, all_are, check_all, number};
 use crate::api::{check, claim, complete, topic_with};
-use crate::blocking::{LockWaits, claim_during};
+use crate::blocking::{LockWaits, claim_during, claim_new_keys};
 use crate::harness::run;
 
 /// P1, P3 (F40): killed at every point, one after the other, and started again, the janitor goes on: no key is forgotten early, none is
@@ -116,7 +116,8 @@ fn slow_long_readers_and_writers_delay_the_janitor_and_nobody_else() {
         cold.forward(Duration::from_secs(86_400)).await;
         let lock_waits = LockWaits::watch(&cold.region().postgres).await;
         // The writer keeps the rotation lock: nothing changes, and nobody waits.
-        claim_during(&url, &other, tokio::time::sleep(Duration::from_secs(2))).await;
+        claim_during(&url, &other, cold.wait_for("SELECT EXISTS (SELECT FROM dedup.layout_wait)")).await;
+        claim_new_keys(&url, &other, 100).await;
         lock_waits.assert_no_request_waited();
         assert!(cold.plan().await.contains("rotat"), "{}", cold.plan().await);
         writing.commit().await.unwrap();
@@ -130,7 +131,8 @@ fn slow_long_readers_and_writers_delay_the_janitor_and_nobody_else() {
         })
         .await;
         // The reader has locks on the segment's table: it is archived and stays there, and nobody waits.
-        claim_during(&url, &other, tokio::time::sleep(Duration::from_secs(3))).await;
+        claim_during(&url, &other, cold.wait_for("SELECT EXISTS (SELECT FROM pg_inherits WHERE inhdetachpending)")).await;
+        claim_new_keys(&url, &other, 100).await;
         lock_waits.assert_no_request_waited();
         assert!(cold.plan().await.contains("detach and drop"), "{}", cold.plan().await);
         // F29: the janitor dies in the middle of a detach.
