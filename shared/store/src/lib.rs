@@ -38,10 +38,13 @@ mod monitor;
 mod store;
 
 pub use admin::Admin;
+pub use admin::find::{Candidates, SEARCHED_MAX};
 pub use admin::lookup::{Looked, LookedUp, TierReport};
+pub use admin::open_claims::COUNTED_MAX;
+pub use admin::resolve::{HeldResult, HeldStatus, RecordName, ResolveHeld};
 pub use admin::types::{
-    AdminAction, AuditEntry, Ended, EndedAnywhere, Forgotten, ForgottenAll, JobSpec, JobStarted, JobView, OpenAt, OpenClaim, OpenPage,
-    OpenState, Resolution, Spread,
+    AdminAction, AuditDetails, AuditEntry, ClaimQuery, Ended, EndedAnywhere, Forgotten, ForgottenAll, JobSpec, JobStarted, JobView, OpenAt,
+    OpenClaim, OpenPage, OpenState, Resolution, Spread,
 };
 pub use cache::hot::{
     Connection as RedisConnection, Connector as RedisConnector, HotFigures, HotHealth, HotKind, HotSettings, HotTier, doctor_key,
@@ -80,6 +83,7 @@ pub(crate) use tools::sabotage;
 pub use tools::timeouts::longer_in_tests;
 pub use tools::watched;
 pub use topics::Topics;
+pub use topics::changes::{SettingChange, SettingChanges};
 pub use topics::types::{DeleteOutcome, ForgotAll, PutOutcome, PutTopic, TopicSpec, TopicTag, TopicsError};
 
 /// What makes a home's roles and database: for psql, as an administrator, before [`migrate`].

@@ -13,6 +13,7 @@ use crate::home::filters;
 use crate::monitor::{Instance, Monitor};
 use crate::ownership::PositionStore;
 use crate::tiers::Tiers;
+use crate::topics::groups::SeenGroups;
 use crate::{Admin, Claims, Fallbacks, HomeSettings, Homes, HotTier, LocalTier, Machines, StoreMetrics, Topics, watched};
 
 /// The configuration and caches of one instance.
@@ -54,8 +55,10 @@ impl Store {
         let positions = PositionStore { directory: state_dir, hot: hot.clone() };
         let tiers = Arc::new(Tiers { homes: homes.clone(), local, hot, secret });
         let fallbacks = Fallbacks::start(&homes, stop);
-        let (claims, machines) = (Claims::start(&tiers, &fallbacks, stop), Machines::start(&tiers));
-        let admin = Admin { tiers: Arc::clone(&tiers), topics: Topics::start(homes.clone(), stop.clone()), fallbacks: fallbacks.clone() };
+        let groups = SeenGroups::start(&homes, stop);
+        let (claims, machines) = (Claims::start(&tiers, &fallbacks, &groups, stop), Machines::start(&tiers));
+        let admin =
+            Admin { tiers: Arc::clone(&tiers), topics: Topics::start(homes.clone(), stop.clone()), fallbacks: fallbacks.clone(), groups };
 
         let instance = Arc::new(Instance { process: Uuid::new_v4(), name: instance, tiers, fallbacks, positions, keep_forgets });
         let monitors = TaskTracker::new();

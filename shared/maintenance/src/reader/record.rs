@@ -123,12 +123,11 @@ impl Snapshot<'_> {
         }
     }
 
-    /// Returns `None` for a record that had ended by the horizon.
+    /// Returns `None` for a record that had ended by the horizon. An open claim may be held, so it never counts as ended.
     fn record(&self, found: &Row, origin_ms: i64) -> Result<Option<Record>, Error> {
         let row = RecordRow::decode(found, origin_ms)?;
         let Some((state, outcome, _, has_result, _)) = dedup_core::Record::unpack_meta(row.meta) else { return Ok(None) };
-        let until_ms = if matches!(state, State::InProgress | State::InDoubt) { row.expires.max(row.ends) } else { row.expires };
-        if until_ms <= self.horizon_ms {
+        if row.expires <= self.horizon_ms && !matches!(state, State::InProgress | State::InDoubt) {
             return Ok(None);
         }
         Ok(Some(Record {
@@ -138,7 +137,7 @@ impl Snapshot<'_> {
             expires_ms: row.expires,
             failed: outcome == Outcome::Failed,
             has_result,
-            is_duplicate: state == State::Done && self.at_ms < until_ms,
+            is_duplicate: state == State::Done && self.at_ms < row.expires,
             row: Some(row),
         }))
     }

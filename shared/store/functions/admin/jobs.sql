@@ -130,7 +130,9 @@ BEGIN
       EXISTS (
         SELECT FROM dedup.segment_rows(dedup.read_layout(), ARRAY[x.digest]) l
          WHERE l.fence = x.fence AND dedup.is_in_job(j, l.first_seen)
-           AND v_now < dedup.present_until(l.meta, l.expires, l.ends)) AS record_in_range,
+           AND (v_now < dedup.present_until(l.meta, l.expires, l.ends)
+                   OR dedup.is_open(l.meta)
+                      AND dedup.is_present((dedup.segment_record(dedup.read_layout(), x.digest)).fact))) AS record_in_range,
       EXISTS (
         SELECT FROM dedup.past_grants g
          WHERE g.digest = x.digest AND dedup.is_in_job(j, g.first_seen_ms)) AS loser_in_range

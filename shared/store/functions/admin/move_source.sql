@@ -187,6 +187,7 @@ DECLARE
 BEGIN
   DELETE FROM dedup.claims c WHERE c.digest = ANY (v_foreign) AND NOT dedup.is_done(c.meta);
   DELETE FROM dedup.claim_texts x WHERE x.digest = ANY (v_foreign);
+  PERFORM dedup.index_claims(v_foreign);
 END $$;
 
 -- Removes the claims and entities that have left, for one page of digests after p_after.

@@ -27,7 +27,7 @@ BEGIN
   DELETE FROM dedup.imports;
   UPDATE dedup.archives a SET state = 'dead', settled = false, waits_for = NULL WHERE a.state <> 'dead';
   TRUNCATE dedup.claims, dedup.results, dedup.claim_texts, dedup.packed_texts, dedup.event_decisions,
-    dedup.entities, dedup.entity_events;
+    dedup.entities, dedup.entity_events, dedup.unfinished_claims;
   UPDATE dedup.ownership SET imported = NULL, lost_from_ms = NULL, loss_from_ms = NULL, loss_until_ms = NULL;
   PERFORM dedup.changed('segments');
   RETURN NULL;
@@ -40,7 +40,7 @@ DECLARE
   v_topics jsonb := p_topics;
 BEGIN
   PERFORM dedup.incoming_move();
-  PERFORM dedup.changed('topics');   -- before the topics' rows, as put_topic_v2 does
+  PERFORM dedup.changed('topics');   -- before the topics' rows, as put_topic_v3 does
   -- restore_topic updates only a copy with the same stamp.
   UPDATE dedup.topics t SET stamp = i.stamp FROM jsonb_populate_recordset(NULL::dedup.topics, v_topics) i
    WHERE t.name = i.name AND (t.version, t.stamp) < (i.version, i.stamp) AND t.closing IS NULL;
@@ -87,7 +87,7 @@ BEGIN
 
   PERFORM dedup.insert_copies(c, ARRAY(
     SELECT f FROM jsonb_populate_recordset(NULL::dedup.fact, dedup.rows_of(v_lines, 'claims')) f
-     WHERE c.now_ms < dedup.present_until(f.meta, f.expires, f.ends)));
+     WHERE c.now_ms < f.expires OR dedup.is_open(f.meta)));   -- it may be held
   INSERT INTO dedup.results
     SELECT r.* FROM jsonb_array_elements(dedup.rows_of(v_lines, 'results')) j,
       jsonb_populate_record(NULL::dedup.results, j || jsonb_build_object('segment_id', c.current_segment)) r
@@ -104,6 +104,7 @@ BEGIN
       RETURNING claim_texts AS text)
   SELECT array_agg(s.text) INTO v_texts FROM stored s;
   PERFORM dedup.remove_foreign_claims(m, v_texts);
+  PERFORM dedup.index_claims(p_replaced || ARRAY(SELECT x.digest FROM unnest(v_texts) x));
   PERFORM dedup.receive_entities(m, v_lines);
 END $$;
 

@@ -60,7 +60,7 @@ DECLARE
   v_looked  int[] := '{}';
   v_rounds  int := 0;
 BEGIN
-  removed := false;
+  removed := dedup.is_present((dedup.segment_record(dedup.read_layout(), p_digest)).fact);
   LOOP
     SELECT l.* INTO r FROM dedup.segment_rows(dedup.read_layout(), ARRAY[p_digest]) l LIMIT 1;
     EXIT WHEN NOT FOUND;
@@ -72,10 +72,11 @@ BEGIN
       DELETE FROM dedup.claims c WHERE c.segment_id = r.segment_id AND c.digest = p_digest AND c.fence = r.fence;
     END IF;
     IF FOUND OR r.frozen THEN
-      removed := removed OR p_now < dedup.present_until(r.meta, r.expires, r.ends);
+      removed := removed OR p_now < dedup.present_until(r.meta, r.expires, r.ends);   -- granted meanwhile
       DELETE FROM dedup.claim_texts t WHERE t.digest = p_digest AND t.fence = r.fence;
     END IF;
   END LOOP;
+  PERFORM dedup.index_claims(ARRAY[p_digest]);
   -- What is archived is not touched: a tombstone in each archive that holds the key. One that cannot be read and may hold the key gets it too. Its row is
   -- held, so that it is not merged into another one meanwhile; was it, then that one is looked into.
   LOOP
@@ -99,6 +100,8 @@ BEGIN
   DELETE FROM dedup.past_grants g WHERE g.digest = p_digest;
   PERFORM dedup.clear_origins(ARRAY[p_digest]);
   UPDATE dedup.conflicts c SET key = NULL WHERE c.digest = p_digest AND c.key IS NOT NULL;
+  -- A note may quote the key.
+  UPDATE dedup.audit a SET details = NULL WHERE a.digest = p_digest AND a.details IS NOT NULL;
   pos := dedup.log_forget(p_digest, p_now);
 END $$;
 

@@ -11,7 +11,7 @@ GRANT EXECUTE ON FUNCTION dedup.topic_definitions_v1() TO dedup_service;
 CREATE OR REPLACE FUNCTION dedup.recover_topics_v1(p_topics text) RETURNS void
   LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '200ms' AS $$
 DECLARE
-  v_revision bigint := dedup.changed('topics');   -- before the topics' rows, as put_topic_v2 does
+  v_revision bigint := dedup.changed('topics');   -- before the topics' rows, as put_topic_v3 does
   v_topics   dedup.topics[] := ARRAY(
     SELECT i FROM jsonb_populate_recordset(NULL::dedup.topics, p_topics::jsonb) i);
 BEGIN

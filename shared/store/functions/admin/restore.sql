@@ -10,7 +10,7 @@ CREATE OR REPLACE FUNCTION dedup.json_hash(j jsonb) RETURNS uuid LANGUAGE sql ST
 -- Leaves out the columns that the janitor changes for its own purposes, and those that the marks
 -- of earlier releases do not cover.
 CREATE OR REPLACE FUNCTION dedup.row_hash(r anyelement) RETURNS uuid LANGUAGE sql STABLE AS $$
-  SELECT dedup.json_hash(to_jsonb(r) - 'segment_id' - 'check_ms' - 'replaced' - 'inbox_receipt') $$;
+  SELECT dedup.json_hash(to_jsonb(r) - 'segment_id' - 'check_ms' - 'replaced' - 'inbox_receipt' - 'details') $$;
 
 -- The hash that an earlier import left for a row, or null.
 CREATE OR REPLACE FUNCTION dedup.imported_hash(p_source int, p_kind text, p_id uuid) RETURNS uuid
@@ -37,16 +37,17 @@ DECLARE
 BEGIN
   INSERT INTO dedup.topics AS t (name, version, stamp, generation, groups, revision, deleted, window_ms,
       lease_ms, lease_max_ms, keep_key, default_region, keep_results_ms, policies, changed_ms,
-      shorter_windows)
+      shorter_windows, hold_from_ms)
     VALUES (i.name, i.version, i.stamp, i.generation, i.groups, dedup.changed('topics'), i.deleted,
       i.window_ms, i.lease_ms, i.lease_max_ms, i.keep_key, i.default_region, i.keep_results_ms,
-      i.policies, i.changed_ms, i.shorter_windows)
+      i.policies, i.changed_ms, i.shorter_windows, coalesce(i.hold_from_ms, 0))
     ON CONFLICT (name) DO UPDATE SET
       version = i.version, stamp = i.stamp, generation = greatest(t.generation, i.generation),
       groups = dedup.higher_generations(t.groups, i.groups), revision = excluded.revision,
       deleted = i.deleted, window_ms = i.window_ms, lease_ms = i.lease_ms, lease_max_ms = i.lease_max_ms,
       keep_key = i.keep_key, default_region = i.default_region, keep_results_ms = i.keep_results_ms,
-      policies = i.policies, changed_ms = i.changed_ms, shorter_windows = i.shorter_windows
+      policies = i.policies, changed_ms = i.changed_ms, shorter_windows = i.shorter_windows,
+    hold_from_ms = excluded.hold_from_ms
     WHERE t.closing IS NULL AND t.stamp IN (i.stamp, dedup.imported_hash(p_source, 'topics', v_id));
   IF FOUND THEN PERFORM dedup.mark_imported(p_source, 'topics', ARRAY[v_id], ARRAY[i.stamp], NULL); END IF;
   PERFORM dedup.topic_used(t.topic_id, (p_topic ->> 'used_until_ms')::bigint, dedup.now_ms())
@@ -124,7 +125,7 @@ BEGIN
      WHERE t.id = i.id AND (t.found_ms, t.digest) <> (i.found_ms, i.digest);
   ELSIF p_table = 'audit' THEN
     UPDATE dedup.audit t SET id = DEFAULT FROM jsonb_populate_recordset(NULL::dedup.audit, p_rows) i
-     WHERE t.id = i.id AND t <> i;
+     WHERE t.id = i.id AND dedup.row_hash(t) <> dedup.row_hash(i);
   END IF;
 END $$;
 
@@ -169,6 +170,9 @@ BEGIN
        WHERE NOT EXISTS (SELECT FROM dedup.%1$I t WHERE %2$s OFFSET 0)
       ON CONFLICT DO NOTHING $sql$,
     p_table, k.matches) USING v_rows;
+  IF p_table = 'claim_texts' THEN
+    PERFORM dedup.lock_and_index_claims(ARRAY(SELECT (r ->> 'digest')::uuid FROM jsonb_array_elements(v_rows) r));
+  END IF;
   EXECUTE format($sql$
     SELECT array_agg(dedup.json_hash(%3$s)) AS ids, array_agg(dedup.row_hash(t)) AS hashes,
            array_agg(%3$s) AS keys, count(*) AS count
@@ -209,6 +213,9 @@ BEGIN
        WHERE %2$s AND dedup.row_hash(t) = m.hash $sql$,
       p_table, (dedup.key_sql(p_table)).matches) USING v_stale;
     GET DIAGNOSTICS removed = ROW_COUNT;
+    IF p_table = 'claim_texts' THEN
+      PERFORM dedup.lock_and_index_claims(ARRAY(SELECT (m.key ->> 'digest')::uuid FROM unnest(v_stale) m));
+    END IF;
   END IF;
   DELETE FROM dedup.imported o USING unnest(v_stale) m
    WHERE o.source = p_source AND o.kind = p_table AND o.id = m.id;

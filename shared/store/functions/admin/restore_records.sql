@@ -34,6 +34,8 @@ BEGIN
   END IF;
   PERFORM dedup.remove_and_evict(v_found,
     (SELECT s.exported_ms FROM dedup.import_sources s WHERE s.number = p_source));
+  -- The old text would keep out the imported one, without which a claim cannot be held.
+  DELETE FROM dedup.claim_texts x WHERE x.digest = f.digest AND x.fence <> f.fence AND dedup.is_open(f.meta);
   PERFORM dedup.insert_copy(c, f, v_reservation);
   RETURN true;
 END $$;
@@ -58,7 +60,7 @@ BEGIN
                    = dedup.record_hash((f).fence, (f).meta, (f).ends)
              AND (o).expires - (f).expires BETWEEN 0 AND 999)   -- distant times are rounded up
     INTO v_new, v_held
-    FROM (SELECT unnest(v_facts) AS f, (unnest(v_found.records)).fact AS o) i;
+    FROM (SELECT unnest(v_facts) AS f, dedup.stored_fact(unnest(v_found.records)) AS o) i;
   IF c.next_segment IS NULL THEN
     v_held := v_held || ARRAY(SELECT dedup.insert_copies(c, v_new));
   END IF;

@@ -55,9 +55,11 @@ CREATE OR REPLACE FUNCTION dedup.higher_generations(a jsonb, b jsonb) RETURNS js
 -- two that were made of the same older one the later is refused; p_if: and only if the copy here has this stamp. While the topic is closed nothing is
 -- taken but what it is closed for, a tombstone or another definition (p_closed): as the first of all homes (p_next) within its time, and once another
 -- has it, at any time. A copy that lives takes the place of a tombstone only with a higher generation: what was deleted does not come back.
-CREATE OR REPLACE FUNCTION dedup.put_topic_v2(p_name text, p_version bigint, p_stamp uuid, p_generation bigint, p_groups text, p_deleted boolean, p_window_ms bigint,
+--
+-- With p_action, the home audits the change if it takes the copy. p_changes has the old and new settings.
+CREATE OR REPLACE FUNCTION dedup.put_topic_v3(p_name text, p_version bigint, p_stamp uuid, p_generation bigint, p_groups text, p_deleted boolean, p_window_ms bigint,
     p_lease_ms bigint, p_lease_max_ms bigint, p_keep_key text, p_default_region text, p_keep_results_ms bigint, p_policies text,
-    p_next boolean, p_closed boolean, p_if uuid)
+    p_next boolean, p_closed boolean, p_if uuid, p_action text, p_actor text, p_changes text)
   RETURNS TABLE (version bigint, stamp uuid) LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
   INSERT INTO dedup.topics AS t (name, version, stamp, generation, groups, revision, deleted, window_ms, lease_ms, lease_max_ms, keep_key, default_region, keep_results_ms, policies, changed_ms)
@@ -66,12 +68,18 @@ BEGIN
   ON CONFLICT (name) DO UPDATE SET version = p_version, stamp = p_stamp, generation = greatest(t.generation, p_generation),
     groups = dedup.higher_generations(t.groups, excluded.groups), revision = excluded.revision, deleted = p_deleted,
     shorter_windows = dedup.shorter_windows_after(t, p_window_ms, excluded.changed_ms),
+    hold_from_ms = CASE WHEN dedup.holds_on_lapse(t.rules) AND NOT t.deleted THEN t.hold_from_ms ELSE excluded.changed_ms END,
     window_ms = p_window_ms, lease_ms = p_lease_ms, lease_max_ms = p_lease_max_ms, keep_key = p_keep_key, default_region = p_default_region,
     keep_results_ms = p_keep_results_ms, policies = excluded.policies, changed_ms = excluded.changed_ms, closing = NULL, closing_deletes = false, closed_until_ms = 0
   WHERE (t.version, t.stamp) < (p_version, p_stamp) AND (NOT p_next OR t.version < p_version) AND (p_if IS NULL OR t.stamp = p_if)
     AND (t.revision > 0 OR t.deleted OR t.closing = p_stamp AND (NOT p_next OR t.closed_until_ms > dedup.now_ms()))
     AND NOT (p_next AND p_closed AND t.revision > 0)
     AND NOT (t.deleted AND NOT p_deleted AND p_generation <= t.generation);
+  IF FOUND AND p_action IS NOT NULL THEN
+    INSERT INTO dedup.audit (at_ms, actor, action, topic, grp, digest, reason, details)
+      VALUES (dedup.now_ms(), p_actor, p_action, p_name, '', '00000000-0000-0000-0000-000000000000', '',
+        jsonb_build_object('changes', p_changes::jsonb));
+  END IF;
   RETURN QUERY SELECT t.version, t.stamp FROM dedup.topics t WHERE t.name = p_name;
 END $$;
 
@@ -82,7 +90,7 @@ CREATE OR REPLACE FUNCTION dedup.close_topic_v1(p_name text, p_closing uuid, p_d
 #variable_conflict use_column
 DECLARE
   t          dedup.topics;
-  v_revision bigint := dedup.changed('topics');   -- before the topic's row, as put_topic_v2 does
+  v_revision bigint := dedup.changed('topics');   -- before the topic's row, as put_topic_v3 does
 BEGIN
   SELECT o.* INTO t FROM dedup.topics o WHERE o.name = p_name AND NOT o.deleted FOR UPDATE;
   IF NOT FOUND THEN status := 'no-topic'; RETURN; END IF;
@@ -113,6 +121,7 @@ BEGIN
   status := CASE WHEN dedup.wait_for(dedup.under_way(), p_ms) = '{}' THEN 'ok' ELSE 'held' END;
   IF NOT EXISTS (SELECT 1 FROM dedup.topics t WHERE t.name = p_name AND t.closing = p_closing AND t.revision < 0) THEN status := 'not-closed'; END IF;
   used := EXISTS (SELECT 1 FROM dedup.topics t JOIN dedup.topic_use u USING (topic_id) WHERE t.name = p_name AND u.live_until_ms >= dedup.now_ms())
+    OR dedup.count_held(p_name) IS DISTINCT FROM 0
     OR EXISTS (SELECT 1 FROM dedup.home h, dedup.topics t JOIN dedup.entities e USING (topic_id)
                 WHERE t.name = p_name AND dedup.owns_entity(h.prefixes, t.policies, e.name));
 END $$;
@@ -130,5 +139,5 @@ BEGIN
 END $$;
 
 GRANT EXECUTE ON FUNCTION dedup.topics_v3(int, bigint), dedup.close_topic_v1(text, uuid, boolean, int), dedup.open_topic_v1(text, uuid, boolean), dedup.await_closed_v1(text, uuid, int),
-  dedup.put_topic_v2(text, bigint, uuid, bigint, text, boolean, bigint, bigint, bigint, text, text, bigint, text, boolean, boolean, uuid) TO dedup_service;
+  dedup.put_topic_v3 TO dedup_service;
 GRANT EXECUTE ON FUNCTION dedup.sweep_topic_use_v1(int) TO dedup_janitor;

@@ -107,6 +107,7 @@ BEGIN
     w.lease_expires_at := dedup.at(d.ends);
   ELSIF dedup.is_held_failure(d.meta) THEN
     w.state := 'in_doubt';
+    w.expires_at := NULL;
   END IF;
   RETURN w;
 END $$;

@@ -60,6 +60,7 @@ BEGIN
   IF p_groups IS NOT NULL THEN
     PERFORM dedup.store_texts(NOT p_keeps_texts, p_topic, v_segment, p_digests, v_fences, p_groups,
                               p_keys, p_owners, p_replaced => NULL);
+    IF p_keeps_texts AND p_lease IS NOT NULL THEN PERFORM dedup.index_claims(p_digests, v_segment); END IF;
   END IF;
   IF NOT dedup.is_confirmed() THEN RAISE lock_not_available; END IF;
   RETURN ARRAY[v_now, v_origin, v_forget_pos] || v_fences;
@@ -107,6 +108,7 @@ BEGIN
            ends = v_ends
      WHERE x.segment_id = v_segment AND x.digest = ANY (p_digests)
        AND x.fence = p_fences[width_bucket(x.digest, p_digests)] AND dedup.is_running(x.meta)
+       AND v_ends < least(x.ends, x.expires)   -- or else it may be held, and need a new window
     RETURNING x.*)
   SELECT ARRAY(SELECT unnest(ARRAY[width_bucket(x.digest, p_digests), x.request_hash, x.fingerprint,
                                    x.first_seen, x.expires, x.meta]) FROM completed x)

@@ -153,3 +153,12 @@ CREATE OR REPLACE FUNCTION dedup.is_home(p_home uuid, p_secret bytea) RETURNS bo
 BEGIN
   RETURN EXISTS (SELECT FROM dedup.home h WHERE h.home_id = p_home AND h.secret_id = p_secret);
 END $$;
+
+-- Raises an error unless this is the expected home, and its primary server.
+CREATE OR REPLACE FUNCTION dedup.need_primary(p_home uuid, p_secret bytea) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+  PERFORM dedup.need_home(p_home, p_secret);
+  IF pg_is_in_recovery() THEN
+    RAISE read_only_sql_transaction USING MESSAGE = 'this server is a standby; connect to the primary';
+  END IF;
+END $$;

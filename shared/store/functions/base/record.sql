@@ -60,7 +60,8 @@ CREATE OR REPLACE FUNCTION dedup.outcome_name(meta int) RETURNS text
 CREATE OR REPLACE FUNCTION dedup.archive_flags(meta int) RETURNS int
   LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$ SELECT meta & 40 $$;
 
--- A record counts until its window ends. An open claim also counts until its lease ends.
+-- A record counts until its window ends. An open claim also counts until its lease ends, and
+-- claims/holds.sql explains why a held one never stops counting.
 CREATE OR REPLACE FUNCTION dedup.present_until(meta int, expires bigint, ends bigint)
   RETURNS bigint LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$
   SELECT CASE WHEN dedup.is_open(meta) THEN greatest(expires, ends) ELSE expires END $$;
@@ -181,7 +182,10 @@ CREATE OR REPLACE FUNCTION dedup.allows_fallback(rules int) RETURNS boolean
 CREATE OR REPLACE FUNCTION dedup.is_eventual(rules int) RETURNS boolean
   LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$ SELECT rules & 32 <> 0 $$;
 
--- max_attempts, where 0 means no limit
+-- 0 means no limit.
+CREATE OR REPLACE FUNCTION dedup.max_attempts(rules int) RETURNS int
+  LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$ SELECT rules >> 8 $$;
+
 CREATE OR REPLACE FUNCTION dedup.is_last_attempt(meta int, rules int) RETURNS boolean
   LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$
   SELECT rules >> 8 > 0 AND dedup.attempt_of(meta) >= rules >> 8 $$;

@@ -5,15 +5,20 @@
 -- that have a row there, and returns the others. During a rotation, use insert_copy.
 CREATE OR REPLACE FUNCTION dedup.insert_copies(c dedup.context, p_facts dedup.fact[])
   RETURNS SETOF uuid LANGUAGE plpgsql AS $$
+DECLARE
+  v_inserted uuid[];
 BEGIN
-  RETURN QUERY
-    INSERT INTO dedup.claims AS x
-        (digest, fence, request_hash, segment_id, fingerprint, first_seen, expires, ends, meta)
-      SELECT f.digest, f.fence, f.request_hash, c.current_segment, f.fingerprint,
-             dedup.t_in(c.origin_ms, f.first_seen), dedup.t_in(c.origin_ms, f.expires),
-             dedup.t_in(c.origin_ms, f.ends), f.meta
-        FROM unnest(p_facts) f
-      ON CONFLICT DO NOTHING RETURNING x.digest;
+  WITH inserted AS (
+      INSERT INTO dedup.claims AS x
+          (digest, fence, request_hash, segment_id, fingerprint, first_seen, expires, ends, meta)
+        SELECT f.digest, f.fence, f.request_hash, c.current_segment, f.fingerprint,
+               dedup.t_in(c.origin_ms, f.first_seen), dedup.t_in(c.origin_ms, f.expires),
+               dedup.t_in(c.origin_ms, f.ends), f.meta
+          FROM unnest(p_facts) f
+        ON CONFLICT DO NOTHING RETURNING x.digest)
+  SELECT array_agg(i.digest) INTO v_inserted FROM inserted i;
+  PERFORM dedup.index_claims(v_inserted, c.current_segment);
+  RETURN QUERY SELECT unnest(v_inserted);
 END $$;
 
 -- The fence of the digest's reservation in the open segment. Read it before looking for a record.
@@ -61,4 +66,5 @@ BEGIN
    WHERE x.segment_id = v_row.segment_id AND x.digest = v_row.digest
      AND (x.fence, x.meta, x.ends) = (v_row.fence, v_row.meta, v_row.ends);
   IF NOT FOUND THEN PERFORM dedup.key_busy(); END IF;
+  PERFORM dedup.index_claims(ARRAY[v_row.digest]);
 END $$;

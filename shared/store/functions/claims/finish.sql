@@ -69,6 +69,8 @@ END $$;
 CREATE OR REPLACE FUNCTION dedup.finished_claim(f dedup.fact, p_operation text,
     r dedup.finish_request, t dedup.topics, p_replaced jsonb)
   RETURNS dedup.fact LANGUAGE plpgsql IMMUTABLE AS $$
+DECLARE
+  v_expires bigint := dedup.expiry_after_hold(f, t);
 BEGIN
   f.ends := f.at_ms;
   IF p_operation = 'complete' THEN
@@ -84,6 +86,7 @@ BEGIN
   ELSE
     f.meta := dedup.released_meta(f.meta);
   END IF;
+  IF p_operation <> 'not_started' AND NOT dedup.is_open(f.meta) THEN f.expires := v_expires; END IF;
   RETURN f;
 END $$;
 
@@ -198,6 +201,8 @@ BEGIN
       v_has_notes := v_has_notes OR r.note IS NOT NULL;
       IF p_operation = 'extend' AND f.ends > f.expires AND t.topic_id IS NOT NULL THEN
         PERFORM dedup.topic_used(t.topic_id, f.ends, c.now_ms);
+      ELSIF f.expires > v_records[i].fact.expires THEN
+        PERFORM dedup.record_new_window(f, t.topic_id);
       END IF;
     ELSE
       v_rows[i] := dedup.unchanged_row(i, f, p_operation, r);
@@ -207,8 +212,9 @@ BEGIN
   PERFORM dedup.update_rows(v_stored, v_facts);
   IF p_operation = 'complete' THEN
     PERFORM dedup.after_completions(c, v_applied, v_facts, v_keep_ms, v_keeps_key);
-  ELSIF v_has_notes THEN
-    PERFORM dedup.store_notes(p_operation, v_applied, v_facts);
+  ELSE
+    IF v_has_notes THEN PERFORM dedup.store_notes(p_operation, v_applied, v_facts); END IF;
+    PERFORM dedup.unpack_texts(array_agg(x.digest), array_agg(x.fence)) FROM unnest(v_stored) x;
   END IF;
   RETURN v_rows;
 END $$;

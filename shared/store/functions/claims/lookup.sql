@@ -118,17 +118,19 @@ BEGIN
   RETURN v_found;
 END $$;
 
--- Returns, by digest, the row that is its record, or null.
+-- Returns, by digest, the row that is its record, or null. A held record has no expiry; see holds.sql.
 CREATE OR REPLACE FUNCTION dedup.choose_rows(p_digests uuid[], p_rows dedup.claims[], p_now bigint)
   RETURNS dedup.found_record[] LANGUAGE plpgsql STABLE AS $$
 BEGIN
   -- Unlike a left join, a full join is never planned as a nested loop.
   RETURN ARRAY(
-    SELECT DISTINCT ON (d.n) r.record
+    SELECT DISTINCT ON (d.n) CASE WHEN r.is_held THEN dedup.without_expiry(r.record) ELSE r.record END
       FROM unnest(p_digests) WITH ORDINALITY d(digest, n)
-      FULL JOIN (SELECT r.* FROM (SELECT unnest(p_rows) AS stored) c, dedup.as_record(c.stored, p_now) r
+      FULL JOIN (SELECT r.*, CASE WHEN dedup.is_open((c.stored).meta) THEN dedup.is_held_row(c.stored, p_now)
+                                  ELSE false END AS is_held
+                   FROM (SELECT unnest(p_rows) AS stored) c, dedup.as_record(c.stored, p_now) r
                   WHERE NOT dedup.is_reservation(r.fence)) r ON r.digest = d.digest
-     ORDER BY d.n, p_now >= r.present_until, r.precedence, r.fence DESC
+     ORDER BY d.n, p_now >= r.present_until AND NOT r.is_held, r.precedence, r.fence DESC
      LIMIT cardinality(p_digests));
 END $$;
 

@@ -34,7 +34,7 @@ BEGIN
   END LOOP;
 END $$;
 
--- Gives each row the state and times of its fact. Its segment, fence and first_seen stay.
+-- Gives each row the fence, state and times of its fact. Its segment and first_seen stay.
 CREATE OR REPLACE FUNCTION dedup.update_rows(p_rows dedup.claims[], p_facts dedup.fact[])
   RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
@@ -54,8 +54,8 @@ BEGIN
      GROUP BY 1
   LOOP
     UPDATE dedup.claims x
-       SET (meta, request_hash, fingerprint, expires, ends) = (
-             SELECT (n.f).meta, (n.f).request_hash, (n.f).fingerprint,
+       SET (fence, meta, request_hash, fingerprint, expires, ends) = (
+             SELECT (n.f).fence, (n.f).meta, (n.f).request_hash, (n.f).fingerprint,
                     dedup.t_in(v_origin, (n.f).expires), dedup.t_in(v_origin, (n.f).ends)
                FROM (SELECT v_facts[width_bucket(x.digest, v_digests)] AS f OFFSET 0) n)
      WHERE x.segment_id = v_segment AND x.digest = ANY (v_digests)

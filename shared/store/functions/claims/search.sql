@@ -40,7 +40,7 @@ BEGIN
   RETURN (dedup.search(ARRAY[p_digest], c.segments, '{}', c.now_ms)).records[1];
 END $$;
 
--- Every row of the keys, including expired rows and reservations.
+-- Every row of the keys, including expired rows and reservations. A held one has its stored expiry.
 CREATE OR REPLACE FUNCTION dedup.segment_rows(c dedup.context, p_digests uuid[])
   RETURNS TABLE (segment_id int, digest uuid, fence bigint, request_hash bigint, fingerprint int,
                  first_seen bigint, expires bigint, ends bigint, meta int, frozen boolean)

@@ -14,7 +14,7 @@ DECLARE
 BEGIN
   FOREACH v_item IN ARRAY p_items LOOP
     r := p_requests[v_item];
-    f := p_records[v_item].fact;
+    f := dedup.stored_fact(p_records[v_item]);
     f.kind := dedup.kind_renewed();
     f.at_ms := v_now;
     f.ends := v_now + least(r.lease_ms, dedup.window_of(r, v_now));
@@ -23,6 +23,7 @@ BEGIN
     v_decisions := v_decisions || (v_item, f, NULL)::dedup.decision;
   END LOOP;
   PERFORM dedup.update_rows(v_rows, v_facts);
+  PERFORM dedup.unpack_texts(array_agg(x.digest), array_agg(x.fence)) FROM unnest(v_rows) x;
   RETURN v_decisions;
 END $$;
 

@@ -6,6 +6,7 @@
 -- precedence. A packed text counts only while a record with its fence exists and is not done.
 --
 -- Only a transaction that has locked or written a record may write its row in dedup.claim_texts.
+-- It must then update the index in unfinished.sql.
 
 -- The text of a grant, if it is packed. Its record may have ended since.
 CREATE OR REPLACE FUNCTION dedup.packed_text(p_digest uuid, p_fence bigint)
@@ -57,8 +58,11 @@ BEGIN
       owner = excluded.owner, note = excluded.note, replaced = excluded.replaced;
 END $$;
 
+-- Kept keys and the claims of events are not packed, because jobs and operators search them.
+CREATE OR REPLACE FUNCTION dedup.packs_texts(t dedup.topic_state) RETURNS boolean
+  LANGUAGE sql IMMUTABLE AS $$ SELECT t.keep_key <> 'always' AND NOT dedup.is_machine(t.rules) $$;
+
 -- Stores the texts of new grants in one topic. The last three arrays may be null.
--- Kept keys and the claims of events must not be packed, because jobs and operators search them.
 CREATE OR REPLACE FUNCTION dedup.store_texts(p_packs boolean, p_topic int, p_segment int,
     p_digests uuid[], p_fences bigint[], p_groups text[], p_keys text[], p_owners text[],
     p_replaced jsonb[]) RETURNS void LANGUAGE plpgsql AS $$
@@ -85,7 +89,7 @@ BEGIN
   END LOOP;
 END $$;
 
--- Gives the texts of these claims rows of their own, so that they can be changed or kept.
+-- Gives the texts of these claims rows of their own, and indexes the claims as they are now.
 CREATE OR REPLACE FUNCTION dedup.unpack_texts(p_digests uuid[], p_fences bigint[]) RETURNS void
   LANGUAGE plpgsql AS $$
 BEGIN
@@ -94,6 +98,7 @@ BEGIN
       FROM (SELECT unnest(p_digests) AS digest, unnest(p_fences) AS fence) i,
            dedup.packed_text(i.digest, i.fence) t
      WHERE (SELECT x.fence FROM dedup.claim_texts x WHERE x.digest = t.digest) IS DISTINCT FROM t.fence));
+  PERFORM dedup.index_claims(p_digests);
 END $$;
 
 -- The same for all claims of a topic, which it locks.
@@ -123,6 +128,7 @@ BEGIN
        AND p.digests = p_digests[width_bucket(p.digests[1], p_digests):
                                  width_bucket(p.digests[cardinality(p.digests)], p_digests)])
   DELETE FROM dedup.claim_texts x WHERE x.digest = ANY (p_digests);
+  IF FOUND THEN DELETE FROM dedup.unfinished_claims u WHERE u.digest = ANY (p_digests); END IF;
 END $$;
 
 -- Whether to sweep a packed row. While its first claim runs, the others probably do too, and they
@@ -172,7 +178,7 @@ BEGIN
        LIMIT 1 FOR SHARE SKIP LOCKED) l ON true
    WHERE p.first_fence = ANY (v_page);
   -- With the records locked, this sees every text that a request has unpacked and changed meanwhile.
-  PERFORM dedup.unpack_texts(array_agg(t.digest), array_agg(t.fence)) FROM unnest(v_texts) t;
+  PERFORM dedup.unpack_texts(array_agg(t.digest), array_agg(t.fence)) FROM unnest(v_texts) t HAVING count(*) > 0;
   DELETE FROM dedup.packed_texts x WHERE x.first_fence = ANY (ARRAY(
     SELECT p.first_fence FROM dedup.packed_texts p
      WHERE p.first_fence = ANY (v_page) AND (p.first_fence = ANY (v_staying)) IS NOT TRUE

@@ -10,7 +10,8 @@ DECLARE
     decide_alone, decide_by_time, decide_event, decide_in_rounds, decide_key, decide_one, decide_others,
     decide_repeated_events, decide_rows, decision_of, delete_row, end_one, event_extras, event_request,
     find_record, find_rows, finish_alone, finish_claim, finish_one, finish_open_v2, finish_rows,
-    found_elsewhere, grant_many, grant_new, grant_new_checks, hold_journal, insert_row, journal_ended,
+    found_elsewhere, grant_many, grant_new, grant_new_checks, hold_journal, insert_row, journal_ended, journal_operator_action, latest, replaces_record,
+   
     journaled, keep_decisions, keep_grant, keep_texts, known_event, known_in, left_to_home, line_up,
     list_conflict_with_archive, list_conflicts_of_regrant, live_archives, live_segments, load_one, look,
     lookup, not_granted, observed, open_state, own_until, place_event, read_machines, readable_archives,

@@ -8,6 +8,27 @@ CREATE OR REPLACE FUNCTION dedup.topics_v1() RETURNS TABLE (name text, version b
   SELECT name, version, stamp, generation, groups, revision, deleted, window_ms, lease_ms, lease_max_ms, keep_key, default_region, keep_results_ms, changed_ms,
          closing, closing_deletes, closing_over FROM dedup.topics_v3(-1, 0) WHERE policies = '{}' $$;
 
+-- Instances up to release 5644939e cannot tell whether an update names a hold policy or omits it, and
+-- do not count the held keys. So they may pass on a change that removes the policy, but not decide one.
+CREATE OR REPLACE FUNCTION dedup.put_topic_v2(p_name text, p_version bigint, p_stamp uuid, p_generation bigint,
+    p_groups text, p_deleted boolean, p_window_ms bigint, p_lease_ms bigint, p_lease_max_ms bigint,
+    p_keep_key text, p_default_region text, p_keep_results_ms bigint, p_policies text, p_next boolean,
+    p_closed boolean, p_if uuid) RETURNS TABLE (version bigint, stamp uuid)
+  LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+  IF p_next AND NOT p_deleted AND p_policies::jsonb ->> 'on_lapse' IS DISTINCT FROM 'hold' AND EXISTS (
+    SELECT FROM dedup.topics t WHERE t.name = p_name AND dedup.holds_on_lapse(t.rules) AND NOT t.deleted)
+  THEN
+    RAISE invalid_parameter_value USING MESSAGE = format(
+      'this update removes the hold policy of topic %s; send it to an upgraded instance', p_name);
+  END IF;
+  RETURN QUERY
+  SELECT * FROM dedup.put_topic_v3(p_name, p_version, p_stamp, p_generation, p_groups, p_deleted, p_window_ms,
+    p_lease_ms, p_lease_max_ms, p_keep_key, p_default_region, p_keep_results_ms, p_policies, p_next, p_closed, p_if,
+    p_action => NULL, p_actor => NULL, p_changes => NULL);
+END $$;
+GRANT EXECUTE ON FUNCTION dedup.put_topic_v2 TO dedup_service;
+
 CREATE OR REPLACE FUNCTION dedup.put_topic_v1(p_name text, p_version bigint, p_stamp uuid, p_generation bigint, p_groups text, p_deleted boolean, p_window_ms bigint,
     p_lease_ms bigint, p_lease_max_ms bigint, p_keep_key text, p_default_region text, p_keep_results_ms bigint,
     p_next boolean, p_if uuid)
@@ -114,3 +135,30 @@ CREATE OR REPLACE FUNCTION dedup.look_cold(p_digest uuid, p_archives int[], p_no
    ORDER BY f.expires DESC NULLS LAST LIMIT 1 $$;
 GRANT EXECUTE ON FUNCTION dedup.look_cold TO dedup_janitor;
 REVOKE EXECUTE ON FUNCTION dedup.class_in_block, dedup.archived_class, dedup.unindexed FROM dedup_janitor;
+
+-- Instances up to release 5644939e list claims as arrays. They treat the position as opaque.
+CREATE OR REPLACE FUNCTION dedup.open_claims_v1(p_home uuid, p_secret bytea, p_topics text[], p_states text[],
+    p_after_topic int, p_after_digest uuid, p_limit int, p_scan int,
+    OUT status text, OUT incarnation int, OUT at_topic int, OUT at_digest uuid, OUT topic text[], OUT grp text[],
+    OUT key text[], OUT owner text[], OUT note text[], OUT state text[], OUT fence bigint[],
+    OUT first_seen bigint[], OUT expires bigint[], OUT ends bigint[], OUT meta int[], OUT home_ms bigint)
+  LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+  IF NOT dedup.is_home(p_home, p_secret) THEN status := 'wrong-home'; RETURN; END IF;
+  SELECT 'ok', dedup.incarnation(), (array_agg(c.topic_id))[p_limit], (array_agg(c.list_order))[p_limit],
+         array_agg(c.topic), array_agg(c.grp), array_agg(c.key), array_agg(c.owner), array_agg(c.note),
+         array_agg(c.state), array_agg(c.fence), array_agg(c.first_seen), array_agg(c.expires), array_agg(c.ends),
+         array_agg(c.meta), coalesce(max(c.at_ms), dedup.now_ms())
+    INTO status, incarnation, at_topic, at_digest, topic, grp, key, owner, note, state, fence, first_seen,
+         expires, ends, meta, home_ms
+    FROM dedup.open_claims_v2(p_home, p_secret, p_topics, p_states, NULL, NULL, p_after_topic, p_after_digest,
+           p_limit) c;
+END $$;
+GRANT EXECUTE ON FUNCTION dedup.open_claims_v1 TO dedup_service;
+
+CREATE OR REPLACE FUNCTION dedup.audit_v1(p_home uuid, p_secret bytea, p_topic text, p_before bigint, p_limit int)
+  RETURNS TABLE (id bigint, at_ms bigint, actor text, action text, topic text, grp text, digest uuid, reason text)
+  LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+  SELECT a.id, a.at_ms, a.actor, a.action, a.topic, a.grp, a.digest, a.reason
+    FROM dedup.audit_v2(p_home, p_secret, p_topic, NULL, p_before, p_limit) a $$;
+GRANT EXECUTE ON FUNCTION dedup.audit_v1 TO dedup_service;

@@ -29,6 +29,20 @@ CREATE OR REPLACE FUNCTION dedup.delivered_open(p_digest uuid) RETURNS SETOF uui
   SELECT m.digest FROM dedup.moved_open m
    WHERE m.digest = p_digest AND m.until_ms > dedup.now_ms() OFFSET 0 $$;
 
+-- Returns those of the digests that this home has granted for p_for and not delivered yet. During an
+-- outage of p_for it returns all, because it can grant them at any moment.
+CREATE OR REPLACE FUNCTION dedup.decided_here_v1(p_home uuid, p_secret bytea, p_for text, p_digests uuid[])
+  RETURNS SETOF uuid LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+  SET jit = off SET enable_seqscan = off AS $$
+BEGIN
+  PERFORM dedup.need_primary(p_home, p_secret), dedup.lock_fallback_state();
+  RETURN QUERY
+  SELECT d FROM unnest(p_digests) d
+   WHERE EXISTS (SELECT FROM dedup.sides s WHERE s.for_home = p_for AND s.apart)
+      OR EXISTS (SELECT FROM dedup.journal j WHERE j.digest = d OFFSET 0);
+END $$;
+GRANT EXECUTE ON FUNCTION dedup.decided_here_v1 TO dedup_service;
+
 -- As decide_v3, for keys of the home p_for. Every request has its group and key.
 CREATE OR REPLACE FUNCTION dedup.fallback_decide_v1(p_home uuid, p_secret bytea, p_not_after bigint,
     p_topics text[], p_revisions bigint[], p_filters uuid[], p_candidates uuid[], p_locations int[],

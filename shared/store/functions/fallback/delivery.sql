@@ -54,6 +54,8 @@ BEGIN
    WHERE r.digest = i.digest AND r.fence = i.fence;
   DELETE FROM dedup.claim_texts t USING unnest(p_digests, p_fences) i(digest, fence)
    WHERE t.digest = i.digest AND t.fence = i.fence;
+  DELETE FROM dedup.unfinished_claims u USING unnest(p_digests, p_fences) i(digest, fence)
+   WHERE u.digest = i.digest AND u.fence = i.fence;
 END $$;
 
 -- Acknowledges entries that the key's home has reconciled. If this home decides `eventual` topics for

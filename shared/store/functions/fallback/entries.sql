@@ -74,7 +74,7 @@ BEGIN
     meta = dedup.with_receipt(d.meta, NULL),
     inbox_receipt = CASE p_operation WHEN 'complete' THEN dedup.receipt_of(r) END,
     ends_ms = d.ends,
-    expires_ms = least(j.expires_ms, d.expires),
+    expires_ms = CASE WHEN dedup.is_open(d.meta) THEN j.expires_ms ELSE d.expires END,
     fingerprint = d.fingerprint,
     owner = CASE p_operation WHEN 'not_started' THEN j.replaced ->> 'owner' ELSE j.owner END,
     note = CASE p_operation WHEN 'not_started' THEN j.replaced ->> 'note'
@@ -91,14 +91,17 @@ BEGIN
   PERFORM dedup.key_busy() FROM dedup.journal j WHERE j.digest = p_digest AND dedup.is_in_delivery(j);
 END $$;
 
--- Records that an operator has ended a claim. Its old id may have been sent, so it is queued again.
-CREATE OR REPLACE FUNCTION dedup.journal_operator_action(p_digest uuid, p_old_fence bigint,
-    p_fence bigint, p_meta int, p_ends bigint, p_note text) RETURNS void LANGUAGE plpgsql AS $$
+-- Records that an operator has ended claims. Their old ids may have been sent, so they are queued again.
+CREATE OR REPLACE FUNCTION dedup.journal_operator_actions(p_old_fences bigint[], p_facts dedup.fact[],
+    p_note text) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-  UPDATE dedup.journal j SET
-    id = dedup.new_queued_id(), fence = p_fence, meta = p_meta, ends_ms = p_ends,
-    note = coalesce(p_note, j.note)
-   WHERE j.digest = p_digest AND j.fence = p_old_fence;
+  IF NOT EXISTS (SELECT FROM dedup.journal) THEN RETURN; END IF;
+  FOR i IN 1 .. cardinality(p_facts) LOOP
+    UPDATE dedup.journal j SET
+      id = dedup.new_queued_id(), fence = p_facts[i].fence, meta = p_facts[i].meta, ends_ms = p_facts[i].ends,
+      expires_ms = p_facts[i].expires, note = coalesce(p_note, j.note)
+     WHERE j.digest = p_facts[i].digest AND j.fence = p_old_fences[i];
+  END LOOP;
 END $$;
 
 -- Releases claims that their owners left open, so that the key's home receives their final state.
@@ -124,6 +127,7 @@ BEGIN
      WHERE c.segment_id = v_segment AND s.segment_id = v_segment AND c.digest = i.digest
        AND c.fence = i.fence AND dedup.is_open(c.meta) AND dedup.t_out(s.origin_ms, c.ends) < p_before;
   END LOOP;
+  PERFORM dedup.lock_and_index_claims(v_digest);
   -- A separate statement sees the claims that were ended or extended while the one above waited.
   UPDATE dedup.journal j SET id = dedup.new_queued_id(), meta = dedup.released_meta(j.meta)
     FROM unnest(v_digest, v_fence) i(digest, fence)

@@ -37,6 +37,7 @@ END $$;
 
 -- Whether lists and gauges omit a claim whose key text is not kept. If it was open at a switch, all
 -- homes of the move have it. Only the source lists it, until another shard may have taken it over.
+-- No shard takes over a claim that is in doubt.
 CREATE OR REPLACE FUNCTION dedup.is_unlisted_copy(p_fence bigint, p_state text) RETURNS boolean
   LANGUAGE plpgsql STABLE AS $$
 BEGIN
@@ -44,5 +45,5 @@ BEGIN
   RETURN EXISTS (
     SELECT FROM dedup.home h, dedup.ownership o, jsonb_populate_recordset(NULL::dedup.moves, o.map -> 'moves') m
      WHERE dedup.fence_epoch(p_fence) <= m.epoch
-       AND CASE h.name WHEN m.source THEN p_state <> 'in_progress' ELSE h.name = ANY (m.homes) END);
+       AND CASE h.name WHEN m.source THEN p_state NOT IN ('in_progress', 'in_doubt') ELSE h.name = ANY (m.homes) END);
 END $$;

@@ -23,16 +23,16 @@ CREATE OR REPLACE FUNCTION dedup.grant_of_entry(p_from text, e dedup.journal, p_
     e.owner, dedup.exclusive_until(e.meta, e.expires_ms, e.ends_ms, p_rules), e.fingerprint,
     e.topic, e.grp, e.key $$;
 
--- Whether an incoming grant replaces the record f. The stronger one counts, and the record wins a
--- tie. Of two grants that both leave the key free, the later one has the current attempt.
-CREATE OR REPLACE FUNCTION dedup.replaces_record(g dedup.past_grants, f dedup.fact, p_now bigint,
-    p_rules int) RETURNS boolean LANGUAGE plpgsql IMMUTABLE AS $$
+-- Whether the incoming record g replaces the record f. The stronger one counts, and f wins a tie.
+-- Of two grants that both leave the key free, the later one has the current attempt.
+CREATE OR REPLACE FUNCTION dedup.is_stronger(g dedup.fact, f dedup.fact, p_rules int) RETURNS boolean
+  LANGUAGE plpgsql IMMUTABLE AS $$
 DECLARE
-  v_incoming int := dedup.strength(g.meta, g.expires_ms, g.ends_ms, p_now, p_rules);
-  v_record   int := dedup.strength(f.meta, f.expires, f.ends, p_now, p_rules);
+  v_incoming int := dedup.strength(g.meta, g.expires, g.ends, g.at_ms, p_rules);
+  v_record   int := dedup.strength(f.meta, f.expires, f.ends, g.at_ms, p_rules);
 BEGIN
   RETURN v_incoming > v_record
-    OR v_incoming = 1 AND v_record = 1 AND g.first_seen_ms >= f.first_seen;
+      OR v_incoming = 1 AND v_record = 1 AND g.first_seen >= f.first_seen;
 END $$;
 
 -- Whether one request reached two homes, so that either token may end the record. A release ends
@@ -72,6 +72,7 @@ BEGIN
     ON CONFLICT ON CONSTRAINT claim_texts_pkey DO UPDATE SET
       fence = excluded.fence, topic_id = excluded.topic_id, grp = excluded.grp, key = excluded.key,
       owner = excluded.owner, note = excluded.note, replaced = NULL;
+  PERFORM dedup.index_claims(ARRAY[g.digest]);
 END $$;
 
 -- Whether a row or earlier grant is a copy of the archived record f (see request_of_copy).
@@ -182,11 +183,13 @@ END $$;
 CREATE OR REPLACE FUNCTION dedup.reconcile_entry(c dedup.context, p_from text, e dedup.journal,
     p_result jsonb, p_topic int, p_keep text) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
-  v_rules       int := (SELECT t.rules FROM dedup.topics t WHERE t.topic_id = p_topic);
+  t             dedup.topics := (SELECT o FROM dedup.topics o WHERE o.topic_id = p_topic);
+  v_rules       int := t.rules;
   v_reservation bigint := dedup.reservation_of(e.digest);
   v_incoming    dedup.past_grants := dedup.grant_of_entry(p_from, e, v_rules);
   v_existing    dedup.past_grants;
   v_found       dedup.found_record;
+  v_arrived     dedup.fact;   -- like v_found, it has no expiry if it is held
   v_old         dedup.fact;
   v_new         dedup.fact;
   v_wins        boolean;
@@ -199,13 +202,22 @@ BEGIN
 
   -- 1. Choose the record. It lasts as long as any grant of the key excludes other owners.
   v_found := dedup.record_to_reconcile(c, e.digest, v_rules);
-  v_old := v_found.fact;
+  v_old := dedup.stored_fact(v_found);
   IF v_old.digest IS NOT NULL THEN v_existing := dedup.grant_of(v_old, v_rules); END IF;
-  v_wins := dedup.replaces_record(v_incoming, v_old, c.now_ms, v_rules);
-  v_one_grant := dedup.is_one_grant(v_incoming, v_existing, v_old.fence);
   v_new := dedup.entry_fact(e, e.fence, c.now_ms);
-  v_new := CASE WHEN v_wins THEN dedup.merged_record(v_new, v_old, v_one_grant, c.now_ms)
-                ELSE dedup.merged_record(v_old, v_new, v_one_grant, c.now_ms) END;
+  v_arrived := v_new;
+  -- A held grant has excluded other owners until now, even if the other home's clock is ahead.
+  IF dedup.is_held(e.meta, e.expires_ms, e.ends_ms, c.now_ms, v_rules, t.hold_from_ms) THEN
+    v_arrived.expires := dedup.forever();
+    v_incoming.until_ms := greatest(v_incoming.until_ms, c.now_ms, v_old.first_seen + 1);
+  END IF;
+  IF (v_found.fact).expires > v_old.expires THEN
+    v_existing.until_ms := greatest(v_existing.until_ms, c.now_ms, e.first_seen_ms + 1);
+  END IF;
+  v_wins := dedup.is_stronger(v_arrived, v_found.fact, v_rules);
+  v_one_grant := dedup.is_one_grant(v_incoming, v_existing, v_old.fence);
+  v_new := CASE WHEN v_wins THEN dedup.merged_record(v_new, v_found.fact, v_one_grant, c.now_ms)
+                ELSE dedup.merged_record(v_old, v_arrived, v_one_grant, c.now_ms) END;
   v_until := greatest(CASE WHEN v_wins THEN v_existing.until_ms ELSE v_incoming.until_ms END,
     dedup.past_grants_until(e.digest));
   IF v_until > greatest(c.now_ms, dedup.present_until(v_new.meta, v_new.expires, v_new.ends))
@@ -229,7 +241,7 @@ BEGIN
   END IF;
   IF v_wins THEN
     PERFORM dedup.store_entry_results(c, ARRAY[v_new], ARRAY[p_result]);
-    PERFORM dedup.store_entry_text(e, v_incoming, v_new.fence, p_topic, p_keep, v_old, v_one_grant);
+    PERFORM dedup.store_entry_text(e, v_incoming, v_new.fence, p_topic, p_keep, v_found.fact, v_one_grant);
   END IF;
 
   -- 3. List the conflicts, and remember the entry, the loser and the origin of the record.
@@ -300,6 +312,7 @@ BEGIN
     ON CONFLICT ON CONSTRAINT claim_texts_pkey DO UPDATE SET
       fence = excluded.fence, topic_id = excluded.topic_id, grp = excluded.grp, key = excluded.key,
       owner = excluded.owner, note = excluded.note, replaced = excluded.replaced;
+  PERFORM dedup.index_claims(v_inserted, c.current_segment);
   INSERT INTO dedup.taken (decided_in, fence, digest, home_fence, until_ms, first_seen_ms, expires_ms,
       origin_until_ms)
     SELECT p_from, x.fence, x.digest, v_facts[i].fence,

@@ -22,6 +22,7 @@ CREATE OR REPLACE FUNCTION dedup.required_objects()
     ('stats_minutes', 'topic, home, minute'), ('stats_reports', 'process'), ('stats_sql_counted', 'topic'),
     ('stats_sql_current', 'one'), ('stats_totals', 'topic, home'), ('taken', 'decided_in, fence'),
     ('tombstones', 'digest, place'), ('topics', 'topic_id'),
+    ('unfinished_backfill', 'after'), ('unfinished_claims', 'digest'),
     ('untrimmed_entities', 'digest, version')) k(relation, columns)
   UNION ALL VALUES
     ('import_sources', 'unique key', 'home_id', NULL, true),
@@ -53,7 +54,8 @@ CREATE OR REPLACE FUNCTION dedup.required_objects()
    WHERE s.state IN ('prepared', 'next', 'open', 'sealed', 'frozen')
   UNION ALL
   SELECT i.relation, 'index', i.columns, i.predicate, false FROM (VALUES
-    ('audit', 'topic, id', NULL), ('claim_texts', 'topic_id, digest', 'topic_id IS NOT NULL'),
+    ('audit', 'topic, id', NULL), ('audit', 'digest', NULL),
+    ('claim_texts', 'topic_id, digest', 'topic_id IS NOT NULL'),
     ('conflicts', 'digest', NULL), ('conflicts', 'topic, id', NULL),
     ('conflicts', 'id', 'acknowledged_ms IS NULL'), ('conflicts', 'topic, id', 'acknowledged_ms IS NULL'),
     ('conflicts', 'acknowledged_ms', 'acknowledged_ms IS NOT NULL'),
@@ -65,6 +67,8 @@ CREATE OR REPLACE FUNCTION dedup.required_objects()
     ('past_grants', 'until_ms', NULL), ('past_grants', 'digest, until_ms', NULL),
     ('stats_minutes', 'keep_until', NULL), ('taken', 'digest', NULL), ('taken', 'until_ms', NULL),
     ('taken', 'digest', 'origin_until_ms > 0 OR first_seen_ms IS NULL'), ('tombstones', 'place', NULL),
+    ('unfinished_claims', 'topic_id, is_open, list_order', 'topic_id IS NOT NULL'),
+    ('unfinished_claims', 'topic_id, attempt', 'NOT is_open'), ('topic_groups', 'topic_id, grp', NULL),
     ('topic_use', 'topic_id, live_until_ms', NULL), ('topics', 'name', 'keep_key = ''always'''))
     i(relation, columns, predicate)
   UNION ALL

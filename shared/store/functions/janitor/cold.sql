@@ -20,7 +20,7 @@ BEGIN
   v_now := dedup.now_ms();
   v_expires := dedup.t_out(v_from, r.expires);
   v_ends := dedup.t_out(v_from, r.ends);
-  v_past := v_now >= dedup.present_until(r.meta, v_expires, v_ends);
+  v_past := v_now >= dedup.present_until(r.meta, v_expires, v_ends) AND NOT dedup.is_held_row(r, v_now);
   -- Delete and then insert: an UPDATE that moves a row is refused by whoever waits for it.
   DELETE FROM dedup.claims c WHERE c.segment_id = p_segment AND c.digest = p_digest AND c.fence = r.fence;
   IF v_past THEN
@@ -31,6 +31,7 @@ BEGIN
      WHERE NOT dedup.is_machine(t.rules)
        AND greatest(v_expires, v_ends) > dedup.reconciled_until();
     DELETE FROM dedup.claim_texts t WHERE t.digest = p_digest AND t.fence = r.fence;
+    PERFORM dedup.index_claims(ARRAY[p_digest]);
     RETURN true;
   END IF;
   FOR round IN 1..3 LOOP
@@ -43,9 +44,14 @@ BEGIN
     -- take stays.
     SELECT c.* INTO o FROM dedup.claims c WHERE c.segment_id = p_current AND c.digest = p_digest FOR UPDATE;
     CONTINUE WHEN NOT FOUND;
-    v_past := v_now >= dedup.present_until(o.meta, dedup.t_out(p_origin, o.expires), dedup.t_out(p_origin, o.ends));
-    IF NOT v_past AND (dedup.row_precedence(o.meta), r.fence) < (dedup.row_precedence(r.meta), o.fence) THEN RETURN true; END IF;
+    v_past := v_now >= dedup.present_until(o.meta, dedup.t_out(p_origin, o.expires), dedup.t_out(p_origin, o.ends))
+      AND NOT dedup.is_held_row(o, v_now);
+    IF NOT v_past AND (dedup.row_precedence(o.meta), r.fence) < (dedup.row_precedence(r.meta), o.fence) THEN
+      PERFORM dedup.index_claims(ARRAY[p_digest]);
+      RETURN true;
+    END IF;
     DELETE FROM dedup.claims c WHERE c.segment_id = p_current AND c.digest = p_digest AND c.fence = o.fence;
+    DELETE FROM dedup.unfinished_claims u WHERE u.digest = p_digest AND u.fence = o.fence AND o.fence <> r.fence;
   END LOOP;
   RAISE EXCEPTION 'the record kept changing concurrently; gave up after 3 attempts' USING ERRCODE = 'lock_not_available';
 END $$;

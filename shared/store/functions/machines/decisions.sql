@@ -112,7 +112,8 @@ BEGIN
   RETURN cardinality(v_entities) * dedup.events_per_trim();
 END $$;
 
--- Removes the decisions whose records have ended or were archived. Returns how many it checked.
+-- Removes the decisions whose records have ended. Of an archived record, it keeps only a decision
+-- that asks for an action. Returns how many it checked.
 CREATE OR REPLACE FUNCTION dedup.sweep_decisions(p_limit int) RETURNS int
   LANGUAGE plpgsql AS $$
 DECLARE
@@ -128,6 +129,12 @@ BEGIN
                    max(dedup.present_until(l.meta, l.expires, l.ends)), v_now) AS check_ms
             FROM dedup.segment_rows(dedup.read_layout(), v_due) l GROUP BY l.digest) r
    WHERE d.record = r.digest AND r.check_ms >= v_now;
+  UPDATE dedup.event_decisions d SET check_ms = dedup.next_decision_check(f.expires, v_now)
+    FROM dedup.archived_facts(ARRAY(
+           SELECT o.record FROM dedup.event_decisions o
+            WHERE o.record = ANY (v_due) AND (o.compensate <> '' OR o.changes IS NOT NULL)),
+         (dedup.read_layout()).archives, v_now) f
+   WHERE d.record = f.digest AND dedup.unindexed(d.check_ms < v_now);
   DELETE FROM dedup.event_decisions d
    WHERE d.record = ANY (v_due) AND dedup.unindexed(d.check_ms < v_now);
   RETURN cardinality(v_due);
@@ -148,8 +155,8 @@ BEGIN
 END $$;
 GRANT EXECUTE ON FUNCTION dedup.sweep_decisions_v1(int) TO dedup_janitor;
 
--- The response to an event that has the record x and the decision d. A duplicate gets no lists and
--- no compensation, because those are owed by the request that was granted.
+-- The response to an event that has the record x and the decision d. A duplicate also gets the
+-- compensation and the lists, because the consumer may have crashed before it acted on them.
 CREATE OR REPLACE FUNCTION dedup.recorded_event(x dedup.found_record, d dedup.event_decisions,
     v dedup.incoming_event) RETURNS dedup.event_result LANGUAGE plpgsql STABLE AS $$
 DECLARE
@@ -176,7 +183,7 @@ BEGIN
   r.version := d.version;
   r.at_ms := coalesce(d.at_ms, CASE WHEN v_verdict <> 'archived' THEN f.first_seen END);
   r.replayed := v_verdict NOT IN ('released', 'lapsed');
-  IF r.verdict IN ('applied', 'skipped') THEN
+  IF r.verdict IN ('applied', 'skipped', 'duplicate') THEN
     IF r.replayed THEN r.previous := dedup.previous_of_claim(f); END IF;
     r.compensate := d.compensate;
     r.changes := d.changes;

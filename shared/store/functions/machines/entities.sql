@@ -9,7 +9,7 @@ BEGIN
   w.verdict := t.verdict; w.replayed := t.replayed; w.entity := p_entity; w.from_state := t.from_state; w.to_state := t.to_state; w.version := t.version; w.state := t.state;
   w.at := dedup.at(t.at_ms); w.owner := t.owner;
   IF t.verdict NOT IN ('applied', 'skipped') THEN w.replayed := NULL; END IF;
-  IF t.verdict IN ('applied', 'rejected', 'skipped') THEN
+  IF t.verdict IN ('applied', 'rejected', 'skipped', 'duplicate') THEN
     w.compensate := nullif(coalesce(t.compensate, dedup.compensation(m, coalesce(t.from_state, t.state), p_event)), '');
   END IF;
   IF t.changes IS NOT NULL THEN

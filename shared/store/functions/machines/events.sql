@@ -31,6 +31,8 @@ BEGIN
     r.to_state := d.to_state;
     r.version := d.version;
     r.at_ms := d.at_ms;
+    r.compensate := d.compensate;
+    r.changes := d.changes;
   END IF;
   RETURN r;
 END $$;
@@ -86,11 +88,13 @@ END $$;
 -- share the key of their entity: then it is the oldest open one, or else the oldest released one.
 CREATE OR REPLACE FUNCTION dedup.event_claim_v1(p_machine text, p_key text)
   RETURNS uuid LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+  v_locked boolean := dedup.lock_layout();
+  c        dedup.context := dedup.read_layout();
 BEGIN
-  PERFORM dedup.lock_layout();
   RETURN (SELECT x.digest
     FROM dedup.topics t JOIN dedup.claim_texts x USING (topic_id)
-    CROSS JOIN LATERAL dedup.latest(x.digest, dedup.now_ms()) l
+    CROSS JOIN LATERAL dedup.operator_state(c, x.digest, dedup.segment_record(c, x.digest)) l(state)
    WHERE t.name = p_machine AND x.key = p_key
    ORDER BY l.state = 'open' DESC, l.state = 'released' DESC, x.fence
    LIMIT 1);

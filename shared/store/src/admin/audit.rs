@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use dedup_core::HomeId;
+use dedup_core::{Digest, HomeId};
 use tokio_postgres::Row;
 
 use super::Admin;
@@ -11,19 +11,22 @@ use crate::Rejection;
 use crate::postgres::calls::from_row;
 
 impl Admin {
-    /// Returns the entries before an id, newest first.
+    /// Returns the entries before an id, newest first. With `record`, only those about that record.
     pub async fn audit(
         &self,
         home: HomeId,
         topics: Option<&[String]>,
+        record: Option<Digest>,
         before: i64,
         limit: i32,
         deadline: Instant,
     ) -> Result<Vec<AuditEntry>, Rejection> {
-        let sql = "SELECT a.* FROM unnest(coalesce($3::text[], '{NULL}')) t(name), dedup.audit_v1($1, $2, t.name, $4, $5::int) a
+        let sql = "SELECT a.* FROM unnest(coalesce($3::text[], '{NULL}')) t(name), dedup.audit_v2($1, $2, t.name, $6, $4, $5::int) a
                     ORDER BY a.id DESC LIMIT $5::int /* dedup: audit */";
-        let read =
-            |row: &Row| Ok(from_row!(row, AuditEntry { id, at_ms, actor, action, topic, digest, reason; group: row.try_get("grp")? }));
-        self.tiers.homes.get(home).query(deadline, sql, &[&topics, &before, &limit], read).await
+        let read = |row: &Row| {
+            let details = row.try_get::<_, Option<&str>>("details")?.and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default();
+            Ok(from_row!(row, AuditEntry { id, at_ms, actor, action, topic, digest, reason; group: row.try_get("grp")?, details }))
+        };
+        self.tiers.homes.get(home).query(deadline, sql, &[&topics, &before, &limit, &record.map(|digest| digest.0)], read).await
     }
 }

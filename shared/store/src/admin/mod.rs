@@ -1,11 +1,13 @@
 //! Operator actions and diagnostics.
 
 mod audit;
+pub mod find;
 mod forget;
 mod jobs;
 mod last_forgotten;
 pub mod lookup;
-mod open_claims;
+pub mod open_claims;
+pub mod resolve;
 mod sessions;
 pub mod types;
 
@@ -19,6 +21,7 @@ use crate::fallback::Fallbacks;
 use crate::home::Home;
 use crate::machines::calls::call_event_claim;
 use crate::tiers::Tiers;
+use crate::topics::groups::SeenGroups;
 use crate::topics::retry::home_topic;
 use crate::{Rejection, Topics};
 
@@ -27,6 +30,7 @@ pub struct Admin {
     pub(crate) tiers: Arc<Tiers>,
     pub(crate) topics: Topics,
     pub(crate) fallbacks: Fallbacks,
+    pub(crate) groups: SeenGroups,
 }
 
 impl Admin {

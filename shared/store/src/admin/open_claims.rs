@@ -7,31 +7,44 @@ use futures_util::future::join_all;
 use tokio_postgres::Row;
 
 use super::Admin;
-use super::types::{AdminAction, Ended, EndedAnywhere, OpenAt, OpenClaim, OpenPage, OpenState, Resolution};
+use super::types::{AdminAction, ClaimQuery, Ended, EndedAnywhere, OpenAt, OpenClaim, OpenPage, OpenState, Resolution};
 use crate::Rejection;
 use crate::home::link::Lane;
 use crate::machines::calls::call_event_claim;
-use crate::postgres::calls::{Decoded, Params, array, if_ok};
+use crate::postgres::calls::{Decoded, Params, from_row, if_ok};
 
-/// The texts that one call scans, which takes the home a few milliseconds.
-const SCAN: i32 = 1000;
+/// The claims of one topic and state that [`Admin::count_claims`] counts in a home, unless they are in doubt or exhausted.
+pub const COUNTED_MAX: i32 = 10_000;
 
 impl Admin {
-    /// Lists the open claims of one home.
+    /// Returns up to `limit` claims of one home.
     pub async fn open_claims(
         &self,
         home: HomeId,
-        topics: &[Topic],
-        states: &[OpenState],
+        query: ClaimQuery<'_>,
         after: OpenAt,
-        limit: i32,
+        limit: usize,
         deadline: Instant,
     ) -> Result<OpenPage, Rejection> {
+        let names: Vec<&str> = query.topics.iter().map(Topic::as_str).collect();
+        let states: Vec<&str> = query.states.iter().map(|state| state.as_str()).collect();
+        let sql = "SELECT * FROM dedup.open_claims_v2($1, $2, $3, $4, $5, $6, $7, $8, $9) /* dedup: open claims */";
+        // The extra row tells whether there is a next page.
+        let rows = i32::try_from(limit + 1).unwrap_or(i32::MAX);
+        let params: Params<'_> = &[&names, &states, &query.note, &query.owner, &after.topic_id, &after.list_order, &rows];
+        let mut found = self.tiers.homes.get(home).query(deadline, sql, params, read_claim).await?;
+        let has_more = found.len() > limit;
+        found.truncate(limit);
+        let next = has_more.then(|| found.last().map_or(after, |(position, _)| *position));
+        Ok(OpenPage { claims: found.into_iter().filter_map(|(_, claim)| claim).collect(), next })
+    }
+
+    /// Returns the number of claims in each state that these topics have in one home.
+    pub async fn count_claims(&self, home: HomeId, topics: &[Topic], deadline: Instant) -> Result<Vec<(OpenState, i64)>, Rejection> {
         let names: Vec<&str> = topics.iter().map(Topic::as_str).collect();
-        let states: Vec<&str> = states.iter().map(|state| state.as_str()).collect();
-        let sql = "SELECT * FROM dedup.open_claims_v1($1, $2, $3, $4, $5, $6, $7, $8) /* dedup: open claims */";
-        let params: Params<'_> = &[&names, &states, &after.topic_id, &after.digest, &limit, &SCAN];
-        self.tiers.homes.get(home).query_one(Lane::Operators, deadline, sql, params, |row| if_ok(row, read_page)).await
+        let sql = "SELECT * FROM dedup.claim_counts_v1($1, $2, $3, $4) /* dedup: open claims */";
+        let read = |row: &Row| Ok(OpenState::parse(row.try_get("state")?).zip(row.try_get("claims")?));
+        Ok(self.tiers.homes.get(home).query(deadline, sql, &[&names, &COUNTED_MAX], read).await?.into_iter().flatten().collect())
     }
 
     /// Releases an open claim in any home that has granted it, so that the next claim is `first`.
@@ -48,10 +61,7 @@ impl Admin {
         action: &AdminAction<'_>,
         deadline: Instant,
     ) -> Result<EndedAnywhere, Rejection> {
-        let (resolution, result) = match how {
-            Resolution::Done { outcome, result } => (outcome.as_str(), result.as_ref()),
-            Resolution::Retry => ("retry", None),
-        };
+        let (resolution, result) = (how.as_str(), if let Resolution::Done { result, .. } = how { result.as_ref() } else { None });
         let (hash, result) = (result.map(|(_, hash)| *hash), result.map(|(result, _)| result));
         let (status, omitted) = (result.and_then(|r| r.status).map(i32::from), result.is_some_and(|r| r.omitted));
         let (media_type, body) = (result.and_then(|r| r.media_type.as_deref()), result.and_then(|r| r.body.as_deref()));
@@ -113,41 +123,26 @@ impl Admin {
     }
 }
 
-fn read_page(row: &Row) -> Decoded<OpenPage> {
-    let at_ms: i64 = row.try_get("home_ms")?;
-    let topic: Vec<String> = array(row, "topic")?;
-    let group: Vec<String> = array(row, "grp")?;
-    let key: Vec<Option<String>> = array(row, "key")?;
-    let owner: Vec<Option<String>> = array(row, "owner")?;
-    let note: Vec<Option<String>> = array(row, "note")?;
-    let state: Vec<String> = array(row, "state")?;
-    let fence: Vec<i64> = array(row, "fence")?;
-    let first_seen: Vec<i64> = array(row, "first_seen")?;
-    let expires: Vec<i64> = array(row, "expires")?;
-    let ends: Vec<i64> = array(row, "ends")?;
-    let meta: Vec<i32> = array(row, "meta")?;
-    let texts = topic.into_iter().zip(group).zip(key).zip(owner).zip(note);
-    let claim = |(i, ((((topic, group), key), owner), note))| {
-        let (stored_state, .., attempt) = Record::unpack_meta(*meta.get(i)?)?;
-        Some(OpenClaim {
-            topic,
-            group,
-            key,
-            owner,
-            note,
-            state: OpenState::parse(state.get(i).map(String::as_str)?)?,
-            fence: Fence(*fence.get(i)?),
-            released: stored_state == State::Released,
-            attempt,
-            first_seen_ms: *first_seen.get(i)?,
-            expires_ms: *expires.get(i)?,
-            ends_ms: *ends.get(i)?,
-            at_ms,
-        })
+/// The claim is `None` if it has a state of a newer version.
+fn read_claim(row: &Row) -> Decoded<(OpenAt, Option<OpenClaim>)> {
+    let position = from_row!(row, OpenAt { topic_id, list_order });
+    let (Some(state), Some((stored_state, .., attempt))) =
+        (OpenState::parse(row.try_get("state")?), Record::unpack_meta(row.try_get("meta")?))
+    else {
+        return Ok((position, None));
     };
-    let claims = texts.enumerate().filter_map(claim).collect();
-    let next = Option::zip(row.try_get("at_topic")?, row.try_get("at_digest")?).map(|(topic_id, digest)| OpenAt { topic_id, digest });
-    Ok(OpenPage { claims, next })
+    let claim = from_row!(row, OpenClaim {
+        digest, topic, key, owner, note, at_ms;
+        state,
+        attempt,
+        released: stored_state == State::Released,
+        group: row.try_get("grp")?,
+        fence: Fence(row.try_get("fence")?),
+        first_seen_ms: row.try_get("first_seen")?,
+        expires_ms: row.try_get("expires")?,
+        ends_ms: row.try_get("ends")?
+    });
+    Ok((position, Some(claim)))
 }
 
 fn read_ended(row: &Row) -> Decoded<Ended> {

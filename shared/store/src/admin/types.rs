@@ -5,6 +5,8 @@ use std::sync::Arc;
 use dedup_core::{Fence, Group, HomeId, Outcome, StoredResult, Topic};
 use uuid::Uuid;
 
+use crate::topics::changes::SettingChanges;
+
 /// How a claim that is not done stands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OpenState {
@@ -44,6 +46,8 @@ impl OpenState {
 /// A claim that is not done.
 #[derive(Debug, Clone)]
 pub struct OpenClaim {
+    /// The id of its record.
+    pub digest: Uuid,
     /// Topic.
     pub topic: String,
     /// Consumer group.
@@ -72,18 +76,31 @@ pub struct OpenClaim {
     pub at_ms: i64,
 }
 
-/// A place in a home's order of open claims: (topic id, digest).
+/// Selects claims.
+#[derive(Debug, Clone, Copy)]
+pub struct ClaimQuery<'a> {
+    /// Their topics.
+    pub topics: &'a [Topic],
+    /// Their states.
+    pub states: &'a [OpenState],
+    /// Text that the note must contain, in any case.
+    pub note: Option<&'a str>,
+    /// The same for the owner.
+    pub owner: Option<&'a str>,
+}
+
+/// A position in a home's list of claims.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct OpenAt {
     /// The home's own number of the topic.
     pub topic_id: i32,
-    /// Digest of the last record looked at.
-    pub digest: Uuid,
+    /// Sorts the claims of a topic, oldest first.
+    pub list_order: Uuid,
 }
 
 impl OpenAt {
     /// Before everything.
-    pub const START: Self = Self { topic_id: 0, digest: Uuid::nil() };
+    pub const START: Self = Self { topic_id: 0, list_order: Uuid::nil() };
 }
 
 /// Some open claims of one home.
@@ -139,6 +156,16 @@ pub enum Resolution {
     Retry,
 }
 
+impl Resolution {
+    /// Returns its name in the API and in SQL.
+    pub fn as_str(&self) -> &'static str {
+        match self {
+            Self::Done { outcome, .. } => outcome.as_str(),
+            Self::Retry => "retry",
+        }
+    }
+}
+
 /// A deed that was written down.
 #[derive(Debug, Clone)]
 pub struct AuditEntry {
@@ -158,6 +185,22 @@ pub struct AuditEntry {
     pub digest: Uuid,
     /// Why.
     pub reason: String,
+    /// What the action changed.
+    pub details: AuditDetails,
+}
+
+/// What an audited action changed. Forgetting a key erases the details of its entries.
+#[derive(Debug, Clone, Default, serde::Deserialize)]
+#[serde(default)]
+pub struct AuditDetails {
+    /// The owner of a claim that an operator ended.
+    pub owner: Option<String>,
+    /// Its note, which usually holds the error.
+    pub note: Option<String>,
+    /// Its attempt.
+    pub attempt: Option<i32>,
+    /// The changed settings of a topic.
+    pub changes: SettingChanges,
 }
 
 /// An operator action on one record, with the actor and reason for the audit log.

@@ -17,7 +17,7 @@ use crate::home::Home;
 use crate::tools::grouping::{group_positions, in_item_order};
 use crate::tools::trace::Traced;
 use crate::topics::retry::TopicRetry;
-use crate::{Decision, Rejection, RejectionKind, Request, sabotage};
+use crate::{Decision, Rejection, Request};
 
 type Results = Vec<Result<Decision, Rejection>>;
 
@@ -76,19 +76,18 @@ impl Claims {
         };
         let hits = self.tiers.find_cached(home, &digests, decide).await;
 
+        let mut declined = match fallback {
+            Some(fallback) => Box::pin(self.decline_unknown_outcomes(fallback, requests, &digests, wait.deadline)).await,
+            None => Vec::new(),
+        }
+        .into_iter();
         let mut misses = Vec::with_capacity(hits.iter().filter(|hit| hit.is_none()).count());
         let mut known = Vec::with_capacity(requests.len());
         for ((request, digest), hit) in requests.iter().zip(digests).zip(hits) {
-            // Only the key's home can resolve an earlier attempt that may have reached it.
-            let has_unknown_outcome = || {
-                home.backlog.unknown_outcomes.contains((digest, request.request.hash(&self.tiers.secret).get()))
-                    && !sabotage::is("provisional-in-doubt")
-            };
-            known.push(match (time_limits(policy, &self.tiers.secret, request), hit) {
-                (Err(rejection), _) => Some(Err(rejection)),
-                (Ok(_), Some(decision)) => Some(Ok(decision)),
-                (Ok(_), None) if fallback.is_some() && has_unknown_outcome() => Some(Err(Rejection::not_applied(RejectionKind::NotHere))),
-                (Ok(limits), None) => {
+            known.push(match (time_limits(policy, &self.tiers.secret, request), hit, declined.next().flatten()) {
+                (Err(rejection), ..) | (Ok(_), None, Some(rejection)) => Some(Err(rejection)),
+                (Ok(_), Some(decision), _) => Some(Ok(decision)),
+                (Ok(limits), None, None) => {
                     misses.push(self.home_request(policy, request, digest, limits, fallback));
                     None
                 }
@@ -127,6 +126,7 @@ impl Claims {
     fn digests(&self, policy: &TopicPolicy, requests: &[&Request<'_>]) -> Vec<Digest> {
         let mut digests = Vec::with_capacity(requests.len());
         for same_group in requests.chunk_by(|one, next| one.group == next.group) {
+            self.groups.note(&policy.topic, &same_group[0].group);
             let keys = same_group.iter().map(|request| &request.key);
             digests.extend(self.tiers.local.digests.of(policy, &same_group[0].group, &self.tiers.secret, keys));
         }

@@ -31,12 +31,14 @@ use self::ids::IdQueue;
 use crate::batch::queue::Queue;
 use crate::fallback::Fallbacks;
 use crate::tiers::Tiers;
+use crate::topics::groups::SeenGroups;
 use crate::watched;
 
 /// Checks, claims, issued keys and ids.
 pub struct Claims {
     tiers: Arc<Tiers>,
     fallbacks: Fallbacks,
+    groups: SeenGroups,
     /// In the order of the homes.
     queues: Vec<Queues>,
 }
@@ -48,13 +50,18 @@ struct Queues {
 }
 
 impl Claims {
-    pub(crate) fn start(tiers: &Arc<Tiers>, fallbacks: &Fallbacks, stop: &CancellationToken) -> Self {
+    pub(crate) fn start(tiers: &Arc<Tiers>, fallbacks: &Fallbacks, groups: &SeenGroups, stop: &CancellationToken) -> Self {
         let queues = |home| {
             let verified = Arc::new(VerifiedTopics::default());
             Queues { decide: Queue::start(home, Arc::clone(&verified)), finish: Queue::start(home, verified), ids: IdQueue::default() }
         };
         watched::spawn("text-sweep", text_sweep::run(tiers.homes.clone(), stop.clone()));
-        Self { tiers: Arc::clone(tiers), fallbacks: fallbacks.clone(), queues: tiers.homes.iter().map(queues).collect() }
+        Self {
+            tiers: Arc::clone(tiers),
+            fallbacks: fallbacks.clone(),
+            groups: groups.clone(),
+            queues: tiers.homes.iter().map(queues).collect(),
+        }
     }
 
     fn queues(&self, home: HomeId) -> &Queues {

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use dedup_core::{ClaimToken, Fence, HomeId, Topic};
+use dedup_core::{ClaimToken, Digest, Fence, HomeId, Topic};
 use futures_util::future::join_all;
 use tokio_postgres::Row;
 
@@ -105,6 +105,36 @@ impl Claims {
         let results = self.decide_in_home(home, Some(fallback), topic, requests, items, deadline).await;
         home.metrics.provisional(&home.spec.name, results.iter().flatten().filter(|decision| decision.decided_in.is_some()).count());
         results
+    }
+
+    /// Returns, by request, why the fallback home must not decide it, if an earlier attempt may have reached the key's home.
+    ///
+    /// Only that home can resolve the attempt, so the request goes there (`NotHere`). But its outcome stays unknown while the
+    /// fallback home has or can make a grant that the key's home does not know, or this region would grant the key twice.
+    pub(super) async fn decline_unknown_outcomes(
+        &self,
+        fallback: &Fallback<'_>,
+        requests: &[&Request<'_>],
+        digests: &[Digest],
+        deadline: Instant,
+    ) -> Vec<Option<Rejection>> {
+        let unknown_outcomes = &self.tiers.homes.get(fallback.key_home.id).backlog.unknown_outcomes;
+        if unknown_outcomes.is_empty() || sabotage::is("provisional-in-doubt") {
+            return Vec::new();
+        }
+        let if_unknown = |(request, digest): (&&Request<'_>, &Digest)| {
+            unknown_outcomes.contains((*digest, request.request.hash(&self.tiers.secret).get())).then_some(digest.0)
+        };
+        let unknown: Vec<_> = requests.iter().zip(digests).map(if_unknown).collect();
+        let mut waiting: Vec<_> = unknown.iter().flatten().copied().filter(|_| !fallback.is_eventual).collect();
+        if !waiting.is_empty() {
+            let sql = "SELECT dedup.decided_here_v1($1, $2, $3, $4) /* dedup: decided here */";
+            let decided_here = fallback.home.query(deadline, sql, &[&fallback.key_home.name, &waiting], |row| row.try_get(0)).await;
+            waiting = decided_here.unwrap_or(waiting);
+        }
+        let rejection =
+            |digest| if waiting.contains(&digest) { Rejection::unknown() } else { Rejection::not_applied(RejectionKind::NotHere) };
+        unknown.into_iter().map(|digest| digest.map(rejection)).collect()
     }
 
     /// Finishes claims, of which some are provisional. Those go to their fallback home, or to the key's home once delivered.

@@ -43,9 +43,13 @@ impl UnknownOutcomes {
         self.len.store(inner.requests.len(), Ordering::Release);
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.len.load(Ordering::Acquire) == 0
+    }
+
     /// Whether the request has an attempt with an unknown outcome.
     pub fn contains(&self, request: (Digest, i64)) -> bool {
-        self.len.load(Ordering::Acquire) > 0 && self.inner.lock().expect("no panic while held").requests.contains_key(&request)
+        !self.is_empty() && self.inner.lock().expect("no panic while held").requests.contains_key(&request)
     }
 
     /// Updates the set from the results. The rejection of a request that stays in the set becomes an unknown outcome.
@@ -53,7 +57,7 @@ impl UnknownOutcomes {
         for (request, response) in requests.iter().zip(&mut responses) {
             match response {
                 Err(rejection) if rejection.applied == Applied::Unknown => self.insert(*request),
-                _ if self.len.load(Ordering::Acquire) == 0 => {}
+                _ if self.is_empty() => {}
                 Err(rejection) if !rejection.resolves_unknown_outcome() => {
                     if self.inner.lock().expect("no panic while held").requests.contains_key(request) {
                         *rejection = Rejection::unknown();

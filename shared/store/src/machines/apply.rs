@@ -153,7 +153,8 @@ fn from_cache(event: &Event, cached: &Cached, now_ms: i64, tier: Tier) -> Option
         RequestTerms { claim: false, request: Some(event.request), fingerprint: Some(event.fingerprint), rules: Rules::default() };
     let (verdict, replayed) = match judge(record, &question, now_ms) {
         // Only the home has a late event's lists, and the current state that goes with `skipped`.
-        Judgement::Again if replay.is_none() || effect.to.is_none() => return None,
+        Judgement::Again | Judgement::Duplicate if replay.is_none() => return None,
+        Judgement::Again if effect.to.is_none() => return None,
         Judgement::Again => (EventVerdict::Applied, true),
         Judgement::Duplicate => (EventVerdict::Duplicate, false),
         Judgement::Mismatch => (EventVerdict::Mismatch, false),
@@ -166,7 +167,7 @@ fn from_cache(event: &Event, cached: &Cached, now_ms: i64, tier: Tier) -> Option
         effect: Some(effect).filter(|_| verdict != EventVerdict::Mismatch),
         version: None,
         state: None,
-        compensate: replay.filter(|_| replayed),
+        compensate: replay.filter(|_| verdict != EventVerdict::Mismatch),
         changes: None,
         record: Some(Arc::clone(record)),
         digest: event.record,

@@ -82,8 +82,8 @@ pub struct Effect {
 pub struct CachedEvent {
     /// What the event did.
     pub effect: Effect,
-    /// The event's compensation, or an empty string. `None` if only the home can answer a replay: the event has lists, or
-    /// the entry stems from a duplicate or an earlier version.
+    /// The event's compensation, or an empty string. `None` if only the home can answer a replay or a duplicate: the event has
+    /// lists, or the entry stems from an earlier version.
     pub replay: Option<String>,
 }
 

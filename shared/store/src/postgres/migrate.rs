@@ -273,6 +273,7 @@ async fn apply(
     })
     .await?;
     transact(&mut client, async |tx| tx.batch_execute("SELECT dedup.drop_obsolete() /* dedup: migrate */").await).await?;
+    index_existing_claims(&mut client).await?;
     let mut applied = plan.pending;
     if plan.functions {
         applied.push(format!("SQL functions of schema version {SCHEMA_VERSION}"));
@@ -324,16 +325,24 @@ async fn connect_exclusively(target: &PgTarget) -> Result<Client, MigrateError> 
     Ok(client)
 }
 
+/// Adds the claims of an earlier release to the index of unfinished claims. Each page commits, so that requests hardly wait,
+/// and the next migration continues if this one is interrupted.
+async fn index_existing_claims(client: &mut Client) -> Result<(), MigrateError> {
+    let sql = "SELECT dedup.backfill_unfinished_claims() /* dedup: migrate */";
+    while !transact(client, async |tx| tx.query_one(sql, &[]).await?.try_get::<_, bool>(0)).await? {}
+    Ok(())
+}
+
 /// Runs `work` in one transaction, and retries after a lock timeout.
-async fn transact(
+async fn transact<T>(
     client: &mut Client,
-    work: impl AsyncFn(&Transaction<'_>) -> Result<(), tokio_postgres::Error>,
-) -> Result<(), MigrateError> {
+    work: impl AsyncFn(&Transaction<'_>) -> Result<T, tokio_postgres::Error>,
+) -> Result<T, MigrateError> {
     let mut attempt = 1;
     loop {
         let tx = client.transaction().await?;
         match work(&tx).await {
-            Ok(()) => return Ok(tx.commit().await?),
+            Ok(value) => return Ok(tx.commit().await.map(|()| value)?),
             Err(error) if error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE) && attempt < functions::ATTEMPTS => attempt += 1,
             Err(error) => return Err(error.into()),
         }

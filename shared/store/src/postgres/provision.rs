@@ -38,12 +38,13 @@ pub async fn create_default_topic(owner: &PgTarget, routing: KeyRouting<'_>) -> 
     };
     let policies = serde_json::to_string(&Policies { pinned_region, ..Policies::default() }).expect("policies are valid JSON");
     // The lowest version and stamp: all homes get equal copies, and any existing row wins.
-    let sql = "SELECT dedup.put_topic_v2(
+    let sql = "SELECT dedup.put_topic_v3(
         p_name => 'default', p_version => 1, p_stamp => '00000000-0000-0000-0000-000000000000',
         p_generation => 0, p_groups => '{}', p_deleted => false,
         p_window_ms => 604800000, p_lease_ms => 30000, p_lease_max_ms => 86400000,
         p_keep_key => 'open', p_default_region => $1, p_keep_results_ms => -1, p_policies => $2,
-        p_next => false, p_closed => false, p_if => NULL) /* dedup: default topic */";
+        p_next => false, p_closed => false, p_if => NULL,
+        p_action => NULL, p_actor => NULL, p_changes => NULL) /* dedup: default topic */";
     connect_once(owner).await?.execute(sql, &[&default_region, &policies]).await?;
     Ok(())
 }

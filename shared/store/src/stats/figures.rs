@@ -6,8 +6,8 @@ use tokio_postgres::Row;
 use crate::postgres::calls::{Decoded, array, from_row, if_ok, unreadable};
 use crate::postgres::{CallError, Identity, classify};
 
-/// The claim texts that one reading scans. With more, open claims are counted too low.
-const SCAN: i32 = 5_000;
+/// The open claims that one reading counts in each topic without a hold policy. It counts all that are in doubt or exhausted.
+const SCAN: i32 = 10_000;
 
 /// The size of a home, and its open claims.
 #[derive(Debug, Clone, Default)]

@@ -5,31 +5,38 @@ use dedup_core::{Topic, TopicPolicy};
 use tokio_postgres::types::Type;
 use uuid::Uuid;
 
+use super::changes::TopicAudit;
 use crate::home::TopicRow;
 use crate::postgres::calls::Params;
 use crate::postgres::{CallError, Identity, classify};
 
+/// Makes a home decide a change, instead of taking a copy that another home has decided.
+#[derive(Clone, Copy)]
+pub(super) struct Proposal<'a> {
+    /// The copy replaces only the one with this stamp.
+    pub expected_stamp: Option<Uuid>,
+    pub audit: &'a TopicAudit<'a>,
+}
+
 /// Stores a copy of a topic unless the home has a newer one. Returns the version and stamp that the home has afterwards.
 ///
-/// With `needs_higher_version`, a copy of the same version loses whatever its stamp. With `expected_stamp`, the copy replaces
-/// only that one. A closed topic accepts only the change that it was closed for.
-pub async fn call_put_topic(
-    client: &Client,
-    row: &TopicRow,
-    needs_higher_version: bool,
-    expected_stamp: Option<Uuid>,
-) -> Result<(i64, Uuid), CallError> {
-    let sql = "SELECT version, stamp \
-               FROM dedup.put_topic_v2($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16) /* dedup: put topic */";
+/// A proposal loses against a copy of the same version, whatever its stamp. A closed topic accepts only the change that it was
+/// closed for.
+pub(super) async fn call_put_topic(client: &Client, row: &TopicRow, proposal: Option<Proposal<'_>>) -> Result<(i64, Uuid), CallError> {
+    let sql = "SELECT version, stamp FROM dedup.put_topic_v3(
+        $1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19) /* dedup: put topic */";
     let TopicPolicy { topic, version, generation, window, lease_ms, lease_max_ms, keep_key, default_region, .. } = &row.policy;
     let policies = serde_json::to_string(&row.policy.policies).expect("policies can be written as JSON");
     let keep_results_ms = row.policy.keep_results_ms.unwrap_or(-1);
     let identity: Params<'_> = &[&topic.as_str(), version, &row.stamp, generation, &groups_text(&row.policy), &row.deleted];
     let settings: Params<'_> =
         &[&window.to_stored(), lease_ms, lease_max_ms, &keep_key.as_str(), default_region, &keep_results_ms, &policies];
-    let conditions: Params<'_> = &[&needs_higher_version, &row.closing.is_some(), &expected_stamp];
+    let conditions: Params<'_> = &[&proposal.is_some(), &row.closing.is_some(), &proposal.and_then(|proposal| proposal.expected_stamp)];
+    let audit = proposal.map(|proposal| proposal.audit);
+    let changes = audit.map(|audit| serde_json::to_string(&audit.changes).expect("changes can be written as JSON"));
+    let audit: Params<'_> = &[&audit.map(|audit| audit.action), &audit.map(|audit| audit.actor), &changes];
     let statement = client.prepare_cached(sql).await.map_err(classify)?;
-    let kept = client.query_one(&statement, &[identity, settings, conditions].concat()).await.map_err(classify)?;
+    let kept = client.query_one(&statement, &[identity, settings, conditions, audit].concat()).await.map_err(classify)?;
     Ok((kept.get(0), kept.get(1)))
 }
 

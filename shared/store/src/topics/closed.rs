@@ -10,6 +10,7 @@ use futures_util::future::join_all;
 use uuid::Uuid;
 
 use super::calls::{call_await_closed, call_close_topic, call_entities_in, call_open_topic};
+use super::changes::TopicAudit;
 use super::{AWAY, BUSY, Topics, applied, closed_wait_ms, tag};
 use crate::home::{Closing, Home, TopicRow};
 use crate::longer_in_tests;
@@ -31,7 +32,13 @@ enum Change {
 
 impl Topics {
     /// Deletes a topic whose records are all past their windows, or a machine without entities. Every home must be asked, so every home must be there.
-    pub async fn delete(&self, topic: &Topic, if_match: Option<TopicTag>, deadline: Instant) -> Result<DeleteOutcome, TopicsError> {
+    pub async fn delete(
+        &self,
+        topic: &Topic,
+        if_match: Option<TopicTag>,
+        actor: &str,
+        deadline: Instant,
+    ) -> Result<DeleteOutcome, TopicsError> {
         if self.refresh().await.contains(&false) {
             return Err(AWAY.into());
         }
@@ -41,7 +48,7 @@ impl Topics {
         {
             return Err(TopicsError::VersionDiffers { current: tag(&old) });
         }
-        let (row, homes) = self.change(old, Change::Delete, deadline).await?;
+        let (row, homes) = self.change(old, Change::Delete, actor, deadline).await?;
         Ok(DeleteOutcome { version: row.policy.version, homes })
     }
 
@@ -51,29 +58,43 @@ impl Topics {
         old: &TopicRow,
         policy: TopicPolicy,
         states: BTreeSet<String>,
+        actor: &str,
         deadline: Instant,
     ) -> Result<PutOutcome, TopicsError> {
         if self.refresh().await.contains(&false) {
             return Err(AWAY.into());
         }
-        let (row, homes) = self.change(old.clone(), Change::Put(Box::new(policy), states), deadline).await?;
-        Ok(PutOutcome { tag: tag(&row), policy: row.policy, homes })
+        let changes = TopicAudit::new(actor, Some(&old.policy), Some(&policy)).changes;
+        let (row, homes) = self.change(old.clone(), Change::Put(Box::new(policy), states), actor, deadline).await?;
+        Ok(PutOutcome { tag: tag(&row), policy: row.policy, changes, homes })
     }
 
     /// Once begun, it goes on if its caller does not.
-    async fn change(&self, old: TopicRow, change: Change, deadline: Instant) -> Result<(TopicRow, Vec<(String, bool)>), TopicsError> {
-        let this = self.clone();
-        let changing = watched::spawn_call("change-closed", async move { this.change_now(&old, change, deadline).await });
+    async fn change(
+        &self,
+        old: TopicRow,
+        change: Change,
+        actor: &str,
+        deadline: Instant,
+    ) -> Result<(TopicRow, Vec<(String, bool)>), TopicsError> {
+        let (this, actor) = (self.clone(), actor.to_owned());
+        let changing = watched::spawn_call("change-closed", async move { this.change_now(&old, change, &actor, deadline).await });
         changing.await.ok().flatten().unwrap_or(Err(Rejection::unknown().into()))
     }
 
-    async fn change_now(&self, old: &TopicRow, change: Change, deadline: Instant) -> Result<(TopicRow, Vec<(String, bool)>), TopicsError> {
+    async fn change_now(
+        &self,
+        old: &TopicRow,
+        change: Change,
+        actor: &str,
+        deadline: Instant,
+    ) -> Result<(TopicRow, Vec<(String, bool)>), TopicsError> {
         // A home without a copy would get one from others, open, while the rest is closed.
         if self.offer_all(old, deadline).await.iter().any(|(_, kept)| kept.is_none()) {
             return Err(AWAY.into());
         }
         let (closing, topic) = (Uuid::new_v4(), &old.policy.topic);
-        let done = self.change_closed(old, change, closing, deadline).await;
+        let done = self.change_closed(old, change, actor, closing, deadline).await;
         let undecided = matches!(&done, Err(TopicsError::Refused(refusal)) if refusal.applied == Applied::Unknown);
         if done.is_err() && !undecided {
             let soon = Instant::now() + longer_in_tests(Duration::from_secs(1)) + self.homes.longest_round_trip();
@@ -88,6 +109,7 @@ impl Topics {
         &self,
         old: &TopicRow,
         change: Change,
+        actor: &str,
         closing: Uuid,
         deadline: Instant,
     ) -> Result<(TopicRow, Vec<(String, bool)>), TopicsError> {
@@ -137,7 +159,8 @@ impl Topics {
         }
         let closed = Closing { id: closing, deletes: deleted, has_expired: false };
         let row = TopicRow { stamp: closing, deleted, changed_ms: 0, policy: TopicPolicy { version, ..policy }, closing: Some(closed) };
-        if !self.settle_at_decider(&row, None, deadline).await? {
+        let audit = TopicAudit::new(actor, Some(&old.policy), (!deleted).then_some(&row.policy));
+        if !self.settle_at_decider(&row, None, &audit, deadline).await? {
             return Err(BUSY.into());
         }
         let homes = applied(self.offer_all(&row, deadline).await, &row);

@@ -1,8 +1,10 @@
 //! Topics over all homes: every home keeps a copy and decides by it; the higher (version, stamp) wins everywhere.
 
 mod calls;
+pub(crate) mod changes;
 mod closed;
 mod forget;
+pub(crate) mod groups;
 mod put;
 mod repair;
 pub(crate) mod retry;
@@ -17,7 +19,7 @@ use futures_util::future::join_all;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use self::calls::call_put_topic;
+use self::calls::{Proposal, call_put_topic};
 use crate::home::{Home, Homes, TopicRow};
 use crate::topics::types::TopicTag;
 use crate::{Applied, Rejection, RejectionKind};
@@ -117,9 +119,11 @@ impl Topics {
         self.homes.iter().map(|h| (h.spec.name.clone(), h.topics.get(topic).map_or(0, |c| c.policy.version))).collect()
     }
 
-    /// What a topic is, for `ETag`.
-    pub fn tag(&self, topic: &Topic) -> Option<TopicTag> {
-        self.newest(topic).filter(|r| !r.deleted).map(|r| tag(&r))
+    /// Returns the newest known copy of a topic with its `ETag`. They must come from one copy, or `If-Match` could miss a change.
+    pub fn tagged(&self, topic: &Topic) -> Option<(TopicPolicy, TopicTag)> {
+        let row = self.newest(topic).filter(|row| !row.deleted)?;
+        let tag = tag(&row);
+        Some((row.policy, tag))
     }
 
     /// Whether the newest copy is the one that is meant. A bare version may mean two contents that were put at once: then the whole tag is needed.
@@ -164,9 +168,8 @@ fn tag(row: &TopicRow) -> TopicTag {
     TopicTag { version: row.policy.version, stamp: Some(row.stamp) }
 }
 
-/// Gives a home a copy; what it has afterwards, as (version, stamp). `next`: it shall take it only if its version is higher, and, if that says so,
-/// only in the place of a certain stamp.
-async fn offer(home: &Arc<Home>, row: &TopicRow, next: Option<Option<Uuid>>, deadline: Instant) -> Result<(i64, Uuid), Rejection> {
+/// Sends a copy to a home, and returns the version and stamp that the home has afterwards.
+async fn offer(home: &Arc<Home>, row: &TopicRow, proposal: Option<Proposal<'_>>, deadline: Instant) -> Result<(i64, Uuid), Rejection> {
     // What was forgotten elsewhere is forgotten here by its own call, which sees to the claims under way.
     let here = home.topics.get(&row.policy.topic).filter(|c| !c.row.deleted && !row.deleted);
     if here.as_ref().is_some_and(|c| c.policy.is_behind(&row.policy)) {
@@ -176,8 +179,7 @@ async fn offer(home: &Arc<Home>, row: &TopicRow, next: Option<Option<Uuid>>, dea
     if let Some(rank) = here.map(|c| c.row.rank()).filter(|rank| *rank >= row.rank()) {
         return Ok(rank);
     }
-    let of = next.flatten();
-    let kept = home.direct(deadline, async |client, _| call_put_topic(client, row, next.is_some(), of).await).await?;
+    let kept = home.direct(deadline, async |client, _| call_put_topic(client, row, proposal).await).await?;
     home.topics.refresh_after_change().await;
     Ok(kept)
 }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use dedup_core::{KeepKey, MachineError, Policies, Topic, TopicPolicy, Window};
 use uuid::Uuid;
 
+use super::changes::SettingChanges;
 use crate::Rejection;
 
 /// What a PUT sets.
@@ -74,6 +75,10 @@ pub struct PutTopic {
     pub if_match: Option<TopicTag>,
     /// The `pinned_region` of the topic if it is new and `spec` names no region.
     pub pin_if_new: Option<String>,
+    /// Those of `on_lapse` and `on_failure` that have their default only because the request omits them.
+    pub omitted: Vec<&'static str>,
+    /// The caller, for the audit log.
+    pub actor: String,
 }
 
 /// One content of a topic: two that were put at once, of which one counts, have the same version and different stamps.
@@ -113,6 +118,8 @@ pub struct PutOutcome {
     pub policy: TopicPolicy,
     /// What it is now.
     pub tag: TopicTag,
+    /// The settings that it has changed.
+    pub changes: SettingChanges,
     /// Home name → applied (else: kept trying).
     pub homes: Vec<(String, bool)>,
 }
@@ -155,6 +162,16 @@ pub enum TopicsError {
     RegionFixed {
         /// Name of the setting.
         setting: &'static str,
+    },
+    /// The update omits a hold policy, and would or might free keys.
+    #[error("the update omits {setting}, which holds {held} keys")]
+    HoldOmitted {
+        /// Name of the setting.
+        setting: &'static str,
+        /// The held keys in the homes that have counted them.
+        held: i64,
+        /// The other homes.
+        incomplete: Vec<String>,
     },
     /// Records of it may still live.
     #[error("unexpired records may still exist in homes {homes:?}")]

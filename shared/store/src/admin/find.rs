@@ -1,0 +1,88 @@
+//! Finds the topics and groups that have a record of a key; see `functions/admin/find.sql`.
+
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::sync::Arc;
+use std::time::Instant;
+
+use dedup_core::{Group, HomeId, Key, TopicPolicy};
+use futures_util::future::join_all;
+use tokio_postgres::Row;
+use uuid::Uuid;
+
+use super::Admin;
+
+/// The pairs of topic and group that one search covers.
+pub const SEARCHED_MAX: usize = 2_000;
+
+/// The places that may have a record of a key.
+#[derive(Debug)]
+pub struct Candidates {
+    /// Each is a position in the searched topics, and a group.
+    pub places: Vec<(usize, Group<'static>)>,
+    /// The number of pairs of topic and group that were searched.
+    pub searched: usize,
+    /// Whether there were more than [`SEARCHED_MAX`].
+    pub is_truncated: bool,
+    /// Homes that did not respond.
+    pub incomplete: BTreeSet<HomeId>,
+}
+
+impl Admin {
+    /// Searches `group`, or else the default group and the known groups of each topic. Each topic comes with the key as it routes it.
+    pub async fn find(&self, topics: &[(Arc<TopicPolicy>, Key<'_>)], group: Option<Group<'_>>, deadline: Instant) -> Candidates {
+        // A silent home must leave time for the second step.
+        let now = Instant::now();
+        let (groups, mut incomplete) = match group {
+            Some(_) => Default::default(),
+            None => self.known_groups(topics, now + deadline.saturating_duration_since(now) / 2).await,
+        };
+        let group = group.map(Group::into_owned).unwrap_or_default();
+        let mut places: Vec<_> = (0..topics.len()).map(|topic| (topic, group.clone())).chain(groups).collect();
+        let is_truncated = places.len() > SEARCHED_MAX;
+        places.truncate(SEARCHED_MAX);
+
+        let digest = |(topic, group): &(usize, Group<'_>)| topics[*topic].0.scope(&self.tiers.secret, group).digest(&topics[*topic].1).0;
+        let digests: Vec<Uuid> = places.iter().map(digest).collect();
+        let sql = "SELECT dedup.stored_keys_v1($1, $2, $3) /* dedup: find key */";
+        let homes = self.tiers.homes.iter().filter(|home| !incomplete.contains(&home.id));
+        let found =
+            join_all(homes.map(async |home| (home.id, home.query(deadline, sql, &[&digests], |row| row.try_get::<_, Uuid>(0)).await)))
+                .await;
+        let mut stored = HashSet::<Uuid>::new();
+        for (home, found) in found {
+            match found {
+                Ok(digests) => stored.extend(digests),
+                Err(_) => _ = incomplete.insert(home),
+            }
+        }
+        let places = places.into_iter().zip(&digests).filter(|(_, digest)| stored.contains(digest)).map(|(place, _)| place).collect();
+        Candidates { places, searched: digests.len(), is_truncated, incomplete }
+    }
+
+    /// Returns the groups other than the default one, those with open claims first, and the homes that did not respond.
+    async fn known_groups(
+        &self,
+        topics: &[(Arc<TopicPolicy>, Key<'_>)],
+        deadline: Instant,
+    ) -> (Vec<(usize, Group<'static>)>, BTreeSet<HomeId>) {
+        let positions: BTreeMap<&str, usize> = topics.iter().enumerate().map(|(at, (policy, _))| (policy.topic.as_str(), at)).collect();
+        let (names, limit) = (positions.keys().collect::<Vec<_>>(), i32::try_from(SEARCHED_MAX).unwrap_or(i32::MAX));
+        let sql = "SELECT * FROM dedup.known_groups_v1($1, $2, $3, $4) /* dedup: find key */";
+        let read = |row: &Row| Ok((row.try_get("topic")?, row.try_get("grp")?, row.try_get("has_open_claims")?));
+        let found = join_all(self.tiers.homes.iter().map(async |home| (home.id, home.query(deadline, sql, &[&names, &limit], read).await)));
+
+        let mut known: Vec<(String, String, bool)> = self.groups.all().into_iter().map(|(topic, group)| (topic, group, false)).collect();
+        let mut incomplete = BTreeSet::new();
+        for (home, found) in found.await {
+            match found {
+                Ok(groups) => known.extend(groups),
+                Err(_) => _ = incomplete.insert(home),
+            }
+        }
+        known.sort_by(|a, b| (!a.2, &a.0, &a.1).cmp(&(!b.2, &b.0, &b.1)));
+        let mut seen = HashSet::new();
+        let place =
+            |(topic, group, _): &(String, String, bool)| Some((*positions.get(topic.as_str())?, Group::parse(group).ok()?.into_owned()));
+        (known.iter().filter(|(topic, group, _)| seen.insert((topic, group))).filter_map(place).collect(), incomplete)
+    }
+}

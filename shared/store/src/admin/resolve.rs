@@ -1,0 +1,140 @@
+//! Resolves many held keys at once.
+
+use std::time::Instant;
+
+use dedup_core::{Digest, Fence, Group, HomeId, Key, Topic};
+use futures_util::future::join_all;
+use tokio_postgres::Row;
+
+use super::Admin;
+use super::types::Resolution;
+use crate::home::Home;
+use crate::postgres::calls::from_row;
+use crate::topics::retry::home_topic;
+use crate::{Applied, Rejection, RejectionKind};
+
+/// Identifies a record.
+#[derive(Debug, Clone)]
+pub enum RecordName<'a> {
+    /// By its group and key.
+    Key(Group<'a>, Key<'a>),
+    /// By the id that a claim list shows, which works even if the key's text is not stored.
+    Id(Digest),
+}
+
+/// A request to resolve those of some keys that are still held.
+#[derive(Debug)]
+pub struct ResolveHeld<'a> {
+    /// The topic of all keys.
+    pub topic: &'a Topic,
+    /// Each record, with the fence that it must still have, if any.
+    pub records: &'a [(RecordName<'a>, Option<Fence>)],
+    /// It must have no result.
+    pub resolution: &'a Resolution,
+    /// Whether to only report what would happen.
+    pub dry_run: bool,
+    /// The caller, for the audit log.
+    pub actor: &'a str,
+    /// The reason, for the audit log.
+    pub reason: &'a str,
+}
+
+/// Whether a key was resolved.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum HeldStatus {
+    /// It was in doubt or exhausted, so it is resolved unless the request was a dry run.
+    Held,
+    /// A later attempt than the one with the given fence is held.
+    Changed,
+    /// It has another state.
+    NotHeld,
+}
+
+/// What happened to one key.
+#[derive(Debug, Clone)]
+pub struct HeldResult {
+    /// Whether it was resolved.
+    pub status: HeldStatus,
+    /// Its state before the request, as a lookup or a claim list names it.
+    pub state: String,
+    /// The group, if the record has a text.
+    pub group: Option<String>,
+    /// The key, if its text is stored.
+    pub key: Option<String>,
+    /// Homes that may also hold the key, but did not resolve it.
+    pub incomplete: Vec<HomeId>,
+}
+
+type HomeResult = Result<HeldResult, Rejection>;
+
+impl Admin {
+    /// Returns a result for each record, in order. Every home that may have a record is called once.
+    pub async fn resolve_held(&self, request: &ResolveHeld<'_>, deadline: Instant) -> Vec<HomeResult> {
+        let homes = &self.tiers.homes;
+        let holders: Vec<Vec<HomeId>> = homes.iter().map(|home| self.fallbacks.possible_holders(home, request.topic)).collect();
+        let in_home = homes.iter().map(async |home| {
+            let may_have = |item: &usize| match &request.records[*item].0 {
+                RecordName::Key(_, key) => key.home() == home.id || holders[usize::from(key.home().0)].contains(&home.id),
+                RecordName::Id(_) => true,
+            };
+            let items: Vec<usize> = (0..request.records.len()).filter(may_have).collect();
+            let results = self.resolve_in_home(home, request, &items, deadline).await;
+            let results = results.unwrap_or_else(|rejection| vec![Err(rejection); items.len()]);
+            (home.id, items.into_iter().zip(results))
+        });
+        let mut by_item = vec![Vec::new(); request.records.len()];
+        for (home, results) in join_all(in_home).await {
+            results.for_each(|(item, result)| by_item[item].push((home, result)));
+        }
+        by_item.into_iter().map(combine).collect()
+    }
+
+    async fn resolve_in_home(
+        &self,
+        home: &Home,
+        request: &ResolveHeld<'_>,
+        items: &[usize],
+        deadline: Instant,
+    ) -> Result<Vec<HomeResult>, Rejection> {
+        if items.is_empty() {
+            return Ok(Vec::new());
+        }
+        // A digest depends on the topic's current generation.
+        home.topics.refresh(Instant::now()).await;
+        let policy = home_topic(home, request.topic).await?;
+        let digest = |name: &RecordName<'_>| match name {
+            RecordName::Key(group, key) => policy.scope(&self.tiers.secret, group).digest(key).0,
+            RecordName::Id(digest) => digest.0,
+        };
+        let records = items.iter().map(|item| &request.records[*item]);
+        let (digests, fences): (Vec<_>, Vec<_>) = records.map(|(name, fence)| (digest(name), fence.map(|fence| fence.0))).unzip();
+        let sql = "SELECT * FROM dedup.resolve_held_v1($1, $2, $3, $4, $5, $6, $7, $8, $9) ORDER BY item /* dedup: resolve */";
+        let ResolveHeld { topic, resolution, dry_run, actor, reason, .. } = request;
+        home.query(deadline, sql, &[&topic.as_str(), &digests, &fences, &resolution.as_str(), dry_run, actor, reason], read_result).await
+    }
+}
+
+fn read_result(row: &Row) -> Result<HomeResult, tokio_postgres::Error> {
+    let status = match row.try_get("status")? {
+        "held" => HeldStatus::Held,
+        "changed" => HeldStatus::Changed,
+        "not_held" => HeldStatus::NotHeld,
+        _ => return Ok(Err(Rejection::not_applied(RejectionKind::KeyBusy))),
+    };
+    Ok(Ok(from_row!(row, HeldResult { state, key; status, group: row.try_get("grp")?, incomplete: Vec::new() })))
+}
+
+/// Combines the results of the homes for one key. It counts as not held only if all of them have responded.
+fn combine(results: Vec<(HomeId, HomeResult)>) -> HomeResult {
+    let incomplete = results.iter().filter(|(_, result)| result.is_err()).map(|(home, _)| *home).collect();
+    let precedence = |result: &HomeResult| match result {
+        Ok(HeldResult { status: HeldStatus::Held, .. }) => 0,
+        Err(Rejection { applied: Applied::Unknown, .. }) => 1,
+        Err(_) => 2,
+        Ok(HeldResult { status: HeldStatus::Changed, .. }) => 3,
+        Ok(result) if result.state != "absent" => 4,
+        Ok(_) => 5,
+    };
+    let result = results.into_iter().map(|(_, result)| result).min_by_key(precedence).expect("every key has a home")?;
+    Ok(HeldResult { incomplete, ..result })
+}
