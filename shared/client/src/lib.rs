@@ -92,6 +92,7 @@ pub use wire::answer::{Answer, Certainty, Previous, Tier, Verdict};
 pub use wire::batch::{Batch, BatchAnswer, BatchItem, Detail};
 pub use wire::bulk::{ForgetAll, ForgetJob, ForgottenAll, Job, JobInHome, JobStarted};
 pub use wire::conflicts::{Acknowledge, AcknowledgeMany, Acknowledged, AcknowledgedMany, Conflict, ConflictFilter, Conflicts, Granted};
+pub use wire::held::{FindKey, FoundKey, KeyMatch, ResolveBatch, ResolveItem, ResolveResult, ResolvedBatch};
 pub use wire::issue::{Ids, IssueTokens, IssuedToken, IssuedTokens, NextIds};
 pub use wire::machines::{
     Entity, Event, EventAnswer, EventBatch, EventName, EventVerdict, Machine, MachineView, Machines, PastEvent, Transitions,

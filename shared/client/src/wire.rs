@@ -5,6 +5,7 @@ pub mod answer;
 pub mod batch;
 pub mod bulk;
 pub mod conflicts;
+pub mod held;
 pub mod issue;
 pub mod machines;
 pub mod operators;

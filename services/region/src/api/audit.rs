@@ -2,24 +2,27 @@
 
 use actix_web::web::Data;
 use actix_web::{HttpRequest, HttpResponse};
+use dedup_core::{Digest, Topic};
 use dedup_runtime::config::Role;
+use uuid::Uuid;
 
 use super::ok;
 use crate::auth::Caller;
 use crate::http::paging::{Cursor, newest};
 use crate::http::problem::Problem;
-use crate::http::query::Params;
+use crate::http::query::{Params, parameter};
 use crate::service::Service;
 use crate::wire::{AuditBody, DeedBody};
 
 /// List audit log entries
 ///
-/// Returns operator actions such as forget, force-release and resolve from all home regions, newest first, with the caller and the reason.
+/// Returns operator actions such as forget and resolve, and changes of topics, from all home regions, newest first, with the caller.
 /// The log does not store keys, so it does not reveal a forgotten key.
 #[utoipa::path(get, path = "/v1/audit", tag = "operators",
     params(
         ("topic" = Option<String>, Query,
             description = "Filter by topic, even a deleted one. Default: all topics that the caller may use."),
+        ("record" = Option<String>, Query, description = "Filter by the `record` of an entry or of a listed claim."),
         ("limit" = Option<u32>, Query, minimum = 1, maximum = 1000, description = "Maximum number of entries per page. Default: 100."),
         ("cursor" = Option<String>, Query, description = "The `next_cursor` of the previous page.")
     ),
@@ -27,12 +30,12 @@ use crate::wire::{AuditBody, DeedBody};
 pub async fn audit(request: HttpRequest, service: Data<Service>) -> Result<HttpResponse, Problem> {
     let caller = service.caller(&request).await?;
     caller.needs(Role::Operate)?;
-    let params = Params::read(&request, &["topic", "limit", "cursor"])?;
+    let params = Params::read(&request, &["topic", "record", "limit", "cursor"])?;
     let limit = params.limit()?;
     list_deeds(&service, &request, &caller, &params, limit).await.map(|body| ok(&body))
 }
 
-/// A page of the trace, by the parameters `topic` and `cursor`.
+/// A page of the trace, by the parameters `topic`, `record` and `cursor`.
 pub async fn list_deeds(
     service: &Service,
     request: &HttpRequest,
@@ -40,11 +43,34 @@ pub async fn list_deeds(
     params: &Params,
     limit: usize,
 ) -> Result<AuditBody, Problem> {
-    let deadline = service.deadline_of(request)?;
     let topics = service.scope(caller, params.get("topic"))?;
+    let record = params.get("record").map(Uuid::try_parse).transpose().map_err(|_| parameter("record", "must be the id of a record"))?;
     let cursor = Cursor::parse(params.get("cursor"), service.store.table())?;
+    entries(service, request, topics.as_deref(), record.map(Digest), cursor, limit).await
+}
+
+/// Returns the latest entries about one record.
+pub async fn record_history(
+    service: &Service,
+    request: &HttpRequest,
+    topic: &Topic,
+    record: Digest,
+    limit: usize,
+) -> Result<AuditBody, Problem> {
+    entries(service, request, Some(&[topic.to_string()]), Some(record), Cursor::default(), limit).await
+}
+
+async fn entries(
+    service: &Service,
+    request: &HttpRequest,
+    topics: Option<&[String]>,
+    record: Option<Digest>,
+    cursor: Cursor,
+    limit: usize,
+) -> Result<AuditBody, Problem> {
+    let deadline = service.deadline_of(request)?;
     let _turn = service.lists.take(request, deadline).await?;
-    let ask = async |home, before, most| service.store.admin().audit(home, topics.as_deref(), before, most, deadline).await;
+    let ask = async |home, before, most| service.store.admin().audit(home, topics, record, before, most, deadline).await;
     let found = newest(service.store.table(), cursor, limit, ask).await?;
     let entries = found.entries.into_iter().map(|(home, entry)| DeedBody::new(home, entry)).collect();
     Ok(AuditBody { entries, next_cursor: found.next_cursor, incomplete: found.incomplete })

@@ -94,7 +94,14 @@ pub async fn put_machine(
     caller.needs_topic(&topic)?;
     let spec = spec(&service, asked)?;
     let if_match = if_match(&request)?;
-    let put = PutTopic { topic, spec, if_match, pin_if_new: service.pin_new_topics.clone() };
+    let put = PutTopic {
+        topic,
+        spec,
+        if_match,
+        pin_if_new: service.pin_new_topics.clone(),
+        omitted: Vec::new(),
+        actor: caller.name().to_owned(),
+    };
     let done = service.store.topics().put(put, deadline).await;
     done.map(put_answer).map_err(|e| machines_problem(&e))
 }
@@ -172,14 +179,11 @@ fn machines_problem(error: &TopicsError) -> Problem {
 pub async fn machine(request: HttpRequest, path: Path<String>, service: Data<Service>) -> Result<HttpResponse, Problem> {
     let caller = service.caller(&request).await?;
     caller.needs(Role::Use)?;
-    let policy = service.definition(&caller, parse_machine(&path)?).await?;
-    let topics = service.store.topics();
-    let body = shape(&policy, topics.versions(&policy.topic));
+    let topic = service.definition(&caller, parse_machine(&path)?).await?.topic.clone();
+    let (policy, tag) = service.store.topics().tagged(&topic).ok_or_else(|| caller.missing_topic(&topic))?;
     let mut response = HttpResponse::Ok();
-    if let Some(tag) = topics.tag(&policy.topic) {
-        response.insert_header(etag(tag));
-    }
-    Ok(json(response, &body))
+    response.insert_header(etag(tag));
+    Ok(json(response, &shape(&policy, service.store.topics().versions(&topic))))
 }
 
 /// List state machines
@@ -218,7 +222,7 @@ pub async fn delete_machine(request: HttpRequest, path: Path<String>, service: D
     caller.needs(Role::Admin)?;
     let deadline = service.deadline_of(&request)?;
     let policy = service.definition(&caller, parse_machine(&path)?).await?;
-    let done = service.store.topics().delete(&policy.topic, if_match(&request)?, deadline).await;
+    let done = service.store.topics().delete(&policy.topic, if_match(&request)?, caller.name(), deadline).await;
     let done = done.map_err(|e| machines_problem(&e))?;
     Ok(ok(&TopicDeletedBody { version: done.version, homes: applied(done.homes) }))
 }

@@ -6,7 +6,8 @@ use actix_web::web::Data;
 use actix_web::{HttpRequest, HttpResponse};
 use dedup_core::Topic;
 use dedup_runtime::config::Role;
-use dedup_store::{OpenAt, OpenState};
+use dedup_store::{ClaimQuery, OpenAt, OpenState};
+use futures_util::future::join_all;
 use uuid::Uuid;
 
 use super::ok;
@@ -19,9 +20,6 @@ use crate::http::query::{Params, parameter};
 use crate::service::Service;
 use crate::wire::{OpenClaimBody, OpenClaimsBody};
 
-/// Calls to homes one page may cost: with few matches among many claims the page ends early and has a next one.
-const CALLS_MAX: usize = 20;
-
 /// List open claims
 ///
 /// Returns claims that have not been completed, one home region after another in configuration order. Regions that do not respond are
@@ -31,6 +29,8 @@ const CALLS_MAX: usize = 20;
         ("topic" = Option<String>, Query, description = "Filter by topic. Default: all topics that the caller may use."),
         ("state" = Option<String>, Query,
             description = "`in_progress`, `lapsed`, `in_doubt`, `exhausted` or `released`. Default: all except `released`."),
+        ("note" = Option<String>, Query, description = "Only claims whose note, usually the error, contains this text. Case is ignored."),
+        ("owner" = Option<String>, Query, description = "Only claims whose owner contains this text. Case is ignored."),
         ("limit" = Option<u32>, Query, minimum = 1, maximum = 1000, description = "Maximum number of entries per page. Default: 100."),
         ("cursor" = Option<String>, Query, description = "The `next_cursor` of the previous page.")
     ),
@@ -42,12 +42,12 @@ const CALLS_MAX: usize = 20;
 pub async fn open_claims(request: HttpRequest, service: Data<Service>) -> Result<HttpResponse, Problem> {
     let caller = service.caller(&request).await?;
     caller.needs(Role::Operate)?;
-    let params = Params::read(&request, &["topic", "state", "limit", "cursor"])?;
+    let params = Params::read(&request, &["topic", "state", "note", "owner", "limit", "cursor"])?;
     let limit = params.limit()?;
     list_open(&service, &request, &caller, &params, limit).await.map(|body| ok(&body))
 }
 
-/// A page of the list, by the parameters `topic`, `state` and `cursor`.
+/// A page of the list, by the parameters `topic`, `state`, `note`, `owner` and `cursor`.
 pub async fn list_open(
     service: &Service,
     request: &HttpRequest,
@@ -64,19 +64,54 @@ pub async fn list_open(
     };
     let cursor = Cursor::parse(params.get("cursor"), service.store.table())?;
     let _turn = service.lists.take(request, deadline).await?;
-    let topics: Vec<Topic> = match params.get("topic") {
-        Some(name) => vec![service.topic_or_machine(caller, name).await?.topic.clone()],
-        None => service.store.topics().names_now().await.into_iter().filter(|topic| caller.may_use(topic)).collect(),
-    };
+    let topics = topics_of(service, caller, params.get("topic")).await?;
+    let query = ClaimQuery { topics: &topics, states: &states, note: text_filter(params, "note")?, owner: text_filter(params, "owner")? };
     // Work for nobody makes room for those who wait.
     let is_over = || service.lists.is_wanted() && connections::has_closed(request);
-    page(service, &topics, &states, limit, cursor, deadline, is_over).await
+    page(service, query, limit, cursor, deadline, is_over).await
+}
+
+/// Returns each home's number of claims in each state, and the homes that are missing. It does not call those in `skipped`.
+pub async fn count_open(
+    service: &Service,
+    request: &HttpRequest,
+    caller: &Caller,
+    topic: Option<&str>,
+    skipped: &[String],
+) -> Result<(Vec<(OpenState, i64)>, Vec<String>), Problem> {
+    let deadline = service.deadline_of(request)?;
+    let _turn = service.lists.take(request, deadline).await?;
+    let topics = topics_of(service, caller, topic).await?;
+    let homes = service.store.table().iter().filter(|(_, spec)| !skipped.contains(&spec.name));
+    let found = join_all(homes.map(async |(id, spec)| (&spec.name, service.store.admin().count_claims(id, &topics, deadline).await)));
+    let (mut counts, mut incomplete) = (Vec::new(), skipped.to_vec());
+    for (home, found) in found.await {
+        match found {
+            Ok(found) => counts.extend(found),
+            Err(_) => incomplete.push(home.clone()),
+        }
+    }
+    Ok((counts, incomplete))
+}
+
+async fn topics_of(service: &Service, caller: &Caller, topic: Option<&str>) -> Result<Vec<Topic>, Problem> {
+    Ok(match topic {
+        Some(name) => vec![service.topic_or_machine(caller, name).await?.topic.clone()],
+        None => service.store.topics().names_now().await.into_iter().filter(|topic| caller.may_use(topic)).collect(),
+    })
+}
+
+/// Postgres rejects a text with a NUL character.
+fn text_filter<'p>(params: &'p Params, name: &str) -> Result<Option<&'p str>, Problem> {
+    match params.get(name) {
+        Some(text) if text.contains('\0') => Err(parameter(name, "must not contain a NUL character")),
+        text => Ok(text),
+    }
 }
 
 async fn page(
     service: &Service,
-    topics: &[Topic],
-    states: &[OpenState],
+    query: ClaimQuery<'_>,
     limit: usize,
     mut cursor: Cursor,
     deadline: Instant,
@@ -84,7 +119,6 @@ async fn page(
 ) -> Result<OpenClaimsBody, Problem> {
     let table = service.store.table();
     let mut claims = Vec::new();
-    let mut calls = 0;
     let mut next_cursor = None;
     // The home the last page stopped in; those before it are through.
     let begun = table.iter().position(|(_, spec)| cursor.places.contains_key(&spec.name));
@@ -92,38 +126,28 @@ async fn page(
         Some((_, place)) => parse_place(place).ok_or_else(bad_cursor)?,
         None => OpenAt::START,
     };
-    'homes: for (at, (id, spec)) in table.iter().enumerate() {
-        if begun.is_some_and(|begun| at < begun) || cursor.skipped.contains(&spec.name) {
+    for (at, (id, spec)) in table.iter().enumerate().skip(begun.unwrap_or(0)) {
+        if cursor.skipped.contains(&spec.name) {
             continue;
         }
-        loop {
-            if claims.len() >= limit || calls >= CALLS_MAX {
-                cursor.places = [(spec.name.clone(), place_text(after))].into();
-                next_cursor = Some(cursor.to_text());
-                break 'homes;
-            }
-            if calls > 0 && is_over() {
-                return Err(concurrency_limit::left());
-            }
-            calls += 1;
-            // A silent home must not take the time of the ones after it.
-            let now = Instant::now();
-            let homes_left = u32::try_from(table.len() - at).unwrap_or(1);
-            let share = now + deadline.saturating_duration_since(now) / homes_left;
-            let left = i32::try_from(limit - claims.len()).unwrap_or(i32::MAX);
-            match service.store.admin().open_claims(id, topics, states, after, left, share).await {
-                Ok(found) => {
-                    claims.extend(found.claims.into_iter().map(|claim| OpenClaimBody::new(&spec.name, claim)));
-                    match found.next {
-                        Some(next) => after = next,
-                        None => break,
-                    }
-                }
-                Err(_) => {
-                    cursor.skipped.push(spec.name.clone());
+        if at > begun.unwrap_or(0) && is_over() {
+            return Err(concurrency_limit::left());
+        }
+        // A silent home must not take the time of the ones after it.
+        let now = Instant::now();
+        let homes_left = u32::try_from(table.len() - at).unwrap_or(1);
+        let share = now + deadline.saturating_duration_since(now) / homes_left;
+        // Even a full page calls the next home, to learn whether another page follows.
+        match service.store.admin().open_claims(id, query, after, limit - claims.len(), share).await {
+            Ok(found) => {
+                claims.extend(found.claims.into_iter().map(|claim| OpenClaimBody::new(&spec.name, claim)));
+                if let Some(next) = found.next {
+                    cursor.places = [(spec.name.clone(), place_text(next))].into();
+                    next_cursor = Some(cursor.to_text());
                     break;
                 }
             }
+            Err(_) => cursor.skipped.push(spec.name.clone()),
         }
         after = OpenAt::START;
     }
@@ -131,10 +155,10 @@ async fn page(
 }
 
 fn place_text(at: OpenAt) -> String {
-    format!("{} {}", at.topic_id, at.digest.simple())
+    format!("{} {}", at.topic_id, at.list_order.simple())
 }
 
 fn parse_place(text: &str) -> Option<OpenAt> {
-    let (topic_id, digest) = text.split_once(' ')?;
-    Some(OpenAt { topic_id: topic_id.parse().ok()?, digest: Uuid::try_parse(digest).ok()? })
+    let (topic_id, list_order) = text.split_once(' ')?;
+    Some(OpenAt { topic_id: topic_id.parse().ok()?, list_order: Uuid::try_parse(list_order).ok()? })
 }

@@ -29,6 +29,7 @@ use crate::http::problem::Code;
         api::extend,
         api::extend_batch,
         api::lookup,
+        api::find,
         api::last_forgotten,
         api::forget,
         api::forget_all,
@@ -36,6 +37,7 @@ use crate::http::problem::Code;
         api::job,
         api::force_release,
         api::resolve,
+        api::resolve_batch,
         api::put,
         api::get,
         api::list,
@@ -139,6 +141,7 @@ fn name_alternatives(document: &mut Value) {
     schemas["BatchItem"]["oneOf"][2] = named("ProblemItem");
     schemas["EventBatchItem"]["oneOf"][1] = named("VerdictItem");
     schemas["EventBatchItem"]["oneOf"][2] = named("ProblemItem");
+    schemas["ResolveBatchItem"]["oneOf"][1] = named("ProblemItem");
     schemas["EndItem"]["oneOf"][1] = named("ProblemItem");
     for (schema, titles) in [("WindowWord", ["milliseconds", "forever"]), ("Moment", ["time", "milliseconds"])] {
         for (at, title) in titles.into_iter().enumerate() {
@@ -160,7 +163,7 @@ fn add_headers(document: &mut Value) {
             || path.starts_with("/v1/machines/{machine}/")
             || path.starts_with("/v1/claims")
             || path.starts_with("/v1/conflicts")
-            || ["/v1/segments", "/v1/audit", "/v1/jobs/{job}", "/v1/ids"].contains(&path.as_str());
+            || ["/v1/segments", "/v1/audit", "/v1/jobs/{job}", "/v1/ids", "/v1/records/find"].contains(&path.as_str());
         for operation in methods.as_object_mut().into_iter().flat_map(|methods| methods.values_mut()).filter(|_| asks_homes) {
             if let Some(responses) = operation["responses"].as_object_mut() {
                 responses.entry("503").or_insert_with(|| json!({ "description": "The request could not be decided in time." }));

@@ -56,7 +56,8 @@ pub async fn open_claim<T: DeserializeOwned>(
     Ok(Opened { caller, deadline, asked, policy })
 }
 
-async fn read<T: DeserializeOwned>(
+/// Authenticates the caller and parses the body.
+pub async fn read<T: DeserializeOwned>(
     service: &Service,
     request: &HttpRequest,
     payload: Payload,

@@ -5,6 +5,7 @@ use actix_web::{HttpRequest, HttpResponse};
 use dedup_core::Outcome;
 use dedup_store::{AdminAction, Ended, EndedAnywhere, Resolution};
 
+use super::find::find_key;
 use super::finish::parse_result;
 use super::force_release::not_open;
 use super::ok;
@@ -12,7 +13,7 @@ use super::opening::{Opened, open_claim};
 use crate::http::problem::Problem;
 use crate::service::Service;
 use crate::wire::parse::{check_reason, parse_claim_key, parse_group};
-use crate::wire::{ResolveAs, ResolveRequest, ResolvedBody};
+use crate::wire::{FindRequest, ResolveAs, ResolveRequest, ResolvedBody};
 
 /// Resolve an unfinished record
 ///
@@ -24,7 +25,7 @@ use crate::wire::{ResolveAs, ResolveRequest, ResolvedBody};
     request_body = ResolveRequest,
     responses(
         (status = 200, body = ResolvedBody),
-        (status = 404, description = "`record-not-found`: the key has no unfinished record. See `state`."),
+        (status = 404, description = "`record-not-found`: the key has no unfinished record. See `state`, and `held_in_groups`."),
         (status = "4XX", description = "The request is invalid or not permitted."),
         (status = 503, description = "The home region is unavailable.")
     ))]
@@ -73,7 +74,23 @@ pub async fn resolve_key(service: &Service, opened: &Opened<ResolveRequest>) -> 
             incomplete,
         }),
         Ended::NotOpen { state } => {
-            Err(not_open("this key has no unfinished record to resolve; to run a completed key again, forget it", state, incomplete))
+            let problem =
+                not_open("this key has no unfinished record to resolve; to run a completed key again, forget it", state, incomplete);
+            Err(name_holding_groups(service, opened, problem).await)
         }
     }
+}
+
+/// Adds the groups in which the key is held, because the operator has probably meant one of them.
+async fn name_holding_groups(service: &Service, opened: &Opened<ResolveRequest>, mut problem: Problem) -> Problem {
+    let search = FindRequest { key: opened.asked.key.clone(), topic: Some(opened.policy.topic.to_string()), group: None };
+    let matches = find_key(service, &opened.caller, &search, opened.deadline).await.into_iter().flat_map(|found| found.matches);
+    let groups: Vec<String> = matches.filter(|found| matches!(found.state, "in_doubt" | "exhausted")).map(|found| found.group).collect();
+    if groups.is_empty() {
+        return problem;
+    }
+    let given = opened.asked.group.as_deref().unwrap_or("default");
+    problem.detail =
+        format!("this key has no unfinished record in group {given}, but it is held in group {}", groups.join(" and in group "));
+    problem.with("held_in_groups", groups)
 }

@@ -11,13 +11,19 @@ use crate::http::body;
 use crate::http::problem::{Code, Problem};
 use crate::service::{Service, parse_topic};
 use crate::wire::parse::{lease, parse_window, token_lifetime};
-use crate::wire::{TopicBody, TopicDeletedBody, TopicPut, TopicPutBody, TopicsBody};
+use crate::wire::{ChangeBody, TopicBody, TopicDeletedBody, TopicPut, TopicPutBody, TopicsBody};
 
 const LEASE_MS: u64 = 30_000;
+/// The warning for losing each hold policy.
+const HOLD_WARNINGS: [(&str, &str); 2] = [
+    ("on_failure", "on_failure is no longer hold: work that fails from now on runs again without an operator"),
+    ("on_lapse", "on_lapse is no longer hold: interrupted work, and every key that was in doubt, runs again without an operator"),
+];
 
 /// Create or update a topic
 ///
-/// Applies the policy in every home region. An update never shortens the retention of existing records.
+/// Applies the policy in every home region. An update resets the fields that it omits, and never shortens the retention of
+/// existing records. The change is recorded in the audit log.
 #[utoipa::path(put, path = "/v1/topics/{topic}", tag = "topics",
     params(
         ("topic" = String, Path, description = "Topic name."),
@@ -27,6 +33,7 @@ const LEASE_MS: u64 = 30_000;
     responses(
         (status = 200, body = TopicPutBody, description = "Applied in all home regions."),
         (status = 202, body = TopicPutBody, description = "Applied in some home regions. The service keeps retrying the others."),
+        (status = 409, description = "`hold-omitted`: the update omits a hold policy, which would free held keys. `region-fixed`: it changes the region."),
         (status = 503, description = "No home region is reachable.")
     ))]
 pub async fn put(request: HttpRequest, path: Path<String>, payload: Payload, service: Data<Service>) -> Result<HttpResponse, Problem> {
@@ -38,14 +45,18 @@ pub async fn put(request: HttpRequest, path: Path<String>, payload: Payload, ser
     caller.needs_topic(&topic)?;
     let spec = spec(&service, &asked)?;
     let if_match = if_match(&request)?;
-    let put = PutTopic { topic, spec, if_match, pin_if_new: service.pin_new_topics.clone() };
+    let holds = [("on_lapse", &asked.on_lapse), ("on_failure", &asked.on_failure)];
+    let omitted = holds.into_iter().filter(|(_, value)| value.is_none()).map(|(name, _)| name).collect();
+    let put = PutTopic { topic, spec, if_match, pin_if_new: service.pin_new_topics.clone(), omitted, actor: caller.name().to_owned() };
     let done = service.store.topics().put(put, deadline).await.map_err(|e| topics_problem(&e))?;
     Ok(put_answer(done))
 }
 
 /// 200 where every home has it, 202 where some get it later.
 pub(super) fn put_answer(done: PutOutcome) -> HttpResponse {
-    let body = TopicPutBody { version: done.policy.version, homes: applied(done.homes) };
+    let lost_holds = HOLD_WARNINGS.into_iter().filter(|(name, _)| done.changes.get(*name).is_some_and(|change| change.old == "hold"));
+    let warnings = lost_holds.map(|(_, warning)| warning).collect();
+    let body = TopicPutBody { version: done.policy.version, homes: applied(done.homes), changes: ChangeBody::all(done.changes), warnings };
     let all = body.homes.values().all(|h| *h == "applied");
     let mut response = if all { HttpResponse::Ok() } else { HttpResponse::Accepted() };
     response.insert_header(etag(done.tag));
@@ -130,13 +141,11 @@ fn policies(limits: &Limits, asked: &TopicPut) -> Result<Policies, Problem> {
 pub async fn get(request: HttpRequest, path: Path<String>, service: Data<Service>) -> Result<HttpResponse, Problem> {
     let caller = service.caller(&request).await?;
     caller.needs(Role::Use)?;
-    let policy = service.definition(&caller, parse_topic(&path)?).await?;
-    let body = shape(&policy, service.store.topics().versions(&policy.topic));
+    let topic = service.definition(&caller, parse_topic(&path)?).await?.topic.clone();
+    let (policy, tag) = service.store.topics().tagged(&topic).ok_or_else(|| caller.missing_topic(&topic))?;
     let mut response = HttpResponse::Ok();
-    if let Some(tag) = service.store.topics().tag(&policy.topic) {
-        response.insert_header(etag(tag));
-    }
-    Ok(json(response, &body))
+    response.insert_header(etag(tag));
+    Ok(json(response, &shape(&policy, service.store.topics().versions(&topic))))
 }
 
 /// List topics
@@ -159,7 +168,7 @@ pub async fn list(request: HttpRequest, service: Data<Service>) -> Result<HttpRe
 
 /// Delete a topic
 ///
-/// Fails with `topic-in-use` until all records of the topic have expired.
+/// Fails with `topic-in-use` until all records of the topic have expired. Held keys never expire, so resolve them first.
 #[utoipa::path(delete, path = "/v1/topics/{topic}", tag = "topics",
     params(
         ("topic" = String, Path, description = "Topic name."),
@@ -175,7 +184,7 @@ pub async fn delete(request: HttpRequest, path: Path<String>, service: Data<Serv
     let deadline = service.deadline_of(&request)?;
     let policy = service.definition(&caller, parse_topic(&path)?).await?;
     let if_match = if_match(&request)?;
-    let done = service.store.topics().delete(&policy.topic, if_match, deadline).await.map_err(|e| match e {
+    let done = service.store.topics().delete(&policy.topic, if_match, caller.name(), deadline).await.map_err(|e| match e {
         TopicsError::NotFound => caller.missing_topic(&policy.topic),
         other => topics_problem(&other),
     })?;
@@ -216,8 +225,9 @@ pub(super) fn topics_problem(error: &TopicsError) -> Problem {
             Problem::new(Code::VersionDiffers, error.to_string()).with("version", current.version).with("etag", etag(*current).1)
         }
         TopicsError::InUse { homes } => {
-            Problem::new(Code::TopicInUse, "the topic may still have unexpired records").with("homes", homes.clone())
+            Problem::new(Code::TopicInUse, "the topic may still have unexpired records or held keys").with("homes", homes.clone())
         }
+        TopicsError::HoldOmitted { setting, held, incomplete } => hold_omitted(setting, *held, incomplete),
         TopicsError::RegionFixed { setting } => {
             Problem::new(Code::RegionFixed, error.to_string() + "; delete and recreate the topic, or use a new topic")
                 .with("pointer", format!("/{setting}"))
@@ -227,6 +237,19 @@ pub(super) fn topics_problem(error: &TopicsError) -> Problem {
         TopicsError::TooManyGroups => Problem::field("/group", error.to_string() + "; forget the whole topic instead"),
         TopicsError::Refused(refusal) => Problem::from_rejection(*refusal),
     }
+}
+
+fn hold_omitted(setting: &str, held: i64, incomplete: &[String]) -> Problem {
+    let keys = if held == 1 { "1 held key".to_owned() } else { format!("{held} held keys") };
+    let effect = match incomplete {
+        [] => format!("would free {keys}"),
+        homes if held == 0 => format!("could free held keys in {}, which cannot count them now", homes.join(", ")),
+        homes => format!("would free {keys}, and any in {}, which cannot count them now", homes.join(", ")),
+    };
+    let other = if setting == "on_failure" { OnFailure::Retry.as_str() } else { OnLapse::Takeover.as_str() };
+    let detail =
+        format!("omitting {setting} {effect}; set {setting} to \"hold\" to keep the policy, or to \"{other}\" to let held work run again");
+    Problem::new(Code::HoldOmitted, detail).with("pointer", format!("/{setting}")).with("held", held).with("incomplete", incomplete)
 }
 
 /// Milliseconds, or `"forever"`.

@@ -2,6 +2,20 @@
 
 use super::form::Form;
 use crate::http::problem::Problem;
+use crate::wire::ResolveAs;
+
+/// The form value and the meaning of each way to resolve a key.
+pub const OUTCOMES: [(&str, ResolveAs, &str); 3] = [
+    ("succeeded", ResolveAs::Succeeded, "The work succeeded. Later requests get the verdict duplicate."),
+    ("failed", ResolveAs::Failed, "The work failed permanently. Later requests get the verdict duplicate with the outcome failed."),
+    ("retry", ResolveAs::Retry, "The work should be retried. The next request gets the verdict first, as attempt 1."),
+];
+
+/// Returns the outcome that a form has chosen, and its meaning.
+pub fn outcome_of(form: &Form) -> Result<(ResolveAs, &'static str), Problem> {
+    let chosen = OUTCOMES.into_iter().find(|(word, ..)| *word == form.get("as"));
+    chosen.map(|(_, outcome, means)| (outcome, means)).ok_or_else(|| Problem::field("/as", "is missing"))
+}
 
 /// What can be done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,11 +1,12 @@
-//! Who forgot, released or resolved what, and why.
+//! Who forgot, released or resolved what and why, and who changed a topic.
 
 use actix_web::web::Data;
 use actix_web::{HttpRequest, HttpResponse};
 use dedup_runtime::config::Role;
 use maud::html;
+use serde_json::Value;
 
-use super::inert::inert;
+use super::inert::{inert, shortened};
 use super::layout::{self, Tab};
 use super::refused::Refused;
 use super::session::enter;
@@ -32,12 +33,19 @@ pub async fn page(request: HttpRequest, service: Data<Service>) -> Result<HttpRe
                 @for deed in &found.entries {
                     tr {
                         th scope="row" {
-                            b { (deed.actor) } " " (deed.action.replace('-', " "))
+                            b { (inert(&deed.actor)) } " " (deed.action.replace('-', " "))
                             small { (clock_text(deed.at.as_deref())) " · " (deed.home_region) }
                         }
                         td {
-                            "“" (inert(&deed.reason)) "”"
-                            small { (deed.topic) @if !deed.group.is_empty() { " · " (inert(&deed.group)) } " · record " code { (deed.record) } }
+                            @if !deed.changes.is_empty() {
+                                @for (name, change) in &deed.changes {
+                                    div.wraps { (name) ": " (setting(&change.old)) " → " (setting(&change.new)) }
+                                }
+                                small { (deed.topic) }
+                            } @else {
+                                "“" (inert(&deed.reason)) "”"
+                                small { (deed.topic) @if !deed.group.is_empty() { " · " (inert(&deed.group)) } " · record " code { (deed.record) } }
+                            }
                         }
                     }
                 }
@@ -47,4 +55,13 @@ pub async fn page(request: HttpRequest, service: Data<Service>) -> Result<HttpRe
         @if let Some(next) = &found.next_cursor { p { a href={ "/console/audit?cursor=" (next) } { "Older entries" } } }
     };
     Ok(layout::ok(layout::page(&service, &visitor, Tab::Audit, &content)))
+}
+
+/// The definition of a state machine can be long. The API has the whole value.
+fn setting(value: &Value) -> String {
+    match value {
+        Value::Null => "not set".to_owned(),
+        Value::String(text) => inert(text).into_owned(),
+        other => shortened(&other.to_string(), 200).into_owned(),
+    }
 }

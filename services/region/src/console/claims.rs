@@ -1,61 +1,118 @@
-//! Claims that are not done, the oldest first.
+//! The list of open claims, from which an operator resolves held keys.
 
-use actix_web::web::Data;
+use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use dedup_runtime::config::Role;
-use dedup_store::OpenState;
+use dedup_store::{COUNTED_MAX, OpenState};
 use maud::{Markup, html};
 
-use super::inert::inert;
+use super::action_kind::OUTCOMES;
+use super::inert::{inert, shortened};
 use super::key_view::linked;
 use super::layout::{self, Tab};
-use super::refused::Refused;
+use super::refused::{Refused, with_status_of};
+use super::selection::{self, checkbox_value};
 use super::session::enter;
 use super::visitor::Visitor;
-use super::words::span;
-use crate::api::list_open;
+use super::words::{grouped, span, state_label};
+use crate::api::{count_open, list_open};
+use crate::http::problem::Problem;
 use crate::http::query::Params;
 use crate::service::Service;
 use crate::wire::OpenClaimBody;
 
-/// Claims that one page reads and sorts.
-const READ: usize = 1000;
-/// Claims that it shows.
-const SHOWN: usize = 100;
+const PARAMETERS: [&str; 6] = ["topic", "state", "note", "owner", "limit", "cursor"];
+/// In the order in which they need attention.
+const STATES: [OpenState; 5] = [OpenState::InDoubt, OpenState::Exhausted, OpenState::Lapsed, OpenState::InProgress, OpenState::Released];
+/// A key's page has the whole note.
+const NOTE_CHARS: usize = 200;
 
-/// The list, by topic, state and owner.
 pub async fn page(request: HttpRequest, service: Data<Service>) -> Result<HttpResponse, Refused> {
     let visitor = enter(&request, &service).await?;
     visitor.caller.needs(Role::Operate)?;
-    let params = Params::read(&request, &["topic", "state", "owner", "cursor"])?;
-    let found = list_open(&service, &request, &visitor.caller, &params, READ).await?;
-    let read = found.claims.len();
-    let owner = params.get("owner").unwrap_or_default();
-    let mut claims: Vec<_> = found.claims.into_iter().filter(|claim| claim.owner.as_deref().unwrap_or_default().contains(owner)).collect();
-    claims.sort_by_key(|claim| std::cmp::Reverse(claim.age_ms));
-    let more = claims.len().saturating_sub(SHOWN);
+    let params = Params::read(&request, &PARAMETERS)?;
+    let list = list(&request, &service, &visitor, &params).await?;
+    Ok(layout::ok(layout::page(&service, &visitor, Tab::Claims, &html! { h1 { "Open claims" } (list) })))
+}
+
+/// Resolves the selected keys, and shows the same list as it is afterwards.
+pub async fn resolve(request: HttpRequest, payload: Payload, service: Data<Service>) -> Result<HttpResponse, Refused> {
+    let visitor = enter(&request, &service).await?;
+    visitor.caller.needs(Role::Operate)?;
+    let params = Params::read(&request, &PARAMETERS)?;
+    let report = selection::resolve(&request, payload, &service, &visitor).await;
+    // The operator must see the report even if the list fails.
+    let list = list(&request, &service, &visitor, &params).await;
     let content = html! {
         h1 { "Open claims" }
-        (filters(&service, &visitor, &params))
-        @if !found.incomplete.is_empty() { p.notice.bad { "Incomplete list. No response from: " (found.incomplete.join(", ")) } }
-        @if claims.is_empty() {
-            section { p { @if read == 0 { "No claims found." } @else { "No claims match this owner." } } }
-        } @else {
-            section { table.claims { @for claim in claims.iter().take(SHOWN) { (row(&visitor, claim)) } } }
-        }
-        @if more > 0 { p.hint { (more) " newer claims are not shown." } }
-        @if let Some(next) = &found.next_cursor {
-            p { "Showing the oldest in a batch of " (read) " claims. " a href=(further(&params, next)) { "Next batch" } }
+        @for part in [&report, &list] {
+            @match part {
+                Ok(part) => (part),
+                Err(problem) => p.notice.bad role="alert" { (inert(&problem.detail)) },
+            }
         }
     };
-    Ok(layout::ok(layout::page(&service, &visitor, Tab::Claims, &content)))
+    let page = layout::page(&service, &visitor, Tab::Claims, &content);
+    Ok(match report {
+        Ok(_) => layout::ok(page),
+        Err(problem) => with_status_of(&problem, page),
+    })
+}
+
+async fn list(request: &HttpRequest, service: &Service, visitor: &Visitor, params: &Params) -> Result<Markup, Problem> {
+    let mut found = list_open(service, request, &visitor.caller, params, params.limit()?).await?;
+    found.claims.sort_by_key(|claim| std::cmp::Reverse(claim.age_ms));
+    let (counts, mut incomplete) = count_open(service, request, &visitor.caller, params.get("topic"), &found.incomplete).await?;
+    incomplete.sort();
+    let has_held = found.claims.iter().any(is_held);
+    Ok(html! {
+        (state_counts(params, &counts))
+        (filters(service, visitor, params))
+        @if !incomplete.is_empty() { p.notice.bad { "Incomplete list. No response from: " (incomplete.join(", ")) } }
+        @if has_held { (resolve_form(visitor, params)) }
+        section {
+            @if found.claims.is_empty() { p { "No claims found." } } @else {
+                table.claims.open {
+                    thead { tr {
+                        th.pick scope="col" {
+                            @if has_held { input type="checkbox" data-select-all aria-label="Select all held keys on this page" hidden; }
+                        }
+                        th scope="col" { "Key" }
+                        th scope="col" { "State" }
+                        th scope="col" { "Error" }
+                    } }
+                    tbody { @for claim in &found.claims { (row(visitor, claim)) } }
+                }
+            }
+        }
+        p.pages {
+            @if params.get("cursor").is_some() { a href=(address(params, &[("cursor", None)])) { "First page" } }
+            @if let Some(next) = &found.next_cursor { a href=(address(params, &[("cursor", Some(next))])) { "Next page" } }
+        }
+    })
+}
+
+/// The counts cover the chosen topic, whatever the other filters are.
+fn state_counts(params: &Params, counts: &[(OpenState, i64)]) -> Markup {
+    html! {
+        nav.states aria-label="Claims by state" {
+            @for state in STATES {
+                @let count: i64 = counts.iter().filter(|(other, _)| *other == state).map(|(_, count)| count).sum();
+                @let is_exact = matches!(state, OpenState::InDoubt | OpenState::Exhausted) || count < COUNTED_MAX.into();
+                @let link = address(params, &[("state", Some(state.as_str())), ("note", None), ("owner", None), ("cursor", None)]);
+                a href=(link) aria-current=[(params.get("state") == Some(state.as_str())).then_some("true")] {
+                    b { (grouped(count.unsigned_abs())) @if !is_exact { "+" } } " " (state_label(state.as_str()))
+                }
+            }
+        }
+    }
 }
 
 fn filters(service: &Service, visitor: &Visitor, params: &Params) -> Markup {
     let topics = service.store.topics().names();
     let selected = |name, value: &str| params.get(name) == Some(value);
     html! {
-        form.ask method="get" action="/console/claims" {
+        form.ask.filters method="get" action="/console/claims" {
             div {
                 label for="topic" { "Topic" }
                 select #topic name="topic" {
@@ -69,33 +126,65 @@ fn filters(service: &Service, visitor: &Visitor, params: &Params) -> Markup {
                 label for="state" { "State" }
                 select #state name="state" {
                     option value="" { "all except released" }
-                    @for state in OpenState::ALL { option value=(state.as_str()) selected[selected("state", state.as_str())] { (words(state.as_str())) } }
+                    @for state in STATES.map(OpenState::as_str) { option value=(state) selected[selected("state", state)] { (state_label(state)) } }
                 }
             }
-            div {
-                label for="owner" { "Owner contains" }
-                input #owner name="owner" value=(params.get("owner").unwrap_or_default()) autocomplete="off" spellcheck="false";
+            @for (name, label) in [("note", "Error contains"), ("owner", "Owner contains")] {
+                div {
+                    label for=(name) { (label) }
+                    input id=(name) name=(name) value=(params.get(name).unwrap_or_default()) autocomplete="off" spellcheck="false";
+                }
             }
-            button.main type="submit" { "Show" }
+            div.rows {
+                label for="limit" { "Rows" }
+                select #limit name="limit" {
+                    option value="" { "100" }
+                    option value="1000" selected[selected("limit", "1000")] { "1,000" }
+                }
+            }
+            button type="submit" { "Show" }
         }
     }
 }
 
-/// A state as the page of a key calls it.
-fn words(state: &str) -> &'static str {
-    match state {
-        "in_progress" => "in progress",
-        "lapsed" => "lease expired",
-        "in_doubt" => "in doubt",
-        "exhausted" => "exhausted",
-        _ => "released",
+/// The checkboxes belong to this form by its id, because each key's link is a form too, and forms cannot be nested.
+fn resolve_form(visitor: &Visitor, params: &Params) -> Markup {
+    html! {
+        section {
+            form #resolve.stack method="post" action=(address(params, &[])) {
+                input type="hidden" name="proof" value=(visitor.proof);
+                fieldset {
+                    legend { "Find out what happened to the work, select its keys below, and record the outcome" }
+                    @for (word, _, means) in OUTCOMES {
+                        label.choice { input type="radio" name="as" value=(word) required; span { (means) } }
+                    }
+                }
+                div.ask {
+                    div {
+                        label for="reason" { "Reason (saved in the audit log)" }
+                        input #reason name="reason" required maxlength="1024" autocomplete="off";
+                    }
+                    button.main type="submit" { "Resolve selected keys" }
+                }
+            }
+        }
     }
+}
+
+fn is_held(claim: &OpenClaimBody) -> bool {
+    matches!(claim.state, "in_doubt" | "exhausted")
 }
 
 fn row(visitor: &Visitor, claim: &OpenClaimBody) -> Markup {
     let mark = if matches!(claim.state, "in_progress" | "released") { "busy" } else { "bad" };
     html! {
         tr {
+            td.pick {
+                @if is_held(claim) {
+                    @let label = format!("Select {}", inert(claim.key.as_deref().unwrap_or(&claim.record)));
+                    input type="checkbox" form="resolve" name="claim" value=(checkbox_value(claim)) aria-label=(label);
+                }
+            }
             th scope="row" {
                 // The key page has no view of an event.
                 @if claim.topic.starts_with("machine/") {
@@ -103,26 +192,29 @@ fn row(visitor: &Visitor, claim: &OpenClaimBody) -> Markup {
                 } @else {
                     (linked(visitor, &claim.topic, &claim.group, claim.key.as_deref()))
                 }
-                small { (claim.topic) " · " (inert(&claim.group)) " · " (inert(claim.owner.as_deref().unwrap_or("no owner"))) }
+                small { (claim.topic) " · " bdi { (inert(&claim.group)) } " · " bdi { (inert(claim.owner.as_deref().unwrap_or("no owner"))) } }
             }
-            td {
-                span.mark.(mark) { (words(claim.state)) }
+            td.state {
+                span.mark.(mark) { (state_label(claim.state)) }
                 small {
                     (span(claim.age_ms)) " old"
                     @if claim.attempt > 1 { ", attempt " (claim.attempt) }
                     @if let Some(left) = claim.lease_ms_left.filter(|left| *left > 0) { ", lease expires in " (span(left)) }
                 }
             }
+            td.error {
+                @match &claim.note {
+                    Some(note) => bdi { (inert(&shortened(note, NOTE_CHARS))) },
+                    None => small { "None reported" },
+                }
+            }
         }
     }
 }
 
-fn further(params: &Params, next: &str) -> String {
-    let mut query = format!("/console/claims?cursor={next}");
-    for name in ["topic", "state", "owner"] {
-        if let Some(value) = params.get(name) {
-            query.push_str(&format!("&{name}={}", layout::encoded(value)));
-        }
-    }
-    query
+/// Returns the address of this list with some parameters replaced or removed.
+fn address(params: &Params, changes: &[(&str, Option<&str>)]) -> String {
+    let value = |name: &str| changes.iter().find(|(changed, _)| *changed == name).map_or_else(|| params.get(name), |(_, value)| *value);
+    let pairs = PARAMETERS.into_iter().filter_map(|name| Some(format!("{name}={}", layout::encoded(value(name)?))));
+    format!("/console/claims?{}", pairs.collect::<Vec<_>>().join("&"))
 }

@@ -5,7 +5,7 @@ use actix_web::{HttpRequest, HttpResponse};
 use dedup_runtime::config::Role;
 use maud::{Markup, html};
 
-use super::action_kind::Kind;
+use super::action_kind::{Kind, OUTCOMES, outcome_of};
 use super::form::Form;
 use super::inert::inert;
 use super::key::{mistaken, shown};
@@ -18,13 +18,7 @@ use super::visitor::Visitor;
 use crate::api::{Opened, force_release_key, forget_key, look_up, resolve_key};
 use crate::http::problem::{Code, Problem};
 use crate::service::Service;
-use crate::wire::{ForceReleaseRequest, ForgetRequest, LookupRequest, ResolveAs, ResolveRequest};
-
-const OUTCOMES: [(&str, ResolveAs, &str); 3] = [
-    ("succeeded", ResolveAs::Succeeded, "The work succeeded. Later requests get the verdict duplicate."),
-    ("failed", ResolveAs::Failed, "The work failed permanently. Later requests get the verdict duplicate with the outcome failed."),
-    ("retry", ResolveAs::Retry, "The work should be retried. The next request gets the verdict first, as attempt 1."),
-];
+use crate::wire::{ForceReleaseRequest, ForgetRequest, LookupRequest, ResolveRequest};
 
 /// The page that asks once more.
 pub async fn confirm(request: HttpRequest, payload: Payload, service: Data<Service>) -> Result<HttpResponse, Refused> {
@@ -38,7 +32,7 @@ pub async fn confirm(request: HttpRequest, payload: Payload, service: Data<Servi
 fn question(visitor: &Visitor, kind: Kind, meant: &Meant<'_>, seen: &str) -> Markup {
     html! {
         article.key {
-            p.of { (meant.topic) @if !meant.group.is_empty() { " · group " (inert(meant.group)) } }
+            p.of { (meant.topic) @if !matches!(meant.group, "" | "default") { " · group " (inert(meant.group)) } }
             h1 { (kind.title()) " " bdi { (inert(meant.key)) } "?" }
             p { (kind.means()) }
             form.stack method="post" action="/console/key/do" {
@@ -103,9 +97,7 @@ async fn done(service: &Service, visitor: &Visitor, kind: Kind, meant: &Meant<'_
             Ok(format!("Released attempt {}. The next request gets the verdict first.", released.attempt))
         }
         Kind::Resolve => {
-            let word = form.get("as");
-            let (_, r#as, means) =
-                OUTCOMES.into_iter().find(|(known, _, _)| *known == word).ok_or_else(|| Problem::field("/as", "is missing"))?;
+            let (r#as, means) = outcome_of(form)?;
             let asked = ResolveRequest { key, group, r#as, result: None, reason };
             let opened = Opened::by(service, caller, Role::Operate, meant.topic, asked).await?;
             resolve_key(service, &opened).await?;

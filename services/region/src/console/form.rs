@@ -20,12 +20,17 @@ pub struct Form {
 impl Form {
     /// Reads one that a page of this console sent, whoever looks at it.
     pub async fn read(request: &HttpRequest, payload: Payload) -> Result<Self, Problem> {
+        Self::read_up_to(request, payload, BYTES_MAX).await
+    }
+
+    /// The same for a larger form.
+    pub async fn read_up_to(request: &HttpRequest, payload: Payload, bytes_max: usize) -> Result<Self, Problem> {
         refuse_other_sites(request)?;
         let media = request.headers().get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
         if !media.starts_with("application/x-www-form-urlencoded") {
             return Err(Problem::new(Code::UnsupportedMediaType, "This URL accepts only console forms. Use /v1 for API requests."));
         }
-        let body = body::collect(request, payload, BYTES_MAX).await?;
+        let body = body::collect(request, payload, bytes_max).await?;
         let fields = std::str::from_utf8(&body).ok().and_then(|text| Query::<Vec<(String, String)>>::from_query(text).ok());
         let fields = fields.ok_or_else(|| Problem::new(Code::MalformedRequest, "The form data is malformed."))?.into_inner();
         Ok(Self { fields })
@@ -33,9 +38,18 @@ impl Form {
 
     /// Reads one that was made for this visitor.
     pub async fn read_proven(request: &HttpRequest, payload: Payload, visitor: &Visitor) -> Result<Self, Problem> {
-        let form = Self::read(request, payload).await?;
-        refuse_unproven(visitor, form.get("proof"))?;
-        Ok(form)
+        Self::read(request, payload).await?.proven(visitor)
+    }
+
+    /// Rejects a form that was not made for this visitor.
+    pub fn proven(self, visitor: &Visitor) -> Result<Self, Problem> {
+        refuse_unproven(visitor, self.get("proof"))?;
+        Ok(self)
+    }
+
+    /// Returns every value of a field.
+    pub fn all<'f>(&'f self, name: &'f str) -> impl Iterator<Item = &'f str> {
+        self.fields.iter().filter(move |(other, _)| other == name).map(|(_, value)| value.as_str())
     }
 
     /// A field; empty if it is absent.

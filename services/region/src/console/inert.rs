@@ -19,6 +19,11 @@ pub fn inert(text: &str) -> Cow<'_, str> {
     Cow::Owned(shown)
 }
 
+/// Cuts a text after `chars` characters, and marks the cut.
+pub fn shortened(text: &str, chars: usize) -> Cow<'_, str> {
+    text.char_indices().nth(chars).map_or(Cow::Borrowed(text), |(end, _)| Cow::Owned(format!("{}…", &text[..end])))
+}
+
 /// Control characters but line ends and tabs; marks of direction; what has no width.
 fn is_odd(c: char) -> bool {
     c.is_control() && !matches!(c, '\n' | '\t')

@@ -26,6 +26,7 @@ pub struct View<'a> {
     pub key: &'a Key<'a>,
     pub group: &'a Group<'a>,
     pub looked: &'a LookedUp,
+    pub history: Markup,
 }
 
 /// The form to ask with.
@@ -41,12 +42,12 @@ pub fn asking(service: &Service, visitor: &Visitor, meant: &Meant<'_>) -> Markup
             }
             div {
                 label for="topic" { "Topic" }
-                input #topic name="topic" value=(meant.topic) required list="topics" autocomplete="off" autocapitalize="off" spellcheck="false";
+                input #topic name="topic" value=(meant.topic) placeholder="any" list="topics" autocomplete="off" autocapitalize="off" spellcheck="false";
                 datalist #topics { @for topic in topics { option value=(topic.as_str()) {} } }
             }
             div {
                 label for="group" { "Group" }
-                input #group name="group" value=(meant.group) placeholder="default" autocomplete="off" autocapitalize="off" spellcheck="false";
+                input #group name="group" value=(meant.group) placeholder="any" autocomplete="off" autocapitalize="off" spellcheck="false";
             }
             button.main type="submit" { "Look up" }
             details.http-key {
@@ -87,7 +88,7 @@ pub fn result(view: &View<'_>, meant: &Meant<'_>, done: Option<&Markup>) -> Mark
                 Ok(home) => {
                     @let standing = standing(home, view.policy);
                     p.standing { span.mark.(standing.mark) { (standing.word) } }
-                    (story(home, view.group.as_str()))
+                    (story(home, view.policy, view.group.as_str()))
                     @if let Some(stand_in) = home.decided_in {
                         p { span.mark.busy { "Provisional" } " " (name(view, stand_in)) " decided this instead of the key's home." }
                     }
@@ -103,13 +104,14 @@ pub fn result(view: &View<'_>, meant: &Meant<'_>, done: Option<&Markup>) -> Mark
             }
             (actions(view))
         }
+        (view.history)
         (tiers(view))
         @if let Ok(home) = &view.looked.home && let Some(result) = home.record.as_ref().and_then(|record| record.result.as_ref()) {
             (stored(result))
         }
         (details(view))
         h2 { "Find another key" }
-        (asking(view.service, view.visitor, meant))
+        (asking(view.service, view.visitor, &Meant { topic: "", group: "", ..*meant }))
     }
 }
 
@@ -200,7 +202,7 @@ fn actions(view: &View<'_>) -> Markup {
     let kinds: &[Kind] = match live {
         _ if !view.visitor.caller.may(Role::Operate) => &[],
         None => &[],
-        Some(State::InProgress | State::InDoubt) => &[Kind::ForceRelease, Kind::Resolve, Kind::Forget],
+        Some(State::InProgress | State::InDoubt) => &[Kind::Resolve, Kind::ForceRelease, Kind::Forget],
         Some(State::Released) => &[Kind::Resolve, Kind::Forget],
         Some(State::Done | State::Issued) => &[Kind::Forget],
     };
@@ -209,7 +211,7 @@ fn actions(view: &View<'_>) -> Markup {
             form.actions method="post" action="/console/key/confirm" {
                 (meant_fields(view))
                 input type="hidden" name="seen" value=(seen(view.looked));
-                @for kind in kinds { button type="submit" name="deed" value=(kind.as_str()) { (kind.title()) "…" } }
+                @for kind in kinds { button.main[*kind == Kind::Resolve] type="submit" name="deed" value=(kind.as_str()) { (kind.title()) "…" } }
             }
         }
     }
@@ -222,8 +224,7 @@ pub fn seen(looked: &LookedUp) -> String {
 }
 
 fn meant_fields(view: &View<'_>) -> Markup {
-    let group = if *view.group == Group::default() { "" } else { view.group.as_str() };
-    hidden(view.visitor, &Meant { topic: view.policy.topic.as_str(), group, key: view.key.as_str() })
+    hidden(view.visitor, &Meant { topic: view.policy.topic.as_str(), group: view.group.as_str(), key: view.key.as_str() })
 }
 
 /// Fields that carry a key from page to page.

@@ -48,12 +48,12 @@ pub fn is_over(record: &Record, now_ms: i64) -> bool {
 }
 
 /// What happened, a sentence or three.
-pub fn story(looked: &Looked, group: &str) -> Markup {
+pub fn story(looked: &Looked, policy: &TopicPolicy, group: &str) -> Markup {
     let now = looked.home_ms;
     let Some(record) = looked.record.as_deref() else {
         return html! {
             p { "The home has no record of this key in the group " b { (inert(group)) } ". It was never seen there, has expired, or was forgotten." }
-            p { "Each consumer group has its own records. If your consumer sets another group, enter it below." }
+            p { "Each consumer group has its own records. If your consumer sets another group, enter it below with the topic." }
         };
     };
     // Most topics discard the owner at completion, and a record does not say whether an operator ended the claim.
@@ -88,11 +88,15 @@ pub fn story(looked: &Looked, group: &str) -> Markup {
             @if record.attempt > 1 { " This was attempt " (record.attempt) "." }
         }
         @if let Some(note) = &looked.note {
-            p { "Note: “" (inert(note)) "”" }
+            p.wraps { @if record.is_held_failure() { "Error: “" } @else { "Note: “" } bdi { (inert(note)) } "”" }
         }
         p {
-            @if is_over(record, now) { "The record expired: " } @else { "Retained until: " }
-            (at(record.expires_ms)) "."
+            @if state_now(record, policy.rules(), now) == "in_doubt" {
+                "It is held until an operator resolves it."
+            } @else {
+                @if is_over(record, now) { "The record expired: " } @else { "Retained until: " }
+                (at(record.expires_ms)) "."
+            }
         }
     }
 }

@@ -84,6 +84,17 @@ pub fn bytes(n: usize) -> String {
     if n < 2048 { format!("{n} bytes") } else { format!("{} KiB", n / 1024) }
 }
 
+/// Returns the console's name for a state of the API.
+pub fn state_label(state: &str) -> &str {
+    match state {
+        "in_progress" => "in progress",
+        "lapsed" => "lease expired",
+        "in_doubt" => "in doubt",
+        "absent" => "no record",
+        other => other,
+    }
+}
+
 /// `1 claim`, `2 claims`.
 pub fn many(n: i64, one: &str) -> String {
     format!("{n} {one}{}", if n == 1 { "" } else { "s" })

@@ -58,6 +58,8 @@ codes! {
     AlreadyCompleted = "already-completed", 409, "Claim already completed with a different outcome or result";
     /// Records of the topic may still live.
     TopicInUse = "topic-in-use", 409, "Topic in use";
+    /// An update omits a hold policy while keys may be held.
+    HoldOmitted = "hold-omitted", 409, "Update would free held keys";
     /// Entities are where the change leaves none, or live at all.
     MachineInUse = "machine-in-use", 409, "State machine in use";
     /// Keys would be other keys.

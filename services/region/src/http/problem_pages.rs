@@ -57,7 +57,12 @@ pub fn advice(code: Code) -> &'static str {
              `job_id`."
         }
         Code::TopicInUse => {
-            "Wait until all records of the topic have expired, then retry. `homes` lists the regions that may still have some."
+            "Resolve any held keys, and wait until all records of the topic have expired. `homes` lists the regions that may still have some."
+        }
+        Code::HoldOmitted => {
+            "An update resets the fields that it omits, and without its hold policy the topic would run held keys again. Add the field \
+             that `pointer` names: `hold` keeps the keys held, and its other value frees them. `held` is their number, and `incomplete` \
+             lists the regions that could not count theirs. Nothing was changed."
         }
         Code::MachineInUse => {
             "A state machine can be deleted only when it has no entities. To remove a state or one of its transitions while entities are \

@@ -40,6 +40,8 @@ pub fn routes(c: &mut ServiceConfig) {
     at("/v1/jobs/{job}", "GET", web::get().to(api::job));
     at("/v1/topics/{topic}/records/force-release", "POST", web::post().to(api::force_release));
     at("/v1/topics/{topic}/records/resolve", "POST", web::post().to(api::resolve));
+    at("/v1/topics/{topic}/records/resolve/batch", "POST", web::post().to(api::resolve_batch));
+    at("/v1/records/find", "POST", web::post().to(api::find));
     at("/v1/machines", "GET", web::get().to(api::machines));
     at("/v1/machines/{machine}/events", "POST", web::post().to(api::event));
     at("/v1/machines/{machine}/events/batch", "POST", web::post().to(api::event_batch));

@@ -107,7 +107,7 @@ pub struct EventBody<'a> {
     /// When the event was recorded, by the home region's clock.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub at: Option<String>,
-    /// Compensating action that the state machine defines for this event in this state.
+    /// Compensating action that the state machine defines for this event in this state. A `duplicate` repeats it, and the lists below.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub compensate: Option<&'a str>,
     /// With `order: event_time`: true if later events were already recorded. `overturned`, `now_applied` and `changed` list the effects on
@@ -206,7 +206,7 @@ impl<'a> EventBody<'a> {
             // (A cache knows what the event did, and not what its entity is.)
             body.state = answer.state.as_deref().map(Some);
         }
-        if matches!(verdict, EventVerdict::Applied | EventVerdict::Rejected | EventVerdict::Skipped) {
+        if matches!(verdict, EventVerdict::Applied | EventVerdict::Rejected | EventVerdict::Skipped | EventVerdict::Duplicate) {
             let met_in = body.from.or(answer.state.as_deref());
             let defined = || asked.machine.compensation(met_in?, asked.event);
             body.compensate = answer.compensate.as_deref().or_else(defined).filter(|word| !word.is_empty());

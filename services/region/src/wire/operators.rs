@@ -1,10 +1,12 @@
 //! Open claims, forced releases, the audit, statistics.
 
+use std::collections::BTreeMap;
+
 use dedup_store::{AuditEntry, OpenClaim};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::{ResultRequest, time_text};
+use super::{ChangeBody, ResultRequest, time_text};
 use crate::http::body::Object;
 
 /// A claim that has not been completed.
@@ -46,8 +48,11 @@ pub struct OpenClaimBody {
     /// When the claim was released, by the home region's clock.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub released_at: Option<String>,
-    /// When the key expires. Null if it never does.
+    /// When the key expires. Null if it never does, or while it is held.
     pub expires_at: Option<String>,
+    /// Id of the record, as in the audit log. It can stand for the key in a batch to resolve.
+    #[schema(required = false)]
+    pub record: String,
 }
 
 impl OpenClaimBody {
@@ -70,11 +75,12 @@ impl OpenClaimBody {
             lease_ms_left: (!released).then(|| (claim.ends_ms - claim.at_ms).max(0)),
             released_at: if released { time_text(claim.ends_ms) } else { None },
             expires_at: time_text(claim.expires_ms),
+            record: claim.digest.to_string(),
         }
     }
 }
 
-/// A page of open claims, grouped by home region in configuration order. The order within a region is unspecified.
+/// A page of open claims, grouped by home region in configuration order. Within a region, each topic's claims are listed oldest first.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct OpenClaimsBody {
     /// At most `limit` entries. A page can be shorter, or even empty, and still have a `next_cursor`.
@@ -197,7 +203,8 @@ pub struct DeedBody {
     pub at: Option<String>,
     /// Name of the caller that performed the action.
     pub actor: String,
-    /// `forget`, `forget-group`, `forget-topic`, `forget-job`, `force-release`, `resolve-succeeded`, `resolve-failed`, `resolve-retry` or `raise-epoch`.
+    /// `forget`, `forget-group`, `forget-topic`, `forget-job`, `force-release`, `resolve-succeeded`, `resolve-failed`, `resolve-retry`,
+    /// `create-topic`, `update-topic`, `delete-topic` or `raise-epoch`.
     pub action: String,
     /// Topic name.
     pub topic: String,
@@ -205,8 +212,20 @@ pub struct DeedBody {
     pub group: String,
     /// Digest that identifies the record without revealing its key.
     pub record: String,
-    /// Reason that the caller gave.
+    /// Reason that the caller gave. Empty for a change of a topic.
     pub reason: String,
+    /// Owner of the claim that was resolved or force-released.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub owner: Option<String>,
+    /// Its note, which usually holds the error.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub note: Option<String>,
+    /// Its attempt number.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub attempt: Option<i32>,
+    /// The changed settings of a topic, by name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub changes: BTreeMap<String, ChangeBody>,
 }
 
 impl DeedBody {
@@ -222,6 +241,10 @@ impl DeedBody {
             group: entry.group,
             record: entry.digest.to_string(),
             reason: entry.reason,
+            owner: entry.details.owner,
+            note: entry.details.note,
+            attempt: entry.details.attempt,
+            changes: ChangeBody::all(entry.details.changes),
         }
     }
 }

@@ -95,7 +95,7 @@ pub struct RecordBody {
     /// For an archived record: the time range in which the key was first seen.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub first_seen_between: Option<[Option<String>; 2]>,
-    /// When the key expires. Null if it never does.
+    /// When the key expires. Null if it never does, or while it is held.
     pub expires_at: Option<String>,
     /// Time of the lease expiry, completion or release, depending on the state. Absent if archived.
     #[serde(skip_serializing_if = "Option::is_none")]

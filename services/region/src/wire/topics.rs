@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use dedup_store::SettingChanges;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -106,6 +107,27 @@ pub struct TopicPutBody {
     pub version: i64,
     /// Status per home region: `applied`, or `pending` if the service is still retrying there.
     pub homes: BTreeMap<String, &'static str>,
+    /// The settings that this request changed, by name. For a new topic, all that are set.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub changes: BTreeMap<String, ChangeBody>,
+    /// One warning for each hold policy that the topic has lost.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<&'static str>,
+}
+
+/// A changed setting.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct ChangeBody {
+    /// Its previous value. Null if it was not set.
+    pub old: serde_json::Value,
+    /// Its new value. Null if it is no longer set.
+    pub new: serde_json::Value,
+}
+
+impl ChangeBody {
+    pub fn all(changes: SettingChanges) -> BTreeMap<String, Self> {
+        changes.into_iter().map(|(name, change)| (name, Self { old: change.old, new: change.new })).collect()
+    }
 }
 
 /// The result of deleting a topic or state machine.

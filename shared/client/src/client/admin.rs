@@ -11,7 +11,7 @@ impl Client {
     /// Sets a topic's policy in all homes; see [`PutTopic::is_everywhere`].
     ///
     /// # Errors
-    /// See [`Error`].
+    /// Code `hold-omitted` if `policy` lacks the topic's hold policy while keys are held; see [`Error`].
     pub async fn put_topic(&self, topic: &str, policy: &TopicPolicy) -> Result<PutTopic> {
         self.answer(self.put(&["v1", "topics", topic], policy)?).await
     }
@@ -32,6 +32,26 @@ impl Client {
     /// Code `topic-not-found`; see [`Error`].
     pub async fn get_topic(&self, topic: &str) -> Result<TopicView> {
         self.answer(self.call(Method::GET, &["v1", "topics", topic], Repeat::Always)?).await
+    }
+
+    /// Returns a topic's policy and its `ETag`, for [`Self::put_topic_if_match`].
+    ///
+    /// # Errors
+    /// Code `topic-not-found`; see [`Error`].
+    pub async fn get_topic_with_etag(&self, topic: &str) -> Result<(TopicView, String)> {
+        let call = self.call(Method::GET, &["v1", "topics", topic], Repeat::Always)?;
+        let view = serde_json::from_slice(&self.send(&call).await?).map_err(|error| Error::Decode(error.to_string()))?;
+        Ok((view, call.etag.into_inner().ok_or_else(|| Error::Decode("the response has no ETag header".to_owned()))?))
+    }
+
+    /// Like [`Self::put_topic`], but only if the topic has not changed since it had this `ETag`.
+    ///
+    /// # Errors
+    /// Code `version-differs` if it has changed; see [`Error`].
+    pub async fn put_topic_if_match(&self, topic: &str, policy: &TopicPolicy, etag: &str) -> Result<PutTopic> {
+        let mut call = self.put(&["v1", "topics", topic], policy)?;
+        call.if_match = Some(etag.to_owned());
+        self.answer(call).await
     }
 
     /// Deletes a topic.

@@ -6,8 +6,8 @@ use serde_json::Value;
 use super::Client;
 use super::send::Repeat;
 use crate::{
-    Audit, ClaimFilter, ForceReleased, ForgetAll, ForgetJob, ForgottenAll, Job, JobStarted, OpenClaims, RecordRef, Resolve, Resolved,
-    Result,
+    Audit, ClaimFilter, FindKey, ForceReleased, ForgetAll, ForgetJob, ForgottenAll, FoundKey, Job, JobStarted, OpenClaims, RecordRef,
+    Resolve, ResolveBatch, Resolved, ResolvedBatch, Result,
 };
 
 impl Client {
@@ -41,6 +41,23 @@ impl Client {
     /// Code `record-not-found` if there is nothing to resolve; see [`Error`](crate::Error).
     pub async fn resolve(&self, topic: &str, what: &Resolve) -> Result<Resolved> {
         self.answer(self.post(&["v1", "topics", topic, "records", "resolve"], what, Repeat::IfNotApplied)?).await
+    }
+
+    /// Resolves those of the keys that are still in doubt or exhausted, and leaves the others unchanged.
+    ///
+    /// # Errors
+    /// Code `batch-too-large`; see [`Error`](crate::Error). A key that fails has its problem in the result.
+    pub async fn resolve_batch(&self, topic: &str, batch: &ResolveBatch) -> Result<ResolvedBatch> {
+        let repeat = if batch.dry_run { Repeat::Always } else { Repeat::IfNotApplied };
+        self.answer(self.post(&["v1", "topics", topic, "records", "resolve", "batch"], batch, repeat)?).await
+    }
+
+    /// Returns the topics and groups that have a record of a key.
+    ///
+    /// # Errors
+    /// See [`Error`](crate::Error).
+    pub async fn find_key(&self, search: &FindKey) -> Result<FoundKey> {
+        self.answer(self.post(&["v1", "records", "find"], search, Repeat::Always)?).await
     }
 
     /// Forgets all keys of a topic or of one of its groups, in every home, tier and region.

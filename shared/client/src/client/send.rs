@@ -1,9 +1,10 @@
 //! One attempt of one call: write, send, read.
 
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use bytes::Bytes;
-use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue, RETRY_AFTER};
+use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, ETAG, HeaderValue, IF_MATCH, RETRY_AFTER};
 use reqwest::{Method, StatusCode, Url};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -32,6 +33,9 @@ pub(super) struct Call {
     pub repeat: Repeat,
     /// Sends `If-None-Match: *`.
     pub only_if_absent: bool,
+    pub if_match: Option<String>,
+    /// The `ETag` of the first response that has one.
+    pub etag: OnceLock<String>,
 }
 
 impl Call {
@@ -82,7 +86,7 @@ impl Client {
             .map_err(|()| Error::Argument("base_url: cannot be used as a base URL".to_owned()))?
             .pop_if_empty()
             .extend(path);
-        Ok(Call { method, target, body: None, waits: Duration::ZERO, repeat, only_if_absent: false })
+        Ok(Call { method, target, body: None, waits: Duration::ZERO, repeat, only_if_absent: false, if_match: None, etag: OnceLock::new() })
     }
 
     /// Sends and reads a JSON answer.
@@ -135,10 +139,16 @@ impl Client {
         if call.only_if_absent {
             request = request.header(reqwest::header::IF_NONE_MATCH, "*");
         }
+        if let Some(etag) = &call.if_match {
+            request = request.header(IF_MATCH, etag);
+        }
         if let Some(body) = &call.body {
             request = request.header(CONTENT_TYPE, "application/json").body(body.clone());
         }
         let response = request.send().await?;
+        if let Some(etag) = response.headers().get(ETAG).and_then(|value| value.to_str().ok()) {
+            _ = call.etag.set(etag.to_owned());
+        }
         let seconds = response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
         Ok((response.status(), response.bytes().await?, seconds.map(|seconds| seconds.saturating_mul(1_000))))
     }

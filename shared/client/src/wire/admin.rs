@@ -64,14 +64,10 @@ impl TopicPolicy {
         self.other.get(ON_FAILURE).and_then(Value::as_str).unwrap_or(RETRY)
     }
 
-    /// Sets `on_failure` to `retry` or `hold`. The default is not sent, because an older service rejects the field.
+    /// Sets `on_failure` to `retry` or `hold`. On a topic that holds keys, `retry` frees them, whereas an omitted policy is rejected.
     #[must_use]
     pub fn with_on_failure(mut self, policy: &str) -> Self {
-        if policy == RETRY {
-            self.other.remove(ON_FAILURE);
-        } else {
-            self.other.insert(ON_FAILURE.to_owned(), policy.into());
-        }
+        self.other.insert(ON_FAILURE.to_owned(), policy.into());
         self
     }
 
@@ -123,6 +119,17 @@ pub struct PutTopic {
 }
 
 impl PutTopic {
+    /// Returns the name, the old value and the new value of each setting that changed. Null means that it is not set.
+    pub fn changes(&self) -> impl Iterator<Item = (&str, &Value, &Value)> {
+        let changes = self.extra.get("changes").and_then(Value::as_object).into_iter().flatten();
+        changes.map(|(name, change)| (name.as_str(), &change["old"], &change["new"]))
+    }
+
+    /// Returns a warning for each hold policy that the topic has lost.
+    pub fn warnings(&self) -> impl Iterator<Item = &str> {
+        self.extra.get("warnings").and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str)
+    }
+
     /// Whether every home has applied the change.
     #[must_use]
     pub fn is_everywhere(&self) -> bool {

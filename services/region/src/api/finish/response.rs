@@ -84,7 +84,8 @@ fn applied_body(op: &FinishOp, record: &Record, replayed: bool, at_ms: i64) -> S
             body.lease_ms_left = Some((record.ends_ms - at_ms).max(0));
             body.lease_cut = lease_ms.is_some_and(|ms| record.cuts(ms)).then_some(true);
         }
-        FinishOp::Release { .. } => body.state = state_name(if record.is_held_failure() { State::InDoubt } else { State::Released }),
+        FinishOp::Release { .. } if record.is_held_failure() => (body.state, body.expires_at) = (state_name(State::InDoubt), None),
+        FinishOp::Release { .. } => body.state = state_name(State::Released),
     }
     body
 }

@@ -139,6 +139,28 @@ function rateChart(topic) {
   new ResizeObserver(() => plot?.setSize({ width: place.clientWidth, height: 200 })).observe(place);
 }
 
+/** Adds "select all" to the list of claims, and shows on the button how many keys it would resolve. */
+function selection() {
+  const all = document.querySelector('[data-select-all]');
+  if (!all) return;
+  const boxes = [...document.querySelectorAll('input[name="claim"]')];
+  const button = document.querySelector('#resolve button');
+  const update = () => {
+    const count = boxes.filter((box) => box.checked).length;
+    all.checked = count === boxes.length;
+    all.indeterminate = count > 0 && !all.checked;
+    button.disabled = count === 0;
+    button.textContent = count === 0 ? 'Resolve selected keys' : `Resolve ${count.toLocaleString('en')} ${count === 1 ? 'key' : 'keys'}`;
+  };
+  all.hidden = false;
+  all.addEventListener('change', () => boxes.forEach((box) => { box.checked = all.checked; }));
+  all.closest('table').addEventListener('change', update);
+  // Going back to the page restores its checkboxes.
+  window.addEventListener('pageshow', update);
+  update();
+}
+
 signIn();
 followLink();
+selection();
 overview();

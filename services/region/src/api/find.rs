@@ -1,0 +1,100 @@
+//! Finds a key in the topics that the caller may use, and in their known groups.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use actix_web::web::{Data, Payload};
+use actix_web::{HttpRequest, HttpResponse};
+use dedup_core::{Group, Key, TopicPolicy};
+use dedup_runtime::config::Role;
+use dedup_store::Rejection;
+use futures_util::{StreamExt, stream};
+
+use super::ok;
+use super::opening::read;
+use super::records::state_now;
+use crate::auth::Caller;
+use crate::http::problem::Problem;
+use crate::service::Service;
+use crate::wire::parse::{parse_group, parse_key};
+use crate::wire::{FindBody, FindRequest, MatchBody};
+
+/// Each match costs a lookup.
+const MATCHES_MAX: usize = 50;
+const LOOKUPS_AT_ONCE: usize = 8;
+
+/// Find a key
+///
+/// Returns the topics and groups that have a record of the key. It searches the group `default` and the groups that are known to have
+/// used each topic. Changes nothing.
+#[utoipa::path(post, path = "/v1/records/find", tag = "records",
+    request_body = FindRequest,
+    responses((status = 200, body = FindBody), (status = 503, description = "Too many searches are running.")))]
+pub async fn find(request: HttpRequest, payload: Payload, service: Data<Service>) -> Result<HttpResponse, Problem> {
+    let (caller, deadline, search) = read::<FindRequest>(&service, &request, payload, Role::Use).await?;
+    let _turn = service.lists.take(&request, deadline).await?;
+    find_key(&service, &caller, &search, deadline).await.map(|body| ok(&body))
+}
+
+/// What [`find`] does.
+pub async fn find_key(service: &Service, caller: &Caller, search: &FindRequest, deadline: Instant) -> Result<FindBody, Problem> {
+    let group = search.group.as_deref().map(|group| parse_group(Some(group))).transpose()?;
+    let topics = routed(service, &search.key, policies(service, caller, search.topic.as_deref()).await?)?;
+    let mut found = service.store.admin().find(&topics, group, deadline).await;
+    let truncated = found.is_truncated || found.places.len() > MATCHES_MAX;
+    found.places.truncate(MATCHES_MAX);
+
+    let lookup = async |(topic, group): &(usize, Group<'_>)| {
+        let (policy, key) = &topics[*topic];
+        (key.home(), look_up(service, policy, group, key, deadline).await)
+    };
+    let mut matches = Vec::new();
+    for (home, result) in stream::iter(&found.places).map(lookup).buffered(LOOKUPS_AT_ONCE).collect::<Vec<_>>().await {
+        match result {
+            Ok(record) => matches.extend(record),
+            Err(_) => _ = found.incomplete.insert(home),
+        }
+    }
+    matches.sort_by(|a, b| (&a.topic, &a.group).cmp(&(&b.topic, &b.group)));
+    let incomplete = found.incomplete.into_iter().map(|home| service.home_name(home)).collect();
+    Ok(FindBody { matches, searched: found.searched, truncated, incomplete })
+}
+
+async fn policies(service: &Service, caller: &Caller, topic: Option<&str>) -> Result<Vec<Arc<TopicPolicy>>, Problem> {
+    if let Some(name) = topic {
+        return Ok(vec![service.topic(caller, name).await?]);
+    }
+    let topics = service.store.topics();
+    let names = topics.names_now().await;
+    Ok(names.iter().filter(|name| name.machine().is_none() && caller.may_use(name)).filter_map(|name| topics.known(name)).collect())
+}
+
+/// Returns the topics that accept the key, each with the key as it stores it. Fails if all reject it.
+fn routed<'k>(service: &Service, key: &'k str, policies: Vec<Arc<TopicPolicy>>) -> Result<Vec<(Arc<TopicPolicy>, Key<'k>)>, Problem> {
+    let (mut topics, mut problem) = (Vec::new(), None);
+    for policy in policies {
+        match parse_key(key, &service.limits(), &policy, service.store.table()) {
+            Ok(key) => topics.push((policy, key)),
+            Err(invalid) => problem = Some(invalid),
+        }
+    }
+    problem.filter(|_| topics.is_empty()).map_or(Ok(topics), Err)
+}
+
+/// A candidate can turn out to have no record, for example if `dedup reshard` has left a copy in another home.
+async fn look_up(
+    service: &Service,
+    policy: &TopicPolicy,
+    group: &Group<'_>,
+    key: &Key<'_>,
+    deadline: Instant,
+) -> Result<Option<MatchBody>, Rejection> {
+    let home = service.store.admin().lookup(&policy.topic, group, key, deadline).await?.home?;
+    Ok(home.record.map(|record| MatchBody {
+        topic: policy.topic.to_string(),
+        group: group.as_str().to_owned(),
+        key: key.as_str().to_owned(),
+        home_region: service.home_name(key.home()),
+        state: state_now(&record, policy.rules(), home.home_ms),
+    }))
+}

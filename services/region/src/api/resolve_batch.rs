@@ -1,0 +1,125 @@
+//! Resolves many held keys at once.
+
+use std::collections::BTreeMap;
+
+use actix_web::web::{Data, Path, Payload};
+use actix_web::{HttpRequest, HttpResponse};
+use dedup_core::{Digest, Fence, Outcome, TopicPolicy};
+use dedup_runtime::config::Role;
+use dedup_store::{HeldResult, HeldStatus, RecordName, Resolution, ResolveHeld};
+use uuid::Uuid;
+
+use super::ok;
+use super::opening::{Opened, open};
+use crate::http::body;
+use crate::http::problem::Problem;
+use crate::service::Service;
+use crate::wire::parse::{check_reason, parse_group, parse_key};
+use crate::wire::{ResolveAs, ResolveBatch, ResolveBatchBody, ResolveBatchItem, ResolveItem, ResolveResult};
+
+/// A batch with its items parsed.
+pub struct HeldKeys {
+    pub r#as: ResolveAs,
+    pub reason: String,
+    pub group: Option<String>,
+    pub dry_run: bool,
+    pub items: Vec<Result<ResolveItem, Problem>>,
+}
+
+/// Resolve held keys
+///
+/// Resolves those of the keys that are still `in_doubt` or `exhausted`, and records each in the audit log. Keys in any other state are
+/// left unchanged, so a claim that is running never loses its lease. To store a result, resolve the key by itself.
+#[utoipa::path(post, path = "/v1/topics/{topic}/records/resolve/batch", tag = "operators",
+    params(("topic" = String, Path, description = "Topic name.")),
+    request_body = ResolveBatch,
+    responses((status = 200, body = ResolveBatchBody), (status = "4XX", description = "The request is invalid or not permitted.")))]
+pub async fn resolve_batch(
+    request: HttpRequest,
+    path: Path<String>,
+    payload: Payload,
+    service: Data<Service>,
+) -> Result<HttpResponse, Problem> {
+    let Opened { caller, deadline, asked, policy } = open::<ResolveBatch>(&service, &request, payload, &path, Role::Operate).await?;
+    let items = body::parse_items(&asked.items, service.limits().json_depth)?;
+    let keys = HeldKeys { r#as: asked.r#as, reason: asked.reason, group: asked.group, dry_run: asked.dry_run, items };
+    let results = resolve_held(&service, &Opened { caller, deadline, asked: keys, policy }).await?;
+
+    let mut counts = BTreeMap::new();
+    let item = |result: Result<ResolveResult, Problem>| {
+        let (count, item) = match result {
+            Ok(result) => (result.status, ResolveBatchItem::Result(result)),
+            Err(problem) if problem.code.status() < 500 => ("invalid", ResolveBatchItem::Problem { problem: problem.to_json() }),
+            Err(problem) => ("undecided", ResolveBatchItem::Problem { problem: problem.to_json() }),
+        };
+        *counts.entry(count).or_default() += 1;
+        item
+    };
+    let results = results.into_iter().map(item).collect();
+    Ok(ok(&ResolveBatchBody { results, counts }))
+}
+
+/// Returns a result for each item, in order.
+pub async fn resolve_held(service: &Service, opened: &Opened<HeldKeys>) -> Result<Vec<Result<ResolveResult, Problem>>, Problem> {
+    let Opened { caller, deadline, asked: keys, policy } = opened;
+    service.check_batch(keys.items.len())?;
+    let reason = check_reason(&keys.reason)?;
+    parse_group(keys.group.as_deref())?;
+    let parsed: Vec<_> =
+        keys.items.iter().map(|item| parse_item(service, policy, keys.group.as_deref(), item.as_ref().map_err(Problem::clone)?)).collect();
+    let records: Vec<_> = parsed.iter().flatten().cloned().collect();
+    let resolution = match keys.r#as {
+        ResolveAs::Succeeded => Resolution::Done { outcome: Outcome::Succeeded, result: None },
+        ResolveAs::Failed => Resolution::Done { outcome: Outcome::Failed, result: None },
+        ResolveAs::Retry => Resolution::Retry,
+    };
+    let (topic, dry_run) = (&policy.topic, keys.dry_run);
+    let held = ResolveHeld { topic, records: &records, resolution: &resolution, dry_run, actor: caller.name(), reason };
+    let mut results = service.store.admin().resolve_held(&held, *deadline).await.into_iter();
+
+    let result = |item: Result<(RecordName<'_>, Option<Fence>), Problem>| {
+        let (name, _) = item?;
+        let result = results.next().expect("one result per record").map_err(|rejection| {
+            let problem = service.rejection_problem(caller, topic, rejection);
+            if let RecordName::Key(_, key) = &name { service.name_home(problem, key.home()) } else { problem }
+        });
+        Ok(result_body(service, &name, result?, dry_run))
+    };
+    Ok(parsed.into_iter().map(result).collect())
+}
+
+fn parse_item<'a>(
+    service: &Service,
+    policy: &TopicPolicy,
+    default_group: Option<&'a str>,
+    item: &'a ResolveItem,
+) -> Result<(RecordName<'a>, Option<Fence>), Problem> {
+    let name = match (&item.key, &item.record) {
+        (Some(key), None) => {
+            let key = parse_key(key, &service.limits(), policy, service.store.table())?;
+            RecordName::Key(parse_group(item.group.as_deref().or(default_group))?, key)
+        }
+        (None, Some(record)) if item.group.is_none() => RecordName::Id(Digest(
+            Uuid::try_parse(record).map_err(|_| Problem::field("/record", "must be a record id from GET /v1/claims"))?,
+        )),
+        (_, Some(_)) => return Err(Problem::field("/record", "cannot be combined with key or group")),
+        (None, None) => return Err(Problem::field("/key", "is missing")),
+    };
+    let fence = item.fence.as_deref().map(Fence::parse).transpose().map_err(|error| Problem::field("/fence", error))?;
+    Ok((name, fence))
+}
+
+fn result_body(service: &Service, name: &RecordName<'_>, result: HeldResult, dry_run: bool) -> ResolveResult {
+    let (key, group) = match name {
+        RecordName::Key(group, key) => (Some(key.as_str().to_owned()), Some(group.as_str().to_owned())),
+        RecordName::Id(_) => (result.key, result.group),
+    };
+    let status = match result.status {
+        HeldStatus::Held if dry_run => "would_resolve",
+        HeldStatus::Held => "resolved",
+        HeldStatus::Changed => "changed",
+        HeldStatus::NotHeld => "not_held",
+    };
+    let incomplete = result.incomplete.into_iter().map(|home| service.home_name(home)).collect();
+    ResolveResult { status, state: result.state, key, group, incomplete }
+}

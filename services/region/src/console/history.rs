@@ -1,0 +1,60 @@
+//! The history on a key's page: what operators did, and the attempt that each of them ended.
+
+use actix_web::HttpRequest;
+use dedup_core::{Digest, Topic};
+use maud::{Markup, html};
+
+use super::inert::inert;
+use super::words::clock_text;
+use crate::api::record_history;
+use crate::service::Service;
+use crate::wire::DeedBody;
+
+const SHOWN: usize = 20;
+
+/// The caller must have the role `operate`, because the history comes from the audit log.
+pub async fn history(service: &Service, request: &HttpRequest, topic: &Topic, record: Digest) -> Markup {
+    let found = match record_history(service, request, topic, record, SHOWN).await {
+        Ok(found) if found.entries.is_empty() && found.incomplete.is_empty() => return html! {},
+        found => found,
+    };
+    html! {
+        section #history {
+            h2 { "History" }
+            @match found {
+                Err(problem) => p { "The history is unavailable: " (inert(&problem.detail)) },
+                Ok(found) => {
+                    @if !found.incomplete.is_empty() { p { "It may be incomplete. No response from: " (found.incomplete.join(", ")) } }
+                    table { @for entry in &found.entries { (row(entry)) } }
+                    @if found.next_cursor.is_some() { p.hint { "Showing the latest " (SHOWN) " actions." } }
+                }
+            }
+        }
+    }
+}
+
+fn row(entry: &DeedBody) -> Markup {
+    let action = match entry.action.as_str() {
+        "resolve-succeeded" => "resolved it as succeeded",
+        "resolve-failed" => "resolved it as failed",
+        "resolve-retry" => "resolved it for a retry",
+        "force-release" => "force-released it",
+        "forget" => "forgot it",
+        other => other,
+    };
+    html! {
+        tr {
+            th scope="row" { b { bdi { (inert(&entry.actor)) } } " " (action) small { (clock_text(entry.at.as_deref())) } }
+            td {
+                dl {
+                    dt { "Reason" } dd { bdi { (inert(&entry.reason)) } }
+                    @if let Some(attempt) = entry.attempt {
+                        dt { "Owner" @if attempt > 0 { " of attempt " (attempt) } }
+                        dd { bdi { (inert(entry.owner.as_deref().unwrap_or("not named"))) } }
+                    }
+                    @if let Some(note) = &entry.note { dt { "Error" } dd { bdi { (inert(note)) } } }
+                }
+            }
+        }
+    }
+}

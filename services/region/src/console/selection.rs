@@ -1,0 +1,104 @@
+//! Resolves the keys that an operator has selected in the list of claims.
+
+use std::collections::BTreeMap;
+
+use actix_web::HttpRequest;
+use actix_web::web::Payload;
+use dedup_runtime::config::Role;
+use maud::{Markup, html};
+
+use super::action_kind::outcome_of;
+use super::form::Form;
+use super::inert::{inert, shortened};
+use super::visitor::Visitor;
+use super::words::{grouped, state_label};
+use crate::api::{HeldKeys, Opened, resolve_held};
+use crate::http::problem::{Code, Problem};
+use crate::service::Service;
+use crate::wire::parse::check_reason;
+use crate::wire::{OpenClaimBody, ResolveAs, ResolveItem, ResolveResult};
+
+/// The largest page of the list.
+const SELECTED_MAX: usize = 1000;
+const LABEL_CHARS: usize = 100;
+/// Enough for that many checkboxes with the longest topic and label, percent-encoded.
+const FORM_BYTES_MAX: usize = 2 << 20;
+
+/// A claim as the page showed it. With its fence, a later attempt of the key is not resolved unseen.
+struct Selected<'a> {
+    record: &'a str,
+    fence: &'a str,
+    /// Only for the report, because the home no longer has the key of a completed claim.
+    label: &'a str,
+}
+
+pub fn checkbox_value(claim: &OpenClaimBody) -> String {
+    let label = shortened(claim.key.as_deref().unwrap_or(&claim.record), LABEL_CHARS);
+    format!("{} {} {} {label}", claim.topic, claim.record, claim.fence)
+}
+
+/// Returns the report. An error means that nothing was changed.
+pub async fn resolve(request: &HttpRequest, payload: Payload, service: &Service, visitor: &Visitor) -> Result<Markup, Problem> {
+    let form = Form::read_up_to(request, payload, FORM_BYTES_MAX).await?.proven(visitor)?;
+    let ((r#as, means), reason) = (outcome_of(&form)?, check_reason(form.get("reason"))?);
+    let (mut resolved, mut unfinished) = (0, Vec::new());
+    for (topic, selected) in by_topic(&form)? {
+        for batch in selected.chunks(service.limits().batch_items) {
+            let results = resolve_batch(service, visitor, topic, batch, r#as, reason).await;
+            let results = results.unwrap_or_else(|problem| batch.iter().map(|_| Err(problem.clone())).collect());
+            resolved += results.iter().flatten().map(|result| u64::from(result.status == "resolved")).sum::<u64>();
+            unfinished.extend(batch.iter().zip(results).filter_map(|(claim, result)| Some((claim.label, why_unfinished(result)?))));
+        }
+    }
+    Ok(html! {
+        @if resolved > 0 {
+            p.notice.good role="status" { "Resolved " (grouped(resolved)) @if resolved == 1 { " key. " } @else { " keys. " } (means) }
+        }
+        @if !unfinished.is_empty() {
+            section role="alert" {
+                h2 { "Not resolved: " (grouped(unfinished.len() as u64)) }
+                table { @for (label, why) in &unfinished { tr { th scope="row" { bdi { (inert(label)) } } td { (inert(why)) } } } }
+            }
+        }
+    })
+}
+
+fn by_topic(form: &Form) -> Result<BTreeMap<&str, Vec<Selected<'_>>>, Problem> {
+    if !(1..=SELECTED_MAX).contains(&form.all("claim").count()) {
+        return Err(Problem::new(Code::InvalidField, "Select between 1 and 1,000 keys. Nothing was changed."));
+    }
+    let mut topics = BTreeMap::<_, Vec<_>>::new();
+    for value in form.all("claim") {
+        let [topic, record, fence, label] = value.splitn(4, ' ').collect::<Vec<_>>()[..] else {
+            return Err(Problem::new(Code::MalformedRequest, "The form data is malformed."));
+        };
+        topics.entry(topic).or_default().push(Selected { record, fence, label });
+    }
+    Ok(topics)
+}
+
+async fn resolve_batch(
+    service: &Service,
+    visitor: &Visitor,
+    topic: &str,
+    batch: &[Selected<'_>],
+    r#as: ResolveAs,
+    reason: &str,
+) -> Result<Vec<Result<ResolveResult, Problem>>, Problem> {
+    let item =
+        |claim: &Selected<'_>| ResolveItem { record: Some(claim.record.into()), fence: Some(claim.fence.into()), ..ResolveItem::default() };
+    let keys = HeldKeys { r#as, reason: reason.to_owned(), group: None, dry_run: false, items: batch.iter().map(item).map(Ok).collect() };
+    resolve_held(service, &Opened::by(service, visitor.caller.clone(), Role::Operate, topic, keys).await?).await
+}
+
+fn why_unfinished(result: Result<ResolveResult, Problem>) -> Option<String> {
+    match result {
+        Ok(ResolveResult { status: "resolved", .. }) => None,
+        Ok(ResolveResult { status: "changed", .. }) => Some("It has run again since you loaded the page, and is held again.".into()),
+        Ok(ResolveResult { state, .. }) => Some(format!("It is no longer held: {}.", state_label(&state))),
+        Err(problem) if problem.code == Code::ClaimOutcomeUnknown => {
+            Some("The database did not confirm the change. If the key is still listed, resolve it again.".into())
+        }
+        Err(problem) => Some(problem.detail),
+    }
+}
