@@ -15,16 +15,18 @@ const GROUPS: [(&str, &[&str]); 6] = [
 ];
 
 /// Arguments of example calls. Each appears in the help of the command that it starts with. `start` defines its own.
-const EXAMPLES: [&str; 32] = [
+const EXAMPLES: [&str; 34] = [
     "serve --config eu.toml",
     "janitor --config eu.toml",
     "janitor --config eu.toml --dry-run",
     "proxy --upstream http://127.0.0.1:3000 --topic default",
     "topics create payments --window 7d --on-failure hold",
+    "topics update payments --window 30d",
     "topics list",
     "stats",
     "stats --period 15m --topic payments",
-    "keys lookup --topic payments eu:order-123",
+    "keys lookup eu:order-123",
+    "keys resolve --topic payments --as retry --reason outage --file keys.txt --dry-run",
     "keys forget --topic payments --reason refunded eu:order-123",
     "claims list --topic payments",
     "conflicts list --topic payments",

@@ -2,16 +2,20 @@
 
 use std::process::ExitCode;
 
-use dedup_client::PutTopic;
+use dedup_client::{PutTopic, TopicView};
 use futures_util::{StreamExt, stream};
+use serde_json::Value;
 
-use super::connect::PENDING;
-use dedup_stdio::output::{complain, say};
+use super::connect::{PENDING, shown};
+use dedup_stdio::output::{complain, note, say};
 
 /// What became of one, for people, and whether every home has it.
 pub struct Applied {
     line: String,
     everywhere: bool,
+    /// A line for each changed setting.
+    changes: Vec<String>,
+    warnings: Vec<String>,
 }
 
 impl Applied {
@@ -19,14 +23,29 @@ impl Applied {
     pub fn new(name: &str, did: &str, version: u64, homes: &[(String, String)]) -> Self {
         let texts: Vec<String> = homes.iter().map(|(home, state)| format!("{home} {state}")).collect();
         let line = format!("{name}: {did}, version {version} ({})", texts.join(", "));
-        Self { line, everywhere: homes.iter().all(|(_, state)| state == "applied") }
+        Self { line, everywhere: homes.iter().all(|(_, state)| state == "applied"), changes: Vec::new(), warnings: Vec::new() }
     }
 
     /// As the service told it.
     pub fn put(name: &str, did: &str, put: &PutTopic) -> Self {
         let homes: Vec<_> = put.homes.iter().map(|(home, state)| (home.clone(), state.clone())).collect();
-        Self::new(name, did, put.version, &homes)
+        let change = |(setting, old, new)| format!("  {setting}: {} -> {}", shown(Some(old)), shown(Some(new)));
+        let changes = put.changes().filter(|_| did != "created").map(change).collect();
+        let warnings = put.warnings().map(|warning| format!("warning: {name}: {warning}")).collect();
+        Self { changes, warnings, ..Self::new(name, did, put.version, &homes) }
     }
+
+    /// A topic that already has the wanted settings.
+    pub fn unchanged(topic: &str, view: &TopicView) -> Self {
+        let state = |version: &Value| if version.as_u64() == view.version { "applied" } else { "pending" };
+        let homes: Vec<_> = home_versions(view).map(|(home, version)| (home.clone(), state(version).to_owned())).collect();
+        Self::new(topic, "unchanged", view.version.unwrap_or_default(), &homes)
+    }
+}
+
+/// Returns the version of a topic that each home has.
+pub fn home_versions(view: &TopicView) -> impl Iterator<Item = (&String, &Value)> {
+    view.policy.other.get("homes").and_then(Value::as_object).into_iter().flatten()
 }
 
 /// How many are applied at a time.
@@ -40,6 +59,8 @@ pub async fn each<T>(all: &[(String, T)], apply: impl AsyncFn(&str, &T) -> anyho
         match done {
             Ok(applied) => {
                 say(applied.line);
+                // Scripts read one line per topic from standard output.
+                applied.changes.iter().chain(&applied.warnings).for_each(|line| note(line));
                 pending |= !applied.everywhere;
             }
             Err(error) => {

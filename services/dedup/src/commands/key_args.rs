@@ -9,9 +9,18 @@ pub struct KeyArgs {
     /// Topic of the key
     #[arg(long)]
     pub topic: String,
+    #[command(flatten)]
+    scope: ScopeArgs,
+    /// Key, as `<region>:<id>`. The prefix is optional if the topic has a default region; pinned topics use none
+    key: String,
+}
+
+/// The group of a key, and what the proxy or a middleware adds to the key.
+#[derive(Debug, clap::Args)]
+pub struct ScopeArgs {
     /// Consumer group (default: `default`)
     #[arg(long)]
-    group: Option<String>,
+    pub group: Option<String>,
     /// The key is the id of a webhook delivery to this path, as the backend receives it
     #[arg(long, value_parser = parse_path)]
     path: Option<String>,
@@ -24,21 +33,26 @@ pub struct KeyArgs {
     /// Add this region prefix to the key, as the proxy or middleware does
     #[arg(long, value_name = "PREFIX")]
     region: Option<String>,
-    /// Key, as `<region>:<id>`. The prefix is optional if the topic has a default region; pinned topics use none
-    key: String,
+}
+
+impl ScopeArgs {
+    /// Returns the key as the service stores it.
+    pub fn stored_key(&self, key: &str) -> String {
+        let method = self.method.to_ascii_uppercase();
+        let endpoint = self.path.as_deref().map(|path| (method.as_str(), path));
+        KeyScope { region: self.region.as_deref(), caller: self.caller.as_deref(), endpoint }.lookup_key(key)
+    }
 }
 
 impl KeyArgs {
     /// Returns the key as the service stores it.
     pub fn stored_key(&self) -> String {
-        let method = self.method.to_ascii_uppercase();
-        let endpoint = self.path.as_deref().map(|path| (method.as_str(), path));
-        KeyScope { region: self.region.as_deref(), caller: self.caller.as_deref(), endpoint }.lookup_key(&self.key)
+        self.scope.stored_key(&self.key)
     }
 
     /// Returns the record for a request to the service.
     pub fn record(self, reason: Option<String>) -> RecordRef {
-        RecordRef { key: self.stored_key(), group: self.group, reason }
+        RecordRef { key: self.stored_key(), group: self.scope.group, reason }
     }
 }
 

@@ -2,30 +2,70 @@
 
 use std::process::ExitCode;
 
-use dedup_client::{Client, Lookup};
-use dedup_stdio::output::say;
+use anyhow::ensure;
+use dedup_client::{Client, FindKey, Lookup, RecordRef};
+use dedup_stdio::output::{note, say};
 use serde_json::Value;
 
 use super::connect::{explained, shown};
-use super::key_args::KeyArgs;
+use super::key_args::ScopeArgs;
 
 /// The usual reasons why a key that was used has no record.
 pub const NO_RECORD_HINT: &str = "each consumer group has its own records; if your consumer sets another group, pass --group, \
                                   and for a webhook behind the proxy or a middleware, pass --path";
 
-/// Prints what the caches and the home have stored.
-pub async fn lookup(client: &Client, key: KeyArgs) -> anyhow::Result<ExitCode> {
-    let topic = key.topic.clone();
-    let found = client.lookup(&topic, &key.record(None)).await;
+#[derive(Debug, clap::Args)]
+pub struct LookupArgs {
+    /// Topic of the key (default: search all topics that the caller may use, and their known groups)
+    #[arg(long)]
+    topic: Option<String>,
+    #[command(flatten)]
+    scope: ScopeArgs,
+    /// Key, as `<region>:<id>`. The prefix is optional if the topic has a default region; pinned topics use none
+    key: String,
+}
+
+/// Prints the key's record in the given topic, or else each record that a search finds.
+pub async fn lookup(client: &Client, args: LookupArgs) -> anyhow::Result<ExitCode> {
+    let search = FindKey { key: args.scope.stored_key(&args.key), topic: args.topic, group: args.scope.group };
+    let record = |group| RecordRef { key: search.key.clone(), group, reason: None };
+    if let Some(topic) = &search.topic {
+        if !show(client, topic, &record(search.group.clone())).await? {
+            // This is only a hint, so a failed search is ignored.
+            for other in client.find_key(&FindKey { group: None, ..search }).await.into_iter().flat_map(|found| found.matches) {
+                say(format!("       it is {} in group {}", other.state, other.group));
+            }
+        }
+        return Ok(ExitCode::SUCCESS);
+    }
+    let found = client.find_key(&search).await.map_err(explained)?;
+    if found.matches.is_empty() {
+        say(format!("{}: no record found (pairs of topic and group searched: {})", search.key, found.searched));
+    }
+    for found in found.matches {
+        show(client, &found.topic, &record(Some(found.group))).await?;
+    }
+    if found.truncated {
+        note("warning: the search reached its limit; pass --topic or --group to search the rest");
+    }
+    ensure!(found.incomplete.is_empty(), "the search is incomplete: no response from {}", found.incomplete.join(", "));
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Prints what the caches and the home have stored. Returns whether there is a record.
+async fn show(client: &Client, topic: &str, record: &RecordRef) -> anyhow::Result<bool> {
+    let found = client.lookup(topic, record).await;
     match found {
-        Ok(found) => explain(&topic, &found),
+        Ok(found) => {
+            explain(topic, &found);
+            Ok(found.extra.get("home").is_some_and(|home| home["state"] != "absent"))
+        }
         Err(error) => {
             // The cached entries are available without the home.
             say_caches(error.problem().and_then(|problem| problem.extra.get("caches")));
-            return Err(explained(error));
+            Err(explained(error))
         }
     }
-    Ok(ExitCode::SUCCESS)
 }
 
 /// Prints the tiers in lookup order.

@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use dedup_client::{Client, ForgetAll, ForgetJob, Job, JobInHome, RecordRef, Resolve};
+use dedup_client::{Client, ForgetAll, ForgetJob, Job, JobInHome};
 
 use super::connect::{ConnectArgs, PENDING, explained};
 use super::key_args::KeyArgs;
-use super::key_lookup::{NO_RECORD_HINT, lookup};
+use super::key_lookup::{LookupArgs, NO_RECORD_HINT, lookup};
+use super::resolve::{ResolveArgs, resolve};
 use dedup_stdio::output::{complain, say};
 
 /// What `dedup keys` can do.
@@ -19,7 +20,7 @@ pub enum KeysCommand {
         #[command(flatten)]
         connect: ConnectArgs,
         #[command(flatten)]
-        key: KeyArgs,
+        key: LookupArgs,
     },
     /// Forget a key in every tier and region, so that it can be accepted again (audited)
     Forget {
@@ -75,30 +76,15 @@ pub enum KeysCommand {
         #[arg(long)]
         reason: String,
     },
-    /// Set the outcome of a claim that is in doubt, exhausted or abandoned by its owner (audited)
+    /// Set the outcome of a claim that is in doubt, exhausted or abandoned by its owner, or of many held keys (audited)
+    ///
+    /// With --file, it prints what happened to each key. Exits with code 1 if a key failed, or if none has a record.
     Resolve {
         #[command(flatten)]
         connect: ConnectArgs,
         #[command(flatten)]
-        key: KeyArgs,
-        /// Outcome to record
-        #[arg(long = "as", value_name = "OUTCOME")]
-        outcome: ResolveAs,
-        /// Reason to record in the audit log
-        #[arg(long)]
-        reason: String,
+        keys: Box<ResolveArgs>,
     },
-}
-
-/// What became of a key's work.
-#[derive(Debug, Clone, Copy, clap::ValueEnum)]
-pub enum ResolveAs {
-    /// The work completed successfully
-    Succeeded,
-    /// The work failed permanently
-    Failed,
-    /// Allow the work to be retried, starting at attempt 1
-    Retry,
 }
 
 /// Which keys, and why.
@@ -129,7 +115,7 @@ pub async fn run(command: KeysCommand) -> anyhow::Result<ExitCode> {
             forget_range(&connect.client()?, &topic, &ForgetJob { job_id: job, group, from, to, dry_run, reason }).await
         }
         KeysCommand::ForceRelease { connect, key, reason } => force_release(&connect.client()?, key, reason).await,
-        KeysCommand::Resolve { connect, key, outcome, reason } => resolve(&connect.client()?, key, outcome, reason).await,
+        KeysCommand::Resolve { connect, keys } => resolve(&connect.client()?, &keys).await,
     }
 }
 
@@ -200,22 +186,6 @@ async fn forget_range(client: &Client, topic: &str, what: &ForgetJob) -> anyhow:
 /// Between two looks at a job.
 const WATCH_PAUSE: Duration = Duration::from_millis(500);
 
-async fn resolve(client: &Client, key: KeyArgs, outcome: ResolveAs, reason: String) -> anyhow::Result<ExitCode> {
-    let (word, meaning) = match outcome {
-        ResolveAs::Succeeded => ("succeeded", "marked as succeeded, so further requests return duplicate"),
-        ResolveAs::Failed => ("failed", "marked as failed, so further requests return duplicate with outcome failed"),
-        ResolveAs::Retry => ("retry", "the next claim returns first and starts at attempt 1"),
-    };
-    let topic = key.topic.clone();
-    let RecordRef { key, group, .. } = key.record(None);
-    let what = Resolve { key: key.clone(), group, outcome: word.to_owned(), result: None, reason };
-    let resolved = client.resolve(&topic, &what).await.map_err(explained)?;
-    let owner = resolved.owner.map_or_else(String::new, |owner| format!(" by {owner}"));
-    say(format!("{key}: resolved attempt {}{owner}; {meaning}", resolved.attempt));
-    say_where(resolved.decided_in.as_deref(), &resolved.incomplete);
-    Ok(ExitCode::SUCCESS)
-}
-
 async fn force_release(client: &Client, key: KeyArgs, reason: String) -> anyhow::Result<ExitCode> {
     let (topic, text) = (key.topic.clone(), key.stored_key());
     let ended = client.force_release(&topic, &key.record(Some(reason))).await.map_err(explained)?;
@@ -229,7 +199,7 @@ async fn force_release(client: &Client, key: KeyArgs, reason: String) -> anyhow:
 }
 
 /// Where a claim was open, if not in the key's home, and where it may still be.
-fn say_where(decided_in: Option<&str>, incomplete: &[String]) {
+pub fn say_where(decided_in: Option<&str>, incomplete: &[String]) {
     if let Some(stand_in) = decided_in {
         say(format!("  the claim was granted by the fallback home {stand_in}"));
     }

@@ -1,4 +1,4 @@
-//! `dedup topics create`, `apply` and `list`.
+//! `dedup topics create`, `update`, `apply` and `list`.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -6,10 +6,12 @@ use std::process::ExitCode;
 use anyhow::{Context, ensure};
 use dedup_client::{Client, TopicPolicy, TopicView, Window};
 use dedup_core::{Consistency, Keys, Mode, OnFailure, OnLapse, TOKEN_LIFETIME_MS};
-use serde_json::Value;
+use serde_json::json;
 
-use super::applied::{self, Applied};
+use super::applied::{self, Applied, home_versions};
 use super::connect::{ConnectArgs, explained, shown};
+use super::topic_settings::{PolicyArgs, Settings, policy_of, settings_of, value_of};
+use super::topic_update::update;
 use super::topics_file;
 use crate::filter::parse_window;
 use dedup_stdio::output::table;
@@ -30,14 +32,31 @@ pub enum TopicsCommand {
         /// Store every key in this region, so that keys need no prefix (automatic under `dedup start` with one region)
         #[arg(long, value_name = "REGION")]
         pinned_region: Option<String>,
-        /// After a failure that may have had an effect, retry the key (default) or hold it for an operator; use hold for payments
-        #[arg(long, value_name = "POLICY", value_parser = ["retry", "hold"])]
-        on_failure: Option<String>,
+        /// Use this region for keys without a prefix
+        #[arg(long, value_name = "REGION", conflicts_with = "pinned_region")]
+        default_region: Option<String>,
+        #[command(flatten)]
+        policies: PolicyArgs,
+    },
+    /// Change some settings of a topic, and keep the others (audited)
+    ///
+    /// It never overwrites a concurrent change. Exits with code 5 if a home is unreachable. That home applies the change automatically later.
+    #[command(after_help = "Example:\n  dedup topics update payments --window 30d")]
+    Update {
+        #[command(flatten)]
+        connect: ConnectArgs,
+        /// Name of the topic
+        name: String,
+        /// How long new keys are retained: 7d, 24h, 15m, 90s or forever
+        #[arg(long, value_parser = parse_window)]
+        window: Option<Window>,
+        #[command(flatten)]
+        policies: PolicyArgs,
     },
     /// Create or update topics from a TOML file
     ///
-    /// Topics that are not in the file are left unchanged. Exits with code 1 if a topic failed, or 5 if a home is unreachable. That home
-    /// applies the changes automatically later.
+    /// Settings that the file omits are reset, and topics that it omits are left unchanged. Exits with code 1 if a topic failed, or 5 if
+    /// a home is unreachable. That home applies the changes automatically later.
     Apply {
         #[command(flatten)]
         connect: ConnectArgs,
@@ -60,11 +79,14 @@ pub enum TopicsCommand {
 /// Runs it.
 pub async fn run(command: TopicsCommand) -> anyhow::Result<ExitCode> {
     match command {
-        TopicsCommand::Create { connect, name, window, pinned_region, on_failure } => {
+        TopicsCommand::Create { connect, name, window, pinned_region, default_region, policies } => {
             let client = connect.client()?;
-            let policy = TopicPolicy { window_ms: Some(window), ..TopicPolicy::default() }.with_pinned_region(pinned_region.as_deref());
-            let policy = policy.with_on_failure(on_failure.as_deref().unwrap_or(OnFailure::default().as_str()));
-            Ok(applied::each(&[(name, policy)], async |topic, policy| create(&client, topic, policy, on_failure.as_deref()).await).await)
+            let others = [("window_ms", json!(window)), ("pinned_region", json!(pinned_region)), ("default_region", json!(default_region))];
+            Ok(applied::each(&[(name, policies.settings(&others))], async |topic, given| create(&client, topic, given).await).await)
+        }
+        TopicsCommand::Update { connect, name, window, policies } => {
+            let (client, given) = (connect.client()?, policies.settings(&[("window_ms", json!(window))]));
+            Ok(applied::each(&[(name, given)], async |topic, given| update(&client, topic, given).await).await)
         }
         TopicsCommand::Apply { connect, file } => apply(&connect.client()?, &file).await,
         TopicsCommand::List { connect, ms } => list(&connect.client()?, ms).await,
@@ -72,18 +94,17 @@ pub async fn run(command: TopicsCommand) -> anyhow::Result<ExitCode> {
 }
 
 /// Succeeds if the topic already exists with these settings, so that set-up scripts can run twice.
-async fn create(client: &Client, topic: &str, policy: &TopicPolicy, on_failure: Option<&str>) -> anyhow::Result<Applied> {
-    match client.create_topic(topic, policy).await {
+async fn create(client: &Client, topic: &str, given: &Settings) -> anyhow::Result<Applied> {
+    match client.create_topic(topic, &policy_of(given.clone())?).await {
         Ok(put) => Ok(Applied::put(topic, "created", &put)),
         Err(error) if error.code() == Some("version-differs") => {
             let view = client.get_topic(topic).await.map_err(explained)?;
+            let stored = settings_of(&view.policy);
             ensure!(
-                view.policy.window_ms == policy.window_ms
-                    && has_pin(&view, policy)
-                    && on_failure.is_none_or(|given| given == view.policy.on_failure()),
-                "the topic already exists with different settings; see `dedup topics list`, and change it with `dedup topics apply`"
+                given.iter().all(|(name, value)| value_of(&stored, name) == value),
+                "the topic already exists with different settings; see `dedup topics list`, and change it with `dedup topics update`"
             );
-            Ok(unchanged(topic, &view))
+            Ok(Applied::unchanged(topic, &view))
         }
         Err(error) => Err(explained(error)),
     }
@@ -104,17 +125,11 @@ async fn apply_one(client: &Client, topic: &str, policy: &TopicPolicy) -> anyhow
         Err(error) => return Err(explained(error)),
     };
     if let Some(view) = before.as_ref().filter(|view| is_so(view, policy)) {
-        return Ok(unchanged(topic, view));
+        return Ok(Applied::unchanged(topic, view));
     }
     let put = client.put_topic(topic, policy).await.map_err(explained)?;
     let did = if before.is_some() { "updated" } else { "created" };
     Ok(Applied::put(topic, did, &put))
-}
-
-fn unchanged(topic: &str, view: &TopicView) -> Applied {
-    let state = |version: &Value| if version.as_u64() == view.version { "applied" } else { "pending" };
-    let homes: Vec<_> = homes(view).map(|(home, version)| (home.clone(), state(version).to_owned())).collect();
-    Applied::new(topic, "unchanged", view.version.unwrap_or_default(), &homes)
 }
 
 /// A policy that omits `pinned_region` accepts the topic's current one.
@@ -124,6 +139,7 @@ fn has_pin(view: &TopicView, policy: &TopicPolicy) -> bool {
 
 fn is_so(view: &TopicView, policy: &TopicPolicy) -> bool {
     let is = &view.policy;
+    let default_on_lapse = OnFailure::parse(policy.on_failure()).unwrap_or_default().default_on_lapse();
     is.window_ms == policy.window_ms
         && is.lease_ms == policy.lease_ms
         && is.lease_max_ms == policy.lease_max_ms
@@ -133,13 +149,8 @@ fn is_so(view: &TopicView, policy: &TopicPolicy) -> bool {
         && is.on_failure() == policy.on_failure()
         && is.keep_results_ms == policy.keep_results_ms
         && (&is.keys, is.token_lifetime_ms, is.max_attempts) == (&policy.keys, policy.token_lifetime_ms, policy.max_attempts)
-        && (&is.on_lapse, &is.mode, &is.consistency) == (&policy.on_lapse, &policy.mode, &policy.consistency)
-}
-
-/// The version each home has.
-fn homes(view: &TopicView) -> impl Iterator<Item = (&String, &Value)> {
-    let homes = view.policy.other.get("homes").and_then(Value::as_object);
-    homes.into_iter().flatten()
+        && is.on_lapse.as_deref() == Some(policy.on_lapse.as_deref().unwrap_or(default_on_lapse.as_str()))
+        && (&is.mode, &is.consistency) == (&policy.mode, &policy.consistency)
 }
 
 async fn list(client: &Client, in_ms: bool) -> anyhow::Result<ExitCode> {
@@ -169,7 +180,7 @@ fn row(view: &TopicView, in_ms: bool) -> [String; 10] {
         None => "-".to_owned(),
     };
     // A home that lags shows the version it has.
-    let homes: Vec<String> = homes(view)
+    let homes: Vec<String> = home_versions(view)
         .map(|(home, has)| match has.as_u64() == view.version {
             true => home.clone(),
             false => format!("{home}@{}", shown(Some(has))),

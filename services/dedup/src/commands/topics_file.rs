@@ -19,7 +19,7 @@
 //! ```
 //!
 //! Defaults are filled in here and sent, so that what a topic is set to depends on the file alone, and a later run can tell whether
-//! anything differs.
+//! anything differs. Omitted hold policies stay omitted, so that the service can reject an update that would free held keys.
 
 use std::collections::BTreeMap;
 
@@ -52,8 +52,7 @@ struct Entry {
     token_lifetime_ms: Option<u64>,
     max_attempts: Option<u64>,
     on_lapse: Option<String>,
-    #[serde(default)]
-    on_failure: OnFailure,
+    on_failure: Option<OnFailure>,
     mode: Option<String>,
     consistency: Option<String>,
 }
@@ -96,7 +95,11 @@ fn policy(name: &str, value: toml::Value) -> anyhow::Result<TopicPolicy> {
         }
         Ok(Some(word))
     };
-    let on_lapse = entry.on_lapse.unwrap_or_else(|| entry.on_failure.default_on_lapse().as_str().to_owned());
+    let mut base = TopicPolicy::default().with_pinned_region(entry.pinned_region.as_deref());
+    if let Some(on_failure) = entry.on_failure {
+        base = base.with_on_failure(on_failure.as_str());
+    }
+    let on_lapse = entry.on_lapse.map(|given| word("on_lapse", Some(given), &words(OnLapse::ALL, OnLapse::as_str))).transpose()?;
     Ok(TopicPolicy {
         window_ms: Some(entry.window_ms),
         lease_ms: Some(entry.lease_ms.unwrap_or(LEASE_MS.min(lease_max_ms))),
@@ -107,10 +110,10 @@ fn policy(name: &str, value: toml::Value) -> anyhow::Result<TopicPolicy> {
         keys: word("keys", entry.keys, &words(Keys::ALL, Keys::as_str))?,
         token_lifetime_ms: Some(entry.token_lifetime_ms.unwrap_or(TOKEN_LIFETIME_MS.unsigned_abs())),
         max_attempts: Some(entry.max_attempts.unwrap_or(0)),
-        on_lapse: word("on_lapse", Some(on_lapse), &words(OnLapse::ALL, OnLapse::as_str))?,
+        on_lapse: on_lapse.flatten(),
         mode: word("mode", entry.mode, &words(Mode::ALL, Mode::as_str))?,
         consistency: word("consistency", entry.consistency, &words(Consistency::ALL, Consistency::as_str))?,
-        ..TopicPolicy::default().with_pinned_region(entry.pinned_region.as_deref()).with_on_failure(entry.on_failure.as_str())
+        ..base
     })
 }
 
@@ -148,10 +151,10 @@ mod tests {
     }
 
     #[test]
-    fn on_failure_is_sent_only_if_it_holds() {
-        let topics = parse("[topics.a]\nwindow_ms = 5000\non_failure = \"hold\"\n[topics.b]\nwindow_ms = 5000").expect("valid");
-        assert_eq!((topics[0].1.on_failure(), topics[0].1.on_lapse.as_deref()), ("hold", Some("hold")));
-        assert!(topics[1].1.other.is_empty(), "an older service would reject the field");
+    fn hold_policies_are_sent_only_if_the_file_names_them() {
+        let topics = parse("[topics.a]\nwindow_ms = 5000\non_failure = \"retry\"\n[topics.b]\nwindow_ms = 5000").expect("valid");
+        assert_eq!((&topics[0].1.other["on_failure"], &topics[0].1.on_lapse), (&"retry".into(), &None));
+        assert!(topics[1].1.other.is_empty() && topics[1].1.on_lapse.is_none());
     }
 
     #[test]

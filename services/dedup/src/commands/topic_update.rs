@@ -1,0 +1,45 @@
+//! `dedup topics update`: changes only the settings that are given.
+
+use anyhow::{bail, ensure};
+use dedup_client::Client;
+
+use super::applied::Applied;
+use super::connect::{explained, shown};
+use super::topic_settings::{Settings, policy_of, settings_of, value_of};
+
+/// How often other changes may come first.
+const ATTEMPTS: usize = 20;
+
+/// Writes the topic back only if it is still as it was read. After a concurrent change it starts again, unless that
+/// changed one of the same settings.
+pub async fn update(client: &Client, topic: &str, given: &Settings) -> anyhow::Result<Applied> {
+    ensure!(!given.is_empty(), "pass at least one setting to change, for example --window 30d");
+    let mut given = given.clone();
+    if value_of(&given, "on_failure") == "hold" {
+        given.entry("on_lapse").or_insert("hold".into());
+    }
+    let mut original = None;
+    for _ in 0..ATTEMPTS {
+        let (view, etag) = client.get_topic_with_etag(topic).await.map_err(explained)?;
+        let mut settings = settings_of(&view.policy);
+        let original = original.get_or_insert_with(|| settings.clone());
+        for (name, wanted) in &given {
+            let current = value_of(&settings, name);
+            ensure!(
+                current == value_of(original, name) || current == wanted,
+                "another update has just set {name} to {}, so nothing was changed; check the topic and run the command again",
+                shown(Some(current))
+            );
+        }
+        if given.iter().all(|(name, wanted)| value_of(&settings, name) == wanted) {
+            return Ok(Applied::unchanged(topic, &view));
+        }
+        settings.extend(given.clone());
+        match client.put_topic_if_match(topic, &policy_of(settings)?, &etag).await {
+            Ok(put) => return Ok(Applied::put(topic, "updated", &put)),
+            Err(error) if error.code() == Some("version-differs") => {}
+            Err(error) => return Err(explained(error)),
+        }
+    }
+    bail!("the topic keeps changing, so nothing was changed; run the command again")
+}
