@@ -109,7 +109,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "Claims in home {{ $labels.home_region }} are in doubt and need an operator"
-          description: "{{ $value }} claims expired or failed on topics that hold them. Their keys are blocked until an operator runs dedup keys resolve or the window ends."
+          description: "{{ $value }} claims expired or failed on topics that hold them. Their keys are blocked until an operator runs dedup keys resolve."
           runbook_url: docs/operate/runbook.md#dedupindoubt
       - alert: DedupExhausted
         expr: max by (home_region) (dedup_open_claims{state="exhausted"}) > 0

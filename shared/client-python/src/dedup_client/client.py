@@ -122,7 +122,10 @@ class Client(BaseClient[httpx.Client]):
         return self._run(calls.get_topic(self._settings, topic))
 
     def put_topic(self, topic: str, policy: Mapping[str, Any]) -> Mapping[str, Any]:
-        """Creates a topic or replaces its policy, such as `{"window_ms": 86_400_000}`. Omitted fields are reset to their defaults."""
+        """Creates a topic or replaces its policy, such as `{"window_ms": 86_400_000}`. Omitted fields are reset to their defaults.
+
+        Raises `DedupError` with the code `hold-omitted` if that would free held keys.
+        """
         return self._run(calls.put_topic(self._settings, topic, policy))
 
     def issue_keys(self, topic: str, count: int = 1, *, lifetime_ms: int | None = None, region: str | None = None) -> list[IssuedKey]:

@@ -63,7 +63,10 @@ class EventAnswer(Members):
     state: str | None = None
     """The entity's current state, if this event did not determine it. Otherwise, or if the entity does not exist, None."""
     compensate: str | None = None
-    """The compensating action that the machine defines for this event in this state, if any. Your code performs it."""
+    """The compensating action that the machine defines for this event in this state, if any. Your code performs it.
+
+    A `duplicate` repeats it and the lists of a late event, so act on them for every verdict, and make those actions idempotent.
+    """
     late: bool = False
     """With event-time order, True if later events arrived first. `overturned`, `now_applied` and `changed` list those it affects."""
     overturned: Sequence[EventName] = ()

@@ -232,7 +232,10 @@ public final class DedupClient {
         return new Attempts(settings).ask("GET", path(topic, ""), null);
     }
 
-    /** Creates a topic or replaces its policy, such as {@code Map.of("window_ms", 86_400_000)}. Omitted fields get their defaults. */
+    /**
+     * Creates a topic or replaces its policy, such as {@code Map.of("window_ms", 86_400_000)}. Omitted fields get their defaults.
+     * The call fails with the code {@code hold-omitted} if that would free held keys.
+     */
     public Map<String, Object> putTopic(String topic, Map<String, Object> policy) {
         return new Attempts(settings).ask("PUT", path(topic, ""), new LinkedHashMap<>(policy));
     }

@@ -14,7 +14,8 @@ import java.util.Optional;
  * @param to the entity's state after the event
  * @param version the entity's version after the event, or its current version if the event was not recorded
  * @param state the entity's current state, if this event did not determine it; empty if the entity does not exist
- * @param compensate the corrective action that the machine defines for this event in this state
+ * @param compensate the corrective action that the machine defines for this event in this state. A {@code duplicate} repeats
+ *     it and the three lists, so act on them for every verdict, and make those actions idempotent
  * @param overturned with event-time ordering, later events that were applied and are now skipped; undo their work
  * @param nowApplied later events that were skipped and are now applied; do their work
  * @param changed later events that now start from another state; perform their {@code compensate} actions
