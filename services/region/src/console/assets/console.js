@@ -139,25 +139,54 @@ function rateChart(topic) {
   new ResizeObserver(() => plot?.setSize({ width: place.clientWidth, height: 200 })).observe(place);
 }
 
-/** Adds "select all" to the list of claims, and shows on the button how many keys it would resolve. */
+/** Adds "select all" and Shift-click to the list of claims, and shows on the button how many keys it would resolve. */
 function selection() {
   const all = document.querySelector('[data-select-all]');
   if (!all) return;
   const boxes = [...document.querySelectorAll('input[name="claim"]')];
-  const button = document.querySelector('#resolve button');
+  const form = document.querySelector('#resolve');
+  const button = form.querySelector('button');
+  const shortcut = shortcutTo(form);
   const update = () => {
     const count = boxes.filter((box) => box.checked).length;
     all.checked = count === boxes.length;
     all.indeterminate = count > 0 && !all.checked;
-    button.disabled = count === 0;
+    button.disabled = shortcut.disabled = count === 0;
     button.textContent = count === 0 ? 'Resolve selected keys' : `Resolve ${count.toLocaleString('en')} ${count === 1 ? 'key' : 'keys'}`;
+    shortcut.textContent = `${button.textContent}…`;
   };
   all.hidden = false;
   all.addEventListener('change', () => boxes.forEach((box) => { box.checked = all.checked; }));
+  selectRanges(boxes);
   all.closest('table').addEventListener('change', update);
+  // A second click would replace the report with one that lists every key as no longer held.
+  form.addEventListener('submit', () => { button.disabled = true; });
   // Going back to the page restores its checkboxes.
   window.addEventListener('pageshow', update);
   update();
+}
+
+/** Shift-click gives every checkbox since the previous click the state of the clicked one. */
+function selectRanges(boxes) {
+  let previous;
+  boxes.forEach((box, index) => box.addEventListener('click', (event) => {
+    const start = event.shiftKey ? (previous ?? index) : index;
+    for (const other of boxes.slice(Math.min(start, index), Math.max(start, index) + 1)) other.checked = box.checked;
+    previous = index;
+  }));
+}
+
+/** Returns a button below the list that leads back to the form once the form has scrolled out of view. */
+function shortcutTo(form) {
+  const shortcut = Object.assign(document.createElement('button'), { type: 'button', className: 'main', hidden: true });
+  shortcut.addEventListener('click', () => {
+    form.scrollIntoView();
+    (form.querySelector(':checked') ?? form.querySelector('[name="as"]')).focus();
+  });
+  document.querySelector('.pages').append(shortcut);
+  // The margin counts a form below the viewport as visible: on a phone, the page opens above it.
+  new IntersectionObserver((entries) => { shortcut.hidden = entries.at(-1).isIntersecting; }, { rootMargin: '0px 0px 1000% 0px' }).observe(form);
+  return shortcut;
 }
 
 signIn();
