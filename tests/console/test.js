@@ -1,47 +1,14 @@
 // What people do with the console, step by step. Called by tests/console/run.sh.
 'use strict';
 const assert = require('node:assert/strict');
-const { createHash } = require('node:crypto');
-const { spawn, spawnSync } = require('node:child_process');
+const { spawnSync } = require('node:child_process');
 const fs = require('node:fs');
 const path = require('node:path');
-const { faults, launch, open, TIMEOUT_MS } = require('./browser.js');
+const { launch, open } = require('./browser.js');
+const clearHeldKeys = require('./held.js');
+const { dedup, eu, look, passwords, post, putTopic, runSteps, tools, until, us, withCallers } = require('./support.js');
 
-const [ready, tools, dedup, screenshots] = process.argv.slice(2);
-const demo = JSON.parse(fs.readFileSync(ready, 'utf8'));
-const [eu, us] = demo.regions;
-const axe = fs.readFileSync(require.resolve('axe-core/axe.min.js'), 'utf8');
-
-const post = async (url, body, headers = {}) => {
-  const answer = await fetch(url, { method: 'POST', headers: { 'content-type': 'application/json', ...headers }, body: JSON.stringify(body) });
-  return answer.json();
-};
 const claim = (url, key, more = {}) => post(`${url}/v1/topics/payments/claims`, { key, ...more });
-
-async function until(what, holds) {
-  const begun = Date.now();
-  while (!(await holds())) {
-    assert(Date.now() - begun < TIMEOUT_MS, `${what}: not within ${TIMEOUT_MS} ms`);
-    await new Promise((done) => setTimeout(done, 50));
-  }
-  return Date.now() - begun;
-}
-
-/** Looks at a page as it is: nothing serious for axe, no scrolling to the side. */
-async function look(page, name) {
-  const { width } = page.viewportSize();
-  if (screenshots) {
-    const dark = await page.evaluate(() => matchMedia('(prefers-color-scheme: dark)').matches);
-    await page.screenshot({ path: path.join(screenshots, `${name}-${width}${dark ? '-dark' : ''}.png`), fullPage: true });
-  }
-  const wide = await page.evaluate(() => document.documentElement.scrollWidth);
-  assert(wide <= width, `${name} is ${wide} px wide, of ${width}`);
-  // (By the driver, which the page's rules do not bind.)
-  await page.evaluate(axe);
-  const violations = await page.evaluate(async () => (await axe.run({ resultTypes: ['violations'] })).violations);
-  const serious = violations.filter((v) => ['serious', 'critical'].includes(v.impact));
-  assert.deepEqual(serious.map((v) => `${v.id}: ${v.nodes.map((n) => n.target).join(' ')}`), [], name);
-}
 
 /** Runs in the page. Returns the share of the chart's width that a coloured line covers; axes and grid are grey. */
 function drawnShareOfChart() {
@@ -64,29 +31,6 @@ async function find(page, url, key, topic = 'payments') {
   await page.getByRole('button', { name: 'Look up' }).click();
   await page.locator('.told').waitFor();
   return page.locator('.told').innerText();
-}
-
-/** An instance beside the demo's own that asks for tokens. */
-async function withCallers(folder) {
-  const token = (name) => createHash('sha256').update(`${name}-token`).digest('hex');
-  const callers = ['use', 'operate'].map((name) => `[[callers]]\nname = "${name}"\ntoken_sha256 = "${token(name)}"\nrole = "${name}"\n`).join('');
-  const config = path.join(tools, 'callers.toml');
-  const bound = path.join(tools, 'callers.json');
-  fs.rmSync(bound, { force: true });
-  const text = fs.readFileSync(path.join(folder, 'eu', 'eu-1.toml'), 'utf8').replace(/^listen = .*$/m, 'listen = "127.0.0.1:0"').replace('"eu-1"', '"eu-9"');
-  fs.writeFileSync(config, `${text}\n${callers}`);
-  const service = spawn(dedup, ['serve', '--config', config, '--ready-file', bound], { env: passwords(), stdio: 'ignore' });
-  await until('an instance with callers', () => fs.existsSync(bound));
-  const url = `http://${JSON.parse(fs.readFileSync(bound, 'utf8')).listen}`;
-  await until('it is ready', async () => (await fetch(`${url}/readyz`)).ok);
-  return { service, url };
-}
-
-function passwords() {
-  const of = (region) => /password=(\S+)/.exec(region.postgres)[1];
-  const homes = demo.regions.map((region) => [`DEDUP_HOME_${region.name.toUpperCase()}_PASSWORD`, of(region)]);
-  const redis = new URL(eu.redis).password;
-  return { ...process.env, ...Object.fromEntries(homes), DEDUP_JANITOR_PASSWORD: of(eu), DEDUP_REDIS_PASSWORD: redis };
 }
 
 const steps = {
@@ -156,8 +100,7 @@ const steps = {
 
   async 'the console of eu shows a spike and a claim in doubt in us, also on a phone'({ browser }) {
     const topic = `${us.url}/v1/topics/refunds`;
-    const policy = { method: 'PUT', headers: { 'content-type': 'application/json' }, body: JSON.stringify({ window_ms: 3_600_000, on_lapse: 'hold' }) };
-    await until('all homes have the topic', async () => (await fetch(topic, policy)).status === 200);
+    await putTopic(us.url, 'refunds', { window_ms: 3_600_000, on_lapse: 'hold' });
     await post(`${topic}/claims`, { key: `us:refund-${'7'.repeat(60)}`, owner: `worker_${'f'.repeat(60)}`, lease_ms: 1000 });
     await post(`${topic}/checks/batch`, { items: Array.from({ length: 99 }, (_, n) => ({ key: `us:${n % 14}` })) });
     const page = await open(browser, { width: 320, height: 740 });
@@ -167,7 +110,7 @@ const steps = {
     assert.deepEqual((await day.json()).regions.filter((region) => region.rates.length).map((region) => region.name), ['us']);
     await look(page, 'topic');
     await page.getByRole('listitem').filter({ hasText: '1 claim in doubt in home us' }).getByRole('link').click();
-    const [badge, card] = [await page.locator('.claims .mark').first().boundingBox(), await page.locator('main section').boundingBox()];
+    const [badge, card] = [await page.locator('.claims .mark').first().boundingBox(), await page.locator('section:has(.claims)').boundingBox()];
     assert(badge.height < 30 && badge.x + badge.width < card.x + card.width, `the badge wraps or overflows: ${JSON.stringify(badge)}`);
     await look(page, 'in-doubt');
     await page.getByRole('button', { name: 'us:refund-' }).click();
@@ -191,9 +134,7 @@ const steps = {
   },
 
   async 'keys that two homes granted are found from the overview, and acknowledged'({ browser }) {
-    const topic = `${us.url}/v1/topics/newsletters`;
-    const policy = { method: 'PUT', headers: { 'content-type': 'application/json' }, body: JSON.stringify({ window_ms: 3_600_000, consistency: 'available' }) };
-    await until('all homes have the topic', async () => (await fetch(topic, policy)).status === 200);
+    await putTopic(us.url, 'newsletters', { window_ms: 3_600_000, consistency: 'available' });
     const ask = (url, key, owner) => post(`${url}/v1/topics/newsletters/claims`, { key, owner, lease_ms: 3_600_000 });
     assert.equal((await ask(us.url, 'us:reader-1', 'mailer-2')).verdict, 'first');
     // The home of us falls silent, and eu decides in its place.
@@ -280,6 +221,8 @@ const steps = {
     }
   },
 
+  'an operator clears held keys after an outage': clearHeldKeys,
+
   async 'a home that is down is shown within two seconds, in both tabs'({ browser }) {
     const tabs = [await open(browser, { dark: true }), await open(browser, { width: 360, height: 740, dark: true })];
     for (const tab of tabs) await tab.goto(`${eu.url}/console`);
@@ -297,14 +240,7 @@ const steps = {
   const folder = /data and logs are in (\S+)/.exec(fs.readFileSync(path.join(tools, 'demo.log'), 'utf8'))[1];
   const browser = await launch();
   try {
-    const page = await open(browser);
-    for (const [name, step] of Object.entries(steps)) {
-      const begun = Date.now();
-      await step({ browser, page, folder });
-      assert.deepEqual(faults, [], name);
-      for (const context of browser.contexts()) if (context !== page.context()) await context.close();
-      console.log(`console: ${name} (${Date.now() - begun} ms)`);
-    }
+    await runSteps(steps, { browser, page: await open(browser), folder });
   } finally {
     await browser.close();
   }
