@@ -8,7 +8,7 @@ from clock import ARCHIVE_ROUNDING_MS, STEP_MS, format_time
 from cluster import REGIONS
 from entities import MACHINES
 from keys import Key
-from report import show, show_time
+from report import show_time
 from settle import check_record, reached_homes, settle, wait_for_forgets, wait_for_links
 from topics import Topic
 from world import GROUPS, World
@@ -26,9 +26,13 @@ def definitions(world: World) -> dict[str, Json]:
 def define(world: World, path: str, body: Json) -> None:
     """Creates or changes a topic or machine, and waits until every instance uses it."""
     put = world.cluster.apis[world.operator].call("PUT", path, body, until=is_applied_everywhere)
+    wait_for_version(world, path, put["version"])
+
+
+def wait_for_version(world: World, path: str, version: int) -> None:
     world.cluster.wake_instances()
     for region, api in world.cluster.apis.items():
-        versions = dict.fromkeys(reached_homes(world, region), put["version"])
+        versions = dict.fromkeys(reached_homes(world, region), version)
         api.call("GET", path, until=lambda got: versions.items() <= got["homes"].items())  # noqa: B023
 
 
@@ -36,16 +40,6 @@ def advance_clock(world: World) -> str:
     settle(world)
     world.clock.advance(world.random.choices([1, 2, 5], weights=[8, 2, 1])[0])
     return "advance-clock"
-
-
-def change_topic(world: World) -> str:
-    settle(world)
-    topic = world.random.choice(world.topics)
-    topic.change(topic.draw_policy(world.random), world.now)
-    world.log(topic.name, f"the topic changes to {show(topic.policy.body())}")
-    define(world, f"/v1/topics/{topic.name}", topic.policy.body())
-    settle(world)
-    return "change-topic"
 
 
 def keys_of(world: World, topic: Topic, group: str | None) -> list[Key]:

@@ -2,7 +2,7 @@
 
 import json
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from http.client import HTTPConnection, RemoteDisconnected
 
 from testkit import TIMEOUT_S, Json, wait_until
@@ -14,7 +14,7 @@ def normalize(body: Json) -> Json:
     """Parses the times, and turns `previous.note` into `previous_note` and so on."""
     body |= {f"previous_{name}": value for name, value in (body.get("previous") or {}).items()}
     for name, value in body.items():
-        if name.endswith("_at") and isinstance(value, str):
+        if (name == "at" or name.endswith("_at")) and isinstance(value, str):
             body[name] = parse_time(value)
     return body
 
@@ -69,3 +69,13 @@ class Api:
         except TimeoutError as error:
             raise TimeoutError(f"{error}; last response: {response}") from None
         return response
+
+    def list(self, path: str, field: str) -> Iterator[Json]:
+        """Yields the entries of every page of a list. `path` must have a query."""
+        cursor = ""
+        while True:
+            page = self.call("GET", path + cursor, until=lambda page: not page["incomplete"])
+            yield from page[field]
+            if not page.get("next_cursor"):
+                return
+            cursor = f"&cursor={page['next_cursor']}"

@@ -56,7 +56,7 @@ def draw_keys(world: World, key: Key, pool: list[Key]) -> list[Key]:
 
 def has_expired_lease(key: Key, now: int) -> bool:
     return any(
-        record and record.state == "in_progress" and record.ends <= now < record.expires
+        record and record.state == "in_progress" and record.ends <= now and key.is_live(record, now)
         for records in key.records.values()
         for record in records
     )

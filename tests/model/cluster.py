@@ -8,11 +8,11 @@ from pathlib import Path
 
 from testkit import Redis, run, wait_until
 from testkit.deployment import ENVIRONMENT, NOT_DURABLE, Deployment, deploy
-from testkit.proxy import TcpProxy
 from testkit.psql import Session
 
 from api import Api
 from clock import ARCHIVE_ROUNDING_MS, Clock
+from link import Link
 from sql_caller import SqlCaller
 
 REGIONS = ["ap", "eu", "us"]
@@ -54,8 +54,7 @@ class Cluster:
         self.deployment = deployment
         self.clock = Clock(deployment.postgres.data)
         self.links = {
-            pair: stack.enter_context(TcpProxy(deployment.port))
-            for pair in permutations(REGIONS, 2)
+            pair: stack.enter_context(Link(deployment.port)) for pair in permutations(REGIONS, 2)
         }
         self.apis: dict[str, Api] = {}
         self.sessions: dict[str, Session] = {}

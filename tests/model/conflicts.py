@@ -1,7 +1,6 @@
 """The central invariant: grants never overlap under `strong`, and are listed if they do."""
 
 from collections import defaultdict
-from collections.abc import Iterator
 from itertools import product
 from weakref import WeakKeyDictionary
 
@@ -25,17 +24,6 @@ def check_exclusive(key: Key, grant: Grant) -> None:
             raise ViolationError("strong-exclusive", summary, describe(frozenset([earlier, grant])))
         if earlier.decided_in == grant.decided_in and earlier.fence >= grant.fence:
             raise ViolationError("fence-order", "a later grant has no higher fence")
-
-
-def fetch(api: Api, since: int) -> Iterator[Json]:
-    path = f"/v1/conflicts?limit=1000&since={since}"
-    cursor = ""
-    while True:
-        page = api.call("GET", path + cursor, until=lambda page: not page["incomplete"])
-        yield from page["conflicts"]
-        if not page.get("next_cursor"):
-            return
-        cursor = f"&cursor={page['next_cursor']}"
 
 
 def describe(pair: Pair) -> str:
@@ -134,7 +122,7 @@ class ConflictAudit:
         found: dict[Key, dict[str, Json]] = defaultdict(dict)
         for key, listed in self._listed.items():
             found[key] = {name: c for name, c in listed.items() if c["found_at"] < since}
-        for conflict in fetch(api, since):
+        for conflict in api.list(f"/v1/conflicts?limit=1000&since={since}", "conflicts"):
             if owner := find_key(conflict, by_time, self.fences):
                 found[owner][conflict["id"]] = conflict
         return {key: list(found[key].values()) for key in keys if found[key] or key.overlaps}

@@ -145,15 +145,17 @@ class Entity(Subject):
     def apply(self, call: Call, now: int) -> tuple[str, Json]:
         """Returns the invariant that governs a call and the expected response."""
         known = self.decisions.get(call.event.event_id)
-        if known and known.record.is_live(now):
+        if known and known.record.is_live(POLICY, now):
             invariant, response, decision = self.repeat(known, call, now)
             if decision != known:
                 self.store(decision)
             return invariant, response
         for kept in self.events[-self.machine.history :] if self.is_timed else []:
             if kept.event_id == call.event.event_id:
-                verdict = "duplicate" if kept.name == call.event.name else "mismatch"
-                return "event-once", {"verdict": verdict}
+                if kept.name != call.event.name:
+                    return "event-once", {"verdict": "mismatch"}
+                word = self.decisions[kept.event_id].response["compensate"]
+                return "event-once", {"verdict": "duplicate", "compensate": word}
         return "event-verdict", self._accept(call, now)
 
     def repeat(self, known: Decision, call: Call, now: int) -> tuple[str, Json, Decision]:
@@ -165,8 +167,11 @@ class Entity(Subject):
         judged, record = decide(known.record, call.request, POLICY, now)
         if judged["verdict"] != "first":
             facts = {name: known.response[name] for name in ("from", "to", "version")}
-            silent = dict.fromkeys([*LISTS, "late", "compensate"])
-            return "event-once", facts | silent | {"verdict": judged["verdict"]}, known
+            actions = dict.fromkeys([*LISTS, "late", "compensate"])
+            if judged["verdict"] == "duplicate":
+                # The consumer may have crashed before it acted on them.
+                actions = {name: known.response[name] for name in actions}
+            return "event-once", facts | actions | {"verdict": judged["verdict"]}, known
         response = known.response
         if not judged["replayed"] and self.is_timed:
             # A later attempt is for what the event does now.

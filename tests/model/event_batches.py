@@ -8,7 +8,7 @@ from testkit import Json
 
 import batches
 from cluster import REGIONS
-from entities import Call, Decision, Entity
+from entities import POLICY, Call, Decision, Entity
 from event_requests import body_of, check_response, draw_event, new_call, redelivery
 from world import World
 
@@ -125,7 +125,7 @@ def is_accepted(response: Json) -> bool:
 def how_freed(decision: Decision, now: int) -> str | None:
     """Returns `released` or `lapsed` if the work of a remembered event can be claimed again."""
     record = decision.record
-    if not record.is_live(now) or record.state == "done":
+    if not record.is_live(POLICY, now) or record.state == "done":
         return None
     if record.state == "released":
         return "released"

@@ -81,16 +81,19 @@ def check_response(world: World, entity: Entity, region: str, call: Call, respon
     """Applies a call to the model, and compares the response with the model's."""
     event, heard = call.event, world.heard.get((region, entity.home), 0)
     known = entity.decisions.get(event.event_id)
+    if response.get("verdict") == "duplicate" and "compensate" in response:
+        world.cases["duplicate-compensates"] += 1
     if response.get("tier") in ("local", "hot"):
         cached = [
             entity.repeat(decision, call, heard)[:2]
             for decision in reversed(entity.cached)
-            if decision.event.event_id == event.event_id and decision.record.is_live(heard)
+            if decision.event.event_id == event.event_id and decision.record.is_live(POLICY, heard)
         ] or [("cache", {"verdict": "no cached response"})]
         require(cached[0][0], [expected for _, expected in cached], response)
     elif known and known.record.may_be_archived and response.get("tier") == "cold":
-        verdict = "duplicate" if known.record.is_live(world.now) else "no archived record"
-        require("event-once", [{"verdict": verdict}], response)
+        verdict = "duplicate" if known.record.is_live(POLICY, world.now) else "no archived record"
+        expected = {"verdict": verdict, "compensate": known.response["compensate"]}
+        require("event-once", [expected], response)
     else:
         invariant, expected = entity.apply(call, world.now)
         require(invariant, [expected], response)

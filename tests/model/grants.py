@@ -27,6 +27,10 @@ class Grant:
     merged_at: int | None = None
     # When it was released as `not_started`. Its record is then the restored one.
     withdrawn_at: int | None = None
+    # When the key's home chose another grant over this open claim, which ends its hold.
+    displaced_at: int | None = None
+    # Whether an operator has ended it.
+    is_resolved: bool = False
 
     @property
     def first_seen(self) -> int:
@@ -45,6 +49,11 @@ class Grant:
         until = max(self.lease_end, record.expires) if holds else self.lease_end
         return min(until, record.ends) if record.state == "released" else until
 
+    def is_unresolved_at(self, moment: int) -> bool:
+        """Whether a hold policy would have kept the claim until a time, even after its window."""
+        ended = self.displaced_at or self.merged_at
+        return self.record.state == "in_progress" and (not ended or moment < ended)
+
     def certainly_excludes_until(self, topic: Topic) -> int:
         """The docs do not say whether a change of `on_lapse` applies to earlier grants."""
         holds = all(policy.holds for policy in topic.policies_since(self.first_seen))
@@ -59,6 +68,9 @@ def must_overlap(one: Grant, other: Grant, topic: Topic) -> bool:
     # A conflict means that work may have been done twice, which needs two handlers.
     if earlier.withdrawn_at or later.withdrawn_at:
         return False
+    holds = all(policy.holds for policy in topic.policies_since(earlier.first_seen))
+    if holds and earlier.is_unresolved_at(later.first_seen):
+        return True
     return later.first_seen < earlier.certainly_excludes_until(topic)
 
 
@@ -68,5 +80,7 @@ def may_overlap(one: Grant, other: Grant, topic: Topic) -> bool:
     if earlier.forgotten_at and earlier.forgotten_at < later.first_seen:
         return False
     holds = any(policy.holds for policy in topic.policies_since(earlier.first_seen))
+    if holds and earlier.is_unresolved_at(later.first_seen):
+        return True
     ended = earlier.withdrawn_at or earlier.record.ends
     return later.first_seen < max(earlier.excludes_until(holds=holds), ended)

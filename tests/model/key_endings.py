@@ -1,7 +1,6 @@
-"""Operations that end one key's claim or record: by token, or by an operator."""
+"""Operations that end one key's claim or record: by token, or by forgetting it."""
 
 from collections.abc import Iterator
-from dataclasses import replace
 
 from testkit import Json
 
@@ -94,6 +93,8 @@ def send_ending(
     home = grant.decided_in if grant in key.journal else key.home
     # The journal may have dropped a forgotten grant, and the key's home is asked instead.
     needs_home = home == key.home or bool(grant.forgotten_at) or grant.may_be_forgotten
+    # An operator has given the journal entry a new fence, with the same effect.
+    needs_home |= grant.is_resolved
     may_fail = needs_home and not world.cluster.reaches(region, key.home)
     index = world.random.randrange(len(grant.tokens))
     request = {"claim_token": grant.tokens[index]} | body
@@ -136,9 +137,12 @@ def check_ending(
             return
     if not found:
         raise unexpected("fenced-end", [expected for expected, _ in options], response)
+    owned = [r for r in key.records[home] if r and grant.first_seen in r.owners]
+    was_held = any(record.is_held(policy, world.now) for record in owned)
     key.store(home, found)
     if is_applied and found[0]:
-        key.update_grants(found[0], found[0].owners)
+        world.cases.update([f"held:{action}"] if was_held else [])
+        key.update_grants(found[0], found[0].owners, was_held=was_held)
         if body.get("kind") == "not_started":
             for owner in found[0].owners:
                 key.grants[owner].withdrawn_at = world.now
@@ -149,34 +153,6 @@ def look_up(world: World, key: Key) -> str | None:
         return None
     check_record(world, key, "record")
     return "lookup"
-
-
-def resolve(world: World, key: Key) -> str | None:
-    """Resolves or force-releases a key that only its home has granted."""
-    elsewhere = [r for home, rs in key.records.items() if home != key.home for r in rs if r]
-    record, *other_options = key.records[key.home]
-    if key.journal or other_options or any(r.is_live(world.now) for r in elsewhere):
-        return None
-    how = world.random.choice(["retry", "succeeded", "failed", "force-release"])
-    action = "force-release" if how == "force-release" else "resolve"
-    body = {"key": key.name, "group": key.group, "reason": "model"}
-    body |= {"as": how} if action == "resolve" else {}
-    response = world.post(
-        key, world.operator, f"/v1/topics/{key.topic.name}/records/{action}", body
-    )
-    states = ["in_progress", "released"] if action == "resolve" else ["in_progress"]
-    if not record or not record.is_live(world.now) or record.state not in states:
-        require("resolve", [{"code": "record-not-found"}], response)
-        return action
-    if how in ("succeeded", "failed"):
-        ended = replace(record, state="done", outcome=how)
-    else:
-        ended = replace(record, state="released", attempt=0 if how == "retry" else record.attempt)
-    require("resolve", [{"code": None, "state": ended.state}], response)
-    ended = replace(ended, ends=world.now, owners=frozenset(), is_held_failure=False)
-    key.update_grants(ended, record.owners | {record.first_seen})
-    key.store(key.home, [ended])
-    return action
 
 
 def forget(world: World, key: Key) -> str | None:

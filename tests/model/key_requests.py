@@ -119,7 +119,7 @@ def check_cached(world: World, key: Key, region: str, request: Request, response
     expected = [
         option
         for record, users in key.cached.items()
-        if record.is_live(heard) and (users is None or region in users)
+        if key.is_live(record, heard) and (users is None or region in users)
         for option, _ in outcomes(key, record, request, heard, response)
     ]
     require("cache", expected or [{"verdict": "no cached response"}], response)
@@ -130,7 +130,7 @@ def outcomes(
 ) -> list[tuple[Json, Record | None]]:
     """Returns each allowed response, with the record after it."""
     decided: list[tuple[Json, Record | None]] = [decide(record, request, key.topic.policy, now)]
-    if record and record.is_live(now):
+    if record and key.is_live(record, now):
         if archived := describe_archived(record, actual):
             decided.append(({"verdict": "duplicate"} | archived, record))
         return decided
@@ -159,6 +159,8 @@ def check_decision(world: World, key: Key, decider: str, request: Request, respo
         check_exclusive(key, grant)
     if not found:
         raise unexpected("verdict", [expected for expected, _ in options], response)
+    if found[0] and response.get("verdict") == "in_doubt" and now >= found[0].expires:
+        world.cases[f"held:after-window-{'home' if decider == key.home else 'fallback'}"] += 1
     key.store(decider, found)
     if grant:
         key.add_grant(grant)

@@ -13,6 +13,8 @@ from topics import Topic
 # Under `eventual`, a claim is released this long after its lease.
 ABANDONED_AFTER_MS = 60_000
 Options = list[Record | None]
+# The topic, the group and the key.
+KeyId = tuple[str, str, str]
 
 
 @dataclass(eq=False, kw_only=True)
@@ -37,6 +39,17 @@ class Key(Subject):
     def __str__(self) -> str:
         return f"key {self.name} of topic {self.topic.name}, group {self.group}"
 
+    @property
+    def id(self) -> KeyId:
+        return self.topic.name, self.group, self.name
+
+    def is_live(self, record: Record, now: int) -> bool:
+        return record.is_live(self.topic.policy, now)
+
+    def may_be_held_later(self, now: int) -> bool:
+        records = filter(None, chain(*self.records.values()))
+        return any(r.state == "in_progress" and self.is_live(r, now) for r in records)
+
     def store(self, home: str, options: Iterable[Record | None]) -> None:
         self.records[home] = list(dict.fromkeys(options))
         for record in self.records[home]:
@@ -54,7 +67,9 @@ class Key(Subject):
             self.journal.append(grant)
         self.grants[grant.first_seen] = grant
 
-    def update_grants(self, record: Record, owners: Iterable[int]) -> None:
+    def update_grants(
+        self, record: Record, owners: Iterable[int], *, was_held: bool = False
+    ) -> None:
         """Records that the owners of a record have completed, released or extended it."""
         for grant in (self.grants[owner] for owner in owners):
             own = grant.record
@@ -67,6 +82,8 @@ class Key(Subject):
             # Other grants can raise these two in the record. Only `not_started` changes its own.
             if record.released_as != "not_started" or grant.withdrawn_at:
                 changed = replace(changed, attempt=own.attempt, expires=own.expires)
+            if was_held and record.state != "in_progress" and record.released_as != "not_started":
+                changed = replace(changed, expires=record.expires)
             grant.update(changed)
             # A restored expired lease stays parked until it counts as abandoned.
             if grant.is_parked and record.state != "in_progress":
@@ -100,7 +117,12 @@ class Key(Subject):
             for option in self._extended(self._receive(record, chain(*order), now), now)
         )
 
-    def note_merges(self, now: int) -> None:
+    def note_arrivals(self, now: int) -> None:
+        """Notes the open claims that reconciliation has merged or displaced."""
+        owners = {owner for record in self.records[self.home] if record for owner in record.owners}
+        for grant in self.grants.values():
+            if grant not in self.journal and grant.first_seen not in owners:
+                grant.displaced_at = grant.displaced_at or now
         for record in filter(None, self.records[self.home]):
             for grant in (self.grants[owner] for owner in record.owners - {record.first_seen}):
                 if grant.record.state == "in_progress":
@@ -126,7 +148,7 @@ class Key(Subject):
             if grant.first_seen in times:
                 self.last_forgotten_at = now
                 is_warm = grant in self.journal or not grant.record.may_be_archived
-                if is_warm and grant.record.is_live(now):
+                if is_warm and self.is_live(grant.record, now):
                     grant.forgotten_at = grant.forgotten_at or now
                 else:
                     grant.may_be_forgotten = True
@@ -204,10 +226,10 @@ class Key(Subject):
             if before and record and self._is_twin(before, grant):
                 record = replace(record, owners=before.owners | grant.record.owners)
                 # A twin is the same attempt, and not the one before.
-                if record.first_seen == grant.first_seen and before.is_live(now):
+                if record.first_seen == grant.first_seen and self.is_live(before, now):
                     record = replace(record, replaced=grant.record.replaced or before.replaced)
                 if record.state == "in_progress":
-                    if before.is_live(now):
+                    if self.is_live(before, now):
                         record = replace(record, ends=max(before.ends, grant.record.ends))
                     merged.append(grant)
         # A lookup cannot show a merge whose record a later arrival has replaced.
@@ -240,7 +262,7 @@ class Key(Subject):
         )
 
     def _after_job(self, home: str, record: Record | None, times: range, now: int) -> Options:
-        if record is None or not record.is_live(now):
+        if record is None or not self.is_live(record, now):
             return [record]
         survivors = [
             grant

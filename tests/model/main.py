@@ -9,6 +9,7 @@ from testkit import DEDUP_BIN
 
 from admin import define, definitions
 from cluster import start_cluster
+from held_claims import check_index
 from report import Report
 from settle import settle, wait_for_links
 from workload import SHORT_RUN, missing_coverage, operations
@@ -18,7 +19,7 @@ from world import StopError, World
 def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     # With the current workload, this seed reaches every slow operation unusually early.
-    parser.add_argument("--seed", type=int, default=380, help="default: 380")
+    parser.add_argument("--seed", type=int, default=4362, help="default: 4362")
     limit = parser.add_mutually_exclusive_group()
     limit.add_argument(
         "--seconds",
@@ -47,6 +48,7 @@ def run(world: World, seconds: float, limit: int | None) -> None:
         if count == limit or (not limit and is_covered and time.monotonic() > deadline):
             break
     settle(world, relist=True)
+    check_index(world)
 
 
 def find_problems(world: World) -> list[str]:
@@ -73,7 +75,7 @@ def main() -> int:
     total = world.operations.total()
     for title, counts in [
         ("Operations", world.operations),
-        ("Cases in event batches", world.cases),
+        ("Cases", world.cases),
         ("Responses", world.responses),
     ]:
         print(f"\n{title}: {', '.join(f'{n} {name}' for name, n in counts.most_common())}")

@@ -5,6 +5,7 @@ import json
 from admin import definitions, is_applied_everywhere, mark_archived
 from cluster import REGIONS
 from event_requests import look_up_entity
+from held_claims import check_index
 from settle import check_record, settle, wait_for_forgets, wait_for_links
 from world import World
 
@@ -31,6 +32,7 @@ class Move:
         settle(world)
         cluster, home = world.cluster, self._home
         world.log(home, f"{home} is exported again and moves to the new database")
+        check_index(world)
         cluster.stop()
         self._copy(world, is_last=True)
         old, cluster.databases[home] = cluster.databases[home], self._database

@@ -53,8 +53,25 @@ class Record:
         """Whether the token can still complete the claim."""
         return self.state == "in_progress" and not self.released_as
 
-    def is_live(self, now: int) -> bool:
-        return now < self.expires or (self.state == "in_progress" and now < self.ends)
+    def is_held(self, policy: Policy, now: int) -> bool:
+        """Whether the claim is in doubt or has outlasted its window, and so does not expire."""
+        if self.state != "in_progress" or not policy.holds:
+            return False
+        had_expired = max(self.expires, self.ends) <= policy.holds_since
+        return not had_expired and (now >= self.ends or now >= self.expires)
+
+    def is_live(self, policy: Policy, now: int) -> bool:
+        is_running = self.state == "in_progress" and now < self.ends
+        return now < self.expires or is_running or self.is_held(policy, now)
+
+    def expires_at(self, policy: Policy, now: int) -> int | None:
+        return None if self.is_held(policy, now) else self.expires
+
+    def ended(self, state: str, policy: Policy, now: int) -> "Record":
+        """Returns the claim as `done` or `released`. A held claim starts a new window."""
+        window_ms = max(policy.window_ms, self.expires - self.first_seen)
+        expires = now + window_ms if self.is_held(policy, now) else self.expires
+        return replace(self, state=state, ends=now, expires=expires)
 
 
 class Rank(IntEnum):
@@ -69,7 +86,7 @@ class Rank(IntEnum):
 
 
 def verdict_for_stranger(record: Record | None, policy: Policy, now: int) -> str:
-    if record is None or not record.is_live(now):
+    if record is None or not record.is_live(policy, now):
         return "first"
     if record.state == "done":
         return "duplicate"
@@ -80,8 +97,15 @@ def verdict_for_stranger(record: Record | None, policy: Policy, now: int) -> str
     return "exhausted" if 0 < policy.max_attempts <= record.attempt else "first"
 
 
+def state_for_operator(record: Record | None, policy: Policy, now: int) -> str:
+    if record is None or not record.is_live(policy, now):
+        return "absent"
+    verdict = verdict_for_stranger(record, policy, now)
+    return verdict if verdict in ("in_doubt", "exhausted") else record.state
+
+
 def rank(record: Record | None, policy: Policy, now: int) -> Rank:
-    if record is None or not record.is_live(now):
+    if record is None or not record.is_live(policy, now):
         return Rank.EXPIRED
     if record.is_held_failure and policy.holds:
         return Rank.HELD_FAILURE
@@ -96,7 +120,7 @@ def decide(
     window_ms = request.window_ms or policy.window_ms
     lease_end = now + min(request.lease_ms or 0, window_ms)
     attempt, replaced = 1, None
-    if record and record.is_live(now):
+    if record and record.is_live(policy, now):
         fingerprints = {record.request.fingerprint, request.fingerprint} - {None}
         if len(fingerprints) > 1 and record.state != "released":
             return {"verdict": "mismatch"}, record
@@ -104,18 +128,19 @@ def decide(
         if record.request == request and record.state == granted_state and not record.released_as:
             if request.lease_ms and now >= record.ends:
                 record = replace(record, ends=lease_end)
-            return describe(record, "first") | {"replayed": True}, record
+            return describe(record, "first", policy, now) | {"replayed": True}, record
         if (verdict := verdict_for_stranger(record, policy, now)) != "first":
-            return describe(record, verdict), record
+            return describe(record, verdict, policy, now), record
         attempt, replaced = record.attempt + 1, replace(record, replaced=None)
     state = "in_progress" if request.lease_ms else "done"
     granted = Record(request, now, now + window_ms, lease_end, state, attempt, frozenset([now]))
     granted = replace(granted, replaced=replaced)
-    return describe(granted, "first") | {"replayed": False}, granted
+    return describe(granted, "first", policy, now) | {"replayed": False}, granted
 
 
-def describe(record: Record, verdict: str) -> Json:
-    body = {"verdict": verdict, "first_seen_at": record.first_seen, "expires_at": record.expires}
+def describe(record: Record, verdict: str, policy: Policy, now: int) -> Json:
+    body: Json = {"verdict": verdict, "first_seen_at": record.first_seen}
+    body["expires_at"] = record.expires_at(policy, now)
     if verdict == "first":
         lease_end = record.ends if record.state == "in_progress" else None
         # A first attempt in a fallback home can replace a record when it arrives.
@@ -175,10 +200,20 @@ def release(record: Record, body: Json, policy: Policy, now: int) -> Record:
     kind = body.get("kind", "failed")
     if kind == "not_started":
         return replace(restore(record, policy, now), released_as=kind)
-    record = replace(record, ends=now, note=body.get("note"), released_as=kind)
+    record = replace(record, note=body.get("note"), released_as=kind)
     if kind == "failed" and policy.on_failure == "hold":
-        return replace(record, is_held_failure=True)
-    return replace(record, state="released")
+        return replace(record, ends=now, is_held_failure=True)
+    return record.ended("released", policy, now)
+
+
+def resolve(record: Record, how: str, policy: Policy, now: int) -> Record:
+    """Ends a claim as an operator. `how` is a resolution, or `force-release`."""
+    if how in ("succeeded", "failed"):
+        record = replace(record.ended("done", policy, now), outcome=how)
+    else:
+        attempt = 0 if how == "retry" else record.attempt
+        record = replace(record.ended("released", policy, now), attempt=attempt)
+    return replace(record, owners=frozenset(), is_held_failure=False)
 
 
 def describe_release(record: Record, *, replayed: bool) -> Json:
@@ -199,14 +234,16 @@ def end(record: Record, action: str, body: Json, policy: Policy, now: int) -> tu
         return LEASE_LOST, record
     if action == "release":
         record = release(record, body, policy, now)
-        return describe_release(record, replayed=False), record
+        expiry = {"expires_at": record.expires_at(policy, now)}
+        return describe_release(record, replayed=False) | expiry, record
     if action == "complete":
-        record = replace(record, state="done", ends=now, outcome=outcome, result=result)
+        record = replace(record.ended("done", policy, now), outcome=outcome, result=result)
     else:
         window_ms = record.expires - record.first_seen
         record = replace(record, ends=now + min(body["lease_ms"], window_ms))
     lease_end = record.ends if action == "extend" else None
-    response = {"code": None, "state": record.state, "replayed": False}
+    response: Json = {"code": None, "state": record.state, "replayed": False}
+    response["expires_at"] = record.expires_at(policy, now)
     return response | {"lease_expires_at": lease_end}, record
 
 
@@ -217,7 +254,7 @@ def end_options(
     if record is None or owner not in record.owners:
         return [(LEASE_LOST, record)]
     options: list[tuple[Json, Record | None]] = [end(record, action, body, policy, now)]
-    if not record.is_live(now):
+    if not record.is_live(policy, now):
         # The janitor may have removed it.
         options.append((LEASE_LOST, None))
     elif record.may_be_archived:

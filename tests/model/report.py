@@ -67,12 +67,15 @@ def show(body: Json) -> str:
 
 @dataclass(eq=False, kw_only=True)
 class Subject:
-    """A key or an entity, with everything that happened to it."""
+    """A key, an entity or something else that is checked, with everything that happened to it."""
 
     name: str
     home: str
     history: list[tuple[int, str]] = field(default_factory=list)
     operations: int = 0
+
+    def __str__(self) -> str:
+        return self.name
 
 
 @dataclass

@@ -1,4 +1,4 @@
-"""Waits for background work, then checks the homes' records and the list of conflicts.
+"""Waits for background work, then checks the homes' records, conflicts and held claims.
 
 The SQL in this file only tells the test when to continue. Every check uses the REST API.
 """
@@ -9,8 +9,9 @@ from itertools import product
 from testkit import Json, wait_until
 
 from cluster import REGIONS
+from held_claims import check_list
 from keys import ABANDONED_AFTER_MS, Key
-from records import Record, describe_archived, verdict_for_stranger
+from records import Record, describe_archived, state_for_operator
 from report import matches, show, unexpected
 from world import World
 
@@ -97,14 +98,15 @@ def settle(world: World, *, relist: bool = False) -> None:
                 arrivals = ", ".join(f"{grant.decided_in} {grant.fence}" for grant in grants)
                 key.history.append((world.now, f"* the home receives {arrivals}"))
                 check_record(world, key, "reconciliation", key.deliver(grants, world.now))
-                key.note_merges(world.now)
+                key.note_arrivals(world.now)
                 world.reconciled.append(key)
     api = world.cluster.apis[world.operator]
     for key, conflicts in world.audit.read(api, world.all_keys, world.now, again=relist).items():
         with world.checking(key):
             world.audit.check(key, conflicts)
     world.audit.finish()
-    world.retired = [key for key in world.retired if key.journal]
+    check_list(world)
+    world.retired = [k for k in world.retired if k.journal or k.may_be_held_later(world.now)]
 
 
 def check_record(
@@ -126,15 +128,15 @@ def check_record(
 
 
 def describe(record: Record | None, key: Key, now: int, actual: Json) -> Json:
-    if record is None or not record.is_live(now):
+    policy = key.topic.policy
+    if record is None or not record.is_live(policy, now):
         return {"state": "absent"}
     if archived := describe_archived(record, actual):
         return {"state": "done"} | archived
-    verdict = verdict_for_stranger(record, key.topic.policy, now)
     return {
-        "state": verdict if verdict in ("in_doubt", "exhausted") else record.state,
+        "state": state_for_operator(record, policy, now),
         "first_seen_at": record.first_seen,
-        "expires_at": record.expires,
+        "expires_at": record.expires_at(policy, now),
         "ends_at": record.ends,
         "attempt": record.attempt,
         "outcome": record.outcome if record.state == "done" else None,

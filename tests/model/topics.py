@@ -22,13 +22,18 @@ class Policy:
     on_failure: str = "retry"
     max_attempts: int = 0
     keep_key: str = "always"
+    # Not a setting: when the topic last got a hold policy.
+    holds_since: int = 0
 
     @property
     def holds(self) -> bool:
         return self.on_lapse == "hold"
 
+    def settings(self) -> Json:
+        return {name: value for name, value in asdict(self).items() if name != "holds_since"}
+
     def body(self) -> Json:
-        body = asdict(self)
+        body = self.settings()
         if self.on_failure == "hold":
             # The service must infer it.
             del body["on_lapse"]
@@ -43,7 +48,7 @@ class Topic:
 
     def change(self, policy: Policy, now: int) -> None:
         self._past.append((now, self.policy))
-        self.policy = policy
+        self.policy = policy if self.policy.holds else replace(policy, holds_since=now)
 
     def policies_since(self, moment: int) -> list[Policy]:
         """Returns each policy that was in force at or after a time, oldest first."""

@@ -10,6 +10,9 @@ import event_batches
 import event_requests
 import key_endings
 import key_requests
+import resolutions
+import topic_changes
+import unknown_outcomes
 from entities import Entity
 from keys import Key
 from move import Move
@@ -28,7 +31,8 @@ KEY_OPERATIONS: dict[Callable[[World, Key], str | None], float] = {
     key_endings.claim_and_release: 14,
     key_endings.release_by_sql: 10,
     key_endings.look_up: 3,
-    key_endings.resolve: 3,
+    resolutions.resolve: 3,
+    resolutions.resolve_batch: 1.5,
     key_endings.forget: 0.4,
 }
 ENTITY_OPERATIONS: dict[Callable[[World, Entity], str | None], float] = {
@@ -52,7 +56,14 @@ KINDS = {
     *["event", "late-event", "redeliver-event", "retry-event", "lookup-entity"],
     *["complete-event", "release-event", "extend-event", "event-batch"],
     *["advance-clock", "change-topic", "partition", "recover", "archive"],
-    *["move-begin", "move-finish"],
+    *["move-begin", "move-finish", "resolve-batch", "omit-hold", "delete-topic", "unknown-retry"],
+}
+CASES = {
+    *event_batches.CASES,
+    "duplicate-compensates",
+    *["held:after-window-home", "held:listed-home", "held:listed-fallback"],
+    *["held:complete", "held:release", "held:resolve", "held:omitted"],
+    *["resolve-batch:resolved", "resolve-batch:would_resolve", "resolve-batch:not_held"],
 }
 OPERATIONS_PER_CLOCK_STEP = 150
 OPERATIONS_PER_CARD = 200
@@ -61,15 +72,18 @@ SHORT_RUN = 15_000
 
 
 def missing_coverage(world: World) -> set[str]:
-    """Returns the kinds of operation and the cases of event batches that have not occurred."""
-    return (KINDS - world.operations.keys()) | (event_batches.CASES - world.cases.keys())
+    """Returns the kinds of operation and the cases that have not occurred."""
+    return (KINDS - world.operations.keys()) | (CASES - world.cases.keys())
 
 
 def deal(random: Random) -> Iterator[Callable[[World], str]]:
     """Deals the slow operations from a shuffled deck, so that even a short run has all of them."""
     move = Move()
     deck: list[Callable[[World], str]] = [
-        *[admin.change_topic] * 8,
+        *[topic_changes.change] * 8,
+        *[topic_changes.omit_hold] * 3,
+        topic_changes.create_and_delete,
+        unknown_outcomes.retry_during_delivery,
         *[admin.forget_range] * 5,
         *[admin.partition_or_recover] * 4,
         move.begin,

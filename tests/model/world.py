@@ -13,7 +13,7 @@ from testkit import TIMEOUT_S, Json
 from cluster import REGIONS, Cluster
 from conflicts import ConflictAudit
 from entities import MACHINES, Entity, Machine
-from keys import Key
+from keys import Key, KeyId
 from report import Report, Subject, ViolationError, show
 from topics import initial_topics
 
@@ -42,7 +42,7 @@ class World:
         self.topics = initial_topics()
         self.audit = ConflictAudit()
         self.operations: Counter[str] = Counter()
-        # The situations that event batches have contained.
+        # The rarer situations that operations have met.
         self.cases: Counter[str] = Counter()
         self.responses: Counter[str] = Counter()
         self.unknown_outcomes = 0
@@ -54,8 +54,10 @@ class World:
         self._history: list[tuple[int, str, str]] = []
         self.keys = [self._new_key() for _ in range(KEYS)]
         self.entities = [self._new_entity(machine) for machine in MACHINES * ENTITIES_PER_MACHINE]
-        # Replaced keys whose grants and conflicts have not all been checked.
+        # Replaced keys that have an open claim, or grants and conflicts that are still unchecked.
         self.retired: list[Key] = []
+        # Keys whose records the model does not know.
+        self.untracked: set[KeyId] = set()
         # Keys whose home has just received grants from other regions.
         self.reconciled: list[Key] = []
 
@@ -130,16 +132,16 @@ class World:
         )
 
     @contextmanager
-    def checking(self, subject: Key | Entity) -> Iterator[None]:
+    def checking(self, subject: Subject) -> Iterator[None]:
         """Reports a violation in the block. The model then gives up on that key or entity."""
         try:
             yield
         except UnknownOutcomeError:
             self.unknown_outcomes += 1
-            self.replace(subject)
+            self._give_up(subject)
         except ViolationError as violation:
             self.report.add(violation, self.operations.total(), self._history_of(subject))
-            self.replace(subject)
+            self._give_up(subject)
             if not self.keep_going:
                 raise StopError from violation
 
@@ -148,7 +150,7 @@ class World:
         if subject.operations == LIFETIME and self.replace(subject) and isinstance(subject, Key):
             self.retired.append(subject)
 
-    def replace(self, subject: Key | Entity) -> bool:
+    def replace(self, subject: Subject) -> bool:
         """Stops tracking a key or entity. Returns whether it was still in use."""
         if isinstance(subject, Entity) and subject in self.entities:
             self.entities[self.entities.index(subject)] = self._new_entity(subject.machine)
@@ -159,7 +161,12 @@ class World:
         self.retired = [key for key in self.retired if key is not subject]
         return False
 
-    def _history_of(self, subject: Key | Entity) -> list[tuple[int, str]]:
+    def _give_up(self, subject: Subject) -> None:
+        if isinstance(subject, Key):
+            self.untracked.add(subject.id)
+        self.replace(subject)
+
+    def _history_of(self, subject: Subject) -> list[tuple[int, str]]:
         began = subject.history[0][0] if subject.history else self.now
         title, scopes = str(subject), ["links", subject.home]
         if isinstance(subject, Key):
