@@ -36,4 +36,5 @@ for release; do
     echo "Upgrading from $("$old" --version) ($commit)"
     within 900 python tests/compatibility/rolling_upgrade.py "$old" "$DEDUP_BIN"
     within 900 python tests/compatibility/sharded_upgrade.py "$old" "$DEDUP_BIN"
+    within 300 python tests/compatibility/held_upgrade.py "$old" "$DEDUP_BIN"
 done

@@ -175,6 +175,7 @@ const steps = {
 
     assert.match(await page.locator('[role=status]').innerText(), /^Resolved 1,000 keys\. The work succeeded/);
     await assertCounts(page, '9,000', 1, 0);
+    assert.equal(await page.locator('#reason').inputValue(), reason, 'the next page needs no typing');
     const resolved = new Set(keysOf(selected));
     const next = await rowsOf(page);
     assert.equal(next.filter((row) => row.error === TIMEOUT && !resolved.has(row.key)).length, 1000);

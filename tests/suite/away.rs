@@ -3,6 +3,7 @@
 
 mod archives;
 mod at_once;
+mod held;
 mod homes;
 mod inbox_receipts;
 mod model;

@@ -1,6 +1,6 @@
 //! Black-box tests over HTTP and SQL on real servers: several regions, real Postgres and Redis, real processes, real faults.
 //!
-//! Each test says which promise of the design (P1–P11) or which reported case it attacks, and on which deliberately broken build it was
+//! Each test says which promise of the design (P1–P16) or which reported case it attacks, and on which deliberately broken build it was
 //! once seen to fail. Run them with `make test`.
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on should stop there")]
@@ -33,6 +33,7 @@ mod forget_regions;
 mod fuzz;
 mod harness;
 mod healthcheck;
+mod held;
 mod home_pool;
 mod homes;
 mod hot_servers;

@@ -238,7 +238,7 @@ fn a_forced_release_ends_anybodys_claim() {
             .await
             .fails(404, "topic-not-found");
         let audit = pages(&us, &format!("/v1/audit?topic={t}"), "entries", 10).await;
-        assert_eq!(audit.len(), 1, "only what was done is written down: {audit:?}");
+        assert_eq!(audit.len(), 2, "only the creation and the release are audited: {audit:?}");
         assert_eq!(
             (&audit[0]["action"], &audit[0]["reason"], &audit[0]["home_region"]),
             (&json!("force-release"), &json!("worker is gone"), &json!("eu"))
@@ -283,7 +283,8 @@ fn the_audit_is_one_list_over_all_homes() {
         }
         let expected: Vec<String> = (0..25).rev().map(|k| format!("reason {k}")).collect();
         for limit in [1, 4, 25, 1000] {
-            let all = pages(&url, &format!("/v1/audit?topic={t}"), "entries", limit).await;
+            let mut all = pages(&url, &format!("/v1/audit?topic={t}"), "entries", limit).await;
+            assert_eq!(all.pop().unwrap()["action"], "create-topic");
             let reasons: Vec<&str> = all.iter().map(|e| e["reason"].as_str().unwrap()).collect();
             assert_eq!(reasons, expected, "{limit} a page");
             assert!(all.iter().all(|e| e["actor"] == "anonymous" && e["action"] == "forget" && e["topic"] == json!(t)), "{all:?}");

@@ -6,7 +6,7 @@ mod interrupted;
 mod move_server;
 pub mod operator;
 mod regions;
-mod reshard;
+pub mod reshard;
 mod restore;
 
 use std::time::Duration;
@@ -21,7 +21,7 @@ use crate::cold::{all_are, check_all};
 use crate::harness::{dedup_command, error_of, options, run, stdout_of};
 use crate::machines::{entity, event, machine, switch};
 
-const SHARDS: [&str; 3] = ["eu", "eu2", "eu3"];
+pub const SHARDS: [&str; 3] = ["eu", "eu2", "eu3"];
 
 async fn sharded() -> Testbed {
     let mut options = options(&["eu"], 1);
@@ -35,7 +35,7 @@ fn shard_of(key: &str) -> &'static str {
 }
 
 /// A key that starts with `eu:<name>` and belongs to this shard.
-fn key_in(shard: &str, name: &str) -> String {
+pub fn key_in(shard: &str, name: &str) -> String {
     (0..).map(|n| format!("eu:{name}-{n}")).find(|key| shard_of(key) == shard).unwrap()
 }
 

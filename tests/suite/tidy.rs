@@ -180,7 +180,7 @@ fn each_case_is_in_the_catalogue() {
     for (_, text) in texts(&["rs"]).into_iter().filter(|(name, _)| name.starts_with("tests/") && !name.ends_with("/tidy.rs")) {
         for line in text.lines().map(str::trim_start) {
             if line.starts_with("//") {
-                // Promises are called P1 to P11.
+                // Promises are called P1 to P16.
                 named.extend(cases(line).into_iter().filter(|id| !id.starts_with('P')));
             } else if let Some((_, rest)) = line.split_once("case_").filter(|_| line.starts_with("fn ")) {
                 let ids = rest.split('_').take_while(|id| id.len() == 2 && id.ends_with(|c: char| c.is_ascii_digit()));

@@ -19,6 +19,8 @@ pub struct Summary {
     pub end: End,
     /// Open, released or issued records, which format 1 omits.
     pub unfinished: u64,
+    /// Held keys of the exported topics, if the format omits them.
+    pub omitted_held: i64,
     /// Records of deleted or forgotten topics, which no request can reach.
     pub unreachable: u64,
 }
@@ -41,6 +43,7 @@ pub async fn export<W: Write + Send + 'static>(
     commit: fn(W) -> io::Result<()>,
     mut progress: impl FnMut(u64),
 ) -> Result<Summary, ExportError> {
+    let omitted_held = count_omitted_held(home, scope).await.map_err(ExportError::Home)?;
     let mut encoder = Encoder {
         out: BufWriter::with_capacity(1 << 20, out),
         home: home.name.clone(),
@@ -48,7 +51,7 @@ pub async fn export<W: Write + Send + 'static>(
         is_full: scope.full,
         scopes,
         topics: HashMap::new(),
-        summary: Summary::default(),
+        summary: Summary { omitted_held, ..Summary::default() },
     };
     let (sender, pages) = sync_channel(PAGES_AHEAD);
     let thread = std::thread::spawn(move || pages.into_iter().try_for_each(|page| encoder.page(page)).map(|()| encoder));
@@ -64,6 +67,13 @@ pub async fn export<W: Write + Send + 'static>(
     let encoder = thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)).map_err(ExportError::Output)?;
     was_read.map_err(ExportError::Home)?;
     encoder.finish(commit).map_err(ExportError::Output)
+}
+
+async fn count_omitted_held(home: &Session, scope: &ReadScope) -> Result<i64, Error> {
+    if scope.full {
+        return Ok(0);
+    }
+    Ok(home.janitor.client.query_one("SELECT dedup.export_held_v1($1) /* dedup: export */", &[&scope.topic]).await?.try_get(0)?)
 }
 
 /// Turns pages into lines.

@@ -139,6 +139,18 @@ pub const SABOTAGES: &[Sabotage] = &[
         edits: &[("judge_v2", "WHEN dedup.holds_on_lapse(rules) THEN 9", "WHEN false THEN 9")],
     },
     Sabotage {
+        name: "held-expires",
+        what: "a held claim expires with its window",
+        fault: "none",
+        edits: &[("is_held_row", "RETURN EXISTS (", "RETURN false AND EXISTS (")],
+    },
+    Sabotage {
+        name: "held-not-counted",
+        what: "held claims are neither counted nor listed",
+        fault: "none",
+        edits: &[("listed_state", "WHERE (u.has_key OR", "WHERE false AND (u.has_key OR")],
+    },
+    Sabotage {
         name: "observing-changes-verdicts",
         what: "where verdicts are only observed, what is done is decided anew",
         fault: "none",

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use dedup_checker::{Applied, Entity, Issued, Schemes, Step};
+use dedup_checker::{Applied, Entity, Held, Issued, Schemes, Step};
 use futures_util::future::{join, join_all};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -45,6 +45,7 @@ impl Seen {
         }
         let mut all = std::mem::take(&mut *self.told.lock().expect("no panic while held"));
         all.initial = "off".into();
+        read_held(world, &mut all.held).await?;
         let entities = std::mem::take(&mut *self.asked.lock().expect("no panic while held"));
         for (machine, name) in entities {
             let mut tries = 0;
@@ -73,6 +74,27 @@ impl Seen {
         }
         Ok(all)
     }
+}
+
+/// Lists the held keys, and then tries to free them with an update that omits the policy.
+async fn read_held(world: &World, held: &mut Held) -> anyhow::Result<()> {
+    let (mut cursor, started) = (String::new(), Instant::now());
+    loop {
+        let page = match world.net.get(0, &format!("/v1/claims?topic={HELD}&state=in_doubt&limit=1000{cursor}")).await {
+            Ok(page) if page["incomplete"] == json!([]) => page,
+            other if started.elapsed() > SETTLING => anyhow::bail!("the held keys cannot be listed: {other:?}"),
+            _ => {
+                tokio::time::sleep(Duration::from_millis(50)).await;
+                continue;
+            }
+        };
+        held.listed.extend(page["claims"].as_array().into_iter().flatten().map(|claim| text(claim, "key")));
+        let Some(next) = page["next_cursor"].as_str() else { break };
+        cursor = format!("&cursor={next}");
+    }
+    let update = world.net.topic(0, reqwest::Method::PUT, HELD, Some(json!({"window_ms": 2000, "lease_ms": 1000})), None).await;
+    held.accepted_omission = update.is_some_and(|(status, ..)| status == 200);
+    Ok(())
 }
 
 fn text(body: &Value, name: &str) -> String {
@@ -153,6 +175,9 @@ async fn event(world: &World, rng: &mut StdRng, known: &mut (u64, u64)) {
         body["request_id"] = json!(request);
         let told = answer(world, rng, &format!("/v1/machines/{}/events", MACHINES[machine]), &body).await?;
         let mut seen = world.schemes.told.lock().expect("no panic while held");
+        if told["verdict"] == "duplicate" || told["verdict"] == "applied" {
+            seen.held.compensations.push((event_id.clone(), told["compensate"].as_str().map(Into::into)));
+        }
         if told["verdict"] == "duplicate" {
             seen.duplicates.push((entity.clone(), event_id.clone()));
         } else if told["verdict"] == "applied" {
@@ -230,7 +255,9 @@ async fn held(world: &World, rng: &mut StdRng, lapsing: &mut VecDeque<(Instant, 
     if lapsing.front().is_some_and(|(since, _)| since.elapsed() > LEASE + Duration::from_millis(100))
         && let Some((_, key)) = lapsing.pop_front()
     {
-        once(world, rng, &path, &key).await;
+        if once(world, rng, &path, &key).await.is_some_and(|told| told["verdict"] == "in_doubt") {
+            world.schemes.told.lock().expect("no panic while held").held.in_doubt.push(key);
+        }
         return;
     }
     let key = format!("{}:h-{}", world.homes[0], world.request());

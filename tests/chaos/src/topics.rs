@@ -11,7 +11,7 @@ pub const GROUPED: &str = "chaos-grouped";
 
 /// Keys are issued.
 pub const ISSUED: &str = "chaos-issued";
-/// Lapsed claims are held.
+/// Lapsed claims are held, and their window ends with their lease.
 pub const HELD: &str = "chaos-held";
 /// Verdicts are counted, and not told.
 pub const OBSERVED: &str = "chaos-observed";
@@ -27,7 +27,7 @@ pub const KEEP_MS: u64 = 4000;
 /// Path and what is put of each topic and machine.
 pub fn all() -> Vec<(String, Value)> {
     let machine = |order| {
-        json!({"window_ms": 86_400_000, "history": 256, "order": order, "initial": "off",
+        json!({"window_ms": 86_400_000, "history": 256, "order": order, "initial": "off", "compensate": {"on": {"stop": "refund"}},
                "transitions": {"off": {"start": "on"}, "on": {"stop": "off", "hold": "held"}, "held": {"stop": "off", "start": "on"}}})
     };
     let loose =
@@ -37,7 +37,7 @@ pub fn all() -> Vec<(String, Value)> {
         (format!("topics/{SHORT}"), json!({"window_ms": 3000})),
         (format!("topics/{GROUPED}"), json!({"window_ms": 86_400_000, "keep_results_ms": KEEP_MS})),
         (format!("topics/{ISSUED}"), json!({"window_ms": 86_400_000, "keys": "issued"})),
-        (format!("topics/{HELD}"), json!({"window_ms": 86_400_000, "lease_ms": 1000, "on_lapse": "hold"})),
+        (format!("topics/{HELD}"), json!({"window_ms": 1000, "lease_ms": 1000, "on_lapse": "hold"})),
         (format!("topics/{OBSERVED}"), json!({"window_ms": 86_400_000, "mode": "observe"})),
         (format!("machines/{}", MACHINES[0]), machine("arrival")),
         (format!("machines/{}", MACHINES[1]), machine("event_time")),

@@ -10,6 +10,7 @@
 //! A call whose outcome is not known may have happened at any time after it was sent, or never. A search that runs out of time is no pass.
 
 mod check;
+mod held;
 mod history;
 mod keyed;
 mod linear;
@@ -19,6 +20,7 @@ mod schemes;
 mod search;
 
 pub use check::{Limits, Outcome, check};
+pub use held::Held;
 pub use history::{Answer, Call, Conflict, Kind, Line, Out, Return, Taken, Verdict, read_history};
 pub use keyed::{Histories, Op};
 pub use linear::{Violation, cut_short, key_violations, results_kept};

@@ -4,6 +4,7 @@
 
 use std::collections::{HashMap, HashSet};
 
+use crate::held::Held;
 use crate::linear::Violation;
 
 /// Somebody was told that an event was applied.
@@ -75,6 +76,8 @@ pub struct Schemes {
     pub issued: Vec<Issued>,
     /// Ids by who was given them, in his order. They are of one home.
     pub ids: Vec<Vec<String>>,
+    /// Held keys and compensations.
+    pub held: Held,
 }
 
 impl Schemes {
@@ -83,7 +86,7 @@ impl Schemes {
     /// S8 nobody is first with an issued key after its expiry.
     #[must_use]
     pub fn violations(&self) -> Vec<Violation> {
-        let mut found = Vec::new();
+        let mut found = self.held.violations();
         let mut say = |invariant, what: String| found.push(Violation { invariant, what, ops: Vec::new() });
         let mut kept: HashMap<(&str, &str), (&Step, bool)> = HashMap::new();
         for entity in &self.entities {
@@ -182,6 +185,7 @@ mod tests {
             firsts: vec![("k".into(), "r1".into()), ("k".into(), "r1".into()), ("l".into(), "r2".into())],
             issued: vec![Issued { key: "i".into(), expires_ms: 1000, first_ms: 999 }],
             ids: vec![vec!["eu:1".into(), "eu:3".into()], vec!["eu:2".into()]],
+            ..Schemes::default()
         }
     }
 

@@ -96,3 +96,22 @@ fn entities_move_with_their_home() {
         assert!(carry().await.contains("2 entities (0 imported)"), "the later version stays");
     });
 }
+
+#[test]
+fn an_archived_event_still_returns_its_compensation() {
+    run(async {
+        let mut cold = Cold::start("warm_ms = 0\n").await;
+        let url = cold.url();
+        let name =
+            crate::machines::machine(&url, "archived", crate::machines::with(order(), json!({"window_ms": 30 * 86_400_000_i64}))).await;
+        let send =
+            async |event: &str| crate::machines::event(&url, &name, json!({"entity": "eu:1", "event": event, "event_id": event})).await;
+        send("pay").await.is("applied");
+        send("cancel").await.is("applied");
+        for _ in 0..3 {
+            cold.next_day().await;
+        }
+        assert!(cold.archives().await > 0);
+        assert_eq!(send("cancel").await.is("duplicate").body["compensate"], "refund");
+    });
+}

@@ -149,7 +149,8 @@ fn an_export_replaces_nothing_but_files() {
             check(&url, &t, json!({"key": format!("eu:{k}")})).await.is("first");
         }
         let export = async |to: &str| cold.run("export", &["--output", dir.join(to).to_str().unwrap()]).await;
-        let whole = |text: &str| text.starts_with("{\"dedup_export\":") && text.contains("{\"dedup_export_end\":50,");
+        // The keys, and the audit entry of their topic.
+        let whole = |text: &str| text.starts_with("{\"dedup_export\":") && text.contains("{\"dedup_export_end\":51,");
         let read = |name: &str| std::fs::read_to_string(dir.join(name)).unwrap();
         std::fs::write(dir.join("old"), "old").unwrap();
         symlink("old", dir.join("link")).unwrap();

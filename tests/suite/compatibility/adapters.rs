@@ -191,6 +191,31 @@ fn the_calls_of_the_first_releases_see_todays_data() {
 }
 
 #[test]
+fn an_old_instance_lists_held_keys_but_cannot_remove_their_policy() {
+    run(async {
+        let home = Home::start().await;
+        let (url, identity) = (&home.url, &home.identity);
+        let topic = topic_with(url, "old", json!({"window_ms": 86_400_000, "on_failure": "hold"})).await;
+        crate::held::hold(url, &topic, "eu:k").await;
+        let list = format!("dedup.open_claims_v1({identity}, '{{{topic}}}', '{{in_doubt}}', 0, NULL, 10, 100)");
+        assert_eq!(call(&home.service, &list).await["key"], json!(["eu:k"]));
+        assert_eq!(
+            call(&home.service, &format!("dedup.audit_v1({identity}, '{topic}', {NO_DEADLINE}, 1)")).await["action"],
+            "create-topic"
+        );
+
+        let update = async |policies: &str| {
+            let sql = "SELECT FROM dedup.topics t, dedup.put_topic_v2(t.name, t.version + 1, gen_random_uuid(), t.generation, '{}', false,
+                         t.window_ms * 2, t.lease_ms, t.lease_max_ms, t.keep_key, NULL, t.keep_results_ms, $2, true, false, NULL) WHERE t.name = $1";
+            home.owner.execute(sql, &[&topic, &policies]).await
+        };
+        assert!(update("{}").await.unwrap_err().as_db_error().unwrap().message().contains("removes the hold policy"));
+        update(r#"{"on_failure": "hold", "on_lapse": "hold"}"#).await.unwrap();
+        claim(url, &topic, json!({"key": "eu:k"})).await.is("in_doubt");
+    });
+}
+
+#[test]
 fn an_old_import_loads_entities() {
     run(async {
         let home = Home::start().await;

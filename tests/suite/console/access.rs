@@ -89,10 +89,10 @@ fn lists_and_counts_are_filtered_before_paging() {
                 eu.admin(Method::POST, &format!("/v1/topics/{topic}/claims"), json!({"key": key, "lease_ms": 1_000})).await;
             }
         }
-        for (path, list) in [("/v1/conflicts?limit=2", "conflicts"), ("/v1/audit?limit=2", "entries")] {
+        for (path, list, count) in [("/v1/conflicts?limit=2", "conflicts", 1), ("/v1/audit?limit=3", "entries", 2)] {
             let page = eu.call("mine", Method::GET, path, Value::Null).await.body;
             let topics: Vec<&Value> = page[list].as_array().unwrap().iter().map(|entry| &entry["topic"]).collect();
-            assert_eq!((topics, &page["next_cursor"]), (vec![&json!("mine")], &Value::Null), "{page}");
+            assert_eq!((topics, &page["next_cursor"]), (vec![&json!("mine"); count], &Value::Null), "{page}");
         }
         for (name, conflicts, claims) in
             [("admin", "121 keys of home eu", "4 claims in doubt in home eu"), ("mine", ">1 key of home eu", "1 claim in doubt in home eu")]
@@ -131,6 +131,7 @@ fn conflicts_are_acknowledged_in_bulk_within_the_callers_topics() {
 
         // The open conflict is the oldest row, and does not keep the others from being removed.
         let trim = "SELECT dedup.trim_v1(86400000, -60000, 86400000, 1)";
+        owner.batch_execute("DELETE FROM dedup.audit").await.unwrap();
         assert_eq!(owner.query_one(trim, &[]).await.unwrap().get::<_, i32>(0), 1);
     });
 }

@@ -44,7 +44,8 @@ fn lookups_and_lists_explain_groups_fields_and_durations() {
         let url = url("eu", 0).await;
         let topic = topic_with(&url, "week", json!({"window_ms": 604_800_000, "lease_ms": 90_500})).await;
         claim(&url, &topic, json!({"key": "eu:1", "group": "billing"})).await.is("first");
-        Visitor::new(&url).find(&topic, "eu:1").await.has("in the group <b>default</b>").has("another group");
+        let in_default_group = [("topic", topic.as_str()), ("group", "default"), ("key", "eu:1")];
+        Visitor::new(&url).post("/console/key", &in_default_group).await.has("in the group <b>default</b>").has("another group");
         assert!(dedup(&url, &["keys", "lookup", "--topic", &topic, "eu:1"]).await.contains("pass --group"));
         assert!(dedup(&url, &["keys", "forget", "--topic", &topic, "--reason", "test", "eu:1"]).await.contains("pass --group"));
         let found = dedup(&url, &["keys", "lookup", "--topic", &topic, "--group", "billing", "eu:1"]).await;

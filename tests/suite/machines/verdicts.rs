@@ -84,6 +84,34 @@ fn compensation_is_named() {
     });
 }
 
+#[test]
+fn a_redelivery_learns_the_compensation_of_the_first_delivery() {
+    run(async {
+        let (here, caller) = (url("eu", 0).await, caller().await);
+        let m = machine(&here, "redelivered", order()).await;
+        for (i, first_way) in WAYS.into_iter().enumerate() {
+            for events in [["pay", "cancel"], ["cancel", "pay"]] {
+                let [earlier, later] =
+                    events.map(|name| json!({"entity": format!("eu:{i}-{}", events[0]), "event": name, "event_id": name}));
+                first_way.tell(&caller, &m, earlier.clone()).await;
+                let first = first_way.tell(&caller, &m, later.clone()).await;
+                assert_eq!(first["compensate"], "refund", "{first}");
+                let verdict = if first["verdict"] == "applied" { "duplicate" } else { "rejected" };
+                // The second round comes from the caches.
+                for way in WAYS.into_iter().chain(WAYS) {
+                    let again = way.tell(&caller, &m, later.clone()).await;
+                    assert_eq!((&again["verdict"], &again["compensate"]), (&json!(verdict), &json!("refund")), "{way:?} {again}");
+                    assert_eq!(way.tell(&caller, &m, earlier.clone()).await["compensate"], Value::Null);
+                }
+            }
+        }
+        event(&here, &m, json!({"entity": "eu:batch", "event": "pay"})).await.is("applied");
+        let cancel = json!({"entity": "eu:batch", "event": "cancel", "event_id": "c"});
+        let batch = post(&here, &format!("/v1/machines/{m}/events/batch"), json!({"items": [cancel, cancel]})).await.body;
+        assert_eq!([0, 1].map(|item| batch["results"][item]["compensate"].as_str()), [Some("refund"); 2], "{batch}");
+    });
+}
+
 /// P11: answers in request order; events of one entity are applied in theirs; of equal ids the first one counts; a bad item harms nobody.
 /// Seen to fail with events of one entity applied in the order of their records.
 #[test]

@@ -14,7 +14,7 @@ use crate::inbox::{RECEIPT, complete_with_receipt, forget, last_forgotten};
 use crate::machines::{entity, event, machine, switch};
 
 /// No caches, so that every verdict comes from a home.
-pub(super) async fn prepared(homes: &[&str], instances: usize) -> Testbed {
+pub async fn prepared(homes: &[&str], instances: usize) -> Testbed {
     let mut options = options(&["eu"], instances);
     options.redis = false;
     options.extra_tables = "[local]\nbytes = 0\n".into();
@@ -22,7 +22,7 @@ pub(super) async fn prepared(homes: &[&str], instances: usize) -> Testbed {
     Testbed::start(options).await.unwrap()
 }
 
-pub(super) fn reshard(testbed: &Testbed) -> Command {
+pub fn reshard(testbed: &Testbed) -> Command {
     dedup(testbed, &["reshard", "--prefix", "eu", "--owner", "dedup_owner", "--max-pause-ms", "20000"])
 }
 
@@ -35,7 +35,7 @@ pub(super) async fn crash_at(testbed: &Testbed, point: &str) {
 }
 
 /// Waits until the instance has followed the switch and serves every shard.
-pub(super) async fn switched(url: &str, topic: &str, key: &str, home: &str) {
+pub async fn switched(url: &str, topic: &str, key: &str, home: &str) {
     wait_until("the key has its new home", Duration::from_secs(20), || async {
         let found = post(url, &format!("/v1/topics/{topic}/records/lookup"), json!({"key": key})).await;
         if found.body["home_region"] == home { Ok(()) } else { Err(format!("{found:?}")) }

@@ -74,7 +74,7 @@ pub async fn run(args: ExportArgs) -> anyhow::Result<ExitCode> {
         None => export(&mut home, scopes, &scope, io::stdout(), |_| Ok(()), count).await,
     };
     progress.end();
-    let Summary { end, unfinished, unreachable } = exported.map_err(|error| match error {
+    let Summary { end, unfinished, omitted_held, unreachable } = exported.map_err(|error| match error {
         ExportError::Home(error) => error.into(),
         ExportError::Output(error) => anyhow::Error::from(error).context(cannot_write()),
     })?;
@@ -93,5 +93,11 @@ pub async fn run(args: ExportArgs) -> anyhow::Result<ExitCode> {
         unfinished,
         unreachable
     ));
+    if omitted_held > 0 {
+        note(&format!(
+            "warning: {omitted_held} held keys are not in this file, so a home that imports it would run their work again; \
+             resolve them and export again, or export without --topic and --format"
+        ));
+    }
     Ok(ExitCode::SUCCESS)
 }

@@ -33,13 +33,15 @@ pub async fn page(request: HttpRequest, service: Data<Service>) -> Result<HttpRe
                 @for deed in &found.entries {
                     tr {
                         th scope="row" {
-                            b { (inert(&deed.actor)) } " " (deed.action.replace('-', " "))
+                            b { (inert(&deed.actor)) } " " (action_label(&deed.action))
                             small { (clock_text(deed.at.as_deref())) " · " (deed.home_region) }
                         }
                         td {
                             @if !deed.changes.is_empty() {
                                 @for (name, change) in &deed.changes {
-                                    div.wraps { (name) ": " (setting(&change.old)) " → " (setting(&change.new)) }
+                                    div.wraps {
+                                        (name) ": " @if deed.action != "create-topic" { (setting(&change.old)) " → " } (setting(&change.new))
+                                    }
                                 }
                                 small { (deed.topic) }
                             } @else {
@@ -55,6 +57,13 @@ pub async fn page(request: HttpRequest, service: Data<Service>) -> Result<HttpRe
         @if let Some(next) = &found.next_cursor { p { a href={ "/console/audit?cursor=" (next) } { "Older entries" } } }
     };
     Ok(layout::ok(layout::page(&service, &visitor, Tab::Audit, &content)))
+}
+
+fn action_label(action: &str) -> String {
+    match action.strip_prefix("resolve-") {
+        Some(outcome) => format!("resolve as {outcome}"),
+        None => action.replace('-', " "),
+    }
 }
 
 /// The definition of a state machine can be long. The API has the whole value.

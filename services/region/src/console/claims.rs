@@ -7,6 +7,7 @@ use dedup_store::{COUNTED_MAX, OpenState};
 use maud::{Markup, html};
 
 use super::action_kind::OUTCOMES;
+use super::form::Form;
 use super::inert::{inert, shortened};
 use super::key_view::linked;
 use super::layout::{self, Tab};
@@ -31,7 +32,7 @@ pub async fn page(request: HttpRequest, service: Data<Service>) -> Result<HttpRe
     let visitor = enter(&request, &service).await?;
     visitor.caller.needs(Role::Operate)?;
     let params = Params::read(&request, &PARAMETERS)?;
-    let list = list(&request, &service, &visitor, &params).await?;
+    let list = list(&request, &service, &visitor, &params, None).await?;
     Ok(layout::ok(layout::page(&service, &visitor, Tab::Claims, &html! { h1 { "Open claims" } (list) })))
 }
 
@@ -40,9 +41,10 @@ pub async fn resolve(request: HttpRequest, payload: Payload, service: Data<Servi
     let visitor = enter(&request, &service).await?;
     visitor.caller.needs(Role::Operate)?;
     let params = Params::read(&request, &PARAMETERS)?;
-    let report = selection::resolve(&request, payload, &service, &visitor).await;
+    let form = selection::read_form(&request, payload, &visitor).await?;
+    let report = selection::resolve(&form, &service, &visitor).await;
     // The operator must see the report even if the list fails.
-    let list = list(&request, &service, &visitor, &params).await;
+    let list = list(&request, &service, &visitor, &params, Some(&form)).await;
     let content = html! {
         h1 { "Open claims" }
         @for part in [&report, &list] {
@@ -59,7 +61,14 @@ pub async fn resolve(request: HttpRequest, payload: Payload, service: Data<Servi
     })
 }
 
-async fn list(request: &HttpRequest, service: &Service, visitor: &Visitor, params: &Params) -> Result<Markup, Problem> {
+/// The outcome and reason of `sent` are filled in again, because they usually apply to the next page too.
+async fn list(
+    request: &HttpRequest,
+    service: &Service,
+    visitor: &Visitor,
+    params: &Params,
+    sent: Option<&Form>,
+) -> Result<Markup, Problem> {
     let mut found = list_open(service, request, &visitor.caller, params, params.limit()?).await?;
     found.claims.sort_by_key(|claim| std::cmp::Reverse(claim.age_ms));
     let (counts, mut incomplete) = count_open(service, request, &visitor.caller, params.get("topic"), &found.incomplete).await?;
@@ -69,13 +78,15 @@ async fn list(request: &HttpRequest, service: &Service, visitor: &Visitor, param
         (state_counts(params, &counts))
         (filters(service, visitor, params))
         @if !incomplete.is_empty() { p.notice.bad { "Incomplete list. No response from: " (incomplete.join(", ")) } }
-        @if has_held { (resolve_form(visitor, params)) }
+        @if has_held { (resolve_form(visitor, params, sent)) }
         section {
             @if found.claims.is_empty() { p { "No claims found." } } @else {
                 table.claims.open {
                     thead { tr {
-                        th.pick scope="col" {
-                            @if has_held { input type="checkbox" data-select-all aria-label="Select all held keys on this page" hidden; }
+                        @if has_held {
+                            th.pick scope="col" { input type="checkbox" data-select-all aria-label="Select all held keys on this page" hidden; }
+                        } @else {
+                            td.pick {}
                         }
                         th scope="col" { "Key" }
                         th scope="col" { "State" }
@@ -88,6 +99,7 @@ async fn list(request: &HttpRequest, service: &Service, visitor: &Visitor, param
         p.pages {
             @if params.get("cursor").is_some() { a href=(address(params, &[("cursor", None)])) { "First page" } }
             @if let Some(next) = &found.next_cursor { a href=(address(params, &[("cursor", Some(next))])) { "Next page" } }
+            span.hint { (grouped(found.claims.len() as u64)) " shown" @if found.next_cursor.is_some() { ", more follow" } }
         }
     })
 }
@@ -148,7 +160,8 @@ fn filters(service: &Service, visitor: &Visitor, params: &Params) -> Markup {
 }
 
 /// The checkboxes belong to this form by its id, because each key's link is a form too, and forms cannot be nested.
-fn resolve_form(visitor: &Visitor, params: &Params) -> Markup {
+fn resolve_form(visitor: &Visitor, params: &Params, sent: Option<&Form>) -> Markup {
+    let sent = |name| sent.map_or("", |form| form.get(name));
     html! {
         section {
             form #resolve.stack method="post" action=(address(params, &[])) {
@@ -156,13 +169,13 @@ fn resolve_form(visitor: &Visitor, params: &Params) -> Markup {
                 fieldset {
                     legend { "Find out what happened to the work, select its keys below, and record the outcome" }
                     @for (word, _, means) in OUTCOMES {
-                        label.choice { input type="radio" name="as" value=(word) required; span { (means) } }
+                        label.choice { input type="radio" name="as" value=(word) checked[sent("as") == word] required; span { (means) } }
                     }
                 }
                 div.ask {
                     div {
                         label for="reason" { "Reason (saved in the audit log)" }
-                        input #reason name="reason" required maxlength="1024" autocomplete="off";
+                        input #reason name="reason" value=(sent("reason")) required maxlength="1024" autocomplete="off";
                     }
                     button.main type="submit" { "Resolve selected keys" }
                 }

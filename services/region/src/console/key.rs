@@ -22,7 +22,7 @@ use crate::wire::{FindBody, FindRequest, LookupRequest};
 /// The page before anything is asked. (A link to a key has it behind the `#`, from where a script puts it into the form.)
 pub async fn empty(request: HttpRequest, service: Data<Service>) -> Result<HttpResponse, Refused> {
     let visitor = enter(&request, &service).await?;
-    let page = asking(&service, &visitor, &Meant { topic: "", group: "", key: "" });
+    let page = html! { h1 { "Find a key" } (asking(&service, &visitor, &Meant { topic: "", group: "", key: "" })) };
     Ok(layout::ok(layout::page(&service, &visitor, Tab::Key, &page)))
 }
 
@@ -71,6 +71,7 @@ pub async fn shown(request: &HttpRequest, service: &Service, visitor: &Visitor, 
 /// The page that says what is wrong, with what was entered.
 pub fn mistaken(service: &Service, visitor: &Visitor, meant: &Meant<'_>, problem: &Problem, done: Option<&Markup>) -> HttpResponse {
     let content = html! {
+        h1 { "Find a key" }
         @if let Some(done) = done { p.notice.good role="status" { (done) } }
         p.notice.bad role="alert" { (super::inert::inert(&problem.detail)) }
         (asking(service, visitor, meant))

@@ -37,17 +37,20 @@ pub fn checkbox_value(claim: &OpenClaimBody) -> String {
     format!("{} {} {} {label}", claim.topic, claim.record, claim.fence)
 }
 
+pub async fn read_form(request: &HttpRequest, payload: Payload, visitor: &Visitor) -> Result<Form, Problem> {
+    Form::read_up_to(request, payload, FORM_BYTES_MAX).await?.proven(visitor)
+}
+
 /// Returns the report. An error means that nothing was changed.
-pub async fn resolve(request: &HttpRequest, payload: Payload, service: &Service, visitor: &Visitor) -> Result<Markup, Problem> {
-    let form = Form::read_up_to(request, payload, FORM_BYTES_MAX).await?.proven(visitor)?;
-    let ((r#as, means), reason) = (outcome_of(&form)?, check_reason(form.get("reason"))?);
+pub async fn resolve(form: &Form, service: &Service, visitor: &Visitor) -> Result<Markup, Problem> {
+    let ((r#as, means), reason) = (outcome_of(form)?, check_reason(form.get("reason"))?);
     let (mut resolved, mut unfinished) = (0, Vec::new());
-    for (topic, selected) in by_topic(&form)? {
+    for (topic, selected) in by_topic(form)? {
         for batch in selected.chunks(service.limits().batch_items) {
             let results = resolve_batch(service, visitor, topic, batch, r#as, reason).await;
             let results = results.unwrap_or_else(|problem| batch.iter().map(|_| Err(problem.clone())).collect());
             resolved += results.iter().flatten().map(|result| u64::from(result.status == "resolved")).sum::<u64>();
-            unfinished.extend(batch.iter().zip(results).filter_map(|(claim, result)| Some((claim.label, why_unfinished(result)?))));
+            unfinished.extend(batch.iter().zip(results).filter_map(|(claim, result)| Some((claim.label, topic, why_unfinished(result)?))));
         }
     }
     Ok(html! {
@@ -57,7 +60,11 @@ pub async fn resolve(request: &HttpRequest, payload: Payload, service: &Service,
         @if !unfinished.is_empty() {
             section role="alert" {
                 h2 { "Not resolved: " (grouped(unfinished.len() as u64)) }
-                table { @for (label, why) in &unfinished { tr { th scope="row" { bdi { (inert(label)) } } td { (inert(why)) } } } }
+                table {
+                    @for (label, topic, why) in &unfinished {
+                        tr { th scope="row" { bdi { (inert(label)) } small { (inert(topic)) } } td { (inert(why)) } }
+                    }
+                }
             }
         }
     })

@@ -88,7 +88,7 @@ pub fn story(looked: &Looked, policy: &TopicPolicy, group: &str) -> Markup {
             @if record.attempt > 1 { " This was attempt " (record.attempt) "." }
         }
         @if let Some(note) = &looked.note {
-            p.wraps { @if record.is_held_failure() { "Error: “" } @else { "Note: “" } bdi { (inert(note)) } "”" }
+            p.wraps.note tabindex="0" { @if record.is_held_failure() { "Error: “" } @else { "Note: “" } bdi { (inert(note)) } "”" }
         }
         p {
             @if state_now(record, policy.rules(), now) == "in_doubt" {

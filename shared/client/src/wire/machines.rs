@@ -168,7 +168,7 @@ pub struct EventAnswer {
     pub version: Option<u64>,
     /// The entity's current state, if this event did not determine it.
     pub state: Option<String>,
-    /// The compensating action that the machine defines for this event in this state.
+    /// The compensating action that the machine defines for this event in this state. A duplicate returns it too.
     pub compensate: Option<String>,
     /// With `order: event_time`: whether later events were already recorded.
     #[serde(default)]

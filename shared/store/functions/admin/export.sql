@@ -58,9 +58,9 @@ CREATE OR REPLACE FUNCTION dedup.table_catalog_v1()
     ('entity_pass',     'local',      NULL, 'the janitor starts a new pass'),
     ('untrimmed_entities', 'local',   NULL, 'later events ask again'),
     ('unfinished_claims', 'local',    NULL, 'rebuilt from the imported claims'),
-  ('unfinished_backfill', 'local',  NULL, 'progress of dedup migrate'),
-  ('topic_groups',    'local',      NULL, 'noted again as the groups are used'),
-  ('id_flushes',      'local',      NULL, 'always empty'),
+    ('unfinished_backfill', 'local',  NULL, 'progress of dedup migrate'),
+    ('topic_groups',    'local',      NULL, 'noted again as the groups are used'),
+    ('id_flushes',      'local',      NULL, 'always empty'),
     ('move_changes',    'local',      NULL, 'progress of dedup reshard'),
     ('imports',         'local',      NULL, 'progress of imports into this database'),
     ('import_rows',     'local',      NULL, 'progress of imports into this database'),
@@ -129,5 +129,14 @@ CREATE OR REPLACE FUNCTION dedup.export_entities_v1(p_after uuid, p_limit int)
    WHERE e.digest > p_after AND NOT t.deleted
    ORDER BY e.digest LIMIT p_limit $$;
 
-GRANT EXECUTE ON FUNCTION dedup.table_catalog_v1(), dedup.export_home_v1(),
+-- The number of held claims in one topic or all. Format 1 cannot store them.
+CREATE OR REPLACE FUNCTION dedup.export_held_v1(p_topic int) RETURNS bigint
+  LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+  PERFORM dedup.lock_layout();
+  RETURN (SELECT coalesce(sum(dedup.count_held(t.name)), 0) FROM dedup.topics t
+           WHERE t.topic_id = coalesce(p_topic, t.topic_id) AND NOT t.deleted);
+END $$;
+
+GRANT EXECUTE ON FUNCTION dedup.table_catalog_v1(), dedup.export_home_v1(), dedup.export_held_v1,
   dedup.export_rows_v1(text, int), dedup.export_entities_v1(uuid, int) TO dedup_janitor;

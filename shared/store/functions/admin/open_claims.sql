@@ -33,24 +33,17 @@ CREATE OR REPLACE FUNCTION dedup.listed_state(u dedup.unfinished_claims, p_now b
      AND NOT EXISTS (SELECT FROM dedup.floors o
                       WHERE o.topic_id = u.topic_id AND o.grp IN ('', u.grp) AND u.fence < o.fence) $$;
 
--- Whether the note and the owner of a claim contain these texts, in any case. Null matches all.
-CREATE OR REPLACE FUNCTION dedup.matches_texts(u dedup.unfinished_claims, p_note text, p_owner text)
-  RETURNS boolean LANGUAGE plpgsql STABLE AS $$
-BEGIN
-  RETURN EXISTS (
-    SELECT FROM dedup.text_of(u.digest, u.fence, u.meta) x
-     WHERE (p_note IS NULL OR strpos(lower(x.note), lower(p_note)) > 0)
-       AND (p_owner IS NULL OR strpos(lower(x.owner), lower(p_owner)) > 0));
-END $$;
-
--- Returns a row if a list with these filters shows the claim.
+-- Returns a row if a list with these filters shows the claim. Its note and owner must contain p_note
+-- and p_owner, in any case, unless those are null.
 CREATE OR REPLACE FUNCTION dedup.listed_if(u dedup.unfinished_claims, p_now bigint, p_rules int,
     p_hold_from bigint, p_states text[], p_note text, p_owner text)
   RETURNS TABLE (state text, is_held boolean) LANGUAGE sql STABLE AS $$
   SELECT s.* FROM dedup.listed_state(u, p_now, p_rules, p_hold_from) s
    WHERE CASE WHEN s.state <> ALL (p_states) THEN false
               WHEN p_note IS NULL AND p_owner IS NULL THEN true
-              ELSE dedup.matches_texts(u, p_note, p_owner) END $$;
+              ELSE (SELECT (p_note IS NULL OR strpos(lower(x.note), lower(p_note)) > 0)
+                       AND (p_owner IS NULL OR strpos(lower(x.owner), lower(p_owner)) > 0)
+                      FROM dedup.text_of(u.digest, u.fence, u.meta) x) END $$;
 
 -- Those of the states that claims of a topic with these rules can have.
 CREATE OR REPLACE FUNCTION dedup.possible_states(p_states text[], p_rules int) RETURNS text[]
@@ -132,8 +125,9 @@ BEGIN
   SELECT c.*, v_now FROM dedup.list_claims(p_topics, p_states, p_note, p_owner, p_after_topic, p_after, p_limit, v_now) c;
 END $$;
 
--- Counts the claims of each topic and state, and those among them that are held. Every held or exhausted
--- claim is counted. Of the others, it reads each topic's latest p_limit open and p_released released ones.
+-- Counts the claims of each topic and state, and those among them that are held. It reads all open claims
+-- of a topic with a hold policy, and the latest p_limit of another topic. Of each topic's released claims,
+-- it reads the exhausted ones and the latest p_released others.
 CREATE OR REPLACE FUNCTION dedup.count_claims(p_topics int[], p_limit int, p_released int, p_now bigint)
   RETURNS TABLE (topic_id int, state text, claims bigint, held bigint, first_seen bigint)
   LANGUAGE plpgsql STABLE SET jit = off SET plan_cache_mode = force_generic_plan SET enable_seqscan = off

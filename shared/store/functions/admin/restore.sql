@@ -47,7 +47,7 @@ BEGIN
       deleted = i.deleted, window_ms = i.window_ms, lease_ms = i.lease_ms, lease_max_ms = i.lease_max_ms,
       keep_key = i.keep_key, default_region = i.default_region, keep_results_ms = i.keep_results_ms,
       policies = i.policies, changed_ms = i.changed_ms, shorter_windows = i.shorter_windows,
-    hold_from_ms = excluded.hold_from_ms
+      hold_from_ms = excluded.hold_from_ms
     WHERE t.closing IS NULL AND t.stamp IN (i.stamp, dedup.imported_hash(p_source, 'topics', v_id));
   IF FOUND THEN PERFORM dedup.mark_imported(p_source, 'topics', ARRAY[v_id], ARRAY[i.stamp], NULL); END IF;
   PERFORM dedup.topic_used(t.topic_id, (p_topic ->> 'used_until_ms')::bigint, dedup.now_ms())

@@ -193,6 +193,9 @@ BEGIN
       f := dedup.finished_claim(f, p_operation, r, t, v_replaced[i]);
       v_rows[i] := dedup.row_of_record(i, v_status, f, CASE WHEN r.result_hash IS NOT NULL
         THEN dedup.result_kept(r.omitted OR t.keep_results_ms = 0, t.keep_results_ms > 0) END);
+      IF dedup.is_held(f.meta, f.expires, f.ends, f.at_ms, t.rules, t.hold_from_ms) THEN
+        v_rows[i].expires := dedup.forever();
+      END IF;
       v_applied := v_applied || r;
       v_stored := v_stored || v_records[i].stored;
       v_facts := v_facts || f;

@@ -52,14 +52,14 @@ BEGIN
     c.forget_pos, c.forget_count, v_digests, v_hashes, v_fingerprints, v_terms);
   IF v_has_texts THEN
     PERFORM dedup.store_texts(
-        p_packs => dedup.packs_texts(p_topics[i.topic]),
+              p_packs => dedup.packs_texts(p_topics[i.topic]),
               p_topic => p_topics[i.topic].topic_id, p_segment => c.current_segment,
               p_digests => array_agg((i.request).digest), p_fences => array_agg(i.fence),
               p_groups => array_agg((i.request).grp),
               p_keys => CASE WHEN p_topics[i.topic].keep_key <> 'never' THEN array_agg((i.request).key) END,
               p_owners => array_agg((i.request).owner), p_replaced => array_agg(i.replaced)),
-      CASE WHEN NOT dedup.packs_texts(p_topics[i.topic]) AND count((i.request).lease_ms) > 0
-           THEN dedup.index_claims(array_agg((i.request).digest), c.current_segment) END
+            CASE WHEN NOT dedup.packs_texts(p_topics[i.topic]) AND count((i.request).lease_ms) > 0
+                 THEN dedup.index_claims(array_agg((i.request).digest), c.current_segment) END
        FROM (SELECT u.*, (u.request).topic
                FROM (SELECT unnest(p_requests) AS request, unnest(v_fences) AS fence,
                             unnest(p_replaced) AS replaced) u) i

@@ -20,6 +20,7 @@ BEGIN
     f.ends := v_now + least(r.lease_ms, dedup.window_of(r, v_now));
     v_rows := v_rows || p_records[v_item].stored;
     v_facts := v_facts || f;
+    IF v_now >= f.expires THEN f.expires := p_records[v_item].fact.expires; END IF;   -- it may still be held
     v_decisions := v_decisions || (v_item, f, NULL)::dedup.decision;
   END LOOP;
   PERFORM dedup.update_rows(v_rows, v_facts);

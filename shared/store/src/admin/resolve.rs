@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use dedup_core::{Digest, Fence, Group, HomeId, Key, Topic};
+use dedup_core::{Consistency, Digest, Fence, Group, HomeId, Key, Topic};
 use futures_util::future::join_all;
 use tokio_postgres::Row;
 
@@ -73,8 +73,13 @@ impl Admin {
         let homes = &self.tiers.homes;
         let holders: Vec<Vec<HomeId>> = homes.iter().map(|home| self.fallbacks.possible_holders(home, request.topic)).collect();
         let in_home = homes.iter().map(async |home| {
+            // A fallback home reports an outage only some time after its first grant.
+            let may_be_fallback =
+                home.topics.get(request.topic).is_some_and(|copy| copy.policy.policies.consistency != Consistency::Strong);
             let may_have = |item: &usize| match &request.records[*item].0 {
-                RecordName::Key(_, key) => key.home() == home.id || holders[usize::from(key.home().0)].contains(&home.id),
+                RecordName::Key(_, key) => {
+                    may_be_fallback || key.home() == home.id || holders[usize::from(key.home().0)].contains(&home.id)
+                }
                 RecordName::Id(_) => true,
             };
             let items: Vec<usize> = (0..request.records.len()).filter(may_have).collect();

@@ -1,0 +1,79 @@
+//! Every held key is counted and listed, whatever else the home stores.
+
+use std::time::Duration;
+
+use dedup_testbed::{Testbed, wait_until};
+use serde_json::{Value, json};
+
+use super::{claim_and_release, held_keys, hold, holding_topic, listed};
+use crate::api::{get, metrics, series};
+use crate::harness::{options, run, url};
+
+fn items(name: &str, count: usize) -> Vec<Value> {
+    (0..count).map(|n| json!({"key": format!("eu:{name}-{n}")})).collect()
+}
+
+/// The table and index rows that a call reads.
+async fn rows_read(owner: &tokio_postgres::Client, call: &str) -> i64 {
+    let total = "SELECT sum(pg_stat_get_xact_tuples_returned(oid))::bigint FROM pg_class WHERE relnamespace = 'dedup'::regnamespace";
+    owner.batch_execute("BEGIN").await.unwrap();
+    let before: i64 = owner.query_one(total, &[]).await.unwrap().get(0);
+    owner.batch_execute(&format!("SELECT dedup.{call} FROM dedup.home")).await.unwrap();
+    let after: i64 = owner.query_one(total, &[]).await.unwrap().get(0);
+    owner.batch_execute("ROLLBACK").await.unwrap();
+    after - before
+}
+
+#[test]
+fn slow_released_claims_neither_hide_held_keys_nor_make_them_costly() {
+    run(async {
+        let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();
+        let url = testbed.region("eu").instances[0].url();
+        let topic = holding_topic(&url, "crowded").await;
+        let held: Vec<String> = (0..10).map(|n| format!("eu:held-{n}")).collect();
+        for (n, keys) in held.chunks(5).enumerate() {
+            claim_and_release(&url, &topic, items(&format!("released-{n}"), 10_000), json!({"kind": "no_effect"})).await;
+            for key in keys {
+                hold(&url, &topic, key).await;
+            }
+        }
+        let page = get(&url, "/v1/claims?state=in_doubt").await.body;
+        assert_eq!((page["claims"].as_array().unwrap().len(), &page["next_cursor"]), (10, &Value::Null), "one page has them all");
+        assert_eq!(held_keys(&url, &topic).await, held);
+        wait_until("the gauge counts them", Duration::from_secs(60), || async {
+            let count = series(&metrics(&url).await, "dedup_open_claims", &["state=\"in_doubt\""]);
+            if count == 10.0 { Ok(()) } else { Err(count.to_string()) }
+        })
+        .await;
+
+        let owner = testbed.region("eu").postgres.connect("dedup_owner").await;
+        wait_until("the texts are swept", Duration::from_secs(60), || async {
+            let packed: i64 = owner.query_one("SELECT count(*) FROM dedup.packed_texts", &[]).await.unwrap().get(0);
+            if packed == 0 { Ok(()) } else { Err(packed.to_string()) }
+        })
+        .await;
+        let list = format!("open_claims_v2(home_id, secret_id, '{{{topic}}}', '{{in_doubt}}', NULL, NULL, 0, NULL, 100)");
+        for call in [list.as_str(), "gauges_v3(home_id, secret_id, 10000)", &format!("count_held('{topic}')")] {
+            let rows = rows_read(&owner, call).await;
+            assert!((10..1000).contains(&rows), "{call} read {rows} rows");
+        }
+    });
+}
+
+#[test]
+fn the_list_is_filtered_by_error_and_owner() {
+    run(async {
+        let url = url("eu", 0).await;
+        let topic = holding_topic(&url, "filtered").await;
+        for (prefix, owner, note) in
+            [("eu", "worker-1", "Gateway TIMEOUT"), ("us", "worker-2", "timeout: 100% <b>"), ("eu", "cron", "declined")]
+        {
+            let items = (0..3).map(|n| json!({"key": format!("{prefix}:{owner}-{n}"), "owner": owner})).collect();
+            claim_and_release(&url, &topic, items, json!({"note": note})).await;
+        }
+        for (filter, count) in [("note=timeout", 6), ("note=%25", 3), ("note=_", 0), ("owner=WORKER", 6), ("note=timeout&owner=-2", 3)] {
+            assert_eq!(listed(&url, &format!("state=in_doubt&topic={topic}&{filter}")).await.len(), count, "{filter}");
+        }
+        get(&url, "/v1/claims?note=%00").await.fails(400, "invalid-field");
+    });
+}

@@ -1,0 +1,84 @@
+//! Held keys whose window has ended stay held when their home is resharded or recovered.
+
+use std::time::Duration;
+
+use dedup_testbed::Testbed;
+use serde_json::json;
+
+use super::{assert_index_matches_records, held_keys, hold, resolve};
+use crate::api::{claim, complete, topic_with, wait_for_homes};
+use crate::harness::{run, stdout_of};
+use crate::shards::operator::{advance_position, assert_suspended, recover, uncached};
+use crate::shards::reshard::{prepared, reshard, switched};
+use crate::shards::{SHARDS, key_in};
+
+async fn move_clocks(testbed: &Testbed, by: Duration) {
+    let sql = format!(
+        "CREATE OR REPLACE FUNCTION dedup.now() RETURNS timestamptz LANGUAGE sql VOLATILE PARALLEL SAFE \
+         AS $$ SELECT clock_timestamp() + interval '{} seconds' $$",
+        by.as_secs()
+    );
+    for home in testbed.regions() {
+        home.postgres.connect("dedup_owner").await.batch_execute(&sql).await.unwrap();
+    }
+}
+
+#[test]
+fn slow_held_keys_move_to_their_shards() {
+    run(async {
+        let testbed = prepared(&SHARDS, 1).await;
+        let url = testbed.region("eu").instances[0].url();
+        let topic = super::holding_topic(&url, "moved").await;
+        let (failed, crashed) = (SHARDS.map(|shard| key_in(shard, "failed")), SHARDS.map(|shard| key_in(shard, "crashed")));
+        let mut tokens = Vec::new();
+        for (failed, crashed) in failed.iter().zip(&crashed) {
+            hold(&url, &topic, failed).await;
+            tokens.push(claim(&url, &topic, json!({"key": crashed})).await.is("first").text("claim_token"));
+        }
+        move_clocks(&testbed, Duration::from_secs(7200)).await;
+        stdout_of(&mut reshard(&testbed)).await;
+        switched(&url, &topic, &failed[1], "eu2").await;
+
+        let mut all = [failed.clone(), crashed].concat();
+        all.sort();
+        assert_eq!(held_keys(&url, &topic).await, all);
+        for key in &all {
+            claim(&url, &topic, json!({"key": key})).await.is("in_doubt");
+        }
+        for (key, token) in failed.iter().zip(&tokens) {
+            assert_eq!(resolve(&url, &topic, key, "succeeded").await.status, 200);
+            assert_eq!(complete(&url, token).await.body["state"], "done");
+        }
+        for key in &all {
+            claim(&url, &topic, json!({"key": key})).await.is("duplicate");
+        }
+        assert_eq!(held_keys(&url, &topic).await, [""; 0]);
+        for home in testbed.regions() {
+            assert_index_matches_records(home).await;
+        }
+    });
+}
+
+#[test]
+fn slow_held_keys_of_a_backup_are_held_after_its_recovery() {
+    run(async {
+        let testbed = Testbed::start(uncached(&["eu", "us"])).await.unwrap();
+        let (eu, url) = (testbed.region("eu"), testbed.region("eu").instances[0].url());
+        let (topic, other) = (super::holding_topic(&url, "restored").await, topic_with(&url, "other", super::holding(600_000)).await);
+        hold(&url, &topic, "eu:failed").await;
+        claim(&url, &topic, json!({"key": "eu:crashed"})).await.is("first");
+        move_clocks(&testbed, Duration::from_secs(7200)).await;
+        eu.postgres.take_snapshot().await.unwrap();
+        wait_for_homes(&url).await;
+        advance_position(&testbed, &other, "eu", "us").await;
+        eu.postgres.restore_snapshot().await.unwrap();
+        assert_suspended(&url, &other, "eu").await;
+        recover(&testbed, "eu").await;
+        wait_for_homes(&url).await;
+
+        assert_eq!(held_keys(&url, &topic).await, ["eu:crashed", "eu:failed"]);
+        for key in ["eu:crashed", "eu:failed"] {
+            claim(&url, &topic, json!({"key": key})).await.is("in_doubt");
+        }
+    });
+}

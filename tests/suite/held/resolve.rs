@@ -1,0 +1,127 @@
+//! Resolving many held keys at once.
+
+use serde_json::{Value, json};
+use tokio::process::Command;
+
+use super::{HOUR_MS, claim_and_release, held_keys, hold, holding, holding_topic, listed, resolve};
+use crate::api::{Reply, check, claim, get, post, topic_with};
+use crate::harness::{dedup_command, error_of, run, shared, stdout_of, url};
+use crate::machines::with;
+
+async fn resolve_batch(url: &str, topic: &str, fields: Value) -> Reply {
+    let request = with(json!({"as": "succeeded", "reason": "the provider charged"}), fields);
+    post(url, &format!("/v1/topics/{topic}/records/resolve/batch"), request).await
+}
+
+/// The status and earlier state of each result, or its problem code.
+fn outcomes(reply: &Reply) -> Vec<String> {
+    let describe = |result: &Value| match result["status"].as_str() {
+        Some(status) => format!("{status} {}", result["state"].as_str().unwrap()),
+        None => result["problem"]["code"].as_str().unwrap().to_owned(),
+    };
+    reply.body["results"].as_array().unwrap_or_else(|| panic!("{reply:?}")).iter().map(describe).collect()
+}
+
+#[test]
+fn only_held_keys_are_resolved_and_each_is_audited() {
+    run(async {
+        let url = url("eu", 0).await;
+        let topic = holding_topic(&url, "bulk").await;
+        let held = ["eu:held", "us:held"].map(|key| json!({"key": key, "owner": "worker-1"}));
+        claim_and_release(&url, &topic, held.into(), json!({"note": "<b>timeout</b>"})).await;
+        claim(&url, &topic, json!({"key": "eu:running"})).await.is("first");
+        check(&url, &topic, json!({"key": "eu:done"})).await.is("first");
+        let items = ["eu:held", "eu:running", "us:held", "eu:done", "eu:absent", "nowhere:k"].map(|key| json!({"key": key}));
+        let expected = |status: &str| {
+            let held = format!("{status} in_doubt");
+            [&held, "not_held in_progress", &held, "not_held done", "not_held absent", "unknown-region"].map(String::from)
+        };
+
+        assert_eq!(outcomes(&resolve_batch(&url, &topic, json!({"items": items, "dry_run": true})).await), expected("would_resolve"));
+        assert_eq!(held_keys(&url, &topic).await, ["eu:held", "us:held"]);
+        let resolved = resolve_batch(&url, &topic, json!({"items": items})).await;
+        assert_eq!(outcomes(&resolved), expected("resolved"));
+        assert_eq!(resolved.body["counts"], json!({"resolved": 2, "not_held": 3, "invalid": 1}));
+        assert_eq!(outcomes(&resolve_batch(&url, &topic, json!({"items": items, "as": "retry"})).await)[0], "not_held done");
+
+        for (key, verdict) in [("eu:held", "duplicate"), ("us:held", "duplicate"), ("eu:running", "in_progress"), ("eu:absent", "first")] {
+            claim(&url, &topic, json!({"key": key})).await.is(verdict);
+        }
+        let audit = get(&url, &format!("/v1/audit?topic={topic}")).await.body;
+        let fields = |entry: &Value| json!([entry["action"], entry["reason"], entry["owner"], entry["note"]]);
+        let entries: Vec<Value> = audit["entries"].as_array().unwrap().iter().filter(|entry| entry["group"] != "").map(fields).collect();
+        assert_eq!(entries, vec![json!(["resolve-succeeded", "the provider charged", "worker-1", "<b>timeout</b>"]); 2]);
+    });
+}
+
+#[test]
+fn a_listed_claim_is_resolved_by_record_unless_a_later_attempt_is_held() {
+    run(async {
+        let url = url("eu", 0).await;
+        let topic = topic_with(&url, "hidden", with(holding(HOUR_MS), json!({"keep_key": "never"}))).await;
+        let other = holding_topic(&url, "other").await;
+        for key in ["eu:same", "eu:again"] {
+            hold(&url, &topic, key).await;
+        }
+        let mut claims = listed(&url, &format!("state=in_doubt&topic={topic}")).await;
+        claims.sort_by_key(|claim| claim["fence"].to_string());
+        let items: Vec<Value> = claims.iter().map(|claim| json!({"record": claim["record"], "fence": claim["fence"]})).collect();
+        resolve(&url, &topic, "eu:again", "retry").await;
+        hold(&url, &topic, "eu:again").await;
+
+        assert_eq!(outcomes(&resolve_batch(&url, &other, json!({"items": items})).await), ["not_held absent"; 2]);
+        assert_eq!(outcomes(&resolve_batch(&url, &topic, json!({"items": items})).await), ["resolved in_doubt", "changed in_doubt"]);
+        claim(&url, &topic, json!({"key": "eu:same"})).await.is("duplicate");
+        claim(&url, &topic, json!({"key": "eu:again"})).await.is("in_doubt");
+    });
+}
+
+#[test]
+fn two_operators_resolve_each_key_of_a_full_batch_once() {
+    run(async {
+        let (eu, us) = (url("eu", 0).await, url("us", 0).await);
+        let topic = holding_topic(&eu, "raced").await;
+        let items: Vec<Value> = (0..1000).map(|n| json!({"key": format!("eu:{n}")})).collect();
+        claim_and_release(&eu, &topic, items.clone(), json!({})).await;
+        let too_many = [&items[..], &items[..1]].concat();
+        resolve_batch(&eu, &topic, json!({"items": too_many})).await.fails(413, "batch-too-large");
+
+        let (one, other) = tokio::join!(
+            resolve_batch(&eu, &topic, json!({"items": items})),
+            resolve_batch(&us, &topic, json!({"items": items, "as": "failed"}))
+        );
+        for (one, other) in outcomes(&one).iter().zip(outcomes(&other)) {
+            assert!((one == "resolved in_doubt") != (other == "resolved in_doubt"), "{one} and {other}");
+        }
+        let owner = shared().await.region("eu").postgres.connect("dedup_owner").await;
+        let audited = "SELECT count(*) FROM dedup.audit WHERE topic = $1 AND action LIKE 'resolve-%'";
+        assert_eq!(owner.query_one(audited, &[&topic]).await.unwrap().get::<_, i64>(0), 1000);
+    });
+}
+
+#[test]
+fn the_command_resolves_a_list_and_names_the_group_of_a_held_key() {
+    run(async {
+        let url = url("eu", 0).await;
+        let topic = holding_topic(&url, "listed").await;
+        let keys: Vec<String> = (0..600).map(|n| format!("eu:{n}")).collect();
+        claim_and_release(&url, &topic, keys.iter().map(|key| json!({"key": key, "group": "billing"})).collect(), json!({})).await;
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, format!("{}\r\neu:absent\r\n", keys[1..].join("\r\n"))).unwrap();
+        let command = |args: &[&str]| -> Command {
+            let mut command = dedup_command();
+            command.args(["keys", "resolve", "--url", &url, "--topic", &topic, "--as", "failed", "--reason", "declined"]).args(args);
+            command.stdin(file.reopen().unwrap());
+            command
+        };
+        error_of(&mut command(&["eu:0"]), &["held in group billing"]).await;
+        let without_group = command(&["--file", "-"]).output().await.unwrap();
+        assert!(!without_group.status.success() && String::from_utf8(without_group.stderr).unwrap().contains("held in group billing"));
+
+        let planned = stdout_of(&mut command(&["--group", "billing", "--file", file.path().to_str().unwrap(), "--dry-run"])).await;
+        assert_eq!((planned.matches("would be resolved").count(), held_keys(&url, &topic).await.len()), (599, 600));
+        let resolved = stdout_of(&mut command(&["--group", "billing", "--file", "-"])).await;
+        assert!(resolved.starts_with("eu:1: resolved (in_doubt)\n") && resolved.ends_with("eu:absent: not held (absent)\n"), "{resolved}");
+        assert_eq!(held_keys(&url, &topic).await, ["eu:0"]);
+    });
+}
