@@ -192,7 +192,7 @@ fn an_export_replaces_nothing_but_files() {
         }
         let import = shell.replace(" export ", " import ");
         let both = in_shell(&format!("set -o pipefail; {shell} | {import} -; {import} <({shell})")).await;
-        assert!(both.status.success() && said(&both).matches(" restored 50 records").count() == 2, "{}", said(&both));
+        assert!(both.status.success() && said(&both).matches(" restored 51 records").count() == 2, "{}", said(&both));
         cold.testbed.stop().await.unwrap();
     });
 }

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::{HOUR_MS, assert_index_matches_records, held_keys, hold, holding, holding_topic, resolve};
 use crate::api::{check, claim, complete, post, put, release_as, topic_with};
 use crate::cold::Cold;
-use crate::harness::{clocked, run};
+use crate::harness::{Clocked, clocked, options, run};
 
 const HOUR: Duration = Duration::from_secs(3600);
 const MINUTE: Duration = Duration::from_secs(60);
@@ -15,7 +15,8 @@ const MINUTE: Duration = Duration::from_secs(60);
 #[test]
 fn a_held_key_outlives_its_window_and_gets_a_new_one_when_it_ends() {
     run(async {
-        let mut clocked = clocked().await;
+        // A jump this long would round the times of other tests.
+        let mut clocked = Clocked::start(options(&["eu"], 2)).await;
         let url = clocked.url(0);
         let policy = json!({"window_ms": HOUR_MS, "on_lapse": "hold", "lease_ms": 60_000});
         let (by_lapse, by_failure) = (topic_with(&url, "lapse", policy).await, holding_topic(&url, "failure").await);
@@ -86,7 +87,7 @@ fn sql_callers_see_a_held_key_after_its_window() {
         let caller = clocked.testbed.region("eu").postgres.connect("dedup_caller").await;
         let text = async |sql: &str, argument: &str| -> String { caller.query_one(sql, &[&argument]).await.unwrap().get(0) };
         let token = text("SELECT claim_token FROM dedup.claim($1, 'eu:k')", &topic).await;
-        clocked.forward_and_tell(HOUR * 48, &topic).await;
+        clocked.forward_and_tell(HOUR * 2, &topic).await;
         for call in ["claim($1, 'eu:k')", "check($1, 'eu:k')", "check_many($1, '{eu:k}')"] {
             assert_eq!(text(&format!("SELECT verdict FROM dedup.{call}"), &topic).await, "in_doubt", "{call}");
         }

@@ -8,7 +8,7 @@ use tokio::process::Command;
 
 use super::{HOUR_MS, hold, holding, holding_topic, resolve};
 use crate::api::{call, claim, get, put, topic_with};
-use crate::harness::{clocked, dedup_command, error_of, run, stdout_of, url};
+use crate::harness::{Clocked, dedup_command, error_of, options, run, stdout_of, url};
 use crate::shards::operator::uncached;
 
 fn topics(url: &str, args: &[&str]) -> Command {
@@ -53,6 +53,10 @@ fn naming_the_policy_frees_the_keys_with_a_warning() {
         let url = url("eu", 0).await;
         let topic = holding_topic(&url, "named").await;
         hold(&url, &topic, "eu:k").await;
+        let observing =
+            put(&url, &format!("/v1/topics/{topic}"), crate::machines::with(holding(HOUR_MS), json!({"mode": "observe"}))).await;
+        assert!(observing.body["warnings"][0].as_str().unwrap().contains("observe"), "{observing:?}");
+        assert_eq!(put(&url, &format!("/v1/topics/{topic}"), holding(HOUR_MS)).await.body["changes"]["mode"]["new"], "enforce");
         let output = topics(&url, &["update", &topic, "--on-failure", "retry", "--on-lapse", "takeover"]).output().await.unwrap();
         let notes = String::from_utf8(output.stderr).unwrap();
         assert!(output.status.success() && notes.contains("on_lapse: hold -> takeover") && notes.contains("warning"), "{notes}");
@@ -76,7 +80,7 @@ fn omitting_a_hold_policy_is_refused_while_a_home_cannot_count() {
 #[test]
 fn a_topic_with_held_keys_is_in_use_after_its_window() {
     run(async {
-        let mut clocked = clocked().await;
+        let mut clocked = Clocked::start(options(&["eu"], 2)).await;
         let url = clocked.url(0);
         let (topic, other) = (holding_topic(&url, "in-use").await, holding_topic(&url, "clock").await);
         hold(&url, &topic, "eu:k").await;

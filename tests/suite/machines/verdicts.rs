@@ -107,8 +107,11 @@ fn a_redelivery_learns_the_compensation_of_the_first_delivery() {
         }
         event(&here, &m, json!({"entity": "eu:batch", "event": "pay"})).await.is("applied");
         let cancel = json!({"entity": "eu:batch", "event": "cancel", "event_id": "c"});
-        let batch = post(&here, &format!("/v1/machines/{m}/events/batch"), json!({"items": [cancel, cancel]})).await.body;
-        assert_eq!([0, 1].map(|item| batch["results"][item]["compensate"].as_str()), [Some("refund"); 2], "{batch}");
+        for detail in ["verdict", "token", "full"] {
+            let batch =
+                post(&here, &format!("/v1/machines/{m}/events/batch"), json!({"detail": detail, "items": [cancel, cancel]})).await.body;
+            assert_eq!([0, 1].map(|item| batch["results"][item]["compensate"].as_str()), [Some("refund"); 2], "{batch}");
+        }
     });
 }
 

@@ -18,6 +18,8 @@ const KEYS_MAX: usize = 1_000_000;
 const INPUT_BYTES_MAX: u64 = 256 << 20;
 /// Small enough to end well within the service's deadline.
 const BATCH_KEYS: usize = 250;
+/// How many of the keys that are not held are searched for in other groups.
+const SEARCHED_MAX: usize = 20;
 
 #[derive(Debug, clap::Args)]
 pub struct ResolveArgs {
@@ -123,7 +125,8 @@ struct Tally<'k> {
     /// Those among `not_held` that have no record.
     absent: usize,
     failed: usize,
-    first_not_held: Option<&'k str>,
+    /// The first few of `not_held`.
+    examples: Vec<&'k str>,
 }
 
 impl<'k> Tally<'k> {
@@ -146,7 +149,9 @@ impl<'k> Tally<'k> {
             Some(_) => {
                 self.not_held += 1;
                 self.absent += usize::from(state == "absent");
-                self.first_not_held.get_or_insert(key);
+                if self.examples.len() < SEARCHED_MAX {
+                    self.examples.push(key);
+                }
                 format!("not held ({state})")
             }
         }
@@ -175,7 +180,7 @@ async fn resolve_many(client: &Client, args: &ResolveArgs, keys: &[String]) -> a
     }
     let done = if args.dry_run { "would be resolved (dry run)" } else { "resolved" };
     note(&format!("{} {done}, {} not held, {} failed", tally.resolved, tally.not_held, tally.failed));
-    if let Some(key) = tally.first_not_held {
+    for key in &tally.examples {
         name_holding_groups(client, args, key).await;
     }
     ensure!(tally.failed == 0, "some keys failed; fix the cause, and run the command again with those keys");
@@ -193,7 +198,7 @@ fn request(args: &ResolveArgs, keys: &[String]) -> ResolveBatch {
     }
 }
 
-/// One key is enough to reveal a missing `--group`. This is only a hint, so a failed search is ignored.
+/// Reveals a missing or wrong `--group`. This is only a hint, so a failed search is ignored.
 async fn name_holding_groups(client: &Client, args: &ResolveArgs, key: &str) {
     let found = client.find_key(&FindKey { key: key.to_owned(), topic: Some(args.topic.clone()), group: None }).await;
     for held in found.into_iter().flat_map(|found| found.matches).filter(|found| matches!(found.state.as_str(), "in_doubt" | "exhausted")) {

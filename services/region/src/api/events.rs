@@ -18,7 +18,7 @@ use crate::telemetry::traces;
 use crate::wire::parse::{EventParser, parse_key, unknown_event};
 use crate::wire::{
     Detail, EntityBody, EntityRequest, EventAsked, EventBatch, EventBatchBody, EventBatchItem, EventBody, EventItem, PastEventBody,
-    time_text,
+    compensation, time_text,
 };
 
 /// Apply an event to an entity
@@ -97,7 +97,8 @@ pub async fn event_batch(
         match answer {
             Ok(answer) => {
                 count(answer.verdict.as_str());
-                if batch.detail == Detail::Full {
+                // The short form would lose a refund.
+                if batch.detail == Detail::Full || answer.changes.is_some() || compensation(answer, machine, query.event).is_some() {
                     return EventBatchItem::Full(Box::new(shape(&service, &policy, machine, answer, query)));
                 }
                 let claimed = claimed(answer).filter(|_| batch.detail == Detail::Token);

@@ -19,6 +19,7 @@ const HOLD_WARNINGS: [(&str, &str); 2] = [
     ("on_failure", "on_failure is no longer hold: work that fails from now on runs again without an operator"),
     ("on_lapse", "on_lapse is no longer hold: interrupted work, and every key that was in doubt, runs again without an operator"),
 ];
+const OBSERVE_WARNING: &str = "mode is now observe: every request gets first, so held work runs again without an operator";
 
 /// Create or update a topic
 ///
@@ -55,7 +56,9 @@ pub async fn put(request: HttpRequest, path: Path<String>, payload: Payload, ser
 /// 200 where every home has it, 202 where some get it later.
 pub(super) fn put_answer(done: PutOutcome) -> HttpResponse {
     let lost_holds = HOLD_WARNINGS.into_iter().filter(|(name, _)| done.changes.get(*name).is_some_and(|change| change.old == "hold"));
-    let warnings = lost_holds.map(|(_, warning)| warning).collect();
+    let is_observed = done.changes.get("mode").is_some_and(|change| change.new == "observe");
+    let ignores_holds = is_observed && done.policy.policies.on_lapse == OnLapse::Hold;
+    let warnings = lost_holds.map(|(_, warning)| warning).chain(ignores_holds.then_some(OBSERVE_WARNING)).collect();
     let body = TopicPutBody { version: done.policy.version, homes: applied(done.homes), changes: ChangeBody::all(done.changes), warnings };
     let all = body.homes.values().all(|h| *h == "applied");
     let mut response = if all { HttpResponse::Ok() } else { HttpResponse::Accepted() };

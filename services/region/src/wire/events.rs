@@ -168,6 +168,15 @@ impl<'a> EventName<'a> {
     }
 }
 
+/// Returns the compensating action that goes with a verdict.
+pub fn compensation<'a>(answer: &'a EventAnswer, machine: &'a Machine, event: &str) -> Option<&'a str> {
+    if !matches!(answer.verdict, EventVerdict::Applied | EventVerdict::Rejected | EventVerdict::Skipped | EventVerdict::Duplicate) {
+        return None;
+    }
+    let state = answer.effect.as_ref().map(|effect| effect.from.as_str()).or(answer.state.as_deref());
+    answer.compensate.as_deref().or_else(|| machine.compensation(state?, event)).filter(|action| !action.is_empty())
+}
+
 /// What the answer needs besides the facts.
 pub struct EventAsked<'a> {
     pub entity: &'a str,
@@ -196,6 +205,7 @@ impl<'a> EventBody<'a> {
             to: effect.and_then(|effect| effect.to.as_deref()),
             version: effect.map(|effect| effect.version).or(answer.version),
             at: effect.and_then(|effect| time_text(effect.at_ms)),
+            compensate: compensation(answer, asked.machine, asked.event),
             owner: answer.owner.as_deref(),
             previous: answer.previous.as_deref().map(PreviousBody::new),
             ..Self::default()
@@ -205,11 +215,6 @@ impl<'a> EventBody<'a> {
         } else if verdict == EventVerdict::Skipped || answer.changes.is_some() {
             // (A cache knows what the event did, and not what its entity is.)
             body.state = answer.state.as_deref().map(Some);
-        }
-        if matches!(verdict, EventVerdict::Applied | EventVerdict::Rejected | EventVerdict::Skipped | EventVerdict::Duplicate) {
-            let met_in = body.from.or(answer.state.as_deref());
-            let defined = || asked.machine.compensation(met_in?, asked.event);
-            body.compensate = answer.compensate.as_deref().or_else(defined).filter(|word| !word.is_empty());
         }
         if let Some(Changes { overturned, now_applied, changed }) = answer.changes.as_deref() {
             body.late = Some(true);
@@ -237,7 +242,7 @@ impl<'a> EventBody<'a> {
 pub enum EventBatchItem<'a> {
     /// The same response as for a single request.
     Full(Box<EventBody<'a>>),
-    /// The short form, for `detail: verdict` or `detail: token`.
+    /// The short form, for `detail: verdict` or `detail: token`, unless the event has a compensation or is late.
     Verdict {
         /// The verdict.
         verdict: &'static str,
