@@ -1,6 +1,6 @@
 //! An omission never frees held work, and every change of a topic is audited.
 
-use dedup_testbed::Testbed;
+use dedup_testbed::{Testbed, wait_until};
 use futures_util::future::join_all;
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -9,7 +9,7 @@ use tokio::process::Command;
 use super::{HOUR_MS, hold, holding, holding_topic, resolve};
 use crate::api::{call, claim, get, put, topic_with};
 use crate::harness::{Clocked, dedup_command, error_of, options, run, stdout_of, url};
-use crate::shards::operator::uncached;
+use crate::shards::operator::{TIMEOUT, uncached};
 
 fn topics(url: &str, args: &[&str]) -> Command {
     let mut command = dedup_command();
@@ -115,7 +115,11 @@ fn concurrent_updates_each_change_only_their_own_setting() {
         let flags = [["--window", "2h"], ["--max-attempts", "3"], ["--keep-key", "always"], ["--lease", "45s"]];
         let update = async |(n, flag): (usize, &[&str; 2])| stdout_of(topics(&urls[n % 2], &["update", &topic]).args(flag)).await;
         join_all(flags.iter().enumerate().map(update)).await;
-        let policy = get(&urls[0], &format!("/v1/topics/{topic}")).await.body;
+        let policy = wait_until("the instance has read every update", TIMEOUT, || async {
+            let policy = get(&urls[0], &format!("/v1/topics/{topic}")).await.body;
+            if policy["version"] == 1 + flags.len() { Ok(policy) } else { Err(policy.to_string()) }
+        })
+        .await;
         let settings: Value = ["window_ms", "max_attempts", "keep_key", "lease_ms", "on_failure"].map(|name| policy[name].clone()).into();
         assert_eq!(settings, json!([2 * HOUR_MS, 3, "always", 45_000, "hold"]));
 

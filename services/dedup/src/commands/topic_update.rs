@@ -31,12 +31,10 @@ pub async fn update(client: &Client, topic: &str, given: &Settings) -> anyhow::R
                 shown(Some(current))
             );
         }
-        if given.iter().all(|(name, wanted)| value_of(&settings, name) == wanted) {
-            return Ok(Applied::unchanged(topic, &view));
-        }
         settings.extend(given.clone());
+        // This is sent even if it seems to change nothing, because the copy that was read may be stale.
         match client.put_topic_if_match(topic, &policy_of(settings)?, &etag).await {
-            Ok(put) => return Ok(Applied::put(topic, "updated", &put)),
+            Ok(put) => return Ok(Applied::put(topic, if put.changes().next().is_some() { "updated" } else { "unchanged" }, &put)),
             Err(error) if error.code() == Some("version-differs") => {}
             Err(error) => return Err(explained(error)),
         }
