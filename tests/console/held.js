@@ -203,7 +203,7 @@ const steps = {
     const why = (claim) => page.getByRole('alert').locator('tr', { hasText: claim.key }).locator('td').innerText();
     assert.match(await why(done), /no longer held: done/);
     assert.match(await why(running), /no longer held: in progress/);
-    assert.match(await why(heldAgain), /run again .* held again/);
+    assert.match(await why(heldAgain), /has changed .* may have run again/);
     await assertCounts(page, '8,996', 2, 2);
     await inspect(page, 'report');
     const { results } = await call('topics/charges/claims/batch', { items: ORDINARY.slice(0, 5).map(({ key, group }) => ({ key, group })) });

@@ -14,7 +14,7 @@ use tokio::net::TcpStream;
 
 use crate::api::{claim, complete, metrics, series, topic};
 use crate::blocking::claim_new_keys;
-use crate::harness::{options, run, timed};
+use crate::harness::{alone, options, run, timed};
 
 /// Requests are served while 2,000 connections send nothing and 200 bodies drip. The instance then closes the dripping ones.
 /// Seen to fail with a handler that waits for a body on the thread that serves all others.
@@ -82,7 +82,8 @@ async fn read_response(socket: &mut TcpStream) -> String {
 /// Seen to fail with callers that each poll for themselves.
 #[test]
 fn slow_two_thousand_waiting_callers_cost_a_few_statements() {
-    run(async {
+    alone(async {
+        // Beside other tests, this can outlast the 30 s for which a claim can wait.
         const CALLERS: usize = 2000;
         let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();
         let url = testbed.region("eu").instances[0].url();

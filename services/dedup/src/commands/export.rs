@@ -62,7 +62,9 @@ pub async fn run(args: ExportArgs) -> anyhow::Result<ExitCode> {
     }
     let full = topic.is_none() && args.format != Some(1);
     if !full {
-        note("format 1 omits open and released claims, results, request ids, fingerprints, journals and conflicts");
+        note(
+            "format 1 omits open and released claims, results, request ids, fingerprints, the lists of late events, journals and conflicts",
+        );
     }
     let scope = ReadScope { topic, group: args.group, full };
     let output = args.output.as_deref().map_or_else(|| "standard output".to_owned(), |path| path.display().to_string());

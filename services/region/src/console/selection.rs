@@ -101,7 +101,9 @@ async fn resolve_batch(
 fn why_unfinished(result: Result<ResolveResult, Problem>) -> Option<String> {
     match result {
         Ok(ResolveResult { status: "resolved", .. }) => None,
-        Ok(ResolveResult { status: "changed", .. }) => Some("It has run again since you loaded the page, and is held again.".into()),
+        Ok(ResolveResult { status: "changed", .. }) => {
+            Some("Its claim has changed since you loaded the page, so it may have run again.".into())
+        }
         Ok(ResolveResult { state, .. }) => Some(format!("It is no longer held: {}.", state_label(&state))),
         Err(problem) if problem.code == Code::ClaimOutcomeUnknown => {
             Some("The database did not confirm the change. If the key is still listed, resolve it again.".into())

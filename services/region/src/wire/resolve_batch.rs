@@ -39,14 +39,14 @@ pub struct ResolveItem {
     pub group: Option<String>,
     /// The `record` from `GET /v1/claims`, which also identifies a key whose text is not stored.
     pub record: Option<String>,
-    /// The `fence` from `GET /v1/claims`. If a later attempt is held by now, the key is not resolved.
+    /// The `fence` from `GET /v1/claims`. If the key has another fence by now, it is not resolved.
     pub fence: Option<String>,
 }
 
 /// What happened to one key.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct ResolveResult {
-    /// `resolved`, `would_resolve` (in a dry run), `not_held`, or `changed` (a later attempt than `fence` is held).
+    /// `resolved`, `would_resolve` (in a dry run), `not_held`, or `changed` (the key is held with another `fence`).
     #[schema(example = "resolved")]
     pub status: &'static str,
     /// State of the key before this request: `in_doubt`, `exhausted`, `in_progress`, `lapsed`, `released`, `done`, `expired` or `absent`.

@@ -110,7 +110,7 @@ pub struct TopicPutBody {
     /// The settings that this request changed, by name. For a new topic, all that are set.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub changes: BTreeMap<String, ChangeBody>,
-    /// One warning for each hold policy that the topic has lost.
+    /// One warning for each change that lets held work run again.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<&'static str>,
 }
