@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use dedup_checker::{Applied, Entity, Held, Issued, Schemes, Step};
+use dedup_testbed::wait_until;
 use futures_util::future::{join, join_all};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -45,7 +46,7 @@ impl Seen {
         }
         let mut all = std::mem::take(&mut *self.told.lock().expect("no panic while held"));
         all.initial = "off".into();
-        read_held(world, &mut all.held).await?;
+        read_held(world, &mut all.held).await;
         let entities = std::mem::take(&mut *self.asked.lock().expect("no panic while held"));
         for (machine, name) in entities {
             let mut tries = 0;
@@ -77,24 +78,21 @@ impl Seen {
 }
 
 /// Lists the held keys, and then tries to free them with an update that omits the policy.
-async fn read_held(world: &World, held: &mut Held) -> anyhow::Result<()> {
-    let (mut cursor, started) = (String::new(), Instant::now());
+async fn read_held(world: &World, held: &mut Held) {
+    let mut cursor = String::new();
     loop {
-        let page = match world.net.get(0, &format!("/v1/claims?topic={HELD}&state=in_doubt&limit=1000{cursor}")).await {
-            Ok(page) if page["incomplete"] == json!([]) => page,
-            other if started.elapsed() > SETTLING => anyhow::bail!("the held keys cannot be listed: {other:?}"),
-            _ => {
-                tokio::time::sleep(Duration::from_millis(50)).await;
-                continue;
-            }
-        };
+        let path = format!("/v1/claims?topic={HELD}&state=in_doubt&limit=1000{cursor}");
+        let page = wait_until("every home lists its held keys", SETTLING, || async {
+            let page = world.net.get(0, &path).await.map_err(|error| error.to_string())?;
+            if page["incomplete"] == json!([]) { Ok(page) } else { Err(page["incomplete"].to_string()) }
+        })
+        .await;
         held.listed.extend(page["claims"].as_array().into_iter().flatten().map(|claim| text(claim, "key")));
         let Some(next) = page["next_cursor"].as_str() else { break };
         cursor = format!("&cursor={next}");
     }
     let update = world.net.topic(0, reqwest::Method::PUT, HELD, Some(json!({"window_ms": 2000, "lease_ms": 1000})), None).await;
     held.accepted_omission = update.is_some_and(|(status, ..)| status == 200);
-    Ok(())
 }
 
 fn text(body: &Value, name: &str) -> String {

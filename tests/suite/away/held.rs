@@ -1,6 +1,6 @@
 //! Held work in a fallback home, and retries whose outcome is unknown.
 
-use dedup_testbed::Odds;
+use dedup_testbed::{Mode, Odds};
 use serde_json::json;
 
 use super::{Cut, exact, provisional};
@@ -63,7 +63,7 @@ fn a_retry_with_an_unknown_outcome_waits_for_the_grant_of_its_own_region() {
 
         // The home is reachable again, but cannot take in the journal yet.
         home.batch_execute("BEGIN; LOCK TABLE dedup.taken IN SHARE MODE").await.unwrap();
-        cut.mend().await;
+        cut.line().set_mode(Mode::Pass);
         crate::api::wait_for_homes(&url).await;
         check(&url, topic, retried.clone()).await.fails(503, "claim-outcome-unknown");
         home.batch_execute("ROLLBACK").await.unwrap();

@@ -63,7 +63,8 @@ pub async fn run(args: ExportArgs) -> anyhow::Result<ExitCode> {
     let full = topic.is_none() && args.format != Some(1);
     if !full {
         note(
-            "format 1 omits open and released claims, results, request ids, fingerprints, the lists of late events, journals and conflicts",
+            "format 1 omits open and released claims, results, request ids, fingerprints, journals and conflicts, \
+             and the changes that an out-of-order event made to later events",
         );
     }
     let scope = ReadScope { topic, group: args.group, full };
