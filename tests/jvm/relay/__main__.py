@@ -8,7 +8,7 @@ import traceback
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 
-from . import delivery, expiry, faults, logins, stops
+from . import archives, delivery, expiry, faults, logins, stops
 from .route import Stack, share_classes, start_stack
 
 PARALLEL_TESTS = 4
@@ -36,7 +36,7 @@ def main() -> int:
     def fault_run(stack: Stack) -> str:
         return faults.run(stack, options.kills, options.seed)
 
-    members = (vars(delivery) | vars(expiry) | vars(logins) | vars(stops)).items()
+    members = (vars(archives) | vars(delivery) | vars(expiry) | vars(logins) | vars(stops)).items()
     parallel = [test for name, test in members if name.startswith("test_") and options.only in name]
     killing = [delivery.crash_between_check_and_write, fault_run]
     serial = [test for test in killing if options.only in test.__name__]

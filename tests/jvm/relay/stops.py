@@ -5,31 +5,11 @@ import secrets
 from functools import partial
 
 import httpx
-from testkit import Dedup, Process
+from testkit import Dedup
 from testkit.brokers.kafka_client import TIMEOUT_S
 
 from .delivery import record
 from .route import WINDOW_MS, Route, Stack
-
-
-def test_an_archived_key_stops_the_relay_until_it_may_dead_letter(stack: Stack) -> None:
-    with Route(stack, "cold") as route:
-        keys = stack.directory / "archived.txt"
-        keys.write_text("archived\n")
-        dedup = stack.dedup
-        command = [str(dedup.binary), "import", f"--config={dedup.config}", "--into=cold"]
-        command += [f"--topic={route.name}", f"--group={route.target}", str(keys)]
-        Process(command, stack.directory / "import.log", dedup.env).run()
-        route.write(record("before"), record("archived"), record("after"))
-
-        route.start().expect_exit(1, "cold.in partition 0 offset 1", "--dead-letter-archived")
-        assert route.committed() == [1]
-        assert (route.forwarded(), route.dead_letters()) == ([record("before")], [])
-
-        route.catch_up(route.start("--dead-letter-archived"))
-        assert route.forwarded() == [record("before"), record("after")]
-        (letter,) = route.dead_letters()
-        assert letter.key == b"archived" and ("dedup-reason", b"archived") in letter.headers
 
 
 def test_service_misconfiguration_commits_nothing(stack: Stack) -> None:

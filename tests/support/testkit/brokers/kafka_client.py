@@ -160,6 +160,18 @@ class Cluster:
         offsets = {each.partition: each.offset for each in found}
         return [max(offsets[n], 0) for n in range(partitions)]
 
+    def offset_metadata(self, group: str, topic: str) -> str:
+        """Returns the metadata of the group's offset for partition 0.
+
+        The client reads past the end of the text, so arbitrary characters can follow it.
+        """
+        wanted = [TopicPartition(topic, 0)]
+        (found,) = when_ready(lambda: self.observer(group).committed(wanted, TIMEOUT_S))
+        try:
+            return found.metadata or ""
+        except UnicodeDecodeError as error:
+            return error.object.decode(errors="replace")
+
     def set_offset(
         self, group: str, topic: str, offset: int, metadata: str = "", epoch: int = -1
     ) -> None:

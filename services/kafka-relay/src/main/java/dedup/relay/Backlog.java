@@ -3,10 +3,13 @@ package dedup.relay;
 import java.util.ArrayDeque;
 import java.util.ArrayList;
 import java.util.Collection;
+import java.util.Collections;
+import java.util.Comparator;
 import java.util.Deque;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.function.Predicate;
 import org.apache.kafka.clients.consumer.OffsetAndMetadata;
 import org.apache.kafka.common.TopicPartition;
 
@@ -27,6 +30,10 @@ final class Backlog {
     private static final int ITEM_OVERHEAD_BYTES = 100;
     /** The longest JSON encoding of one character. */
     private static final int BYTES_PER_CHAR_MAX = 6;
+
+    private static final int SAMPLE_SIZE = 4;
+    /** A sample comes from this many records at the head of each queue. */
+    private static final int SAMPLE_DEPTH = 50;
 
     /** One partition's queue. */
     static final class Lane {
@@ -93,15 +100,33 @@ final class Backlog {
         return bytes >= BYTES_MAX;
     }
 
-    /** Returns the next batch to check, or null. The partitions take turns. */
-    Batch nextBatch(long nowNanos) {
+    boolean hasRecords(TopicPartition partition) {
+        return !lanes.get(partition).records.isEmpty();
+    }
+
+    /** Returns a few of the next records in random order, so that one bad key or unreachable home is not always first. */
+    List<Pending> sample() {
+        List<Pending> records = new ArrayList<>();
+        rotation.forEach(lane -> lane.records.stream().limit(SAMPLE_DEPTH).forEach(records::add));
+        Collections.shuffle(records);
+        return records.stream()
+                .sorted(Comparator.comparing(pending -> pending.key() == null))
+                .limit(SAMPLE_SIZE)
+                .toList();
+    }
+
+    /** Returns the next batch to check, or null. The open partitions take turns. */
+    Batch nextBatch(Predicate<TopicPartition> isOpen, long nowNanos) {
         List<Slice> slices = new ArrayList<>();
         List<Pending> records = new ArrayList<>();
         int requestBytes = 0;
         for (int turns = rotation.size(); turns > 0 && hasRoom(records, requestBytes); turns--) {
             Lane lane = rotation.remove();
             rotation.add(lane);
-            if (lane.checking || lane.records.isEmpty() || nowNanos - lane.retryAtNanos < 0) {
+            if (lane.checking
+                    || lane.records.isEmpty()
+                    || nowNanos - lane.retryAtNanos < 0
+                    || !isOpen.test(lane.partition)) {
                 continue;
             }
             int start = records.size();

@@ -13,6 +13,9 @@ import java.util.Collections;
 import java.util.Iterator;
 import java.util.List;
 import java.util.Map;
+import java.util.Optional;
+import java.util.concurrent.atomic.AtomicInteger;
+import java.util.function.IntFunction;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
@@ -25,7 +28,9 @@ final class Checker {
 
     private final Options options;
     private final DedupClient client;
+    private final RateLimitedLog waitLog = new RateLimitedLog(LOG);
     private volatile boolean needsPrefix;
+    private volatile boolean needsHome;
 
     /** @param token the bearer token, unless there is a token file; null or empty for none */
     Checker(Options options, String token) {
@@ -59,13 +64,38 @@ final class Checker {
         if ("observe".equals(policy.get("mode"))) {
             LOG.warn("The dedup topic {} is in observe mode, so duplicates are forwarded too", options.topic);
         }
-        if (!"strong".equals(policy.get("consistency"))) {
+        needsHome = "strong".equals(policy.get("consistency"));
+        if (!needsHome) {
             LOG.warn("The dedup topic {} is not strongly consistent, so a key can be forwarded twice", options.topic);
         }
     }
 
+    /**
+     * Reads a home's clock by looking up the key of one of these records, which changes nothing. Call it from one thread
+     * at a time.
+     *
+     * @return nothing during an outage that would delay the check too, or else {@link HomeTime#UNKNOWN} if it fails
+     */
+    Optional<HomeTime> readClock(List<Pending> records) {
+        for (Pending pending :
+                records.stream().filter(each -> each.key() != null).toList()) {
+            try {
+                Map<String, Object> found = client.lookup(options.topic, pending.key(), options.group());
+                Object time = found.get("home") instanceof Map<?, ?> home ? home.get("at") : null;
+                return Optional.of(HomeTime.parse(found.get("home_region"), time));
+            } catch (DedupException error) {
+                // The record's check reports any other error.
+                if (isTemporary(error.problem())) {
+                    waitLog.warn("Waiting at {}: {}", pending.origin(), describe(error.problem()));
+                    return needsHome ? Optional.empty() : Optional.of(HomeTime.UNKNOWN);
+                }
+            }
+        }
+        return Optional.of(HomeTime.UNKNOWN);
+    }
+
     /** Returns one action per record, in order. Throws {@link FatalException} for a configuration error. */
-    List<Action> check(List<Pending> records, RequestIds ids) {
+    List<Action> check(List<Pending> records, RequestIds ids, IntFunction<EarlierChecks> earlier) {
         List<Check> checks = new ArrayList<>(records.size());
         for (Pending pending : records) {
             if (pending.key() != null) {
@@ -74,19 +104,32 @@ final class Checker {
                 checks.add(Check.of(pending.key()).group(options.group()).requestId(id));
             }
         }
-        Iterator<Item<CheckDecision>> results = call(checks).iterator();
+        AtomicInteger requests = new AtomicInteger();
+        Iterator<Item<CheckDecision>> results = call(checks, requests).iterator();
         List<Action> actions = new ArrayList<>(records.size());
         for (Pending pending : records) {
+            EarlierChecks before = earlier.apply(pending.record().partition());
+            if (requests.get() > 1) {
+                // The client has retried, so this call's first request is an earlier check too.
+                before = before.extendTo(pending.record().offset() + 1);
+            }
             actions.add(
-                    pending.key() == null ? Action.unusableKey(pending.keyError()) : decide(pending, results.next()));
+                    pending.key() == null
+                            ? Action.unusableKey(pending.keyError())
+                            : decide(pending, results.next(), before));
         }
         return actions;
     }
 
     /** The service gives equal keys in one request the same problem, so the client's retries keep their order. */
-    private List<Item<CheckDecision>> call(List<Check> checks) {
+    private List<Item<CheckDecision>> call(List<Check> checks, AtomicInteger requests) {
+        // The client calls this supplier before each HTTP request.
+        DedupClient counted = client.withTraceparent(() -> {
+            requests.incrementAndGet();
+            return null;
+        });
         try {
-            return checks.isEmpty() ? List.of() : client.checkBatch(options.topic, checks);
+            return checks.isEmpty() ? List.of() : counted.checkBatch(options.topic, checks);
         } catch (DedupException error) {
             if (!isTemporary(error.problem())) {
                 throw rejected(error.problem());
@@ -95,13 +138,13 @@ final class Checker {
         }
     }
 
-    private Action decide(Pending pending, Item<CheckDecision> result) {
+    private Action decide(Pending pending, Item<CheckDecision> result, EarlierChecks earlier) {
         if (result instanceof Item.Answered<CheckDecision> answered) {
-            return answered.answer() instanceof Refusal refusal ? decide(pending, refusal) : Action.FORWARD;
+            return answered.answer() instanceof Refusal refusal ? decide(pending, refusal, earlier) : Action.FORWARD;
         }
         Problem problem = ((Item.Refused<CheckDecision>) result).problem();
         if (isTemporary(problem)) {
-            return Action.waitFor(problem.code() + ": " + problem.detail());
+            return Action.waitFor(describe(problem));
         }
         boolean invalidKey = problem.code().equals("invalid-field")
                 && "/key".equals(problem.raw().get("pointer"));
@@ -117,23 +160,35 @@ final class Checker {
         throw rejected(problem);
     }
 
-    private Action decide(Pending pending, Refusal refusal) {
+    private Action decide(Pending pending, Refusal refusal, EarlierChecks earlier) {
         if (!(refusal instanceof Refusal.Duplicate)) {
             return switch (refusal.advice()) {
                 case DEAD_LETTER -> Action.deadLetter(refusal.verdict(), "the service returned " + refusal.verdict());
                 default -> Action.waitFor("its key is " + refusal.verdict());
             };
         }
-        // The archive stores no request ids, so this "duplicate" may be the record's own earlier check.
-        if (!"cold".equals(refusal.raw().get("tier"))) {
+        if (!"cold".equals(refusal.raw().get("tier"))
+                || !earlier.mayHaveStored(pending.record().offset(), firstSeenBy(refusal))) {
             return Action.DROP;
         }
         return options.deadLetterArchived
                 ? Action.deadLetter("archived", "the key is archived, so the target may or may not have it")
                 : Action.stop(
-                        ("The key of %s is archived, so the relay cannot tell a duplicate from a record that it checked but "
-                                        + "never wrote. Restart with --dead-letter-archived to send such records to %s.")
+                        ("The key of %s is archived, and the relay may have checked this record before without writing it. "
+                                        + "Restart with --dead-letter-archived to send such records to %s, and then "
+                                        + "look for each one in the target.")
                                 .formatted(pending.origin(), options.deadLetter));
+    }
+
+    private static HomeTime firstSeenBy(Refusal archived) {
+        Object time = archived.raw().get("first_seen_between") instanceof List<?> range && range.size() == 2
+                ? range.get(1)
+                : null;
+        return HomeTime.parse(archived.raw().get("home_region"), time);
+    }
+
+    private static String describe(Problem problem) {
+        return problem.code() + ": " + problem.detail();
     }
 
     /** The token in a file has worked at startup, so a 401 means that it has expired and awaits its replacement. */

@@ -115,7 +115,7 @@ final class Options {
 
     @Option(
             names = "--dead-letter-archived",
-            description = "Dead-letter records whose key is archived, instead of stopping.")
+            description = "Dead-letter records whose archived key may come from their own check, instead of stopping.")
     boolean deadLetterArchived;
 
     @Option(

@@ -1,16 +1,19 @@
 package dedup.relay;
 
 import java.time.Duration;
+import java.util.HashMap;
 import java.util.List;
+import java.util.Map;
 import java.util.concurrent.CompletionService;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Executor;
 import java.util.concurrent.ExecutorCompletionService;
 import java.util.concurrent.Future;
 import java.util.concurrent.TimeUnit;
-import java.util.function.Function;
+import java.util.function.IntFunction;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.OffsetAndMetadata;
+import org.apache.kafka.common.TopicPartition;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
@@ -23,19 +26,36 @@ final class Pipeline {
 
     private static final Logger LOG = LoggerFactory.getLogger(Pipeline.class);
     private static final Duration RETRY_DELAY = Duration.ofMillis(500);
+    /** Reopening a partition costs a commit, so a short pause between records does not close it. */
+    private static final Duration IDLE_TIME = Duration.ofSeconds(10);
+
+    interface CheckFunction {
+        /** @param earlier returns the earlier checks for a partition's number */
+        List<Action> apply(List<Pending> records, IntFunction<EarlierChecks> earlier);
+    }
 
     private record Checked(Backlog.Batch batch, List<Action> actions) {}
 
     private final Backlog backlog;
-    private final Function<List<Pending>, List<Action>> check;
+    private final Map<TopicPartition, Progress> progress;
+    private final HomeClock clock;
+    private final CheckFunction check;
     private final Writer writer;
     private final CompletionService<Checked> checks;
     private final RateLimitedLog waitLog = new RateLimitedLog(LOG);
     private int inFlight;
     private String stopMessage;
 
-    Pipeline(Backlog backlog, Function<List<Pending>, List<Action>> check, Executor executor, Writer writer) {
+    Pipeline(
+            Backlog backlog,
+            Map<TopicPartition, Progress> progress,
+            HomeClock clock,
+            CheckFunction check,
+            Executor executor,
+            Writer writer) {
         this.backlog = backlog;
+        this.progress = progress;
+        this.clock = clock;
         this.check = check;
         this.writer = writer;
         this.checks = new ExecutorCompletionService<>(executor);
@@ -50,13 +70,46 @@ final class Pipeline {
         return stopMessage;
     }
 
+    /** Opens the partitions that have new records. If it returns true, commit before {@link #startChecks}. */
+    boolean openPartitions() {
+        long now = System.nanoTime();
+        if (!clock.refresh(backlog::sample, now)) {
+            return false;
+        }
+        boolean opened = false;
+        for (Map.Entry<TopicPartition, Progress> entry : progress.entrySet()) {
+            if (!entry.getValue().isOpen() && backlog.hasRecords(entry.getKey())) {
+                entry.getValue().open(clock.latest(), now);
+                writer.advance(entry.getKey(), entry.getValue().offset());
+                opened = true;
+            }
+        }
+        return opened;
+    }
+
+    void closeIdlePartitions() {
+        closePartitions(IDLE_TIME);
+    }
+
+    /** Closes the partitions whose checked records are all written, and which have been idle for this long. */
+    void closePartitions(Duration idleTime) {
+        long since = System.nanoTime() - idleTime.toNanos();
+        progress.forEach((partition, each) -> {
+            if (each.closeIfIdleSince(since)) {
+                writer.advance(partition, each.offset());
+            }
+        });
+    }
+
     void startChecks() {
         while (inFlight < CHECKS_IN_FLIGHT_MAX) {
-            Backlog.Batch batch = backlog.nextBatch(System.nanoTime());
+            Backlog.Batch batch =
+                    backlog.nextBatch(partition -> progress.get(partition).isOpen(), System.nanoTime());
             if (batch == null) {
                 return;
             }
-            checks.submit(() -> new Checked(batch, check.apply(batch.records())));
+            Map<Integer, EarlierChecks> earlier = beginCheck(batch);
+            checks.submit(() -> new Checked(batch, check.apply(batch.records(), earlier::get)));
             inFlight++;
         }
     }
@@ -72,7 +125,24 @@ final class Pipeline {
                 throw error.getCause() instanceof RuntimeException cause ? cause : new IllegalStateException(error);
             }
         }
-        backlog.takeDrainedPositions().forEach(writer::advance);
+        backlog.takeDrainedPositions().forEach(this::advance);
+    }
+
+    private Map<Integer, EarlierChecks> beginCheck(Backlog.Batch batch) {
+        Map<Integer, EarlierChecks> earlier = new HashMap<>();
+        int end = 0;
+        for (Backlog.Slice slice : batch.slices()) {
+            end += slice.size();
+            TopicPartition partition = slice.lane().partition;
+            long lastOffset = batch.records().get(end - 1).record().offset();
+            earlier.put(partition.partition(), progress.get(partition).beginCheck(lastOffset, System.nanoTime()));
+        }
+        return earlier;
+    }
+
+    private void advance(TopicPartition partition, OffsetAndMetadata next) {
+        progress.get(partition).advance(next, clock.latest());
+        writer.advance(partition, progress.get(partition).offset());
     }
 
     /** Writes each partition's records up to the first undecided one. The rest are checked again later. */
@@ -87,8 +157,7 @@ final class Pipeline {
             }
             if (done > 0) {
                 ConsumerRecord<?, ?> last = records.get(start + done - 1).record();
-                writer.advance(
-                        slice.lane().partition, new OffsetAndMetadata(last.offset() + 1, last.leaderEpoch(), ""));
+                advance(slice.lane().partition, new OffsetAndMetadata(last.offset() + 1, last.leaderEpoch(), ""));
             }
             backlog.finish(slice, done, System.nanoTime() + RETRY_DELAY.toNanos());
             start += slice.size();

@@ -1,8 +1,8 @@
 package dedup.relay;
 
 import java.time.Duration;
-import java.util.ArrayList;
 import java.util.Collection;
+import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
@@ -11,6 +11,7 @@ import java.util.concurrent.Executors;
 import java.util.concurrent.ScheduledExecutorService;
 import java.util.concurrent.TimeUnit;
 import java.util.function.BooleanSupplier;
+import java.util.function.IntFunction;
 import java.util.stream.IntStream;
 import org.apache.kafka.clients.consumer.CloseOptions;
 import org.apache.kafka.clients.consumer.Consumer;
@@ -22,6 +23,7 @@ import org.apache.kafka.clients.consumer.OffsetAndMetadata;
 import org.apache.kafka.clients.consumer.OffsetOutOfRangeException;
 import org.apache.kafka.common.KafkaException;
 import org.apache.kafka.common.TopicPartition;
+import org.apache.kafka.common.errors.InterruptException;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
@@ -45,8 +47,11 @@ final class Session implements ConsumerRebalanceListener, AutoCloseable {
     private final Writer writer;
     private final RequestIds requestIds;
     private final Consumer<byte[], byte[]> consumer;
-    private final ExecutorService executor = Executors.newFixedThreadPool(Pipeline.CHECKS_IN_FLIGHT_MAX);
+    /** The extra thread reads the clock. */
+    private final ExecutorService executor = Executors.newFixedThreadPool(Pipeline.CHECKS_IN_FLIGHT_MAX + 1);
+
     private final ScheduledExecutorService watcher = Executors.newSingleThreadScheduledExecutor();
+    private final HomeClock clock;
     private Backlog backlog;
     private Pipeline pipeline;
     /** An error of the watcher, or of a rebalance callback, which the consumer would wrap. Thrown after the poll. */
@@ -73,18 +78,29 @@ final class Session implements ConsumerRebalanceListener, AutoCloseable {
         this.writer = writer;
         this.requestIds = new RequestIds(layout.clusterId(), layout.sourceId());
         this.consumer = new KafkaConsumer<>(kafka.consumer());
-        reset(List.of());
+        this.clock = new HomeClock(checker::readClock, executor);
+        reset(Map.of());
     }
 
     void run(BooleanSupplier stopping) throws InterruptedException {
         writer.start();
         if (!options.startOver) {
-            new EarlierRuns(options, layout, inspector, keys, this::check).requireNoneWithoutOffsets();
+            new EarlierRuns(
+                            options,
+                            layout,
+                            inspector,
+                            keys,
+                            records -> check(records, partition -> EarlierChecks.UNKNOWN))
+                    .requireNoneWithoutOffsets();
         }
         watcher.scheduleWithFixedDelay(this::watch, WATCH_INTERVAL_SECONDS, WATCH_INTERVAL_SECONDS, TimeUnit.SECONDS);
         consumer.subscribe(List.of(options.source), this);
         while (!stopping.getAsBoolean() && pipeline.stopMessage() == null) {
             fillBacklog();
+            pipeline.closeIdlePartitions();
+            if (pipeline.openPartitions()) {
+                writer.commit(consumer.groupMetadata());
+            }
             pipeline.startChecks();
             if (writer.isCommitDue()) {
                 writer.commit(consumer.groupMetadata());
@@ -99,9 +115,9 @@ final class Session implements ConsumerRebalanceListener, AutoCloseable {
 
     @Override
     public void onPartitionsAssigned(Collection<TopicPartition> partitions) {
-        reset(partitions);
+        reset(Map.of());
         inCallback(() -> {
-            seek(partitions);
+            reset(seek(partitions));
             LOG.info(
                     "Relaying partitions {} of {} to {}",
                     partitions.stream().map(TopicPartition::partition).sorted().toList(),
@@ -112,8 +128,14 @@ final class Session implements ConsumerRebalanceListener, AutoCloseable {
 
     @Override
     public void onPartitionsRevoked(Collection<TopicPartition> partitions) {
-        inCallback(() -> writer.commit(consumer.groupMetadata()));
-        reset(List.of());
+        inCallback(() -> {
+            try {
+                drain();
+            } catch (InterruptedException error) {
+                throw new InterruptException(error);
+            }
+        });
+        reset(Map.of());
     }
 
     @Override
@@ -132,28 +154,39 @@ final class Session implements ConsumerRebalanceListener, AutoCloseable {
         consumer.close(CloseOptions.timeout(CLOSE_TIMEOUT));
     }
 
-    private void reset(Collection<TopicPartition> partitions) {
-        backlog = new Backlog(partitions, options.batchSize, options.group());
-        pipeline = new Pipeline(backlog, this::check, executor, writer);
+    private void reset(Map<TopicPartition, Progress> progress) {
+        backlog = new Backlog(progress.keySet(), options.batchSize, options.group());
+        pipeline = new Pipeline(backlog, progress, clock, this::check, executor, writer);
     }
 
     /** Commits the start of new partitions before any record, so that a crash does not look like lost offsets. */
-    private void seek(Collection<TopicPartition> partitions) {
+    private Map<TopicPartition, Progress> seek(Collection<TopicPartition> partitions) {
         Map<TopicPartition, OffsetAndMetadata> committed = inspector.committed(partitions);
-        List<TopicPartition> started = new ArrayList<>();
-        for (TopicPartition partition : partitions) {
-            if (!SourceOffsets.resume(consumer, partition, committed.get(partition), layout.sourceId())) {
-                started.add(partition);
-            }
-        }
+        List<TopicPartition> started = partitions.stream()
+                .filter(partition -> !SourceOffsets.isUsable(committed.get(partition), layout.sourceId()))
+                .toList();
         if (assignedBefore && !started.isEmpty()) {
             // The offsets may have expired since the search for earlier runs. Reconnecting repeats it.
             throw new KafkaException(started.get(0) + " has no committed offset");
         }
         assignedBefore = true;
-        // Only now: the consumer would fetch the committed offset of any partition without a position.
-        started.forEach(partition -> writer.advance(partition, new OffsetAndMetadata(consumer.position(partition))));
+        // Not the inspector, which may have remembered the leader epoch of a deleted topic.
+        Map<TopicPartition, Long> starts = consumer.beginningOffsets(started);
+        Map<TopicPartition, Long> ends = consumer.endOffsets(partitions);
+        Map<TopicPartition, Progress> progress = new HashMap<>();
+        for (TopicPartition partition : partitions) {
+            long end = ends.get(partition);
+            Progress each = starts.containsKey(partition)
+                    ? SourceOffsets.begin(starts.get(partition), layout.sourceId(), end, options.startOver)
+                    : SourceOffsets.resume(committed.get(partition), layout.sourceId(), end);
+            consumer.seek(partition, each.offset());
+            if (!each.offset().equals(committed.get(partition))) {
+                writer.advance(partition, each.offset());
+            }
+            progress.put(partition, each);
+        }
         writer.commit(consumer.groupMetadata());
+        return progress;
     }
 
     /** Runs on the watcher, because a consumer can wait for a recreated topic without reporting an error. */
@@ -177,10 +210,10 @@ final class Session implements ConsumerRebalanceListener, AutoCloseable {
     }
 
     /** Runs on the executor. */
-    private List<Action> check(List<Pending> records) {
+    private List<Action> check(List<Pending> records, IntFunction<EarlierChecks> earlier) {
         topics.confirmSource(
                 layout, records.stream().mapToLong(Pending::polledAtNanos).max().orElseThrow());
-        List<Action> actions = checker.check(records, requestIds);
+        List<Action> actions = checker.check(records, requestIds, earlier);
         return IntStream.range(0, records.size())
                 .mapToObj(index -> layout.retention().review(records.get(index), actions.get(index), options))
                 .toList();
@@ -222,12 +255,13 @@ final class Session implements ConsumerRebalanceListener, AutoCloseable {
         return records.count();
     }
 
-    /** Commits the checks in flight, because their keys could be archived before the relay runs again. */
+    /** Commits the checks in flight, because their keys could be archived before their partition is read again. */
     private void drain() throws InterruptedException {
         long deadline = System.nanoTime() + DRAIN_TIMEOUT.toNanos();
         while (pipeline.isChecking() && System.nanoTime() - deadline < 0) {
             pipeline.writeChecked(CHECK_WAIT);
         }
+        pipeline.closePartitions(Duration.ZERO);
         writer.commit(consumer.groupMetadata());
     }
 }

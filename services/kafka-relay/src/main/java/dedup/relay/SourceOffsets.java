@@ -1,8 +1,7 @@
 package dedup.relay;
 
-import java.util.List;
 import java.util.Map;
-import org.apache.kafka.clients.consumer.Consumer;
+import java.util.Optional;
 import org.apache.kafka.clients.consumer.OffsetAndMetadata;
 import org.apache.kafka.clients.consumer.OffsetOutOfRangeException;
 import org.apache.kafka.common.TopicPartition;
@@ -10,29 +9,34 @@ import org.apache.kafka.common.Uuid;
 
 /** Decides where reading starts. */
 final class SourceOffsets {
-    private static final String TAG_PREFIX = "topic-id=";
-
     private SourceOffsets() {}
 
-    /** Kafka stores offsets by topic name, so a late commit can attach an old offset to a recreated topic. */
-    static String tag(Uuid topicId) {
-        return TAG_PREFIX + topicId;
+    /** Returns whether reading continues at this committed offset, which may be null or belong to a deleted topic. */
+    static boolean isUsable(OffsetAndMetadata offset, Uuid topicId) {
+        return offset != null
+                && OffsetMetadata.parse(offset.metadata())
+                        .map(metadata -> metadata.topicId().equals(topicId.toString()))
+                        .orElse(true);
     }
 
-    /** Moves to the committed offset. Without one for this topic, moves to the beginning and returns false. */
-    static boolean resume(Consumer<?, ?> consumer, TopicPartition partition, OffsetAndMetadata offset, Uuid topicId) {
-        if (offset != null && offset.metadata().equals(tag(topicId))) {
+    /** Continues at a usable offset. */
+    static Progress resume(OffsetAndMetadata offset, Uuid topicId, long logEnd) {
+        Optional<OffsetMetadata> metadata = OffsetMetadata.parse(offset.metadata());
+        if (metadata.isPresent()) {
             // The leader epoch lets the consumer detect a truncated log.
-            consumer.seek(partition, offset);
-            return true;
+            return new Progress(offset, metadata.get(), logEnd);
         }
-        if (offset != null && !offset.metadata().startsWith(TAG_PREFIX)) {
-            // An operator has set this offset. Its leader epoch could belong to another topic.
-            consumer.seek(partition, offset.offset());
-            return true;
-        }
-        consumer.seekToBeginning(List.of(partition));
-        return false;
+        // An operator has set this offset. Its leader epoch could belong to another topic.
+        return new Progress(
+                new OffsetAndMetadata(offset.offset()),
+                new OffsetMetadata(topicId.toString(), HomeTime.UNKNOWN),
+                logEnd);
+    }
+
+    /** Starts at the beginning. Unless the relay starts over, {@link EarlierRuns} has found it to be new. */
+    static Progress begin(long logStart, Uuid topicId, long logEnd, boolean startOver) {
+        OffsetMetadata metadata = new OffsetMetadata(topicId.toString(), startOver ? HomeTime.UNKNOWN : null);
+        return new Progress(new OffsetAndMetadata(logStart), metadata, logEnd);
     }
 
     static FatalException outOfRange(OffsetOutOfRangeException error, String consumerGroup) {

@@ -76,12 +76,10 @@ final class Writer implements AutoCloseable {
         send(options.deadLetter, record.partition() % layout.deadLetterPartitions(), null, record, headers);
     }
 
-    /** Adds the next offset to read to the transaction. Its metadata names the topic that the offset belongs to. */
+    /** Adds the next offset to read to the transaction. */
     void advance(TopicPartition partition, OffsetAndMetadata next) {
         begin();
-        offsets.put(
-                partition,
-                new OffsetAndMetadata(next.offset(), next.leaderEpoch(), SourceOffsets.tag(layout.sourceId())));
+        offsets.put(partition, next);
     }
 
     boolean isCommitDue() {
