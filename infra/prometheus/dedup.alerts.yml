@@ -226,6 +226,14 @@ groups:
           summary: "Clients of {{ $labels.instance }} in {{ $labels.region }} are not reading their responses"
           description: "Unsent responses use over 75% of limits.unsent_bytes. Batch and list requests may return 503 overloaded until the clients catch up or are disconnected (limits.stalled_ms)."
           runbook_url: docs/operate/runbook.md#dedupanswersuntaken
+      - alert: DedupJanitorTaskFailing
+        expr: max by (home_region, task) (dedup_janitor_task_failing) > 0
+        for: 15m
+        labels: { severity: ticket }
+        annotations:
+          summary: "The janitor's task {{ $labels.task }} is failing in home {{ $labels.home_region }}"
+          description: "The janitor keeps retrying the task, and its other tasks still run. The console and dedup doctor show the error."
+          runbook_url: docs/operate/runbook.md#dedupjanitortaskfailing
       - alert: DedupLayoutWaits
         expr: max by (home_region) (dedup_layout_wait_seconds) > 3600
         for: 5m

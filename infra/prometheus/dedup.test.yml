@@ -412,6 +412,28 @@ tests:
         eval_time: 12m
         exp_samples:
           - { labels: '{region="eu", task="call"}', value: 1 }
+  - name: "a janitor's task that keeps failing fires once for all instances, until it succeeds; a short failure does not fire"
+    interval: 1m
+    input_series:
+      - series: 'dedup_janitor_task_failing{region="eu", home_region="eu", task="merge", instance="a"}'
+        values: '0x9 1x29 0x20'
+      - series: 'dedup_janitor_task_failing{region="eu", home_region="eu", task="merge", instance="b"}'
+        values: '0x9 1x29 0x20'
+      - series: 'dedup_janitor_task_failing{region="eu", home_region="eu", task="rotate", instance="a"}'
+        values: '0x60'
+      - series: 'dedup_janitor_task_failing{region="us", home_region="us", task="merge", instance="c"}'
+        values: '0x19 1x11 0x28'
+    promql_expr_test:
+      - expr: count by (home_region, task) (ALERTS{alertname="DedupJanitorTaskFailing", alertstate="firing"})
+        eval_time: 24m
+        exp_samples: []
+      - expr: count by (home_region, task) (ALERTS{alertname="DedupJanitorTaskFailing", alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - { labels: '{home_region="eu", task="merge"}', value: 1 }
+      - expr: count by (home_region, task) (ALERTS{alertname="DedupJanitorTaskFailing", alertstate="firing"})
+        eval_time: 44m
+        exp_samples: []
   - name: "a transaction that is open for over an hour fires; half an hour does not fire"
     interval: 1m
     input_series:

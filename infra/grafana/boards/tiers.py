@@ -149,6 +149,8 @@ def _filters() -> Panels:
 
 
 def _segments() -> Panels:
+    failing = gauge_max("dedup_janitor_task_failing", HOMES, "home_region, task")
+    any_failing = gauge_max("dedup_janitor_task_failing", HOMES, "home_region")
     return [
         Row("Segments"),
         lines(
@@ -160,7 +162,7 @@ def _segments() -> Panels:
         ),
         stacked(
             "Rows by state",
-            "Rows in segments, as estimated from Postgres statistics.",
+            "Rows in segments, as estimated from Postgres statistics. cold: keys in archives.",
             "short",
             {
                 "{{home_region}} {{state}}": gauge_max(
@@ -170,7 +172,7 @@ def _segments() -> Panels:
         ),
         stacked(
             "Size by state",
-            "Size of segments, including records, stored results and indexes.",
+            "Size of segments and archives, including records, stored results and indexes.",
             "bytes",
             {
                 "{{home_region}} {{state}}": gauge_max(
@@ -231,4 +233,14 @@ def _segments() -> Panels:
             {"{{home_region}}": gauge_max("dedup_open_claim_age_seconds", HOMES, "home_region")},
             steps(yellow=21_600, red=43_200),
         ),
+        lines(
+            "Failing janitor tasks",
+            "1 for each task whose last run failed, or 0 for a home that has none. dedup doctor "
+            "shows the error. DedupJanitorTaskFailing fires after 15 minutes.",
+            "short",
+            {"{{home_region}} {{task}}": f"{failing} > 0 or on (home_region) {any_failing}"},
+            RED_FROM_ONE,
+        )
+        .span(24)
+        .height(5),
     ]
