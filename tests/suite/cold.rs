@@ -1,7 +1,9 @@
 //! Long memory: a key stays what it is through rotation, filter, freezing, archive, merging and drop (P1, P2, P3, P5, P7).
 
+mod age;
 mod clock;
 mod damage;
+pub mod details;
 mod entities;
 mod export;
 mod faults;
@@ -52,7 +54,8 @@ impl Cold {
         Self::with_pause(400, secret_hex, janitor).await
     }
 
-    async fn with_pause(pause_ms: u32, secret_hex: Option<String>, janitor: &str) -> Self {
+    /// A janitor that looks for work at this interval.
+    pub async fn with_pause(pause_ms: u32, secret_hex: Option<String>, janitor: &str) -> Self {
         let mut options = options(&["eu"], 1);
         options.secret_hex = secret_hex;
         options.redis = false;
@@ -140,7 +143,7 @@ impl Cold {
     }
 
     /// Waits until a query returns true.
-    async fn wait_for(&self, sql: &str) {
+    pub async fn wait_for(&self, sql: &str) {
         let owner = self.owner().await;
         wait_until(sql, Duration::from_secs(30), || async {
             if owner.query_one(sql, &[]).await.unwrap().get::<_, bool>(0) { Ok(()) } else { Err(String::from("false")) }

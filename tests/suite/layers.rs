@@ -1,4 +1,4 @@
-//! The modules of `dedup-store` import in one direction. Each paragraph of `mod` lines in its `lib.rs` is a layer.
+//! The modules of `dedup-store` import in one direction, and never through `lib.rs`. Each paragraph of `mod` lines there is a layer.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,16 +37,11 @@ fn paths_are_split_at_their_first_segment() {
 fn a_module_of_the_store_imports_only_lower_layers() {
     let source = root().join("shared/store/src");
     let lib = std::fs::read_to_string(source.join("lib.rs")).unwrap();
-    let (mut layers, mut modules_by_name) = (BTreeMap::new(), BTreeMap::new());
+    let mut layers = BTreeMap::new();
     for (layer, paragraph) in lib.split("\n\n").enumerate() {
         let declared = paragraph.lines().filter_map(|line| line.trim_start_matches("pub ").strip_prefix("mod "));
         layers.extend(declared.map(|module| (module.trim_end_matches(';'), layer)));
     }
-    for (_, path) in lib.split(';').filter_map(|item| item.split_once(" use ")) {
-        let module = words(path).next().unwrap();
-        modules_by_name.extend(words(path).map(|name| (name, module)));
-    }
-    modules_by_name.extend(layers.keys().map(|module| (*module, *module)));
 
     let (mut upward, mut imports) = (BTreeSet::new(), 0);
     for file in files().iter().filter(|file| file.starts_with(&source) && !file.ends_with("lib.rs")) {
@@ -56,11 +51,11 @@ fn a_module_of_the_store_imports_only_lower_layers() {
         let name = file.strip_prefix(&source).unwrap().to_str().unwrap();
         let own = words(name).next().unwrap();
         let depth = name.trim_end_matches("/mod.rs").split('/').count();
-        for head in [path_heads(&code, "crate::"), path_heads(&code, &"super::".repeat(depth))].concat() {
-            let module = *modules_by_name.get(head).unwrap_or_else(|| panic!("{name}: lib.rs does not have {head}"));
+        for module in [path_heads(&code, "crate::"), path_heads(&code, &"super::".repeat(depth))].concat() {
+            assert!(layers.contains_key(module), "{name} imports {module} through lib.rs; name the module that defines it");
             imports += 1;
             if module != own && layers[module] >= layers[own] {
-                upward.insert(format!("{name} imports {head} from {module}"));
+                upward.insert(format!("{name} imports {module}"));
             }
         }
     }

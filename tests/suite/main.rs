@@ -44,6 +44,7 @@ mod inbox;
 mod incidents;
 mod init;
 mod isolation;
+mod janitor;
 mod kills;
 mod layers;
 mod lock_timeouts;

@@ -157,7 +157,7 @@ fn slow_p1_rotation_under_load_never_gives_a_key_twice_and_what_it_waits_for_is_
         testbed.stop().await.unwrap();
 
         let broken = [
-            ("settle_v1", "v_who := dedup.under_way();", "v_who := '{}';"),
+            ("settle_v1", "v_readers := dedup.layout_readers();", "v_readers := '{}';"),
             ("grant_keys", "IF c.next_segment IS NOT NULL THEN", "IF false THEN"),
         ];
         for (function, right, wrong) in broken {

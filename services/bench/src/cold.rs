@@ -277,7 +277,7 @@ async fn exact(owner: &Client, args: &ColdArgs) -> anyhow::Result<Vec<Extra>> {
         let sql = format!(
             "SELECT count(*) FROM dedup.read_layout() c, generate_series({from}::bigint, {}) n
               WHERE {hit} <> EXISTS (
-                SELECT FROM unnest(c.archives) a, dedup.archived_class({SQL_DIGEST}, a) k,
+                SELECT FROM unnest(c.archives) a, dedup.archived_entry({SQL_DIGEST}, a) k,
                             dedup.record_of_class({SQL_DIGEST}, a, k.class, c.now_ms) r
                  WHERE r.expires IS NOT NULL)",
             from + n - 1

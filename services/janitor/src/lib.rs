@@ -1,4 +1,4 @@
-//! The role `janitor`: the life of segments in one region.
+//! The janitor process, which maintains the homes of one region.
 //!
 //! Several may run; at each home one leads, by an advisory lock of its connection, and the others wait. A janitor that is killed at any
 //! point leaves nothing half done: the next one goes on.
@@ -10,7 +10,8 @@ use std::time::Duration;
 use dedup_runtime::Config;
 use dedup_runtime::config::{HomeConfig, JanitorConfig};
 use dedup_runtime::shutdown::Shutdown;
-use dedup_store::{ClockGuard, ConnectError, Janitor, JanitorError, JanitorSettings, PgTarget, chain, watched};
+use dedup_store::segments::{ArchiveSettings, Failpoint, HomeConnection, Janitor, JanitorSettings, SegmentError};
+use dedup_store::{ConnectError, PgTarget, chain, watched};
 use tokio_util::sync::CancellationToken;
 
 /// Why it did not start.
@@ -35,7 +36,7 @@ pub enum TendError {
         home: String,
         /// Why.
         #[source]
-        source: JanitorError,
+        source: SegmentError,
     },
 }
 
@@ -46,21 +47,23 @@ fn settings(config: &Config) -> JanitorSettings {
     let (has_other_homes, config) = (config.homes.len() > 1, &config.janitor);
     let ms = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);
     JanitorSettings {
-        segment_ms: ms(config.segment_ms),
+        archive: ArchiveSettings {
+            segment_ms: ms(config.segment_ms),
+            filter_fpr: config.filter_fpr_ppm as f64 / 1e6,
+            has_other_homes,
+            layout_pause: Duration::from_millis(config.layout_pause_ms),
+        },
+        pause: Duration::from_millis(config.pause_ms),
         segment_rows: ms(config.segment_rows),
-        ahead: ms(config.segments_ahead),
+        segments_ahead: ms(config.segments_ahead),
         warm_ms: ms(config.warm_ms),
-        filter_fpr: config.filter_fpr_ppm as f64 / 1e6,
         filter_build_bytes: config.filter_build_bytes,
         drop_margin_ms: ms(config.drop_margin_ms),
-        layout_pause: Duration::from_millis(config.layout_pause_ms),
         clock_hold: Duration::from_millis(config.clock_hold_ms),
-        clock: ClockGuard::default(),
         max_caller_ms: ms(config.max_caller_transaction_ms),
         forgets_ms: ms(config.forgets_keep_ms),
         audit_ms: ms(config.audit_keep_ms),
         jobs_ms: ms(config.jobs_keep_ms),
-        has_other_homes,
     }
 }
 
@@ -75,12 +78,11 @@ pub fn target(home: &HomeConfig, janitor: &JanitorConfig) -> Result<PgTarget, Te
 ///
 /// # Errors
 /// The configuration cannot be used. A home that cannot be reached is tried again.
-pub async fn tend(config: &Config, reached: fn(&'static str)) -> Result<(), TendError> {
+pub async fn tend(config: &Config, reached: Failpoint) -> Result<(), TendError> {
     let shutdown = Shutdown::new();
     let mut tasks = Vec::new();
     for home in config.own_homes() {
-        let (pause, target) = (Duration::from_millis(config.janitor.pause_ms), target(home, &config.janitor)?);
-        tasks.push(watched::spawn("janitor", tend_home(home.clone(), settings(config), pause, target, reached, shutdown.token())));
+        tasks.push(watched::spawn("janitor", tend_home(home.name.clone(), janitor(config, home, reached)?, shutdown.token())));
     }
     tokio::select! {
         heard = shutdown.wait_for_signal() => if let Err(error) = heard {
@@ -103,9 +105,9 @@ pub async fn tend(config: &Config, reached: fn(&'static str)) -> Result<(), Tend
 ///
 /// # Errors
 /// No connection, or another home.
-pub async fn connect_to(target: &PgTarget, config: &Config, home: &HomeConfig, reached: fn(&'static str)) -> Result<Janitor, TendError> {
+pub async fn connect_to(target: &PgTarget, config: &Config, home: &HomeConfig, reached: Failpoint) -> Result<HomeConnection, TendError> {
     let failed = |source| TendError::Home { home: home.name.clone(), source };
-    Janitor::connect(target, &home.name, &home.region, settings(config), reached).await.map_err(failed)
+    HomeConnection::open(target, &home.name, &home.region, settings(config).archive, reached).await.map_err(failed)
 }
 
 /// What would be done at each home now.
@@ -116,59 +118,23 @@ pub async fn plan(config: &Config) -> Result<Vec<(String, Vec<String>)>, TendErr
     let mut plans = Vec::new();
     for home in config.own_homes() {
         let failed = |source| TendError::Home { home: home.name.clone(), source };
-        let janitor = connect_to(&target(home, &config.janitor)?, config, home, |_| {}).await?;
-        plans.push((home.name.clone(), janitor.plan().await.map_err(failed)?));
+        plans.push((home.name.clone(), janitor(config, home, |_| {})?.plan().await.map_err(failed)?));
     }
     Ok(plans)
 }
 
-/// All connections share `settings`, so that a clock step is noticed across them.
-async fn tend_home(
-    home: HomeConfig,
-    settings: JanitorSettings,
-    pause: Duration,
-    target: PgTarget,
-    reached: fn(&'static str),
-    stop: CancellationToken,
-) {
-    while !stop.is_cancelled() {
-        let ended = tokio::select! {
-            ended = follow(&home, settings.clone(), pause, &target, reached) => ended,
-            // Whatever it is doing is rolled back when the connection closes, and done by whoever leads next.
-            () = stop.cancelled() => return,
-        };
-        if let Err(error) = ended {
-            tracing::warn!(home = %home.name, error = chain(&error), "janitor failed; reconnecting");
-        }
-        tokio::select! {
-            () = tokio::time::sleep(PAUSE_AFTER_FAILURE) => {}
-            () = stop.cancelled() => return,
-        }
-    }
+fn janitor(config: &Config, home: &HomeConfig, reached: Failpoint) -> Result<Janitor, TendError> {
+    Ok(Janitor::new(target(home, &config.janitor)?, &home.name, &home.region, settings(config), reached))
 }
 
-/// One connection's life.
-async fn follow(
-    home: &HomeConfig,
-    settings: JanitorSettings,
-    pause: Duration,
-    target: &PgTarget,
-    reached: fn(&'static str),
-) -> Result<(), JanitorError> {
-    let mut janitor = Janitor::connect(target, &home.name, &home.region, settings, reached).await?;
-    while !janitor.lead().await? {
-        tokio::time::sleep(pause.min(Duration::from_secs(1))).await;
-    }
-    tracing::info!(home = %home.name, "became leader");
-    loop {
-        watched::point("janitor");
-        let round = janitor.round().await?;
-        for deed in &round.deeds {
-            tracing::info!(home = %home.name, deed = %deed, "maintenance step completed");
+/// Runs a home's janitor until `stop`. Closing its connections rolls back whatever it is doing, and the next leader repeats that.
+async fn tend_home(home: String, janitor: Janitor, stop: CancellationToken) {
+    let reconnect_forever = async {
+        loop {
+            let Err(error) = janitor.run().await;
+            tracing::warn!(home, error = chain(&error), "janitor failed; reconnecting");
+            tokio::time::sleep(PAUSE_AFTER_FAILURE).await;
         }
-        if round.postponed {
-            tracing::info!(home = %home.name, "maintenance postponed by an open transaction");
-        }
-        tokio::time::sleep(pause).await;
-    }
+    };
+    stop.run_until_cancelled(reconnect_forever).await;
 }

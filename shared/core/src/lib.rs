@@ -32,8 +32,8 @@ mod words;
 
 pub use claim_token::{ClaimToken, ClaimTokenError};
 pub use cold::{
-    BLOCK_BYTES_MAX, BlockBuilder, BlockError, BlockRow, FILTER_BLOCK_BYTES, FILTER_HEAD_BYTES, Filter, FilterError, FilterHead,
-    FilterLoad, FilterPart, Key72, block_sum, filter_blocks, filter_fpr, read_block,
+    BLOCK_BYTES_MAX, BlockBuilder, BlockEntry, BlockError, BlockRow, FILTER_BLOCK_BYTES, FILTER_HEAD_BYTES, Filter, FilterError,
+    FilterHead, FilterLoad, FilterPart, InboxDetails, Key72, KeyDetails, block_sum, filter_blocks, filter_fpr, read_block,
 };
 pub use connection_string::{ConnectionString, ConnectionStringError, TlsMode};
 pub use digest::{Digest, DigestScope};

@@ -58,6 +58,6 @@ fn line(record: &Record) -> Option<String> {
 }
 
 fn archived_key(record: &Record) -> Option<KeyRecord> {
-    let Record { id: RecordId::Short(key), first_seen_ms, expires_ms, failed, has_result, .. } = *record else { return None };
-    Some(KeyRecord { digest: key.lowest(), expires_ms, first_seen_ms, topic: None, failed, has_result })
+    let Record { id: RecordId::Short(key), first_seen_ms, expires_ms, failed, has_result, details, .. } = *record else { return None };
+    Some(KeyRecord { digest: key.lowest(), expires_ms, first_seen_ms, topic: None, failed, has_result, details })
 }

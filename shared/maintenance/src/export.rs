@@ -5,7 +5,7 @@ use std::io::{self, BufWriter, Write};
 use std::sync::mpsc::sync_channel;
 
 pub use crate::format::{End, VERSION};
-use crate::format::{Header, Id, RowKey, TableLine, begin_line};
+use crate::format::{Header, Id, RowKey, TableLine, begin_line, write_details};
 use crate::reader::{KeyText, Page, Record, RecordId, RecordRow, SourceHome, read};
 use crate::{Error, HomeTopic, ReadScope, Scopes, Session};
 
@@ -47,7 +47,7 @@ pub async fn export<W: Write + Send + 'static>(
     let mut encoder = Encoder {
         out: BufWriter::with_capacity(1 << 20, out),
         home: home.name.clone(),
-        secret_id: dedup_core::hex(&home.janitor.secret_id()),
+        secret_id: dedup_core::hex(&home.connection.secret_id()),
         is_full: scope.full,
         scopes,
         topics: HashMap::new(),
@@ -73,7 +73,7 @@ async fn count_omitted_held(home: &Session, scope: &ReadScope) -> Result<i64, Er
     if scope.full {
         return Ok(0);
     }
-    Ok(home.janitor.client.query_one("SELECT dedup.export_held_v1($1) /* dedup: export */", &[&scope.topic]).await?.try_get(0)?)
+    Ok(home.connection.client.query_one("SELECT dedup.export_held_v1($1) /* dedup: export */", &[&scope.topic]).await?.try_get(0)?)
 }
 
 /// Turns pages into lines.
@@ -141,9 +141,13 @@ impl<W: Write> Encoder<W> {
         if self.is_full && record.has_result {
             self.out.write_all(b",\"has_result\":true")?;
         }
-        if let Some(row) = record.row.as_ref().filter(|_| self.is_full) {
-            self.out.write_all(b",\"row\":")?;
-            serde_json::to_writer(&mut self.out, row)?;
+        match &record.row {
+            _ if !self.is_full => {}
+            Some(row) => {
+                self.out.write_all(b",\"row\":")?;
+                serde_json::to_writer(&mut self.out, row)?;
+            }
+            None => write_details(&mut self.out, record.details)?,
         }
         self.out.write_all(b"}\n")
     }

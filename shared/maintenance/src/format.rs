@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 
-use dedup_core::{Digest, FOREVER_MS, Key72};
+use dedup_core::{Digest, FOREVER_MS, Fingerprint, Key72, KeyDetails};
 use serde::{Deserialize, Deserializer, Serialize};
 use uuid::Uuid;
 
@@ -94,6 +94,11 @@ pub struct Line<'a> {
     pub row: Option<RecordRow>,
     #[serde(default)]
     pub has_result: bool,
+    /// In format 2, of an archived record: the keyed hash that `row` would have.
+    #[serde(default)]
+    pub fingerprint: i32,
+    /// Likewise, as 16 hexadecimal digits. `first_seen_ms` is then exact.
+    pub inbox_receipt: Option<Cow<'a, str>>,
 }
 
 /// The line of a table row.
@@ -161,6 +166,14 @@ pub fn begin_line(out: &mut impl Write, id: &Id<'_>, first_seen_ms: i64, expires
         write!(out, "{expires_ms}")?
     }
     write!(out, ",\"outcome\":\"{}\"", if failed { "failed" } else { "succeeded" })
+}
+
+/// Adds the details of an archived record to its line.
+pub fn write_details(out: &mut impl Write, details: KeyDetails) -> io::Result<()> {
+    if details.fingerprint.is_some() {
+        write!(out, ",\"fingerprint\":{}", Fingerprint::to_stored(details.fingerprint))?;
+    }
+    details.inbox.map_or(Ok(()), |inbox| write!(out, ",\"inbox_receipt\":\"{}\"", inbox.receipt))
 }
 
 /// Reads hexadecimal digits: 32, or the 18 that an archive keeps.

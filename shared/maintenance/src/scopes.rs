@@ -27,7 +27,7 @@ pub struct Scopes {
 impl Scopes {
     /// Reads the topics of `home`, whose place in `table` is `id`, and applies its moves to the table.
     pub async fn read(home: &Session, secret: Secret, table: HomeTable, id: HomeId) -> anyhow::Result<Self> {
-        ensure!(home.janitor.secret_id() == secret.id(), "DEDUP_SECRET does not match the home's secret; correct it, or unset it");
+        ensure!(home.connection.secret_id() == secret.id(), "DEDUP_SECRET does not match the home's secret; correct it, or unset it");
         let (topics, state) = (HomeTopic::read_all(home.client()).await?, home.home_state().await?);
         let map = state.knowledge();
         // A suspended home can still be exported, or receive an export.

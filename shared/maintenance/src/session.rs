@@ -3,9 +3,10 @@
 use std::time::{Duration, Instant};
 
 use dedup_core::{HomeState, OwnershipMap};
+use dedup_store::ConnectError;
 use dedup_store::ownership::{Exchanged, HomeLogin, Hosts, Report, exchange, read_state};
 use dedup_store::postgres::{AdvisoryLock, is_lock_timeout};
-use dedup_store::{ConnectError, Janitor, JanitorError};
+use dedup_store::segments::{HomeConnection, SegmentError};
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{FromSqlOwned, ToSql};
 use tokio_postgres::{Client, Row};
@@ -25,7 +26,7 @@ pub enum Error {
     Postgres(#[from] tokio_postgres::Error),
     /// The schema is incomplete, or an archive could not be read or built.
     #[error(transparent)]
-    Segments(#[from] JanitorError),
+    Segments(#[from] SegmentError),
     /// The operation is not possible now. The text says what to do.
     #[error("{0}")]
     Refused(String),
@@ -35,18 +36,18 @@ pub enum Error {
 pub struct Session {
     /// The home's name.
     pub name: String,
-    /// Holds the connection, and builds archives.
-    pub janitor: Janitor,
+    /// The connection, which also builds archives.
+    pub connection: HomeConnection,
 }
 
 impl Session {
     pub(crate) fn client(&self) -> &Client {
-        &self.janitor.client
+        &self.connection.client
     }
 
     /// Names a step at which tests can kill the process.
     pub(crate) fn reached(&self, step: &'static str) {
-        (self.janitor.reached)(step);
+        (self.connection.reached)(step);
     }
 
     /// Runs a query that returns one value.
@@ -89,7 +90,7 @@ impl Session {
 
     /// A move does not carry archives that appear during it, so imports and moves exclude each other.
     pub(crate) async fn exclude_reshard(&self) -> Result<(), Error> {
-        self.janitor.verify_schema().await?;
+        self.connection.verify_schema().await?;
         let sql = format!("SELECT pg_try_advisory_lock_shared({}) AND NOT dedup.is_moving_v1() /* dedup: import */", AdvisoryLock::Move);
         if self.scalar(&sql, &[]).await? {
             return Ok(());

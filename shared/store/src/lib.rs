@@ -4,7 +4,7 @@
 //! committed, completed records, so losing one costs latency and never changes a verdict.
 //!
 //! Each paragraph of modules below is a layer, and imports only earlier ones; `tests/suite/layers.rs` checks that. The public modules
-//! are for `dedup-maintenance`.
+//! are for `dedup-maintenance` and the janitor. The other exports are for other crates only: import a name from the module that defines it.
 
 mod tools;
 
@@ -68,18 +68,17 @@ pub use metrics::{LATENCY_SECONDS, StoreMetrics};
 pub use ownership::{HomeLogin, Survey, remembered_positions};
 pub use postgres::{
     Access, CLIENT_VERSION, ConnectError, Durability, Hello, HomeProblem, MigrateError, Migrated, PgTarget, Plan, ReadPosition,
-    SCHEMA_VERSION, ShardState, ask_home, check_home, connect_once, create_database, create_default_topic, migrate, plan_migration,
-    raise_epoch, separate_roles, upgrade_schema, uses_separate_roles,
+    SCHEMA_VERSION, ShardState, TaskFailure, ask_home, check_home, connect_once, create_database, create_default_topic, migrate,
+    plan_migration, raise_epoch, separate_roles, upgrade_schema, uses_separate_roles,
 };
 pub use rejection::{Applied, Rejection, RejectionKind};
-pub use segments::{ClockGuard, Janitor, JanitorError, JanitorSettings, Round, SegmentInfo};
+pub use segments::list::SegmentInfo;
 pub use stats::{
     ClaimCounts, Counter, Counts, Figures, HomeFigures, HomeStats, InstanceHealth, InstanceReport, NewCounts, SegmentFigures, SeriesStats,
     SqlVerdicts, StatsHistory, StatsReport,
 };
 pub use store::{Store, StoreSettings};
 pub use tools::chain::chain;
-pub(crate) use tools::sabotage;
 pub use tools::timeouts::longer_in_tests;
 pub use tools::watched;
 pub use topics::Topics;

@@ -9,12 +9,20 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use uuid::Uuid;
 
-use crate::home::filters;
+use crate::admin::Admin;
+use crate::cache::hot::HotTier;
+use crate::cache::local::LocalTier;
+use crate::claims::Claims;
+use crate::fallback::Fallbacks;
+use crate::home::{HomeSettings, Homes, filters};
+use crate::machines::Machines;
+use crate::metrics::StoreMetrics;
 use crate::monitor::{Instance, Monitor};
 use crate::ownership::PositionStore;
 use crate::tiers::Tiers;
+use crate::tools::watched;
+use crate::topics::Topics;
 use crate::topics::groups::SeenGroups;
-use crate::{Admin, Claims, Fallbacks, HomeSettings, Homes, HotTier, LocalTier, Machines, StoreMetrics, Topics, watched};
 
 /// The configuration and caches of one instance.
 pub struct StoreSettings {

@@ -6,9 +6,12 @@ use dedup_core::{Digest, Record, Secret, State, Tier};
 use uuid::Uuid;
 
 use crate::cache::cached::Cached;
-use crate::home::Home;
+use crate::cache::hot::HotTier;
+use crate::cache::local::LocalTier;
+use crate::home::{Home, Homes};
+use crate::postgres::ReadPosition;
+use crate::tools::sabotage;
 use crate::tools::trace::Traced;
-use crate::{Homes, HotTier, LocalTier, ReadPosition, sabotage};
 
 pub struct Tiers {
     pub homes: Homes,

@@ -27,7 +27,7 @@ pub struct Janitor {
 
 impl Janitor {
     /// Where it may be told to die, by [`Janitor::fail_at`].
-    pub const POINTS: [&str; 22] = [
+    pub const POINTS: [&str; 24] = [
         "prepare.done",
         "rotate.begun",
         "settle.done",
@@ -43,6 +43,8 @@ impl Janitor {
         "publish.done",
         "detach.before",
         "detach.done",
+        "texts.swept",
+        "results.carried",
         "drop.done",
         "merge.verified",
         "merge.built",

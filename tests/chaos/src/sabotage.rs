@@ -36,7 +36,7 @@ pub const SABOTAGES: &[Sabotage] = &[
         name: "rotation-without-waiting",
         what: "the second step of a rotation does not wait for those who know of one segment only",
         fault: "rotation-long",
-        edits: &[("settle_v1", "v_who := dedup.under_way();", "v_who := '{}';")],
+        edits: &[("settle_v1", "v_readers := dedup.layout_readers();", "v_readers := '{}';")],
     },
     Sabotage {
         name: "rotation-without-reservation",
@@ -83,7 +83,7 @@ pub const SABOTAGES: &[Sabotage] = &[
         what: "nobody looks into archives",
         fault: "cold",
         // (The janitor looks itself, before it publishes one.)
-        edits: &[("class_in_block", "IF get_byte(p_data, 0) <> 1 THEN RETURN NULL; END IF;", "IF session_user = 'dedup_svc' THEN RETURN -1; END IF;")],
+        edits: &[("entry_in_block", "IF v_count IS NULL THEN RETURN NULL; END IF;", "IF session_user = 'dedup_svc' THEN v_size := 0; END IF;")],
     },
     Sabotage {
         name: "forgotten-group-counts",

@@ -92,6 +92,48 @@ fn the_fast_path_of_0_2_0_claims_and_completes() {
 }
 
 #[test]
+fn an_instance_of_0_3_0_sends_receipts_and_leases_in_one_field() {
+    run(async {
+        let home = Home::start().await;
+        let (url, topic) = (&home.url, home.topic().await);
+        claim(url, &topic, json!({"key": "eu:k"})).await.is("first");
+        let finish = async |function: &str, operation: &str, number: i64| {
+            let request = format!(
+                "SELECT format('(%L, %s, false, %L, NULL, {number}{})', digest, fence, '{topic}') FROM dedup.claims",
+                ", NULL".repeat(7)
+            );
+            let requests = format!("ARRAY[{}::dedup.finish_request]", text(&home.owner, &request).await);
+            call(&home.service, &format!("dedup.{function}({}, {NO_DEADLINE}, '{operation}', {requests})", home.identity)).await[0].clone()
+        };
+        let extended = finish("fallback_finish_v1", "extend", 70_000).await;
+        assert_eq!(extended["ends"].as_i64().unwrap() - extended["at_ms"].as_i64().unwrap(), 70_000, "{extended}");
+        assert_eq!(finish("finish_v2", "complete", 255).await["status"], "done");
+        assert_eq!(claim(url, &topic, json!({"key": "eu:k"})).await.is("duplicate").text("inbox_receipt"), "00000000000000ff");
+    });
+}
+
+#[test]
+fn a_janitor_of_0_3_0_imports_and_trims() {
+    run(async {
+        let home = Home::start().await;
+        let (topic, janitor) = (home.topic().await, home.testbed.region("eu").postgres.connect("dedup_jan").await);
+        let digest = digests(&home.owner, &topic, &["eu:k"]).await;
+        let import =
+            format!("dedup.import_warm_v1(0, NULL, {digest}, ARRAY[dedup.now_ms()], ARRAY[dedup.forever()], '{{f}}', '{{}}', '{{}}')");
+        assert_eq!(call(&janitor, &import).await["loaded"], 1);
+        check(&home.url, &topic, json!({"key": "eu:k", "fingerprint": "a"})).await.is("duplicate");
+
+        let expired = "INSERT INTO dedup.moved_open VALUES (gen_random_uuid(), 1);
+                       INSERT INTO dedup.forgotten_keys (digest, at_ms) VALUES (gen_random_uuid(), 1);
+                       INSERT INTO dedup.event_decisions (record, version, at_ms, check_ms, event, from_state)
+                         VALUES (gen_random_uuid(), 1, 1, 1, 'on', 'off')";
+        home.owner.batch_execute(expired).await.unwrap();
+        assert_eq!(call(&janitor, "dedup.trim_v1(60000, 600000, 60000, 10)").await, 2);
+        assert_eq!(call(&janitor, "dedup.sweep_decisions_v1(10)").await, 1);
+    });
+}
+
+#[test]
 fn events_in_arrays_are_applied_in_their_order() {
     run(async {
         let home = Home::start().await;

@@ -72,7 +72,7 @@ fn the_janitor_trims_a_history_without_changing_a_lookup_or_a_duplicate() {
         assert!(before.1.iter().zip(1..).all(|(result, version)| result["verdict"] == "duplicate" && result["version"] == version));
 
         wait_until("the history is trimmed", Duration::from_secs(30), || async {
-            janitor.execute("SELECT dedup.sweep_decisions_v1(100)", &[]).await.unwrap();
+            janitor.execute("SELECT dedup.trim_histories_v1(100)", &[]).await.unwrap();
             let sql = "SELECT (SELECT count(*) FROM dedup.entity_events) + (SELECT count(*) FROM dedup.untrimmed_entities)";
             let rows: i64 = owner.query_one(sql, &[]).await.unwrap().get(0);
             if rows == 3 { Ok(()) } else { Err(rows.to_string()) }

@@ -8,6 +8,7 @@ use tokio::process::Command;
 
 use super::{SHARDS, configure, count, dedup, key_in, keys, shard_of};
 use crate::api::{check, claim, complete, get, post, put, release, topic, topic_with, wait_for_homes};
+use crate::cold::details::{assert_details_are_kept, store_keys};
 use crate::cold::{all_are, check_all};
 use crate::harness::{error_of, options, run, stdout_of};
 use crate::inbox::{RECEIPT, complete_with_receipt, forget, last_forgotten};
@@ -92,6 +93,27 @@ pub(super) async fn assert_state(url: &str, topics: &[String; 2], m: &str, name:
 
 pub(super) async fn listed_claims(url: &str, topic: &str) -> Vec<Value> {
     get(url, &format!("/v1/claims?topic={topic}&state=in_progress")).await.body["claims"].as_array().unwrap().clone()
+}
+
+#[test]
+fn archived_keys_move_with_their_fingerprints_and_receipts() {
+    run(async {
+        let testbed = prepared(&SHARDS, 1).await;
+        let (url, owner) = (testbed.region("eu").instances[0].url(), testbed.region("eu").postgres.connect("dedup_owner").await);
+        let grants = store_keys(&url).await;
+        let settings = [("DEDUP_JANITOR__WARM_MS", "0"), ("DEDUP_JANITOR__SEGMENT_ROWS", "1000"), ("DEDUP_JANITOR__LAYOUT_PAUSE_MS", "20")];
+        let janitor = dedup(&testbed, &["janitor"]).envs(settings).stdout(std::process::Stdio::null()).kill_on_drop(true).spawn().unwrap();
+        wait_until("the archive", Duration::from_secs(60), || async {
+            owner.query_opt("SELECT FROM dedup.archives WHERE state = 'live'", &[]).await.unwrap().ok_or(String::from("none"))
+        })
+        .await;
+        drop(janitor);
+
+        stdout_of(&mut reshard(&testbed)).await;
+        switched(&url, "details", &key_in("eu2", "k"), "eu2").await;
+        assert_details_are_kept(&url, &grants, "cold").await;
+        testbed.stop().await.unwrap();
+    });
 }
 
 #[test]

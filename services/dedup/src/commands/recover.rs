@@ -74,7 +74,8 @@ pub async fn run(args: RecoverArgs) -> anyhow::Result<ExitCode> {
     for step in upgraded.with_context(|| format!("cannot use home {name} as the schema's owner (--owner, DEDUP_OWNER_PASSWORD)"))?.applied {
         say(format!("{name}: applied {step}"));
     }
-    let home = Session { name: name.to_owned(), janitor: dedup_janitor::connect_to(target, &config, home, super::janitor::reached).await? };
+    let home =
+        Session { name: name.to_owned(), connection: dedup_janitor::connect_to(target, &config, home, super::janitor::reached).await? };
     let recovery = Recovery { home, table: &table, logins: &logins, remembered, reason: &args.reason, report: say };
     let Recovered { epoch, loss } = recovery.run().await.with_context(|| format!("home {name}"))?;
     say(format!("{name}: recovered with epoch {epoch}; instances drop its cached records and resume within a few seconds"));

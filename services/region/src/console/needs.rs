@@ -190,4 +190,9 @@ fn of_home(home: &str, figures: &HomeFigures, needs: &mut Vec<Need>) {
         "Check that the janitor is running.",
         Some("/console/storage"),
     );
+    needs.extend(figures.failing_tasks.iter().map(|failure| {
+        let what = format!("The janitor's task {} in home {home} has been failing for {}", failure.task, span(failure.failing_ms));
+        let then = "Fix the cause that the error names. The janitor retries the task, and its other tasks keep running.";
+        Need { details: vec![failure.error.clone()], ..need("DedupJanitorTaskFailing", what, then) }
+    }));
 }

@@ -64,6 +64,10 @@ fn parts(service: &Service, homes: &[Option<Arc<Snapshot>>]) -> Markup {
         part(&format!("Home {}", home.name), home.up, if home.up { "Up" } else { "Down" }, &more)
     };
     let janitor = |name: &str, figures: &HomeFigures| {
+        if !figures.failing_tasks.is_empty() {
+            let tasks: Vec<&str> = figures.failing_tasks.iter().map(|failure| failure.task.as_str()).collect();
+            return part(&format!("Janitor {name}"), false, "Failing", &tasks.join(", "));
+        }
         let is_late = figures.open_segment_ms > 26 * 3_600_000 || figures.layout_wait_ms > 3_600_000;
         let more = format!("the open segment is {} old and rotates daily", span(figures.open_segment_ms));
         part(&format!("Janitor {name}"), !is_late, if is_late { "Late" } else { "On time" }, &more)

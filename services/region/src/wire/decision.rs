@@ -50,7 +50,7 @@ pub struct AnswerBody<'a> {
     /// after each. The numbers have no order.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub generation: Option<i64>,
-    /// In a duplicate: the `inbox_receipt` of the completion. An archived key has none.
+    /// In a duplicate: the `inbox_receipt` of the completion.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub inbox_receipt: Option<String>,
     /// Fencing token. It increases with every change of owner and sorts as text. Pass it to stores that can reject an older one.
@@ -209,7 +209,7 @@ impl<'a> AnswerBody<'a> {
             ..Self::default()
         };
         match decision.verdict {
-            _ if decision.tier == Tier::Cold => body.set_archived_fields(record),
+            _ if decision.tier == Tier::Cold => body.set_archived_fields(decision),
             Verdict::Mismatch => {}
             Verdict::OutsideWindow => {
                 body.first_seen_at = None;
@@ -220,14 +220,18 @@ impl<'a> AnswerBody<'a> {
         body
     }
 
-    /// Sets the few fields that an archive retains. It has no fence, fingerprint or exact time of first use.
-    fn set_archived_fields(&mut self, record: &Record) {
-        self.first_seen_at = None;
+    /// Sets the fields that an archive retains. It has no fence, and the exact time of first use only with an inbox receipt.
+    fn set_archived_fields(&mut self, decision: &Decision) {
+        let record = &decision.record;
         self.first_seen_between = Some([time_text(record.first_seen_ms), time_text(record.ends_ms)]);
-        self.expires_at = Some(time_text(record.expires_ms));
-        self.outcome = Some(record.outcome.as_str());
-        self.fingerprint_checked = Some(false);
-        self.set_result(record);
+        self.first_seen_at.take_if(|_| record.inbox_receipt.is_none());
+        if decision.verdict == Verdict::Duplicate {
+            self.expires_at = Some(time_text(record.expires_ms));
+            self.outcome = Some(record.outcome.as_str());
+            self.inbox_receipt = record.inbox_receipt.map(|receipt| receipt.to_string());
+            self.fingerprint_checked = Some(decision.fingerprint_checked);
+            self.set_result(record);
+        }
     }
 
     /// Sets the fields of a record that is not archived. `requested_lease_ms` is `None` for a check.

@@ -77,8 +77,8 @@ pub struct HomeBody {
 /// A stored record.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct RecordBody {
-    /// Segment or archive that holds the record, with its state. An archived record has only `outcome`, `expires_at` and
-    /// `first_seen_between`.
+    /// Segment or archive that holds the record, with its state. An archived record has only `outcome`, `expires_at`,
+    /// `first_seen_between` and `has_fingerprint`.
     pub segment: String,
     /// Fencing token of the grant. Absent if archived.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -103,7 +103,7 @@ pub struct RecordBody {
     /// If the record is done: `succeeded` or `failed`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub outcome: Option<&'static str>,
-    /// True if the record has a fingerprint. Absent if archived.
+    /// True if the record has a fingerprint.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub has_fingerprint: Option<bool>,
     /// Owner of the claim.

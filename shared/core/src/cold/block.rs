@@ -1,14 +1,18 @@
-//! Digest blocks: sorted digests of an archive, exact to 72 bits, a page at a time. `dedup.class_in_block` in SQL reads the same bytes.
+//! Digest blocks: sorted digests of an archive, exact to 72 bits, a page at a time. `dedup.entry_in_block` in SQL reads the same bytes.
 //!
 //! | at | bytes | what |
 //! |---|---|---|
-//! | 0 | 1 | version, 1 |
+//! | 0 | 1 | version: 2 if a key of the block has details, and otherwise 1 |
 //! | 1 | 1 | `skip`: leading bytes that all digests of the block share, 0 to 8 |
 //! | 2 | 1 | `width` of a class number, 1 or 2 |
 //! | 3 | 1 | zero |
 //! | 4 | skip | those shared bytes |
 //! | … | n × (9 − skip) | the digests without them, rising, none twice |
 //! | … | n × width | their classes, big-endian |
+//! | … | … | in version 2, their [details](super::details) |
+//! | … | 2 | in version 2, n, big-endian |
+//!
+//! Releases up to 0.3.0 reject version 2, so they cannot rewrite an archive and drop its details.
 //!
 //! A block stands for the digests from its `first` up to the next one's (`until`), so that one that is missing is noticed: the first
 //! block's `first` is zero, the last one has no `until`. Its sum covers all that, and the archive's number.
@@ -16,13 +20,16 @@
 use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
 
+use super::details::{self, KeyDetails};
 use crate::Digest;
 
 /// Most bytes of a block: with its row's head it fits a page.
 pub const BLOCK_BYTES_MAX: usize = 7_900;
 
-const VERSION: u8 = 1;
+const PLAIN: u8 = 1;
+const WITH_DETAILS: u8 = 2;
 const HEAD: usize = 4;
+const COUNT_BYTES: usize = 2;
 
 /// The first 72 bits of a digest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -42,6 +49,17 @@ impl Key72 {
     }
 }
 
+/// One key of a block.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct BlockEntry {
+    /// Its short digest.
+    pub key: Key72,
+    /// The number of its class in the archive.
+    pub class: u16,
+    /// Its optional data.
+    pub details: KeyDetails,
+}
+
 /// Why bytes are not a block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum BlockError {
@@ -54,6 +72,9 @@ pub enum BlockError {
     /// The digests do not rise, or leave the block's range.
     #[error("block digests are out of order or outside the block's range")]
     Order,
+    /// No block starts where the previous one ends.
+    #[error("the block is missing")]
+    Missing,
 }
 
 /// A finished block, as it is stored.
@@ -76,105 +97,123 @@ pub fn block_sum(archive: i32, first: &Uuid, until: Option<&Uuid>, data: &[u8]) 
     sum.chain_update(data).finalize()[..8].try_into().expect("8 of 32 bytes")
 }
 
-/// Packs rising digests into blocks.
+/// Packs keys in digest order into blocks.
 #[derive(Debug)]
 pub struct BlockBuilder {
     width: usize,
     first: Uuid,
-    entries: Vec<(Key72, u16)>,
+    entries: Vec<BlockEntry>,
+    /// The leading bytes that all entries share.
     shared: usize,
+    detail_bytes: usize,
 }
 
 impl BlockBuilder {
-    /// `classes`: how many there are.
+    /// Creates a builder for an archive with this many classes.
     pub fn new(classes: usize) -> Self {
-        Self { width: if classes <= 256 { 1 } else { 2 }, first: Uuid::nil(), entries: Vec::new(), shared: 9 }
+        Self { width: if classes <= 256 { 1 } else { 2 }, first: Uuid::nil(), entries: Vec::new(), shared: 9, detail_bytes: 0 }
     }
 
-    fn size(&self, n: usize, shared: usize) -> usize {
+    fn size(&self, keys: usize, shared: usize, detail_bytes: usize) -> usize {
         let skip = shared.min(8);
-        HEAD + skip + n * (9 - skip + self.width)
+        let details = if detail_bytes == 0 { 0 } else { details::bitmap_bytes(keys) + detail_bytes + COUNT_BYTES };
+        HEAD + skip + keys * (9 - skip + self.width) + details
     }
 
-    /// Takes the next digest; answers a block when one is full. The same digest again is not taken (`Err`).
+    /// Adds the next key. Returns the previous block if the key starts a new one.
     ///
     /// # Errors
-    /// The digest does not rise.
-    pub fn push(&mut self, key: Key72, class: u16) -> Result<Option<BlockRow>, BlockError> {
-        if self.entries.last().is_some_and(|(last, _)| *last >= key) {
+    /// The digest is not greater than the previous one.
+    pub fn push(&mut self, entry: BlockEntry) -> Result<Option<BlockRow>, BlockError> {
+        if self.entries.last().is_some_and(|last| last.key >= entry.key) {
             return Err(BlockError::Order);
         }
-        let begins = self.entries.first().map_or(key, |(first, _)| *first);
-        let shared = begins.0.iter().zip(key.0).take_while(|(a, b)| **a == *b).count().min(self.shared);
-        if self.size(self.entries.len() + 1, shared) <= BLOCK_BYTES_MAX {
+        let lowest = self.entries.first().map_or(entry.key, |first| first.key);
+        let shared = lowest.0.iter().zip(entry.key.0).take_while(|(a, b)| **a == *b).count().min(self.shared);
+        let mut full = None;
+        if self.size(self.entries.len() + 1, shared, self.detail_bytes + entry.details.bytes()) <= BLOCK_BYTES_MAX {
             self.shared = shared;
-            self.entries.push((key, class));
-            return Ok(None);
+        } else {
+            full = Some(self.take(Some(entry.key.lowest().0)));
         }
-        let row = self.take(Some(key.lowest().0));
-        self.entries.push((key, class));
-        Ok(Some(row))
+        self.detail_bytes += entry.details.bytes();
+        self.entries.push(entry);
+        Ok(full)
     }
 
     fn take(&mut self, until: Option<Uuid>) -> BlockRow {
-        let skip = self.shared.min(8);
-        let skip = if self.entries.is_empty() { 0 } else { skip };
-        let mut data = Vec::with_capacity(self.size(self.entries.len(), skip));
-        data.extend([VERSION, u8::try_from(skip).expect("at most 8"), u8::try_from(self.width).expect("1 or 2"), 0]);
-        if let Some((begins, _)) = self.entries.first() {
-            data.extend_from_slice(&begins.0[..skip]);
+        let skip = if self.entries.is_empty() { 0 } else { self.shared.min(8) };
+        let version = if self.detail_bytes == 0 { PLAIN } else { WITH_DETAILS };
+        let mut data = Vec::with_capacity(self.size(self.entries.len(), skip, self.detail_bytes));
+        data.extend([version, u8::try_from(skip).expect("at most 8"), u8::try_from(self.width).expect("1 or 2"), 0]);
+        if let Some(first) = self.entries.first() {
+            data.extend_from_slice(&first.key.0[..skip]);
         }
-        for (key, _) in &self.entries {
-            data.extend_from_slice(&key.0[skip..]);
+        for entry in &self.entries {
+            data.extend_from_slice(&entry.key.0[skip..]);
         }
-        for (_, class) in &self.entries {
-            data.extend_from_slice(&class.to_be_bytes()[2 - self.width..]);
+        for entry in &self.entries {
+            data.extend_from_slice(&entry.class.to_be_bytes()[2 - self.width..]);
+        }
+        if version == WITH_DETAILS {
+            details::write_section(self.entries.iter().map(|entry| entry.details), &mut data);
+            data.extend(u16::try_from(self.entries.len()).expect("a block has fewer keys than bytes").to_be_bytes());
         }
         self.entries.clear();
-        self.shared = 9;
+        (self.shared, self.detail_bytes) = (9, 0);
         let row = BlockRow { first: self.first, until, data };
         self.first = until.unwrap_or_default();
         row
     }
 
-    /// The last block; there is always one.
+    /// Returns the last block, which may be empty.
     pub fn finish(mut self) -> BlockRow {
         self.take(None)
     }
 }
 
-/// Everything a block holds, if it is whole.
+/// Verifies a block, and returns its keys.
 ///
 /// # Errors
-/// What is wrong with it.
-pub fn read_block(archive: i32, row: &BlockRow, sum: &[u8]) -> Result<Vec<(Key72, u16)>, BlockError> {
+/// The block is damaged.
+pub fn read_block(archive: i32, row: &BlockRow, sum: &[u8]) -> Result<Vec<BlockEntry>, BlockError> {
     let BlockRow { first, until, data } = row;
     if sum != block_sum(archive, first, until.as_ref(), data) {
         return Err(BlockError::Sum);
     }
-    let [VERSION, skip, width @ (1 | 2), 0, rest @ ..] = data.as_slice() else { return Err(BlockError::Shape) };
-    let (skip, width) = (usize::from(*skip), usize::from(*width));
-    let entry = 9_usize.checked_sub(skip).filter(|e| *e > 0).ok_or(BlockError::Shape)? + width;
-    let shared = rest.get(..skip).ok_or(BlockError::Shape)?;
-    let body = &rest[skip..];
-    if !body.len().is_multiple_of(entry) {
-        return Err(BlockError::Shape);
+    let entries = decode(data).ok_or(BlockError::Shape)?;
+    let is_in_range = |entry: &BlockEntry| entry.key.lowest().0 >= *first && until.is_none_or(|until| entry.key.lowest().0 < until);
+    if !entries.is_sorted_by(|a, b| a.key < b.key) || !entries.first().into_iter().chain(entries.last()).all(is_in_range) {
+        return Err(BlockError::Order);
     }
-    let n = body.len() / entry;
-    let (digests, classes) = body.split_at(n * (9 - skip));
-    let mut entries: Vec<(Key72, u16)> = Vec::with_capacity(n);
-    for (tail, class) in digests.chunks_exact(9 - skip).zip(classes.chunks_exact(width)) {
+    Ok(entries)
+}
+
+fn decode(data: &[u8]) -> Option<Vec<BlockEntry>> {
+    let [version @ (PLAIN | WITH_DETAILS), skip @ 0..=8, width @ (1 | 2), 0, rest @ ..] = data else { return None };
+    let (skip, width, mut rest) = (usize::from(*skip), usize::from(*width), rest);
+    let shared = rest.split_off(..skip)?;
+    let count = if *version == PLAIN {
+        rest.len() / (9 - skip + width)
+    } else {
+        let (body, count) = rest.split_last_chunk::<COUNT_BYTES>()?;
+        rest = body;
+        u16::from_be_bytes(*count).into()
+    };
+    let (tails, classes) = (rest.split_off(..count * (9 - skip))?, rest.split_off(..count * width)?);
+    let entry = |(tail, class): (&[u8], &[u8])| {
         let mut key = [0; 9];
         key[..skip].copy_from_slice(shared);
         key[skip..].copy_from_slice(tail);
         let class = class.iter().fold(0_u16, |number, byte| number << 8 | u16::from(*byte));
-        entries.push((Key72(key), class));
+        BlockEntry { key: Key72(key), class, details: KeyDetails::default() }
+    };
+    let mut entries: Vec<BlockEntry> = tails.chunks_exact(9 - skip).zip(classes.chunks_exact(width)).map(entry).collect();
+    if *version == PLAIN {
+        return rest.is_empty().then_some(entries);
     }
-    let in_range = |key: &Key72| key.lowest().0 >= *first && until.is_none_or(|until| key.lowest().0 < until);
-    if !entries.is_sorted_by(|a, b| a.0 < b.0) || !entries.iter().all(|(key, _)| in_range(key)) {
-        return Err(BlockError::Order);
-    }
-    Ok(entries)
+    details::read_section(rest, entries.iter_mut().map(|entry| &mut entry.details))?;
+    Some(entries)
 }
 
 #[cfg(test)]
@@ -182,31 +221,47 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::InboxReceipt;
 
-    fn pack(entries: &[(Key72, u16)], classes: usize) -> Vec<BlockRow> {
+    fn pack(entries: &[BlockEntry], classes: usize) -> Vec<BlockRow> {
         let mut builder = BlockBuilder::new(classes);
-        let mut rows: Vec<BlockRow> = entries.iter().filter_map(|(key, class)| builder.push(*key, *class).expect("rising")).collect();
+        let mut rows: Vec<BlockRow> = entries.iter().filter_map(|entry| builder.push(*entry).expect("rising")).collect();
         rows.push(builder.finish());
         rows
     }
 
-    fn unpack(rows: &[BlockRow]) -> Vec<(Key72, u16)> {
+    fn unpack(rows: &[BlockRow]) -> Vec<BlockEntry> {
         rows.iter().flat_map(|row| read_block(7, row, &block_sum(7, &row.first, row.until.as_ref(), &row.data)).expect("whole")).collect()
+    }
+
+    fn numbered(count: u32, details: impl Fn(u32) -> KeyDetails) -> Vec<BlockEntry> {
+        let key = |n: u32| Key72::of(&Digest(Uuid::from_u128(9 << 88 | u128::from(n) << 56)));
+        (0..count).map(|n| BlockEntry { key: key(n), class: 1, details: details(n) }).collect()
     }
 
     proptest! {
         /// Whatever goes in comes out, in blocks that fit a page and leave no gap.
         #[test]
-        fn what_is_packed_comes_out(mut keys in prop::collection::vec((any::<[u8; 9]>(), 0_u16..700), 0..6_000), near: bool, wide: bool) {
+        fn what_is_packed_comes_out(
+            mut keys in prop::collection::vec((any::<[u8; 9]>(), 0_u16..700, any::<i64>()), 0..6_000),
+            near: bool,
+            wide: bool,
+            one_in in prop::sample::select(vec![1, 3, 2_000, i64::MAX]),
+        ) {
             if near {
                 // Neighbours, so that blocks share many leading bytes.
-                keys.iter_mut().for_each(|(key, _)| key[..6].fill(0x41));
+                keys.iter_mut().for_each(|(key, ..)| key[..6].fill(0x41));
             }
             let classes = if wide { 700 } else { 256 };
-            let mut entries: Vec<(Key72, u16)> = keys.into_iter().map(|(k, c)| (Key72(k), if wide { c } else { c % 256 })).collect();
-            entries.sort();
-            entries.dedup_by_key(|(key, _)| *key);
-            let rows = pack(&entries, classes);
+            let details = |bits: i64| {
+                let receipt = ((bits >> 16) % one_in == 0).then_some(InboxReceipt(bits));
+                KeyDetails::of_record(if bits % one_in == 0 { (bits >> 32) as i32 } else { 0 }, receipt, !bits)
+            };
+            let entry = |(key, class, bits)| BlockEntry { key: Key72(key), class: class % classes, details: details(bits) };
+            let mut entries: Vec<BlockEntry> = keys.into_iter().map(entry).collect();
+            entries.sort_by_key(|entry| entry.key);
+            entries.dedup_by_key(|entry| entry.key);
+            let rows = pack(&entries, classes.into());
             prop_assert_eq!(unpack(&rows), entries);
             prop_assert_eq!(rows[0].first, Uuid::nil());
             prop_assert!(rows.last().is_some_and(|r| r.until.is_none()));
@@ -216,10 +271,24 @@ mod tests {
     }
 
     #[test]
+    fn only_keys_with_details_take_more_space() {
+        let block = |details: fn(u32) -> KeyDetails| pack(&numbered(200, details), 2).remove(0).data;
+        let plain = block(|_| KeyDetails::default());
+        assert_eq!((plain[0], plain.len()), (PLAIN, HEAD + 8 + 200 * 2));
+        let mixed = block(|n| KeyDetails::of_record(i32::from(n < 3), (n == 7).then_some(InboxReceipt(1)), 0));
+        assert_eq!((mixed[0], mixed.len() - plain.len()), (WITH_DETAILS, 3 * 4 + 16 + 200 / 4 + COUNT_BYTES));
+    }
+
+    #[test]
+    fn a_truncated_block_with_details_is_malformed() {
+        let data = pack(&numbered(20, |n| KeyDetails::of_record(1, Some(InboxReceipt(n.into())), 5)), 2).remove(0).data;
+        let (body, count) = data.split_at(data.len() - COUNT_BYTES);
+        assert!((HEAD..body.len()).all(|length| decode(&[&body[..length], count].concat()).is_none()));
+    }
+
+    #[test]
     fn every_damaged_byte_and_every_swap_is_noticed() {
-        let entries: Vec<(Key72, u16)> = (0..3_000_u32)
-            .map(|n| (Key72([0, 0, 0, 0, 9].iter().copied().chain(n.to_be_bytes()).collect::<Vec<u8>>().try_into().expect("9")), 1))
-            .collect();
+        let entries = numbered(3_000, |_| KeyDetails::default());
         let rows = pack(&entries, 2);
         assert!(rows.len() > 1);
         let sum = block_sum(7, &rows[0].first, rows[0].until.as_ref(), &rows[0].data);
@@ -234,8 +303,8 @@ mod tests {
             assert!(read_block(7, &bad, &sum).is_err(), "{at} bytes");
         }
         let mut builder = BlockBuilder::new(1);
-        assert_eq!(builder.push(entries[1].0, 0), Ok(None));
-        assert_eq!(builder.push(entries[1].0, 0), Err(BlockError::Order));
-        assert_eq!(builder.push(entries[0].0, 0), Err(BlockError::Order));
+        assert_eq!(builder.push(entries[1]), Ok(None));
+        assert_eq!(builder.push(entries[1]), Err(BlockError::Order));
+        assert_eq!(builder.push(entries[0]), Err(BlockError::Order));
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dedup_store::ownership::{HomeLogin, Hosts};
-use dedup_store::postgres::{ConnectError, PgTarget, call_diagnosis, call_heartbeat, call_probe, connect_once, open_feed};
+use dedup_store::postgres::{ConnectError, PgTarget, TaskFailure, call_diagnosis, call_heartbeat, call_probe, connect_once, open_feed};
 use dedup_store::{chain, longer_in_tests};
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
@@ -82,7 +82,15 @@ pub(super) async fn check(client: &Client, home: &str, is_suspended: bool) -> Ve
     }
     let reported = |(instance, why)| Finding::fail(format!("instance {instance}: {why}"), "fix that cause; the instance resumes by itself");
     findings.extend(diagnosis.failing_instances.into_iter().map(reported));
+    findings.extend(diagnosis.failing_tasks.iter().map(failing_task));
     findings
+}
+
+fn failing_task(TaskFailure { task, failing_ms, error }: &TaskFailure) -> Finding {
+    Finding::warn(
+        format!("janitor: the task {task} has been failing for {} s: {error}", failing_ms / 1000),
+        "fix that cause (docs/operate/runbook.md, DedupJanitorTaskFailing); the janitor retries by itself",
+    )
 }
 
 async fn try_request(client: &Client) -> Finding {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io::{BufRead, Read as _};
 
 use anyhow::{Context, bail, ensure};
-use dedup_core::{Digest, FOREVER_MS, Topic};
+use dedup_core::{Digest, FOREVER_MS, InboxReceipt, KeyDetails, Topic};
 use serde_json::value::RawValue;
 
 use super::restore::TableScope;
@@ -39,7 +39,7 @@ pub struct FullState {
     pub tables: BTreeMap<String, TableScope>,
     /// The exported home has the name of this one.
     pub is_same_home: bool,
-    /// Done records are archived, which drops their fingerprints and request ids.
+    /// Done records are archived, which drops their request ids.
     pub archives_done: bool,
     /// Records that expired after this home time are imported, because an undelivered journal may overlap them.
     pub drop_horizon_ms: i64,
@@ -196,7 +196,15 @@ impl Lines {
         }
         // The clock of the exported home may have been ahead.
         let (first_seen_ms, failed) = (line.first_seen_ms.min(self.home_ms), line.outcome == Outcome::Failed);
-        Ok(Parsed::Key(KeyRecord { digest, expires_ms: line.expires_ms, first_seen_ms, topic, failed, has_result }))
+        let details = self.details(&line)?;
+        Ok(Parsed::Key(KeyRecord { digest, expires_ms: line.expires_ms, first_seen_ms, topic, failed, has_result, details }))
+    }
+
+    /// Only a restore takes them: under another secret, no payload would match its fingerprint.
+    fn details(&self, line: &Line<'_>) -> anyhow::Result<KeyDetails> {
+        let receipt = line.inbox_receipt.as_deref().map(|text| InboxReceipt::parse(text).context("inbox_receipt must be 16 hex digits"));
+        let archived = KeyDetails::of_record(line.fingerprint, receipt.transpose()?, line.first_seen_ms);
+        Ok(if self.full.is_some() { line.row.map_or(archived, |row| row.details()) } else { KeyDetails::default() })
     }
 
     fn digest(&self, text: &str) -> anyhow::Result<Digest> {

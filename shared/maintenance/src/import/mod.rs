@@ -86,7 +86,7 @@ impl Import<'_> {
     /// Imports an export. If it has the home's full state and the same secret, that is a restore.
     pub async fn export(mut self, scopes: Scopes) -> anyhow::Result<Summary> {
         let (header, end) = &self.input.header_and_end().with_context(|| self.input.name.clone())?;
-        let source = header.source.as_ref().filter(|_| checks::is_restorable(header, self.home.janitor.secret_id()));
+        let source = header.source.as_ref().filter(|_| checks::is_restorable(header, self.home.connection.secret_id()));
         let mut lines = self.validate_export(header, end, source, scopes).await?;
         let mut origin = Origin { seen_until_ms: (end.short_digests > 0).then_some(header.exported_at_ms), restore: None };
         let replaced = source.filter(|_| header.home == self.home.name);
@@ -135,13 +135,13 @@ impl Import<'_> {
             }
             scopes.renew(restore::begin(self.home, header, source, true).await?.topics)?;
         }
-        checks::check_digests(header, end, is_warm, self.home.janitor.secret_id(), &scopes, self.report)?;
+        checks::check_digests(header, end, is_warm, self.home.connection.secret_id(), &scopes, self.report)?;
         if header.source.is_some() && source.is_none() {
             self.note("the export was created with a different secret, so its claims, results and other state cannot be imported".into());
         }
-        let (tables, drop_horizon_ms) = (restore::importable_tables(self.home).await?, self.home.janitor.drop_horizon_ms().await?);
+        let (tables, drop_horizon_ms) = (restore::importable_tables(self.home).await?, self.home.connection.times().await?.horizon_ms);
         let full = source.map(|_| FullState { tables, is_same_home, archives_done: self.tier == Some(Tier::Cold), drop_horizon_ms });
-        let lines = Lines::new(end, scopes, self.home.janitor.now_ms().await?, is_warm, full);
+        let lines = Lines::new(end, scopes, self.home.connection.times().await?.now_ms, is_warm, full);
         if is_warm || source.is_some() || end.entities > 0 { self.check(lines).await } else { Ok(lines) }
     }
 

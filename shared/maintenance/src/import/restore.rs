@@ -45,7 +45,7 @@ pub async fn importable_tables(home: &Session) -> Result<BTreeMap<String, TableS
 /// Writes the export's topics and raises the epoch. With `dry_run` it changes nothing.
 pub async fn begin(home: &mut Session, header: &Header, source: &SourceHome, dry_run: bool) -> Result<Begun, Error> {
     home.exclude_reshard().await?;
-    let tx = home.janitor.client.transaction().await?;
+    let tx = home.connection.client.transaction().await?;
     let sql = "SELECT status, source, run, kept FROM dedup.restore_begin_v1($1, $2, $3, $4, $5) /* dedup: import */";
     let row = tx.query_one(sql, &[&source.id, &header.home, &header.exported_at_ms, &source.epoch, &source.topics.get()]).await?;
     let refused = |why: &str| Err(Error::Refused(why.to_owned()));

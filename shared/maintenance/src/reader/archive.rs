@@ -3,7 +3,7 @@
 use std::collections::{HashSet, VecDeque};
 
 use dedup_core::{Digest, Key72};
-use dedup_store::segments::{ArchiveReader, Class};
+use dedup_store::segments::archive::{ArchiveReader, ArchivedKey, Class};
 use tokio_postgres::{Portal, Row, Transaction};
 
 use super::{KeyText, Page, PageSink, ROWS, Record, RecordId, Snapshot};
@@ -14,8 +14,7 @@ impl Snapshot<'_> {
         let sql = "SELECT archive_id, from_ms, class_expires, class_flags FROM dedup.archives
                     WHERE state = 'live' ORDER BY archive_id /* dedup: export */";
         for row in &self.tx.query(sql, &[]).await? {
-            let (archive, expires, flags): (i32, Vec<i64>, Vec<i32>) = (row.try_get(0)?, row.try_get(2)?, row.try_get(3)?);
-            let classes = expires.into_iter().zip(flags).map(|(expires_ms, flags)| Class { expires_ms, flags }).collect();
+            let (archive, classes) = (row.try_get(0)?, Class::zip(row.try_get(2)?, row.try_get(3)?));
             self.read_archive(ArchiveReader::new(archive, classes, self.forgotten(archive).await?), row.try_get(1)?, sink).await?;
         }
         Ok(())
@@ -29,7 +28,7 @@ impl Snapshot<'_> {
         self.tx.query(sql, &[&archive]).await?.iter().map(|row| short_digest(row, 0)).collect()
     }
 
-    async fn read_archive(&self, mut archive: ArchiveReader, first_seen_ms: i64, sink: &mut impl PageSink) -> Result<(), Error> {
+    async fn read_archive(&self, mut archive: ArchiveReader, from_ms: i64, sink: &mut impl PageSink) -> Result<(), Error> {
         let sql = "SELECT topic_id, grp, key, digest FROM dedup.claim_texts
                     WHERE key IS NOT NULL AND ($1::int IS NULL OR topic_id = $1 AND ($2::text IS NULL OR grp = $2))
                     ORDER BY digest /* dedup: export */";
@@ -40,12 +39,23 @@ impl Snapshot<'_> {
                 return Ok(());
             }
             let mut records = Vec::with_capacity(keys.len());
-            for (key, class) in keys {
+            for ArchivedKey { key, class, details } in keys {
                 let text = texts.take(&self.tx, key).await?;
                 if self.scope.topic.is_none() || text.is_some() {
                     let (id, expires_ms, failed, has_result) =
                         (RecordId::Short(key), class.expires_ms, class.is_failed(), class.has_result());
-                    records.push(Record { id, text, first_seen_ms, expires_ms, failed, has_result, is_duplicate: true, row: None });
+                    let first_seen_ms = details.inbox.map_or(from_ms, |inbox| inbox.first_seen_ms);
+                    records.push(Record {
+                        id,
+                        text,
+                        first_seen_ms,
+                        expires_ms,
+                        failed,
+                        has_result,
+                        details,
+                        is_duplicate: true,
+                        row: None,
+                    });
                 }
             }
             sink(Page::Records(records)).await?;

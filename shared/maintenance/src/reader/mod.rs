@@ -90,10 +90,10 @@ struct Snapshot<'a> {
 
 /// Passes a snapshot of the home to `sink`.
 pub async fn read(home: &mut Session, scope: &ReadScope, sink: &mut impl PageSink) -> Result<(), Error> {
-    let reached = home.janitor.reached;
-    let horizon_ms = if scope.full { home.janitor.drop_horizon_ms().await? } else { i64::MAX };
+    let reached = home.connection.reached;
+    let horizon_ms = if scope.full { home.connection.times().await?.horizon_ms } else { i64::MAX };
     for attempt in 1.. {
-        let tx = home.janitor.client.build_transaction().isolation_level(IsolationLevel::RepeatableRead).read_only(true).start().await?;
+        let tx = home.connection.client.build_transaction().isolation_level(IsolationLevel::RepeatableRead).read_only(true).start().await?;
         let snapshot = Snapshot::take(tx, scope, horizon_ms).await?;
         reached("export.snapshot");
         match snapshot.lock_tables().await {
@@ -114,7 +114,7 @@ impl<'a> Snapshot<'a> {
     async fn take(tx: Transaction<'a>, scope: &'a ReadScope, horizon_ms: i64) -> Result<Self, Error> {
         // The sink may be slow.
         let limits = "SET LOCAL idle_in_transaction_session_timeout = 0; SET LOCAL statement_timeout = 0;
-                      SET LOCAL lock_timeout = '30s' /* dedup: export */";
+                      SET LOCAL tcp_user_timeout = 0; SET LOCAL lock_timeout = '30s' /* dedup: export */";
         tx.batch_execute(limits).await?;
         let sql = "SELECT segment_id, origin_ms, state = 'frozen' FROM dedup.segments
                     WHERE state IN ('open', 'sealed', 'frozen') ORDER BY 1 /* dedup: export */";

@@ -1,6 +1,6 @@
 //! The records of a segment. To export another column, add it to [`RecordRow`], its `COLUMNS` and its `decode`.
 
-use dedup_core::{Digest, Key72, Outcome, State, decode_time};
+use dedup_core::{Digest, Key72, KeyDetails, Outcome, State, decode_time};
 use tokio_postgres::Row;
 use uuid::Uuid;
 
@@ -25,6 +25,11 @@ pub struct RecordRow {
 impl RecordRow {
     /// They follow the three columns of [`KeyText`].
     const COLUMNS: &str = "c.digest, c.fence, c.request_hash, c.fingerprint, c.first_seen, c.expires, c.ends, c.meta";
+
+    /// Returns the fingerprint and inbox receipt that an archive would keep.
+    pub fn details(&self) -> KeyDetails {
+        KeyDetails::of_record(self.fingerprint, dedup_core::Record::unpack_request(self.request_hash, self.meta).1, self.first_seen)
+    }
 
     fn decode(row: &Row, origin_ms: i64) -> Result<Self, Error> {
         let time = |column: usize| row.try_get(column).map(|stored| decode_time(origin_ms, stored));
@@ -80,11 +85,12 @@ impl KeyText {
 pub struct Record {
     pub id: RecordId,
     pub text: Option<KeyText>,
-    /// Of an archived record, the earliest time in its archive.
+    /// Of an archived record without an inbox receipt, the earliest time in its archive.
     pub first_seen_ms: i64,
     pub expires_ms: i64,
     pub failed: bool,
     pub has_result: bool,
+    pub details: KeyDetails,
     /// It is archived, or it is done and has not expired.
     pub is_duplicate: bool,
     /// The whole row, unless the record is archived.
@@ -137,6 +143,7 @@ impl Snapshot<'_> {
             expires_ms: row.expires,
             failed: outcome == Outcome::Failed,
             has_result,
+            details: row.details(),
             is_duplicate: state == State::Done && self.at_ms < row.expires,
             row: Some(row),
         }))

@@ -8,8 +8,9 @@ mod refill;
 use std::time::Duration;
 
 use dedup_core::{HomeTable, Loss, OwnershipMap, PrefixMove, RecordedMove};
+use dedup_store::chain;
 use dedup_store::ownership::{HomeLogin, Report, StoredState, Survey, read_state};
-use dedup_store::{Janitor, chain};
+use dedup_store::segments::HomeConnection;
 use serde_json::json;
 
 pub use self::plan::{LossReport, RecoveryPlan};
@@ -161,8 +162,9 @@ impl Recovery<'_> {
         let region = &self.table.get(self.table.id_of(name).expect("the table has every configured home")).region;
         check_hosts(login, |line| (self.report)(line.to_owned())).await?;
         let target = login.owner.as_ref().unwrap_or(&login.service);
-        let connected = Janitor::connect(target, name, region, self.home.janitor.settings.clone(), |_| {});
-        let janitor = connected.await.map_err(|error| Error::Refused(format!("cannot use home {name} as its owner: {}", chain(&error))))?;
-        Ok(Session { name: name.to_owned(), janitor })
+        let connected = HomeConnection::open(target, name, region, self.home.connection.settings, |_| {});
+        let connection =
+            connected.await.map_err(|error| Error::Refused(format!("cannot use home {name} as its owner: {}", chain(&error))))?;
+        Ok(Session { name: name.to_owned(), connection })
     }
 }

@@ -135,14 +135,14 @@ impl Reshard {
     /// Excludes other moves and imports in all homes until the connections close. Returns the source's row, unless a home is outdated.
     async fn lock(&self) -> Result<Option<Recorded>, Error> {
         for home in self.targets.iter().chain([&self.source]) {
-            if home.janitor.secret_id() != self.source.janitor.secret_id() {
+            if home.connection.secret_id() != self.source.connection.secret_id() {
                 return Err(Error::Refused(format!(
                     "home {} has a different secret; recreate it with this deployment's DEDUP_SECRET",
                     home.name
                 )));
             }
             home.lock_exclusively().await?;
-            home.janitor.verify_schema().await?;
+            home.connection.verify_schema().await?;
         }
         let mut survey = Survey::read(&self.logins).await;
         survey.publish().await;

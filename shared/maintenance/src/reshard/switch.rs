@@ -100,7 +100,7 @@ impl Reshard {
     pub(super) async fn catch_up(&mut self) -> Result<Option<i64>, Error> {
         let mut sender = Sender { targets: &self.targets, topics_change: None };
         loop {
-            let tx = self.source.janitor.client.transaction().await?;
+            let tx = self.source.connection.client.transaction().await?;
             let backlog = sender.send_page(&tx).await?;
             record_position(&tx, &self.targets).await?;
             tx.commit().await?;
@@ -112,7 +112,7 @@ impl Reshard {
     /// Returns the obstacle, or `None` if the prefix has been handed over.
     async fn try_switch(&mut self) -> Result<Option<String>, Error> {
         let topics_change = self.catch_up().await?;
-        let (source, pause_max) = (&mut self.source.janitor, self.pause_max);
+        let (source, pause_max) = (&mut self.source.connection, self.pause_max);
         let mut sender = Sender { targets: &self.targets, topics_change };
         let (tx, began) = (source.client.transaction().await?, Instant::now());
         let too_slow = || format!("the switch would block requests for more than {} ms (--max-pause-ms)", pause_max.as_millis());

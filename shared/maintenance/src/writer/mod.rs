@@ -1,14 +1,15 @@
 //! Writes records into a home.
 //!
-//! A [`KeyWriter`] takes completed keys, of which only the digest and the window are known. [`write_rows`] takes whole rows.
+//! A [`KeyWriter`] takes completed keys, of which only what an archive keeps is known. [`write_rows`] takes whole rows.
 
 mod rows;
 mod segment;
+mod staged_key;
 mod staging;
 
 use std::collections::BTreeMap;
 
-use dedup_core::Digest;
+use dedup_core::{Digest, KeyDetails};
 use uuid::Uuid;
 
 pub use self::rows::{Changes, Restore, Rows, write_rows, write_topics};
@@ -40,6 +41,8 @@ pub struct KeyRecord {
     pub failed: bool,
     /// A result was stored for it.
     pub has_result: bool,
+    /// Its fingerprint and inbox receipt, if it has them.
+    pub details: KeyDetails,
 }
 
 impl KeyRecord {

@@ -4,6 +4,8 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use dedup_core::Fingerprint;
+use tokio_postgres::types::ToSql;
 use uuid::Uuid;
 
 use super::KeyRecord;
@@ -72,14 +74,19 @@ impl SegmentLoader {
     async fn insert(&mut self, home: &Session, keys: &[KeyRecord]) -> Result<(), Error> {
         let (digests, first_seen, expires, failed): (Vec<Uuid>, Vec<i64>, Vec<i64>, Vec<bool>) =
             keys.iter().map(|key| (key.digest.0, key.first_seen_ms, key.expires_ms, key.failed)).collect();
+        let (fingerprints, receipts): (Vec<i32>, Vec<Option<i64>>) = keys
+            .iter()
+            .map(|key| (Fingerprint::to_stored(key.details.fingerprint), key.details.inbox.map(|inbox| inbox.receipt.0)))
+            .unzip();
         let mut used_until_ms = BTreeMap::new();
         keys.iter().for_each(|key| key.extend_use(&mut used_until_ms));
         let (topics, until): (Vec<i32>, Vec<i64>) = used_until_ms.into_iter().unzip();
-        let sql = "SELECT loaded, held FROM dedup.import_warm_v1($1, $2, $3, $4, $5, $6, $7, $8) /* dedup: import */";
+        let sql = "SELECT loaded, held FROM dedup.import_warm_v2($1, $2, $3, $4, $5, $6, $7, $8, $9, $10) /* dedup: import */";
+        let params: [&(dyn ToSql + Sync); 10] =
+            [&self.import, &self.input_bytes, &digests, &first_seen, &expires, &failed, &topics, &until, &fingerprints, &receipts];
         let (client, mut retries) = (home.client(), 0);
         let row = loop {
-            match client.query_one(sql, &[&self.import, &self.input_bytes, &digests, &first_seen, &expires, &failed, &topics, &until]).await
-            {
+            match client.query_one(sql, &params).await {
                 Err(error) if retries < RETRIES && is_lock_conflict(&error) => retries += 1,
                 result => break result?,
             }

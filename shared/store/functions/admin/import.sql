@@ -21,7 +21,8 @@ END $$;
 -- The records to write for imported keys: checks of no request, which no token can complete. It
 -- skips keys that have a record in a segment, or one in an archive that lasts at least as long.
 CREATE OR REPLACE FUNCTION dedup.imported_facts(c dedup.context, p_digests uuid[],
-    p_first_seen bigint[], p_expires bigint[], p_failed boolean[])
+    p_first_seen bigint[], p_expires bigint[], p_failed boolean[], p_fingerprints int[],
+    p_receipts bigint[])
   RETURNS dedup.fact[] LANGUAGE plpgsql AS $$
 DECLARE
   v_found  dedup.found := dedup.search(p_digests, c.segments, c.archives, c.now_ms);
@@ -29,21 +30,25 @@ DECLARE
 BEGIN
   RETURN ARRAY(
     SELECT (dedup.kind_granted(), i.digest, v_prefix | nextval('dedup.fence_counter'),
-            dedup.request_none(), 0, i.first_seen, i.expires, i.first_seen,
-            dedup.completed_meta(dedup.check_meta(), i.failed, false), c.now_ms)::dedup.fact
+            coalesce(i.receipt, dedup.request_none()), coalesce(i.fingerprint, 0),
+            i.first_seen, i.expires, i.first_seen,
+            dedup.with_receipt(dedup.completed_meta(dedup.check_meta(), i.failed, false), i.receipt),
+            c.now_ms)::dedup.fact
       FROM (SELECT unnest(p_digests) AS digest, unnest(p_first_seen) AS first_seen,
                    unnest(p_expires) AS expires, unnest(p_failed) AS failed,
+                   unnest(p_fingerprints) AS fingerprint, unnest(p_receipts) AS receipt,
                    unnest(v_found.records) AS own, unnest(v_found.archived) AS archived) i
      WHERE NOT dedup.is_present((i.own).fact) AND ((i.archived).expires >= i.expires) IS NOT TRUE);
 END $$;
 
 -- Imports a key that may have an expired row. Returns how many records it wrote.
 CREATE OR REPLACE FUNCTION dedup.import_key(c dedup.context, p_digest uuid, p_first_seen bigint,
-    p_expires bigint, p_failed boolean) RETURNS int LANGUAGE plpgsql AS $$
+    p_expires bigint, p_failed boolean, p_fingerprint int, p_receipt bigint) RETURNS int
+  LANGUAGE plpgsql AS $$
 DECLARE
   v_reservation bigint := dedup.reservation_of(p_digest);
-  v_facts       dedup.fact[] :=
-    dedup.imported_facts(c, ARRAY[p_digest], ARRAY[p_first_seen], ARRAY[p_expires], ARRAY[p_failed]);
+  v_facts       dedup.fact[] := dedup.imported_facts(c, ARRAY[p_digest], ARRAY[p_first_seen],
+    ARRAY[p_expires], ARRAY[p_failed], ARRAY[p_fingerprint], ARRAY[p_receipt]);
 BEGIN
   IF cardinality(v_facts) = 0 THEN RETURN 0; END IF;
   PERFORM dedup.remove_found(dedup.expired_row(c, p_digest));
@@ -55,9 +60,9 @@ END $$;
 --   p_bytes           how much of the input is done afterwards, or null
 --   p_topic, p_until  the topics of the keys, and until when they are in use
 --   held              the positions of keys that another transaction has locked, from 1
-CREATE OR REPLACE FUNCTION dedup.import_warm_v1(p_import int, p_bytes bigint, p_digest uuid[],
+CREATE OR REPLACE FUNCTION dedup.import_warm_v2(p_import int, p_bytes bigint, p_digest uuid[],
     p_first_seen bigint[], p_expires bigint[], p_failed boolean[], p_topic int[], p_until bigint[],
-    OUT loaded int, OUT held int[])
+    p_fingerprints int[], p_receipts bigint[], OUT loaded int, OUT held int[])
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
   SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET lock_timeout = '200ms' AS $$
 DECLARE
@@ -71,10 +76,12 @@ BEGIN
   PERFORM set_config('lock_timeout', '25ms', true);
   held := '{}';
   BEGIN
-    v_facts := dedup.imported_facts(c, p_digest, p_first_seen, p_expires, p_failed);
+    v_facts := dedup.imported_facts(c, p_digest, p_first_seen, p_expires, p_failed,
+                                    p_fingerprints, p_receipts);
     v_inserted := ARRAY(SELECT dedup.insert_copies(c, v_facts) WHERE c.next_segment IS NULL);
-    SELECT cardinality(v_inserted)
-             + coalesce(sum(dedup.import_key(c, f.digest, f.first_seen, f.expires, dedup.is_failed(f.meta))), 0)
+    SELECT cardinality(v_inserted) + coalesce(sum(dedup.import_key(c, f.digest, f.first_seen, f.expires,
+             dedup.is_failed(f.meta), f.fingerprint,
+             CASE WHEN dedup.has_receipt(f.meta) THEN f.request_hash END)), 0)
       INTO loaded FROM unnest(v_facts) f WHERE f.digest NOT IN (SELECT unnest(v_inserted));
   EXCEPTION WHEN lock_not_available THEN
     -- Key by key, so that only the locked ones wait.
@@ -82,7 +89,8 @@ BEGIN
     PERFORM set_config('lock_timeout', '3ms', true);
     FOR i IN 1 .. cardinality(p_digest) LOOP
       BEGIN
-        loaded := loaded + dedup.import_key(c, p_digest[i], p_first_seen[i], p_expires[i], p_failed[i]);
+        loaded := loaded + dedup.import_key(c, p_digest[i], p_first_seen[i], p_expires[i], p_failed[i],
+                                            p_fingerprints[i], p_receipts[i]);
       EXCEPTION WHEN lock_not_available THEN
         held := held || i;
       END;
@@ -93,7 +101,7 @@ BEGIN
 END $$;
 
 GRANT EXECUTE ON FUNCTION dedup.import_topics_v1(), dedup.import_used_v1(int, bigint),
-  dedup.import_warm_v1(int, bigint, uuid[], bigint[], bigint[], boolean[], int[], bigint[]) TO dedup_janitor;
+  dedup.import_warm_v2 TO dedup_janitor;
 
 -- Registers an import. It discards the progress of an earlier run unless the dependencies are the same,
 -- and that run was at most p_pause_max_ms ago. Rows that it has loaded also depend on single forgets.

@@ -1,39 +1,54 @@
 -- Forget jobs: each home removes the grants that were first seen in a range of time.
 
--- status: ok (also if the job is there already) · wrong-home · no-topic · keys-not-kept · job-differs (one of this id is, for something else)
-CREATE OR REPLACE FUNCTION dedup.start_job_v1(p_home uuid, p_secret bytea, p_job uuid, p_topic text, p_group text, p_from bigint, p_to bigint, p_dry_run boolean, p_actor text, p_reason text)
+-- Queues a job. Returns one of:
+--   ok             also if the same job exists already
+--   job-differs    another job has this id
+--   keys-not-kept  records have no topic, so a job finds them only through their texts
+--   wrong-home, no-topic
+CREATE OR REPLACE FUNCTION dedup.start_job_v1(p_home uuid, p_secret bytea, p_job uuid, p_topic text,
+    p_group text, p_from bigint, p_to bigint, p_dry_run boolean, p_actor text, p_reason text)
   RETURNS text LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-  t     dedup.topics;
-  v_now bigint := dedup.now_ms();
+  v_no_digest constant uuid := '00000000-0000-0000-0000-000000000000';
+  v_now       bigint := dedup.now_ms();
+  t           dedup.topics;
 BEGIN
-  IF NOT EXISTS (SELECT 1 FROM dedup.home h WHERE h.home_id = p_home AND h.secret_id = p_secret) THEN RETURN 'wrong-home'; END IF;
+  IF NOT dedup.is_home(p_home, p_secret) THEN RETURN 'wrong-home'; END IF;
   SELECT o.* INTO t FROM dedup.topics o WHERE o.name = p_topic AND NOT o.deleted;
   IF NOT FOUND THEN RETURN 'no-topic'; END IF;
   IF t.keep_key <> 'always' THEN RETURN 'keys-not-kept'; END IF;
-  INSERT INTO dedup.jobs VALUES (p_job, t.topic_id, p_topic, p_group, p_from, least(p_to, v_now + 1), p_dry_run, p_actor, p_reason, 'queued', '00000000-0000-0000-0000-000000000000', 0, 0, v_now, v_now)
+  INSERT INTO dedup.jobs (job_id, topic_id, topic, grp, from_ms, to_ms, dry_run, actor, reason,
+      state, at_digest, looked, matched, created_ms, changed_ms)
+    VALUES (p_job, t.topic_id, p_topic, p_group, p_from, least(p_to, v_now + 1), p_dry_run, p_actor,
+      p_reason, 'queued', v_no_digest, 0, 0, v_now, v_now)
     ON CONFLICT DO NOTHING;
   IF NOT FOUND THEN
-    RETURN CASE WHEN EXISTS (SELECT 1 FROM dedup.jobs j WHERE j.job_id = p_job AND j.topic = p_topic AND j.grp IS NOT DISTINCT FROM p_group
-        AND j.from_ms = p_from AND j.to_ms = least(p_to, j.created_ms + 1) AND j.dry_run = p_dry_run) THEN 'ok' ELSE 'job-differs' END;
+    PERFORM FROM dedup.jobs j
+      WHERE j.job_id = p_job AND j.topic = p_topic AND j.grp IS NOT DISTINCT FROM p_group
+        AND j.from_ms = p_from AND j.to_ms = least(p_to, j.created_ms + 1) AND j.dry_run = p_dry_run;
+    RETURN CASE WHEN FOUND THEN 'ok' ELSE 'job-differs' END;
   END IF;
   IF NOT p_dry_run THEN
     INSERT INTO dedup.audit (at_ms, actor, action, topic, grp, digest, reason)
-      VALUES (v_now, p_actor, 'forget-job', p_topic, coalesce(p_group, ''), '00000000-0000-0000-0000-000000000000', p_reason);
+      VALUES (v_now, p_actor, 'forget-job', p_topic, coalesce(p_group, ''), v_no_digest, p_reason);
   END IF;
   RETURN 'ok';
 END $$;
 
--- One job. topic null: there is none of this id.
-CREATE OR REPLACE FUNCTION dedup.job_v1(p_home uuid, p_secret bytea, p_job uuid, OUT status text, OUT topic text, OUT grp text, OUT from_ms bigint, OUT to_ms bigint, OUT dry_run boolean,
+-- Returns a job and its progress. `topic` is null if no job has this id.
+CREATE OR REPLACE FUNCTION dedup.job_v1(p_home uuid, p_secret bytea, p_job uuid, OUT status text,
+    OUT topic text, OUT grp text, OUT from_ms bigint, OUT to_ms bigint, OUT dry_run boolean,
     OUT state text, OUT looked bigint, OUT matched bigint, OUT created_ms bigint, OUT changed_ms bigint)
   LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-  IF NOT EXISTS (SELECT 1 FROM dedup.home h WHERE h.home_id = p_home AND h.secret_id = p_secret) THEN status := 'wrong-home'; RETURN; END IF;
+  IF NOT dedup.is_home(p_home, p_secret) THEN status := 'wrong-home'; RETURN; END IF;
   status := 'ok';
-  SELECT j.topic, j.grp, j.from_ms, j.to_ms, j.dry_run, j.state, j.looked, j.matched, j.created_ms, j.changed_ms
-    INTO topic, grp, from_ms, to_ms, dry_run, state, looked, matched, created_ms, changed_ms FROM dedup.jobs j WHERE j.job_id = p_job;
+  SELECT j.topic, j.grp, j.from_ms, j.to_ms, j.dry_run, j.state, j.looked, j.matched,
+         j.created_ms, j.changed_ms
+    INTO topic, grp, from_ms, to_ms, dry_run, state, looked, matched, created_ms, changed_ms
+    FROM dedup.jobs j WHERE j.job_id = p_job;
 END $$;
+GRANT EXECUTE ON FUNCTION dedup.start_job_v1, dedup.job_v1 TO dedup_service;
 
 CREATE OR REPLACE FUNCTION dedup.is_in_job(j dedup.jobs, first_seen bigint) RETURNS boolean
   LANGUAGE sql IMMUTABLE AS $$ SELECT first_seen >= j.from_ms AND first_seen < j.to_ms $$;
@@ -99,66 +114,66 @@ BEGIN
   PERFORM dedup.evict_from_caches(p_digest, dedup.now_ms());
 END $$;
 
+-- Whether a text belongs to the job's group, and has not been forgotten with its topic or group.
+CREATE OR REPLACE FUNCTION dedup.is_in_job_group(j dedup.jobs, x dedup.claim_texts) RETURNS boolean
+  LANGUAGE plpgsql STABLE AS $$
+BEGIN
+  RETURN (j.grp IS NULL OR x.grp = j.grp) AND NOT EXISTS (
+    SELECT FROM dedup.floors o
+     WHERE o.topic_id = x.topic_id AND o.grp IN ('', x.grp) AND x.fence < o.fence);
+END $$;
+
+-- Whether the record of a text is in the job's range and still counts, perhaps only because it is held.
+CREATE OR REPLACE FUNCTION dedup.is_record_in_job(c dedup.context, j dedup.jobs, x dedup.claim_texts)
+  RETURNS boolean LANGUAGE plpgsql STABLE AS $$
+BEGIN
+  RETURN EXISTS (
+    SELECT FROM dedup.segment_rows(c, ARRAY[x.digest]) l
+     WHERE l.fence = x.fence AND dedup.is_in_job(j, l.first_seen)
+       AND (c.now_ms < dedup.present_until(l.meta, l.expires, l.ends)
+            OR dedup.is_open(l.meta) AND dedup.is_present((dedup.segment_record(c, x.digest)).fact)));
+END $$;
+
 -- Processes p_texts keys of the oldest unfinished job, and saves its progress in the same
--- transaction. job is null if there is none.
+-- transaction. `job` is null if there is none.
 CREATE OR REPLACE FUNCTION dedup.job_step_v1(p_texts int, OUT job uuid, OUT matched bigint,
     OUT ended boolean)
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
   SET plan_cache_mode = force_generic_plan SET jit = off SET enable_seqscan = off
   SET enable_hashjoin = off SET enable_mergejoin = off SET lock_timeout = '1s' AS $$
 DECLARE
+  v_locked boolean := dedup.lock_layout();
   j        dedup.jobs;
-  t        record;
-  v_now    bigint;
-  v_looked bigint := 0;
+  v_texts  dedup.claim_texts[];
+  x        dedup.claim_texts;
 BEGIN
-  PERFORM dedup.lock_layout();
   IF dedup.is_receiving() THEN RETURN; END IF;
   SELECT o.* INTO j FROM dedup.jobs o WHERE o.state <> 'done'
    ORDER BY o.created_ms, o.job_id LIMIT 1 FOR UPDATE;
   IF NOT FOUND THEN RETURN; END IF;
   job := j.job_id;
   matched := 0;
-  v_now := dedup.now_ms();
-  -- Claims from before the topic kept its keys may be packed.
-  IF j.state = 'queued' THEN PERFORM dedup.unpack_topic(j.topic_id); END IF;
-  FOR t IN
-    SELECT x.digest,
-      (x.grp = j.grp OR j.grp IS NULL) AND NOT EXISTS (
-        SELECT FROM dedup.floors o
-         WHERE o.topic_id = x.topic_id AND o.grp IN ('', x.grp) AND x.fence < o.fence) AS in_group,
-      EXISTS (
-        SELECT FROM dedup.segment_rows(dedup.read_layout(), ARRAY[x.digest]) l
-         WHERE l.fence = x.fence AND dedup.is_in_job(j, l.first_seen)
-           AND (v_now < dedup.present_until(l.meta, l.expires, l.ends)
-                   OR dedup.is_open(l.meta)
-                      AND dedup.is_present((dedup.segment_record(dedup.read_layout(), x.digest)).fact))) AS record_in_range,
-      EXISTS (
-        SELECT FROM dedup.past_grants g
-         WHERE g.digest = x.digest AND dedup.is_in_job(j, g.first_seen_ms)) AS loser_in_range
-      FROM dedup.claim_texts x
-     WHERE x.topic_id = j.topic_id AND x.digest > j.at_digest
-     ORDER BY x.digest LIMIT p_texts
-  LOOP
-    v_looked := v_looked + 1;
-    j.at_digest := t.digest;
-    CONTINUE WHEN NOT t.in_group;
-    matched := matched + t.record_in_range::int;
-    CONTINUE WHEN j.dry_run;
-    IF t.record_in_range THEN
-      PERFORM dedup.forget_in_range(j, t.digest);
-    ELSIF t.loser_in_range THEN
-      PERFORM dedup.forget_losers(j, t.digest);
+  v_texts := dedup.texts_of_topic(j.topic_id, j.at_digest, p_texts);
+  FOREACH x IN ARRAY v_texts LOOP
+    j.at_digest := x.digest;
+    CONTINUE WHEN NOT dedup.is_in_job_group(j, x);
+    IF dedup.is_record_in_job(dedup.read_layout(), j, x) THEN
+      matched := matched + 1;
+      PERFORM dedup.forget_in_range(j, x.digest) WHERE NOT j.dry_run;
+    ELSIF NOT j.dry_run AND EXISTS (
+      SELECT FROM dedup.past_grants g WHERE g.digest = x.digest AND dedup.is_in_job(j, g.first_seen_ms))
+    THEN
+      PERFORM dedup.forget_losers(j, x.digest);
     END IF;
   END LOOP;
-  ended := v_looked < p_texts;
-  UPDATE dedup.jobs o SET
-    state = CASE WHEN ended THEN 'done' ELSE 'running' END, at_digest = j.at_digest,
-    looked = o.looked + v_looked, matched = o.matched + job_step_v1.matched, changed_ms = v_now
+  ended := cardinality(v_texts) < p_texts;
+  UPDATE dedup.jobs o
+     SET state = CASE WHEN ended THEN 'done' ELSE 'running' END, at_digest = j.at_digest,
+         looked = o.looked + cardinality(v_texts), matched = o.matched + job_step_v1.matched,
+         changed_ms = dedup.now_ms()
    WHERE o.job_id = j.job_id;
   IF NOT j.dry_run THEN
     PERFORM pg_notify('dedup_forget', (SELECT p.pos::text FROM dedup.forget_position p));
   END IF;
 END $$;
-GRANT EXECUTE ON FUNCTION dedup.start_job_v1(uuid, bytea, uuid, text, text, bigint, bigint, boolean, text, text), dedup.job_v1(uuid, bytea, uuid) TO dedup_service;
 GRANT EXECUTE ON FUNCTION dedup.job_step_v1(int) TO dedup_janitor;

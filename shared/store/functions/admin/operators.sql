@@ -96,17 +96,9 @@ BEGIN
   IF NOT EXISTS (SELECT 1 FROM dedup.home h WHERE h.home_id = p_home AND h.secret_id = p_secret) THEN status := 'wrong-home'; RETURN; END IF;
   status := 'ok';
   database_bytes := pg_database_size(current_database());
-  WITH tables AS (
-    SELECT CASE s.state WHEN 'next' THEN 'prepared' ELSE s.state END AS state, to_regclass('dedup.claims_s' || s.segment_id) AS claims, to_regclass('dedup.results_s' || s.segment_id) AS results
-      FROM dedup.segments s WHERE s.state <> 'dropped'),
-  sized AS (
-    SELECT t.state, coalesce((SELECT greatest(c.reltuples, 0)::bigint FROM pg_class c WHERE c.oid = t.claims), 0) AS n,
-           coalesce(pg_total_relation_size(t.claims), 0) + coalesce(pg_total_relation_size(t.results), 0) AS b FROM tables t),
-  summed AS (
-    SELECT w.word, count(z.state) AS k, coalesce(sum(z.n), 0)::bigint AS n, coalesce(sum(z.b), 0)::bigint AS b
-      FROM unnest(ARRAY['prepared', 'open', 'sealed', 'frozen', 'cold']) w(word) LEFT JOIN sized z ON z.state = w.word GROUP BY w.word)
-  SELECT array_agg(m.word ORDER BY m.word), array_agg(m.k ORDER BY m.word), array_agg(m.n ORDER BY m.word), array_agg(m.b ORDER BY m.word)
-    INTO state, segments, seg_rows, seg_bytes FROM summed m;
+  SELECT array_agg(z.state), array_agg(z.segments), array_agg(z.keys), array_agg(z.bytes)
+    INTO state, segments, seg_rows, seg_bytes
+    FROM (SELECT * FROM dedup.sizes_by_state() ORDER BY 1) z;
   SELECT greatest(v_now - s.opened_at_ms, 0) INTO open_segment_ms FROM dedup.segments s WHERE s.state = 'open';
   layout_wait_ms := (SELECT greatest(v_now - w.since_ms, 0) FROM dedup.layout_wait w);
   WITH counts AS (

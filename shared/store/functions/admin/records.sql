@@ -30,7 +30,8 @@ BEGIN
     FROM unnest(c.archives) WITH ORDINALITY a(id, n),
          dedup.archived_facts(ARRAY[p_digest], ARRAY[a.id], c.now_ms) x
    WHERE NOT dedup.is_present(f)
-   ORDER BY x.expires DESC NULLS LAST, a.n LIMIT 1;
+   ORDER BY (x.fingerprint <> 0 OR dedup.has_receipt(x.meta)) IS NOT TRUE,   -- as in find_archived
+            x.expires DESC NULLS LAST, a.n LIMIT 1;
   IF FOUND THEN
     f := v_archived.fact;
     IF f.kind = dedup.kind_unreadable() THEN
@@ -88,6 +89,8 @@ BEGIN
     PERFORM 1 FROM dedup.archives a WHERE a.archive_id = v_archive AND a.state = 'live' FOR SHARE;
     CONTINUE WHEN NOT FOUND;
     removed := removed OR v_kind = dedup.kind_archived();
+    -- The archive has no fence to match. No new grant can have a text before the tombstone commits.
+    DELETE FROM dedup.claim_texts t WHERE t.digest = p_digest;
     -- (Its segment's tables may still be there, and somebody may still be sent to look into them.)
     INSERT INTO dedup.tombstones (digest, place)
       SELECT p_digest, x.place FROM dedup.archives a, unnest(ARRAY[-v_archive, CASE WHEN a.level = 0 THEN a.inputs[1] END]) x(place)
@@ -157,48 +160,6 @@ BEGIN
   v_from := greatest(v_from, (SELECT g.pos FROM dedup.forget_log g WHERE g.at_ms >= p_since_ms ORDER BY g.at_ms, g.pos LIMIT 1) - 1);
   RETURN QUERY SELECT g.pos, g.digest FROM dedup.forget_log g WHERE g.pos > v_from AND g.at_ms >= p_since_ms ORDER BY g.pos LIMIT p_limit;
 END $$;
-
--- Removes what nobody asks for any more of the tables that would only grow, some rows each: the forget log (older than any cached value), the
--- audit, and jobs that are done. Ages in ms of home time. Answers how many rows went.
-CREATE OR REPLACE FUNCTION dedup.trim_v1(p_forgets_ms bigint, p_audit_ms bigint, p_jobs_ms bigint, p_limit int) RETURNS int LANGUAGE plpgsql SECURITY DEFINER
-  SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan SET jit = off SET enable_seqscan = off SET lock_timeout = '200ms' AS $$
-DECLARE
-  v_now  bigint := dedup.now_ms();
-  v_reconciled bigint := dedup.reconciled_until();
-  v_gone int;
-  v_all  int := 0;
-BEGIN
-  DELETE FROM dedup.forget_log g WHERE g.pos IN (SELECT x.pos FROM dedup.forget_log x WHERE x.at_ms < v_now - p_forgets_ms ORDER BY x.at_ms, x.pos LIMIT p_limit);
-  GET DIAGNOSTICS v_gone = ROW_COUNT;
-  v_all := v_all + v_gone;
-  DELETE FROM dedup.forgotten_keys f
-   WHERE f.at_ms < v_now - p_forgets_ms AND f.digest = ANY (ARRAY(
-     SELECT o.digest FROM dedup.forgotten_keys o
-      WHERE o.at_ms < v_now - p_forgets_ms ORDER BY o.at_ms LIMIT p_limit));
-  GET DIAGNOSTICS v_gone = ROW_COUNT;
-  v_all := v_all + v_gone;
-  -- By id, which is by age, so that no index on the time is needed: the oldest ones, as far as they are too old.
-  DELETE FROM dedup.audit a WHERE a.id IN (SELECT x.id FROM (SELECT o.id, o.at_ms FROM dedup.audit o ORDER BY o.id LIMIT p_limit) x WHERE x.at_ms < v_now - p_audit_ms);
-  GET DIAGNOSTICS v_gone = ROW_COUNT;
-  v_all := v_all + v_gone;
-  DELETE FROM dedup.jobs j WHERE j.job_id IN (SELECT o.job_id FROM dedup.jobs o WHERE o.state = 'done' AND o.changed_ms < v_now - p_jobs_ms LIMIT p_limit);
-  GET DIAGNOSTICS v_gone = ROW_COUNT;
-  v_all := v_all + v_gone;
-  DELETE FROM dedup.taken t WHERE (t.decided_in, t.fence) IN (SELECT o.decided_in, o.fence FROM dedup.taken o WHERE o.until_ms < v_reconciled ORDER BY o.until_ms LIMIT p_limit);
-  GET DIAGNOSTICS v_gone = ROW_COUNT;
-  v_all := v_all + v_gone;
-  DELETE FROM dedup.moved_open m WHERE m.digest IN (SELECT o.digest FROM dedup.moved_open o WHERE o.until_ms < v_now ORDER BY o.until_ms LIMIT p_limit);
-  GET DIAGNOSTICS v_gone = ROW_COUNT;
-  v_all := v_all + v_gone;
-  DELETE FROM dedup.past_grants g WHERE g.ctid = ANY (ARRAY(SELECT o.ctid FROM dedup.past_grants o WHERE o.until_ms < v_reconciled ORDER BY o.until_ms LIMIT p_limit));
-  GET DIAGNOSTICS v_gone = ROW_COUNT;
-  v_all := v_all + v_gone;
-  DELETE FROM dedup.conflicts c WHERE c.id IN (
-    SELECT o.id FROM dedup.conflicts o WHERE o.acknowledged_ms < v_now - p_audit_ms ORDER BY o.acknowledged_ms LIMIT p_limit);
-  GET DIAGNOSTICS v_gone = ROW_COUNT;
-  RETURN v_all + v_gone;
-END $$;
-GRANT EXECUTE ON FUNCTION dedup.trim_v1(bigint, bigint, bigint, int) TO dedup_janitor;
 
 GRANT EXECUTE ON FUNCTION dedup.lookup_v1(uuid, bytea, uuid), dedup.forget_v1(uuid, bytea, uuid, text, text, text, text), dedup.pulse_v1(), dedup.forgets_v1(bigint, bigint, bigint, int)
   TO dedup_service;

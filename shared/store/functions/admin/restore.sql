@@ -251,7 +251,8 @@ BEGIN
     SELECT o.ctid FROM dedup.imported o WHERE o.source = v_source LIMIT p_limit));
   GET DIAGNOSTICS v_removed = ROW_COUNT;
   IF v_removed < p_limit THEN
-    UPDATE dedup.archives a SET import_source = NULL, import_run = NULL WHERE a.import_source = v_source;
+    -- Not null, because the archive may have details: see `archive/writer.rs`.
+    UPDATE dedup.archives a SET import_source = 0, import_run = NULL WHERE a.import_source = v_source;
     DELETE FROM dedup.import_sources s WHERE s.number = v_source;
   END IF;
   RETURN v_removed;

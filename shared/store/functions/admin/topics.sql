@@ -118,7 +118,7 @@ END $$;
 CREATE OR REPLACE FUNCTION dedup.await_closed_v1(p_name text, p_closing uuid, p_ms int, OUT status text, OUT used boolean) LANGUAGE plpgsql SECURITY DEFINER
   SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
 BEGIN
-  status := CASE WHEN dedup.wait_for(dedup.under_way(), p_ms) = '{}' THEN 'ok' ELSE 'held' END;
+  status := CASE WHEN dedup.wait_for_readers(dedup.layout_readers(), p_ms) = '{}' THEN 'ok' ELSE 'held' END;
   IF NOT EXISTS (SELECT 1 FROM dedup.topics t WHERE t.name = p_name AND t.closing = p_closing AND t.revision < 0) THEN status := 'not-closed'; END IF;
   used := EXISTS (SELECT 1 FROM dedup.topics t JOIN dedup.topic_use u USING (topic_id) WHERE t.name = p_name AND u.live_until_ms >= dedup.now_ms())
     OR dedup.count_held(p_name) IS DISTINCT FROM 0
@@ -126,18 +126,5 @@ BEGIN
                 WHERE t.name = p_name AND dedup.owns_entity(h.prefixes, t.policies, e.name));
 END $$;
 
--- Of each topic only the latest bound is needed, and of those that are past none: removes some of the others; answers how many, at most p_limit.
-CREATE OR REPLACE FUNCTION dedup.sweep_topic_use_v1(p_limit int) RETURNS int LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-DECLARE
-  v_now  bigint := dedup.now_ms();
-  v_rows int;
-BEGIN
-  DELETE FROM dedup.topic_use x WHERE x.ctid = ANY (ARRAY(SELECT u.ctid FROM dedup.topic_use u
-    WHERE u.live_until_ms < v_now OR u.live_until_ms < (SELECT max(o.live_until_ms) FROM dedup.topic_use o WHERE o.topic_id = u.topic_id) LIMIT p_limit));
-  GET DIAGNOSTICS v_rows = ROW_COUNT;
-  RETURN v_rows;
-END $$;
-
 GRANT EXECUTE ON FUNCTION dedup.topics_v3(int, bigint), dedup.close_topic_v1(text, uuid, boolean, int), dedup.open_topic_v1(text, uuid, boolean), dedup.await_closed_v1(text, uuid, int),
   dedup.put_topic_v3 TO dedup_service;
-GRANT EXECUTE ON FUNCTION dedup.sweep_topic_use_v1(int) TO dedup_janitor;

@@ -2,8 +2,8 @@
 
 -- Validates a result and adds it to a request. One that is too large is omitted, and the claim is
 -- still completed. As in REST, its size excludes JSON punctuation.
-CREATE OR REPLACE FUNCTION dedup.with_valid_result(r dedup.finish_request, p_status int, p_media text,
-    p_headers jsonb, p_body bytea) RETURNS dedup.finish_request LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION dedup.with_valid_result(r dedup.finish_item, p_status int, p_media text,
+    p_headers jsonb, p_body bytea) RETURNS dedup.finish_item LANGUAGE plpgsql AS $$
 BEGIN
   IF p_status NOT BETWEEN 100 AND 599 THEN
     PERFORM dedup.refuse('result_status', 'must be between 100 and 599');
@@ -25,7 +25,7 @@ BEGIN
 END $$;
 
 CREATE OR REPLACE FUNCTION dedup.finish_for_caller(c dedup.context, p_operation text,
-    r dedup.finish_request) RETURNS dedup.finish_row LANGUAGE plpgsql
+    r dedup.finish_item) RETURNS dedup.finish_row LANGUAGE plpgsql
   SET lock_timeout = '100ms' SET plan_cache_mode = force_generic_plan SET enable_seqscan = off
   SET enable_bitmapscan = off AS $$
 BEGIN
@@ -65,7 +65,7 @@ CREATE OR REPLACE FUNCTION dedup.finish_single(p_operation text, p_token text, p
   RETURNS dedup.settled LANGUAGE plpgsql AS $$
 DECLARE
   c dedup.context;
-  r dedup.finish_request;
+  r dedup.finish_item;
   d dedup.finish_row;
   w dedup.settled;
   t record;

@@ -79,8 +79,8 @@ BEGIN
 END $$;
 
 -- Applies one operation to claims: complete, extend, or one of those in claims/release.sql.
-CREATE OR REPLACE FUNCTION dedup.finish_v2(p_home uuid, p_secret bytea, p_not_after bigint,
-    p_operation text, p_requests dedup.finish_request[])
+CREATE OR REPLACE FUNCTION dedup.finish_v3(p_home uuid, p_secret bytea, p_not_after bigint,
+    p_operation text, p_requests dedup.finish_item[])
   RETURNS dedup.finish_row[] LANGUAGE plpgsql SECURITY DEFINER
   SET search_path = pg_catalog, pg_temp SET jit = off
   SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_bitmapscan = off AS $$
@@ -101,4 +101,4 @@ BEGIN
   RETURN v_rows || v_last;
 END $$;
 
-GRANT EXECUTE ON FUNCTION dedup.decide_v3, dedup.finish_v2 TO dedup_service;
+GRANT EXECUTE ON FUNCTION dedup.decide_v3, dedup.finish_v3 TO dedup_service;

@@ -40,11 +40,12 @@ CREATE OR REPLACE FUNCTION dedup.record_response(f dedup.fact, r dedup.request, 
 DECLARE
   w dedup.answer;
 BEGIN
-  w.verdict := CASE f.kind WHEN dedup.kind_archived() THEN 'duplicate' ELSE 'first' END;
-  IF f.kind = dedup.kind_found() THEN
-    w.verdict := replace(dedup.verdict_of(f, r, p_rules), 'replay', 'first');
-  END IF;
-  IF f.kind <> dedup.kind_archived() THEN
+  IF f.kind = dedup.kind_archived() THEN
+    w.verdict := replace(dedup.archived_verdict(f, r), 'archived', 'duplicate');
+    IF w.verdict = 'mismatch' THEN RETURN w; END IF;
+  ELSE
+    w.verdict := CASE f.kind WHEN dedup.kind_found()
+                   THEN replace(dedup.verdict_of(f, r, p_rules), 'replay', 'first') ELSE 'first' END;
     w.first_seen_at := dedup.at(f.first_seen);
     IF w.verdict = 'mismatch' THEN RETURN w; END IF;
     w.fence := dedup.fence_text(f.fence);

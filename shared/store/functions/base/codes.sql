@@ -24,7 +24,8 @@ CREATE OR REPLACE FUNCTION dedup.kind_contended() RETURNS int
 CREATE OR REPLACE FUNCTION dedup.kind_unreadable() RETURNS int
   LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$ SELECT 5 $$;
 
--- An archive holds the key. It was first seen between first_seen and ends.
+-- An archive holds the key. It was first seen between first_seen and ends, and has no fence. Its
+-- request_hash is an inbox receipt or 0.
 CREATE OR REPLACE FUNCTION dedup.kind_archived() RETURNS int
   LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$ SELECT 6 $$;
 

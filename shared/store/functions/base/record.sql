@@ -44,6 +44,9 @@ CREATE OR REPLACE FUNCTION dedup.is_check(meta int) RETURNS boolean
 CREATE OR REPLACE FUNCTION dedup.has_result(meta int) RETURNS boolean
   LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$ SELECT meta & 32 <> 0 $$;
 
+CREATE OR REPLACE FUNCTION dedup.has_receipt(meta int) RETURNS boolean
+  LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$ SELECT meta & 64 <> 0 $$;
+
 -- 0 after an operator has reset the attempts.
 CREATE OR REPLACE FUNCTION dedup.attempt_of(meta int) RETURNS int
   LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$ SELECT meta >> 8 $$;

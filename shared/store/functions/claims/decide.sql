@@ -13,7 +13,8 @@ BEGIN
   RETURN ARRAY(
     SELECT CASE WHEN (i.archived).kind IS NOT NULL
                  AND coalesce(i.verdict, 'expired') IN ('expired', 'released', 'lapsed')
-                  THEN (i.archived, NULL, true, 'archived')::dedup.found_record
+                  THEN (i.archived, NULL, true,
+                        dedup.archived_verdict(i.archived, i.r))::dedup.found_record
                 WHEN i.verdict IS NOT NULL
                   THEN (i.f, (i.x).stored, (i.x).is_frozen, i.verdict)::dedup.found_record END
       FROM (SELECT u.*, CASE WHEN (u.f).kind IS NOT NULL

@@ -36,13 +36,8 @@ BEGIN
   RETURN d;
 END $$;
 
--- A completion has no lease, so that field carries its inbox receipt. The type cannot gain a field,
--- because instances of earlier releases construct it.
-CREATE OR REPLACE FUNCTION dedup.receipt_of(completion dedup.finish_request) RETURNS bigint
-  LANGUAGE sql IMMUTABLE AS $$ SELECT completion.lease_ms $$;
-
 -- Returns, by request, the record with the token's fence, or else the key's current row, or null.
-CREATE OR REPLACE FUNCTION dedup.find_claims(c dedup.context, p_requests dedup.finish_request[])
+CREATE OR REPLACE FUNCTION dedup.find_claims(c dedup.context, p_requests dedup.finish_item[])
   RETURNS dedup.found_record[] LANGUAGE plpgsql STABLE AS $$
 DECLARE
   v_records dedup.found_record[];
@@ -67,7 +62,7 @@ END $$;
 
 -- Returns the running claim f after the operation. t is null if the topic does not exist here.
 CREATE OR REPLACE FUNCTION dedup.finished_claim(f dedup.fact, p_operation text,
-    r dedup.finish_request, t dedup.topics, p_replaced jsonb)
+    r dedup.finish_item, t dedup.topics, p_replaced jsonb)
   RETURNS dedup.fact LANGUAGE plpgsql IMMUTABLE AS $$
 DECLARE
   v_expires bigint := dedup.expiry_after_hold(f, t);
@@ -75,8 +70,8 @@ BEGIN
   f.ends := f.at_ms;
   IF p_operation = 'complete' THEN
     f.meta := dedup.with_receipt(dedup.completed_meta(f.meta, r.failed, r.result_hash IS NOT NULL),
-                                 dedup.receipt_of(r));
-    f.request_hash := coalesce(dedup.receipt_of(r), f.request_hash);
+                                 r.inbox_receipt);
+    f.request_hash := coalesce(r.inbox_receipt, f.request_hash);
   ELSIF p_operation = 'extend' THEN
     f.ends := f.at_ms + least(r.lease_ms, f.expires - f.first_seen);
   ELSIF p_operation = 'not_started' THEN
@@ -98,7 +93,7 @@ CREATE OR REPLACE FUNCTION dedup.row_of_record(item int, status text, f dedup.fa
 
 -- The row of a request that changes nothing, because f is not its running claim.
 CREATE OR REPLACE FUNCTION dedup.unchanged_row(p_item int, f dedup.fact, p_operation text,
-    r dedup.finish_request) RETURNS dedup.finish_row LANGUAGE plpgsql STABLE AS $$
+    r dedup.finish_item) RETURNS dedup.finish_row LANGUAGE plpgsql STABLE AS $$
 DECLARE
   d      dedup.finish_row := dedup.row_of_record(p_item, 'lease-lost', f, NULL);
   v_hash uuid;
@@ -122,7 +117,7 @@ END $$;
 
 -- Stores the results of completed claims, and deletes or keeps their texts.
 -- The arrays have one element per claim.
-CREATE OR REPLACE FUNCTION dedup.after_completions(c dedup.context, p_requests dedup.finish_request[],
+CREATE OR REPLACE FUNCTION dedup.after_completions(c dedup.context, p_requests dedup.finish_item[],
     p_facts dedup.fact[], p_keep_ms bigint[], p_keeps_key boolean[]) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
   PERFORM CASE WHEN i.keeps_key
@@ -141,7 +136,7 @@ BEGIN
 END $$;
 
 -- Stores the notes of released or extended claims. not_started restores the earlier owner and note.
-CREATE OR REPLACE FUNCTION dedup.store_notes(p_operation text, p_requests dedup.finish_request[],
+CREATE OR REPLACE FUNCTION dedup.store_notes(p_operation text, p_requests dedup.finish_item[],
     p_facts dedup.fact[]) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
   v_restores boolean := p_operation = 'not_started';
@@ -159,19 +154,19 @@ END $$;
 -- Applies the operation to the running claims among the requests, and returns a row for each request.
 -- Raises DD998 if another transaction has changed one of these claims since it was read.
 CREATE OR REPLACE FUNCTION dedup.finish_claims(c dedup.context, p_operation text,
-    p_requests dedup.finish_request[]) RETURNS dedup.finish_row[] LANGUAGE plpgsql AS $$
+    p_requests dedup.finish_item[]) RETURNS dedup.finish_row[] LANGUAGE plpgsql AS $$
 DECLARE
   v_records   dedup.found_record[] := dedup.find_claims(c, p_requests);
   v_status    text := CASE p_operation WHEN 'complete' THEN 'done' WHEN 'extend' THEN 'extended'
                                        ELSE 'released' END;
   v_replaced  jsonb[];
-  r           dedup.finish_request;
+  r           dedup.finish_item;
   f           dedup.fact;
   t           dedup.topics;
   v_rows      dedup.finish_row[];
   v_has_notes boolean := p_operation = 'not_started';
   -- By applied request
-  v_applied   dedup.finish_request[];
+  v_applied   dedup.finish_item[];
   v_stored    dedup.claims[];
   v_facts     dedup.fact[];
   v_keep_ms   bigint[];
@@ -224,7 +219,7 @@ END $$;
 
 -- Returns null, and changes nothing, if a claim is locked or keeps changing. The digests are distinct.
 CREATE OR REPLACE FUNCTION dedup.try_finish(c dedup.context, p_operation text,
-    p_requests dedup.finish_request[]) RETURNS dedup.finish_row[] LANGUAGE plpgsql AS $$
+    p_requests dedup.finish_item[]) RETURNS dedup.finish_row[] LANGUAGE plpgsql AS $$
 BEGIN
   FOR attempt IN 1..5 LOOP
     BEGIN
@@ -239,7 +234,7 @@ BEGIN
 END $$;
 
 CREATE OR REPLACE FUNCTION dedup.finish(c dedup.context, p_operation text,
-    p_requests dedup.finish_request[]) RETURNS dedup.finish_row[] LANGUAGE plpgsql
+    p_requests dedup.finish_item[]) RETURNS dedup.finish_row[] LANGUAGE plpgsql
   SET lock_timeout = '25ms' AS $$
 BEGIN
   RETURN coalesce(dedup.try_finish(c, p_operation, p_requests),
@@ -248,7 +243,7 @@ END $$;
 
 -- Gives each request its own subtransaction, so that a locked key fails alone.
 CREATE OR REPLACE FUNCTION dedup.finish_separately(c dedup.context, p_operation text,
-    p_requests dedup.finish_request[]) RETURNS dedup.finish_row[] LANGUAGE plpgsql
+    p_requests dedup.finish_item[]) RETURNS dedup.finish_row[] LANGUAGE plpgsql
   SET lock_timeout = '3ms' AS $$
 DECLARE
   v_locked text := CASE WHEN dedup.is_sql_caller_open() THEN 'busy' ELSE 'contended' END;

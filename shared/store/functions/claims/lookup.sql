@@ -43,12 +43,12 @@ END $$;
 
 -- Searches p_archives for all digests, and the archive of each candidate for that candidate.
 -- Returns at most one fact per digest, or null. A key that is found counts even if another archive
--- is unreadable.
+-- is unreadable. A record with details takes precedence over an imported one without, as its row did.
 CREATE OR REPLACE FUNCTION dedup.find_archived(p_digests uuid[], p_archives int[],
     p_candidates uuid[], p_locations int[], p_now bigint)
   RETURNS dedup.fact[] LANGUAGE plpgsql STABLE AS $$
 DECLARE
-  v_classes int[];
+  v_entries dedup.block_entry[];
 BEGIN
   IF p_archives <> '{}' THEN
     SELECT p_candidates || array_agg(p.digest), p_locations || array_agg(-p.archive)
@@ -56,10 +56,10 @@ BEGIN
       FROM dedup.probe_filters(p_digests, p_archives) p;
     IF coalesce(cardinality(p_candidates), 0) = 0 THEN RETURN NULL; END IF;
   END IF;
-  SELECT array_agg(m.digest), array_agg(-m.location), array_agg(k.class)
-    INTO p_candidates, p_archives, v_classes
+  SELECT array_agg(m.digest), array_agg(-m.location), array_agg(e)
+    INTO p_candidates, p_archives, v_entries
     FROM (SELECT unnest(p_candidates) AS digest, unnest(p_locations) AS location) m
-   CROSS JOIN dedup.archived_class(m.digest, -m.location) k
+   CROSS JOIN dedup.archived_entry(m.digest, -m.location) e
    WHERE m.location < 0;
   -- False positives end here, without the start-up cost of the next statement.
   IF p_candidates IS NULL THEN RETURN NULL; END IF;
@@ -67,11 +67,15 @@ BEGIN
     SELECT DISTINCT ON (m.digest)
            CASE WHEN r.expires IS NULL
              THEN dedup.fact_without_record(dedup.kind_unreadable(), m.digest, p_now)
-             ELSE (dedup.kind_archived(), m.digest, 0, 0, 0, r.from_ms, r.expires, r.to_ms,
-                   dedup.archived_meta(r.flags), p_now)::dedup.fact END
-      FROM unnest(p_candidates, p_archives, v_classes) m(digest, archive, class)
+             ELSE (dedup.kind_archived(), m.digest, 0, coalesce(m.inbox_receipt, 0),
+                   coalesce(m.fingerprint, 0), coalesce(m.first_seen, r.from_ms), r.expires,
+                   coalesce(m.first_seen, r.to_ms),
+                   dedup.with_receipt(dedup.archived_meta(r.flags), m.inbox_receipt),
+                   p_now)::dedup.fact END
+      FROM unnest(p_candidates, p_archives, v_entries) m(digest, archive)
      CROSS JOIN dedup.record_of_class(m.digest, m.archive, m.class, p_now) r
-     ORDER BY m.digest, r.expires DESC NULLS LAST, m.archive DESC);
+     ORDER BY m.digest, m.fingerprint IS NULL AND m.inbox_receipt IS NULL,
+              r.expires DESC NULLS LAST, m.archive DESC);
 END $$;
 
 -- Returns what is stored for each digest, or null if all are new. The digests may have any order.

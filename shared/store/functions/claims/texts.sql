@@ -113,6 +113,42 @@ BEGIN
     WHERE p.topic_id = p_topic;
 END $$;
 
+-- A page of a topic's texts after a digest, in digest order. Packed texts have no index by digest,
+-- so the first page unpacks them.
+CREATE OR REPLACE FUNCTION dedup.texts_of_topic(p_topic int, p_after uuid, p_limit int)
+  RETURNS dedup.claim_texts[] LANGUAGE plpgsql AS $$
+BEGIN
+  IF p_after = '00000000-0000-0000-0000-000000000000' THEN PERFORM dedup.unpack_topic(p_topic); END IF;
+  RETURN ARRAY(SELECT x FROM dedup.claim_texts x WHERE x.topic_id = p_topic AND x.digest > p_after
+                ORDER BY x.digest LIMIT p_limit);
+END $$;
+
+-- Deletes the text of a record that the caller has deleted. A packed text ends with its record.
+CREATE OR REPLACE FUNCTION dedup.delete_text(p_digest uuid, p_fence bigint) RETURNS void
+  LANGUAGE plpgsql AS $$
+BEGIN
+  DELETE FROM dedup.claim_texts x WHERE x.digest = p_digest AND x.fence = p_fence;
+  PERFORM dedup.index_claims(ARRAY[p_digest]);
+END $$;
+
+-- The same for the records of a segment that is out of use. Returns how many texts were locked.
+CREATE OR REPLACE FUNCTION dedup.delete_unlocked_texts(p_digests uuid[], p_fences bigint[])
+  RETURNS int LANGUAGE plpgsql AS $$
+DECLARE
+  v_locked int;
+BEGIN
+  WITH found AS MATERIALIZED (
+    SELECT x.digest, x.fence
+      FROM unnest(p_digests, p_fences) i(digest, fence) JOIN dedup.claim_texts x USING (digest, fence)),
+  deleted AS (
+    DELETE FROM dedup.claim_texts t WHERE t.digest = ANY (ARRAY(
+      SELECT x.digest FROM found f JOIN dedup.claim_texts x USING (digest, fence)
+         FOR UPDATE OF x SKIP LOCKED))
+    RETURNING 1)
+  SELECT (SELECT count(*) FROM found) - (SELECT count(*) FROM deleted) INTO v_locked;
+  RETURN v_locked;
+END $$;
+
 -- Deletes the texts of records that have ended, whose digests are sorted. A packed row that also holds
 -- other claims is left to the sweep, because locking it would make those wait for this transaction.
 CREATE OR REPLACE FUNCTION dedup.delete_texts(p_digests uuid[], p_fences bigint[]) RETURNS void
@@ -187,4 +223,4 @@ BEGIN
   PERFORM set_config('synchronous_commit', 'off', true);
   RETURN v_page[cardinality(v_page)];
 END $$;
-GRANT EXECUTE ON FUNCTION dedup.sweep_packed_texts_v1 TO dedup_service;
+GRANT EXECUTE ON FUNCTION dedup.sweep_packed_texts_v1 TO dedup_service, dedup_janitor;

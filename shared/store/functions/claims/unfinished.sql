@@ -48,7 +48,7 @@ BEGIN
   IF v_after IS NULL THEN RETURN true; END IF;
   -- Calls that began before the new functions were committed do not index their claims.
   IF v_after = '00000000-0000-0000-0000-000000000000' THEN
-    PERFORM dedup.wait_for(dedup.under_way(), 5000);
+    PERFORM dedup.wait_for_readers(dedup.layout_readers(), 5000);
   END IF;
   PERFORM dedup.lock_layout();
   v_page := ARRAY(SELECT x.digest FROM dedup.claim_texts x WHERE x.digest > v_after

@@ -73,6 +73,12 @@ CREATE OR REPLACE FUNCTION dedup.verdict_of(f dedup.fact, r dedup.request, rules
     dedup.judge_v2(f.meta, f.expires, f.ends, f.request_hash, f.fingerprint, f.at_ms,
                    r.lease_ms IS NOT NULL, r.request_hash, r.fingerprint, rules)) $$;
 
+-- An archive keeps no request id, so only the fingerprint can make a request anything but a duplicate.
+CREATE OR REPLACE FUNCTION dedup.archived_verdict(f dedup.fact, r dedup.request) RETURNS text
+  LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$
+  SELECT CASE WHEN f.fingerprint <> 0 AND r.fingerprint <> 0 AND f.fingerprint <> r.fingerprint
+              THEN 'mismatch' ELSE 'archived' END $$;
+
 -- What a request does, given the verdict on its record, which is null if it has none.
 CREATE OR REPLACE FUNCTION dedup.action_for(verdict text, first_until bigint, now bigint)
   RETURNS text LANGUAGE sql IMMUTABLE AS $$

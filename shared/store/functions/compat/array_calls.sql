@@ -115,10 +115,10 @@ CREATE OR REPLACE FUNCTION dedup.finish_v1(p_home uuid, p_secret bytea, p_not_af
     OUT request_hash bigint[], OUT fingerprint int[], OUT first_seen bigint[], OUT expires bigint[],
     OUT ends bigint[], OUT meta int[], OUT at_ms bigint[], OUT home_ms bigint)
   LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-  SELECT * FROM dedup.finish_arrays(p_digest, dedup.finish_v2(p_home, p_secret, p_not_after, p_op,
-    ARRAY(SELECT ROW(r.*)::dedup.finish_request
-            FROM unnest(p_digest, p_fence, p_failed, p_topic, p_group, p_lease, p_note, p_hash,
-                        p_status, p_omitted, p_media, p_headers, p_body) r))) $$;
+  SELECT * FROM dedup.finish_arrays(p_digest, dedup.finish_v3(p_home, p_secret, p_not_after, p_op,
+    ARRAY(SELECT ROW(r.*)::dedup.finish_item
+            FROM unnest(p_digest, p_fence, p_failed, p_topic, p_group, p_lease, NULL::bigint[],
+                        p_note, p_hash, p_status, p_omitted, p_media, p_headers, p_body) r))) $$;
 
 CREATE OR REPLACE FUNCTION dedup.stand_in_finish_v1(p_home uuid, p_secret bytea, p_not_after bigint,
     p_op text, p_topic text[], p_group text[], p_digest uuid[], p_fence bigint[], p_failed boolean[],
@@ -129,10 +129,10 @@ CREATE OR REPLACE FUNCTION dedup.stand_in_finish_v1(p_home uuid, p_secret bytea,
     OUT request_hash bigint[], OUT fingerprint int[], OUT first_seen bigint[], OUT expires bigint[],
     OUT ends bigint[], OUT meta int[], OUT at_ms bigint[], OUT home_ms bigint)
   LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-  SELECT * FROM dedup.finish_arrays(p_digest, dedup.fallback_finish_v1(p_home, p_secret, p_not_after, p_op,
-    ARRAY(SELECT ROW(r.*)::dedup.finish_request
-            FROM unnest(p_digest, p_fence, p_failed, p_topic, p_group, p_lease, p_note, p_hash,
-                        p_status, p_omitted, p_media, p_headers, p_body) r))) $$;
+  SELECT * FROM dedup.finish_arrays(p_digest, dedup.fallback_finish_v2(p_home, p_secret, p_not_after, p_op,
+    ARRAY(SELECT ROW(r.*)::dedup.finish_item
+            FROM unnest(p_digest, p_fence, p_failed, p_topic, p_group, p_lease, NULL::bigint[],
+                        p_note, p_hash, p_status, p_omitted, p_media, p_headers, p_body) r))) $$;
 
 GRANT EXECUTE ON FUNCTION dedup.decide_v2, dedup.stand_in_decide_v1, dedup.finish_v1,
   dedup.stand_in_finish_v1 TO dedup_service;

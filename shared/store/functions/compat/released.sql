@@ -134,7 +134,7 @@ CREATE OR REPLACE FUNCTION dedup.look_cold(p_digest uuid, p_archives int[], p_no
     LEFT JOIN (unnest(p_archives) a CROSS JOIN dedup.archived_facts(ARRAY[p_digest], ARRAY[a], p_now) f) ON true
    ORDER BY f.expires DESC NULLS LAST LIMIT 1 $$;
 GRANT EXECUTE ON FUNCTION dedup.look_cold TO dedup_janitor;
-REVOKE EXECUTE ON FUNCTION dedup.class_in_block, dedup.archived_class, dedup.unindexed FROM dedup_janitor;
+REVOKE EXECUTE ON FUNCTION dedup.unindexed FROM dedup_janitor;
 
 -- Instances up to release 5644939e list claims as arrays. They treat the position as opaque.
 CREATE OR REPLACE FUNCTION dedup.open_claims_v1(p_home uuid, p_secret bytea, p_topics text[], p_states text[],
@@ -162,3 +162,57 @@ CREATE OR REPLACE FUNCTION dedup.audit_v1(p_home uuid, p_secret bytea, p_topic t
   SELECT a.id, a.at_ms, a.actor, a.action, a.topic, a.grp, a.digest, a.reason
     FROM dedup.audit_v2(p_home, p_secret, p_topic, NULL, p_before, p_limit) a $$;
 GRANT EXECUTE ON FUNCTION dedup.audit_v1 TO dedup_service;
+
+-- Instances up to release 5644939e send the inbox receipt of a completion in the field lease_ms.
+CREATE OR REPLACE FUNCTION dedup.as_finish_items(p_operation text, p_requests dedup.finish_request[])
+  RETURNS dedup.finish_item[] LANGUAGE plpgsql IMMUTABLE AS $$
+BEGIN
+  RETURN ARRAY(
+    SELECT (r.digest, r.fence, r.failed, r.topic, r.grp,
+            CASE WHEN p_operation <> 'complete' THEN r.lease_ms END,
+            CASE WHEN p_operation = 'complete' THEN r.lease_ms END,
+            r.note, r.result_hash, r.status, r.omitted, r.media_type, r.headers, r.body)::dedup.finish_item
+      FROM unnest(p_requests) r);
+END $$;
+
+CREATE OR REPLACE FUNCTION dedup.finish_v2(p_home uuid, p_secret bytea, p_not_after bigint,
+    p_operation text, p_requests dedup.finish_request[])
+  RETURNS dedup.finish_row[] LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+  RETURN dedup.finish_v3(p_home, p_secret, p_not_after, p_operation,
+                         dedup.as_finish_items(p_operation, p_requests));
+END $$;
+
+CREATE OR REPLACE FUNCTION dedup.fallback_finish_v1(p_home uuid, p_secret bytea, p_not_after bigint,
+    p_operation text, p_requests dedup.finish_request[])
+  RETURNS dedup.finish_row[] LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+  RETURN dedup.fallback_finish_v2(p_home, p_secret, p_not_after, p_operation,
+                                  dedup.as_finish_items(p_operation, p_requests));
+END $$;
+GRANT EXECUTE ON FUNCTION dedup.finish_v2, dedup.fallback_finish_v1 TO dedup_service;
+
+-- Imports up to release 5644939e have no fingerprints or receipts.
+CREATE OR REPLACE FUNCTION dedup.import_warm_v1(p_import int, p_bytes bigint, p_digest uuid[],
+    p_first_seen bigint[], p_expires bigint[], p_failed boolean[], p_topic int[], p_until bigint[],
+    OUT loaded int, OUT held int[])
+  LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+  SELECT * FROM dedup.import_warm_v2(p_import, p_bytes, p_digest, p_first_seen, p_expires, p_failed,
+                                     p_topic, p_until, NULL, NULL) $$;
+
+-- Janitors up to release 5644939e run several tasks in each of these calls.
+CREATE OR REPLACE FUNCTION dedup.trim_v1(p_forgets_ms bigint, p_audit_ms bigint, p_jobs_ms bigint,
+    p_limit int) RETURNS int LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+  SELECT dedup.trim_logs_v1(p_forgets_ms, p_audit_ms, p_jobs_ms, p_limit) + dedup.trim_grants_v1(p_limit) $$;
+
+-- It keeps no position, so it sweeps only the first page of packed texts. Instances sweep the rest.
+CREATE OR REPLACE FUNCTION dedup.sweep_decisions_v1(p_limit int) RETURNS int LANGUAGE plpgsql
+  SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+  v_done int := dedup.trim_histories_v1(p_limit) + dedup.sweep_decisions_v2(p_limit);
+BEGIN
+  -- Last, because requests wait for the claims that it locks.
+  PERFORM dedup.sweep_packed_texts_v1(p_after => 0);
+  RETURN v_done;
+END $$;
+GRANT EXECUTE ON FUNCTION dedup.import_warm_v1, dedup.trim_v1, dedup.sweep_decisions_v1 TO dedup_janitor;

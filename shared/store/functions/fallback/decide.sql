@@ -96,7 +96,7 @@ END $$;
 
 -- Returns why this home does not finish a claim, or null if it does. It locks the journal entry, so
 -- that a concurrent delivery carries the new state.
-CREATE OR REPLACE FUNCTION dedup.finish_exclusion(r dedup.finish_request) RETURNS text
+CREATE OR REPLACE FUNCTION dedup.finish_exclusion(r dedup.finish_item) RETURNS text
   LANGUAGE plpgsql AS $$
 DECLARE
   v_in_delivery boolean;
@@ -112,10 +112,10 @@ BEGIN
     THEN 'elsewhere' END;
 END $$;
 
--- As finish_v2, for claims that this home granted for another one. The further status `elsewhere`
+-- As finish_v3, for claims that this home granted for another one. The further status `elsewhere`
 -- means that the key's home has the claim by now.
-CREATE OR REPLACE FUNCTION dedup.fallback_finish_v1(p_home uuid, p_secret bytea, p_not_after bigint,
-    p_operation text, p_requests dedup.finish_request[])
+CREATE OR REPLACE FUNCTION dedup.fallback_finish_v2(p_home uuid, p_secret bytea, p_not_after bigint,
+    p_operation text, p_requests dedup.finish_item[])
   RETURNS dedup.finish_row[] LANGUAGE plpgsql SECURITY DEFINER
   SET search_path = pg_catalog, pg_temp SET lock_timeout = '200ms' SET jit = off
   SET plan_cache_mode = force_generic_plan SET enable_seqscan = off AS $$
@@ -125,7 +125,7 @@ DECLARE
   v_rows       dedup.finish_row[];
   d            dedup.finish_row;
 BEGIN
-  v_rows := dedup.finish_v2(p_home, p_secret, p_not_after, p_operation,
+  v_rows := dedup.finish_v3(p_home, p_secret, p_not_after, p_operation,
                             ARRAY(SELECT p_requests[i] FROM unnest(v_items) i));
   FOR i IN 1 .. cardinality(v_rows) - 1 LOOP
     d := v_rows[i];
@@ -140,4 +140,4 @@ BEGIN
      WHERE e.status IS NOT NULL) || v_rows;
 END $$;
 
-GRANT EXECUTE ON FUNCTION dedup.fallback_decide_v1, dedup.fallback_finish_v1 TO dedup_service;
+GRANT EXECUTE ON FUNCTION dedup.fallback_decide_v1, dedup.fallback_finish_v2 TO dedup_service;

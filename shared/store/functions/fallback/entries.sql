@@ -67,12 +67,12 @@ BEGIN
 END $$;
 
 -- Records the completion, release or extension d.
-CREATE OR REPLACE FUNCTION dedup.journal_finish(p_operation text, r dedup.finish_request,
+CREATE OR REPLACE FUNCTION dedup.journal_finish(p_operation text, r dedup.finish_item,
     d dedup.finish_row) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
   UPDATE dedup.journal j SET
     meta = dedup.with_receipt(d.meta, NULL),
-    inbox_receipt = CASE p_operation WHEN 'complete' THEN dedup.receipt_of(r) END,
+    inbox_receipt = CASE p_operation WHEN 'complete' THEN r.inbox_receipt END,
     ends_ms = d.ends,
     expires_ms = CASE WHEN dedup.is_open(d.meta) THEN j.expires_ms ELSE d.expires END,
     fingerprint = d.fingerprint,

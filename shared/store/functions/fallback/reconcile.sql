@@ -75,10 +75,15 @@ BEGIN
   PERFORM dedup.index_claims(ARRAY[g.digest]);
 END $$;
 
--- Whether a row or earlier grant is a copy of the archived record f (see request_of_copy).
+-- The request_hash of a row that is copied from the archived record f.
+CREATE OR REPLACE FUNCTION dedup.request_of_archived(f dedup.fact) RETURNS bigint
+  LANGUAGE sql IMMUTABLE AS $$
+  SELECT CASE WHEN dedup.has_receipt(f.meta) THEN f.request_hash ELSE dedup.request_of_copy() END $$;
+
+-- Whether a row or earlier grant is such a copy.
 CREATE OR REPLACE FUNCTION dedup.is_copy_of_archived(request_hash bigint, first_seen bigint,
     f dedup.fact) RETURNS boolean LANGUAGE sql IMMUTABLE AS $$
-  SELECT request_hash = dedup.request_of_copy() AND first_seen BETWEEN f.first_seen AND f.ends $$;
+  SELECT request_hash = dedup.request_of_archived(f) AND first_seen BETWEEN f.first_seen AND f.ends $$;
 
 -- Lists a conflict with an archived grant that counted when g was granted and has expired since.
 CREATE OR REPLACE FUNCTION dedup.list_archived_conflict(c dedup.context, g dedup.past_grants,
@@ -232,7 +237,7 @@ BEGIN
     v_new.fence := CASE WHEN v_old.fence > 0 AND (v_one_grant OR NOT v_wins) THEN v_old.fence
                         ELSE dedup.fence_base() | nextval('dedup.fence_counter') END;
     IF v_old.kind = dedup.kind_archived() AND NOT v_wins THEN   -- an archive keeps none of these
-      v_new.request_hash := dedup.request_of_copy();
+      v_new.request_hash := dedup.request_of_archived(v_old);
       v_new.first_seen := v_existing.first_seen_ms;   -- grant_of finds its origin by this
       v_new.meta := dedup.with_attempt(v_new.meta, 1);
     END IF;

@@ -8,13 +8,15 @@ CREATE OR REPLACE FUNCTION dedup.required_objects()
   -- Every table with a key is listed, because pg_restore builds a key only after the table's COPY.
   SELECT k.relation, 'primary key', k.columns, NULL, true FROM (VALUES
     ('archives', 'archive_id'), ('audit', 'id'), ('blocks', 'archive_id, first'), ('changes', 'what'),
-    ('claim_texts', 'digest'), ('confirmed', 'one'), ('conflicts', 'id'), ('doubt', 'one'),
+    ('claim_texts', 'digest'), ('confirmed', 'one'), ('conflicts', 'id'),
+    ('damaged_archives', 'archive_id'), ('doubt', 'one'),
     ('ended_sessions', 'session'), ('entities', 'digest'), ('entity_events', 'entity, version'),
     ('entity_pass', 'one'), ('event_decisions', 'record'), ('feeds', 'process'),
     ('filter_chunks', 'filter_id, n, page'), ('filters', 'filter_id'), ('floors', 'topic_id, grp'),
     ('forget_log', 'pos'), ('forget_position', 'one'), ('forgotten_keys', 'digest'), ('heartbeat', 'one'),
     ('home', 'one'), ('id_flushes', 'id'), ('import_sources', 'number'), ('imported', 'source, kind, id'),
-    ('imports', 'import_id'), ('janitor_clock', 'one'), ('jobs', 'job_id'), ('journal', 'digest, fence'),
+    ('imports', 'import_id'), ('janitor_clock', 'one'), ('janitor_failures', 'task'),
+    ('jobs', 'job_id'), ('journal', 'digest, fence'),
     ('layout', 'one'), ('layout_summary', 'one'), ('layout_wait', 'one'), ('move_changes', 'id'),
     ('moved_open', 'digest'), ('moves', 'prefix, source'), ('ownership', 'one'),
     ('packed_texts', 'first_fence'), ('reconciled', 'one'),

@@ -24,6 +24,7 @@ BEGIN
     ('layout_wait', 'since_ms'),
     ('entity_pass', 'prefixes_ms'),
     ('feeds', 'heard_ms'),
+    ('janitor_failures', 'since_ms'),
     ('forgotten_keys', 'at_ms'),
     ('imports', 'touched_ms'),
     ('import_sources', 'imported_ms'),

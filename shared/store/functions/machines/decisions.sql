@@ -85,7 +85,10 @@ CREATE OR REPLACE FUNCTION dedup.trimmed_until(m jsonb, version bigint) RETURNS 
   SELECT CASE WHEN m ->> 'order' = 'event_time' THEN 0 ELSE version - (m ->> 'history')::int END $$;
 
 -- Trims the histories that about p_limit events have asked for. Returns that number of events.
-CREATE OR REPLACE FUNCTION dedup.trim_histories(p_limit int) RETURNS int LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION dedup.trim_histories_v1(p_limit int) RETURNS int
+  LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+  SET plan_cache_mode = force_generic_plan SET jit = off SET enable_seqscan = off
+  SET enable_hashjoin = off SET enable_mergejoin = off SET lock_timeout = '200ms' AS $$
 DECLARE
   v_entities uuid[];
   v_trimmed  dedup.settled_event[];
@@ -114,8 +117,10 @@ END $$;
 
 -- Removes the decisions whose records have ended. Of an archived record, it keeps only a decision
 -- that asks for an action. Returns how many it checked.
-CREATE OR REPLACE FUNCTION dedup.sweep_decisions(p_limit int) RETURNS int
-  LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION dedup.sweep_decisions_v2(p_limit int) RETURNS int
+  LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+  SET plan_cache_mode = force_generic_plan SET jit = off SET enable_seqscan = off
+  SET enable_hashjoin = off SET enable_mergejoin = off SET lock_timeout = '200ms' AS $$
 DECLARE
   v_now bigint := dedup.now_ms();
   v_due uuid[];
@@ -139,21 +144,7 @@ BEGIN
    WHERE d.record = ANY (v_due) AND dedup.unindexed(d.check_ms < v_now);
   RETURN cardinality(v_due);
 END $$;
-
--- One step of what requests leave to the janitor. Janitors of all releases call it under this name,
--- and call it again if it returns at least p_limit.
-CREATE OR REPLACE FUNCTION dedup.sweep_decisions_v1(p_limit int) RETURNS int
-  LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
-  SET plan_cache_mode = force_generic_plan SET jit = off SET enable_seqscan = off
-  SET enable_hashjoin = off SET enable_mergejoin = off SET lock_timeout = '200ms' AS $$
-DECLARE
-  v_done int := dedup.trim_histories(p_limit) + dedup.sweep_decisions(p_limit);
-BEGIN
-  -- Last, because requests wait for the claims that it locks.
-  IF dedup.sweep_packed_texts_v1(p_after => 0) IS NOT NULL THEN RETURN p_limit; END IF;
-  RETURN v_done;
-END $$;
-GRANT EXECUTE ON FUNCTION dedup.sweep_decisions_v1(int) TO dedup_janitor;
+GRANT EXECUTE ON FUNCTION dedup.trim_histories_v1, dedup.sweep_decisions_v2 TO dedup_janitor;
 
 -- The response to an event that has the record x and the decision d. A duplicate also gets the
 -- compensation and the lists, because the consumer may have crashed before it acted on them.

@@ -7,8 +7,8 @@ use tokio_postgres::Row;
 
 use super::Admin;
 use super::types::AuditEntry;
-use crate::Rejection;
 use crate::postgres::calls::from_row;
+use crate::rejection::Rejection;
 
 impl Admin {
     /// Returns the entries before an id, newest first. With `record`, only those about that record.

@@ -12,8 +12,10 @@ use super::types::{AdminAction, Forgotten, ForgottenAll, Spread};
 use crate::home::Home;
 use crate::home::link::Lane;
 use crate::postgres::calls::{Params, all, from_row};
+use crate::rejection::{Applied, Rejection, RejectionKind};
+use crate::tools::timeouts::longer_in_tests;
 use crate::topics::retry::home_topic;
-use crate::{Applied, Rejection, RejectionKind, TopicsError, longer_in_tests};
+use crate::topics::types::TopicsError;
 
 /// How long a forget waits for fallback homes in other regions, and for homes with copies from a move.
 const OTHER_REGIONS_WAIT: Duration = Duration::from_millis(500);

@@ -10,10 +10,10 @@ use uuid::Uuid;
 
 use super::Admin;
 use super::types::{JobSpec, JobStarted, JobView};
-use crate::Rejection;
 use crate::home::Home;
 use crate::home::link::Lane;
 use crate::postgres::calls::{Decoded, Params, from_row, if_ok};
+use crate::rejection::Rejection;
 
 /// Each home's name and result.
 type ByHome<T> = Vec<(String, Result<T, Rejection>)>;

@@ -6,8 +6,8 @@ use std::time::Instant;
 use dedup_core::{Group, HomeId, Key, Topic};
 
 use super::Admin;
-use crate::Rejection;
 use crate::home::link::Lane;
+use crate::rejection::Rejection;
 use crate::topics::retry::home_topic;
 
 impl Admin {

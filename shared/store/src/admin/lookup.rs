@@ -8,11 +8,11 @@ use tokio_postgres::Row;
 use uuid::Uuid;
 
 use super::Admin;
-use crate::Rejection;
 use crate::cache::cached::Cached;
 use crate::claims::response_rows::{read_record, read_result};
 use crate::fallback::Fallback;
 use crate::postgres::calls::{Decoded, scalar};
+use crate::rejection::Rejection;
 use crate::tiers::Validity;
 use crate::topics::retry::home_topic;
 

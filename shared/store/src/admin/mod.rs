@@ -20,10 +20,11 @@ use self::types::AdminAction;
 use crate::fallback::Fallbacks;
 use crate::home::Home;
 use crate::machines::calls::call_event_claim;
+use crate::rejection::Rejection;
 use crate::tiers::Tiers;
+use crate::topics::Topics;
 use crate::topics::groups::SeenGroups;
 use crate::topics::retry::home_topic;
-use crate::{Rejection, Topics};
 
 /// The operations of operators, over all homes and tiers.
 pub struct Admin {

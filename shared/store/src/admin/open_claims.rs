@@ -8,10 +8,10 @@ use tokio_postgres::Row;
 
 use super::Admin;
 use super::types::{AdminAction, ClaimQuery, Ended, EndedAnywhere, OpenAt, OpenClaim, OpenPage, OpenState, Resolution};
-use crate::Rejection;
 use crate::home::link::Lane;
 use crate::machines::calls::call_event_claim;
 use crate::postgres::calls::{Decoded, Params, from_row, if_ok};
+use crate::rejection::Rejection;
 
 /// The claims of one topic and state that [`Admin::count_claims`] counts in a home, unless they are in doubt or exhausted.
 pub const COUNTED_MAX: i32 = 10_000;

@@ -10,8 +10,8 @@ use super::Admin;
 use super::types::Resolution;
 use crate::home::Home;
 use crate::postgres::calls::from_row;
+use crate::rejection::{Applied, Rejection, RejectionKind};
 use crate::topics::retry::home_topic;
-use crate::{Applied, Rejection, RejectionKind};
 
 /// Identifies a record.
 #[derive(Debug, Clone)]

@@ -6,7 +6,8 @@ use futures_util::future::join_all;
 
 use super::Admin;
 use crate::postgres::calls::{one, scalar};
-use crate::{Rejection, longer_in_tests};
+use crate::rejection::Rejection;
+use crate::tools::timeouts::longer_in_tests;
 
 const TIMEOUT: Duration = Duration::from_secs(1);
 

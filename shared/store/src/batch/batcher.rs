@@ -13,8 +13,9 @@ use super::operation::Operation;
 use crate::batch::job::Job;
 use crate::batch::schedule::{Batch, Ended, Entry, Lanes, Schedule, Unfinished};
 use crate::home::Home;
+use crate::rejection::{Rejection, RejectionKind};
 use crate::tools::trace::Traced;
-use crate::{Rejection, RejectionKind, watched};
+use crate::tools::watched;
 
 /// Frees a call's digests and lane, and responds to its callers, even if the call panics.
 struct CallGuard<W: Operation> {

@@ -10,8 +10,10 @@ use crate::home::Home;
 use crate::home::link::{Lane, LargeCall};
 use crate::postgres::calls::mismatched_response;
 use crate::postgres::{CallError, CallResult, Connection, Identity, TIMED_OUT};
+use crate::rejection::{Rejection, RejectionKind};
+use crate::tools::chain::chain;
+use crate::tools::sabotage;
 use crate::tools::trace::Traced;
-use crate::{Rejection, RejectionKind, chain, sabotage};
 
 /// How long after the deadline a reply may still arrive before the connection counts as broken.
 const CALL_GRACE: Duration = Duration::from_millis(500);

@@ -8,8 +8,8 @@ use dedup_core::Digest;
 use super::job::Job;
 use super::operation::{LockHolder, Operation};
 use super::schedule::{Class, Waiting};
-use crate::Rejection;
 use crate::home::Home;
+use crate::rejection::Rejection;
 
 /// How long an item of a batch waits for an application's transaction.
 const BATCH_LOCK_WAIT: Duration = Duration::from_millis(250);

@@ -6,8 +6,8 @@ use std::time::Instant;
 use opentelemetry::trace::SpanContext;
 use tokio::sync::oneshot;
 
+use crate::rejection::{Rejection, RejectionKind};
 use crate::tools::trace;
-use crate::{Rejection, RejectionKind};
 
 /// The progress of a pending request, which selects its error at the deadline.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

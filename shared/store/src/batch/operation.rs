@@ -4,8 +4,9 @@ use deadpool_postgres::Client;
 use dedup_core::{Digest, Topic};
 
 use crate::home::filter_set::FilterSet;
+use crate::metrics::StoreMetrics;
 use crate::postgres::{CallError, CallResult, Identity, Write};
-use crate::{RejectionKind, StoreMetrics};
+use crate::rejection::RejectionKind;
 
 /// What an operation needs besides its requests.
 pub struct Call<'a, S> {

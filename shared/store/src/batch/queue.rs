@@ -11,7 +11,8 @@ use super::item::{Item, Wait};
 use super::job::Job;
 use super::operation::Operation;
 use crate::home::Home;
-use crate::{Rejection, RejectionKind, watched};
+use crate::rejection::{Rejection, RejectionKind};
+use crate::tools::watched;
 
 /// A request with this many items is large. A smaller one takes less than 100 ms even if all its keys are locked.
 const LARGE_ITEMS: usize = 16;

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use dedup_core::{Record, State};
 use uuid::Uuid;
 
-use crate::{ReadPosition, sabotage};
+use crate::postgres::ReadPosition;
+use crate::tools::sabotage;
 
 /// A completed record, with the data needed to validate it.
 #[derive(Debug, Clone)]

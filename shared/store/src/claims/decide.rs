@@ -12,12 +12,14 @@ use super::provisional::is_unreachable;
 use super::request::{HomeRequest, Texts, TimeLimits};
 use crate::batch::item::Wait;
 use crate::cache::cached::Cached;
+use crate::claims::decision::Decision;
+use crate::claims::request::Request;
 use crate::fallback::Fallback;
 use crate::home::Home;
+use crate::rejection::Rejection;
 use crate::tools::grouping::{group_positions, in_item_order};
 use crate::tools::trace::Traced;
 use crate::topics::retry::TopicRetry;
-use crate::{Decision, Rejection, Request};
 
 type Results = Vec<Result<Decision, Rejection>>;
 
@@ -116,7 +118,7 @@ impl Claims {
         if let Some(fallback) = fallback {
             results.iter_mut().flatten().for_each(|decision| decision.decided_in = Some(fallback.home.id));
         } else {
-            // An archived record lacks the fence, request id and fingerprint that a cache entry needs.
+            // An archived record lacks the fence and request id that a cache entry needs.
             let rows = results.iter().flatten().filter(|decision| decision.tier != Tier::Cold);
             self.tiers.cache_records(home, rows.map(|decision| (decision.digest, &decision.record, decision.read_position)));
         }

@@ -11,10 +11,13 @@ use super::fast_path::{self, Call, VerifiedTopics};
 use super::request::HomeRequest;
 use super::response_rows::{query, read_record, read_result, sparse};
 use crate::batch::operation::{LockHolder, Operation, Reply};
+use crate::claims::decision::Decision;
 use crate::home::filter_set::FilterHits;
+use crate::metrics::StoreMetrics;
 use crate::postgres::calls::{array, position_in, prepare, unreadable};
-use crate::postgres::{CallError, CallResult, Write};
-use crate::{Decision, ReadPosition, RejectionKind, StoreMetrics, sabotage};
+use crate::postgres::{CallError, CallResult, ReadPosition, Write};
+use crate::rejection::RejectionKind;
+use crate::tools::sabotage;
 
 /// The statement builds the rows from arrays, because the driver would need five round trips to learn a composite type.
 macro_rules! statement {
@@ -157,10 +160,10 @@ fn read_reply(row: &Row, request: &HomeRequest, read_position: ReadPosition) -> 
     let decision = |verdict, record| Decision::new(verdict, request.digest, record, at_ms, read_position);
     Ok(match (row.try_get("kind")?, read_record(row, read_result(row)?)?) {
         (kind::GRANTED, Some(record)) => Reply::Done(Decision { previous, ..decision(Verdict::First, record) }),
-        (kind::ARCHIVED, Some(record)) => Reply::Done(Decision { tier: Tier::Cold, ..decision(Verdict::Duplicate, record) }),
-        (kind::FOUND | kind::RENEWED, Some(record)) => {
+        (kind @ (kind::FOUND | kind::RENEWED | kind::ARCHIVED), Some(record)) => {
+            let tier = if kind == kind::ARCHIVED { Tier::Cold } else { Tier::Warm };
             // The home applied the same rule. Should the two ever disagree, a retry is safe.
-            let Some(mut found) = Decision::unchanged(request.digest, &record, &request.terms(), at_ms, Tier::Warm, read_position) else {
+            let Some(mut found) = Decision::unchanged(request.digest, &record, &request.terms(), at_ms, tier, read_position) else {
                 return Ok(Reply::Locked(LockHolder::Any));
             };
             match found.verdict {

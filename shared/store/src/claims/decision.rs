@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use dedup_core::{Digest, HomeId, Judgement, Record, RequestTerms, Tier, Verdict, judge};
 
-use crate::ReadPosition;
+use crate::postgres::ReadPosition;
 
 /// A verdict and the record behind it.
 #[derive(Debug, Clone)]

@@ -10,7 +10,9 @@ use dedup_core::{RequestTerms, TopicPolicy, Verdict};
 
 use super::Claims;
 use super::first_until::time_limits;
-use crate::{Decision, Rejection, Request};
+use crate::claims::decision::Decision;
+use crate::claims::request::Request;
+use crate::rejection::Rejection;
 
 /// The result of one item of a batch.
 #[derive(Debug, Clone)]

@@ -16,11 +16,11 @@ use super::finish_call::{FinishRequest, ResultColumns};
 use super::request::HomeRequest;
 use super::response_rows::sparse;
 use crate::batch::operation::{self, Reply};
+use crate::claims::decision::Decision;
+use crate::claims::finish::{FinishOp, FinishOutcome};
 use crate::home::filter_set::FilterHits;
-use crate::postgres::calls::record;
-use crate::postgres::calls::{mismatched_response, one, unreadable};
-use crate::postgres::{CallError, CallResult, Identity};
-use crate::{Decision, FinishOp, FinishOutcome, ReadPosition};
+use crate::postgres::calls::{mismatched_response, one, record, unreadable};
+use crate::postgres::{CallError, CallResult, Identity, ReadPosition};
 
 const DECIDE_NEW: &str = "SELECT dedup.decide_new_v2(
     p_version => $1, p_server_start => $2, p_not_after => $3, p_fence_prefix => $4, p_topic => $5, p_window => $6, p_lease => $7,

@@ -10,9 +10,10 @@ use futures_util::future::join_all;
 use super::Claims;
 use super::finish_call::FinishRequest;
 use crate::batch::item::Wait;
+use crate::postgres::ReadPosition;
+use crate::rejection::Rejection;
 use crate::tools::grouping::{group_positions, in_item_order};
 use crate::tools::trace::Traced;
-use crate::{ReadPosition, Rejection};
 
 /// The lease of an extension that names none, if the topic is unknown.
 const DEFAULT_LEASE_MS: i64 = 30_000;

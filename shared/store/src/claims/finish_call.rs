@@ -1,4 +1,4 @@
-//! The SQL call for completions, releases and extensions: `dedup.finish_v2` in `functions/api/instances.sql`.
+//! The SQL call for completions, releases and extensions: `dedup.finish_v3` in `functions/api/instances.sql`.
 
 use std::sync::Arc;
 
@@ -11,9 +11,11 @@ use uuid::Uuid;
 use super::fast_path::{self, Call, VerifiedTopics};
 use super::response_rows::{query, read_record, sparse};
 use crate::batch::operation::{LockHolder, Operation, Reply};
+use crate::claims::finish::{FinishOp, FinishOutcome};
+use crate::metrics::StoreMetrics;
 use crate::postgres::calls::{prepare, unreadable};
-use crate::postgres::{CallError, CallResult, Write};
-use crate::{FinishOp, FinishOutcome, ReadPosition, RejectionKind, StoreMetrics};
+use crate::postgres::{CallError, CallResult, ReadPosition, Write};
+use crate::rejection::RejectionKind;
 
 macro_rules! statement {
     ($function:literal) => {
@@ -22,13 +24,13 @@ macro_rules! statement {
             $function,
             "(p_home => $1, p_secret => $2, p_not_after => $3, p_operation => $4, p_requests => ARRAY(SELECT (
                 unnest($5::uuid[]), unnest($6::bigint[]), unnest($7::boolean[]), unnest($8::text[]), unnest($9::text[]),
-                unnest($10::bigint[]), unnest($11::text[]), unnest($12::uuid[]), unnest($13::int[]), unnest($14::boolean[]),
-                unnest($15::text[]), unnest($16::text[]), unnest($17::bytea[]))::dedup.finish_request))) /* dedup: finish */"
+                unnest($10::bigint[]), unnest($11::bigint[]), unnest($12::text[]), unnest($13::uuid[]), unnest($14::int[]),
+                unnest($15::boolean[]), unnest($16::text[]), unnest($17::text[]), unnest($18::bytea[]))::dedup.finish_item))) /* dedup: finish */"
         )
     };
 }
-const FINISH: &str = statement!("dedup.finish_v2");
-const FALLBACK_FINISH: &str = statement!("dedup.fallback_finish_v1");
+const FINISH: &str = statement!("dedup.finish_v3");
+const FALLBACK_FINISH: &str = statement!("dedup.fallback_finish_v2");
 
 pub struct FinishRequest {
     pub token: ClaimToken,
@@ -122,7 +124,7 @@ impl Operation for Finish {
             return Ok(result);
         }
         let (first, results) = (requests[0], ResultColumns::new(requests));
-        let params: [&(dyn ToSql + Sync); 17] = [
+        let params: [&(dyn ToSql + Sync); 18] = [
             &call.identity.home_id,
             &call.identity.secret_id,
             &call.not_after_ms,
@@ -132,8 +134,8 @@ impl Operation for Finish {
             &requests.iter().map(|r| r.is_failed()).collect::<Vec<_>>(),
             &requests.iter().map(|r| r.token.topic.as_str()).collect::<Vec<_>>(),
             &sparse(requests, |r| Some(r.token.group.as_ref()?.as_str())),
-            // These two share a field: see `dedup.receipt_of`.
-            &sparse(requests, |r| if let FinishOp::Extend { lease_ms, .. } = r.op { lease_ms } else { r.inbox_receipt() }),
+            &sparse(requests, |r| if let FinishOp::Extend { lease_ms, .. } = r.op { lease_ms } else { None }),
+            &sparse(requests, FinishRequest::inbox_receipt),
             &sparse(requests, FinishRequest::note),
             &results.hashes,
             &results.statuses,

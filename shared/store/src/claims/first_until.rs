@@ -3,7 +3,8 @@
 use dedup_core::{IssuedKeys, Keys, Secret, TopicPolicy, Window};
 
 use super::request::TimeLimits;
-use crate::{Rejection, RejectionKind, Request};
+use crate::claims::request::Request;
+use crate::rejection::{Rejection, RejectionKind};
 
 /// A message older than the window may have been processed, and its record may have expired. An issued key has its own expiry,
 /// and its record is kept until then. Fails if the topic requires issued keys and this is none.

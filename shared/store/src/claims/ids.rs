@@ -11,7 +11,8 @@ use super::Claims;
 use crate::home::Home;
 use crate::home::link::Lane;
 use crate::postgres::calls::if_ok;
-use crate::{Rejection, RejectionKind, watched};
+use crate::rejection::{Rejection, RejectionKind};
+use crate::tools::watched;
 
 /// The limit on one call. Each request also has its own deadline.
 const TIMEOUT: Duration = Duration::from_secs(2);

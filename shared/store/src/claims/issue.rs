@@ -3,8 +3,8 @@
 use dedup_core::{HomeId, IssuedKeys, Topic};
 
 use super::Claims;
+use crate::rejection::{Rejection, RejectionKind};
 use crate::topics::retry::home_topic;
-use crate::{Rejection, RejectionKind};
 
 /// Issued keys.
 #[derive(Debug, Clone)]

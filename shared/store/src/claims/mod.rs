@@ -31,8 +31,8 @@ use self::ids::IdQueue;
 use crate::batch::queue::Queue;
 use crate::fallback::Fallbacks;
 use crate::tiers::Tiers;
+use crate::tools::watched;
 use crate::topics::groups::SeenGroups;
-use crate::watched;
 
 /// Checks, claims, issued keys and ids.
 pub struct Claims {

@@ -7,9 +7,13 @@ use futures_util::future::join_all;
 use tokio_postgres::Row;
 
 use super::Claims;
+use crate::claims::decision::Decision;
+use crate::claims::finish::{FinishOp, FinishOutcome};
+use crate::claims::request::Request;
 use crate::fallback::Fallback;
 use crate::home::link::Lane;
-use crate::{Applied, Decision, FinishOp, FinishOutcome, Rejection, RejectionKind, Request, sabotage};
+use crate::rejection::{Applied, Rejection, RejectionKind};
+use crate::tools::sabotage;
 
 /// What became of a provisional grant in the key's home.
 enum Reconciled {

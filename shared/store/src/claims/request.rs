@@ -7,8 +7,9 @@ use dedup_core::{
     Verdict, Window, decode_time, encode_time,
 };
 
+use crate::claims::decision::Decision;
 use crate::fallback::KeyHome;
-use crate::{Decision, ReadPosition};
+use crate::postgres::ReadPosition;
 
 /// A parsed check or claim.
 #[derive(Debug, Clone)]

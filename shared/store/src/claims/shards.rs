@@ -5,7 +5,8 @@ use std::time::Instant;
 use dedup_core::{ClaimToken, HomeId};
 
 use super::Claims;
-use crate::{FinishOp, FinishOutcome, Rejection};
+use crate::claims::finish::{FinishOp, FinishOutcome};
+use crate::rejection::Rejection;
 
 type Finished = Result<FinishOutcome, Rejection>;
 

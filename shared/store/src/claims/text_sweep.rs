@@ -1,15 +1,15 @@
 //! Sweeps the packed claim texts of this region's homes; see `functions/claims/texts.sql`.
 //!
-//! The janitor does the same, but one of its rounds can take minutes, and every list of claims reads all packed texts.
+//! The janitor does the same, but it may be stopped or paused, and every list of claims reads all packed texts.
 
 use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 
-use crate::chain;
 use crate::home::link::Lane;
 use crate::home::{Home, Homes};
 use crate::postgres::calls::scalar;
+use crate::tools::chain::chain;
 
 const PAUSE: Duration = Duration::from_secs(2);
 const PAGE_TIMEOUT: Duration = Duration::from_secs(2);

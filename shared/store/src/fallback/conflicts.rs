@@ -7,9 +7,9 @@ use serde::Deserialize;
 use tokio_postgres::Row;
 
 use super::Fallbacks;
-use crate::Rejection;
 use crate::home::link::Lane;
 use crate::postgres::calls::{Params, from_row, scalar};
+use crate::rejection::Rejection;
 
 /// Two overlapping grants of one key.
 #[derive(Debug, Clone)]

@@ -11,10 +11,10 @@ use tokio_postgres::Row;
 use uuid::Uuid;
 
 use super::{FallbackPhase, Pair, STABLE};
-use crate::Rejection;
 use crate::home::link::Lane;
 use crate::home::{Home, Homes};
 use crate::postgres::calls::{array, one, scalar};
+use crate::rejection::Rejection;
 
 /// A page takes the key's home about 100 ms.
 const PAGE_ENTRIES: i32 = 2_000;

@@ -7,10 +7,10 @@ use tokio_postgres::Row;
 use uuid::Uuid;
 
 use super::{Fallbacks, Pair};
-use crate::Rejection;
 use crate::home::Home;
 use crate::home::forgets::LogPosition;
 use crate::postgres::calls::{Params, all, from_row};
+use crate::rejection::Rejection;
 
 const PAGE_ENTRIES: i32 = 5_000;
 /// The limit for a call, and for starting further pages.

@@ -23,7 +23,7 @@ pub use self::routing::{Fallback, KeyHome};
 pub use self::state::{FallbackPhase, FallbackReport, FallbackState, read_fallback_report};
 use crate::home::forgets::LogPosition;
 use crate::home::{Home, Homes};
-use crate::watched;
+use crate::tools::watched;
 
 const DELIVERY_INTERVAL: Duration = Duration::from_millis(250);
 const FORGETS_INTERVAL: Duration = Duration::from_secs(1);

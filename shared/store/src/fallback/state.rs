@@ -7,11 +7,11 @@ use deadpool_postgres::Client;
 use tokio_postgres::Row;
 
 use super::Fallbacks;
-use crate::Rejection;
 use crate::home::Home;
 use crate::home::forgets::LogPosition;
 use crate::postgres::calls::{Params, scalar};
 use crate::postgres::{Identity, classify};
+use crate::rejection::Rejection;
 
 /// Which keys of another home a fallback home decides, besides those of `eventual` topics.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

@@ -15,7 +15,8 @@ use super::filter_set::FilterSet;
 use super::{Home, Homes};
 use crate::postgres::calls::from_row;
 use crate::postgres::{Cause, TIMED_OUT, connect_once};
-use crate::{chain, watched};
+use crate::tools::chain::chain;
+use crate::tools::watched;
 
 /// A filter that could not be loaded is tried again after this.
 const AGAIN: Duration = Duration::from_secs(5);

@@ -13,9 +13,9 @@ use dedup_core::HomeId;
 use tokio::sync::Notify;
 
 use super::DownReason;
-use crate::chain;
 use crate::ownership::MapTracker;
 use crate::postgres::{CallError, is_login_rejected};
+use crate::tools::chain::chain;
 
 /// Failures count once they span this time without a success.
 pub const PERSISTENT: Duration = Duration::from_secs(1);

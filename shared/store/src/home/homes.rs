@@ -10,8 +10,9 @@ use tokio::sync::{Notify, Semaphore};
 use super::filter_set::FilterHealth;
 use super::server::epoch_of;
 use super::{Backlog, DIRECT_CALLS_MAX, Filters, Forgets, Health, Home, Link, Server, TopicCopies};
+use crate::metrics::StoreMetrics;
 use crate::ownership::MapTracker;
-use crate::{Durability, PgTarget, StoreMetrics};
+use crate::postgres::{Durability, PgTarget};
 
 /// The configuration of one home.
 #[derive(Clone)]

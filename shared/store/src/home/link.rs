@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use deadpool_postgres::{Client, PoolError};
 
-use crate::postgres::{CallError, Connection, Connections, TIMED_OUT};
-use crate::{PgTarget, longer_in_tests};
+use crate::postgres::{CallError, Connection, Connections, PgTarget, TIMED_OUT};
+use crate::tools::timeouts::longer_in_tests;
 
 /// Beyond this, a home is remote. Its calls mostly wait for the network, so many run concurrently.
 pub const LOCAL_ROUND_TRIP: Duration = Duration::from_millis(2);

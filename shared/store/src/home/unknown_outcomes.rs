@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use dedup_core::Digest;
 
-use crate::{Applied, Rejection};
+use crate::rejection::{Applied, Rejection};
 
 /// About 10 MB. The oldest requests are evicted first.
 const REQUESTS_MAX: usize = 100_000;
@@ -80,7 +80,7 @@ impl UnknownOutcomes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::RejectionKind;
+    use crate::rejection::RejectionKind;
     use uuid::Uuid;
 
     #[test]

@@ -13,10 +13,10 @@ use crate::batch::item::Wait;
 use crate::cache::cached::Cached;
 use crate::home::Home;
 use crate::machines::types::{CachedEvent, Entity, EntityEvents, Event, EventAnswer, EventQuery};
+use crate::rejection::{Rejection, RejectionKind};
 use crate::tools::grouping::group_positions;
 use crate::tools::trace::Traced;
 use crate::topics::retry::{TopicRetry, home_topic};
-use crate::{Rejection, RejectionKind};
 
 /// No entity has this version.
 const NO_VERSION: i64 = -1;

@@ -12,9 +12,10 @@ use crate::claims::decide_call::kind;
 use crate::claims::request::Grant;
 use crate::claims::response_rows::{read_record, sparse};
 use crate::machines::types::{Effect, EntityEvents, Event, EventAnswer};
+use crate::metrics::StoreMetrics;
 use crate::postgres::calls::{confirmed, mismatched_response, position_in, prepare, unreadable};
-use crate::postgres::{CallError, CallResult, classify};
-use crate::{ReadPosition, RejectionKind, StoreMetrics};
+use crate::postgres::{CallError, CallResult, ReadPosition, classify};
+use crate::rejection::RejectionKind;
 
 /// Returns a row for each event, or one row if the status is not `ok`. Each has the columns that describe the call.
 const APPLY: &str = "

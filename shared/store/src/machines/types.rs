@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use dedup_core::{Digest, EventVerdict, Fingerprint, Fold, Key, Machine, Record, RequestHash, StoredResult, Tier, TopicPolicy};
 
-use crate::RequestIdentity;
-use crate::{Previous, ReadPosition};
+use crate::claims::decision::Previous;
+use crate::claims::request::RequestIdentity;
+use crate::postgres::ReadPosition;
 
 /// One event, parsed.
 #[derive(Debug, Clone)]

@@ -11,7 +11,8 @@ use crate::home::DownReason;
 use crate::home::forgets::{FORGETS_MOST, LogPosition};
 use crate::postgres::Pulse;
 use crate::postgres::calls::Argument;
-use crate::{chain, sabotage};
+use crate::tools::chain::chain;
+use crate::tools::sabotage;
 
 const PAGE_ENTRIES: i32 = 20_000;
 /// Over a long link, a larger page would hold up the heartbeat until the confirmation expires.

@@ -8,7 +8,6 @@ use futures_util::future::{join_all, try_join3};
 use futures_util::stream::FuturesUnordered;
 
 use super::{HEARTBEAT_INTERVAL, Monitor};
-use crate::HomeProblem;
 use crate::batch::operation::Operation;
 use crate::claims::decide_call::Decide;
 use crate::claims::finish_call::Finish;
@@ -16,7 +15,7 @@ use crate::home::DownReason;
 use crate::home::link::{DISTANT, LOCAL_ROUND_TRIP, Slot};
 use crate::home::server::Verified;
 use crate::machines::operation::Apply;
-use crate::postgres::{Cause, Feed, Identity, ShardState, call_heartbeat, call_hello, call_pulse, check_home, open_feed};
+use crate::postgres::{Cause, Feed, HomeProblem, Identity, ShardState, call_heartbeat, call_hello, call_pulse, check_home, open_feed};
 
 const PING: &str = "/* dedup: feed */";
 /// The limit on pings before a home serves.

@@ -9,7 +9,7 @@ use crate::fallback::read_fallback_report;
 use crate::home::DownReason;
 use crate::home::server::epoch_of;
 use crate::postgres::{Feed, call_heartbeat, call_pulse};
-use crate::watched;
+use crate::tools::watched;
 
 const LONE_HOME_REPORT_INTERVAL: Duration = Duration::from_secs(5);
 

@@ -22,9 +22,10 @@ use crate::fallback::Fallbacks;
 use crate::home::link::BULK_ROUND_TRIPS;
 use crate::home::{DownReason, Home};
 use crate::ownership::PositionStore;
-use crate::postgres::{Cause, Feed};
+use crate::postgres::{Cause, Durability, Feed};
 use crate::tiers::Tiers;
-use crate::{Durability, chain, longer_in_tests};
+use crate::tools::chain::chain;
+use crate::tools::timeouts::longer_in_tests;
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);

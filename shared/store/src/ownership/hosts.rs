@@ -9,8 +9,8 @@ use tokio_postgres::Client;
 
 use super::survey::open;
 use super::{HomeLogin, StoredState};
-use crate::chain;
 use crate::postgres::{Cause, ConnectError};
+use crate::tools::chain::chain;
 
 /// The hosts in a home's connection string.
 pub struct Hosts {

@@ -8,8 +8,8 @@ use futures_util::future::join_all;
 use tokio_postgres::Client;
 
 use super::{Report, StoredState, exchange, read_state};
-use crate::chain;
 use crate::postgres::{Cause, PgTarget, call_hello, connect_once};
+use crate::tools::chain::chain;
 
 /// For each step in one home.
 const TIMEOUT: Duration = Duration::from_secs(10);

@@ -10,7 +10,7 @@ use tokio_postgres::{Row, Statement};
 use uuid::Uuid;
 
 use super::outcome::{CallError, Cause, classify};
-use crate::longer_in_tests;
+use crate::tools::timeouts::longer_in_tests;
 
 /// The point in a home's history at which a record was read. Caches use it to detect later forgets and failovers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -14,7 +14,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::target::PgTarget;
 use super::{settings, tls};
-use crate::{chain, watched};
+use crate::tools::chain::chain;
+use crate::tools::watched;
 
 /// A target that cannot be used.
 #[derive(Debug, thiserror::Error)]

@@ -30,8 +30,27 @@ pub struct Diagnosis {
     pub other_faults: Vec<String>,
     /// The database was restored, and its schema has not been complete since.
     pub is_partly_restored: bool,
+    /// The janitor's tasks whose last run failed.
+    pub failing_tasks: Vec<TaskFailure>,
     /// Each instance whose requests keep failing, with the reason.
     pub failing_instances: Vec<(String, String)>,
+}
+
+/// A task of the janitor whose last run failed.
+#[derive(Debug, Clone, PartialEq, Eq, serde::Deserialize)]
+pub struct TaskFailure {
+    /// The task's name.
+    pub task: String,
+    /// The time since the first of its consecutive failures.
+    pub failing_ms: i64,
+    /// The last error.
+    pub error: String,
+}
+
+/// Reads the janitor's failing tasks.
+pub async fn call_failing_tasks(client: &Client) -> Result<Vec<TaskFailure>, tokio_postgres::Error> {
+    let rows = client.query_typed("SELECT * FROM dedup.failing_tasks_v1() /* dedup: failing tasks */", &[]).await?;
+    rows.iter().map(|row| Ok(from_row!(row, TaskFailure { task, failing_ms, error }))).collect()
 }
 
 /// Returns why the schema cannot give verdicts, and makes the home refuse SQL callers meanwhile.

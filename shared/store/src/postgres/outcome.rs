@@ -11,7 +11,7 @@ use super::ConnectError;
 /// The cause of every timeout.
 pub(crate) const TIMED_OUT: &str = "timed out waiting for Postgres";
 
-/// The cause of a failure. It is logged once, with its sources ([`crate::chain`]), by the code that finally handles it.
+/// The cause of a failure. It is logged once, with its sources ([`crate::tools::chain::chain`]), by the code that finally handles it.
 #[derive(Debug, thiserror::Error)]
 pub enum Cause {
     /// Connecting failed.

@@ -1,9 +1,9 @@
 //! The Postgres settings of dedup's own sessions. They inherit none from their database or role.
 
-use crate::sabotage;
+use crate::tools::sabotage;
 
 /// Values that also override the server's configuration and the connection string's `options`.
-const FIXED: [(&str, &str); 19] = [
+const FIXED: [(&str, &str); 23] = [
     // Each call is one READ COMMITTED transaction.
     ("default_transaction_isolation", "read committed"),
     // Calls have deadlines of their own, and the janitor's statements can take minutes.
@@ -11,6 +11,11 @@ const FIXED: [(&str, &str); 19] = [
     ("lock_timeout", "0"),
     ("idle_session_timeout", "0"),
     ("idle_in_transaction_session_timeout", "10s"),
+    // Ends the session of a machine that has died within 30 s, and so frees its locks. The system's default is two hours.
+    ("tcp_keepalives_idle", "15"),
+    ("tcp_keepalives_interval", "5"),
+    ("tcp_keepalives_count", "3"),
+    ("tcp_user_timeout", "30s"),
     ("exit_on_error", "off"),
     ("jit", "off"),
     // A warning is the only sign that a commit's wait for standbys was cancelled.

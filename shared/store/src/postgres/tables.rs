@@ -39,6 +39,7 @@ const FILES: &[(&str, &str)] = migration_files![
     "V25__home_health",
     "V26__set_based_requests",
     "V27__held_claims",
+    "V28__janitor_tasks",
 ];
 
 /// Converts the schema of release 0.1.0-alpha into the baseline migration's.

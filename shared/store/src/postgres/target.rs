@@ -199,7 +199,7 @@ fn driver_config(connection: &ConnectionString) -> Result<Config, ConnectError> 
             known.set(driver, value);
         }
     }
-    let mut config: Config = known.to_keywords().parse().map_err(|error| ConnectError::Invalid(crate::chain(&error)))?;
+    let mut config: Config = known.to_keywords().parse().map_err(|error| ConnectError::Invalid(crate::tools::chain::chain(&error)))?;
     // libpq counts milliseconds. A value below 1,000 was meant as the driver's seconds.
     let unacknowledged_ms = positive(connection, "tcp_user_timeout").map_or(10_000, |time| if time < 1_000 { time * 1_000 } else { time });
     config

@@ -1,10 +1,14 @@
 //! Detects jumps of a home's clock across connections, restarts and machines, and holds maintenance after one.
 
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use super::{EMPTY_SEGMENT_MS, Janitor, JanitorError, Round};
+use tokio::sync::Mutex;
 
+use super::context::Context;
+use super::error::SegmentError;
+
+/// An empty segment is rotated at this age, before its times lose their millisecond precision.
+pub(super) const EMPTY_SEGMENT_MS: i64 = 10 * 86_400_000;
 /// Synchronized clocks differ by less than this.
 const STEP_MS: i64 = 5_000;
 /// A longer time without a janitor counts as a jump: a clock that is shared with the home cannot tell the two apart.
@@ -14,10 +18,34 @@ const STORE_DRIFT_MS: i64 = 500;
 /// The state is also stored at this interval.
 const STORE_INTERVAL_MS: i64 = 60_000;
 
-/// One process's observations of one home's clock.
-#[derive(Debug, Clone, Default)]
-pub struct ClockGuard {
-    previous: Arc<Mutex<Option<(ClockState, Instant)>>>,
+/// One process's observations of one home's clock, which all its sessions share.
+#[derive(Debug, Default)]
+pub(super) struct ClockGuard(Mutex<History>);
+
+/// The previous observation, and when it was made.
+#[derive(Debug, Default)]
+struct History(Option<(ClockState, Instant)>);
+
+/// A reading of the home's clock that did not follow a jump.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct TrustedTime {
+    pub home_ms: i64,
+    read_at: Instant,
+}
+
+impl TrustedTime {
+    /// Returns the latest time that the clock can show now, unless it has jumped since.
+    pub fn latest_ms(self) -> i64 {
+        self.home_ms.saturating_add(millis(self.read_at.elapsed())).saturating_add(STEP_MS)
+    }
+}
+
+/// The result of checking the clock.
+pub(super) struct Reading {
+    /// `None` during a hold. Dropping data is final, so operators get time to fix the clock.
+    pub trusted: Option<TrustedTime>,
+    /// Announces a hold once.
+    pub notice: Option<String>,
 }
 
 /// The row of `dedup.janitor_clock`.
@@ -51,16 +79,10 @@ struct Observation {
     reason: Option<String>,
 }
 
-impl ClockGuard {
-    /// Returns the latest plausible home time, which excludes a jump since the last observation.
-    pub(super) fn at_most(&self) -> i64 {
-        let previous = *self.previous.lock().unwrap_or_else(PoisonError::into_inner);
-        previous.map_or(i64::MAX, |(state, then)| state.seen_ms.saturating_add(millis(then.elapsed())).saturating_add(STEP_MS))
-    }
-
+impl History {
     /// Compares the home's time with the monotonic clock or, on a process's first call, with the stored state.
-    fn observe(&self, home_ms: i64, wall_ms: i64, stored: ClockState, hold_ms: i64) -> Observation {
-        let mut previous = self.previous.lock().unwrap_or_else(PoisonError::into_inner);
+    fn observe(&mut self, home_ms: i64, wall_ms: i64, stored: ClockState, hold_ms: i64) -> Observation {
+        let previous = self.0;
         let is_first = previous.is_none();
         let (ahead_ms, gap_ms) = (home_ms - wall_ms, home_ms - stored.seen_ms);
         let step_ms = previous.map_or(ahead_ms - stored.ahead_ms, |(state, then)| home_ms - state.seen_ms - millis(then.elapsed()));
@@ -79,55 +101,47 @@ impl ClockGuard {
             (since, (since != own).then(|| "an earlier janitor detected a clock jump or downtime".to_owned()))
         };
         let state = ClockState { seen_ms: home_ms, ahead_ms, jumped_ms };
-        *previous = Some((state, Instant::now()));
+        self.0 = Some((state, Instant::now()));
         Observation { state, must_store: is_first || state.differs_from(stored), reason }
     }
 }
 
-impl Janitor {
-    /// Returns the home's time, or `None` during a hold. Dropping data is final, so operators get time to fix the clock.
-    pub(super) async fn trusted_time(&self, round: &mut Round) -> Result<Option<i64>, JanitorError> {
-        let (home_ms, stored) = self.read_clock().await?;
-        let hold_ms = millis(self.settings.clock_hold);
-        let Observation { state, must_store, reason } = self.settings.clock.observe(home_ms, wall_ms(), stored, hold_ms);
-        if let (Some(reason), Some(jumped_ms)) = (reason, state.jumped_ms) {
-            round.deeds.push(format!("{reason}; pausing maintenance for {} ms", hold_ms - (home_ms - jumped_ms)));
-        }
+impl ClockGuard {
+    /// Reads the home's clock, and starts a hold if it has jumped.
+    pub async fn read(&self, context: &Context) -> Result<Reading, SegmentError> {
+        // Held during the query, because readings that arrived out of order would look like a jump.
+        let mut history = self.0.lock().await;
+        let (home_ms, stored) = read_state(context).await?;
+        let (read_at, hold_ms) = (Instant::now(), millis(context.settings.clock_hold));
+        let Observation { state, must_store, reason } = history.observe(home_ms, wall_ms(), stored, hold_ms);
         if must_store {
-            let sql = "INSERT INTO dedup.janitor_clock (ahead_ms, seen_ms, jumped_ms) VALUES ($1, $2, $3) \
+            let sql = "INSERT INTO dedup.janitor_clock (ahead_ms, seen_ms, jumped_ms) VALUES ($1, $2, $3)
                        ON CONFLICT (one) DO UPDATE SET ahead_ms = $1, seen_ms = $2, jumped_ms = $3 /* dedup: janitor's clock */";
-            self.client.execute(sql, &[&state.ahead_ms, &state.seen_ms, &state.jumped_ms]).await?;
+            context.client().execute(sql, &[&state.ahead_ms, &state.seen_ms, &state.jumped_ms]).await?;
         }
-        Ok(state.jumped_ms.is_none().then_some(home_ms))
+        let notice =
+            |(reason, jumped_ms): (String, i64)| format!("{reason}; pausing maintenance for {} ms", hold_ms - (home_ms - jumped_ms));
+        let trusted = state.jumped_ms.is_none().then_some(TrustedTime { home_ms, read_at });
+        Ok(Reading { trusted, notice: reason.zip(state.jumped_ms).map(notice) })
     }
+}
 
-    /// Returns the remaining time of the stored hold, if any.
-    pub(super) async fn hold_left_ms(&self) -> Result<Option<i64>, JanitorError> {
-        let (home_ms, stored) = self.read_clock().await?;
-        let hold_ms = millis(self.settings.clock_hold);
-        Ok(stored.held_since(home_ms, hold_ms).map(|jumped_ms| hold_ms - (home_ms - jumped_ms)))
-    }
+/// Returns the remaining time of the stored hold, if any.
+pub(super) async fn hold_left_ms(context: &Context) -> Result<Option<i64>, SegmentError> {
+    let (home_ms, stored) = read_state(context).await?;
+    let hold_ms = millis(context.settings.clock_hold);
+    Ok(stored.held_since(home_ms, hold_ms).map(|jumped_ms| hold_ms - (home_ms - jumped_ms)))
+}
 
-    /// Repairs the maintenance schedule after a clock that was ahead has been corrected.
-    pub(super) async fn reset_future_times(&self, trusted_ms: i64, round: &mut Round) -> Result<(), JanitorError> {
-        let reset = self.client.query_one("SELECT dedup.reset_future_times_v1($1) /* dedup: future times */", &[&trusted_ms]).await;
-        let rows: i64 = round.unless_locked(reset)?.map_or(0, |row| row.get(0));
-        if rows > 0 {
-            round.deeds.push(format!("reset {rows} timestamps that were in the future"));
-        }
-        Ok(())
-    }
-
-    /// Returns the home's time and the stored state.
-    async fn read_clock(&self) -> Result<(i64, ClockState), JanitorError> {
-        // Earlier versions stored no time, but they cannot have run after the open segment's rotation was due.
-        let sql = "SELECT now_ms, coalesce(c.seen_ms, least(now_ms, \
-                       (SELECT max(origin_ms) FROM dedup.segments WHERE state = 'open') + $1::bigint)), \
-                     coalesce(c.ahead_ms, 0), c.jumped_ms \
-                   FROM dedup.now_ms() now_ms LEFT JOIN dedup.janitor_clock c ON true /* dedup: janitor's clock */";
-        let row = self.client.query_one(sql, &[&EMPTY_SEGMENT_MS]).await?;
-        Ok((row.get(0), ClockState { seen_ms: row.get(1), ahead_ms: row.get(2), jumped_ms: row.get(3) }))
-    }
+/// Returns the home's time and the stored state.
+async fn read_state(context: &Context) -> Result<(i64, ClockState), SegmentError> {
+    // Earlier versions stored no time, but they cannot have run after the open segment's rotation was due.
+    let sql = "SELECT now_ms, coalesce(c.seen_ms, least(now_ms,
+                        (SELECT max(origin_ms) FROM dedup.segments WHERE state = 'open') + $1::bigint)),
+                      coalesce(c.ahead_ms, 0), c.jumped_ms
+                 FROM dedup.now_ms() now_ms LEFT JOIN dedup.janitor_clock c ON true /* dedup: janitor's clock */";
+    let row = context.client().query_one(sql, &[&EMPTY_SEGMENT_MS]).await?;
+    Ok((row.try_get(0)?, ClockState { seen_ms: row.try_get(1)?, ahead_ms: row.try_get(2)?, jumped_ms: row.try_get(3)? }))
 }
 
 fn millis(duration: Duration) -> i64 {
@@ -148,7 +162,7 @@ mod tests {
     const STORED: ClockState = ClockState { seen_ms: 0, ahead_ms: 0, jumped_ms: None };
 
     fn restart(home_ms: i64, wall_ms: i64, stored: ClockState) -> ClockState {
-        ClockGuard::default().observe(home_ms, wall_ms, stored, HOLD_MS).state
+        History::default().observe(home_ms, wall_ms, stored, HOLD_MS).state
     }
 
     #[test]
@@ -171,9 +185,9 @@ mod tests {
 
     #[test]
     fn a_hold_survives_a_lost_write() {
-        let guard = ClockGuard::default();
+        let mut history = History::default();
         for (home_ms, jumped_ms) in [(0, None), (60_000, Some(60_000)), (60_001, Some(60_000))] {
-            let observation = guard.observe(home_ms, home_ms, STORED, HOLD_MS);
+            let observation = history.observe(home_ms, home_ms, STORED, HOLD_MS);
             assert_eq!((observation.state.jumped_ms, observation.must_store), (jumped_ms, true));
         }
     }

@@ -1,4 +1,4 @@
-//! Segments and archives as people see them.
+//! Lists the segments and archives of each home, for operators.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -7,24 +7,24 @@ use futures_util::future::join_all;
 use tokio_postgres::Row;
 use uuid::Uuid;
 
-use crate::home::Home;
+use crate::home::{Home, Homes};
 use crate::postgres::calls::{all, from_row};
-use crate::{Homes, Rejection};
+use crate::rejection::Rejection;
 
-/// One of them.
+/// A segment or an archive.
 #[derive(Debug, Clone)]
 pub struct SegmentInfo {
-    /// A segment's number, or minus an archive's.
+    /// A segment's id, or an archive's negated id.
     pub place: i32,
-    /// `prepared`, `open`, `sealed`, `frozen`, `cold` (an archive that counts, or tables that are about to go), `built`, `dead`, `dropped`.
+    /// `prepared`, `open`, `sealed`, `frozen`, `cold` (a live archive, or a segment whose tables will be dropped), `built`, `dead`, `dropped`.
     pub state: String,
-    /// From when, home time in ms.
+    /// The start of the period that it covers, in home time.
     pub from_ms: Option<i64>,
-    /// Until when.
+    /// The end of that period.
     pub to_ms: Option<i64>,
-    /// Keys; estimated where there is no filter.
+    /// The number of keys, which is an estimate if it has no filter.
     pub keys: Option<i64>,
-    /// On disk.
+    /// Its size on disk.
     pub bytes: Option<i64>,
     /// Its filter, if it has one.
     pub filter_id: Option<Uuid>,
@@ -36,12 +36,12 @@ pub struct SegmentInfo {
     pub level: Option<i32>,
     /// End of an archive's last window, ms.
     pub expires_ms: Option<i64>,
-    /// Its tables are there.
+    /// Whether its tables exist.
     pub partition: Option<bool>,
 }
 
 impl SegmentInfo {
-    /// False positives to be expected of its filter.
+    /// Returns the expected false positive rate of its filter.
     pub fn estimated_fpr(&self) -> Option<f64> {
         let blocks = u32::try_from(self.filter_bytes? / 32).ok().filter(|b| *b > 0)?;
         Some(dedup_core::filter_fpr(u64::try_from(self.filter_keys?).ok()?, blocks))

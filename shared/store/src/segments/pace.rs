@@ -1,22 +1,20 @@
-//! How hard the janitor works.
+//! Limits background work to half of the time, so that requests keep their share of a busy machine.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-/// It rests for as long as it worked: a machine without a core to spare is the questions', and nothing waits for an archive. (A filter is built in
-/// one go: until a sealed segment has one, every question looks into it.)
+use super::context::SILENCE_MAX;
+
+/// Measures the work since the last rest.
 pub(super) struct Pace(Instant);
-
-/// At most: whatever made a step longer than that is over.
-const REST: Duration = Duration::from_secs(10);
 
 impl Pace {
     pub fn new() -> Self {
         Self(Instant::now())
     }
 
-    /// To be called between small steps.
+    /// Rests for as long as the last step took.
     pub async fn rest(&mut self) {
-        tokio::time::sleep(self.0.elapsed().min(REST)).await;
+        tokio::time::sleep(self.0.elapsed().min(SILENCE_MAX)).await;
         self.0 = Instant::now();
     }
 }

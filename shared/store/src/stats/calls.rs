@@ -10,10 +10,11 @@ use serde::de::DeserializeOwned;
 
 use super::figures::call_gauges;
 use super::{HomeFigures, HomeStats, StatsHistory, StatsReport};
+use crate::home::Homes;
 use crate::home::link::Lane;
 use crate::postgres::calls::{Params, scalar};
 use crate::postgres::{CallError, Identity, JsonText, TIMED_OUT};
-use crate::{Homes, chain};
+use crate::tools::chain::chain;
 
 const RECORD_TIMEOUT: Duration = Duration::from_secs(5);
 

@@ -4,7 +4,7 @@ use deadpool_postgres::Client;
 use tokio_postgres::Row;
 
 use crate::postgres::calls::{Decoded, array, from_row, if_ok, unreadable};
-use crate::postgres::{CallError, Identity, classify};
+use crate::postgres::{CallError, Identity, TaskFailure, call_failing_tasks, classify};
 
 /// The open claims that one reading counts in each topic without a hold policy. It counts all that are in doubt or exhausted.
 const SCAN: i32 = 10_000;
@@ -20,6 +20,8 @@ pub struct HomeFigures {
     pub open_segment_ms: i64,
     /// How long an open transaction has been blocking a layout change, or 0.
     pub layout_wait_ms: i64,
+    /// The janitor's tasks whose last run failed.
+    pub failing_tasks: Vec<TaskFailure>,
     /// Claims in progress whose lease is alive.
     pub in_progress: i64,
     /// Claims with an expired lease that have not been taken over.
@@ -56,9 +58,9 @@ pub struct SegmentFigures {
     pub state: String,
     /// How many.
     pub segments: i64,
-    /// Rows, as Postgres estimates.
+    /// Rows, as Postgres estimates. For `cold`, the keys in archives.
     pub rows: i64,
-    /// Bytes of records, results and their indexes.
+    /// Bytes of records, results and their indexes. For `cold`, also of archives.
     pub bytes: i64,
 }
 
@@ -101,11 +103,11 @@ pub async fn call_gauges(client: &Client, who: &Identity) -> Result<Option<HomeF
     let sql = "SELECT * FROM dedup.sql_verdicts_v1() /* dedup: gauges */";
     let verdicts = async { client.query(&client.prepare_cached(sql).await?, &[]).await };
     // Pipelined, because the home may be distant.
-    let (row, verdicts) = tokio::try_join!(gauges, verdicts).map_err(classify)?;
-    if_ok(&row, |row| read_gauges(row, &verdicts)).map_err(unreadable)
+    let (row, verdicts, failing_tasks) = tokio::try_join!(gauges, verdicts, call_failing_tasks(client)).map_err(classify)?;
+    if_ok(&row, |row| read_gauges(row, &verdicts, failing_tasks)).map_err(unreadable)
 }
 
-fn read_gauges(row: &Row, verdicts: &[Row]) -> Decoded<HomeFigures> {
+fn read_gauges(row: &Row, verdicts: &[Row], failing_tasks: Vec<TaskFailure>) -> Decoded<HomeFigures> {
     let (states, segments): (Vec<String>, Vec<i64>) = (array(row, "state")?, array(row, "segments")?);
     let (rows, bytes): (Vec<i64>, Vec<i64>) = (array(row, "seg_rows")?, array(row, "seg_bytes")?);
     let by_state = states.into_iter().zip(segments).zip(rows).zip(bytes);
@@ -116,6 +118,7 @@ fn read_gauges(row: &Row, verdicts: &[Row]) -> Decoded<HomeFigures> {
         segments: by_state.map(|(((state, segments), rows), bytes)| SegmentFigures { state, segments, rows, bytes }).collect(),
         open_segment_ms: number("open_segment_ms")?,
         layout_wait_ms: number("layout_wait_ms")?,
+        failing_tasks,
         in_progress: number("in_progress")?,
         lapsed: number("lapsed")?,
         in_doubt: number("in_doubt")?,

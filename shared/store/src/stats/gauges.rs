@@ -11,7 +11,7 @@ use super::figures::{HomeFigures, call_gauges};
 use crate::cache::hot::{HotFigures, HotTier};
 use crate::home::link::Lane;
 use crate::home::{Home, Homes};
-use crate::watched;
+use crate::tools::watched;
 
 const INTERVAL: Duration = Duration::from_secs(5);
 /// After a home has not responded, as at startup.

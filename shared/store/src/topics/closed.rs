@@ -13,9 +13,10 @@ use super::calls::{call_await_closed, call_close_topic, call_entities_in, call_o
 use super::changes::TopicAudit;
 use super::{AWAY, BUSY, Topics, applied, closed_wait_ms, tag};
 use crate::home::{Closing, Home, TopicRow};
-use crate::longer_in_tests;
+use crate::rejection::{Applied, Rejection};
+use crate::tools::timeouts::longer_in_tests;
+use crate::tools::watched;
 use crate::topics::types::{DeleteOutcome, PutOutcome, TopicTag, TopicsError};
-use crate::{Applied, Rejection, watched};
 
 /// The home that decides takes what it is closed for within so long; the others stay closed for longer, and then ask it.
 const DECIDES: Duration = Duration::from_secs(4);

@@ -10,8 +10,9 @@ use uuid::Uuid;
 use super::calls::{call_await_closed, call_close_topic, call_open_topic, call_raise_generation};
 use super::{AWAY, BUSY, Topics, closed_wait_ms};
 use crate::home::Home;
+use crate::rejection::{Applied, Rejection};
+use crate::tools::watched;
 use crate::topics::types::{ForgotAll, GROUPS_MAX, TopicsError};
-use crate::{Applied, Rejection, watched};
 
 /// A topic that is closed to be forgotten opens again after so long, whatever became of whoever closed it.
 const FORGET_CLOSES: Duration = Duration::from_secs(5);

@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 use crate::home::Homes;
 use crate::home::link::Lane;
 use crate::postgres::calls::scalar;
-use crate::watched;
+use crate::tools::watched;
 
 /// The pairs of topic and group that an instance remembers. It ignores further ones.
 const PAIRS_MAX: usize = 10_000;

@@ -21,8 +21,8 @@ use uuid::Uuid;
 
 use self::calls::{Proposal, call_put_topic};
 use crate::home::{Home, Homes, TopicRow};
+use crate::rejection::{Applied, Rejection, RejectionKind};
 use crate::topics::types::TopicTag;
-use crate::{Applied, Rejection, RejectionKind};
 
 /// Topics over all homes.
 #[derive(Clone)]
@@ -160,7 +160,7 @@ const NO_TOPIC: TopicTag = TopicTag { version: 0, stamp: None };
 /// reopen it and report the cause before the deadline.
 fn closed_wait_ms(deadline: Instant) -> i32 {
     let left = deadline.saturating_duration_since(Instant::now());
-    let wait = (left * 3 / 4).min(crate::longer_in_tests(Duration::from_secs(1)));
+    let wait = (left * 3 / 4).min(crate::tools::timeouts::longer_in_tests(Duration::from_secs(1)));
     i32::try_from(wait.as_millis()).unwrap_or(i32::MAX)
 }
 

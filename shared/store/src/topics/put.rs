@@ -12,8 +12,8 @@ use super::calls::Proposal;
 use super::changes::{SettingChanges, TopicAudit, hold_setting};
 use super::{AWAY, NO_TOPIC, Topics, applied, offer, tag};
 use crate::home::{Home, TopicRow};
+use crate::rejection::{Applied, Rejection, RejectionKind};
 use crate::topics::types::{PutOutcome, PutTopic, TopicSpec, TopicsError};
-use crate::{Applied, Rejection, RejectionKind};
 
 /// Most changes of others that one change gives way to.
 const SETTLE_TRIES: usize = 50;

@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 use super::calls::call_open_topic;
 use super::{Topics, offer};
 use crate::home::{Closing, Home};
-use crate::watched;
+use crate::tools::watched;
 
 const EVERY: Duration = Duration::from_secs(2);
 

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use dedup_core::{Topic, TopicPolicy};
 
 use crate::home::Home;
-use crate::{Rejection, RejectionKind};
+use crate::rejection::{Rejection, RejectionKind};
 
 /// Maximum attempts per request.
 const ROUNDS: usize = 3;

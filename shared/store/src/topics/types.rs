@@ -6,7 +6,7 @@ use dedup_core::{KeepKey, MachineError, Policies, Topic, TopicPolicy, Window};
 use uuid::Uuid;
 
 use super::changes::SettingChanges;
-use crate::Rejection;
+use crate::rejection::Rejection;
 
 /// What a PUT sets.
 #[derive(Debug, Clone)]

@@ -11,7 +11,7 @@ impl Key<'_> {
         let mut wrong: Vec<Violation> = Vec::new();
         for op in self.ops.iter().filter(|op| is_question(op)) {
             let Some(answer) = op.answer() else { continue };
-            if answer.cold && (answer.verdict != Verdict::Duplicate || !answer.fence.is_empty()) {
+            if answer.cold && (!matches!(answer.verdict, Verdict::Duplicate | Verdict::Mismatch) || !answer.fence.is_empty()) {
                 wrong.push(broken("I2", format!("{:?} from the archive, which knows what is done and no fence", answer.verdict), &[op]));
             }
             let refused = matches!(answer.verdict, Verdict::Duplicate | Verdict::InProgress | Verdict::Mismatch);

@@ -293,6 +293,7 @@ const GOOD: &[(&str, &str)] = &[
     ),
     ("a completed claim in the archive", "{d}\nclaim r2 40 50 dup cold res=a\nread - 100 110 dup cold seen=100"),
     ("a batch with a repeated key", "check r1 0 10 first fence=f1 seen=0 exp=90000 batch=1.2\ncheck r2 0 10 dup fence=f1 batch=1.5 of=2"),
+    ("another payload of an archived key", "check r1 0 10 first fence=f1 seen=0 exp=90000 fp=a\ncheck r2 20 30 mismatch fp=b cold"),
     ("another payload is a mismatch", "check r1 0 10 first fence=f1 seen=0 exp=90000 fp=a\ncheck r2 20 30 mismatch fp=b"),
     ("completed before with another result", "{d}\ncomplete f1 40 50 already res=b"),
     ("a renewed lease", "{g}\nclaim r1 1500 1510 again fence=f1 seen=0 lease=2500 exp=90000\nclaim r2 1600 1610 busy fence=f1 lease=2500"),

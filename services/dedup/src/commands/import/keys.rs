@@ -3,8 +3,8 @@
 use std::borrow::Cow;
 
 use anyhow::{Context, bail, ensure};
-use dedup_core::FOREVER_MS;
 use dedup_core::timestamp::{self, TimestampError};
+use dedup_core::{FOREVER_MS, KeyDetails};
 use dedup_maintenance::import::{Bytes, Chunk, LINE_BYTES_MAX, Parser};
 use dedup_maintenance::{KeyRecord, Scopes, Tier};
 
@@ -126,7 +126,15 @@ impl Keys {
         let Some((topic, digest)) = digest else { return Ok(Some(FileKey { key, group, row: None })) };
         let first_seen_ms = self.first_seen(seen_ms)?;
         let expires_ms = if self.window_ms == FOREVER_MS { FOREVER_MS } else { first_seen_ms.saturating_add(self.window_ms) };
-        let row = KeyRecord { digest, expires_ms, first_seen_ms, topic: Some(topic), failed: false, has_result: false };
+        let row = KeyRecord {
+            digest,
+            expires_ms,
+            first_seen_ms,
+            topic: Some(topic),
+            failed: false,
+            has_result: false,
+            details: KeyDetails::default(),
+        };
         Ok(Some(FileKey { key, group, row: Some(row) }))
     }
 

@@ -79,7 +79,7 @@ pub async fn run(args: ImportArgs) -> anyhow::Result<ExitCode> {
     let import = Import { home: &mut home, input: &input, tier, report: &mut |event| report.event(event) };
     let summary = if let Some(topic) = &args.topic {
         check_for_keys(&import.home.home_state().await?, scopes.table())?;
-        let home_ms = import.home.janitor.now_ms().await?;
+        let home_ms = import.home.connection.times().await?.now_ms;
         let dependencies = Dependencies::of_keys(scopes.topic(topic).context("--topic")?, scopes.table());
         let keys = Keys::new(topic, args.keys.clone(), scopes, home_ms)?;
         if !args.keys.format.selects_field() && !args.keys.whole_lines {

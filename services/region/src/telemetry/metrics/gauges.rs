@@ -218,11 +218,12 @@ fn homes(meter: &Meter, sources: &Sources) {
     gauge(meter, sources, ("dedup_segments", "", "Segments in a home database of this region, by state"), |s, observer| {
         s.each_segment_state(observer, |f| f.segments);
     });
-    gauge(meter, sources, ("dedup_segment_rows", "", "Rows in a home database's segments, as estimated by Postgres"), |s, observer| {
+    gauge(meter, sources, ("dedup_segment_rows", "", "Keys in a home database's segments (estimated) and archives"), |s, observer| {
         s.each_segment_state(observer, |f| f.rows);
     });
-    let what = "Size of a home database's segments, including records, results and indexes";
+    let what = "Size of a home database's segments and archives, including records, results and indexes";
     gauge(meter, sources, ("dedup_segment_size_bytes", "By", what), |s, observer| s.each_segment_state(observer, |f| f.bytes));
+    janitor_tasks(meter, sources);
     filters(meter, sources);
     journals(meter, sources);
     let s = sources.clone();
@@ -239,6 +240,17 @@ fn homes(meter: &Meter, sources: &Sources) {
         .with_description("Time that segment maintenance in a home database has been blocked by an open transaction")
         .with_callback(move |observer| s.each_home(|figures, home| observer.observe(seconds(figures.layout_wait_ms), &home)))
         .build();
+}
+
+fn janitor_tasks(meter: &Meter, sources: &Sources) {
+    gauge(meter, sources, ("dedup_janitor_task_failing", "", "1 if the last run of a janitor's task failed"), |s, observer| {
+        s.each_home(|figures, [region, home]| {
+            for task in dedup_store::segments::task_names() {
+                let is_failing = figures.failing_tasks.iter().any(|failure| failure.task == task);
+                observer.observe(is_failing.into(), &[region.clone(), home.clone(), KeyValue::new("task", task)]);
+            }
+        });
+    });
 }
 
 fn journals(meter: &Meter, sources: &Sources) {

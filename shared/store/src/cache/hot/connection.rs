@@ -11,7 +11,7 @@ use redis::{Cmd, ConnectionInfo, FromRedisValue, IntoConnectionInfo, Pipeline, R
 use secrecy::{ExposeSecret, SecretString};
 
 use super::{HotKind, HotSettings};
-use crate::longer_in_tests;
+use crate::tools::timeouts::longer_in_tests;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Response timeout in a cluster, including redirections. Lookups time out much earlier.

@@ -8,8 +8,8 @@ use tokio_util::sync::CancellationToken;
 use super::connection::{Connection, rejects_writes};
 use super::keys;
 use super::tier::Inner;
-use crate::chain;
-use crate::longer_in_tests;
+use crate::tools::chain::chain;
+use crate::tools::timeouts::longer_in_tests;
 
 /// Includes the time to connect. The connection's response timeout also applies.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(1500);

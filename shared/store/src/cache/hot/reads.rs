@@ -9,7 +9,8 @@ use tokio_util::sync::CancellationToken;
 use super::tier::Inner;
 use super::{keys, value};
 use crate::cache::cached::Cached;
-use crate::{chain, watched};
+use crate::tools::chain::chain;
+use crate::tools::watched;
 
 const READS_PER_BATCH: usize = 256;
 /// Maximum concurrent batches. More would not help, because Redis runs commands serially.

@@ -16,7 +16,9 @@ use super::reads::{self, Read};
 use super::writes::{self, Write};
 use super::{keys, positions, probe};
 use crate::cache::cached::Cached;
-use crate::{StoreMetrics, chain, watched};
+use crate::metrics::StoreMetrics;
+use crate::tools::chain::chain;
+use crate::tools::watched;
 
 /// Further lookups count as misses.
 const QUEUED_READS_MAX: usize = 4096;

@@ -1,0 +1,85 @@
+-- Handles the rows that refer to a segment whose tables are dropped. Each call does one page.
+
+-- Moves results that outlive the segment to the open one. Returns how many, at most p_limit.
+CREATE OR REPLACE FUNCTION dedup.carry_results_v1(p_segment int, p_limit int) RETURNS int
+  LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+  SET lock_timeout = '200ms' AS $$
+DECLARE
+  v_locked  boolean := dedup.lock_layout();
+  v_now     bigint := dedup.now_ms();
+  v_current int := (SELECT l.current_segment FROM dedup.layout l);
+  v_moved   int;
+BEGIN
+  IF v_current = p_segment THEN RETURN 0; END IF;
+  WITH moved AS (
+    DELETE FROM dedup.results r
+     WHERE r.segment_id = p_segment AND (r.digest, r.fence) IN (
+       SELECT x.digest, x.fence FROM dedup.results x
+        WHERE x.segment_id = p_segment AND x.keep_until_ms > v_now LIMIT p_limit)
+    RETURNING r.*)
+  INSERT INTO dedup.results (digest, fence, segment_id, status, keep_until_ms, omitted, result_hash,
+      media_type, headers, body)
+    SELECT digest, fence, v_current, status, keep_until_ms, omitted, result_hash,
+           media_type, headers, body
+      FROM moved;
+  GET DIAGNOSTICS v_moved = ROW_COUNT;
+  RETURN v_moved;
+END $$;
+
+-- Deletes the texts of the segment's expired records, among the p_limit records after p_after. The
+-- segment may be detached. `last_digest` is null at the end, and `locked` counts texts that stay.
+CREATE OR REPLACE FUNCTION dedup.sweep_segment_texts_v1(p_segment int, p_after uuid, p_limit int,
+    OUT last_digest uuid, OUT locked int)
+  LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
+  SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_hashjoin = off
+  SET enable_mergejoin = off AS $$
+DECLARE
+  v_table   regclass := to_regclass('dedup.claims_s' || p_segment);
+  v_origin  bigint;
+  v_digests uuid[];
+  v_fences  bigint[];
+BEGIN
+  locked := 0;
+  SELECT s.origin_ms INTO v_origin FROM dedup.segments s
+   WHERE s.segment_id = p_segment AND s.state IN ('cold', 'dropped') AND s.settled;
+  IF NOT FOUND OR v_table IS NULL THEN RETURN; END IF;
+  EXECUTE format(
+    'SELECT (array_agg(digest))[count(*)], array_agg(digest) FILTER (WHERE has_ended),
+            array_agg(fence) FILTER (WHERE has_ended)
+       FROM (SELECT digest, fence, NOT dedup.is_done(meta) OR dedup.t_out($1, expires) <= $2 AS has_ended
+               FROM %s WHERE digest > $3 ORDER BY digest LIMIT $4) page', v_table)
+    INTO last_digest, v_digests, v_fences USING v_origin, dedup.now_ms(), p_after, p_limit;
+  locked := dedup.delete_unlocked_texts(v_digests, v_fences);
+END $$;
+
+-- Gives the tombstones of segments without tables to their archives, or deletes them if the archive
+-- has expired too. Returns how many, at most p_limit.
+CREATE OR REPLACE FUNCTION dedup.move_tombstones_v1(p_limit int) RETURNS int LANGUAGE plpgsql
+  SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
+  SET enable_seqscan = off SET lock_timeout = '200ms' AS $$
+DECLARE
+  s       dedup.segments;
+  v_total int := 0;
+BEGIN
+  FOR s IN
+    SELECT g.* FROM dedup.segments g
+     WHERE g.state IN ('cold', 'dropped') AND NOT g.parted AND g.settled
+       AND EXISTS (SELECT FROM dedup.tombstones t WHERE t.place = g.segment_id)
+  LOOP
+    WITH deleted AS (
+      DELETE FROM dedup.tombstones t
+       WHERE t.place = s.segment_id AND t.digest IN (
+         SELECT x.digest FROM dedup.tombstones x WHERE x.place = s.segment_id LIMIT p_limit - v_total)
+      RETURNING t.digest),
+    inserted AS (
+      INSERT INTO dedup.tombstones (digest, place)
+        SELECT d.digest, -s.archive_id FROM deleted d WHERE s.state = 'cold'
+        ON CONFLICT DO NOTHING)
+    SELECT v_total + count(*) INTO v_total FROM deleted;
+    EXIT WHEN v_total >= p_limit;
+  END LOOP;
+  RETURN v_total;
+END $$;
+
+GRANT EXECUTE ON FUNCTION dedup.carry_results_v1(int, int), dedup.sweep_segment_texts_v1,
+  dedup.move_tombstones_v1(int) TO dedup_janitor;

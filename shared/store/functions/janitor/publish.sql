@@ -1,0 +1,118 @@
+-- Changes which segments and archives a lookup searches. Each function checks its own conditions
+-- and is one short transaction. Whatever it takes out of use stays readable until that is settled.
+
+-- How many of these different digests a request would find in an archive, even an unpublished one.
+CREATE OR REPLACE FUNCTION dedup.count_archived_v1(p_digests uuid[], p_archive int, p_now bigint)
+  RETURNS bigint LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+  SELECT count(*) FROM dedup.archived_facts(p_digests, ARRAY[p_archive], p_now) f
+   WHERE f.kind = dedup.kind_archived() $$;
+
+-- Takes a frozen segment out of use without an archive. Returns retired, not-frozen, or not-expired
+-- if one of its records still counts.
+CREATE OR REPLACE FUNCTION dedup.retire_v1(p_segment int) RETURNS text LANGUAGE plpgsql
+  SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '1s' AS $$
+DECLARE
+  v_now    bigint := dedup.now_ms();
+  v_origin bigint := (SELECT s.origin_ms FROM dedup.segments s WHERE s.segment_id = p_segment);
+BEGIN
+  IF EXISTS (SELECT FROM dedup.claims c
+              WHERE c.segment_id = p_segment AND dedup.is_done(c.meta)
+                AND dedup.t_out(v_origin, c.expires) > v_now) THEN
+    RETURN 'not-expired';
+  END IF;
+  UPDATE dedup.segments SET state = 'dropped', settled = false, waits_for = NULL
+   WHERE segment_id = p_segment AND state = 'frozen' AND settled;
+  IF NOT FOUND THEN RETURN 'not-frozen'; END IF;
+  PERFORM dedup.announce_layout();
+  RETURN 'retired';
+END $$;
+
+-- Replaces the segment of the archive a. The segment's tombstones apply to its archive too.
+CREATE OR REPLACE FUNCTION dedup.replace_segment(a dedup.archives) RETURNS text LANGUAGE plpgsql AS $$
+BEGIN
+  UPDATE dedup.segments s
+     SET state = 'cold', archive_id = a.archive_id, settled = false, waits_for = NULL
+   WHERE s.segment_id = a.inputs[1] AND s.state = 'frozen' AND s.settled;
+  RETURN CASE WHEN FOUND THEN 'published' ELSE 'stale' END;
+END $$;
+
+-- Replaces the inputs of the merged archive a, and gives it the tombstones that they got meanwhile.
+CREATE OR REPLACE FUNCTION dedup.replace_archives(a dedup.archives) RETURNS text LANGUAGE plpgsql AS $$
+DECLARE
+  v_late_max constant int := 200;   -- forgets wait while these are looked up
+  v_late     uuid[];
+BEGIN
+  -- A forget locks the row of each archive that has its key, so this waits for those in progress.
+  IF (SELECT count(*)
+        FROM (SELECT FROM dedup.archives x
+               WHERE x.archive_id = ANY (a.inputs) AND x.state = 'live' FOR UPDATE) x)
+     <> cardinality(a.inputs) THEN
+    RETURN 'stale';
+  END IF;
+  v_late := ARRAY(
+    SELECT DISTINCT t.digest
+      FROM unnest(a.inputs) i(archive)
+      JOIN dedup.tombstones t ON t.place = -i.archive AND t.seen_by IS DISTINCT FROM a.archive_id
+     LIMIT v_late_max + 1);
+  IF cardinality(v_late) > v_late_max THEN RETURN 'forgets'; END IF;
+  -- A key that another input still has was granted again after it was forgotten.
+  INSERT INTO dedup.tombstones (digest, place)
+    SELECT l.digest, -a.archive_id FROM unnest(v_late) l(digest)
+     WHERE NOT EXISTS (
+       SELECT FROM dedup.archived_facts(ARRAY[l.digest], ARRAY(
+         SELECT unnest(a.inputs)
+         EXCEPT
+         SELECT -t.place FROM dedup.tombstones t WHERE t.digest = l.digest), dedup.now_ms()));
+  UPDATE dedup.archives x SET state = 'dead', settled = false, waits_for = NULL
+   WHERE x.archive_id = ANY (a.inputs);
+  UPDATE dedup.segments s SET archive_id = a.archive_id WHERE s.archive_id = ANY (a.inputs);
+  RETURN 'published';
+END $$;
+
+-- Makes lookups use a built archive instead of its inputs. The transaction that stores an archive
+-- also verifies it, so a built one is a verified one. Returns one of:
+--   published, not-built
+--   busy     a forget is reading an input; try again
+--   stale    an input has changed its state, so the archive is discarded
+--   forgets  too many keys of the inputs were forgotten meanwhile, so the archive is discarded
+CREATE OR REPLACE FUNCTION dedup.publish_v1(p_archive int) RETURNS text LANGUAGE plpgsql
+  SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
+  SET enable_seqscan = off SET lock_timeout = '50ms' AS $$
+DECLARE
+  a        dedup.archives;
+  v_status text;
+BEGIN
+  SELECT x.* INTO a FROM dedup.archives x
+   WHERE x.archive_id = p_archive AND x.state = 'built' FOR UPDATE;
+  IF NOT FOUND THEN RETURN 'not-built'; END IF;
+  v_status := CASE WHEN a.inputs = '{}' THEN 'published'   -- an import
+                   WHEN a.level = 0 THEN dedup.replace_segment(a)
+                   ELSE dedup.replace_archives(a) END;
+  IF v_status = 'published' THEN
+    UPDATE dedup.archives x SET state = 'live' WHERE x.archive_id = p_archive;
+    PERFORM dedup.announce_layout();
+  ELSE
+    UPDATE dedup.archives x SET state = 'dead', settled = false, waits_for = NULL
+     WHERE x.archive_id = p_archive;
+  END IF;
+  RETURN v_status;
+EXCEPTION WHEN lock_not_available THEN
+  RETURN 'busy';
+END $$;
+
+-- Takes an archive out of use if its last window had ended by p_past. Returns dropped or not-past.
+CREATE OR REPLACE FUNCTION dedup.drop_archive_v1(p_archive int, p_past bigint) RETURNS text
+  LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+  SET lock_timeout = '1s' AS $$
+BEGIN
+  UPDATE dedup.archives SET state = 'dead', settled = false, waits_for = NULL
+   WHERE archive_id = p_archive AND state = 'live' AND expires_ms <= least(p_past, dedup.now_ms());
+  IF NOT FOUND THEN RETURN 'not-past'; END IF;
+  UPDATE dedup.segments SET state = 'dropped' WHERE archive_id = p_archive;
+  PERFORM dedup.announce_layout();
+  RETURN 'dropped';
+END $$;
+
+GRANT EXECUTE ON FUNCTION dedup.count_archived_v1, dedup.retire_v1(int), dedup.publish_v1(int),
+  dedup.drop_archive_v1(int, bigint) TO dedup_janitor;
+GRANT SELECT, INSERT, DELETE ON dedup.damaged_archives TO dedup_janitor;

@@ -1,0 +1,88 @@
+-- What instances, operators and the janitor read about segments, archives and the janitor's tasks.
+
+CREATE OR REPLACE VIEW dedup.segment_list AS
+  SELECT segment_id, state, origin_ms, opened_at_ms, sealed_at_ms, filter_id FROM dedup.segments;
+GRANT SELECT ON dedup.segment_list TO dedup_service, dedup_janitor;
+
+-- The filters that lookups use: those of sealed and frozen segments, and of live archives.
+CREATE OR REPLACE FUNCTION dedup.filters_v1()
+  RETURNS TABLE (filter_id uuid, place int, bytes bigint, chunks int, head bytea)
+  LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+  SELECT f.filter_id, f.place, f.bytes, f.chunks, f.head FROM dedup.filters f
+   WHERE EXISTS (SELECT FROM dedup.segments s
+                  WHERE s.segment_id = f.place AND s.filter_id = f.filter_id
+                    AND s.state IN ('sealed', 'frozen'))
+      OR EXISTS (SELECT FROM dedup.archives a
+                  WHERE a.archive_id = -f.place AND a.filter_id = f.filter_id AND a.state = 'live') $$;
+
+CREATE OR REPLACE FUNCTION dedup.filter_chunk_v1(p_filter uuid, p_n int) RETURNS bytea
+  LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+  SELECT string_agg(data, '' ORDER BY page) FROM dedup.filter_chunks
+   WHERE filter_id = p_filter AND n = p_n $$;
+
+-- Each block fills one page.
+CREATE OR REPLACE FUNCTION dedup.archive_bytes(a dedup.archives) RETURNS bigint
+  LANGUAGE sql IMMUTABLE AS $$ SELECT a.blocks::bigint * 8192 $$;
+
+-- Segments and archives, for operators. `place` is a segment's id or an archive's negated id, and
+-- `partition` says whether its tables exist. The keys of a segment without a filter are an estimate.
+CREATE OR REPLACE FUNCTION dedup.segments_v1(OUT place int, OUT state text, OUT from_ms bigint,
+    OUT to_ms bigint, OUT keys bigint, OUT bytes bigint, OUT filter_id uuid, OUT filter_bytes bigint,
+    OUT filter_keys bigint, OUT level int, OUT expires_ms bigint, OUT partition boolean)
+  RETURNS SETOF record LANGUAGE sql VOLATILE SECURITY DEFINER
+  SET search_path = pg_catalog, pg_temp AS $$
+  SELECT s.segment_id, CASE s.state WHEN 'next' THEN 'prepared' ELSE s.state END,
+         coalesce(s.opened_at_ms, s.origin_ms), s.sealed_at_ms,
+         coalesce(f.keys, pg_relation_size(r.heap) / 8192 * 97), pg_total_relation_size(r.heap),
+         f.filter_id, f.bytes, f.keys, NULL::int, NULL::bigint, s.parted
+    FROM dedup.segments s
+    LEFT JOIN dedup.filters f ON f.filter_id = s.filter_id
+   CROSS JOIN LATERAL (SELECT to_regclass('dedup.claims_s' || s.segment_id) AS heap) r
+   WHERE s.state IN ('prepared', 'next', 'open', 'sealed', 'frozen') OR s.parted
+  UNION ALL
+  SELECT -a.archive_id, CASE a.state WHEN 'live' THEN 'cold' ELSE a.state END, a.from_ms, a.to_ms,
+         a.keys, dedup.archive_bytes(a), f.filter_id, f.bytes, f.keys, a.level, a.expires_ms, false
+    FROM dedup.archives a
+    LEFT JOIN dedup.filters f ON f.filter_id = a.filter_id $$;
+
+-- The gauges for each state of a segment. The keys of cold segments are counted in their archives,
+-- and those of other segments are Postgres's estimate.
+CREATE OR REPLACE FUNCTION dedup.sizes_by_state()
+  RETURNS TABLE (state text, segments bigint, keys bigint, bytes bigint) LANGUAGE sql AS $$
+  WITH parts (state, segments, keys, bytes) AS (
+    SELECT CASE s.state WHEN 'next' THEN 'prepared' ELSE s.state END, 1,
+           (SELECT greatest(c.reltuples, 0)::bigint FROM pg_class c
+             WHERE c.oid = t.claims AND s.state <> 'cold'),
+           coalesce(pg_total_relation_size(t.claims), 0) + coalesce(pg_total_relation_size(t.results), 0)
+      FROM dedup.segments s,
+           LATERAL (SELECT to_regclass('dedup.claims_s' || s.segment_id) AS claims,
+                           to_regclass('dedup.results_s' || s.segment_id) AS results) t
+    UNION ALL
+    SELECT 'cold', 0, a.keys, dedup.archive_bytes(a) FROM dedup.archives a WHERE a.state = 'live')
+  SELECT w.state, coalesce(sum(p.segments), 0), coalesce(sum(p.keys), 0)::bigint,
+         coalesce(sum(p.bytes), 0)::bigint
+    FROM unnest(ARRAY['prepared', 'open', 'sealed', 'frozen', 'cold']) w(state)
+    LEFT JOIN parts p USING (state)
+   GROUP BY w.state $$;
+
+-- Records that a task has failed, or with a null error that it has succeeded again.
+CREATE OR REPLACE FUNCTION dedup.report_task_v1(p_task text, p_error text) RETURNS void
+  LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+  IF p_error IS NULL THEN
+    DELETE FROM dedup.janitor_failures f WHERE f.task = p_task;
+  ELSE
+    INSERT INTO dedup.janitor_failures VALUES (p_task, dedup.now_ms(), left(p_error, 500))
+      ON CONFLICT (task) DO UPDATE SET error = excluded.error;
+  END IF;
+END $$;
+GRANT EXECUTE ON FUNCTION dedup.report_task_v1 TO dedup_janitor;
+
+CREATE OR REPLACE FUNCTION dedup.failing_tasks_v1()
+  RETURNS TABLE (task text, failing_ms bigint, error text)
+  LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+  SELECT f.task, greatest(dedup.now_ms() - f.since_ms, 0), f.error
+    FROM dedup.janitor_failures f ORDER BY f.task $$;
+
+GRANT EXECUTE ON FUNCTION dedup.filters_v1(), dedup.filter_chunk_v1(uuid, int), dedup.segments_v1(),
+  dedup.failing_tasks_v1 TO dedup_service, dedup_janitor;

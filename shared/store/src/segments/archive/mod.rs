@@ -1,0 +1,16 @@
+//! Reads, writes and verifies archives. `dedup_core::cold` defines their bytes. Nothing here knows the janitor's tasks.
+
+mod builder;
+mod key;
+mod reader;
+mod rounding;
+mod source;
+mod verify;
+mod writer;
+
+pub use builder::{ArchiveBuilder, ArchivePlan, BuiltArchive};
+pub use key::{ArchivedKey, CLASSES_MAX, Class};
+pub use reader::ArchiveReader;
+pub(super) use reader::{merged_keys, read_blocks};
+pub use rounding::Rounding;
+pub use source::SortedKeys;

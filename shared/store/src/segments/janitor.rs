@@ -1,0 +1,79 @@
+//! Leadership, and the two sessions in which the leader runs its tasks.
+//!
+//! The tasks that change segments and archives run in the session that holds the leader lock, so a janitor that has lost the lock
+//! cannot change them. A merge can occupy that session for an hour, so the clean-ups have another one. They are safe without the lock.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use futures_util::future::try_join;
+
+use super::clock::{self, ClockGuard};
+use super::connection::{Failpoint, HomeConnection};
+use super::context::Context;
+use super::error::SegmentError;
+use super::schedule::Schedule;
+use super::settings::JanitorSettings;
+use super::tasks;
+use crate::postgres::{AdvisoryLock, PgTarget};
+
+/// A standby tries to become the leader at least this often.
+const STANDBY_PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// The janitor of one home. It outlives its connections, so that it notices a clock jump between two of them.
+pub struct Janitor {
+    target: PgTarget,
+    home: String,
+    region: String,
+    settings: JanitorSettings,
+    reached: Failpoint,
+    clock: ClockGuard,
+}
+
+impl Janitor {
+    /// Creates the janitor of the home `home` in `region`, without connecting.
+    pub fn new(target: PgTarget, home: &str, region: &str, settings: JanitorSettings, reached: Failpoint) -> Self {
+        Self { target, home: home.to_owned(), region: region.to_owned(), settings, reached, clock: ClockGuard::default() }
+    }
+
+    /// Waits until this janitor is the home's leader, and then runs the tasks. A task that fails is reported and retried.
+    ///
+    /// # Errors
+    /// A connection has failed, or the home's schema is incomplete. The call can be repeated.
+    pub async fn run(&self) -> Result<Infallible, SegmentError> {
+        let leader = self.connect().await?;
+        let lock = format!("SELECT pg_try_advisory_lock({}) /* dedup: janitor's lead */", AdvisoryLock::JanitorLeader);
+        while !leader.scalar::<bool>(&lock, &[]).await? {
+            tokio::time::sleep(self.settings.pause.min(STANDBY_PAUSE_MAX)).await;
+        }
+        tracing::info!(home = %self.home, "became leader");
+        let cleaner = self.connect().await?;
+        let run = |context, tasks| Schedule::new(&self.home, context, &self.clock, tasks).run();
+        let (never, _) = try_join(run(leader, tasks::segment_tasks()), run(cleaner, tasks::cleanups())).await?;
+        Ok(never)
+    }
+
+    /// Describes the work on segments and archives that is due, and does none of it.
+    ///
+    /// # Errors
+    /// The connection or a statement has failed.
+    pub async fn plan(&self) -> Result<Vec<String>, SegmentError> {
+        let context = self.connect().await?;
+        // Without one snapshot, work could move from a later task to an earlier one, and be seen in neither.
+        context.client().batch_execute("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY /* dedup: plan */").await?;
+        let mut plan = Vec::new();
+        if let Some(left_ms) = clock::hold_left_ms(&context).await? {
+            plan.push(format!("wait {left_ms} ms after a clock jump or downtime (janitor.clock_hold_ms)"));
+        }
+        for task in tasks::segment_tasks() {
+            plan.extend(task.describe(&context).await?);
+        }
+        context.client().batch_execute("ROLLBACK /* dedup: plan */").await?;
+        Ok(plan)
+    }
+
+    async fn connect(&self) -> Result<Context, SegmentError> {
+        let home = HomeConnection::open(&self.target, &self.home, &self.region, self.settings.archive, self.reached).await?;
+        Context::new(home, self.settings.clone()).await
+    }
+}

@@ -1,0 +1,45 @@
+//! The settings of the janitor, and those that every builder of archives needs.
+
+use std::time::Duration;
+
+/// How archives are built.
+#[derive(Debug, Clone, Copy)]
+pub struct ArchiveSettings {
+    /// The age at which a segment is rotated. Archives round expiry times up to it.
+    pub segment_ms: i64,
+    /// The false positive rate of Bloom filters.
+    pub filter_fpr: f64,
+    /// Other homes exist, so a grant of theirs may still conflict with a record that has expired here.
+    pub has_other_homes: bool,
+    /// The time between two attempts to change the layout.
+    pub layout_pause: Duration,
+}
+
+/// The janitor's settings.
+#[derive(Debug, Clone)]
+pub struct JanitorSettings {
+    /// How it builds archives.
+    pub archive: ArchiveSettings,
+    /// The time between two searches for work.
+    pub pause: Duration,
+    /// The estimated number of rows at which a segment is rotated early.
+    pub segment_rows: i64,
+    /// The number of segments to create in advance.
+    pub segments_ahead: i64,
+    /// How long a sealed segment stays unarchived.
+    pub warm_ms: i64,
+    /// The memory for building a filter. A larger filter takes several passes.
+    pub filter_build_bytes: u64,
+    /// How long an archive is kept after its last window has ended.
+    pub drop_margin_ms: i64,
+    /// How long maintenance pauses after a jump of the home's clock.
+    pub clock_hold: Duration,
+    /// How long a session may block a layout change before it is terminated, or 0 for no limit.
+    pub max_caller_ms: i64,
+    /// The retention of the forget log, which must exceed that of cached records.
+    pub forgets_ms: i64,
+    /// The retention of the audit log.
+    pub audit_ms: i64,
+    /// The retention of finished forget jobs.
+    pub jobs_ms: i64,
+}

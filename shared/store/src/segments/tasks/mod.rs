@@ -1,0 +1,94 @@
+//! The janitor's tasks, one to a module. To add one, implement [`Task`] or [`Cleanup`], list it below, and test it in
+//! `tests/suite/janitor`.
+
+mod archive;
+mod build_filters;
+mod cleanup;
+mod drop_archives;
+mod drop_filters;
+mod drop_segments;
+mod end_callers;
+mod expire;
+mod forget_jobs;
+mod freeze;
+mod merge;
+mod move_tombstones;
+mod prepare;
+mod publish;
+mod purge_results;
+mod reset_times;
+mod review_entities;
+mod rotate;
+mod settle;
+mod split_filters;
+mod sweep_decisions;
+mod sweep_entities;
+mod sweep_imports;
+mod sweep_moves;
+mod sweep_texts;
+mod task;
+mod trim_grants;
+mod trim_histories;
+mod trim_imported;
+mod trim_logs;
+mod trim_segments;
+mod trim_topic_use;
+
+use self::cleanup::{Budgeted, Cleanup};
+use self::task::Task;
+pub(super) use self::task::{Progress, Report, Runnable};
+
+/// Returns the tasks that change segments, archives and filters. Their order only lets a segment take several steps in one round.
+pub(super) fn segment_tasks() -> Vec<Box<dyn Runnable>> {
+    vec![
+        cleanup(reset_times::ResetTimes),
+        task(prepare::Prepare),
+        task(settle::Settle),
+        task(rotate::Rotate),
+        cleanup(end_callers::EndCallers),
+        task(build_filters::BuildFilters),
+        task(publish::Publish),
+        task(freeze::Freeze),
+        task(archive::Archive),
+        task(expire::Expire),
+        task(drop_segments::DropSegments),
+        cleanup(move_tombstones::MoveTombstones),
+        task(merge::Merge),
+        task(drop_archives::DropArchives),
+        cleanup(drop_filters::DropFilters),
+        cleanup(trim_segments::TrimSegments),
+        cleanup(split_filters::SplitFilters::default()),
+        cleanup(sweep_imports::SweepImports),
+        cleanup(sweep_moves::SweepMoves),
+    ]
+}
+
+/// Returns the tasks whose work grows with the rate of requests, and which must therefore not wait for a merge.
+pub(super) fn cleanups() -> Vec<Box<dyn Runnable>> {
+    vec![
+        cleanup(forget_jobs::ForgetJobs),
+        cleanup(purge_results::PurgeResults),
+        cleanup(sweep_texts::SweepTexts::default()),
+        cleanup(trim_histories::TrimHistories),
+        cleanup(sweep_decisions::SweepDecisions),
+        cleanup(review_entities::ReviewEntities),
+        cleanup(sweep_entities::SweepEntities),
+        cleanup(trim_grants::TrimGrants),
+        cleanup(trim_logs::TrimLogs),
+        cleanup(trim_topic_use::TrimTopicUse),
+        cleanup(trim_imported::TrimImported),
+    ]
+}
+
+/// Returns the names of all tasks.
+pub fn task_names() -> Vec<&'static str> {
+    segment_tasks().iter().chain(&cleanups()).map(|task| task.name()).collect()
+}
+
+fn task(task: impl Task) -> Box<dyn Runnable> {
+    Box::new(task)
+}
+
+fn cleanup(cleanup: impl Cleanup) -> Box<dyn Runnable> {
+    Box::new(Budgeted(cleanup))
+}

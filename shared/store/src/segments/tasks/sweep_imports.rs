@@ -1,0 +1,26 @@
+//! Discards the progress and the staged keys of imports that were abandoned a week ago.
+
+use super::cleanup::{Cleanup, Page};
+use crate::segments::context::Context;
+use crate::segments::error::SegmentError;
+
+const DISCARD: &str = "
+    WITH abandoned AS (DELETE FROM dedup.imports WHERE touched_ms < dedup.now_ms() - 604800000 RETURNING number),
+         staged AS (DELETE FROM dedup.import_rows r USING abandoned a WHERE r.import = a.number)
+    SELECT count(*) FROM abandoned /* dedup: sweep imports */";
+
+pub(super) struct SweepImports;
+
+impl Cleanup for SweepImports {
+    const NAME: &'static str = "sweep_imports";
+
+    async fn next_page(&mut self, context: &mut Context) -> Result<Page, SegmentError> {
+        let imports: i64 = context.scalar(DISCARD, &[]).await?;
+        context.client().batch_execute("SELECT dedup.drop_unused_staging_v1() /* dedup: import */").await?;
+        Ok(Page::last(imports.unsigned_abs()))
+    }
+
+    fn summary(_: u64) -> Option<String> {
+        Some("discarded an abandoned import".into())
+    }
+}
