@@ -66,6 +66,14 @@ fn slow_batch_shapes_are_measured() {
 }
 
 #[test]
+fn slow_the_erasure_of_results_is_measured() {
+    run(async {
+        let rows = rows_of(&mut bench(&["cleanup"])).await;
+        assert!(rows.len() == 2 && rows.iter().all(|row| row["value"].as_f64() > Some(0.0)), "{rows:?}");
+    });
+}
+
+#[test]
 fn slow_stored_statistics_are_measured() {
     run(async {
         let rows = rows_of(&mut bench(&["stats", "--topics", "4"])).await;

@@ -5,6 +5,7 @@
 
 #![expect(clippy::disallowed_methods, reason = "a load generator waits for its own tasks")]
 
+mod cleanup;
 mod cold;
 mod cpu;
 mod crowds;
@@ -85,6 +86,8 @@ pub struct BenchArgs {
 enum Part {
     /// Measure the cold tier: bytes per key, and speed and accuracy of filters and archives
     Cold(cold::ColdArgs),
+    /// Compare the rate at which the janitor erases expired results with the highest rate at which they are stored
+    Cleanup(cleanup::CleanupArgs),
     /// Compare Postgres CPU time per key with the bare statement, on an empty and an aged home
     Cpu(database_cpu::CpuArgs),
     /// Compare batches of retries, releases and other ordinary variations with the plain batch of their kind
@@ -125,6 +128,7 @@ pub async fn run(args: BenchArgs) -> anyhow::Result<ExitCode> {
         }
         let extras = match part {
             Part::Cold(cold) => cold::measure(cold).await?,
+            Part::Cleanup(cleanup) => cleanup::measure(cleanup).await?,
             Part::Cpu(cpu) => database_cpu::measure(cpu).await?,
             Part::Shapes(shapes) => shapes::measure(shapes).await?,
             Part::Growth(growth) => growth::measure(growth).await?,
