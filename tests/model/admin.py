@@ -4,6 +4,7 @@ import uuid
 
 from testkit import Json, wait_until
 
+from archives import add_key, probe
 from clock import ARCHIVE_ROUNDING_MS, STEP_MS, format_time
 from cluster import REGIONS
 from entities import MACHINES
@@ -122,6 +123,7 @@ def archive(world: World) -> str:
     """Archives every completed record of one home."""
     settle(world)
     cluster, home = world.cluster, world.random.choice(REGIONS)
+    add_key(world, home)
     world.log(home, f"{home} archives its records")
     # The janitor rotates only a segment that is old enough.
     world.clock.tick(ARCHIVE_ROUNDING_MS)
@@ -132,12 +134,13 @@ def archive(world: World) -> str:
     )
     cluster.restart_janitor(home)
     mark_archived(world, home)
+    probe(world)
     return "archive"
 
 
-def mark_archived(world: World, home: str) -> None:
+def mark_archived(world: World, home: str, *, drops_fingerprints: bool = False) -> None:
     for key in world.all_keys:
-        key.archive(home)
+        key.archive(home, drops_fingerprints=drops_fingerprints)
     for entity in world.entities:
         if entity.home == home:
-            entity.archive()
+            entity.archive(drops_fingerprints=drops_fingerprints)

@@ -137,10 +137,11 @@ class Entity(Subject):
         if decision.record.state == "done":
             self.cached.append(decision)
 
-    def archive(self) -> None:
+    def archive(self, *, drops_fingerprints: bool) -> None:
         for decision in list(self.decisions.values()):
             if decision.record.state == "done":
-                self.store(replace(decision, record=replace(decision.record, may_be_archived=True)))
+                record = decision.record.archived(drops_fingerprint=drops_fingerprints)
+                self.store(replace(decision, record=record))
 
     def apply(self, call: Call, now: int) -> tuple[str, Json]:
         """Returns the invariant that governs a call and the expected response."""

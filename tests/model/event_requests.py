@@ -5,9 +5,9 @@ from dataclasses import replace
 from testkit import Json
 
 from cluster import REGIONS
-from entities import EVENTS, INITIAL, POLICY, TRANSITIONS, Call, Entity, Event
+from entities import EVENTS, INITIAL, POLICY, TRANSITIONS, Call, Decision, Entity, Event
 from key_endings import draw_ending
-from records import Request, end_options
+from records import Request, archived_fingerprints, end_options
 from report import matches, require, show_time, unexpected
 from topics import LEASES_MS
 from world import World
@@ -91,15 +91,26 @@ def check_response(world: World, entity: Entity, region: str, call: Call, respon
         ] or [("cache", {"verdict": "no cached response"})]
         require(cached[0][0], [expected for _, expected in cached], response)
     elif known and known.record.may_be_archived and response.get("tier") == "cold":
-        verdict = "duplicate" if known.record.is_live(POLICY, world.now) else "no archived record"
-        expected = {"verdict": verdict, "compensate": known.response["compensate"]}
-        require("event-once", [expected], response)
+        check_archived(world, known, event, response)
     else:
         invariant, expected = entity.apply(call, world.now)
         require(invariant, [expected], response)
         if token := response.get("claim_token"):
             owner = entity.decisions[event.event_id].record.first_seen
             entity.tokens.append((token, event.event_id, owner))
+
+
+def check_archived(world: World, known: Decision, event: Event, response: Json) -> None:
+    duplicate: Json = {"verdict": "duplicate", "compensate": known.response["compensate"]}
+    expected = [
+        duplicate if name in (None, event.name) else {"verdict": "mismatch"}
+        for name in archived_fingerprints(known.record)
+        if known.record.is_live(POLICY, world.now)
+    ]
+    invariant = "event-once" if event.name == known.event.name else "event-mismatch"
+    require(invariant, expected or [{"verdict": "no archived record"}], response)
+    if response["verdict"] == "mismatch":
+        world.cases["archived:mismatch-event"] += 1
 
 
 def end_event(world: World, entity: Entity) -> str | None:

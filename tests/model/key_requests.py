@@ -9,7 +9,7 @@ from cluster import REGIONS
 from conflicts import check_exclusive
 from grants import Grant
 from keys import Key
-from records import Record, Request, decide, describe_archived
+from records import Record, Request, decide, decide_archived
 from report import ViolationError, matches, require, unexpected
 from topics import LEASES_MS, WINDOWS_MS
 from world import UnknownOutcomeError, World
@@ -131,9 +131,7 @@ def outcomes(
     """Returns each allowed response, with the record after it."""
     decided: list[tuple[Json, Record | None]] = [decide(record, request, key.topic.policy, now)]
     if record and key.is_live(record, now):
-        if archived := describe_archived(record, actual):
-            decided.append(({"verdict": "duplicate"} | archived, record))
-        return decided
+        return decided + [(body, record) for body in decide_archived(record, request, actual)]
     if request.sent_at is None:
         return decided
     windows = [policy.window_ms for policy in key.topic.policies_since(request.sent_at)]
@@ -161,6 +159,9 @@ def check_decision(world: World, key: Key, decider: str, request: Request, respo
         raise unexpected("verdict", [expected for expected, _ in options], response)
     if found[0] and response.get("verdict") == "in_doubt" and now >= found[0].expires:
         world.cases[f"held:after-window-{'home' if decider == key.home else 'fallback'}"] += 1
+    # SQL reports no tier, but only an archive omits the time.
+    if response.get("verdict") == "mismatch" and "first_seen_at" not in response:
+        world.cases[f"archived:mismatch-{'rest' if 'tier' in response else 'sql'}"] += 1
     key.store(decider, found)
     if grant:
         key.add_grant(grant)

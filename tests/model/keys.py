@@ -78,6 +78,7 @@ class Key(Subject):
                 first_seen=own.first_seen,
                 owners=own.owners,
                 may_be_archived=own.may_be_archived,
+                may_lack_fingerprint=own.may_lack_fingerprint,
             )
             # Other grants can raise these two in the record. Only `not_started` changes its own.
             if record.released_as != "not_started" or grant.withdrawn_at:
@@ -167,14 +168,15 @@ class Key(Subject):
             archived: Options = [r for r in options if r and r.may_be_archived]
             self.store(home, kept + archived)
 
-    def archive(self, home: str) -> None:
+    def archive(self, home: str, *, drops_fingerprints: bool) -> None:
         def archived(record: Record) -> Record:
-            return replace(record, may_be_archived=True) if record.state == "done" else record
+            is_done = record.state == "done"
+            return record.archived(drops_fingerprint=drops_fingerprints) if is_done else record
 
         for record in filter(None, self.records[home]):
             grant = self.grants[record.first_seen]
             if record.state == "done" and (home == self.home or grant in self.journal):
-                grant.record = replace(grant.record, may_be_archived=True)
+                grant.record = grant.record.archived(drops_fingerprint=drops_fingerprints)
         self.store(home, (record and archived(record) for record in self.records[home]))
 
     def _end_lapsed_attempts(self, region: str) -> None:

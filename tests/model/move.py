@@ -3,6 +3,7 @@
 import json
 
 from admin import definitions, is_applied_everywhere, mark_archived
+from archives import probe
 from cluster import REGIONS
 from event_requests import look_up_entity
 from held_claims import check_index
@@ -49,6 +50,7 @@ class Move:
         for key in world.all_keys:
             with world.checking(key):
                 check_record(world, key, "move")
+        probe(world)
         return "move-finish"
 
     def _copy(self, world: World, *, is_last: bool) -> None:
@@ -62,7 +64,7 @@ class Move:
         path.unlink()
 
     def _prepare_for_format_1(self, world: World, *, is_last: bool) -> None:
-        """Format 1 has no topics, machines or epoch, and imports records into an archive."""
+        """Format 1 has no topics, machines, epoch or fingerprints, and imports into an archive."""
         cluster, home = world.cluster, self._home
         config = cluster.config(home, self._database, direct=True)
         with cluster.instance(config) as api:
@@ -73,4 +75,4 @@ class Move:
             options = ["--home", home, "--owner", "dedup_owner", "--reason", "move"]
             for _ in range(self._epochs[home]):
                 cluster.dedup(config, "raise-epoch", *options)
-            mark_archived(world, home)
+            mark_archived(world, home, drops_fingerprints=True)

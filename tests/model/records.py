@@ -40,6 +40,8 @@ class Record:
     outcome: str = "succeeded"
     result: str | None = None
     may_be_archived: bool = False
+    # An export of format 1 has no fingerprints.
+    may_lack_fingerprint: bool = False
     note: str | None = None
     # The kind of the release that ended the claim. The state can still be `in_progress`, with an
     # expired lease: for a held failure, or if `not_started` has restored such a record.
@@ -66,6 +68,10 @@ class Record:
 
     def expires_at(self, policy: Policy, now: int) -> int | None:
         return None if self.is_held(policy, now) else self.expires
+
+    def archived(self, *, drops_fingerprint: bool) -> "Record":
+        may_lack = self.may_lack_fingerprint or drops_fingerprint
+        return replace(self, may_be_archived=True, may_lack_fingerprint=may_lack)
 
     def ended(self, state: str, policy: Policy, now: int) -> "Record":
         """Returns the claim as `done` or `released`. A held claim starts a new window."""
@@ -178,6 +184,25 @@ def describe_archived(record: Record, actual: Json) -> Json:
     rounded = -(-record.expires // ARCHIVE_ROUNDING_MS) * ARCHIVE_ROUNDING_MS
     is_exact = actual.get("expires_at") == record.expires
     return {"outcome": record.outcome, "expires_at": record.expires if is_exact else rounded}
+
+
+def archived_fingerprints(record: Record) -> list[str | None]:
+    """Returns each fingerprint that an archive may hold for a record."""
+    return [record.request.fingerprint, *([None] if record.may_lack_fingerprint else [])]
+
+
+def decide_archived(record: Record, request: Request, actual: Json) -> list[Json]:
+    """Returns each response that an archive may give. It has no request id, so it never replays."""
+    if not (archived := describe_archived(record, actual)):
+        return []
+    responses: list[Json] = []
+    for fingerprint in archived_fingerprints(record):
+        is_checked = None not in (fingerprint, request.fingerprint)
+        if is_checked and fingerprint != request.fingerprint:
+            responses.append({"verdict": "mismatch"})
+        else:
+            responses.append({"verdict": "duplicate", "fingerprint_checked": is_checked} | archived)
+    return responses
 
 
 def restore(record: Record, policy: Policy, now: int) -> Record:

@@ -11,7 +11,7 @@ from clock import STEP_MS
 # Fields that tell two responses apart at a glance.
 HEADLINE_FIELDS = ["verdict", "code", "state"]
 UNINTERESTING_FIELDS = {
-    *["at", "caches", "certainty", "claim_token", "detail", "entity", "fingerprint_checked"],
+    *["at", "caches", "certainty", "claim_token", "detail", "entity"],
     *["home_region", "key", "lease_ms_left", "owner", "previous", "reason", "retry_after_ms"],
     *["key_id", "served_by", "status", "title", "type"],
 }

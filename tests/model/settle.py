@@ -11,7 +11,7 @@ from testkit import Json, wait_until
 from cluster import REGIONS
 from held_claims import check_list
 from keys import ABANDONED_AFTER_MS, Key
-from records import Record, describe_archived, state_for_operator
+from records import Record, archived_fingerprints, describe_archived, state_for_operator
 from report import matches, show, unexpected
 from world import World
 
@@ -132,7 +132,10 @@ def describe(record: Record | None, key: Key, now: int, actual: Json) -> Json:
     if record is None or not record.is_live(policy, now):
         return {"state": "absent"}
     if archived := describe_archived(record, actual):
-        return {"state": "done"} | archived
+        allowed = [fingerprint is not None for fingerprint in archived_fingerprints(record)]
+        reported = actual.get("has_fingerprint")
+        has_fingerprint = reported if reported in allowed else allowed[0]
+        return {"state": "done", "has_fingerprint": has_fingerprint} | archived
     return {
         "state": state_for_operator(record, policy, now),
         "first_seen_at": record.first_seen,

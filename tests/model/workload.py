@@ -5,6 +5,7 @@ from random import Random
 from typing import TypeVar
 
 import admin
+import archives
 import batches
 import event_batches
 import event_requests
@@ -59,6 +60,7 @@ KINDS = {
     *["move-begin", "move-finish", "resolve-batch", "omit-hold", "delete-topic", "unknown-retry"],
 }
 CASES = {
+    *archives.CASES,
     *event_batches.CASES,
     "duplicate-compensates",
     *["held:after-window-home", "held:listed-home", "held:listed-fallback"],
