@@ -37,4 +37,5 @@ for release; do
     within 900 python tests/compatibility/rolling_upgrade.py "$old" "$DEDUP_BIN"
     within 900 python tests/compatibility/sharded_upgrade.py "$old" "$DEDUP_BIN"
     within 300 python tests/compatibility/held_upgrade.py "$old" "$DEDUP_BIN"
+    within 300 python tests/compatibility/archive_upgrade.py "$old" "$DEDUP_BIN"
 done
