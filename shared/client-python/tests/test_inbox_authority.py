@@ -61,6 +61,27 @@ def test_a_replay_after_a_restore_applies_only_the_lost_messages(consumer, store
     assert database.ledger() == list("abced")
 
 
+@on_postgres
+@with_session
+def test_a_replay_of_archived_keys_applies_only_the_lost_messages(archiving, store, database):
+    consumer, archive = archiving
+    pay = consumer.payer(store)
+    pay("a", lambda: 1)
+    consumer.batch(store, "b")
+    restore = database.back_up()
+    pay("c", lambda: 2)
+    consumer.batch(store, "d")
+    archive()
+    assert [consumer.client.claim(consumer.topic, consumer.claim(name)).raw["tier"] for name in "abcd"] == ["cold"] * 4
+    restore()
+    assert database.ledger() == list("ab")
+
+    assert kinds(consumer.batch(store, "bd")) == ["Duplicate", "Done"]
+    assert [pay(name, lambda: 3) for name in "ac"] + [pay("c", pytest.fail)] == [1, 3, 3]
+    assert kinds(consumer.batch(store, "abcd")) == ["Duplicate"] * 4
+    assert database.ledger() == list("abdc")
+
+
 @on_all_servers
 @with_session
 def test_concurrent_replays_apply_a_lost_message_once(consumer, store, database):
