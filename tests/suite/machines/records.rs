@@ -149,7 +149,7 @@ fn an_archived_event_is_a_duplicate() {
             json!({"entity": "eu:7", "event": "ship", "event_id": "e"}),
         ];
         let told = tell(&both).await;
-        assert_eq!(told["counts"], json!({"applied": 1, "duplicate": 2}), "{told}");
+        assert_eq!(told["counts"], json!({"applied": 1, "duplicate": 1, "mismatch": 1}), "{told}");
         let found = entity(&url, &m, "eu:7").await;
         assert_eq!((&found["state"], &found["version"]), (&json!("shipped"), &json!(2)));
         cold.testbed.stop().await.unwrap();

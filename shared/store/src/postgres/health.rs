@@ -30,7 +30,8 @@ pub struct Diagnosis {
     pub other_faults: Vec<String>,
     /// The database was restored, and its schema has not been complete since.
     pub is_partly_restored: bool,
-    /// The janitor's tasks whose last run failed.
+    /// The janitor's tasks whose last run failed. `dedup recover` also reads older schemas, which do not report them.
+    #[serde(default)]
     pub failing_tasks: Vec<TaskFailure>,
     /// Each instance whose requests keep failing, with the reason.
     pub failing_instances: Vec<(String, String)>,
