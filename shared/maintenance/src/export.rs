@@ -43,6 +43,9 @@ pub async fn export<W: Write + Send + 'static>(
     commit: fn(W) -> io::Result<()>,
     mut progress: impl FnMut(u64),
 ) -> Result<Summary, ExportError> {
+    // The output may be a pipe that stalls for long, and the responses of Postgres then stay unread.
+    let allow_stalls = home.client().batch_execute("SET tcp_user_timeout = 0 /* dedup: export */");
+    allow_stalls.await.map_err(|error| ExportError::Home(error.into()))?;
     let omitted_held = count_omitted_held(home, scope).await.map_err(ExportError::Home)?;
     let mut encoder = Encoder {
         out: BufWriter::with_capacity(1 << 20, out),

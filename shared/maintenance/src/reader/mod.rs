@@ -114,7 +114,7 @@ impl<'a> Snapshot<'a> {
     async fn take(tx: Transaction<'a>, scope: &'a ReadScope, horizon_ms: i64) -> Result<Self, Error> {
         // The sink may be slow.
         let limits = "SET LOCAL idle_in_transaction_session_timeout = 0; SET LOCAL statement_timeout = 0;
-                      SET LOCAL tcp_user_timeout = 0; SET LOCAL lock_timeout = '30s' /* dedup: export */";
+                      SET LOCAL lock_timeout = '30s' /* dedup: export */";
         tx.batch_execute(limits).await?;
         let sql = "SELECT segment_id, origin_ms, state = 'frozen' FROM dedup.segments
                     WHERE state IN ('open', 'sealed', 'frozen') ORDER BY 1 /* dedup: export */";

@@ -32,17 +32,23 @@ END $$;
 CREATE OR REPLACE FUNCTION dedup.keep_live_decisions(m jsonb, p_entities uuid[], p_now bigint)
   RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
-  c          dedup.context := dedup.read_layout();
+  v_entities uuid[];
+  v_records  uuid[];
+  v_live     uuid[];
   e          dedup.entities;
   v_history  dedup.entity_events[];
 BEGIN
+  SELECT array_agg(h.entity), array_agg(h.record) INTO v_entities, v_records
+    FROM dedup.entities o,
+         LATERAL (SELECT * FROM dedup.entity_events h WHERE h.entity = o.digest OFFSET 0) h
+   WHERE o.digest = ANY (p_entities)
+     AND (h.version = o.version OR (SELECT true FROM dedup.claim_texts x WHERE x.digest = h.record));
+  IF v_records IS NULL THEN RETURN; END IF;
+  v_live := ARRAY(SELECT l.digest FROM dedup.segment_rows(dedup.read_layout(), v_records) l
+                   WHERE p_now < dedup.present_until(l.meta, l.expires, l.ends));
   FOR e IN
-    SELECT o.* FROM dedup.entities o WHERE o.digest = ANY (p_entities) AND EXISTS (
-      SELECT FROM dedup.entity_events h
-       WHERE h.entity = o.digest
-         AND (h.version = o.version OR EXISTS (SELECT FROM dedup.claim_texts x WHERE x.digest = h.record))
-         AND EXISTS (SELECT FROM dedup.segment_rows(c, ARRAY[h.record]) l
-                      WHERE p_now < dedup.present_until(l.meta, l.expires, l.ends)))
+    SELECT o.* FROM dedup.entities o WHERE o.digest = ANY (ARRAY(
+      SELECT i.entity FROM unnest(v_entities, v_records) i(entity, record) WHERE i.record = ANY (v_live)))
   LOOP
     v_history := (dedup.read_history(e.digest)).events;
     IF m ->> 'order' = 'event_time' THEN

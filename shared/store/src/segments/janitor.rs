@@ -1,10 +1,9 @@
-//! Leadership, and the two sessions in which the leader runs its tasks.
+//! The two sessions in which a home's leader runs its tasks.
 //!
 //! The tasks that change segments and archives run in the session that holds the leader lock, so a janitor that has lost the lock
 //! cannot change them. A merge can occupy that session for an hour, so the clean-ups have another one. They are safe without the lock.
 
 use std::convert::Infallible;
-use std::time::Duration;
 
 use futures_util::future::try_join;
 
@@ -14,11 +13,9 @@ use super::context::Context;
 use super::error::SegmentError;
 use super::schedule::Schedule;
 use super::settings::JanitorSettings;
-use super::tasks;
-use crate::postgres::{AdvisoryLock, PgTarget};
-
-/// A standby tries to become the leader at least this often.
-const STANDBY_PAUSE_MAX: Duration = Duration::from_secs(1);
+use super::{leadership, tasks};
+use crate::postgres::PgTarget;
+use crate::tools::chain::chain;
 
 /// The janitor of one home. It outlives its connections, so that it notices a clock jump between two of them.
 pub struct Janitor {
@@ -42,15 +39,16 @@ impl Janitor {
     /// A connection has failed, or the home's schema is incomplete. The call can be repeated.
     pub async fn run(&self) -> Result<Infallible, SegmentError> {
         let leader = self.connect().await?;
-        let lock = format!("SELECT pg_try_advisory_lock({}) /* dedup: janitor's lead */", AdvisoryLock::JanitorLeader);
-        while !leader.scalar::<bool>(&lock, &[]).await? {
-            tokio::time::sleep(self.settings.pause.min(STANDBY_PAUSE_MAX)).await;
-        }
+        leadership::acquire(&self.home, &leader).await?;
         tracing::info!(home = %self.home, "became leader");
-        let cleaner = self.connect().await?;
         let run = |context, tasks| Schedule::new(&self.home, context, &self.clock, tasks).run();
-        let (never, _) = try_join(run(leader, tasks::segment_tasks()), run(cleaner, tasks::cleanups())).await?;
-        Ok(never)
+        match self.connect().await {
+            Ok(cleaner) => Ok(try_join(run(leader, tasks::segment_tasks()), run(cleaner, tasks::cleanups())).await?.0),
+            Err(error) => {
+                tracing::warn!(home = %self.home, error = chain(&error), "cannot open a second connection; clean-ups will wait for merges");
+                run(leader, tasks::all()).await
+            }
+        }
     }
 
     /// Describes the work on segments and archives that is due, and does none of it.

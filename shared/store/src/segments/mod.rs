@@ -11,6 +11,7 @@ mod error;
 mod filter;
 mod janitor;
 mod layout;
+mod leadership;
 pub(crate) mod list;
 mod pace;
 mod schedule;

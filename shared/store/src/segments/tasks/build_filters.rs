@@ -1,13 +1,9 @@
 //! Builds the Bloom filter of each sealed segment. Until a segment has one, every lookup searches it.
 
 use std::fmt;
-use std::pin::pin;
 
 use dedup_core::{Digest, FILTER_BLOCK_BYTES, FilterHead, FilterPart, filter_blocks};
-use futures_util::TryStreamExt;
 use tokio_postgres::Transaction;
-use tokio_postgres::binary_copy::BinaryCopyOutStream;
-use tokio_postgres::types::Type;
 use uuid::Uuid;
 
 use super::task::{Outcome, Task};
@@ -15,6 +11,9 @@ use crate::segments::context::Context;
 use crate::segments::error::SegmentError;
 use crate::segments::filter::{CHUNK_BLOCKS, FilterOrigin, FilterWriter};
 use crate::segments::pace::Pace;
+
+/// Digests that are read at a time. `leadership.rs` relies on each response being short.
+const PAGE_ROWS: i32 = 20_000;
 
 pub(super) struct BuildFilters;
 
@@ -64,10 +63,13 @@ async fn store_filter(tx: &Transaction<'_>, segment: i32, origin: FilterOrigin, 
     let (mut writer, mut first) = (FilterWriter::new(Uuid::new_v4(), blocks), 0);
     while first < blocks {
         let mut part = FilterPart::new(blocks, first, blocks_per_pass);
-        let copy = tx.copy_out(&format!("COPY (SELECT digest FROM dedup.claims_s{segment}) TO STDOUT (FORMAT binary)")).await?;
-        let mut rows = pin!(BinaryCopyOutStream::new(copy, &[Type::UUID]));
-        while let Some(row) = rows.try_next().await? {
-            part.insert(&Digest(row.try_get(0)?));
+        let portal = tx.bind(&format!("SELECT digest FROM dedup.claims_s{segment} /* dedup: filter keys */"), &[]).await?;
+        loop {
+            let rows = tx.query_portal(&portal, PAGE_ROWS).await?;
+            if rows.is_empty() {
+                break;
+            }
+            rows.iter().try_for_each(|row| row.try_get(0).map(|digest| part.insert(&Digest(digest))))?;
         }
         for chunk in part.to_bytes().chunks(CHUNK_BLOCKS as usize * FILTER_BLOCK_BYTES) {
             writer.write_chunk(tx, chunk).await?;

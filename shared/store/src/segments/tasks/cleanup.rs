@@ -13,6 +13,8 @@ use crate::segments::pace::Pace;
 
 /// After this time, a clean-up lets the other tasks run before it continues.
 const BUDGET: Duration = Duration::from_secs(1);
+/// A clean-up rests half of the time, unless it has had a backlog for this long. Otherwise its table could grow without limit.
+const BEHIND_MAX: Duration = Duration::from_secs(60);
 /// The usual number of small rows in one transaction.
 pub(super) const PAGE_ROWS: i32 = 2_000;
 
@@ -51,7 +53,17 @@ impl Page {
 }
 
 /// Runs a clean-up for up to [`BUDGET`].
-pub(super) struct Budgeted<C>(pub C);
+pub(super) struct Budgeted<C> {
+    cleanup: C,
+    /// When the first of its consecutive unfinished runs began.
+    behind_since: Option<Instant>,
+}
+
+impl<C> Budgeted<C> {
+    pub fn new(cleanup: C) -> Self {
+        Self { cleanup, behind_since: None }
+    }
+}
 
 impl<C: Cleanup> Runnable for Budgeted<C> {
     fn name(&self) -> &'static str {
@@ -69,8 +81,9 @@ impl<C: Cleanup> Runnable for Budgeted<C> {
     fn run<'a>(&'a mut self, context: &'a mut Context) -> BoxFuture<'a, Report> {
         Box::pin(async {
             let (began, mut pace, mut report, mut rows) = (Instant::now(), Pace::new(), Report::default(), 0);
+            let behind_since = self.behind_since.take().unwrap_or(began);
             while report.progress == Progress::Idle {
-                let page = self.0.next_page(context).await.unwrap_or_else(|error| {
+                let page = self.cleanup.next_page(context).await.unwrap_or_else(|error| {
                     report.add_error(error);
                     Page::default()
                 });
@@ -80,9 +93,11 @@ impl<C: Cleanup> Runnable for Budgeted<C> {
                 if !page.has_more {
                     break;
                 }
-                pace.rest().await;
+                if behind_since.elapsed() < BEHIND_MAX {
+                    pace.rest().await;
+                }
                 if began.elapsed() >= BUDGET {
-                    report.progress = Progress::Unfinished;
+                    (report.progress, self.behind_since) = (Progress::Unfinished, Some(behind_since));
                 }
             }
             if rows > 0 {

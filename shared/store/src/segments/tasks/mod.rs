@@ -80,9 +80,13 @@ pub(super) fn cleanups() -> Vec<Box<dyn Runnable>> {
     ]
 }
 
+pub(super) fn all() -> Vec<Box<dyn Runnable>> {
+    segment_tasks().into_iter().chain(cleanups()).collect()
+}
+
 /// Returns the names of all tasks.
 pub fn task_names() -> Vec<&'static str> {
-    segment_tasks().iter().chain(&cleanups()).map(|task| task.name()).collect()
+    all().iter().map(|task| task.name()).collect()
 }
 
 fn task(task: impl Task) -> Box<dyn Runnable> {
@@ -90,5 +94,5 @@ fn task(task: impl Task) -> Box<dyn Runnable> {
 }
 
 fn cleanup(cleanup: impl Cleanup) -> Box<dyn Runnable> {
-    Box::new(Budgeted(cleanup))
+    Box::new(Budgeted::new(cleanup))
 }
