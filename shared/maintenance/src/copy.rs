@@ -29,8 +29,8 @@ pub async fn copy(
     let (mut origin, mut copied, no_changes) = (Origin::default(), 0, Changes::default());
     let mut write = async |page| {
         let (lines, archived) = match page {
-            Page::Start { at_ms, home, .. } => {
-                origin.seen_until_ms = Some(at_ms);
+            Page::Start { archived_until_ms, home, .. } => {
+                origin.seen_until_ms = archived_until_ms;
                 if matches!(purpose, Purpose::Move) {
                     write_topics(targets, home.topics.get(), "[]", home.epoch).await?;
                 }

@@ -94,7 +94,7 @@ struct Encoder<W: Write> {
 impl<W: Write> Encoder<W> {
     fn page(&mut self, page: Page) -> io::Result<()> {
         let (lines, count) = match page {
-            Page::Start { at_ms, topics, home } => return self.header(at_ms, topics, home),
+            Page::Start { at_ms, archived_until_ms, topics, home } => return self.header(at_ms, archived_until_ms, topics, home),
             Page::Records(records) => return records.iter().try_for_each(|record| self.record(record)),
             Page::Rows(lines) => (lines, &mut self.summary.end.rows),
             Page::Entities(lines) => (lines, &mut self.summary.end.entities),
@@ -111,13 +111,14 @@ impl<W: Write> Encoder<W> {
         commit(self.out.into_inner().map_err(io::IntoInnerError::into_error)?).map(|()| self.summary)
     }
 
-    fn header(&mut self, at_ms: i64, topics: Vec<HomeTopic>, home: SourceHome) -> io::Result<()> {
+    fn header(&mut self, at_ms: i64, archived_until_ms: Option<i64>, topics: Vec<HomeTopic>, home: SourceHome) -> io::Result<()> {
         let header = Header {
             dedup_export: if self.is_full { VERSION } else { 1 },
             source: self.is_full.then_some(home),
             home: self.home.clone(),
             secret_id: self.secret_id.clone(),
             exported_at_ms: at_ms,
+            archived_until_ms,
             generations: topics.iter().map(|topic| (topic.name.clone(), topic.generation)).collect(),
             groups: topics.iter().filter(|t| !t.groups.is_empty()).map(|t| (t.name.clone(), t.groups.clone())).collect(),
             pinned: topics.iter().filter(|t| t.policies.pinned_region.is_some()).map(|t| t.name.clone()).collect(),

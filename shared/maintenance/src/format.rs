@@ -32,6 +32,9 @@ pub struct Header {
     pub secret_id: String,
     /// The home's time of the snapshot.
     pub exported_at_ms: i64,
+    /// The latest time at which an archived key was first seen. Their lines have only the earliest.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub archived_until_ms: Option<i64>,
     /// The generation of each topic: part of its digests.
     pub generations: BTreeMap<String, i64>,
     /// The generations of forgotten groups, by topic.

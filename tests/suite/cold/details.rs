@@ -53,6 +53,11 @@ pub async fn assert_details_are_kept(url: &str, grants: &[Value], tier: &str) {
     for (n, same) in claim_all(url, |n| Some(format!("payload-{n}"))).await.iter().enumerate() {
         let found = json!([same["verdict"], same["tier"], same["fingerprint_checked"], same["inbox_receipt"]]);
         assert_eq!(found, json!(["duplicate", tier, has_fingerprint(n), has_receipt(n).then(|| receipt(n))]), "{same}");
+        // A later time would stop a Kafka relay that has checked keys since.
+        if tier == "cold" {
+            let (latest, granted) = (same["first_seen_between"][1].as_str().unwrap(), grants[n]["first_seen_at"].as_str().unwrap());
+            assert!(granted <= latest && Some(latest) <= grants[KEYS - 1]["first_seen_at"].as_str(), "{same}");
+        }
         if has_receipt(n) {
             assert_eq!((&same["first_seen_at"], &same["generation"]), (&grants[n]["first_seen_at"], &json!(0)), "{same}");
         }
@@ -62,7 +67,6 @@ pub async fn assert_details_are_kept(url: &str, grants: &[Value], tier: &str) {
     }
 }
 
-/// Seen to fail with archives that store only digests.
 #[test]
 fn an_archived_key_with_another_payload_is_a_mismatch_for_every_caller() {
     run(async {

@@ -62,6 +62,8 @@ pub enum Page {
     /// Always the first page.
     Start {
         at_ms: i64,
+        /// The latest time at which an archived key was first seen.
+        archived_until_ms: Option<i64>,
         topics: Vec<HomeTopic>,
         home: SourceHome,
     },
@@ -139,7 +141,10 @@ impl<'a> Snapshot<'a> {
 
     /// Writers keep this order. Replacing a record appends to the forget log, and no record may be visible without its result.
     async fn read_all(&self, sink: &mut impl PageSink) -> Result<(), Error> {
-        sink(Page::Start { at_ms: self.at_ms, topics: HomeTopic::read_all(&self.tx).await?, home: self.home().await? }).await?;
+        let sql = "SELECT max(to_ms) FROM dedup.archives WHERE state = 'live' /* dedup: export */";
+        let archived_until_ms = self.tx.query_one(sql, &[]).await?.try_get(0)?;
+        sink(Page::Start { at_ms: self.at_ms, archived_until_ms, topics: HomeTopic::read_all(&self.tx).await?, home: self.home().await? })
+            .await?;
         if self.scope.full {
             self.read_table("forget_log", None, sink).await?;
             for segment in &self.with_results {
