@@ -177,22 +177,15 @@ fn slow_a_janitor_that_rests_is_not_ended() {
         let url = cold.url();
         let t = topic_with(&url, "rest", json!({"window_ms": 30 * 86_400_000_i64})).await;
         all_are(&check_all(&url, &t, (0..100).map(|k| format!("eu:{k}"))).await, "first");
-        let root = cold.region().postgres.connect("postgres").await;
-        let mut owner = cold.owner().await;
-        let tx = owner.transaction().await.unwrap();
-        tx.batch_execute("LOCK TABLE dedup.blocks IN EXCLUSIVE MODE").await.unwrap();
-        cold.forward(Duration::from_secs(86_400 + 1)).await;
-        wait_until("it waits for the table", Duration::from_secs(30), || async {
-            let sql = "SELECT count(*) FROM pg_stat_activity WHERE usename = 'dedup_jan' AND wait_event_type = 'Lock' AND query LIKE '%dedup.blocks%' \
-                       AND now() - query_start > interval '11 seconds'";
-            let waits: i64 = root.query_one(sql, &[]).await.unwrap().get(0);
-            if waits > 0 { Ok(()) } else { Err(String::from("not yet, or not for long")) }
-        })
-        .await;
-        tx.rollback().await.unwrap();
-        cold.settled().await;
+        // The first scan of the segment then takes 11 seconds.
+        let slow = "CREATE OR REPLACE FUNCTION dedup.archive_flags(meta int) RETURNS int LANGUAGE plpgsql
+                    AS 'BEGIN PERFORM pg_sleep(0.11); RETURN meta & 40; END'";
+        let owner = cold.owner().await;
+        owner.batch_execute(slow).await.unwrap();
+        cold.next_day().await;
         assert_eq!(cold.janitor().said("janitor failed"), 0);
-        assert_eq!(cold.archives().await, 1);
+        let archives = owner.query_one("SELECT array_agg(archive_id) FROM dedup.archives WHERE state = 'live'", &[]).await.unwrap();
+        assert_eq!(archives.get::<_, Vec<i32>>(0), [1], "the first attempt succeeded");
         cold.testbed.stop().await.unwrap();
     });
 }

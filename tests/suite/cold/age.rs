@@ -104,7 +104,6 @@ impl Home {
     }
 }
 
-/// Seen to fail with archives that store only digests.
 #[test]
 fn archiving_changes_no_verdict() {
     run(async {

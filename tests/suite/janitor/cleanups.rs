@@ -32,7 +32,6 @@ async fn clean_until(cold: &Cold, rows: &str, count: i64) {
     cold.janitor().kill9().await;
 }
 
-/// Seen to fail with a purge of one page per round, and with one that waits for locked rows.
 #[test]
 fn purge_results_erases_a_backlog_around_a_locked_result() {
     run(async {
@@ -48,7 +47,6 @@ fn purge_results_erases_a_backlog_around_a_locked_result() {
     });
 }
 
-/// Seen to fail with a sweep that starts at the first row each time.
 #[test]
 fn sweep_texts_moves_past_locked_claims() {
     run(async {

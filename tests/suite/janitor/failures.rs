@@ -28,7 +28,6 @@ async fn wait_for_metric(cold: &Cold, failing: f64) {
     .await;
 }
 
-/// Seen to fail with a round that ends at the first error, and with a merge that always takes the oldest four archives.
 #[test]
 fn slow_a_damaged_archive_stops_only_its_own_merge_and_is_reported_until_it_is_repaired() {
     run(async {

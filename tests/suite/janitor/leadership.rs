@@ -32,7 +32,6 @@ async fn wait_for_takeover(cold: &Cold, from: i32) {
 }
 
 /// A stopped process is harder to notice than a machine without power, because its kernel still answers TCP keepalives.
-/// Seen to fail with the janitor of release 0.3.0.
 #[test]
 fn slow_a_standby_replaces_a_silent_leader_but_an_idle_leader_stays() {
     run(async {

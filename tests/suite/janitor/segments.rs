@@ -36,7 +36,6 @@ fn prepare_keeps_segments_ahead_and_rotate_seals_a_full_segment() {
     });
 }
 
-/// Seen to fail with a `freeze_v1` that trusts its caller.
 #[test]
 fn freeze_moves_unfinished_records_first_and_sql_refuses_otherwise() {
     run(async {
@@ -54,7 +53,6 @@ fn freeze_moves_unfinished_records_first_and_sql_refuses_otherwise() {
     });
 }
 
-/// Seen to fail with a `retire_v1` that trusts its caller, and with gauges that count only the tables of cold segments.
 #[test]
 fn archive_keeps_live_records_and_the_gauges_count_them() {
     run(async {
