@@ -10,7 +10,7 @@ record HomeTime(String home, long ms) {
     static final HomeTime UNKNOWN = new HomeTime("", 0);
 
     /** Each home has its own clock. Homes are assumed to agree within this time. */
-    private static final Duration SKEW_MAX = Duration.ofHours(1);
+    private static final Duration SKEW_MAX = Duration.ofMinutes(1);
 
     /** Reads two fields of a response. Returns {@link #UNKNOWN} if either is missing or malformed. */
     static HomeTime parse(Object home, Object time) {

@@ -4,12 +4,14 @@ import java.time.Duration;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.OptionalLong;
 import java.util.concurrent.CompletionService;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Executor;
 import java.util.concurrent.ExecutorCompletionService;
 import java.util.concurrent.Future;
 import java.util.concurrent.TimeUnit;
+import java.util.function.Function;
 import java.util.function.IntFunction;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.OffsetAndMetadata;
@@ -85,6 +87,15 @@ final class Pipeline {
             }
         }
         return opened;
+    }
+
+    /** @param logEnd returns a partition's end without blocking, or nothing if the consumer does not know it yet */
+    void learnLogEnds(Function<TopicPartition, OptionalLong> logEnd) {
+        progress.forEach((partition, each) -> {
+            if (each.awaitsLogEnd()) {
+                logEnd.apply(partition).ifPresent(each::setLogEnd);
+            }
+        });
     }
 
     void closeIdlePartitions() {

@@ -18,12 +18,23 @@ final class Progress {
 
     private long activeAtNanos = System.nanoTime();
 
-    /** @param logEnd the partition's end at its assignment. Earlier owners cannot have read further. */
-    Progress(OffsetAndMetadata next, OffsetMetadata metadata, long logEnd) {
+    Progress(OffsetAndMetadata next, OffsetMetadata metadata) {
         this.topicId = metadata.topicId();
         this.next = next;
-        if (metadata.checkedSince() != null && next.offset() < logEnd) {
-            checks = new EarlierChecks(logEnd, metadata.checkedSince());
+        if (metadata.checkedSince() != null) {
+            checks = new EarlierChecks(Long.MAX_VALUE, metadata.checkedSince());
+        }
+    }
+
+    /** Returns whether earlier owners may have checked any record, because the partition's end is not known yet. */
+    boolean awaitsLogEnd() {
+        return isOpen() && checks.endOffset() == Long.MAX_VALUE;
+    }
+
+    /** @param logEnd the partition's end at any time after its assignment. Earlier owners cannot have read further. */
+    void setLogEnd(long logEnd) {
+        if (awaitsLogEnd()) {
+            checks = new EarlierChecks(logEnd, checks.since());
         }
     }
 

@@ -5,6 +5,7 @@ import java.util.Collection;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.OptionalLong;
 import java.util.Set;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
@@ -97,6 +98,7 @@ final class Session implements ConsumerRebalanceListener, AutoCloseable {
         consumer.subscribe(List.of(options.source), this);
         while (!stopping.getAsBoolean() && pipeline.stopMessage() == null) {
             fillBacklog();
+            pipeline.learnLogEnds(this::logEnd);
             pipeline.closeIdlePartitions();
             if (pipeline.openPartitions()) {
                 writer.commit(consumer.groupMetadata());
@@ -172,13 +174,16 @@ final class Session implements ConsumerRebalanceListener, AutoCloseable {
         assignedBefore = true;
         // Not the inspector, which may have remembered the leader epoch of a deleted topic.
         Map<TopicPartition, Long> starts = consumer.beginningOffsets(started);
-        Map<TopicPartition, Long> ends = consumer.endOffsets(partitions);
+        // After beginningOffsets, currentLag takes a partition's start for its end until the next fetch.
+        Map<TopicPartition, Long> ends = consumer.endOffsets(started);
         Map<TopicPartition, Progress> progress = new HashMap<>();
         for (TopicPartition partition : partitions) {
-            long end = ends.get(partition);
             Progress each = starts.containsKey(partition)
-                    ? SourceOffsets.begin(starts.get(partition), layout.sourceId(), end, options.startOver)
-                    : SourceOffsets.resume(committed.get(partition), layout.sourceId(), end);
+                    ? SourceOffsets.begin(starts.get(partition), layout.sourceId(), options.startOver)
+                    : SourceOffsets.resume(committed.get(partition), layout.sourceId());
+            if (ends.containsKey(partition)) {
+                each.setLogEnd(ends.get(partition));
+            }
             consumer.seek(partition, each.offset());
             if (!each.offset().equals(committed.get(partition))) {
                 writer.advance(partition, each.offset());
@@ -187,6 +192,12 @@ final class Session implements ConsumerRebalanceListener, AutoCloseable {
         }
         writer.commit(consumer.groupMetadata());
         return progress;
+    }
+
+    /** Uses what the last fetch reported. {@code endOffsets} would block all partitions while one has no leader. */
+    private OptionalLong logEnd(TopicPartition partition) {
+        OptionalLong lag = consumer.currentLag(partition);
+        return lag.isPresent() ? OptionalLong.of(consumer.position(partition) + lag.getAsLong()) : lag;
     }
 
     /** Runs on the watcher, because a consumer can wait for a recreated topic without reporting an error. */

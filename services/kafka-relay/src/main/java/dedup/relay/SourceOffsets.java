@@ -20,23 +20,21 @@ final class SourceOffsets {
     }
 
     /** Continues at a usable offset. */
-    static Progress resume(OffsetAndMetadata offset, Uuid topicId, long logEnd) {
+    static Progress resume(OffsetAndMetadata offset, Uuid topicId) {
         Optional<OffsetMetadata> metadata = OffsetMetadata.parse(offset.metadata());
         if (metadata.isPresent()) {
             // The leader epoch lets the consumer detect a truncated log.
-            return new Progress(offset, metadata.get(), logEnd);
+            return new Progress(offset, metadata.get());
         }
         // An operator has set this offset. Its leader epoch could belong to another topic.
         return new Progress(
-                new OffsetAndMetadata(offset.offset()),
-                new OffsetMetadata(topicId.toString(), HomeTime.UNKNOWN),
-                logEnd);
+                new OffsetAndMetadata(offset.offset()), new OffsetMetadata(topicId.toString(), HomeTime.UNKNOWN));
     }
 
     /** Starts at the beginning. Unless the relay starts over, {@link EarlierRuns} has found it to be new. */
-    static Progress begin(long logStart, Uuid topicId, long logEnd, boolean startOver) {
+    static Progress begin(long logStart, Uuid topicId, boolean startOver) {
         OffsetMetadata metadata = new OffsetMetadata(topicId.toString(), startOver ? HomeTime.UNKNOWN : null);
-        return new Progress(new OffsetAndMetadata(logStart), metadata, logEnd);
+        return new Progress(new OffsetAndMetadata(logStart), metadata);
     }
 
     static FatalException outOfRange(OffsetOutOfRangeException error, String consumerGroup) {

@@ -13,7 +13,7 @@ class ProgressTest {
     private static final Uuid TOPIC = Uuid.randomUuid();
     private static final long LOG_END = 100;
 
-    private final Progress progress = SourceOffsets.begin(0, TOPIC, LOG_END, false);
+    private final Progress progress = SourceOffsets.begin(0, TOPIC, false);
 
     @Test
     void aFirstCheckCannotHaveStoredTheKey() {
@@ -42,6 +42,17 @@ class ProgressTest {
     }
 
     @Test
+    void anInheritedBoundCoversEveryRecordUntilTheLogEndIsKnown() {
+        progress.open(at(50), 0);
+        Progress second = SourceOffsets.resume(progress.offset(), TOPIC);
+        assertTrue(second.beginCheck(9, 0).mayHaveStored(LOG_END, at(60)));
+        assertFalse(second.closeIfIdleSince(System.nanoTime()));
+        second.setLogEnd(LOG_END);
+        second.setLogEnd(2 * LOG_END);
+        assertFalse(second.beginCheck(9, 0).mayHaveStored(LOG_END, at(60)));
+    }
+
+    @Test
     void anInheritedBoundStaysUntilItsRecordsAreWritten() {
         progress.open(at(50), 0);
         Progress second = nextOwner(progress);
@@ -65,15 +76,14 @@ class ProgressTest {
     void anOffsetOfUnknownOriginProvesNothingBeforeTheLogEnd() {
         EarlierChecks unknown = new EarlierChecks(LOG_END, HomeTime.UNKNOWN);
         assertTrue(unknown.mayHaveStored(0, at(-1)));
-        assertEquals(unknown, SourceOffsets.begin(0, TOPIC, LOG_END, true).beginCheck(9, 0));
+        assertEquals(
+                unknown, fetched(SourceOffsets.begin(0, TOPIC, true), LOG_END).beginCheck(9, 0));
         for (String text :
                 new String[] {"", "topic-id=" + TOPIC, "relay topic-id=" + TOPIC + " from a later release"}) {
             OffsetAndMetadata offset = new OffsetAndMetadata(5, text);
             assertTrue(SourceOffsets.isUsable(offset, TOPIC));
-            assertEquals(
-                    unknown,
-                    nextOwner(SourceOffsets.resume(offset, TOPIC, LOG_END)).beginCheck(9, 0));
-            assertFalse(SourceOffsets.resume(offset, TOPIC, 5).isOpen());
+            assertEquals(unknown, nextOwner(SourceOffsets.resume(offset, TOPIC)).beginCheck(9, 0));
+            assertTrue(fetched(SourceOffsets.resume(offset, TOPIC), 5).closeIfIdleSince(System.nanoTime()));
         }
     }
 
@@ -96,18 +106,23 @@ class ProgressTest {
     }
 
     @Test
-    void theClocksOfTwoHomesMayDifferByAnHour() {
-        assertFalse(at(1).isCertainlyBefore(new HomeTime("us", 3_600_001)));
-        assertTrue(at(1).isCertainlyBefore(new HomeTime("us", 3_600_002)));
+    void theClocksOfTwoHomesMayDifferByAMinute() {
+        assertFalse(at(1).isCertainlyBefore(new HomeTime("us", 60_001)));
+        assertTrue(at(1).isCertainlyBefore(new HomeTime("us", 60_002)));
     }
 
     private static Optional<Integer> epochAfterResuming(String metadata) {
         OffsetAndMetadata offset = new OffsetAndMetadata(5, Optional.of(3), metadata);
-        return SourceOffsets.resume(offset, TOPIC, LOG_END).offset().leaderEpoch();
+        return SourceOffsets.resume(offset, TOPIC).offset().leaderEpoch();
     }
 
     private static Progress nextOwner(Progress previous) {
-        return SourceOffsets.resume(previous.offset(), TOPIC, LOG_END);
+        return fetched(SourceOffsets.resume(previous.offset(), TOPIC), LOG_END);
+    }
+
+    private static Progress fetched(Progress progress, long logEnd) {
+        progress.setLogEnd(logEnd);
+        return progress;
     }
 
     private static HomeTime at(long ms) {
