@@ -54,7 +54,8 @@ def rotate(rec: Recording, *, archive: bool) -> None:
     row = f"FROM dedup.segments WHERE segment_id = {segment}"
     rec.deployment.run_janitor(f"filter_id IS NOT NULL {row}", segment_ms=1000)
     if archive:
-        rec.deployment.run_janitor(f"state = 'cold' AND NOT parted {row}", warm_ms=0)
+        is_archived = f"NOT EXISTS (SELECT {row} AND (state <> 'cold' OR parted))"
+        rec.deployment.run_janitor(is_archived, warm_ms=0)
 
 
 def imported_key(rec: Recording, key: str, tier: str) -> None:

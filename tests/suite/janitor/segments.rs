@@ -11,6 +11,7 @@ use crate::cold::{Cold, all_are, check_all};
 use crate::harness::run;
 
 const DAY: Duration = Duration::from_secs(86_400);
+const STATES: &str = "SELECT string_agg(state, ' ' ORDER BY segment_id) FROM dedup.segments";
 
 /// Stops the janitor, and seals the first segment by hand.
 async fn seal_first_segment(cold: &Cold) {
@@ -25,13 +26,24 @@ async fn seal_first_segment(cold: &Cold) {
 }
 
 #[test]
-fn prepare_keeps_segments_ahead_and_rotate_seals_a_full_segment() {
+fn prepare_keeps_segments_ahead() {
     run(async {
-        let cold = Cold::start("segments_ahead = 3\nsegment_rows = 1000\n").await;
+        let mut cold = Cold::start("segments_ahead = 3\n").await;
+        cold.wait_for(&format!("SELECT ({STATES}) = 'open prepared prepared prepared'")).await;
+        check_day(&cold, &long_topic(&cold).await, 0, "first").await;
+        cold.forward(DAY).await;
+        cold.wait_for(&format!("SELECT ({STATES}) = 'sealed open prepared prepared prepared'")).await;
+        cold.testbed.stop().await.unwrap();
+    });
+}
+
+#[test]
+fn rotate_seals_a_full_segment() {
+    run(async {
+        let cold = Cold::start("segment_rows = 1000\n").await;
         let topic = long_topic(&cold).await;
         all_are(&check_all(&cold.url(), &topic, (0..1_000).map(|n| format!("eu:{n}"))).await, "first");
-        let states = "SELECT string_agg(state, ' ' ORDER BY segment_id) FROM dedup.segments";
-        cold.wait_for(&format!("SELECT ({states}) = 'sealed open prepared prepared prepared'")).await;
+        cold.wait_for(&format!("SELECT ({STATES}) LIKE 'sealed open %'")).await;
         cold.testbed.stop().await.unwrap();
     });
 }
@@ -69,8 +81,9 @@ fn archive_keeps_live_records_and_the_gauges_count_them() {
         check_day(&cold, &topic, 0, "duplicate").await;
         wait_until("the gauges of the cold tier", Duration::from_secs(30), || async {
             let text = metrics(&url).await;
-            let gauges = ["dedup_segment_rows", "dedup_segment_size_bytes"].map(|name| series(&text, name, &["state=\"cold\""]));
-            if gauges == [10.0, 8192.0] { Ok(()) } else { Err(format!("{gauges:?}")) }
+            let gauges =
+                ["dedup_segments", "dedup_segment_rows", "dedup_segment_size_bytes"].map(|name| series(&text, name, &["state=\"cold\""]));
+            if gauges == [1.0, 10.0, 8192.0] { Ok(()) } else { Err(format!("{gauges:?}")) }
         })
         .await;
         cold.testbed.stop().await.unwrap();
@@ -95,9 +108,55 @@ fn publish_takes_up_the_archive_of_a_killed_janitor() {
     });
 }
 
-/// Covers `expire`, and then `drop_archives`, `drop_filters` and `trim_segments`.
+/// Returns a home whose first segment is archived, and the topic of its keys.
+async fn home_with_archive() -> (Cold, String) {
+    let mut cold = Cold::start("warm_ms = 0\n").await;
+    let topic = long_topic(&cold).await;
+    check_day(&cold, &topic, 0, "first").await;
+    cold.next_day().await;
+    (cold, topic)
+}
+
 #[test]
-fn an_expired_archive_stays_for_the_margin_and_then_leaves_nothing() {
+fn trim_segments_deletes_the_row_of_an_archived_segment() {
+    run(async {
+        let (cold, topic) = home_with_archive().await;
+        cold.wait_for("SELECT NOT EXISTS (SELECT FROM dedup.segments WHERE segment_id = 1)").await;
+        crate::inbox::forget(&cold.url(), &topic, "eu:0-0").await;
+        cold.wait_for("SELECT ARRAY(SELECT place FROM dedup.tombstones) = '{-1}'").await;
+        let replies = check_all(&cold.url(), &topic, (0..10).map(|n| format!("eu:0-{n}"))).await;
+        all_are(&replies[..1], "first");
+        all_are(&replies[1..], "duplicate");
+        cold.testbed.stop().await.unwrap();
+    });
+}
+
+#[test]
+fn drop_filters_leaves_only_the_filter_of_the_archive() {
+    run(async {
+        let (cold, _) = home_with_archive().await;
+        cold.wait_for("SELECT ARRAY(SELECT DISTINCT place FROM dedup.filter_chunks FULL JOIN dedup.filters USING (filter_id)) = '{-1}'")
+            .await;
+        cold.testbed.stop().await.unwrap();
+    });
+}
+
+#[test]
+fn drop_archives_deletes_the_inputs_of_a_merge() {
+    run(async {
+        let (mut cold, topic) = home_with_archive().await;
+        for day in 1..4 {
+            check_day(&cold, &topic, day, "first").await;
+            cold.next_day().await;
+        }
+        cold.wait_for("SELECT ARRAY(SELECT DISTINCT level FROM dedup.blocks FULL JOIN dedup.archives USING (archive_id)) = '{1}'").await;
+        check_day(&cold, &topic, 0, "duplicate").await;
+        cold.testbed.stop().await.unwrap();
+    });
+}
+
+#[test]
+fn expire_keeps_an_archive_for_the_margin_and_then_nothing_of_it_is_left() {
     run(async {
         let mut cold = Cold::start("warm_ms = 0\ndrop_margin_ms = 259200000\n").await;
         let topic = topic_with(&cold.url(), "expiring", json!({"window_ms": 2 * DAY_MS})).await;
@@ -117,17 +176,15 @@ fn an_expired_archive_stays_for_the_margin_and_then_leaves_nothing() {
 }
 
 #[test]
-fn sweep_imports_and_sweep_moves_discard_only_abandoned_work() {
+fn sweep_imports_discards_only_abandoned_imports() {
     run(async {
         let mut cold = Cold::start("").await;
         let start_import =
             "WITH i AS (INSERT INTO dedup.imports (import_id, bytes, touched_ms) VALUES (gen_random_uuid(), 0, dedup.now_ms())
                             RETURNING number) SELECT FROM i";
-        let start_move = "INSERT INTO dedup.moves (prefix, source, homes, run, state, touched_ms)
-                          VALUES ('eu', 'eu', '{a,b}', gen_random_uuid(), 'copied', dedup.now_ms() + 1000)";
-        execute(&cold, &format!("{start_import}; SELECT dedup.create_staging_v1(1); {start_move}")).await;
+        execute(&cold, &format!("{start_import}; SELECT dedup.create_staging_v1(1)")).await;
         cold.forward(DAY * 6).await;
-        cold.wait_for("SELECT NOT EXISTS (SELECT FROM dedup.moves)").await;
+        cold.settled().await;
         execute(&cold, &format!("{start_import}; SELECT dedup.create_staging_v1(2)")).await;
         assert_eq!(value::<i64>(&cold, "SELECT count(*) FROM dedup.imports").await, 2);
 
@@ -137,6 +194,20 @@ fn sweep_imports_and_sweep_moves_discard_only_abandoned_work() {
             value::<Vec<i32>>(&cold, "ARRAY(SELECT number FROM dedup.imports WHERE to_regclass('dedup.import_s2') IS NOT NULL)").await,
             [2]
         );
+        cold.testbed.stop().await.unwrap();
+    });
+}
+
+#[test]
+fn sweep_moves_cancels_an_abandoned_move() {
+    run(async {
+        let mut cold = Cold::start("").await;
+        let start_move = "INSERT INTO dedup.moves (prefix, source, homes, run, state, touched_ms)
+                          VALUES ('eu', 'eu', '{a,b}', gen_random_uuid(), 'copied', dedup.now_ms())";
+        execute(&cold, start_move).await;
+        assert!(!value::<bool>(&cold, "dedup.sweep_moves_v1()").await);
+        cold.forward(DAY * 6).await;
+        cold.wait_for("SELECT NOT EXISTS (SELECT FROM dedup.moves)").await;
         cold.testbed.stop().await.unwrap();
     });
 }

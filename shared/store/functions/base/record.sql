@@ -196,7 +196,8 @@ CREATE OR REPLACE FUNCTION dedup.is_last_attempt(meta int, rules int) RETURNS bo
 GRANT EXECUTE ON FUNCTION dedup.forever(), dedup.is_running(int), dedup.is_open(int),
   dedup.is_done(int), dedup.is_released(int), dedup.is_check(int), dedup.attempt_of(int),
   dedup.archive_flags(int), dedup.present_until(int, bigint, bigint), dedup.holds_on_lapse(int),
-  dedup.machine_rules(), dedup.is_machine(int), dedup.is_last_attempt(int, int)
+  dedup.machine_rules(), dedup.is_machine(int), dedup.is_last_attempt(int, int),
+  dedup.has_receipt(int)
   TO dedup_service, dedup_janitor;
 
 -- The request hash of a row that reconciliation copied from an archive in order to extend its window.

@@ -78,6 +78,14 @@ BEGIN
     SELECT v_total + count(*) INTO v_total FROM deleted;
     EXIT WHEN v_total >= p_limit;
   END LOOP;
+  -- A forget in an archive also writes a tombstone for its segment, even if that is long gone.
+  WITH deleted AS (
+    DELETE FROM dedup.tombstones t WHERE t.ctid = ANY (ARRAY(
+      SELECT x.ctid FROM dedup.tombstones x
+       WHERE x.place > 0 AND x.place < (SELECT min(g.segment_id) FROM dedup.segments g)
+       LIMIT p_limit - v_total))
+    RETURNING 1)
+  SELECT v_total + count(*) INTO v_total FROM deleted;
   RETURN v_total;
 END $$;
 

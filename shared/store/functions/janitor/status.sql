@@ -45,12 +45,12 @@ CREATE OR REPLACE FUNCTION dedup.segments_v1(OUT place int, OUT state text, OUT 
     FROM dedup.archives a
     LEFT JOIN dedup.filters f ON f.filter_id = a.filter_id $$;
 
--- The gauges for each state of a segment. The keys of cold segments are counted in their archives,
--- and those of other segments are Postgres's estimate.
+-- The gauges for each state of a segment. A cold segment and its keys are counted as its archive,
+-- and the keys of other segments are Postgres's estimate.
 CREATE OR REPLACE FUNCTION dedup.sizes_by_state()
   RETURNS TABLE (state text, segments bigint, keys bigint, bytes bigint) LANGUAGE sql AS $$
   WITH parts (state, segments, keys, bytes) AS (
-    SELECT CASE s.state WHEN 'next' THEN 'prepared' ELSE s.state END, 1,
+    SELECT CASE s.state WHEN 'next' THEN 'prepared' ELSE s.state END, (s.state <> 'cold')::int,
            (SELECT greatest(c.reltuples, 0)::bigint FROM pg_class c
              WHERE c.oid = t.claims AND s.state <> 'cold'),
            coalesce(pg_total_relation_size(t.claims), 0) + coalesce(pg_total_relation_size(t.results), 0)
@@ -58,7 +58,7 @@ CREATE OR REPLACE FUNCTION dedup.sizes_by_state()
            LATERAL (SELECT to_regclass('dedup.claims_s' || s.segment_id) AS claims,
                            to_regclass('dedup.results_s' || s.segment_id) AS results) t
     UNION ALL
-    SELECT 'cold', 0, a.keys, dedup.archive_bytes(a) FROM dedup.archives a WHERE a.state = 'live')
+    SELECT 'cold', 1, a.keys, dedup.archive_bytes(a) FROM dedup.archives a WHERE a.state = 'live')
   SELECT w.state, coalesce(sum(p.segments), 0), coalesce(sum(p.keys), 0)::bigint,
          coalesce(sum(p.bytes), 0)::bigint
     FROM unnest(ARRAY['prepared', 'open', 'sealed', 'frozen', 'cold']) w(state)

@@ -1,4 +1,4 @@
-//! Deletes the rows that describe dropped segments.
+//! Deletes the rows that describe segments without tables. An archive does not need the row of its segment.
 
 use super::cleanup::{Cleanup, Page};
 use crate::segments::context::Context;
@@ -7,7 +7,7 @@ use crate::segments::error::SegmentError;
 /// The newest rows stay, so that no id is used twice. Tombstones are found through their segment's row.
 const DELETE: &str = "
     DELETE FROM dedup.segments s
-     WHERE state = 'dropped' AND NOT parted AND segment_id < (SELECT current_segment FROM dedup.layout)
+     WHERE state IN ('cold', 'dropped') AND NOT parted AND segment_id < (SELECT current_segment FROM dedup.layout)
        AND NOT EXISTS (SELECT FROM dedup.tombstones t WHERE t.place = s.segment_id) /* dedup: sweep segments */";
 
 pub(super) struct TrimSegments;
