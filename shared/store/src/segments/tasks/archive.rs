@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use dedup_core::{Digest, Key72, KeyDetails, Record, decode_time};
+use dedup_core::{Digest, Fingerprint, InboxDetails, InboxReceipt, Key72, KeyDetails, decode_time};
 use futures_util::{StreamExt, stream};
 use tokio_postgres::{Row, Transaction};
 
@@ -14,7 +14,7 @@ use crate::segments::layout::Change;
 use crate::segments::pace::Pace;
 
 /// Rows that are read at a time.
-const PAGE_ROWS: i32 = 20_000;
+const PAGE_ROWS: i32 = 10_000;
 
 /// Until the freeze is settled, older transactions can still change the segment.
 const FIND_DUE: &str = "
@@ -111,8 +111,11 @@ impl FrozenSegment {
     }
 
     async fn sorted_keys<'a>(self, tx: &'a Transaction<'a>, rounding: Rounding) -> Result<SortedKeys<'a>, SegmentError> {
+        // Most of the time goes into sorting and sending values, and a null costs almost none.
         let sql = format!(
-            "SELECT digest, expires, meta, fingerprint, request_hash, first_seen {} ORDER BY digest /* dedup: archive */",
+            "SELECT digest, expires, meta, nullif(fingerprint, 0),
+                    CASE WHEN dedup.has_receipt(meta) THEN request_hash END, CASE WHEN dedup.has_receipt(meta) THEN first_seen END
+             {} ORDER BY digest /* dedup: archive */",
             self.live_rows()
         );
         let portal = tx.bind(&sql, &[&rounding.horizon_ms]).await?;
@@ -126,12 +129,14 @@ impl FrozenSegment {
 
     fn archived_key(self, row: &Row, rounding: Rounding) -> Result<ArchivedKey, tokio_postgres::Error> {
         let time = |column: usize| row.try_get(column).map(|stored| decode_time(self.origin_ms, stored));
-        let meta = row.try_get(2)?;
-        let (_, receipt) = Record::unpack_request(row.try_get(4)?, meta);
+        let inbox = match row.try_get::<_, Option<i64>>(4)? {
+            Some(receipt) => Some(InboxDetails { receipt: InboxReceipt(receipt), first_seen_ms: time(5)? }),
+            None => None,
+        };
         Ok(ArchivedKey {
             key: Key72::of(&Digest(row.try_get(0)?)),
-            class: Class::of_meta(rounding.apply(time(1)?), meta),
-            details: KeyDetails::of_record(row.try_get(3)?, receipt, time(5)?),
+            class: Class::of_meta(rounding.apply(time(1)?), row.try_get(2)?),
+            details: KeyDetails { fingerprint: row.try_get::<_, Option<i32>>(3)?.and_then(Fingerprint::from_stored), inbox },
         })
     }
 }
