@@ -68,8 +68,9 @@ fn slow_batch_shapes_are_measured() {
 #[test]
 fn slow_the_erasure_of_results_is_measured() {
     run(async {
-        let rows = rows_of(&mut bench(&["cleanup"])).await;
-        assert!(rows.len() == 2 && rows.iter().all(|row| row["value"].as_f64() > Some(0.0)), "{rows:?}");
+        // Longer than the janitor's pause between rounds.
+        let rows = rows_of(dedup_command().args(["bench", "cleanup", "--seconds", "8", "--rounds", "1"]).kill_on_drop(true)).await;
+        assert!(rows.len() == 4 && rows.iter().all(|row| row["value"].as_f64() > Some(0.0)), "{rows:?}");
     });
 }
 

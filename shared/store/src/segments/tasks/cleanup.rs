@@ -14,7 +14,7 @@ use crate::segments::pace::Pace;
 /// After this time, a clean-up lets the other tasks run before it continues.
 const BUDGET: Duration = Duration::from_secs(1);
 /// A clean-up rests half of the time, unless it has had a backlog for this long. Otherwise its table could grow without limit.
-const BEHIND_MAX: Duration = Duration::from_secs(60);
+const BEHIND_MAX: Duration = Duration::from_secs(10);
 /// The usual number of small rows in one transaction.
 pub(super) const PAGE_ROWS: i32 = 2_000;
 
