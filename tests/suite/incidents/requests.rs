@@ -1,5 +1,6 @@
 //! A home is `up` only while its requests can succeed.
 
+use std::collections::HashMap;
 use std::time::Duration;
 
 use dedup_testbed::{Options, Testbed, wait_until};
@@ -121,6 +122,16 @@ fn a_crash_invents_no_sql_verdicts() {
     });
 }
 
+/// Returns what Postgres has logged since both sessions of the janitor began this round.
+fn after_round(log: &str, round: usize) -> Option<String> {
+    let (mut lines, mut rounds_by_pid) = (log.lines(), HashMap::<&str, usize>::new());
+    while rounds_by_pid.values().filter(|rounds| **rounds >= round).count() < 2 {
+        let line = lines.find(|line| line.contains("dedup: activity"))?;
+        *rounds_by_pid.entry(line.split(['[', ']']).nth(1).unwrap()).or_default() += 1;
+    }
+    Some(lines.collect::<Vec<_>>().join("\n"))
+}
+
 #[test]
 fn slow_an_idle_home_gets_few_calls() {
     run(async {
@@ -128,12 +139,14 @@ fn slow_an_idle_home_gets_few_calls() {
         options.postgres_settings.push(("log_statement".into(), "all".into()));
         let testbed = Testbed::start(options).await.unwrap();
         // The janitor's own calls are the clock, so that the machine's speed cannot change the result.
-        let log = wait_until("four rounds of the janitor", Duration::from_secs(90), || async {
+        let idle = wait_until("four rounds in both sessions of the janitor", Duration::from_secs(90), || async {
             let log = std::fs::read_to_string(testbed.region("eu").postgres.log_path()).unwrap();
-            if log.matches("dedup: activity").count() >= 4 { Ok(log) } else { Err(String::new()) }
+            match [3, 4].map(|round| after_round(&log, round)) {
+                [Some(idle), Some(_)] => Ok(idle),
+                _ => Err(String::new()),
+            }
         })
         .await;
-        let idle = log.splitn(4, "dedup: activity").last().unwrap();
         assert!(idle.contains("dedup: pulse") && !idle.contains("dedup: heartbeat") && !idle.contains("dedup: trim"), "{idle}");
         testbed.stop().await.unwrap();
     });
