@@ -14,9 +14,12 @@ test('the next URL gets the same request after a timeout, a 503 or a lost respon
       relay(t, fault),
     ),
   );
-  const client = connect({ url: [...relays.map(({ url }) => url), service], timeoutMs: 2000 });
+  const idsAt = ({ calls }) => calls.flatMap(({ path, body }) => (body && path.includes(topic) ? body.request_id : []));
+  // The last URL works only once every relay has read a request, so the timeout cannot cut that short on a busy machine.
+  const last = await relay(t, () => (relays.every((faulty) => idsAt(faulty).length > 0) ? undefined : OUTAGE));
+  const client = connect({ url: [...relays, last].map(({ url }) => url), timeoutMs: 2000 });
   assert.equal((await client.check(topic, 'a')).verdict, 'first');
-  assert.equal(new Set(relays.map(({ calls }) => calls[0].body.request_id)).size, 1);
+  assert.equal(new Set([...relays, last].flatMap(idsAt)).size, 1);
   assert.equal((await client.check(topic, 'a')).verdict, 'duplicate');
 });
 
