@@ -88,7 +88,7 @@ impl Import<'_> {
         let (header, end) = &self.input.header_and_end().with_context(|| self.input.name.clone())?;
         let source = header.source.as_ref().filter(|_| checks::is_restorable(header, self.home.connection.secret_id()));
         let mut lines = self.validate_export(header, end, source, scopes).await?;
-        // Releases up to 0.3.0 did not export the first time.
+        // Files from releases up to 0.3.0 have no `archived_until_ms`.
         let seen_until_ms = header.archived_until_ms.or((end.short_digests > 0).then_some(header.exported_at_ms));
         let mut origin = Origin { seen_until_ms, restore: None };
         let replaced = source.filter(|_| header.home == self.home.name);

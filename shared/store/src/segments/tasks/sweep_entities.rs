@@ -14,7 +14,6 @@ impl Cleanup for SweepEntities {
 
     async fn next_page(&mut self, context: &mut Context) -> Result<Page, SegmentError> {
         let rows = context.scalar("SELECT dedup.sweep_entities_v1($1) /* dedup: sweep entities */", &[&PAGE_ROWS]).await?;
-        context.reached("entities.swept");
         Ok(Page::of(rows, PAGE_ROWS))
     }
 
