@@ -115,8 +115,9 @@ class Janitors:
         self._now_ms += DAY_MS + 3_600_000
         self._home.freeze_clock(self._now_ms)
         return (
-            f"to_regclass('dedup.claims_s{segment}') IS NULL AND NOT EXISTS (SELECT FROM dedup.segments"
-            f" WHERE segment_id = {segment} AND (state <> 'cold' OR parted))"
+            f"to_regclass('dedup.claims_s{segment}') IS NULL AND NOT EXISTS ("
+            f"SELECT FROM dedup.segments WHERE segment_id = {segment}"
+            " AND (state <> 'cold' OR parted))"
         )
 
     def run(self, release: Deployment, until: str) -> None:
