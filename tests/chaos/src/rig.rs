@@ -20,11 +20,17 @@ pub struct Rig {
     pub scratch: PathBuf,
     /// Index of the primary among the nodes of each home that has failed over.
     primaries: Mutex<BTreeMap<String, usize>>,
-    /// How far each home's clock was moved, ms.
-    shifts: Mutex<BTreeMap<String, i64>>,
+    shifts: Mutex<BTreeMap<String, ClockShift>>,
     pub evidence: Mutex<BTreeMap<&'static str, u64>>,
     /// In front of the instances, if callers come through proxies.
     pub fronts: Vec<Proxy>,
+}
+
+/// How far a home's clock was moved.
+#[derive(Debug, Default, Clone, Copy)]
+struct ClockShift {
+    total_ms: i64,
+    highest_ms: i64,
 }
 
 impl Rig {
@@ -108,15 +114,27 @@ impl Rig {
     pub async fn shift_clock(&self, region: &Region, by_ms: i64) -> anyhow::Result<()> {
         let total = {
             let mut shifts = self.shifts.lock().expect("no panic while held");
-            let total = shifts.entry(region.name.clone()).or_default();
-            *total += by_ms;
-            *total
+            let shift = shifts.entry(region.name.clone()).or_default();
+            shift.total_ms += by_ms;
+            shift.highest_ms = shift.highest_ms.max(shift.total_ms);
+            shift.total_ms
         };
         let sql = format!(
             "CREATE OR REPLACE FUNCTION dedup.now() RETURNS timestamptz LANGUAGE sql VOLATILE PARALLEL SAFE \
              AS $$ SELECT clock_timestamp() + interval '{total} milliseconds' $$"
         );
         region.postgres.connect("dedup_owner").await.batch_execute(&sql).await?;
+        Ok(())
+    }
+
+    /// Moves each clock that was set back beyond every time that it has shown.
+    pub async fn undo_backward_shifts(&self) -> anyhow::Result<()> {
+        for region in self.testbed.regions() {
+            let shift = self.shifts.lock().expect("no panic while held").get(&region.name).copied().unwrap_or_default();
+            if shift.total_ms < shift.highest_ms {
+                self.shift_clock(region, shift.highest_ms - shift.total_ms).await?;
+            }
+        }
         Ok(())
     }
 }

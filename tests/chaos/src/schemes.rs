@@ -46,6 +46,8 @@ impl Seen {
         }
         let mut all = std::mem::take(&mut *self.told.lock().expect("no panic while held"));
         all.initial = "off".into();
+        // While a clock is behind, a lease that had expired runs again, and its key is listed as in progress.
+        rig.undo_backward_shifts().await?;
         read_held(world, &mut all.held).await;
         let entities = std::mem::take(&mut *self.asked.lock().expect("no panic while held"));
         for (machine, name) in entities {
