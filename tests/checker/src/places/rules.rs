@@ -63,7 +63,12 @@ impl Places {
     }
 
     /// A5: what an instance said may have reached the home is the home's to decide, until that has answered.
+    ///
+    /// It does not apply to `eventual` topics, where the receiving region always decides. A history shows the mode only in the name.
     fn made_provisional(&self, op: &Op, ops: &[Op]) -> Option<Violation> {
+        if topic(op).ends_with("-eventual") {
+            return None;
+        }
         let answer = op.answer().filter(|a| !a.decided_in.is_empty() && is_question(op) && !op.call.request.is_empty())?;
         // (A later attempt that was refused tells nothing of an earlier one.)
         let tells = |o: &&Op| !matches!(o.out, Out::No(_));
