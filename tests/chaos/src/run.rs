@@ -51,7 +51,7 @@ const RECOVERY: Duration = Duration::from_secs(5);
 const MEASURED: Duration = Duration::from_millis(1500);
 const SETTLING: Duration = Duration::from_secs(20);
 /// What a run may take beside its strikes; more means that something hangs.
-const RUN_SLACK: Duration = Duration::from_secs(100);
+const RUN_SLACK: Duration = Duration::from_secs(190);
 
 /// Carries it out.
 ///

@@ -35,6 +35,8 @@ pub fn four_with_patroni(options: &mut Options, scratch: &Path) -> anyhow::Resul
 pub fn unconverted(options: &mut Options, scratch: &Path) -> anyhow::Result<()> {
     replicated(options, scratch)?;
     hasty_janitor(options, scratch)?;
+    // The idle rounds of four janitors would take the CPU time that the command needs.
+    options.extra_tables = options.extra_tables.replace("\npause_ms = 50\n", "\npause_ms = 250\n");
     options.prepare_reshard("eu", &SHARDS);
     Ok(())
 }
