@@ -69,6 +69,8 @@ pub struct Fault {
     pub(crate) decided_elsewhere: bool,
     /// A janitor archives what was granted so long ago.
     pub(crate) archived_after_ms: Option<u64>,
+    /// How much longer than planned its strikes may take.
+    pub(crate) overrun_s: u64,
     /// The first prefix ends up in [`SHARDS`], and all topics are `strong`.
     pub(crate) is_sharded: bool,
     pub(crate) fronts: Fronts,
@@ -92,6 +94,7 @@ const fn row(name: &'static str, row: &'static str, what: &'static str, strike: 
         deciders_well: false,
         decided_elsewhere: false,
         archived_after_ms: None,
+        overrun_s: 0,
         is_sharded: false,
         fronts: Fronts::None,
         prepare: |_, _| Ok(()),
@@ -380,6 +383,8 @@ pub const FAULTS: &[Fault] = &[
     Fault {
         is_sharded: true,
         archived_after_ms: Some(layout::WARM_MS),
+        // Its one strike runs the command four times.
+        overrun_s: 90,
         ..row(
             "reshard",
             "–",

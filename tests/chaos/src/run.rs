@@ -51,7 +51,7 @@ const RECOVERY: Duration = Duration::from_secs(5);
 const MEASURED: Duration = Duration::from_millis(1500);
 const SETTLING: Duration = Duration::from_secs(20);
 /// What a run may take beside its strikes; more means that something hangs.
-const RUN_SLACK: Duration = Duration::from_secs(190);
+const RUN_SLACK: Duration = Duration::from_secs(100);
 
 /// Carries it out.
 ///
@@ -79,7 +79,7 @@ pub async fn run(plan: &Plan) -> anyhow::Result<Report> {
         sabotage::apply(&testbed, sabotage).await?;
     }
     let whole = with_servers(plan, testbed, recorder, scratch.clone(), began);
-    let report = match tokio::time::timeout(plan.strikes_for + RUN_SLACK, whole).await {
+    let report = match tokio::time::timeout(plan.strikes_for + Duration::from_secs(plan.fault.overrun_s) + RUN_SLACK, whole).await {
         Ok(report) => report,
         Err(_) => Err(anyhow::anyhow!("the run did not end")),
     };
