@@ -85,11 +85,6 @@ impl Connector {
         }
     }
 
-    /// Whether another server can replace an unreachable one.
-    pub fn can_fail_over(&self) -> bool {
-        !matches!(self.kind, Kind::Server(_))
-    }
-
     /// Creates a connection to the current primary or cluster.
     pub async fn connect(&self) -> RedisResult<Connection> {
         match &self.kind {
