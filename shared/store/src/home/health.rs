@@ -78,7 +78,7 @@ impl Health {
         }
     }
 
-    fn is_up(&self) -> bool {
+    pub fn is_up(&self) -> bool {
         self.status.load().state == State::Up
     }
 

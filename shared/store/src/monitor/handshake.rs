@@ -113,7 +113,7 @@ impl Monitor {
     }
 
     /// Waits until the standbys confirm the primary, which takes some seconds after a promotion.
-    async fn await_confirmation(&self, feed: &Feed) -> Result<(), DownReason> {
+    pub(super) async fn await_confirmation(&self, feed: &Feed) -> Result<(), DownReason> {
         let began = Instant::now();
         while !self.call(call_heartbeat(&feed.client, || feed.warnings())).await? {
             self.home.health.set_down(&DownReason::Unconfirmed);

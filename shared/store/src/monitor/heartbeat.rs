@@ -31,6 +31,10 @@ impl Monitor {
             if is_report_urgent {
                 report_read = Some(self.read_fallback_report(feed).await?);
             }
+            // A request may have found the primary unconfirmed, which a heartbeat does not show.
+            if session.has_been_up && !home.health.is_up() {
+                self.await_confirmation(feed).await?;
+            }
             home.health.set_up();
             session.has_been_up = true;
             self.report_progress(&feed.client, &mut session.reported).await;
