@@ -5,15 +5,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use actix_web::dev::Server;
+use actix_web::dev::{Server, Service as _};
+use actix_web::http::ConnectionType;
 use actix_web::rt::net::TcpStream;
 use actix_web::web::{self, Data, ServiceConfig};
 use actix_web::{App, HttpResponse, HttpServer};
 use dedup_client::{Error, RecordRef};
 use dedup_runtime::Environment;
 use dedup_runtime::config::TelemetryConfig;
+use dedup_runtime::drain::Drain;
 use dedup_runtime::metrics::{CONTENT_TYPE, Identity, Metrics, MetricsError, SERIES_MAX_DEFAULT};
-use dedup_runtime::{Shutdown, unread, whole_file};
+use dedup_runtime::{Shutdown, open_files, unread, whole_file};
 use dedup_store::{chain, longer_in_tests, watched};
 use hyper::header::HeaderName;
 use serde_json::json;
@@ -32,6 +34,9 @@ use crate::state::Proxy;
 
 /// Most connections open at once.
 const CONNECTIONS: usize = 25_000;
+const ADMIN_CONNECTIONS: usize = 64;
+/// The sockets to the client, the backend and the dedup service.
+const FILES_PER_CONNECTION: usize = 3;
 /// How long a client may take to send its request's head.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a client may take nothing of its answer.
@@ -103,7 +108,7 @@ async fn run(mut settings: Settings) -> Result<i32, ServeError> {
         room: Arc::new(Semaphore::new(settings.in_flight.saturating_mul(settings.rules.request_bytes).min(Semaphore::MAX_PERMITS))),
         works: TaskTracker::new(),
         runtime: Handle::current(),
-        draining: AtomicBool::new(false),
+        drain: Drain::default(),
         token_rejected: AtomicBool::new(false),
         settings,
     });
@@ -112,14 +117,12 @@ async fn run(mut settings: Settings) -> Result<i32, ServeError> {
     proxy.metrics.watch_missing_ids(&meter, settings.key_source.clone());
     let data = Data::from(Arc::clone(&proxy));
     let seen = Data::new(metrics.clone());
-    let (admin, admin_listen) = bind(settings.admin_listen, 1, settings.grace, {
-        let data = data.clone();
-        move |c| _ = c.app_data(data.clone()).app_data(seen.clone()).configure(meta)
-    })?;
+    let (admin_socket, socket) = (listen_on(settings.admin_listen)?, listen_on(settings.listen)?);
+    let (admin_listen, listen) = (admin_socket.local_addr()?, socket.local_addr()?);
+    let admin = http_server(&data, admin_socket, 1, ADMIN_CONNECTIONS, move |c| _ = c.app_data(seen.clone()).configure(meta))?;
     let workers = std::thread::available_parallelism().map_or(2, usize::from);
-    let (server, listen) = bind(settings.listen, workers, settings.grace, move |c| {
-        c.app_data(data.clone()).default_service(web::to(handle));
-    })?;
+    let connections = open_files::fit_connections(CONNECTIONS, FILES_PER_CONNECTION, ADMIN_CONNECTIONS);
+    let server = http_server(&data, socket.try_clone()?, workers, connections, |c| _ = c.default_service(web::to(handle)))?;
     if let Some(file) = &settings.ready_file {
         whole_file::write(file, &json!({ "listen": listen, "admin_listen": admin_listen }).to_string())?;
     }
@@ -133,8 +136,7 @@ async fn run(mut settings: Settings) -> Result<i32, ServeError> {
         () = service_check::run(&proxy) => {}
     }
     // First readiness goes off, then no connection is taken any more, then what was asked is answered.
-    proxy.draining.store(true, Ordering::Relaxed);
-    tokio::time::sleep(settings.drain).await;
+    proxy.drain.run(socket, settings.drain, settings.grace).await;
     let until = Instant::now() + settings.grace;
     handle.stop(true).await;
     _ = server.await;
@@ -193,18 +195,34 @@ async fn resolve_region(settings: &mut Settings) -> Result<String, ServeError> {
     Ok(region)
 }
 
-/// A listener's server, and its address.
-fn bind(
-    addr: SocketAddr,
+fn listen_on(addr: SocketAddr) -> Result<TcpListener, ServeError> {
+    TcpListener::bind(addr).map_err(|source| ServeError::Listen { addr, source })
+}
+
+fn http_server(
+    proxy: &Data<Proxy>,
+    listener: TcpListener,
     workers: usize,
-    grace: Duration,
+    connections: usize,
     paths: impl Fn(&mut ServiceConfig) + Clone + Send + 'static,
-) -> Result<(Server, SocketAddr), ServeError> {
-    let listener = TcpListener::bind(addr).map_err(|source| ServeError::Listen { addr, source })?;
-    let bound = listener.local_addr()?;
-    let server = HttpServer::new(move || App::new().configure(paths.clone()))
+) -> Result<Server, ServeError> {
+    let (grace, proxy) = (proxy.settings.grace, proxy.clone());
+    let app = move || {
+        let proxy = proxy.clone();
+        App::new().app_data(proxy.clone()).configure(paths.clone()).wrap_fn(move |request, inner| {
+            let (proxy, response) = (proxy.clone(), inner.call(request));
+            async move {
+                let mut response = response.await?;
+                if proxy.drain.has_begun() {
+                    response.response_mut().head_mut().set_connection_type(ConnectionType::Close);
+                }
+                Ok(response)
+            }
+        })
+    };
+    let server = HttpServer::new(app)
         .workers(workers)
-        .max_connections(CONNECTIONS / workers)
+        .max_connections((connections / workers).max(1))
         .client_request_timeout(longer_in_tests(HEAD_TIMEOUT))
         // Longer than the idle time of common clients and balancers, so that they close first.
         .keep_alive(Duration::from_secs(75))
@@ -220,7 +238,7 @@ fn bind(
         .tcp_nodelay(true)
         .disable_signals()
         .listen(listener)?;
-    Ok((server.run(), bound))
+    Ok(server.run())
 }
 
 fn meta(c: &mut ServiceConfig) {
@@ -232,7 +250,8 @@ fn meta(c: &mut ServiceConfig) {
 }
 
 async fn readyz(proxy: Data<Proxy>) -> HttpResponse {
-    let (mut response, word) = if proxy.draining.load(Ordering::Relaxed) {
+    proxy.drain.record_readiness_check();
+    let (mut response, word) = if proxy.drain.has_begun() {
         (HttpResponse::ServiceUnavailable(), "draining")
     } else if proxy.token_rejected.load(Ordering::Relaxed) {
         (HttpResponse::ServiceUnavailable(), "unauthenticated")

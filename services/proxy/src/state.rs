@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use dedup_runtime::drain::Drain;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio_util::task::TaskTracker;
@@ -28,8 +29,7 @@ pub struct Proxy {
     pub works: TaskTracker,
     /// Where they run.
     pub runtime: Handle,
-    /// Set on shutdown, so that `/readyz` fails.
-    pub draining: AtomicBool,
+    pub drain: Drain,
     /// Set while the service keeps returning 401, so that `/readyz` fails.
     pub token_rejected: AtomicBool,
 }

@@ -1,20 +1,22 @@
 //! What every handler needs: the store, the callers, the limits, the counters, and whether the process takes questions.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::{Duration, Instant};
 
 use actix_web::{HttpMessage, HttpRequest};
 use arc_swap::ArcSwap;
 use dedup_core::{HomeId, Limits, Op, Topic, TopicPolicy};
 use dedup_runtime::Traces;
+use dedup_runtime::drain::Drain;
 use dedup_runtime::metrics::Metrics;
 use dedup_store::{Rejection, RejectionKind, Store};
+use tokio::sync::SetOnce;
 
 use crate::auth::quota::Kind;
 use crate::auth::{self, Caller, Identified};
 use crate::dispatch::waiting::Waiting;
 use crate::http::backpressure::Unsent;
+use crate::http::body;
 use crate::http::concurrency_limit::Turns;
 use crate::http::connections::Connections;
 use crate::http::problem::{Code, Problem};
@@ -63,7 +65,9 @@ pub struct Service {
     pub lookups: Turns,
     /// When the process began to serve.
     pub started: Instant,
-    phase: AtomicU8,
+    /// Set once every home has been tried.
+    pub has_started: SetOnce<()>,
+    pub drain: Drain,
 }
 
 /// Everything a [`Service`] is made of.
@@ -135,7 +139,8 @@ impl Service {
             lists: Turns::new(LISTS.0, LISTS.1),
             lookups: Turns::new(LOOKUPS.0, LOOKUPS.1),
             started: Instant::now(),
-            phase: AtomicU8::new(0),
+            has_started: SetOnce::new(),
+            drain: Drain::default(),
         }
     }
 
@@ -145,15 +150,11 @@ impl Service {
     }
 
     pub fn phase(&self) -> Phase {
-        match self.phase.load(Ordering::Relaxed) {
-            0 => Phase::Starting,
-            1 => Phase::Serving,
-            _ => Phase::Draining,
+        match (self.drain.has_begun(), self.has_started.initialized()) {
+            (true, _) => Phase::Draining,
+            (false, true) => Phase::Serving,
+            (false, false) => Phase::Starting,
         }
-    }
-
-    pub fn set_phase(&self, phase: Phase) {
-        self.phase.store(phase as u8, Ordering::Relaxed);
     }
 
     /// What callers may send.
@@ -242,12 +243,7 @@ impl Service {
 
     /// Rejects a batch with too many items.
     pub fn check_batch(&self, items: usize) -> Result<(), Problem> {
-        let max = self.limits().batch_items;
-        if items > max {
-            return Err(Problem::new(Code::BatchTooLarge, format!("a batch may have at most {max} items, but this one has {items}"))
-                .with("max", max));
-        }
-        Ok(())
+        body::check_count(items, &self.limits())
     }
 
     /// Counts an item that could not be decided.

@@ -9,8 +9,10 @@
 
 mod clock;
 pub mod config;
+pub mod drain;
 pub mod logs;
 pub mod metrics;
+pub mod open_files;
 pub mod shutdown;
 pub mod tls;
 pub mod traces;

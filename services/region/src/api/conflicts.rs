@@ -14,6 +14,7 @@ use futures_util::future::join_all;
 use super::ok;
 use crate::auth::Caller;
 use crate::http::body;
+use crate::http::counted::Counted;
 use crate::http::paging::{Cursor, newest};
 use crate::http::problem::{Code, Problem};
 use crate::http::query::{Params, parameter};
@@ -175,16 +176,16 @@ pub async fn acknowledge_many(request: HttpRequest, payload: Payload, service: D
 async fn acknowledge_ids(
     service: &Service,
     caller: &Caller,
-    ids: &[String],
+    ids: &Counted<String>,
     by: Acknowledgement<'_>,
     deadline: Instant,
 ) -> Result<AcknowledgedManyBody, Problem> {
-    if ids.len() > IDS_MAX {
-        return Err(Problem::field("/ids", format_args!("must have at most {IDS_MAX} entries, has {}", ids.len())));
+    if ids.count > IDS_MAX {
+        return Err(Problem::field("/ids", format_args!("must have at most {IDS_MAX} entries, has {}", ids.count)));
     }
     let mut body = AcknowledgedManyBody::default();
     let mut by_home: BTreeMap<HomeId, BTreeMap<i64, &String>> = BTreeMap::new();
-    for id in ids {
+    for id in &ids.elements {
         match parse_id(service, id) {
             Some((home, number)) => by_home.entry(home).or_default().extend([(number, id)]),
             None => body.not_found.push(id.clone()),

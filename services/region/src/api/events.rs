@@ -65,7 +65,7 @@ pub async fn event_batch(
 ) -> Result<HttpResponse, Problem> {
     let begun = MachineCall::begin(&request, payload, &service, &path).await?;
     let batch: EventBatch<'_> = body::parse(&begun.body, service.limits().json_depth)?;
-    let mut items = body::parse_items::<EventItem<'_>>(batch.items, service.limits().json_depth)?;
+    let mut items = body::parse_items::<EventItem<'_>>(batch.items, &service.limits())?;
     let policy = begun.policy(&service, items.len()).await.map_err(|problem| problem.create_first(&path))?;
     let machine = definition(&policy)?;
     let parser = EventParser { store: &service.store, limits: service.limits(), policy: &policy, machine };

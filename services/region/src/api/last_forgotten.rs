@@ -27,9 +27,9 @@ pub async fn last_forgotten(
 ) -> Result<HttpResponse, Problem> {
     let Opened { caller, deadline, asked: body, policy } =
         open::<LastForgottenRequest>(&service, &request, payload, &path, Role::Use).await?;
-    service.check_batch(body.keys.len())?;
+    service.check_batch(body.keys.count)?;
     let group = parse_group(body.group.as_deref())?;
-    let keys = body.keys.iter().enumerate().map(|(index, key)| {
+    let keys = body.keys.elements.iter().enumerate().map(|(index, key)| {
         parse_key(key, &service.limits(), &policy, service.store.table()).map_err(|problem| problem.at(&format!("/keys/{index}")))
     });
     let keys = keys.collect::<Result<Vec<_>, _>>()?;

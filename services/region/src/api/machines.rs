@@ -42,7 +42,6 @@ impl MachineCall {
 
     /// The machine's policy, for so many events.
     pub async fn policy(&self, service: &Service, items: usize) -> Result<Arc<TopicPolicy>, Problem> {
-        service.check_batch(items)?;
         let policy = service.policy(&self.caller, self.topic.clone()).await?;
         self.caller.charge_keys(quota::Kind::Decide, items)?;
         Ok(policy)

@@ -27,6 +27,7 @@ pub async fn healthz() -> HttpResponse {
         (status = 503, body = Object, description = "The instance is starting or draining.")
     ))]
 pub async fn readyz(service: Data<Service>) -> HttpResponse {
+    service.drain.record_readiness_check();
     let (status, word) = match service.phase() {
         Phase::Starting => (HttpResponse::ServiceUnavailable(), "starting"),
         Phase::Serving => (HttpResponse::Ok(), "ready"),

@@ -41,7 +41,7 @@ pub async fn resolve_batch(
     service: Data<Service>,
 ) -> Result<HttpResponse, Problem> {
     let Opened { caller, deadline, asked, policy } = open::<ResolveBatch>(&service, &request, payload, &path, Role::Operate).await?;
-    let items = body::parse_items(&asked.items, service.limits().json_depth)?;
+    let items = body::parse_items(&asked.items, &service.limits())?;
     let keys = HeldKeys { r#as: asked.r#as, reason: asked.reason, group: asked.group, dry_run: asked.dry_run, items };
     let results = resolve_held(&service, &Opened { caller, deadline, asked: keys, policy }).await?;
 

@@ -6,12 +6,15 @@ use std::time::Duration;
 use actix_web::HttpRequest;
 use actix_web::http::header::{CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE};
 use actix_web::web::{BytesMut, Payload};
+use dedup_core::Limits;
 use futures_util::StreamExt;
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{IgnoredAny, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
+use crate::http::body_memory::{self, SMALL_BODY_BYTES};
+use crate::http::counted::Counted;
 use crate::http::problem::{Code, Problem};
 
 /// The parser's words for half of a surrogate pair.
@@ -56,21 +59,31 @@ pub async fn collect(request: &HttpRequest, mut payload: Payload, max: usize) ->
     if announced.is_some_and(|n| n > max) {
         return Err(too_large());
     }
-    let mut body = BytesMut::with_capacity(announced.unwrap_or(0));
-    let read = async {
-        while let Some(chunk) = payload.next().await {
-            let chunk = chunk.map_err(|e| Problem::new(Code::MalformedRequest, format!("failed to read the request body: {e}")))?;
-            if body.len() + chunk.len() > max {
-                return Err(too_large());
-            }
-            body.extend_from_slice(&chunk);
+    let deadline = tokio::time::Instant::now() + BODY_TIMEOUT;
+    let mut body = BytesMut::with_capacity(announced.unwrap_or(0).min(SMALL_BODY_BYTES));
+    while let Some(chunk) = tokio::time::timeout_at(deadline, payload.next()).await.map_err(|_| too_slow())? {
+        let chunk = chunk.map_err(|e| Problem::new(Code::MalformedRequest, format!("failed to read the request body: {e}")))?;
+        let length = body.len() + chunk.len();
+        if length > max {
+            return Err(too_large());
         }
-        Ok(())
-    };
-    match tokio::time::timeout(BODY_TIMEOUT, read).await {
-        Ok(done) => done.map(|()| body),
-        Err(_) => Err(Problem::new(Code::RequestTimeout, format!("the body did not arrive within {} s", BODY_TIMEOUT.as_secs()))),
+        if body.len() <= SMALL_BODY_BYTES && length > SMALL_BODY_BYTES {
+            let reservation = body_memory::reserve(request, announced.unwrap_or(max));
+            tokio::time::timeout_at(deadline, reservation).await.map_err(|_| no_memory())?;
+            body.reserve(announced.unwrap_or(0).saturating_sub(body.len()));
+        }
+        body.extend_from_slice(&chunk);
     }
+    Ok(body)
+}
+
+fn too_slow() -> Problem {
+    Problem::new(Code::RequestTimeout, format!("the body did not arrive within {} s", BODY_TIMEOUT.as_secs()))
+}
+
+fn no_memory() -> Problem {
+    let problem = Problem::new(Code::Overloaded, "too many large requests are in progress");
+    problem.with("applied", "no").with("retry", "any").with("retry_after_ms", 1000)
 }
 
 /// A `T` from a JSON object only: the derived parsers would take an array of the fields in order too, a wire format that nobody means.
@@ -103,15 +116,27 @@ pub fn parse<'a, T: Deserialize<'a>>(text: &'a [u8], depth_max: usize) -> Result
     parsed.map(|object| object.0).map_err(|first| check_depth(text, depth_max).err().unwrap_or_else(|| explain::<T>(text, &first)))
 }
 
-/// Parses the items of a batch, each by itself: a bad one is that item's problem. `Err`: it is no array, or too deep.
-pub fn parse_items<'a, T: Deserialize<'a>>(items: &'a RawValue, depth_max: usize) -> Result<Vec<Result<T, Problem>>, Problem> {
+/// Parses the items of a batch. An invalid item gets a problem of its own. Fails if `items` is no array, too long or too deep.
+pub fn parse_items<'a, T: Deserialize<'a>>(items: &'a RawValue, limits: &Limits) -> Result<Vec<Result<T, Problem>>, Problem> {
     let text = items.get();
-    if let Ok(all) = serde_json::from_str::<Vec<Object<T>>>(text) {
-        return Ok(all.into_iter().map(|object| Ok(object.0)).collect());
+    if let Ok(all) = serde_json::from_str::<Counted<Object<T>>>(text) {
+        check_count(all.count, limits)?;
+        return Ok(all.elements.into_iter().map(|object| Ok(object.0)).collect());
     }
-    check_depth(text.as_bytes(), depth_max.saturating_sub(1))?;
-    let raw: Vec<&'a RawValue> = serde_json::from_str(text).map_err(|_| Problem::field("/items", "must be an array"))?;
-    Ok(raw.into_iter().map(|item| parse(item.get().as_bytes(), depth_max)).collect())
+    check_depth(text.as_bytes(), limits.json_depth.saturating_sub(1))?;
+    let raw: Counted<&'a RawValue> = serde_json::from_str(text).map_err(|_| Problem::field("/items", "must be an array"))?;
+    check_count(raw.count, limits)?;
+    Ok(raw.elements.into_iter().map(|item| parse(item.get().as_bytes(), limits.json_depth)).collect())
+}
+
+/// Rejects a batch with too many items.
+pub fn check_count(items: usize, limits: &Limits) -> Result<(), Problem> {
+    let max = limits.batch_items;
+    if items > max {
+        let detail = format!("a batch may have at most {max} items, but this one has {items}");
+        return Err(Problem::new(Code::BatchTooLarge, detail).with("max", max));
+    }
+    Ok(())
 }
 
 fn check_depth(text: &[u8], max: usize) -> Result<(), Problem> {

@@ -13,9 +13,14 @@ use actix_tls::accept::rustls_0_23::TlsStream;
 use actix_web::HttpRequest;
 use actix_web::dev::Extensions;
 use actix_web::rt::net::TcpStream;
-use dedup_runtime::unread;
+use dedup_runtime::{open_files, unread};
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, recv};
+
+/// The socket, and the duplicate in [`Peer`].
+const FILES_PER_CONNECTION: usize = 2;
+/// The connections that the main listener accepts beyond the limit, and that the admin listener accepts in all.
+pub const SPARE_CONNECTIONS: usize = 64;
 
 /// Open connections, and their limit.
 #[derive(Debug)]
@@ -27,7 +32,9 @@ pub struct Connections {
 }
 
 impl Connections {
-    pub fn new(max: usize, stalled: Duration) -> Self {
+    /// Lowers `max` if the limit on open files would not leave `reserved_files` for the stores.
+    pub fn new(max: usize, reserved_files: usize, stalled: Duration) -> Self {
+        let max = open_files::fit_connections(max, FILES_PER_CONNECTION, reserved_files + 2 * SPARE_CONNECTIONS * FILES_PER_CONNECTION);
         Self { open: AtomicUsize::new(0), max, stalled }
     }
 
@@ -37,6 +44,11 @@ impl Connections {
 
     pub fn max(&self) -> usize {
         self.max
+    }
+
+    /// Whether spare connections are in use. Each response then closes its connection, so that health checks keep getting one.
+    pub fn is_over_limit(&self) -> bool {
+        self.open() > self.max
     }
 
     /// Keeps a new connection's peer with it. Where there are no descriptors left, nobody is known to have gone.

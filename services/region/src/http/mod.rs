@@ -2,8 +2,10 @@
 
 pub mod backpressure;
 pub mod body;
+mod body_memory;
 pub mod concurrency_limit;
 pub mod connections;
+pub mod counted;
 pub mod paging;
 pub mod problem;
 pub mod problem_pages;

@@ -1,6 +1,6 @@
 //! Binds one HTTP listener and selects its routes.
 
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,7 +18,16 @@ use crate::api;
 use crate::auth::certificate;
 use crate::auth::host_check::Gate;
 use crate::console::{self, Console};
+use crate::http::connections::SPARE_CONNECTIONS;
 use crate::service::Service;
+
+/// A server that has not been started yet.
+pub struct Bound {
+    pub server: Server,
+    pub addr: SocketAddr,
+    /// A duplicate of its listening socket, which keeps the port open until it is dropped.
+    pub socket: TcpListener,
+}
 
 /// One listener's server. The admin listener has health, metrics and the console and nothing else.
 pub fn bind(
@@ -28,9 +37,9 @@ pub fn bind(
     addr: SocketAddr,
     what: Paths,
     tls: Option<&Arc<Certificates>>,
-) -> Result<(Server, SocketAddr), ServeError> {
-    let listener = std::net::TcpListener::bind(addr).map_err(|source| ServeError::Listen { addr, source })?;
-    let bound = listener.local_addr()?;
+) -> Result<Bound, ServeError> {
+    let listener = TcpListener::bind(addr).map_err(|source| ServeError::Listen { addr, source })?;
+    let (bound, socket) = (listener.local_addr()?, listener.try_clone()?);
     let workers = match (what, config.process.http_workers) {
         (Paths::Meta, _) => 1,
         (_, 0) => std::thread::available_parallelism().map_or(2, usize::from),
@@ -39,6 +48,7 @@ pub fn bind(
     let data = service.clone();
     let console = console.clone();
     let connections = Arc::clone(&service.connections);
+    let connections_max = SPARE_CONNECTIONS + if what == Paths::Meta { 0 } else { connections.max() };
     let is_open = !config.knows_callers();
     // Where nobody is asked for a token, what can change something is for this machine alone.
     let has_console = what != Paths::Questions && (!is_open || addr.ip().is_loopback());
@@ -73,7 +83,7 @@ pub fn bind(
         })
     })
     .workers(workers)
-    .max_connections((config.limits.open_connections / workers).max(1))
+    .max_connections((connections_max / workers).max(1))
     .client_request_timeout(Duration::from_millis(config.limits.header_timeout_ms))
     // Longer than the idle time of common clients and balancers, so that they close first.
     .keep_alive(Duration::from_secs(75))
@@ -89,7 +99,7 @@ pub fn bind(
         Some(certificates) => server.listen_rustls_0_23(listener, certificates.server_config())?,
         None => server.listen(listener)?,
     };
-    Ok((server.run(), bound))
+    Ok(Bound { server: server.run(), addr: bound, socket })
 }
 
 /// What a listener answers.

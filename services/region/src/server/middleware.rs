@@ -1,8 +1,10 @@
-//! Wraps every request: traces it, counts its response and logs a rejection.
+//! Wraps every request: holds it during startup, traces it, counts its response and logs a rejection.
+
+use std::time::Duration;
 
 use actix_web::Error;
 use actix_web::dev::{ServiceRequest, ServiceResponse};
-use actix_web::http::Method;
+use actix_web::http::{ConnectionType, Method};
 use actix_web::web::Data;
 use opentelemetry::Context;
 
@@ -16,6 +18,8 @@ pub struct Begun {
     counts: bool,
     trace: Option<(Context, Method)>,
     scheme: &'static str,
+    /// During startup, how long it may wait for the first attempt to connect to the homes.
+    startup_wait: Option<Duration>,
 }
 
 impl Begun {
@@ -25,16 +29,26 @@ impl Begun {
         let traces = service.traces.as_ref().filter(|_| counts);
         let cx = traces.and_then(|traces| traces.begin(&Headers(request.headers()), "request"));
         let scheme = if request.app_config().secure() { "https" } else { "http" };
-        Self { counts, trace: cx.map(|cx| (cx, request.method().clone())), scheme }
+        let waits = counts && !service.has_started.initialized();
+        let startup_wait = waits.then(|| service.timeout_of(request.request()).unwrap_or_default());
+        Self { counts, trace: cx.map(|cx| (cx, request.method().clone())), scheme, startup_wait }
     }
 
     /// Has it answered.
     pub async fn answer(self, service: Data<Service>, answer: impl Answering) -> Result<ServiceResponse, Error> {
+        if let Some(wait) = self.startup_wait {
+            let _ = tokio::time::timeout(wait, service.has_started.wait()).await;
+        }
         let answered = match self.trace {
             None => answer.await,
             Some((cx, method)) => traced(cx, &method, self.scheme, answer).await,
         };
-        let answered = answered.map(|response| service.unsent.carry(response));
+        let mut answered = answered.map(|response| service.unsent.carry(response));
+        if let Ok(response) = &mut answered
+            && (service.drain.has_begun() || service.connections.is_over_limit())
+        {
+            response.response_mut().head_mut().set_connection_type(ConnectionType::Close);
+        }
         if let (true, Ok(response)) = (self.counts, &answered) {
             service.decisions.responded(response.status().as_u16());
         }

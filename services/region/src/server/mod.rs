@@ -7,13 +7,13 @@ mod reload;
 mod routes;
 mod setup;
 
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
 use std::time::Duration;
 
 use actix_web::dev::ServerHandle;
 use actix_web::web::Data;
-use dedup_runtime::config::Config;
+use dedup_runtime::config::{Config, ProcessConfig};
 use dedup_runtime::metrics::Metrics;
 use dedup_runtime::shutdown::Shutdown;
 use dedup_runtime::tls::Certificates;
@@ -23,9 +23,9 @@ use dedup_store::watched;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-use self::listener::{Paths, bind};
+use self::listener::{Bound, Paths, bind};
 use self::setup::{build, own_secret};
-use crate::service::{Phase, Service};
+use crate::service::Service;
 use crate::telemetry::metrics::watch_certificate;
 
 pub use self::error::ServeError;
@@ -65,13 +65,13 @@ async fn run(config: Config, reread: Reread, ready_file: Option<PathBuf>, state_
     let admin_tls = tls.as_ref().filter(|_| config.tls.as_ref().is_some_and(|tls| tls.admin));
     let admin = config.process.admin_listen.map(|addr| bind(&config, &service, &console, addr, Paths::Meta, admin_tls)).transpose()?;
     let paths = if admin.is_some() { Paths::Questions } else { Paths::Both };
-    let (server, addr) = bind(&config, &service, &console, config.process.listen, paths, tls.as_ref())?;
-    let addrs = (addr, admin.as_ref().map(|(_, addr)| *addr));
+    let Bound { server, addr, socket } = bind(&config, &service, &console, config.process.listen, paths, tls.as_ref())?;
+    let addrs = (addr, admin.as_ref().map(|admin| admin.addr));
     if let Some(file) = ready_file {
         write_ready(&file, &addrs)?;
     }
     tracing::info!(listen = %addrs.0, admin = addrs.1.map(|a| a.to_string()), "listening");
-    watched::spawn("become-ready", become_ready(service.clone(), stop.clone()));
+    watched::spawn("become-ready", become_ready(service.clone()));
     if let Some(certificates) = tls {
         watch_certificate(&service.metrics.meter("dedup"), &config.process.region, &certificates);
         watched::spawn("certificates", reload::certificates(certificates));
@@ -87,9 +87,8 @@ async fn run(config: Config, reread: Reread, ready_file: Option<PathBuf>, state_
         }
     });
     let handle = server.handle();
-    let drain = Duration::from_millis(config.process.drain_ms);
-    watched::spawn("drain", drain_on_stop(service.clone(), stop.clone(), handle, drain));
-    let admin = admin.map(|(server, _)| (server.handle(), watched::spawn_call("admin", server)));
+    watched::spawn("drain", drain_on_stop(service.clone(), stop.clone(), handle, socket, config.process.clone()));
+    let admin = admin.map(|Bound { server, .. }| (server.handle(), watched::spawn_call("admin", server)));
     server.await?;
     if let Some((handle, running)) = admin {
         // Last, so that readiness can be asked until the end.
@@ -134,27 +133,22 @@ fn write_ready(file: &std::path::Path, addrs: &Addrs) -> Result<(), std::io::Err
     dedup_runtime::whole_file::write(file, &text)
 }
 
-/// Ready as soon as every home was tried once: from then on each question has an answer or an honest refusal.
-async fn become_ready(service: Data<Service>, stop: CancellationToken) {
-    let tried = |h: &dedup_store::HomeHealth| h.tried;
-    while !service.store.homes().health().iter().all(tried) {
-        tokio::select! {
-            () = tokio::time::sleep(Duration::from_millis(10)) => {}
-            () = stop.cancelled() => return,
-        }
+/// Lets requests proceed as soon as every home has been tried once.
+async fn become_ready(service: Data<Service>) {
+    while !service.store.homes().health().iter().all(|home| home.tried) {
+        tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    if service.phase() == Phase::Starting {
-        service.set_phase(Phase::Serving);
-        tracing::info!("ready");
-    }
+    let topics = service.store.topics();
+    service.decisions.start_at_zero(&topics.names().iter().filter_map(|name| topics.known(name)).collect::<Vec<_>>());
+    let _ = service.has_started.set(());
+    tracing::info!("ready");
 }
 
-/// First readiness goes off, then no connection is taken any more, then what was asked is answered.
-async fn drain_on_stop(service: Data<Service>, stop: CancellationToken, handle: ServerHandle, drain: Duration) {
+/// Fails readiness checks, then stops accepting connections, and then finishes the requests in progress.
+async fn drain_on_stop(service: Data<Service>, stop: CancellationToken, handle: ServerHandle, socket: TcpListener, config: ProcessConfig) {
     stop.cancelled().await;
-    service.set_phase(Phase::Draining);
     tracing::info!("draining");
-    tokio::time::sleep(drain).await;
+    service.drain.run(socket, Duration::from_millis(config.drain_ms), Duration::from_millis(config.shutdown_grace_ms)).await;
     service.waiting.shut_down();
     handle.stop(true).await;
 }

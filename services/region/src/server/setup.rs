@@ -25,6 +25,11 @@ use crate::service::{Parts, Service};
 use crate::stats::recorder::Recorder;
 use crate::telemetry::metrics::{Decisions, Edge, Sources, watch_edges, watch_tiers};
 
+/// The monitor, the operators' and the journal's connections, overlapping attempts to reconnect, and checks of other hosts.
+const OTHER_CONNECTIONS_PER_HOME: usize = 16;
+/// Enough for a cluster's nodes while a new connection replaces the old one.
+const REDIS_CONNECTIONS: usize = 32;
+
 /// The secret: the configuration's, or the own home's. Waits for a home that cannot be reached; `None` when told to stop meanwhile.
 pub async fn own_secret(config: &Config, stop: &CancellationToken) -> Result<Option<Secret>, ServeError> {
     let configured = config.secret.as_ref().map(|s| Secret::new(*s.expose_bytes()));
@@ -169,7 +174,8 @@ pub fn build(
         Recorder::start(store.clone(), Arc::clone(&decisions.unrecorded), &config.process.region, config.process.instance.clone());
     let console = Console::new(store.table());
     let stalled = Duration::from_millis(config.limits.stalled_ms);
-    let connections = Arc::new(Connections::new(config.limits.open_connections, stalled));
+    let home_files: usize = config.homes.iter().map(|home| home.connections + OTHER_CONNECTIONS_PER_HOME).sum();
+    let connections = Arc::new(Connections::new(config.limits.open_connections, home_files + REDIS_CONNECTIONS, stalled));
     let unsent = Arc::new(Unsent::new(config.limits.unsent_bytes));
     let waiting = Arc::default();
     watch_edges(&meter, &config.process.region, &connections, &unsent, &waiting);

@@ -8,6 +8,7 @@ mod edge;
 mod events;
 mod gauges;
 mod sql_callers;
+mod startup;
 mod tally;
 
 use std::collections::HashMap;

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::time_text;
+use crate::http::counted::Counted;
 
 /// One of the two conflicting grants, as it was when the conflict was detected.
 #[derive(Debug, Serialize, ToSchema)]
@@ -124,7 +125,8 @@ pub struct AcknowledgedBody {
 #[serde(deny_unknown_fields)]
 pub struct AcknowledgeManyRequest {
     /// At most 1,000 conflict ids.
-    pub ids: Option<Vec<String>>,
+    #[schema(value_type = Option<Vec<String>>)]
+    pub ids: Option<Counted<String>>,
     /// Acknowledges the open conflicts of this topic, at most 10,000 per home and request.
     pub topic: Option<String>,
     /// With `topic`: only conflicts found before this time, as RFC 3339 or milliseconds since 1970.

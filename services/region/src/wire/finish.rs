@@ -9,6 +9,7 @@ use utoipa::ToSchema;
 
 use super::members;
 use crate::http::body::Object;
+use crate::http::counted::Counted;
 
 /// Outcome of the work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, ToSchema)]
@@ -85,7 +86,7 @@ macro_rules! batches {
         pub struct $name {
             /// At most 1,000 items. Each is validated separately, so an invalid item does not fail the others.
             #[schema(value_type = Vec<$item>)]
-            pub items: Vec<Box<RawValue>>,
+            pub items: Counted<Box<RawValue>>,
         })+
     };
 }

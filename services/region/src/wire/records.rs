@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::ResultBody;
+use crate::http::counted::Counted;
 
 /// The key to look up.
 #[derive(Debug, Deserialize, ToSchema)]
@@ -137,7 +138,8 @@ pub struct ForgetBody {
 #[serde(deny_unknown_fields)]
 pub struct LastForgottenRequest {
     /// Up to 1,000 keys.
-    pub keys: Vec<String>,
+    #[schema(value_type = Vec<String>)]
+    pub keys: Counted<String>,
     /// Consumer group. Default: `default`.
     pub group: Option<String>,
 }

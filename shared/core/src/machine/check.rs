@@ -24,11 +24,11 @@ impl Machine {
     pub fn check(&self, window: Window) -> Result<(), MachineError> {
         name(&self.initial, "/initial")?;
         self.finals.iter().enumerate().try_for_each(|(i, state)| name(state, format!("/final/{i}")))?;
-        names("/transitions", &self.transitions)?;
-        names("/compensate", &self.compensate)?;
         if self.transitions.values().map(|events| events.len()).sum::<usize>() > TRANSITIONS_MAX {
             return Err(wrong("/transitions", format!("must define at most {TRANSITIONS_MAX} transitions")));
         }
+        names("/transitions", &self.transitions)?;
+        names("/compensate", &self.compensate)?;
         if !self.transitions.contains_key(&self.initial) {
             return Err(wrong("/initial", "must be a state with at least one outgoing transition"));
         }
@@ -55,11 +55,12 @@ impl Machine {
         if self.begins_with.as_ref().is_some_and(|events| events.is_empty()) {
             return Err(wrong("/begins_with", "must list at least one event, or no entity can be created"));
         }
+        let known_events = self.events();
         for (state, events) in &self.compensate {
             if !self.has(state) {
                 return Err(wrong(path(&["compensate", state]), "is not a state of this machine"));
             }
-            if let Some(event) = events.keys().find(|event| !self.knows(event)) {
+            if let Some(event) = events.keys().find(|event| !known_events.contains(event.as_str())) {
                 return Err(wrong(path(&["compensate", state, event]), "is not an event of this machine"));
             }
         }

@@ -33,7 +33,7 @@ pub async fn check_batch(
 ) -> Result<HttpResponse, Problem> {
     let call = Call::read(&service, &request, payload, Op::Check).await?;
     let batch: CheckBatch<'_> = body::parse(&call.body, service.limits().json_depth)?;
-    let items = body::parse_items::<CheckItem<'_>>(batch.items, service.limits().json_depth)?;
+    let items = body::parse_items::<CheckItem<'_>>(batch.items, &service.limits())?;
     let policy = call.admit(&path, items.len()).await?;
     let parser = batch_parser(&call, &policy, batch.group.as_deref(), batch.window_ms)?;
     let parsed = items.iter().map(|item| parser.check(item.as_ref().map_err(Problem::clone)?)).collect();
@@ -55,7 +55,7 @@ pub async fn claim_batch(
 ) -> Result<HttpResponse, Problem> {
     let call = Call::read(&service, &request, payload, Op::Claim).await?;
     let batch: ClaimBatch<'_> = body::parse(&call.body, service.limits().json_depth)?;
-    let mut items = body::parse_items::<ClaimItem<'_>>(batch.items, service.limits().json_depth)?;
+    let mut items = body::parse_items::<ClaimItem<'_>>(batch.items, &service.limits())?;
     let policy = call.admit(&path, items.len()).await?;
     let parser = batch_parser(&call, &policy, batch.group.as_deref(), batch.window_ms)?;
     batch.owner.as_deref().map(|owner| parser.owner(owner)).transpose()?;

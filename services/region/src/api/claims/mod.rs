@@ -48,9 +48,8 @@ impl<'a> Call<'a> {
         Ok(Self { service, http, op, caller, started, deadline, body })
     }
 
-    /// Checks the number of items, loads the topic and charges the items to the caller's quota.
+    /// Loads the topic and charges the items to the caller's quota.
     async fn admit(&self, topic: &str, items: usize) -> Result<Arc<TopicPolicy>, Problem> {
-        self.service.check_batch(items)?;
         let policy = self.service.topic(&self.caller, topic).await.map_err(|problem| problem.create_first(topic))?;
         self.caller.charge_keys(quota::Kind::Decide, items)?;
         Ok(policy)

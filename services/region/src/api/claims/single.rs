@@ -81,7 +81,8 @@ async fn respond(call: &Call<'_>, policy: &TopicPolicy, request: &Request<'_>, w
     // The caller's deadline also limits the wait. The service's default deadline does not.
     let caller_deadline = service.requested_timeout_of(call.http)?.map(|timeout| call.started + timeout);
     // Observe mode lets every caller proceed, so there is nothing to wait for.
-    let result = if wait_ms == 0 || policy.policies.mode == Mode::Observe {
+    // A wait must not occupy a spare connection either.
+    let result = if wait_ms == 0 || policy.policies.mode == Mode::Observe || service.connections.is_over_limit() {
         decide(call, policy, request).await
     } else {
         decide_and_wait(call, policy, request, wait_ms, caller_deadline).await

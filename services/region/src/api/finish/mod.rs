@@ -23,6 +23,7 @@ use self::response::{response_body, unenforced_body};
 use super::ok;
 use crate::auth::quota;
 use crate::http::body;
+use crate::http::counted::Counted;
 use crate::http::problem::Problem;
 use crate::service::Service;
 use crate::wire::{
@@ -118,15 +119,15 @@ async fn batch<R: FinishRequest, B: DeserializeOwned>(
     request: &HttpRequest,
     payload: Payload,
     service: &Service,
-    items: impl FnOnce(B) -> Vec<Box<RawValue>>,
+    items: impl FnOnce(B) -> Counted<Box<RawValue>>,
 ) -> Result<HttpResponse, Problem> {
     let started = Instant::now();
     let caller = service.caller(request).await?;
     caller.needs(Role::Use)?;
     let deadline = service.deadline_of(request)?;
     let body = body::read(request, payload, service.limits().body_bytes).await.map_err(add_retry_hint::<R>)?;
-    let items = items(body::parse::<B>(&body, service.limits().json_depth).map_err(add_retry_hint::<R>)?);
-    service.check_batch(items.len())?;
+    let Counted { elements: items, count } = items(body::parse::<B>(&body, service.limits().json_depth).map_err(add_retry_hint::<R>)?);
+    service.check_batch(count)?;
     caller.charge_keys(quota::Kind::Finish, items.len())?;
     let parse_raw = |raw: &RawValue| {
         parse_item::<R>(service, &caller, &body::parse(raw.get().as_bytes(), service.limits().json_depth).map_err(add_retry_hint::<R>)?)

@@ -7,7 +7,7 @@ use dedup_store::{EventAnswer, Rejection};
 use opentelemetry::KeyValue;
 use opentelemetry::metrics::BoundCounter;
 
-use super::{Count, Decisions, OTHER_TOPICS};
+use super::{Count, Decisions, OTHER_TOPICS, TopicCells};
 
 const VERDICTS: usize = EventVerdict::ALL.len();
 /// An answer repeated to its own request.
@@ -30,26 +30,30 @@ impl Decisions {
     /// Counts events of a machine, each with its home. What is not valid is no event.
     pub fn count_events<'a>(&self, machine: &Topic, told: impl Iterator<Item = (HomeId, &'a Result<EventAnswer, Rejection>)>) {
         let cells = self.cells(machine);
-        let name = machine.machine().filter(|_| *cells.label == *machine.as_str()).unwrap_or(OTHER_TOPICS);
         for (home, answer) in told {
-            let series = |at: usize| -> BoundCounter<u64> {
-                let home = KeyValue::new("home_region", self.homes.get(home).name.clone());
-                let [machine, region] = [KeyValue::new("machine", name.to_owned()), KeyValue::new("region", self.region.clone())];
-                self.counters.events.bind(&[home, machine, region, KeyValue::new("verdict", word(at))])
-            };
-            // All of them are there at 0 from the first event on: a rate misses nothing.
-            let new = || {
-                let counts: EventCounts = array::from_fn(|_| Count::default());
-                counts.iter().enumerate().for_each(|(at, count)| count.add(0, || series(at)));
-                Box::new(counts)
-            };
             let at = match answer {
                 Err(refusal) if refusal.kind.is_invalid_request() => continue,
                 Err(_) => UNDECIDED,
                 Ok(answer) if answer.replayed => REPLAYED,
                 Ok(answer) => answer.verdict as usize,
             };
-            cells.events[usize::from(home.0)].get_or_init(new)[at].add(1, || series(at));
+            self.event_counts(machine, &cells, home)[at].add(1, || self.event_series(machine, &cells, home, at));
         }
+    }
+
+    /// Returns the counts of a machine and home. Their series all start at 0 together, so that a rate misses nothing.
+    pub(super) fn event_counts<'a>(&self, machine: &Topic, cells: &'a TopicCells, home: HomeId) -> &'a EventCounts {
+        cells.events[usize::from(home.0)].get_or_init(|| {
+            let counts: EventCounts = array::from_fn(|_| Count::default());
+            counts.iter().enumerate().for_each(|(at, count)| count.add(0, || self.event_series(machine, cells, home, at)));
+            Box::new(counts)
+        })
+    }
+
+    fn event_series(&self, machine: &Topic, cells: &TopicCells, home: HomeId, at: usize) -> BoundCounter<u64> {
+        let name = machine.machine().filter(|_| *cells.label == *machine.as_str()).unwrap_or(OTHER_TOPICS);
+        let home = KeyValue::new("home_region", self.homes.get(home).name.clone());
+        let [machine, region] = [KeyValue::new("machine", name.to_owned()), KeyValue::new("region", self.region.clone())];
+        self.counters.events.bind(&[home, machine, region, KeyValue::new("verdict", word(at))])
     }
 }

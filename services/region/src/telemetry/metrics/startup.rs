@@ -1,0 +1,33 @@
+//! Creates the series of existing topics at 0, because `rate()` misses whatever a series has counted before its first scrape.
+
+use std::sync::Arc;
+
+use dedup_core::{HomeId, TopicPolicy};
+
+use super::Decisions;
+
+impl Decisions {
+    /// Does nothing if that would take more than half of `topics_max`, which idle topics must leave to those in use.
+    pub fn start_at_zero(&self, topics: &[Arc<TopicPolicy>]) {
+        let pairs: Vec<(&TopicPolicy, HomeId)> =
+            topics.iter().flat_map(|policy| self.possible_homes(policy).into_iter().map(|home| (&**policy, home))).collect();
+        if pairs.len() > self.topics_max / 2 {
+            return;
+        }
+        for (policy, home) in pairs {
+            let cells = self.cells(&policy.topic);
+            if policy.topic.machine().is_some() {
+                self.event_counts(&policy.topic, &cells, home);
+            } else {
+                self.home(&cells, home);
+            }
+        }
+    }
+
+    fn possible_homes(&self, policy: &TopicPolicy) -> Vec<HomeId> {
+        match &policy.policies.pinned_region {
+            Some(prefix) => self.homes.homes_of(prefix).unwrap_or_default().to_vec(),
+            None => self.homes.iter().map(|(home, _)| home).collect(),
+        }
+    }
+}
