@@ -1,11 +1,12 @@
 //! Input as commands take it: a file, whatever kind of file it is, or standard input.
 
 use std::fs::File;
-use std::io::Read;
 use std::os::fd::AsFd;
 use std::path::Path;
 
 use anyhow::{Context, ensure};
+use dedup_runtime::config::SETTINGS_BYTES_MAX;
+use dedup_runtime::whole_file;
 
 /// The byte order mark, which some editors put in front of UTF-8. It is no part of the data.
 pub const MARK: &[u8] = "\u{feff}".as_bytes();
@@ -31,9 +32,8 @@ pub fn open(path: Option<&Path>) -> anyhow::Result<(String, File)> {
 /// # Errors
 /// As [`open`], or it is no text.
 pub fn text(path: &Path) -> anyhow::Result<(String, String)> {
-    let (name, mut input) = open(Some(path))?;
-    let mut text = String::new();
-    input.read_to_string(&mut text).with_context(|| format!("cannot read {name}"))?;
+    let (name, input) = open(Some(path))?;
+    let text = whole_file::read_text(input, SETTINGS_BYTES_MAX).with_context(|| format!("cannot read {name}"))?;
     Ok((name, text))
 }
 

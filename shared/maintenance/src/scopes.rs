@@ -8,6 +8,8 @@ use dedup_core::{Digest, DigestScope, Group, HomeId, HomeTable, Key, KeyError, S
 use crate::{HomeTopic, Session};
 
 const KEY_BYTES_MAX: usize = 512;
+/// For each topic. The keys of further groups are hashed more slowly.
+const CACHED_GROUPS_MAX: usize = 10_000;
 
 fn prefix_of<'a>(topic: &'a HomeTopic, key: &'a str) -> &'a str {
     topic.policies.pinned_region.as_deref().or_else(|| key.split(':').next()).unwrap_or_default()
@@ -108,7 +110,10 @@ impl Scopes {
         let own = Group::parse(group).context("invalid group")?;
         let scope = DigestScope::new(&self.secret, parsed, known.generation, &own, known.groups.get(group).copied().unwrap_or(0));
         let digest = scope.digest(&key);
-        self.cache.entry(topic.to_owned()).or_default().insert(group.to_owned(), scope);
+        let groups = self.cache.entry(topic.to_owned()).or_default();
+        if groups.len() < CACHED_GROUPS_MAX {
+            groups.insert(group.to_owned(), scope);
+        }
         Ok(Some((known.id, digest)))
     }
 }

@@ -45,6 +45,9 @@ pub use tls::TlsConfig;
 
 use check::Checker;
 
+/// The largest configuration file, or file of topics or state machines.
+pub const SETTINGS_BYTES_MAX: u64 = 4 << 20;
+
 /// Everything one instance is told: at its start, and again by SIGHUP ([`Config::needs_restart`]).
 #[derive(Clone, Debug)]
 pub struct Config {
@@ -121,7 +124,8 @@ impl Config {
     /// All mistakes at once; see [`ConfigErrors`].
     pub fn load(path: impl AsRef<Path>, env: &Environment) -> Result<Self, ConfigErrors> {
         let path = path.as_ref();
-        let text = std::fs::read_to_string(path)
+        let text = std::fs::File::open(path)
+            .and_then(|file| crate::whole_file::read_text(file, SETTINGS_BYTES_MAX))
             .map_err(|error| ConfigErrors::one(path.display().to_string(), format!("cannot read the file: {error}")))?;
         Self::parse(&text, env)
     }

@@ -128,6 +128,19 @@ pub fn remove(path: &Path) {
     }
 }
 
+/// Reads a text of settings, which must not be endless: parsing takes many times its size in memory.
+///
+/// # Errors
+/// It cannot be read, is not UTF-8, or has more than `bytes_max` bytes.
+pub fn read_text(source: impl io::Read, bytes_max: u64) -> io::Result<String> {
+    let mut bytes = Vec::new();
+    io::Read::read_to_end(&mut source.take(bytes_max + 1), &mut bytes)?;
+    if bytes.len() as u64 > bytes_max {
+        return Err(io::Error::other(format!("it exceeds the limit of {} KiB", bytes_max >> 10)));
+    }
+    String::from_utf8(bytes).map_err(|_| io::Error::other("it is not valid UTF-8; save it in that encoding"))
+}
+
 #[cfg(test)]
 mod tests {
     use std::os::unix::fs::{FileTypeExt, symlink};

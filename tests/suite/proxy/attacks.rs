@@ -220,3 +220,19 @@ fn a_caller_cannot_hide() {
         assert_eq!(proxy.send(Method::POST, "/effects", "{}", &[]).await.is_effect(2).status, 201);
     });
 }
+
+/// Claims share calls to the service. A key that made such a call too large would look like an outage to all of them.
+#[test]
+fn an_oversized_key_is_rejected_before_it_joins_other_claims() {
+    run(async {
+        let service = url("eu", 0).await;
+        let (t, backend) = (topic(&service, "proxy-long-key").await, Backend::start().await);
+        let proxy = Proxy::start(&service, &backend.url(), &t, &["--key-form", "id", "--when-away", "pass"]).await;
+        for bytes in [513, 180_000] {
+            let request = crate::api::http().post(&proxy.url).header("content-type", "application/x-www-form-urlencoded");
+            let response = request.body(format!("id={}", "\u{1}".repeat(bytes))).send().await.unwrap();
+            assert_eq!(response.status(), 400);
+            assert!(response.text().await.unwrap().contains("at most 512 bytes"));
+        }
+    });
+}

@@ -15,6 +15,8 @@ use crate::reader::{Content, ExtraColumns, FormatArgs, RECORD_BYTES_MAX, Reader,
 
 /// The whole input is read first, so that a bad line changes nothing.
 const KEYS_MAX: usize = 1_000_000;
+/// Longer than any stored key, and short enough for a batch to fit in a request.
+const KEY_BYTES_MAX: usize = 1024;
 const INPUT_BYTES_MAX: u64 = 256 << 20;
 /// Small enough to end well within the service's deadline.
 const BATCH_KEYS: usize = 250;
@@ -100,13 +102,15 @@ fn read_keys(path: Option<&Path>, args: &ResolveArgs) -> anyhow::Result<Vec<Stri
         let (mut keys, mut seen) = (Vec::new(), HashSet::new());
         while let Some(content) = reader.advance()? {
             let line = reader.line;
-            ensure!(keys.len() < KEYS_MAX && reader.position() <= INPUT_BYTES_MAX, "it has over {KEYS_MAX} keys or 256 MiB; split it");
+            ensure!(reader.position() <= INPUT_BYTES_MAX, "it has over {KEYS_MAX} keys or 256 MiB; split it");
             let key = match content {
                 Content::Entry => std::str::from_utf8(&reader.entry.key).with_context(|| format!("line {line}: pass --encoding"))?,
                 Content::Header | Content::Blank => continue,
                 Content::Bad(bad) => bail!("line {line}: {bad}"),
             };
+            ensure!(key.len() <= KEY_BYTES_MAX, "line {line}: the key has {} bytes, which no stored key has", key.len());
             if !key.trim().is_empty() && seen.insert(key.to_owned()) {
+                ensure!(keys.len() < KEYS_MAX, "it has over {KEYS_MAX} keys or 256 MiB; split it");
                 keys.push(args.scope.stored_key(key));
             }
         }

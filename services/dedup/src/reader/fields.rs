@@ -5,6 +5,9 @@ use csv_core::{ReadRecordResult, Terminator};
 use super::escapes::unescaped;
 use super::options::{Escape, FormatArgs, Quote};
 
+/// Several times as many as a spreadsheet can have.
+const COLUMNS_MAX: usize = 100_000;
+
 /// The fields of the current row.
 pub struct Fields {
     pub delimiter: u8,
@@ -62,12 +65,12 @@ impl Fields {
             Syntax::Csv(parser) => {
                 let (written, fields) = (self.bytes.len(), self.ends.len());
                 self.bytes.resize(written + line.len(), 0);
-                self.ends.resize(fields + memchr::memchr_iter(self.delimiter, line).count() + 1, 0);
+                self.ends.resize((fields + memchr::memchr_iter(self.delimiter, line).count() + 1).min(COLUMNS_MAX + 1), 0);
                 let (result, _, bytes, ends) = parser.read_record(line, &mut self.bytes[written..], &mut self.ends[fields..]);
                 self.bytes.truncate(written + bytes);
                 self.ends.truncate(fields + ends);
                 self.spans_lines |= result != ReadRecordResult::Record;
-                result == ReadRecordResult::Record
+                result == ReadRecordResult::Record || self.ends.len() > COLUMNS_MAX
             }
             Syntax::Backslash { in_quotes } => {
                 let is_complete = unescape(line, self.delimiter, self.is_quoting, in_quotes, &mut self.bytes, &mut self.ends);
@@ -75,6 +78,11 @@ impl Fields {
                 is_complete
             }
         }
+    }
+
+    /// Fails if the row has too many fields, of which only the first may have been read.
+    pub fn check_width(&self) -> Result<(), String> {
+        if self.len() > COLUMNS_MAX { Err(format!("the row has more than {COLUMNS_MAX} columns; check --delimiter")) } else { Ok(()) }
     }
 
     pub fn len(&self) -> usize {

@@ -149,6 +149,7 @@ fn positions(fields: &Fields, column: &str) -> impl Iterator<Item = usize> {
 }
 
 fn table(fields: Fields, has_header: bool, format: &FormatArgs, extra: &ExtraColumns) -> io::Result<Table> {
+    fields.check_width().map_err(invalid)?;
     let index = |column: &String| match positions(&fields, column).collect::<Vec<_>>()[..] {
         [index] => Ok(index),
         [] => Err(invalid(format!("there is no column {column}: the first row has columns 1 to {}; check --delimiter", fields.len()))),

@@ -1,5 +1,7 @@
 //! Recognizes where a second file begins, after `cat`.
 
+use std::collections::{HashMap, HashSet};
+
 use super::Bad;
 use super::doubts::Doubts;
 use super::fields::Fields;
@@ -39,6 +41,8 @@ pub struct SecondHeader {
     rows: u64,
     has_key_without_digit: bool,
     first_row: Vec<Vec<u8>>,
+    /// How many columns have each name, in lower case.
+    columns_by_name: HashMap<Vec<u8>, usize>,
     /// The previous row, if it had a column's name and the first key without a digit: its line, and where it had the key's name.
     suspect: Option<(u64, Option<usize>)>,
 }
@@ -68,7 +72,7 @@ impl SecondHeader {
         let has = |name: &[u8]| !name.is_empty() && cells().any(|cell| is_same_name(cell, name));
         let has_key_name = has(&header[key]);
         let may_be_header = is_word || has_key_name || row.len() > header.len();
-        let names = if may_be_header { header.iter().filter(|name| has(name)).count() } else { 0 };
+        let names = if may_be_header { self.count_names(cells(), header) } else { 0 };
         // Without a final line end, the last row of a file runs into the next header.
         let is_run_together = row.len() > header.len() && names >= header.len().saturating_sub(1).max(1);
         let is_mostly_names = (names == 2 && header.len() == 2) || (names > 2 && names * 2 > header.len());
@@ -95,6 +99,22 @@ impl SecondHeader {
         self.has_key_without_digit |= is_word;
         self.rows += 1;
         Ok(())
+    }
+
+    /// Returns how many of the header's columns have their name among the cells.
+    fn count_names<'r>(&mut self, cells: impl Iterator<Item = &'r [u8]>, header: &[Vec<u8>]) -> usize {
+        if self.columns_by_name.is_empty() {
+            for name in header.iter().filter(|name| !name.is_empty()) {
+                *self.columns_by_name.entry(name.trim_ascii().to_ascii_lowercase()).or_default() += 1;
+            }
+        }
+        let (mut found, mut name) = (HashSet::new(), Vec::new());
+        for cell in cells {
+            name.clear();
+            name.extend(cell.trim_ascii().iter().map(u8::to_ascii_lowercase));
+            found.extend(self.columns_by_name.get_key_value(&name));
+        }
+        found.into_iter().map(|(_, columns)| columns).sum()
     }
 
     /// Returns whether the row's key seems to be in a column where the first row had something else. `column` limits the search.

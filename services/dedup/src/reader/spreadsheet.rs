@@ -5,6 +5,25 @@ use super::{Bad, quoted};
 /// The significant digits that spreadsheets keep.
 const PRECISION: usize = 15;
 const ADVICE: &str = "export the ids as text, or pass --verbatim if it is the real key";
+/// The error values of Excel, LibreOffice and Google Sheets. Each language lists only those that no earlier one has.
+const ERROR_VALUES: [&str; 16] = [
+    "#N/A #VALUE! #REF! #NAME? #NUM! #DIV/0! #NULL! #ERROR! #SPILL! #CALC! #FIELD! #GETTING_DATA",
+    "#BLOCKED! #BUSY! #CONNECT! #EXTERNAL! #PYTHON! #TIMEOUT! #UNKNOWN!",
+    "#NV #WERT! #BEZUG! #ZAHL! #ÜBERLAUF! #KALK!",                              // German
+    "#VALEUR! #NOM? #NOMBRE! #NUL! #EPARS! #PROPAGATION!",                      // French
+    "#N/D #¡VALOR! #¡REF! #¿NOMBRE? #¡NUM! #¡DIV/0! #¡NULO! #¡DESBORDAMIENTO!", // Spanish
+    "#VALOR! #NOME? #NÚM! #NULO! #DESPEJAR!",                                   // Portuguese
+    "#VALORE! #RIF! #NULLO! #ESPANSIONE!",                                      // Italian
+    "#N/B #WAARDE! #VERW! #NAAM? #GETAL! #DEEL/0! #LEEG! #OVERLOOP!",           // Dutch
+    "#N/D! #ARG! #ADR! #NAZWA? #LICZBA! #DZIEL/0! #ZERO!",                      // Polish
+    "#Н/Д #ЗНАЧ! #ССЫЛКА! #ИМЯ? #ЧИСЛО! #ДЕЛ/0! #ПУСТО!",                       // Russian
+    "#SAKNAS! #VÄRDEFEL! #REFERENS! #NAMN? #OGILTIGT! #DIVISION/0! #SKÄRNING!", // Swedish
+    "#I/T #VÆRDI! #VERDI! #REFERENCE! #NAVN?",                                  // Danish and Norwegian
+    "#PUUTTUU! #ARVO! #VIITTAUS! #NIMI? #LUKU! #JAKO/0! #TYHJÄ!",               // Finnish
+    "#NENÍ_K_DISPOZICI #HODNOTA! #ODKAZ! #NÁZEV? #ČÍSLO! #DĚLENÍ_NULOU!",       // Czech
+    "#HIÁNYZIK #ÉRTÉK! #HIV! #NÉV? #SZÁM! #ZÉRÓOSZTÓ! #NULLA!",                 // Hungarian
+    "#YOK #DEĞER! #BAŞV! #AD? #SAYI! #SAYI/0! #BÖL/0! #BOŞ!",                   // Turkish
+];
 
 /// What the keys of one input show of rounding.
 #[derive(Debug, Default)]
@@ -59,8 +78,7 @@ fn without_region(key: &[u8]) -> &[u8] {
 /// Matches `#N/A`, `#VALUE!` and their translations, and LibreOffice's `Err:502`.
 fn is_error_value(value: &[u8]) -> bool {
     match value {
-        b"#N/A" | b"#N/B" | b"#N/D" | b"#NV" => true,
-        [b'#', name @ .., b'!' | b'?'] => name.len() > 2 && !name.iter().any(|byte| byte.is_ascii_lowercase() || *byte == b' '),
+        [b'#', ..] => ERROR_VALUES.iter().flat_map(|values| values.split(' ')).any(|error| error.as_bytes() == value),
         [b'E', b'r', b'r', b':', b'5', b'0'..=b'4', b'0'..=b'9'] => true,
         _ => false,
     }

@@ -33,6 +33,7 @@ impl Table {
     pub fn read(&mut self, text: &[u8], line: u64, entry: &mut Entry) -> Result<Content, Bad> {
         self.rows_read += 1;
         let fields = &self.fields;
+        fields.check_width().map_err(Bad::row)?;
         if !entry.checks.is_verbatim && self.rows_read <= 1 + u64::from(self.header.is_none()) && is_underline(text.trim_ascii()) {
             return Err(Bad::unreadable(SCREEN_OUTPUT));
         }

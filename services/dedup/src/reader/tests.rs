@@ -328,8 +328,15 @@ fn values_that_equal_column_names_are_data() {
 }
 
 #[test]
+fn text_that_only_resembles_an_error_value_is_a_key() {
+    let keys = ["#WOW!", "#WHY?", "#123!", "#привет!", "#🎉!", "tag:#SALE!"];
+    assert_keys(keys.join("\n"), "", &keys);
+    assert_eq!(warnings(&keys.join("\n"), ""), "");
+}
+
+#[test]
 fn a_rare_line_that_resembles_damage_is_read_with_a_warning() {
-    for odd in ["#N/A", "#WOW!", "Err:502", "1.5E+18", "(7 rows)", "7 rows selected."] {
+    for odd in ["#N/A", "#WERT!", "Err:502", "1.5E+18", "(7 rows)", "7 rows selected."] {
         for line in [2, 150, 300] {
             let mut lines: Vec<String> = (0..299).map(|n| format!("k{n}")).collect();
             lines.insert(line - 1, odd.to_owned());

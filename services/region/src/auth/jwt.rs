@@ -21,6 +21,8 @@ const TOKENS: u64 = 10_000;
 /// Callers whose quota is kept.
 const NAMES: u64 = 10_000;
 const NAME_CHARS: usize = 128;
+/// Enough for a certificate chain in `x5c`.
+const HEADER_BYTES_MAX: usize = 16 << 10;
 
 /// An identity provider.
 pub struct Issuer {
@@ -94,6 +96,10 @@ impl Issuer {
     }
 
     async fn claims(&self, token: &str) -> Result<Map<String, Value>, Problem> {
+        // The header is parsed before anything is verified.
+        if token.find('.').is_some_and(|header_bytes| header_bytes > HEADER_BYTES_MAX) {
+            return Err(refused(&format!("its header exceeds {HEADER_BYTES_MAX} bytes")));
+        }
         let header = decode_header(token).map_err(|_| refused("it is not a signed JWT, or its algorithm is unknown"))?;
         if !self.algorithms.contains(&header.alg) {
             return Err(refused("its algorithm is not allowed (jwt.algorithms)"));

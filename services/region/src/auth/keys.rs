@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
+use dedup_runtime::whole_file;
 use dedup_store::{chain, longer_in_tests};
 use jsonwebtoken::jwk::{AlgorithmParameters, Jwk, PublicKeyUse};
 use jsonwebtoken::{Algorithm, DecodingKey};
@@ -133,8 +134,9 @@ impl Keys {
         let text = match &self.source {
             Source::File(path) => {
                 let file = path.clone();
-                let read = tokio::task::spawn_blocking(move || std::fs::read(file)).await.map_err(|error| error.to_string())?;
-                read.map_err(|error| format!("{}: {error}", path.display()))?
+                let read = move || whole_file::read_text(std::fs::File::open(file)?, BYTES as u64);
+                let read = tokio::task::spawn_blocking(read).await.map_err(|error| error.to_string())?;
+                read.map_err(|error| format!("{}: {error}", path.display()))?.into_bytes()
             }
             Source::Url { url, client } => {
                 let asked = async {

@@ -11,6 +11,8 @@ use crate::http::problem::{Code, Problem};
 
 /// More than a key, a group and a reason take, each of their bytes written as three.
 const BYTES_MAX: usize = 16 << 10;
+/// More than the largest page of checkboxes has.
+const FIELDS_MAX: usize = 2000;
 
 /// The fields of a form.
 pub struct Form {
@@ -31,6 +33,9 @@ impl Form {
             return Err(Problem::new(Code::UnsupportedMediaType, "This URL accepts only console forms. Use /v1 for API requests."));
         }
         let body = body::collect(request, payload, bytes_max).await?;
+        if body.iter().filter(|byte| **byte == b'&').nth(FIELDS_MAX).is_some() {
+            return Err(Problem::new(Code::InvalidField, "The form has too many fields. Nothing was changed."));
+        }
         let fields = std::str::from_utf8(&body).ok().and_then(|text| Query::<Vec<(String, String)>>::from_query(text).ok());
         let fields = fields.ok_or_else(|| Problem::new(Code::MalformedRequest, "The form data is malformed."))?.into_inner();
         Ok(Self { fields })

@@ -21,6 +21,8 @@ use crate::wire::{OpenClaimBody, ResolveAs, ResolveItem, ResolveResult};
 /// The largest page of the list.
 const SELECTED_MAX: usize = 1000;
 const LABEL_CHARS: usize = 100;
+/// Enough for the longest topic and label.
+const VALUE_BYTES_MAX: usize = 1024;
 /// Enough for that many checkboxes with the longest topic and label, percent-encoded.
 const FORM_BYTES_MAX: usize = 2 << 20;
 
@@ -76,7 +78,8 @@ fn by_topic(form: &Form) -> Result<BTreeMap<&str, Vec<Selected<'_>>>, Problem> {
     }
     let mut topics = BTreeMap::<_, Vec<_>>::new();
     for value in form.all("claim") {
-        let [topic, record, fence, label] = value.splitn(4, ' ').collect::<Vec<_>>()[..] else {
+        let parts: Vec<&str> = value.splitn(4, ' ').filter(|_| value.len() <= VALUE_BYTES_MAX).collect();
+        let [topic, record, fence, label] = parts[..] else {
             return Err(Problem::new(Code::MalformedRequest, "The form data is malformed."));
         };
         topics.entry(topic).or_default().push(Selected { record, fence, label });

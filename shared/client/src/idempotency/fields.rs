@@ -27,7 +27,7 @@ pub fn form(head: &RequestHead<'_>, body: &[u8], name: &str) -> Found {
     if !media_type.eq_ignore_ascii_case("application/x-www-form-urlencoded") {
         return None;
     }
-    let values = body.split(|byte| *byte == b'&').filter_map(|pair| {
+    let values = body.split(|byte| *byte == b'&').filter(|pair| pair.len() >= name.len()).filter_map(|pair| {
         let mut parts = pair.splitn(2, |byte| *byte == b'=');
         (form_decode(parts.next()?)? == name).then(|| form_decode(parts.next().unwrap_or_default()))
     });

@@ -11,6 +11,8 @@ use crate::{Error, Result};
 
 /// The shortest time between two warnings about deliveries without an id.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+/// The highest `limits.key_bytes` of the service.
+const KEY_BYTES_MAX: usize = 512;
 
 /// Where a request's key comes from. The default is the `Idempotency-Key` header.
 ///
@@ -107,6 +109,10 @@ impl KeySource {
         let (mut values, mut absent) = (Vec::new(), None);
         for part in self.parts() {
             match part.find(head, body) {
+                // The service would reject it too, but along with the other keys of its batch if that became too large.
+                Some(Ok(value)) if value.len() > KEY_BYTES_MAX => {
+                    return self.refuse(Reason::KEY_INVALID, &format!("{part} must be at most {KEY_BYTES_MAX} bytes"));
+                }
                 Some(Ok(value)) => values.push(value),
                 Some(Err(rule)) => return self.refuse(Reason::KEY_INVALID, &format!("{part} {rule}")),
                 None => absent = absent.or(Some(part)),
