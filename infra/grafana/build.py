@@ -1,6 +1,8 @@
 #!/usr/bin/env python3
 """Generates dashboards/*.json from boards/*.py. Commit the source and the JSON together.
 
+Also rewrites the expressions in infra/prometheus that are marked "Generated from".
+
 Needs Python 3.11. If Grafana's Foundation SDK is missing, the script installs it under target/.
 RUNBOOK_URL sets the address of the Runbook link.
 """
@@ -16,6 +18,7 @@ from typing import NoReturn
 
 HERE = Path(__file__).resolve().parent
 OUTPUT = HERE / "dashboards"
+RULE_FILES = [HERE.parent / f"prometheus/dedup.{name}.yml" for name in ("rules", "alerts")]
 REQUIREMENT = (HERE / "requirements.txt").read_text().strip()
 
 
@@ -49,11 +52,13 @@ def main() -> None:
 
     import boards
     import lint
+    from boards import rules
 
     texts = boards.render()
+    files = {OUTPUT / f"{name}.json": text for name, text in texts.items()}
+    files |= {path: rules.expand(path.read_text(encoding="utf-8")) for path in RULE_FILES}
     errors = []
-    for name, text in texts.items():
-        path = OUTPUT / f"{name}.json"
+    for path, text in files.items():
         if not arguments.check:
             OUTPUT.mkdir(exist_ok=True)
             path.write_text(text, encoding="utf-8")

@@ -30,7 +30,10 @@ def query_errors(expr: str, variables: list[str]) -> Iterator[str]:
         yield "the query does not filter by $instance"
     if re.search(r'\ble="\d', expr):
         yield "a literal bucket bound, which Prometheus 2 and 3 spell differently"
-    if re.search(r"\b(process_|target_info)", unquoted) and "and on (job, instance)" not in expr:
+    # Counter queries read the start time only to filter dedup's own series.
+    shown = unquoted.replace("process_start_time_seconds", "") if "resets(" in expr else unquoted
+    is_restricted = "and on (job, instance) dedup_log_lines_dropped_total" in expr
+    if re.search(r"\b(process_|target_info)", shown) and not is_restricted:
         yield "a metric that other services also export, without only_dedup()"
 
 

@@ -1,6 +1,7 @@
 # Alerts for dedup. They need the recording rules in dedup.rules.yml.
 # `runbook_url` points to each alert's entry in the runbook. docs/operate/monitoring.md shows how to make it a full URL.
 # "Baseline" means the 24 hours that ended an hour ago.
+# dedup.rules.yml explains "Generated from". Alerts that need a lasting rate use plain rate(): one sample cannot fire them.
 groups:
   - name: dedup_alerts
     rules:
@@ -123,7 +124,7 @@ groups:
         expr: |
           region:dedup_undecided:ratio_rate1h > 14.4 * 0.001
           and region:dedup_undecided:ratio_rate5m > 14.4 * 0.001
-          and sum by (region) (rate(dedup_undecided_total[5m])) > 0.01
+          and region:dedup_undecided:rate5m > 0.01
         for: 2m
         labels: { severity: page }
         annotations:
@@ -134,7 +135,7 @@ groups:
         expr: |
           region:dedup_undecided:ratio_rate6h > 6 * 0.001
           and region:dedup_undecided:ratio_rate30m > 6 * 0.001
-          and sum by (region) (rate(dedup_undecided_total[30m])) > 0.01
+          and region:dedup_undecided:rate30m > 0.01
         for: 15m
         labels: { severity: page }
         annotations:
@@ -145,7 +146,7 @@ groups:
         expr: |
           region:dedup_undecided:ratio_rate3d > 1 * 0.001
           and region:dedup_undecided:ratio_rate6h > 1 * 0.001
-          and sum by (region) (rate(dedup_undecided_total[6h])) > 0.01
+          and region:dedup_undecided:rate6h > 0.01
         for: 1h
         labels: { severity: ticket }
         annotations:
@@ -185,14 +186,50 @@ groups:
           description: "Segments rotate daily by default. The janitor for {{ $labels.home_region }} is not running, or a long transaction is blocking the rotation."
           runbook_url: docs/operate/runbook.md#deduprotationlate
       - alert: DedupTaskPanicked
-        expr: sum by (region, task) (increase(dedup_task_panics_total[1h])) > 0
+        # Generated from: sum by (region, task) (increase(dedup_task_panics_total[1h])) > 0
+        expr: |
+          sum by (region, task) (
+            (
+              # New series of a process that was scraped before, or that has just started.
+              last_over_time(dedup_task_panics_total[1h])
+              unless dedup_task_panics_total offset 1h
+              and on (job, instance) (
+                process_start_time_seconds{region!=""} offset 1h
+                or min_over_time(process_start_time_seconds{region!=""}[1h]) > time() - 3600 - 60
+              )
+              # Series of a process that has restarted under the same name.
+              or dedup_task_panics_total
+              and timestamp(dedup_task_panics_total) > on (job, instance) group_left ()
+                max by (job, instance) (process_start_time_seconds{region!=""} != process_start_time_seconds{region!=""} offset 1h)
+            )
+            unless resets(dedup_task_panics_total[1h]) > 0
+            or increase(dedup_task_panics_total[1h])
+          ) > 0
         labels: { severity: ticket }
         annotations:
           summary: "Background task {{ $labels.task }} panicked in {{ $labels.region }}"
           description: "This is a bug in dedup. Either the affected requests returned claim-outcome-unknown, or the process exited. The log has the source location."
           runbook_url: docs/operate/runbook.md#deduptaskpanicked
       - alert: DedupLogLinesDropped
-        expr: sum by (region, instance) (increase(dedup_log_lines_dropped_total[15m])) > 0
+        # Generated from: sum by (region, instance) (increase(dedup_log_lines_dropped_total[15m])) > 0
+        expr: |
+          sum by (region, instance) (
+            (
+              # New series of a process that was scraped before, or that has just started.
+              last_over_time(dedup_log_lines_dropped_total[15m])
+              unless dedup_log_lines_dropped_total offset 15m
+              and on (job, instance) (
+                process_start_time_seconds{region!=""} offset 15m
+                or min_over_time(process_start_time_seconds{region!=""}[15m]) > time() - 900 - 60
+              )
+              # Series of a process that has restarted under the same name.
+              or dedup_log_lines_dropped_total
+              and timestamp(dedup_log_lines_dropped_total) > on (job, instance) group_left ()
+                max by (job, instance) (process_start_time_seconds{region!=""} != process_start_time_seconds{region!=""} offset 15m)
+            )
+            unless resets(dedup_log_lines_dropped_total[15m]) > 0
+            or increase(dedup_log_lines_dropped_total[15m])
+          ) > 0
         labels: { severity: ticket }
         annotations:
           summary: "Instance {{ $labels.instance }} in {{ $labels.region }} is dropping log lines"
@@ -274,7 +311,25 @@ groups:
           description: "Filters that do not fit in filters.bytes are not loaded, so the database searches their segments for every key."
           runbook_url: docs/operate/runbook.md#dedupfiltermemoryfull
       - alert: DedupFiltersRefused
-        expr: sum by (region) (increase(dedup_filter_refused_total[15m])) > 0
+        # Generated from: sum by (region) (increase(dedup_filter_refused_total[15m])) > 0
+        expr: |
+          sum by (region) (
+            (
+              # New series of a process that was scraped before, or that has just started.
+              last_over_time(dedup_filter_refused_total[15m])
+              unless dedup_filter_refused_total offset 15m
+              and on (job, instance) (
+                process_start_time_seconds{region!=""} offset 15m
+                or min_over_time(process_start_time_seconds{region!=""}[15m]) > time() - 900 - 60
+              )
+              # Series of a process that has restarted under the same name.
+              or dedup_filter_refused_total
+              and timestamp(dedup_filter_refused_total) > on (job, instance) group_left ()
+                max by (job, instance) (process_start_time_seconds{region!=""} != process_start_time_seconds{region!=""} offset 15m)
+            )
+            unless resets(dedup_filter_refused_total[15m]) > 0
+            or increase(dedup_filter_refused_total[15m])
+          ) > 0
         labels: { severity: ticket }
         annotations:
           summary: "A Bloom filter failed to load in {{ $labels.region }}"
@@ -331,14 +386,50 @@ groups:
           description: "Topics beyond telemetry.topics_max share the label 'other', so dashboards and alerts cannot distinguish them."
           runbook_url: docs/operate/runbook.md#dedupcardinalityoverflow
       - alert: DedupForgedValues
-        expr: sum by (region) (increase(dedup_hot_forged_total[1h])) > 0
+        # Generated from: sum by (region) (increase(dedup_hot_forged_total[1h])) > 0
+        expr: |
+          sum by (region) (
+            (
+              # New series of a process that was scraped before, or that has just started.
+              last_over_time(dedup_hot_forged_total[1h])
+              unless dedup_hot_forged_total offset 1h
+              and on (job, instance) (
+                process_start_time_seconds{region!=""} offset 1h
+                or min_over_time(process_start_time_seconds{region!=""}[1h]) > time() - 3600 - 60
+              )
+              # Series of a process that has restarted under the same name.
+              or dedup_hot_forged_total
+              and timestamp(dedup_hot_forged_total) > on (job, instance) group_left ()
+                max by (job, instance) (process_start_time_seconds{region!=""} != process_start_time_seconds{region!=""} offset 1h)
+            )
+            unless resets(dedup_hot_forged_total[1h]) > 0
+            or increase(dedup_hot_forged_total[1h])
+          ) > 0
         labels: { severity: ticket }
         annotations:
           summary: "Redis in {{ $labels.region }} contains values that fail authentication"
           description: "Another program, or an instance with a different secret, writes to this deployment's Redis keys. The values are ignored, so verdicts stay correct."
           runbook_url: docs/operate/runbook.md#dedupforgedvalues
       - alert: DedupProxyUnguarded
-        expr: sum by (region) (increase(dedup_proxy_requests_total{outcome=~"passed|unrecorded"}[10m])) > 0
+        # Generated from: sum by (region) (increase(dedup_proxy_requests_total{outcome=~"passed|unrecorded"}[10m])) > 0
+        expr: |
+          sum by (region) (
+            (
+              # New series of a process that was scraped before, or that has just started.
+              last_over_time(dedup_proxy_requests_total{outcome=~"passed|unrecorded"}[10m])
+              unless dedup_proxy_requests_total{outcome=~"passed|unrecorded"} offset 10m
+              and on (job, instance) (
+                process_start_time_seconds{region!=""} offset 10m
+                or min_over_time(process_start_time_seconds{region!=""}[10m]) > time() - 600 - 60
+              )
+              # Series of a process that has restarted under the same name.
+              or dedup_proxy_requests_total{outcome=~"passed|unrecorded"}
+              and timestamp(dedup_proxy_requests_total{outcome=~"passed|unrecorded"}) > on (job, instance) group_left ()
+                max by (job, instance) (process_start_time_seconds{region!=""} != process_start_time_seconds{region!=""} offset 10m)
+            )
+            unless resets(dedup_proxy_requests_total{outcome=~"passed|unrecorded"}[10m]) > 0
+            or increase(dedup_proxy_requests_total{outcome=~"passed|unrecorded"}[10m])
+          ) > 0
         labels: { severity: page }
         annotations:
           summary: "A proxy in {{ $labels.region }} is handling requests without idempotency protection"

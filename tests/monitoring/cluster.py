@@ -1,18 +1,23 @@
-"""Two instances and a proxy in eu, one instance in us, and another service beside them."""
+"""Two instances in each of eu and us, a proxy in eu, and another service beside them."""
 
+import signal
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from testkit import Instance, Process, Redis, free_port, run
+from testkit import Instance, Process, Redis, free_port, run, wait_until
 from testkit.dedup import LONG_STORE_TIMEOUTS
 from testkit.deployment import DAY_MS, Deployment, deploy
 from testkit.http_server import HttpServer, Request, Response
+from testkit.proxy import TcpProxy
 
+from ledger import Life, Samples, parse_metrics
 from prometheus_server import PROMETHEUS3, PUSHED_JOB, SETUPS, start_prometheus
 
-INSTANCES = ["eu-1", "eu-2", "us-1"]
+# After the restarts, in which eu-2 keeps its name and us-3 replaces us-2.
+INSTANCES = ["eu-1", "eu-2", "us-1", "us-3"]
 PROCESSES = [*INSTANCES, "proxy"]
+FIRST_PROCESSES = ["eu-1", "eu-2", "us-1", "us-2", "proxy"]
 LONG_TIMEOUTS = LONG_STORE_TIMEOUTS | {"DEDUP_LIMITS__HEADER_TIMEOUT_MS": "60000"}
 # Far above anything that dedup reports, so that a sum that includes them stands out.
 NEIGHBOUR_METRICS = b"""\
@@ -35,8 +40,12 @@ class Neighbour(HttpServer):
 class Cluster:
     def __init__(self, deployment: Deployment, stack: ExitStack) -> None:
         self.deployment = deployment
-        self.apis = {name: Instance(free_port()) for name in PROCESSES}
-        self.admin = {name: Instance(free_port()) for name in PROCESSES}
+        names = {*FIRST_PROCESSES, *PROCESSES}
+        self.apis = {name: Instance(free_port()) for name in names}
+        self.admin = {name: Instance(free_port()) for name in names}
+        # Scrapes pass through these, so that traffic can reach a process before they do.
+        self._gates = {name: stack.enter_context(TcpProxy(self.admin[name].port)) for name in names}
+        self.lives: list[Life] = []
         self._running: dict[str, Process] = {}
         directory = deployment.directory
 
@@ -47,10 +56,10 @@ class Cluster:
         options = ["-x509", "-newkey", "ed25519", "-nodes", "-days", "3", "-subj", "/CN=localhost"]
         run("openssl", "req", *options, "-keyout", directory / "key", "-out", directory / "cert")
 
-        ports = {name: admin.port for name, admin in self.admin.items()}
+        self._targets = {name: self._gates[name].port for name in FIRST_PROCESSES}
         self.prometheus = {
             setup: stack.enter_context(
-                start_prometheus(setup, directory / setup, ports, self._neighbour.port)
+                start_prometheus(setup, directory / setup, self._targets, self._neighbour.port)
             )
             for setup in SETUPS
         }
@@ -73,7 +82,7 @@ class Cluster:
         text = f'instance = "{name}"\nadmin_listen = "{admin}"\n{path.read_text()}'
         if region == "eu":
             text += f'[redis]\nurl = "{self._redis.url}"\ntimeout_ms = 1000\n'
-        else:
+        if name == "us-1":
             text += f'[tls]\ncertificate = "{directory}/cert"\nkey = "{directory}/key"\n'
             text += "admin = false\n"
         path.write_text(text)
@@ -95,6 +104,44 @@ class Cluster:
         self._running[name] = process
         process.start()
         process.wait_until_ready(self.admin[name].is_ready)
+        self.lives.append(Life(name))
+
+    def read_metrics(self, name: str) -> Samples:
+        return parse_metrics(self.admin[name].request("GET", "/metrics")[1])
+
+    def running_lives(self) -> list[Life]:
+        return [life for life in self.lives if life.is_running]
+
+    @contextmanager
+    def restart(self, old: str, new: str) -> Iterator[None]:
+        """Replaces a process. Prometheus first scrapes the new one after the block."""
+        self._gates[new].cut()
+        [life] = [life for life in self.running_lives() if life.name == old]
+        life.last = self.read_metrics(old)
+        self.kill(old)
+        self.start(new)
+        yield
+        self._gates[new].restore()
+        if new != old:
+            del self._targets[old]
+            self._targets[new] = self._gates[new].port
+            for server in self.prometheus.values():
+                server.set_targets(self._targets)
+
+    def reload(self, name: str) -> None:
+        self._running[name].send_signal(signal.SIGHUP)
+
+    def evict_from_redis(self) -> int:
+        """Makes Redis evict every key, and returns their number."""
+
+        def redis(*command: str) -> str:
+            return run("redis-cli", "-p", str(self._redis.port), *command)
+
+        keys = int(redis("DBSIZE"))
+        redis("CONFIG", "SET", "maxmemory-policy", "allkeys-random", "maxmemory", "1")
+        wait_until(lambda: int(redis("DBSIZE")) == 0, what="Redis to evict every key")
+        redis("CONFIG", "SET", "maxmemory", "0")
+        return keys
 
     @contextmanager
     def unmonitored_instance(self) -> Iterator[Instance]:
@@ -106,6 +153,9 @@ class Cluster:
             yield api
 
     def kill(self, name: str) -> None:
+        for life in self.running_lives():
+            if life.name == name:
+                life.is_running = False
         self._running.pop(name).kill()
 
     def kill_all(self) -> None:

@@ -1,23 +1,62 @@
 """Runs the committed dashboards' queries as Grafana does."""
 
 import json
+import math
 import re
+from collections import defaultdict
 from dataclasses import dataclass
 
 from testkit import Json
 
 from prometheus_server import INFRA, Prometheus
-from traffic import Period
 
 BOARDS = {
     path.stem: json.loads(path.read_bytes())
     for path in sorted((INFRA / "grafana/dashboards").glob("*.json"))
 }
 
+# The dashboard and title of every panel.
+PANELS = [
+    (name, panel["title"])
+    for name, board in BOARDS.items()
+    for panel in board["panels"]
+    if panel["type"] != "row"
+]
+
+
+@dataclass
+class Period:
+    """Has samples from before and after all the counted traffic."""
+
+    end: float
+    seconds: int
+
 
 def find_panel(board: str, title: str) -> Json:
     [panel] = [panel for panel in BOARDS[board]["panels"] if panel["title"] == title]
     return panel
+
+
+def reads_rules(board: str, title: str) -> bool:
+    return all(":dedup_" in target["expr"] for target in find_panel(board, title)["targets"])
+
+
+def expand(board: str, expr: str, seconds: int, **selected: str) -> str:
+    """Fills in the variables. Those that are not selected are set to All."""
+    values = {v["name"]: v.get("allValue") for v in BOARDS[board]["templating"]["list"]}
+    values |= dict.fromkeys(["__rate_interval", "__range"], f"{seconds}s")
+    values |= {"__rate_interval_ms": str(seconds * 1000), "__range_s": str(seconds)}
+    return re.sub(r"\$(\w+)", lambda match: (values | selected)[match[1]], expr)
+
+
+def legend_of(target: Json, labels: Json) -> str:
+    if target.get("format") == "heatmap":
+        return str(float(labels["le"]))
+    if not target["legendFormat"]:
+        # A row of a table. Only OTLP decides whether an instance has its id as a label.
+        return " ".join(labels[name] for name in sorted(labels) if name != "service_instance_id")
+    template = re.sub(r"{{(\w+)}}", r"{\1}", target["legendFormat"])
+    return template.format_map(defaultdict(str, labels))
 
 
 @dataclass
@@ -28,9 +67,7 @@ class Viewer:
     period: Period
 
     def expand(self, board: str, expr: str, **selected: str) -> str:
-        values = {v["name"]: v.get("allValue") for v in BOARDS[board]["templating"]["list"]}
-        values |= dict.fromkeys(["__rate_interval", "__range"], f"{self.period.seconds}s")
-        return re.sub(r"\$(\w+)", lambda match: (values | selected)[match[1]], expr)
+        return expand(board, expr, self.period.seconds, **selected)
 
     def query(self, board: str, expr: str, **selected: str) -> list[tuple[Json, float]]:
         return self.prometheus.query(self.expand(board, expr, **selected), self.period.end)
@@ -40,11 +77,15 @@ class Viewer:
         values = {}
         for target in find_panel(board, title)["targets"]:
             for labels, value in self.query(board, target["expr"], **selected):
-                template = re.sub(r"{{(\w+)}}", r"{\1}", target["legendFormat"])
-                legend = template.format_map(labels)
+                legend = legend_of(target, labels)
                 assert legend not in values, f"{title} has two series named {legend}"
                 values[legend] = value
         return values
+
+    def nonzero(self, board: str, title: str) -> dict[str, float]:
+        """Returns a panel's values, without zeros and the NaN of a quantile without traffic."""
+        values = self.values(board, title).items()
+        return {legend: value for legend, value in values if value and not math.isnan(value)}
 
     def counts(self, board: str, title: str, **selected: str) -> dict[str, float]:
         """Converts a panel's rates to counts over the period, and omits those of zero."""

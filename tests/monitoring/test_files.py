@@ -12,7 +12,7 @@ import pytest
 import yaml
 
 from dashboards import BOARDS
-from prometheus_server import INFRA, PROMETHEUS3
+from prometheus_server import INFRA, PROMETHEUS3, RULE_FILES
 
 HERE = Path(__file__).resolve().parent
 RUNBOOK = "docs/operate/runbook.md"
@@ -63,6 +63,22 @@ def test_an_edited_dashboard_fails_the_check(copy):
     done = build(copy / "grafana", "--check")
     assert done.returncode == 1
     assert done.stderr.startswith("topic.json is out of date")
+
+
+def test_an_edited_rule_fails_the_check(copy):
+    path = copy / ALERTS
+    path.write_text(path.read_text().replace("offset 1h", "offset 2h", 1))
+    done = build(copy / "grafana", "--check")
+    assert done.returncode == 1
+    assert done.stderr.startswith("dedup.alerts.yml is out of date")
+
+
+@pytest.mark.parametrize("name", RULE_FILES)
+def test_only_alerts_that_wait_use_plain_rate(name):
+    groups = yaml.safe_load((INFRA / "prometheus" / name).read_text())["groups"]
+    for rule in (rule for group in groups for rule in group["rules"]):
+        if re.search(r"\b(rate|increase)\(", rule["expr"]) and "for" not in rule:
+            assert "resets(" in rule["expr"], f"{rule} needs a 'Generated from' comment"
 
 
 def test_the_chart_ships_the_same_files():

@@ -8,12 +8,24 @@ from testkit import DEDUP_BIN, wait_until
 
 import traffic
 from cluster import INSTANCES, PROCESSES, start_cluster
-from dashboards import BOARDS, Viewer, find_panel
+from dashboards import BOARDS, PANELS, Viewer, find_panel, reads_rules
+from expected import Between, Expected
+from ledger import Ledger
 from prometheus_server import INFRA, PUSHED_JOB, SETUPS
 
 TOPICS = "rest|sql|both"
 # The duplicate rates of traffic.REST and traffic.SQL, by region and topic.
 RATES = {"eu rest": 0.25, "eu sql": 0.75, "eu both": 0.6, "us sql": 0.5}
+
+# Absolute errors of the values that change without traffic, between a scrape and the ledger.
+DRIFT = {
+    "Age of the oldest open claim": 10,
+    "Client connections": 3,
+    "CPU usage": 0.02,
+    "Open file descriptors": 10,
+    # Another server's scrape can be under way.
+    "Unsent response bytes": 1_000_000,
+}
 
 
 def about(counts):
@@ -65,6 +77,34 @@ def test_every_query_has_data(view, board):
     assert [title for title, expr in queries if not view.query(board, expr)] == []
 
 
+@pytest.mark.parametrize("board", BOARDS)
+def test_every_panel_shows_what_the_processes_counted(view, period, board):
+    firing = view.query(board, 'ALERTS{alertstate="firing"}')
+    alerts = [labels for labels, _ in firing]
+    ledger = Ledger(period.lives, {"eu-1", "us-1"}, period.end, period.seconds, alerts)
+    expected = Expected(ledger, tolerance=0.15)
+    wrong = []
+    for title in [t for b, t in PANELS if b == board and not reads_rules(b, t)]:
+        shown, true = view.nonzero(board, title), expected.panel(board, title)
+        for legend in shown.keys() | true.keys():
+            value = true.get(legend, 0)
+            if not isinstance(value, Between):
+                value = pytest.approx(value, rel=expected.tolerance, abs=DRIFT.get(title, 1e-9))
+            if shown.get(legend, 0) != value:
+                wrong.append(f"{title}, {legend}: {shown.get(legend)} in place of {value}")
+    assert not wrong, "\n".join(wrong)
+
+
+def test_checks_before_the_first_scrape_are_counted(view):
+    sent = traffic.UNSEEN | {"replaced": traffic.REPLACED}
+    counts = view.counts("region", "Decisions per second by topic", topic="|".join(sent))
+    assert counts == about(sent)
+
+
+def test_redis_evictions_count_once(view, period):
+    assert view.counts("tiers", "Cache evictions") == about({"eu hot": period.redis_evictions})
+
+
 def test_every_rule_evaluates(view):
     rules = [rule for group in view.prometheus.get("rules")["groups"] for rule in group["rules"]]
     assert len(rules) > 40
@@ -75,8 +115,8 @@ def test_every_rule_evaluates(view):
 
 def test_variables_offer_only_dedups_values(view):
     assert view.options("tiers", "region") == {"eu", "us"}
-    assert view.options("tiers", "instance") == set(INSTANCES)
-    assert view.options("tiers", "instance", region="us") == {"us-1"}
+    assert view.options("tiers", "instance") == {*INSTANCES, "us-2"}
+    assert view.options("tiers", "instance", region="us") == {"us-1", "us-2", "us-3"}
     assert view.options("tiers", "home") == {"eu", "us"}
     assert {"rest", "sql", "both"} < view.options("topic", "topic")
     assert "sql" in view.options("topic", "topic", region="us")
@@ -89,15 +129,19 @@ def test_the_duplicate_rate_includes_sql_callers(view):
     assert view.values("topic", "Duplicate rate by region", topic=TOPICS) == rates
     total = view.values("overview", "Duplicate rate", topic=TOPICS)
     assert total == near({"duplicate rate": 1200 / 2200})
-    assert view.values("overview", "Duplicate rate", region="us") == near({"duplicate rate": 0.5})
+    in_us = view.values("overview", "Duplicate rate", region="us", topic=TOPICS)
+    assert in_us == near({"duplicate rate": 0.5})
 
 
 def test_stored_statistics_equal_the_metrics(cluster, period, view):
     by = "by (region, home_region, topic, verdict)"
     verdicts = 'verdict=~"first|duplicate"'
+    # The other topics have counts of processes that have ended.
+    names = ["sql", "new-name", "new-topic", "observed"]
+    topics = f'topic=~"{"|".join(names)}"'
     expr = f"""sum {by} (
-        dedup_decisions_total{{op=~"check|claim", {verdicts}}}
-        or max {by} (dedup_sql_decisions_total)
+        dedup_decisions_total{{op=~"check|claim", {verdicts}, {topics}}}
+        or max {by} (dedup_sql_decisions_total{{{topics}}})
     ) > 0"""
 
     def key(labels, verdict):
@@ -105,6 +149,7 @@ def test_stored_statistics_equal_the_metrics(cluster, period, view):
 
     def stored():
         rows = cluster.apis["eu-2"].call("GET", "/v1/stats?period=24h")["stats"]
+        rows = [row for row in rows if row["topic"] in names]
         return {key(row, v): row[v] for row in rows for v in ["first", "duplicate"] if row[v]}
 
     rows = view.prometheus.query(expr, period.end)
@@ -178,7 +223,7 @@ def test_process_panels_show_only_dedup(view, title):
     values = view.values("service", title)
     assert values.keys() == set(PROCESSES)
     assert all(0 <= value < 1e10 for value in values.values()), values
-    assert view.values("service", title, region="us").keys() == {"us-1"}
+    assert view.values("service", title, region="us").keys() == {"us-1", "us-3"}
 
 
 def test_the_instance_table_lists_dedup_under_any_service_name(view):

@@ -30,7 +30,9 @@ from .promql import (
     verdicts,
 )
 
-ALERTS = f"max by (alertname, severity, region, home_region, topic) ({FIRING})"
+# These labels tell alerts apart. Without `instance`, two stopped instances would count as one.
+ALERT_LABELS = "alertname, severity, region, home_region, topic, instance, task, prefix"
+ALERTS = f"max by ({ALERT_LABELS}) ({FIRING})"
 DECIDED = rate("dedup_decisions_total", SELECTED)
 UNDECIDED = rate("dedup_undecided_total", SELECTED)
 

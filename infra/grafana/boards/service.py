@@ -15,9 +15,10 @@ from .panels import (
 )
 from .promql import (
     HOMES,
+    RANGE,
     SELECTED,
     gauge_max,
-    gauge_sum,
+    increase,
     only_dedup,
     quantile,
     rate,
@@ -35,7 +36,9 @@ CPU = total(only_dedup(series_rate("process_cpu_seconds_total", SELECTED)), "ins
 STARTED = _process("process_start_time_seconds")
 # With OTLP, the service name becomes the job, and target_info may have no service_name.
 TARGETS = only_dedup("target_info")
-RELOADS = f"increase(dedup_config_reloads_total{{{SELECTED}}}[$__range])"
+RELOADS = increase("dedup_config_reloads_total", SELECTED, RANGE, "instance, result")
+# Each region keeps its own journal for a home, and all its instances report that one.
+JOURNALS = gauge_max("dedup_journal_entries", HOMES, "region, home_region")
 EXPIRY = f"dedup_certificate_not_after_seconds{{{SELECTED}}}"
 
 
@@ -100,7 +103,7 @@ def _service() -> Panels:
             "Reloads by result. taken: the new file was applied. refused: the file has an "
             "error, so the previous configuration stays active.",
             "short",
-            {"{{instance}} {{result}}": total(RELOADS, "instance, result")},
+            {"{{instance}} {{result}}": RELOADS},
         ).span(12),
         lines(
             "Time until TLS certificate expiry",
@@ -174,11 +177,11 @@ def _database() -> Panels:
         ),
         lines(
             "Queue depth",
-            "Keys that are queued or in flight for each home. Above queue_items (20,000 by "
-            "default), an instance returns 503 overloaded.",
+            "Keys that are queued or in flight for each home, in the instance that has the most. "
+            "Above queue_items (20,000 by default), an instance returns 503 overloaded.",
             "short",
             {
-                "{{region}} → {{home_region}}": gauge_sum(
+                "{{region}} → {{home_region}}": gauge_max(
                     "dedup_home_queued", HOMES, "region, home_region"
                 )
             },
@@ -199,11 +202,11 @@ def _database() -> Panels:
         ),
         lines(
             "Journal backlog",
-            "Provisional grants that the key's home has not received yet, and the age of the "
-            "oldest one in seconds.",
+            "Provisional grants that the key's home has not received yet, from all selected "
+            "regions, and the age of the oldest one in seconds.",
             "short",
             {
-                "{{home_region}} grants": gauge_max("dedup_journal_entries", HOMES, "home_region"),
+                "{{home_region}} grants": total(JOURNALS, "home_region"),
                 "{{home_region}} age (s)": gauge_max(
                     "dedup_journal_age_seconds", HOMES, "home_region"
                 ),

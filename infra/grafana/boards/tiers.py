@@ -19,8 +19,13 @@ from .promql import (
     gauge_max,
     gauge_sum,
     rate,
+    store_rate,
 )
 
+# Each instance has its own local tier. The instances of a region share the others.
+LOCAL = f'{SELECTED}, tier="local"'
+HOT = f'{SELECTED}, tier="hot"'
+STORES = f'{SELECTED}, tier!="local"'
 TIERS_UP = f"min by (region, tier, home_region) (dedup_tier_up{{{SELECTED}}})"
 FALSE_POSITIVES = rate("dedup_filter_false_positives_total", HOMES, "home_region")
 FILTER_TESTS = rate("dedup_filter_tests_total", HOMES, "home_region")
@@ -71,22 +76,20 @@ def _tiers() -> Panels:
             "Records in each instance's memory (local) and keys in each region's Redis (hot).",
             "short",
             {
-                "{{instance}} local": gauge_sum(
-                    "dedup_tier_entries", f'{SELECTED}, tier="local"', "instance"
-                ),
-                "{{region}} hot": gauge_max(
-                    "dedup_tier_entries", f'{SELECTED}, tier="hot"', "region"
-                ),
+                "{{instance}} local": gauge_sum("dedup_tier_entries", LOCAL, "instance"),
+                "{{region}} hot": gauge_max("dedup_tier_entries", HOT, "region"),
             },
         ),
         lines(
             "Size by tier",
-            "Memory used by the local cache and by Redis, and the size of each home database.",
+            "Memory used by the local caches of a region's instances together and by its Redis, "
+            "and the size of each home database.",
             "bytes",
             {
+                "{{region}} local": gauge_sum("dedup_tier_size_bytes", LOCAL, "region"),
                 "{{region}} {{tier}} {{home_region}}": gauge_max(
-                    "dedup_tier_size_bytes", SELECTED, "region, tier, home_region"
-                )
+                    "dedup_tier_size_bytes", STORES, "region, tier, home_region"
+                ),
             },
         ),
         lines(
@@ -94,7 +97,10 @@ def _tiers() -> Panels:
             "Records evicted from process memory or Redis. Enlarge the cache if evictions are "
             "frequent and duplicates reach the database.",
             "ops",
-            {"{{region}} {{tier}}": rate("dedup_tier_evictions_total", SELECTED, "region, tier")},
+            {
+                "{{region}} local": rate("dedup_tier_evictions_total", LOCAL, "region"),
+                "{{region}} hot": store_rate("dedup_tier_evictions_total", HOT),
+            },
         ),
         lines(
             "Redis: dropped writes and forged values",
@@ -155,8 +161,8 @@ def _segments() -> Panels:
         Row("Segments"),
         lines(
             "Segments by state",
-            "Segments (time partitions) of each home by state: prepared, open, sealed, frozen "
-            "or cold.",
+            "Segments (time partitions) of each home by state: prepared, open, sealed or frozen. "
+            "cold: the archives that have replaced segments.",
             "short",
             {"{{home_region}} {{state}}": gauge_max("dedup_segments", HOMES, "home_region, state")},
         ),

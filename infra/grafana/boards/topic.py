@@ -15,11 +15,14 @@ from .panels import (
     steps,
 )
 from .promql import (
+    INTERVAL,
+    RANGE,
     RECORDED_TOPICS,
     SELECTED,
     TOPICS,
     bucket,
     duplicate_rate,
+    increase,
     quantile,
     rate,
     ratio,
@@ -48,8 +51,8 @@ def _per_new_key(operation: str) -> str:
 
 
 def _missed(window_seconds: int) -> str:
-    everything = f"sum(increase({AGE}_count{{{TOPICS}}}[$__range]))"
-    caught = f"sum(increase({AGE}_bucket{{{TOPICS}, {bucket(window_seconds)}}}[$__range]))"
+    everything = increase(f"{AGE}_count", TOPICS, RANGE)
+    caught = increase(f"{AGE}_bucket", f"{TOPICS}, {bucket(window_seconds)}", RANGE)
     return ratio(f"({everything} - {caught})", everything)
 
 
@@ -145,7 +148,7 @@ def _windows() -> Panels:
             "Age of duplicates",
             "Time between a key's first request and its duplicate, for REST callers. The bucket "
             "bounds match common window lengths.",
-            f"sum by (le) (increase({AGE}_bucket{{{TOPICS}}}[$__rate_interval]))",
+            increase(f"{AGE}_bucket", TOPICS, INTERVAL, "le"),
         )
         .span(12)
         .height(9),

@@ -30,6 +30,33 @@ fn the_overview_moves() {
     });
 }
 
+#[test]
+fn the_link_of_a_topic_leads_to_the_counts_of_all_regions() {
+    run(async {
+        let testbed = shared().await;
+        let visitor = Visitor::new(&testbed.region("eu").instances[0].url());
+        let t = topic(&visitor.url, "console-link").await;
+        for instance in testbed.regions().iter().flat_map(|region| &region.instances) {
+            for _ in 0..10 {
+                check(&instance.url(), &t, json!({"key": "eu:again"})).await;
+            }
+        }
+        let link = format!("/console?topic={t}");
+        visitor.open("/console/topics").await.has(&format!(r#"href="{link}""#));
+        // One instance alone has seen 90% or 100% duplicates, and one region 95% or 100%.
+        wait_until("the page shows 39 of 40", Duration::from_secs(40), || async {
+            let page = visitor.open(&link).await;
+            if page.html.contains("97.5%") {
+                page.has(&format!(r#"href="{link}""#));
+                Ok(())
+            } else {
+                Err(page.html)
+            }
+        })
+        .await;
+    });
+}
+
 /// CPU time of a process, in hundredths of a second.
 fn used(pid: u32) -> u64 {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap();

@@ -6,7 +6,7 @@ use dedup_core::{Consistency, KeepKey, Mode, OnFailure, OnLapse, TopicPolicy, Wi
 use dedup_runtime::config::Role;
 use maud::{Markup, html};
 
-use super::layout::{self, Tab};
+use super::layout::{self, Tab, encoded};
 use super::refused::Refused;
 use super::session::enter;
 use super::words::{grouped, percent, span};
@@ -31,10 +31,11 @@ pub async fn page(request: HttpRequest, service: Data<Service>) -> Result<HttpRe
                 p { (rules(policy)) }
                 @let behind: Vec<&str> = homes.iter().filter(|(_, version)| *version < policy.version).map(|(home, _)| home.as_str()).collect();
                 @if !behind.is_empty() { p { span.mark.bad { "Policy out of date" } " in " (behind.join(", ")) } }
+                p { a href={ "/console?topic=" (encoded(policy.topic.as_str())) } { "Counts and rates of all regions" } }
                 (ages(policy.window, &service.decisions.missed(&policy.topic)))
             }
         }
-        p.hint { "Duplicate statistics cover requests served by " (service.instance) " since it started." }
+        p.hint { "The ages of duplicates are a sample: those that " (service.instance) " has served since it started." }
     };
     Ok(layout::ok(layout::page(&service, &visitor, Tab::Topics, &content)))
 }
@@ -91,9 +92,9 @@ fn ages(window: Window, missed: &Missed) -> Markup {
     #[expect(clippy::cast_possible_truncation, reason = "windows are whole seconds")]
     let text = |seconds: f64| span((seconds * 1000.0) as i64);
     html! {
-        @if missed.all == 0 { p.hint { "No duplicates yet." } } @else {
+        @if missed.all == 0 { p.hint { "No duplicates in the sample yet." } } @else {
             p {
-                (grouped(missed.all)) @if missed.all == 1 { " duplicate" } @else { " duplicates" }
+                "Sample of " (grouped(missed.all)) @if missed.all == 1 { " duplicate" } @else { " duplicates" }
                 @match enough { Some(at) => { ", all within " b { (text(rows[at].0)) } " of the first." } None => "." }
             }
             details {
