@@ -3,6 +3,7 @@
 mod age;
 mod clock;
 mod damage;
+mod damaged_exports;
 pub mod details;
 mod entities;
 mod export;

@@ -1,5 +1,7 @@
 //! What the product says during an incident is true, and its advice works as printed.
 
+mod backups;
+mod copies;
 mod failovers;
 mod recoveries;
 mod requests;

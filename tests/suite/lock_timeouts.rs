@@ -64,9 +64,9 @@ fn a_lock_timeout_reported_as_a_cancellation_is_retried() {
             check(&url, &topic, json!({"key": key})).await.is("duplicate");
         }
 
-        // A statement timeout has the same SQLSTATE, but retrying it would only add load.
-        on_next_write(&admin, "RAISE query_canceled USING MESSAGE = 'canceling statement due to statement timeout'").await;
-        check(&url, &topic, json!({"key": "eu:d"})).await.fails(503, "store-unavailable");
+        // The message depends on the server's lc_messages.
+        on_next_write(&admin, "RAISE query_canceled USING MESSAGE = 'storniere Anfrage wegen Benutzeraufforderung'").await;
+        check(&url, &topic, json!({"key": "eu:d"})).await.is("first");
         testbed.stop().await.unwrap();
     });
 }

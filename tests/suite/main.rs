@@ -77,6 +77,7 @@ mod shards;
 mod sql_callers;
 mod start;
 mod stats;
+mod strain;
 mod telemetry;
 mod tidy;
 mod tiers;

@@ -372,7 +372,7 @@ fn readiness_goes_off_first() {
             if r.status == 503 && r.body["status"] == json!("draining") { Ok(()) } else { Err(format!("{r:?}")) }
         })
         .await;
-        check(&url, &t, json!({"key": "eu:still-served"})).await.is("first");
+        assert_eq!(check(&url, &t, json!({"key": "eu:still-served"})).await.is("first").header("connection"), Some("close"));
         assert!(!waiter.is_finished(), "waits go on while requests are still served");
         waiter.abort();
         instance.kill9().await;

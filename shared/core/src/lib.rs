@@ -6,6 +6,7 @@
 mod claim_token;
 mod cold;
 mod connection_string;
+mod deployment;
 mod digest;
 mod fence;
 mod fingerprint;
@@ -36,6 +37,7 @@ pub use cold::{
     FilterHead, FilterLoad, FilterPart, InboxDetails, Key72, KeyDetails, block_sum, filter_blocks, filter_fpr, read_block,
 };
 pub use connection_string::{ConnectionString, ConnectionStringError, TlsMode};
+pub use deployment::DeploymentId;
 pub use digest::{Digest, DigestScope};
 pub use fence::{Fence, FenceError};
 pub use fingerprint::Fingerprint;

@@ -71,6 +71,11 @@ impl Session {
         Ok(read_state(self.client()).await?.state)
     }
 
+    /// Returns the id of the home's deployment, in hexadecimal.
+    pub(crate) async fn deployment(&self) -> Result<String, Error> {
+        Ok(read_state(self.client()).await?.deployment)
+    }
+
     pub(crate) async fn exchange_map(&self, known: &OwnershipMap, report: Report) -> Result<Exchanged, Error> {
         let exchanged = Some(exchange(self.client(), known, report).await?).filter(|exchanged| exchanged.is_stored);
         exchanged.ok_or_else(|| Error::Refused("an open transaction blocks the update of the ownership map; repeat the command".into()))

@@ -1,10 +1,10 @@
 //! The entry point of the service. It starts the homes, their monitors and each subject.
 
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use dedup_core::{HomeTable, Secret};
+use dedup_core::{DeploymentId, HomeTable, Secret};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use uuid::Uuid;
@@ -30,6 +30,8 @@ pub struct StoreSettings {
     pub region: String,
     /// The instance's name.
     pub instance: String,
+    /// The deployment of the region's own home, if that has been reached.
+    pub deployment: Option<DeploymentId>,
     /// In the order of the routing table.
     pub homes: Vec<HomeSettings>,
     /// The in-process cache.
@@ -58,7 +60,8 @@ struct Parts {
 impl Store {
     /// Starts the background tasks on the current runtime. They run until `stop`.
     pub fn start(table: Arc<HomeTable>, secret: Secret, settings: StoreSettings, metrics: &StoreMetrics, stop: &CancellationToken) -> Self {
-        let StoreSettings { region, instance, homes: home_settings, local, hot, keep_forgets, filter_bytes, state_dir } = settings;
+        let StoreSettings { region, instance, deployment, homes: home_settings, local, hot, keep_forgets, filter_bytes, state_dir } =
+            settings;
         let homes = Homes::new(table, &home_settings, &region, metrics);
         let positions = PositionStore { directory: state_dir, hot: hot.clone() };
         let tiers = Arc::new(Tiers { homes: homes.clone(), local, hot, secret });
@@ -68,7 +71,9 @@ impl Store {
         let admin =
             Admin { tiers: Arc::clone(&tiers), topics: Topics::start(homes.clone(), stop.clone()), fallbacks: fallbacks.clone(), groups };
 
-        let instance = Arc::new(Instance { process: Uuid::new_v4(), name: instance, tiers, fallbacks, positions, keep_forgets });
+        let deployment = deployment.map_or_else(OnceLock::new, OnceLock::from);
+        let instance =
+            Arc::new(Instance { process: Uuid::new_v4(), name: instance, deployment, tiers, fallbacks, positions, keep_forgets });
         let monitors = TaskTracker::new();
         for (home, settings) in homes.iter().zip(home_settings) {
             let monitor = Monitor::new(Arc::clone(&instance), Arc::clone(home), settings.durability);

@@ -35,7 +35,9 @@ fn slow_recover_shows_its_plan_and_asks_only_on_a_terminal() {
         let plan = stdout_of(dedup(&testbed, &RECOVER).arg("--dry-run")).await;
         let server = format!("changes the database on 127.0.0.1:{}", testbed.region("eu").postgres.port());
         assert!(plan.contains(&server) && !plan.contains("may be lost"), "{plan}");
-        for (answer, is_confirmed, expected_epoch) in [("\n", false, 1), ("y\n", true, 2)] {
+        // A recovery that finds no loss keeps the epoch.
+        admin(&testbed, "TRUNCATE dedup.claims").await;
+        for (answer, is_confirmed, expected_epoch) in [("\n", false, 1), ("y\n", true, 2), ("y\n", true, 2)] {
             let (passes, screen) = on_terminal(&testbed, answer).await;
             assert!(passes == is_confirmed && screen.contains(&server) && screen.contains("[y/N]"), "{screen}");
             assert_eq!(epoch(&testbed).await, expected_epoch);
@@ -45,7 +47,7 @@ fn slow_recover_shows_its_plan_and_asks_only_on_a_terminal() {
         admin(&testbed, "ALTER TABLE dedup.home ADD CONSTRAINT frozen CHECK (epoch = 2)").await;
         let (passes, error) = outcome(dedup(&testbed, &["raise-epoch", "--reason", "test"]).args(&RECOVER[1..])).await;
         assert!(!passes && error.contains("frozen") && !error.contains(&testbed.secret_hex()[..16]), "{error}");
-        admin(&testbed, "ALTER TABLE dedup.home DROP CONSTRAINT frozen; UPDATE dedup.home SET epoch = 255").await;
+        admin(&testbed, "ALTER TABLE dedup.home DROP CONSTRAINT frozen; UPDATE dedup.home SET epoch = 255; TRUNCATE dedup.claims").await;
         for command in ["recover", "raise-epoch"] {
             let args = [command, "--home", "eu", "--owner", "dedup_owner", "--reason", "test"];
             error_of(&mut dedup(&testbed, &args), &["the epoch cannot rise above 255"]).await;

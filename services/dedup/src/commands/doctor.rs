@@ -61,6 +61,7 @@ pub async fn run(args: ConfigArgs) -> anyhow::Result<ExitCode> {
 /// Own homes first: without `DEDUP_SECRET` theirs is the one the others are compared with, as `dedup serve` does it.
 async fn homes(config: &Config, list: &mut Checklist) -> anyhow::Result<()> {
     let mut secret_id = config::secret(config).map(|secret| secret.id());
+    let mut deployment = None;
     // Of several primaries, the most advanced one is checked. Advice about another would replace it.
     let (logins, hosts): (Vec<_>, Vec<_>) =
         join_all(ownership::logins(config, "", None)?.into_iter().map(probe_hosts)).await.into_iter().unzip();
@@ -75,12 +76,14 @@ async fn homes(config: &Config, list: &mut Checklist) -> anyhow::Result<()> {
             home: config::home_id(config, home),
             password_env: &home.password_env(),
             secret_id,
+            deployment,
             connections: home.connections,
             is_suspended: survey.suspension(&home.name).is_some(),
             durability: dedup_region::durability(config, home),
         };
         let report = probe_home(&probe).await;
         secret_id = secret_id.or(report.secret_id);
+        deployment = deployment.or(report.deployment.filter(|_| report.secret_id == secret_id));
         list.owners.extend(report.owner.map(|owner| (home.name.clone(), owner)));
         for found in hosts.iter().chain(&report.findings) {
             list.add(&format!("home {}", home.name), found);

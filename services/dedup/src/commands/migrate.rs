@@ -5,9 +5,12 @@ use std::process::ExitCode;
 use anyhow::{Context, bail, ensure};
 use dedup_core::Secret;
 use dedup_maintenance::doctor::home_secret;
+use dedup_maintenance::recover::join_copy;
 use dedup_runtime::config::{HomeConfig, SECRET_ENV};
 use dedup_runtime::{Config, variable};
-use dedup_store::{Access, MigrateError, Migrated, PgTarget, Plan, SCHEMA_VERSION, Survey, migrate, plan_migration, separate_roles};
+use dedup_store::{
+    Access, HomeLogin, MigrateError, Migrated, PgTarget, Plan, SCHEMA_VERSION, Survey, migrate, plan_migration, separate_roles,
+};
 use secrecy::SecretString;
 
 use super::config::{self, ConfigArgs};
@@ -56,6 +59,13 @@ pub async fn run(args: MigrateArgs) -> anyhow::Result<ExitCode> {
             continue;
         }
         let migrated = one(&config, home, &target, &mut secret).await.with_context(|| format!("home {}", home.name))?;
+        if migrated.new_home {
+            let logins = ownership::logins(&config, &home.name, args.owner.as_deref())?;
+            // The survey has already waited for the unreachable ones.
+            let has_responded = |login: &HomeLogin| survey.as_ref().is_some_and(|survey| !survey.unreachable.contains_key(&login.name));
+            let others: Vec<HomeLogin> = logins.into_iter().skip(1).filter(has_responded).collect();
+            join_copy(&target, &others).await.with_context(|| format!("home {}", home.name))?;
+        }
         report(home, &migrated, args.owner.is_some());
         if args.separate_roles {
             separate_roles(&target).await.with_context(|| format!("home {}", home.name))?;

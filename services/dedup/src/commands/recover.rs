@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context, ensure};
 use dedup_maintenance::Session;
-use dedup_maintenance::recover::{Recovered, Recovery, RecoveryPlan};
+use dedup_maintenance::recover::{Recovered, Recovery, RecoveryPlan, separate};
 use dedup_stdio::output::say;
 use dedup_store::upgrade_schema;
 
@@ -19,6 +19,10 @@ use super::{init, ownership, start};
     after_help = "Run this after every restore, to repair the schema, and to acknowledge a possible loss of keys. It first prints its plan:
 the server that it changes, the other candidates, and the period whose keys may be lost. On a terminal, it then asks for
 confirmation. It copies back the records of a move that the home has missed, raises its epoch, and invalidates its cached records.
+A home that has lost nothing and cannot repeat a fence keeps its epoch.
+
+To test a backup, pass --as-copy for each restored home, before you start any instance on it. Without it, recovering a copy
+suspends the original.
 
 Instances can keep running. Repeating the command is safe. Without --config, it uses the running `dedup start`.
 
@@ -43,6 +47,9 @@ pub struct RecoverArgs {
     /// Reason to record in the audit log
     #[arg(long, default_value = "dedup recover", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     reason: String,
+    /// Make the restored home part of a separate deployment, which cannot affect the original through its homes or a shared Redis
+    #[arg(long, requires = "config")]
+    as_copy: bool,
     /// Print the plan without changing anything
     #[arg(long)]
     dry_run: bool,
@@ -58,7 +65,7 @@ pub async fn run(args: RecoverArgs) -> anyhow::Result<ExitCode> {
     let home = config.homes.iter().find(|home| home.name == name);
     let home = home.with_context(|| format!("--home {name}: unknown home; pass a name from [[homes]] in the configuration"))?;
     let redis = config.redis.as_ref().map(dedup_region::hot_settings);
-    let plan = RecoveryPlan::read(ownership::logins(&config, name, owner)?, redis.as_ref()).await;
+    let plan = RecoveryPlan::read(ownership::logins(&config, name, owner)?, redis.as_ref(), args.as_copy).await;
     let RecoveryPlan { logins, remembered, lines } = plan.with_context(|| format!("home {name}"))?;
     lines.iter().for_each(|line| say(format!("{name}: plan: {line}")));
     if args.dry_run {
@@ -74,11 +81,20 @@ pub async fn run(args: RecoverArgs) -> anyhow::Result<ExitCode> {
     for step in upgraded.with_context(|| format!("cannot use home {name} as the schema's owner (--owner, DEDUP_OWNER_PASSWORD)"))?.applied {
         say(format!("{name}: applied {step}"));
     }
+    if args.as_copy {
+        let copy = separate(target, &logins[1..]).await.with_context(|| format!("home {name}"))?;
+        say(format!("{name}: belongs to the copy {copy}; run the same command for each other restored home"));
+    }
     let home =
         Session { name: name.to_owned(), connection: dedup_janitor::connect_to(target, &config, home, super::janitor::reached).await? };
     let recovery = Recovery { home, table: &table, logins: &logins, remembered, reason: &args.reason, report: say };
-    let Recovered { epoch, loss } = recovery.run().await.with_context(|| format!("home {name}"))?;
-    say(format!("{name}: recovered with epoch {epoch}; instances drop its cached records and resume within a few seconds"));
+    let Recovered { epoch, has_new_epoch, loss } = recovery.run().await.with_context(|| format!("home {name}"))?;
+    let effect = if has_new_epoch {
+        "instances drop its cached records and resume within a few seconds"
+    } else {
+        "the epoch is unchanged, because no fence can repeat"
+    };
+    say(format!("{name}: recovered with epoch {epoch}; {effect}"));
     say(format!("{name}: {loss}"));
     Ok(ExitCode::SUCCESS)
 }

@@ -54,10 +54,10 @@ async fn run(config: Config, reread: Reread, ready_file: Option<PathBuf>, state_
         let shutdown = shutdown.clone();
         async move { shutdown.wait_for_signal().await }
     });
-    let Some(secret) = own_secret(&config, &stop).await? else { return Ok(0) };
+    let Some(membership) = own_secret(&config, &stop).await? else { return Ok(0) };
     // The store goes on until the last question is answered.
     let store_stop = CancellationToken::new();
-    let (service, console) = build(&config, secret, state_dir, &store_stop)?;
+    let (service, console) = build(&config, membership, state_dir, &store_stop)?;
     let telemetry = Telemetry { metrics: service.metrics.clone(), traces: service.traces.clone() };
     let (service, console) = (Data::new(service), Data::new(console));
 

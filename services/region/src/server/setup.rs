@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use dedup_core::Secret;
+use dedup_core::{DeploymentId, Secret};
 use dedup_runtime::config::{Config, HomeConfig, RedisConfig};
 use dedup_runtime::metrics::{Identity, Metrics, MetricsError, SERIES_MAX_DEFAULT};
 use dedup_runtime::traces::Traces;
@@ -30,8 +30,15 @@ const OTHER_CONNECTIONS_PER_HOME: usize = 16;
 /// Enough for a cluster's nodes while a new connection replaces the old one.
 const REDIS_CONNECTIONS: usize = 32;
 
+/// What an instance needs to know before it starts.
+pub struct Membership {
+    secret: Secret,
+    /// `None` if the own home was unreachable.
+    deployment: Option<DeploymentId>,
+}
+
 /// The secret: the configuration's, or the own home's. Waits for a home that cannot be reached; `None` when told to stop meanwhile.
-pub async fn own_secret(config: &Config, stop: &CancellationToken) -> Result<Option<Secret>, ServeError> {
+pub async fn own_secret(config: &Config, stop: &CancellationToken) -> Result<Option<Membership>, ServeError> {
     let configured = config.secret.as_ref().map(|s| Secret::new(*s.expose_bytes()));
     let home = config.own_homes().next().expect("checked when the configuration was read");
     let (target, table) = (target(home)?, config.home_table());
@@ -50,11 +57,12 @@ pub async fn own_secret(config: &Config, stop: &CancellationToken) -> Result<Opt
                 {
                     return Err(ServeError::OwnHome { home: home.name.clone(), why: problem.to_string() });
                 }
+                let deployment = hello.as_ref().map(|hello| hello.deployment);
                 let bytes: Option<[u8; 32]> = hello.and_then(|h| h.secret.try_into().ok());
-                return Ok(configured.or_else(|| bytes.map(Secret::new)));
+                return Ok(configured.or_else(|| bytes.map(Secret::new)).map(|secret| Membership { secret, deployment }));
             }
             // With the secret at hand the service starts all the same and answers for the other homes.
-            Err(_) if configured.is_some() => return Ok(configured),
+            Err(_) if configured.is_some() => return Ok(configured.map(|secret| Membership { secret, deployment: None })),
             Err(error) => {
                 let mut why = dedup_store::chain(&error);
                 if matches!(error, ConnectError::NoPassword(_) | ConnectError::PasswordRefused { .. }) {
@@ -114,7 +122,7 @@ fn target(home: &HomeConfig) -> Result<PgTarget, ServeError> {
 /// Starts the tiers and returns the state that handlers share.
 pub fn build(
     config: &Config,
-    secret: Secret,
+    Membership { secret, deployment }: Membership,
     state_dir: Option<PathBuf>,
     stop: &CancellationToken,
 ) -> Result<(Service, Console), ServeError> {
@@ -146,6 +154,7 @@ pub fn build(
     let settings = StoreSettings {
         region: config.process.region.clone(),
         instance: config.process.instance.clone(),
+        deployment,
         homes: settings,
         local: local.clone(),
         hot: hot.clone(),

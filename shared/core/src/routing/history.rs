@@ -27,6 +27,18 @@ pub struct Run {
     pub checkpoint: i64,
     /// The time of that checkpoint.
     pub checkpoint_ms: i64,
+    /// About the last time that an instance was using it, even without requests.
+    pub served_ms: i64,
+}
+
+impl Run {
+    /// How often `served_ms` advances. Each step is a write to every home and to Redis.
+    pub const SERVED_STEP_MS: i64 = 2_000;
+
+    /// Returns the last time that it is known to have been in use.
+    pub fn last_seen_ms(&self) -> i64 {
+        self.served_ms.max(self.checkpoint_ms)
+    }
 }
 
 /// A period whose keys a home may lack, on the home's clock.
@@ -105,7 +117,7 @@ mod tests {
     /// A run whose checkpoints are 10 ms apart.
     fn run(opened_ms: i64, since_ms: i64, first_checkpoint: i64, checkpoint: i64) -> Run {
         let checkpoint_ms = opened_ms + 10 * (checkpoint - first_checkpoint);
-        Run { opened_ms, server: opened_ms.to_string(), epoch: 1, since_ms, first_checkpoint, checkpoint, checkpoint_ms }
+        Run { opened_ms, server: opened_ms.to_string(), epoch: 1, since_ms, first_checkpoint, checkpoint, checkpoint_ms, served_ms: 0 }
     }
 
     fn database(timeline: i32, runs: &[Run]) -> HomeState {

@@ -142,11 +142,23 @@ impl OwnershipMap {
         let runs = self.runs.entry(home.to_owned()).or_default();
         runs.extend_from_slice(new);
         runs.sort_by_key(|run| (run.opened_ms, Reverse(run.checkpoint)));
-        runs.dedup_by_key(|run| run.opened_ms);
+        runs.dedup_by(|dropped, kept| {
+            let is_same = dropped.opened_ms == kept.opened_ms;
+            if is_same {
+                kept.served_ms = kept.served_ms.max(dropped.served_ms);
+            }
+            is_same
+        });
         runs.drain(..runs.len().saturating_sub(RUNS_MAX));
     }
 
-    pub(super) fn runs_of(&self, home: &str) -> &[Run] {
+    /// Records that an instance is using this run of a home.
+    pub fn record_service(&mut self, home: &str, run: &Run, now_ms: i64) {
+        self.add_runs(home, &[Run { served_ms: now_ms - now_ms % Run::SERVED_STEP_MS, ..run.clone() }]);
+    }
+
+    /// Returns the latest runs of a home, in whichever database, oldest first.
+    pub fn runs_of(&self, home: &str) -> &[Run] {
         self.runs.get(home).map_or(&[], Vec::as_slice)
     }
 

@@ -76,6 +76,12 @@ pub(super) async fn check(client: &Client, home: &str, is_suspended: bool) -> Ve
         ([], others) => Finding::warn(describe(others), repair),
         (essential, others) => Finding::fail(describe(&[essential, others].concat()), repair),
     }];
+    findings.extend(diagnosis.emptied_tables.iter().map(|table| {
+        Finding::fail(
+            format!("rows: {table} has lost its rows, as after TRUNCATE or a failed restore, so any key may be lost"),
+            format!("repeat the restore if you can; to acknowledge the loss, run `dedup recover --home {home}`"),
+        )
+    }));
     // The lines about objects and ownership explain those refusals.
     if diagnosis.essential_faults.is_empty() && !is_suspended {
         findings.push(try_request(client).await);

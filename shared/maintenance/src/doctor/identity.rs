@@ -7,13 +7,17 @@ use dedup_store::{CLIENT_VERSION, SCHEMA_VERSION};
 use super::{Finding, HomeProbe};
 
 pub fn check(probe: &HomeProbe<'_>, hello: &Hello, findings: &mut Vec<Finding>) {
-    let problems = check_home(hello, probe.table, probe.home, probe.secret_id, Durability { allow_weak: false, ..probe.durability });
+    let mut problems = check_home(hello, probe.table, probe.home, probe.secret_id, Durability { allow_weak: false, ..probe.durability });
+    if !problems.contains(&HomeProblem::OtherSecret) && probe.deployment.is_some_and(|first| first != hello.deployment) {
+        problems.push(HomeProblem::OtherDeployment);
+    }
+    let copy = if hello.is_copy() { format!(", in the copy {}", hello.deployment) } else { String::new() };
     let id = dedup_core::hex(&hello.secret_id);
     let compared = if probe.secret_id.is_some() { "matches the deployment secret" } else { "the reference for the other homes" };
     let storage =
         if probe.durability.durable_storage { "provided by the storage (durable_storage)" } else { "fsync on, full_page_writes on" };
     let descriptions = [
-        ("identity", format!("home {} in region {}, id {}", hello.name, hello.region, hello.home_id)),
+        ("identity", format!("home {} in region {}, id {}{copy}", hello.name, hello.region, hello.home_id)),
         ("prefixes", describe_prefixes(&hello.shards.ownership)),
         ("secret", format!("id {id}, {compared}")),
         (
@@ -57,6 +61,10 @@ fn aspect_and_advice(problem: &HomeProblem) -> (&'static str, &'static str) {
         HomeProblem::WrongHome { .. } => {
             ("identity", "correct this home's host, port and dbname, or its name and region, in the configuration")
         }
+        HomeProblem::OtherDeployment => (
+            "identity",
+            "name only one deployment's homes in a configuration; run `dedup recover --as-copy` for each restored home of a copy",
+        ),
         HomeProblem::Prefixes { .. } => {
             ("prefixes", "list each prefix where the ownership lines below place it; run `dedup migrate` only for a new prefix")
         }

@@ -6,10 +6,11 @@ mod ownership;
 mod publications;
 mod redis;
 mod server;
+mod wal_archive;
 
 use std::time::{Duration, Instant, SystemTime};
 
-use dedup_core::{HomeId, HomeTable, Secret};
+use dedup_core::{DeploymentId, HomeId, HomeTable, Secret};
 use dedup_store::postgres::{ConnectError, Durability, MigrateError, PgTarget, call_hello, connect_once, open_feed, serves};
 use dedup_store::{chain, longer_in_tests};
 use tokio::time::timeout;
@@ -70,6 +71,8 @@ pub struct HomeProbe<'a> {
     pub password_env: &'a str,
     /// Id of the deployment's secret, if known.
     pub secret_id: Option<[u8; 8]>,
+    /// The deployment of the first home, if that could be read.
+    pub deployment: Option<DeploymentId>,
     /// The connections that each instance uses for requests.
     pub connections: usize,
     /// It is behind the ownership map, which explains any difference in its prefixes.
@@ -84,6 +87,8 @@ pub struct HomeReport {
     pub findings: Vec<Finding>,
     /// The id of its secret, if that could be read.
     pub secret_id: Option<[u8; 8]>,
+    /// Its deployment, likewise.
+    pub deployment: Option<DeploymentId>,
     /// The role that owns the schema, or would create it, unless the service's login has that role.
     pub owner: Option<String>,
 }
@@ -104,7 +109,8 @@ pub async fn home_secret(target: &PgTarget) -> Result<Option<Secret>, MigrateErr
 /// Checks one home.
 pub async fn probe_home(probe: &HomeProbe<'_>) -> HomeReport {
     let warning = |warning| Finding::warn(format!("settings: {warning}"), "correct the home's `postgres` setting or the environment");
-    let mut report = HomeReport { findings: probe.target.warnings().iter().map(warning).collect(), secret_id: None, owner: None };
+    let mut report =
+        HomeReport { findings: probe.target.warnings().iter().map(warning).collect(), secret_id: None, deployment: None, owner: None };
     let ended = check(probe, &mut report).await;
     report.findings.extend(ended.err());
     report
@@ -134,10 +140,12 @@ async fn check(probe: &HomeProbe<'_>, report: &mut HomeReport) -> Result<(), Fin
     }
     report.findings.push(notifications(probe.target, &client).await);
     report.findings.extend(publications::check(&client).await);
+    report.findings.extend(wal_archive::check(&client).await);
     let (sent, advice) = (Instant::now(), "wait for any running restore to end, and check the Postgres log");
     let hello = within(call_hello(&client)).await;
     let hello = hello.map_err(|why| Finding::fail(format!("schema: cannot read the home's identity: {why}"), advice))?.ok_or(no_schema)?;
     report.secret_id = hello.secret_id.as_slice().try_into().ok();
+    report.deployment = Some(hello.deployment);
     identity::check(probe, &hello, &mut report.findings);
     report.findings.push(clock(hello.home_ms, sent));
     report.findings.extend(fences(&client).await);

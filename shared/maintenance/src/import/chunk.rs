@@ -19,6 +19,10 @@ pub struct Chunk {
     pub entities: Vec<(i32, String)>,
     /// Table rows as JSON, each with its table, in the order of the file.
     pub rows: Vec<(String, String)>,
+    /// The line number of each entity.
+    pub entity_lines: Vec<u64>,
+    /// The line number of each row.
+    pub row_lines: Vec<u64>,
     /// The lines that are not imported.
     pub skipped: Skipped,
     /// The position in the file after the last line.

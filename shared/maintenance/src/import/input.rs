@@ -6,14 +6,15 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::SystemTime;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
 
+use super::lines::STATE_BYTES_MAX;
 use crate::format::{END, End, HEADER, Header, VERSION, without_bom};
 
 /// The last line of an export is within this many bytes of its end.
-const TAIL_BYTES: u64 = 4096;
+const TAIL_BYTES: u64 = 64 << 10;
 const COPY_BUFFER_BYTES: usize = 256 << 10;
 
 /// Reads an input up to the end that it had when it was opened.
@@ -49,6 +50,7 @@ impl Input {
     /// Copies a stream to a temporary file. Its checksum identifies it.
     pub fn copy_of(name: &str, mut stream: impl Read) -> io::Result<Self> {
         let (mut file, mut sum, mut bytes, mut buffer) = (tempfile::tempfile()?, Sha256::new(), 0, vec![0; COPY_BUFFER_BYTES]);
+        let mut line_start = 0;
         loop {
             let part = match stream.read(&mut buffer) {
                 Ok(0) => {
@@ -57,6 +59,14 @@ impl Input {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
                 read => &buffer[..read?],
             };
+            // A small gzip file could otherwise fill the disk with one line.
+            match part.iter().rposition(|byte| matches!(byte, b'\n' | b'\r')) {
+                Some(end) => line_start = bytes + end as u64,
+                None if bytes - line_start > STATE_BYTES_MAX => {
+                    return Err(io::Error::other(format!("a line exceeds the limit of {} KiB", STATE_BYTES_MAX >> 10)));
+                }
+                None => {}
+            }
             file.write_all(part)?;
             sum.update(part);
             bytes += part.len() as u64;
@@ -96,21 +106,34 @@ impl Input {
     /// Reads the first and the last line of an export.
     pub(super) fn header_and_end(&self) -> anyhow::Result<(Header, End)> {
         let (mut line, mut file) = (Vec::new(), &self.file);
-        self.read()?.read_until(b'\n', &mut line)?;
+        self.read()?.take(STATE_BYTES_MAX + 1).read_until(b'\n', &mut line)?;
+        ensure!(line.len() as u64 <= STATE_BYTES_MAX, "line 1: the line exceeds the limit of {} KiB", STATE_BYTES_MAX >> 10);
         let header: Header = serde_json::from_slice(without_bom(&line)).context("line 1 is not a valid export header")?;
         ensure!(
             (1..=VERSION).contains(&header.dedup_export),
             "the export has format {}, but this version reads formats 1 to {VERSION}; upgrade dedup, or export with --format",
             header.dedup_export
         );
+        ensure!(header.dedup_export == 1 || header.source.is_some(), "line 1 is not a valid export header: missing field `source`");
         file.seek(SeekFrom::Start(self.bytes.saturating_sub(TAIL_BYTES)))?;
         let mut tail = Vec::new();
         file.take(TAIL_BYTES).read_to_end(&mut tail)?;
         let tail = String::from_utf8_lossy(&tail);
-        let last = tail.trim_end().lines().next_back().unwrap_or_default();
-        let truncated =
-            "the export is truncated: its end marker is missing or invalid. Nothing was imported; copy or export the file again";
-        ensure!(last.starts_with(END), truncated);
-        Ok((header, serde_json::from_str(last).context(truncated)?))
+        // The parser names any line that follows the marker.
+        if let Some(Ok(end)) = tail.lines().rfind(|line| line.starts_with(END)).map(serde_json::from_str) {
+            return Ok((header, end));
+        }
+        bail!(
+            "line {}: the export is truncated: its end marker is missing or invalid. Nothing was imported; copy or export the file again",
+            self.count_lines()?
+        )
+    }
+
+    fn count_lines(&self) -> anyhow::Result<u64> {
+        let (mut file, mut lines) = (self.read()?, 0);
+        while file.skip_until(b'\n')? > 0 {
+            lines += 1;
+        }
+        Ok(lines)
     }
 }

@@ -18,7 +18,7 @@ const MS_MAX: i64 = 1 << 53;
 /// The longest line of a key.
 pub const LINE_BYTES_MAX: u64 = 64 << 10;
 /// The longest entity, table row or header.
-const STATE_BYTES_MAX: u64 = 64 << 20;
+pub(super) const STATE_BYTES_MAX: u64 = 64 << 20;
 /// Entities or table rows in one transaction, and their bytes.
 const STATE_LINES: usize = 500;
 const STATE_BYTES: u64 = 4 << 20;
@@ -55,7 +55,8 @@ pub struct Lines {
     expected_lines: u64,
     /// The number of the last line that was read.
     number: u64,
-    has_ended: bool,
+    /// The line of the end marker, once it has been read.
+    end_line: Option<u64>,
 }
 
 impl Parser for Lines {
@@ -63,15 +64,21 @@ impl Parser for Lines {
         // Every run must mark the whole state, so a resumed one skips only the keys that are staged.
         let (from, staged) = if self.full.is_some() { (0, from) } else { (from, 0) };
         self.number = count_lines(&mut file, from)?;
-        self.has_ended = self.number == self.expected_lines;
+        self.end_line = Some(self.expected_lines).filter(|end| self.number >= *end);
         let (mut chunk, mut text, mut state_bytes) = (Chunk { end: from, ..Chunk::default() }, Vec::new(), 0);
         while let Some((parsed, bytes)) = self.next(&mut file, &mut text)? {
             chunk.end += bytes;
             state_bytes += if matches!(parsed, Parsed::Entity(..) | Parsed::Row { .. }) { bytes } else { 0 };
             match parsed {
                 Parsed::Key(key) if chunk.end > staged => chunk.keys.push(key),
-                Parsed::Entity(machine, line) => chunk.entities.push((machine, line)),
-                Parsed::Row { table, row } => chunk.rows.push((table, row)),
+                Parsed::Entity(machine, line) => {
+                    chunk.entities.push((machine, line));
+                    chunk.entity_lines.push(self.number);
+                }
+                Parsed::Row { table, row } => {
+                    chunk.rows.push((table, row));
+                    chunk.row_lines.push(self.number);
+                }
                 Parsed::HomeBound(table) => *chunk.skipped.home_bound.entry(table).or_default() += 1,
                 Parsed::Foreign => chunk.skipped.foreign += 1,
                 Parsed::Expired => chunk.skipped.expired += 1,
@@ -84,11 +91,11 @@ impl Parser for Lines {
                 }
             }
         }
+        let found = self.end_line.unwrap_or(self.number);
         ensure!(
-            self.has_ended && self.number == self.expected_lines,
-            "the export is incomplete or corrupt: expected {} lines, found {}. Nothing was imported; copy or export it again",
+            self.end_line == Some(self.expected_lines),
+            "line {found}: the export is incomplete or corrupt: expected {} lines, found {found}. Nothing was imported; copy or export it again",
             self.expected_lines,
-            self.number
         );
         send(chunk);
         Ok(())
@@ -101,7 +108,7 @@ impl Parser for Lines {
 
 impl Lines {
     pub fn new(end: &End, scopes: Scopes, home_ms: i64, warm: bool, full: Option<FullState>) -> Self {
-        Self { scopes, home_ms, warm, full, expected_lines: end.dedup_export_end + 2, number: 0, has_ended: false }
+        Self { scopes, home_ms, warm, full, expected_lines: end.dedup_export_end.saturating_add(2), number: 0, end_line: None }
     }
 
     /// Returns the next line and its length, or `None` at the end.
@@ -126,12 +133,16 @@ impl Lines {
     }
 
     fn line(&mut self, text: &str) -> anyhow::Result<Parsed> {
-        ensure!(!self.has_ended, "unexpected data after the export's end marker");
+        if self.end_line.is_some() {
+            ensure!(text.trim().is_empty(), "unexpected data after the export's end marker");
+            return Ok(Parsed::Other);
+        }
+        ensure!(!text.trim().is_empty(), "the line is blank; remove it");
         if text.starts_with(HEADER) && self.number == 1 {
             return Ok(Parsed::Other);
         }
         if text.starts_with(END) {
-            self.has_ended = true;
+            self.end_line = Some(self.number);
             return Ok(Parsed::Other);
         }
         if text.starts_with(TABLE) {
@@ -162,6 +173,7 @@ impl Lines {
         let RowKey { topic_name, key } = serde_json::from_str(row.get()).context("invalid table row")?;
         if table == "claims" {
             serde_json::from_str::<RecordRow>(row.get()).context("invalid claim record")?;
+            ensure!(!key.as_ref().is_some_and(|key| key.contains('\0')), "invalid claim record: the key contains a NUL character");
         }
         let topic = topic_name.and_then(|name| self.scopes.topic(&name).ok());
         // A home also holds the keys that it decided for other homes, and keeps them when it moves.

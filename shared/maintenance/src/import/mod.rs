@@ -2,6 +2,7 @@
 
 mod checks;
 mod chunk;
+mod damage;
 mod input;
 mod lines;
 mod restore;
@@ -91,7 +92,10 @@ impl Import<'_> {
         // Files from releases up to 0.3.0 have no `archived_until_ms`.
         let seen_until_ms = header.archived_until_ms.or((end.short_digests > 0).then_some(header.exported_at_ms));
         let mut origin = Origin { seen_until_ms, restore: None };
-        let replaced = source.filter(|_| header.home == self.home.name);
+        // A copy's ownership map would suspend the original's homes.
+        let deployment = self.home.deployment().await?;
+        let is_same_deployment = |source: &&SourceHome| *source.deployment.as_ref().unwrap_or(&header.secret_id) == deployment;
+        let replaced = source.filter(|_| header.home == self.home.name).filter(is_same_deployment);
         if replaced.is_some() {
             restore::begin_replacement(self.home).await?;
         }
@@ -135,7 +139,7 @@ impl Import<'_> {
             if !is_same_home {
                 checks::check_in_service(&state)?;
             }
-            scopes.renew(restore::begin(self.home, header, source, true).await?.topics)?;
+            scopes.renew(restore::begin(self.home, header, source, true).await.map_err(damage::in_header)?.topics)?;
         }
         checks::check_digests(header, end, is_warm, self.home.connection.secret_id(), &scopes, self.report)?;
         if header.source.is_some() && source.is_none() {
@@ -144,10 +148,14 @@ impl Import<'_> {
         let (tables, drop_horizon_ms) = (restore::importable_tables(self.home).await?, self.home.connection.times().await?.horizon_ms);
         let full = source.map(|_| FullState { tables, is_same_home, archives_done: self.tier == Some(Tier::Cold), drop_horizon_ms });
         let lines = Lines::new(end, scopes, self.home.connection.times().await?.now_ms, is_warm, full);
-        if is_warm || source.is_some() || end.entities > 0 { self.check(lines).await } else { Ok(lines) }
+        if !(is_warm || source.is_some() || end.entities > 0) {
+            return Ok(lines);
+        }
+        let lines = damage::check_lines(self.home, lines, self.input.read()?).await?;
+        self.input.check_unchanged().map(|()| lines)
     }
 
-    /// Rows and entities take effect as they are written, so the whole file must be valid before the first one is.
+    /// Warm keys take effect as they are written, so the whole file must be valid before the first one is.
     async fn check<P: Parser>(&self, mut parser: P) -> anyhow::Result<P> {
         let file = self.input.read()?;
         let parser = spawn_blocking(move || parser.check(file).map(|()| parser)).await??;
@@ -164,7 +172,7 @@ impl Import<'_> {
         let mut chunks = chunk::parse_ahead(parser, self.input.read()?, writer.resume_at, tier);
         while let Some(chunk) = chunks.recv().await {
             let chunk = self.discard_if_rejected(&writer, chunk).await?;
-            self.write_rows(&chunk, origin.restore, &mut summary).await?;
+            self.write_rows(&chunk, origin.restore, &mut summary).await.map_err(|error| damage::in_chunk(error, &chunk))?;
             // A resumed restore passes over the staged keys again, and must not move the recorded position back.
             writer.write(self.home, &chunk.keys, chunk.end.max(writer.resume_at)).await?;
             summary.keys += chunk.keys.len() as u64;

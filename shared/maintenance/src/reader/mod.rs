@@ -54,6 +54,9 @@ pub struct SourceHome {
     /// Its prefixes, moves and ownership map. Earlier versions did not export them.
     #[serde(default)]
     pub state: Option<Box<HomeState>>,
+    /// The id of its deployment, which differs from that of the secret in a copy. Earlier versions did not export it.
+    #[serde(default)]
+    pub deployment: Option<String>,
 }
 
 /// A part of the snapshot.
@@ -171,7 +174,9 @@ impl<'a> Snapshot<'a> {
     async fn home(&self) -> Result<SourceHome, Error> {
         let row = self.tx.query_one("SELECT home_id, epoch, topics FROM dedup.export_home_v1() /* dedup: export */", &[]).await?;
         let topics = RawValue::from_string(row.try_get(2)?).expect("Postgres writes valid JSON");
-        Ok(SourceHome { id: row.try_get(0)?, epoch: row.try_get(1)?, topics, state: Some(Box::new(read_state(&self.tx).await?.state)) })
+        let stored = read_state(&self.tx).await?;
+        let (state, deployment) = (Some(Box::new(stored.state)), Some(stored.deployment));
+        Ok(SourceHome { id: row.try_get(0)?, epoch: row.try_get(1)?, topics, state, deployment })
     }
 
     async fn read_table(&self, table: &str, segment: Option<i32>, sink: &mut impl PageSink) -> Result<(), Error> {

@@ -2,6 +2,8 @@
 //!
 //! A suspended home stays so until the last step, so an interrupted recovery can simply be repeated.
 
+mod copy;
+mod original;
 mod plan;
 mod refill;
 
@@ -13,6 +15,7 @@ use dedup_store::ownership::{HomeLogin, Report, StoredState, Survey, read_state}
 use dedup_store::segments::HomeConnection;
 use serde_json::json;
 
+pub use self::copy::{join_copy, separate};
 pub use self::plan::{LossReport, RecoveryPlan};
 use crate::{Error, Session, check_hosts, reshard};
 
@@ -40,8 +43,10 @@ pub struct Recovery<'a> {
 /// The result of a recovery.
 #[derive(Debug)]
 pub struct Recovered {
-    /// The home's new epoch.
+    /// The home's epoch.
     pub epoch: i32,
+    /// False if the home was intact, and has kept its epoch and its cached records.
+    pub has_new_epoch: bool,
     /// The loss that the recovery has acknowledged.
     pub loss: LossReport,
 }
@@ -53,7 +58,7 @@ impl Recovery<'_> {
     /// The configuration contradicts the map, a home that is needed is unreachable, or a connection failed.
     pub async fn run(mut self) -> Result<Recovered, Error> {
         self.home.lock_exclusively().await?;
-        self.repair_schema().await?;
+        let were_grants_affected = self.repair_schema().await?;
         let survey = self.survey().await?;
         for (_, topics) in survey.topics().await.map_err(Error::Refused)?.iter().filter(|(name, _)| *name != self.home.name) {
             self.home.query_when_free("SELECT dedup.recover_topics_v1($1) /* dedup: recover */", &[topics]).await?;
@@ -74,22 +79,26 @@ impl Recovery<'_> {
         let loss = remaining.into_iter().chain(after_refill).reduce(Loss::union);
         let loss = loss.map_or_else(|| LossReport::of(&own, &survey), LossReport::Detected);
         self.home.reached("recover.refilled");
-        let epoch = self.resume(&own, &missed, lost_from_ms).await?;
+        let has_new_epoch = were_grants_affected || !missed.is_empty() || !plan::is_intact(&own, &survey);
+        let epoch = if has_new_epoch { self.resume(&own, &missed, lost_from_ms).await? } else { own.state.position.epoch };
 
         let mut survey = Survey::read(self.logins).await;
         survey.publish().await;
         for moved in moves {
             self.clean_up(moved, &survey).await?;
         }
-        Ok(Recovered { epoch, loss })
+        Ok(Recovered { epoch, has_new_epoch, loss })
     }
 
-    async fn repair_schema(&self) -> Result<(), Error> {
+    /// Returns whether a fault has let the home accept a key twice, or could make it repeat a fence.
+    async fn repair_schema(&self) -> Result<bool, Error> {
+        let sql = "SELECT EXISTS (SELECT FROM dedup.schema_faults(false) WHERE kind = 'sequence value') /* dedup: recover */";
+        let was_counter_behind: bool = self.home.scalar(sql, &[]).await?;
         let keys: i64 = self.home.query_when_free("SELECT dedup.repair_schema_v1() /* dedup: recover */", &[]).await?.try_get(0)?;
         if keys > 0 {
             (self.report)(format!("{keys} keys were accepted twice while a unique index was missing; each keeps one record"));
         }
-        Ok(())
+        Ok(was_counter_behind || keys > 0)
     }
 
     /// Gives the home the newest map, and checks the configuration against it.

@@ -3,10 +3,12 @@
 use std::fmt;
 
 use dedup_core::{Loss, OwnershipMap, Suspension};
-use dedup_store::ownership::{HomeLogin, Hosts, Primary, StoredState, Survey, remembered_positions};
+use dedup_store::ownership::{HomeLogin, Hosts, StoredState, Survey, remembered_positions};
 use dedup_store::postgres::{Diagnosis, call_diagnosis};
 use dedup_store::{HotSettings, connect_once};
+use tokio_postgres::Client;
 
+use super::{copy, original};
 use crate::Error;
 
 const EPOCH_MAX: i32 = 255;
@@ -65,11 +67,11 @@ pub struct RecoveryPlan {
 }
 
 impl RecoveryPlan {
-    /// Plans the recovery of the home that comes first in `logins`.
+    /// Plans the recovery of the home that comes first in `logins`. The plan of a copy ignores the other homes and Redis.
     ///
     /// # Errors
-    /// The home has no primary or several, a restore is still running, or the epoch cannot rise.
-    pub async fn read(mut logins: Vec<HomeLogin>, redis: Option<&HotSettings>) -> Result<Self, Error> {
+    /// The home has no primary or several, a restore is still running, the epoch cannot rise, or a supposed copy is in use.
+    pub async fn read(mut logins: Vec<HomeLogin>, redis: Option<&HotSettings>, as_copy: bool) -> Result<Self, Error> {
         let hosts = Hosts::read(&logins[0], logins[0].service.connect_time()).await;
         if let Some(conflict) = hosts.conflict() {
             return Err(Error::Refused(format!("{}; {}. Nothing was changed", conflict.what, conflict.advice)));
@@ -80,19 +82,28 @@ impl RecoveryPlan {
             return Err(Error::Refused(format!("{}; {advice}", others.collect::<Vec<_>>().join("; "))));
         };
         logins[0] = primary.login.clone();
-        let diagnosis = diagnose(primary).await?;
-        let remembered = remembered_positions(&logins[..1], redis).await;
-        let mut survey = Survey::read(&logins).await;
+        let client = connect_once(primary.login.owner.as_ref().unwrap_or(&primary.login.service)).await?;
+        let diagnosis = diagnose(&client).await?;
+        let remembered = remembered_positions(&logins[..1], redis.filter(|_| !as_copy)).await;
+        let mut survey = Survey::read(if as_copy { &logins[..1] } else { &logins }).await;
         survey.map.merge(&remembered);
         let (name, own) = (&primary.login.name, survey.stored(&primary.login.name));
         let epochs = survey.map.position_of(name).into_iter().chain([primary.stored.state.position]);
         let epoch = epochs.map(|position| position.epoch).max().unwrap_or_default();
-        if epoch >= EPOCH_MAX {
+        if epoch >= EPOCH_MAX && (as_copy || !diagnosis.emptied_tables.is_empty() || !own.is_some_and(|own| is_intact(own, &survey))) {
             let why = format!("the epoch cannot rise above {EPOCH_MAX}, because fences would repeat. Nothing was changed");
             return Err(Error::Refused(why));
         }
 
         let mut lines = vec![format!("the recovery changes the database on {}", primary.describe())];
+        if as_copy {
+            lines.extend(copy::plan(&client, &primary.stored).await?);
+        } else if let Some(server) = original::serving_server(&primary.stored, &survey.map, &logins, redis).await {
+            lines.push(format!(
+                "warning: the original home seems to be still serving on {server}, and this recovery would suspend it. \
+                 To test a backup, pass --as-copy instead"
+            ));
+        }
         lines.extend(others.map(|other| format!("the listed host {other}")));
         lines.extend(survey.unreachable.iter().map(|(name, why)| format!("home {name} cannot be read, and may know more: {why}")));
         lines.extend(survey.suspension(name).map(|why| format!("the home is suspended because {why}")));
@@ -109,6 +120,10 @@ impl RecoveryPlan {
             _ if diagnosis.is_partly_restored => {
                 "the restore is incomplete, so any key may be lost; repeat the restore instead if you can".into()
             }
+            _ if !diagnosis.emptied_tables.is_empty() => {
+                let loss = Loss { from_ms: 0, until_ms: primary.stored.state.now_ms };
+                format!("{} lost all rows, so {loss}; repeat the restore instead if you can", diagnosis.emptied_tables.join(", "))
+            }
             Some(own) => LossReport::of(own, &survey).to_string(),
             None => "the schema is too old to show which keys may be lost; the recovery upgrades it and then reports that".into(),
         });
@@ -116,15 +131,27 @@ impl RecoveryPlan {
     }
 }
 
+/// Whether the home has lost nothing and cannot repeat a fence, so that a recovery can keep its epoch and its caches.
+/// After any restart in this epoch it could: that may have been a restore, whose last second no other home knows.
+pub(super) fn is_intact(own: &StoredState, survey: &Survey) -> bool {
+    let state = &own.state;
+    matches!(LossReport::of(own, survey), LossReport::None)
+        && own.suspended.is_none()
+        && survey.suspension(&state.name).is_none()
+        && state.imported.is_none()
+        && state.position.timeline > 0
+        && own.current_run().is_some()
+        && state.runs.iter().filter(|run| run.epoch == state.position.epoch).count() < 2
+}
+
 /// Fails during a restore, whose missing rows a repair would hide.
-async fn diagnose(primary: &Primary) -> Result<Diagnosis, Error> {
+async fn diagnose(client: &Client) -> Result<Diagnosis, Error> {
     let sql = "SELECT EXISTS (SELECT FROM pg_stat_activity WHERE datname = current_database() AND application_name = 'pg_restore'),
                       EXISTS (SELECT FROM pg_proc WHERE pronamespace = to_regnamespace('dedup') AND proname = 'diagnosis_v1')
                /* dedup: recover */";
-    let client = connect_once(primary.login.owner.as_ref().unwrap_or(&primary.login.service)).await?;
     let row = client.query_one(sql, &[]).await?;
     if row.try_get(0)? {
         return Err(Error::Refused("pg_restore is running in this database; wait until it has ended".into()));
     }
-    Ok(if row.try_get(1)? { call_diagnosis(&client).await? } else { Diagnosis::default() })
+    Ok(if row.try_get(1)? { call_diagnosis(client).await? } else { Diagnosis::default() })
 }

@@ -11,6 +11,7 @@ mod switch;
 use std::time::{Duration, Instant};
 
 use dedup_core::Suspension;
+use dedup_store::HomeProblem;
 use dedup_store::ownership::{HomeLogin, Report, Survey};
 use futures_util::future::try_join_all;
 use uuid::Uuid;
@@ -140,6 +141,9 @@ impl Reshard {
                     "home {} has a different secret; recreate it with this deployment's DEDUP_SECRET",
                     home.name
                 )));
+            }
+            if home.deployment().await? != self.source.deployment().await? {
+                return Err(Error::Refused(format!("home {}: {}", home.name, HomeProblem::OtherDeployment)));
             }
             home.lock_exclusively().await?;
             home.connection.verify_schema().await?;

@@ -117,8 +117,8 @@ impl Reshard {
         let (tx, began) = (source.client.transaction().await?, Instant::now());
         let too_slow = || format!("the switch would block requests for more than {} ms (--max-pause-ms)", pause_max.as_millis());
         let obstacle = match tokio::time::timeout(pause_max, sender.hand_over(&tx, &self.prefix, pause_max)).await {
-            Ok(Err(Error::Postgres(error))) if is_lock_timeout(&error) => Some("an open transaction blocks the switch".to_owned()),
             Ok(Err(Error::Postgres(error))) if error.code() == Some(&SqlState::QUERY_CANCELED) => Some(too_slow()),
+            Ok(Err(Error::Postgres(error))) if is_lock_timeout(&error) => Some("an open transaction blocks the switch".to_owned()),
             Ok(outcome) => outcome?,
             Err(_) => Some(too_slow()),
         };

@@ -57,6 +57,7 @@ CREATE OR REPLACE FUNCTION dedup.table_catalog_v1()
     ('janitor_clock',   'local',      NULL, 'about the clock of this server'),
     ('janitor_failures', 'local',     NULL, 'the janitor reports them again'),
     ('damaged_archives', 'local',     NULL, 'physical layout'),
+    ('sampled_rows',    'local',      NULL, 'physical layout'),
     ('entity_pass',     'local',      NULL, 'the janitor starts a new pass'),
     ('untrimmed_entities', 'local',   NULL, 'later events ask again'),
     ('unfinished_claims', 'local',    NULL, 'rebuilt from the imported claims'),

@@ -28,6 +28,7 @@ BEGIN
   UPDATE dedup.archives a SET state = 'dead', settled = false, waits_for = NULL WHERE a.state <> 'dead';
   TRUNCATE dedup.claims, dedup.results, dedup.claim_texts, dedup.packed_texts, dedup.event_decisions,
     dedup.entities, dedup.entity_events, dedup.unfinished_claims;
+  DELETE FROM dedup.sampled_rows;
   UPDATE dedup.ownership SET imported = NULL, lost_from_ms = NULL, loss_from_ms = NULL, loss_until_ms = NULL;
   PERFORM dedup.changed('segments');
   RETURN NULL;

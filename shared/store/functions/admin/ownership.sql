@@ -50,7 +50,7 @@ BEGIN
         'runs', o.runs,
         'server', dedup.server_name(),
         'now_ms', (extract(epoch FROM clock_timestamp()) * 1000)::bigint),
-      'secret_id', encode(h.secret_id, 'hex'),
+      'secret_id', encode(coalesce(h.copy_id, h.secret_id), 'hex'),
       'suspended', h.suspended,
       'checkpoint_ms', o.checkpoint_ms,
       'opened_with_ms', dedup.opened_with_ms(o),

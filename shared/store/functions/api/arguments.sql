@@ -29,7 +29,7 @@ CREATE OR REPLACE FUNCTION dedup.is_blank(t text) RETURNS boolean LANGUAGE sql I
 CREATE OR REPLACE FUNCTION dedup.need_key(argument text, k text) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
   IF k IS NULL THEN PERFORM dedup.refuse(argument, 'is missing'); END IF;
-  IF dedup.is_blank(k) THEN PERFORM dedup.refuse(argument, 'must not be empty or blank'); END IF;
+  IF octet_length(k) <= 512 AND dedup.is_blank(k) THEN PERFORM dedup.refuse(argument, 'must not be empty or blank'); END IF;
   PERFORM dedup.need_text(argument, k, 512, false);
 END $$;
 
@@ -82,10 +82,10 @@ END $$;
 CREATE OR REPLACE FUNCTION dedup.stored_key(argument text, k text, default_region text,
     pinned_region text, own text[]) RETURNS text LANGUAGE sql AS $$
   SELECT CASE
-    WHEN pinned_region IS NULL AND k COLLATE "C" ~ '^[!-9;-~]+: *[!-~][ -~]*$'
-      AND split_part(k, ':', 1) = ANY (own) AND octet_length(k) <= 512 THEN k
+    WHEN pinned_region IS NULL AND octet_length(k) <= 512 AND k COLLATE "C" ~ '^[!-9;-~]+: *[!-~][ -~]*$'
+      AND split_part(k, ':', 1) = ANY (own) THEN k
     WHEN pinned_region IS NULL THEN dedup.full_key(argument, k, default_region, own)
-    WHEN pinned_region = ANY (own) AND k COLLATE "C" ~ '^[!-~][ -~]*$' AND octet_length(k) <= 512 THEN k
+    WHEN pinned_region = ANY (own) AND octet_length(k) <= 512 AND k COLLATE "C" ~ '^[!-~][ -~]*$' THEN k
     ELSE dedup.pinned_key(argument, k, pinned_region, own)
   END $$;
 

@@ -83,11 +83,12 @@ BEGIN
 END $$;
 
 -- What a program checks when it connects. Only the service role may read the secret (its instances compute digests).
+-- A copy reports its own id as secret_id, so that earlier releases reject it too; see admin/copies.sql.
 CREATE OR REPLACE FUNCTION dedup.hello_v1() RETURNS TABLE (
     home_id uuid, name text, region text, prefixes text[], secret_id bytea, secret bytea, epoch int, schema int, min_client int,
     home_ms bigint, incarnation int, in_recovery boolean, fsync boolean, full_page_writes boolean, synchronous_commit text, encoding text, standbys text, node text, functions text)
   LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-  SELECT h.home_id, h.name, h.region, h.prefixes, h.secret_id, h.secret, h.epoch, h.schema, h.min_client, dedup.now_ms(), dedup.incarnation_or_zero(),
+  SELECT h.home_id, h.name, h.region, h.prefixes, coalesce(h.copy_id, h.secret_id), h.secret, h.epoch, h.schema, h.min_client, dedup.now_ms(), dedup.incarnation_or_zero(),
          pg_is_in_recovery(), current_setting('fsync')::boolean, current_setting('full_page_writes')::boolean,
          current_setting('synchronous_commit'), current_setting('server_encoding'), current_setting('synchronous_standby_names'), current_setting('cluster_name'),
          h.functions

@@ -44,6 +44,7 @@ BEGIN
     'essential_faults', ARRAY(SELECT dedup.describe_faults(false)),
     'other_faults', ARRAY(SELECT dedup.describe_faults(true) EXCEPT SELECT dedup.describe_faults(false) ORDER BY 1),
     'is_partly_restored', dedup.is_partly_restored(),
+    'emptied_tables', CASE WHEN dedup.schema_problem() IS NULL THEN ARRAY(SELECT dedup.emptied_tables()) ELSE '{}' END,
     'failing_tasks', ARRAY(SELECT to_jsonb(t) FROM dedup.failing_tasks_v1() t),
     'failing_instances', ARRAY(
       SELECT ARRAY[f.instance, f.failure] FROM dedup.feeds f

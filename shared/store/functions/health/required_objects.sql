@@ -19,7 +19,7 @@ CREATE OR REPLACE FUNCTION dedup.required_objects()
     ('jobs', 'job_id'), ('journal', 'digest, fence'),
     ('layout', 'one'), ('layout_summary', 'one'), ('layout_wait', 'one'), ('move_changes', 'id'),
     ('moved_open', 'digest'), ('moves', 'prefix, source'), ('ownership', 'one'),
-    ('packed_texts', 'first_fence'), ('reconciled', 'one'),
+    ('packed_texts', 'first_fence'), ('reconciled', 'one'), ('sampled_rows', 'relation'),
     ('schema_history', 'version'), ('segments', 'segment_id'), ('sides', 'for_home'),
     ('stats_minutes', 'topic, home, minute'), ('stats_reports', 'process'), ('stats_sql_counted', 'topic'),
     ('stats_sql_current', 'one'), ('stats_totals', 'topic, home'), ('taken', 'decided_in, fence'),

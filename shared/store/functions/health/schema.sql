@@ -88,6 +88,7 @@ BEGIN
   THEN
     PERFORM dedup.record_verified(v_problem IS NULL);
   END IF;
+  IF v_problem IS NULL THEN PERFORM dedup.try_sample_rows(); END IF;
   RETURN v_problem;
 END $$;
 GRANT EXECUTE ON FUNCTION dedup.verify_schema_v1 TO dedup_service, dedup_janitor;
@@ -204,5 +205,6 @@ BEGIN
   END LOOP;
   PERFORM dedup.set_replica_identities(), dedup.repair_triggers();
   IF v_is_partial THEN PERFORM dedup.record_loss(0, 0); END IF;
+  PERFORM dedup.sample_rows();
   RETURN v_keys;
 END $$;

@@ -15,7 +15,7 @@ pub struct Cached {
     pub record: Arc<Record>,
     /// The home's forget position when the record was read. A later forget of the key invalidates the entry.
     pub as_of: i64,
-    /// The home that returned the record.
+    /// The home and server process that returned the record.
     pub home_id: Uuid,
     /// Epoch × 2,048 + Postgres timeline. A promotion or a raised epoch invalidates the entry.
     pub incarnation: i32,

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
 
 use arc_swap::ArcSwapOption;
+use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
 
 use super::clock::HomeClock;
@@ -14,10 +15,19 @@ use crate::postgres::{Handover, Identity};
 #[derive(Debug, Clone)]
 pub struct Verified {
     pub identity: Identity,
+    /// The home id in cache entries; see [`cache_id`].
+    pub cache_id: Uuid,
     pub epoch: i32,
     /// The home id in its filters.
     pub first_home_id: Uuid,
     pub handovers: Vec<Handover>,
+}
+
+/// Ties cache entries to one server process and database. A restored copy has the home's id and can have its incarnation,
+/// but the keys that it stores in a shared Redis must not become duplicates here.
+pub fn cache_id(home_id: Uuid, opened_as: &str) -> Uuid {
+    let hash = Sha256::new().chain_update(home_id).chain_update(opened_as).finalize();
+    Uuid::from_bytes(std::array::from_fn(|index| hash[index]))
 }
 
 /// An incarnation is the epoch times 2,048, plus the timeline.
@@ -54,6 +64,6 @@ impl Server {
     /// Returns the home id and incarnation that a valid cache entry has.
     pub fn cache_identity(&self) -> Option<(Uuid, i32)> {
         let incarnation = self.incarnation.load(Ordering::Acquire);
-        self.verified.load().as_ref().filter(|_| incarnation > 0).map(|verified| (verified.identity.home_id, incarnation))
+        self.verified.load().as_ref().filter(|_| incarnation > 0).map(|verified| (verified.cache_id, incarnation))
     }
 }

@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
+use dedup_core::DeploymentId;
 use futures_util::StreamExt;
 use futures_util::future::{join_all, try_join3};
 use futures_util::stream::FuturesUnordered;
@@ -13,7 +14,7 @@ use crate::claims::decide_call::Decide;
 use crate::claims::finish_call::Finish;
 use crate::home::DownReason;
 use crate::home::link::{DISTANT, LOCAL_ROUND_TRIP, Slot};
-use crate::home::server::Verified;
+use crate::home::server::{Verified, cache_id};
 use crate::machines::operation::Apply;
 use crate::postgres::{Cause, Feed, HomeProblem, Identity, ShardState, call_heartbeat, call_hello, call_pulse, check_home, open_feed};
 
@@ -86,6 +87,7 @@ impl Monitor {
         let hello = self.call(call_hello(&feed.client)).await?.ok_or(DownReason::NoSchema)?;
         let problems = check_home(&hello, table, home.id, Some(secret_id), self.durability);
         if problems.iter().all(HomeProblem::is_about_prefixes) {
+            self.verify_deployment(hello.deployment)?;
             self.verify_schema(&feed.client).await?;
             // Without a usable timeline the home has no position. The heartbeat's error names the cause.
             if hello.incarnation == 0 {
@@ -108,7 +110,17 @@ impl Monitor {
             home.forgets.reset();
         }
         let ShardState { handovers, first_home_id, .. } = hello.shards;
-        home.server.set_verified(Verified { identity, epoch: hello.epoch, first_home_id, handovers });
+        let cache_id = cache_id(hello.home_id, &tiers.homes.ownership.opened_as(home.id));
+        home.server.set_verified(Verified { identity, cache_id, epoch: hello.epoch, first_home_id, handovers });
+        Ok(())
+    }
+
+    /// An instance that used both a copy and its original would carry keys and positions between them.
+    fn verify_deployment(&self, found: DeploymentId) -> Result<(), DownReason> {
+        if *self.instance.deployment.get_or_init(|| found) != found {
+            return Err(DownReason::Unfit(vec![HomeProblem::OtherDeployment]));
+        }
+        self.instance.tiers.hot.iter().for_each(|hot| hot.use_deployment(found));
         Ok(())
     }
 

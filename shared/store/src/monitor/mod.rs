@@ -9,10 +9,11 @@ mod probe;
 mod safeguards;
 
 use std::convert::Infallible;
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use dedup_core::DeploymentId;
 use futures_util::future::join;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
@@ -39,6 +40,8 @@ pub struct Instance {
     /// New at each start.
     pub process: Uuid,
     pub name: String,
+    /// That of the region's own home, or of the first home to respond if the own one was unreachable at the start.
+    pub deployment: OnceLock<DeploymentId>,
     pub tiers: Arc<Tiers>,
     pub fallbacks: Fallbacks,
     pub positions: PositionStore,

@@ -102,8 +102,8 @@ impl Monitor {
         let hosts = Hosts::read(&login, HOST_TIMEOUT + self.home.link.network_time(12)).await;
         let Some(conflict) = hosts.conflict() else { return };
         tracing::warn!(home = %self.home.spec.name, why = conflict.what, advice = conflict.advice, "home has several primaries");
-        let secret_id = format!("{:016x}", u64::from_be_bytes(self.instance.tiers.secret.id()));
-        let own = || hosts.primaries.iter().filter(|primary| primary.stored.secret_id == secret_id);
+        let deployment = self.instance.deployment.get().map(ToString::to_string).unwrap_or_default();
+        let own = || hosts.primaries.iter().filter(|primary| primary.stored.deployment == deployment);
         own().for_each(|primary| self.ownership().merge(&primary.stored.state.knowledge()));
         for primary in own() {
             // The next comparison tries again.

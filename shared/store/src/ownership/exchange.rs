@@ -15,8 +15,9 @@ const ATTEMPTS: usize = 5;
 pub struct StoredState {
     /// Its prefixes, moves and copy of the map.
     pub state: HomeState,
-    /// In hexadecimal.
-    pub secret_id: String,
+    /// The [`dedup_core::DeploymentId`], in hexadecimal.
+    #[serde(rename = "secret_id")]
+    pub deployment: String,
     /// Why the home must not decide.
     pub suspended: Option<String>,
     /// The time of its last checkpoint.
@@ -39,6 +40,11 @@ pub struct StoredState {
 }
 
 impl StoredState {
+    /// Returns the run of the server process that was read, unless that has not served yet.
+    pub fn current_run(&self) -> Option<&Run> {
+        self.state.runs.last().filter(|_| !self.is_reopened)
+    }
+
     /// Returns the loss that `map` shows, unless the home has recorded all of it.
     pub fn unrecorded_loss(&self, map: &OwnershipMap) -> Option<Loss> {
         self.state.missing_period(map, self.opened_with_ms).filter(|new| self.loss.is_none_or(|old| old.union(*new) != old))
@@ -64,6 +70,8 @@ pub struct Exchanged {
     pub suspended: Option<String>,
     /// The possible loss that no operator has acknowledged.
     pub loss: Option<Loss>,
+    /// Identifies the server process and the database.
+    pub opened_as: String,
     /// False if a change that matters could not be written.
     pub is_stored: bool,
 }
@@ -96,6 +104,9 @@ async fn try_exchange(client: &impl GenericClient, known: &OwnershipMap, report:
     let position = (report != Report::Nothing && suspended.is_none() && stored.is_confirmed).then(|| state.next_position());
     let mut map = merged.clone();
     position.into_iter().for_each(|position| map.add_position(&state.name, position));
+    if let (Some(_), Some(run)) = (position, stored.current_run()) {
+        map.record_service(&state.name, run, state.now_ms);
+    }
 
     let new_loss = stored.unrecorded_loss(&merged);
     let is_urgent = suspended != stored.suspended || received.is_some() || new_loss.is_some() || map.differs_beyond_checkpoints(&state.map);
@@ -134,5 +145,11 @@ async fn try_exchange(client: &impl GenericClient, known: &OwnershipMap, report:
     let loss = if new_loss.is_some() && is_written { read_state(client).await?.loss } else { stored.loss };
     // A checkpoint may spread only after its commit. A target that has just become active is read again.
     let state = HomeState { map: if is_written { map } else { merged }, ..stored.state };
-    Ok(Exchanged { state, suspended, loss, is_stored: received.is_none() && (is_written || !is_urgent) })
+    Ok(Exchanged {
+        state,
+        suspended,
+        loss,
+        opened_as: stored.opened_as.unwrap_or_default(),
+        is_stored: received.is_none() && (is_written || !is_urgent),
+    })
 }

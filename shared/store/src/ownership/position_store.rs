@@ -51,7 +51,7 @@ pub async fn remembered_positions(logins: &[HomeLogin], redis: Option<&HotSettin
     let read = async |login: &HomeLogin| {
         let connection = Connector::new(redis, READ_TIMEOUT).ok()?.connect().await.ok()?;
         let hello = ask_home(login.owner.as_ref().unwrap_or(&login.service)).await.ok()??;
-        read_position(&connection, &Secret::new(hello.secret.try_into().ok()?), hello.shards.first_home_id).await.ok()
+        read_position(&connection, &Secret::new(hello.secret.try_into().ok()?), hello.deployment, hello.shards.first_home_id).await.ok()
     };
     let mut map = OwnershipMap::default();
     for stored in join_all(logins.iter().map(|login| tokio::time::timeout(READ_TIMEOUT, read(login)))).await {

@@ -36,19 +36,19 @@ pub struct Survey {
 }
 
 impl Survey {
-    /// Reads all homes and changes nothing. Homes with another secret than the first reachable one count as unreachable.
+    /// Reads all homes and changes nothing. Homes of another deployment than the first reachable one count as unreachable.
     pub async fn read(logins: &[HomeLogin]) -> Self {
-        let (mut survey, mut secret_id) = (Self::default(), None);
+        let (mut survey, mut deployment) = (Self::default(), None);
         for (login, found) in logins.iter().zip(join_all(logins.iter().map(|login| within(open(login)))).await) {
             let why = match found {
                 Ok(None) => continue,
                 Ok(Some((_, stored))) if stored.state.name != login.name => format!("the database belongs to home {}", stored.state.name),
-                Ok(Some((client, stored))) if *secret_id.get_or_insert_with(|| stored.secret_id.clone()) == stored.secret_id => {
+                Ok(Some((client, stored))) if *deployment.get_or_insert_with(|| stored.deployment.clone()) == stored.deployment => {
                     survey.map.merge(&stored.state.knowledge());
                     survey.homes.insert(login.name.clone(), (client, stored));
                     continue;
                 }
-                Ok(Some(_)) => "the database has a different secret".to_owned(),
+                Ok(Some(_)) => "the database has a different secret, or only one of the two homes is in a copy".to_owned(),
                 Err(why) => why,
             };
             survey.unreachable.insert(login.name.clone(), why);
@@ -142,8 +142,7 @@ async fn open_as(target: &PgTarget) -> Result<Option<(Client, StoredState)>, Cau
     }
     let Some(hello) = call_hello(&client).await? else { return Ok(None) };
     let state = HomeState { name: hello.name, inherited: hello.prefixes, ownership: hello.shards.ownership, ..HomeState::default() };
-    let secret_id = dedup_core::hex(&hello.secret_id);
-    Ok(Some((client, StoredState { state, secret_id, ..StoredState::default() })))
+    Ok(Some((client, StoredState { state, deployment: hello.deployment.to_string(), ..StoredState::default() })))
 }
 
 async fn within<T>(step: impl Future<Output = Result<T, Cause>>) -> Result<T, String> {

@@ -30,6 +30,8 @@ struct Known {
     states: Vec<Option<HomeState>>,
     /// Likewise.
     losses: Vec<Option<Loss>>,
+    /// Likewise.
+    opened_as: Vec<String>,
 }
 
 #[derive(Default)]
@@ -43,7 +45,12 @@ struct Flags {
 
 impl MapTracker {
     pub fn new(table: Arc<HomeTable>) -> Self {
-        let known = Mutex::new(Known { map: OwnershipMap::default(), states: vec![None; table.len()], losses: vec![None; table.len()] });
+        let known = Mutex::new(Known {
+            map: OwnershipMap::default(),
+            states: vec![None; table.len()],
+            losses: vec![None; table.len()],
+            opened_as: vec![String::new(); table.len()],
+        });
         Self { homes: table.iter().map(|_| Flags::default()).collect(), table, first_read: OnceLock::new(), known }
     }
 
@@ -74,6 +81,11 @@ impl MapTracker {
     /// Returns the home's possible loss that no operator has acknowledged.
     pub fn loss(&self, home: HomeId) -> Option<Loss> {
         self.known().losses[usize::from(home.0)]
+    }
+
+    /// Identifies the server process and the database of the home's last exchange.
+    pub fn opened_as(&self, home: HomeId) -> String {
+        self.known().opened_as[usize::from(home.0)].clone()
     }
 
     /// Returns the home's known position and runs.
@@ -119,6 +131,7 @@ impl MapTracker {
         let mut exchanged = exchange(client, &map, report).await?;
         let (map, mut known) = (std::mem::take(&mut exchanged.state.map), self.known());
         known.states[usize::from(home.0)] = Some(exchanged.state);
+        known.opened_as[usize::from(home.0)] = exchanged.opened_as;
         let old_loss = std::mem::replace(&mut known.losses[usize::from(home.0)], exchanged.loss);
         if let Some(loss) = exchanged.loss.filter(|loss| old_loss != Some(*loss)) {
             tracing::warn!(home = %self.table.get(home).name, why = %loss, "home may have lost keys; `dedup recover` acknowledges that");

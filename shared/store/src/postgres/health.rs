@@ -30,6 +30,9 @@ pub struct Diagnosis {
     pub other_faults: Vec<String>,
     /// The database was restored, and its schema has not been complete since.
     pub is_partly_restored: bool,
+    /// The tables that have lost their rows, if no instance or janitor has recorded that loss yet.
+    #[serde(default)]
+    pub emptied_tables: Vec<String>,
     /// The janitor's tasks whose last run failed. `dedup recover` also reads older schemas, which do not report them.
     #[serde(default)]
     pub failing_tasks: Vec<TaskFailure>,

@@ -1,6 +1,6 @@
 //! Is this the right home, and is it fit to answer?
 
-use dedup_core::{HomeId, HomeSpec, HomeTable, ShardMismatch};
+use dedup_core::{DeploymentId, HomeId, HomeSpec, HomeTable, Secret, ShardMismatch};
 use tokio_postgres::GenericClient;
 use uuid::Uuid;
 
@@ -42,6 +42,14 @@ pub struct Hello {
     pub functions: String,
     /// Its shard map and hand-overs.
     pub shards: ShardState,
+    pub deployment: DeploymentId,
+}
+
+impl Hello {
+    /// Whether `dedup recover --as-copy` has separated the home from its original deployment.
+    pub fn is_copy(&self) -> bool {
+        self.deployment.0[..] != self.secret_id[..]
+    }
 }
 
 /// Which durability checks the configuration waives for a home.
@@ -88,6 +96,11 @@ pub enum HomeProblem {
     /// Another deployment's secret.
     #[error("the database was initialized with a different secret; DEDUP_SECRET must be the same for all homes")]
     OtherSecret,
+    /// The same secret, but not the same copy.
+    #[error(
+        "the database belongs to another deployment than the other homes, because one of them is a copy made by `dedup recover --as-copy`"
+    )]
+    OtherDeployment,
     /// Newer than this program.
     #[error("the database requires client version {needed} or newer, but this binary has {CLIENT_VERSION}; upgrade dedup")]
     ProgramTooOld {
@@ -160,9 +173,11 @@ pub async fn call_hello(client: &impl GenericClient) -> Result<Option<Hello>, to
     };
     // Release 0.1.0-alpha lacks these columns.
     let [standbys, node, functions] = ["standbys", "node", "functions"].map(|column| row.try_get(column).unwrap_or_default());
+    let deployment = DeploymentId(row.try_get::<_, &[u8]>("secret_id")?.try_into().unwrap_or_default());
+    let secret_id = row.try_get::<_, &[u8]>("secret")?.try_into().map(|bytes| Secret::new(bytes).id().to_vec()).unwrap_or_default();
     Ok(Some(from_row!(row, Hello {
-        home_id, name, region, prefixes, secret_id, secret, epoch, schema, min_client, home_ms, incarnation, in_recovery, fsync,
-        full_page_writes, synchronous_commit, encoding; shards, standbys, node, functions
+        home_id, name, region, prefixes, secret, epoch, schema, min_client, home_ms, incarnation, in_recovery, fsync,
+        full_page_writes, synchronous_commit, encoding; shards, standbys, node, functions, deployment, secret_id
     })))
 }
 

@@ -108,13 +108,9 @@ pub fn classify(error: tokio_postgres::Error) -> CallError {
 
 /// Whether a statement gave up waiting for a lock and was rolled back.
 ///
-/// Under contention, Postgres occasionally reports an expired `lock_timeout` as a cancellation by the
-/// user. Only the message distinguishes that from a statement timeout, which a retry would not fix.
+/// Under contention, Postgres occasionally reports an expired `lock_timeout` as a cancellation. A caller that
+/// sets a statement timeout must test for that first. dedup's sessions otherwise have none.
 /// Migrations do not use this function, because an operator must be able to cancel them.
 pub fn is_lock_timeout(error: &tokio_postgres::Error) -> bool {
-    error.as_db_error().is_some_and(|db| match *db.code() {
-        SqlState::LOCK_NOT_AVAILABLE => true,
-        SqlState::QUERY_CANCELED => db.message().ends_with("due to user request"),
-        _ => false,
-    })
+    matches!(error.code(), Some(&SqlState::LOCK_NOT_AVAILABLE | &SqlState::QUERY_CANCELED))
 }

@@ -3,7 +3,8 @@
 use crate::tools::sabotage;
 
 /// Values that also override the server's configuration and the connection string's `options`.
-const FIXED: [(&str, &str); 23] = [
+/// Postgres rejects the login if it does not know one of them, so optional ones belong in [`DEFAULTS`].
+const FIXED: [(&str, &str); 15] = [
     // Each call is one READ COMMITTED transaction.
     ("default_transaction_isolation", "read committed"),
     // Calls have deadlines of their own, and the janitor's statements can take minutes.
@@ -16,24 +17,19 @@ const FIXED: [(&str, &str); 23] = [
     ("tcp_keepalives_interval", "5"),
     ("tcp_keepalives_count", "3"),
     ("tcp_user_timeout", "30s"),
-    ("exit_on_error", "off"),
     ("jit", "off"),
     // A warning is the only sign that a commit's wait for standbys was cancelled.
     ("client_min_messages", "warning"),
-    ("escape_string_warning", "off"),
     // A policy must fail a query, and not hide rows from it.
     ("row_security", "off"),
     ("search_path", "pg_catalog,pg_temp"),
-    // These change how SQL and values are parsed or printed.
-    ("standard_conforming_strings", "on"),
-    ("array_nulls", "on"),
-    ("transform_null_equals", "off"),
-    ("quote_all_identifiers", "off"),
-    ("bytea_output", "hex"),
     ("DateStyle", "ISO,MDY"),
     ("TimeZone", "UTC"),
-    ("extra_float_digits", "1"),
 ];
+
+/// Settings that must have Postgres's default, if the server has them. Most change how SQL and values are parsed or printed.
+const DEFAULTS: &str = "'transaction_timeout', 'exit_on_error', 'standard_conforming_strings', 'array_nulls', \
+    'transform_null_equals', 'quote_all_identifiers', 'bytea_output', 'extra_float_digits'";
 
 /// Returns the settings that a session gets when it starts.
 pub(super) fn fixed() -> impl Iterator<Item = (&'static str, String)> {
@@ -44,13 +40,12 @@ pub(super) fn fixed() -> impl Iterator<Item = (&'static str, String)> {
 /// Returns the statement that sets the rest, in the rows of `pg_settings` that meet `condition`.
 ///
 /// - `synchronous_commit` rises to at least `on`, and a reload cannot lower it. A startup option would replace `remote_apply` too.
-/// - `transaction_timeout` exists only from Postgres 17.
 /// - Whatever else the database or role sets returns to Postgres's default, except for the choice of tablespaces.
 pub(super) fn remaining(condition: &str) -> String {
     format!(
         "SELECT set_config(name, CASE WHEN name <> 'synchronous_commit' THEN boot_val WHEN setting = 'remote_apply' THEN setting ELSE 'on' END, false)
            FROM pg_settings
-          WHERE {condition} AND (name IN ('synchronous_commit', 'transaction_timeout')
+          WHERE {condition} AND (name IN ('synchronous_commit', {DEFAULTS})
              OR context = 'user' AND source IN ('global', 'database', 'user', 'database user') AND boot_val IS NOT NULL
                 AND name !~ '^(transaction_.*|default_tablespace|temp_tablespaces)$') /* dedup: connect */"
     )

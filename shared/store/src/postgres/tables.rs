@@ -40,6 +40,7 @@ const FILES: &[(&str, &str)] = migration_files![
     "V26__set_based_requests",
     "V27__held_claims",
     "V28__janitor_tasks",
+    "V29__copies_and_samples",
 ];
 
 /// Converts the schema of release 0.1.0-alpha into the baseline migration's.

@@ -1,8 +1,8 @@
 //! Names of Redis keys; the only place that spells one.
 
-use dedup_core::{Digest, Secret};
+use dedup_core::{DeploymentId, Digest};
 
-/// Returns `dedup:1:<secret id>:<digest>`, so deployments that share a Redis cannot collide.
+/// Returns `dedup:1:<deployment id>:<digest>`, so deployments that share a Redis cannot collide.
 pub fn record_key(prefix: &str, digest: &Digest) -> String {
     let mut key = String::with_capacity(prefix.len() + 32);
     key.push_str(prefix);
@@ -27,7 +27,6 @@ pub fn doctor_key() -> String {
 }
 
 /// The part that all keys of a deployment share.
-pub fn prefix(secret: &Secret) -> String {
-    let id: String = dedup_core::hex(&secret.id());
-    format!("dedup:1:{id}:")
+pub fn prefix(deployment: DeploymentId) -> String {
+    format!("dedup:1:{deployment}:")
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dedup_core::Secret;
+use dedup_core::{DeploymentId, Secret};
 use subtle::ConstantTimeEq;
 use uuid::Uuid;
 
@@ -23,15 +23,20 @@ pub(super) async fn sync(inner: &Inner, home: Uuid, update: impl FnOnce(&[u8]) -
             None => tokio::time::sleep(Duration::from_millis(20)).await,
         }
     };
-    let Some(mut value) = update(&read_position(&connection, &inner.secret, home).await?) else { return Ok(()) };
-    let key = keys::position_key(&inner.prefix, home);
+    let Some(mut value) = update(&read_position(&connection, &inner.secret, inner.deployment(), home).await?) else { return Ok(()) };
+    let key = keys::position_key(&inner.prefix(), home);
     value.extend(inner.secret.cache_mac(&[key.as_bytes(), &value]));
     connection.query(redis::cmd("SET").arg(&key).arg(value).arg("PX").arg(TTL_MS)).await
 }
 
 /// Returns the stored value, or an empty one. A forged value would suspend a home, so values have a MAC.
-pub(crate) async fn read_position(connection: &Connection, secret: &Secret, home: Uuid) -> redis::RedisResult<Vec<u8>> {
-    let key = keys::position_key(&keys::prefix(secret), home);
+pub(crate) async fn read_position(
+    connection: &Connection,
+    secret: &Secret,
+    deployment: DeploymentId,
+    home: Uuid,
+) -> redis::RedisResult<Vec<u8>> {
+    let key = keys::position_key(&keys::prefix(deployment), home);
     let stored: Vec<Option<Vec<u8>>> = connection.query(redis::cmd("MGET").arg(&key)).await?;
     let parts = stored.iter().flatten().find_map(|stored| stored.split_last_chunk::<MAC_BYTES>());
     let verified = parts.filter(|(value, mac)| secret.cache_mac(&[key.as_bytes(), value]).ct_eq(*mac).into());

@@ -43,7 +43,7 @@ pub(super) async fn run(inner: Arc<Inner>, stop: CancellationToken) {
 /// Returns whether the connection works, and records a failure otherwise.
 async fn probe(inner: &Inner, connection: &Connection) -> bool {
     let mut command = redis::cmd("DEL");
-    command.arg(keys::probe_keys(&inner.prefix, matches!(connection, Connection::Cluster(_))));
+    command.arg(keys::probe_keys(&inner.prefix(), matches!(connection, Connection::Cluster(_))));
     match tokio::time::timeout(longer_in_tests(PROBE_TIMEOUT), connection.query::<()>(&command)).await {
         Ok(Ok(())) => return true,
         Ok(Err(error)) => inner.record_failure(&chain(&error)),

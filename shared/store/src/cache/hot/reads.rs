@@ -45,9 +45,9 @@ pub(super) async fn run(inner: Arc<Inner>, mut read_queue: mpsc::Receiver<Read>,
 /// Reads the whole batch with one `MGET`.
 async fn read_batch(inner: &Inner, batch: &[Read]) -> Vec<Option<Cached>> {
     let digests: Vec<&Digest> = batch.iter().flat_map(|(digests, _)| digests).collect();
-    let mut command = redis::cmd("MGET");
+    let (mut command, prefix) = (redis::cmd("MGET"), inner.prefix());
     for digest in &digests {
-        command.arg(keys::record_key(&inner.prefix, digest));
+        command.arg(keys::record_key(&prefix, digest));
     }
     let Some(connection) = inner.connection.load_full() else { return vec![None; digests.len()] };
     let query = tokio::time::timeout(inner.timeout, connection.query::<Vec<redis::Value>>(&command));

@@ -1,10 +1,10 @@
 //! The settings and API of the Redis cache, and the state that its background tasks share.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwapOption;
-use dedup_core::{Digest, Secret};
+use dedup_core::{DeploymentId, Digest, Secret};
 use secrecy::SecretString;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
@@ -91,7 +91,8 @@ pub(super) struct Inner {
     /// `None` until Sentinel or cluster discovery has succeeded.
     pub connection: ArcSwapOption<Connection>,
     pub secret: Secret,
-    pub prefix: String,
+    /// Set before the first home is used.
+    deployment: OnceLock<DeploymentId>,
     pub ttl_max_ms: i64,
     pub timeout: Duration,
     breaker: Breaker,
@@ -116,7 +117,7 @@ impl HotTier {
         let inner = Arc::new(Inner {
             connector,
             connection: ArcSwapOption::new(connection),
-            prefix: keys::prefix(&secret),
+            deployment: OnceLock::new(),
             secret,
             ttl_max_ms: i64::try_from(settings.ttl_max.as_millis()).unwrap_or(i64::MAX),
             timeout: settings.timeout,
@@ -130,6 +131,11 @@ impl HotTier {
         watched::spawn("hot-write-back", writes::run(Arc::clone(&inner), write_queue, stop.clone()));
         watched::spawn("hot-probe", probe::run(Arc::clone(&inner), stop));
         Ok(Self { inner })
+    }
+
+    /// Selects the deployment whose keys are used. Only the first call has an effect.
+    pub(crate) fn use_deployment(&self, deployment: DeploymentId) {
+        self.inner.deployment.get_or_init(|| deployment);
     }
 
     /// Whether a request to a nearby home should try Redis first.
@@ -191,6 +197,14 @@ impl HotTier {
 }
 
 impl Inner {
+    pub fn deployment(&self) -> DeploymentId {
+        self.deployment.get().copied().unwrap_or(DeploymentId(self.secret.id()))
+    }
+
+    pub fn prefix(&self) -> String {
+        keys::prefix(self.deployment())
+    }
+
     pub fn is_bypassed(&self) -> bool {
         self.breaker.is_open()
     }

@@ -28,14 +28,14 @@ pub(super) async fn run(inner: Arc<Inner>, mut write_queue: mpsc::Receiver<Write
             n = write_queue.recv_many(&mut batch, WRITES_PER_BATCH) => if n == 0 { return },
             () = stop.cancelled() => return,
         }
-        let mut pipe = redis::Pipeline::with_capacity(batch.len());
+        let (mut pipe, prefix) = (redis::Pipeline::with_capacity(batch.len()), inner.prefix());
         for write in &batch {
             match write {
                 Write::Record(digest, cached, now_ms) => {
                     let ttl = (cached.record.expires_ms.saturating_sub(*now_ms)).min(inner.ttl_max_ms);
                     if ttl > 0 {
                         let value = value::encode(digest, cached, &inner.secret);
-                        let key = keys::record_key(&inner.prefix, digest);
+                        let key = keys::record_key(&prefix, digest);
                         let mut command = redis::Cmd::with_capacity(5, key.len() + value.len() + 32);
                         command.arg("SET").arg(key).arg(value).arg("PX").arg(ttl);
                         pipe.add_command(command);
@@ -43,7 +43,7 @@ pub(super) async fn run(inner: Arc<Inner>, mut write_queue: mpsc::Receiver<Write
                 }
                 Write::Forget(digests) => {
                     for digest in digests {
-                        pipe.cmd("DEL").arg(keys::record_key(&inner.prefix, digest));
+                        pipe.cmd("DEL").arg(keys::record_key(&prefix, digest));
                     }
                 }
             }

@@ -1,0 +1,87 @@
+//! Finds the line of an export that Postgres would reject, before the import writes anything.
+
+use anyhow::anyhow;
+use tokio::sync::mpsc;
+use tokio::task::spawn_blocking;
+
+use super::lines::Lines;
+use super::{Bytes, Chunk, Parser};
+use crate::{Error, Session, Tier};
+
+const ADVICE: &str = "Nothing was imported; correct the line, or export the file again";
+
+/// Validates every line. Rows and entities take effect as they are written, so the whole file must be valid before the first one is.
+pub(super) async fn check_lines(home: &Session, mut lines: Lines, file: Bytes) -> anyhow::Result<Lines> {
+    let (sender, mut chunks) = mpsc::channel(1);
+    let parser = spawn_blocking(move || lines.parse(file, 0, Tier::Warm, &mut |chunk| sender.blocking_send(chunk).is_ok()).map(|()| lines));
+    while let Some(chunk) = chunks.recv().await {
+        check_chunk(home, &chunk).await?;
+    }
+    parser.await?
+}
+
+async fn check_chunk(home: &Session, chunk: &Chunk) -> anyhow::Result<()> {
+    let numbered: Vec<_> =
+        chunk.rows.iter().zip(&chunk.row_lines).map(|((table, row), line)| (table.as_str(), (row.as_str(), *line))).collect();
+    // The parser has checked the types of claims.
+    for rows in numbered.chunk_by(|(a, _), (b, _)| a == b).filter(|rows| rows[0].0 != "claims") {
+        check_rows(home, Some(rows[0].0), &rows.iter().map(|(_, row)| *row).collect::<Vec<_>>()).await?;
+    }
+    let entities: Vec<_> = chunk.entities.iter().zip(&chunk.entity_lines).map(|((_, text), line)| (text.as_str(), *line)).collect();
+    check_rows(home, None, &entities).await
+}
+
+/// Checks the rows of a table, or else entities. The shortest beginning that fails ends with the damaged line.
+async fn check_rows(home: &Session, table: Option<&str>, rows: &[(&str, u64)]) -> anyhow::Result<()> {
+    let Some(mut why) = find_damage(home, table, rows).await? else { return Ok(()) };
+    let (mut valid, mut failing) = (0, rows.len());
+    while failing - valid > 1 {
+        let middle = valid.midpoint(failing);
+        match find_damage(home, table, &rows[..middle]).await? {
+            Some(earlier) => (failing, why) = (middle, earlier),
+            None => valid = middle,
+        }
+    }
+    let what = table.map_or_else(|| "entity".to_owned(), |table| format!("row of the table {table}"));
+    Err(anyhow!("line {}: invalid {what}: {why}. {ADVICE}", rows[valid].1))
+}
+
+async fn find_damage(home: &Session, table: Option<&str>, rows: &[(&str, u64)]) -> Result<Option<String>, Error> {
+    if rows.is_empty() {
+        return Ok(None);
+    }
+    let array = format!("[{}]", rows.iter().map(|(text, _)| *text).collect::<Vec<_>>().join(","));
+    let checked = match table {
+        Some(table) => home.client().execute("SELECT dedup.check_rows_v1($1, $2) /* dedup: import */", &[&table, &array]).await,
+        None => home.client().execute("SELECT dedup.check_entities_v1($1) /* dedup: import */", &[&array]).await,
+    };
+    match checked.map_err(Error::from) {
+        Ok(_) => Ok(None),
+        Err(error) => about_data(&error).map(|why| Some(why.to_owned())).ok_or(error),
+    }
+}
+
+/// Names the header if Postgres has rejected the topics in it.
+pub(super) fn in_header(error: Error) -> anyhow::Error {
+    match about_data(&error) {
+        Some(why) => anyhow!("line 1: invalid topic definitions: {why}. {ADVICE}"),
+        None => error.into(),
+    }
+}
+
+/// Names the lines of a chunk that has passed the checks, but breaks a constraint of its table.
+pub(super) fn in_chunk(error: Error, chunk: &Chunk) -> anyhow::Error {
+    let lines = || chunk.row_lines.iter().chain(&chunk.entity_lines);
+    match (about_data(&error), lines().min().zip(lines().max())) {
+        (Some(why), Some((first, last))) => {
+            anyhow!("line {first} to line {last}: one of these is invalid: {why}. Correct it and import again")
+        }
+        _ => error.into(),
+    }
+}
+
+/// Returns the message of an error in the SQLSTATE classes for cardinality, data and constraints.
+fn about_data(error: &Error) -> Option<&str> {
+    let Error::Postgres(error) = error else { return None };
+    error.as_db_error().filter(|error| matches!(&error.code().code()[..2], "21" | "22" | "23")).map(|error| error.message())
+}

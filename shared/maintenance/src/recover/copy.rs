@@ -1,0 +1,79 @@
+//! Separates restored homes from the deployment that they were copied from.
+
+use dedup_core::DeploymentId;
+use dedup_store::connect_once;
+use dedup_store::ownership::{HomeLogin, StoredState};
+use dedup_store::postgres::PgTarget;
+use futures_util::future::join_all;
+use tokio_postgres::Client;
+
+use crate::Error;
+
+/// A copy, and the deployment from which it was made.
+struct Lineage {
+    id: Vec<u8>,
+    origin: Vec<u8>,
+}
+
+/// Moves the home into a deployment of its own, which it shares with those of the `others` that were copied with it.
+/// It changes no other home.
+///
+/// # Errors
+/// The home cannot be changed.
+pub async fn separate(owner: &PgTarget, others: &[HomeLogin]) -> Result<DeploymentId, Error> {
+    let (ids, origins): (Vec<_>, Vec<_>) = lineages(others).await.into_iter().flatten().map(|copy| (copy.id, copy.origin)).unzip();
+    let sql = "SELECT dedup.become_copy_v1($1, $2) /* dedup: recover */";
+    let id: Vec<u8> = connect_once(owner).await?.query_one(sql, &[&ids, &origins]).await?.try_get(0)?;
+    Ok(DeploymentId(id.try_into().unwrap_or_default()))
+}
+
+/// Puts a new, empty home into a copy, if all the `others` that can be read are in that one.
+///
+/// # Errors
+/// The home cannot be changed.
+pub async fn join_copy(owner: &PgTarget, others: &[HomeLogin]) -> Result<(), Error> {
+    let lineages: Option<Vec<Lineage>> = lineages(others).await.into_iter().collect();
+    let Some([first, rest @ ..]) = lineages.as_deref() else { return Ok(()) };
+    if rest.iter().all(|other| other.id == first.id) {
+        let sql = "SELECT dedup.join_copy_v1($1, $2) /* dedup: migrate */";
+        connect_once(owner).await?.execute(sql, &[&first.id, &first.origin]).await?;
+    }
+    Ok(())
+}
+
+/// Returns an entry for each home that can be read, which is `None` for an original.
+async fn lineages(homes: &[HomeLogin]) -> Vec<Option<Lineage>> {
+    let read = async |login: &HomeLogin| {
+        let client = match (connect_once(&login.service).await, &login.owner) {
+            (Err(_), Some(owner)) => connect_once(owner).await,
+            (connected, _) => connected,
+        };
+        let row = client.ok()?.query_one("SELECT copy_id, copy_of FROM dedup.copy_v1() /* dedup: recover */", &[]).await.ok()?;
+        let (id, origin): (Option<Vec<u8>>, Option<Vec<u8>>) = (row.try_get(0).ok()?, row.try_get(1).ok()?);
+        Some(id.zip(origin).map(|(id, origin)| Lineage { id, origin }))
+    };
+    join_all(homes.iter().map(read)).await.into_iter().flatten().collect()
+}
+
+/// Returns the lines that a plan adds for a copy. Fails if instances use the database, because it may then be the original.
+pub(super) async fn plan(owner: &Client, stored: &StoredState) -> Result<Vec<String>, Error> {
+    // A restored database also lists the instances of its original.
+    let sql = "SELECT (SELECT string_agg(DISTINCT instance, ', ') FROM dedup.feeds WHERE heard_ms > dedup.now_ms() - 10000),
+                      current_setting('archive_mode') <> 'off' /* dedup: recover */";
+    let row = owner.query_one(sql, &[]).await?;
+    if let Some(instances) = row.try_get::<_, Option<&str>>(0)?.filter(|_| !stored.is_reopened) {
+        return Err(Error::Refused(format!(
+            "instances are using this database ({instances}), so it may be the original. Check that [[homes]] names the copy, \
+             and stop the copy's instances. Nothing was changed"
+        )));
+    }
+    let mut lines = vec!["it makes this database part of a copy, which no longer works together with the original's homes".to_owned()];
+    if row.try_get(1)? {
+        lines.push(
+            "warning: archive_mode is on. If this server writes to the original's WAL archive, the original's next restore \
+             follows the copy's timeline and loses keys"
+                .to_owned(),
+        );
+    }
+    Ok(lines)
+}

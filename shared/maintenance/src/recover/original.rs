@@ -1,0 +1,43 @@
+//! Detects that the database to be recovered is a copy whose original is still in use.
+
+use std::time::Duration;
+
+use dedup_core::{OwnershipMap, Run};
+use dedup_store::HotSettings;
+use dedup_store::ownership::{HomeLogin, StoredState, Survey, remembered_positions};
+
+/// An older run has ended, even if the clocks of the servers differ by a few seconds.
+const RECENT_MS: i64 = 10_000;
+/// Together they cover one step of [`Run::served_ms`], and the time that it takes to spread.
+const READS: usize = 5;
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// Returns the server of another database that is serving the home, as far as Redis and the other homes show.
+/// `known` is what they showed a moment ago.
+pub(super) async fn serving_server(
+    own: &StoredState,
+    known: &OwnershipMap,
+    logins: &[HomeLogin],
+    redis: Option<&HotSettings>,
+) -> Option<String> {
+    let before = latest_other_run(own, known)?.last_seen_ms();
+    let mut age_ms = own.state.now_ms - before;
+    for _ in 0..READS {
+        if age_ms > RECENT_MS {
+            break;
+        }
+        tokio::time::sleep(PAUSE).await;
+        age_ms += 1_000;
+        let mut map = Survey::read(logins).await.map;
+        map.merge(&remembered_positions(&logins[..1], redis).await);
+        if let Some(run) = latest_other_run(own, &map).filter(|run| run.last_seen_ms() > before) {
+            return Some(run.server.clone());
+        }
+    }
+    None
+}
+
+fn latest_other_run<'m>(own: &StoredState, map: &'m OwnershipMap) -> Option<&'m Run> {
+    let is_own = |run: &Run| own.current_run().is_some_and(|current| current.opened_ms == run.opened_ms);
+    map.runs_of(&own.state.name).iter().filter(|run| !is_own(run)).max_by_key(|run| run.last_seen_ms())
+}

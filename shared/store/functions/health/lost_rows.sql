@@ -1,0 +1,84 @@
+-- Notices a table that has lost its rows to TRUNCATE, or to a restore whose COPY failed.
+--
+-- Rows are also deleted on purpose, but that keeps the table's file. So a loss is a sampled row that
+-- is gone from a table whose file has changed. Instances and the janitor keep the samples current.
+
+-- The tables that hold keys. segment is null for the others.
+CREATE OR REPLACE FUNCTION dedup.sampled_tables()
+  RETURNS TABLE (relation text, segment int, is_open boolean, files text) LANGUAGE sql STABLE AS $$
+  SELECT t.*, concat_ws(' ', pg_relation_filepath(to_regclass('dedup.' || t.relation)),
+                        pg_relation_filenode('dedup.ownership'))
+    FROM (SELECT 'claims_s' || s.segment_id, s.segment_id, s.state = 'open' FROM dedup.segments s
+           WHERE s.state IN ('open', 'sealed', 'frozen')
+          UNION ALL VALUES ('blocks', NULL::int, false), ('entities', NULL, false)) t(relation) $$;
+
+CREATE OR REPLACE FUNCTION dedup.has_sampled_row(s dedup.sampled_rows, p_segment int) RETURNS boolean
+  LANGUAGE plpgsql STABLE SET enable_seqscan = off AS $$
+BEGIN
+  IF s.digest IS NULL THEN RETURN false; END IF;
+  IF s.relation = 'entities' THEN RETURN EXISTS (SELECT FROM dedup.entities e WHERE e.digest = s.digest); END IF;
+  IF s.relation = 'blocks' THEN
+    RETURN EXISTS (SELECT FROM dedup.archives a JOIN dedup.blocks b USING (archive_id) WHERE b.first = s.digest);
+  END IF;
+  RETURN EXISTS (SELECT FROM dedup.claims c WHERE c.segment_id = p_segment AND c.digest = s.digest AND c.fence = s.fence);
+END $$;
+
+-- Prefers a row that is unlikely to be deleted soon. Returns nulls if the table is empty.
+CREATE OR REPLACE FUNCTION dedup.choose_sample(p_relation text, p_segment int, OUT digest uuid, OUT fence bigint)
+  LANGUAGE plpgsql STABLE AS $$
+BEGIN
+  IF p_relation = 'entities' THEN
+    SELECT e.digest INTO digest FROM dedup.entities e LIMIT 1;
+  ELSIF p_relation = 'blocks' THEN
+    SELECT b.first INTO digest FROM dedup.archives a
+     CROSS JOIN LATERAL (SELECT x.first FROM dedup.blocks x WHERE x.archive_id = a.archive_id LIMIT 1) b
+     WHERE a.state = 'live' LIMIT 1;
+  ELSE
+    SELECT c.digest, c.fence INTO digest, fence
+      FROM (SELECT x.* FROM dedup.claims x WHERE x.segment_id = p_segment AND NOT dedup.is_reservation(x.fence) LIMIT 100) c
+     ORDER BY dedup.is_done(c.meta) DESC LIMIT 1;
+  END IF;
+END $$;
+
+-- Names the tables that have lost rows since they were last sampled.
+CREATE OR REPLACE FUNCTION dedup.emptied_tables() RETURNS SETOF text LANGUAGE plpgsql STABLE AS $$
+BEGIN
+  RETURN QUERY
+  SELECT 'dedup.' || t.relation FROM dedup.sampled_tables() t JOIN dedup.sampled_rows s USING (relation)
+   WHERE CASE
+     WHEN s.files = t.files THEN false
+     WHEN s.digest IS NOT NULL THEN NOT dedup.has_sampled_row(s, t.segment)
+     -- The first keys of a segment can be newer than its sample.
+     ELSE s.issued < coalesce(pg_sequence_last_value('dedup.fence_counter'), 0)
+       AND (dedup.choose_sample(t.relation, t.segment)).digest IS NULL END
+   ORDER BY 1;
+END $$;
+
+-- Records any loss, and replaces the samples that are outdated. The schema must be complete.
+CREATE OR REPLACE FUNCTION dedup.sample_rows() RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+  t        record;
+  v_old    dedup.sampled_rows;
+  v_new    dedup.sampled_rows;
+  v_issued bigint := coalesce(pg_sequence_last_value('dedup.fence_counter'), 0);
+BEGIN
+  IF EXISTS (SELECT FROM dedup.emptied_tables()) THEN PERFORM dedup.record_loss(0, 0); END IF;
+  FOR t IN SELECT * FROM dedup.sampled_tables() ORDER BY relation LOOP
+    SELECT * INTO v_old FROM dedup.sampled_rows s WHERE s.relation = t.relation;
+    CONTINUE WHEN v_old.files = t.files AND dedup.has_sampled_row(v_old, t.segment);
+    SELECT t.relation, t.files, c.digest, c.fence, CASE WHEN t.is_open AND c.digest IS NULL THEN v_issued END
+      INTO v_new FROM dedup.choose_sample(t.relation, t.segment) c;
+    CONTINUE WHEN v_new IS NOT DISTINCT FROM v_old;
+    INSERT INTO dedup.sampled_rows VALUES (v_new.*) ON CONFLICT (relation) DO UPDATE SET
+      files = excluded.files, digest = excluded.digest, fence = excluded.fence, issued = excluded.issued;
+    DELETE FROM dedup.sampled_rows s WHERE s.relation NOT IN (SELECT x.relation FROM dedup.sampled_tables() x);
+  END LOOP;
+END $$;
+
+-- The same for a periodic check, which must not wait. If it cannot read or write, the next check tries again.
+CREATE OR REPLACE FUNCTION dedup.try_sample_rows() RETURNS void LANGUAGE plpgsql SET lock_timeout = '25ms' AS $$
+BEGIN
+  PERFORM set_config('synchronous_commit', 'local', true);
+  PERFORM dedup.sample_rows();
+EXCEPTION WHEN lock_not_available OR query_canceled OR deadlock_detected OR disk_full OR read_only_sql_transaction THEN NULL;
+END $$;

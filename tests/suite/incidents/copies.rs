@@ -1,0 +1,165 @@
+//! Rehearsing a restore cannot hurt the original, although the copy's configuration names its Redis and its other homes.
+
+use std::path::PathBuf;
+use std::process::Stdio;
+
+use dedup_testbed::{Testbed, wait_until};
+use serde_json::{Value, json};
+use tokio::process::{Child, Command};
+
+use super::{as_printed, outcome, url};
+use crate::api::{check, get, topic, wait_for_homes};
+use crate::harness::{error_of, options, run, stdout_of};
+use crate::shards::dedup;
+use crate::shards::operator::{TIMEOUT, advance_position, verdicts};
+
+/// Homes that were restored into the database `copy` of their original's server.
+struct Restored<'t> {
+    testbed: &'t Testbed,
+    config: PathBuf,
+}
+
+impl<'t> Restored<'t> {
+    async fn new(testbed: &'t Testbed, homes: &[&str]) -> Self {
+        let instance = &testbed.region("eu").instances[0];
+        let mut text = std::fs::read_to_string(instance.config_path()).unwrap();
+        text = text.replace(&format!("127.0.0.1:{}\"", instance.port()), "127.0.0.1:0\"");
+        for home in homes {
+            let (postgres, dump) = (&testbed.region(home).postgres, testbed.dir().join("dump"));
+            stdout_of(postgres.tool("pg_dump").unwrap().args(["-Fc", "-f"]).arg(&dump)).await;
+            postgres.connect("postgres").await.batch_execute("CREATE DATABASE copy OWNER dedup_owner").await.unwrap();
+            stdout_of(postgres.tool("pg_restore").unwrap().args(["--exit-on-error", "-d", "copy"]).arg(&dump)).await;
+            let login = format!("port={} user=dedup_svc dbname=", postgres.port());
+            text = text.replace(&format!("{login}dedup"), &format!("{login}copy"));
+        }
+        let config = testbed.dir().join("copy.toml");
+        std::fs::write(&config, text).unwrap();
+        Self { testbed, config }
+    }
+
+    fn command(&self, arguments: &str) -> Command {
+        as_printed(&format!(r#"exec "$0" {arguments} --config {}"#, self.config.display()), &dedup(self.testbed, &[]))
+    }
+
+    async fn recover(&self, home: &str, flags: &str) -> String {
+        stdout_of(&mut self.command(&format!("recover --owner dedup_owner --home {home} {flags}"))).await
+    }
+
+    /// Starts an instance, and returns it with its URL.
+    async fn serve(&self) -> (Child, String) {
+        let ready = self.testbed.dir().join("copy-ready");
+        let mut serve = self.command(&format!("serve --ready-file {}", ready.display()));
+        let child = serve.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+        let text = wait_until("it listens", TIMEOUT, || async { std::fs::read_to_string(&ready).map_err(|error| error.to_string()) }).await;
+        (child, format!("http://{}", serde_json::from_str::<Value>(&text).unwrap()["listen"].as_str().unwrap()))
+    }
+}
+
+/// Every cached verdict comes from Redis.
+async fn original(regions: &[&str]) -> Testbed {
+    let mut options = options(regions, 1);
+    options.borrows_homes = false;
+    options.extra_tables = "[local]\nbytes = 0\n".into();
+    Testbed::start(options).await.unwrap()
+}
+
+fn keys(name: &str) -> Vec<String> {
+    (0..50).map(|n| format!("{name}-{n}")).collect()
+}
+
+/// Makes these keys duplicates, and waits until Redis has the last one.
+async fn cache_keys(url: &str, topic: &str, keys: &[String]) {
+    assert_eq!(verdicts(url, topic, keys.to_vec()).await, ["first"; 50]);
+    wait_until("Redis has the keys", TIMEOUT, || async {
+        let reply = check(url, topic, json!({"key": keys[49]})).await;
+        if reply.body["tier"] == "hot" { Ok(()) } else { Err(format!("{reply:?}")) }
+    })
+    .await;
+}
+
+async fn assert_unaffected(testbed: &Testbed, topic: &str) {
+    // Meanwhile the original exchanges its position with Redis and the other homes several times.
+    advance_position(testbed, topic, "eu", "us").await;
+    assert_eq!(verdicts(&url(testbed), topic, keys("eu:rehearsal")).await, ["first"; 50]);
+    let (passes, report) = outcome(&mut dedup(testbed, &["doctor"])).await;
+    assert!(passes && !report.contains("may be lost") && !report.contains("epoch 2"), "{report}");
+}
+
+#[test]
+fn slow_a_copy_of_one_home_is_separate_from_the_original() {
+    run(async {
+        let testbed = original(&["eu", "us"]).await;
+        let t = topic(&url(&testbed), "rehearsal").await;
+        cache_keys(&url(&testbed), &t, &keys("eu:backed-up")).await;
+        let copy = Restored::new(&testbed, &["eu"]).await;
+
+        // The original gets no requests meanwhile.
+        let plan = copy.recover("eu", "--dry-run").await;
+        assert!(plan.contains("seems to be still serving") && plan.contains("--as-copy"), "{plan}");
+        let on_original = ["recover", "--owner", "dedup_owner", "--home", "eu"];
+        assert!(!stdout_of(dedup(&testbed, &on_original).arg("--dry-run")).await.contains("still serving"));
+        error_of(dedup(&testbed, &on_original).arg("--as-copy"), &["may be the original", "Nothing was changed"]).await;
+
+        copy.recover("eu", "--as-copy").await;
+        let (instance, copy_url) = copy.serve().await;
+        assert_eq!(verdicts(&copy_url, &t, keys("eu:backed-up")).await, ["duplicate"; 50]);
+        cache_keys(&copy_url, &t, &keys("eu:rehearsal")).await;
+        check(&copy_url, &t, json!({"key": "us:rehearsal"})).await.fails(503, "home-unavailable");
+        assert!(get(&copy_url, "/v1/regions").await.body["homes"][1]["why"].as_str().unwrap().contains("another deployment"));
+        assert!(!copy.recover("eu", "").await.contains("still serving"));
+        stdout_of(&mut copy.command("raise-epoch --owner dedup_owner --home eu --reason rehearsal")).await;
+        assert_unaffected(&testbed, &t).await;
+
+        // An operator can bring keys back from a backup, without the copy's ownership map.
+        cache_keys(&copy_url, &t, &keys("eu:exported")).await;
+        let file = testbed.dir().join("copy.jsonl");
+        std::fs::write(&file, stdout_of(&mut copy.command("export")).await).unwrap();
+        stdout_of(dedup(&testbed, &["import"]).arg(&file)).await;
+        assert_eq!(verdicts(&url(&testbed), &t, keys("eu:exported")).await, ["duplicate"; 50]);
+        advance_position(&testbed, &t, "eu", "us").await;
+        let (passes, report) = outcome(&mut dedup(&testbed, &["doctor"])).await;
+        assert!(passes && !report.contains("may be lost"), "{report}");
+        drop(instance);
+        testbed.stop().await.unwrap();
+    });
+}
+
+#[test]
+fn slow_copies_of_all_homes_form_one_deployment() {
+    run(async {
+        let testbed = original(&["eu", "us"]).await;
+        let t = topic(&url(&testbed), "rehearsal").await;
+        let copy = Restored::new(&testbed, &["eu", "us"]).await;
+        for home in ["us", "eu", "us"] {
+            copy.recover(home, "--as-copy").await;
+        }
+        let (instance, copy_url) = copy.serve().await;
+        wait_for_homes(&copy_url).await;
+        cache_keys(&copy_url, &t, &keys("eu:rehearsal")).await;
+        cache_keys(&copy_url, &t, &keys("us:rehearsal")).await;
+        let (passes, report) = outcome(&mut copy.command("doctor")).await;
+        assert!(passes && report.contains("in the copy"), "{report}");
+        assert_unaffected(&testbed, &t).await;
+        assert_eq!(verdicts(&url(&testbed), &t, keys("us:rehearsal")).await, ["first"; 50]);
+        drop(instance);
+        testbed.stop().await.unwrap();
+    });
+}
+
+/// Without `--as-copy`, the two databases compete for the home, and one is suspended. No key may be skipped even then.
+#[test]
+fn slow_keys_of_an_unseparated_copy_never_become_duplicates() {
+    run(async {
+        let testbed = original(&["eu"]).await;
+        let t = topic(&url(&testbed), "rehearsal").await;
+        let copy = Restored::new(&testbed, &["eu"]).await;
+        let (instance, copy_url) = copy.serve().await;
+        cache_keys(&copy_url, &t, &keys("eu:rehearsal")).await;
+        for key in keys("eu:rehearsal") {
+            let reply = check(&url(&testbed), &t, json!({"key": key})).await;
+            assert!(reply.status == 503 || reply.verdict() == "first", "{reply:?}");
+        }
+        drop(instance);
+        testbed.stop().await.unwrap();
+    });
+}
