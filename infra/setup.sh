@@ -9,7 +9,8 @@
 #   slow    test, plus the tools of `make test-slow`
 #   all     the tools of `make test-all`
 #   dist    the tools of `make dist` and `make manual`
-#   lint, openapi, clients, console, monitoring, brokers, recipes, jvm, packaging, pooler, ha, image: the tools of that suite
+#   lint, openapi, clients, console, monitoring, brokers, recipes, jvm, packaging, pooler, ha, image,
+#   load-balancers, systemd: the tools of that suite
 set -eu
 PATH=$PATH:/usr/sbin
 
@@ -57,7 +58,7 @@ check() {
             /usr/bin/python3 -c 'import psycopg2' 2>/dev/null || need python3 python3-psycopg2
             ;;
         slow) check mariadb clients console jvm ;;
-        all) check lint slow openapi monitoring brokers recipes packaging dist pooler ha image ;;
+        all) check lint slow openapi monitoring brokers recipes packaging dist pooler ha image load-balancers systemd ;;
         dist)
             check venv maven
             has objcopy || need binutils
@@ -96,6 +97,15 @@ check() {
             has patroni || need patroni
             has etcd || need etcd-server
             has haproxy || need haproxy
+            ;;
+        load-balancers)
+            check test venv
+            has haproxy || need haproxy
+            has nginx || need nginx
+            ;;
+        systemd)
+            check packaging
+            has systemd-nspawn || need systemd-container
             ;;
         image)
             check packaging
@@ -166,7 +176,7 @@ esac
 install_packages $missing
 
 # The policy does not apply at boot, so disable the services that were just installed.
-for service in redis-server prometheus pgbouncer rabbitmq-server nats-server patroni etcd haproxy; do
+for service in redis-server prometheus pgbouncer rabbitmq-server nats-server patroni etcd haproxy nginx; do
     case " $missing " in
     *" $service "*)
         if [ -d /run/systemd/system ]; then systemctl disable --now "$service" >/dev/null 2>&1 || :; fi

@@ -37,7 +37,8 @@ documents=usr/share/doc/dedup
 file 644 LICENSE "$documents/copyright"
 python3 infra/sbom.py >"$root/sbom" && file 644 "$root/sbom" "$documents/dedup.cdx.json" && rm "$root/sbom"
 file 644 CHANGELOG.md "$documents/CHANGELOG.md" && gzip -9n "$root/$documents/CHANGELOG.md"
-for example in infra/prometheus/dedup.rules.yml infra/prometheus/dedup.alerts.yml infra/grafana/dashboards/*.json; do
+for example in infra/prometheus/dedup.rules.yml infra/prometheus/dedup.alerts.yml infra/grafana/dashboards/*.json \
+    infra/load-balancers/*; do
     file 644 "$example" "$documents/examples/${example##*/}"
 done
 

@@ -58,6 +58,9 @@ else
 fi
 
 grep -q CycloneDX "$root/usr/share/doc/dedup/dedup.cdx.json" || fail 'the package lacks its bill of materials'
+for sample in haproxy.cfg nginx.conf; do
+    cmp "infra/load-balancers/$sample" "$root/usr/share/doc/dedup/examples/$sample" || fail "the package lacks $sample"
+done
 
 if has systemd-analyze; then
     for unit in "$root"/usr/lib/systemd/system/*.service; do check_unit "$unit"; done

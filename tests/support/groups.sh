@@ -21,7 +21,10 @@ print_group() {
         echo charts compose openapi dashboards
         ;;
     # These run Cargo, depend on real timeouts, or regenerate the same page of the manual.
-    extended-exclusive) echo doc benchmarks upgrade install matrix pooler differential-pairs spring-pairs survival schemathesis image ;;
+    extended-exclusive)
+        echo doc benchmarks upgrade install matrix pooler differential-pairs spring-pairs survival schemathesis image
+        echo load-balancers systemd
+        ;;
     faults) echo faults ha ;;
 
     tests) echo rust && print_groups ci-exclusive ci-concurrent extended-concurrent extended-exclusive faults ;;

@@ -46,6 +46,8 @@ look_up() {
     compose) minutes=10 command='sh tests/packaging/compose.sh' ;;
     charts) minutes=10 command='sh tests/packaging/charts.sh' ;;
     kubernetes) minutes=15 command='sh tests/packaging/kubernetes.sh' ;;
+    systemd) minutes=15 command='sh tests/packaging/systemd.sh' ;;
+    load-balancers) minutes=20 command='sh tests/load-balancers/run.sh' ;;
     rustfmt) minutes=5 command='cargo fmt --all --check' ;;
     clippy) minutes=30 command='cargo clippy --locked --workspace --all-targets -- -D warnings' ;;
     java) minutes=15 command='sh tests/lint/java.sh' ;;
