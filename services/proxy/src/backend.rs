@@ -17,7 +17,7 @@ use crate::outcome::{BAD_TARGET, Outcome};
 use crate::reply::{Body, Reply};
 use crate::settings::Settings;
 use body::{RequestBody, buffered, upload};
-use connect::Pool;
+use connect::{Connector, Pool};
 
 pub type Request = hyper::Request<RequestBody>;
 
@@ -37,8 +37,17 @@ pub struct Backend {
     caller: Option<String>,
     /// For requests with a key, whose work outlives the server's threads.
     held: Pool,
-    /// For all others.
-    flowing: Pool,
+    connector: Connector,
+}
+
+/// One HTTP worker's connections for requests without a key. Workers stop at different times, so they share none.
+pub struct WorkerPool(Pool);
+
+impl WorkerPool {
+    /// Sends a request without a key.
+    pub async fn pass(&self, request: Request) -> Result<Reply, idempotency::Reply> {
+        Ok(exchange(&self.0, request, Outcome::Plain).await?)
+    }
 }
 
 impl Backend {
@@ -50,15 +59,19 @@ impl Backend {
         if !matches!(url.scheme(), "http" | "https") || more {
             return Err("expected http(s)://host[:port][/path] without credentials, query or fragment".to_owned());
         }
-        let pool = || connect::pool(url.scheme() == "https").map_err(|error| chain(&error));
+        let connector = connect::connector(url.scheme() == "https").map_err(|error| chain(&error))?;
         Ok(Self {
             base: url.as_str().trim_end_matches('/').to_owned(),
             path: url.path().trim_end_matches('/').to_owned(),
             own_host: settings.upstream_host,
             caller: settings.caller.as_ref().map(|caller| caller.header().to_owned()),
-            held: pool()?,
-            flowing: pool()?,
+            held: connect::pool(&connector),
+            connector,
         })
+    }
+
+    pub fn worker_pool(&self) -> WorkerPool {
+        WorkerPool(connect::pool(&self.connector))
     }
 
     /// A path and query as the backend sees them: an API that keeps the rules itself makes the same fingerprint of them.
@@ -94,11 +107,6 @@ impl Backend {
             request.headers_mut().insert(FENCE, fence);
         }
         exchange(&self.held, request, Outcome::Done).await
-    }
-
-    /// Sends a request without a key.
-    pub async fn pass(&self, request: Request) -> Result<Reply, idempotency::Reply> {
-        Ok(exchange(&self.flowing, request, Outcome::Plain).await?)
     }
 
     /// Copies the method, target and headers, except those that frame the body.

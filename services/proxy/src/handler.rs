@@ -9,6 +9,7 @@ use dedup_store::watched;
 use futures_util::StreamExt;
 use tokio::sync::OwnedSemaphorePermit;
 
+use crate::backend::WorkerPool;
 use crate::cors;
 use crate::once::Asked;
 use crate::outcome::{OVERLOADED, SLOW_BODY};
@@ -22,27 +23,27 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 const FULL: Duration = Duration::from_secs(1);
 
 /// Answers one request.
-pub async fn handle(request: HttpRequest, payload: Payload, proxy: Data<Proxy>) -> HttpResponse {
-    let mut reply = answer(&request, payload, &proxy).await.unwrap_or_else(Reply::from);
+pub async fn handle(request: HttpRequest, payload: Payload, proxy: Data<Proxy>, pool: Data<WorkerPool>) -> HttpResponse {
+    let mut reply = answer(&request, payload, &proxy, &pool).await.unwrap_or_else(Reply::from);
     cors::allow(&proxy.settings.allowed_origins, &request, &mut reply);
     proxy.metrics.count(reply.outcome);
     reply.into_response(request.version())
 }
 
-async fn answer(request: &HttpRequest, payload: Payload, proxy: &Data<Proxy>) -> Result<Reply, idempotency::Reply> {
+async fn answer(request: &HttpRequest, payload: Payload, proxy: &Data<Proxy>, pool: &WorkerPool) -> Result<Reply, idempotency::Reply> {
     let (settings, backend, headers) = (&proxy.settings, &proxy.backend, request.headers());
     let (rules, source) = (&settings.rules, &settings.key_source);
     let target = backend.path_of(request.uri().path_and_query().map_or("/", |target| target.as_str()));
     let head = RequestHead::new(request.method().as_str(), &target, headers.iter().map(|(name, value)| (name.as_str(), value.as_bytes())));
     match source.admit_head(rules, &head) {
-        Some(Admission::Pass) => return backend.pass(backend.streaming_request(request, payload)?).await,
+        Some(Admission::Pass) => return pool.pass(backend.streaming_request(request, payload)?).await,
         Some(Admission::Refuse(refused)) => return Err(refused),
         Some(Admission::Once(_)) | None => {}
     }
     // A slow upload uses memory for what has arrived, but no in-flight slot yet.
     let (body, room) = whole(request, payload, proxy).await?;
     let key = match source.admit(rules, &head, &body) {
-        Admission::Pass => return backend.pass(backend.buffered_request(request, body)?).await,
+        Admission::Pass => return pool.pass(backend.buffered_request(request, body)?).await,
         Admission::Refuse(refused) => return Err(refused),
         Admission::Once(key) => key,
     };

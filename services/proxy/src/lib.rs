@@ -6,6 +6,7 @@
 mod backend;
 mod caller;
 mod claims;
+mod connections;
 mod cors;
 mod failure;
 mod fetch;

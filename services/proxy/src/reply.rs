@@ -68,6 +68,10 @@ impl Reply {
         for (name, value) in self.headers.iter().filter(|(name, _)| **name != CONTENT_LENGTH) {
             response.append_header((name.as_str(), value.as_bytes()));
         }
+        // A stream can outlast a drain that begins after its headers, and then the connection closes without notice.
+        if self.is_event_stream() {
+            response.force_close();
+        }
         let length = self.content_length();
         match self.body {
             // The server would end a body that is not there, and the next answer would begin with that.

@@ -26,6 +26,7 @@ use tokio_util::task::TaskTracker;
 use crate::backend::Backend;
 use crate::caller::Caller;
 use crate::claims::Claims;
+use crate::connections::Connections;
 use crate::handler::handle;
 use crate::metrics::Instruments;
 use crate::service_check;
@@ -207,13 +208,15 @@ fn http_server(
     paths: impl Fn(&mut ServiceConfig) + Clone + Send + 'static,
 ) -> Result<Server, ServeError> {
     let (grace, proxy) = (proxy.settings.grace, proxy.clone());
+    let open = Arc::new(Connections::new(connections));
+    let tracked = Arc::clone(&open);
     let app = move || {
-        let proxy = proxy.clone();
-        App::new().app_data(proxy.clone()).configure(paths.clone()).wrap_fn(move |request, inner| {
-            let (proxy, response) = (proxy.clone(), inner.call(request));
+        let (proxy, open, pool) = (proxy.clone(), Arc::clone(&open), Data::new(proxy.backend.worker_pool()));
+        App::new().app_data(proxy.clone()).app_data(pool).configure(paths.clone()).wrap_fn(move |request, inner| {
+            let (proxy, open, response) = (proxy.clone(), Arc::clone(&open), inner.call(request));
             async move {
                 let mut response = response.await?;
-                if proxy.drain.has_begun() {
+                if proxy.drain.has_begun() || open.are_scarce() {
                     response.response_mut().head_mut().set_connection_type(ConnectionType::Close);
                 }
                 Ok(response)
@@ -228,7 +231,8 @@ fn http_server(
         .keep_alive(Duration::from_secs(75))
         .client_disconnect_timeout(Duration::from_secs(1))
         .shutdown_timeout(grace.as_secs())
-        .on_connect(|connection, _| {
+        .on_connect(move |connection, data| {
+            tracked.track(data);
             if let Some(stream) = connection.downcast_ref::<TcpStream>()
                 && let Err(error) = unread::bound(stream, STALLED)
             {

@@ -24,10 +24,16 @@ const IDLE: Duration = Duration::from_secs(1);
 const KEEPALIVE: Duration = Duration::from_secs(15);
 const KEEPALIVE_PROBES: u32 = 3;
 
+pub type Connector = BoxCloneSyncService<Uri, MaybeHttpsStream<TokioIo<TcpStream>>, BoxError>;
 /// Never follows a redirect, and never resends a request that it has started to write.
-pub type Pool = Client<BoxCloneSyncService<Uri, MaybeHttpsStream<TokioIo<TcpStream>>, BoxError>, RequestBody>;
+/// Use it on one runtime only, because a connection ends with the runtime that opened it.
+pub type Pool = Client<Connector, RequestBody>;
 
-pub fn pool(uses_tls: bool) -> Result<Pool, rustls::Error> {
+pub fn pool(connector: &Connector) -> Pool {
+    Client::builder(TokioExecutor::new()).pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE).build(connector.clone())
+}
+
+pub fn connector(uses_tls: bool) -> Result<Connector, rustls::Error> {
     let mut tcp = HttpConnector::new();
     tcp.enforce_http(false);
     tcp.set_nodelay(true);
@@ -40,9 +46,5 @@ pub fn pool(uses_tls: bool) -> Result<Pool, rustls::Error> {
         ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider())).with_safe_default_protocol_versions()?;
     // Plain HTTP must work on a machine without certificates.
     let tls = if uses_tls { tls.with_platform_verifier()? } else { tls.with_root_certificates(RootCertStore::empty()) };
-    let connector = Timeout::new(HttpsConnector::from((tcp, tls.with_no_client_auth())), CONNECT_TIMEOUT);
-    Ok(Client::builder(TokioExecutor::new())
-        .pool_timer(TokioTimer::new())
-        .pool_idle_timeout(IDLE)
-        .build(BoxCloneSyncService::new(connector)))
+    Ok(BoxCloneSyncService::new(Timeout::new(HttpsConnector::from((tcp, tls.with_no_client_auth())), CONNECT_TIMEOUT)))
 }

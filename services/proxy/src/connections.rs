@@ -1,0 +1,33 @@
+//! Keeps idle connections from using up a listener's limit, at which new clients would wait for one of them to time out.
+
+use std::sync::Arc;
+
+use actix_web::dev::Extensions;
+
+/// The part of the limit that idle connections must leave free.
+const SPARE_CONNECTIONS: usize = 64;
+
+/// Each open connection holds a clone.
+struct Open;
+
+/// Counts the open connections of one listener.
+pub struct Connections {
+    open: Arc<Open>,
+    keep_alive_max: usize,
+}
+
+impl Connections {
+    pub fn new(limit: usize) -> Self {
+        Self { open: Arc::new(Open), keep_alive_max: limit - SPARE_CONNECTIONS.min(limit / 2) }
+    }
+
+    /// Counts a connection for as long as its `data` exists.
+    pub fn track(&self, data: &mut Extensions) {
+        data.insert(Arc::clone(&self.open));
+    }
+
+    /// Whether a connection must close after its response.
+    pub fn are_scarce(&self) -> bool {
+        Arc::strong_count(&self.open) - 1 > self.keep_alive_max
+    }
+}
