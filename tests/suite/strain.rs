@@ -4,6 +4,11 @@ mod connections;
 mod cost;
 mod files;
 mod fuzz;
+mod heads;
 mod limits;
+mod proxy;
 mod restarts;
+mod sql;
 mod stores;
+
+pub use connections::idle_client;

@@ -16,7 +16,12 @@ fn slow_damage_names_its_line_and_imports_nothing() {
         put(&url, "/v1/machines/m", json!({"initial": "a", "final": ["b"], "transitions": {"a": {"go": "b"}}, "window_ms": 600_000})).await;
         for n in 0..5 {
             let token = claim(&url, "t", json!({"key": format!("eu:{n}")})).await.text("claim_token");
-            assert_eq!(post(&url, "/v1/claims/complete", json!({"claim_token": token, "result": {"body": "x"}})).await.status, 200);
+            assert_eq!(
+                post(&url, "/v1/claims/complete", json!({"claim_token": token, "outcome": "succeeded", "result": {"body": "x"}}))
+                    .await
+                    .status,
+                200
+            );
             let event = json!({"entity": format!("eu:e{n}"), "event": "go", "event_id": "1"});
             assert_eq!(post(&url, "/v1/machines/m/events", event).await.status, 200);
         }

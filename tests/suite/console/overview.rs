@@ -41,7 +41,7 @@ fn the_link_of_a_topic_leads_to_the_counts_of_all_regions() {
                 check(&instance.url(), &t, json!({"key": "eu:again"})).await;
             }
         }
-        let link = format!("/console?topic={t}");
+        let link = format!("/console?topic={}", t.replace('-', "%2D"));
         visitor.open("/console/topics").await.has(&format!(r#"href="{link}""#));
         // One instance alone has seen 90% or 100% duplicates, and one region 95% or 100%.
         wait_until("the page shows 39 of 40", Duration::from_secs(40), || async {

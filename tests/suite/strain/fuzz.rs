@@ -18,7 +18,7 @@ const PLACEHOLDER: &str = "inflated";
 fn valid_requests(token: &str) -> Vec<(Method, &'static str, Value)> {
     let item = json!({"key": "eu:k", "group": "g", "request_id": "r", "fingerprint": "f", "window_ms": 60_000});
     let event = json!({"entity": "eu:e", "event": "go", "event_id": "1"});
-    let complete = json!({"claim_token": token, "result": {"status": 200, "media_type": "a/b", "headers": {"a": "b"}, "body": "x"}});
+    let complete = json!({"claim_token": token, "outcome": "succeeded", "result": {"status": 200, "media_type": "a/b", "headers": {"a": "b"}, "body": "x"}});
     let release = json!({"claim_token": token, "note": "n"});
     let machine = json!({
         "initial": "a", "final": ["b"], "transitions": {"a": {"go": "b"}}, "compensate": {"a": {"go": "undo"}},
@@ -41,10 +41,10 @@ fn valid_requests(token: &str) -> Vec<(Method, &'static str, Value)> {
         ("/v1/topics/t/records/last-forgotten", json!({"keys": ["eu:k"]})),
         ("/v1/topics/t/records/forget", json!({"key": "eu:k", "reason": "r"})),
         ("/v1/topics/t/records/forget-all", json!({"group": "g", "reason": "r"})),
-        ("/v1/topics/t/forget-jobs", json!({"reason": "r"})),
+        ("/v1/topics/t/forget-jobs", json!({"from": "2020-01-01T00:00:00Z", "reason": "r"})),
         ("/v1/topics/t/records/force-release", json!({"key": "eu:k", "reason": "r"})),
-        ("/v1/topics/t/records/resolve", json!({"key": "eu:k", "as": "released", "reason": "r"})),
-        ("/v1/topics/t/records/resolve/batch", json!({"as": "released", "reason": "r", "items": [{"key": "eu:k"}]})),
+        ("/v1/topics/t/records/resolve", json!({"key": "eu:k", "as": "retry", "reason": "r"})),
+        ("/v1/topics/t/records/resolve/batch", json!({"as": "retry", "reason": "r", "items": [{"key": "eu:k"}]})),
         ("/v1/records/find", json!({"key": "eu:k"})),
         ("/v1/machines/m/events", event.clone()),
         ("/v1/machines/m/events/batch", json!({"items": [event], "owner": "o"})),
@@ -98,6 +98,8 @@ fn slow_inflated_requests_stay_within_caps_on_time_and_memory() {
         let (url, mut rng) = (instance.url(), StdRng::seed_from_u64(number("DEDUP_FUZZ_SEED", 1) as u64));
         let token = claim(&url, "t", json!({"key": "eu:open"})).await.is("first").text("claim_token");
         for (method, path, valid) in valid_requests(&token) {
+            let reply = send_capped(instance.pid(), &url, (method.clone(), path), valid.to_string()).await;
+            assert!(reply.status != 400 && reply.status != 404, "{path}: {reply:?}");
             for _ in 0..repetitions(4) {
                 let mut body = valid.clone();
                 let original = std::mem::replace(random_part(&mut body, &mut rng), PLACEHOLDER.into());

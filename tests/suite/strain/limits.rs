@@ -32,9 +32,9 @@ fn elements_are_counted_before_they_are_parsed() {
             ("/v1/claims/complete/batch", r#""items""#, 413),
             ("/v1/claims/release/batch", r#""items""#, 413),
             ("/v1/claims/extend/batch", r#""items""#, 413),
-            ("/v1/topics/t/records/resolve/batch", r#""as":"released","reason":"r","items""#, 413),
+            ("/v1/topics/t/records/resolve/batch", r#""as":"retry","reason":"r","items""#, 413),
             ("/v1/topics/t/records/last-forgotten", r#""keys""#, 413),
-            ("/v1/conflicts/acknowledge", r#""ids""#, 422),
+            ("/v1/conflicts/acknowledge", r#""ids""#, 400),
         ];
         for (path, fields, status) in arrays {
             let elements = if fields.ends_with(r#""items""#) { &["0", "{}"][..] } else { &[r#""a""#][..] };
@@ -68,7 +68,7 @@ fn long_texts_and_deep_or_large_bodies_are_rejected_cheaply() {
         for (path, mut body, field, max) in texts {
             for bytes in [max + 1, BODY_BYTES - 1000] {
                 body[field] = format!("eu:{}", "a".repeat(bytes - 3)).into();
-                let reply = send_capped(pid, &url, (Method::POST, path), body.to_string()).await.fails(422, "invalid-field");
+                let reply = send_capped(pid, &url, (Method::POST, path), body.to_string()).await.fails(400, "invalid-field");
                 assert_eq!(reply.body["pointer"], format!("/{field}"), "{reply:?}");
             }
         }
@@ -95,7 +95,7 @@ fn large_machines_and_forms_are_checked_cheaply() {
         let states = |count| repeated(count, |n| format!(r#""s{n}":{{"e{n}":"s0"}}"#));
         for count in [1001, usize::MAX] {
             let body = format!(r#"{{"initial":"s0","window_ms":60000,"transitions":{{{}}}}}"#, states(count));
-            let reply = send_capped(pid, &url, machine.clone(), body).await.fails(422, "invalid-field");
+            let reply = send_capped(pid, &url, machine.clone(), body).await.fails(400, "invalid-field");
             assert!(reply.text("detail").contains("at most 1000"), "{reply:?}");
         }
         // Each action's event is looked up among the transitions. Only the last one is unknown.
