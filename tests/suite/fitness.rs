@@ -44,12 +44,12 @@ fn homes_of_another_secret_or_a_newer_schema_are_refused() {
         let t = topic(&url, "fit").await;
         check(&url, &t, json!({"key": "us:0"})).await.is("first");
         let owner = us.postgres.connect("dedup_owner").await;
-        let kept: (Vec<u8>, i32, String) = {
-            let row = owner.query_one("SELECT secret_id, min_client, functions FROM dedup.home", &[]).await.unwrap();
-            (row.get(0), row.get(1), row.get(2))
+        let kept: (Vec<u8>, i32, String, Vec<u8>) = {
+            let row = owner.query_one("SELECT secret_id, min_client, functions, secret FROM dedup.home", &[]).await.unwrap();
+            (row.get(0), row.get(1), row.get(2), row.get(3))
         };
         for (change, says) in [
-            ("UPDATE dedup.home SET secret_id = decode('0102030405060708', 'hex')", "a different secret"),
+            ("UPDATE dedup.home SET secret_id = decode('0102030405060708', 'hex'), secret = sha256('other')", "a different secret"),
             ("UPDATE dedup.home SET min_client = 99", "99"),
             ("UPDATE dedup.home SET name = 'mars'", "mars"),
             ("UPDATE dedup.home SET prefixes = '{us,ca}'", "prefixes"),
@@ -65,8 +65,8 @@ fn homes_of_another_secret_or_a_newer_schema_are_refused() {
             check(&url, &t, json!({"key": format!("eu:{says}")})).await.is("first");
             if says == "a different secret" {
                 // The instance of that home has no secret of its own: it takes the home's.
-                let restore = "UPDATE dedup.home SET secret_id = $1";
-                owner.execute(restore, &[&kept.0]).await.unwrap();
+                let restore = "UPDATE dedup.home SET secret_id = $1, secret = $2";
+                owner.execute(restore, &[&kept.0, &kept.3]).await.unwrap();
                 continue;
             }
             us.instances[0].kill9().await;

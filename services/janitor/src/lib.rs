@@ -11,7 +11,7 @@ use dedup_runtime::Config;
 use dedup_runtime::config::{HomeConfig, JanitorConfig};
 use dedup_runtime::shutdown::Shutdown;
 use dedup_store::segments::{ArchiveSettings, Failpoint, HomeConnection, Janitor, JanitorSettings, SegmentError};
-use dedup_store::{ConnectError, PgTarget, chain, watched};
+use dedup_store::{ConnectError, HomeLogin, OutsideCopy, PgTarget, chain, check_same_copy, watched};
 use tokio_util::sync::CancellationToken;
 
 /// Why it did not start.
@@ -26,6 +26,9 @@ pub enum TendError {
         #[source]
         source: ConnectError,
     },
+    /// The configuration names a restored copy, and this home of its original.
+    #[error(transparent)]
+    OutsideCopy(#[from] OutsideCopy),
     /// A home's janitor panicked.
     #[error("the task {0:?} panicked")]
     Panicked(&'static str),
@@ -74,6 +77,16 @@ pub fn target(home: &HomeConfig, janitor: &JanitorConfig) -> Result<PgTarget, Te
         .map_err(|source| TendError::Target { home: home.name.clone(), source })
 }
 
+/// Checks that a home is in the same deployment as any restored copy in its region.
+///
+/// # Errors
+/// It is not, or the configuration cannot be used.
+pub async fn check_deployment(config: &Config, home: &HomeConfig) -> Result<(), TendError> {
+    let login = |home: &HomeConfig| Ok(HomeLogin { name: home.name.clone(), service: target(home, &config.janitor)?, owner: None });
+    let region = config.own_homes().map(login).collect::<Result<Vec<_>, TendError>>()?;
+    Ok(check_same_copy(&[login(home)?], &region).await?)
+}
+
 /// Tends the region's homes until SIGINT or SIGTERM. `reached` is told of each named point on the way.
 ///
 /// # Errors
@@ -82,7 +95,8 @@ pub async fn tend(config: &Config, reached: Failpoint) -> Result<(), TendError> 
     let shutdown = Shutdown::new();
     let mut tasks = Vec::new();
     for home in config.own_homes() {
-        tasks.push(watched::spawn("janitor", tend_home(home.name.clone(), janitor(config, home, reached)?, shutdown.token())));
+        let janitor = janitor(config, home, reached)?;
+        tasks.push(watched::spawn("janitor", tend_home(config.clone(), home.clone(), janitor, shutdown.token())));
     }
     tokio::select! {
         heard = shutdown.wait_for_signal() => if let Err(error) = heard {
@@ -128,11 +142,16 @@ fn janitor(config: &Config, home: &HomeConfig, reached: Failpoint) -> Result<Jan
 }
 
 /// Runs a home's janitor until `stop`. Closing its connections rolls back whatever it is doing, and the next leader repeats that.
-async fn tend_home(home: String, janitor: Janitor, stop: CancellationToken) {
+async fn tend_home(config: Config, home: HomeConfig, janitor: Janitor, stop: CancellationToken) {
     let reconnect_forever = async {
         loop {
-            let Err(error) = janitor.run().await;
-            tracing::warn!(home, error = chain(&error), "janitor failed; reconnecting");
+            let error = if let Err(error) = check_deployment(&config, &home).await {
+                chain(&error)
+            } else {
+                let Err(error) = janitor.run().await;
+                chain(&error)
+            };
+            tracing::warn!(home = home.name, error, "janitor failed; reconnecting");
             tokio::time::sleep(PAUSE_AFTER_FAILURE).await;
         }
     };

@@ -10,5 +10,6 @@ CREATE TABLE dedup.sampled_rows (
   files    text NOT NULL,       -- changes when the table is truncated, rewritten or restored
   digest   uuid,                -- null if the table was empty
   fence    bigint,              -- only in a segment
-  issued   bigint               -- only if the open segment was empty: the fence counter at that time
+  seen_ms  bigint NOT NULL,     -- when the row was last seen
+  issued   bigint NOT NULL      -- the fence counter at that time
 );

@@ -65,7 +65,7 @@ pub use home::{HomeHealth, HomeSettings, Homes};
 pub use machines::Machines;
 pub use machines::types::{Changes, Effect, Entity, EntityEvents, Event, EventAnswer, EventQuery, PastEvent, TimedId};
 pub use metrics::{LATENCY_SECONDS, StoreMetrics};
-pub use ownership::{HomeLogin, Survey, remembered_positions};
+pub use ownership::{HomeLogin, OutsideCopy, Survey, check_same_copy, remembered_positions};
 pub use postgres::{
     Access, CLIENT_VERSION, ConnectError, Durability, Hello, HomeProblem, MigrateError, Migrated, PgTarget, Plan, ReadPosition,
     SCHEMA_VERSION, ShardState, TaskFailure, ask_home, check_home, connect_once, create_database, create_default_topic, migrate,

@@ -30,7 +30,7 @@ pub struct StoreSettings {
     pub region: String,
     /// The instance's name.
     pub instance: String,
-    /// The deployment of the region's own home, if that has been reached.
+    /// The deployment of the region's homes, if one has been reached.
     pub deployment: Option<DeploymentId>,
     /// In the order of the routing table.
     pub homes: Vec<HomeSettings>,

@@ -4,7 +4,7 @@ use dedup_testbed::{Testbed, wait_until};
 use serde_json::json;
 
 use super::{admin, assert_loss, doctor, follow_advice, grant, url};
-use crate::api::{post, topic};
+use crate::api::{post, put, topic};
 use crate::harness::{run, stdout_of};
 use crate::shards::dedup;
 use crate::shards::operator::{TIMEOUT, recover, uncached};
@@ -39,6 +39,33 @@ fn slow_a_truncated_segment_is_a_loss_but_a_forgotten_or_rewritten_one_is_not() 
         grant(&url, &t, "eu:later").await;
         let report = assert_loss(&testbed, &[lost_at]).await;
         assert!(follow_advice(&testbed, &t, &report).await.contains("recovered with epoch 2"));
+        testbed.stop().await.unwrap();
+    });
+}
+
+#[test]
+fn slow_a_rewrite_just_after_the_sampled_row_was_deleted_is_no_loss() {
+    run(async {
+        let testbed = Testbed::start(uncached(&["eu"])).await.unwrap();
+        let url = url(&testbed);
+        let machine = json!({"initial": "a", "final": ["b"], "transitions": {"a": {"go": "b"}}, "window_ms": 600_000});
+        assert_eq!(put(&url, "/v1/machines/m", machine).await.status, 200);
+        for entity in ["eu:sampled", "eu:later"] {
+            assert_eq!(post(&url, "/v1/machines/m/events", json!({"entity": entity, "event": "go", "event_id": "1"})).await.status, 200);
+            sample(&testbed).await;
+        }
+        // In one transaction, so that no check can take a new sample in between.
+        let rewrite = "DELETE FROM dedup.entities WHERE digest IN (SELECT digest FROM dedup.sampled_rows);
+                       DELETE FROM dedup.claims_s1 WHERE digest IN (SELECT digest FROM dedup.sampled_rows);
+                       CLUSTER dedup.entities USING entities_pkey;
+                       CREATE INDEX rewrite ON dedup.claims_s1 (fence); CLUSTER dedup.claims_s1 USING rewrite; DROP INDEX dedup.rewrite";
+        admin(&testbed, rewrite).await;
+        sample(&testbed).await;
+        let (passes, report) = doctor(&testbed).await;
+        assert!(passes && !report.contains("may be lost"), "{report}");
+
+        admin(&testbed, "TRUNCATE dedup.entities").await;
+        assert_loss(&testbed, &[]).await;
         testbed.stop().await.unwrap();
     });
 }

@@ -3,9 +3,10 @@
 use std::path::PathBuf;
 use std::process::Stdio;
 
-use dedup_testbed::{Testbed, wait_until};
+use dedup_testbed::{Options, Testbed, wait_until};
 use serde_json::{Value, json};
 use tokio::process::{Child, Command};
+use uuid::Uuid;
 
 use super::{as_printed, outcome, url};
 use crate::api::{check, get, topic, wait_for_homes};
@@ -47,7 +48,7 @@ impl<'t> Restored<'t> {
 
     /// Starts an instance, and returns it with its URL.
     async fn serve(&self) -> (Child, String) {
-        let ready = self.testbed.dir().join("copy-ready");
+        let ready = self.testbed.dir().join(format!("copy-ready-{}", Uuid::new_v4()));
         let mut serve = self.command(&format!("serve --ready-file {}", ready.display()));
         let child = serve.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
         let text = wait_until("it listens", TIMEOUT, || async { std::fs::read_to_string(&ready).map_err(|error| error.to_string()) }).await;
@@ -56,11 +57,15 @@ impl<'t> Restored<'t> {
 }
 
 /// Every cached verdict comes from Redis.
-async fn original(regions: &[&str]) -> Testbed {
+fn original_options(regions: &[&str]) -> Options {
     let mut options = options(regions, 1);
     options.borrows_homes = false;
     options.extra_tables = "[local]\nbytes = 0\n".into();
-    Testbed::start(options).await.unwrap()
+    options
+}
+
+async fn original(regions: &[&str]) -> Testbed {
+    Testbed::start(original_options(regions)).await.unwrap()
 }
 
 fn keys(name: &str) -> Vec<String> {
@@ -100,7 +105,7 @@ fn slow_a_copy_of_one_home_is_separate_from_the_original() {
         assert!(!stdout_of(dedup(&testbed, &on_original).arg("--dry-run")).await.contains("still serving"));
         error_of(dedup(&testbed, &on_original).arg("--as-copy"), &["may be the original", "Nothing was changed"]).await;
 
-        copy.recover("eu", "--as-copy").await;
+        assert!(copy.recover("eu", "--as-copy").await.contains("also names home us"));
         let (instance, copy_url) = copy.serve().await;
         assert_eq!(verdicts(&copy_url, &t, keys("eu:backed-up")).await, ["duplicate"; 50]);
         cache_keys(&copy_url, &t, &keys("eu:rehearsal")).await;
@@ -142,6 +147,86 @@ fn slow_copies_of_all_homes_form_one_deployment() {
         assert_unaffected(&testbed, &t).await;
         assert_eq!(verdicts(&url(&testbed), &t, keys("us:rehearsal")).await, ["first"; 50]);
         drop(instance);
+        testbed.stop().await.unwrap();
+    });
+}
+
+#[test]
+fn slow_a_copy_of_a_regions_second_home_leaves_the_first_alone() {
+    run(async {
+        let mut options = original_options(&["eu", "eu2", "us"]);
+        options.homes_of = vec![("eu2".into(), "eu".into())];
+        let testbed = Testbed::start(options).await.unwrap();
+        let t = topic(&url(&testbed), "rehearsal").await;
+        let copy = Restored::new(&testbed, &["eu2"]).await;
+        copy.recover("eu2", "--as-copy").await;
+        let (instance, copy_url) = copy.serve().await;
+        for key in ["eu:rehearsal-0", "us:rehearsal-0"] {
+            check(&copy_url, &t, json!({"key": key})).await.fails(503, "home-unavailable");
+        }
+        drop(instance);
+
+        let refusal = "home eu is not in that copy";
+        for command in [
+            "migrate --owner dedup_owner",
+            "migrate --owner dedup_owner --home eu2",
+            "recover --owner dedup_owner --home eu",
+            "raise-epoch --owner dedup_owner --home eu --reason rehearsal",
+            &format!("import --home eu --topic {t} /dev/null"),
+        ] {
+            error_of(&mut copy.command(command), &[refusal]).await;
+        }
+        let log = testbed.dir().join("copy-janitor.log");
+        let janitor = copy.command(&format!("janitor >{} 2>&1", log.display())).env("DEDUP_LOG__LEVEL", "info").spawn().unwrap();
+        wait_until("the janitor leads only the copy", TIMEOUT, || async {
+            let log = std::fs::read_to_string(&log).unwrap_or_default();
+            if log.contains(refusal) && log.matches("became leader").count() == 1 { Ok(()) } else { Err(log) }
+        })
+        .await;
+        drop(janitor);
+
+        // As the manual advises, the other homes are removed from the configuration.
+        let text = std::fs::read_to_string(&copy.config).unwrap();
+        let is_original = |table: &&str| table.starts_with("[homes]]") && !table.contains("dbname=copy");
+        std::fs::write(&copy.config, text.split("\n[").filter(|table| !is_original(table)).collect::<Vec<_>>().join("\n[")).unwrap();
+        stdout_of(&mut copy.command("migrate --owner dedup_owner")).await;
+        let (instance, copy_url) = copy.serve().await;
+        cache_keys(&copy_url, &t, &keys("eu2:rehearsal")).await;
+        drop(instance);
+        assert_unaffected(&testbed, &t).await;
+        assert_eq!(verdicts(&url(&testbed), &t, keys("eu2:rehearsal")).await, ["first"; 50]);
+        testbed.stop().await.unwrap();
+    });
+}
+
+/// No command can tell an original whose instances are stopped from a restored database.
+#[test]
+fn slow_an_original_that_was_separated_by_mistake_can_be_reunited() {
+    run(async {
+        let testbed = original(&["eu", "us"]).await;
+        let t = topic(&url(&testbed), "mistake").await;
+        for prefix in ["eu:before", "us:before"] {
+            cache_keys(&url(&testbed), &t, &keys(prefix)).await;
+        }
+        for region in testbed.regions() {
+            region.instances[0].sigterm_and_wait(TIMEOUT).await;
+        }
+        for home in ["eu", "us"] {
+            wait_until("the instances count as stopped", TIMEOUT, || async {
+                let (passes, output) =
+                    outcome(&mut dedup(&testbed, &["recover", "--as-copy", "--owner", "dedup_owner", "--home", home])).await;
+                if passes { Ok(()) } else { Err(output) }
+            })
+            .await;
+        }
+        for region in testbed.regions() {
+            region.instances[0].start().await.unwrap();
+        }
+        wait_for_homes(&url(&testbed)).await;
+        for prefix in ["eu:before", "us:before"] {
+            assert_eq!(verdicts(&url(&testbed), &t, keys(prefix)).await, ["duplicate"; 50]);
+        }
+        assert_eq!(verdicts(&url(&testbed), &t, keys("us:after")).await, ["first"; 50]);
         testbed.stop().await.unwrap();
     });
 }

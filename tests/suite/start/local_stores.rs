@@ -140,6 +140,8 @@ fn without_redis_it_says_so_and_archived_keys_survive_an_upgrade() {
                 dedup.finish_item, dedup.block_entry CASCADE; DROP TABLE dedup.janitor_failures, dedup.damaged_archives CASCADE;
             DROP TABLE dedup.unfinished_claims, dedup.unfinished_backfill, dedup.topic_groups CASCADE; DROP INDEX dedup.audit_digest_idx;
             ALTER TABLE dedup.audit DROP details CASCADE; ALTER TABLE dedup.topics DROP hold_from_ms CASCADE;
+            DO 'BEGIN EXECUTE replace(pg_get_functiondef(''dedup.hello_v1''::regproc), ''h.copy_id, '', ''''); END';
+            ALTER TABLE dedup.home DROP copy_id CASCADE, DROP copy_of, DROP copied_as; DROP TABLE dedup.sampled_rows CASCADE;
             ALTER TABLE dedup.filter_chunks DROP page, DROP checksum, ADD PRIMARY KEY (filter_id, n);
             CREATE OR REPLACE FUNCTION dedup.incarnation() RETURNS int LANGUAGE sql AS 'SELECT 2049';
             CREATE OR REPLACE FUNCTION dedup.incarnation_or_zero() RETURNS int LANGUAGE sql AS 'SELECT 2049';

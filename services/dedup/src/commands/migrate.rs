@@ -49,6 +49,9 @@ pub async fn run(args: MigrateArgs) -> anyhow::Result<ExitCode> {
     let config = args.config.load()?;
     let mut secret = config::secret(&config);
     let (homes, table) = (chosen(&config, args.home.as_deref())?, config.home_table());
+    // The map is published through the region's homes too.
+    let is_affected = |home: &HomeConfig| home.region == config.process.region || homes.iter().any(|chosen| chosen.name == home.name);
+    ownership::check_targets(&config, &ownership::logins(&config, "", args.owner.as_deref())?, is_affected).await?;
     let survey = check_prefixes(&args, &config, &homes).await?;
     for home in homes.iter().copied() {
         let target = owner_target(home, args.owner.as_deref())?;

@@ -27,6 +27,7 @@ pub async fn open(config: &config::ConfigArgs, name: Option<&str>) -> anyhow::Re
     };
     let why = || format!("cannot connect to home {} as the janitor ({login})", home.name);
     let target = dedup_janitor::target(home, &config.janitor).with_context(why)?;
+    dedup_janitor::check_deployment(&config, home).await?;
     check_hosts(&HomeLogin { name: home.name.clone(), service: target.clone(), owner: None }, note).await?;
     let connection = dedup_janitor::connect_to(&target, &config, home, |_| {}).await.with_context(why)?;
     let session = Session { name: home.name.clone(), connection };

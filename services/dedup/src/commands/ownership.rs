@@ -1,10 +1,10 @@
-//! Checks the prefixes that a configuration proposes against the ownership map.
+//! Checks the homes and prefixes of a configuration against the ownership map.
 
-use anyhow::{bail, ensure};
+use anyhow::{anyhow, bail, ensure};
 use dedup_runtime::Config;
 use dedup_runtime::config::HomeConfig;
 use dedup_stdio::output::note;
-use dedup_store::{HomeLogin, Plan, Survey};
+use dedup_store::{HomeLogin, Plan, Survey, check_same_copy};
 
 use super::config;
 use super::migrate::owner_target;
@@ -18,6 +18,15 @@ pub fn logins(config: &Config, first: &str, owner: Option<&str>) -> anyhow::Resu
         Ok(HomeLogin { name: home.name.clone(), service: config::target(home)?, owner })
     };
     homes.into_iter().map(login).collect()
+}
+
+/// Fails if the configured region has a restored copy, and a home that the command would change is outside it.
+pub async fn check_targets(config: &Config, logins: &[HomeLogin], is_target: impl Fn(&HomeConfig) -> bool) -> anyhow::Result<()> {
+    let select = |wanted: &dyn Fn(&HomeConfig) -> bool| -> Vec<HomeLogin> {
+        logins.iter().filter(|login| config.homes.iter().any(|home| home.name == login.name && wanted(home))).cloned().collect()
+    };
+    let (targets, region) = (select(&is_target), select(&|home| home.region == config.process.region));
+    check_same_copy(&targets, &region).await.map_err(|why| anyhow!("{why}. Nothing was changed"))
 }
 
 /// Fails unless `home` may start to serve a prefix of which it has no keys.

@@ -42,6 +42,7 @@ pub async fn run(args: RaiseEpochArgs) -> anyhow::Result<ExitCode> {
     let target = owner_target(home, args.owner.as_deref())?;
     // The new epoch must also exceed any that only other homes remember.
     let logins = ownership::logins(&config, &home.name, args.owner.as_deref())?;
+    ownership::check_targets(&config, &logins, |other| other.name == home.name).await?;
     // A higher epoch would let a replaced primary outrank the current one.
     if let (_, Some(Finding { grade: Grade::Fail, what, advice })) = probe_hosts(logins[0].clone()).await {
         bail!("home {}: {what}; {}. Nothing was changed", home.name, advice.unwrap_or_default());

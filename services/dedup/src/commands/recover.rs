@@ -65,7 +65,11 @@ pub async fn run(args: RecoverArgs) -> anyhow::Result<ExitCode> {
     let home = config.homes.iter().find(|home| home.name == name);
     let home = home.with_context(|| format!("--home {name}: unknown home; pass a name from [[homes]] in the configuration"))?;
     let redis = config.redis.as_ref().map(dedup_region::hot_settings);
-    let plan = RecoveryPlan::read(ownership::logins(&config, name, owner)?, redis.as_ref(), args.as_copy).await;
+    let logins = ownership::logins(&config, name, owner)?;
+    if !args.as_copy {
+        ownership::check_targets(&config, &logins, |other| other.name == name).await?;
+    }
+    let plan = RecoveryPlan::read(logins, redis.as_ref(), args.as_copy).await;
     let RecoveryPlan { logins, remembered, lines } = plan.with_context(|| format!("home {name}"))?;
     lines.iter().for_each(|line| say(format!("{name}: plan: {line}")));
     if args.dry_run {

@@ -53,6 +53,7 @@ pub async fn run(args: ReshardArgs) -> anyhow::Result<ExitCode> {
     ensure!(!prefix.contains(':'), "--prefix {prefix}: omit the colon");
     let (source, homes) = &find_move(&args, &config).await?;
     let logins = ownership::logins(&config, &source.name, args.owner.as_deref())?;
+    ownership::check_targets(&config, &logins, |home| home.name == source.name).await?;
     check_move_hosts(&logins, &source.name, homes, note).await?;
     let mut targets = Vec::new();
     for home in config.homes.iter().filter(|home| home.name != source.name && homes.contains(&home.name)) {

@@ -11,9 +11,10 @@ use dedup_runtime::metrics::{Identity, Metrics, MetricsError, SERIES_MAX_DEFAULT
 use dedup_runtime::traces::Traces;
 use dedup_store::longer_in_tests;
 use dedup_store::{
-    ConnectError, Durability, Figures, HomeLogin, HomeSettings, HotKind, HotSettings, HotTier, LocalTier, PgTarget, Store, StoreMetrics,
-    StoreSettings, Survey,
+    ConnectError, Durability, Figures, Hello, HomeLogin, HomeSettings, HotKind, HotSettings, HotTier, LocalTier, PgTarget, Store,
+    StoreMetrics, StoreSettings, Survey,
 };
+use futures_util::future::join_all;
 use tokio_util::sync::CancellationToken;
 
 use super::error::ServeError;
@@ -33,7 +34,7 @@ const REDIS_CONNECTIONS: usize = 32;
 /// What an instance needs to know before it starts.
 pub struct Membership {
     secret: Secret,
-    /// `None` if the own home was unreachable.
+    /// `None` if all homes of the region were unreachable.
     deployment: Option<DeploymentId>,
 }
 
@@ -57,12 +58,15 @@ pub async fn own_secret(config: &Config, stop: &CancellationToken) -> Result<Opt
                 {
                     return Err(ServeError::OwnHome { home: home.name.clone(), why: problem.to_string() });
                 }
-                let deployment = hello.as_ref().map(|hello| hello.deployment);
+                let deployment = own_deployment(config, hello.as_ref()).await?;
                 let bytes: Option<[u8; 32]> = hello.and_then(|h| h.secret.try_into().ok());
                 return Ok(configured.or_else(|| bytes.map(Secret::new)).map(|secret| Membership { secret, deployment }));
             }
             // With the secret at hand the service starts all the same and answers for the other homes.
-            Err(_) if configured.is_some() => return Ok(configured.map(|secret| Membership { secret, deployment: None })),
+            Err(_) if configured.is_some() => {
+                let deployment = own_deployment(config, None).await?;
+                return Ok(configured.map(|secret| Membership { secret, deployment }));
+            }
             Err(error) => {
                 let mut why = dedup_store::chain(&error);
                 if matches!(error, ConnectError::NoPassword(_) | ConnectError::PasswordRefused { .. }) {
@@ -76,6 +80,15 @@ pub async fn own_secret(config: &Config, stop: &CancellationToken) -> Result<Opt
             () = stop.cancelled() => return Ok(None),
         }
     }
+}
+
+/// Returns the deployment of the region's homes, given the `first` one's response. A restored copy among them takes
+/// precedence, because the configuration of a rehearsal may still name homes of the original.
+async fn own_deployment(config: &Config, first: Option<&Hello>) -> Result<Option<DeploymentId>, ServeError> {
+    let targets = config.own_homes().skip(1).map(target).collect::<Result<Vec<_>, _>>()?;
+    let others = join_all(targets.iter().map(dedup_store::ask_home)).await;
+    let hellos = first.into_iter().chain(others.iter().flatten().flatten());
+    Ok(hellos.min_by_key(|hello| !hello.is_copy()).map(|hello| hello.deployment))
 }
 
 /// Whether another home has a newer ownership map than this one's data reflects.

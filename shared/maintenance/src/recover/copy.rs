@@ -43,20 +43,21 @@ pub async fn join_copy(owner: &PgTarget, others: &[HomeLogin]) -> Result<(), Err
 
 /// Returns an entry for each home that can be read, which is `None` for an original.
 async fn lineages(homes: &[HomeLogin]) -> Vec<Option<Lineage>> {
-    let read = async |login: &HomeLogin| {
-        let client = match (connect_once(&login.service).await, &login.owner) {
-            (Err(_), Some(owner)) => connect_once(owner).await,
-            (connected, _) => connected,
-        };
-        let row = client.ok()?.query_one("SELECT copy_id, copy_of FROM dedup.copy_v1() /* dedup: recover */", &[]).await.ok()?;
-        let (id, origin): (Option<Vec<u8>>, Option<Vec<u8>>) = (row.try_get(0).ok()?, row.try_get(1).ok()?);
-        Some(id.zip(origin).map(|(id, origin)| Lineage { id, origin }))
+    join_all(homes.iter().map(lineage)).await.into_iter().flatten().collect()
+}
+
+async fn lineage(login: &HomeLogin) -> Option<Option<Lineage>> {
+    let client = match (connect_once(&login.service).await, &login.owner) {
+        (Err(_), Some(owner)) => connect_once(owner).await,
+        (connected, _) => connected,
     };
-    join_all(homes.iter().map(read)).await.into_iter().flatten().collect()
+    let row = client.ok()?.query_one("SELECT copy_id, copy_of FROM dedup.copy_v1() /* dedup: recover */", &[]).await.ok()?;
+    let (id, origin): (Option<Vec<u8>>, Option<Vec<u8>>) = (row.try_get(0).ok()?, row.try_get(1).ok()?);
+    Some(id.zip(origin).map(|(id, origin)| Lineage { id, origin }))
 }
 
 /// Returns the lines that a plan adds for a copy. Fails if instances use the database, because it may then be the original.
-pub(super) async fn plan(owner: &Client, stored: &StoredState) -> Result<Vec<String>, Error> {
+pub(super) async fn plan(owner: &Client, stored: &StoredState, others: &[HomeLogin]) -> Result<Vec<String>, Error> {
     // A restored database also lists the instances of its original.
     let sql = "SELECT (SELECT string_agg(DISTINCT instance, ', ') FROM dedup.feeds WHERE heard_ms > dedup.now_ms() - 10000),
                       current_setting('archive_mode') <> 'off' /* dedup: recover */";
@@ -68,6 +69,15 @@ pub(super) async fn plan(owner: &Client, stored: &StoredState) -> Result<Vec<Str
         )));
     }
     let mut lines = vec!["it makes this database part of a copy, which no longer works together with the original's homes".to_owned()];
+    let lineages = join_all(others.iter().map(lineage)).await;
+    let outside = others.iter().zip(lineages).filter(|(_, lineage)| !matches!(lineage, Some(Some(_))));
+    lines.extend(outside.map(|(login, _)| {
+        format!(
+            "warning: the configuration also names home {}, which is not known to be a copy. Run this command for it if you \
+             restored it, or else remove it: an instance that starts while the copy is down would use it",
+            login.name
+        )
+    }));
     if row.try_get(1)? {
         lines.push(
             "warning: archive_mode is on. If this server writes to the original's WAL archive, the original's next restore \

@@ -67,7 +67,7 @@ pub struct RecoveryPlan {
 }
 
 impl RecoveryPlan {
-    /// Plans the recovery of the home that comes first in `logins`. The plan of a copy ignores the other homes and Redis.
+    /// Plans the recovery of the home that comes first in `logins`. The plan of a copy ignores what the other homes and Redis know.
     ///
     /// # Errors
     /// The home has no primary or several, a restore is still running, the epoch cannot rise, or a supposed copy is in use.
@@ -97,7 +97,7 @@ impl RecoveryPlan {
 
         let mut lines = vec![format!("the recovery changes the database on {}", primary.describe())];
         if as_copy {
-            lines.extend(copy::plan(&client, &primary.stored).await?);
+            lines.extend(copy::plan(&client, &primary.stored, &logins[1..]).await?);
         } else if let Some(server) = original::serving_server(&primary.stored, &survey.map, &logins, redis).await {
             lines.push(format!(
                 "warning: the original home seems to be still serving on {server}, and this recovery would suspend it. \

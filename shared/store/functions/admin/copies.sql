@@ -21,6 +21,8 @@ DECLARE
     CASE WHEN v_is_repeat THEN h.copy_id ELSE substring(sha256(uuid_send(gen_random_uuid())) FOR 8) END);
 BEGIN
   UPDATE dedup.home SET copy_id = v_id, copy_of = v_origin, copied_as = dedup.opened_as();
+  -- These are the original's instances.
+  DELETE FROM dedup.feeds;
   RETURN v_id;
 END $$;
 

@@ -51,6 +51,7 @@ BEGIN
         'server', dedup.server_name(),
         'now_ms', (extract(epoch FROM clock_timestamp()) * 1000)::bigint),
       'secret_id', encode(coalesce(h.copy_id, h.secret_id), 'hex'),
+      'is_copy', h.copy_id IS NOT NULL,
       'suspended', h.suspended,
       'checkpoint_ms', o.checkpoint_ms,
       'opened_with_ms', dedup.opened_with_ms(o),

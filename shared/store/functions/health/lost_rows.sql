@@ -1,7 +1,8 @@
 -- Notices a table that has lost its rows to TRUNCATE, or to a restore whose COPY failed.
 --
--- Rows are also deleted on purpose, but that keeps the table's file. So a loss is a sampled row that
--- is gone from a table whose file has changed. Instances and the janitor keep the samples current.
+-- Rows are also deleted on purpose, but that keeps the table's file. So a table has lost its rows if
+-- its file has changed, and neither its sampled row nor any other from that time is left. Instances
+-- and the janitor keep the samples current.
 
 -- The tables that hold keys. segment is null for the others.
 CREATE OR REPLACE FUNCTION dedup.sampled_tables()
@@ -21,6 +22,20 @@ BEGIN
     RETURN EXISTS (SELECT FROM dedup.archives a JOIN dedup.blocks b USING (archive_id) WHERE b.first = s.digest);
   END IF;
   RETURN EXISTS (SELECT FROM dedup.claims c WHERE c.segment_id = p_segment AND c.digest = s.digest AND c.fence = s.fence);
+END $$;
+
+-- Whether other rows show that the sampled one was deleted on purpose, just before a dump or a rewrite.
+CREATE OR REPLACE FUNCTION dedup.has_surviving_rows(s dedup.sampled_rows, p_segment int) RETURNS boolean
+  LANGUAGE plpgsql STABLE AS $$
+BEGIN
+  IF s.relation = 'entities' THEN RETURN EXISTS (SELECT FROM dedup.entities e WHERE e.changed_ms < s.seen_ms); END IF;
+  IF s.relation = 'blocks' THEN
+    RETURN NOT EXISTS (SELECT FROM dedup.archives a WHERE a.state = 'live' AND a.blocks > 0
+                          AND NOT EXISTS (SELECT FROM dedup.blocks b WHERE b.archive_id = a.archive_id));
+  END IF;
+  RETURN EXISTS (SELECT FROM dedup.claims c JOIN dedup.segments g USING (segment_id)
+                  WHERE c.segment_id = p_segment
+                    AND (g.state <> 'open' OR dedup.t_out(g.origin_ms, c.first_seen) < s.seen_ms));
 END $$;
 
 -- Prefers a row that is unlikely to be deleted soon. Returns nulls if the table is empty.
@@ -47,9 +62,9 @@ BEGIN
   SELECT 'dedup.' || t.relation FROM dedup.sampled_tables() t JOIN dedup.sampled_rows s USING (relation)
    WHERE CASE
      WHEN s.files = t.files THEN false
-     WHEN s.digest IS NOT NULL THEN NOT dedup.has_sampled_row(s, t.segment)
+     WHEN s.digest IS NOT NULL THEN NOT (dedup.has_sampled_row(s, t.segment) OR dedup.has_surviving_rows(s, t.segment))
      -- The first keys of a segment can be newer than its sample.
-     ELSE s.issued < coalesce(pg_sequence_last_value('dedup.fence_counter'), 0)
+     ELSE t.is_open AND s.issued < coalesce(pg_sequence_last_value('dedup.fence_counter'), 0)
        AND (dedup.choose_sample(t.relation, t.segment)).digest IS NULL END
    ORDER BY 1;
 END $$;
@@ -61,16 +76,25 @@ DECLARE
   v_old    dedup.sampled_rows;
   v_new    dedup.sampled_rows;
   v_issued bigint := coalesce(pg_sequence_last_value('dedup.fence_counter'), 0);
+  v_may_have_grown boolean;
 BEGIN
   IF EXISTS (SELECT FROM dedup.emptied_tables()) THEN PERFORM dedup.record_loss(0, 0); END IF;
   FOR t IN SELECT * FROM dedup.sampled_tables() ORDER BY relation LOOP
     SELECT * INTO v_old FROM dedup.sampled_rows s WHERE s.relation = t.relation;
-    CONTINUE WHEN v_old.files = t.files AND dedup.has_sampled_row(v_old, t.segment);
-    SELECT t.relation, t.files, c.digest, c.fence, CASE WHEN t.is_open AND c.digest IS NULL THEN v_issued END
-      INTO v_new FROM dedup.choose_sample(t.relation, t.segment) c;
-    CONTINUE WHEN v_new IS NOT DISTINCT FROM v_old;
-    INSERT INTO dedup.sampled_rows VALUES (v_new.*) ON CONFLICT (relation) DO UPDATE SET
-      files = excluded.files, digest = excluded.digest, fence = excluded.fence, issued = excluded.issued;
+    v_new := v_old;
+    IF (v_old.files = t.files AND dedup.has_sampled_row(v_old, t.segment)) IS NOT TRUE THEN
+      SELECT t.relation, t.files, c.digest, c.fence, v_old.seen_ms, v_old.issued
+        INTO v_new FROM dedup.choose_sample(t.relation, t.segment) c;
+    END IF;
+    -- New rows count as survivors only once seen_ms has passed them. An idle home writes nothing.
+    v_may_have_grown := v_old.issued <> v_issued
+      AND (t.is_open OR t.relation = 'entities' AND v_new.digest IS NOT NULL);
+    CONTINUE WHEN v_new IS NOT DISTINCT FROM v_old AND NOT v_may_have_grown;
+    -- The table was not locked until it was read. The next check sees a TRUNCATE that came in between.
+    CONTINUE WHEN t.files <> (SELECT x.files FROM dedup.sampled_tables() x WHERE x.relation = t.relation);
+    INSERT INTO dedup.sampled_rows VALUES (t.relation, t.files, v_new.digest, v_new.fence, dedup.now_ms(), v_issued)
+      ON CONFLICT (relation) DO UPDATE SET files = excluded.files, digest = excluded.digest,
+        fence = excluded.fence, seen_ms = excluded.seen_ms, issued = excluded.issued;
     DELETE FROM dedup.sampled_rows s WHERE s.relation NOT IN (SELECT x.relation FROM dedup.sampled_tables() x);
   END LOOP;
 END $$;

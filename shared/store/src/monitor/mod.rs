@@ -40,7 +40,7 @@ pub struct Instance {
     /// New at each start.
     pub process: Uuid,
     pub name: String,
-    /// That of the region's own home, or of the first home to respond if the own one was unreachable at the start.
+    /// That of the region's homes, or of the first home to respond if those were unreachable at the start.
     pub deployment: OnceLock<DeploymentId>,
     pub tiers: Arc<Tiers>,
     pub fallbacks: Fallbacks,

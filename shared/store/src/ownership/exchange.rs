@@ -18,6 +18,9 @@ pub struct StoredState {
     /// The [`dedup_core::DeploymentId`], in hexadecimal.
     #[serde(rename = "secret_id")]
     pub deployment: String,
+    /// Whether `dedup recover --as-copy` has separated the home from its original deployment.
+    #[serde(default)]
+    pub is_copy: bool,
     /// Why the home must not decide.
     pub suspended: Option<String>,
     /// The time of its last checkpoint.

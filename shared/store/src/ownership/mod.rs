@@ -2,12 +2,14 @@
 //!
 //! Homes never connect to each other. Instances (`tracker`) and commands (`survey`) carry the map.
 
+mod copies;
 mod exchange;
 mod hosts;
 mod position_store;
 mod survey;
 mod tracker;
 
+pub use copies::{OutsideCopy, check_same_copy};
 pub use exchange::{Exchanged, Report, StoredState, exchange, read_state};
 pub use hosts::{Hosts, OtherHost, Primary, PrimaryConflict};
 pub(crate) use position_store::PositionStore;

@@ -145,6 +145,6 @@ async fn open_as(target: &PgTarget) -> Result<Option<(Client, StoredState)>, Cau
     Ok(Some((client, StoredState { state, deployment: hello.deployment.to_string(), ..StoredState::default() })))
 }
 
-async fn within<T>(step: impl Future<Output = Result<T, Cause>>) -> Result<T, String> {
+pub(super) async fn within<T>(step: impl Future<Output = Result<T, Cause>>) -> Result<T, String> {
     tokio::time::timeout(TIMEOUT, step).await.map_err(|_| format!("no response within {TIMEOUT:?}"))?.map_err(|why| chain(&why))
 }
