@@ -90,17 +90,23 @@ class Expected:
         source = source or self.verdicts
         return divide(source(legend, verdict="duplicate"), source(legend, verdict=JUDGED))
 
-    def buckets(self, metric: str, legend: str) -> dict[str, dict[float, float]]:
-        histograms = defaultdict(dict)
-        for name, count in self.ledger.count(f"{metric}_bucket", legend + "|{le}").items():
+    def buckets(self, metric: str, legend: str, source=None) -> dict[str, dict[float, float]]:
+        histograms, source = defaultdict(dict), source or self.ledger.count
+        for name, count in source(f"{metric}_bucket", legend + "|{le}").items():
             name, bound = name.split("|")
             histograms[name][float(bound)] = count
         return {name: counts for name, counts in histograms.items() if any(counts.values())}
 
     def quantile(self, q: float, metric: str, legend: str) -> dict[str, Between]:
         slack = (1 - q) * self.tolerance
+        # rate() extrapolates each bucket back to the start of the period, but not below zero.
+        # Earlier observations therefore leak into the buckets that have them.
+        lifetime = self.buckets(metric, legend, self.ledger.lifetime_count)
         return {
-            name: Between(interpolate(counts, q - slack), interpolate(counts, q + slack))
+            name: Between(
+                min(interpolate(each, q - slack) for each in (counts, lifetime[name])),
+                max(interpolate(each, q + slack) for each in (counts, lifetime[name])),
+            )
             for name, counts in self.buckets(metric, legend).items()
         }
 

@@ -54,6 +54,10 @@ class Ledger:
         sources = [(life.name, life.increases()) for life in self.lives]
         return _group(sources, sum, metric, legend, where)
 
+    def lifetime_count(self, metric: str, legend: str) -> Values:
+        """Like count(), but includes what they had counted before the period."""
+        return _group([(life.name, life.last) for life in self.lives], sum, metric, legend, {})
+
     def store_count(self, metric: str, legend: str, **where: str) -> Values:
         """Returns what the shared stores counted in the period."""
         sources = [(life.name, life.increases()) for life in self._witnesses()]

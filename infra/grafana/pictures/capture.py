@@ -28,7 +28,9 @@ PANELS = [
     ("service", "Database calls per second", ""),
 ]
 FILL = {
+    "$__rate_interval_ms": "10000",
     "$__rate_interval": "10s",
+    "$__range_s": "120",
     "$__range": "2m",
     "$region": ".*",
     "$instance": ".*",

@@ -7,7 +7,7 @@ use serde_json::json;
 use uuid::Uuid;
 
 use super::{Cold, all_are, check_all, cold_duplicate};
-use crate::api::{check, metrics, post, series, topic_with};
+use crate::api::{check, get, metrics, post, series, topic_with};
 use crate::harness::run;
 
 /// P7, F39: each byte of a filter's head, truncations, chunks that are missing or swapped, another home's filter: the filter is refused,
@@ -155,5 +155,30 @@ fn slow_p7_a_damaged_archive_is_no_verdict_for_its_keys_alone() {
         all_are(&check_all(&url, &t, (0..2_500).map(|k| format!("eu:{k}"))).await, "duplicate");
         cold_duplicate(&url, &t, "eu:1").await;
         cold.testbed.stop().await.unwrap();
+    });
+}
+
+#[test]
+fn slow_an_emptied_table_of_archives_or_blocks_is_a_loss() {
+    run(async {
+        for table in ["archives", "blocks"] {
+            let mut cold = Cold::start("warm_ms = 86400000\n").await;
+            let url = cold.url();
+            let t = topic_with(&url, "emptied", json!({"window_ms": 300 * 86_400_000_i64})).await;
+            for day in 0..3 {
+                check(&url, &t, json!({"key": format!("eu:{day}")})).await.is("first");
+                cold.next_day().await;
+            }
+            assert!(cold.archives().await >= 1);
+            let (owner, loss) =
+                (cold.owner().await, async || get(&url, "/v1/regions").await.body["homes"][0].get("possible_loss").cloned());
+            for statement in ["SELECT dedup.sample_rows()", &format!("VACUUM FULL dedup.{table}"), "SELECT dedup.sample_rows()"] {
+                owner.batch_execute(statement).await.unwrap();
+            }
+            assert!(owner.query_one("SELECT loss_from_ms IS NULL FROM dedup.ownership", &[]).await.unwrap().get::<_, bool>(0));
+            owner.batch_execute(&format!("TRUNCATE dedup.{table}")).await.unwrap();
+            wait_until("the loss is reported", Duration::from_secs(30), || async { loss().await.ok_or_else(|| table.to_owned()) }).await;
+            cold.testbed.stop().await.unwrap();
+        }
     });
 }

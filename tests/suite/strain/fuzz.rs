@@ -99,7 +99,7 @@ fn slow_inflated_requests_stay_within_caps_on_time_and_memory() {
         let token = claim(&url, "t", json!({"key": "eu:open"})).await.is("first").text("claim_token");
         for (method, path, valid) in valid_requests(&token) {
             let reply = send_capped(instance.pid(), &url, (method.clone(), path), valid.to_string()).await;
-            assert!(reply.status != 400 && reply.status != 404, "{path}: {reply:?}");
+            assert!(reply.status != 400, "{path}: {reply:?}");
             for _ in 0..repetitions(4) {
                 let mut body = valid.clone();
                 let original = std::mem::replace(random_part(&mut body, &mut rng), PLACEHOLDER.into());

@@ -32,8 +32,16 @@ async fn data(prometheus: &str, query: &str) -> Result<Vec<Value>, String> {
 
 /// A query as Grafana would send it with one region, all of the rest.
 fn filled(query: &str) -> String {
-    let values =
-        [("$__rate_interval", "10s"), ("$__range", "1m"), ("$region", "eu|us|ap"), ("$instance", ".*"), ("$topic", ".*"), ("$home", ".*")];
+    let values = [
+        ("$__rate_interval_ms", "10000"),
+        ("$__rate_interval", "10s"),
+        ("$__range_s", "60"),
+        ("$__range", "1m"),
+        ("$region", "eu|us|ap"),
+        ("$instance", ".*"),
+        ("$topic", ".*"),
+        ("$home", ".*"),
+    ];
     let query = values.iter().fold(query.to_owned(), |query, (name, value)| query.replace(name, value));
     assert!(!query.contains('$'), "a variable nobody knows: {query}");
     query

@@ -92,7 +92,9 @@ pub async fn run(args: RecoverArgs) -> anyhow::Result<ExitCode> {
     let home =
         Session { name: name.to_owned(), connection: dedup_janitor::connect_to(target, &config, home, super::janitor::reached).await? };
     let recovery = Recovery { home, table: &table, logins: &logins, remembered, reason: &args.reason, report: say };
-    let Recovered { epoch, has_new_epoch, loss } = recovery.run().await.with_context(|| format!("home {name}"))?;
+    // Until then, the recovery cannot read what the other homes know of a move.
+    let order = if args.as_copy { " (if you restored other homes, run the command for them and then repeat it)" } else { "" };
+    let Recovered { epoch, has_new_epoch, loss } = recovery.run().await.with_context(|| format!("home {name}{order}"))?;
     let effect = if has_new_epoch {
         "instances drop its cached records and resume within a few seconds"
     } else {

@@ -102,7 +102,7 @@ impl Suspension {
     pub fn advice(&self, home: &str) -> String {
         let condition = match self {
             Self::Outdated { .. } => "",
-            Self::Restored => "check that [[homes]] names the current primary; if it does, ",
+            Self::Restored => "a rehearsal needs --as-copy; otherwise check that [[homes]] names the current primary; if it does, ",
             Self::Superseded(_) => {
                 "if that server is the primary, use only it in [[homes]]; if it is a copy or lost for good, stop its instances and "
             }

@@ -33,6 +33,8 @@ CREATE OR REPLACE FUNCTION dedup.claims_truncated() RETURNS trigger LANGUAGE plp
   SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
   PERFORM dedup.record_loss(0, 0);
+  -- They would report the same loss again.
+  DELETE FROM dedup.sampled_rows s WHERE starts_with(s.relation, 'claims_');
   RETURN NULL;
 END $$;
 

@@ -11,13 +11,16 @@ CREATE OR REPLACE FUNCTION dedup.sampled_tables()
                         pg_relation_filenode('dedup.ownership'))
     FROM (SELECT 'claims_s' || s.segment_id, s.segment_id, s.state = 'open' FROM dedup.segments s
            WHERE s.state IN ('open', 'sealed', 'frozen')
-          UNION ALL VALUES ('blocks', NULL::int, false), ('entities', NULL, false)) t(relation) $$;
+          UNION ALL SELECT unnest('{archives,blocks,entities}'::text[]), NULL, false) t(relation) $$;
 
 CREATE OR REPLACE FUNCTION dedup.has_sampled_row(s dedup.sampled_rows, p_segment int) RETURNS boolean
-  LANGUAGE plpgsql STABLE SET enable_seqscan = off AS $$
+  LANGUAGE plpgsql STABLE SET enable_seqscan = off SET jit = off AS $$
 BEGIN
   IF s.digest IS NULL THEN RETURN false; END IF;
   IF s.relation = 'entities' THEN RETURN EXISTS (SELECT FROM dedup.entities e WHERE e.digest = s.digest); END IF;
+  IF s.relation = 'archives' THEN
+    RETURN EXISTS (SELECT FROM dedup.archives a WHERE a.filter_id = s.digest AND a.state = 'live');
+  END IF;
   IF s.relation = 'blocks' THEN
     RETURN EXISTS (SELECT FROM dedup.archives a JOIN dedup.blocks b USING (archive_id) WHERE b.first = s.digest);
   END IF;
@@ -29,6 +32,7 @@ CREATE OR REPLACE FUNCTION dedup.has_surviving_rows(s dedup.sampled_rows, p_segm
   LANGUAGE plpgsql STABLE AS $$
 BEGIN
   IF s.relation = 'entities' THEN RETURN EXISTS (SELECT FROM dedup.entities e WHERE e.changed_ms < s.seen_ms); END IF;
+  IF s.relation = 'archives' THEN RETURN EXISTS (SELECT FROM dedup.archives); END IF;
   IF s.relation = 'blocks' THEN
     RETURN NOT EXISTS (SELECT FROM dedup.archives a WHERE a.state = 'live' AND a.blocks > 0
                           AND NOT EXISTS (SELECT FROM dedup.blocks b WHERE b.archive_id = a.archive_id));
@@ -40,17 +44,20 @@ END $$;
 
 -- Prefers a row that is unlikely to be deleted soon. Returns nulls if the table is empty.
 CREATE OR REPLACE FUNCTION dedup.choose_sample(p_relation text, p_segment int, OUT digest uuid, OUT fence bigint)
-  LANGUAGE plpgsql STABLE AS $$
+  LANGUAGE plpgsql STABLE SET enable_seqscan = off SET jit = off AS $$
 BEGIN
   IF p_relation = 'entities' THEN
-    SELECT e.digest INTO digest FROM dedup.entities e LIMIT 1;
+    SELECT e.digest INTO digest FROM dedup.entities e ORDER BY e.digest LIMIT 1;
+  ELSIF p_relation = 'archives' THEN
+    SELECT a.filter_id INTO digest FROM dedup.archives a WHERE a.state = 'live' ORDER BY a.archive_id LIMIT 1;
   ELSIF p_relation = 'blocks' THEN
     SELECT b.first INTO digest FROM dedup.archives a
      CROSS JOIN LATERAL (SELECT x.first FROM dedup.blocks x WHERE x.archive_id = a.archive_id LIMIT 1) b
      WHERE a.state = 'live' LIMIT 1;
   ELSE
     SELECT c.digest, c.fence INTO digest, fence
-      FROM (SELECT x.* FROM dedup.claims x WHERE x.segment_id = p_segment AND NOT dedup.is_reservation(x.fence) LIMIT 100) c
+      FROM (SELECT x.* FROM dedup.claims x WHERE x.segment_id = p_segment AND NOT dedup.is_reservation(x.fence)
+             ORDER BY x.digest LIMIT 100) c
      ORDER BY dedup.is_done(c.meta) DESC LIMIT 1;
   END IF;
 END $$;
