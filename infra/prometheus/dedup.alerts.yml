@@ -190,17 +190,18 @@ groups:
         expr: |
           sum by (region, task) (
             (
-              # New series of a process that was scraped before, or that has just started.
+              # Series that are new, or whose process has restarted under the same name.
               last_over_time(dedup_task_panics_total[1h])
-              unless dedup_task_panics_total offset 1h
+              unless (
+                dedup_task_panics_total offset 1h
+                unless timestamp(dedup_task_panics_total) > on (job, instance) group_left ()
+                  max by (job, instance) (process_start_time_seconds{region!=""} != process_start_time_seconds{region!=""} offset 1h)
+              )
+              # The process was scraped before, or has just started.
               and on (job, instance) (
                 process_start_time_seconds{region!=""} offset 1h
                 or min_over_time(process_start_time_seconds{region!=""}[1h]) > time() - 3600 - 60
               )
-              # Series of a process that has restarted under the same name.
-              or dedup_task_panics_total
-              and timestamp(dedup_task_panics_total) > on (job, instance) group_left ()
-                max by (job, instance) (process_start_time_seconds{region!=""} != process_start_time_seconds{region!=""} offset 1h)
             )
             unless resets(dedup_task_panics_total[1h]) > 0
             or increase(dedup_task_panics_total[1h])
@@ -215,17 +216,18 @@ groups:
         expr: |
           sum by (region, instance) (
             (
-              # New series of a process that was scraped before, or that has just started.
+              # Series that are new, or whose process has restarted under the same name.
               last_over_time(dedup_log_lines_dropped_total[15m])
-              unless dedup_log_lines_dropped_total offset 15m
+              unless (
+                dedup_log_lines_dropped_total offset 15m
+                unless timestamp(dedup_log_lines_dropped_total) > on (job, instance) group_left ()
+                  max by (job, instance) (process_start_time_seconds{region!=""} != process_start_time_seconds{region!=""} offset 15m)
+              )
+              # The process was scraped before, or has just started.
               and on (job, instance) (
                 process_start_time_seconds{region!=""} offset 15m
                 or min_over_time(process_start_time_seconds{region!=""}[15m]) > time() - 900 - 60
               )
-              # Series of a process that has restarted under the same name.
-              or dedup_log_lines_dropped_total
-              and timestamp(dedup_log_lines_dropped_total) > on (job, instance) group_left ()
-                max by (job, instance) (process_start_time_seconds{region!=""} != process_start_time_seconds{region!=""} offset 15m)
             )
             unless resets(dedup_log_lines_dropped_total[15m]) > 0
             or increase(dedup_log_lines_dropped_total[15m])
@@ -315,17 +317,18 @@ groups:
         expr: |
           sum by (region) (
             (
-              # New series of a process that was scraped before, or that has just started.
+              # Series that are new, or whose process has restarted under the same name.
               last_over_time(dedup_filter_refused_total[15m])
-              unless dedup_filter_refused_total offset 15m
+              unless (
+                dedup_filter_refused_total offset 15m
+                unless timestamp(dedup_filter_refused_total) > on (job, instance) group_left ()
+                  max by (job, instance) (process_start_time_seconds{region!=""} != process_start_time_seconds{region!=""} offset 15m)
+              )
+              # The process was scraped before, or has just started.
               and on (job, instance) (
                 process_start_time_seconds{region!=""} offset 15m
                 or min_over_time(process_start_time_seconds{region!=""}[15m]) > time() - 900 - 60
               )
-              # Series of a process that has restarted under the same name.
-              or dedup_filter_refused_total
-              and timestamp(dedup_filter_refused_total) > on (job, instance) group_left ()
-                max by (job, instance) (process_start_time_seconds{region!=""} != process_start_time_seconds{region!=""} offset 15m)
             )
             unless resets(dedup_filter_refused_total[15m]) > 0
             or increase(dedup_filter_refused_total[15m])
@@ -390,17 +393,18 @@ groups:
         expr: |
           sum by (region) (
             (
-              # New series of a process that was scraped before, or that has just started.
+              # Series that are new, or whose process has restarted under the same name.
               last_over_time(dedup_hot_forged_total[1h])
-              unless dedup_hot_forged_total offset 1h
+              unless (
+                dedup_hot_forged_total offset 1h
+                unless timestamp(dedup_hot_forged_total) > on (job, instance) group_left ()
+                  max by (job, instance) (process_start_time_seconds{region!=""} != process_start_time_seconds{region!=""} offset 1h)
+              )
+              # The process was scraped before, or has just started.
               and on (job, instance) (
                 process_start_time_seconds{region!=""} offset 1h
                 or min_over_time(process_start_time_seconds{region!=""}[1h]) > time() - 3600 - 60
               )
-              # Series of a process that has restarted under the same name.
-              or dedup_hot_forged_total
-              and timestamp(dedup_hot_forged_total) > on (job, instance) group_left ()
-                max by (job, instance) (process_start_time_seconds{region!=""} != process_start_time_seconds{region!=""} offset 1h)
             )
             unless resets(dedup_hot_forged_total[1h]) > 0
             or increase(dedup_hot_forged_total[1h])
@@ -415,17 +419,18 @@ groups:
         expr: |
           sum by (region) (
             (
-              # New series of a process that was scraped before, or that has just started.
+              # Series that are new, or whose process has restarted under the same name.
               last_over_time(dedup_proxy_requests_total{outcome=~"passed|unrecorded"}[10m])
-              unless dedup_proxy_requests_total{outcome=~"passed|unrecorded"} offset 10m
+              unless (
+                dedup_proxy_requests_total{outcome=~"passed|unrecorded"} offset 10m
+                unless timestamp(dedup_proxy_requests_total{outcome=~"passed|unrecorded"}) > on (job, instance) group_left ()
+                  max by (job, instance) (process_start_time_seconds{region!=""} != process_start_time_seconds{region!=""} offset 10m)
+              )
+              # The process was scraped before, or has just started.
               and on (job, instance) (
                 process_start_time_seconds{region!=""} offset 10m
                 or min_over_time(process_start_time_seconds{region!=""}[10m]) > time() - 600 - 60
               )
-              # Series of a process that has restarted under the same name.
-              or dedup_proxy_requests_total{outcome=~"passed|unrecorded"}
-              and timestamp(dedup_proxy_requests_total{outcome=~"passed|unrecorded"}) > on (job, instance) group_left ()
-                max by (job, instance) (process_start_time_seconds{region!=""} != process_start_time_seconds{region!=""} offset 10m)
             )
             unless resets(dedup_proxy_requests_total{outcome=~"passed|unrecorded"}[10m]) > 0
             or increase(dedup_proxy_requests_total{outcome=~"passed|unrecorded"}[10m])

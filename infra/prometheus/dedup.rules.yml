@@ -13,17 +13,18 @@ groups:
           sum by (region, home_region, topic) (
             (
               (
-                # New series of a process that was scraped before, or that has just started.
+                # Series that are new, or whose process has restarted under the same name.
                 last_over_time(dedup_decisions_total{op=~"check|claim", verdict="first"}[5m])
-                unless dedup_decisions_total{op=~"check|claim", verdict="first"} offset 5m
+                unless (
+                  dedup_decisions_total{op=~"check|claim", verdict="first"} offset 5m
+                  unless timestamp(dedup_decisions_total{op=~"check|claim", verdict="first"}) > on (job, instance) group_left ()
+                    max by (job, instance) (process_start_time_seconds{region!=""} != process_start_time_seconds{region!=""} offset 5m)
+                )
+                # The process was scraped before, or has just started.
                 and on (job, instance) (
                   process_start_time_seconds{region!=""} offset 5m
                   or min_over_time(process_start_time_seconds{region!=""}[5m]) > time() - 300 - 60
                 )
-                # Series of a process that has restarted under the same name.
-                or dedup_decisions_total{op=~"check|claim", verdict="first"}
-                and timestamp(dedup_decisions_total{op=~"check|claim", verdict="first"}) > on (job, instance) group_left ()
-                  max by (job, instance) (process_start_time_seconds{region!=""} != process_start_time_seconds{region!=""} offset 5m)
               )
               unless resets(dedup_decisions_total{op=~"check|claim", verdict="first"}[5m]) > 0
             ) / 300
@@ -39,17 +40,18 @@ groups:
           sum by (region, home_region, topic) (
             (
               (
-                # New series of a process that was scraped before, or that has just started.
+                # Series that are new, or whose process has restarted under the same name.
                 last_over_time(dedup_decisions_total{op=~"check|claim", verdict="duplicate"}[5m])
-                unless dedup_decisions_total{op=~"check|claim", verdict="duplicate"} offset 5m
+                unless (
+                  dedup_decisions_total{op=~"check|claim", verdict="duplicate"} offset 5m
+                  unless timestamp(dedup_decisions_total{op=~"check|claim", verdict="duplicate"}) > on (job, instance) group_left ()
+                    max by (job, instance) (process_start_time_seconds{region!=""} != process_start_time_seconds{region!=""} offset 5m)
+                )
+                # The process was scraped before, or has just started.
                 and on (job, instance) (
                   process_start_time_seconds{region!=""} offset 5m
                   or min_over_time(process_start_time_seconds{region!=""}[5m]) > time() - 300 - 60
                 )
-                # Series of a process that has restarted under the same name.
-                or dedup_decisions_total{op=~"check|claim", verdict="duplicate"}
-                and timestamp(dedup_decisions_total{op=~"check|claim", verdict="duplicate"}) > on (job, instance) group_left ()
-                  max by (job, instance) (process_start_time_seconds{region!=""} != process_start_time_seconds{region!=""} offset 5m)
               )
               unless resets(dedup_decisions_total{op=~"check|claim", verdict="duplicate"}[5m]) > 0
             ) / 300
@@ -93,17 +95,18 @@ groups:
           sum by (region, tier) (
             (
               (
-                # New series of a process that was scraped before, or that has just started.
+                # Series that are new, or whose process has restarted under the same name.
                 last_over_time(dedup_decisions_total{op=~"check|claim"}[5m])
-                unless dedup_decisions_total{op=~"check|claim"} offset 5m
+                unless (
+                  dedup_decisions_total{op=~"check|claim"} offset 5m
+                  unless timestamp(dedup_decisions_total{op=~"check|claim"}) > on (job, instance) group_left ()
+                    max by (job, instance) (process_start_time_seconds{region!=""} != process_start_time_seconds{region!=""} offset 5m)
+                )
+                # The process was scraped before, or has just started.
                 and on (job, instance) (
                   process_start_time_seconds{region!=""} offset 5m
                   or min_over_time(process_start_time_seconds{region!=""}[5m]) > time() - 300 - 60
                 )
-                # Series of a process that has restarted under the same name.
-                or dedup_decisions_total{op=~"check|claim"}
-                and timestamp(dedup_decisions_total{op=~"check|claim"}) > on (job, instance) group_left ()
-                  max by (job, instance) (process_start_time_seconds{region!=""} != process_start_time_seconds{region!=""} offset 5m)
               )
               unless resets(dedup_decisions_total{op=~"check|claim"}[5m]) > 0
             ) / 300
@@ -119,17 +122,18 @@ groups:
           sum by (region, tier) (
             (
               (
-                # New series of a process that was scraped before, or that has just started.
+                # Series that are new, or whose process has restarted under the same name.
                 last_over_time(dedup_decisions_total{op=~"check|claim", verdict="duplicate"}[5m])
-                unless dedup_decisions_total{op=~"check|claim", verdict="duplicate"} offset 5m
+                unless (
+                  dedup_decisions_total{op=~"check|claim", verdict="duplicate"} offset 5m
+                  unless timestamp(dedup_decisions_total{op=~"check|claim", verdict="duplicate"}) > on (job, instance) group_left ()
+                    max by (job, instance) (process_start_time_seconds{region!=""} != process_start_time_seconds{region!=""} offset 5m)
+                )
+                # The process was scraped before, or has just started.
                 and on (job, instance) (
                   process_start_time_seconds{region!=""} offset 5m
                   or min_over_time(process_start_time_seconds{region!=""}[5m]) > time() - 300 - 60
                 )
-                # Series of a process that has restarted under the same name.
-                or dedup_decisions_total{op=~"check|claim", verdict="duplicate"}
-                and timestamp(dedup_decisions_total{op=~"check|claim", verdict="duplicate"}) > on (job, instance) group_left ()
-                  max by (job, instance) (process_start_time_seconds{region!=""} != process_start_time_seconds{region!=""} offset 5m)
               )
               unless resets(dedup_decisions_total{op=~"check|claim", verdict="duplicate"}[5m]) > 0
             ) / 300
@@ -151,17 +155,18 @@ groups:
           sum by (region) (
             (
               (
-                # New series of a process that was scraped before, or that has just started.
+                # Series that are new, or whose process has restarted under the same name.
                 last_over_time(dedup_lease_takeovers_total[5m])
-                unless dedup_lease_takeovers_total offset 5m
+                unless (
+                  dedup_lease_takeovers_total offset 5m
+                  unless timestamp(dedup_lease_takeovers_total) > on (job, instance) group_left ()
+                    max by (job, instance) (process_start_time_seconds{region!=""} != process_start_time_seconds{region!=""} offset 5m)
+                )
+                # The process was scraped before, or has just started.
                 and on (job, instance) (
                   process_start_time_seconds{region!=""} offset 5m
                   or min_over_time(process_start_time_seconds{region!=""}[5m]) > time() - 300 - 60
                 )
-                # Series of a process that has restarted under the same name.
-                or dedup_lease_takeovers_total
-                and timestamp(dedup_lease_takeovers_total) > on (job, instance) group_left ()
-                  max by (job, instance) (process_start_time_seconds{region!=""} != process_start_time_seconds{region!=""} offset 5m)
               )
               unless resets(dedup_lease_takeovers_total[5m]) > 0
             ) / 300
@@ -183,17 +188,18 @@ groups:
           sum by (region) (
             (
               (
-                # New series of a process that was scraped before, or that has just started.
+                # Series that are new, or whose process has restarted under the same name.
                 last_over_time(dedup_undecided_total[5m])
-                unless dedup_undecided_total offset 5m
+                unless (
+                  dedup_undecided_total offset 5m
+                  unless timestamp(dedup_undecided_total) > on (job, instance) group_left ()
+                    max by (job, instance) (process_start_time_seconds{region!=""} != process_start_time_seconds{region!=""} offset 5m)
+                )
+                # The process was scraped before, or has just started.
                 and on (job, instance) (
                   process_start_time_seconds{region!=""} offset 5m
                   or min_over_time(process_start_time_seconds{region!=""}[5m]) > time() - 300 - 60
                 )
-                # Series of a process that has restarted under the same name.
-                or dedup_undecided_total
-                and timestamp(dedup_undecided_total) > on (job, instance) group_left ()
-                  max by (job, instance) (process_start_time_seconds{region!=""} != process_start_time_seconds{region!=""} offset 5m)
               )
               unless resets(dedup_undecided_total[5m]) > 0
             ) / 300
@@ -205,17 +211,18 @@ groups:
           sum by (region) (
             (
               (
-                # New series of a process that was scraped before, or that has just started.
+                # Series that are new, or whose process has restarted under the same name.
                 last_over_time(dedup_decisions_total[5m])
-                unless dedup_decisions_total offset 5m
+                unless (
+                  dedup_decisions_total offset 5m
+                  unless timestamp(dedup_decisions_total) > on (job, instance) group_left ()
+                    max by (job, instance) (process_start_time_seconds{region!=""} != process_start_time_seconds{region!=""} offset 5m)
+                )
+                # The process was scraped before, or has just started.
                 and on (job, instance) (
                   process_start_time_seconds{region!=""} offset 5m
                   or min_over_time(process_start_time_seconds{region!=""}[5m]) > time() - 300 - 60
                 )
-                # Series of a process that has restarted under the same name.
-                or dedup_decisions_total
-                and timestamp(dedup_decisions_total) > on (job, instance) group_left ()
-                  max by (job, instance) (process_start_time_seconds{region!=""} != process_start_time_seconds{region!=""} offset 5m)
               )
               unless resets(dedup_decisions_total[5m]) > 0
             ) / 300
@@ -229,17 +236,18 @@ groups:
           sum by (region) (
             (
               (
-                # New series of a process that was scraped before, or that has just started.
+                # Series that are new, or whose process has restarted under the same name.
                 last_over_time(dedup_undecided_total[30m])
-                unless dedup_undecided_total offset 30m
+                unless (
+                  dedup_undecided_total offset 30m
+                  unless timestamp(dedup_undecided_total) > on (job, instance) group_left ()
+                    max by (job, instance) (process_start_time_seconds{region!=""} != process_start_time_seconds{region!=""} offset 30m)
+                )
+                # The process was scraped before, or has just started.
                 and on (job, instance) (
                   process_start_time_seconds{region!=""} offset 30m
                   or min_over_time(process_start_time_seconds{region!=""}[30m]) > time() - 1800 - 60
                 )
-                # Series of a process that has restarted under the same name.
-                or dedup_undecided_total
-                and timestamp(dedup_undecided_total) > on (job, instance) group_left ()
-                  max by (job, instance) (process_start_time_seconds{region!=""} != process_start_time_seconds{region!=""} offset 30m)
               )
               unless resets(dedup_undecided_total[30m]) > 0
             ) / 1800
@@ -251,17 +259,18 @@ groups:
           sum by (region) (
             (
               (
-                # New series of a process that was scraped before, or that has just started.
+                # Series that are new, or whose process has restarted under the same name.
                 last_over_time(dedup_decisions_total[30m])
-                unless dedup_decisions_total offset 30m
+                unless (
+                  dedup_decisions_total offset 30m
+                  unless timestamp(dedup_decisions_total) > on (job, instance) group_left ()
+                    max by (job, instance) (process_start_time_seconds{region!=""} != process_start_time_seconds{region!=""} offset 30m)
+                )
+                # The process was scraped before, or has just started.
                 and on (job, instance) (
                   process_start_time_seconds{region!=""} offset 30m
                   or min_over_time(process_start_time_seconds{region!=""}[30m]) > time() - 1800 - 60
                 )
-                # Series of a process that has restarted under the same name.
-                or dedup_decisions_total
-                and timestamp(dedup_decisions_total) > on (job, instance) group_left ()
-                  max by (job, instance) (process_start_time_seconds{region!=""} != process_start_time_seconds{region!=""} offset 30m)
               )
               unless resets(dedup_decisions_total[30m]) > 0
             ) / 1800
@@ -275,17 +284,18 @@ groups:
           sum by (region) (
             (
               (
-                # New series of a process that was scraped before, or that has just started.
+                # Series that are new, or whose process has restarted under the same name.
                 last_over_time(dedup_undecided_total[1h])
-                unless dedup_undecided_total offset 1h
+                unless (
+                  dedup_undecided_total offset 1h
+                  unless timestamp(dedup_undecided_total) > on (job, instance) group_left ()
+                    max by (job, instance) (process_start_time_seconds{region!=""} != process_start_time_seconds{region!=""} offset 1h)
+                )
+                # The process was scraped before, or has just started.
                 and on (job, instance) (
                   process_start_time_seconds{region!=""} offset 1h
                   or min_over_time(process_start_time_seconds{region!=""}[1h]) > time() - 3600 - 60
                 )
-                # Series of a process that has restarted under the same name.
-                or dedup_undecided_total
-                and timestamp(dedup_undecided_total) > on (job, instance) group_left ()
-                  max by (job, instance) (process_start_time_seconds{region!=""} != process_start_time_seconds{region!=""} offset 1h)
               )
               unless resets(dedup_undecided_total[1h]) > 0
             ) / 3600
@@ -297,17 +307,18 @@ groups:
           sum by (region) (
             (
               (
-                # New series of a process that was scraped before, or that has just started.
+                # Series that are new, or whose process has restarted under the same name.
                 last_over_time(dedup_decisions_total[1h])
-                unless dedup_decisions_total offset 1h
+                unless (
+                  dedup_decisions_total offset 1h
+                  unless timestamp(dedup_decisions_total) > on (job, instance) group_left ()
+                    max by (job, instance) (process_start_time_seconds{region!=""} != process_start_time_seconds{region!=""} offset 1h)
+                )
+                # The process was scraped before, or has just started.
                 and on (job, instance) (
                   process_start_time_seconds{region!=""} offset 1h
                   or min_over_time(process_start_time_seconds{region!=""}[1h]) > time() - 3600 - 60
                 )
-                # Series of a process that has restarted under the same name.
-                or dedup_decisions_total
-                and timestamp(dedup_decisions_total) > on (job, instance) group_left ()
-                  max by (job, instance) (process_start_time_seconds{region!=""} != process_start_time_seconds{region!=""} offset 1h)
               )
               unless resets(dedup_decisions_total[1h]) > 0
             ) / 3600
@@ -321,17 +332,18 @@ groups:
           sum by (region) (
             (
               (
-                # New series of a process that was scraped before, or that has just started.
+                # Series that are new, or whose process has restarted under the same name.
                 last_over_time(dedup_undecided_total[6h])
-                unless dedup_undecided_total offset 6h
+                unless (
+                  dedup_undecided_total offset 6h
+                  unless timestamp(dedup_undecided_total) > on (job, instance) group_left ()
+                    max by (job, instance) (process_start_time_seconds{region!=""} != process_start_time_seconds{region!=""} offset 6h)
+                )
+                # The process was scraped before, or has just started.
                 and on (job, instance) (
                   process_start_time_seconds{region!=""} offset 6h
                   or min_over_time(process_start_time_seconds{region!=""}[6h]) > time() - 21600 - 60
                 )
-                # Series of a process that has restarted under the same name.
-                or dedup_undecided_total
-                and timestamp(dedup_undecided_total) > on (job, instance) group_left ()
-                  max by (job, instance) (process_start_time_seconds{region!=""} != process_start_time_seconds{region!=""} offset 6h)
               )
               unless resets(dedup_undecided_total[6h]) > 0
             ) / 21600
@@ -343,17 +355,18 @@ groups:
           sum by (region) (
             (
               (
-                # New series of a process that was scraped before, or that has just started.
+                # Series that are new, or whose process has restarted under the same name.
                 last_over_time(dedup_decisions_total[6h])
-                unless dedup_decisions_total offset 6h
+                unless (
+                  dedup_decisions_total offset 6h
+                  unless timestamp(dedup_decisions_total) > on (job, instance) group_left ()
+                    max by (job, instance) (process_start_time_seconds{region!=""} != process_start_time_seconds{region!=""} offset 6h)
+                )
+                # The process was scraped before, or has just started.
                 and on (job, instance) (
                   process_start_time_seconds{region!=""} offset 6h
                   or min_over_time(process_start_time_seconds{region!=""}[6h]) > time() - 21600 - 60
                 )
-                # Series of a process that has restarted under the same name.
-                or dedup_decisions_total
-                and timestamp(dedup_decisions_total) > on (job, instance) group_left ()
-                  max by (job, instance) (process_start_time_seconds{region!=""} != process_start_time_seconds{region!=""} offset 6h)
               )
               unless resets(dedup_decisions_total[6h]) > 0
             ) / 21600

@@ -55,17 +55,18 @@ def _counted_from_zero(series: str, window: Window) -> str:
     unless = "unless ignoring (le)" if "_bucket" in series else "unless"
     return f"""\
 (
-  # New series of a process that was scraped before, or that has just started.
+  # Series that are new, or whose process has restarted under the same name.
   last_over_time({series}[{w}])
-  unless {series} offset {w}
+  unless (
+    {series} offset {w}
+    unless timestamp({series}) > on (job, instance) group_left ()
+      max by (job, instance) ({started} != {started} offset {w})
+  )
+  # The process was scraped before, or has just started.
   and on (job, instance) (
     {started} offset {w}
     or min_over_time({started}[{w}]) > time() - {window.seconds} - {FIRST_SCRAPE_S_MAX}
   )
-  # Series of a process that has restarted under the same name.
-  or {series}
-  and timestamp({series}) > on (job, instance) group_left ()
-    max by (job, instance) ({started} != {started} offset {w})
 )
 {unless} resets({series}[{w}]) > 0"""
 

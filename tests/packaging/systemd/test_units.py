@@ -70,7 +70,8 @@ def initialize(machine: Machine, postgres: Postgres, api: Instance, admin: Insta
     postgres.execute("postgres", f"\\include {bootstrap}")
     machine.sh(f"""
         cd deployment/eu
-        sed -i 's/0.0.0.0:8080/127.0.0.1:{api.port}/; s/0.0.0.0:9090/127.0.0.1:{admin.port}/' eu.toml
+        sed -i 's/0.0.0.0:8080/127.0.0.1:{api.port}/' eu.toml
+        sed -i 's/0.0.0.0:9090/127.0.0.1:{admin.port}/' eu.toml
         (set -a; . ./owner.env; dedup migrate --config eu.toml --owner dedup_owner)
         install -D -m 644 eu.toml /etc/dedup/eu.toml
         install -m 600 eu.env eu.janitor.env /etc/dedup""")
@@ -155,7 +156,7 @@ def test_password_files_and_the_tls_key_are_replaced_without_a_restart(region: R
 
     machine.sh(create_groups)
     certificate = replace_secrets()
-    machine.sh(f"""
+    machine.sh("""
         cd /etc/dedup
         echo DEDUP_HOME_EU_PASSWORD_FILE=$PWD/eu.password >>eu.env
         echo DEDUP_JANITOR_PASSWORD_FILE=$PWD/eu.janitor.password >>eu.janitor.env""")

@@ -1,8 +1,10 @@
 //! The demo's incident as an operator sees it: the alert fires in a real Prometheus, and every query of every dashboard and rule has data.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use dedup_testbed::wait_until;
+use futures_util::{StreamExt, stream};
 use serde_json::{Value, json};
 
 use crate::api::{http, post, put};
@@ -107,21 +109,17 @@ fn slow_the_incident_fires_and_every_query_has_data() {
         assert!(firing.iter().all(|labels| labels["region"] == "eu"), "{firing:?}");
 
         // The past that some queries compare with is half a minute away.
-        let all = DASHBOARDS.iter().flat_map(|(name, text)| queries(text).into_iter().map(|query| (*name, query)));
+        let all = DASHBOARDS.iter().flat_map(|(_, text)| queries(text));
         // (The demo has neither a proxy nor TLS; what they measure is looked at in `proxy::…` and `edge::tls::…`.)
         let elsewhere = |query: &str| ["dedup_proxy_", "dedup_certificate_"].iter().any(|metric| query.contains(metric));
-        let all: Vec<(&str, String)> = all.filter(|(_, query)| !elsewhere(query)).collect();
+        let all: Vec<String> = all.filter(|query| !elsewhere(query)).collect();
         assert!(all.len() > 80, "{} queries", all.len());
-        let trouble = wait_until("every query to have data", Duration::from_secs(50), || async {
-            let mut trouble = Vec::new();
-            for (name, query) in &all {
-                if let Err(why) = data(&prometheus, query).await {
-                    trouble.push(format!("{name}: {why}"));
-                }
-            }
-            if trouble.is_empty() { Ok(trouble) } else { Err(trouble.join("\n")) }
-        });
-        trouble.await;
+        // The demo keeps both cores busy, so each distinct query is repeated only until it has data.
+        let distinct: BTreeSet<&String> = all.iter().collect();
+        let has_data = async |query: &String| {
+            wait_until("the query has data", Duration::from_secs(50), || data(&prometheus, query)).await;
+        };
+        stream::iter(distinct).for_each_concurrent(4, &has_data).await;
         let rules = ask(&prometheus, "rules", &[]).await.unwrap();
         let rules: Vec<&Value> = rules["groups"].as_array().unwrap().iter().flat_map(|g| g["rules"].as_array().unwrap()).collect();
         assert!(rules.len() > 40, "{} rules", rules.len());
