@@ -20,8 +20,10 @@ RATES = {"eu rest": 0.25, "eu sql": 0.75, "eu both": 0.6, "us sql": 0.5}
 # Absolute errors of the values that change without traffic, between a scrape and the ledger.
 DRIFT = {
     "Age of the oldest open claim": 10,
+    "Age of the open segment": 10,
     "Client connections": 3,
     "CPU usage": 0.02,
+    "CPU time per decision": 1e-4,
     "Open file descriptors": 10,
     # Another server's scrape can be under way.
     "Unsent response bytes": 1_000_000,

@@ -5,6 +5,7 @@ instances of a region all report the values of their shared stores, which must c
 store_rate() or gauge_max().
 """
 
+import re
 from dataclasses import dataclass
 from textwrap import indent
 
@@ -51,8 +52,11 @@ def _counted_from_zero(series: str, window: Window) -> str:
     not have been scraping. A series with a visible reset is left to rate(), which adds its parts.
     """
     w, started = window.duration, window.started
+    unless, witness = "unless", series
     # rate() extrapolates, so a quantile would be skewed if it read only some of the buckets.
-    unless = "unless ignoring (le)" if "_bucket" in series else "unless"
+    if "_bucket" in series:
+        unless = "unless ignoring (le)"
+        witness = re.sub(r'(, le=~"[^"]*")?}$', ', le="+Inf"}', series)
     return f"""\
 (
   # Series that are new, or whose process has restarted under the same name.
@@ -68,7 +72,7 @@ def _counted_from_zero(series: str, window: Window) -> str:
     or min_over_time({started}[{w}]) > time() - {window.seconds} - {FIRST_SCRAPE_S_MAX}
   )
 )
-{unless} resets({series}[{w}]) > 0"""
+{unless} resets({witness}[{w}]) > 0"""
 
 
 def counter_rate(series: str, window: Window) -> str:
