@@ -11,7 +11,7 @@ use dedup_runtime::Config;
 use dedup_runtime::config::{HomeConfig, JanitorConfig};
 use dedup_runtime::shutdown::Shutdown;
 use dedup_store::segments::{ArchiveSettings, Failpoint, HomeConnection, Janitor, JanitorSettings, SegmentError};
-use dedup_store::{ConnectError, HomeLogin, OutsideCopy, PgTarget, chain, check_same_copy, watched};
+use dedup_store::{ConnectError, HomeLogin, PgTarget, chain, check_same_copy, watched};
 use tokio_util::sync::CancellationToken;
 
 /// Why it did not start.
@@ -26,9 +26,6 @@ pub enum TendError {
         #[source]
         source: ConnectError,
     },
-    /// The configuration names a restored copy, and this home of its original.
-    #[error(transparent)]
-    OutsideCopy(#[from] OutsideCopy),
     /// A home's janitor panicked.
     #[error("the task {0:?} panicked")]
     Panicked(&'static str),
@@ -77,14 +74,12 @@ pub fn target(home: &HomeConfig, janitor: &JanitorConfig) -> Result<PgTarget, Te
         .map_err(|source| TendError::Target { home: home.name.clone(), source })
 }
 
-/// Checks that a home is in the same deployment as any restored copy in its region.
+/// Returns the janitor's login for each home of the region.
 ///
 /// # Errors
-/// It is not, or the configuration cannot be used.
-pub async fn check_deployment(config: &Config, home: &HomeConfig) -> Result<(), TendError> {
-    let login = |home: &HomeConfig| Ok(HomeLogin { name: home.name.clone(), service: target(home, &config.janitor)?, owner: None });
-    let region = config.own_homes().map(login).collect::<Result<Vec<_>, TendError>>()?;
-    Ok(check_same_copy(&[login(home)?], &region).await?)
+/// The configuration cannot be used.
+pub fn logins(config: &Config) -> Result<Vec<HomeLogin>, TendError> {
+    config.own_homes().map(|home| Ok(HomeLogin { name: home.name.clone(), service: target(home, &config.janitor)?, owner: None })).collect()
 }
 
 /// Tends the region's homes until SIGINT or SIGTERM. `reached` is told of each named point on the way.
@@ -94,9 +89,10 @@ pub async fn check_deployment(config: &Config, home: &HomeConfig) -> Result<(), 
 pub async fn tend(config: &Config, reached: Failpoint) -> Result<(), TendError> {
     let shutdown = Shutdown::new();
     let mut tasks = Vec::new();
-    for home in config.own_homes() {
-        let janitor = janitor(config, home, reached)?;
-        tasks.push(watched::spawn("janitor", tend_home(config.clone(), home.clone(), janitor, shutdown.token())));
+    let region = logins(config)?;
+    for login in &region {
+        let janitor = janitor(config, login, reached);
+        tasks.push(watched::spawn("janitor", tend_home(login.clone(), region.clone(), janitor, shutdown.token())));
     }
     tokio::select! {
         heard = shutdown.wait_for_signal() => if let Err(error) = heard {
@@ -130,22 +126,22 @@ pub async fn connect_to(target: &PgTarget, config: &Config, home: &HomeConfig, r
 /// The first home that cannot be asked.
 pub async fn plan(config: &Config) -> Result<Vec<(String, Vec<String>)>, TendError> {
     let mut plans = Vec::new();
-    for home in config.own_homes() {
+    for home in logins(config)? {
         let failed = |source| TendError::Home { home: home.name.clone(), source };
-        plans.push((home.name.clone(), janitor(config, home, |_| {})?.plan().await.map_err(failed)?));
+        plans.push((home.name.clone(), janitor(config, &home, |_| {}).plan().await.map_err(failed)?));
     }
     Ok(plans)
 }
 
-fn janitor(config: &Config, home: &HomeConfig, reached: Failpoint) -> Result<Janitor, TendError> {
-    Ok(Janitor::new(target(home, &config.janitor)?, &home.name, &home.region, settings(config), reached))
+fn janitor(config: &Config, home: &HomeLogin, reached: Failpoint) -> Janitor {
+    Janitor::new(home.service.clone(), &home.name, &config.process.region, settings(config), reached)
 }
 
 /// Runs a home's janitor until `stop`. Closing its connections rolls back whatever it is doing, and the next leader repeats that.
-async fn tend_home(config: Config, home: HomeConfig, janitor: Janitor, stop: CancellationToken) {
+async fn tend_home(home: HomeLogin, region: Vec<HomeLogin>, janitor: Janitor, stop: CancellationToken) {
     let reconnect_forever = async {
         loop {
-            let error = if let Err(error) = check_deployment(&config, &home).await {
+            let error = if let Err(error) = check_same_copy(std::slice::from_ref(&home), &region).await {
                 chain(&error)
             } else {
                 let Err(error) = janitor.run().await;

@@ -4,7 +4,7 @@ use anyhow::{Context, bail};
 use dedup_maintenance::doctor::home_secret;
 use dedup_maintenance::{Scopes, Session, check_hosts};
 use dedup_stdio::output::note;
-use dedup_store::HomeLogin;
+use dedup_store::{HomeLogin, check_same_copy};
 
 use super::config;
 
@@ -27,8 +27,9 @@ pub async fn open(config: &config::ConfigArgs, name: Option<&str>) -> anyhow::Re
     };
     let why = || format!("cannot connect to home {} as the janitor ({login})", home.name);
     let target = dedup_janitor::target(home, &config.janitor).with_context(why)?;
-    dedup_janitor::check_deployment(&config, home).await?;
-    check_hosts(&HomeLogin { name: home.name.clone(), service: target.clone(), owner: None }, note).await?;
+    let own = HomeLogin { name: home.name.clone(), service: target.clone(), owner: None };
+    check_same_copy(std::slice::from_ref(&own), &dedup_janitor::logins(&config)?).await?;
+    check_hosts(&own, note).await?;
     let connection = dedup_janitor::connect_to(&target, &config, home, |_| {}).await.with_context(why)?;
     let session = Session { name: home.name.clone(), connection };
     let scopes = Scopes::read(&session, secret, config.home_table(), config::home_id(&config, home)).await?;
