@@ -59,6 +59,8 @@ class Delivery:
         for name, value in [*headers, ("content-length", len(body))]:
             self.connection.putheader(name, value)
         self.connection.endheaders(body)
+        # The connection hands its socket to a response that has `Connection: close`.
+        self.socket = self.connection.sock
         self.receiver = threading.Thread(target=self.receive, daemon=True)
         self.receiver.start()
 
@@ -73,7 +75,7 @@ class Delivery:
         self.done = True
 
     def disconnect(self):
-        self.connection.sock.shutdown(socket.SHUT_RDWR)
+        self.socket.shutdown(socket.SHUT_RDWR)
 
     def wait(self):
         self.receiver.join(TIMEOUT_S)
