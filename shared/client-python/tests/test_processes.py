@@ -101,14 +101,18 @@ def test_many_loops_share_a_client_without_leaks(demo, http):
         loops.add(asyncio.get_running_loop())
         assert isinstance(await client.check("emails", demo.key()), First)
 
+    def child():
+        descriptors = len(os.listdir("/dev/fd"))
+        with ThreadPoolExecutor(4) as threads:
+            list(threads.map(lambda _: asyncio.run(check()), range(40)))
+        assert len(os.listdir("/dev/fd")) <= descriptors
+        gc.collect()
+        assert not loops
+        asyncio.run(client.aclose())
+
     client, loops = AsyncClient(demo.eu, http=http()), weakref.WeakSet()
-    descriptors = len(os.listdir("/dev/fd"))
-    with ThreadPoolExecutor(4) as threads:
-        list(threads.map(lambda _: asyncio.run(check()), range(40)))
-    assert len(os.listdir("/dev/fd")) <= descriptors
-    gc.collect()
-    assert not loops
-    asyncio.run(client.aclose())
+    # In this process, the background threads of earlier tests can open descriptors too.
+    in_children(child, 1)
 
 
 @pytest.mark.parametrize("duplicate", [copy.copy, copy.deepcopy, lambda value: pickle.loads(pickle.dumps(value))])
