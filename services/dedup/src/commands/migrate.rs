@@ -49,9 +49,7 @@ pub async fn run(args: MigrateArgs) -> anyhow::Result<ExitCode> {
     let config = args.config.load()?;
     let mut secret = config::secret(&config);
     let (homes, table) = (chosen(&config, args.home.as_deref())?, config.home_table());
-    // The map is published through the region's homes too.
-    let is_affected = |home: &HomeConfig| home.region == config.process.region || homes.iter().any(|chosen| chosen.name == home.name);
-    ownership::check_targets(&config, &ownership::logins(&config, "", args.owner.as_deref())?, is_affected).await?;
+    check_deployment(&args, &config, &homes).await?;
     let survey = check_prefixes(&args, &config, &homes).await?;
     for home in homes.iter().copied() {
         let target = owner_target(home, args.owner.as_deref())?;
@@ -85,6 +83,15 @@ pub async fn run(args: MigrateArgs) -> anyhow::Result<ExitCode> {
             .for_each(|why| note(&format!("in this database, {why}")));
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Includes the region's other homes, because the map is published through them too. With `--owner`, it needs no service login.
+async fn check_deployment(args: &MigrateArgs, config: &Config, chosen: &[&HomeConfig]) -> anyhow::Result<()> {
+    let is_affected = |home: &&HomeConfig| home.region == config.process.region || chosen.iter().any(|other| other.name == home.name);
+    let login =
+        |home: &HomeConfig| Ok(HomeLogin { name: home.name.clone(), service: owner_target(home, args.owner.as_deref())?, owner: None });
+    let logins = config.homes.iter().filter(is_affected).map(login).collect::<anyhow::Result<Vec<_>>>()?;
+    ownership::check_targets(config, &logins, |_| true).await
 }
 
 async fn read_survey(args: &MigrateArgs, config: &Config, home: &HomeConfig) -> anyhow::Result<Survey> {
