@@ -13,7 +13,7 @@ import (
 // A note has at most 4 KiB.
 const noteRunesMax = 1000
 
-// A run is the state of one message. Its methods apply docs/reference/handler-outcomes.md.
+// A run is the state of one message. Its methods apply docs/internals/client-rules.md.
 type run[T any] struct {
 	lease    *lease // nil unless the key was granted
 	original *lease // set if an earlier message of the batch was granted the same key

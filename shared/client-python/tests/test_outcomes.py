@@ -1,4 +1,4 @@
-"""The rules of docs/reference/handler-outcomes.md for `process_once`."""
+"""The rules of docs/internals/client-rules.md for `process_once`."""
 
 import asyncio
 import csv

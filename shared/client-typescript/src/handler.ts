@@ -1,4 +1,4 @@
-// Runs one handler, and decides how its claim ends, by the rules in docs/reference/handler-outcomes.md.
+// Runs one handler, and decides how its claim ends, by the rules in docs/internals/client-rules.md.
 import {
   DedupError,
   describe,

@@ -1,4 +1,4 @@
-"""Decides how a claim ends, by the rules in docs/reference/handler-outcomes.md, and records that decision."""
+"""Decides how a claim ends, by the rules in docs/internals/client-rules.md, and records that decision."""
 
 from __future__ import annotations
 

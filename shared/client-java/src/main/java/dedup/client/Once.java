@@ -7,7 +7,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 
-/** Claims a key, runs the handler and applies the rules of docs/reference/handler-outcomes.md. */
+/** Claims a key, runs the handler and applies the rules of docs/internals/client-rules.md. */
 final class Once<T> {
     static final Duration RELEASE_MAX = Duration.ofSeconds(5);
     /** How long an HTTP response waits for its completion. */

@@ -36,7 +36,7 @@ import java.util.stream.IntStream;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 
-/** The rules of docs/reference/handler-outcomes.md for Java's exceptions, interrupts and futures. */
+/** The rules of docs/internals/client-rules.md for Java's exceptions, interrupts and futures. */
 public class OutcomesIT {
     private static void expect(Advice advice, String verdict, Handler<?> handler) {
         Claim claim = newClaim();
