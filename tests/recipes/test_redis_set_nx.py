@@ -17,8 +17,18 @@ from guides import code_blocks
 from support import call, redis_cli
 
 GUIDE = "redis-set-nx.md"
-CALLS, REDIS_ONLY, OBSERVE, BOTH, CHECKS, IMPORT, ENFORCE, DEDUP_ONLY = code_blocks(GUIDE, "sh")
+CALLS, REDIS_ONLY, OBSERVE, BOTH, IMPORT, ENFORCE, DEDUP_ONLY = code_blocks(GUIDE, "sh")
 POST = CALLS.splitlines()[0]
+# A consumer that never retries failed work can migrate with checks instead of claims.
+CHECKS = r"""
+with_dedup() {
+  case $(post topics/migrated-orders/checks "{\"key\":\"$1\"}") in
+    *'"verdict":"first"'*) work "$1" || true ;;
+    *'"verdict":"duplicate"'*) ;;
+    *) return 1 ;;
+  esac
+}
+"""
 
 
 @dataclass

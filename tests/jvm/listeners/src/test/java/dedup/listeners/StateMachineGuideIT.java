@@ -70,7 +70,7 @@ class StateMachineGuideIT extends ApplicationTest {
         public void onMessage(OrderEvent message) {
             ProcessedEvent<Integer> result = dedup.processEvent(
                     "order",
-                    Event.of("eu:" + message.orderId(), message.type(), message.id()),
+                    Event.of(message.orderId(), message.type(), message.id()),
                     (work, answer) -> orders.setStatus(message.orderId(), answer.to(), answer.version()),
                     correction -> orders.queueRefund(message.orderId(), correction.eventId()));
             switch (result.advice()) {
