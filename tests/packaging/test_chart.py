@@ -12,7 +12,7 @@ import kubernetes_validate
 import pytest
 import yaml
 
-from repository import CHART, DEDUP, EXAMPLES, ROOT, code_blocks, example
+from repository import CHART, DEDUP, EXAMPLES, ROOT, example
 
 KUBERNETES_VERSIONS = ["1.31", "1.37"]
 TLS = '[tls]\ncertificate = "/etc/dedup/tls/tls.crt"\nkey = "/etc/dedup/tls/tls.key"\n'
@@ -300,8 +300,8 @@ def test_runbook_links_use_the_given_url():
     assert "runbookUrl" in error(minimal(runbookUrl='wiki/"runbook"'))
 
 
-@pytest.mark.parametrize("provider", ["Keycloak", "Microsoft Entra ID"])
+@pytest.mark.parametrize("provider", ["keycloak", "entra-id"])
 def test_identity_provider_recipes_are_valid_and_reach_their_keys(provider, tmp_path):
-    [recipe] = code_blocks("access.md", provider, "toml")
+    recipe = (ROOT / f"infra/identity-providers/{provider}.toml").read_text()
     assert_valid(minimal(recipe), tmp_path)
     assert 443 in egress_ports(render(minimal(recipe))["NetworkPolicy", "dedup"])

@@ -1,5 +1,5 @@
 # One release runs one region: the service, the janitor (which archives and expires keys) and a migration job.
-# You provide Postgres and Redis. See docs/operate/containers.md.
+# You provide Postgres and Redis. See docs/operate/containers.md, and the examples in infra/helm/values.
 
 image:
   repository: dedup
@@ -19,6 +19,7 @@ secrets:
 
 # A Secret or ConfigMap with private CA certificates for Postgres, Redis, the identity provider or the OTLP collector.
 # They are trusted in addition to the public CAs, and mounted in /etc/dedup/roots.
+# To trust only these for a home, add to its `postgres` setting: sslrootcert=/etc/dedup/roots/ca.crt
 rootCertificates:
   secret: ""
   configMap: ""
@@ -71,6 +72,7 @@ networkPolicy:
   monitoring: []                  # the same for health checks, metrics and the console
   # Postgres, Redis and an OTLP collector. DNS is always allowed, and so are the ports of the URLs in
   # `jwt.jwks`, `telemetry.otlp_endpoint` and the OTEL_EXPORTER_OTLP_*ENDPOINT values in extraEnv.
+  # These are ports of the target pods: if a Service forwards 443 to 8443, list 8443. Redis Sentinel needs 26379.
   egressPorts: [5432, 6379, 4318]
 
 monitoring:
@@ -93,7 +95,7 @@ extraEnv: []                      # such as {name: OTEL_SERVICE_NAME, value: ded
 extraVolumes: []
 extraVolumeMounts: []
 # Containers that start before dedup and stop after it, such as a database proxy. Needs Kubernetes 1.29.
-# Their securityContext defaults to that of dedup's container.
+# Their securityContext defaults to that of dedup's container. They must not listen on 8080 or 9090.
 sidecars: []
 
 podAnnotations: {}

@@ -13,7 +13,7 @@ from testkit import Instance, Postgres, free_port, wait_until
 from certificates import Authority
 from machine import Machine
 from postgres import TlsPostgres
-from repository import code_blocks
+from repository import ROOT, code_blocks
 
 UNITS = "dedup@eu dedup-janitor@eu"
 LOGINS = "dedup_svc", "dedup_jan"
@@ -115,8 +115,9 @@ def test_iam_tokens_are_refreshed_while_the_units_run(region: Region) -> None:
     for login in LOGINS:
         region.set_password(login, f"/root/{login}")
     machine.sh(code_blocks("deploy.md", SECRET_FILES, "bash")[0])
-    script, commands = code_blocks("managed-postgres.md", "IAM tokens", "bash")
-    for text in script, *code_blocks("managed-postgres.md", "IAM tokens", "ini"):
+    [commands] = code_blocks("managed-postgres.md", "IAM tokens", "bash")
+    for sample in (ROOT / "infra/iam-tokens").iterdir():
+        text = sample.read_text()
         [path] = [line[2:] for line in text.splitlines() if line.startswith("# /")]
         machine.write(path, text.replace("OnCalendar=*:0/5", "OnCalendar=*:*:0/4\nAccuracySec=1s"))
     machine.sh(commands)
