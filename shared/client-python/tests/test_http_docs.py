@@ -18,9 +18,61 @@ def examples(page):
     return re.findall(r"```python\n(.*?)```", (Path(__file__).parents[3] / "docs" / page).read_text(), re.DOTALL)
 
 
-_, FASTAPI, FLASK, DJANGO, *_, NO_EFFECT = examples("guides/http-apis.md")
-WEBHOOK, WEBHOOK_VIEW = examples("guides/webhooks.md")
-(OTHER,) = examples("reference/http-idempotency.md")
+_, FASTAPI, FLASK, *_, NO_EFFECT = examples("guides/http-apis.md")
+_, WEBHOOK = examples("guides/webhooks.md")
+# The manual describes these variations without their code.
+CORS = """
+from fastapi.middleware.cors import CORSMiddleware
+
+app.add_middleware(CORSMiddleware, allow_origins=["https://shop.example"], allow_methods=["*"], allow_headers=["*"])
+"""
+EXCEPTION_HANDLER = """
+from fastapi.responses import JSONResponse
+
+app.add_exception_handler(Exception, lambda request, error: JSONResponse({"error": "internal"}, status_code=500))
+"""
+DJANGO = """
+from django.core.wsgi import get_wsgi_application
+
+from dedup_client import Client
+from dedup_client.wsgi import IdempotencyMiddleware, header
+
+client = Client("http://localhost:8080")
+application = IdempotencyMiddleware(get_wsgi_application(), client, "api-charges", header("x-api-key"))
+"""
+WEBHOOK_VIEW = """
+from flask import Flask, request
+
+from dedup_client import Rejected, ResultUnavailable, RetryLater, idempotent
+
+app = Flask(__name__)
+app.register_error_handler(RetryLater, lambda error: ("retry later", 409))
+app.register_error_handler(Rejected, lambda error: ("invalid event", 422))
+app.register_error_handler(ResultUnavailable, lambda error: ({"duplicate": True}, 200))
+
+
+def payout_key():
+    return request.json["type"] + "/" + request.json["data"]["object"]["id"]
+
+
+@app.post("/hooks/stripe")
+@idempotent(topic="stripe-payouts", key=payout_key, webhook=True)
+def stripe_event():
+    if not has_valid_signature(request):
+        return "bad signature", 400, {"Dedup-No-Effect": "true"}
+    fulfil(request.json)
+    return "ok"
+"""
+OTHER = """
+from dedup_client import Client, StoredResult, http_claim, http_response
+
+client = Client("http://localhost:8080")
+
+
+def create_charge(customer: str, key: str, headers: dict[str, str], body: bytes) -> StoredResult:
+    claim = http_claim(None, customer, key, "POST", "/charges", body, headers=headers)
+    return http_response(client.process_once("api-charges", claim, lambda work: {"receipt": charge(body)}))
+"""
 HEADERS = KEY | {"x-api-key": "acme", "origin": "https://shop.example"}
 DJANGO_PROJECT = """
 from itertools import count
@@ -38,7 +90,7 @@ urlpatterns = [path("charges", lambda request: JsonResponse({"receipt": next(rec
 def configure(demo, client):
     def configure(example):
         topic = new_topic(client, on_failure="hold", default_region=None, pinned_region="eu")
-        return re.sub(r'"(api-charges|stripe|stripe-payouts)"', f'"{topic}"', example).replace("http://localhost:8080", demo.eu)
+        return re.sub(r'"(api-charges|stripe-payouts)"', f'"{topic}"', example).replace("http://localhost:8080", demo.eu)
 
     return configure
 
@@ -52,7 +104,7 @@ def run(example):
 
 
 def test_fastapi(configure):
-    names, charges = run(configure(FASTAPI))
+    names, charges = run(configure(FASTAPI + CORS))
     responses = [post_asgi(names["app"], "/charges/", headers=HEADERS, json={"amount": n}, follow_redirects=True) for n in (5, 6)]
     responses.append(post_asgi(names["app"], "/charges", headers=HEADERS, json={"amount": 5}))
     assert ([response.status_code for response in responses], charges) == ([201, 422, 201], [5])
@@ -79,12 +131,16 @@ def test_an_error_handler_reports_no_effect(configure):
     assert ([response.status_code for response in responses], charges) == ([401, 201], [5])
 
 
+def payout(event_id):
+    return {"id": event_id, "type": "checkout.session.completed", "data": {"object": {"id": "cs_1"}}}
+
+
 def test_flask_with_a_webhook(configure):
     names, charges = run(configure(FLASK + WEBHOOK))
     names["app"].post("/hooks/stripe")(lambda: charges.append("event") or "ok")
-    for _ in range(2):
+    for event_id in ("evt_1", "evt_2"):
         assert names["app"].test_client().post("/charges", headers=HEADERS, json={"amount": 5}).json == {"receipt": 1}
-        assert post_wsgi(names["app"], "/hooks/stripe", headers={}, json={"id": "evt_1"}).text == "ok"
+        assert post_wsgi(names["app"], "/hooks/stripe", headers={}, json=payout(event_id)).text == "ok"
     assert charges == [5, "event"]
 
 
@@ -105,7 +161,7 @@ def test_other_frameworks(configure):
 @pytest.mark.parametrize(("example", "post"), [(FASTAPI, post_asgi), (FLASK, post_wsgi)], ids=["fastapi", "flask"])
 @pytest.mark.parametrize("propagates", [False, True])
 def test_only_no_effect_lets_a_failed_charge_run_again(configure, example, post, propagates):
-    names, _ = run(configure(example.replace("@app.exception_handler(Exception)", "") if propagates else example))
+    names, _ = run(configure(example + EXCEPTION_HANDLER if example == FASTAPI and not propagates else example))
     names["app"].testing = propagates
     names["charge"] = Mock(side_effect=[NoEffect, RuntimeError, 1])
     for _ in range(3):
@@ -118,7 +174,7 @@ def test_a_forged_delivery_does_not_block_the_webhook_view(configure, demo, monk
     monkeypatch.setenv("DEDUP_URL", demo.eu)
     names, _ = run(configure(WEBHOOK_VIEW))
     names.update(has_valid_signature=lambda request: "signature" in request.headers, fulfil=Mock())
-    deliveries = [({}, {}), ({}, {"id": "evt_1"}), *[({"signature": "valid"}, {"id": "evt_1"})] * 2]
+    deliveries = [({}, {}), ({}, payout("evt_1")), *(({"signature": "valid"}, payout(event_id)) for event_id in ("evt_1", "evt_2"))]
     assert [post_wsgi(names["app"], "/hooks/stripe", headers=headers, json=event).status_code for headers, event in deliveries] == [
         422,
         400,

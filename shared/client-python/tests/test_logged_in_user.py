@@ -1,4 +1,4 @@
-"""Runs the examples of the HTTP guide that use the logged-in user as the caller, on a topic that holds failures."""
+"""Runs the examples that use the logged-in user as the caller, on a topic that holds failures."""
 
 import itertools
 import json
@@ -21,7 +21,59 @@ from web_support import KEY, code, new_topic, post_asgi, post_wsgi, serve
 
 from dedup_client import AsyncClient, asgi, wsgi
 
-CALLERS, DJANGO_WSGI, DJANGO_ASGI, FLASK_SESSIONS, FASTAPI_TOKENS = examples("guides/http-apis.md")[4:9]
+CALLERS, DJANGO_WSGI = examples("guides/http-apis.md")[3:5]
+# docs/reference/http-idempotency.md describes these variations without their code.
+DJANGO_ASGI = """
+from io import BytesIO
+
+from asgiref.sync import sync_to_async
+from django.core.asgi import get_asgi_application
+from django.core.handlers.asgi import ASGIRequest
+
+from dedup_client import AsyncClient
+from dedup_client.asgi import IdempotencyMiddleware
+
+from .callers import session_user
+
+application = IdempotencyMiddleware(
+    get_asgi_application(),
+    AsyncClient("http://localhost:8080"),
+    "api-charges",
+    sync_to_async(lambda scope: session_user(ASGIRequest(scope, BytesIO()))),
+    caller_missing_status=401,
+    no_effect_on=[403],
+)
+"""
+FLASK_SESSIONS = """
+from flask import session
+
+
+def logged_in_user(environ):
+    with app.request_context(environ):
+        user_id = session.get("user_id")  # with Flask-Login: current_user.get_id()
+        return None if user_id is None else str(user_id)
+
+
+app.wsgi_app = IdempotencyMiddleware(app.wsgi_app, client, "api-charges", logged_in_user, caller_missing_status=401)
+"""
+FASTAPI_TOKENS = """
+import jwt
+from fastapi import Request
+from fastapi.security.utils import get_authorization_scheme_param
+
+
+def logged_in_user(scope):
+    _, token = get_authorization_scheme_param(Request(scope).headers.get("authorization"))
+    try:
+        return jwt.decode(token, SECRET, algorithms=["HS256"], options={"require": ["sub"]})["sub"]
+    except jwt.InvalidTokenError:
+        return None
+
+
+app.add_middleware(
+    IdempotencyMiddleware, client=client, topic="api-charges", caller=logged_in_user, caller_missing_status=401
+)
+"""
 SECRET = "s" * 32
 PROJECT = Path(__file__).with_name("login_project.py").read_text()
 

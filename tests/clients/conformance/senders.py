@@ -1,10 +1,11 @@
 """Signs and verifies webhooks. Verifiers are the sender's own library, if it has one for Python."""
 
 import hmac
+import json
 import time
 from base64 import b64encode
 from datetime import datetime, timezone
-from urllib.parse import parse_qsl
+from urllib.parse import parse_qsl, urlencode
 
 import standardwebhooks
 import stripe
@@ -27,6 +28,8 @@ def mac(secret, body):
 
 class Sender:
     media_type = "application/json"
+    # Whether a delivery that gets 503 is retried for long enough to outlast an outage.
+    retries_later = True
 
     def payload(self, delivery_id, attempt):
         return f'{{\r\n "data": {{"id": "ch_1", "name":"é\\u00e9\\/", "sum": 1.10}}, "id" : "{delivery_id}", "attempt": {attempt}}}\n'
@@ -44,10 +47,25 @@ class Stripe(Sender):
         return True
 
 
+class StripePayouts(Stripe):
+    """Gives each attempt a new event id. In a delivery id, the part after a slash is the event's type."""
+
+    def payload(self, delivery_id, attempt):
+        object_id, _, event_type = delivery_id.partition("/")
+        event = {"id": f"evt_{object_id}_{attempt}", "type": event_type or "checkout.session.completed"}
+        return json.dumps(event | {"data": {"object": {"id": object_id}}})
+
+
 class GitHub(Sender):
+    """In a delivery id, the part after a slash is the id of the hook, because all hooks get the same id for one event."""
+
+    retries_later = False
+
     def sign(self, secret, delivery_id, attempt, body):
+        event_id, _, hook_id = delivery_id.partition("/")
         return {
-            "X-GitHub-Delivery": delivery_id,
+            "X-GitHub-Delivery": event_id,
+            "X-GitHub-Hook-ID": hook_id or "1",
             "X-GitHub-Event": "push",
             "X-Hub-Signature-256": f"sha256={mac(secret, body).hex()}",
             "User-Agent": f"GitHub-Hookshot/{attempt}",
@@ -95,17 +113,25 @@ class Twilio(Sender):
     """Sends status callbacks. In a delivery id, the part after a slash is the status."""
 
     media_type = "application/x-www-form-urlencoded"
+    retries_later = False
     url = f"https://shop.example{TARGET}"
 
     def payload(self, delivery_id, attempt):
         sid, _, status = delivery_id.partition("/")
-        return f"To=%2B15550100&MessageStatus={status or 'sent'}&Note=caf%C3%A9+{attempt}&MessageSid={sid}"
+        return f"To=%2B15550100&MessageStatus={status or 'sent'}&MessageSid={sid}&Note=caf%C3%A9+{attempt}"
 
     def sign(self, secret, delivery_id, attempt, body):
         return {"X-Twilio-Signature": RequestValidator(secret).compute_signature(self.url, dict(parse_qsl(body)))}
 
     def verify(self, secret, headers, body):
         return RequestValidator(secret).validate(self.url, dict(parse_qsl(body)), headers["x-twilio-signature"])
+
+
+class TwilioIncoming(Twilio):
+    """Sends incoming messages, which have no `MessageStatus`."""
+
+    def payload(self, delivery_id, attempt):
+        return urlencode({"To": "+15550100", "SmsStatus": "received", "MessageSid": delivery_id, "Body": f"café {attempt}"})
 
 
 class CloudEvents(Sender):
@@ -121,7 +147,20 @@ class CloudEvents(Sender):
         return hmac.compare_digest(signature, mac(secret, attempt).hex())
 
 
-# The keys are the headings of docs/guides/webhooks.md.
+class StructuredCloudEvents(CloudEvents):
+    """Sends the attributes in the body."""
+
+    media_type = "application/cloudevents+json"
+
+    def payload(self, delivery_id, attempt):
+        event_id, _, source = delivery_id.partition("/")
+        return json.dumps({"specversion": "1.0", "type": "order.created", "source": f"//shop.example/{source}", "id": event_id})
+
+    def sign(self, secret, delivery_id, attempt, body):
+        return {"Authorization": super().sign(secret, delivery_id, attempt, body)["Authorization"]}
+
+
+# The keys are the senders' names in docs/guides/webhooks.md.
 SENDERS = {
     "Stripe": Stripe(),
     "GitHub": GitHub(),
@@ -129,6 +168,8 @@ SENDERS = {
     "Shopify Events": Shopify("Shopify"),
     "Standard Webhooks": Standard("webhook", standardwebhooks),
     "Svix": Standard("svix", svix.webhooks),
-    "Twilio": Twilio(),
-    "CloudEvents": CloudEvents(),
+    "Twilio, incoming messages": TwilioIncoming(),
+    "Twilio, status callbacks": Twilio(),
+    "CloudEvents, binary mode": CloudEvents(),
+    "CloudEvents, structured mode": StructuredCloudEvents(),
 }

@@ -6,14 +6,14 @@ import subprocess
 import uuid
 from base64 import b64encode
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import closing, contextmanager
 
 import pytest
 from testkit import DEDUP_BIN, ROOT, TIMEOUT_S, Dedup
 from testkit.dedup import LONG_STORE_TIMEOUTS
 from testkit.http_server import HttpServer, Response
 
-from senders import SENDERS, TARGET
+from senders import SENDERS, TARGET, StripePayouts
 from servers import connect, start_proxy
 
 SECRET, WRONG_SECRET = ("whsec_" + b64encode(byte * 24).decode() for byte in (b"a", b"b"))
@@ -21,10 +21,15 @@ ACCEPTED, REPLAYED, REJECTED = (200, None), (200, "true"), (400, None)
 
 
 def read_recipes():
-    page = (ROOT / "docs/guides/webhooks.md").read_text(encoding="utf-8").replace("\\\n", "")
-    recipes = page.partition("\n## Proxy commands for each sender\n")[2].partition("\n## ")[0]
-    commands = {section.splitlines()[0]: re.findall(r"(?m)^\$ dedup (.*)", section) for section in recipes.split("\n### ")[1:]}
-    return {heading: [shlex.split(line) for line in lines] for heading, lines in commands.items()}
+    """Returns the two commands for each sender. A row of the table changes GitHub's commands as the guide says."""
+    page = (ROOT / "docs/guides/webhooks.md").read_text(encoding="utf-8")
+    github, payouts = re.findall(r"(?s)\$ dedup (topics create .*?)\n\$ dedup (proxy .*?)\n```", page)
+    recipes = {"GitHub": github, "Stripe payouts": payouts}
+    first_line, _, last_line = github[1].splitlines()
+    for number, (name, window, flags) in enumerate(re.findall(r"(?m)^\| (.+) \| `(\w+)` \| `(--.+)` \|$", page)):
+        commands = (re.sub(r"--window \w+", f"--window {window}", github[0]), f"{first_line}\n{flags} {last_line}")
+        recipes[name] = [command.replace("github", f"sender-{number}") for command in commands]
+    return {name: [shlex.split(command.replace("\\\n", "")) for command in commands] for name, commands in recipes.items()}
 
 
 class Endpoint(HttpServer):
@@ -38,14 +43,15 @@ class Endpoint(HttpServer):
 
     def handle(self, request):
         if not self.sender.verify(SECRET, request.headers, request.body.decode()):
-            return Response(400, b"bad signature")
+            return Response(400, b"bad signature", [("Dedup-No-Effect", "true")])
         if self.failures:
             return Response(self.failures.pop(), b"failed")
         self.delivered.append((request.path, request.body.decode()))
         return Response(200, b"ok")
 
-    def deliver(self, delivery_id, attempt=1, secret=SECRET):
+    def deliver(self, delivery_id, attempt=1, secret=SECRET, size=0):
         body = self.sender.payload(delivery_id, attempt)
+        body += " " * (size - len(body.encode()))
         return self.post({"Content-Type": self.sender.media_type, **self.sender.sign(secret, delivery_id, attempt, body)}, body)
 
     def post(self, headers, body):
@@ -55,6 +61,11 @@ class Endpoint(HttpServer):
             return response.status, response.getheader("idempotent-replayed")
 
 
+class UnavailableService(HttpServer):
+    def handle(self, request):
+        return Response(503, b"")
+
+
 @pytest.fixture(scope="module")
 def service():
     """The guide's region `eu`. As with several regions, a topic is pinned only if its command says so."""
@@ -62,17 +73,37 @@ def service():
         yield service
 
 
-@pytest.fixture(scope="module", params=SENDERS)
-def endpoint(request, service, tmp_path_factory):
-    create_topic, (command, *arguments) = read_recipes()[request.param]
+def create_topic(service, recipe):
+    subprocess.run([DEDUP_BIN, *recipe[0], "--url", service.url], check=True, timeout=TIMEOUT_S)
+
+
+@contextmanager
+def protect(sender, recipe, service_url, directory):
+    """Yields an endpoint behind the recipe's proxy."""
+    _, (command, *arguments) = recipe
     assert command == "proxy"
-    subprocess.run([DEDUP_BIN, *create_topic, "--url", service.url], check=True, timeout=TIMEOUT_S)
     for option in ("--upstream", "--listen", "--admin-listen"):
         index = arguments.index(option)
         del arguments[index : index + 2]
-    log = tmp_path_factory.mktemp("webhooks") / "proxy.log"
-    with Endpoint(SENDERS[request.param]) as endpoint, start_proxy(service.url, [*arguments, "--upstream", endpoint.url], log) as proxy:
+    log = directory / "proxy.log"
+    with Endpoint(sender) as endpoint, start_proxy(service_url, [*arguments, "--upstream", endpoint.url], log) as proxy:
         (endpoint.proxy, endpoint.admin), endpoint.log = proxy, log
+        yield endpoint
+
+
+@pytest.fixture(scope="module", params=SENDERS)
+def endpoint(request, service, tmp_path_factory):
+    recipe = read_recipes()[request.param]
+    create_topic(service, recipe)
+    with protect(SENDERS[request.param], recipe, service.url, tmp_path_factory.mktemp("webhooks")) as endpoint:
+        yield endpoint
+
+
+@pytest.fixture(scope="module")
+def payouts(service, tmp_path_factory):
+    recipe = read_recipes()["Stripe payouts"]
+    create_topic(service, recipe)
+    with protect(StripePayouts(), recipe, service.url, tmp_path_factory.mktemp("payouts")) as endpoint:
         yield endpoint
 
 
@@ -83,7 +114,7 @@ def event(endpoint):
 
 
 def test_every_recipe_is_tested():
-    assert read_recipes().keys() == SENDERS.keys()
+    assert read_recipes().keys() == SENDERS.keys() | {"Stripe payouts"}
 
 
 def test_bad_signature_does_not_use_up_the_id(endpoint, event):
@@ -123,6 +154,29 @@ def test_concurrent_deliveries_take_effect_once(endpoint, event):
 def test_replay_does_not_verify_the_signature(endpoint, event):
     assert [endpoint.deliver(event), endpoint.deliver(event, 2, WRONG_SECRET)] == [ACCEPTED, REPLAYED]
     assert len(endpoint.delivered) == 1
+
+
+def test_a_delivery_of_githubs_largest_size_is_deduplicated(endpoint, event):
+    assert [endpoint.deliver(event, size=25 << 20) for _ in range(2)] == [ACCEPTED, REPLAYED]
+
+
+@pytest.mark.parametrize("name", [name for name, sender in SENDERS.items() if not sender.retries_later])
+def test_a_delivery_that_is_not_retried_passes_even_if_the_proxy_starts_during_an_outage(name, tmp_path):
+    with UnavailableService() as service, protect(SENDERS[name], read_recipes()[name], service.url, tmp_path) as endpoint:
+        assert [endpoint.deliver(event) for event in ("a", "b")] == [ACCEPTED] * 2
+        assert len(endpoint.delivered) == 2
+
+
+def test_two_stripe_events_for_one_change_pay_once(payouts):
+    assert payouts.deliver("cs_1", 1, WRONG_SECRET) == REJECTED
+    assert [payouts.deliver("cs_1", attempt) for attempt in (2, 3)] == [ACCEPTED, REPLAYED]
+    assert [payouts.deliver(other) for other in ("cs_2", "cs_1/checkout.session.async_payment_succeeded")] == [ACCEPTED] * 2
+
+
+def test_a_payout_does_not_run_again_after_a_timeout_handlers_503(payouts):
+    """Go's `http.TimeoutHandler` sends that status while the work goes on."""
+    payouts.failures = [503]
+    assert [payouts.deliver("cs_slow", attempt) for attempt in (1, 2)] == [(503, None), (409, None)]
 
 
 @pytest.mark.parametrize("source", ["--key-header=webhook-id", "--key-json=/id"])

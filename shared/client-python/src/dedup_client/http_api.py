@@ -1,6 +1,6 @@
 """`Idempotency-Key` support without a middleware: `http_response(client.process_once(topic, http_claim(...), handler))`.
 
-It follows the same rules as the middlewares and `dedup proxy`. See docs/guides/http-apis.md.
+It follows the same rules as the middlewares and `dedup proxy`. See docs/reference/http-idempotency.md.
 """
 
 from __future__ import annotations
@@ -45,6 +45,12 @@ def http_claim(
     `caller` is a stable id that clients cannot forge. With None, a retry must have the same credentials in `headers`.
     `target` is the path and query, without decoding. `headers` also supplies `Accept-Encoding` and the multipart boundary.
     A response with a status in `no_effect_on`, or with the header `Dedup-No-Effect: true`, lets a retry run on any topic.
+
+    `region` is the key's prefix, or None for a pinned topic. Parse the key's header with `read_key`. Always pass `headers` if the caller
+    can be blank, or all such users share their responses.
+
+    Use the claim only with `process_once`. `Client.complete` ignores `release_on` and `first_only`, and stores no fingerprint. Without a
+    caller, `Client.claim` and the batch methods can return `mismatch` for a record of release 0.1.0-beta.
     """
     if key is None:
         raise ValueError("the request has no idempotency key; reject it or run it without process_once")
@@ -72,7 +78,14 @@ def http_claim(
 
 
 def http_response(result: Processed[Any]) -> StoredResult:
-    """Returns the handler's response, its replay, or an error. The status is always set."""
+    """Returns the handler's response, its replay, or an error. The status is always set.
+
+    The handler may return a `StoredResult`, a framework's response, or `(body, status[, headers])` with a status from 200 to 599 and a
+    body that is not a number. Text, bytes, JSON data and None become a 200. A value that cannot be encoded gives 500, and 410 on a retry.
+
+    If the handler raises `FailedForGood`, its result or a 422 is sent and stored. A timeout or `OutcomeUnknown` gives 409, and any other
+    exception gives 503.
+    """
     match result:
         case Done(value=value, grant=grant) | Failed(error=value, grant=grant):
             return _first_response(value, enforced=grant.enforced)

@@ -29,7 +29,14 @@ def header(name: str) -> Callable[[Environ], str | None]:
 
 
 class IdempotencyMiddleware(Middleware[App, Client, Environ, str | None]):
-    """Runs a request once for each `Idempotency-Key` or webhook delivery id, and replays its response to retries."""
+    """Runs a request once for each `Idempotency-Key` or webhook delivery id, and replays its response to retries.
+
+    WSGI joins repeated headers with commas, so a key that contains a comma must be quoted, as in `"a,b"`. A chunked request gets 411
+    unless the server sets `wsgi.input_terminated`, as gunicorn does.
+
+    A retry that moves between this middleware and the proxy gets 422 if a credential header is repeated or has `_` in its name. So does
+    one with unusual percent-encoding, such as `%41` for `A`, if the server sets neither `RAW_URI` nor `REQUEST_URI`.
+    """
 
     def __call__(self, environ: Environ, start_response: StartResponse) -> Iterable[bytes]:
         with serving.request(), no_effect.outermost(environ) as is_outermost:

@@ -61,10 +61,21 @@ class Middleware(Generic[AppT, ClientT, ScopeT, CallerT]):
     ) -> None:
         """Wraps `app`, and stores its keys and responses in `topic`.
 
+        Let timeouts and `NoEffect` propagate. If a view, a Flask error handler or a Django middleware catches one, only the resulting
+        status counts. A releasing 5xx status is an unknown outcome if a timeout caused it, as in `raise HTTPException(503) from timeout`.
+
+        If a commit fails after the route has returned, as in a FastAPI dependency or a Flask teardown function, the request counts as
+        failed. FastAPI has already sent the response by then, unless the dependency has `scope="function"`.
+
+        The middleware must see every byte, so files are sent without `sendfile` or `pathsend`. An event stream, or a response over
+        `response_bytes_max`, is recorded after it was sent, so it never has `Idempotency-Enforced: false` for a failed recording.
+        If a stream is still running 10 minutes after its client left, its outcome is unknown.
+
         Args:
             caller: Returns a stable id that clients cannot forge. With None, a retry must have the first request's credential headers.
-                Under ASGI, it may be async.
+                The same applies if it returns a blank id. Under ASGI, it may be async. It is optional only for webhooks.
             caller_missing_status: The status if `caller` returns None: 400, 401 or 403. Clients refresh their tokens on 401.
+                The response has no `WWW-Authenticate` header, because only the application knows its scheme.
             region: The prefix of all keys. Use the same one wherever the application runs.
             idempotency_header: The header with an API's key, instead of `Idempotency-Key`.
             key_header: The header with a webhook delivery id.

@@ -1,4 +1,4 @@
-"""Converts responses to and from the stored format."""
+"""Converts responses to and from the stored format. See docs/internals/http-storage.md."""
 
 from __future__ import annotations
 

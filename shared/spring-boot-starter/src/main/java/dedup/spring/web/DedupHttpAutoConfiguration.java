@@ -23,7 +23,36 @@ import org.springframework.util.StringUtils;
 import org.springframework.web.multipart.MultipartResolver;
 import org.springframework.web.util.WebUtils;
 
-/** Registers the {@code Idempotency-Key} filter if {@code dedup.http.topic} is set. */
+/**
+ * Registers the {@code Idempotency-Key} filter if {@code dedup.http.topic} is set. Each open request with a key uses two
+ * extra threads, even while it is asynchronous.
+ *
+ * <p>An unhandled exception is a failure, even if an earlier filter turns it into a response. Such a response can report
+ * no effect only for Spring Security's exceptions. Otherwise set {@code Dedup-No-Effect} in the controller or an
+ * {@code @ExceptionHandler}, or leave a {@code NoEffectException} unhandled or map it to a releasing status.
+ *
+ * <p>The response of an {@code @ExceptionHandler} is stored, and so is the error page after {@code sendError}. If no error
+ * page is rendered within 10 seconds, retries get 410. If an earlier filter has opened a transaction, the key is
+ * completed only when that transaction commits.
+ *
+ * <p>The outcome is unknown, and the lease expires, if:
+ *
+ * <ul>
+ *   <li>a timeout, a lost connection or an {@code OutcomeUnknownException} is unhandled or mapped to a releasing 5xx;
+ *   <li>an {@code @ExceptionHandler} sets neither a status nor a body;
+ *   <li>the response breaks off, or the client disconnects from one that is streamed or too large to buffer;
+ *   <li>asynchronous work exceeds {@code spring.mvc.async.request-timeout}, although that work may go on.
+ * </ul>
+ *
+ * <p>Streams, redirects, forwards, large responses and responses inside an earlier filter's transaction can reach the
+ * client before the key is completed, so an immediate retry can get 409. If a handler calls {@code startAsync()} without
+ * arguments, exclude its path from buffering filters such as {@code ShallowEtagHeaderFilter}, which would leave the first
+ * response empty.
+ *
+ * <p>Tomcat parses a multipart upload before the key is claimed, so read it as a {@code MultipartFile} or {@code Part}. For
+ * the raw bytes, set {@code spring.servlet.multipart.enabled=false}. The fingerprint of a parsed upload or form can differ
+ * from the proxy's, so a retry that moves between the two can get 422.
+ */
 @AutoConfiguration
 @ConditionalOnWebApplication(type = ConditionalOnWebApplication.Type.SERVLET)
 @ConditionalOnProperty("dedup.http.topic")
