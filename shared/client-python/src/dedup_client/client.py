@@ -38,6 +38,10 @@ class Client(BaseClient[httpx.Client]):
     It retries network errors and temporary failures until the deadline, then raises `DedupError`. Other errors raise it at once.
     `process_once`, `process_batch` and `process_event` report `Unsettled` instead.
 
+    Create it at startup: it adds listeners to SQLAlchemy, which fails if another thread is running their events. It opens new
+    connections after a fork. It can be pickled, together with its token, unless it has its own `http`. OpenTelemetry's httpx
+    instrumentation traces it, if that was loaded first.
+
     Args:
         urls: Base URLs of the service, with your own region first. The others are used for failover.
         token: A bearer token, or a function that returns one. The function is called on first use and again after a 401.
@@ -45,7 +49,7 @@ class Client(BaseClient[httpx.Client]):
         timeout_ms: The time limit for one attempt, capped at half of `deadline_ms`.
         deadline_ms: The time limit for a whole call, including retries. A claim's `wait_ms` is added to both limits. The default is
             30 seconds, but web requests and Celery tasks give up within 5 seconds, and within 1 once an outage is known.
-        http: Your own httpx client, for example for custom TLS or a proxy.
+        http: Your own httpx client, for example for custom TLS or a proxy. If it has a third-party pool, create it in each process.
     """
 
     def _connect(self, http: httpx.Client | None) -> None:
@@ -177,8 +181,15 @@ class Client(BaseClient[httpx.Client]):
         The handler's result is stored for duplicates. If the handler raises, the key is released; `FailedForGood` completes it as failed.
         On a topic with `on_failure: hold`, only `NoEffect` lets a failed handler run again.
         After a timeout, an interrupt, a lost lease (`Work.lost`) or `OutcomeUnknown`, the lease expires and the topic's `on_lapse` applies.
-        Inside a Django or SQLAlchemy transaction, the claim completes on commit and is released on rollback.
-        A returned `concurrent.futures.Future` is waited for. Lazy work, such as a generator, raises TypeError and the lease expires.
+        Inside a Django or SQLAlchemy transaction, the claim completes on commit and is released on rollback: see `Claim.join_transaction`.
+
+        Timeouts and connections that were lost after sending are recognized by their class names, also among causes and in exception
+        groups. That cannot cover every library, so protect payments with `on_failure: hold`. Celery's `Ignore`, and an `HTTPException`
+        with a status below 400 other than 307 and 308, complete the key and are raised again.
+
+        A returned future, thread or process is waited for without a time limit. A thread's or process's exit status is ignored, and one
+        that needs a lock of the caller's transaction deadlocks. Lazy work, such as a generator, a coroutine or a running daemon, raises
+        TypeError and the lease expires. If the handler has written through Django or SQLAlchemy, an iterator is read into a list instead.
 
         Without a handler this is a decorator, and `key` is a function of the arguments, including a method's `self`.
         """
@@ -201,13 +212,17 @@ class Client(BaseClient[httpx.Client]):
         Each 1,000 messages are claimed in one request. `handler(work, message)` then runs for each new one in order, and one request
         completes them. A failed handler or an invalid key affects only its own message. `Claim.wait_ms` is ignored.
         If the topic has `max_attempts` or a hold, or its policy cannot be read, the keys are claimed one at a time.
+        The policy is cached for 10 seconds.
+
+        `key` returns a string, integer, UUID, UTF-8 bytes or a `Claim`. If it raises, its message gets `DEAD_LETTER`.
 
         With `ordered`, no handler runs after the first message that gets `HOLD` or `STOP`. The later messages get `HOLD`.
 
         After an interrupt, finished messages are completed, unstarted ones are released, and the current one's lease expires.
 
         With an `Inbox` as `mode`, each 1,000 messages share one transaction and one insert, and each handler has a savepoint.
-        An interrupt then rolls back and releases the finished messages too. After a rejected commit, each runs again alone.
+        An interrupt, a handler's `rollback()` or a deadlock then rolls back and releases the finished messages too. After a rejected
+        commit, each runs again alone, unless the session had run statements before the batch.
         """
         validate_mode(mode)
         poll = Poll(self._settings, topic, messages, key, handler, ordered)

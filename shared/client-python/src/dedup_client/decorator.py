@@ -47,7 +47,10 @@ _work: ContextVar[Work] = ContextVar("dedup_work")
 
 
 def current_work() -> Work:
-    """Returns the claim of the innermost running `@idempotent` function, or raises `RuntimeError`. Its fencing token is `.grant.fence`."""
+    """Returns the claim of the innermost running `@idempotent` function, or raises `RuntimeError`. Its fencing token is `.grant.fence`.
+
+    A lost lease cancels an async function, but cannot interrupt a sync one. A long one should call `.raise_if_lost()` between its steps.
+    """
     try:
         return _work.get()
     except LookupError:
@@ -75,24 +78,49 @@ def idempotent(
     """Makes a function or method, sync or async, run once for each key. Duplicates return the first call's result.
 
     The function's own exceptions propagate. If it did not run and there is no result to replay, the call raises an `IdempotencyError`.
+    `Client.process_once` describes how exceptions and returned futures, threads and generators end the claim.
+
+    **Keys.** A key is a string, integer, UUID, date, UTF-8 bytes or a tuple of these. A part that is absent, None or blank raises
+    `MissingKey`. Prefer a tuple to an f-string, which can turn every empty id into the same plausible key. Parts are joined with `:`,
+    after their own `:` and `%` have been percent-encoded. The service reads the text before the first colon as a region, unless the
+    topic is pinned. If that region is unknown, a key of several parts is sent again with the topic's default region as its prefix.
+    Passing `region` saves that request, and keeps the keys stable when a region is added or removed.
+
+    A key or payload function receives the arguments by name, or by position if the names differ. With one parameter, it skips `self`.
+
+    **Celery.** A blocked task is sent again with a delay, which doubles from 1 second to 1 minute while its key is in doubt. The task
+    keeps its retry count and its `expires` time. `Ignore`, which `self.replace()` also raises, completes the key. A result backend
+    must be able to serialize the result too.
+
+    If a task only calls the decorated function, sending it again repeats its earlier steps, so protect each with its own `group`.
+    Such a function first waits in the worker: without `when_blocked`, for `wait_ms` or up to 10 minutes, and not for a key in doubt
+    or a `ConfigurationError`. The wait ends at a warm shutdown, or when half of the time to the task's limit has passed. Unless the
+    task catches the exception, it is then sent again, with a delay that doubles from 5 seconds to 10 minutes.
+
+    **Web requests.** In an outage, a call gives up within 5 seconds if it runs in Flask or Django, behind the WSGI middleware, as a
+    FastAPI route, or with the request among its arguments, unless `when_blocked` waits. Elsewhere, give the client a short `deadline_ms`.
 
     Args:
         topic: An existing topic.
         key: An expression over the parameters, such as `"order.id"` or `"tenant, order.id"`, or a function of the arguments.
         payload: Selects data in the same way. A duplicate with different data raises `PayloadMismatch`.
         client: An `AsyncClient` for an async function, otherwise a `Client`. The default uses DEDUP_URL and DEDUP_TOKEN(_FILE).
-        region: The key's home region, added as a prefix.
+            DEDUP_URL may list several URLs, separated by commas.
+        region: The key's home region, added as a prefix. Use the same value in every worker, or their keys differ.
         group: The consumer group. Functions that must each run for the same topic and key need different groups.
         when_blocked: What a call does if its key is in progress or in doubt, or the service is unavailable or misconfigured.
             `"wait"` waits without a time limit. `"wait_unless_in_doubt"` does too, but raises `RetryLater` for a key in doubt.
             `"raise"` raises, as does the default, which also logs one warning. A Celery task is sent again, except with `"raise"`.
             A wait ends with `asyncio.CancelledError`, also in a sync function, if the client is closed or the process exits.
+            A waiting call does not end the caller's database transaction, so make the call before you begin one.
         wait_ms: How long to wait for a concurrent call before raising `RetryLater`. It has no effect if `when_blocked` waits.
         lease_ms: Overrides the topic's lease, which is renewed while the function runs.
+            Only native code that does not release the GIL delays a renewal. The lease must be longer than such a call.
         window_ms: Overrides how long the topic retains the key.
-        serializer: An object with `dumps` and `loads`, for result types that the default does not support.
+        serializer: An object with `dumps` and `loads`, for result types that `serializers.TypedJson` does not support.
         on_replay: Called with each replayed value and its `Duplicate`. A return value other than None replaces the value.
         join_transaction: Whether the claim waits for a surrounding Django or SQLAlchemy transaction, and is released if it rolls back.
+            See `Claim.join_transaction`.
         mode: `INBOX` or an `Inbox` runs the function in a transaction that also stores the key, so its writes apply exactly once.
         webhook: For a view that receives webhooks. Only a 2xx response is stored, so a forged delivery cannot use up an id.
     """

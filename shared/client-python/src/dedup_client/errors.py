@@ -94,7 +94,11 @@ class OutcomeUnknown(_PicklableError):
 
 
 class NoEffect(_PicklableError):
-    """Raised by a handler that certainly had no effect. The next delivery runs it again, even with `on_failure: hold`."""
+    """Raised by a handler that certainly had no effect. The next delivery runs it again, even with `on_failure: hold`.
+
+    It must be true of the whole handler, including earlier steps and retries. It must also be the exception that leaves the handler,
+    and not a cause or a member of an exception group. Its own cause is ignored, even if that is a timeout.
+    """
 
     _innermost_start = 0.0
     """When the innermost handler that it has passed started, by `time.perf_counter`."""

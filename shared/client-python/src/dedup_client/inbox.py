@@ -14,6 +14,23 @@ class Inbox:
     """The `mode` of `@idempotent` and `process_batch`. The client opens and commits the transaction, or joins the caller's.
 
     By default, it uses the SQLAlchemy session or connection among the function's arguments, and otherwise Django's default database.
+    With several engines, the key goes to the session's default engine. The table must be in the connection's default schema. An async
+    handler needs an `AsyncSession` or `AsyncConnection`.
+
+    Inside `atomic()`, `ATOMIC_REQUESTS`, `begin()` or another inbox handler, the caller commits. Otherwise the client does, even if the
+    session had begun a transaction implicitly. Every exception rolls back, including `FailedForGood`, and so does a view's response whose
+    status releases the key. Redirects and Celery's `Ignore` commit. A handler that commits, returns after a rollback or writes through
+    another session gets a `ConfigurationError`. If the database is unreachable, even a duplicate raises `RetryLater`, or the database's
+    own error inside the caller's transaction.
+
+    The caller's transaction must be able to write. On MySQL, end it soon after a handler has failed, because InnoDB keeps a gap lock that
+    blocks other keys. A worker that hangs keeps its key's row locked, so have the database end idle transactions.
+
+    A function may return ORM objects, which are flushed for their generated ids. The commit expires them, so a FastAPI route that only
+    calls the function needs `expire_on_commit=False`. Duplicates get detached copies. Return other data if the session reads from a
+    replica. Results of up to 1 MiB stay in the table for its retention, whatever the topic's `keep_results_ms` is.
+
+    If a session has `before_commit` listeners, the flush is left to the commit, and each message of a batch has its own transaction.
     """
 
     using: str | None = None
@@ -21,7 +38,10 @@ class Inbox:
     session: Any = None
     """A SQLAlchemy session, `scoped_session` or connection. `@idempotent` also takes an expression, such as `"self.session"`."""
     retention_ms: int = 7 * 86_400_000
-    """How long the table keeps a key. It must exceed the longest time between a crash and the redelivery."""
+    """How long the table keeps a key. It must exceed the longest time between a crash and the redelivery.
+
+    A process that is running handlers deletes older rows once a minute, on one connection outside your pool.
+    """
 
     def __post_init__(self) -> None:
         if self.using is not None and self.session is not None:
@@ -45,6 +65,8 @@ def check_inbox(database: Any = "default") -> None:
     """Raises `ConfigurationError` if the inbox table is missing or unusable. Call it at startup; it leaves no connection open.
 
     `database` is a Django alias, or a SQLAlchemy `Engine` or `AsyncEngine`. If it is unreachable, the driver's error propagates.
+
+    Django's `runserver`, `check --database` and Celery workers make this check by themselves. For another server, call it in `wsgi.py`.
     """
     source = lookup.find_source(database)
     # Another connection would see an empty database. The first call checks it instead.

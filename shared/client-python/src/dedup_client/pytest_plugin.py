@@ -68,7 +68,10 @@ def dedup_server() -> Iterator[str]:
 
 @pytest.fixture
 def dedup_url(dedup_server: str, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
-    """The service's URL, also set as DEDUP_URL. Creates the topics of `@idempotent` functions, and resets keys and policies afterwards."""
+    """The service's URL, also set as DEDUP_URL. Creates the topics of `@idempotent` functions, and resets keys and policies afterwards.
+
+    State machines are not reset, so give each test its own entity ids. The service's one region accepts keys with any prefix.
+    """
     with httpx.Client(base_url=dedup_server, trust_env=False, timeout=30) as http, pytest.MonkeyPatch.context() as patch:
         # `dedup_in_memory` cannot foresee a call of `getfixturevalue`. The shared `monkeypatch` could undo this after its teardown.
         patch.setattr(_stand_in, "active", None)

@@ -44,7 +44,16 @@ class Serializer(Protocol):
 class TypedJson:
     """The default serializer. JSON values are stored unchanged, and others as `{"$dedup": [kind, data, ...]}`.
 
-    Objects are rebuilt without their constructors and validators, which could change the value a second time.
+    It supports bytes, tuples, sets, dicts, `Decimal`, `UUID`, `Path`, dates and times, enums, named tuples, dataclasses, Pydantic
+    models, and the rows of Django and SQLAlchemy, at any depth. It stores private and excluded fields too, but refuses a `SecretStr`.
+
+    Objects are rebuilt without their constructors and validators, which could change the value a second time. The exception is a model
+    with one of Pydantic's own field types, such as a URL. Nothing is unpickled or imported, so the class must already be loaded. If the
+    return annotation names the class, you can move or rename it. Give new fields a default, because older results lack them.
+
+    A row is stored with every loaded field and related object, even a password hash. Return an id or a dict to store less.
+    A duplicate gets the first call's values, and Django's `save()` writes those to the same row. A Django field without a stored value,
+    such as one that held an `F()` expression, is deferred. A `QuerySet` or an unsaved instance is not stored.
     """
 
     def __init__(self, function: Callable[..., Any]) -> None:

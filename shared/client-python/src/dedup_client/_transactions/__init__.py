@@ -1,7 +1,18 @@
 """Ties claims to the database transactions in which their handlers may have written.
 
 `django` and `sqlalchemy` report events to `connection`, which gets its evidence from `driver`.
-`watch` finds a handler's transactions, and `pending` holds the claims until those end.
+`watch` finds a handler's transactions, and `pending` holds the claims until those end. `Claim.join_transaction` has the rules.
+
+Some writes leave no evidence, so the key of a handler that makes only those does not wait:
+
+- An unflushed `session.delete()`, in a session that the handler has neither used nor received as an argument.
+- A notification from a stored function or from `pg_notify` with a column alias. With asyncpg, also `NOTIFY`, and DDL that locks no table.
+  On SQLite, all DDL.
+- A write from a thread without the handler's `contextvars`, outside the caller's `begin()` or `atomic()` block.
+- A call to the driver, such as `COPY`, after the last read on a connection that another thread has used, as in a sync FastAPI route.
+
+With Django's autocommit off, `commit()` runs no callback, so it is noticed only at the thread's next statement or when the connection
+closes. A raw `ROLLBACK` with mysqlclient, and a swallowed error of Django's `callproc()` or `copy()`, are not noticed at all.
 """
 
 from __future__ import annotations

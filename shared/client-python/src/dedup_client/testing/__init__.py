@@ -23,7 +23,10 @@ class InMemoryDedup:
     With pytest, use the fixture `dedup_in_memory`. With `unittest`, call `self.enterContext(InMemoryDedup())` in `setUp`.
 
     A topic that you do not declare has the service's defaults and a window of one day. A call, field or policy that the stand-in does
-    not support raises `NotImplementedError`.
+    not support raises `NotImplementedError`. That includes state machines, issued keys and `keep_results_ms`.
+
+    A unit test has no operator, so even with `when_blocked="wait"`, a call raises for a key in doubt or a wrong setting. freezegun and
+    time-machine move the stand-in's clock too, but under freezegun, a call with `wait_ms` never reaches its time limit.
     """
 
     def __init__(self) -> None:
