@@ -5,14 +5,15 @@ import signal
 import time
 from pathlib import Path
 
-from celery import Celery
 from celery.exceptions import Ignore
 from celery.signals import task_postrun
 from doc_examples import GUIDE, run_example
 
-from dedup_client import NoEffect, idempotent
+from dedup_client import FailedForGood, NoEffect, idempotent
 
-app = Celery(broker=os.environ["REDIS_URL"], backend=os.environ["REDIS_URL"])
+recipe = run_example(GUIDE, "Use Celery", {"payments": os.environ["TOPIC"], "amqp://localhost": os.environ["REDIS_URL"]}, __name__="shop")
+app = recipe["app"]
+app.conf.result_backend = os.environ["REDIS_URL"]
 
 
 def record(name):
@@ -26,6 +27,8 @@ def charge(order):
     first = record(f"{order['id']}.attempts") == 1
     if first and order["id"] == "refused":
         raise NoEffect
+    if order["id"] == "declined":
+        raise FailedForGood("declined")
     record(f"{order['id']}.effects")
     if order["id"] == "failed":
         raise RuntimeError
@@ -35,14 +38,14 @@ def charge(order):
     return {"receipt": order["id"]}
 
 
-pay = run_example(GUIDE, "Use Celery", {"card-payments": os.environ["TOPIC"]}, app=app, charge=charge, __name__="shop")["pay"]
+recipe["charge"] = charge
 # Opens a connection before the worker forks.
-pay({"id": "preloaded"})
+recipe["pay"]({"id": "preloaded"})
 
 run_example(
     GUIDE,
     "Scheduled tasks and tasks that wait",
-    {"card-payments": os.environ["TOPIC"], "default": os.environ["TOPIC"]},
+    {"payments": os.environ["TOPIC"], "default": os.environ["TOPIC"]},
     app=app,
     idempotent=idempotent,
     NoEffect=NoEffect,

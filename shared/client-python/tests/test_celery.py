@@ -12,7 +12,7 @@ from conftest import KEPT_LEASE_MS
 from testkit import TIMEOUT_S, Redis, wait_until
 from web_support import python_module
 
-from dedup_client import Claim, Client, MissingKey, PayloadMismatch, Rejected, RetryLater, idempotent
+from dedup_client import Claim, Client, FailedForGood, MissingKey, PayloadMismatch, Rejected, RetryLater, idempotent
 
 
 @pytest.fixture(scope="module")
@@ -52,6 +52,13 @@ def test_concurrent_duplicates_charge_once_and_get_their_own_results(worker):
 def test_autoretry_runs_a_failed_task_again(worker):
     assert worker.pay({"id": "refused"}).get(TIMEOUT_S) == {"receipt": "refused"}
     assert (worker.count("refused.attempts"), worker.count("refused.effects")) == (2, 1)
+
+
+def test_a_permanent_failure_fails_its_duplicates_too(worker):
+    for _ in range(2):
+        with pytest.raises(FailedForGood, match="declined"):
+            worker.pay({"id": "declined"}).get(TIMEOUT_S)
+    assert worker.count("declined.attempts") == 1
 
 
 def test_a_failure_after_the_charge_does_not_charge_twice(worker):

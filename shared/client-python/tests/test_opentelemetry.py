@@ -1,18 +1,25 @@
-"""Runs the README's example under OpenTelemetry's agent."""
+"""Runs a sync and an async function under OpenTelemetry's agent."""
 
 import os
 import subprocess
 import sys
 
 from conftest import Demo
-from doc_examples import README, example
 from faulty import Faulty, pass_on
 from web_support import new_topic
 
 from dedup_client import Client
 
-ASYNC_CALLS = """
+CALLS = """
 import asyncio
+from dedup_client import idempotent
+
+@idempotent("card-payments", key="order_id", when_blocked="wait")
+def pay(order_id):
+    print("charging", order_id)
+
+pay("order-1")
+pay("order-1")
 
 @idempotent("card-payments", key="order_id", group="shipping")
 async def ship(order_id):
@@ -24,7 +31,7 @@ asyncio.run(ship("order-1"))
 
 
 def test_calls_are_traced(demo: Demo, client: Client) -> None:
-    code = (example(README, "Run a function once") + ASYNC_CALLS).replace("card-payments", new_topic(client))
+    code = CALLS.replace("card-payments", new_topic(client))
     exporters = [f"--{signal}_exporter=none" for signal in ("traces", "metrics", "logs")]
     with Faulty(pass_on, upstream=demo.eu) as proxy:
         variables = os.environ | {"DEDUP_URL": proxy.url, "DEDUP_TOKEN": "secret"}

@@ -89,7 +89,7 @@ def test_others_keep_the_stand_in():
 def run_suite(directory, **variables):
     (directory / "test_mixed.py").write_text(MIXED_SUITE)
     (directory / "test_app.py").write_text(SUITE)
-    (directory / "test_guide.py").write_text(example(GUIDE, "Test with pytest"))
+    (directory / "test_guide.py").write_text(example(GUIDE.with_name("testing.md"), "Test against a real service"))
     command = [sys.executable, "-m", "pytest", "-q"]
     return subprocess.run(command, cwd=directory, env=os.environ | variables, capture_output=True, text=True, timeout=300)
 

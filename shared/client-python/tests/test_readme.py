@@ -1,10 +1,11 @@
-"""Runs the examples of the README and docs/guides/python.md. test_celery.py and test_pytest_plugin.py run the others."""
+"""Runs the examples of the README and docs/guides/python.md, and the calls that they name. test_celery.py runs the others."""
 
 import asyncio
 import signal
 import uuid
 from array import array
 from contextlib import suppress
+from dataclasses import dataclass
 from decimal import Decimal
 from types import SimpleNamespace
 from unittest.mock import AsyncMock, Mock
@@ -22,7 +23,8 @@ from faststream.rabbit import TestRabbitBroker
 from test_machines import machine
 from testkit import wait_until
 
-from dedup_client import NoEffect, idempotent
+from dedup_client import AsyncClient, Event, First, NoEffect, idempotent, sql
+from dedup_client.asgi import IdempotencyMiddleware, header
 
 
 @pytest.fixture
@@ -31,7 +33,7 @@ def strings(client, demo, monkeypatch):
     client.put_topic(topic, {"window_ms": 600_000, "pinned_region": "eu", "on_failure": "hold"})
     monkeypatch.setenv("DEDUP_URL", demo.eu)
     handler = signal.getsignal(signal.SIGTERM)
-    yield {"http://localhost:8080": demo.eu, "default": topic, "card-payments": topic}
+    yield {"http://localhost:8080": demo.eu, "default": topic, "payments": topic}
     signal.signal(signal.SIGTERM, handler)
 
 
@@ -40,8 +42,8 @@ def messages(*ids):
 
 
 def test_function(strings, capsys):
-    run_example(README, "Run a function once", strings)
-    assert capsys.readouterr().out == "charging order-1\n"
+    run_example(GUIDE, "Make a function idempotent", strings)
+    assert capsys.readouterr().out == "charging order-7\n" + "{'charge': 'ch_1'}\n" * 2
 
 
 def test_consumer(strings):
@@ -52,42 +54,63 @@ def test_consumer(strings):
     assert charge.call_count == 2
 
 
-def test_http_api(strings):
+@pytest.mark.parametrize(("page", "heading"), [(README, "Consume messages"), (GUIDE, "Process batches")], ids=["single", "batch"])
+def test_loops_say_why_a_key_without_a_region_is_rejected(strings, page, heading):
+    queue = Mock(**{"poll.return_value": messages("1")})
+    # The demo's own topic of this name has no region.
+    run_example(page, heading, strings | {"payments": "payments"}, queue=queue)
+    assert "no default_region or pinned_region" in queue.reject.call_args.kwargs["reason"]
+
+
+def test_http_api(strings, demo):
     app = FastAPI()
     app.post("/pay")(lambda: uuid.uuid4())
-    run_example(README, "Protect an HTTP API", strings, app=app)
+    app.add_middleware(IdempotencyMiddleware, client=AsyncClient(demo.eu), topic=strings["payments"], caller=header("x-customer"))
     with TestClient(app, headers={"x-customer": "1", "idempotency-key": "k"}) as http:
         assert http.post("/pay").raise_for_status().text == http.post("/pay").text
 
 
 def test_check(strings, client):
-    send = Mock()
-    for _ in range(2):
-        run_example(README, "Check a key", strings, client=client, send_email=send)
-    assert send.call_count == 1
+    assert [isinstance(client.check(strings["default"], "welcome-42"), First) for _ in range(2)] == [True, False]
 
 
 def test_transaction(demo, connection):
     one, two = demo.key(), demo.key()
     for key in (one, two, one):
-        run_example(README, "Use your own transaction", {"default": "payments", "deposit-1": key}, connection=connection)
+        sql.run_once(connection, "payments", key, lambda: connection.execute("UPDATE shop.accounts SET balance = balance + 100"))
     assert connection.execute("SELECT balance FROM shop.accounts").fetchone() == (200,)
 
 
-def test_event(demo, client, capsys):
-    run_example(README, "Apply a state machine event", {"order": machine(client), "eu:order-8": demo.key()}, client=client)
-    assert capsys.readouterr().out == "applied paid\n"
+def test_event(demo, client):
+    answer = client.event(machine(client), Event(demo.key(), "pay", event_id="payment-1"))
+    assert (answer.verdict, answer.to_state) == ("applied", "paid")
 
 
-def test_guide_decorator(strings):
+@dataclass
+class Receipt:
+    charge_id: str
+    total: Decimal
+
+
+def test_typed_result(strings):
     charge = Mock(return_value="ch_1")
-    names = run_example(GUIDE, "Make a function idempotent", strings, charge=charge)
-    assert [names["pay"]({"id": 1, "amount": "9.90"}) for _ in range(2)] == [names["Receipt"]("ch_1", Decimal("9.90"))] * 2
+
+    @idempotent(topic=strings["payments"], key="order.id", payload="order.amount", when_blocked="wait")
+    def pay(order: dict) -> Receipt:
+        return Receipt(charge(order), Decimal(order["amount"]))
+
+    assert [pay({"id": 1, "amount": "9.90"}) for _ in range(2)] == [Receipt("ch_1", Decimal("9.90"))] * 2
     assert charge.call_count == 1
 
 
-def test_guide_serializer(strings):
-    embed = run_example(GUIDE, "Store results", strings, idempotent=idempotent, compute=Mock(side_effect=[[0.5]]))["embed"]
+def test_own_serializer(strings):
+    compute = Mock(side_effect=[[0.5]])
+    serializer = SimpleNamespace(dumps=array.tobytes, loads=lambda data: array("d", data))
+
+    @idempotent(topic=strings["default"], key="document_id", serializer=serializer, when_blocked="wait")
+    def embed(document_id: str) -> array:
+        return array("d", compute(document_id))
+
     assert embed("1") == embed("1") == array("d", [0.5])
 
 
@@ -97,7 +120,7 @@ def test_guide_faststream_publishes_the_stored_result_of_a_redelivery(strings):
 
     @broker.subscriber("orders")
     @broker.publisher("receipts")
-    @idempotent(strings["card-payments"], key="order.id", group="receipts", client=names["client"], when_blocked="wait")
+    @idempotent(strings["payments"], key="order.id", group="receipts", client=names["client"], when_blocked="wait")
     async def issue(order: dict) -> dict:
         return {"number": uuid.uuid4().hex}
 
@@ -107,7 +130,7 @@ def test_guide_faststream_publishes_the_stored_result_of_a_redelivery(strings):
 
     async def deliver_twice():
         async with TestRabbitBroker(broker):
-            for queue in ["payments", "orders"] * 2:
+            for queue in ["charges", "orders"] * 2:
                 await broker.publish({"id": "1"}, queue)
 
     asyncio.run(deliver_twice())
@@ -120,7 +143,7 @@ def test_guide_faststream_counts_only_an_acknowledgement_as_finished(strings, cl
     names = run_example(GUIDE, "Use FastStream", strings, charge=(charge := AsyncMock(side_effect=ending)))
     with pytest.raises(ending):
         asyncio.run(names["pay"]({"id": "1"}))
-    assert client.claim(strings["card-payments"], "1").verdict == state
+    assert client.claim(strings["payments"], "1").verdict == state
     if ending is AckMessage:
         # A returned None would go to the handler's publishers.
         with pytest.raises(AckMessage):
@@ -136,7 +159,7 @@ def test_guide_dramatiq_continues_a_pipeline_only_after_its_blocked_step(strings
     monkeypatch.setattr(broker, "enqueue", lambda message, delay=None: (delays.append(delay), enqueue(message, delay=delay and 100))[1])
     pay = run_example(GUIDE, "Use Dramatiq", strings, charge=lambda _: steps.append("charge"))["pay"]
     ship = dramatiq.actor(lambda _: steps.append("ship"), actor_name="ship")
-    grant = client.claim(strings["card-payments"], "1")
+    grant = client.claim(strings["payments"], "1")
     worker = dramatiq.Worker(broker, worker_threads=1, worker_timeout=50)
     worker.start()
     try:
@@ -162,10 +185,10 @@ def test_guide_batch(strings):
 @pytest.mark.parametrize(("page", "heading"), [(README, "Consume messages"), (GUIDE, "Process batches")], ids=["single", "batch"])
 def test_loops_acknowledge_a_duplicate_without_a_result_and_stop_when_misconfigured(strings, client, page, heading):
     queue = Mock(**{"poll.return_value": messages("1")})
-    client.check(strings["card-payments"], "1")
+    client.check(strings["payments"], "1")
     run_example(page, heading, strings, queue=queue)
     with pytest.raises(SystemExit):
-        run_example(page, heading, strings | {"card-payments": "absent"}, queue=queue)
+        run_example(page, heading, strings | {"payments": "absent"}, queue=queue)
     assert [name for name, *_ in queue.method_calls] == ["poll", "ack", "poll"]
 
 
@@ -177,4 +200,4 @@ def test_loops_finish_the_running_message_on_sigterm(strings, client, page, head
     with suppress(SystemExit):
         run_example(page, heading, strings, queue=queue, charge=charge)
     assert charge.call_count == 1
-    assert [client.lookup(strings["card-payments"], key)["home"]["state"] for key in "12"] == ["done", "absent"]
+    assert [client.lookup(strings["payments"], key)["home"]["state"] for key in "12"] == ["done", "absent"]

@@ -12,7 +12,7 @@ GUIDE = Path(__file__).resolve().parents[3] / "docs/guides/python.md"
 TOPIC, BROKER_URL = os.environ["TOPIC"], os.environ["BROKER_URL"]
 PAYMENTS_URL, RECIPE = os.environ["PAYMENTS_URL"], os.environ["RECIPE"]
 LITERALS = {
-    "card-payments": TOPIC,
+    "charges": TOPIC,
     "payments": TOPIC,
     "amqp://localhost": BROKER_URL,
     "http://localhost:8080": os.environ["DEDUP_URL"],
@@ -62,9 +62,8 @@ elif RECIPE == "Use Dramatiq":
     run_recipe(charge=charge)
     dramatiq.actor(touch, queue_name=TOPIC)
 else:
-    from celery import Celery
-
-    app = Celery(broker=BROKER_URL)
+    recipe = run_recipe()
+    recipe["charge"] = charge
+    app = recipe["app"]
     app.conf.task_default_queue = TOPIC
-    run_recipe(app=app, charge=charge)
     app.task(touch, name="touch")
