@@ -24,6 +24,9 @@ import org.apache.rocketmq.remoting.protocol.heartbeat.MessageModel;
  * <p>RocketMQ counts every returned message against the group's retries. This listener therefore returns a message
  * only if the handler failed. It waits on its own thread for other claims and for outages. A key in doubt can wait for
  * days, so its message is postponed instead, which frees the thread.
+ *
+ * <p>With the gRPC client's {@code SimpleConsumer}, which is untested, every receipt uses a delivery attempt. Keep a
+ * waiting message hidden there with {@code changeInvisibleDuration}, and let it reappear only if the handler failed.
  */
 public final class IdempotentListener implements MessageListenerConcurrently {
     /** Throw {@link dedup.client.FailedForGoodException} if a retry cannot help. */

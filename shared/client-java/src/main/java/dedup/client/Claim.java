@@ -29,6 +29,10 @@ public final class Claim extends Question<Claim> {
      * Creates the claim for an HTTP request with an {@code Idempotency-Key} header. It is compatible with {@code dedup proxy} and the other
      * clients, so an API can switch between them. {@link IdempotentEndpoint} also applies the rules that need the request headers.
      *
+     * <p>Pass the claim to {@link DedupClient#processOnce}, and send the {@link Processed#response}. The default
+     * statuses release the key, and a multipart body is recognized by its first and last lines. {@code Accept-Encoding}
+     * is not known here, so let the handler return an uncompressed body.
+     *
      * @param region the prefix of all keys, the same wherever the API runs; null for the topic's {@code default_region}
      * @param caller the authenticated client's unique name; clients that share a name can receive each other's responses
      * @param idempotencyKey the header's value

@@ -18,6 +18,13 @@ import java.util.stream.IntStream;
  *
  * <p>The client retries temporary errors until the call's deadline. A call that still fails throws {@link DedupException}, except that
  * {@link #processOnce} and {@link #processEvent} report {@link Processed.Unsettled}.
+ *
+ * <p>Share one client between threads, because each keeps its connections open until it is garbage collected. An
+ * interrupt stops every call except a completion or release, so that the outcome of the work is still recorded.
+ *
+ * <p>After an outage, the client sends the completions and releases that it could not deliver, up to 256 at a time. It
+ * also releases up to 10,000 claims whose responses were lost. Beyond these limits, or if the process exits first, the
+ * keys follow the topic's {@code on_lapse}.
  */
 public final class DedupClient {
     private final Settings settings;

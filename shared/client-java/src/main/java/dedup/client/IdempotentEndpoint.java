@@ -26,6 +26,15 @@ import java.util.stream.Stream;
  *
  * <p>The application can report that a request had no effect with the response header {@code Dedup-No-Effect: true}. The response is
  * then not stored, and a retry runs even if the topic has {@code on_failure: hold}. The header is removed from every response.
+ *
+ * <p>Bodies are kept in memory, so limit their size in your server. In this example, {@code customer} is the
+ * authenticated caller, which keeps one customer from getting another's response:
+ *
+ * <pre>{@code
+ * IdempotentEndpoint endpoint = IdempotentEndpoint.of(client, "charges", "eu");
+ * var request = new IdempotentEndpoint.Request("POST", "/payments", headers, body);
+ * IdempotentEndpoint.Response response = endpoint.handle(request, customer, () -> pay(body));
+ * }</pre>
  */
 public final class IdempotentEndpoint {
     private static final Set<String> METHODS = Set.of("POST", "PATCH");

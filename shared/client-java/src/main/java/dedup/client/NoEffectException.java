@@ -12,6 +12,10 @@ import java.util.concurrent.atomic.AtomicBoolean;
  * <p>It counts only if the handler throws it directly or fails its future with it, not as the cause of another
  * exception. If it passes through nested handlers, it applies to the innermost one, so create a new instance for each
  * failure.
+ *
+ * <p>It does not count if it has suppressed exceptions or comes from a collection of futures. Never throw it from a
+ * task of {@code CompletableFuture.allOf}, a parallel stream or a retry loop. These report one failure for all their
+ * tasks, so the client cannot see that another task had an effect.
  */
 public final class NoEffectException extends RuntimeException {
     private static final long serialVersionUID = 1;

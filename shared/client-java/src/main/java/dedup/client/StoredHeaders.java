@@ -11,7 +11,7 @@ import java.util.Optional;
 import java.util.Set;
 import java.util.TreeMap;
 
-/** Converts response headers to and from the storage format of docs/reference/http-idempotency.md. */
+/** Converts response headers to and from the storage format of docs/internals/http-storage.md. */
 final class StoredHeaders {
     static final String FINGERPRINT = "dedup-fingerprint";
     static final String SCOPED = "dedup-scoped";

@@ -16,6 +16,14 @@ import org.junit.jupiter.api.parallel.ResourceLock;
  * <p>Tests can take a {@link DedupServer} parameter. A Spring test context is connected to the service, and the topics
  * that it uses are created. Annotated classes share the service, so they never run in parallel with each other. State
  * machines keep their entities and events, so each test needs its own entity ids.
+ *
+ * <p>The annotation overrides {@code dedup.enabled}, {@code dedup.url} and the token, so build a {@code DedupClient}
+ * bean of your own from {@code dedup.url}. A topic gets its first declared policy, or else a window of 7 days, and a
+ * policy that a test changes is restored. Declare the topics of lazy beans, which the starter does not see at startup.
+ *
+ * <p>For transactional mode, set {@code spring.datasource.url=${dedup.test.jdbc-url}}, and clear your own tables
+ * between tests. For inbox mode, provide the database yourself; the inbox table needs no clearing. Define a state
+ * machine with {@code server.client().putMachine(name, definition)}.
  */
 @Documented
 @Inherited

@@ -20,6 +20,33 @@ import java.lang.annotation.Target;
  *
  * <p>As with {@code @Transactional}, only calls from other beans are intercepted. Attributes that are not expressions
  * accept {@code ${...}} placeholders.
+ *
+ * <p>Expressions name parameters, which needs the compiler flag {@code -parameters}. Spring Boot's parent POM and
+ * Gradle plugin set it. Reactive, {@code @Async} and Kotlin {@code suspend} listeners are not supported.
+ *
+ * <h2>Manual acknowledgment</h2>
+ *
+ * <p>A {@code @KafkaListener} or {@code @RabbitListener} method may take an {@code Acknowledgment} or a
+ * {@code Channel}. Any method may take one from the headers of a {@code Message}. The starter acknowledges duplicates,
+ * and treats a nack or reject before the method returns as a failure. It delays an acknowledgment until the method's
+ * transaction commits. In a batch, or if the method joined its caller's transaction, it delays the acknowledgment until
+ * the call ends.
+ *
+ * <p>If the transaction rolls back, the starter drops the delayed acknowledgment. On RabbitMQ it sends
+ * {@code basicReject} instead, which requeues the message unless {@code default-requeue-rejected} is false. If that
+ * settles the whole delivery, the starter logs the exception and does not rethrow it, because an error handler would
+ * settle the tag again, and the broker would close the channel.
+ *
+ * <p>A RabbitMQ container that is registered after startup does not report its tags or its ack mode. Give its listener
+ * a {@code Message} parameter. Duplicates stay unacknowledged until the method has acknowledged its first message.
+ *
+ * <h2>Retry annotations</h2>
+ *
+ * <p>Spring Retry's {@code @Retryable} and Resilience4j's {@code @Retry} run inside the claim if they are on the same
+ * method. They then repeat work that the topic should hold, and in claim mode a fallback that returns completes the
+ * key. Move them to the caller, or set {@code @EnableRetry(order = 0)} or
+ * {@code resilience4j.retry.retry-aspect-order=0}. Spring Framework's own {@code @Retryable} needs no setting. A
+ * fallback outside the claim must rethrow {@link RetryLaterException}, because the method has not run.
  */
 @Documented
 @Target(ElementType.METHOD)
@@ -28,7 +55,12 @@ public @interface Idempotent {
     /** The dedup topic, which sets how long keys are kept. It is independent of the broker's topic. */
     String topic();
 
-    /** A SpEL expression over the parameters. It must return a string, integer, UUID, enum or UTF-8 bytes. */
+    /**
+     * A SpEL expression over the parameters. It must return a string, integer, UUID, enum or UTF-8 bytes.
+     *
+     * <p>In a composite key such as {@code #a + ':' + #b}, a null part rejects the message, because unrelated messages
+     * would otherwise share a key.
+     */
     String key();
 
     /**
@@ -37,22 +69,43 @@ public @interface Idempotent {
      */
     String condition() default "";
 
-    /** Each group processes a key independently, so give each listener its own. Defaults to {@code dedup.group}. */
+    /**
+     * Each group processes a key independently, so give each listener its own. Defaults to {@code dedup.group}.
+     *
+     * <p>A new group starts without keys, so keep a deployed listener in its group. The starter warns about listeners
+     * that share a topic and group, unless they all set this attribute and use one consumer group or queue.
+     */
     String group() default "";
 
-    /** The home region, which is prepended to the key as {@code region:}. Defaults to {@code dedup.region}. */
+    /**
+     * The home region, which is prepended to the key as {@code region:}. Defaults to {@code dedup.region}.
+     *
+     * <p>If neither is set and the topic has no region, a key without a prefix waits, and the starter logs the fix. A
+     * forgotten setting thus dead-letters nothing. Once the method has seen a valid prefix, such a key is rejected.
+     */
     String region() default "";
 
-    /** A SpEL expression for the payload. A duplicate with another payload is rejected. */
+    /**
+     * A SpEL expression for the payload. A duplicate with another payload is rejected.
+     *
+     * <p>The fingerprint is a hash of the value's JSON. After you add a field to its class, the redelivery of an
+     * earlier message therefore has another fingerprint, and is rejected.
+     */
     String fingerprint() default "";
 
     /**
      * A SpEL expression for the message's creation time, as an instant, a date or epoch milliseconds. A message older
      * than the topic's window is rejected.
+     *
+     * <p>Take it from the payload, because a retry topic can give a record a new timestamp.
      */
     String sentAt() default "";
 
-    /** How long a crashed consumer blocks the key, such as {@code 10s}. Defaults to the topic's lease. */
+    /**
+     * How long a crashed consumer blocks the key, such as {@code 10s}. Defaults to the topic's lease.
+     *
+     * <p>Transactional mode has no lease.
+     */
     String lease() default "";
 
     /** Where the key is recorded, which determines whether the effect happens at least once or exactly once. */
@@ -61,6 +114,28 @@ public @interface Idempotent {
     /**
      * Treats each {@code List} parameter as one element per message. Expressions see a single element under the
      * parameter's name, as in {@code #orders.id}, and the method receives only the new messages.
+     *
+     * <p>The method must return {@code void}. Up to 1,000 messages share one request. A message that waits delays those
+     * behind it.
+     *
+     * <p>An exception fails every message that the method received, and uses an attempt of each, so limit retries in
+     * the container and not with {@code max_attempts}. Throw {@link dedup.client.NoEffectException} only if no message
+     * had an effect. On Kafka, {@code BatchListenerFailedException} names the failed message: the earlier ones count as
+     * finished, so wait for any parallel work before you throw it, and the later ones count as failed. A
+     * {@code NoEffectException} as its cause applies to the named message alone.
+     *
+     * <p>Kafka's indexes and RabbitMQ's {@code multiple} flag refer to the list that the method received. In
+     * transactional and inbox mode, a nack rolls back the whole call, and the starter calls the method again without
+     * the nacked messages.
+     *
+     * <p>A rejected message is dead-lettered alone. It may fail its whole batch if a Kafka container has an error
+     * handler other than {@code DefaultErrorHandler}, if neither {@code @KafkaListener} nor {@code @RabbitListener}
+     * created the container, if a RabbitMQ listener acknowledges manually and calls an annotated service, or if the
+     * producer packed the messages into one RabbitMQ delivery.
+     *
+     * <p>Annotate a batch listener itself. If it loops over an annotated service instead, a rejection ends the loop,
+     * and the starter calls the listener again for each message separately. A listener that catches the rejection must
+     * continue its loop, because returning acknowledges the whole batch.
      */
     boolean batch() default false;
 
@@ -74,23 +149,75 @@ public @interface Idempotent {
      * Whether the return value is stored for duplicates. If false, a duplicate returns null, zero, false or an empty
      * {@code Optional}, in a completed future if the method returns one. It does so even if a value was stored earlier.
      * A listener sends no reply to a duplicate.
+     *
+     * <p>Strings and byte arrays are stored as they are, and other values as JSON, which Jackson 2 must be able to read
+     * back as the declared type. A field without a getter is empty in a duplicate's value. If the value cannot be
+     * restored, as with a {@code ResponseEntity} or a JPA entity with a back reference, a duplicate gets
+     * {@link MessageRejectedException.Reason#RESULT_UNAVAILABLE}. To replay HTTP responses, use the servlet filter.
+     *
+     * <p>A listener that replies, as with {@code @SendTo}, sends the stored reply again for each duplicate, because a
+     * crash may have lost the first. If the reply cannot be restored, the duplicate is acknowledged without one, or
+     * rejected if the return type is primitive. In Spring Cloud Stream and Spring Integration, a null result ends the
+     * flow.
+     *
+     * <p>A key must not complete while its work is running, so the call waits for a returned {@code CompletableFuture},
+     * and for up to 30 seconds for a {@code Thread} or {@code Process}. A lazy return type such as {@code Stream} fails
+     * at startup. If a broad type such as {@code Object} hides a lazy value, the call throws and its outcome is
+     * unknown. In a transactional method or on a listener's thread, the key completes instead.
      */
     boolean storeResult() default true;
 
-    /** Where the key is recorded. */
+    /**
+     * Where the key is recorded.
+     *
+     * <p>In transactional and inbox mode, every exception rolls back the key and the writes, even a checked one. If
+     * {@code noRollbackFor} names the exception, both commit, and a redelivery is a duplicate without a stored value.
+     * That does not apply to {@link dedup.client.FailedForGoodException} or to batches. After
+     * {@code setRollbackOnly()}, the key is not done, but the call returns, so a container acknowledges the message.
+     * Throw an exception to get a redelivery.
+     */
     enum Mode {
-        /** Through the service, after the method and its transaction finish. The effect happens at least once. */
+        /**
+         * Through the service, after the method and its transaction finish. The effect happens at least once.
+         *
+         * <p>A rollback of the caller's transaction counts as a failure, even if the method wrote nothing. With
+         * {@code @Transactional(propagation = NOT_SUPPORTED)}, the key completes as soon as the method returns. An
+         * exception is a failure even if Spring commits the writes so far, as it does for a checked exception, so set
+         * {@code rollbackFor}. Let database errors propagate: after a deadlock that your code catches, Spring can
+         * report a commit although the writes are lost.
+         *
+         * <p>If the container uses a Kafka transaction, the key completes after that commits. An exception from an
+         * {@code afterCommit} callback leaves the key complete, unless it is a {@link RetryLaterException} or the
+         * method's transaction also commits Kafka or JMS messages.
+         */
         CLAIM,
 
         /**
          * In the method's own transaction, which must be on the key's home database. Effects in that database happen
          * exactly once.
+         *
+         * <p>The starter uses {@code dedup.url} only to create and check topics. The service must still run, because it
+         * removes expired keys.
          */
         TRANSACTIONAL,
 
         /**
          * Through the service, and in the table {@code dedup_inbox} in the method's own transaction, on MySQL or any
          * Postgres. Effects in that database happen exactly once.
+         *
+         * <p>The starter opens a transaction or joins the caller's, so {@code @Transactional} is needed only to choose
+         * the manager or the isolation level. The transaction must be writable, with the propagation {@code REQUIRED}
+         * or {@code MANDATORY}. {@code REQUIRES_NEW} is allowed except on a listener or a batch method, and occupies a
+         * connection while the call waits. A call after a commit gets a new transaction, and thus a second connection.
+         *
+         * <p>Each try of a retry annotation has its own transaction, and any returned value commits the key. A fallback
+         * runs outside the transaction and does not complete the key, so let it call another annotated method: one with
+         * the same group, on the same thread, for the same work, or one with its own group for other work.
+         *
+         * <p>Choose the tenant or data source before the call, because the starter inserts the key before the method
+         * starts. The startup check and pruning reach only the default database of a routing data source. To have
+         * another one pruned, give it its own transaction manager. In an unchecked database, the first message creates
+         * the table's identity row, so a nested {@code REQUIRES_NEW} inbox call waits for it until the lock times out.
          */
         INBOX
     }

@@ -19,7 +19,11 @@ public final class MessageRejectedException extends RuntimeException {
         EXHAUSTED,
         /** The method threw {@link dedup.client.FailedForGoodException}, in this call or an earlier one. */
         FAILED,
-        /** The key was processed, but its return value was not stored or cannot be read. */
+        /**
+         * The key was processed, but its return value was not stored or cannot be read.
+         *
+         * <p>The method does not run again. Dead-letter the message, because the caller's later steps may not have run.
+         */
         RESULT_UNAVAILABLE
     }
 

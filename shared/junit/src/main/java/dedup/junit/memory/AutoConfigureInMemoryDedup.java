@@ -17,6 +17,13 @@ import org.springframework.test.context.junit.jupiter.SpringExtension;
  *
  * <p>Each test starts without keys, with the real time, and with the topics that were declared before it. Annotated
  * classes can share a cached context, so they never run in parallel with each other.
+ *
+ * <p>An unsupported call fails its test, even if a listener makes it or the application catches its exception.
+ *
+ * <p>In a {@code @Transactional} test, a key stays claimed until the rollback. A repeated method call is skipped, but a
+ * repeated MockMvc request gets 409, so leave out {@code @Transactional} to test a replay or a window. With MockMvc,
+ * use {@code queryParam}, or {@code param} with a form's content type. Otherwise the parameter is in neither the query
+ * nor the body, and a request with another value gets a replay instead of 422.
  */
 @Documented
 @Inherited

@@ -21,6 +21,9 @@ import org.springframework.util.Assert;
 /**
  * Creates the declared topics and reports missing ones, before listeners and the web server start. It runs on its own
  * thread, because the application must be able to start during an outage. Only an invalid declaration fails startup.
+ *
+ * <p>Startup waits for up to {@code dedup.timeout} if topics are declared. The topic of a lazy bean is checked at its
+ * first call.
  */
 public final class TopicSetup implements SmartLifecycle, AopInfrastructureBean {
     private static final Log LOG = LogFactory.getLog(Idempotent.class);
