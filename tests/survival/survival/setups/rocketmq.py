@@ -14,7 +14,7 @@ SOURCE = ROOT / "tests/survival/apps/rocketmq/Billing.java"
 
 class PlainRocketMq(Application):
     name = "java-rocketmq"
-    title = "[RocketMQ in plain Java](../guides/brokers.md#rocketmq)"
+    title = "[RocketMQ in plain Java](../guides/rocketmq.md#use-plain-java)"
     build = ". tests/support/java.sh; build_java"
     runs_unprotected = False
 

@@ -120,7 +120,7 @@ class StreamOnKafka(Kafka):
 
 class Rabbit(Listener):
     name = "spring-rabbitmq"
-    title = f"[Spring `@RabbitListener`]({GUIDE})"
+    title = f"[Spring `@RabbitListener`]({GUIDE}#use-rabbitmq)"
     profile = "rabbitmq"
     libraries: ClassVar[Sequence[str]] = ("rabbitmq",)
 
@@ -149,7 +149,7 @@ class StreamOnRabbit(Rabbit):
 
 class RocketMq(Listener):
     name = "spring-rocketmq"
-    title = f"[Spring `@RocketMQMessageListener`]({GUIDE})"
+    title = "[Spring `@RocketMQMessageListener`](../guides/rocketmq.md)"
     profile = "rocketmq"
     libraries = ("rocketmq",)
 

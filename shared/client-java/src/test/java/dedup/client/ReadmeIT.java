@@ -51,7 +51,7 @@ public class ReadmeIT {
             return tell("again in " + delay.toMillis());
         }
 
-        String reject(Message message) {
+        String reject(Message message, String reason) {
             return tell("reject");
         }
 
@@ -64,6 +64,7 @@ public class ReadmeIT {
     @BeforeAll
     static void createTopic() {
         LiveIT.client().createTopic("charges", Map.of("window_ms", 600_000, "on_failure", "hold"));
+        LiveIT.client().createTopic("pinned-payments", Map.of("window_ms", 600_000, "pinned_region", "eu", "on_failure", "hold"));
     }
 
     private String charge(Message message) {
@@ -93,17 +94,26 @@ public class ReadmeIT {
         Message one = new Message(Question.newRequestId());
         queue.messages.addAll(List.of(one, one, new Message("\0")));
         for (Message message : queue) {
-            String key = MessageKey.of("eu", message.id());
-            Processed<String> result = client.processOnce("charges", key, work -> charge(message));
+            Claim claim = Claim.of(message.id()).group("billing");
+            Processed<String> result = client.processOnce("pinned-payments", claim, work -> charge(message));
             String action = switch (result.advice()) {
                 case ACK -> queue.ack(message);
                 case HOLD -> queue.requeue(message, result.retryAfter());
-                case DEAD_LETTER -> queue.reject(message);
+                case DEAD_LETTER -> queue.reject(message, result.toString());
                 case STOP -> throw new IllegalStateException(result.toString()); // a bug or a configuration error
             };
             assertEquals(log.get(log.size() - 1), action);
         }
         assertEquals(List.of("charged", "again in 1000", "ack", "reject", "ack"), log);
+    }
+
+    @Test
+    public void testAKeyWithoutAPrefixIsRejectedWithItsCause() {
+        Processed<Boolean> result = client.processOnce("charges", "order-1", work -> log.add("charged"));
+
+        assertEquals(Advice.DEAD_LETTER, result.advice());
+        assertTrue(result.toString().contains("pinned_region"), result::toString);
+        assertEquals(List.of(), log);
     }
 
     @Test
@@ -154,7 +164,9 @@ public class ReadmeIT {
         for (String line : Files.readAllLines(Path.of("README.md"))) {
             boolean fence = line.startsWith("```");
             example = fence ? line.equals("```java") : example;
-            if (example && !fence && !line.contains("DedupClient.of(")) assertTrue(here.contains(line.strip()));
+            // The other tests have a topic "payments" with another policy.
+            String expected = line.strip().replace("\"payments\"", "\"pinned-payments\"");
+            if (example && !fence && !line.contains("DedupClient.of(")) assertTrue(here.contains(expected), line);
         }
     }
 }

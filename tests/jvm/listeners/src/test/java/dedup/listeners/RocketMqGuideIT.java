@@ -3,99 +3,102 @@ package dedup.listeners;
 import static org.assertj.core.api.Assertions.assertThat;
 
 import dedup.spring.IdempotencyObserver.Outcome;
-import java.io.ByteArrayOutputStream;
+import dedup.spring.RetryLaterException;
 import java.io.IOException;
-import java.io.StringReader;
-import java.net.URL;
 import java.net.URLClassLoader;
-import java.nio.file.Files;
 import java.nio.file.Path;
-import java.util.ArrayList;
 import java.util.List;
-import java.util.Properties;
+import java.util.Map;
 import java.util.regex.Matcher;
-import java.util.regex.Pattern;
-import javax.tools.ToolProvider;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
-import org.springframework.boot.autoconfigure.AutoConfigurationPackage;
 
-/** Compiles the guide's RocketMQ and MyBatis example, and runs it with the guide's properties. */
-class RocketMqGuideIT extends ApplicationTest {
-    private static final Path GUIDE = Path.of("../../../../docs/guides/spring-boot.md");
-    private static final Pattern TYPE_NAME = Pattern.compile("public (?:class|interface|record) (\\w+)");
+/** Runs the examples of docs/guides/rocketmq.md on RocketMQ and MySQL. */
+class RocketMqGuideIT extends GuideTest {
+    private final InboxDatabase mysql = new InboxDatabase("MYSQL", name);
+    private final Broker broker = new RocketMqBroker(name);
 
-    @Test
-    void aDepositThatIsSentTwiceIsCreditedOnce(@TempDir Path classes) throws Exception {
-        compileExample(classes);
-        try (InboxDatabase mysql = new InboxDatabase("MYSQL", name);
-                Broker broker = new RocketMqBroker(name);
-                var loader = new URLClassLoader(
-                        new URL[] {classes.toUri().toURL()}, getClass().getClassLoader())) {
-            mysql.createInbox();
-            mysql.jdbc.execute("CREATE TABLE accounts (id VARCHAR(64) PRIMARY KEY, balance BIGINT NOT NULL)");
-            mysql.jdbc.execute("INSERT INTO accounts VALUES ('account-1', 0)");
-            String deposit = blocks("json").get(0);
-            broker.send(deposit, deposit);
-            configure(mysql);
+    @TempDir
+    Path classes;
 
-            startExample(loader);
+    private String example;
+    private URLClassLoader loader;
 
-            eventually(() -> assertThat(events.count(Outcome.DUPLICATE)).isEqualTo(1));
-            assertThat(mysql.jdbc.queryForObject("SELECT balance FROM accounts", Long.class))
-                    .isEqualTo(100);
-            stopApplications();
-        }
-    }
-
-    private void compileExample(Path directory) throws IOException {
-        List<String> arguments = new ArrayList<>(List.of("-parameters", "-proc:none", "-d", directory.toString()));
-        for (String source : blocks("java")) {
-            Matcher type = TYPE_NAME.matcher(source);
-            assertThat(type.find()).as(source).isTrue();
-            arguments.add(Files.writeString(directory.resolve(type.group(1) + ".java"), source)
-                    .toString());
-        }
-        var errors = new ByteArrayOutputStream();
-        int status = ToolProvider.getSystemJavaCompiler().run(null, null, errors, arguments.toArray(String[]::new));
-        assertThat(status).as(errors::toString).isZero();
-    }
-
-    /** Replaces only the addresses and logins. */
-    private void configure(InboxDatabase mysql) throws IOException {
-        Properties guide = new Properties();
-        guide.load(new StringReader(blocks("properties").get(0)));
-        properties.remove("dedup.region");
+    @BeforeEach
+    void readGuide() throws IOException {
+        example = section("rocketmq.md", "Charge a payment once");
         properties.putAll(mysql.properties);
         properties.put("rocketmq.name-server", Servers.variable("ROCKETMQ_NAME_SERVER"));
-        assertThat(guide).containsKeys("dedup.url", "rocketmq.name-server", "spring.datasource.url");
-        guide.stringPropertyNames().forEach(key -> properties.putIfAbsent(key, guide.get(key)));
+        configure(example, "rocketmq.name-server", "spring.datasource.url");
     }
 
-    private void startExample(ClassLoader loader) throws ClassNotFoundException {
-        ClassLoader previous = Thread.currentThread().getContextClassLoader();
-        Thread.currentThread().setContextClassLoader(loader);
-        try {
-            Class<?> listener = loader.loadClass("com.example.DepositListener");
-            startApplication(JDBC + "|Mybatis|RocketMQ", ExamplePackage.class, listener);
-        } finally {
-            Thread.currentThread().setContextClassLoader(previous);
-        }
+    @AfterEach
+    void close() throws IOException {
+        stopApplications();
+        if (loader != null) loader.close();
+        mysql.close();
     }
 
-    /** Gives the topics and the consumer group this test's name, because other tests share the servers. */
-    private List<String> blocks(String language) throws IOException {
-        String section = Files.readString(GUIDE)
-                .split("\n## Use RocketMQ and MyBatis\n")[1]
-                .split("\n## ")[0];
-        return Pattern.compile("(?s)```" + language + "\n(.*?)```")
-                .matcher(section.replaceAll("\\b(deposits|account-service|ledger)\\b", name))
-                .results()
-                .map(block -> block.group(1))
-                .toList();
+    @Test
+    void aPaymentThatIsSentTwiceIsChargedOnce() throws Exception {
+        declareTopic(example);
+        createCharges();
+        broker.send(payment(example), payment(example));
+
+        start(blocks(example, "java"));
+
+        assertChargedOnce();
     }
 
-    /** MyBatis looks for mappers in the application's package. */
-    @AutoConfigurationPackage(basePackages = "com.example")
-    static class ExamplePackage {}
+    @Test
+    void aFailedPaymentIsHeldUntilAnOperatorResolvesIt() throws Exception {
+        declareTopic(example);
+        broker.send(payment(example));
+
+        // The insert fails, because its table is missing.
+        start(blocks(example, "java"));
+
+        events.await(RetryLaterException.Reason.IN_DOUBT, 1);
+        assertThat(events.count(Outcome.FAILED)).isEqualTo(1);
+        createCharges();
+        operate("resolve", Map.of("key", "rocketmq-payment-1", "group", "billing", "as", "retry"));
+        broker.send(payment(example));
+        assertChargedOnce();
+    }
+
+    @Test
+    void inInboxModeAPaymentThatIsSentTwiceIsRecordedOnce() throws Exception {
+        String variant = section("rocketmq.md", "Update only your database");
+        String method = Matcher.quoteReplacement(blocks(variant, "java").get(0) + "}");
+        declareTopic(variant);
+        createCharges();
+        mysql.createInbox();
+        broker.send(payment(example), payment(example));
+
+        start(blocks(example, "java").stream()
+                .map(source -> source.replaceFirst("(?s)@Override.*", method))
+                .toList());
+
+        assertChargedOnce();
+        assertThat(mysql.inboxRows()).isPositive();
+    }
+
+    private void createCharges() {
+        mysql.jdbc.execute(blocks(example, "sql").get(0));
+    }
+
+    private void start(List<String> sources) throws IOException, ClassNotFoundException {
+        loader = compile(sources, classes);
+        startExample(loader, JDBC + "|Mybatis|RocketMQ", "com.example.PaymentListener");
+    }
+
+    private void assertChargedOnce() {
+        events.await(Outcome.DUPLICATE, 1);
+        events.await(Outcome.PROCESSED, 1);
+        assertThat(events.count(Outcome.PROCESSED)).isEqualTo(1);
+        assertThat(mysql.jdbc.queryForList("SELECT amount FROM charges", Long.class))
+                .containsExactly(100L);
+    }
 }
