@@ -44,10 +44,16 @@ def queue(kind: str) -> Iterator[Queue]:
 
 
 @pytest.fixture
-def recipe(queue: Queue) -> Iterator[Recipe]:
+def region() -> str | None:
+    """The dedup topic's pinned region."""
+    return "eu"
+
+
+@pytest.fixture
+def recipe(queue: Queue, region: str | None) -> Iterator[Recipe]:
     with (
         work_dir() as directory,
         Observer(os.environ["TEST_DEDUP"]) as observer,
-        closing(Recipe(queue, observer, directory)) as recipe,
+        closing(Recipe(queue, observer, directory, region)) as recipe,
     ):
         yield recipe

@@ -16,11 +16,14 @@ POLL_S = 0.5
 
 
 class Recipe:
-    def __init__(self, queue: Queue, observer: Observer, directory: Path) -> None:
+    def __init__(
+        self, queue: Queue, observer: Observer, directory: Path, region: str | None
+    ) -> None:
         self.queue = queue
         self.observer = observer
         self.consumers: list[Process] = []
         self._directory = directory
+        self._routing = {"pinned_region": region} if region else {}
         self._api = f"{os.environ['TEST_DEDUP']}/v1"
         self._topic = f"{self._api}/topics/{queue.env['TOPIC']}"
         self.set_policy()
@@ -30,8 +33,8 @@ class Recipe:
         return [effect.order for effect in self.observer.effects]
 
     def set_policy(self, **policy: object) -> None:
-        defaults = {"window_ms": 86_400_000, "lease_ms": TIMEOUT_S * 1000, "pinned_region": "eu"}
-        call(self._topic, defaults | policy, "PUT")
+        defaults = {"window_ms": 86_400_000, "lease_ms": TIMEOUT_S * 1000}
+        call(self._topic, defaults | self._routing | policy, "PUT")
 
     def claim(self, order: str, release_kind: str = "no_effect") -> Callable[[], object]:
         """Claims an order as another worker would. Returns a function that releases it."""

@@ -20,8 +20,8 @@ GO = ROOT / "target/recipes/go-consumer"
 TIMEOUT_S = 8
 
 
-def order_json(order: str | None) -> str:
-    return json.dumps({"amount": 100} if order is None else {"id": order, "amount": 100})
+def order_json(order: str | None, amount: int = 100) -> str:
+    return json.dumps({"amount": amount} if order is None else {"id": order, "amount": amount})
 
 
 class Queue(ABC):
@@ -33,7 +33,7 @@ class Queue(ABC):
         return order
 
     @abstractmethod
-    def send(self, *orders: str | None) -> None:
+    def send(self, *orders: str | None, amount: int = 100) -> None:
         """Sends a message for each id. None sends one without an id."""
 
     @abstractmethod
@@ -57,8 +57,9 @@ class BullMq(Queue):
         self._prefix = f"bull:{name}"
         self._sent = 0
 
-    def send(self, *orders: str | None) -> None:
-        command = ["node", str(NODE / "bullmq-send.js"), *map(order_json, orders)]
+    def send(self, *orders: str | None, amount: int = 100) -> None:
+        jobs = [order_json(order, amount) for order in orders]
+        command = ["node", str(NODE / "bullmq-send.js"), *jobs]
         Process(command, self._redis.directory / "send.log", NODE_ENV | self.env).run()
         self._sent += len(orders)
 
@@ -107,9 +108,9 @@ class Sqs(Queue):
     def limit_receives(self, count: int) -> None:
         self._queue.redrive_to(self._dead, count)
 
-    def send(self, *orders: str | None, group: str = "default") -> None:
+    def send(self, *orders: str | None, group: str = "default", amount: int = 100) -> None:
         for order in orders:
-            self._queue.send(order_json(order), group)
+            self._queue.send(order_json(order, amount), group)
 
     def pending(self) -> int:
         # moto counts each state separately, and can miss a message whose timeout or delay ends.
@@ -145,9 +146,9 @@ class KafkaTopic(Queue):
     def close(self) -> None:
         self._reader.close()
 
-    def send(self, *orders: str | None) -> None:
+    def send(self, *orders: str | None, amount: int = 100) -> None:
         for order in orders:
-            self.produce(b"customer", order_json(order))
+            self.produce(b"customer", order_json(order, amount))
         self.flush()
 
     def produce(

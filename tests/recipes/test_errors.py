@@ -35,6 +35,30 @@ def test_failures_are_retried_and_then_dead_lettered(recipe: Recipe, queue: Queu
     assert (sorted(recipe.charged), queue.dead()) == (["flaky", "good"], 4)
 
 
+def test_another_event_with_a_known_id_is_dead_lettered_and_not_skipped(
+    recipe: Recipe, queue: Queue
+) -> None:
+    if isinstance(queue, Sqs):
+        queue.limit_receives(1)
+    queue.send("a")
+    recipe.start()
+    recipe.drain()
+    queue.send("a", amount=250)
+    recipe.drain()
+    assert (recipe.charged, queue.dead()) == (["a"], 1)
+
+
+@pytest.mark.parametrize("region", [None])
+def test_a_missing_region_prefix_is_logged_with_its_fix(recipe: Recipe, queue: Queue) -> None:
+    if isinstance(queue, Sqs):
+        queue.limit_receives(1)
+    queue.send("a")
+    consumer = recipe.start()
+    recipe.drain()
+    assert (recipe.charged, queue.dead()) == ([], 1)
+    assert "pinned_region" in consumer.output()
+
+
 def test_with_on_failure_hold_only_a_rate_limited_charge_is_retried(
     recipe: Recipe, queue: Queue
 ) -> None:

@@ -19,11 +19,13 @@ process.exit();
 """
 
 
-def invoke(recipe: Recipe, *orders: str, arn: str = "orders", left_ms: int = 120_000) -> Process:
+def invoke(
+    recipe: Recipe, *orders: str, arn: str = "orders", left_ms: int = 120_000, amount: int = 100
+) -> Process:
     records = [
         {
             "messageId": order,
-            "body": order_json(order),
+            "body": order_json(order, amount),
             "attributes": {"MessageGroupId": "other" if order == "other" else "default"},
             "eventSourceARN": arn,
         }
@@ -47,6 +49,27 @@ def test_only_finished_messages_are_deleted(recipe: Recipe) -> None:
     assert failures(invoke(recipe, "a", "held", "c", "other", arn="orders.fifo")) == ["held", "c"]
     assert failures(invoke(recipe, "c", left_ms=3000)) == ["c"]
     assert recipe.charged == ["a", "b", "other"]
+
+
+def test_another_event_with_a_known_id_is_not_deleted(recipe: Recipe) -> None:
+    assert failures(invoke(recipe, "a")) == []
+    assert failures(invoke(recipe, "a", amount=250)) == ["a"]
+
+
+def test_a_timeout_that_fits_the_default_visibility_timeout_is_reported(recipe: Recipe) -> None:
+    invocation = invoke(recipe, "a", left_ms=30_000)
+    assert (failures(invocation), recipe.charged) == (["a"], [])
+    assert "raise the function's timeout" in invocation.output()
+
+
+def test_a_message_that_reappears_during_its_work_is_charged_once(recipe: Recipe) -> None:
+    """This can happen if the visibility timeout is no longer than the function's timeout."""
+    work = recipe.observer.block("before_effect")
+    first = invoke(recipe, "a")
+    recipe.wait_for(work.reached.is_set)
+    assert failures(invoke(recipe, "a")) == ["a"]
+    work.opened.set()
+    assert (failures(first), failures(invoke(recipe, "a")), recipe.charged) == ([], [], ["a"])
 
 
 @pytest.mark.parametrize("state", ["done", "in_doubt"])

@@ -67,6 +67,7 @@ func sentAt(record *kgo.Record) time.Time {
 func isSentAt(header kgo.RecordHeader) bool { return header.Key == "sent-at" }
 
 func (c *consumer) deadLetter(ctx context.Context, record *kgo.Record, reason error) error {
+	log.Printf("partition %d dead-letters offset %d: %v", record.Partition, record.Offset, reason)
 	headers := append(slices.DeleteFunc(slices.Clone(record.Headers), isSentAt),
 		kgo.RecordHeader{Key: "sent-at", Value: strconv.AppendInt(nil, sentAt(record).UnixMilli(), 10)},
 		kgo.RecordHeader{Key: "error", Value: []byte(reason.Error())})

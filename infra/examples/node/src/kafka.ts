@@ -26,6 +26,7 @@ const key = (message: KafkaMessage) => ({
 const handle = (message: KafkaMessage, work: Work) => charge(parseOrder(message.value?.toString()), work.signal);
 
 async function deadLetter(message: KafkaMessage, error: unknown): Promise<void> {
+  console.error('offset', message.offset, 'is dead-lettered:', String(error));
   const headers = { ...message.headers, 'sent-at': String(sentAt(message)), error: String(error) };
   await producer.send({ topic: `${topic}.dead`, messages: [{ key: message.key, value: message.value, headers }] });
 }
@@ -95,6 +96,9 @@ function fail(error: unknown): void {
 }
 
 consumer.on(consumer.events.CRASH, ({ payload }) => {
+  if (payload.error.message.includes('compression not implemented')) {
+    console.error('kafkajs has only GZIP built in; register a package for this codec in its CompressionCodecs');
+  }
   if (!payload.restart) fail(payload.error);
 });
 const starting = startConsumer();

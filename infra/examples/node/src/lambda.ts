@@ -1,6 +1,6 @@
 // An AWS Lambda function for an SQS queue that skips duplicate orders. See docs/guides/brokers.md.
 import type { Context, SQSBatchResponse, SQSEvent, SQSRecord } from 'aws-lambda';
-import { Client, type FailedDelivery, followAdvice } from 'dedup-client';
+import { Client, type FailedDelivery, fingerprint, followAdvice } from 'dedup-client';
 import { charge, parseOrder } from './orders.js';
 
 const topic = process.env.TOPIC ?? 'orders';
@@ -10,9 +10,13 @@ const DEADLINE_MS = 10_000;
 const RESERVE_MS = WORK_MS + 3 * DEADLINE_MS;
 
 async function processOrder(dedup: Client, record: SQSRecord, context: Context): Promise<void> {
-  if (context.getRemainingTimeInMillis() < RESERVE_MS) throw new Error("too close to the function's timeout");
+  if (context.getRemainingTimeInMillis() < RESERVE_MS) {
+    const fix = "raise the function's timeout, and the queue's visibility timeout with it";
+    throw new Error(`less than ${String(RESERVE_MS)} ms are left for this message; ${fix}`);
+  }
   const order = parseOrder(record.body);
-  const key = { key: order.id, sentAt: record.attributes.SentTimestamp };
+  // With the fingerprint, another event with the same id is rejected instead of skipped.
+  const key = { key: order.id, fingerprint: fingerprint(record.body), sentAt: record.attributes.SentTimestamp };
   // A function cannot wait for long, so a blocked message returns to the queue.
   const options = { group: 'billing', whenBlocked: 'throw', signal: AbortSignal.timeout(WORK_MS) } as const;
   await dedup.processOnce(topic, key, (work) => charge(order, work.signal), options);

@@ -2,6 +2,7 @@
 import { NoEffect, PermanentFailure } from 'dedup-client';
 
 export interface Order {
+  /** The id of this event, such as `order-1/placed`. The order's own id would make its later events duplicates. */
   id?: string;
   amount: number;
 }

@@ -1,6 +1,6 @@
 // An Amazon SQS consumer that skips duplicate orders. See docs/guides/brokers.md.
 import { type Message, SQS } from '@aws-sdk/client-sqs';
-import { Client, DedupError, type FailedDelivery, followAdvice, type Work } from 'dedup-client';
+import { Client, DedupError, type FailedDelivery, fingerprint, followAdvice, type Work } from 'dedup-client';
 import { charge, parseOrder } from './orders.js';
 
 const POLLERS = 4;
@@ -19,7 +19,8 @@ const inFlight = new Set<Promise<void>>();
 
 async function processOrder(message: Message, freePoller: () => void): Promise<void> {
   const order = parseOrder(message.Body);
-  const key = { key: order.id, sentAt: message.Attributes?.SentTimestamp };
+  // With the fingerprint, another event with the same id is rejected instead of skipped.
+  const key = { key: order.id, fingerprint: fingerprint(message.Body ?? ''), sentAt: message.Attributes?.SentTimestamp };
   const handler = (work: Work) => charge(order, work.signal);
   try {
     await dedup.processOnce(topic, key, handler, { group: 'billing', whenBlocked: 'throw' });

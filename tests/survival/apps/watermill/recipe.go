@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"log"
 	"time"
 
 	"dedup.invalid/dedup"
@@ -13,10 +14,12 @@ import (
 )
 
 func chargeOnce(msg *message.Message) ([]*message.Message, error) {
-	result, err := dedup.ProcessOnce(msg.Context(), client, topic, dedup.Key{ID: msg.UUID},
+	key := dedup.Key{ID: msg.UUID, Fingerprint: dedup.Fingerprint(msg.Payload)}
+	result, err := dedup.ProcessOnce(msg.Context(), client, topic, key,
 		func(ctx context.Context, _ dedup.Work) ([]*message.Message, error) { return charge(ctx, msg) },
 		dedup.WhenBlocked(dedup.WaitUnlessInDoubt), dedup.WithCodec(encode, decode))
 	if err != nil {
+		log.Printf("message %s: %v", msg.UUID, err) // the poison queue logs nothing
 		return nil, err
 	}
 	return result.Value()
