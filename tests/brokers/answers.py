@@ -145,7 +145,7 @@ class EveryAnswer(Way):
             self.charges.kill_home()
 
     def operate(self, call: str, **what: str) -> None:
-        self.request("POST", f"topics/{self.topic}/{call}", json={**what, "reason": "test"})
+        self.request("POST", f"topics/{self.topic}/{call}", json={**what, "group": "billing", "reason": "test"})
 
     def request(self, method: str, path: str, **options: Any) -> Any:
         return httpx.request(method, f"{self.services[0]}/v1/{path}", timeout=TIMEOUT_S, **options).raise_for_status().json()

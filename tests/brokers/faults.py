@@ -195,7 +195,7 @@ def sigterm_finishes_running_work_and_starts_no_other(case):
     end_of(lambda life: consume(life, terminate))
     [charged] = case.charges.books().effects
     with Client(case.service) as client:
-        assert client.lookup("orders", charged)["home"]["state"] == "done"
+        assert client.lookup("payments", charged, group="billing")["home"]["state"] == "done"
     with running(consume):
         case.expect_charges(*orders)
 

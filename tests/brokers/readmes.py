@@ -1,4 +1,4 @@
-"""Runs the commands in the examples' READMEs and checks their output.
+"""Runs the commands in the examples' READMEs and in the brokers' guides, and checks their output.
 
 Each example gets a temporary `dedup start`.
 
@@ -20,7 +20,9 @@ from pathlib import Path
 from testkit import DEDUP_BIN
 from testkit.brokers import private
 
-EXAMPLES = Path(__file__).parents[2] / "infra" / "examples"
+ROOT = Path(__file__).parents[2]
+EXAMPLES = ROOT / "infra" / "examples"
+GUIDES = {"kafka": ROOT / "docs/guides/kafka.md", "nats": ROOT / "docs/guides/brokers.md"}
 BROKERS = {"rabbitmq": ["rabbitmq"], "nats": ["nats"], "kafka": ["kafka"], "saga": ["rabbitmq", "nats"]}
 ADDRESSES = {"rabbitmq": "amqp://guest:guest@localhost", "nats": "nats://localhost:4223", "kafka": "localhost:9092"}
 # When a reader would press Ctrl-C.
@@ -43,9 +45,9 @@ def dedup_start() -> Iterator[dict[str, str]]:
                 process.communicate()
 
 
-def follow(example: str, replacements: dict[str, str]) -> None:
-    text = (EXAMPLES / example / "README.md").read_text()
-    blocks = re.findall(r"^```sh\n(.*?)^```$(?:\n```\n(.*?)^```$)?", text, re.S | re.M)
+def follow(example: str, page: Path, directory: Path, replacements: dict[str, str]) -> None:
+    text = page.read_text()
+    blocks = re.findall(r"^```(?:ba)?sh\n(.*?)^```$(?:\n```\n(.*?)^```$)?", text, re.S | re.M)
     commands = "".join(block for block, _ in blocks)
     promised = [line for _, output in blocks for line in output.splitlines()]
     # The packages are here already, and the brokers run.
@@ -53,17 +55,18 @@ def follow(example: str, replacements: dict[str, str]) -> None:
     commands = re.sub(r"^(.*\\\n)*.*\.log 2>&1 &\n", "", commands, flags=re.M)
     for documented, actual in replacements.items():
         commands = commands.replace(documented, actual)
-    commands = commands.replace("python consumer", f"timeout -s INT {CONSUMES_S.get(example, 0)} python consumer")
+    commands = re.sub(r"^(?=python \S*consumer)", f"timeout -s INT {CONSUMES_S.get(example, 0)} ", commands, flags=re.M)
     with tempfile.TemporaryFile("w+") as out:
-        path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
+        path = f"{Path(sys.executable).parent}:{DEDUP_BIN.parent}:{os.environ['PATH']}"
+        env = {**os.environ, "PATH": path, "DEDUP_URL": f"http://{replacements['localhost:8080']}"}
         command = ["timeout", "200", "bash", "-c", commands]
-        subprocess.run(command, cwd=EXAMPLES / example, stdout=out, stderr=out, env={**os.environ, "PATH": path}, check=False)
+        subprocess.run(command, cwd=directory, stdout=out, stderr=out, env=env, check=False)
         out.seek(0)
         said = out.read()
     lines = [line.strip() for line in said.splitlines()]
     if not promised or any(lines.count(line) != 1 for line in promised):
-        sys.exit(f"{example}: its README promises something else:\n{said}")
-    print(f"{example}: its README is right", flush=True)
+        sys.exit(f"{page.relative_to(ROOT)} promises something else:\n{said}")
+    print(f"{page.relative_to(ROOT)} is right", flush=True)
 
 
 def main() -> None:
@@ -74,7 +77,9 @@ def main() -> None:
         with ExitStack() as running:
             urls = {ADDRESSES[broker]: running.enter_context(private(broker)) for broker in BROKERS[example]}
             service = running.enter_context(dedup_start())
-            follow(example, urls | service)
+            if example in GUIDES:
+                follow(example, GUIDES[example], ROOT, urls | service)
+            follow(example, EXAMPLES / example / "README.md", EXAMPLES / example, urls | service)
 
 
 if __name__ == "__main__":

@@ -67,7 +67,7 @@ def main() -> None:
     services = sorted((other["url"] for other in regions.values()), key=lambda url: url != regions[region]["url"])
     home = regions[region]["postgres"]
     load = FEW if args.crashes < 100 else MANY
-    create_topic(services, "orders", lease_ms=LEASE_MS, max_attempts=load.tries)
+    create_topic(services, "payments", lease_ms=LEASE_MS, max_attempts=load.tries)
     sys.path.insert(0, str(EXAMPLES / args.broker))
     broker = importlib.import_module(f"on_{args.broker}")
     known = [test.__name__ for test in [*faults.TESTS[args.broker], *WAYS]]

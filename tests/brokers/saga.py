@@ -221,7 +221,7 @@ def main() -> None:
     regions = {region["name"]: region for region in json.loads(args.demo.read_text())["regions"]}
     with Client(regions["eu"]["url"]) as client:
         for service in ("orders", "payments", "stock"):
-            client.put_topic(service, {"window_ms": 86_400_000})
+            client.put_topic(f"saga-{service}", {"window_ms": 86_400_000})
     with private("rabbitmq") as rabbitmq, private("nats") as nats:
         saga = Saga(regions, rabbitmq, nats)
         saga.early_cancellation()

@@ -1,6 +1,6 @@
 """Takes orders from Kafka and charges each once, whatever its offset is and however often it is read. Three phases: claim, work, complete.
 
-python consumer.py localhost:9092 http://eu.dedup:8080
+python consumer.py localhost:9092 http://localhost:8080
 """
 
 import json
@@ -25,7 +25,7 @@ HELD_MAX = 3
 FAILURES_MAX = 20
 # The header with the message's original time, in Unix milliseconds. Unlike the timestamp, no topic overwrites it.
 SENT_AT = "sent-at"
-SETTINGS = {"group.id": "charge", "enable.auto.commit": False, "auto.offset.reset": "earliest"}
+SETTINGS = {"group.id": "billing", "enable.auto.commit": False, "auto.offset.reset": "earliest"}
 # During an outage, a claim gives up after this long, which leaves time to shut down. The message then waits in the broker.
 DEADLINE_MS = 10_000
 
@@ -40,9 +40,9 @@ def charge(order, fence):
 def in_three_phases(client):
     def handle(body, sent_at):
         order = json.loads(body)
-        # Who reads the topic from its beginning meets orders that the service has forgotten: their age tells them apart.
-        question = Claim(order["id"], fingerprint=sha256(body).hexdigest(), sent_at=sent_at)
-        result = client.process_once("orders", question, lambda work: charge(order, work.grant.fence))
+        # With `sent_at`, a replayed order whose key has expired is rejected instead of being charged again.
+        claim = Claim(order["id"], group="billing", fingerprint=sha256(body).hexdigest(), sent_at=sent_at)
+        result = client.process_once("payments", claim, lambda work: charge(order, work.grant.fence))
         if result.advice is not Advice.ACK:
             logging.warning("%s: %s", order["id"], result)
         return result.advice

@@ -1,6 +1,6 @@
 """Charges each order once, in the order of its partition. A message that must be retried holds up the messages behind it.
 
-python consumer_ordered.py localhost:9092 http://eu.dedup:8080
+python consumer_ordered.py localhost:9092 http://localhost:8080
 """
 
 import json
@@ -24,8 +24,8 @@ def claim(message):
     if common.stopping.is_set():
         # Ends the batch before its next claim. Kafka redelivers what is not committed, and the finished messages are then skipped.
         sys.exit()
-    body = message.value()
-    return Claim(json.loads(body)["id"], fingerprint=sha256(body).hexdigest(), sent_at=max(common.sent_at_ms(message), 0))
+    body, sent_at = message.value(), max(common.sent_at_ms(message), 0)
+    return Claim(json.loads(body)["id"], group="billing", fingerprint=sha256(body).hexdigest(), sent_at=sent_at)
 
 
 def handle(work, message):
@@ -36,7 +36,7 @@ def handle(work, message):
 
 def process(client, producer, messages, failures):
     """Processes the messages of one partition, and returns how many are settled. `failures` counts those of the first message."""
-    results = client.process_batch("orders", messages, handle, key=claim, ordered=True)
+    results = client.process_batch("payments", messages, handle, key=claim, ordered=True)
     for settled, (message, result) in enumerate(zip(messages, results, strict=True)):
         advice = result.advice
         if advice is not Advice.ACK:

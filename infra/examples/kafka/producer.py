@@ -1,6 +1,6 @@
 """Sends an order, and returns once the broker has it. Not sure? Send it again: its id is what counts, not its offset.
 
-python producer.py localhost:9092 eu:order-1 100
+python producer.py localhost:9092 order-1/placed 100
 """
 
 import json

@@ -1,6 +1,6 @@
 """Takes orders from NATS JetStream and charges each once, however often it is delivered. Three phases: claim, work, complete.
 
-python consumer.py nats://localhost http://eu.dedup:8080
+python consumer.py nats://localhost http://localhost:8080
 """
 
 import asyncio
@@ -45,8 +45,8 @@ async def charge(order, fence):
 def in_three_phases(client):
     async def handle(body):
         order = json.loads(body)
-        question = Claim(order["id"], fingerprint=sha256(body).hexdigest())
-        result = await client.process_once("orders", question, lambda work: charge(order, work.grant.fence))
+        claim = Claim(order["id"], group="billing", fingerprint=sha256(body).hexdigest())
+        result = await client.process_once("payments", claim, lambda work: charge(order, work.grant.fence))
         if result.advice is not Advice.ACK:
             logging.warning("%s: %s", order["id"], result)
         return result.advice

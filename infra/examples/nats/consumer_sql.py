@@ -23,11 +23,11 @@ async def charge(connection, order):
 def in_one_transaction(pool):
     async def handle(body):
         order = json.loads(body)
-        question = Check(order["id"], fingerprint=sha256(body).hexdigest())
+        check = Check(order["id"], group="billing", fingerprint=sha256(body).hexdigest())
         effect = database.Effect(charge)
         try:
             async with pool.connection() as connection:
-                decision = await sql.run_once_async(connection, "orders", question, lambda: effect(connection, order))
+                decision = await sql.run_once_async(connection, "payments", check, lambda: effect(connection, order))
         except psycopg.Error as error:
             return await asyncio.to_thread(database.advise, error, pool.conninfo, effect.started)
         return Advice.ACK if isinstance(decision, First) else decision.advice

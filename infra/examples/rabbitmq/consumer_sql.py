@@ -22,11 +22,11 @@ def charge(connection, order):
 def in_one_transaction(pool):
     def handle(body):
         order = json.loads(body)
-        question = Check(order["id"], fingerprint=sha256(body).hexdigest())
+        check = Check(order["id"], group="billing", fingerprint=sha256(body).hexdigest())
         effect = database.Effect(charge)
         try:
             with pool.connection() as connection:
-                decision = sql.run_once(connection, "orders", question, lambda: effect(connection, order))
+                decision = sql.run_once(connection, "payments", check, lambda: effect(connection, order))
         except psycopg.Error as error:
             return database.advise(error, pool.conninfo, effect.started)
         return Advice.ACK if isinstance(decision, First) else decision.advice

@@ -1,6 +1,6 @@
 """Sends an order, and returns once the broker has it. Not sure? Send it again: its id is what counts.
 
-python producer.py amqp://guest:guest@localhost eu:order-1 100
+python producer.py amqp://guest:guest@localhost order-1/placed 100
 """
 
 import json

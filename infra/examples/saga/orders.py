@@ -62,7 +62,7 @@ def main(service, url, home):
             effect = database.Effect(react)
             try:
                 with pool.connection() as db:
-                    decision = sql.run_once(db, service, event["id"], lambda: effect(db, event))
+                    decision = sql.run_once(db, f"saga-{service}", event["id"], lambda: effect(db, event))
             except TooEarlyError:
                 return Advice.HOLD
             except psycopg.Error as error:

@@ -50,7 +50,7 @@ async def main(url, home):
             effect = database.Effect(payments)
             try:
                 async with pool.connection() as db:
-                    decision = await sql.run_once_async(db, "payments", event["id"], lambda: effect(db, event))
+                    decision = await sql.run_once_async(db, "saga-payments", event["id"], lambda: effect(db, event))
             except psycopg.Error as error:
                 return await asyncio.to_thread(database.advise, error, home, effect.started)
             return Advice.ACK if isinstance(decision, First) else decision.advice

@@ -18,7 +18,7 @@ gateway = httpx.Client(timeout=120, trust_env=False)
 async_gateway = httpx.AsyncClient(timeout=120, trust_env=False)
 
 
-def charge(order: dict[str, Any], fence: str) -> None:
+def charge(order: dict[str, Any], fence: str = "") -> None:
     gateway.post(os.environ["PAYMENTS_URL"], json={"id": order["id"]}).raise_for_status()
 
 
@@ -28,7 +28,7 @@ async def charge_async(order: dict[str, Any], fence: str) -> None:
 
 
 def with_own_topic(client: Any) -> type:
-    """The examples name the dedup topic `orders`, which the runs cannot share."""
+    """The examples name the dedup topic `payments`, which the runs cannot share."""
 
     class Renaming(client):  # type: ignore[misc]
         def process_once(self, _: str, *args: Any) -> Any:
@@ -41,8 +41,8 @@ def with_own_topic(client: Any) -> type:
 
 
 def main(module: str, broker: str) -> None:
-    common: Any = importlib.import_module("consumer")
     example: Any = importlib.import_module(module)
+    common: Any = getattr(example, "common", example)
     common.TOPIC = common.QUEUE = common.STREAM = TOPIC
     if hasattr(common, "SETTINGS"):
         common.SETTINGS["group.id"] = TOPIC

@@ -55,6 +55,12 @@ class OrderedKafka(Kafka):
     module = "consumer_ordered"
 
 
+class MinimalKafka(Kafka):
+    name = "python-kafka-minimal"
+    title = "[Python on Kafka, the guide's consumer](../guides/kafka.md#write-the-consumer)"
+    module = "consumer_minimal"
+
+
 class RabbitMq(Example):
     name = "python-rabbitmq"
     title = "[Python on RabbitMQ](../guides/brokers.md#rabbitmq)"
@@ -89,4 +95,4 @@ class Nats(Example):
                 await stream.publish(f"{name}.new", order_json(order))
 
 
-SETUPS: list[type[Application]] = [Kafka, OrderedKafka, RabbitMq, Nats]
+SETUPS: list[type[Application]] = [Kafka, OrderedKafka, MinimalKafka, RabbitMq, Nats]
