@@ -32,9 +32,11 @@ type Config struct {
 	Timeout time.Duration
 	// Deadline limits a request together with its retries. The default is 30 seconds.
 	Deadline time.Duration
-	// Propagate adds the context's trace headers to a request.
+	// Propagate adds the context's trace headers to a request. With OpenTelemetry, let it call
+	// otel.GetTextMapPropagator().Inject(ctx, propagation.HeaderCarrier(header)).
 	Propagate func(context.Context, http.Header)
-	// HTTPClient sends the requests. Redirects are never followed.
+	// HTTPClient sends the requests. Redirects are never followed. For a span per request, give it an
+	// otelhttp transport, because the client does not use [http.DefaultTransport].
 	HTTPClient *http.Client
 	// Logger receives warnings. The default is [slog.Default].
 	Logger *slog.Logger
@@ -103,6 +105,9 @@ func New(config Config) (*Client, error) {
 // Close stops the client's goroutines and makes a last attempt to record the completions that an
 // outage has delayed. It returns an error if any remain. It also ends the waits of [WhenBlocked], but
 // does not wait for running handlers, so let all other calls return before the process exits.
+//
+// AWS Lambda freezes the process between invocations, which stops renewals and delayed completions.
+// Create the client in each invocation there, and close it before you return.
 func (c *Client) Close(ctx context.Context) error {
 	if c.config.HTTPClient == nil {
 		defer c.http.CloseIdleConnections()

@@ -18,6 +18,11 @@ func Permanent(err error) error { return mark(err, true) }
 
 // OutcomeUnknown marks a handler's error as one after which the effect may have happened. The key is
 // not released, so the topic's on_lapse applies. OutcomeUnknown(nil) is nil.
+//
+// The client treats these errors in the same way: context, network and EOF errors, an HTTPStatusCode()
+// of 502 or 504, the usual texts of gRPC and database drivers, and any error after the handler's
+// context has ended. Dial, DNS and certificate errors are ordinary failures, because the request was
+// never sent. No such list is complete, so use on_failure=hold for work that must not repeat.
 func OutcomeUnknown(err error) error { return mark(err, false) }
 
 func mark(err error, permanent bool) error {

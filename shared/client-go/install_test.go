@@ -42,8 +42,8 @@ func read(name string) string { return string(must(os.ReadFile(name))) }
 
 func TestReadmeExamplesRun(t *testing.T) {
 	f := setUp(t, object{"on_failure": "hold"})
-	topics := strings.NewReplacer(`"default"`, strconv.Quote(f.topic), `"card-payments"`, strconv.Quote(f.topic))
-	source := read("testdata/readme.go")
+	topics := strings.NewReplacer(`"default"`, strconv.Quote(f.topic), `"payments"`, strconv.Quote(f.topic))
+	source := topics.Replace(read("testdata/readme.go"))
 	for _, block := range regexp.MustCompile("(?s)```go\n(.*?)```").FindAllStringSubmatch(read("README.md"), -1) {
 		if strings.Contains(block[1], "*message.") {
 			// This module does not depend on Watermill, so the suite survival runs that recipe.

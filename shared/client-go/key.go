@@ -23,6 +23,9 @@ var missingID = regexp.MustCompile(`(?:\b|_)undefined(?:\b|_)|\[object \w+\]|<ni
 	`(?:^|:)(?:(?:[a-z]{1,16}[-_/.])?(?:null|NaN|None|0{8}(?:-0{4}){3}-0{12})|\{\})?$`)
 
 // A Key identifies a message. An unusable key rejects only its own message, with [DeadLetter].
+//
+// An id that looks missing, such as "eu:<nil>" or "order-null", is unusable. But "order-" and "0" are
+// valid, so check for an absent integer id yourself, or all such messages share one key.
 type Key struct {
 	// ID is UTF-8 text. Encode a binary id with [hex.EncodeToString].
 	ID string

@@ -36,6 +36,13 @@ type Outcome[M, T any] struct {
 // The handler runs on the calling goroutine. Its context ends with the cause [ErrLeaseLost], or with
 // ctx unless the call has a waiting policy. Its outcome is recorded even after ctx has ended. A panic
 // counts as a failure and continues. A handler without a result returns struct{}.
+//
+// After an error, the topic's on_failure applies, unless the error is marked with [NoEffect],
+// [Permanent] or [OutcomeUnknown]. Commit any transaction inside the handler. A returned channel,
+// function, iterator or unfinished *exec.Cmd may stand for running work, so the outcome is then
+// unknown and the advice is [Stop].
+//
+// During an outage, a cancelled call can take [Config.Deadline] to return, and a batch twice that.
 func ProcessOnce[T any](
 	ctx context.Context, client *Client, topic string, key Key,
 	handler func(context.Context, Work) (T, error), options ...Option,
@@ -49,6 +56,9 @@ func ProcessOnce[T any](
 // ProcessBatch is like [ProcessOnce] for any number of messages, with fewer requests. It runs the
 // handlers in order and returns one outcome per message. It continues after [DeadLetter]. After the
 // first [Hold] or [Stop], every later message is held.
+//
+// The keys are claimed together and completed about every 50 ms, so a crash can repeat several
+// handlers. On a topic with max_attempts or a hold policy, they are claimed one at a time.
 func ProcessBatch[M, T any](
 	ctx context.Context, client *Client, topic string, messages []M, key func(M) Key,
 	handler func(context.Context, M, Work) (T, error), options ...Option,

@@ -23,6 +23,17 @@ const (
 var errCallFailed = errors.New("the call returned an error instead of a result")
 
 // A Result describes a message that may be acknowledged.
+//
+// The client stores a string or []byte unchanged, and other values as JSON, unless you pass
+// [WithCodec]. The key completes without a stored value if the value:
+//
+//   - is larger than the service's limit, by default 64 KiB, or than 1 MiB;
+//   - has no stored form, like a logger or a file;
+//   - would be changed by encoding/json, which drops unexported fields, for example;
+//   - is a protobuf message with a oneof value, extensions, unknown fields or the opaque API.
+//
+// The client trusts a type's own JSON methods. It decodes leniently, so fields can be missing if an
+// older version of the handler stored another type.
 type Result[T any] struct {
 	// Duplicate is true if the handler did not run, because the key was already done.
 	Duplicate bool

@@ -19,7 +19,7 @@ type Billing struct {
 }
 
 func (b *Billing) Pay(orderID string) {
-	must(dedup.ProcessOnce(ctx, b.Client, "card-payments", dedup.Key{ID: orderID}, func(context.Context, dedup.Work) (int, error) {
+	must(dedup.ProcessOnce(ctx, b.Client, "payments", dedup.Key{ID: orderID}, func(context.Context, dedup.Work) (int, error) {
 		b.Charges++
 		return 990, nil
 	}))
@@ -27,7 +27,7 @@ func (b *Billing) Pay(orderID string) {
 
 func TestPayChargesOncePerWindow(t *testing.T) {
 	service := deduptest.New(t)
-	service.Topic("card-payments", deduptest.Policy{Window: time.Hour, OnFailure: "hold"}) // optional
+	service.Topic("payments", deduptest.Policy{Window: time.Hour, OnFailure: "hold"}) // optional
 	billing := Billing{Client: service.Client}
 
 	billing.Pay("order-1")

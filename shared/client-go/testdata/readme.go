@@ -1,4 +1,4 @@
-// The declarations that the README's examples assume. A test appends the examples.
+// The declarations that the README's examples assume, and further examples. A test appends those of the README.
 package main
 
 import (
@@ -47,8 +47,59 @@ func charge(context.Context, Message) (Receipt, error) {
 func sendEmail()                         { fmt.Println("email") }
 func traceparent(context.Context) string { return "" }
 
+func consumeBatch() error {
+	key := func(m Message) dedup.Key {
+		return dedup.Key{ID: m.ID, Fingerprint: dedup.Fingerprint(m.Body), SentAt: m.Time}
+	}
+	handler := func(ctx context.Context, m Message, work dedup.Work) (Receipt, error) {
+		return charge(ctx, m)
+	}
+	outcomes := dedup.ProcessBatch(ctx, client, "payments", queue.Poll(), key, handler,
+		dedup.WithGroup("batch"), dedup.WhenBlocked(dedup.WaitUnlessInDoubt))
+	for _, o := range outcomes {
+		err := dedup.FollowAdvice(o.Err, dedup.BrokerActions{
+			Ack:        func() error { return queue.Ack(o.Message) },
+			Hold:       func(delay time.Duration) error { return queue.Requeue(o.Message, delay) },
+			DeadLetter: func() error { return queue.Reject(o.Message) },
+		})
+		if err != nil {
+			return err // a broker, programming or configuration error
+		}
+	}
+	return nil
+}
+
+func checkKey() error {
+	first, err := client.Check(ctx, "default", dedup.Key{ID: "welcome-42"})
+	if err != nil {
+		return err
+	}
+	if first {
+		sendEmail()
+	}
+	return nil
+}
+
+func configure() error {
+	client, err := dedup.New(dedup.Config{
+		URLs: []string{"https://eu.dedup.example", "https://us.dedup.example"}, // nearest first
+		Token: func(context.Context) (string, error) { // called on first use and after a 401
+			token, err := os.ReadFile("/var/run/secrets/dedup/token")
+			return string(token), err
+		},
+		Propagate: func(ctx context.Context, header http.Header) {
+			header.Set("traceparent", traceparent(ctx))
+		},
+	})
+	if err != nil {
+		return err
+	}
+	defer client.Close(context.Background())
+	return nil
+}
+
 func main() {
-	for _, example := range examples {
+	for _, example := range append(examples, consumeBatch, checkKey, configure) {
 		if err := example(); err != nil {
 			panic(err)
 		}

@@ -6,6 +6,21 @@ import type { BrokerActions, Failure, Outcome } from './types.js';
  * Runs and awaits exactly one of the actions for a message.
  *
  * Pass the promise of a `processOnce` or `idempotent` call or of a function that makes several, or one outcome of a batch.
+ *
+ * Give each step of a message its own `group`, so that a redelivery skips the finished steps. If a step reads a missing
+ * result, the later steps cannot run, so the message is dead-lettered. An `idempotent` function always reads its result, so
+ * use `processOnce` for a step whose result you do not need. The promise of a single `idempotent` call is acknowledged
+ * despite a missing result, because no step can follow it.
+ *
+ * @example
+ * const processing = client.processOnce('payments', message.id, (work) => charge(message, work.signal), {
+ *   whenBlocked: 'waitUnlessInDoubt',
+ * });
+ * await followAdvice(processing, {
+ *   ack: () => queue.ack(message),
+ *   hold: ({ retryAfterMs }) => queue.requeue(message, retryAfterMs),
+ *   deadLetter: () => queue.reject(message),
+ * });
  */
 export async function followAdvice<R>(
   processing: PromiseLike<unknown> | Outcome<unknown>,

@@ -39,7 +39,18 @@ interface Session {
   batchSizes: Map<string, { size: number; expiresAt: number }>;
 }
 
-/** A client of the dedup service. Create one and share it. */
+/**
+ * A client of the dedup service. Create one and share it.
+ *
+ * A worker thread renews the leases. Completions and the token function run on the event loop, so blocking it delays them.
+ * On Deno and Bun, only claims, lease renewal and stored results are tested.
+ *
+ * For each URL, the client opens up to 64 connections for checks and claims, 64 for completions, and 1,024 for calls with
+ * `waitMs`. Further requests queue until their deadline. It ignores `HTTP_PROXY`.
+ *
+ * If a claim request is cancelled or gets no response, the service may still have granted it. The client releases that key
+ * once the service responds again. If the process exits first, or 10,000 such keys are waiting, the key follows `on_lapse`.
+ */
 export class Client {
   // Private fields keep the token out of console.log.
   readonly #ownSession: Session;
@@ -91,6 +102,17 @@ export class Client {
    * Runs the handler unless an earlier delivery of the key has finished.
    *
    * Resolves only if the message may be acknowledged. Otherwise it rejects with the handler's error or a `DedupError`.
+   *
+   * Any exception is a failure, including the one that Next.js's `redirect()` throws. The key completes when the handler
+   * returns, so await all work and commit any transaction inside it. The client cannot see timers, buffered writes or lazy
+   * iterators, but it inspects the returned value:
+   *
+   * - It awaits a running child process, the write-only destination of a running `pipe`, and promises inside plain data,
+   *   without a time limit. After an error or a non-zero exit, the outcome is unknown. To leave a child running, return its
+   *   `pid`. Prefer `pipeline` to `pipe`, which never ends if its source fails.
+   * - It rejects with `not-a-result` for a generator, an observable, a web `ReadableStream`, an unread `Readable.from(…)`,
+   *   a source or transform that is still being piped, or a query builder inside plain data. The outcome is unknown.
+   * - It treats a logger, socket, file, HTTP response, cursor or iterator as finished, and stores no result.
    */
   async processOnce<T>(
     topic: string,
@@ -110,6 +132,9 @@ export class Client {
    * Runs the handler for each new message in order, and stops at the first message that must be retried.
    *
    * Returns one outcome per message. A failed message does not reject the promise, so follow each outcome's `advice`.
+   *
+   * The keys are claimed together and completed about every 50 ms, so a crash can repeat several handlers. On a topic with
+   * `max_attempts` or a hold policy, they are claimed one at a time.
    */
   async processBatch<M, T>(
     topic: string,
@@ -144,7 +169,10 @@ export class Client {
    * Shuts down gracefully. Waiting and new calls reject with `client-closed`. Running handlers finish undisturbed, and
    * can still make calls of their own. Resolves when their outcomes are recorded and the connections are closed.
    *
-   * Rejects if a completion is still unrecorded.
+   * Call it before you wait for your consumer to stop, because the consumer waits for its calls. Do not await it inside a
+   * handler. On AWS Lambda, call it before each invocation returns.
+   *
+   * Rejects if a completion is still unrecorded. Until it is called, retries of such completions keep the process alive.
    */
   close(): Promise<void> {
     const { closing, recorder, transport } = this.#session;

@@ -10,7 +10,38 @@ interface ErrorDetails {
   handlerRan?: boolean;
 }
 
-/** Any failure other than the handler's own error. */
+/**
+ * Any failure other than the handler's own error.
+ *
+ * | `code` | Cause | `advice` |
+ * |---|---|---|
+ * | `in_progress` | Another worker has the key | `hold` |
+ * | `in_doubt` | An operator must resolve the key | `hold` |
+ * | `mismatch` | The key was used with another fingerprint | `dead_letter` |
+ * | `outside_window` | The message is older than the topic's window | `dead_letter` |
+ * | `exhausted` | The key has used the topic's `max_attempts` | `dead_letter` |
+ * | `invalid-field` | The key, fingerprint or `sentAt` is unusable | `dead_letter` |
+ * | `permanent-failure` | The handler threw `PermanentFailure`, now or earlier | `dead_letter` |
+ * | `no-effect`, `outcome-unknown` | The handler threw `NoEffect` or `OutcomeUnknown` | `hold` |
+ * | `handler-failed` | The handler threw a nested call's `DedupError`, which is the `cause` | `hold`, or `dead_letter` for `result-unavailable` |
+ * | `lease-lost` | The lease expired or was lost | `hold` |
+ * | `not-started` | The batch stopped before this message | `hold` |
+ * | `aborted` | Your `signal` cancelled the call | `hold` |
+ * | `no-reply` | The service was unreachable, or did not respond before the deadline | `hold` |
+ * | `wrong-response` | The response belongs to another request, so check the URL and any proxies | `hold` |
+ * | `token-unavailable` | Your token function failed | `hold` |
+ * | `completions-pending` | Earlier completions are still unrecorded | `hold` |
+ * | `client-closed` | `close()` was called before the handler started | `hold` |
+ * | `result-unavailable` | The work is done, but its result is missing | `dead_letter` |
+ * | `not-a-result` | The handler returned unfinished work | `stop` |
+ * | `invalid-argument` | An argument or option is invalid or unknown | `stop` |
+ * | `unsupported-in-memory` | The stand-in lacks a feature, such as a `sentAt` in RFC 2822 | `stop` |
+ * | `no-renewal-thread` | The worker thread that renews leases could not start | `stop` |
+ *
+ * The client also passes on the service's codes, such as `topic-not-found`, and gives a load balancer's error page a code
+ * such as `http-502`. Their advice is `hold` for the statuses 408, 429 and 5xx, `dead_letter` for `unknown-region` and
+ * `token-unknown`, and otherwise `stop`. An `invalid-field` that concerns an option also gets `stop`.
+ */
 export class DedupError extends Error {
   override name = 'DedupError';
   /** A verdict such as `in_progress`, or a problem code such as `lease-lost`. */
@@ -31,7 +62,12 @@ export class DedupError extends Error {
   }
 }
 
-/** Throw it if the work can never succeed. The key completes, and duplicates get the same failure. */
+/**
+ * Throw it if the work can never succeed. The key completes, and duplicates get the same failure.
+ *
+ * The call rejects with a new error of this class, whose `cause` is yours. A key that an operator resolved as failed also
+ * rejects with it.
+ */
 export class PermanentFailure extends DedupError {
   override name = 'PermanentFailure';
   /** True if the client reports it for a key. It then cannot complete the key of an enclosing handler. */
@@ -42,7 +78,13 @@ export class PermanentFailure extends DedupError {
   }
 }
 
-/** Throw it if the effect may have happened. The key is not released, so the topic's `on_lapse` applies. */
+/**
+ * Throw it if the effect may have happened. The key is not released, so the topic's `on_lapse` applies.
+ *
+ * The client treats these errors in the same way: common timeouts and lost connections, an `AbortError`, a `status` of 502
+ * or 504, and any error after `work.signal` has aborted. It also searches an error's `cause` and `errors`. It cannot know
+ * every library, and a minifier renames classes, so use `on_failure: hold` for work that must not repeat.
+ */
 export class OutcomeUnknown extends DedupError {
   override name = 'OutcomeUnknown';
 
@@ -51,7 +93,14 @@ export class OutcomeUnknown extends DedupError {
   }
 }
 
-/** Throw it if the work certainly had no effect. The next delivery runs the handler, even with `on_failure: hold`. */
+/**
+ * Throw it if the work certainly had no effect. The next delivery runs the handler, even with `on_failure: hold`.
+ *
+ * Throw it directly: it does not count as the `cause` of another error, or inside an `AggregateError`. Do not throw it from
+ * a retry loop, a second step or a branch of `Promise.all`, because another try or step may have had an effect.
+ *
+ * The call rejects with a new error of this class, whose `cause` is yours.
+ */
 export class NoEffect extends DedupError {
   override name = 'NoEffect';
   /** True if the client reports it for a key. For an enclosing handler, it is then an ordinary failure. */

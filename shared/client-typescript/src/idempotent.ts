@@ -32,7 +32,10 @@ type Idempotent<F> = F extends (this: infer This, ...args: infer Args) => infer 
     : (this: This, ...args: Args) => Promise<Awaited<Return>>
   : never;
 
-/** Wraps a function in `processOnce`. A duplicate call returns the first call's result. */
+/**
+ * Wraps a function in `processOnce`. A duplicate call returns the first call's result, or rejects with
+ * `result-unavailable` if that is not stored.
+ */
 export function idempotent<F extends CallableFunction>(
   fn: F,
   options: IdempotentOptions<ArgumentsOf<F>>,

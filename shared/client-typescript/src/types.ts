@@ -1,7 +1,11 @@
 /** What to do with a message: acknowledge it, redeliver it later, dead-letter it, or stop consuming. */
 export type Advice = 'ack' | 'hold' | 'dead_letter' | 'stop';
 
-/** A message's id. Bytes must be UTF-8, and numbers safe integers. A missing id rejects the message. */
+/**
+ * A message's id. Bytes must be UTF-8, and numbers safe integers, so hex-encode binary ids.
+ *
+ * A missing id rejects the message, and so does text that looks like one, such as `order-null` or `[object Object]`.
+ */
 export type Id = string | number | bigint | Uint8Array | null | undefined;
 
 /** A message's id, with an optional fingerprint and creation time. */
@@ -27,7 +31,12 @@ export interface ClientOptions {
   deadlineMs?: number | undefined;
   /** A private certificate authority and a client certificate, as PEM text. */
   tls?: { ca?: string; cert?: string; key?: string } | undefined;
-  /** Adds the caller's trace headers. It runs once per call, in the caller's context. */
+  /**
+   * Adds the caller's trace headers. It runs once per call, in the caller's context.
+   *
+   * With OpenTelemetry, pass `(headers) => propagation.inject(context.active(), headers)`. Its HTTP instrumentation alone
+   * misses the lease extensions, which another thread sends.
+   */
   propagate?: ((headers: Record<string, string>) => void) | undefined;
   /** Receives problems that do not fail a call. Defaults to `process.emitWarning`. */
   onWarning?: ((message: string) => void) | undefined;
@@ -94,9 +103,20 @@ export interface Work {
 export interface Result<T> {
   /** True if an earlier delivery ran the handler. */
   readonly duplicate: boolean;
-  /** False for a duplicate whose result is not stored. */
+  /**
+   * False for a duplicate whose result is not available:
+   *
+   * - It had class instances, functions or cycles, or was larger than 64 KiB. The client warns about this.
+   * - A handler in a batch returned `undefined`, or an operator resolved the key without a result.
+   * - It has expired, or is JSON with an integer that JavaScript cannot represent exactly.
+   */
   readonly hasValue: boolean;
-  /** The handler's result. Reading it throws `result-unavailable` unless `hasValue` is true. */
+  /**
+   * The handler's result. Reading it throws `result-unavailable` unless `hasValue` is true.
+   *
+   * A duplicate gets a copy, without non-enumerable properties. Every client can read text, bytes and JSON. Data with
+   * dates, bigints, maps, sets or nested buffers is stored in V8's format, which only Node.js reads.
+   */
   readonly value: T;
   /** False if the service has not confirmed the completion. */
   readonly recorded: boolean;

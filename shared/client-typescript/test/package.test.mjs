@@ -105,7 +105,7 @@ test("the README's unit test passes without contacting the service", async (t) =
 
 test("the README's examples and the type assertions compile, and the examples run under OpenTelemetry", async (t) => {
   const directory = newProject(t);
-  const blocks = readmeBlocks('ts');
+  const blocks = [...readmeBlocks('ts'), readFileSync('test/consumers.mts')];
   writeFileSync(`${directory}/readme.mts`, [readFileSync('test/readme-fixtures.mts'), ...blocks].join('\n'));
   for (const extension of ['mts', 'cts'])
     writeFileSync(`${directory}/types.${extension}`, readFileSync('test/types.mts'));
@@ -120,7 +120,7 @@ test("the README's examples and the type assertions compile, and the examples ru
   writeFileSync(`${directory}/tsconfig.json`, JSON.stringify({ compilerOptions }));
   await node(['node_modules/typescript/bin/tsc', '--project', directory]).catch(({ stdout }) => assert.fail(stdout));
   const policy = { window_ms: 3_600_000, on_failure: 'hold' };
-  assert.equal((await rest('/v1/topics/card-payments', policy, 'PUT')).status, 200);
+  assert.equal((await rest('/v1/topics/payments', policy, 'PUT')).status, 200);
   const { url, calls } = await relay(t);
   const env = { DEDUP_URL: url, DEDUP_TOKEN: 't1' };
   const output = await node(['-r', './test/programs/tracing.cjs', `${directory}/readme.mjs`], env);

@@ -33,6 +33,9 @@ export interface RestResponse {
  *
  * It opens no socket and starts no thread, so it needs no cleanup. A call that needs any other feature of the service
  * rejects with the code `unsupported-in-memory`.
+ *
+ * If a test leaves a call waiting for a blocked key, end it with `client.close()`, or the runner cannot exit. Tests that run
+ * concurrently cannot share a client, so pass each one's `dedup.client` to the code that it tests.
  */
 export class InMemoryDedup {
   /** A client of this stand-in, for code that takes its client as an argument. */
