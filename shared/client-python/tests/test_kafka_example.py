@@ -19,7 +19,6 @@ EXAMPLE = Path(__file__).parents[3] / "infra/examples/kafka"
 def deliver(request, demo, client, connection, monkeypatch):
     monkeypatch.syspath_prepend(EXAMPLE)
     consumer = import_module("consumer")
-    client.put_topic("orders", {"window_ms": 86_400_000})
     connection.execute("CREATE TABLE shop.charges (id text, amount int)")
     connection.commit()
 
@@ -35,7 +34,8 @@ def deliver(request, demo, client, connection, monkeypatch):
 def test_a_time_in_seconds_rejects_only_its_message(deliver, caplog):
     now_s = int(time.time())
     assert deliver(now_s * 1000) is Advice.ACK
-    assert deliver((now_s - 2 * 86_400) * 1000) is Advice.DEAD_LETTER
+    # The topic `payments` has a window of 7 days.
+    assert deliver((now_s - 8 * 86_400) * 1000) is Advice.DEAD_LETTER
     assert deliver(now_s) is Advice.DEAD_LETTER
     assert deliver(now_s * 1000, [("sent-at", str(now_s).encode())]) is Advice.DEAD_LETTER
     assert "looks like seconds" in caplog.text
