@@ -69,7 +69,8 @@ final class Options {
             names = "--key",
             required = true,
             paramLabel = "SOURCE",
-            description = "Where the key is: record, header:NAME or json:POINTER.")
+            description = "Where the event's id is: record, header:NAME or json:POINTER."
+                    + " An entity's id would drop its later events.")
     String key;
 
     @Option(names = "--region", paramLabel = "NAME", description = "Region prefix to add to every key.")
