@@ -3,7 +3,7 @@
 .NOTPARALLEL:
 .PHONY: help run demo setup build package dist sbom test test-dist test-jvm test-slow test-all lint lint-quick deny doc
 .PHONY: model operator openapi clients differential console brokers pooler speed jvm-speed python-speed matrix chaos ha soak schemathesis image
-.PHONY: manual test-manual typescript go recipes typescript-speed
+.PHONY: manual references test-manual typescript go recipes typescript-speed
 .PHONY: setup-run setup-dist packaged test-exclusive test-concurrent test-extended suites debug debug-workspace
 
 RUN_SUITES := sh tests/support/run.sh
@@ -40,6 +40,9 @@ dist: setup-dist packaged ## Build all release files, with checksums, in target/
 manual: setup-dist ## Build the manual, with search and API references, in target/manual
 	rm -rf target/manual
 	sh infra/manual/build.sh target/manual
+
+references: setup ## Regenerate the manual's references for the CLI, settings, metrics, error codes and alerts
+	@env WRITE_REFERENCES=1 $(RUN_SUITES) rust -- references::
 
 sbom: setup-dist ## Write CycloneDX bills of materials to target/dedup.cdx.json and dedup-java.cdx.json
 	@mkdir -p target

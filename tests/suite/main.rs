@@ -65,6 +65,7 @@ mod providers;
 mod proxy;
 mod races;
 mod redis_cluster_seed;
+mod references;
 mod rejected_results;
 mod releases;
 mod repeats;

@@ -25,7 +25,7 @@ use backend::{Backend, header};
 /// A proxy of a test's own; gone with it.
 pub struct Proxy {
     pub url: String,
-    admin: String,
+    pub admin: String,
     process: Child,
     _folder: tempfile::TempDir,
 }
@@ -89,7 +89,7 @@ impl Told {
 
     /// The backend did it now.
     #[track_caller]
-    fn is_effect(&self, n: u64) -> &Self {
+    pub fn is_effect(&self, n: u64) -> &Self {
         assert!(self.status < 300 && self.body.starts_with(format!("effect {n} ").as_bytes()), "{self:?}");
         assert_eq!(self.header("idempotent-replayed"), None, "{self:?}");
         self

@@ -103,17 +103,16 @@ fn each_call_is_in_openapi_and_on_its_page() {
     same("OpenAPI and docs/reference/rest.md", &calls, &told);
 }
 
-/// Each problem code is in the table of the page on REST.
+/// Each problem code of the OpenAPI document is on the page of error codes.
 /// Seen to fail with two codes that were not.
 #[test]
 fn each_problem_is_on_its_page() {
     // "malformed-request, invalid-field, …; a newer service may know more"
     let codes = openapi()["components"]["schemas"]["Problem"]["properties"]["code"]["description"].clone();
     let codes = codes.as_str().unwrap().split(';').next().unwrap().split(", ").map(str::to_owned).collect();
-    let page = read("docs/reference/rest.md");
-    let rows = page.lines().filter(|line| line.starts_with("| 4") || line.starts_with("| 5"));
-    let told = rows.flat_map(|row| row.split('|').nth(2).unwrap().split('`').skip(1).step_by(2).map(str::to_owned)).collect();
-    same("codes and docs/reference/rest.md", &codes, &told);
+    let page = read("docs/reference/errors.md");
+    let told = page.lines().filter_map(|line| line.strip_prefix("## ")).map(str::to_owned).collect();
+    same("codes and docs/reference/errors.md", &codes, &told);
 }
 
 /// Whatever pages, rules, alerts and dashboards call a metric is one. (`telemetry::scrape` compares the table with a real scrape.)

@@ -1,5 +1,8 @@
 //! Groups the commands in `dedup --help` and adds examples to their own help.
 
+#[cfg(all(test, feature = "lab"))]
+mod references;
+
 use std::fmt::Write;
 
 use clap::Command;
@@ -19,15 +22,15 @@ const EXAMPLES: [&str; 34] = [
     "serve --config eu.toml",
     "janitor --config eu.toml",
     "janitor --config eu.toml --dry-run",
-    "proxy --upstream http://127.0.0.1:3000 --topic default",
-    "topics create payments --window 7d --on-failure hold",
+    "proxy --upstream http://127.0.0.1:3000 --topic default --listen 127.0.0.1:8090 --admin-listen 127.0.0.1:8091",
+    "topics create payments --window 7d --pinned-region eu --on-failure hold",
     "topics update payments --window 30d",
     "topics list",
     "stats",
     "stats --period 15m --topic payments",
-    "keys lookup eu:order-123",
+    "keys lookup order-123",
     "keys resolve --topic payments --as retry --reason outage --file keys.txt --dry-run",
-    "keys forget --topic payments --reason refunded eu:order-123",
+    "keys forget --topic payments --reason refunded order-123",
     "claims list --topic payments",
     "conflicts list --topic payments",
     "machines apply machines.toml",

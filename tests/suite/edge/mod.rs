@@ -5,7 +5,7 @@ mod jwt;
 mod mistakes;
 mod refused;
 mod reload;
-mod tls;
+pub mod tls;
 
 use std::fs::File;
 use std::path::PathBuf;

@@ -31,6 +31,16 @@ fn trusting(authority: &Authority) -> ClientBuilder {
     Client::builder().no_proxy().tls_certs_only([Certificate::from_pem(authority.pem().as_bytes()).unwrap()])
 }
 
+/// Starts an instance whose API uses TLS, and whose admin listener does not.
+pub async fn start_with_tls() -> Instance {
+    let authority = Authority::new();
+    Instance::start_as("https", trusting(&authority).build().unwrap(), |folder| {
+        lay(&authority, folder);
+        tls(folder, "admin = false")
+    })
+    .await
+}
+
 /// A new certificate counts for new connections within seconds; those that are open go on, and a half-written one changes nothing.
 #[test]
 fn a_new_certificate_drops_no_connection() {

@@ -16,11 +16,11 @@ use crate::harness::{options, run};
 const PAGE: &str = include_str!("../../../docs/reference/metrics.md");
 
 /// A metric's type and labels.
-type Kinds = BTreeMap<String, (String, BTreeSet<String>)>;
+pub type Kinds = BTreeMap<String, (String, BTreeSet<String>)>;
 
 /// The table of the page on metrics.
 fn documented() -> Kinds {
-    let (_, table) = PAGE.split_once("| metric | type | labels beside `region` | |").unwrap();
+    let (_, table) = PAGE.split_once("| Metric | Type | Labels | Meaning |").unwrap();
     let rows = table.lines().skip(2).take_while(|line| line.starts_with('|'));
     rows.map(|row| {
         let cells: Vec<&str> = row.split('|').map(str::trim).collect();
@@ -32,7 +32,7 @@ fn documented() -> Kinds {
 }
 
 /// What a scrape has.
-fn found(text: &str) -> Kinds {
+pub fn found(text: &str) -> Kinds {
     let mut kinds = Kinds::new();
     for line in text.lines() {
         if let Some((name, kind)) = line.strip_prefix("# TYPE ").and_then(|l| l.split_once(' ')) {
@@ -48,7 +48,7 @@ fn found(text: &str) -> Kinds {
     kinds
 }
 
-async fn some_of_everything(url: &str, t: &str) {
+pub async fn some_of_everything(url: &str, t: &str) {
     let token = claim(url, t, json!({"key": "eu:1"})).await.is("first").text("claim_token");
     complete(url, &token).await;
     claim(url, t, json!({"key": "eu:1"})).await.is("duplicate");
@@ -90,8 +90,9 @@ fn the_scrape_is_what_the_operators_page_says() {
             assert_eq!(documented.get(name), Some(what), "{name} as the page has it, and as it is");
             assert!(text.contains(&format!("# HELP {name} ")), "{name} has no help text");
         }
-        // These exist only during a move or after a loss; `shards::interrupted` and `incidents` cover them.
-        for name in documented.keys().filter(|name| !["dedup_unfinished_moves", "dedup_possible_loss"].contains(&name.as_str())) {
+        // These exist only during a move, after a loss or with TLS; `references::metrics` covers them.
+        let conditional = ["dedup_unfinished_moves", "dedup_possible_loss", "dedup_certificate_not_after_seconds"];
+        for name in documented.keys().filter(|name| !conditional.contains(&name.as_str())) {
             assert!(kinds.contains_key(name), "{name} is in the page and not in the scrape");
         }
         let values = |label: &str| -> BTreeSet<&str> {

@@ -20,16 +20,17 @@ const SERVICE_DEADLINE: Duration = Duration::from_secs(6);
 pub struct ProxyArgs {
     #[command(flatten)]
     connect: ConnectArgs,
-    /// Base URL of the backend
+    /// Base URL of the backend. It may use HTTPS and have a base path
     #[arg(long, value_name = "URL")]
     upstream: String,
-    /// Send the backend's host name in the Host header instead of forwarding the client's
+    /// Send the backend's host name in the Host header instead of forwarding the client's, which then goes in X-Forwarded-Host
     #[arg(long)]
     upstream_host: bool,
     /// Topic in which to claim idempotency keys
     #[arg(long)]
     topic: String,
-    /// Region prefix for all keys; must be the same on every proxy for this backend (default: the topic's default region)
+    /// Region prefix for all keys; must be the same on every proxy for this backend. Without it, the proxy cannot start
+    /// while the dedup service is unreachable (default: the topic's default region, or no prefix for a pinned topic)
     #[arg(long, value_name = "PREFIX")]
     region: Option<String>,
     /// Address to listen on for client requests
@@ -48,7 +49,8 @@ pub struct ProxyArgs {
     /// so use this only behind a gateway that rejects every Authorization header that it cannot verify
     #[arg(long, value_name = "CLAIM", conflicts_with = "caller_header")]
     caller_claim: Option<String>,
-    /// Exact path that has no caller, such as /signup. Its retries must have the same credential headers. Can be repeated
+    /// Exact path that has no caller, such as /signup, without the base path of --upstream. Its retries must have the same
+    /// credential headers. Can be repeated
     #[arg(long, value_name = "PATH")]
     anonymous_path: Vec<String>,
     /// Header to read in place of Idempotency-Key, with the same rules, such as X-Idempotency-Key
@@ -64,7 +66,8 @@ pub struct ProxyArgs {
     /// Like --key-header, for an id in a form-encoded body
     #[arg(long, value_name = "FIELD", value_parser = KeySource::form)]
     key_form: Vec<KeySource>,
-    /// Comma-separated origins that may read replayed responses and the proxy's errors (CORS), or * for all
+    /// Comma-separated origins that may read replayed responses and the proxy's errors (CORS), or * for all. Credentials are
+    /// allowed too, except with *. The backend still handles preflight requests
     #[arg(long, value_name = "ORIGINS", value_delimiter = ',', value_parser = parse_origin)]
     allow_origin: Vec<String>,
     /// Comma-separated HTTP methods to deduplicate
@@ -76,7 +79,8 @@ pub struct ProxyArgs {
     /// How long a retry waits for a running request with the same key, in milliseconds
     #[arg(long, value_name = "MS", default_value_t = 5_000, value_parser = value_parser!(u64).range(0..=30_000))]
     wait_ms: u64,
-    /// Backend status codes that release the key, so that a retry reaches the backend. 307 and 308 always release it
+    /// Backend status codes that release the key, so that a retry reaches the backend. 307 and 308 always release it. For
+    /// webhooks, so does every status except 2xx, 502 and 504
     #[arg(long, value_name = "STATUSES", value_delimiter = ',', default_value = "307,308,401,403,408,425,429,503", value_parser = value_parser!(u16).range(300..=599))]
     release_on: Vec<u16>,
     /// Backend status codes that never follow an effect, so that a retry runs even if the topic holds failures. The backend can also

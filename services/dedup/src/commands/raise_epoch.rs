@@ -1,4 +1,4 @@
-//! `dedup raise-epoch`: after a home was restored to an earlier state, so that no fence is granted twice.
+//! `dedup raise-epoch`: keeps fences increasing after `pg_upgrade` has reset the timeline.
 
 use std::process::ExitCode;
 
@@ -22,7 +22,7 @@ Environment:
 pub struct RaiseEpochArgs {
     #[command(flatten)]
     config: ConfigArgs,
-    /// Name of the restored home
+    /// Name of the home
     #[arg(long, value_name = "NAME")]
     home: String,
     /// Connect as this Postgres user, which must own the schema (default: the user in the home's `postgres` setting)

@@ -20,7 +20,7 @@ use dedup_stdio::output::table;
 #[derive(Debug, clap::Subcommand)]
 pub enum TopicsCommand {
     /// Create a topic
-    #[command(after_help = "Example:\n  dedup topics create payments --window 7d --on-failure hold")]
+    #[command(after_help = "Example:\n  dedup topics create payments --window 7d --pinned-region eu --on-failure hold")]
     Create {
         #[command(flatten)]
         connect: ConnectArgs,

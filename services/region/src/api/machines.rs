@@ -160,7 +160,8 @@ fn machines_problem(error: &TopicsError) -> Problem {
             let entities = serde_json::to_value(homes).unwrap_or_default();
             Problem::new(
                 Code::MachineInUse,
-                "the update removes states or transitions that entities still use; list those states in migrate",
+                "the update affects existing entities; list removed states, and states that lose a transition, in migrate. While a machine \
+                 has entities, its order cannot change, nor can the initial state or the existing transitions of an event_time machine",
             )
             .with("entities", entities)
         }

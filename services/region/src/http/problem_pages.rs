@@ -36,14 +36,15 @@ pub fn advice(code: Code) -> &'static str {
             "Check the state machine name. To create the state machine, call PUT /v1/machines/{machine} with its states and transitions."
         }
         Code::RecordNotFound => {
-            "The key has no open claim in this group, or the conflict does not exist. For a key, `state` gives its current state. Nothing \
-             was changed."
+            "The key has no open claim in this group, or the conflict does not exist. For a key, `state` gives its current state, and \
+             `held_in_groups` lists any groups in which it is in doubt or exhausted. Nothing was changed."
         }
         Code::MethodNotAllowed => "See the `Allow` header or /docs for the methods that this path supports.",
         Code::RequestTimeout => "The request body did not arrive in time. Nothing was changed. Retry the request.",
         Code::LeaseLost => {
             "Another owner has taken over, or the claim was released, was forgotten or has expired. Stop the work, discard its results \
-             and do not retry this request. `state`, `attempt` and `fence` describe the current record."
+             and do not retry this request. `state`, `attempt` and `fence` describe the current record. `state` can also be \
+             `forgotten`, `expired` or `in_conflict`."
         }
         Code::AlreadyCompleted => "The outcome of the first completion is kept. Claim the key again to read it.",
         Code::JobNotFound => "No reachable home region has a job with this id. Check the id, or retry when all regions are reachable.",
@@ -57,7 +58,8 @@ pub fn advice(code: Code) -> &'static str {
              `job_id`."
         }
         Code::TopicInUse => {
-            "Resolve any held keys, and wait until all records of the topic have expired. `homes` lists the regions that may still have some."
+            "Resolve any held keys, and wait until all records of the topic have expired. `homes` lists the regions that may still have \
+             some. The last expiry is tracked only roughly, so the error can outlast it by an eighth of the window, and at most an hour."
         }
         Code::HoldOmitted => {
             "An update resets the fields that it omits, and without its hold policy the topic would run held keys again. Add the field \
@@ -94,7 +96,10 @@ pub fn advice(code: Code) -> &'static str {
              `keys_per_second`."
         }
         Code::Internal => "The service encountered an internal error. If the request was a claim, retry it with the same `request_id`.",
-        Code::Overloaded => "Nothing was changed. Retry after `retry_after_ms`, and reduce the request rate if the error persists.",
+        Code::Overloaded => {
+            "A queue or buffer is full, or the deadline passed while the request was queued. Nothing was changed. Retry after \
+             `retry_after_ms`, and reduce the request rate if the error persists."
+        }
         Code::KeyBusy => {
             "An SQL caller's transaction has locked the key and has not yet committed or rolled back. Nothing was changed. Retry after \
              `retry_after_ms`."
@@ -105,7 +110,8 @@ pub fn advice(code: Code) -> &'static str {
         }
         Code::HomeUnavailable => {
             "The key's home region is unreachable, and no other region can decide in its place (see the topic's `consistency`). Nothing \
-             was changed. Leave the message unacknowledged and retry later."
+             was changed. Leave the message unacknowledged and retry later. An unknown topic can get this code in place of \
+             `topic-not-found`, because the unreachable home might have it."
         }
         Code::StoreUnavailable => "The home region's database returned an error. Nothing was changed. The service log has the cause.",
         Code::ClaimOutcomeUnknown => {

@@ -134,7 +134,7 @@ pub struct CheckItem<'a> {
     /// How long the key is retained, in milliseconds or `"forever"`. Default: the topic's `window_ms`.
     pub window_ms: Option<WindowWord>,
     /// When the producer created the message. If that is older than the window and the key is not stored, the verdict is `outside_window`,
-    /// because the key may have been processed and then expired.
+    /// because the key may have been processed and then expired. Use Unix milliseconds, or ISO 8601 or RFC 2822 with a time zone.
     pub sent_at: Option<Moment>,
 }
 
@@ -166,7 +166,7 @@ pub struct ClaimItem<'a> {
     /// How long the key is retained, in milliseconds or `"forever"`. Default: the topic's `window_ms`.
     pub window_ms: Option<WindowWord>,
     /// When the producer created the message. If that is older than the window and the key is not stored, the verdict is `outside_window`,
-    /// because the key may have been processed and then expired.
+    /// because the key may have been processed and then expired. Use Unix milliseconds, or ISO 8601 or RFC 2822 with a time zone.
     pub sent_at: Option<Moment>,
     /// How long the work may take before another consumer can take over, in milliseconds. Default: the topic's `lease_ms`.
     #[schema(example = 30000)]

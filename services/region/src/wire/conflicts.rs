@@ -138,7 +138,7 @@ pub struct AcknowledgeManyRequest {
 /// The result of acknowledging several conflicts.
 #[derive(Debug, Default, Serialize, ToSchema)]
 pub struct AcknowledgedManyBody {
-    /// The number of conflicts acknowledged.
+    /// The number of conflicts acknowledged. With `ids`, it includes those that were already acknowledged, which keep their notes.
     pub acknowledged: u64,
     /// The topic may have more open conflicts: repeat the request.
     pub more: bool,

@@ -80,7 +80,7 @@ pub struct AnswerBody<'a> {
     /// When the work was completed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub completed_at: Option<String>,
-    /// When the key expires. Null if it never does.
+    /// When the key expires. Null if it never does, or while it is held.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<Option<String>>,
     /// Outcome of the completed work: `succeeded` or `failed`.

@@ -60,7 +60,7 @@ pub struct EventBatch<'a> {
     /// Default `lease_ms` for the items.
     pub lease_ms: Option<u64>,
     /// Detail of each result: `full` (default), `verdict` (verdict only), or `token` (verdict, plus the token and fence of a granted
-    /// claim).
+    /// claim). The result of a late event, or of one with a `compensate` action, is always full.
     #[serde(default)]
     pub detail: Detail,
     /// At most 1,000 items. Each is validated separately, so an invalid item does not fail the others. The events of one entity are applied

@@ -19,22 +19,33 @@ const REGIONS_MAX: usize = 8;
   dedup start --regions eu,us,ap
   DEDUP_POSTGRES_URL=postgres://app:secret@localhost/shop dedup start
 
+The first start creates the topic `default`, with a 7-day window, whose keys without a prefix go to the first region.
+Each region's Redis uses up to 256 MB, and logs are rotated at 16 MiB. Under root, Postgres and Redis run as their own users.
+
+Environment:
+  DEDUP_POSTGRES_BIN               directory of the Postgres programs (default: Debian's, then PATH)
+  PGPASSWORD                       password for --postgres, if the URL has none
+  DEDUP_HOME_<NAME>_PASSWORD_FILE  file with that password, if PGPASSWORD is unset too
+
 Other settings come from the environment, for example DEDUP_LOG__LEVEL=debug."
 )]
 pub struct StartArgs {
-    /// Directory for data and logs [default: ~/.local/share/dedup, or /var/lib/dedup as root]
+    /// Directory for data and logs [default: `$XDG_DATA_HOME/dedup` or ~/.local/share/dedup, or /var/lib/dedup as root; with
+    /// --postgres, its subdirectory instance.PORT]
     #[arg(long, value_name = "DIR", env = "DEDUP_DATA_DIR")]
     data_dir: Option<PathBuf>,
-    /// Address of the first region; further regions use the following ports
+    /// Address of the first region; further regions use the following ports. With port 0, each region gets a free port
     #[arg(long, value_name = "ADDR", env = "DEDUP_LISTEN", default_value = "127.0.0.1:8080", value_parser = parse_address)]
     pub(super) listen: SocketAddr,
-    /// Comma-separated regions, each with its own Postgres and Redis [default: those of the data directory, or `main`]
+    /// Up to 8 comma-separated regions, each with its own Postgres and Redis. The list cannot change after the first start
+    /// [default: those of the data directory, or `main`]
     #[arg(long, value_name = "NAMES", value_delimiter = ',', action = clap::ArgAction::Set, value_parser = parse_region)]
     pub(super) regions: Vec<String>,
-    /// Use an existing database: `postgres://USER:PASSWORD@HOST:PORT/DATABASE`
+    /// Use an existing database, with one region: `postgres://USER:PASSWORD@HOST:PORT/DATABASE`. Prefer the variable, because `ps`
+    /// shows flags to other users
     #[arg(long, value_name = "URL", env = "DEDUP_POSTGRES_URL", hide_env_values = true)]
     pub(super) postgres: Option<SecretString>,
-    /// Use an existing Redis: `redis://USER:PASSWORD@HOST:PORT`
+    /// Use an existing Redis, with one region: `redis[s]://USER:PASSWORD@HOST:PORT`
     #[arg(long, value_name = "URL", env = "DEDUP_REDIS_URL", hide_env_values = true)]
     pub(super) redis: Option<SecretString>,
 }

@@ -117,7 +117,7 @@ fn gauge(
 }
 
 fn tiers(meter: &Meter, sources: &Sources) {
-    gauge(meter, sources, ("dedup_tier_up", "", "1 if the tier is reachable, otherwise 0"), |s, observer| {
+    gauge(meter, sources, ("dedup_tier_up", "", "1 while requests to the tier can succeed, otherwise 0"), |s, observer| {
         for home in s.homes.health() {
             observer.observe(u64::from(home.up), &s.of_tier("warm", &home.name));
         }
@@ -137,7 +137,7 @@ fn tiers(meter: &Meter, sources: &Sources) {
             observer.observe(hot.keys, &s.of_tier("hot", ""));
         }
     });
-    let what = "Size of the local tier (approximate), of all Redis memory in use, or of a home database in this region";
+    let what = "Size of the local tier (approximate), of all Redis memory in use, or of a home database in this region; aggregate the last two with max";
     gauge(meter, sources, ("dedup_tier_size_bytes", "By", what), |s, observer| {
         if let Some(local) = s.local.health() {
             observer.observe(local.bytes, &s.of_tier("local", ""));
@@ -171,17 +171,14 @@ fn homes(meter: &Meter, sources: &Sources) {
             observer.observe(1, &[s.region(), KeyValue::new("topic", topic.to_string())]);
         }
     });
-    gauge(
-        meter,
-        sources,
-        ("dedup_unfinished_moves", "", "1 for each unfinished `dedup reshard` in a home of this region"),
-        |s, observer| {
-            for (home, moved) in s.homes.unfinished_moves() {
-                let [region, home] = s.of_home(home);
-                observer.observe(1, &[region, home, KeyValue::new("prefix", moved.details.prefix), KeyValue::new("state", moved.state)]);
-            }
-        },
-    );
+    let what = "1 for each unfinished `dedup reshard` in a home of this region. The state is copying, copied or switched in the source, \
+                and receiving in a target; aggregate with max";
+    gauge(meter, sources, ("dedup_unfinished_moves", "", what), |s, observer| {
+        for (home, moved) in s.homes.unfinished_moves() {
+            let [region, home] = s.of_home(home);
+            observer.observe(1, &[region, home, KeyValue::new("prefix", moved.details.prefix), KeyValue::new("state", moved.state)]);
+        }
+    });
     let what = "1 for each home that may have lost the keys of a period, until `dedup recover` acknowledges that";
     gauge(meter, sources, ("dedup_possible_loss", "", what), |s, observer| {
         for (name, loss) in s.homes.health().into_iter().filter_map(|home| Some((home.name, home.loss?))) {
@@ -195,7 +192,7 @@ fn homes(meter: &Meter, sources: &Sources) {
         }
     });
     let what = "Open claims in a home database of this region, by state: in_progress (lease active), lapsed (lease expired), \
-                in_doubt (lease expired, takeover not allowed) or exhausted (no attempts left)";
+                in_doubt (held after a failure or an expired lease) or exhausted (no attempts left); aggregate with max";
     gauge(meter, sources, ("dedup_open_claims", "", what), |s, observer| {
         s.each_home(|figures, [region, home]| {
             for (state, n) in [
@@ -212,16 +209,19 @@ fn homes(meter: &Meter, sources: &Sources) {
     meter
         .f64_observable_gauge("dedup_open_claim_age_seconds")
         .with_unit("s")
-        .with_description("Age of the oldest claim in progress in a home database of this region; 0 if there is none")
+        .with_description("Age of the oldest claim in progress in a home database of this region, or 0; aggregate with max")
         .with_callback(move |observer| s.each_home(|figures, home| observer.observe(seconds(figures.oldest_claim_ms), &home)))
         .build();
-    gauge(meter, sources, ("dedup_segments", "", "Segments in a home database of this region, by state"), |s, observer| {
+    let what = "Segments in a home database of this region that are prepared, open, sealed or frozen, and its archives as cold; \
+                aggregate with max";
+    gauge(meter, sources, ("dedup_segments", "", what), |s, observer| {
         s.each_segment_state(observer, |f| f.segments);
     });
-    gauge(meter, sources, ("dedup_segment_rows", "", "Keys in a home database's segments (estimated) and archives"), |s, observer| {
+    let what = "Keys in a home database's segments (estimated) and archives; aggregate with max";
+    gauge(meter, sources, ("dedup_segment_rows", "", what), |s, observer| {
         s.each_segment_state(observer, |f| f.rows);
     });
-    let what = "Size of a home database's segments and archives, including records, results and indexes";
+    let what = "Size of a home database's segments and archives, including records, results and indexes; aggregate with max";
     gauge(meter, sources, ("dedup_segment_size_bytes", "By", what), |s, observer| s.each_segment_state(observer, |f| f.bytes));
     janitor_tasks(meter, sources);
     filters(meter, sources);
@@ -230,20 +230,21 @@ fn homes(meter: &Meter, sources: &Sources) {
     meter
         .f64_observable_gauge("dedup_open_segment_age_seconds")
         .with_unit("s")
-        .with_description("Age of a home database's open segment")
+        .with_description("Age of a home database's open segment; aggregate with max")
         .with_callback(move |observer| s.each_home(|figures, home| observer.observe(seconds(figures.open_segment_ms), &home)))
         .build();
     let s = sources.clone();
     meter
         .f64_observable_gauge("dedup_layout_wait_seconds")
         .with_unit("s")
-        .with_description("Time that segment maintenance in a home database has been blocked by an open transaction")
+        .with_description("Time that segment maintenance in a home database has been blocked by an open transaction; aggregate with max")
         .with_callback(move |observer| s.each_home(|figures, home| observer.observe(seconds(figures.layout_wait_ms), &home)))
         .build();
 }
 
 fn janitor_tasks(meter: &Meter, sources: &Sources) {
-    gauge(meter, sources, ("dedup_janitor_task_failing", "", "1 if the last run of a janitor's task failed"), |s, observer| {
+    let what = "1 if the last run of a janitor's task failed; aggregate with max";
+    gauge(meter, sources, ("dedup_janitor_task_failing", "", what), |s, observer| {
         s.each_home(|figures, [region, home]| {
             for task in dedup_store::segments::task_names() {
                 let is_failing = figures.failing_tasks.iter().any(|failure| failure.task == task);
@@ -271,7 +272,7 @@ fn journals(meter: &Meter, sources: &Sources) {
             }
         })
         .build();
-    let what = "Unacknowledged conflicts (keys granted by two regions) in a home database of this region";
+    let what = "Unacknowledged conflicts (keys granted by two regions) in a home database of this region, up to 10,000; aggregate with max";
     gauge(meter, sources, ("dedup_conflicts", "", what), |s, observer| {
         for (home, conflicts) in s.fallbacks.open_conflicts() {
             observer.observe(whole(conflicts), &s.of_home(&home));

@@ -15,7 +15,10 @@ pub fn watch(meter: &Meter, sources: &Sources) {
     let totals = Mutex::new(HashMap::<_, Total>::new());
     meter
         .u64_observable_counter("dedup_sql_decisions")
-        .with_description("Verdicts returned to SQL callers of a home database in this region; all its instances report the same value")
+        .with_description(
+            "Verdicts returned to SQL callers of a home database in this region, even if they roll back, for its first 300 topics. \
+             A Postgres crash can lose the last 32. Take the rate, then aggregate with max",
+        )
         .with_callback(move |observer| {
             let mut totals = totals.lock().unwrap_or_else(PoisonError::into_inner);
             for (home, figures) in figures.homes() {
