@@ -1,7 +1,7 @@
 //! A payment API on actix-web that takes each payment once.
 //!
 //! ```sh
-//! dedup topics create payments --window 7d --on-failure hold
+//! dedup topics create payments --window 7d --pinned-region eu --on-failure hold
 //! cargo run -p dedup-client --features actix --example payments_actix -- http://127.0.0.1:8080
 //! curl -i -H 'X-Customer: acme' -H 'Idempotency-Key: "8e03"' -d '12 EUR' http://127.0.0.1:8090/payments   # twice
 //! ```

@@ -46,8 +46,8 @@ pub enum KeyError {
         /// Byte position of the first.
         at: usize,
     },
-    /// There is no `<prefix>:`.
-    #[error("must be <region>:<rest>, because the topic has no default_region or pinned_region")]
+    /// There is no `<prefix>:`. Released clients recognize this error by the word `default_region`.
+    #[error("must be <region>:<rest>, because the topic has no default_region or pinned_region; add a prefix, or use a pinned topic")]
     NoPrefix,
     /// Nothing behind the prefix.
     #[error("must not be empty after the region prefix")]

@@ -51,6 +51,7 @@ impl Client {
     /// For a type of your own, use [`Client::process_once_with`].
     ///
     /// If this future is dropped or the lease is lost, the handler stops at its next `await`, and the key is not released either.
+    /// During an outage the client cannot learn that the lease is lost, so the handler keeps running after it has expired.
     ///
     /// The handler receives the granted claim. Pass its [`fence`](Grant::fence) to your stores.
     /// The [crate documentation](crate#claim-work-complete) describes what happens after a crash.

@@ -5,7 +5,7 @@ use std::fmt::Write;
 use sha2::{Digest, Sha256};
 
 /// A SHA-256 digest of a request's method, target and body. The proxy and the clients in all languages compute the same value
-/// (`docs/reference/http-idempotency.md`). The body can be added in chunks.
+/// (`docs/internals/http-storage.md`). The body can be added in chunks.
 #[derive(Clone, Debug)]
 pub struct Fingerprint(Sha256);
 

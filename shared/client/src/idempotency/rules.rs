@@ -25,7 +25,7 @@ pub struct Rules {
     /// The topic that stores the keys and responses.
     pub topic: String,
     /// The region prefix of all keys, such as `eu`, which selects their home. Use the same value wherever the API runs, or a retry that
-    /// reaches another region runs again. `None` uses the topic's `default_region`.
+    /// reaches another region runs again. `None` adds no prefix, which needs a topic with a `pinned_region` or a `default_region`.
     pub region: Option<String>,
     /// The HTTP methods that are deduplicated (default `POST` and `PATCH`).
     pub methods: Vec<String>,

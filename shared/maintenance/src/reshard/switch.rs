@@ -115,10 +115,17 @@ impl Reshard {
         let (source, pause_max) = (&mut self.source.connection, self.pause_max);
         let mut sender = Sender { targets: &self.targets, topics_change };
         let (tx, began) = (source.client.transaction().await?, Instant::now());
-        let too_slow = || format!("the switch would block requests for more than {} ms (--max-pause-ms)", pause_max.as_millis());
+        let too_slow = || {
+            format!(
+                "the switch would block requests for more than {} ms; wait for less traffic, or raise --max-pause-ms",
+                pause_max.as_millis()
+            )
+        };
         let obstacle = match tokio::time::timeout(pause_max, sender.hand_over(&tx, &self.prefix, pause_max)).await {
             Ok(Err(Error::Postgres(error))) if error.code() == Some(&SqlState::QUERY_CANCELED) => Some(too_slow()),
-            Ok(Err(Error::Postgres(error))) if is_lock_timeout(&error) => Some("an open transaction blocks the switch".to_owned()),
+            Ok(Err(Error::Postgres(error))) if is_lock_timeout(&error) => {
+                Some("an open transaction blocks the switch; find it in pg_stat_activity, and end it".to_owned())
+            }
             Ok(outcome) => outcome?,
             Err(_) => Some(too_slow()),
         };
@@ -169,7 +176,9 @@ impl Reshard {
         let targets = self.targets.iter().map(|target| (&target.name, target.client()));
         for (name, client) in others.iter().map(|(name, client)| (*name, client)).chain(targets) {
             if read_fallback_report(client).await?.state(source).is_some_and(|state| state.phase != FallbackPhase::Idle) {
-                return Ok(Some(format!("home {name} has not yet delivered the keys that it decided for {source}")));
+                return Ok(Some(format!(
+                    "home {name} has not yet delivered the keys that it decided for {source}; wait until /v1/regions shows no journal for it"
+                )));
             }
         }
         Ok(None)
