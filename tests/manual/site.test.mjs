@@ -1,5 +1,6 @@
 // Opens the built manual from the disk, as someone who has unpacked a release would.
 import assert from 'node:assert/strict';
+import { readFileSync } from 'node:fs';
 import { after, before, describe, test } from 'node:test';
 import { pathToFileURL } from 'node:url';
 
@@ -44,6 +45,19 @@ function smallestTextPx(svg) {
   return scale * Math.min(...sizes);
 }
 
+test('each old address leads to its new page and heading', () =>
+  withPage(SCREENS.desktop, async (page) => {
+    const lines = readFileSync('infra/manual/redirects.txt', 'utf8').match(/^[^#\n].*/gm);
+    const onSite = (address) => root + address.replace('README.md', 'index.md').replace('.md', '.html');
+    for (const [from, to] of lines.map((line) => line.split(' ').map(onSite))) {
+      await page.goto('about:blank');
+      await page.goto(from, { waitUntil: 'commit' });
+      await page.waitForURL(to);
+      const heading = page.locator(to.includes('#') ? `main [id="${to.split('#')[1]}"]` : 'main h1');
+      assert.equal(await heading.count(), 1, `${from} leads to ${to}, which has no such heading`);
+    }
+  }));
+
 for (const [screenName, screen] of Object.entries(SCREENS)) {
   describe(screenName, () => {
     test('every chapter fits the screen and draws its diagrams', () =>
@@ -52,9 +66,11 @@ for (const [screenName, screen] of Object.entries(SCREENS)) {
         const chapters = await links.evaluateAll((all) => all.map((link) => link.href));
         assert.ok(chapters.length > 40, `the navigation has only ${chapters}`);
         let diagrams = 0;
+        let expectedDiagrams = 0;
         for (const chapter of chapters) {
           const name = `${screenName}/${chapter.slice(root.length, -'.html'.length).replaceAll('/', '-')}`;
           await page.goto(chapter);
+          expectedDiagrams += readFileSync(new URL(chapter), 'utf8').split('class="language-mermaid"').length - 1;
           await page.locator('code.language-mermaid').first().waitFor({ state: 'detached' });
           const overflow = await page.locator('#mdbook-content').evaluate((content) => ({
             page: document.documentElement.scrollWidth > innerWidth,
@@ -69,7 +85,7 @@ for (const [screenName, screen] of Object.entries(SCREENS)) {
             assert.ok(size >= SMALLEST_DIAGRAM_TEXT_PX, `a diagram in ${name} has text of ${size} px`);
           }
         }
-        assert.ok(diagrams >= 5, `only ${diagrams} diagrams were drawn`);
+        assert.ok(diagrams > 0 && diagrams === expectedDiagrams, `drew ${diagrams} of ${expectedDiagrams} diagrams`);
       }));
 
     test('the navigation opens a guide', () =>
@@ -91,7 +107,7 @@ for (const [screenName, screen] of Object.entries(SCREENS)) {
           ['Stripe webhook', 'guides/webhooks.html'],
           ['inbox MySQL', 'guides/own-database.html'],
           ['restore backup', 'operate/backup.html'],
-          ['on_lapse', 'guides/topic-policies.html'],
+          ['on_lapse', 'guides/failures.html'],
           ['DedupHomeUnreachable', 'operate/runbook.html'],
         ]) {
           await page.goto(`${root}index.html`);

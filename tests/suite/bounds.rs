@@ -162,7 +162,7 @@ fn every_table_and_every_wait_has_a_bound_that_is_written_down() {
     run(async {
         let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();
         let owner = testbed.region("eu").postgres.connect("dedup_owner").await;
-        let page = include_str!("../../docs/reference/limits.md");
+        let page = include_str!("../../docs/internals/bounds.md");
         let first_cells = |heading: &str| -> std::collections::BTreeMap<String, String> {
             let part = page.split("\n## ").find(|part| part.starts_with(heading)).unwrap();
             let rows = part.lines().filter(|l| l.starts_with("| `"));

@@ -15,10 +15,10 @@ const WITH_EXAMPLES: [&str; 11] = [
     "README.md",
     "docs/tutorial.md",
     "docs/guides/consumers.md",
-    "docs/guides/topic-policies.md",
+    "docs/guides/failures.md",
+    "docs/guides/topics.md",
     "docs/reference/rest.md",
     "docs/guides/sql-transactions.md",
-    "docs/guides/choose-a-scheme.md",
     "docs/guides/state-machines.md",
     "docs/guides/consistency-modes.md",
     "docs/guides/filter-files.md",
@@ -236,6 +236,27 @@ fn examples_say_what_the_pages_say() {
         assert!(expected.len() > 10 && wrong.is_empty(), "{}\n{err}", wrong.join("\n\n"));
         running.stop().await;
     });
+}
+
+/// Errors, alerts, dashboards and comments cite pages by their path in the repository.
+#[test]
+fn pages_that_other_files_cite_exist() {
+    let mut wrong = Vec::new();
+    // The fixtures of releases and the redirects keep old addresses on purpose.
+    let is_current = |path: &PathBuf| !path.starts_with(root().join("tests/compatibility/releases")) && !path.ends_with("redirects.txt");
+    for file in files().into_iter().filter(is_current) {
+        let Ok(text) = std::fs::read_to_string(&file) else { continue };
+        for (start, _) in text.match_indices("docs/") {
+            let address = text[start..].split(|c: char| !c.is_ascii_alphanumeric() && !"/-_.#".contains(c)).next().unwrap();
+            let (page, anchor) = address.trim_end_matches('.').split_once('#').unwrap_or((address.trim_end_matches('.'), ""));
+            let exists =
+                || std::fs::read_to_string(root().join(page)).is_ok_and(|text| anchor.is_empty() || anchors(&text).contains(anchor));
+            if page.ends_with(".md") && !exists() {
+                wrong.push(format!("{}: {address}", file.display()));
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
 /// Every command and every option of `--help` is on one of the pages.

@@ -1,4 +1,4 @@
-//! The classic mistakes of `docs/guides/choose-a-scheme.md`: each goes wrong without its scheme, and right with it.
+//! The classic mistakes of `docs/guides/consumers.md`: each goes wrong without its scheme, and right with it.
 
 use std::time::Duration;
 

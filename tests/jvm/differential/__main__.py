@@ -112,7 +112,7 @@ def main() -> int:
         runs = list(pool.map(lambda boot: compare(boot, jars, options), boots))
     results = [result for run in runs for result in run]
     if options.all and not options.boot and not options.starter:
-        table.update(ROOT / "docs/reference/supported-setups.md", results)
+        table.update(ROOT / "docs/internals/supported-setups.md", results)
 
     counts = Counter(result.verdict.lower() for result in results)
     summary = ", ".join(f"{count} {verdict}" for verdict, count in counts.most_common())

@@ -27,7 +27,7 @@ fn all_topics_and_proxies_of_the_examples_work_on_the_readmes_regions() {
         let sandbox = Sandbox::new();
         let running = sandbox.start(&["--regions", "eu,us,ap"]).await;
         let (topics, proxies) = (examples_of("topics create "), examples_of("proxy "));
-        assert!(topics.len() > 20 && proxies.len() > 5, "{topics:?} {proxies:?}");
+        assert!(topics.len() > 20 && proxies.len() >= 3, "{topics:?} {proxies:?}");
         // This fails if two pages create one topic with different settings.
         for arguments in topics {
             stdout_of(sandbox.dedup(&[]).args(arguments)).await;

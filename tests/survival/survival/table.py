@@ -7,7 +7,7 @@ from testkit import ROOT
 from .comparison import Result
 from .scenarios import SCENARIOS
 
-PAGE = ROOT / "docs/reference/supported-setups.md"
+PAGE = ROOT / "docs/internals/supported-setups.md"
 BEGIN, END = "<!-- survival:begin -->\n", "<!-- survival:end -->"
 CELLS = {"PASS": "passes", "LIMITED": "warns at startup", "FAIL": "fails"}
 

@@ -21,7 +21,7 @@ from .table import with_table
 from .workers import Environment
 
 LOGS = ROOT / "target/differential/logs"
-PAGE = ROOT / "docs/reference/supported-setups.md"
+PAGE = ROOT / "docs/internals/supported-setups.md"
 CLIENT_SOURCE = "shared/client-python/src"
 GROUPS_AT_ONCE = 4
 

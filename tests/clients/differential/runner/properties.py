@@ -14,7 +14,8 @@ class Caveat(Enum):
     """Documented behaviour that a set-up met. The table shows each as a footnote."""
 
     STORED_ERROR = (
-        "A 500 is [stored and replayed](http-idempotency.md#key-sources), so the sender has to retry it with a new key. "
+        "A 500 is [stored and replayed](../reference/http-idempotency.md#key-sources), so the sender has to retry it "
+        "with a new key. "
         "To retry with the same key, add 500 to `release_on`."
     )
     WEBHOOK_REDIRECT = "Only 2xx acknowledges a webhook. After a redirect, the redelivery runs the handler."
