@@ -25,6 +25,8 @@ def charge(order: dict) -> None:
 def process(dedup: Client, message: Message) -> Advice:
     try:
         order = json.loads(message.value())
+        if order["amount"] <= 0:
+            raise ValueError("the amount is not positive")
         claim = Claim(order["id"], group="billing", fingerprint=fingerprint(order))
     except (ValueError, KeyError, TypeError) as error:
         logging.warning("offset %d is not an order: %r", message.offset(), error)

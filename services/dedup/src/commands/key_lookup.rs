@@ -12,7 +12,7 @@ use super::key_args::ScopeArgs;
 
 /// The usual reasons why a key that was used has no record.
 pub const NO_RECORD_HINT: &str = "each consumer group has its own records; if your consumer sets another group, pass --group, \
-                                  and for a webhook behind the proxy or a middleware, pass --path";
+                                  and for a webhook behind the proxy or a middleware, pass --path, and its --region or --caller if it has one";
 
 #[derive(Debug, clap::Args)]
 pub struct LookupArgs {

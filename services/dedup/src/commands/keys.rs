@@ -23,6 +23,8 @@ pub enum KeysCommand {
         key: LookupArgs,
     },
     /// Forget a key in every tier and region, so that it can be accepted again (audited)
+    ///
+    /// Exits with code 0 even if the key has no record.
     Forget {
         #[command(flatten)]
         connect: ConnectArgs,
@@ -43,8 +45,8 @@ pub enum KeysCommand {
     },
     /// Forget the keys first seen in a time range (audited)
     ///
-    /// The topic must have keep_key = "always". The janitors run the job, and this command shows its progress until it ends. Exits with
-    /// code 5 if the job did not complete in every home.
+    /// The topic must have keep_key = "always". Archived keys are not affected. The janitors run the job, and this command shows its
+    /// progress until it ends. Exits with code 5 if the job did not complete in every home.
     ForgetRange {
         #[command(flatten)]
         connect: ConnectArgs,

@@ -20,6 +20,8 @@ use dedup_stdio::output::table;
 #[derive(Debug, clap::Subcommand)]
 pub enum TopicsCommand {
     /// Create a topic
+    ///
+    /// If the topic exists, this changes nothing. It exits with code 1 if the topic differs from the options that you pass.
     #[command(after_help = "Example:\n  dedup topics create payments --window 7d --pinned-region eu --on-failure hold")]
     Create {
         #[command(flatten)]
