@@ -126,6 +126,7 @@ func (c *Client) Close(ctx context.Context) error {
 	return nil
 }
 
-func (c *Client) warn(ctx context.Context, message string, id recordID, reason any) {
-	cmp.Or(c.config.Logger, slog.Default()).WarnContext(ctx, "dedup: "+message, "topic", id.topic, "key", id.key, "reason", reason)
+func (c *Client) warn(ctx context.Context, message string, id recordID, reason any, more ...any) {
+	attributes := append([]any{"topic", id.topic, "group", id.group, "key", id.key, "reason", reason}, more...)
+	cmp.Or(c.config.Logger, slog.Default()).WarnContext(ctx, "dedup: "+message, attributes...)
 }

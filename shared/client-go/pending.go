@@ -9,13 +9,12 @@ const (
 	pendingMax        = 10_000
 	pendingLifetime   = 10 * time.Minute
 	pendingRetryDelay = time.Second
+
+	completionTooLate = "a completion came too late, so the handler may run again"
 )
 
 // recordLater retries completions in the background, and renews their leases meanwhile.
 func (c *Client) recordLater(ctx context.Context, leases []*lease) {
-	for _, l := range leases {
-		c.warn(ctx, "the handler finished, but its completion is not recorded yet", l.id, l.endErr)
-	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, l := range leases {
@@ -36,7 +35,7 @@ func (c *Client) recordLater(ctx context.Context, leases []*lease) {
 		}
 		for _, l := range leases {
 			if c.open.Err() == nil { // otherwise Close takes over
-				c.warn(ctx, "gave up on a completion, so the handler may run again", l.id, l.endErr)
+				c.warn(ctx, "gave up on a completion, so the handler may run again", l.id, l.endErr, "outcome", l.ending.Outcome)
 				c.removePending(l)
 			}
 		}
@@ -47,7 +46,7 @@ func (c *Client) recordLater(ctx context.Context, leases []*lease) {
 func (c *Client) recordPending(ctx context.Context, leases []*lease) (left []*lease) {
 	for i, it := range c.end(ctx, completeOperation, leases) {
 		if it.err.Is(ErrLeaseLost) {
-			c.warn(ctx, "a completion came too late, so the handler may run again", leases[i].id, it.err)
+			c.warn(ctx, completionTooLate, leases[i].id, it.err, "outcome", leases[i].ending.Outcome)
 		}
 		if leases[i].isOpen() {
 			left = append(left, leases[i])

@@ -96,8 +96,13 @@ func (r *recorder) flush(ctx context.Context) {
 	r.queue = nil
 	r.mu.Unlock()
 	for i, it := range r.client.end(ctx, completeOperation, leases) {
-		if leases[i].endErr = it.err; it.err.Is(ErrLeaseLost) {
+		// If the process dies before its batch ends, these lines are the only record that the work is done.
+		l := leases[i]
+		if l.endErr = it.err; it.err.Is(ErrLeaseLost) {
 			r.lostLease.Store(true)
+			r.client.warn(ctx, completionTooLate, l.id, it.err, "outcome", l.ending.Outcome)
+		} else if l.isOpen() {
+			r.client.warn(ctx, "the handler finished, but its completion is not recorded yet", l.id, it.err, "outcome", l.ending.Outcome)
 		}
 	}
 }

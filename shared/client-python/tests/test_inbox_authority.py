@@ -220,7 +220,7 @@ def test_a_key_that_an_older_client_applied_gets_no_receipt(consumer, store, dat
 
 @pytest.mark.parametrize("dialect", ["postgresql", "sqlite"])
 @pytest.mark.parametrize("framework", ["django"])
-def test_a_deferred_constraint_fails_only_its_own_message(consumer, store, database):
+def test_a_deferred_constraint_fails_only_its_own_message(consumer, store, database, caplog):
     database.query("CREATE TABLE lines (entry int REFERENCES ledger (id) DEFERRABLE INITIALLY DEFERRED)")
     try:
         results = consumer.batch(store, "abcdefghij", lambda name: name == "d" and store.execute("INSERT INTO lines VALUES (-1)"))
@@ -228,6 +228,7 @@ def test_a_deferred_constraint_fails_only_its_own_message(consumer, store, datab
         database.query("DROP TABLE lines")
     assert kinds(results) == ["Done"] * 3 + ["Released"] + ["Done"] * 6
     assert database.ledger() == list("abcefghij")
+    assert "a handler's transaction failed; the topic's on_failure decides" in caplog.text
 
 
 @on_postgres

@@ -165,6 +165,8 @@ export class Batch<T> {
   private async complete(entries: Claimed<T>[]): Promise<void> {
     const completions = entries.map((entry) => ({
       identity: this.identity(entry),
+      topic: this.context.topic,
+      claim: entry.claim,
       item: endingItem(entry),
       lease: entry.lease!,
     }));

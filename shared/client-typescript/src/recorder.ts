@@ -22,6 +22,8 @@ export const NOT_STARTED: Ending = { kind: 'not_started', note: 'the handler did
 export interface Completion {
   /** The topic, group and key. */
   identity: string;
+  topic: string;
+  claim: Item;
   item: Item;
   /** Renewed until the completion is recorded. */
   lease: Lease;
@@ -152,15 +154,22 @@ export class Recorder {
     const { giveUpAt } = completion;
     if (problem && !hasClaimEnded(problem) && now() < (giveUpAt ?? Infinity)) {
       if (giveUpAt !== undefined) return true;
-      if (this.unrecorded.size === 0) this.warn(`a handler finished, but its completion is delayed (${problem.code})`);
+      this.warnUnrecorded(completion, `is delayed (${problem.code})`);
       this.unrecorded.add({ ...completion, giveUpAt: now() + RETRY_FOR_MS });
       return true;
     }
     this.unrecorded.delete(completion);
     if (problem && problem.code !== 'already-completed') {
-      this.warn(`a completion was not recorded (${problem.code}), so a duplicate may run the handler again`);
+      this.warnUnrecorded(completion, `was not recorded (${problem.code}), so a duplicate may run it again`);
     }
     return false;
+  }
+
+  /** If the process exits before a retry succeeds, this line is the only record that the work is done. */
+  private warnUnrecorded({ topic, claim, item }: Completion, state: string): void {
+    const key = `key ${JSON.stringify(claim.key)} of topic ${topic}, group ${claim.group ?? 'default'}`;
+    const remedy = `if it ends up in doubt, resolve it as ${String(item.outcome)}`;
+    this.warn(`a handler finished, but its completion ${state}: ${key}; ${remedy}`);
   }
 
   // The timer keeps the process alive, because an exit would lose the completions.

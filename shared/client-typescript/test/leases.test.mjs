@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import test from 'node:test';
 import { setTimeout } from 'node:timers/promises';
+import { PermanentFailure } from 'dedup-client';
 import {
   block,
   claim,
@@ -159,6 +160,26 @@ test('a delayed completion blocks a new claim of its key, and close reports it',
   outage = undefined;
   await delayed.close();
   assert.equal((await client.processOnce(topic, 'a', never)).value, 1);
+});
+
+test('every unrecorded completion is logged with its topic, group, key and outcome', async (t) => {
+  const topic = await newTopic();
+  let reply = { ...OUTAGE, headers: { 'retry-after': '100' } };
+  const { url } = await relay(t, ({ path }) => (path.includes('complete') ? reply : undefined));
+  const log = [];
+  const delayed = connect({ url, onWarning: (line) => log.push(line) });
+  await delayed.processOnce(topic, 'a"', () => 1, { group: 'billing' });
+  await delayed.processOnce(topic, 'b', () => raise(new PermanentFailure('declined'))).catch(() => {});
+  reply = { status: 409, body: { code: 'lease-lost', status: 409 } };
+  await delayed.close();
+  const subjects = [
+    `key "a\\"" of topic ${topic}, group billing; if it ends up in doubt, resolve it as succeeded`,
+    `key "b" of topic ${topic}, group default; if it ends up in doubt, resolve it as failed`,
+  ];
+  for (const subject of subjects) {
+    const lines = log.filter((line) => line.endsWith(subject));
+    assert.match(lines.join('\n'), /^.*is delayed.*\n.*was not recorded \(lease-lost\).*$/);
+  }
 });
 
 test("a completion survives a gateway's 404, and its lease is renewed meanwhile", async (t) => {

@@ -145,7 +145,7 @@ class Single(Claiming):
             self.refusal = self._repeat(self._claim)
             if self._claim.group is None and type(self._claim) is Claim:
                 note_handler(topic, handler)
-        if _MISSING_ID.fullmatch(str(self._claim.key)):
+        if isinstance(self._claim.key, str) and _MISSING_ID.fullmatch(self._claim.key):
             log.warning("the key %r looks like a missing id; all messages with this key are duplicates of the first", self._claim.key)
 
     def result(self, recorded: Sequence[Processed[Any]]) -> Processed[Any]:

@@ -15,7 +15,7 @@ from ._attempts import Settings, Steps
 from ._calls import ExactRelease
 from ._control_flow import means_success
 from ._deferred import NotAResult
-from ._renewal import SLOW_RETRY_S, Renewal, Sender
+from ._renewal import SLOW_RETRY_S, Renewal, Sender, log_unrecorded
 from ._transactions import Watch, enclosing, pending
 from ._transactions.late_errors import Progress, progress_after_commit
 from ._uncertainty import is_unknown
@@ -29,6 +29,8 @@ Ended: TypeAlias = Done[Any] | Failed | Released | Unsettled | Duplicate
 
 NO_RESULT: Any = object()
 """A return value for which nothing is stored. Duplicates see a dropped result."""
+
+ON_FAILURE_APPLIES = "the topic's on_failure decides whether its key is retried or held in doubt"
 
 _NOT_IN_NOTES = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\ud800-\udfff]")
 _ROLLED_BACK = "the handler's transaction was rolled back"
@@ -137,7 +139,7 @@ class Run:
     def end_later(self, ending: Complete | Release) -> None:
         # With its own request id, the caller may get this grant again, and a late release would take it away.
         if self._client is not None and (isinstance(ending, Complete) or self.work._claim.request_id is None):
-            Renewal(self._client, [self.work]).end(self._topic, ending, after_s=SLOW_RETRY_S)
+            Renewal(self._client, [self.work]).end(self._topic, ending, after_s=SLOW_RETRY_S, is_delay_logged=True)
 
     def raised(self, error: BaseException, *, cancelled: bool = False) -> None:
         no_effect = self.accept_no_effect(error)
@@ -146,7 +148,7 @@ class Run:
         elif cancelled or not isinstance(error, Exception):
             self.work._renewed = False
         elif (progress := self.progress_after_commit(error)) == "finished":
-            log.error("an exception followed a handler's commit; its key was completed without a result", exc_info=error)
+            log.error("an exception followed a handler's commit; the handler counts as finished, without a result", exc_info=error)
             self.late_error = error
             self._finish(Done(None, self.work.grant), "succeeded", NO_RESULT, NO_RESULT)
         elif progress or not self.work._is_held() or (not no_effect and is_unknown(error, self._ambient)):
@@ -155,11 +157,15 @@ class Run:
             self._outcome = Outcome(
                 None, Unsettled(problem or Problem(code="outcome-unknown", detail=_note(describe(error))), ran=True, error=error)
             )
-            log.warning("a handler's outcome is unknown, so its key was not released", exc_info=error)
+            log.warning(
+                "a handler's outcome is unknown; after its lease expires, "
+                "the topic's on_lapse decides whether its key is retried or held in doubt",
+                exc_info=error,
+            )
         else:
             release = self._release(describe(error), "no_effect" if no_effect else "failed")
             self._outcome = Outcome(release, Released(error, self.work.grant))
-            log.warning("a handler failed, and its key was released", exc_info=error)
+            log.warning("a handler failed; %s", "it reported no effect" if no_effect else ON_FAILURE_APPLIES, exc_info=error)
 
     def progress_after_commit(self, error: BaseException) -> Progress | None:
         """How far the handler had got, if a framework raised `error` after its commit. An inbox handler cannot commit."""
@@ -272,6 +278,7 @@ def record(settings: Settings, runs: Sequence[Run], deadline_s: float | None = N
         if problem is not None and isinstance(ending, Complete):
             error, value = getattr(results[n], "error", None), getattr(results[n], "value", None)
             results[n] = Unsettled(problem, ran=True, finished=True, error=error, value=value)
+            log_unrecorded(runs[n]._topic, runs[n].work._claim, ending, problem, will_retry=_endings.may_pass(problem))
         if problem is not None and _endings.may_pass(problem):
             runs[n].end_later(ending)
     return results

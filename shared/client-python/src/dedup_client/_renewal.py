@@ -93,6 +93,20 @@ def unrecorded_completion(settings: Settings, topic: str, claim: Claim) -> Renew
     return completing.get(identity(settings, topic, claim)) if completing else None
 
 
+def log_unrecorded(topic: str, claim: Claim, completion: Complete, problem: Problem, *, will_retry: bool) -> None:
+    """If the process exits before a retry succeeds, this line is the only record that the work is done."""
+    if problem.code != "already-completed":
+        log.warning(
+            "a handler finished, but its completion %s (%s): key %r of topic %s, group %s; if it ends up in doubt, resolve it as %s",
+            "is not recorded yet" if will_retry else "was not recorded",
+            problem.code,
+            claim.key,
+            topic,
+            claim.group or "default",
+            completion.outcome,
+        )
+
+
 class Renewal:
     """Keeps leases until `stop` or `end`. It takes them over from any earlier `Renewal`.
 
@@ -107,6 +121,7 @@ class Renewal:
         self.sending = False
         self._ending_due = self._ending_deadline = 0.0
         self._identity: Hashable = None
+        self._topic, self._is_delay_logged = "", False
         for work in works:
             work._renewal = self
         self._timer = _timer.get()
@@ -120,8 +135,9 @@ class Renewal:
             if work._renewal is self:
                 work._renewed, work._renewal = False, None
 
-    def end(self, topic: str, ending: Ending, after_s: float) -> None:
+    def end(self, topic: str, ending: Ending, after_s: float, *, is_delay_logged: bool = False) -> None:
         """Sends `ending` instead of extensions, until it is recorded. For a single lease. Takes no lock, so finalizers may call it."""
+        self._topic, self._is_delay_logged = topic, is_delay_logged
         self._ending_due = time.monotonic() + after_s
         self._ending_deadline = self._ending_due + ENDING_RETRY_S_MAX
         self.ending = ending
@@ -138,12 +154,14 @@ class Renewal:
     def note_attempt(self, problem: Problem | None) -> None:
         """Takes the result of sending `ending`."""
         now = time.monotonic()
-        if problem and _endings.may_pass(problem) and now < self._ending_deadline:
+        will_retry = problem is not None and _endings.may_pass(problem) and now < self._ending_deadline
+        if problem and isinstance(self.ending, Complete) and not (will_retry and self._is_delay_logged):
+            self._is_delay_logged = True
+            log_unrecorded(self._topic, self.works[0]._claim, self.ending, problem, will_retry=will_retry)
+        if will_retry:
             self._ending_due = now + SLOW_RETRY_S
-            return
-        if problem and isinstance(self.ending, Complete) and problem.code != "already-completed":
-            log.warning("a handler finished, but its completion was not recorded (%s); a duplicate may run it again", problem.code)
-        self.stop()
+        else:
+            self.stop()
 
 
 def send_endings(renewals: Sequence[Renewal], *, in_background: bool = False) -> None:

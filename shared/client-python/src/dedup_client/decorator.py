@@ -34,7 +34,7 @@ from .decisions import Duplicate, Refusal
 from .errors import DedupError, LeaseLost
 from .fingerprints import fingerprint
 from .inbox import Inbox, validate_mode
-from .once import Done, Failed, Processed, Released, Unsettled, Work, log
+from .once import Done, Failed, Processed, Released, Unsettled, Work
 from .questions import Claim, Complete, Release, ReleaseKind
 from .results import StoredResult
 from .serializers import Serializer
@@ -375,7 +375,7 @@ class _Call:
                 raise error
             case Unsettled(finished=True):
                 # An exception would make the broker redeliver a message whose work is done.
-                log.warning("%s finished, but the completion was not recorded: %s", self._replayer.name, result.problem.code)
+                pass
             case _:
                 self._wait.leave(self._replayer.error(result))
         # The key of a function that raised completes only if its commit had succeeded. Its caller still gets the exception.

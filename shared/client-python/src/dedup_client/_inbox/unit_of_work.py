@@ -7,7 +7,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
-from .._outcomes import Run, must_propagate
+from .._outcomes import ON_FAILURE_APPLIES, Run, must_propagate
 from .._transactions import pending
 from .._transactions.guard import MISCONFIGURED, Guard
 from .._transactions.pending import Transaction
@@ -140,7 +140,7 @@ def _unflushed_result(run: Run) -> UnflushedResult | None:
 def _undo(runs: Sequence[Run], error: Exception) -> None:
     """Releasing is safe even if a commit's outcome is unknown, because the next attempt looks for the row."""
     if runs:
-        log.warning("a handler's transaction failed, and its key was released", exc_info=error)
+        log.warning("a handler's transaction failed; %s", ON_FAILURE_APPLIES, exc_info=error)
     for run in runs:
         is_misuse = isinstance(error, ConfigurationError)
         run.undo(Unsettled(_problem(error), ran=True, error=error) if is_misuse else Released(error, run.work.grant))

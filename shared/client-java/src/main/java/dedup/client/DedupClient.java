@@ -283,7 +283,7 @@ public final class DedupClient {
      *     happens for a duplicate. If it throws, the advice is {@code HOLD}, or {@code DEAD_LETTER} for {@link FailedForGoodException}
      */
     public <T> ProcessedEvent<T> processEvent(String machine, Event event, Event.Handler<T> handler, Correction.Handler onCorrection) {
-        return new Events(settings, machinePath(machine, "/events"), event).process(handler, onCorrection);
+        return new Events(settings, machine, machinePath(machine, "/events"), event).process(handler, onCorrection);
     }
 
     /** The same for a machine without compensations or event-time order. If a correction is needed, the advice is {@code STOP}. */

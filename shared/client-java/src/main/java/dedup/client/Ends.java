@@ -8,7 +8,7 @@ import java.util.List;
 import java.util.Locale;
 import java.util.Map;
 import java.util.concurrent.Semaphore;
-import java.util.function.Function;
+import java.util.function.Consumer;
 import java.util.function.Predicate;
 import java.util.stream.IntStream;
 import java.util.stream.Stream;
@@ -85,7 +85,8 @@ final class Ends {
      */
     List<Item<Settled>> abandon(List<Grant> grants, String reason) {
         List<Item<Settled>> items = abandon(grants, reason, Once.RELEASE_MAX);
-        retryInBackground("release", grants, items, rest -> patient().abandon(rest, reason, BACKGROUND_TIME_MAX));
+        retryInBackground(
+                "release", grants, items, rest -> logUnreleased(patient().abandon(rest, reason, BACKGROUND_TIME_MAX)));
         return items;
     }
 
@@ -129,34 +130,52 @@ final class Ends {
     }
 
     /** Like {@link #send}, but goes on in the background after an outage or a 401, so that the work is not repeated. */
-    List<Item<Settled>> complete(List<End.Complete> completions, Duration deadline) {
-        List<Item<Settled>> items = send(completions, deadline);
-        retryInBackground("completion", completions, items, rest -> patient().send(rest, BACKGROUND_TIME_MAX));
+    List<Item<Settled>> complete(List<Completion> completions, Duration deadline) {
+        List<Item<Settled>> items = sendAndLog(completions, deadline, true);
+        retryInBackground(
+                "completion", completions, items, rest -> patient().sendAndLog(rest, BACKGROUND_TIME_MAX, false));
+        return items;
+    }
+
+    private List<Item<Settled>> sendAndLog(List<Completion> completions, Duration deadline, boolean mayRetry) {
+        List<End.Complete> requests =
+                completions.stream().map(Completion::request).toList();
+        List<Item<Settled>> items = send(requests, deadline);
+        for (int index = 0; index < items.size(); index++) {
+            if (items.get(index) instanceof Item.Refused<Settled> refused) {
+                completions.get(index).logUnrecorded(refused.problem(), mayRetry);
+            }
+        }
         return items;
     }
 
     /** Like {@link #release}, but goes on in the background, because an expired lease can leave the key in doubt. */
     List<Item<Settled>> releaseEventually(List<End.Release> releases, ReleaseKind kind) {
         List<Item<Settled>> items = release(releases, kind, Once.RELEASE_MAX);
-        retryInBackground("release", releases, items, rest -> patient().release(rest, kind, BACKGROUND_TIME_MAX));
+        retryInBackground(
+                "release", releases, items, rest -> logUnreleased(patient().release(rest, kind, BACKGROUND_TIME_MAX)));
         return items;
     }
 
     private static <E> void retryInBackground(
-            String subject, List<E> sent, List<Item<Settled>> items, Function<List<E>, List<Item<Settled>>> retry) {
+            String subject, List<E> sent, List<Item<Settled>> items, Consumer<List<E>> retry) {
         List<E> unrecorded =
                 indexes(items, Problem::isTemporary).stream().map(sent::get).toList();
         if (unrecorded.isEmpty() || !BACKGROUND_THREADS.tryAcquire()) return;
         Once.inBackground("dedup-" + subject, () -> {
             try {
-                problems(retry.apply(unrecorded)).stream()
-                        .filter(problem -> problem.advice() != Advice.ACK)
-                        .findAny()
-                        .ifPresent(problem -> LOG.log(Level.WARNING, "gave up on a {0}: {1}", subject, problem.code()));
+                retry.accept(unrecorded);
             } finally {
                 BACKGROUND_THREADS.release();
             }
         });
+    }
+
+    private static void logUnreleased(List<Item<Settled>> releases) {
+        problems(releases).stream()
+                .filter(problem -> problem.advice() != Advice.ACK)
+                .findAny()
+                .ifPresent(problem -> LOG.log(Level.WARNING, "gave up on a release: {0}", problem.code()));
     }
 
     private List<Item<Settled>> request(List<End> ends, Map<String, Object> extraFields, Duration deadline) {

@@ -17,6 +17,7 @@ final class Events {
     private static final System.Logger LOG = System.getLogger("dedup.client");
 
     private final Settings settings;
+    private final String machine;
     private final String path;
     private final Map<String, Object> request;
     private final Fields fields;
@@ -24,8 +25,9 @@ final class Events {
     private final Claim claim;
 
     /** @param path the machine's path for single events */
-    Events(Settings settings, String path, Event event) {
+    Events(Settings settings, String machine, String path, Event event) {
         this.settings = settings;
+        this.machine = machine;
         this.path = path;
         request = event.write();
         request.putIfAbsent("lease_ms", LEASE_MS);
@@ -75,8 +77,8 @@ final class Events {
         Map<String, Object> granted = new LinkedHashMap<>(answer.raw());
         granted.put("key", claim.key());
         Grant grant = Grant.read(new Fields(granted));
-        Processed<T> outcome =
-                Once.runWithoutResult(settings, claim, grant, requestedAtNs, work -> handler.handle(work, answer));
+        Processed<T> outcome = Once.runWithoutResult(
+                settings, machine, claim, grant, requestedAtNs, work -> handler.handle(work, answer));
         return ended(Optional.of(answer), outcome);
     }
 

@@ -16,14 +16,16 @@ final class Once<T> {
 
     private final Settings settings;
     private final Ends ends;
+    private final String topic;
     private final Claim claim;
     private final Grant grant;
     private final Work work;
     private final Lease lease;
     private boolean storesResult = true;
 
-    private Once(Settings settings, Claim claim, Grant grant, long requestedAtNs) {
+    private Once(Settings settings, String topic, Claim claim, Grant grant, long requestedAtNs) {
         this.settings = settings;
+        this.topic = topic;
         this.claim = claim;
         this.grant = grant;
         this.ends = Ends.single(settings);
@@ -39,12 +41,12 @@ final class Once<T> {
         } catch (DedupException error) {
             return new Processed.Unsettled<>(error.problem(), false);
         }
-        return decision.whenGranted(grant -> new Once<T>(settings, claim, grant, requestedAtNs).run(handler), Processed.Refused<T>::new);
+        return decision.whenGranted(grant -> new Once<T>(settings, topic, claim, grant, requestedAtNs).run(handler), Processed.Refused<T>::new);
     }
 
     /** For the grant of an event, whose duplicates cannot read a result. */
-    static <T> Processed<T> runWithoutResult(Settings settings, Claim claim, Grant grant, long requestedAtNs, Handler<T> handler) {
-        Once<T> once = new Once<>(settings, claim, grant, requestedAtNs);
+    static <T> Processed<T> runWithoutResult(Settings settings, String topic, Claim claim, Grant grant, long requestedAtNs, Handler<T> handler) {
+        Once<T> once = new Once<>(settings, topic, claim, grant, requestedAtNs);
         once.storesResult = false;
         return once.run(handler);
     }
@@ -58,7 +60,7 @@ final class Once<T> {
     private Processed<T> run(Handler<T> handler) {
         Optional<Problem> unconfirmed = lease.confirm(settings.callerDeadline());
         if (unconfirmed.isPresent()) {
-            if (!claim.mayHaveRun(grant)) report("release", ends.abandon(List.of(grant), unconfirmed.get().detail()));
+            if (!claim.mayHaveRun(grant)) reportUnreleased(ends.abandon(List.of(grant), unconfirmed.get().detail()));
             return new Processed.Unsettled<>(unconfirmed.get(), false);
         }
         lease.start(work::lose);
@@ -140,17 +142,16 @@ final class Once<T> {
     }
 
     private Optional<Problem> complete(StoredResult result, boolean failed, Duration deadline) {
-        return report("result", ends.complete(List.of(new End.Complete(grant.claimToken(), result, failed)), deadline));
+        Completion completion = new Completion(topic, claim, new End.Complete(grant.claimToken(), result, failed));
+        return Ends.problems(ends.complete(List.of(completion), deadline)).stream().findAny();
     }
 
     private void release(String note, ReleaseKind kind) {
         List<End.Release> release = List.of(new End.Release(grant.claimToken(), note));
-        claim.provable(kind, grant).ifPresent(proven -> report("release", ends.releaseEventually(release, proven)));
+        claim.provable(kind, grant).ifPresent(proven -> reportUnreleased(ends.releaseEventually(release, proven)));
     }
 
-    private static Optional<Problem> report(String subject, List<Item<Settled>> items) {
-        Optional<Problem> problem = Ends.problems(items).stream().findAny();
-        problem.ifPresent(cause -> LOG.log(Level.WARNING, "the service did not record the " + subject, DedupException.of(cause)));
-        return problem;
+    private static void reportUnreleased(List<Item<Settled>> items) {
+        Ends.problems(items).forEach(cause -> LOG.log(Level.WARNING, "the service did not record the release", DedupException.of(cause)));
     }
 }

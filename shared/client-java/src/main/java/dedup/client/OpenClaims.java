@@ -22,6 +22,7 @@ public final class OpenClaims implements AutoCloseable {
 
     private final Ends ends;
     private final Duration deadline;
+    private final String topic;
     private final List<Claim> claims;
     private final List<Item<ClaimDecision>> decisions;
     /** The grants that are still open, by their index in the request. */
@@ -32,6 +33,7 @@ public final class OpenClaims implements AutoCloseable {
     OpenClaims(DedupClient client, Settings settings, String topic, List<Claim> claims) {
         this.ends = Ends.batch(settings);
         this.deadline = settings.deadline;
+        this.topic = topic;
         this.claims = claims;
         long requestedAtNs = System.nanoTime();
         this.decisions = new ArrayList<>(client.claimBatch(topic, claims));
@@ -94,9 +96,11 @@ public final class OpenClaims implements AutoCloseable {
     public List<Problem> complete(StoredResult result, boolean failed, Map<Integer, String> inboxReceipts) {
         Map<String, String> receiptsByToken = new HashMap<>();
         grants.forEach((index, grant) -> receiptsByToken.put(grant.claimToken(), inboxReceipts.get(index)));
-        List<End.Complete> completions = grants.values().stream()
-                .map(grant -> new End.Complete(grant.claimToken(), result, failed))
-                .toList();
+        List<Completion> completions = new ArrayList<>();
+        grants.forEach((index, grant) -> {
+            End.Complete request = new End.Complete(grant.claimToken(), result, failed);
+            completions.add(new Completion(topic, claims.get(index), request));
+        });
         List<Problem> problems =
                 Ends.problems(ends.withReceipts(receiptsByToken).complete(completions, deadline));
         close();

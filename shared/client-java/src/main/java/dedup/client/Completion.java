@@ -1,0 +1,22 @@
+package dedup.client;
+
+import java.lang.System.Logger.Level;
+import java.util.Objects;
+
+/** The request that records a finished handler, with the topic and claim that identify its key in the log. */
+record Completion(String topic, Claim claim, End.Complete request) {
+    private static final System.Logger LOG = System.getLogger("dedup.client");
+
+    /** If the process exits before a retry succeeds, this line is the only record that the work is done. */
+    void logUnrecorded(Problem problem, boolean mayRetry) {
+        if (problem.code().equals("already-completed")) return;
+        String state = mayRetry && problem.isTemporary() ? "is not recorded yet" : "was not recorded";
+        Object group = Objects.requireNonNullElse(claim.members.get("group"), "default");
+        String outcome = request.failed() ? "failed" : "succeeded";
+        LOG.log(
+                Level.WARNING,
+                "a handler finished, but its completion " + state + " (" + problem.code() + "): key "
+                        + Json.write(claim.key()) + " of topic " + topic + ", group " + group
+                        + "; if it ends up in doubt, resolve it as " + outcome);
+    }
+}
