@@ -5,10 +5,11 @@ use std::future::pending;
 use std::time::Duration;
 
 use dedup_client::{Advice, ClaimRequest, Client, End, Grant, Processed, Refusal, StoredResult};
-use dedup_testbed::wait_until;
+use dedup_testbed::{Mode, Proxy, wait_until};
 use serde_json::json;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
+use tracing_subscriber::util::SubscriberInitExt;
 
 use crate::api::{claim, post, topic, topic_with};
 use crate::harness::{run, timed, url};
@@ -95,6 +96,28 @@ fn a_claim_that_waited_longer_than_its_lease_still_runs() {
         };
         let processed = Client::new(&url).unwrap().process_once(&t, &waiting, work).await;
         assert!(matches!(processed, Ok(Processed::Done(_))), "{processed:?}");
+    });
+}
+
+/// If the process then exits, this line is all that tells an operator that the key's work was done.
+#[test]
+fn a_delayed_completion_is_logged_with_its_group_and_key() {
+    run(async {
+        let url = url("eu", 0).await;
+        let t = topic(&url, "once-log").await;
+        let link = Proxy::start(url.rsplit(':').next().unwrap().parse().unwrap()).await.unwrap();
+        let client = Client::new(&format!("http://127.0.0.1:{}", link.port())).unwrap().with_deadline(Duration::from_secs(5));
+        let log = tempfile::NamedTempFile::new().unwrap();
+        let _capture = tracing_subscriber::fmt().with_ansi(false).with_writer(log.reopen().unwrap()).set_default();
+        let request = ClaimRequest { group: Some("billing".to_owned()), ..ClaimRequest::new("eu:paid") };
+        let work = async |_: &Grant| {
+            link.set_mode(Mode::Refuse);
+            link.cut();
+            Ok::<_, Infallible>(())
+        };
+        assert_eq!(Advice::from(&client.process_once(&t, &request, work).await), Advice::Ack);
+        let text = std::fs::read_to_string(log.path()).unwrap();
+        assert!(text.contains(r#"group="billing" key="eu:paid" outcome=Succeeded"#), "{text}");
     });
 }
 

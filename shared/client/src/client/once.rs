@@ -122,12 +122,13 @@ impl Client {
                     End::Succeeded(result) => (Outcome::Succeeded, result),
                     End::Failed(result) => (Outcome::Failed, result),
                 };
-                match lease.complete(outcome, result.clone()).await {
+                match lease.complete(outcome.clone(), result.clone()).await {
                     Ok(_) => Ok(Processed::Done(end)),
                     Err(error) if error.code() == Some("lease-lost") => Ok(Processed::Lost),
                     // A redelivery could reach another worker before the completion does, and run the handler again.
                     Err(error) if is_temporary(self, &error) => {
-                        tracing::warn!(%error, topic, "the completion is not recorded yet; retrying in the background");
+                        let (group, key) = (claim.group.as_deref().unwrap_or("default"), &claim.key);
+                        tracing::warn!(%error, topic, group, key, ?outcome, "the completion is not recorded yet; retrying in the background");
                         Ok(Processed::Done(end))
                     }
                     Err(error) => Err(error),
