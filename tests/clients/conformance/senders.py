@@ -30,6 +30,8 @@ class Sender:
     media_type = "application/json"
     # Whether a delivery that gets 503 is retried for long enough to outlast an outage.
     retries_later = True
+    # The immediate retries of a sender that does not retry later.
+    quick_retries = 0
 
     def payload(self, delivery_id, attempt):
         return f'{{\r\n "data": {{"id": "ch_1", "name":"é\\u00e9\\/", "sum": 1.10}}, "id" : "{delivery_id}", "attempt": {attempt}}}\n'
@@ -114,6 +116,7 @@ class Twilio(Sender):
 
     media_type = "application/x-www-form-urlencoded"
     retries_later = False
+    quick_retries = 3
     url = f"https://shop.example{TARGET}"
 
     def payload(self, delivery_id, attempt):

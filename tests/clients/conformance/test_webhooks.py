@@ -3,6 +3,8 @@
 import re
 import shlex
 import subprocess
+import threading
+import time
 import uuid
 from base64 import b64encode
 from concurrent.futures import ThreadPoolExecutor
@@ -18,16 +20,19 @@ from servers import connect, start_proxy
 
 SECRET, WRONG_SECRET = ("whsec_" + b64encode(byte * 24).decode() for byte in (b"a", b"b"))
 ACCEPTED, REPLAYED, REJECTED = (200, None), (200, "true"), (400, None)
+GUIDE = ROOT / "docs/guides/webhooks.md"
+# Twilio ends all retries of a delivery after this long.
+QUICK_RETRIES_S = 15
 
 
 def read_recipes():
     """Returns the two commands for each sender. A row of the table changes GitHub's commands as the guide says."""
-    page = (ROOT / "docs/guides/webhooks.md").read_text(encoding="utf-8")
+    page = GUIDE.read_text(encoding="utf-8")
     github, payouts = re.findall(r"(?s)\$ dedup (topics create .*?)\n\$ dedup (proxy .*?)\n```", page)
     recipes = {"GitHub": github, "Stripe payouts": payouts}
     first_line, _, last_line = github[1].splitlines()
-    for number, (name, window, flags) in enumerate(re.findall(r"(?m)^\| (.+) \| `(\w+)` \| `(--.+)` \|$", page)):
-        commands = (re.sub(r"--window \w+", f"--window {window}", github[0]), f"{first_line}\n{flags} {last_line}")
+    for number, (name, topic_flags, flags) in enumerate(re.findall(r"(?m)^\| (.+) \| `(--window .+)` \| `(--.+)` \|$", page)):
+        commands = (re.sub(r"--window \w+", topic_flags, github[0]), f"{first_line}\n{flags} {last_line}")
         recipes[name] = [command.replace("github", f"sender-{number}") for command in commands]
     return {name: [shlex.split(command.replace("\\\n", "")) for command in commands] for name, commands in recipes.items()}
 
@@ -167,10 +172,37 @@ def test_a_delivery_that_is_not_retried_passes_even_if_the_proxy_starts_during_a
         assert len(endpoint.delivered) == 2
 
 
+@pytest.mark.parametrize("name", [name for name, sender in SENDERS.items() if sender.quick_retries])
+def test_a_quick_retry_runs_after_a_proxy_crash(name, service, tmp_path_factory):
+    sender, recipe, event = SENDERS[name], read_recipes()[name], str(uuid.uuid4())
+    create_topic(service, recipe)
+    arrived, crashed = threading.Event(), threading.Event()
+
+    def hang(_):
+        arrived.set()
+        crashed.wait(TIMEOUT_S)
+
+    with protect(sender, recipe, service.url, tmp_path_factory.mktemp("survivor")) as survivor, ThreadPoolExecutor(1) as pool:
+        # The end of this block kills the proxy.
+        with protect(sender, recipe, service.url, tmp_path_factory.mktemp("victim")) as victim:
+            victim.handle = hang
+            deadline = time.monotonic() + QUICK_RETRIES_S
+            pool.submit(victim.deliver, event).add_done_callback(lambda _: crashed.set())
+            assert arrived.wait(TIMEOUT_S)
+        responses = [survivor.deliver(event, 2 + retry) for retry in range(sender.quick_retries) if time.monotonic() < deadline]
+        assert ACCEPTED in responses
+        assert len(survivor.delivered) == 1
+
+
 def test_two_stripe_events_for_one_change_pay_once(payouts):
     assert payouts.deliver("cs_1", 1, WRONG_SECRET) == REJECTED
     assert [payouts.deliver("cs_1", attempt) for attempt in (2, 3)] == [ACCEPTED, REPLAYED]
-    assert [payouts.deliver(other) for other in ("cs_2", "cs_1/checkout.session.async_payment_succeeded")] == [ACCEPTED] * 2
+    assert payouts.deliver("cs_2") == ACCEPTED
+
+
+def test_each_stripe_event_type_has_its_own_key_and_the_guide_warns_of_it(payouts):
+    assert [payouts.deliver(event) for event in ("cs_3", "cs_3/checkout.session.async_payment_succeeded")] == [ACCEPTED] * 2
+    assert "Pay out for only one event type" in GUIDE.read_text(encoding="utf-8")
 
 
 def test_a_payout_does_not_run_again_after_a_timeout_handlers_503(payouts):
