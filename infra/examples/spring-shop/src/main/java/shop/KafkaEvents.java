@@ -7,6 +7,7 @@ import org.springframework.kafka.annotation.KafkaListener;
 import org.springframework.kafka.core.KafkaTemplate;
 import org.springframework.kafka.listener.DeadLetterPublishingRecoverer;
 import org.springframework.kafka.listener.DefaultErrorHandler;
+import org.springframework.kafka.support.ExponentialBackOffWithMaxRetries;
 import org.springframework.kafka.support.converter.StringJsonMessageConverter;
 
 /** Consumes events from Kafka. */
@@ -29,9 +30,10 @@ class KafkaEvents {
         return new StringJsonMessageConverter();
     }
 
-    /** Keeps Spring's default retries, but sends a failed record to {@code <topic>-dlt} instead of dropping it. */
+    /** Pauses between retries, and then sends a failed record to {@code <topic>-dlt} instead of dropping it. */
     @Bean
     static DefaultErrorHandler errorHandler(KafkaTemplate<?, ?> template) {
-        return new DefaultErrorHandler(new DeadLetterPublishingRecoverer(template));
+        return new DefaultErrorHandler(
+                new DeadLetterPublishingRecoverer(template), new ExponentialBackOffWithMaxRetries(10));
     }
 }

@@ -10,8 +10,9 @@ import org.junit.jupiter.api.io.TempDir;
 /** Runs the first example of docs/guides/spring-boot.md on Kafka. */
 class Boot4KafkaGuideIT extends GuideTest {
     @Test
-    void aPaymentIsChargedOnceAndUnusableOnesAreDeadLettered(@TempDir Path classes) throws Exception {
-        String example = section("spring-boot.md", "Protect a listener");
+    void aPaymentOutlastsAnOutageAndIsChargedOnceAndUnusableOnesAreDeadLettered(@TempDir Path classes)
+            throws Exception {
+        String example = withGatewayOutage(section("spring-boot.md", "Protect a listener"));
         declareTopic(example);
         properties.put("spring.kafka.bootstrap-servers", Servers.variable("KAFKA_BOOTSTRAP_SERVERS"));
         properties.put("spring.kafka.consumer.group-id", name);
@@ -22,7 +23,8 @@ class Boot4KafkaGuideIT extends GuideTest {
 
             startExample(loader, "Kafka", "com.example.Billing");
 
-            eventually(() -> assertThat(broker.deadLetters()).hasSize(2));
+            eventually(() -> assertThat(broker.deadLetters()).hasSizeGreaterThanOrEqualTo(2));
+            assertThat(broker.deadLetters()).hasSize(2);
             assertThat(events.count(Outcome.PROCESSED)).isEqualTo(1);
             assertThat(events.count(Outcome.DUPLICATE)).isEqualTo(1);
             stopApplications();

@@ -41,6 +41,16 @@ abstract class GuideTest extends ApplicationTest {
         return find("PAYMENT='(.*)'", section).get(0).group(1);
     }
 
+    /** Makes the example's charge fail without effect, for five seconds from its first try. */
+    static String withGatewayOutage(String source) {
+        String charge = "public void charge(Payment payment) {";
+        assertThat(source).contains(charge);
+        return source.replace(charge, charge + """
+                class Gateway { static final long OPENS_AT = System.currentTimeMillis() + 5_000; }
+                if (System.currentTimeMillis() < Gateway.OPENS_AT) throw new dedup.client.NoEffectException("closed");
+                """);
+    }
+
     static URLClassLoader compile(List<String> sources, Path directory) throws IOException {
         List<String> arguments = new ArrayList<>(List.of("-parameters", "-proc:none", "-d", directory.toString()));
         for (String source : sources) {

@@ -1,5 +1,7 @@
 package dedup.listeners;
 
+import static java.nio.charset.StandardCharsets.UTF_8;
+
 import java.net.URI;
 import java.time.Duration;
 import java.util.ArrayList;
@@ -46,6 +48,13 @@ final class RabbitBroker implements Broker {
         for (String body : bodies) TEMPLATE.convertAndSend(queue, body);
     }
 
+    void sendJson(String body) {
+        TEMPLATE.convertAndSend(queue, (Object) body, message -> {
+            message.getMessageProperties().setContentType(MessageProperties.CONTENT_TYPE_JSON);
+            return message;
+        });
+    }
+
     /** Sends one delivery that the container splits into these messages. */
     @SuppressWarnings("removal") // Spring AMQP 4 renames getMessage() to message().
     void sendAsProducerBatch(String... bodies) {
@@ -82,7 +91,8 @@ final class RabbitBroker implements Broker {
 
     @Override
     public List<String> deadLetters() {
-        for (Object body; (body = TEMPLATE.receiveAndConvert(queue + "-dlq")) != null; ) deadLetters.add((String) body);
+        for (Object body; (body = TEMPLATE.receiveAndConvert(queue + "-dlq")) != null; )
+            deadLetters.add(body instanceof byte[] json ? new String(json, UTF_8) : (String) body);
         return List.copyOf(deadLetters);
     }
 

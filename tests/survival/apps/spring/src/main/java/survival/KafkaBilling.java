@@ -7,6 +7,7 @@ import org.springframework.kafka.annotation.KafkaListener;
 import org.springframework.kafka.core.KafkaTemplate;
 import org.springframework.kafka.listener.DeadLetterPublishingRecoverer;
 import org.springframework.kafka.listener.DefaultErrorHandler;
+import org.springframework.kafka.support.ExponentialBackOffWithMaxRetries;
 import org.springframework.stereotype.Component;
 
 @Component
@@ -26,6 +27,7 @@ class KafkaBilling {
 
     @Bean
     static DefaultErrorHandler errorHandler(KafkaTemplate<?, ?> template) {
-        return new DefaultErrorHandler(new DeadLetterPublishingRecoverer(template));
+        return new DefaultErrorHandler(
+                new DeadLetterPublishingRecoverer(template), new ExponentialBackOffWithMaxRetries(10));
     }
 }
