@@ -378,7 +378,46 @@ def a_partition_keeps_its_order(case):
     assert names(case.broker.dead()) == names(orders[1:3]) and case.calls() == 4 + LIMIT, f"{case.calls()} calls"
 
 
+def expect_only_another_amount_to_be_rejected(case, consume):
+    """The resend has its fields in another order, and a new time."""
+    resent = {"publishedAt": "2030-01-01T00:00:00Z"} | dict(reversed(case.order.items()))
+    forged = case.order | {"amount": 2}
+    # One worker settles the messages in order.
+    case.consumer.WORKERS = 1
+    case.broker.send([case.order, resent, forged])
+    dead = []
+    with running(consume):
+        wait_until(lambda: dead.extend(case.broker.dead()) or forged in dead, what="a dead letter for the other amount")
+    assert resent not in dead, "the resend was dead-lettered"
+    assert case.charges.books().effects == {case.order["id"]: 1}
+
+
+def a_resend_is_skipped(case, module="consumer"):
+    def consume(_):
+        case.consumer.charge = surrounded(case.consumer.charge, case.charges.charge)
+        start(importlib.import_module(module).main(case.broker.url, case.service))
+
+    expect_only_another_amount_to_be_rejected(case, consume)
+
+
+def a_resend_is_skipped_in_sql(case):
+    expect_only_another_amount_to_be_rejected(case, case.sql_consumer(case.charges.dsn))
+
+
+def a_resend_is_skipped_in_a_batch(case):
+    a_resend_is_skipped(case, "consumer_ordered")
+
+
+def a_resend_is_skipped_by_the_guides_consumer(case):
+    minimal = importlib.import_module("consumer_minimal")
+    minimal.TOPIC, minimal.SETTINGS = case.consumer.TOPIC, case.consumer.SETTINGS
+    minimal.charge = lambda order: case.charges.charge(order, None)
+    a_resend_is_skipped(case, "consumer_minimal")
+
+
 COMMON = [
+    a_resend_is_skipped,
+    a_resend_is_skipped_in_sql,
     configuration_errors_stop,
     database_errors_of_the_work_reach_a_dead_letter,
     a_database_outage_holds,
@@ -410,6 +449,8 @@ TESTS = {
         an_old_message_stays_old_in_the_retry_topic,
         a_held_message_does_not_block_the_retry_topic,
         a_partition_keeps_its_order,
+        a_resend_is_skipped_in_a_batch,
+        a_resend_is_skipped_by_the_guides_consumer,
     ],
 }
 

@@ -24,6 +24,11 @@ def order_json(order: str | None, amount: int = 100) -> str:
     return json.dumps({"amount": amount} if order is None else {"id": order, "amount": amount})
 
 
+def resent_json(order: str) -> str:
+    """The event of `order_json`, with another field order, spacing, number format and time."""
+    return f'{{"publishedAt":"2030-01-01T00:00:00Z","amount":100.0,"id":"{order}"}}'
+
+
 class Queue(ABC):
     command: list[str]
     env: dict[str, str]
@@ -35,6 +40,10 @@ class Queue(ABC):
     @abstractmethod
     def send(self, *orders: str | None, amount: int = 100) -> None:
         """Sends a message for each id. None sends one without an id."""
+
+    @abstractmethod
+    def send_body(self, body: str) -> None:
+        """Sends one message with exactly this JSON."""
 
     @abstractmethod
     def pending(self) -> int:
@@ -62,6 +71,9 @@ class BullMq(Queue):
         command = ["node", str(NODE / "bullmq-send.js"), *jobs]
         Process(command, self._redis.directory / "send.log", NODE_ENV | self.env).run()
         self._sent += len(orders)
+
+    def send_body(self, body: str) -> None:
+        self.call("add", "charge", json.loads(body))
 
     def call(self, method: str, *arguments: object, jobs: int = 1) -> None:
         """Calls a method of BullMQ's `Queue` that leads to this number of jobs."""
@@ -112,6 +124,9 @@ class Sqs(Queue):
         for order in orders:
             self._queue.send(order_json(order, amount), group)
 
+    def send_body(self, body: str) -> None:
+        self._queue.send(body, "default")
+
     def pending(self) -> int:
         # moto counts each state separately, and can miss a message whose timeout or delay ends.
         return self._queue.count() or self._queue.count()
@@ -149,6 +164,10 @@ class KafkaTopic(Queue):
     def send(self, *orders: str | None, amount: int = 100) -> None:
         for order in orders:
             self.produce(b"customer", order_json(order, amount))
+        self.flush()
+
+    def send_body(self, body: str) -> None:
+        self.produce(b"customer", body)
         self.flush()
 
     def produce(

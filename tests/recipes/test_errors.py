@@ -3,7 +3,7 @@
 import pytest
 
 from harness import Recipe
-from queues import KafkaTopic, Queue, Sqs
+from queues import KafkaTopic, Queue, Sqs, resent_json
 
 
 @pytest.mark.soak
@@ -35,7 +35,7 @@ def test_failures_are_retried_and_then_dead_lettered(recipe: Recipe, queue: Queu
     assert (sorted(recipe.charged), queue.dead()) == (["flaky", "good"], 4)
 
 
-def test_another_event_with_a_known_id_is_dead_lettered_and_not_skipped(
+def test_a_resend_is_skipped_but_another_amount_with_a_known_id_is_dead_lettered(
     recipe: Recipe, queue: Queue
 ) -> None:
     if isinstance(queue, Sqs):
@@ -43,6 +43,9 @@ def test_another_event_with_a_known_id_is_dead_lettered_and_not_skipped(
     queue.send("a")
     recipe.start()
     recipe.drain()
+    queue.send_body(resent_json("a"))
+    recipe.drain()
+    assert (recipe.charged, queue.dead()) == (["a"], 0)
     queue.send("a", amount=250)
     recipe.drain()
     assert (recipe.charged, queue.dead()) == (["a"], 1)

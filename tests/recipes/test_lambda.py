@@ -6,7 +6,7 @@ import pytest
 from testkit import Process
 
 from harness import DEADLINE_S, Recipe
-from queues import NODE, order_json
+from queues import NODE, order_json, resent_json
 
 pytestmark = pytest.mark.parametrize("kind", ["sqs"])
 
@@ -20,12 +20,12 @@ process.exit();
 
 
 def invoke(
-    recipe: Recipe, *orders: str, arn: str = "orders", left_ms: int = 120_000, amount: int = 100
+    recipe: Recipe, *orders: str, arn: str = "orders", left_ms: int = 120_000, body: str = ""
 ) -> Process:
     records = [
         {
             "messageId": order,
-            "body": order_json(order, amount),
+            "body": body or order_json(order),
             "attributes": {"MessageGroupId": "other" if order == "other" else "default"},
             "eventSourceARN": arn,
         }
@@ -51,9 +51,11 @@ def test_only_finished_messages_are_deleted(recipe: Recipe) -> None:
     assert recipe.charged == ["a", "b", "other"]
 
 
-def test_another_event_with_a_known_id_is_not_deleted(recipe: Recipe) -> None:
+def test_a_resend_is_deleted_but_another_amount_with_a_known_id_is_not(recipe: Recipe) -> None:
     assert failures(invoke(recipe, "a")) == []
-    assert failures(invoke(recipe, "a", amount=250)) == ["a"]
+    assert failures(invoke(recipe, "a", body=resent_json("a"))) == []
+    assert failures(invoke(recipe, "a", body=order_json("a", 250))) == ["a"]
+    assert recipe.charged == ["a"]
 
 
 def test_a_timeout_that_fits_the_default_visibility_timeout_is_reported(recipe: Recipe) -> None:

@@ -48,10 +48,14 @@ func (c *consumer) process(ctx context.Context, record *kgo.Record) error {
 }
 
 // The event id is in the payload, because a record's key is usually the id of an entity with many events.
+// The fingerprint covers only the fields that define the work, because others can change in a resend.
 func key(record *kgo.Record) dedup.Key {
-	var event struct{ ID string }
+	var event struct {
+		ID     string
+		Amount any
+	}
 	_ = json.Unmarshal(record.Value, &event) // a record without an id is dead-lettered
-	return dedup.Key{ID: event.ID, Fingerprint: dedup.Fingerprint(record.Value), SentAt: sentAt(record)}
+	return dedup.Key{ID: event.ID, Fingerprint: dedup.Fingerprint(fmt.Append(nil, event.Amount)), SentAt: sentAt(record)}
 }
 
 // A replayed dead letter has its original time in a header.

@@ -12,10 +12,9 @@ import threading
 import time
 from collections import Counter
 from contextlib import closing
-from hashlib import sha256
 
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
-from dedup_client import Advice, Claim, Client
+from dedup_client import Advice, Claim, Client, fingerprint
 
 TOPIC = "orders"
 PAUSE_S = 1
@@ -41,7 +40,7 @@ def in_three_phases(client):
     def handle(body, sent_at):
         order = json.loads(body)
         # With `sent_at`, a replayed order whose key has expired is rejected instead of being charged again.
-        claim = Claim(order["id"], group="billing", fingerprint=sha256(body).hexdigest(), sent_at=sent_at)
+        claim = Claim(order["id"], group="billing", fingerprint=fingerprint(order["amount"]), sent_at=sent_at)
         result = client.process_once("payments", claim, lambda work: charge(order, work.grant.fence))
         if result.advice is not Advice.ACK:
             logging.warning("%s: %s", order["id"], result)

@@ -27,7 +27,7 @@ def process(dedup: Client, message: Message) -> Advice:
         order = json.loads(message.value())
         if order["amount"] <= 0:
             raise ValueError("the amount is not positive")
-        claim = Claim(order["id"], group="billing", fingerprint=fingerprint(order))
+        claim = Claim(order["id"], group="billing", fingerprint=fingerprint(order["amount"]))
     except (ValueError, KeyError, TypeError) as error:
         logging.warning("offset %d is not an order: %r", message.offset(), error)
         return Advice.DEAD_LETTER

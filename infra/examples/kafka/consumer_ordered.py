@@ -9,10 +9,9 @@ import sys
 import time
 from collections import defaultdict
 from contextlib import closing
-from hashlib import sha256
 
 from confluent_kafka import Consumer, Producer, TopicPartition
-from dedup_client import Advice, Claim, Client, NoEffect, Released
+from dedup_client import Advice, Claim, Client, NoEffect, Released, fingerprint
 
 import consumer as common
 
@@ -24,8 +23,8 @@ def claim(message):
     if common.stopping.is_set():
         # Ends the batch before its next claim. Kafka redelivers what is not committed, and the finished messages are then skipped.
         sys.exit()
-    body, sent_at = message.value(), max(common.sent_at_ms(message), 0)
-    return Claim(json.loads(body)["id"], group="billing", fingerprint=sha256(body).hexdigest(), sent_at=sent_at)
+    order, sent_at = json.loads(message.value()), max(common.sent_at_ms(message), 0)
+    return Claim(order["id"], group="billing", fingerprint=fingerprint(order["amount"]), sent_at=sent_at)
 
 
 def handle(work, message):

@@ -5,10 +5,9 @@ python consumer_sql.py localhost:9092 "host=… dbname=dedup user=…"
 
 import json
 import sys
-from hashlib import sha256
 
 import psycopg
-from dedup_client import Advice, Check, First, sql
+from dedup_client import Advice, Check, First, fingerprint, sql
 from psycopg_pool import ConnectionPool
 
 import database
@@ -22,7 +21,7 @@ def charge(connection, order):
 def in_one_transaction(pool):
     def handle(body, sent_at):
         order = json.loads(body)
-        check = Check(order["id"], group="billing", fingerprint=sha256(body).hexdigest(), sent_at=sent_at)
+        check = Check(order["id"], group="billing", fingerprint=fingerprint(order["amount"]), sent_at=sent_at)
         effect = database.Effect(charge)
         try:
             with pool.connection() as connection:

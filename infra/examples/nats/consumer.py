@@ -10,11 +10,10 @@ import signal
 import sys
 import threading
 from collections.abc import Awaitable, Callable
-from hashlib import sha256
 from typing import TypeVar
 
 import nats
-from dedup_client import Advice, AsyncClient, Claim
+from dedup_client import Advice, AsyncClient, Claim, fingerprint
 from nats.errors import NoRespondersError, NoServersError
 from nats.js.api import ConsumerConfig
 from nats.js.errors import NoStreamResponseError, ServiceUnavailableError
@@ -45,7 +44,7 @@ async def charge(order, fence):
 def in_three_phases(client):
     async def handle(body):
         order = json.loads(body)
-        claim = Claim(order["id"], group="billing", fingerprint=sha256(body).hexdigest())
+        claim = Claim(order["id"], group="billing", fingerprint=fingerprint(order["amount"]))
         result = await client.process_once("payments", claim, lambda work: charge(order, work.grant.fence))
         if result.advice is not Advice.ACK:
             logging.warning("%s: %s", order["id"], result)

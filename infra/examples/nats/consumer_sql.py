@@ -6,10 +6,9 @@ python consumer_sql.py nats://localhost "host=… dbname=dedup user=…"
 import asyncio
 import json
 import sys
-from hashlib import sha256
 
 import psycopg
-from dedup_client import Advice, Check, First, sql
+from dedup_client import Advice, Check, First, fingerprint, sql
 from psycopg_pool import AsyncConnectionPool
 
 import database
@@ -23,7 +22,7 @@ async def charge(connection, order):
 def in_one_transaction(pool):
     async def handle(body):
         order = json.loads(body)
-        check = Check(order["id"], group="billing", fingerprint=sha256(body).hexdigest())
+        check = Check(order["id"], group="billing", fingerprint=fingerprint(order["amount"]))
         effect = database.Effect(charge)
         try:
             async with pool.connection() as connection:

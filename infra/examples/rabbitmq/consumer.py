@@ -11,10 +11,9 @@ import sys
 import threading
 import time
 from concurrent.futures import Future, ThreadPoolExecutor
-from hashlib import sha256
 
 import pika
-from dedup_client import Advice, Claim, Client
+from dedup_client import Advice, Claim, Client, fingerprint
 from pika.adapters.utils.connection_workflow import AMQPConnectorStackTimeout
 
 QUEUE = "orders"
@@ -35,7 +34,7 @@ def charge(order, fence):
 def in_three_phases(client):
     def handle(body):
         order = json.loads(body)
-        claim = Claim(order["id"], group="billing", fingerprint=sha256(body).hexdigest())
+        claim = Claim(order["id"], group="billing", fingerprint=fingerprint(order["amount"]))
         result = client.process_once("payments", claim, lambda work: charge(order, work.grant.fence))
         if result.advice is not Advice.ACK:
             logging.warning("%s: %s", order["id"], result)

@@ -5,10 +5,9 @@ python consumer_sql.py amqp://guest:guest@localhost "host=… dbname=dedup user=
 
 import json
 import sys
-from hashlib import sha256
 
 import psycopg
-from dedup_client import Advice, Check, First, sql
+from dedup_client import Advice, Check, First, fingerprint, sql
 from psycopg_pool import ConnectionPool
 
 import database
@@ -22,7 +21,7 @@ def charge(connection, order):
 def in_one_transaction(pool):
     def handle(body):
         order = json.loads(body)
-        check = Check(order["id"], group="billing", fingerprint=sha256(body).hexdigest())
+        check = Check(order["id"], group="billing", fingerprint=fingerprint(order["amount"]))
         effect = database.Effect(charge)
         try:
             with pool.connection() as connection:

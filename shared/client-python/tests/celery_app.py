@@ -40,7 +40,7 @@ def charge(order):
 
 recipe["charge"] = charge
 # Opens a connection before the worker forks.
-recipe["pay"]({"id": "preloaded"})
+recipe["pay"]({"id": "preloaded", "amount": 1})
 
 run_example(
     GUIDE,

@@ -27,7 +27,7 @@ def worker(demo, tmp_path_factory):
         variables = {"DEDUP_URL": demo.eu, "TOPIC": topic, "REDIS_URL": redis.url, "LEDGER": str(directory)}
         with python_module(*command, variables=variables), Celery(broker=redis.url, backend=redis.url) as app:
             yield SimpleNamespace(
-                pay=lambda order, **options: app.send_task("shop.pay", [order], **options),
+                pay=lambda order, **options: app.send_task("shop.pay", [{"amount": 1} | order], **options),
                 app=app,
                 send=app.send_task,
                 topic=topic,
@@ -47,6 +47,12 @@ def test_concurrent_duplicates_charge_once_and_get_their_own_results(worker):
     for name, task in tasks:
         assert task.get(TIMEOUT_S) == {"receipt": name}
     assert [worker.count(f"{name}.effects") for name in "abc"] == [1, 1, 1]
+
+
+def test_a_resend_with_a_new_time_gets_the_stored_result(worker):
+    for published_at in 1, 2:
+        assert worker.pay({"id": "resent", "publishedAt": published_at}).get(TIMEOUT_S) == {"receipt": "resent"}
+    assert worker.count("resent.effects") == 1
 
 
 def test_autoretry_runs_a_failed_task_again(worker):

@@ -6,7 +6,8 @@ import { parseOrder } from './orders.js';
 const connection = new Redis(process.env.REDIS_URL ?? 'redis://localhost:6379');
 const queue = new Queue(process.env.TOPIC ?? 'orders', { connection });
 for (const json of process.argv.slice(2)) {
-  await queue.add('charge', parseOrder(json), { attempts: 3, backoff: 1000 });
+  // The pauses add up to 30 seconds, so that the attempts outlast a short outage of the payment service.
+  await queue.add('charge', parseOrder(json), { attempts: 5, backoff: { type: 'exponential', delay: 2000 } });
 }
 await queue.close();
 await connection.quit();

@@ -1,8 +1,8 @@
 // A BullMQ worker that skips duplicate orders. See docs/guides/brokers.md.
 import { DelayedError, type Job, UnrecoverableError, Worker } from 'bullmq';
-import { Client, type FailedDelivery, fingerprint, followAdvice, type Work } from 'dedup-client';
+import { Client, type FailedDelivery, followAdvice, type Work } from 'dedup-client';
 import { Redis } from 'ioredis';
-import { charge, type Order, remind } from './orders.js';
+import { charge, type Order, orderFingerprint, remind } from './orders.js';
 
 const topic = process.env.TOPIC ?? 'orders';
 const lockDuration = Number(process.env.LOCK_DURATION_MS ?? 30_000);
@@ -23,10 +23,7 @@ async function processJob(job: Job<Order & { remindAt?: number }>): Promise<void
 async function runStep(job: Job<Order>, group: string, step: (work: Work) => unknown): Promise<void> {
   // All jobs of a scheduler have the same data. Their ids have colons, which would look like a region prefix.
   const id = job.repeatJobKey ? encodeURIComponent(job.id ?? '') : job.data.id;
-  // With the fingerprint, another event with the same id fails instead of being skipped. Leave out the fields that
-  // change between steps, such as `remindAt`.
-  const content = fingerprint(JSON.stringify({ ...job.data, remindAt: undefined }));
-  const key = { key: id, fingerprint: content, sentAt: job.timestamp + (job.opts.delay ?? 0) };
+  const key = { key: id, fingerprint: orderFingerprint(job.data), sentAt: job.timestamp + (job.opts.delay ?? 0) };
   const hold = ({ error, handlerRan, retryAfterMs }: FailedDelivery) => {
     if (handlerRan) throw error;
     return delayUntil(job, Date.now() + retryAfterMs);

@@ -1,7 +1,7 @@
 // A kafkajs consumer that skips duplicate orders and keeps each partition's order. See docs/guides/kafka.md.
-import { Client, fingerprint, followAdvice, type Work } from 'dedup-client';
+import { Client, followAdvice, type Work } from 'dedup-client';
 import kafkajs, { type EachBatchPayload, type KafkaMessage } from 'kafkajs';
-import { charge, parseOrder } from './orders.js';
+import { charge, orderFingerprint, parseOrder } from './orders.js';
 
 const BATCH_SIZE = 100;
 const topic = process.env.TOPIC ?? 'orders';
@@ -17,11 +17,10 @@ const dedup = new Client();
 const sentAt = (message: KafkaMessage) => Number(message.headers?.['sent-at']) || Number(message.timestamp);
 
 // The event id comes from the payload. The record's key usually names an entity, which has many events.
-const key = (message: KafkaMessage) => ({
-  key: parseOrder(message.value?.toString()).id,
-  fingerprint: fingerprint(message.value ?? ''),
-  sentAt: sentAt(message),
-});
+function key(message: KafkaMessage) {
+  const order = parseOrder(message.value?.toString());
+  return { key: order.id, fingerprint: orderFingerprint(order), sentAt: sentAt(message) };
+}
 
 const handle = (message: KafkaMessage, work: Work) => charge(parseOrder(message.value?.toString()), work.signal);
 

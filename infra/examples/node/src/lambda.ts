@@ -1,7 +1,7 @@
 // An AWS Lambda function for an SQS queue that skips duplicate orders. See docs/guides/brokers.md.
 import type { Context, SQSBatchResponse, SQSEvent, SQSRecord } from 'aws-lambda';
-import { Client, type FailedDelivery, fingerprint, followAdvice } from 'dedup-client';
-import { charge, parseOrder } from './orders.js';
+import { Client, type FailedDelivery, followAdvice } from 'dedup-client';
+import { charge, orderFingerprint, parseOrder } from './orders.js';
 
 const topic = process.env.TOPIC ?? 'orders';
 const WORK_MS = 25_000;
@@ -15,8 +15,7 @@ async function processOrder(dedup: Client, record: SQSRecord, context: Context):
     throw new Error(`less than ${String(RESERVE_MS)} ms are left for this message; ${fix}`);
   }
   const order = parseOrder(record.body);
-  // With the fingerprint, another event with the same id is rejected instead of skipped.
-  const key = { key: order.id, fingerprint: fingerprint(record.body), sentAt: record.attributes.SentTimestamp };
+  const key = { key: order.id, fingerprint: orderFingerprint(order), sentAt: record.attributes.SentTimestamp };
   // A function cannot wait for long, so a blocked message returns to the queue.
   const options = { group: 'billing', whenBlocked: 'throw', signal: AbortSignal.timeout(WORK_MS) } as const;
   await dedup.processOnce(topic, key, (work) => charge(order, work.signal), options);

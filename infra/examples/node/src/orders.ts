@@ -1,5 +1,5 @@
 // The application's part. Replace it with your own work.
-import { NoEffect, PermanentFailure } from 'dedup-client';
+import { fingerprint, NoEffect, PermanentFailure } from 'dedup-client';
 
 export interface Order {
   /** The id of this event, such as `order-1/placed`. The order's own id would make its later events duplicates. */
@@ -15,6 +15,12 @@ export function parseOrder(json = ''): Order {
     throw new PermanentFailure('the order is not a JSON object');
   }
 }
+
+/**
+ * With this, a known id with another amount is rejected instead of skipped. Cover only the fields that define the work.
+ * Others, such as a timestamp, can change in a resend or between the steps of a job.
+ */
+export const orderFingerprint = (order: Order): string => fingerprint(JSON.stringify([order.amount]));
 
 /** Posts the order to PAYMENTS_URL, if that is set, and prints it. */
 export async function charge(order: Order, signal: AbortSignal): Promise<void> {

@@ -1,7 +1,7 @@
 // An Amazon SQS consumer that skips duplicate orders. See docs/guides/brokers.md.
 import { type Message, SQS } from '@aws-sdk/client-sqs';
-import { Client, DedupError, type FailedDelivery, fingerprint, followAdvice, type Work } from 'dedup-client';
-import { charge, parseOrder } from './orders.js';
+import { Client, DedupError, type FailedDelivery, followAdvice, type Work } from 'dedup-client';
+import { charge, orderFingerprint, parseOrder } from './orders.js';
 
 const POLLERS = 4;
 const WAITING_MAX = 500;
@@ -19,8 +19,7 @@ const inFlight = new Set<Promise<void>>();
 
 async function processOrder(message: Message, freePoller: () => void): Promise<void> {
   const order = parseOrder(message.Body);
-  // With the fingerprint, another event with the same id is rejected instead of skipped.
-  const key = { key: order.id, fingerprint: fingerprint(message.Body ?? ''), sentAt: message.Attributes?.SentTimestamp };
+  const key = { key: order.id, fingerprint: orderFingerprint(order), sentAt: message.Attributes?.SentTimestamp };
   const handler = (work: Work) => charge(order, work.signal);
   try {
     await dedup.processOnce(topic, key, handler, { group: 'billing', whenBlocked: 'throw' });

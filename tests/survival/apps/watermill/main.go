@@ -10,7 +10,6 @@ import (
 	"log"
 	"net/http"
 	"os"
-	"time"
 
 	"dedup.invalid/dedup"
 	"github.com/ThreeDotsLabs/watermill"
@@ -23,7 +22,6 @@ import (
 var (
 	topic  = os.Getenv("TOPIC")
 	client = must(dedup.New(dedup.Config{}))
-	retry  = middleware.Retry{MaxRetries: 3, InitialInterval: 100 * time.Millisecond}
 )
 
 func main() {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"log"
 	"time"
 
@@ -14,7 +15,10 @@ import (
 )
 
 func chargeOnce(msg *message.Message) ([]*message.Message, error) {
-	key := dedup.Key{ID: msg.UUID, Fingerprint: dedup.Fingerprint(msg.Payload)}
+	// The fingerprint covers only the fields that define the work, because others can change in a resend.
+	var order struct{ Amount any }
+	_ = json.Unmarshal(msg.Payload, &order) // charge must reject a malformed order
+	key := dedup.Key{ID: msg.UUID, Fingerprint: dedup.Fingerprint(fmt.Append(nil, order.Amount))}
 	result, err := dedup.ProcessOnce(msg.Context(), client, topic, key,
 		func(ctx context.Context, _ dedup.Work) ([]*message.Message, error) { return charge(ctx, msg) },
 		dedup.WhenBlocked(dedup.WaitUnlessInDoubt), dedup.WithCodec(encode, decode))
@@ -33,6 +37,11 @@ func decode(body []byte) (messages []*message.Message, err error) {
 		messages[i] = m.Copy() // restores the unexported fields
 	}
 	return messages, err
+}
+
+var retry = middleware.Retry{
+	MaxRetries: 10, InitialInterval: time.Second, Multiplier: 2, MaxInterval: 10 * time.Second,
+	ShouldRetry: func(try middleware.RetryParams) bool { return dedup.AdviceFor(try.Err) != dedup.DeadLetter },
 }
 
 func addHandlers(router *message.Router, sub message.Subscriber, pub message.Publisher) error {

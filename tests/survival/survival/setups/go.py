@@ -42,7 +42,8 @@ class FranzGo(Application):
 class Watermill(Application):
     name = "watermill"
     title = "[Watermill](../../shared/client-go/README.md#use-watermill) on RabbitMQ"
-    build = go_build("tests/survival/apps/watermill", name)
+    directory = "tests/survival/apps/watermill"
+    build = go_build(directory, name) + f"quietly 900 go test -C {directory} ."
 
     def __init__(self, context: Context) -> None:
         super().__init__(context)
