@@ -22,7 +22,7 @@ const MISSING_AT_END = /(?:^|:)(?:(?:[a-z]{1,16}[-_/.])?(?:null|NaN|None|0{8}(?:
  */
 export function fingerprint(payload: string | Uint8Array): string {
   if (payload && typeof payload === 'object' && !ArrayBuffer.isView(payload)) {
-    throw invalidArgument('fingerprint takes text or bytes; pass the payload before it is parsed');
+    throw invalidArgument('fingerprint takes text or bytes; pass the fields that define the work as JSON');
   }
   if (typeof payload === 'string' && /\p{Cs}/u.test(payload)) throw invalidField('the text has a lone surrogate');
   return `sha256:${createHash('sha256').update(payload).digest('hex')}`;
