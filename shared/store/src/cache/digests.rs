@@ -112,8 +112,9 @@ mod tests {
                     threads.spawn(move || {
                         let mut found = 0;
                         for n in 0..400_000_u64 {
-                            // One slot, eight tags.
-                            let tag = [((n * 7 + seed) % 8) << 32, (n * 7 + seed) % 8];
+                            // One slot, eight tags. Each is read twice, so that a thread finds some even if it runs alone.
+                            let number = (n / 2 * 7 + seed) % 8;
+                            let tag = [number << 32, number];
                             match digests.get(tag) {
                                 Some(digest) => {
                                     assert_eq!(digest, digest_of(tag));
