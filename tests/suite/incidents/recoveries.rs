@@ -47,7 +47,8 @@ fn slow_recover_shows_its_plan_and_asks_only_on_a_terminal() {
         admin(&testbed, "ALTER TABLE dedup.home ADD CONSTRAINT frozen CHECK (epoch = 2)").await;
         let (passes, error) = outcome(dedup(&testbed, &["raise-epoch", "--reason", "test"]).args(&RECOVER[1..])).await;
         assert!(!passes && error.contains("frozen") && !error.contains(&testbed.secret_hex()[..16]), "{error}");
-        admin(&testbed, "ALTER TABLE dedup.home DROP CONSTRAINT frozen; UPDATE dedup.home SET epoch = 255; TRUNCATE dedup.claims").await;
+        admin(&testbed, "ALTER TABLE dedup.home DROP CONSTRAINT frozen").await;
+        admin(&testbed, "UPDATE dedup.home SET epoch = 255; TRUNCATE dedup.claims").await;
         for command in ["recover", "raise-epoch"] {
             let args = [command, "--home", "eu", "--owner", "dedup_owner", "--reason", "test"];
             error_of(&mut dedup(&testbed, &args), &["the epoch cannot rise above 255"]).await;

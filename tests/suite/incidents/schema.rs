@@ -57,10 +57,15 @@ fn slow_a_damaged_schema_refuses_all_callers_until_the_advised_repair() {
         }
 
         // These cost speed or a safeguard, but change no verdict.
-        let harmless =
-            "DROP INDEX dedup.audit_topic_id_idx, dedup.claims_s2_digest_idx; ALTER TABLE dedup.home DROP CONSTRAINT home_epoch_check;
-                        ALTER TABLE dedup.layout ENABLE TRIGGER state_changed";
-        admin(&testbed, harmless).await;
+        // Each is its own transaction, because one that locks several tables can deadlock with the instance's background queries.
+        for harmless in [
+            "DROP INDEX dedup.audit_topic_id_idx",
+            "DROP INDEX dedup.claims_s2_digest_idx",
+            "ALTER TABLE dedup.home DROP CONSTRAINT home_epoch_check",
+            "ALTER TABLE dedup.layout ENABLE TRIGGER state_changed",
+        ] {
+            admin(&testbed, harmless).await;
+        }
         let owner = testbed.region("eu").postgres.connect("dedup_owner").await;
         assert_eq!(owner.query_one("SELECT dedup.rotate_begin_v1(1000)", &[]).await.unwrap().get::<_, &str>(0), "not-prepared");
         let (passes, report) = doctor(&testbed).await;
