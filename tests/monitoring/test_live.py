@@ -165,7 +165,7 @@ def test_stored_statistics_equal_the_metrics(cluster, period, view):
 
 
 def test_the_documented_queries_work(view):
-    page = (INFRA.parent / "docs/reference/metrics.md").read_text()
+    page = (INFRA.parent / "docs/operate/monitoring.md").read_text()
     duplicate_rate, *others = re.findall(r"```promql\n(.*?)```", page, re.DOTALL)
     rows = view.query("overview", duplicate_rate)
     rates = {f"{labels['region']} {labels['topic']}": value for labels, value in rows}
