@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use crate::history::{Kind, Out, Verdict};
 use crate::keyed::{Histories, Op};
 use crate::linear::{Violation, cut_short, key_violations, results_kept};
-use crate::report::smallest;
+use crate::report::{smallest, timeline};
 use crate::schemes::Schemes;
 use crate::search::{Found, key_order};
 
@@ -61,7 +61,7 @@ pub struct Outcome {
     pub events: usize,
     /// Broken promises by invariant.
     pub by_invariant: std::collections::BTreeMap<&'static str, usize>,
-    /// The smallest failing key as a timeline.
+    /// The timeline of the smallest failing key, or else of an undecided one.
     pub shown: Option<String>,
     /// Every key was read at the end.
     pub complete: bool,
@@ -76,8 +76,8 @@ impl Outcome {
         for violation in &violations {
             *self.by_invariant.entry(violation.invariant).or_default() += 1;
         }
-        if let (None, false) = (&self.shown, violations.is_empty()) {
-            self.shown = Some(violations.iter().take(20).map(|v| format!("{}: {}\n", v.invariant, v.what)).collect());
+        for violation in violations.iter().take(20) {
+            self.shown.get_or_insert_default().extend([violation.invariant, ": ", &violation.what, "\n"]);
         }
     }
 
@@ -104,6 +104,7 @@ pub fn check(all: &Histories, limits: Limits) -> Outcome {
     let mut bad: Vec<(&str, &[Op], Vec<Violation>)> = Vec::new();
     for (key, ops) in &all.keys {
         count(ops, &mut outcome);
+        let undecided_before = outcome.undecided;
         let violations = match all.places.sorted(key, ops) {
             None => judge(ops, all.steady, Some(&search), &mut outcome),
             Some(sorted) => {
@@ -115,6 +116,8 @@ pub fn check(all: &Histories, limits: Limits) -> Outcome {
         };
         if !violations.is_empty() {
             bad.push((key, ops, violations));
+        } else if outcome.undecided > undecided_before && outcome.shown.is_none() {
+            outcome.shown = Some(format!("the search ran out of time for {}", timeline(all, key, ops, &[])));
         }
     }
     outcome.bad_keys = bad.len();
@@ -126,7 +129,7 @@ pub fn check(all: &Histories, limits: Limits) -> Outcome {
     for violation in bad.iter().flat_map(|(.., v)| v) {
         *outcome.by_invariant.entry(violation.invariant).or_default() += 1;
     }
-    outcome.shown = smallest(all, bad);
+    outcome.shown = smallest(all, bad).or(outcome.shown);
     outcome
 }
 

@@ -1,7 +1,7 @@
 //! Looks for an order of one key's calls under which a sequential record would have given the same answers (after Wing and Gong, with
 //! Lowe's memory of what was tried). It decides what the linear layer cannot: leases, take-overs and ends that overlap.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{HashMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use crate::history::{Answer, Kind, Out, Verdict};
@@ -14,12 +14,9 @@ pub enum Found {
     Order,
     /// There is none.
     None,
-    /// Not decided: too many calls, or out of time.
+    /// The search ran out of time.
     Undecided,
 }
-
-/// Calls of one key that a search takes on.
-const CALLS_MAX: usize = 128;
 
 /// The record as a sequential machine. `fence` indexes the key's fences in their order; `None`: a grant whose owner was never told.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -72,37 +69,7 @@ pub fn key_order(ops: &[Op], budget: Duration) -> Found {
         let token = fence(&op.call.token);
         steps.push(Step { op, answer, request, fence: answer.and_then(|a| fence(&a.fence)), token, result, cached });
     }
-    match search(&steps, budget / 2) {
-        // (Where an order needs what is left out, none is found.)
-        Found::Undecided if spare(&mut steps) && search(&steps, budget / 2) == Found::Order => Found::Order,
-        found => found,
-    }
-}
-
-fn search(steps: &[Step<'_>], budget: Duration) -> Found {
-    if steps.len() > CALLS_MAX {
-        return Found::Undecided;
-    }
-    let needed: u128 = steps.iter().enumerate().filter(|(_, s)| s.answer.is_some()).fold(0, |bits, (i, _)| bits | 1 << i);
-    let mut search = Search { steps, needed, tried: HashSet::default(), until: Instant::now() + budget, looks: 0 };
-    search.from(0, State::Absent)
-}
-
-/// Leaves out calls nobody heard of where many are alike, all but the first ones: an order without them is one with them. Whether any were.
-fn spare(steps: &mut Vec<Step<'_>>) -> bool {
-    const ENOUGH: usize = 4;
-    let mut asked: HashMap<u16, usize> = HashMap::new();
-    steps.iter().for_each(|s| *asked.entry(s.request).or_default() += 1);
-    let mut seen = HashMap::new();
-    let before = steps.len();
-    steps.retain(|s| {
-        // (Of a request that was sent once only its effect counts, not its name.)
-        let request = Some(s.request).filter(|request| asked[request] > 1);
-        let n: &mut usize = seen.entry((s.op.call.kind, request, s.token, s.result)).or_default();
-        *n += usize::from(s.answer.is_none());
-        s.answer.is_some() || *n <= ENOUGH
-    });
-    steps.len() < before
+    Search::new(steps).run(Instant::now() + budget)
 }
 
 /// Whether the sequential record has something to say about the answer.
@@ -111,45 +78,88 @@ fn tells(op: &Op) -> bool {
     op.answer().is_none_or(|a| a.of_index.is_none())
 }
 
+/// The calls of one key, split by whether an order must contain them.
 struct Search<'a> {
-    steps: &'a [Step<'a>],
-    needed: u128,
-    tried: HashSet<(u128, State), foldhash::fast::RandomState>,
-    until: Instant,
-    looks: u32,
+    answered: Vec<Step<'a>>,
+    /// Calls with an unknown outcome, grouped by effect and sorted by send time. The calls of a group are
+    /// interchangeable once sent, so the search counts them instead of trying every subset.
+    unknown: Vec<Vec<Step<'a>>>,
 }
 
-impl Search<'_> {
-    fn from(&mut self, done: u128, state: State) -> Found {
-        if done & self.needed == self.needed {
-            return Found::Order;
+/// The beginning of an order.
+#[derive(Clone)]
+struct Prefix {
+    /// Whether it contains each answered call.
+    placed: Vec<bool>,
+    /// How many calls it contains from each group of unknown calls.
+    used: Vec<usize>,
+    state: State,
+}
+
+impl<'a> Search<'a> {
+    fn new(mut steps: Vec<Step<'a>>) -> Self {
+        steps.sort_by_key(|step| step.op.inv());
+        let (answered, unanswered): (Vec<_>, Vec<_>) = steps.into_iter().partition(|step| step.answer.is_some());
+        let mut groups: HashMap<_, Vec<Step<'a>>> = HashMap::new();
+        for step in unanswered {
+            // A request id matters only if an answered call has it too.
+            let request = answered.iter().any(|other| other.request == step.request).then_some(step.request);
+            groups.entry((step.op.call.kind, request, step.token, step.result)).or_default().push(step);
         }
-        if !self.tried.insert((done, state)) {
-            return Found::None;
-        }
-        self.looks += 1;
-        if self.looks.is_multiple_of(256) && Instant::now() > self.until {
-            return Found::Undecided;
-        }
-        // Only what was sent before every undone call's end may come next.
-        let open = |i: usize| done & (1 << i) == 0;
-        let horizon = (0..self.steps.len()).filter(|i| open(*i)).map(|i| self.steps[i].op.ret).min().unwrap_or(u64::MAX);
-        let may_come = |i: &usize| open(*i) && self.steps[*i].op.inv() <= horizon;
-        // A refusal changes nothing wherever it stands: one that fits here need not be tried later.
-        if let Some(i) =
-            (0..self.steps.len()).filter(may_come).find(|i| refuses(&self.steps[*i]) && after(&self.steps[*i], state) == [state])
-        {
-            return self.from(done | 1 << i, state);
-        }
-        for i in (0..self.steps.len()).filter(may_come) {
-            for next in after(&self.steps[i], state) {
-                match self.from(done | 1 << i, next) {
-                    Found::None => {}
-                    other => return other,
-                }
+        Self { answered, unknown: groups.into_values().collect() }
+    }
+
+    /// Visits the prefixes with fewer unknown calls first. A later prefix that reaches the same point with
+    /// additional unknown calls has no further options, and is skipped.
+    fn run(&self, deadline: Instant) -> Found {
+        let empty = Prefix { placed: vec![false; self.answered.len()], used: vec![0; self.unknown.len()], state: State::Absent };
+        let mut queue = VecDeque::from([empty]);
+        let mut visited: HashMap<_, Vec<Vec<usize>>, foldhash::fast::RandomState> = HashMap::default();
+        while let Some(prefix) = queue.pop_front() {
+            if Instant::now() >= deadline {
+                return Found::Undecided;
+            }
+            if !prefix.placed.contains(&false) {
+                return Found::Order;
+            }
+            let earlier_visits = visited.entry((prefix.placed.clone(), prefix.state)).or_default();
+            if !earlier_visits.iter().any(|used| used.iter().zip(&prefix.used).all(|(then, now)| then <= now)) {
+                earlier_visits.push(prefix.used.clone());
+                self.extend(&prefix, &mut queue);
             }
         }
         Found::None
+    }
+
+    /// Queues each prefix that is one call longer: at the front for an answered call, at the back for an unknown one.
+    fn extend(&self, prefix: &Prefix, queue: &mut VecDeque<Prefix>) {
+        let remaining = || self.answered.iter().enumerate().filter(|(i, _)| !prefix.placed[*i]);
+        // The next call must have been sent before any remaining call returned.
+        let horizon = remaining().map(|(_, step)| step.op.ret).min().unwrap_or(u64::MAX);
+        let candidates = || remaining().take_while(|(_, step)| step.op.inv() <= horizon);
+        let with_answered = |i: usize, state: State| {
+            let mut next = Prefix { state, ..prefix.clone() };
+            next.placed[i] = true;
+            next
+        };
+        // A rejection changes nothing, so one that fits here need not be tried later.
+        if let Some((i, _)) = candidates().find(|(_, step)| refuses(step) && after(step, prefix.state) == [prefix.state]) {
+            queue.push_front(with_answered(i, prefix.state));
+            return;
+        }
+        for (i, step) in candidates() {
+            for state in after(step, prefix.state) {
+                queue.push_front(with_answered(i, state));
+            }
+        }
+        for (i, group) in self.unknown.iter().enumerate() {
+            let Some(step) = group.get(prefix.used[i]).filter(|step| step.op.inv() <= horizon) else { continue };
+            for state in after(step, prefix.state) {
+                let mut next = Prefix { state, ..prefix.clone() };
+                next.used[i] += 1;
+                queue.push_back(next);
+            }
+        }
     }
 }
 

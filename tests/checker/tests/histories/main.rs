@@ -4,6 +4,7 @@
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on should stop there")]
 
 mod by_hand;
+mod large;
 mod places;
 
 use std::time::Duration;
@@ -414,14 +415,6 @@ fn a_claim_may_be_lost_once_its_window_and_lease_have_ended() {
 /// A search without time, a history that was cut off and one whose keys were not read at the end prove nothing.
 #[test]
 fn what_is_not_decided_does_not_pass() {
-    let mut text = full("{g}");
-    for i in 0..200 {
-        text += &format!("\nclaim x{i} 20 {} busy fence=f1", 3000 + i);
-    }
-    let outcome = check(&judge(&text), Limits::default());
-    assert_eq!((outcome.bad_keys, outcome.undecided), (0, 1));
-    assert!(!outcome.passes());
-
     let mut cut = lines(&full("{d}"));
     cut.pop();
     let outcome = check(&Histories::new(cut).unwrap(), Limits::default());
