@@ -7,6 +7,7 @@ mod held;
 mod homes;
 mod inbox_receipts;
 mod model;
+mod new_topics;
 mod operators;
 mod reconciliation;
 mod releases;

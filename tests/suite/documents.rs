@@ -5,7 +5,7 @@ mod set_up;
 use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::process::Stdio;
 
 use crate::harness::{dedup_bin, run};
 use crate::start::Sandbox;
@@ -212,11 +212,18 @@ fn examples_say_what_the_pages_say() {
         for offset in 0..3 {
             script = script.replace(&format!("localhost:{}", 8080 + offset), &format!("localhost:{}", sandbox.port + offset));
         }
-        let mut shell = tokio::process::Command::new("bash");
-        shell.arg("-c").arg(&script).current_dir(root()).kill_on_drop(true);
+        // `timeout` also ends the script's children, and leaves its output to show which example hung.
+        let mut shell = tokio::process::Command::new("timeout");
+        shell.args(["120", "bash", "-c", &script]).stdin(Stdio::null()).current_dir(root()).kill_on_drop(true);
         shell.env("EXECUTABLE", dedup_bin()).env("DEDUP_DATA_DIR", sandbox.path("data")).env("DEDUP_URL", sandbox.url(0));
-        let output = tokio::time::timeout(Duration::from_secs(120), shell.output()).await.expect("the examples end").unwrap();
+        let output = shell.output().await.unwrap();
         let (out, err) = (String::from_utf8_lossy(&output.stdout).into_owned(), String::from_utf8_lossy(&output.stderr).into_owned());
+        assert_ne!(
+            output.status.code(),
+            Some(124),
+            "the examples timed out after {:?}\n{out}\n{err}",
+            out.lines().rfind(|line| line.starts_with("=== "))
+        );
         let mut wrong = Vec::new();
         for (mark, text, said) in &expected {
             let printed: Vec<&str> =
