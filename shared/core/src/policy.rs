@@ -212,6 +212,11 @@ impl TopicPolicy {
         Window::from_stored(earlier.fold(self.window.to_stored(), i64::min))
     }
 
+    /// Returns how the topic maps a key to its home.
+    pub fn routing(&self) -> KeyRouting<'_> {
+        self.policies.routing(self.default_region.as_deref())
+    }
+
     /// Whether the home has closed the topic for a moment, to forget or delete it.
     pub fn is_closed(&self) -> bool {
         self.revision < 0

@@ -1,10 +1,24 @@
 //! An instance learns of a topic from each home separately, and must route its keys alike in any order.
 
+use std::time::Duration;
+
+use dedup_testbed::{Mode, wait_until};
+use reqwest::Method;
 use serde_json::json;
 
 use super::{Cut, exact, policy, provisional};
-use crate::api::{check, put, topic_with};
-use crate::harness::run;
+use crate::api::{Reply, call, check, get, post, put, topic_with};
+use crate::harness::{run, timed, url};
+use crate::machines::{order, with};
+
+/// Retries a request while its error is retryable, as a client does.
+async fn retry_unavailable(request: impl AsyncFn() -> Reply) -> Reply {
+    wait_until("the request is decided", Duration::from_secs(60), || async {
+        let reply = request().await;
+        if reply.status == 503 { Err(format!("{reply:?}")) } else { Ok(reply) }
+    })
+    .await
+}
 
 /// If the key's home decided the first delivery, the fallback home would accept the redelivery too.
 #[test]
@@ -24,5 +38,59 @@ fn a_new_eventual_topic_is_decided_locally_from_its_first_key() {
             provisional(check(&here, &topic, json!({"key": "us:delivered-twice"})).await, "duplicate");
         }
         cut.testbed.stop().await.unwrap();
+    });
+}
+
+#[test]
+fn a_topic_that_a_home_missed_is_unavailable_there_until_it_arrives() {
+    timed(async {
+        let cut = Cut::with_instances("strong", 1).await;
+        let (eu, us) = (cut.url(0), cut.us().instances[0].url());
+        cut.line().set_mode(Mode::Refuse);
+        cut.line().cut();
+        for consistency in ["eventual", "strong"] {
+            let created = put(&eu, &format!("/v1/topics/{consistency}"), policy(consistency)).await;
+            assert_eq!(created.status, 202, "{created:?}");
+        }
+        let in_fallback = async || check(&us, "eventual", json!({"key": "eu:k"})).await;
+        in_fallback().await.fails(503, "home-unavailable");
+
+        cut.mend().await;
+        let in_home = async || check(&eu, "strong", json!({"key": "us:k"})).await;
+        let (in_fallback, in_home) = tokio::join!(retry_unavailable(in_fallback), retry_unavailable(in_home));
+        assert_eq!(in_fallback.is("first").body["decided_in"], "us");
+        exact(in_home, "first");
+        cut.testbed.stop().await.unwrap();
+    });
+}
+
+/// A key that went to the old region's home would be accepted again in the new one.
+#[test]
+fn a_topic_or_machine_that_is_recreated_in_another_region_stores_its_first_key_there() {
+    run(async {
+        let (admin, other) = (url("eu", 0).await, url("us", 1).await);
+        let topic = json!({"window_ms": 86_400_000});
+        for (kind, definition, setting, action, request) in [
+            ("topics", &topic, "pinned_region", "checks", json!({"key": "k"})),
+            ("topics", &topic, "default_region", "checks/batch", json!({"items": [{"key": "k"}]})),
+            ("machines", &order(), "pinned_region", "events", json!({"entity": "k", "event": "pay", "event_id": "1"})),
+        ] {
+            // Several rounds, because the other instance may learn of the change before the request arrives.
+            for _ in 0..3 {
+                let path = format!("/v1/{kind}/recreated-{:08x}", rand::random::<u32>());
+                let create = async |region| put(&admin, &path, with(definition.clone(), json!({setting: region}))).await.status;
+                assert_eq!((create("eu").await, get(&other, &path).await.status), (200, 200));
+                assert_eq!(call(Method::DELETE, &admin, &path, None, &[]).await.unwrap().status, 200);
+                assert_eq!(create("us").await, 200);
+
+                let decided = wait_until("the key is decided", Duration::from_secs(60), || async {
+                    let reply = post(&other, &format!("{path}/{action}"), request.clone()).await;
+                    let item = reply.body.pointer("/results/0").unwrap_or(&reply.body).clone();
+                    if item.to_string().contains("/problems/key-busy") { Err(item.to_string()) } else { Ok(item) }
+                })
+                .await;
+                assert_eq!(decided["home_region"], "us", "{kind}, {setting}: {decided}");
+            }
+        }
     });
 }

@@ -40,7 +40,7 @@ pub async fn event(request: HttpRequest, path: Path<String>, payload: Payload, s
     let machine = definition(&policy)?;
     let query = EventParser { store: &service.store, limits: service.limits(), policy: &policy, machine }.event(&item)?;
     traces::annotate(policy.topic.as_str(), "event", 1);
-    let answer = service.store.machines().apply(&policy.topic, std::slice::from_ref(&query), begun.deadline).await.pop();
+    let answer = service.store.machines().apply(&policy, std::slice::from_ref(&query), begun.deadline).await.pop();
     let answer = answer.expect("one event, one answer");
     service.decisions.count_events(&policy.topic, std::iter::once((query.entity.home(), &answer)));
     match answer {
@@ -140,7 +140,7 @@ async fn apply_each_once(
     queries: &mut [EventQuery<'_>],
     deadline: Instant,
 ) -> Vec<Result<EventAnswer, Rejection>> {
-    let mut answers = service.store.machines().apply(&policy.topic, queries, deadline).await;
+    let mut answers = service.store.machines().apply(policy, queries, deadline).await;
     let (mut granted, mut positions, mut repeats) = (HashSet::new(), Vec::new(), Vec::new());
     for (position, (query, answer)) in queries.iter_mut().zip(&answers).enumerate() {
         if let (Some(_), RequestIdentity::Given(..), Ok(answer)) = (query.event_id, &query.request, answer)
@@ -153,7 +153,7 @@ async fn apply_each_once(
             repeats.push(query.clone());
         }
     }
-    for (position, answer) in positions.into_iter().zip(service.store.machines().apply(&policy.topic, &repeats, deadline).await) {
+    for (position, answer) in positions.into_iter().zip(service.store.machines().apply(policy, &repeats, deadline).await) {
         answers[position] = answer;
     }
     answers

@@ -6,9 +6,10 @@
 //! This is safe only for a generated request id, which no client knows. A caller that sent its own id can retry on another
 //! connection and receive the same grant, which must then hold for its whole lease.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use dedup_core::{ClaimToken, Group, HomeId, ReleaseKind, Topic, Verdict};
+use dedup_core::{ClaimToken, Group, HomeId, ReleaseKind, Topic, TopicPolicy, Verdict};
 use dedup_store::{Decision, FinishOp, Rejection, Request, RequestIdentity, Store, watched};
 use opentelemetry::trace::FutureExt as _;
 use tokio::runtime::Handle;
@@ -22,7 +23,7 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Returns `None` if the caller has already disconnected, or if the key was granted after it disconnected. That grant is released.
 pub async fn poll(
     store: &Store,
-    topic: &Topic,
+    policy: &Arc<TopicPolicy>,
     request: &Request<'_>,
     deadline: Instant,
     is_disconnected: impl Fn() -> bool,
@@ -31,14 +32,15 @@ pub async fn poll(
         return None;
     }
     if matches!(request.request, RequestIdentity::Given(..)) {
-        return Some(store.claims().decide(topic, &[request], deadline).await.pop().expect("one result per request"));
+        return Some(store.claims().decide(policy, &[request], deadline).await.pop().expect("one result per request"));
     }
     let (sender, receiver) = oneshot::channel();
     watched::spawn_call("waiting-look", {
-        let (store, topic, request) = (store.clone(), topic.clone(), request.to_owned());
+        let (store, policy, request) = (store.clone(), Arc::clone(policy), request.to_owned());
         async move {
             watched::point("waiting-look");
-            let decision = store.claims().decide(&topic, &[&request], deadline).await.pop().expect("one result per request");
+            let decision = store.claims().decide(&policy, &[&request], deadline).await.pop().expect("one result per request");
+            let topic = policy.topic.clone();
             // If the handler is gone, the guard is dropped here or with the channel.
             let _ = sender.send(ReleaseGuard { decision: Some(decision), home: request.key.home(), topic, group: request.group, store });
         }

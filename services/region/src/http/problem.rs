@@ -167,7 +167,7 @@ impl Problem {
             }
             RejectionKind::KeyBusy => (
                 Code::KeyBusy,
-                "an open transaction has locked this key or entity, or its topic or state machine is briefly locked; retry shortly",
+                "an open transaction has locked this key or entity, or its topic or state machine is being changed; retry shortly",
                 100,
             ),
             RejectionKind::HomeUnavailable | RejectionKind::NotHere => {

@@ -101,8 +101,8 @@ pub fn advice(code: Code) -> &'static str {
              `retry_after_ms`, and reduce the request rate if the error persists."
         }
         Code::KeyBusy => {
-            "An SQL caller's transaction has locked the key and has not yet committed or rolled back. Nothing was changed. Retry after \
-             `retry_after_ms`."
+            "An SQL caller's transaction has locked the key and has not yet committed or rolled back, or the key's topic is being \
+             changed. Nothing was changed. Retry after `retry_after_ms`."
         }
         Code::IssuerUnavailable => {
             "The token is signed with a key that the service has not loaded, and fetching the issuer's keys failed. Nothing was changed. \

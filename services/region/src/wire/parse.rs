@@ -112,7 +112,7 @@ pub fn token_lifetime(pointer: &str, ms: u64, limits: &Limits) -> Result<i64, Pr
 
 /// Parses a key and determines its home.
 pub fn parse_key<'a>(text: &'a str, limits: &Limits, policy: &TopicPolicy, homes: &HomeTable) -> Result<Key<'a>, Problem> {
-    Key::route(text, limits.key_bytes, policy.policies.routing(policy.default_region.as_deref()), homes).map_err(|e| key_problem(&e))
+    Key::route(text, limits.key_bytes, policy.routing(), homes).map_err(|e| key_problem(&e))
 }
 
 /// Parses the key of a listed claim. The key of an event's claim is `<entity>#<event id>`, which can be longer than other keys.

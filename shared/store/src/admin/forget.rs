@@ -110,7 +110,7 @@ impl Admin {
         let holders = self.fallbacks.possible_holders(key_home, topic);
         let forget = async |id: &HomeId| {
             let home = self.tiers.homes.get(*id);
-            let Ok(policy) = home_topic(home, topic).await else { return Ok(false) };
+            let Ok(policy) = home_topic(&self.tiers.homes, home, topic).await else { return Ok(false) };
             let digest = policy.scope(&self.tiers.secret, group).digest(key);
             let within = if own == Some(*id) { deadline } else { deadline.min(Instant::now() + home.link.timeout(OTHER_REGIONS_WAIT, 2)) };
             forget_foreign_key(home, digest, action, within).await

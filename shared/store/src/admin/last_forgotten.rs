@@ -28,7 +28,7 @@ impl Admin {
         let mut times = vec![None; keys.len()];
         for (home, indexes) in by_home {
             let home = self.tiers.homes.get(home);
-            let scope = home_topic(home, topic).await?.scope(&self.tiers.secret, group);
+            let scope = home_topic(&self.tiers.homes, home, topic).await?.scope(&self.tiers.secret, group);
             let digests: Vec<_> = indexes.iter().map(|&index| scope.digest(&keys[index]).0).collect();
             let sql = "SELECT dedup.last_forgotten_v1($1, $2, $3), dedup.confirmed_v1() AS confirmed /* dedup: last forgotten */";
             let found: Vec<Option<i64>> = home.query_one(Lane::Operators, deadline, sql, &[&digests], |row| row.try_get(0)).await?;

@@ -71,7 +71,7 @@ impl Admin {
             // (No cache holds what is not in the key's home yet.)
             return Ok(LookedUp { caches: Vec::new(), home: Ok(looked), at_once });
         }
-        let policy = home_topic(home, topic).await?;
+        let policy = home_topic(&self.tiers.homes, home, topic).await?;
         let digest = policy.scope(&self.tiers.secret, group).digest(key);
         let mut caches = Vec::new();
         let validity = Validity::of(home);
@@ -95,7 +95,7 @@ impl Admin {
         key: &Key<'_>,
         deadline: Instant,
     ) -> Option<Looked> {
-        let digest = home_topic(home, topic).await.ok()?.scope(&self.tiers.secret, group).digest(key);
+        let digest = home_topic(&self.tiers.homes, home, topic).await.ok()?.scope(&self.tiers.secret, group).digest(key);
         let looked = home.read(deadline, LOOKUP, digest, read_lookup).await.ok()?;
         looked.record.as_ref()?;
         let sql = "SELECT dedup.leftover_copies_v1($1, ARRAY[$2::uuid]) = '{}' /* dedup: lookup */";

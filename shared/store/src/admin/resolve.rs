@@ -106,7 +106,7 @@ impl Admin {
         }
         // A digest depends on the topic's current generation.
         home.topics.refresh(Instant::now()).await;
-        let policy = home_topic(home, request.topic).await?;
+        let policy = home_topic(&self.tiers.homes, home, request.topic).await?;
         let digest = |name: &RecordName<'_>| match name {
             RecordName::Key(group, key) => policy.scope(&self.tiers.secret, group).digest(key).0,
             RecordName::Id(digest) => digest.0,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use dedup_core::{Digest, HomeId, KeepKey, Tier, Topic, TopicPolicy};
+use dedup_core::{Digest, HomeId, KeepKey, Tier, TopicPolicy};
 use futures_util::future::join_all;
 
 use super::Claims;
@@ -24,8 +24,9 @@ use crate::topics::retry::TopicRetry;
 type Results = Vec<Result<Decision, Rejection>>;
 
 impl Claims {
-    /// Decides requests of one topic, and returns the results in order. For equal keys, use [`Self::decide_batch`].
-    pub async fn decide(&self, topic: &Topic, requests: &[&Request<'_>], deadline: Instant) -> Results {
+    /// Decides requests whose keys were routed by `topic`, and returns the results in order. For equal keys, use
+    /// [`Self::decide_batch`].
+    pub async fn decide(&self, topic: &TopicPolicy, requests: &[&Request<'_>], deadline: Instant) -> Results {
         let groups = group_positions(requests.iter().map(|request| request.key.home()));
         if let [(home, items)] = groups.as_slice() {
             return self.route(*home, topic, requests, items, deadline).await;
@@ -34,9 +35,9 @@ impl Claims {
     }
 
     /// Decides the requests at `items` in their home, or in a fallback home if the topic allows that.
-    async fn route(&self, id: HomeId, topic: &Topic, requests: &[&Request<'_>], items: &[usize], deadline: Instant) -> Results {
+    async fn route(&self, id: HomeId, topic: &TopicPolicy, requests: &[&Request<'_>], items: &[usize], deadline: Instant) -> Results {
         // The boxes keep these rare futures from enlarging that of every request.
-        if let Some(fallback) = self.fallbacks.active(self.tiers.homes.get(id), topic) {
+        if let Some(fallback) = self.fallbacks.active(self.tiers.homes.get(id), &topic.topic) {
             return Box::pin(self.decide_fallback_first(&fallback, topic, requests, items, deadline)).await;
         }
         let results = self.decide_in_home(self.tiers.homes.get(id), None, topic, requests, items, deadline).await;
@@ -51,12 +52,12 @@ impl Claims {
         &self,
         home: &Home,
         fallback: Option<&Fallback<'_>>,
-        topic: &Topic,
+        topic: &TopicPolicy,
         requests: &[&Request<'_>],
         items: &[usize],
         deadline: Instant,
     ) -> Results {
-        let mut retry = TopicRetry::new(fallback.map_or(home, |fallback| fallback.home), topic, items.len(), deadline);
+        let mut retry = TopicRetry::new(&self.tiers.homes, fallback.map_or(home, |fallback| fallback.home), topic, items.len(), deadline);
         while let Some(policy) = retry.policy().await {
             let pending: Vec<&Request<'_>> = retry.pending.iter().map(|at| requests[items[*at]]).collect();
             retry.record(self.decide_in_tiers(home, fallback, &policy, &pending, Wait::new(deadline, requests.len())).await);

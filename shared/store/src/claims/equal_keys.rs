@@ -65,7 +65,7 @@ impl Claims {
                 false
             });
             let sent: Vec<&Request<'_>> = to_send.iter().map(|item| requests[*item]).collect();
-            for (item, decision) in to_send.into_iter().zip(self.decide(&policy.topic, &sent, deadline).await) {
+            for (item, decision) in to_send.into_iter().zip(self.decide(policy, &sent, deadline).await) {
                 results[item] = Some(BatchResult { decision, derived_from: None });
             }
         }

@@ -22,7 +22,7 @@ impl Claims {
     /// The home was never heard of, so nobody knows its time, or it has no such topic.
     pub async fn issue(&self, topic: &Topic, (home, prefix): (HomeId, &str), lifetime_ms: i64, count: usize) -> Result<Issued, Rejection> {
         let home = self.tiers.homes.get(home);
-        let policy = home_topic(home, topic).await?;
+        let policy = home_topic(&self.tiers.homes, home, topic).await?;
         let now_ms = home.server.clock.cache_bound_ms().ok_or(Rejection::not_applied(RejectionKind::HomeUnavailable))?;
         let expires_ms = now_ms + lifetime_ms;
         let issuer = IssuedKeys::new(&self.tiers.secret, topic, policy.generation, prefix);

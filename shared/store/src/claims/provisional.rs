@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use dedup_core::{ClaimToken, Digest, Fence, HomeId, Topic};
+use dedup_core::{ClaimToken, Digest, Fence, HomeId, TopicPolicy};
 use futures_util::future::join_all;
 use tokio_postgres::Row;
 
@@ -40,7 +40,7 @@ impl Claims {
     pub(super) async fn decide_fallback_first(
         &self,
         fallback: &Fallback<'_>,
-        topic: &Topic,
+        topic: &TopicPolicy,
         requests: &[&Request<'_>],
         items: &[usize],
         deadline: Instant,
@@ -69,14 +69,14 @@ impl Claims {
     pub(super) async fn retry_in_fallback(
         &self,
         id: HomeId,
-        topic: &Topic,
+        topic: &TopicPolicy,
         requests: &[&Request<'_>],
         items: &[usize],
         mut results: Vec<Result<Decision, Rejection>>,
         deadline: Instant,
     ) -> Vec<Result<Decision, Rejection>> {
         let home = self.tiers.homes.get(id);
-        let Some(fallback) = self.fallbacks.for_outage(home, topic) else {
+        let Some(fallback) = self.fallbacks.for_outage(home, &topic.topic) else {
             return results;
         };
         if self.fallbacks.begin_outage(fallback.home, home, deadline).await.is_err() {
@@ -97,7 +97,7 @@ impl Claims {
     async fn decide_in_fallback(
         &self,
         fallback: &Fallback<'_>,
-        topic: &Topic,
+        topic: &TopicPolicy,
         requests: &[&Request<'_>],
         items: &[usize],
         deadline: Instant,

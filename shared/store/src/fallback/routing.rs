@@ -46,10 +46,16 @@ impl Fallbacks {
     /// have undelivered grants. This is on the hot path, and usually returns `None`.
     pub(crate) fn active(&self, key_home: &Home, topic: &Topic) -> Option<Fallback<'_>> {
         let home = self.fallback_home(key_home)?;
-        // Until the fallback home has been reached, only the key's home can supply the topic.
-        let copy = if home.topics.is_loaded() { home.topics.get(topic) } else { key_home.topics.get(topic) }?;
-        let is_eventual = copy.policy.policies.consistency == Consistency::Eventual && key_home.spec.region != home.spec.region;
-        (is_eventual || self.may_have_grants(home, key_home, &copy)).then(|| Fallback::new(home, key_home, is_eventual))
+        let copy = home.topics.get(topic).filter(|copy| !copy.row.deleted);
+        // A new topic can arrive from another home first. If the key's home decided until then, the fallback home would grant
+        // the same keys again.
+        let consistency = match &copy {
+            Some(copy) => copy.policy.policies.consistency,
+            None => self.homes.newest_topic(topic)?.policies.consistency,
+        };
+        let is_eventual = consistency == Consistency::Eventual && key_home.spec.region != home.spec.region;
+        let is_active = is_eventual || copy.is_some_and(|copy| self.may_have_grants(home, key_home, &copy));
+        is_active.then(|| Fallback::new(home, key_home, is_eventual))
     }
 
     /// Returns the other homes, in any region, that may have a record of a key. Usually there are none.

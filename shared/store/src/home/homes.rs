@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use dedup_core::{Fence, HomeId, HomeSpec, HomeTable, Loss, Mode, RecordedMove, Topic};
+use dedup_core::{Fence, HomeId, HomeSpec, HomeTable, Loss, Mode, RecordedMove, Topic, TopicPolicy};
 use tokio::sync::{Notify, Semaphore};
 
 use super::filter_set::FilterHealth;
@@ -95,6 +95,12 @@ impl Homes {
     /// Returns the homes of this instance's region.
     pub(crate) fn own(&self) -> impl Iterator<Item = &Arc<Home>> {
         self.iter().filter(|home| *home.spec.region == *self.region)
+    }
+
+    /// Returns the newest copy of a topic that has been read from any home, unless it is deleted.
+    pub(crate) fn newest_topic(&self, topic: &Topic) -> Option<Arc<TopicPolicy>> {
+        let newest = self.iter().filter_map(|home| home.topics.get(topic)).max_by_key(|copy| copy.row.rank())?;
+        (!newest.row.deleted).then_some(newest.policy)
     }
 
     /// Returns the longest round-trip time to a reachable home.

@@ -23,14 +23,14 @@ const NO_VERSION: i64 = -1;
 
 impl Machines {
     /// Applies events of one machine; answers in their order. Those of one entity that its home is asked for are applied in their order, all or none.
-    pub async fn apply(&self, machine: &Topic, queries: &[EventQuery<'_>], deadline: Instant) -> Vec<Result<EventAnswer, Rejection>> {
+    pub async fn apply(&self, machine: &TopicPolicy, queries: &[EventQuery<'_>], deadline: Instant) -> Vec<Result<EventAnswer, Rejection>> {
         let homes = group_positions(queries.iter().map(|query| query.entity.home()));
         let wait = Wait::new(deadline, queries.len());
         let asked = homes.iter().map(|(id, items)| {
             let queries: Vec<&EventQuery<'_>> = items.iter().map(|i| &queries[*i]).collect();
             async move {
                 let home = self.tiers.homes.get(*id);
-                let mut following = TopicRetry::new(home, machine, queries.len(), deadline);
+                let mut following = TopicRetry::new(&self.tiers.homes, home, machine, queries.len(), deadline);
                 while let Some(policy) = following.policy().await {
                     let asks: Vec<&EventQuery<'_>> = following.pending.iter().map(|at| queries[*at]).collect();
                     following.record(self.apply_at(home, &policy, &asks, wait).await);
@@ -139,7 +139,7 @@ impl Machines {
     /// Reads an entity; `None`: there is none.
     pub async fn entity(&self, machine: &Topic, entity: &Key<'_>, deadline: Instant) -> Result<Option<Entity>, Rejection> {
         let home = self.tiers.homes.get(entity.home());
-        let policy = home_topic(home, machine).await?;
+        let policy = home_topic(&self.tiers.homes, home, machine).await?;
         let digest = policy.scope(&self.tiers.secret, &Group::default()).digest(entity);
         home.read(deadline, ENTITY, digest, read_entity).await
     }

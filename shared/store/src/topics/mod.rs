@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use dedup_core::{Consistency, Topic, TopicPolicy};
+use dedup_core::{Topic, TopicPolicy};
 use futures_util::future::join_all;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
@@ -52,26 +52,12 @@ impl Topics {
     /// No copy is known, and a home that could have one is unreachable.
     pub async fn find(&self, topic: &Topic) -> Result<Option<Arc<TopicPolicy>>, Rejection> {
         if let Some(policy) = self.known(topic) {
-            if policy.policies.consistency == Consistency::Eventual {
-                self.refresh_own_homes(&policy).await;
-            }
             return Ok(Some(policy));
         }
         let were_read = self.refresh().await;
         match self.known(topic) {
             None if were_read.contains(&false) => Err(Rejection::not_applied(RejectionKind::HomeUnavailable)),
             found => Ok(found),
-        }
-    }
-
-    /// Reads the topics of this region's homes if their copy is older than `policy`, which another home may have supplied first.
-    /// Routing follows the fallback home's copy. Without it, the key's home would decide a key that the fallback home grants again.
-    async fn refresh_own_homes(&self, policy: &TopicPolicy) {
-        for home in self.homes.own() {
-            let is_behind = home.topics.get(&policy.topic).is_none_or(|copy| copy.policy.version < policy.version);
-            if is_behind && home.rejection().is_none() {
-                home.topics.refresh(Instant::now()).await;
-            }
         }
     }
 
@@ -88,7 +74,7 @@ impl Topics {
 
     /// A topic's policy as known right now.
     pub fn known(&self, topic: &Topic) -> Option<Arc<TopicPolicy>> {
-        self.homes.iter().filter_map(|h| h.topics.get(topic)).max_by_key(|c| c.row.rank()).filter(|c| !c.row.deleted).map(|c| c.policy)
+        self.homes.newest_topic(topic)
     }
 
     /// Reads the topics of all homes; of each in turn, whether that worked.

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use dedup_core::{Topic, TopicPolicy};
 
-use crate::home::Home;
+use crate::home::{Home, Homes};
 use crate::rejection::{Rejection, RejectionKind};
 
 /// Maximum attempts per request.
@@ -13,8 +13,10 @@ const ROUNDS: usize = 3;
 
 /// The retry state of a caller's requests to one home.
 pub(crate) struct TopicRetry<'a, A> {
+    homes: &'a Homes,
     home: &'a Home,
-    topic: &'a Topic,
+    /// The copy of the topic that chose the keys' homes.
+    routed_by: &'a TopicPolicy,
     deadline: Instant,
     round: usize,
     /// The positions of the requests to send next.
@@ -24,10 +26,10 @@ pub(crate) struct TopicRetry<'a, A> {
 }
 
 impl<'a, A> TopicRetry<'a, A> {
-    pub fn new(home: &'a Home, topic: &'a Topic, requests: usize, deadline: Instant) -> Self {
+    pub fn new(homes: &'a Homes, home: &'a Home, routed_by: &'a TopicPolicy, requests: usize, deadline: Instant) -> Self {
         let unknown = Rejection::not_applied(RejectionKind::TopicUnknown);
         let results = std::iter::repeat_with(|| Err(unknown)).take(requests).collect();
-        Self { home, topic, deadline, round: 0, pending: (0..requests).collect(), results }
+        Self { homes, home, routed_by, deadline, round: 0, pending: (0..requests).collect(), results }
     }
 
     /// Returns the policy for the next attempt, or `None` once all results are final.
@@ -58,8 +60,15 @@ impl<'a, A> TopicRetry<'a, A> {
     }
 
     async fn current(&self) -> Result<Arc<TopicPolicy>, Rejection> {
-        let policy = home_topic(self.home, self.topic).await?;
-        if policy.is_closed() { self.opened().await } else { Ok(policy) }
+        let mut policy = home_topic(self.homes, self.home, &self.routed_by.topic).await?;
+        if policy.is_closed() {
+            policy = self.opened().await?;
+        }
+        // If the topic was recreated with another region, the keys belong elsewhere. The caller's retry routes them again.
+        if policy.version > self.routed_by.version && policy.routing() != self.routed_by.routing() {
+            return Err(Rejection::not_applied(RejectionKind::KeyBusy));
+        }
+        Ok(policy)
     }
 
     /// Waits for a closed topic to reopen, and returns its new policy.
@@ -70,7 +79,7 @@ impl<'a, A> TopicRetry<'a, A> {
             if !self.home.topics.refresh(Instant::now()).await {
                 continue;
             }
-            match live(self.home, self.topic) {
+            match live(self.home, &self.routed_by.topic) {
                 Some(policy) if policy.is_closed() => {}
                 Some(policy) => return Ok(policy),
                 None => return Err(Rejection::not_applied(RejectionKind::TopicUnknown)),
@@ -81,7 +90,7 @@ impl<'a, A> TopicRetry<'a, A> {
 }
 
 /// Returns the home's own copy of the topic. It reloads the topics before reporting one as unknown.
-pub(crate) async fn home_topic(home: &Home, topic: &Topic) -> Result<Arc<TopicPolicy>, Rejection> {
+pub(crate) async fn home_topic(homes: &Homes, home: &Home, topic: &Topic) -> Result<Arc<TopicPolicy>, Rejection> {
     if let Some(policy) = live(home, topic) {
         return Ok(policy);
     }
@@ -89,7 +98,14 @@ pub(crate) async fn home_topic(home: &Home, topic: &Topic) -> Result<Arc<TopicPo
         return Err(rejection);
     }
     let is_current = home.topics.refresh(Instant::now()).await;
-    live(home, topic).ok_or(Rejection::not_applied(if is_current { RejectionKind::TopicUnknown } else { RejectionKind::HomeUnavailable }))
+    live(home, topic).ok_or_else(|| {
+        Rejection::not_applied(match (is_current, homes.newest_topic(topic)) {
+            (false, _) => RejectionKind::HomeUnavailable,
+            // The home missed the topic's creation, and the repair task is about to send it.
+            (true, Some(_)) => RejectionKind::KeyBusy,
+            (true, None) => RejectionKind::TopicUnknown,
+        })
+    })
 }
 
 fn live(home: &Home, topic: &Topic) -> Option<Arc<TopicPolicy>> {

@@ -1,5 +1,6 @@
 //! A single check or claim. A claim can wait for an open claim of the same key.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use actix_web::web::{Data, Path, Payload};
@@ -75,7 +76,7 @@ fn idempotency_key(request: &HttpRequest) -> Result<Option<String>, Problem> {
 }
 
 /// Decides the request, records its metrics and builds the response.
-async fn respond(call: &Call<'_>, policy: &TopicPolicy, request: &Request<'_>, wait_ms: u64) -> Result<HttpResponse, Problem> {
+async fn respond(call: &Call<'_>, policy: &Arc<TopicPolicy>, request: &Request<'_>, wait_ms: u64) -> Result<HttpResponse, Problem> {
     let service = call.service;
     traces::annotate(policy.topic.as_str(), call.op.as_str(), 1);
     // The caller's deadline also limits the wait. The service's default deadline does not.
@@ -103,13 +104,13 @@ async fn respond(call: &Call<'_>, policy: &TopicPolicy, request: &Request<'_>, w
 }
 
 async fn decide(call: &Call<'_>, policy: &TopicPolicy, request: &Request<'_>) -> Result<Decision, Rejection> {
-    call.service.store.claims().decide(&policy.topic, &[request], call.deadline).await.pop().expect("one result per request")
+    call.service.store.claims().decide(policy, &[request], call.deadline).await.pop().expect("one result per request")
 }
 
 /// Decides a claim, then polls for up to `wait_ms` while the verdict is `in_progress`.
 async fn decide_and_wait(
     call: &Call<'_>,
-    policy: &TopicPolicy,
+    policy: &Arc<TopicPolicy>,
     request: &Request<'_>,
     wait_ms: u64,
     caller_deadline: Option<Instant>,
@@ -124,7 +125,7 @@ async fn decide_and_wait(
         // The caller's deadline can only shorten a poll. A longer one would keep the other requests of its database call, and the
         // connection, busy for longer than the service allows.
         let deadline = capped(Instant::now() + service.deadline);
-        disconnect::poll(&service.store, &policy.topic, request, deadline, is_disconnected).await
+        disconnect::poll(&service.store, policy, request, deadline, is_disconnected).await
     };
     service.waiting.wait(initial, (request, policy), until, is_disconnected, poll).await
 }
