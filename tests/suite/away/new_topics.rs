@@ -52,11 +52,11 @@ fn a_topic_that_a_home_missed_is_unavailable_there_until_it_arrives() {
             let created = put(&eu, &format!("/v1/topics/{consistency}"), policy(consistency)).await;
             assert_eq!(created.status, 202, "{created:?}");
         }
-        let in_fallback = async || check(&us, "eventual", json!({"key": "eu:k"})).await;
+        let in_fallback = async || check(&us, "eventual", json!({"key": "eu:k", "request_id": "retried"})).await;
         in_fallback().await.fails(503, "home-unavailable");
 
         cut.mend().await;
-        let in_home = async || check(&eu, "strong", json!({"key": "us:k"})).await;
+        let in_home = async || check(&eu, "strong", json!({"key": "us:k", "request_id": "retried"})).await;
         let (in_fallback, in_home) = tokio::join!(retry_unavailable(in_fallback), retry_unavailable(in_home));
         assert_eq!(in_fallback.is("first").body["decided_in"], "us");
         exact(in_home, "first");
@@ -92,5 +92,42 @@ fn a_topic_or_machine_that_is_recreated_in_another_region_stores_its_first_key_t
                 assert_eq!(decided["home_region"], "us", "{kind}, {setting}: {decided}");
             }
         }
+    });
+}
+
+#[test]
+fn a_topic_that_is_recreated_as_eventual_is_decided_locally_from_its_first_key() {
+    run(async {
+        let cut = Cut::with_instances("strong", 1).await;
+        let (here, there) = (cut.url(0), cut.us().instances[0].url());
+        // Several rounds, because the instance may learn of the change before the request arrives.
+        for _ in 0..5 {
+            let topic = topic_with(&there, "recreated", policy("strong")).await;
+            let path = format!("/v1/topics/{topic}");
+            assert_eq!(get(&here, &path).await.status, 200);
+            assert_eq!(call(Method::DELETE, &there, &path, None, &[]).await.unwrap().status, 200);
+            assert_eq!(put(&there, &path, policy("eventual")).await.status, 200);
+            provisional(retry_unavailable(async || check(&here, &topic, json!({"key": "us:k"})).await).await, "first");
+        }
+        cut.testbed.stop().await.unwrap();
+    });
+}
+
+#[test]
+fn an_unreachable_fallback_homes_outdated_copy_does_not_send_eventual_keys_to_their_home() {
+    timed(async {
+        let cut = Cut::with_instances("strong", 1).await;
+        let (us, path) = (cut.us().instances[0].url(), format!("/v1/topics/{}", cut.topic));
+        exact(check(&us, &cut.topic, json!({"key": "us:loads-the-copy"})).await, "first");
+        cut.line().set_mode(Mode::Refuse);
+        cut.line().cut();
+        assert_eq!(put(&cut.url(0), &path, policy("eventual")).await.status, 202);
+        wait_until("the instance has the new version", Duration::from_secs(60), || async {
+            let topic = get(&us, &path).await.body;
+            if topic["consistency"] == "eventual" { Ok(()) } else { Err(topic.to_string()) }
+        })
+        .await;
+        check(&us, &cut.topic, json!({"key": "eu:k"})).await.fails(503, "home-unavailable");
+        cut.testbed.stop().await.unwrap();
     });
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dedup_core::{Consistency, HomeId, Topic};
+use dedup_core::{Consistency, HomeId, Topic, TopicPolicy};
 
 use super::{FallbackPhase, Fallbacks, STABLE};
 use crate::home::{Home, TopicCopy};
@@ -47,13 +47,11 @@ impl Fallbacks {
     pub(crate) fn active(&self, key_home: &Home, topic: &Topic) -> Option<Fallback<'_>> {
         let home = self.fallback_home(key_home)?;
         let copy = home.topics.get(topic).filter(|copy| !copy.row.deleted);
-        // A new topic can arrive from another home first. If the key's home decided until then, the fallback home would grant
-        // the same keys again.
-        let consistency = match &copy {
-            Some(copy) => copy.policy.policies.consistency,
-            None => self.homes.newest_topic(topic)?.policies.consistency,
-        };
-        let is_eventual = consistency == Consistency::Eventual && key_home.spec.region != home.spec.region;
+        // The fallback home's copy can lag. If the key's home decided meanwhile, the fallback home would grant the same keys again.
+        let has_eventual_mode = |policy: &TopicPolicy| policy.policies.consistency == Consistency::Eventual;
+        let is_eventual = key_home.spec.region != home.spec.region
+            && (copy.as_ref().is_some_and(|copy| has_eventual_mode(&copy.policy))
+                || self.homes.newest_topic(topic).as_deref().is_some_and(has_eventual_mode));
         let is_active = is_eventual || copy.is_some_and(|copy| self.may_have_grants(home, key_home, &copy));
         is_active.then(|| Fallback::new(home, key_home, is_eventual))
     }

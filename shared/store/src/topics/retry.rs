@@ -64,8 +64,8 @@ impl<'a, A> TopicRetry<'a, A> {
         if policy.is_closed() {
             policy = self.opened().await?;
         }
-        // If the topic was recreated with another region, the keys belong elsewhere. The caller's retry routes them again.
-        if policy.version > self.routed_by.version && policy.routing() != self.routed_by.routing() {
+        // The caller's retry routes the keys again.
+        if is_recreated_with_other_routing(self.routed_by, &policy) {
             return Err(Rejection::not_applied(RejectionKind::KeyBusy));
         }
         Ok(policy)
@@ -106,6 +106,12 @@ pub(crate) async fn home_topic(homes: &Homes, home: &Home, topic: &Topic) -> Res
             (true, None) => RejectionKind::TopicUnknown,
         })
     })
+}
+
+/// Whether the topic was deleted and created again, so that other homes may now decide its keys.
+fn is_recreated_with_other_routing(old: &TopicPolicy, new: &TopicPolicy) -> bool {
+    let is_recreated = new.version > old.version && new.generation > old.generation;
+    is_recreated && (new.routing() != old.routing() || new.policies.consistency != old.policies.consistency)
 }
 
 fn live(home: &Home, topic: &Topic) -> Option<Arc<TopicPolicy>> {
