@@ -55,7 +55,7 @@ fn a_topic_that_a_home_missed_is_unavailable_there_until_it_arrives() {
         let in_fallback = async || check(&us, "eventual", json!({"key": "eu:k", "request_id": "retried"})).await;
         in_fallback().await.fails(503, "home-unavailable");
 
-        cut.mend().await;
+        cut.line().set_mode(Mode::Pass);
         let in_home = async || check(&eu, "strong", json!({"key": "us:k", "request_id": "retried"})).await;
         let (in_fallback, in_home) = tokio::join!(retry_unavailable(in_fallback), retry_unavailable(in_home));
         assert_eq!(in_fallback.is("first").body["decided_in"], "us");

@@ -24,25 +24,25 @@ use crate::topics::retry::TopicRetry;
 type Results = Vec<Result<Decision, Rejection>>;
 
 impl Claims {
-    /// Decides requests whose keys were routed by `topic`, and returns the results in order. For equal keys, use
-    /// [`Self::decide_batch`].
-    pub async fn decide(&self, topic: &TopicPolicy, requests: &[&Request<'_>], deadline: Instant) -> Results {
+    /// Decides requests of one topic, and returns the results in order. For equal keys, use [`Self::decide_batch`].
+    /// `routed_by` is the copy of the topic that chose the keys' homes.
+    pub async fn decide(&self, routed_by: &TopicPolicy, requests: &[&Request<'_>], deadline: Instant) -> Results {
         let groups = group_positions(requests.iter().map(|request| request.key.home()));
         if let [(home, items)] = groups.as_slice() {
-            return self.route(*home, topic, requests, items, deadline).await;
+            return self.route(*home, routed_by, requests, items, deadline).await;
         }
-        in_item_order(&groups, join_all(groups.iter().map(|(home, items)| self.route(*home, topic, requests, items, deadline))).await)
+        in_item_order(&groups, join_all(groups.iter().map(|(home, items)| self.route(*home, routed_by, requests, items, deadline))).await)
     }
 
     /// Decides the requests at `items` in their home, or in a fallback home if the topic allows that.
-    async fn route(&self, id: HomeId, topic: &TopicPolicy, requests: &[&Request<'_>], items: &[usize], deadline: Instant) -> Results {
+    async fn route(&self, id: HomeId, routed_by: &TopicPolicy, requests: &[&Request<'_>], items: &[usize], deadline: Instant) -> Results {
         // The boxes keep these rare futures from enlarging that of every request.
-        if let Some(fallback) = self.fallbacks.active(self.tiers.homes.get(id), &topic.topic) {
-            return Box::pin(self.decide_fallback_first(&fallback, topic, requests, items, deadline)).await;
+        if let Some(fallback) = self.fallbacks.active(self.tiers.homes.get(id), &routed_by.topic) {
+            return Box::pin(self.decide_fallback_first(&fallback, routed_by, requests, items, deadline)).await;
         }
-        let results = self.decide_in_home(self.tiers.homes.get(id), None, topic, requests, items, deadline).await;
+        let results = self.decide_in_home(self.tiers.homes.get(id), None, routed_by, requests, items, deadline).await;
         if results.iter().any(is_unreachable) {
-            return Box::pin(self.retry_in_fallback(id, topic, requests, items, results, deadline)).await;
+            return Box::pin(self.retry_in_fallback(id, routed_by, requests, items, results, deadline)).await;
         }
         results
     }
@@ -52,12 +52,13 @@ impl Claims {
         &self,
         home: &Home,
         fallback: Option<&Fallback<'_>>,
-        topic: &TopicPolicy,
+        routed_by: &TopicPolicy,
         requests: &[&Request<'_>],
         items: &[usize],
         deadline: Instant,
     ) -> Results {
-        let mut retry = TopicRetry::new(&self.tiers.homes, fallback.map_or(home, |fallback| fallback.home), topic, items.len(), deadline);
+        let mut retry =
+            TopicRetry::new(&self.tiers.homes, fallback.map_or(home, |fallback| fallback.home), routed_by, items.len(), deadline);
         while let Some(policy) = retry.policy().await {
             let pending: Vec<&Request<'_>> = retry.pending.iter().map(|at| requests[items[*at]]).collect();
             retry.record(self.decide_in_tiers(home, fallback, &policy, &pending, Wait::new(deadline, requests.len())).await);

@@ -40,7 +40,7 @@ impl Claims {
     pub(super) async fn decide_fallback_first(
         &self,
         fallback: &Fallback<'_>,
-        topic: &TopicPolicy,
+        routed_by: &TopicPolicy,
         requests: &[&Request<'_>],
         items: &[usize],
         deadline: Instant,
@@ -49,15 +49,15 @@ impl Claims {
         if fallback.is_eventual {
             self.fallbacks.begin_eventual(fallback.home, self.tiers.homes.get(id), deadline).await;
         }
-        let mut results = self.decide_in_fallback(fallback, topic, requests, items, deadline).await;
+        let mut results = self.decide_in_fallback(fallback, routed_by, requests, items, deadline).await;
         let (positions, remaining): (Vec<usize>, Vec<usize>) =
             (0..items.len()).filter(|at| is_not_here(&results[*at])).map(|at| (at, items[at])).unzip();
         if remaining.is_empty() {
             return results;
         }
-        let mut found = self.decide_in_home(self.tiers.homes.get(id), None, topic, requests, &remaining, deadline).await;
+        let mut found = self.decide_in_home(self.tiers.homes.get(id), None, routed_by, requests, &remaining, deadline).await;
         if found.iter().any(is_unreachable) {
-            found = self.retry_in_fallback(id, topic, requests, &remaining, found, deadline).await;
+            found = self.retry_in_fallback(id, routed_by, requests, &remaining, found, deadline).await;
         }
         for (at, result) in positions.into_iter().zip(found) {
             results[at] = result;
@@ -69,14 +69,14 @@ impl Claims {
     pub(super) async fn retry_in_fallback(
         &self,
         id: HomeId,
-        topic: &TopicPolicy,
+        routed_by: &TopicPolicy,
         requests: &[&Request<'_>],
         items: &[usize],
         mut results: Vec<Result<Decision, Rejection>>,
         deadline: Instant,
     ) -> Vec<Result<Decision, Rejection>> {
         let home = self.tiers.homes.get(id);
-        let Some(fallback) = self.fallbacks.for_outage(home, &topic.topic) else {
+        let Some(fallback) = self.fallbacks.for_outage(home, &routed_by.topic) else {
             return results;
         };
         if self.fallbacks.begin_outage(fallback.home, home, deadline).await.is_err() {
@@ -84,7 +84,7 @@ impl Claims {
         }
         let (positions, unreachable): (Vec<usize>, Vec<usize>) =
             (0..items.len()).filter(|at| is_unreachable(&results[*at])).map(|at| (at, items[at])).unzip();
-        let found = self.decide_in_fallback(&fallback, topic, requests, &unreachable, deadline).await;
+        let found = self.decide_in_fallback(&fallback, routed_by, requests, &unreachable, deadline).await;
         for (at, result) in positions.into_iter().zip(found) {
             // `NotHere` means that the key's home has just recovered. Keep the original error, so that the caller retries.
             if !is_not_here(&result) {
@@ -97,7 +97,7 @@ impl Claims {
     async fn decide_in_fallback(
         &self,
         fallback: &Fallback<'_>,
-        topic: &TopicPolicy,
+        routed_by: &TopicPolicy,
         requests: &[&Request<'_>],
         items: &[usize],
         deadline: Instant,
@@ -106,7 +106,7 @@ impl Claims {
         if !self.tiers.homes.ownership.is_routed_correctly(home.id) {
             return items.iter().map(|_| Err(Rejection::not_applied(RejectionKind::HomeUnavailable))).collect();
         }
-        let results = self.decide_in_home(home, Some(fallback), topic, requests, items, deadline).await;
+        let results = self.decide_in_home(home, Some(fallback), routed_by, requests, items, deadline).await;
         home.metrics.provisional(&home.spec.name, results.iter().flatten().filter(|decision| decision.decided_in.is_some()).count());
         results
     }

@@ -48,7 +48,6 @@ impl Fallbacks {
         let home = self.fallback_home(key_home)?;
         let copy = home.topics.get(topic).filter(|copy| !copy.row.deleted);
         // The fallback home's copy can lag. If the key's home decided meanwhile, the fallback home would grant the same keys again.
-        let has_eventual_mode = |policy: &TopicPolicy| policy.policies.consistency == Consistency::Eventual;
         let is_eventual = key_home.spec.region != home.spec.region
             && (copy.as_ref().is_some_and(|copy| has_eventual_mode(&copy.policy))
                 || self.homes.newest_topic(topic).as_deref().is_some_and(has_eventual_mode));
@@ -61,8 +60,7 @@ impl Fallbacks {
         // The instance knows that its own region's fallback is active before that home reports it.
         let own = self.active(key_home, topic).map(|fallback| fallback.home.id);
         let others = self.homes.iter().filter(|home| home.id != key_home.id && Some(home.id) != own).filter(|home| {
-            let is_eventual = |copy: &TopicCopy| copy.policy.policies.consistency == Consistency::Eventual;
-            home.topics.get(topic).is_some_and(|copy| is_eventual(&copy) || self.may_have_grants(home, key_home, &copy))
+            home.topics.get(topic).is_some_and(|copy| has_eventual_mode(&copy.policy) || self.may_have_grants(home, key_home, &copy))
         });
         own.into_iter().chain(others.map(|home| home.id)).collect()
     }
@@ -77,4 +75,8 @@ impl Fallbacks {
                 || copy.row.changed_ms >= report.as_of_ms
         })
     }
+}
+
+fn has_eventual_mode(policy: &TopicPolicy) -> bool {
+    policy.policies.consistency == Consistency::Eventual
 }
