@@ -1,11 +1,45 @@
-"""Stores the kinds of data that only some releases support."""
+"""Stores the data of each feature, with the steps that read it back."""
 
-from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from itertools import count
 
-from testkit import wait_until
+from testkit import Json, wait_until
 from testkit.deployment import DAY_MS
 
 from steps import Recording, completion, pick, token
+
+# Both end before the frozen time at which the steps run.
+SHORT_CLAIM = {"lease_ms": 1000, "window_ms": 1000}
+
+
+def store(rec: Recording) -> None:
+    pinned_topics(rec)
+    shards(rec)
+    full_exports(rec)
+    statistics(rec)
+    ownership_maps(rec)
+    policies(rec)
+    held_failures(rec)
+    held_past_window(rec, "open")
+    held_on_available_topic(rec)
+    late_hold_policy(rec)
+    audit_details(rec)
+    used_groups(rec)
+    issued_keys(rec)
+    ids(rec)
+    machines(rec)
+    inbox_keys(rec)
+    inbox_receipts(rec)
+    fallback_homes(rec)
+    sampled_rows(rec)
+    # These come last, because the rows are unpacked within seconds.
+    packed_texts(rec)
+    packed_texts_of_two_topics(rec)
+
+
+def store_before_archiving(rec: Recording, tier: str) -> None:
+    archived_details(rec, tier)
+    held_past_window(rec, tier)
 
 
 def policies(rec: Recording) -> None:
@@ -128,7 +162,7 @@ def shards(rec: Recording) -> None:
 
 
 def full_exports(rec: Recording) -> None:
-    """Export format 2 also carries results, fingerprints and open claims."""
+    """An export also carries results, fingerprints and open claims."""
     rec.topic("exported", keep_results_ms=300 * DAY_MS)
     body = {"key": "eu:done", "fingerprint": "a"}
     result = {"status": 201, "body": "paid"}
@@ -201,26 +235,111 @@ def packed_texts(rec: Recording) -> None:
         steps.complete("complete a packed claim", claims[1])
 
 
-# A function runs if the release has this command or flag.
-BY_COMMAND: dict[str, Callable[[Recording], None]] = {
-    "topics create --pinned-region": pinned_topics,
-    "reshard": shards,
-    "export --format": full_exports,
-    "stats --period": statistics,
-    "recover": ownership_maps,
-    "topics create --on-failure": held_failures,
-}
-# A function runs if the release's OpenAPI document has its route.
-BY_ROUTE: dict[str, Callable[[Recording], None]] = {
-    "/v1/topics/{topic}/records/resolve": policies,
-    "/v1/topics/{topic}/tokens": issued_keys,
-    "/v1/ids": ids,
-    "/v1/machines": machines,
-    "/v1/topics/{topic}/records/last-forgotten": inbox_keys,
-    "/v1/conflicts": fallback_homes,
-}
-# A function runs if the release's schema has this table and column.
-BY_COLUMN: dict[tuple[str, str], Callable[[Recording], None]] = {
-    ("journal", "inbox_receipt"): inbox_receipts,
-    ("packed_texts", "digests"): packed_texts,
-}
+def packed_texts_of_two_topics(rec: Recording) -> None:
+    """Concurrent claims share a row even if their topics differ."""
+    topics, numbers = ["packed-a", "packed-b"] * 8, count()
+    for topic in topics[:2]:
+        rec.topic(topic)
+
+    def claim(topic: str) -> None:
+        rec.claim(topic, {"key": f"eu:packed-{next(numbers)}", "owner": topic})
+
+    def shared_row() -> str:
+        with ThreadPoolExecutor(len(topics)) as pool:
+            list(pool.map(claim, topics))
+        return rec.deployment.sql(
+            "SELECT DISTINCT ON (owner) owner, key FROM dedup.packed_texts,"
+            " unnest(owners, keys) AS item (owner, key) WHERE topic_ids[1] <> ANY (topic_ids)"
+        )
+
+    for line in wait_until(shared_row, what="claims of two topics in one row").splitlines():
+        topic, key = line.split("|")
+        for steps in (rec.migrated, rec.imported):
+            steps.claim("packed claim", topic, {"key": key}, "in_progress", owner=topic)
+            found = {"matches": [{"topic": topic, "state": "in_progress"}]}
+            steps.post("topic of a packed claim", "/v1/records/find", {"key": key}, found)
+
+
+def archived_details(rec: Recording, tier: str) -> None:
+    """Completes one key with each combination of the details that an archive keeps."""
+    topic = f"{tier}-details"
+    rec.topic(topic)
+    fingerprint, receipt = {"fingerprint": "a"}, {"inbox_receipt": "fedcba9876543210"}
+    details: list[tuple[str, Json, Json]] = [
+        ("fingerprint", fingerprint, {}),
+        ("receipt", {}, receipt),
+        ("both", fingerprint, receipt),
+        ("neither", {}, {}),
+    ]
+    for name, claimed, completed in details:
+        body = {"key": f"eu:{name}", **claimed}
+        claim = rec.claim(topic, body)
+        rec.post("/v1/claims/complete", completion(claim, **completed))
+        kept = completed | pick(claim, "first_seen_at") if completed else {}
+        other, verdict = body | {"fingerprint": "b"}, "mismatch" if claimed else "duplicate"
+        rec.migrated.claim(f"{tier}: {name}, tier", topic, body, "duplicate", tier="cold")
+        for steps in (rec.migrated, rec.imported):
+            steps.claim(f"{tier}: {name}", topic, body, "duplicate", **kept)
+            steps.claim(f"{tier}: {name}, another fingerprint", topic, other, verdict)
+
+
+def held_past_window(rec: Recording, tier: str) -> None:
+    """A held key outlives its window and its segment."""
+    for policy in ("on_lapse", "on_failure"):
+        topic = f"{tier}-{policy}"
+        rec.topic(topic, **{policy: "hold"})
+        keys = ["eu:lapsed"]
+        rec.claim(topic, {"key": "eu:lapsed", **SHORT_CLAIM})
+        if policy == "on_failure":
+            keys.append("eu:failed")
+            claim = rec.claim(topic, {"key": "eu:failed", **SHORT_CLAIM})
+            rec.post("/v1/claims/release", token(claim))
+        listed = {"claims": [{"key": key} for key in keys]}
+        for steps in (rec.migrated, rec.imported):
+            steps.get(f"{topic}: held keys", f"/v1/claims?topic={topic}&state=in_doubt", listed)
+            for key in keys:
+                steps.claim(f"{topic}: key past its window", topic, {"key": key}, "in_doubt")
+
+
+def held_on_available_topic(rec: Recording) -> None:
+    topic, body = "held-available", {"key": "eu:1"}
+    rec.topic(topic, on_lapse="hold", consistency="available")
+    rec.claim(topic, {**body, "lease_ms": 1000})
+    for steps in (rec.migrated, rec.imported):
+        steps.claim("held key of an available topic", topic, body, "in_doubt")
+
+
+def late_hold_policy(rec: Recording) -> None:
+    """A claim that expired before its topic got a hold policy stays expired."""
+    topic, body = "held-late", {"key": "eu:1"}
+    rec.instance.call("PUT", f"/v1/topics/{topic}", {"window_ms": "forever"})
+    expiry = rec.claim(topic, body | SHORT_CLAIM)["expires_at"]
+    rec.deployment.wait_for_sql(f"dedup.now() > '{expiry}'::timestamptz + interval '1 second'")
+    rec.topic(topic, on_failure="hold")
+    rec.migrated.claim("claim that expired before the hold policy", topic, body, "first")
+
+
+def audit_details(rec: Recording) -> None:
+    """The audit log keeps a topic's old and new settings, and the claim that an operator ended."""
+    rec.instance.call("PUT", "/v1/topics/audited", {"window_ms": "forever"})
+    rec.topic("audited", on_failure="hold")
+    claim = rec.claim("audited", {"key": "eu:1", "owner": "worker-1"})
+    rec.post("/v1/claims/release", {**token(claim), "note": "timeout"})
+    rec.operate("audited", "records/resolve", key="eu:1", **{"as": "succeeded"})
+    rec.expect_unchanged("audit of a topic", "/v1/audit?topic=audited")
+    rec.expect_verdict("resolved key", "audited", {"key": "eu:1"}, "duplicate")
+
+
+def used_groups(rec: Recording) -> None:
+    """A search finds a key without its group, because the topic's groups are stored."""
+    rec.topic("grouped")
+    body = {"key": "eu:grouped"}
+    rec.check("grouped", {**body, "group": "shipping"})
+    rec.deployment.wait_for_sql("count(*) > 0 FROM dedup.topic_groups WHERE grp = 'shipping'")
+    found = {"matches": [{"topic": "grouped", "group": "shipping"}]}
+    rec.migrated.post("key of a stored group", "/v1/records/find", body, found)
+
+
+def sampled_rows(rec: Recording) -> None:
+    """Waits for the samples. A release that misreads one suspends its home for lost rows."""
+    rec.deployment.wait_for_sql("count(digest) > 0 FROM dedup.sampled_rows")

@@ -1,12 +1,7 @@
 """Writes the files of a release's fixture."""
 
 import gzip
-from collections.abc import Iterable
 from pathlib import Path
-
-
-def write_names(path: Path, names: Iterable[str]) -> None:
-    path.write_text("".join(f"{name}\n" for name in sorted(set(names))))
 
 
 def write_compressed(path: Path, text: str) -> None:

@@ -1,13 +1,14 @@
-"""Stores the kinds of data that every release supports."""
+"""Stores keys and claims in every tier, and forgets some of them."""
 
 from testkit import Json
 from testkit.deployment import DAY_MS
 
+import features
 from steps import Recording, completion, pick, token
 
 RESULT = {"status": 201, "media_type": "text/plain", "headers": {"location": "/7"}, "body": "paid"}
-# 21d8ba1 put the topic into claim tokens without a length byte. The first character of this name
-# is also a valid length, so its tokens can be misread.
+# A claim token contains its topic. The first character of this name is also a valid length, so a
+# reader that confuses the formats of tokens would misread it.
 LONG_TOPIC = "long-" + "x" * 125
 
 
@@ -19,6 +20,7 @@ def store(rec: Recording) -> None:
     rec.deployment.dedup("raise-epoch", "--home=eu", "--owner=dedup_owner", "--reason=fixture")
 
     done_keys(rec, "merged")
+    features.store_before_archiving(rec, "merged")
     rotate(rec, archive=True)
     # The janitor merges four archives into one.
     for number in range(3):
@@ -26,6 +28,7 @@ def store(rec: Recording) -> None:
     rec.deployment.run_janitor("bool_and(level = 1 AND state = 'live') FROM dedup.archives")
 
     done_keys(rec, "archived")
+    features.store_before_archiving(rec, "archived")
     carried = rec.claim("payments", {"key": "eu:carried"})
     rec.migrated.complete("complete a claim that outlived its segment", carried)
     rotate(rec, archive=True)
@@ -76,12 +79,8 @@ def done_keys(rec: Recording, tier: str) -> None:
     rec.expect_verdict(f"{tier}: another group", "payments", {"key": f"eu:{tier}"}, "first")
     rec.check("payments", {"key": f"eu:{tier}-forgotten"})
 
-    # Only some releases accept a key with an unknown prefix under a default region.
-    key = "order:1" if tier == "open" else f"order:{tier}"
-    if rec.instance.request("POST", "/v1/topics/orders/checks", {"key": key})[0] == 200:
-        rec.migrated.check(f"{key} as written", "orders", {"key": key}, "duplicate")
-    else:
-        rec.check("orders", {"key": f"eu:{key}"})
+    key = f"order:{tier}"
+    rec.check("orders", {"key": f"eu:{key}"})
     rec.expect_verdict(f"{key} in full", "orders", {"key": f"eu:{key}"}, "duplicate")
     query = f"SELECT verdict FROM dedup.check('orders', 'eu:{key}')"
     rec.migrated.sql(f"{key} in SQL", query, "duplicate")
@@ -123,8 +122,7 @@ def open_claims(rec: Recording, tier: str) -> None:
         expect.post(f"{name}: extend", "/v1/claims/extend", token(claim), {"state": "in_progress"})
         expect.complete(f"{name}: complete", claim)
         expect.claim(f"{name}: completed", "payments", body, "duplicate", fence=claim["fence"])
-        verdict = "in_progress" if rec.exports_open_claims else "first"
-        rec.imported.claim(f"{name}: open claim after an import", "payments", body, verdict)
+        rec.imported.claim(f"{name}: open claim after an import", "payments", body, "in_progress")
     claim = rec.claim("private", {"key": f"eu:{tier}-claimed"})
     expect.post(f"{tier}: release", "/v1/claims/release", token(claim), {"state": "released"})
 

@@ -42,7 +42,6 @@ class Recording:
 
     deployment: Deployment
     instance: Instance
-    exports_open_claims: bool
     topics: Json = field(default_factory=dict)
     machines: Json = field(default_factory=dict)
     migrated: Steps = field(default_factory=Steps)
