@@ -13,15 +13,6 @@ from testkit.proxy import HttpProxy
 UNAVAILABLE = {"status": 503, "code": "home-unavailable", "title": "Outage", "applied": "no", "retry": "any", "retry_after_ms": 200}
 FORBIDDEN = {"status": 403, "code": "topic-not-permitted", "title": "Forbidden"}
 UNAUTHENTICATED = {"status": 401, "code": "unauthenticated", "title": "The token has expired"}
-# The response of a server that predates release kinds.
-UNKNOWN_KIND = {
-    "code": "invalid-field",
-    "detail": "unknown field `kind`, expected `claim_token` or `note`",
-    "pointer": "/kind",
-    "status": 400,
-    "title": "Invalid field",
-    "type": "/problems/invalid-field",
-}
 FAULTS = {
     *(None, "outage", "extensions_fail", "lookups_fail", "other_key", "cold_tier", "reject_result"),
     *("lose_claims_response", "lose_complete_response", "stall", "unconfirmed_grant", "overtaken_grant"),
@@ -35,7 +26,6 @@ class Traffic:
     fault: str | None = None
     # Replaces the lease of new claims. Topics have long leases, so a slow machine cannot expire the other claims.
     lease_ms: int | None = None
-    older_server: bool = False
     claims: list = field(default_factory=list)
     releases: list[Json] = field(default_factory=list)
     extensions: Counter = field(default_factory=Counter)
@@ -62,7 +52,7 @@ class Traffic:
             ("unconfirmed_grant", "extend"): UNAVAILABLE,
             ("lookups_fail", "lookup"): FORBIDDEN,
         }
-        problem = UNKNOWN_KIND if self.older_server and "kind" in item else problems.get((self.fault, operation))
+        problem = problems.get((self.fault, operation))
         self.refusals += problem is not None
         return problem
 
@@ -113,8 +103,7 @@ class Relay(HttpProxy):
 
     def serve_items(self, request, operation, body, items):
         problems = [self.traffic_of(item).refuse(operation, item) for item in items]
-        # An invalid item never fails its whole batch.
-        if problems and all(problems) and not ("items" in body and UNKNOWN_KIND in problems):
+        if problems and all(problems):
             return json_response(problems[0]["status"], problems[0])
         if any(problems):
             # A client may renew the leases of several scenarios in one batch.

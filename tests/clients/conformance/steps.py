@@ -141,9 +141,6 @@ class Run:
         assert fault in FAULTS
         self.traffic.fault = fault
 
-    def step_older_server(self, is_older: bool) -> None:
-        self.traffic.older_server = is_older
-
     def step_token(self, change):
         {"expire": self.relay.expire_token, "replace": self.relay.replace_token}[change]()
 
