@@ -33,7 +33,7 @@ func newLease(s scope, grant *item) *lease {
 	l := &lease{
 		id:        s.id(grant.request.Key),
 		extension: request{ClaimToken: token, LeaseMS: grant.request.LeaseMS},
-		ending:    request{ClaimToken: token, Kind: releaseNotStarted, Note: "the handler did not start"},
+		ending:    request{ClaimToken: token, Kind: releaseNotStarted},
 	}
 	l.update(grant)
 	return l

@@ -48,21 +48,18 @@ func (c *Client) end(ctx context.Context, op operation, leases []*lease) []*item
 	return items
 }
 
-// dropRejectedPart reports whether it removed an optional field from a rejected request.
-// Such a field must not keep the claim open.
+// dropRejectedPart reports whether it removed the result or note from a rejected request.
+// Neither must keep the claim open.
 func (c *Client) dropRejectedPart(ctx context.Context, id recordID, it *item) bool {
-	switch p := it.response.Problem; {
-	case p == nil || it.err.Advice != Stop || p.Status == http.StatusUnauthorized:
-		return false
-	case it.request.Kind != releaseFailed && p.Status == http.StatusBadRequest && p.Pointer != "/note":
-		// This is normal with an older server, so it needs no warning.
-		it.request.Kind = releaseFailed
-	case it.request.Result != nil || it.request.Note != "":
-		c.warn(ctx, "repeating a rejected request without its result or note", id, it.err)
-		it.request.Result, it.request.Note = nil, ""
-	default:
+	p := it.response.Problem
+	if p == nil || it.err.Advice != Stop || p.Status == http.StatusUnauthorized {
 		return false
 	}
+	if it.request.Result == nil && it.request.Note == "" {
+		return false
+	}
+	c.warn(ctx, "repeating a rejected request without its result or note", id, it.err)
+	it.request.Result, it.request.Note = nil, ""
 	return true
 }
 

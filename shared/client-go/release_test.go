@@ -11,7 +11,6 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
-	"strings"
 	"testing"
 	"time"
 )
@@ -98,43 +97,20 @@ func TestWaitingInABatchKeepsTheEarlierOutcome(t *testing.T) {
 	f.equal([]any{work.Attempt, work.Previous.Ended}, []any{2, "lapsed"})
 }
 
-// rejectReleaseFields makes the service reject these fields, by sending a number in their place.
-func (f *fixture) rejectReleaseFields(names ...string) {
+func TestRejectedNoteKeepsTheKind(t *testing.T) {
+	f := setUp(t, object{"on_failure": "hold"})
 	f.intercept("/release", func(r *http.Request) (*http.Response, error) {
 		var body object
 		f.equal(json.NewDecoder(r.Body).Decode(&body), nil)
-		items, _ := body["items"].([]any)
-		for _, release := range append(items, body) {
-			for _, name := range names {
-				if fields := release.(object); fields[name] != nil {
-					fields[name] = 0
-				}
-			}
+		if body["note"] != nil {
+			body["note"] = 0 // The service rejects a number.
 		}
 		edited := must(http.NewRequest(r.Method, r.URL.String(), bytes.NewReader(must(json.Marshal(body)))))
 		edited.Header = r.Header
 		return forward(edited)
 	})
-}
-
-func TestRejectedKindKeepsTheNote(t *testing.T) {
-	f := setUp(t, nil)
-	f.rejectReleaseFields("kind")
-	f.batch(background, strings.Fields("a b c"), failWith(NoEffect(errDeclined)))
-	f.once("alone", failWith(NoEffect(errDeclined)))
-	for key, note := range map[string]string{"a": "declined", "b": "the handler did not start", "alone": "declined"} {
-		f.equal(*f.nextWork(key).Previous, Previous{"released", note})
-	}
-	f.equal(f.warnings.Load(), int64(0))
-}
-
-func TestRejectedNoteKeepsTheKind(t *testing.T) {
-	f := setUp(t, object{"on_failure": "hold"})
-	f.rejectReleaseFields("kind", "note")
-	f.once("both", failWith(NoEffect(errDeclined)))
-	f.rejectReleaseFields("note")
-	f.once("note", failWith(NoEffect(errDeclined)))
-	f.equal(f.states("both", "note"), "in_doubt released")
+	f.once("a", failWith(NoEffect(errDeclined)))
+	f.equal([]any{f.states("a"), f.warnings.Load()}, []any{"released", int64(1)})
 }
 
 func TestReturnedValueNeverReleases(t *testing.T) {

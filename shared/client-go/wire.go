@@ -38,7 +38,7 @@ type request struct {
 type releaseKind string
 
 const (
-	releaseFailed     releaseKind = "" // the default, which older servers also accept
+	releaseFailed     releaseKind = "" // the service's default
 	releaseNoEffect   releaseKind = "no_effect"
 	releaseNotStarted releaseKind = "not_started"
 )

@@ -15,7 +15,7 @@ from faulty import Faulty, pass_on, reply
 from inbox_fixtures import POLICY, fail, lost_completions, on_postgres, on_servers, wait_for_pruning, with_each_framework, with_session
 from testkit import wait_until
 
-from dedup_client import Client, ConfigurationError, FailedForGood, ResultUnavailable, RetryLater
+from dedup_client import Client, FailedForGood, ResultUnavailable, RetryLater
 from dedup_client._inbox import lookup
 
 
@@ -136,18 +136,6 @@ def test_observe_mode_commits_without_a_row(consumer, store, database):
     for _ in range(2):
         consumer.payer(store)("a")
     assert (database.ledger(), database.inbox_size()) == (["a", "a"], 0)
-
-
-@on_postgres
-@with_session
-def test_an_older_service_is_refused(consumer, store, database):
-    def without_key_id(server, request):
-        response = pass_on(server, request)
-        return reply(response.status, response.json | {"key_id": None})(server, request)
-
-    with Faulty(without_key_id, upstream=consumer.url) as service, pytest.raises(ConfigurationError, match="upgrade the service"):
-        consumer.payer(store, client=Client(service.url))("a")
-    assert (consumer.next_attempt("a"), database.ledger()) == (1, [])
 
 
 @on_postgres

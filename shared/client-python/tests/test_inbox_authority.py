@@ -7,7 +7,6 @@ from dataclasses import replace
 from threading import Barrier
 
 import pytest
-from faulty import Faulty, pass_on, reply
 from inbox_fixtures import (
     POLICY,
     fail,
@@ -23,7 +22,7 @@ from inbox_fixtures import (
 from inbox_stores import Entry, SessionStore
 from testkit import wait_until
 
-from dedup_client import Client, RetryLater
+from dedup_client import RetryLater
 from dedup_client._inbox import lookup
 
 CLOCKS = ["keys", "review", "table"]
@@ -149,15 +148,6 @@ def test_a_row_that_a_fast_clock_has_pruned_is_not_missed(consumer, store, datab
 
 @on_postgres
 @with_session
-def test_an_older_client_prunes_no_row_that_a_receipt_requires(consumer, store, database):
-    pay = consumer.payer(store)
-    pay("a")
-    database.query(f"DELETE FROM dedup_inbox WHERE prune_at_ms < {time.time_ns() // 1_000_000 + 8 * DAY_MS}")
-    pay("a", pytest.fail)
-
-
-@on_postgres
-@with_session
 def test_a_rerun_under_a_shorter_retention_keeps_its_row_as_long_as_the_receipt(consumer, store, database):
     consumer.payer(store)("first")
     restore = database.back_up()
@@ -194,16 +184,6 @@ def test_rows_outlive_the_service_until_the_next_forget_all(consumer, emptied, s
     assert kinds(emptied.batch(store, "a")) == ["Duplicate"]
     emptied.operate("forget-all")
     assert kinds(emptied.batch(store, "ab")) == ["Done", "Done"]
-
-
-@on_postgres
-@with_session
-def test_an_older_instance_gets_the_completion_without_its_receipt(consumer, store):
-    unknown_field = reply(400, {"code": "invalid-field", "pointer": "/inbox_receipt"})
-    with Faulty(pass_on, unknown_field, pass_on, upstream=consumer.url) as service:
-        consumer.payer(store, client=Client(service.url))("a", lambda: 1)
-    duplicate = consumer.client.claim(consumer.topic, consumer.claim("a"))
-    assert (duplicate.result.text, "inbox_receipt" in duplicate.raw) == ("1", False)
 
 
 @on_postgres

@@ -12,7 +12,7 @@ from faulty import Faulty, pass_on
 from testkit.http_server import Request, Response
 from web_support import new_topic, post_asgi, post_wsgi
 
-from dedup_client import AsyncClient, Claim, Client, Grant, InDoubt, InProgress, NoEffect, Release, Released, asgi, idempotent, sql, wsgi
+from dedup_client import AsyncClient, Claim, Client, Grant, InDoubt, NoEffect, Release, Released, asgi, idempotent, sql, wsgi
 
 
 def caused(error: Exception, cause: Exception) -> Exception:
@@ -119,33 +119,6 @@ def test_low_level_releases(demo: Demo, connect: Any, failure_hold_topic: str) -
     client.release(tokens[0], kind="not_started")
     assert client.release_batch([Release(tokens[1], kind="no_effect"), Release(tokens[2])])[1].state == "in_doubt"
     assert [(type(one), one.attempt) for one in client.claim_batch(failure_hold_topic, keys[:2])] == [(Grant, 1), (Grant, 2)]
-
-
-def older_server(server: Faulty, request: Request) -> Response | None:
-    return pass_on(server, replace(request, body=request.body.replace(b'"kind"', b'"kynd"')))
-
-
-def test_an_older_server_gets_no_release_that_hides_an_unknown_outcome(demo: Demo, client: Client, connect: Any) -> None:
-    failing, lapsed, released, new, later = (demo.key() for _ in range(5))
-    client.release(client.claim("payments", released).claim_token)
-    for key in lapsed, later:
-        client.claim("payments", Claim(key, lease_ms=1000))
-    assert isinstance(client.claim("payments", Claim(later, wait_ms=20_000)), Grant)
-    with Faulty(older_server, upstream=demo.eu) as proxy:
-        connect(proxy.url).process_batch("payments", [failing, lapsed, released, new], Mock(side_effect=ValueError), key=str, ordered=True)
-    assert [type(one) for one in client.claim_batch("payments", [lapsed, released, new])] == [InProgress, Grant, Grant]
-
-
-def test_an_older_server_gets_the_note_without_the_kind(demo: Demo, client: Client, connect: Any) -> None:
-    keys, decline = [demo.key() for _ in range(5)], Mock(side_effect=NoEffect("declined"))
-    with Faulty(older_server, upstream=demo.eu) as proxy:
-        worker = connect(proxy.url)
-        worker.process_once("payments", keys[0], decline)
-        worker.process_batch("payments", keys[1:3], decline, key=str)
-        first, second = worker.claim_batch("payments", keys[3:])
-        worker.release(first.claim_token, "NoEffect: declined", kind="no_effect")
-        worker.release_batch([Release(second.claim_token, "NoEffect: declined", "no_effect")])
-    assert [grant.previous.note for grant in client.claim_batch("payments", keys)] == ["NoEffect: declined"] * 5
 
 
 def test_a_rejected_note_keeps_the_kind(demo: Demo, client: Client, failure_hold_topic: str) -> None:

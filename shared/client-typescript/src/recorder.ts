@@ -15,9 +15,8 @@ const RESULT_DROPPED = "duplicates will not get a handler's result, because the 
 
 export type Ending =
   | { outcome: 'succeeded' | 'failed'; result: StoredResult | undefined }
-  | { outcome?: never; kind?: 'not_started' | 'no_effect'; note: string };
-// Only a service that rejects `kind` stores this note.
-export const NOT_STARTED: Ending = { kind: 'not_started', note: 'the handler did not start' };
+  | { outcome?: never; kind?: 'not_started' | 'no_effect'; note?: string };
+export const NOT_STARTED: Ending = { kind: 'not_started' };
 
 export interface Completion {
   /** The topic, group and key. */
@@ -130,7 +129,7 @@ export class Recorder {
     await Promise.all(retries);
   }
 
-  /** Repeats a request without a result, kind or note that the service rejects, so that the claim still ends. */
+  /** Repeats a request without a result or note that the service rejects, so that the claim still ends. */
   private async end(action: 'complete' | 'release', items: Item[], call: Call): Promise<(Problem | undefined)[]> {
     const replies = await this.transport.post(`/v1/claims/${action}`, items, call);
     const problems = replies.map(({ problem }) => problem);
@@ -187,8 +186,6 @@ export class Recorder {
 /** Returns nothing if a smaller request cannot help. */
 function withoutRejectedPart(item: Item, problem: Problem): Item | undefined {
   if (isTemporary(problem) || problem.status === 401 || hasClaimEnded(problem)) return undefined;
-  // An older service rejects `kind`. A fleet can mix versions, so every release tries it first.
-  const suspects = problem.status === 400 && problem.pointer !== '/note' ? ['kind'] : [];
-  const field = [...suspects, 'result', 'note'].find((name) => item[name] !== undefined);
+  const field = ['result', 'note'].find((name) => item[name] !== undefined);
   return field ? { ...item, [field]: undefined } : undefined;
 }

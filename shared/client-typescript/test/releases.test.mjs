@@ -5,7 +5,6 @@ import { NoEffect, OutcomeUnknown } from 'dedup-client';
 import { claim, client, connect, lookUp, never, newTopic, raise, relay, state, until } from './support.mjs';
 
 const timeout = new Error('timed out');
-const releases = (calls) => calls.filter(({ path }) => path.includes('release')).map(({ body }) => body);
 const deliver = (topic, key, error, through = client) => through.processOnce(topic, key, () => raise(error));
 
 test("with on_failure: hold, only the handler's own NoEffect allows a retry", async () => {
@@ -62,24 +61,6 @@ test('waiting behind a failing message does not hide an unknown outcome', async 
   }
   const { attempt, previous } = await claim(topic, 'b');
   assert.deepEqual([attempt, previous.ended], [2, 'lapsed']);
-});
-
-test('an older service gets the releases again in one request, with their notes', async (t) => {
-  const topic = await newTopic();
-  const problem = { status: 400, code: 'invalid-field', pointer: '/kind' };
-  const { url, calls } = await relay(t, ({ body }) =>
-    body?.items?.[0].kind ? { status: 200, body: { results: body.items.map(() => ({ problem })) } } : undefined,
-  );
-  await connect({ url }).processBatch(topic, [...'ab'], () => raise(new NoEffect('busy')), { key: String });
-  assert.deepEqual(
-    releases(calls).map(({ items }) => items.map(({ kind }) => kind)),
-    [
-      ['no_effect', 'not_started'],
-      [undefined, undefined],
-    ],
-  );
-  assert.equal((await claim(topic, 'a')).previous.note, 'NoEffect: busy');
-  assert.equal(await state(topic, 'b'), 'released');
 });
 
 test('a release keeps its kind if only its note is rejected', async (t) => {

@@ -141,31 +141,12 @@ def fallbacks(claims: Mapping[int, Claim], answers: Mapping[int, object]) -> dic
     return {n: old for n, answer in answers.items() if isinstance(answer, Mismatch) and (old := claims[n]._fallback(needs_caller=True))}
 
 
-class ExactRelease(Release):
-    """Never repeated without its kind. If the server is too old to know the kind, the lease expires."""
-
-
-def without_rejected_kind(request: object, answer: object) -> Release | None:
-    """Returns the release to send instead if the server may be too old to know `kind`."""
-    rejected = isinstance(answer, Problem) and answer.status == 400 and answer.pointer != "/note" and not isinstance(request, ExactRelease)
-    return replace(request, kind="failed") if rejected and isinstance(request, Release) and request.kind != "failed" else None
-
-
 def end(settings: Settings, what: Complete | Release | Extend) -> Steps[Settled]:
-    try:
-        return Settled.read((yield from Attempts(settings).ask("POST", f"/v1/claims/{type(what).__name__.lower()}", what.write())))
-    except DedupError as error:
-        if plain := without_rejected_kind(what, error.problem):
-            return (yield from end(settings, plain))
-        raise
+    return Settled.read((yield from Attempts(settings).ask("POST", f"/v1/claims/{type(what).__name__.lower()}", what.write())))
 
 
 def end_batch(settings: Settings, kind: type[End], ends: Iterable[End]) -> Steps[list[Settled | Problem]]:
-    requests = list(ends)
-    answers = yield from ask_batch(settings, f"/v1/claims/{kind.__name__.lower()}/batch", [what.write() for what in requests])
-    retries = {n: plain for n, request in enumerate(requests) if (plain := without_rejected_kind(request, answers[n]))}
-    for n, answer in zip(retries, (yield from end_all(settings, list(retries.values()), settings.deadline_s)), strict=True):
-        answers[n] = answer
+    answers = yield from ask_batch(settings, f"/v1/claims/{kind.__name__.lower()}/batch", [what.write() for what in ends])
     return [answer if isinstance(answer, Problem) else Settled.read(answer) for answer in answers]
 
 
@@ -175,7 +156,7 @@ def end_all(
     """Ends any number of claims, all in the same way, in as few requests as possible. Errors are returned per claim."""
     if not ends:
         return []
-    path = "/v1/claims/release" if isinstance(ends[0], Release) else f"/v1/claims/{type(ends[0]).__name__.lower()}"
+    path = f"/v1/claims/{type(ends[0]).__name__.lower()}"
     await_token = isinstance(ends[0], Complete)
     if len(ends) > 1:
         items = [one.write() for one in ends]

@@ -1,4 +1,4 @@
-"""Sends completions and releases. An optional field that the service rejects is left out, so that the claim still ends."""
+"""Sends completions and releases. A result or note that the service rejects is left out, so that the claim still ends."""
 
 from __future__ import annotations
 
@@ -45,11 +45,7 @@ def may_pass(problem: Problem) -> bool:
 def _without_rejected_part(ending: Ending, problem: Problem) -> Ending | None:
     rejected = problem.advice in (Advice.STOP, Advice.DEAD_LETTER) and problem.status != 401
     if isinstance(ending, Release):
-        without_note = replace(ending, note=None) if rejected and ending.note is not None else None
-        return calls.without_rejected_kind(ending, problem) or without_note
-    if ending.inbox_receipt and (problem.pointer or "").endswith("/inbox_receipt"):
-        # During an upgrade, a new instance can grant a claim that an older one completes.
-        return replace(ending, inbox_receipt=None)
+        return replace(ending, note=None) if rejected and ending.note is not None else None
     if ending.result is None:
         return None
     if ending.result == NONE_RESULT and problem.code == "already-completed":

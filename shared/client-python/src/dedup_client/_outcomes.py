@@ -12,7 +12,6 @@ from typing import Any, Literal, TypeAlias
 
 from . import _endings
 from ._attempts import Settings, Steps
-from ._calls import ExactRelease
 from ._control_flow import means_success
 from ._deferred import NotAResult
 from ._renewal import SLOW_RETRY_S, Renewal, Sender, log_unrecorded
@@ -225,10 +224,9 @@ class Run:
         if self._started_at is None:
             # With the caller's own request id, an earlier call may have run its handler under this grant.
             kind = "failed" if grant.replayed and self.work._claim.request_id is not None else "not_started"
-        if kind == "not_started" and grant.attempt != 1 and not (grant.previous and grant.previous.ended == "released"):
-            # A plain release would hide the previous attempt's unknown outcome.
-            return ExactRelease(grant.claim_token, kind=kind)
-        return Release(grant.claim_token, _note(note), kind) if kind == "not_started" or self.work._is_held() else None
+        if kind == "not_started":
+            return Release(grant.claim_token, kind=kind)
+        return Release(grant.claim_token, _note(note), kind) if self.work._is_held() else None
 
     def _finish(self, result: Done[Any] | Failed, word: Literal["succeeded", "failed"], source: object, value: object) -> None:
         token = self.work.grant.claim_token

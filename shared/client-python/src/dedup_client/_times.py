@@ -1,4 +1,4 @@
-"""Parses times by the service's rules. Other strings are left to Postgres, as in earlier releases."""
+"""Parses times by the service's rules. Other strings are left to Postgres."""
 
 from __future__ import annotations
 

@@ -96,7 +96,7 @@ class Client(BaseClient[httpx.Client]):
     def release(self, claim_token: str, note: str | None = None, *, kind: ReleaseKind = "failed") -> Settled:
         """Releases a claim so that the work can be retried. Raises `LeaseLost` if the token no longer owns the key.
 
-        The next attempt gets `note` in `Grant.previous`. See `ReleaseKind` for `kind`. An older server treats every kind as `failed`.
+        The next attempt gets `note` in `Grant.previous`. See `ReleaseKind` for `kind`.
         """
         return self._run(calls.end(self._settings, Release(claim_token, note, kind)))
 

@@ -100,7 +100,7 @@ class Grant(First):
 
     claim_token: str
     key_id: str | None = None
-    """The key's id in an inbox table: 32 hex digits. It is None in brief responses, and before version 0.2.0 of the service."""
+    """The key's id in an inbox table: 32 hex digits. It is None in brief responses and in observe mode."""
     lease_ms_left: int = 0
     previous: Previous | None = None
 

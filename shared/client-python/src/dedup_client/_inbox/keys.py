@@ -1,7 +1,7 @@
 """The rows of a key, and the receipts that refer to them.
 
 A key's stable row has an id that does not depend on the service's data. Its other row has the service's `key_id`, which is the
-only one that clients and services of release 0.2.0 know.
+only id of a key that release 0.2.0 stored.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from datetime import datetime, timedelta, timezone
 from typing import NamedTuple
 
 from ..decisions import Answer, Grant
-from .table import STABLE_OFFSET, Row, misconfigured, now_ms
+from .table import STABLE_OFFSET, Row, now_ms
 
 # The rest of `attempt_id` is the key's generation.
 _RANDOM_BITS = 40
@@ -43,7 +43,7 @@ class Receipt(NamedTuple):
 
 class Key(NamedTuple):
     rows: list[Row]
-    """The rows to insert. The stable row comes first, if there is one."""
+    """The rows to insert. The stable row comes first."""
     receipt: Receipt | None
     """Set for a duplicate."""
 
@@ -77,11 +77,9 @@ class KeyFactory:
         if receipt or not isinstance(answer, Grant):
             # The row must last as long as the receipt says, even if the retention is shorter by now.
             return Key([self._stable_row(answer, group, max(self._prune_at_ms, receipt.kept_until_ms if receipt else 0))], receipt)
-        if answer.key_id is None:
-            raise misconfigured("inbox mode needs version 0.2.0 or later of the dedup service; upgrade the service")
+        assert answer.key_id is not None, "every enforced grant has a key_id"
         row = self._row(bytes.fromhex(answer.key_id), answer, self._prune_at_ms)
-        # Without the generation, a stable row would outlive a forget-all.
-        return Key([self._stable_row(answer, group, self._prune_at_ms), row] if "generation" in answer.raw else [row], None)
+        return Key([self._stable_row(answer, group, self._prune_at_ms), row], None)
 
     def _stable_row(self, answer: Answer, group: str | None, kept_until_ms: int) -> Row:
         digest = hashlib.sha256("\0".join((self._topic, group or "default", answer.key)).encode()).digest()

@@ -27,6 +27,6 @@ final class AbandonedGrants {
             }
         }
         Ends ends = batch ? Ends.batch(settings) : Ends.single(settings);
-        ends.abandon(grants, "the caller was interrupted");
+        ends.abandon(grants);
     }
 }

@@ -66,50 +66,20 @@ final class Ends {
 
     /** Returns one item per element, even if the whole request fails. All elements have the same type. */
     List<Item<Settled>> send(List<? extends End> ends, Duration deadline) {
-        List<Item<Settled>> items = send(ends, Map.of(), deadline);
-        // During an upgrade, a new instance can grant a claim that an older one completes.
-        List<Integer> rejected = indexes(items, problem -> points(problem, "/inbox_receipt"));
-        if (rejected.isEmpty()) return items;
-        List<? extends End> repeated = rejected.stream().map(ends::get).toList();
-        return replace(items, rejected, withReceipts(Map.of()).send(repeated, Map.of(), deadline));
+        return send(ends, Map.of(), deadline);
     }
 
-    /** Like {@link #send}, and repeats a release without its kind if an older service rejects that. */
+    /** Like {@link #send}, for releases of one kind. */
     List<Item<Settled>> release(List<End.Release> releases, ReleaseKind kind, Duration deadline) {
-        return release(releases, kind, index -> kind != ReleaseKind.FAILED, deadline);
+        return send(releases, kind.write(), deadline);
     }
 
-    /**
-     * Releases grants that never reached the caller. With an older service, it lets a lease expire if a plain release
-     * would hide the previous attempt's unknown outcome.
-     */
-    List<Item<Settled>> abandon(List<Grant> grants, String reason) {
-        List<Item<Settled>> items = abandon(grants, reason, Once.RELEASE_MAX);
-        retryInBackground(
-                "release", grants, items, rest -> logUnreleased(patient().abandon(rest, reason, BACKGROUND_TIME_MAX)));
-        return items;
-    }
-
-    private List<Item<Settled>> abandon(List<Grant> grants, String reason, Duration deadline) {
+    /** Releases grants that never reached the caller. */
+    List<Item<Settled>> abandon(List<Grant> grants) {
         List<End.Release> releases = grants.stream()
-                .map(grant -> new End.Release(grant.claimToken(), "not started: " + reason))
+                .map(grant -> new End.Release(grant.claimToken(), null))
                 .toList();
-        return release(releases, ReleaseKind.NOT_STARTED, index -> hidesNothing(grants.get(index)), deadline);
-    }
-
-    private static boolean hidesNothing(Grant grant) {
-        String ended = grant.previous().map(Grant.Previous::ended).orElse("");
-        return grant.attempt() == 1 || ended.equals("released");
-    }
-
-    private List<Item<Settled>> release(
-            List<End.Release> releases, ReleaseKind kind, Predicate<Integer> mayOmitKind, Duration deadline) {
-        List<Item<Settled>> items = send(releases, kind.write(), deadline);
-        List<Integer> rejected = indexes(items, problem -> problem.status() == 400).stream()
-                .filter(mayOmitKind)
-                .toList();
-        return replace(
-                items, rejected, send(rejected.stream().map(releases::get).toList(), deadline));
+        return releaseEventually(releases, ReleaseKind.NOT_STARTED);
     }
 
     private List<Item<Settled>> send(List<? extends End> ends, Map<String, Object> extraFields, Duration deadline) {
@@ -200,7 +170,7 @@ final class Ends {
     private Map<String, Object> write(End end, Map<String, Object> extraFields) {
         Map<String, Object> body = new LinkedHashMap<>(end.write());
         body.putAll(extraFields);
-        if (end instanceof End.Complete complete && !receipts.isEmpty()) {
+        if (end instanceof End.Complete complete && !complete.failed() && !receipts.isEmpty()) {
             body.compute("inbox_receipt", (name, absent) -> receipts.get(complete.claimToken()));
         }
         return body;
@@ -224,14 +194,9 @@ final class Ends {
 
     private static boolean mayBeCausedByPayload(Problem problem, boolean large) {
         if (problem.endsClaim() || problem.isUnauthenticated()) return false;
-        if (points(problem, "/kind") || points(problem, "/inbox_receipt")) return false;
         return large && problem.applied()
                 || problem.advice() == Advice.STOP
                 || problem.code().equals(CLIENT_ERROR);
-    }
-
-    private static boolean points(Problem problem, String field) {
-        return new Fields(problem.raw()).text("pointer").endsWith(field);
     }
 
     private static End withoutOversizedResult(End end) {

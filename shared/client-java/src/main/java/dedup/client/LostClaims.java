@@ -97,7 +97,7 @@ final class LostClaims {
                     ClaimDecision.read(attempts.ask("POST", claim.identity().path(), request));
             claim.settings().outages.noteVerdict((String) request.get("key"));
             if (remove(claim) && decision instanceof Grant grant) {
-                Ends.single(claim.settings()).abandon(List.of(grant), "the response to the claim was lost");
+                Ends.single(claim.settings()).abandon(List.of(grant));
             }
         } catch (RuntimeException error) {
             if (error instanceof DedupException call && call.problem().isTemporary()) return false;

@@ -60,7 +60,7 @@ final class Once<T> {
     private Processed<T> run(Handler<T> handler) {
         Optional<Problem> unconfirmed = lease.confirm(settings.callerDeadline());
         if (unconfirmed.isPresent()) {
-            if (!claim.mayHaveRun(grant)) reportUnreleased(ends.abandon(List.of(grant), unconfirmed.get().detail()));
+            if (!claim.mayHaveRun(grant)) reportUnreleased(ends.abandon(List.of(grant)));
             return new Processed.Unsettled<>(unconfirmed.get(), false);
         }
         lease.start(work::lose);

@@ -51,7 +51,7 @@ public final class OpenClaims implements AutoCloseable {
     private void withdrawGrants(Problem problem) {
         grants.keySet().forEach(index -> decisions.set(index, new Item.Refused<>(problem)));
         grants.entrySet().removeIf(entry -> claims.get(entry.getKey()).mayHaveRun(entry.getValue()));
-        reportUnreleased(ends.abandon(List.copyOf(grants.values()), problem.detail()));
+        reportUnreleased(ends.abandon(List.copyOf(grants.values())));
         grants.clear();
     }
 
@@ -92,7 +92,10 @@ public final class OpenClaims implements AutoCloseable {
         return complete(result, failed, Map.of());
     }
 
-    /** Like {@link #complete(StoredResult, boolean)}, with an {@code inbox_receipt} for some indexes of the request. */
+    /**
+     * Like {@link #complete(StoredResult, boolean)}, with an {@code inbox_receipt} for some indexes of the request.
+     * Failed work commits no inbox row, so its receipts are ignored.
+     */
     public List<Problem> complete(StoredResult result, boolean failed, Map<Integer, String> inboxReceipts) {
         Map<String, String> receiptsByToken = new HashMap<>();
         grants.forEach((index, grant) -> receiptsByToken.put(grant.claimToken(), inboxReceipts.get(index)));
@@ -172,7 +175,7 @@ public final class OpenClaims implements AutoCloseable {
     public void failAt(int index, Throwable error) {
         releaseAfter(error, List.of(index));
         grants.remove(index);
-        releaseFrom(index, "not started: an earlier message of the batch failed", ReleaseKind.NOT_STARTED);
+        releaseFrom(index, null, ReleaseKind.NOT_STARTED);
     }
 
     private void releaseAfter(Throwable error, Collection<Integer> indexes) {

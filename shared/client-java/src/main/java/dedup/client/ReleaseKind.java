@@ -3,7 +3,7 @@ package dedup.client;
 import java.util.Locale;
 import java.util.Map;
 
-/** What is known about the handler of a released claim. If the service is too old for a kind, it records a failure. */
+/** What is known about the handler of a released claim. */
 public enum ReleaseKind {
     /** No handler ever ran under this grant. The key's earlier record is restored, and no attempt is used. */
     NOT_STARTED,
@@ -12,8 +12,8 @@ public enum ReleaseKind {
     /** The handler failed. The topic's {@code on_failure} decides whether it runs again. */
     FAILED;
 
-    /** Returns the request's fields. The default is omitted, because older services reject the field. */
+    /** Returns the request's fields. */
     Map<String, Object> write() {
-        return this == FAILED ? Map.of() : Map.of("kind", name().toLowerCase(Locale.ROOT));
+        return Map.of("kind", name().toLowerCase(Locale.ROOT));
     }
 }

@@ -59,16 +59,6 @@ final class Faulty implements AutoCloseable {
         return (dice == 0 ? LOSE_REQUEST : dice == 1 ? LOSE_REPLY : PASS_ON).reply(server, request);
     };
 
-    /** The service rejects a misspelled field as an older one rejects a field that it does not know. */
-    static Step withoutField(String field) {
-        String misspelled = field.replace('i', 'y');
-        return (server, request) -> {
-            String body = request.body().replace('"' + field + '"', '"' + misspelled + '"');
-            return PASS_ON.reply(server, new Request(request.method(), request.path(), request.headers(), body))
-                    .replace(misspelled, field);
-        };
-    }
-
     final List<Request> seen = new CopyOnWriteArrayList<>();
     final String url;
     private final TcpProxy proxy;

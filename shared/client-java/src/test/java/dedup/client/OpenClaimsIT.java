@@ -31,11 +31,10 @@ class OpenClaimsIT {
     }
 
     @Test
-    void anOlderServiceGetsACompletionWithoutItsReceipt() throws IOException {
+    void aFailedCompletionOmitsItsReceipt() {
         List<Claim> claims = List.of(newClaim(), newClaim());
-        try (Faulty link = new Faulty(LiveIT.url("eu"), Faulty.withoutField("inbox_receipt"));
-                OpenClaims open = DedupClient.of(link.url).openClaims(TOPIC, claims)) {
-            assertEquals(List.of(), open.complete(null, false, Map.of(0, "f00dfeed00000001")));
+        try (OpenClaims open = CLIENT.openClaims(TOPIC, claims)) {
+            assertEquals(List.of(), open.complete(null, true, Map.of(0, "f00dfeed00000001")));
         }
         for (Claim claim : claims) {
             Refusal.Duplicate duplicate = (Refusal.Duplicate) CLIENT.claim(TOPIC, claim);

@@ -28,8 +28,6 @@ import org.junit.jupiter.params.provider.ValueSource;
 class UnstartedClaimsIT {
     private static final Duration LEASE = Duration.ofSeconds(1);
 
-    private static final Faulty.Step OLDER = Faulty.withoutField("kind");
-
     private final Claim claim = newClaim();
 
     /** Returns whether the client let a handler start. */
@@ -114,7 +112,7 @@ class UnstartedClaimsIT {
 
     @ParameterizedTest
     @CsvSource({"false,lapsed", "true,lapsed", "false,released", "true,released"})
-    void anUnconfirmedGrantHidesNoLapseFromAnOlderService(boolean batch, String ended) throws IOException {
+    void anUnconfirmedGrantKeepsThePreviousAttempt(boolean batch, String ended) throws IOException {
         String topic = Fixture.newTopic("on_lapse", "takeover");
         CLIENT.claim(topic, claim.lease(LEASE));
         ReleaseKind kind = ended.equals("lapsed") ? ReleaseKind.NOT_STARTED : ReleaseKind.FAILED;
@@ -122,7 +120,7 @@ class UnstartedClaimsIT {
         Thread caller = Thread.currentThread();
         AtomicBoolean interrupted = new AtomicBoolean();
         Faulty.Step interruptExtension = (server, request) -> {
-            if (!request.path().contains("/extend")) return OLDER.reply(server, request);
+            if (!request.path().contains("/extend")) return Faulty.PASS_ON.reply(server, request);
             if (!interrupted.getAndSet(true)) caller.interrupt();
             return null;
         };
@@ -165,24 +163,5 @@ class UnstartedClaimsIT {
             open.failAt(0, new IOException("declined"));
         }
         assertEquals("in_progress", nextVerdict(claim));
-    }
-
-    @ParameterizedTest
-    @ValueSource(booleans = {false, true})
-    void anOlderServiceGetsAPlainReleaseWithItsNote(boolean batch) throws IOException {
-        try (Faulty link = new Faulty(LiveIT.url("eu"), OLDER)) {
-            DedupClient client = DedupClient.of(link.url);
-            if (batch) {
-                try (OpenClaims open = client.openClaims(TOPIC, List.of(claim))) {
-                    open.releaseFrom(0, "shutdown", ReleaseKind.NOT_STARTED);
-                }
-            } else {
-                client.release(nextGrant(TOPIC).claimToken(), "shutdown", ReleaseKind.NOT_STARTED);
-            }
-            assertEquals("shutdown", nextGrant(TOPIC).previous().orElseThrow().note());
-            assertFalse(link.seen.stream()
-                    .anyMatch(request -> request.path().contains("/release")
-                            && !request.body().contains("shutdown")));
-        }
     }
 }

@@ -150,11 +150,8 @@ public final class IdempotentCall {
         throw batch.firstFailure(new CallStack());
     }
 
-    private Optional<RetryLaterException> asHold(Exception error) {
-        if (error instanceof RetryLaterException hold) return Optional.of(hold);
-        Optional<RetryLaterException> hold = DatabaseErrors.retryLater(error);
-        if (hold.isPresent()) method.transaction.noteDatabaseDown();
-        return hold;
+    private static Optional<RetryLaterException> asHold(Exception error) {
+        return error instanceof RetryLaterException hold ? Optional.of(hold) : DatabaseErrors.retryLater(error);
     }
 
     private void processSlice(List<Batch.Entry> slice) throws Exception {
@@ -180,7 +177,6 @@ public final class IdempotentCall {
     }
 
     private KeyStore.Attempt begin(List<Batch.Entry> slice) {
-        method.transaction.probeAfterOutage();
         if (!slice.get(0).hasKey()) {
             return new KeylessAttempt(slice.size(), method.opensTransaction() ? method.transaction : null);
         }

@@ -85,9 +85,9 @@ public final class ClaimAttempt implements KeyStore.Attempt {
     }
 
     /** Ends the attempt before the method has started, when no outcome can be unknown. */
-    void releaseUnstarted(String note) {
+    void releaseUnstarted() {
         forget();
-        claims.releaseFrom(0, note, ReleaseKind.NOT_STARTED);
+        claims.releaseFrom(0, null, ReleaseKind.NOT_STARTED);
         claims.close();
     }
 
@@ -139,7 +139,7 @@ public final class ClaimAttempt implements KeyStore.Attempt {
     @Override
     public void failBeforeStart(Throwable error) {
         int keys = countRun();
-        releaseUnstarted("not started: its transaction could not begin or had timed out");
+        releaseUnstarted();
         reporter.outcome(Outcome.FAILED, keys);
     }
 

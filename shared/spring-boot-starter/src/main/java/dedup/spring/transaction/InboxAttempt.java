@@ -60,7 +60,7 @@ final class InboxAttempt implements KeyStore.Attempt {
         }
         running.forEach((position, key) -> {
             verdicts.set(position, Verdict.RUN);
-            if (key.isGranted() && key.row().isStable()) stableRows.put(position, key.row());
+            if (key.isGranted()) stableRows.put(position, key.row());
         });
         claims.decidedByInbox(this);
     }

@@ -8,9 +8,9 @@ import java.util.Optional;
  * A key and the rows to insert for it. Their grant and expiry times come from the clock of the key's home.
  *
  * <p>The stable row has an id that does not depend on the service's data. The other row has the service's
- * {@code key_id}, which is the only one that clients and services of release 0.2.0 know.
+ * {@code key_id}, which is the only id of a key that release 0.2.0 stored.
  *
- * @param rows the stable row comes first, if there is one
+ * @param rows the stable row comes first
  * @param keptUntilMsMin null for a grant. Otherwise, rows that are pruned earlier belong to a previous life of the key
  */
 record InboxKey(String key, List<InboxRow> rows, Long keptUntilMsMin) {

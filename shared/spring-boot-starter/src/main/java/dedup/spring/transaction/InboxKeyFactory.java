@@ -2,7 +2,6 @@ package dedup.spring.transaction;
 
 import dedup.client.Grant;
 import dedup.client.Refusal;
-import dedup.spring.verdict.Verdicts;
 import java.nio.charset.StandardCharsets;
 import java.security.MessageDigest;
 import java.security.NoSuchAlgorithmException;
@@ -39,12 +38,7 @@ final class InboxKeyFactory {
 
     InboxKey of(Grant grant) {
         Map<String, Object> fields = grant.raw();
-        if (!(fields.get("key_id") instanceof String id)) {
-            throw Verdicts.misconfigured("INBOX mode needs dedup 0.2.0 or later; upgrade the service", null);
-        }
-        InboxRow row = row(id, fields, pruneAtMs);
-        // Without the generation, a stable row would outlive a forget-all.
-        if (!fields.containsKey("generation")) return new InboxKey(grant.key(), List.of(row), null);
+        InboxRow row = row((String) fields.get("key_id"), fields, pruneAtMs);
         return new InboxKey(grant.key(), List.of(stableRow(fields, pruneAtMs), row), null);
     }
 

@@ -21,8 +21,6 @@ public final class InboxKeyStore implements KeyStore {
     private final MethodTransaction transaction;
     private final Inbox inbox;
     private final Reporter reporter;
-    /** Keys that were granted, and released again because their rows could not be inserted or resolved. */
-    private final HeldKeys released = new HeldKeys();
 
     public InboxKeyStore(ServiceKeyStore service, MethodTransaction transaction, Inbox inbox, Reporter reporter) {
         this.service = service;
@@ -34,30 +32,16 @@ public final class InboxKeyStore implements KeyStore {
     @Override
     public Attempt begin(List<Message> messages, RetryClaims retries) {
         ClaimAttempt claims = retries.claim(messages, () -> {
-            probe(messages);
+            inbox.requireUsable();
             return service.begin(messages, retries);
         });
         try {
             return decide(claims, retries);
         } catch (RuntimeException | Error error) {
             if (retries.failIfRetrying(claims)) throw error;
-            claims.decisions().forEach((position, decision) -> {
-                if (decision instanceof Grant)
-                    released.add(messages.get(position).key());
-            });
-            claims.releaseUnstarted("not started: the key could not be inserted into the inbox table");
+            claims.releaseUnstarted();
             throw error;
         }
-    }
-
-    /** Tries what may have failed before, because an older service counts every release as an attempt. */
-    private void probe(List<Message> messages) {
-        inbox.requireUsable();
-        List<String> keys =
-                messages.stream().map(Message::key).filter(released::contains).toList();
-        if (keys.isEmpty()) return;
-        service.lastForgotten(keys);
-        keys.forEach(released::remove);
     }
 
     private Attempt decide(ClaimAttempt claims, RetryClaims retries) {

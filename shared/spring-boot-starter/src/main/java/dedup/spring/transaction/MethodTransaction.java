@@ -45,8 +45,6 @@ public final class MethodTransaction {
     /** Whether the transaction advice runs outside of ours. */
     private final boolean opensFirst;
 
-    private volatile boolean databaseWasDown;
-
     public MethodTransaction(
             Method method, Class<?> type, Idempotent.Mode mode, ConfigurableListableBeanFactory beans) {
         name = ClassUtils.getQualifiedMethodName(method, type);
@@ -181,17 +179,6 @@ public final class MethodTransaction {
     public static boolean isRollbackOnly() {
         return TransactionSynchronizationManager.getResourceMap().values().stream()
                 .anyMatch(resource -> resource instanceof ResourceHolderSupport holder && holder.isRollbackOnly());
-    }
-
-    public void noteDatabaseDown() {
-        databaseWasDown = manager != null;
-    }
-
-    /** Tries the database after an outage, because an older service counts every release as an attempt. */
-    public void probeAfterOutage() {
-        if (!databaseWasDown || isActive()) return;
-        manager.rollback(manager.getTransaction(TransactionDefinition.withDefaults()));
-        databaseWasDown = false;
     }
 
     private boolean isIndependent() {

@@ -60,8 +60,7 @@ public record ServiceKeyStore(
             if (verdict(later, claims.decisions().get(index)).endsSlice()) heldKeys.add(later.key());
         }
         // Keeping the later claims while waiting could deadlock two consumers, and running them would reorder messages.
-        claims.releaseFrom(
-                verdicts.size(), "not started: an earlier message of the batch had to wait", ReleaseKind.NOT_STARTED);
+        claims.releaseFrom(verdicts.size(), null, ReleaseKind.NOT_STARTED);
         return new ClaimAttempt(claims, verdicts, own, transaction, reporter);
     }
 
