@@ -7,8 +7,8 @@ import java.util.regex.Pattern;
 /**
  * The text that the relay commits with an offset.
  *
- * <p>Release 0.3.0 writes {@code topic-id=ID}, and rereads the whole partition if it finds any other text with that
- * prefix. It continues at an offset whose text has another prefix, so the current format starts with {@code relay}.
+ * <p>Stored offsets can also have the formats of earlier releases: 0.4.0 began the text with {@code relay}, and 0.3.0
+ * wrote only {@code topic-id=ID}.
  *
  * @param topicId the topic that the offset belongs to. Kafka stores offsets by topic name, so a late commit can attach
  *     an old offset to a recreated topic
@@ -30,7 +30,7 @@ record OffsetMetadata(String topicId, HomeTime checkedSince) {
     String format() {
         String checks =
                 checkedSince == null ? UNCHECKED : "checked-since=" + checkedSince.ms() + "@" + checkedSince.home();
-        return "relay topic-id=" + topicId + " " + checks;
+        return "topic-id=" + topicId + " " + checks;
     }
 
     private static HomeTime parseChecks(String text) {

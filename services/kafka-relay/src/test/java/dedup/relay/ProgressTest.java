@@ -78,8 +78,7 @@ class ProgressTest {
         assertTrue(unknown.mayHaveStored(0, at(-1)));
         assertEquals(
                 unknown, fetched(SourceOffsets.begin(0, TOPIC, true), LOG_END).beginCheck(9, 0));
-        for (String text :
-                new String[] {"", "topic-id=" + TOPIC, "relay topic-id=" + TOPIC + " from a later release"}) {
+        for (String text : new String[] {"", "topic-id=" + TOPIC, "topic-id=" + TOPIC + " from a later release"}) {
             OffsetAndMetadata offset = new OffsetAndMetadata(5, text);
             assertTrue(SourceOffsets.isUsable(offset, TOPIC));
             assertEquals(unknown, nextOwner(SourceOffsets.resume(offset, TOPIC)).beginCheck(9, 0));
@@ -101,8 +100,11 @@ class ProgressTest {
     }
 
     @Test
-    void release030DoesNotMistakeTheMetadataForAnotherTopic() {
-        assertFalse(progress.offset().metadata().startsWith("topic-id="));
+    void theMetadataOfRelease040IsRead() {
+        assertEquals(
+                Optional.of(new OffsetMetadata("id", at(50))),
+                OffsetMetadata.parse("relay topic-id=id checked-since=50@eu"));
+        assertEquals(Optional.of(new OffsetMetadata("id", null)), OffsetMetadata.parse("relay topic-id=id unchecked"));
     }
 
     @Test
