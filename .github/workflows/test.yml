@@ -47,7 +47,7 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-          # The upgrade test builds an earlier release.
+          # The suites last-release and upgrade read the last release's commit.
           fetch-depth: 0
       - uses: mamba-org/setup-micromamba@v2
         with:

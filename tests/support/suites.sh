@@ -43,6 +43,7 @@ look_up() {
     relay) minutes=30 command='sh tests/jvm/run.sh relay' ;;
     dist) minutes=40 command='sh tests/packaging/dist.sh' ;;
     install) minutes=30 command='sh tests/packaging/install.sh' ;;
+    last-release) minutes=30 command='sh tests/compatibility/last_release/run.sh' ;;
     upgrade) minutes=45 command='sh tests/compatibility/upgrade.sh' ;;
     compose) minutes=10 command='sh tests/packaging/compose.sh' ;;
     charts) minutes=10 command='sh tests/packaging/charts.sh' ;;
