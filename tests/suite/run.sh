@@ -25,7 +25,11 @@ done
 tests_using() { grep -rh -B 1 --include '*.rs' "^    $1(" tests/suite | sed -n 's/^fn \([a-z0-9_]*\)().*/::\1$/p'; }
 
 status=0
-cargo_test() { cargo test --locked --workspace --no-fail-fast "$@" || status=$?; }
+cargo_test() {
+    { cargo test --locked --workspace --no-fail-fast "$@" || echo $? >"$work/status"; } | tee "$work/output"
+    [ ! -s "$work/status" ] || status=$(cat "$work/status")
+    awk '/^test result: / { print $4, $6 }' "$work/output" >>"${TEST_COUNTS_FILE:-/dev/null}"
+}
 
 # run_tests THREADS NAMES
 run_tests() {

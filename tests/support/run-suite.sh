@@ -11,7 +11,7 @@ shift 3
 result=$results/$suite
 look_up "$suite"
 deadline=${TEST_DEADLINE_SECONDS:-$((minutes * 60))}
-export TEST_SKIPS_FILE="$result.skips"
+export TEST_SKIPS_FILE="$result.skips" TEST_COUNTS_FILE="$result.counts"
 : >"$TEST_SKIPS_FILE"
 
 session_pids() { ps -s "$session" -o pid=,stat= | awk '$2 !~ /^Z/ { print $1 }'; }

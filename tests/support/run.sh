@@ -57,6 +57,13 @@ for suite in $suites; do
     cat "$results/$suite" 2>/dev/null || echo "FAIL  $suite did not run to its end"
 done | tee "$results/summary"
 count() { grep -c "^$1" "$results/summary" || :; }
-echo "$(count PASS) passed, $(count FAIL) failed, $(count ' *skipped:') skipped"
+# A suite can write its numbers of passed and failed tests to TEST_COUNTS_FILE. A failed suite counts as at least one.
+print_test_counts() {
+    cat "$results"/*.counts | awk -v suites="$(count FAIL)" '{ passed += $1; failed += $2 }
+        END { printf "tests: %d passed, %d failed", passed, (failed > suites ? failed : suites) }'
+}
+has_all_counts() { for suite in $suites; do [ -s "$results/$suite.counts" ] || return; done; }
+if has_all_counts; then print_test_counts; else printf 'suites: %d passed, %d failed' "$(count PASS)" "$(count FAIL)"; fi
+echo ", $(count ' *skipped:') skipped"
 [ -z "$interrupted" ] || exit "$interrupted"
 [ "$(count FAIL)" = 0 ]
