@@ -4,9 +4,7 @@ use serde::Serialize;
 
 use super::send::Repeat;
 use super::{Client, verify};
-use crate::{
-    Batch, BatchAnswer, CompleteRequest, Error, ExtendRequest, Outcome, ReleaseKind, ReleaseRequest, Result, Settled, StoredResult,
-};
+use crate::{Batch, BatchAnswer, CompleteRequest, ExtendRequest, Outcome, ReleaseKind, ReleaseRequest, Result, Settled, StoredResult};
 
 /// The service's default limit.
 const NOTE_BYTES_MAX: usize = 4096;
@@ -15,7 +13,7 @@ impl Client {
     /// Completes a claim and stores its outcome and result. Repeating the call with the same outcome and result also succeeds.
     ///
     /// # Errors
-    /// Code `lease-lost` after a takeover, or `already-completed` if the claim was completed with another outcome or result; see [`Error`].
+    /// Code `lease-lost` after a takeover, or `already-completed` if the claim was completed with another outcome or result; see [`crate::Error`].
     pub async fn complete(&self, claim_token: &str, outcome: Outcome, result: Option<StoredResult>) -> Result<Settled> {
         let request = CompleteRequest { claim_token: claim_token.to_owned(), outcome, result };
         self.answer(self.post(&["v1", "claims", "complete"], &request, Repeat::Always)?).await
@@ -34,23 +32,16 @@ impl Client {
     ///
     /// # Errors
     /// Code `lease-lost` if the claim is no longer held. This includes a retry of a successful release after another worker has claimed the
-    /// key. See [`Error`].
+    /// key. See [`crate::Error`].
     pub async fn release(&self, claim_token: &str, note: Option<&str>) -> Result<Settled> {
-        self.send_release(claim_token, ReleaseKind::Failed, note).await
+        self.release_as(claim_token, ReleaseKind::Failed, note).await
     }
 
-    /// Like [`Client::release`], but `kind` reports whether the handler ran or had an effect. An older service gets a plain release.
+    /// Like [`Client::release`], but `kind` reports whether the handler ran or had an effect.
     ///
     /// # Errors
     /// As [`Client::release`].
     pub async fn release_as(&self, claim_token: &str, kind: ReleaseKind, note: Option<&str>) -> Result<Settled> {
-        match self.send_release(claim_token, kind, note).await {
-            Err(error) if kind != ReleaseKind::Failed && rejects_kind(&error) => self.release(claim_token, note).await,
-            released => released,
-        }
-    }
-
-    pub(super) async fn send_release(&self, claim_token: &str, kind: ReleaseKind, note: Option<&str>) -> Result<Settled> {
         // A new field of `ReleaseRequest` would break callers that list every field.
         #[derive(Serialize)]
         struct Body {
@@ -76,7 +67,7 @@ impl Client {
     /// Extends a lease so that it expires `lease_ms` milliseconds from now. `None` uses the topic's lease.
     ///
     /// # Errors
-    /// Code `lease-lost` if the claim is no longer held, in which case the work must stop; see [`Error`].
+    /// Code `lease-lost` if the claim is no longer held, in which case the work must stop; see [`crate::Error`].
     pub async fn extend(&self, claim_token: &str, lease_ms: Option<u64>, note: Option<&str>) -> Result<Settled> {
         let request = ExtendRequest { claim_token: claim_token.to_owned(), lease_ms, note: note.map(str::to_owned) };
         self.answer(self.post(&["v1", "claims", "extend"], &request, Repeat::Always)?).await
@@ -95,11 +86,6 @@ impl Client {
         let call = self.post(&["v1", "claims", action, "batch"], &Batch::new(items), Repeat::Always)?;
         verify::length(count, self.answer(call).await?)
     }
-}
-
-/// Whether the service may be too old for the field `kind`.
-pub(super) fn rejects_kind(error: &Error) -> bool {
-    error.problem().is_some_and(|problem| problem.status == 400 && problem.pointer.as_deref() != Some("/note"))
 }
 
 /// Turns any error text into a note that the service accepts.

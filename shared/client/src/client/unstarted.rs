@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 use tokio::sync::Semaphore;
 
 use super::Client;
-use super::claims::rejects_kind;
 use super::lease::{BACKGROUND_RETRY_TIME, RELEASE_MAX, is_temporary};
 use super::renewal::{RUNTIME, Term};
 use crate::wire::request::Identified;
@@ -43,13 +42,7 @@ impl Client {
     /// If the release fails, the lease expires.
     async fn release_unstarted(&self, grant: &Grant) {
         let client = self.clone().with_deadline(RELEASE_MAX);
-        let released = client.send_release(&grant.claim_token, ReleaseKind::NotStarted, None).await;
-        // An older service has only the plain release, which would hide an unknown outcome of the previous attempt.
-        let previous_end = grant.answer.previous.as_ref().and_then(|previous| previous.ended.as_deref());
-        let hides_nothing = grant.answer.attempt == Some(1) || previous_end == Some("released");
-        if released.as_ref().is_err_and(rejects_kind) && hides_nothing {
-            _ = client.release(&grant.claim_token, None).await;
-        }
+        _ = client.release_as(&grant.claim_token, ReleaseKind::NotStarted, None).await;
     }
 }
 
