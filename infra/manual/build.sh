@@ -96,7 +96,6 @@ when_changed "$cache/node.stamp" "$(cksum <infra/manual/package-lock.json)" inst
 
 python3 infra/manual/stage.py "$work/book/src"
 cp infra/manual/book.toml infra/manual/manual.css infra/manual/diagrams.js "$work/book"
-python3 infra/manual/redirects.py >>"$work/book/book.toml"
 # mdBook only warns of text that it mistakes for HTML, and then drops it.
 MDBOOK_LOG=warn within 300 mdbook build "$work/book" --dest-dir "$work/site" >"$work/mdbook.log" 2>&1 || echo failed >>"$work/mdbook.log"
 [ ! -s "$work/mdbook.log" ] || fail "mdBook: $(cat "$work/mdbook.log")"

@@ -45,19 +45,6 @@ function smallestTextPx(svg) {
   return scale * Math.min(...sizes);
 }
 
-test('each old address leads to its new page and heading', () =>
-  withPage(SCREENS.desktop, async (page) => {
-    const lines = readFileSync('infra/manual/redirects.txt', 'utf8').match(/^[^#\n].*/gm);
-    const onSite = (address) => root + address.replace('README.md', 'index.md').replace('.md', '.html');
-    for (const [from, to] of lines.map((line) => line.split(' ').map(onSite))) {
-      await page.goto('about:blank');
-      await page.goto(from, { waitUntil: 'commit' });
-      await page.waitForURL(to);
-      const heading = page.locator(to.includes('#') ? `main [id="${to.split('#')[1]}"]` : 'main h1');
-      assert.equal(await heading.count(), 1, `${from} leads to ${to}, which has no such heading`);
-    }
-  }));
-
 for (const [screenName, screen] of Object.entries(SCREENS)) {
   describe(screenName, () => {
     test('every chapter fits the screen and draws its diagrams', () =>

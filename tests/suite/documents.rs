@@ -249,8 +249,8 @@ fn examples_say_what_the_pages_say() {
 #[test]
 fn pages_that_other_files_cite_exist() {
     let mut wrong = Vec::new();
-    // The fixtures of releases and the redirects keep old addresses on purpose.
-    let is_current = |path: &PathBuf| !path.starts_with(root().join("tests/compatibility/releases")) && !path.ends_with("redirects.txt");
+    // The fixtures of releases keep old addresses on purpose.
+    let is_current = |path: &PathBuf| !path.starts_with(root().join("tests/compatibility/releases"));
     for file in files().into_iter().filter(is_current) {
         let Ok(text) = std::fs::read_to_string(&file) else { continue };
         for (start, _) in text.match_indices("docs/") {
