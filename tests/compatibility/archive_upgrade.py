@@ -50,7 +50,7 @@ def complete(instance: Instance, name: str, fingerprint: str | None, receipt: st
     return Key(name, fingerprint, receipt, grant)
 
 
-def complete_for_new_janitor(instance: Instance, number: int) -> list[Key]:
+def complete_keys(instance: Instance, number: int) -> list[Key]:
     """Completes one key with each combination of details."""
     return [
         complete(instance, f"eu:both-{number}", f"both-{number}", f"f{number:015x}"),
@@ -58,12 +58,6 @@ def complete_for_new_janitor(instance: Instance, number: int) -> list[Key]:
         complete(instance, f"eu:receipt-{number}", None, f"1{number:015x}"),
         complete(instance, f"eu:plain-{number}", None, None),
     ]
-
-
-def complete_for_old_janitor(instance: Instance, label: str) -> list[Key]:
-    """The old janitor drops fingerprints. Release 0.2.0 accepts no receipts."""
-    keys = [complete(instance, f"eu:{label}-{number}", "dropped", None) for number in range(2)]
-    return [replace(key, fingerprint=None) for key in keys]
 
 
 def expect_fields(response: Json, **expected: object) -> None:
@@ -91,14 +85,6 @@ def expect_archived(instance: Instance, keys: list[Key]) -> None:
         assert earliest <= key.grant["first_seen_at"] <= latest, other
         home = instance.call("POST", f"{TOPIC}/records/lookup", {"key": key.name})["home"]
         expect_fields(home["record"], has_fingerprint=has_fingerprint)
-
-
-def expect_archived_in_old_instance(instance: Instance, keys: list[Key]) -> None:
-    for key in keys:
-        expect_fields(claim(instance, key.name, key.fingerprint), verdict="duplicate", tier="cold")
-        # An old instance need not compare an archived fingerprint, but must not grant the key.
-        other = claim(instance, key.name, "other")
-        assert other["verdict"] in ("duplicate", "mismatch" if key.fingerprint else ""), other
 
 
 class Janitors:
@@ -146,14 +132,14 @@ def upgrade(old: Deployment, new: Deployment) -> None:
     janitors = Janitors(old)
     with old.serve(env=NO_CACHE) as old_instance:
         old_instance.call("PUT", TOPIC, {"window_ms": 90 * DAY_MS})
-        keys = complete_for_old_janitor(old_instance, "before")
+        keys = complete_keys(old_instance, len(FAILPOINTS))
         janitors.run(old, janitors.age_segment())
         new.dedup("migrate", "--owner", "dedup_owner", "--home", "eu")
         with new.serve(env=NO_CACHE) as new_instance:
             expect_archived(new_instance, keys)
 
             for number, points in enumerate(FAILPOINTS):
-                keys += complete_for_new_janitor(new_instance, number)
+                keys += complete_keys(new_instance, number)
                 is_dropped = janitors.age_segment()
                 for point in points:
                     janitors.kill_at(new, point)
@@ -167,14 +153,8 @@ def upgrade(old: Deployment, new: Deployment) -> None:
             assert len(unmerged) == FAN_IN, unmerged
             expect_archived(new_instance, keys)
 
-            # The old janitor must skip the merge that is due. Two runs include a full round.
-            for label in "during", "later":
-                keys += complete_for_old_janitor(old_instance, label)
-                janitors.run(old, janitors.age_segment())
-            archives = old.sql(LIVE_ARCHIVES).split()
-            assert archives[:FAN_IN] == unmerged and len(archives) == FAN_IN + 2, archives
-            expect_archived_in_old_instance(old_instance, keys)
-            forgotten = ["eu:before-0", "eu:both-0", "eu:both-1"]
+            expect_archived(old_instance, keys)
+            forgotten = ["eu:plain-3", "eu:both-0", "eu:both-1"]
             for name in forgotten:
                 old_instance.call(
                     "POST", f"{TOPIC}/records/forget", {"key": name, "reason": "test"}
@@ -182,12 +162,13 @@ def upgrade(old: Deployment, new: Deployment) -> None:
             keys = [key for key in keys if key.name not in forgotten]
             expect_fields(claim(old_instance, forgotten.pop(), "other"), verdict="first")
 
+            # The old janitor finishes the merge that the new one began.
             janitors.kill_at(new, "merge.built")
-            janitors.run(new, "bool_or(state = 'live' AND level > 0) FROM dedup.archives")
+            janitors.run(old, "bool_or(state = 'live' AND level > 0) FROM dedup.archives")
             remaining = old.sql(LIVE_ARCHIVES).split()
-            assert set(archives) - set(remaining) == set(unmerged), remaining
+            assert set(remaining).isdisjoint(unmerged), remaining
             expect_archived(new_instance, keys)
-            expect_archived_in_old_instance(old_instance, keys)
+            expect_archived(old_instance, keys)
             for name in forgotten:
                 expect_fields(claim(new_instance, name, "other"), verdict="first")
 

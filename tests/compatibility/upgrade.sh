@@ -1,19 +1,17 @@
 #!/bin/sh
-# Builds earlier releases, and upgrades running deployments from each of them to DEDUP_BIN.
+# Builds the last release, and upgrades running deployments from it to DEDUP_BIN. Then builds the release before it, or
+# the given older ones, whose programs must stop for the upgrade.
 #
 #   sh tests/compatibility/upgrade.sh [COMMIT...]
-#
-# The default is the last two releases with fixtures, because right after a release the latest one has today's schema.
 set -eu
 cd "$(dirname "$0")/../.."
 . tests/support/lib.sh
 
 git rev-parse --verify --quiet HEAD >/dev/null || skip_suite 'this directory is not a Git checkout'
-if [ $# -eq 0 ]; then
-    # shellcheck disable=SC2046  # lists of commits
-    set -- $(git rev-list --no-walk=sorted $(ls tests/compatibility/releases) -- | head -n 2)
-    [ $# -gt 0 ] || fail 'the commits of the releases are missing; in a shallow clone, run git fetch --unshallow'
-fi
+last=$(cat tests/compatibility/last_release/commit.txt)
+git cat-file -e "$last" || fail 'the commits of the releases are missing; in a shallow clone, run git fetch --unshallow'
+# shellcheck disable=SC2046  # lists of commits
+[ $# -gt 0 ] || set -- $(git rev-list --no-walk=sorted $(ls tests/compatibility/releases) -- | sed -n 2p)
 
 # build_release COMMIT EXECUTABLE: uses today's Cargo profiles, so that most compiled dependencies can be reused.
 build_release() {
@@ -26,16 +24,22 @@ build_release() {
         install -D "$work/target/debug/dedup" "$2"
 }
 
-apt_install test
-use_python || skip_suite 'the Python packages could not be installed'
-make_work_dir
-for release; do
-    commit=$(git rev-parse --verify "$release^{commit}")
+# use_release COMMIT: sets $old to its executable.
+use_release() {
+    commit=$(git rev-parse --verify "$1^{commit}")
     old=$PWD/target/releases/$commit/dedup
     when_changed "$old.built" "$commit" build_release "$commit" "$old"
     echo "Upgrading from $("$old" --version) ($commit)"
-    within 900 python tests/compatibility/rolling_upgrade.py "$old" "$DEDUP_BIN"
-    within 900 python tests/compatibility/sharded_upgrade.py "$old" "$DEDUP_BIN"
-    within 300 python tests/compatibility/held_upgrade.py "$old" "$DEDUP_BIN"
-    within 300 python tests/compatibility/archive_upgrade.py "$old" "$DEDUP_BIN"
+}
+
+apt_install test
+use_python || skip_suite 'the Python packages could not be installed'
+make_work_dir
+use_release "$last"
+for scenario in rolling sharded held archive; do
+    within 900 python "tests/compatibility/${scenario}_upgrade.py" "$old" "$DEDUP_BIN"
+done
+for release; do
+    use_release "$release"
+    within 300 python tests/compatibility/stopped_upgrade.py "$old" "$DEDUP_BIN"
 done

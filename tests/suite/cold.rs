@@ -6,7 +6,7 @@ mod damage;
 mod damaged_exports;
 pub mod details;
 mod entities;
-mod export;
+pub mod export;
 mod faults;
 mod filter_memory;
 mod import;

@@ -1,9 +1,6 @@
-//! The data and the public names of every release in `tests/compatibility/releases` still work.
+//! The data of every release in `tests/compatibility/releases` still opens.
 
-mod adapters;
 mod data;
-mod functions;
-mod interface;
 mod start_directory;
 
 use std::collections::BTreeSet;
@@ -24,7 +21,7 @@ impl Release {
     fn all() -> Vec<Self> {
         let entries = std::fs::read_dir(root().join("tests/compatibility/releases")).unwrap();
         let releases: Vec<Self> = entries.map(|entry| Self(entry.unwrap().path())).collect();
-        assert!(releases.len() >= 2);
+        assert!(releases.len() >= 6);
         releases
     }
 
@@ -54,7 +51,7 @@ impl Release {
     }
 }
 
-/// Lists the columns, indexes, replica identities, functions and role privileges of a home. Segment numbers, topic numbers and the owner are omitted.
+/// Lists the columns, indexes, replica identities, types, functions and role privileges of a home. Segment numbers, topic numbers and the owner are omitted.
 pub async fn describe_schema(postgres: &Postgres) -> BTreeSet<String> {
     let sql = r"
         WITH relations AS (SELECT * FROM pg_class WHERE relnamespace = 'dedup'::regnamespace),
@@ -67,7 +64,8 @@ pub async fn describe_schema(postgres: &Postgres) -> BTreeSet<String> {
               FROM relations, roles, unnest('{SELECT,INSERT,UPDATE,DELETE,TRUNCATE}'::text[]) privilege
              WHERE relkind IN ('r', 'p', 'v') AND has_table_privilege(role, oid, privilege)
             UNION SELECT concat_ws(' ', oid::regprocedure, role, has_function_privilege(role, oid, 'EXECUTE'))
-              FROM functions, roles)
+              FROM functions, roles
+            UNION SELECT 'type ' || typname FROM pg_type WHERE typnamespace = 'dedup'::regnamespace)
         SELECT regexp_replace(fact, '(_s|sql_first_|sql_duplicate_)\d+', '\1N') FROM facts";
     postgres.connect("postgres").await.query(sql, &[]).await.unwrap().iter().map(|row| row.get(0)).collect()
 }

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use crate::api::{check, claim, complete, post, release, topic_with, wait_for_homes};
 use crate::away::Cut;
 use crate::cold::Cold;
+use crate::cold::export::convert_to_format_1;
 use crate::harness::{dedup_command, error_of, run, shared, stdout_of};
 use crate::machines::{entity, event, machine, switch, with};
 
@@ -151,7 +152,9 @@ fn a_newer_export_of_format_1_replaces_the_events_of_an_entity() {
         for (n, name) in ["on", "off", "on"].into_iter().enumerate() {
             let turn = json!({"entity": "eu:lamp", "event": name, "event_id": n.to_string(), "occurred_at": 1_700_000_000_000 + n});
             event(&old.url(), "lamp", turn).await.is("applied");
-            import(&new, &export(&old, "file", &["--format", "1"]).await).await;
+            let file = export(&old, "file", &[]).await;
+            convert_to_format_1(&file);
+            import(&new, &file).await;
         }
         assert_eq!(entity(&new.url(), "lamp", "eu:lamp").await["events"], entity(&old.url(), "lamp", "eu:lamp").await["events"]);
     });

@@ -330,8 +330,8 @@ fn p1_a_delete_that_is_left_half_done_ends_one_way_everywhere() {
                 assert_eq!(owner.query_one(sql, &[&t, &closing]).await.unwrap().get::<_, String>(0), "ok");
             }
             if decided {
-                let sql = "SELECT count(*) FROM dedup.topics t CROSS JOIN LATERAL dedup.put_topic_v1(t.name, 2, $2, t.generation, '{}', true, t.window_ms, t.lease_ms, \
-                           t.lease_max_ms, t.keep_key, NULL, -1, true, NULL) p WHERE t.name = $1 AND p.version = 2";
+                let sql = "SELECT count(*) FROM dedup.topics t CROSS JOIN LATERAL dedup.put_topic_v3(t.name, 2, $2, t.generation, '{}', true, t.window_ms, t.lease_ms, \
+                           t.lease_max_ms, t.keep_key, NULL, -1, '{}', true, true, NULL, NULL, NULL, NULL) p WHERE t.name = $1 AND p.version = 2";
                 assert_eq!(owner_eu.query_one(sql, &[&t, &closing]).await.unwrap().get::<_, i64>(0), 1);
             } else {
                 let waits = check(&url, &t, json!({"key": "us:new"})).await;
@@ -354,8 +354,8 @@ fn p1_a_delete_that_is_left_half_done_ends_one_way_everywhere() {
                 })
                 .await;
                 // A copy of before does not bring it back, however high its version.
-                let sql = "SELECT dedup.put_topic_v1(name, 9, gen_random_uuid(), generation, '{}', false, window_ms, lease_ms, lease_max_ms, keep_key, NULL, -1, false, NULL) \
-                           FROM dedup.topics WHERE name = $1";
+                let sql = "SELECT dedup.put_topic_v3(name, 9, gen_random_uuid(), generation, '{}', false, window_ms, lease_ms, lease_max_ms, keep_key, NULL, -1, \
+                           '{}', false, false, NULL, NULL, NULL, NULL) FROM dedup.topics WHERE name = $1";
                 owner_us.query_one(sql, &[&t]).await.unwrap();
                 let deleted: bool = owner_us.query_one("SELECT deleted FROM dedup.topics WHERE name = $1", &[&t]).await.unwrap().get(0);
                 assert!(deleted);

@@ -9,7 +9,7 @@ use dedup_testbed::{Region, Testbed, wait_until};
 use serde_json::json;
 
 use crate::api::{check, claim, complete, topic};
-use crate::harness::{dedup_command, options, run, timed};
+use crate::harness::{dedup_command, options, run, shared, timed};
 
 /// `dedup migrate` as the owner.
 async fn migrate(region: &Region, secret: &str, more: &[&str]) -> Output {
@@ -137,5 +137,97 @@ fn a_newer_home_is_left_alone_and_a_migration_leaves_no_error() {
         })
         .await;
         testbed.stop().await.unwrap();
+    });
+}
+
+/// Seen to fail when functions without dedup's comment are dropped too, and with `DROP … CASCADE`.
+#[test]
+fn a_migration_drops_obsolete_functions_but_nothing_of_a_user() {
+    run(async {
+        let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();
+        let region = testbed.region("eu");
+        let owner = region.postgres.connect("dedup_owner").await;
+        // An earlier version has defined three more functions, one of them beside a current one of the same name.
+        let earlier = "BEGIN;
+            CREATE FUNCTION dedup.unused() RETURNS int RETURN 1;
+            CREATE FUNCTION dedup.now_ms(unused int) RETURNS int RETURN 1;
+            CREATE FUNCTION dedup.in_a_view() RETURNS int RETURN 2;
+            SELECT dedup.mark_defined_functions('older');
+            UPDATE dedup.home SET schema = schema - 1, functions = 'older';
+            COMMIT";
+        owner.batch_execute(earlier).await.unwrap();
+        let users = "CREATE FUNCTION dedup.my_report() RETURNS int RETURN 3;
+            CREATE VIEW public.my_view AS SELECT dedup.in_a_view() + dedup.my_report() AS n";
+        owner.batch_execute(&format!("{users}; CREATE FUNCTION dedup.my_helper() RETURNS int RETURN 4")).await.unwrap();
+
+        let remaining = async || -> Vec<String> {
+            let sql =
+                "SELECT array_agg(f) FROM unnest('{unused(), now_ms(int), now_ms(), in_a_view(), my_report(), my_helper()}'::text[]) f
+                        WHERE to_regprocedure('dedup.' || f) IS NOT NULL";
+            owner.query_one(sql, &[]).await.unwrap().get(0)
+        };
+        let done = migrate(region, testbed.secret_hex(), &[]).await;
+        assert!(
+            done.status.success() && said(&done).contains("view public.my_view depends on function dedup.in_a_view()"),
+            "{}",
+            said(&done)
+        );
+        assert_eq!(remaining().await, ["now_ms()", "in_a_view()", "my_report()", "my_helper()"]);
+        assert_eq!(owner.query_one("SELECT n FROM public.my_view", &[]).await.unwrap().get::<_, i32>(0), 5);
+        let caller = region.postgres.connect("dedup_caller").await;
+        caller.batch_execute("SELECT dedup.my_helper()").await.expect("the user's function keeps its privileges");
+
+        owner.batch_execute("DROP VIEW public.my_view").await.unwrap();
+        assert!(migrate(region, testbed.secret_hex(), &[]).await.status.success());
+        assert_eq!(remaining().await, ["now_ms()", "my_report()", "my_helper()"]);
+        testbed.stop().await.unwrap();
+    });
+}
+
+/// The suite `upgrade` does the same with real builds of earlier releases.
+#[test]
+fn a_home_before_the_previous_release_is_migrated_only_when_its_programs_have_stopped() {
+    run(async {
+        let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();
+        let region = testbed.region("eu");
+        let (owner, janitor) = (region.postgres.connect("dedup_owner").await, region.postgres.connect("dedup_jan").await);
+        janitor.batch_execute("SELECT pg_advisory_lock(1684366453, 4)").await.unwrap();
+        let instance: String = wait_until("the instance reports", Duration::from_secs(30), || async {
+            let row = owner.query_opt("SELECT instance FROM dedup.feeds", &[]).await.unwrap();
+            row.map(|row| row.get(0)).ok_or_else(|| "no report".to_owned())
+        })
+        .await;
+        owner.batch_execute("UPDATE dedup.home SET schema = 59, functions = 'older'").await.unwrap();
+        assert!(said(&migrate(region, testbed.secret_hex(), &["--dry-run"]).await).contains("must stop first"));
+
+        let refusal = async || {
+            let refused = migrate(region, testbed.secret_hex(), &[]).await;
+            assert_eq!(refused.status.code(), Some(1), "{}", said(&refused));
+            assert_eq!(owner.query_one("SELECT functions FROM dedup.home", &[]).await.unwrap().get::<_, &str>(0), "older");
+            said(&refused)
+        };
+        let both = refusal().await;
+        assert!(both.contains(&format!("the instance {instance} in region eu, a janitor (user dedup_jan")), "{both}");
+        // Its last report stays in the table.
+        region.instances[0].kill9().await;
+        let one = refusal().await;
+        assert!(one.contains("in use by a janitor"), "{one}");
+        janitor.batch_execute("SELECT pg_advisory_unlock_all()").await.unwrap();
+        assert!(migrate(region, testbed.secret_hex(), &[]).await.status.success());
+        testbed.stop().await.unwrap();
+    });
+}
+
+#[test]
+fn a_program_before_the_previous_release_is_rejected() {
+    run(async {
+        let postgres = &shared().await.region("eu").postgres;
+        for (user, function) in [("svc", "hello_v1"), ("svc", "pulse_v1"), ("jan", "home_v1"), ("jan", "verify_schema_v1")] {
+            let (session, call) = (postgres.connect(&format!("dedup_{user}")).await, format!("SELECT dedup.{function}()"));
+            let error = session.batch_execute(&call).await.unwrap_err();
+            assert!(error.as_db_error().unwrap().message().contains("upgrade this program"), "{call}: {error:?}");
+            // As release 0.4.0 does.
+            session.batch_execute(&format!("SET tcp_keepalives_count = 3; {call}")).await.unwrap();
+        }
     });
 }

@@ -22,7 +22,7 @@ async fn without_caches() -> Testbed {
 const CHANGES: [(&str, &str); 11] = [
     (
         "topics",
-        "SELECT dedup.put_topic_v2('t', 9, gen_random_uuid(), 0, '{}', false, 5000, 1000, 1000, 'open', NULL, -1, '{}', false, false, NULL)",
+        "SELECT dedup.put_topic_v3('t', 9, gen_random_uuid(), 0, '{}', false, 5000, 1000, 1000, 'open', NULL, -1, '{}', false, false, NULL, NULL, NULL, NULL)",
     ),
     ("topics", "SELECT dedup.close_topic_v1('t', gen_random_uuid(), true, 1000)"),
     ("topics", "UPDATE dedup.topics SET generation = 1"),

@@ -49,7 +49,7 @@ pub async fn copy(
         progress(copied);
         Ok(())
     };
-    read(source, &ReadScope { full: true, ..ReadScope::default() }, &mut write).await?;
+    read(source, &ReadScope::default(), &mut write).await?;
     try_join_all(targets.iter_mut().zip(writers).map(|(target, writer)| writer.finish(target, origin))).await.map(drop)
 }
 

@@ -4,8 +4,8 @@ use std::collections::HashMap;
 use std::io::{self, BufWriter, Write};
 use std::sync::mpsc::sync_channel;
 
-pub use crate::format::{End, VERSION};
-use crate::format::{Header, Id, RowKey, TableLine, begin_line, write_details};
+pub use crate::format::End;
+use crate::format::{Header, Id, RowKey, TableLine, VERSION, begin_line, write_details};
 use crate::reader::{KeyText, Page, Record, RecordId, RecordRow, SourceHome, read};
 use crate::{Error, HomeTopic, ReadScope, Scopes, Session};
 
@@ -51,7 +51,7 @@ pub async fn export<W: Write + Send + 'static>(
         out: BufWriter::with_capacity(1 << 20, out),
         home: home.name.clone(),
         secret_id: dedup_core::hex(&home.connection.secret_id()),
-        is_full: scope.full,
+        is_full: scope.is_full(),
         scopes,
         topics: HashMap::new(),
         summary: Summary { omitted_held, ..Summary::default() },
@@ -73,7 +73,7 @@ pub async fn export<W: Write + Send + 'static>(
 }
 
 async fn count_omitted_held(home: &Session, scope: &ReadScope) -> Result<i64, Error> {
-    if scope.full {
+    if scope.is_full() {
         return Ok(0);
     }
     Ok(home.connection.client.query_one("SELECT dedup.export_held_v1($1) /* dedup: export */", &[&scope.topic]).await?.try_get(0)?)

@@ -19,16 +19,6 @@ BEGIN
   END IF;
 END $$;
 
--- The old janitor writes to the tables directly and does not wait for layout changes to settle.
--- Taking its leader lock shows that it has stopped. The caller retries on this error code.
-DO $$
-BEGIN
-  IF NOT pg_try_advisory_xact_lock(1684366453, 4) THEN
-    RAISE EXCEPTION 'a janitor of the previous release is running; stop it and migrate again'
-      USING ERRCODE = 'lock_not_available';
-  END IF;
-END $$;
-
 -- Every transaction that reads or writes a key shares the rotation lock. Wait for all of them.
 SELECT pg_advisory_xact_lock(1684366453, 1);
 

@@ -18,32 +18,27 @@ const LEFT_MS: i64 = 60_000;
 /// For both homes: one question, and one end, as an instance would send it.
 pub(super) const HELPERS: &str = "
 CREATE FUNCTION dedup.test_ask(p_for text, p_key text, p_request bigint, p_claim boolean, OUT kind int, OUT fence bigint) LANGUAGE plpgsql AS $$
-DECLARE h dedup.home; v_revision bigint; d uuid := dedup.digest_v1('t', 0, 'default', 0, p_key); r record;
+DECLARE h dedup.home; t dedup.topics; d uuid := dedup.digest_v1('t', 0, 'default', 0, p_key); q dedup.request[]; r dedup.decide_row[];
 BEGIN
-  SELECT * INTO h FROM dedup.home; SELECT revision INTO v_revision FROM dedup.topics WHERE name = 't';
+  SELECT * INTO h FROM dedup.home; SELECT * INTO t FROM dedup.topics WHERE name = 't';
+  q := ARRAY[(d, p_request, t.window_ms, 0, 1, CASE WHEN p_claim THEN t.lease_ms END, NULL, NULL, 'default', p_key, 'o')::dedup.request];
   IF p_for IS NULL THEN
-    SELECT x.kind, x.fence INTO r FROM dedup.decide_v2(h.home_id, h.secret_id, 9223372036854775807, '{}', '{t}', ARRAY[v_revision], '{1}', ARRAY[p_claim], '{-1}', '{-1}', ARRAY[d], '{1}', '{}',
-      ARRAY[p_request], '{0}', '{}', '{}', '{1}', '{default}', ARRAY[p_key], '{o}') x;
+    r := ARRAY(SELECT dedup.decide_as_rows(h.home_id, h.secret_id, 9223372036854775807, '{t}', ARRAY[t.revision], '{}', '{}', '{}', ARRAY[d], q));
   ELSE
-    SELECT x.kind, x.fence INTO r FROM dedup.stand_in_decide_v1(h.home_id, h.secret_id, 9223372036854775807, '{}', '{t}', ARRAY[v_revision], '{1}', ARRAY[p_claim], '{-1}', '{-1}', ARRAY[d], '{1}',
-      '{}', ARRAY[p_request], '{0}', '{}', '{}', '{1}', '{default}', ARRAY[p_key], '{o}', p_for) x;
+    r := ARRAY(SELECT dedup.fallback_decide_v1(h.home_id, h.secret_id, 9223372036854775807, '{t}', ARRAY[t.revision], '{}', '{}', '{}', ARRAY[d], q, p_for));
   END IF;
-  kind := r.kind[1]; fence := r.fence[1];
+  -- A new key has only the call's row.
+  kind := CASE WHEN r[1].fences[1] IS NOT NULL THEN dedup.kind_granted() ELSE r[1].kind END; fence := coalesce(r[1].fences[1], r[1].fence);
 END $$;
 CREATE FUNCTION dedup.test_end(p_for text, p_op text, p_key text, p_fence bigint) RETURNS text LANGUAGE plpgsql AS $$
-DECLARE h dedup.home; d uuid := dedup.digest_v1('t', 0, 'default', 0, p_key); v text[];
+DECLARE h dedup.home; i dedup.finish_item;
 BEGIN
   SELECT * INTO h FROM dedup.home;
-  IF p_for IS NULL THEN
-    SELECT x.outcome INTO v FROM dedup.finish_v1(h.home_id, h.secret_id, 9223372036854775807, p_op, '{t}', '{default}', ARRAY[d], ARRAY[p_fence], '{f}', '{30000}', '{NULL}', '{NULL}', '{NULL}', '{NULL}',
-      '{NULL}', '{NULL}', '{NULL}') x;
-  ELSE
-    SELECT x.outcome INTO v FROM dedup.stand_in_finish_v1(h.home_id, h.secret_id, 9223372036854775807, p_op, '{t}', '{default}', ARRAY[d], ARRAY[p_fence], '{f}', '{30000}', '{NULL}', '{NULL}', '{NULL}',
-      '{NULL}', '{NULL}', '{NULL}', '{NULL}') x;
-  END IF;
-  RETURN v[1];
+  i.digest := dedup.digest_v1('t', 0, 'default', 0, p_key); i.fence := p_fence; i.failed := false; i.topic := 't'; i.grp := 'default'; i.lease_ms := 30000;
+  RETURN (CASE WHEN p_for IS NULL THEN dedup.finish_v3(h.home_id, h.secret_id, 9223372036854775807, p_op, ARRAY[i])
+               ELSE dedup.fallback_finish_v2(h.home_id, h.secret_id, 9223372036854775807, p_op, ARRAY[i]) END)[1].status;
 END $$;
-SELECT * FROM dedup.put_topic_v2('t', 1, '00000000-0000-0000-0000-000000000001', 0, '{}', false, 3600000, 30000, 86400000, 'open', NULL, -1, '{\"consistency\":\"CONSISTENCY\"}', false, false, NULL);
+SELECT * FROM dedup.put_topic_v3('t', 1, '00000000-0000-0000-0000-000000000001', 0, '{}', false, 3600000, 30000, 86400000, 'open', NULL, -1, '{\"consistency\":\"CONSISTENCY\"}', false, false, NULL, NULL, NULL, NULL);
 ";
 
 /// A grant as the model knows it.

@@ -34,7 +34,7 @@ impl Cut {
     }
 
     async fn trim_us(&self) {
-        self.in_us("SELECT $1::text || dedup.trim_v1(86400000, 86400000000, 86400000, 1000)").await;
+        self.in_us("SELECT $1::text || dedup.trim_logs_v1(86400000, 86400000000, 86400000, 1000) || dedup.trim_grants_v1(1000)").await;
     }
 
     pub(super) async fn recover(&self) {
@@ -264,8 +264,8 @@ fn a_topic_is_not_reported_missing_while_a_home_cannot_be_read() {
         get(&here, "/v1/topics/new").await.fails(404, "topic-not-found");
         testbed.region("us").proxy.as_ref().unwrap().set_mode(Mode::LoseReplies);
         // The topic exists in both homes, and the instance can read only its own.
-        let create = "SELECT dedup.put_topic_v2('new', 1, '00000000-0000-0000-0000-000000000001', 0, '{}', false, 60000, 1000, 1000, \
-                      'open', NULL, -1, '{}', false, false, NULL)";
+        let create = "SELECT dedup.put_topic_v3('new', 1, '00000000-0000-0000-0000-000000000001', 0, '{}', false, 60000, 1000, 1000, \
+                      'open', NULL, -1, '{}', false, false, NULL, NULL, NULL, NULL)";
         for region in ["us", "eu"] {
             testbed.region(region).postgres.connect("dedup_owner").await.batch_execute(create).await.unwrap();
         }

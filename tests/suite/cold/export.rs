@@ -68,6 +68,30 @@ async fn export(cold: &Cold, name: &str, args: &[&str]) -> (PathBuf, String) {
     (file, String::from_utf8(done.stderr).unwrap())
 }
 
+/// Reduces a full export to what releases up to 0.4.0 wrote for a whole home in format 1.
+pub fn convert_to_format_1(file: &Path) {
+    let text = std::fs::read_to_string(file).unwrap();
+    let is_kept = |line: &&str| !line.starts_with("{\"table\"");
+    let converted = text.lines().filter(is_kept).map(|line| {
+        let mut fields: serde_json::Map<String, Value> = serde_json::from_str(line).unwrap();
+        if fields.contains_key("machine") {
+            return format!("{line}\n");
+        }
+        fields.retain(|name, _| !["source", "row", "has_result", "fingerprint", "inbox_receipt"].contains(&name.as_str()));
+        // The reader recognises a line by its first field.
+        let first = if fields.remove("dedup_export").is_some() {
+            "\"dedup_export\":1,".to_owned()
+        } else if let Some(lines) = fields.remove("dedup_export_end") {
+            let rows = fields.remove("rows").map_or(0, |rows| rows.as_u64().unwrap());
+            format!("\"dedup_export_end\":{},", lines.as_u64().unwrap() - rows)
+        } else {
+            String::new()
+        };
+        format!("{{{first}{}\n", &Value::Object(fields).to_string()[1..])
+    });
+    std::fs::write(file, converted.collect::<String>()).unwrap();
+}
+
 async fn import(cold: &Cold, into: &str, file: &Path) -> Result<String, String> {
     let done = cold.run("import", &["--into", into, file.to_str().unwrap()]).await;
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
@@ -113,8 +137,8 @@ fn what_is_exported_counts_elsewhere() {
         let released = claim(&old.url(), "plain", json!({"key": "eu:released"})).await.is("first");
         release(&old.url(), &released.text("claim_token")).await;
         old.forward(Duration::from_secs(2)).await;
-        let (file, told) = export(&old, "all", &["--format", "1"]).await;
-        assert!(told.contains("skipped 2 open, released or issued"), "{told}");
+        let (file, _) = export(&old, "all", &[]).await;
+        convert_to_format_1(&file);
         let text = std::fs::read_to_string(&file).unwrap();
         assert!(!text.contains("-forgotten") && !text.contains("-short") && !text.contains("eu:open"), "left out");
         assert!(text.contains("\"key\":\"eu:a-7\"") && !text.contains("eu:a-299"), "keys are kept beside archived records too");
@@ -174,7 +198,8 @@ fn digests_need_their_secret_and_keys_none() {
         topics(&old).await;
         fill(&old, "a").await;
         old.forward(Duration::from_secs(2)).await;
-        let (all, _) = export(&old, "all", &["--format", "1"]).await;
+        let (all, _) = export(&old, "all", &[]).await;
+        convert_to_format_1(&all);
         let (kept, told) = export(&old, "kept", &["--topic", "kept"]).await;
         assert!(told.contains("only records whose key text is stored"), "{told}");
         let (group, _) = export(&old, "group", &["--topic", "kept", "--group", "g \"\u{e4}"]).await;
@@ -226,7 +251,8 @@ fn a_forgotten_topic_stays_forgotten() {
         let gone = post(&old.url(), "/v1/topics/kept/records/forget-all", json!({"reason": "test"})).await;
         assert_eq!(gone.status, 200, "{gone:?}");
         check(&old.url(), "kept", json!({"key": "eu:a-0"})).await.is("first");
-        let (file, told) = export(&old, "all", &["--format", "1"]).await;
+        let (file, told) = export(&old, "all", &[]).await;
+        convert_to_format_1(&file);
         assert!(told.contains("(1 keys") && told.contains("302 of deleted or forgotten topics"), "{told}");
         let new = Cold::with_secret(secret, WARM).await;
         topics(&new).await;

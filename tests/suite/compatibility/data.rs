@@ -8,9 +8,8 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use tokio::process::{Child, Command};
 
-use super::functions::ReleasedFunctions;
 use super::{Release, describe_schema};
-use crate::api::{call, check, metrics, put};
+use crate::api::{call, check, put};
 use crate::harness::{dedup_command, error_of, options, run, shared, stdout_of};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -120,23 +119,15 @@ fn contains(actual: &Value, expected: &Value) -> bool {
 }
 
 #[test]
-fn databases_migrate_with_their_verdicts_metrics_and_functions() {
+fn databases_migrate_to_the_schema_of_a_new_home_with_their_verdicts() {
     run(async {
         for release in Release::all() {
             let deployment = Deployment::restored(&release).await;
-            let functions = ReleasedFunctions::read(&release, deployment.eu()).await;
             let _instance = deployment.migrate_and_serve().await;
             let (migrated, fresh) = (describe_schema(deployment.eu()).await, describe_schema(&shared().await.region("us").postgres).await);
             assert_eq!(migrated.symmetric_difference(&fresh).collect::<Vec<_>>(), [""; 0], "{release:?}");
             deployment.replay("after_migration").await;
             stdout_of(&mut deployment.dedup(&["export"])).await;
-            wait_until("every metric is exported", TIMEOUT, || async {
-                let (scrape, names) = (metrics(&deployment.url).await, release.text("metrics.txt"));
-                let missing: Vec<&str> = names.lines().filter(|name| !scrape.contains(&format!("# TYPE {name} "))).collect();
-                if missing.is_empty() { Ok(()) } else { Err(format!("{release:?}: {missing:?}")) }
-            })
-            .await;
-            functions.call_all(deployment.eu()).await;
         }
     });
 }
@@ -197,9 +188,5 @@ fn the_upgrade_of_the_first_release_is_atomic_and_keeps_its_key_rule() {
         std::fs::write(&lines, "order:1\nNote:\nnew:1\n").unwrap();
         let filter = ["filter", "--url", &deployment.url, "--topic", topic];
         assert_eq!(stdout_of(dedup_command().args(filter).arg(lines)).await, "new:1\n");
-
-        let old_janitor = "SELECT home_id, name, region, secret_id, schema, in_recovery FROM dedup.home_v1()";
-        let error = deployment.eu().connect("dedup_jan").await.query(old_janitor, &[]).await.unwrap_err();
-        assert!(error.as_db_error().unwrap().message().contains("upgrade this program"));
     });
 }

@@ -117,7 +117,8 @@ fn conflicts_are_acknowledged_in_bulk_within_the_callers_topics() {
         let acknowledge = async |body: Value| eu.call("mine", Method::POST, "/v1/conflicts/acknowledge", body).await;
         let result = |acknowledged: u32, more: bool, not_found: &[&str]| json!({"acknowledged": acknowledged, "more": more, "not_found": not_found, "incomplete": []});
         let owner = eu.0.region("eu").postgres.connect("dedup_owner").await;
-        let counted = async || owner.query_one("SELECT conflicts FROM dedup.sides_v1()", &[]).await.unwrap().get::<_, i64>(0);
+        let counted =
+            async || owner.query_one("SELECT conflicts FROM dedup.fallback_states_v1() LIMIT 1", &[]).await.unwrap().get::<_, i64>(0);
         assert_eq!(counted().await, 10_000, "the count that runs every second is capped");
 
         assert_eq!(acknowledge(json!({"ids": ["eu-1", "eu-2", "eu-3", "x"]})).await.body, result(2, false, &["x", "eu-1"]));
@@ -130,7 +131,7 @@ fn conflicts_are_acknowledged_in_bulk_within_the_callers_topics() {
         assert_eq!(counted().await, 1);
 
         // The open conflict is the oldest row, and does not keep the others from being removed.
-        let trim = "SELECT dedup.trim_v1(86400000, -60000, 86400000, 1)";
+        let trim = "SELECT dedup.trim_logs_v1(86400000, -60000, 86400000, 1)";
         owner.batch_execute("DELETE FROM dedup.audit").await.unwrap();
         assert_eq!(owner.query_one(trim, &[]).await.unwrap().get::<_, i32>(0), 1);
     });

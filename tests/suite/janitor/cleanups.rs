@@ -62,7 +62,6 @@ fn sweep_texts_moves_past_locked_claims() {
         let first_claims = "SELECT first_fence FROM dedup.packed_texts ORDER BY 1 LIMIT 20";
         let _locker = lock(&cold, &format!("dedup.claims WHERE fence IN ({first_claims})")).await;
 
-        assert_eq!(value::<i32>(&cold, "dedup.sweep_decisions_v1(2000)").await, 0, "an earlier janitor would repeat the call");
         clean_until(&cold, "dedup.packed_texts", 20).await;
         assert_eq!(value::<i64>(&cold, "SELECT count(*) FROM dedup.all_texts").await, 1_000);
         cold.testbed.stop().await.unwrap();

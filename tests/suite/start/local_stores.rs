@@ -121,40 +121,8 @@ fn without_redis_it_says_so_and_archived_keys_survive_an_upgrade() {
         let running = sandbox.spawn(sandbox.start_command(&[]).env("PATH", "/nonexistent").envs(FAST_ARCHIVING)).await;
         assert!(running.output().contains("running without the hot tier"));
         archive_key(&sandbox.url(0), "urn:uuid:7").await;
-        let downgrade = r#". "$0"; psql -Xc "DROP TABLE dedup.imported, dedup.import_sources, dedup.moves, dedup.move_changes CASCADE;
-            ALTER TABLE dedup.imports DROP summary; ALTER TABLE dedup.home DROP shards CASCADE, DROP first_home_id;
-            ALTER TABLE dedup.archives DROP import_source, DROP import_run; DELETE FROM dedup.schema_history WHERE version >= 12;
-            ALTER TABLE dedup.home DROP timeline CASCADE, DROP timeline_boot CASCADE; ALTER TABLE dedup.feeds DROP planned_shards;
-            DROP TABLE dedup.packed_texts, dedup.untrimmed_entities CASCADE;
-            DROP TYPE dedup.found_record, dedup.found, dedup.incoming_event, dedup.machines, dedup.settled_event, dedup.event_plan,
-                dedup.applied_events CASCADE;
-            DROP FUNCTION dedup.state_changed CASCADE; DROP TABLE dedup.layout_summary CASCADE; DROP INDEX dedup.topics_keeping_keys;
-            DROP SEQUENCE dedup.look_up_until; DROP TABLE dedup.ownership, dedup.forgotten_keys CASCADE;
-            DROP TABLE dedup.stats_totals, dedup.stats_minutes, dedup.stats_reports, dedup.stats_sql_counted, dedup.stats_sql_current;
-            ALTER TABLE dedup.home DROP verified_table, DROP verified_start; ALTER TABLE dedup.feeds DROP failure;
-            ALTER TABLE dedup.home DROP suspended; ALTER TABLE dedup.claim_texts DROP replaced;
-            ALTER TABLE dedup.journal DROP replaced, DROP inbox_receipt;
-            ALTER TABLE dedup.imports DROP dependencies; ALTER TABLE dedup.janitor_clock DROP seen_ms, DROP jumped_ms;
-            DROP TYPE dedup.context, dedup.topic_state, dedup.request, dedup.row_terms, dedup.decision, dedup.decisions,
-                dedup.finish_request, dedup.decide_row, dedup.finish_row, dedup.caller_scope,
-                dedup.finish_item, dedup.block_entry, dedup.batch_decision_row, dedup.completion_row CASCADE;
-            DROP TABLE dedup.janitor_failures, dedup.damaged_archives CASCADE;
-            DROP TABLE dedup.unfinished_claims, dedup.unfinished_backfill, dedup.topic_groups CASCADE; DROP INDEX dedup.audit_digest_idx;
-            ALTER TABLE dedup.audit DROP details CASCADE; ALTER TABLE dedup.topics DROP hold_from_ms CASCADE;
-            DO 'BEGIN EXECUTE replace(pg_get_functiondef(''dedup.hello_v1''::regproc), ''h.copy_id, '', ''''); END';
-            ALTER TABLE dedup.home DROP copy_id CASCADE, DROP copy_of, DROP copied_as; DROP TABLE dedup.sampled_rows CASCADE;
-            ALTER TABLE dedup.filter_chunks DROP page, DROP checksum, ADD PRIMARY KEY (filter_id, n);
-            CREATE OR REPLACE FUNCTION dedup.incarnation() RETURNS int LANGUAGE sql AS 'SELECT 2049';
-            CREATE OR REPLACE FUNCTION dedup.incarnation_or_zero() RETURNS int LANGUAGE sql AS 'SELECT 2049';
-            DROP FUNCTION dedup.pinned_key; UPDATE dedup.home SET schema = 45, functions = 'older'""#;
-        // The running instance locks these tables in another order, so Postgres may roll the transaction back.
-        wait_until("the downgrade", TIMEOUT, || async {
-            let output = Command::new("sh").args(["-ec", downgrade]).arg(sandbox.path("data/main/env.sh")).output().await.unwrap();
-            let errors = String::from_utf8(output.stderr).unwrap();
-            assert!(output.status.success() || errors.contains("deadlock detected"), "{errors}");
-            if output.status.success() { Ok(()) } else { Err(errors) }
-        })
-        .await;
+        let downgrade = r#". "$0"; psql -Xc "UPDATE dedup.home SET schema = 45, functions = 'older'""#;
+        stdout_of(Command::new("sh").args(["-ec", downgrade]).arg(sandbox.path("data/main/env.sh"))).await;
         running.stop().await;
         stdout_of(Command::new("sh").args(["-c", "rm data/main/position.*"]).current_dir(sandbox.path(""))).await;
 

@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use anyhow::Context;
 use dedup_maintenance::ReadScope;
-use dedup_maintenance::export::{ExportError, Summary, VERSION, export};
+use dedup_maintenance::export::{ExportError, Summary, export};
 use dedup_runtime::WholeFile;
 use dedup_stdio::output::{Progress, note};
 
@@ -36,10 +36,6 @@ pub struct ExportArgs {
     /// Export only this consumer group of the topic
     #[arg(long, requires = "topic")]
     group: Option<String>,
-    /// File format version. Format 1 is for older versions of dedup and has only completed records and entities (default: 2, or 1 with
-    /// --topic)
-    #[arg(long, value_parser = clap::value_parser!(u32).range(1..=i64::from(VERSION)), conflicts_with = "topic")]
-    format: Option<u32>,
     /// Output file (default: standard output). It is written as FILE.part and renamed when complete. Symbolic links are followed; devices
     /// and pipes are written directly
     #[arg(long, value_name = "FILE")]
@@ -58,16 +54,12 @@ pub async fn run(args: ExportArgs) -> anyhow::Result<ExitCode> {
     let (mut home, scopes) = own_home::open(&args.config, args.home.as_deref()).await?;
     let topic = args.topic.as_deref().map(|topic| scopes.topic(topic).map(|known| known.id)).transpose()?;
     if topic.is_some() {
-        note("exporting only records whose key text is stored (keep_key = \"always\"); other records do not identify their topic");
-    }
-    let full = topic.is_none() && args.format != Some(1);
-    if !full {
         note(
-            "format 1 omits open and released claims, results, request ids, fingerprints, journals and conflicts, \
-             and the changes that an out-of-order event made to later events",
+            "exporting only records whose key text is stored (keep_key = \"always\"); other records do not identify their topic. \
+             The file omits open and released claims, results, request ids, fingerprints, journals and conflicts",
         );
     }
-    let scope = ReadScope { topic, group: args.group, full };
+    let scope = ReadScope { topic, group: args.group };
     let output = args.output.as_deref().map_or_else(|| "standard output".to_owned(), |path| path.display().to_string());
     let cannot_write = || format!("cannot write to {output}");
     let (began, mut progress) = (Instant::now(), Progress::new("records"));
@@ -99,7 +91,7 @@ pub async fn run(args: ExportArgs) -> anyhow::Result<ExitCode> {
     if omitted_held > 0 {
         note(&format!(
             "warning: {omitted_held} held keys are not in this file, so a home that imports it would run their work again; \
-             resolve them and export again, or export without --topic and --format"
+             resolve them and export again, or export without --topic"
         ));
     }
     Ok(ExitCode::SUCCESS)

@@ -228,6 +228,9 @@ fn tell(home: &HomeConfig, plan: &Plan) {
     if plan.new_home {
         say(format!("{name}: would create a new home in region {}", home.region));
     }
+    if plan.needs_downtime() {
+        say(format!("{name}: schema version {} is too old for a live upgrade, so all instances and janitors must stop first", plan.schema));
+    }
     for version in &plan.pending {
         say(format!("{name}: would apply {version}"));
     }
@@ -245,6 +248,9 @@ fn report(home: &HomeConfig, migrated: &Migrated, other_owner: bool) {
     }
     for version in &migrated.applied {
         say(format!("{}: applied {version}", home.name));
+    }
+    for dependency in &migrated.kept_functions {
+        say(format!("{}: kept a function that dedup no longer uses or maintains, because {dependency}", home.name));
     }
     if migrated.counts_restarts {
         say(format!(

@@ -111,7 +111,7 @@ impl Input {
         let header: Header = serde_json::from_slice(without_bom(&line)).context("line 1 is not a valid export header")?;
         ensure!(
             (1..=VERSION).contains(&header.dedup_export),
-            "the export has format {}, but this version reads formats 1 to {VERSION}; upgrade dedup, or export with --format",
+            "the export has format {}, but this version reads formats 1 to {VERSION}; upgrade dedup",
             header.dedup_export
         );
         ensure!(header.dedup_export == 1 || header.source.is_some(), "line 1 is not a valid export header: missing field `source`");

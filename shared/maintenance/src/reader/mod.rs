@@ -31,15 +31,20 @@ pub const PAGE_BYTES: usize = 4 << 20;
 /// Snapshots that may lose a table before it is locked.
 const ATTEMPTS: usize = 10;
 
-/// Selects what is read. The default is all records and entities.
+/// Selects what is read. The default is the whole home.
 #[derive(Debug, Clone, Default)]
 pub struct ReadScope {
     /// Only the records whose stored text names the topic of this number.
     pub topic: Option<i32>,
     /// Only this group of that topic.
     pub group: Option<String>,
-    /// Also the other tables, and the expired records that an undelivered journal may overlap.
-    pub full: bool,
+}
+
+impl ReadScope {
+    /// Whether it also includes entities, the other tables, and the expired records that an undelivered journal may overlap.
+    pub fn is_full(&self) -> bool {
+        self.topic.is_none()
+    }
 }
 
 /// The identity and topics of the home that is read.
@@ -96,7 +101,7 @@ struct Snapshot<'a> {
 /// Passes a snapshot of the home to `sink`.
 pub async fn read(home: &mut Session, scope: &ReadScope, sink: &mut impl PageSink) -> Result<(), Error> {
     let reached = home.connection.reached;
-    let horizon_ms = if scope.full { home.connection.times().await?.horizon_ms } else { i64::MAX };
+    let horizon_ms = if scope.is_full() { home.connection.times().await?.horizon_ms } else { i64::MAX };
     for attempt in 1.. {
         let tx = home.connection.client.build_transaction().isolation_level(IsolationLevel::RepeatableRead).read_only(true).start().await?;
         let snapshot = Snapshot::take(tx, scope, horizon_ms).await?;
@@ -148,7 +153,7 @@ impl<'a> Snapshot<'a> {
         let archived_until_ms = self.tx.query_one(sql, &[]).await?.try_get(0)?;
         sink(Page::Start { at_ms: self.at_ms, archived_until_ms, topics: HomeTopic::read_all(&self.tx).await?, home: self.home().await? })
             .await?;
-        if self.scope.full {
+        if self.scope.is_full() {
             self.read_table("forget_log", None, sink).await?;
             for segment in &self.with_results {
                 self.read_table("results", Some(*segment), sink).await?;
@@ -158,10 +163,8 @@ impl<'a> Snapshot<'a> {
             self.read_segment(segment, sink).await?;
         }
         self.read_archives(sink).await?;
-        if self.scope.topic.is_none() {
+        if self.scope.is_full() {
             self.read_entities(sink).await?;
-        }
-        if self.scope.full {
             let sql = "SELECT name FROM dedup.table_catalog_v1()
                         WHERE key IS NOT NULL AND name NOT IN ('forget_log', 'results') /* dedup: export */";
             for table in &self.tx.query(sql, &[]).await? {

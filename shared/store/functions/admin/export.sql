@@ -66,7 +66,7 @@ CREATE OR REPLACE FUNCTION dedup.table_catalog_v1()
     ('id_flushes',      'local',      NULL, 'always empty'),
     ('move_changes',    'local',      NULL, 'progress of dedup reshard'),
     ('imports',         'local',      NULL, 'progress of imports into this database'),
-    ('import_rows',     'local',      NULL, 'progress of imports into this database'),
+    ('import_rows',     'local',      NULL, 'empty; the janitor of release 0.4.0 still names it'),
     ('import_sources',  'local',      NULL, 'history of imports into this database'),
     ('imported',        'local',      NULL, 'history of imports into this database') $$;
 

@@ -1,14 +1,10 @@
--- What import and export need to know of topics.
-CREATE OR REPLACE FUNCTION dedup.import_topics_v1() RETURNS TABLE (topic_id int, name text, generation bigint, groups text, window_ms bigint, default_region text) LANGUAGE sql STABLE SECURITY DEFINER
-  SET search_path = pg_catalog, pg_temp AS $$
-  SELECT t.topic_id, t.name, t.generation, t.groups::text, t.window_ms, t.default_region FROM dedup.topics t WHERE NOT t.deleted $$;
-
--- Adds the policies, which determine how keys are routed.
+-- The topics, with the settings that determine how their keys are hashed and routed.
 CREATE OR REPLACE FUNCTION dedup.import_topics_v2()
   RETURNS TABLE (topic_id int, name text, generation bigint, groups text, window_ms bigint,
                  default_region text, policies text)
   LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-  SELECT i.*, t.policies::text FROM dedup.import_topics_v1() i JOIN dedup.topics t USING (topic_id) $$;
+  SELECT t.topic_id, t.name, t.generation, t.groups::text, t.window_ms, t.default_region, t.policies::text
+    FROM dedup.topics t WHERE NOT t.deleted $$;
 GRANT EXECUTE ON FUNCTION dedup.import_topics_v2() TO dedup_janitor;
 
 -- The topic is in use until then.
@@ -100,8 +96,7 @@ BEGIN
    WHERE m.number = p_import;
 END $$;
 
-GRANT EXECUTE ON FUNCTION dedup.import_topics_v1(), dedup.import_used_v1(int, bigint),
-  dedup.import_warm_v2 TO dedup_janitor;
+GRANT EXECUTE ON FUNCTION dedup.import_used_v1(int, bigint), dedup.import_warm_v2 TO dedup_janitor;
 
 -- Registers an import. It discards the progress of an earlier run unless the dependencies are the same,
 -- and that run was at most p_pause_max_ms ago. Rows that it has loaded also depend on single forgets.
@@ -157,11 +152,6 @@ BEGIN
   LOOP
     EXECUTE format('DROP TABLE IF EXISTS dedup.%I', v_table);
   END LOOP;
-  -- Earlier versions stage their keys here, and can leave empty pages behind.
-  IF pg_relation_size('dedup.import_rows') > 0 THEN
-    LOCK TABLE dedup.import_rows;
-    IF NOT EXISTS (SELECT FROM dedup.import_rows) THEN TRUNCATE dedup.import_rows; END IF;
-  END IF;
 EXCEPTION WHEN lock_not_available THEN
   NULL;
 END $$;

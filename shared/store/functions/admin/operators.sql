@@ -59,17 +59,26 @@ BEGIN
    ORDER BY a.id DESC LIMIT p_limit;
 END $$;
 
-CREATE OR REPLACE FUNCTION dedup.feed_seen_v1(p_process uuid, p_instance text, p_region text, p_incarnation int, p_pos bigint) RETURNS void LANGUAGE plpgsql SECURITY DEFINER
-  SET search_path = pg_catalog, pg_temp AS $$
+-- Records an instance's position in the forget log, the shards that it will use after
+-- `dedup reshard`, and the reason why its requests keep failing.
+CREATE OR REPLACE FUNCTION dedup.feed_seen_v3(p_process uuid, p_instance text, p_region text,
+    p_incarnation int, p_pos bigint, p_planned_shards text, p_failure text) RETURNS void
+  LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+  v_planned_shards jsonb := nullif(p_planned_shards, '{}');
 BEGIN
-  -- Said again in seconds: it must not wait for a standby, whose absence is no reason to call the home down.
+  -- The report is repeated within seconds, and a missing standby must not make it fail.
   PERFORM set_config('synchronous_commit', 'off', true);
-  UPDATE dedup.feeds SET incarnation = p_incarnation, pos = p_pos, heard_ms = dedup.now_ms() WHERE process = p_process;
-  IF NOT FOUND THEN
-    INSERT INTO dedup.feeds VALUES (p_process, p_instance, p_region, p_incarnation, p_pos, dedup.now_ms()) ON CONFLICT (process) DO NOTHING;
-    -- Processes of this region that died long ago. Only when one of its region comes: the last ones of a region are never lost.
-    DELETE FROM dedup.feeds WHERE region = p_region AND heard_ms < dedup.now_ms() - 86400000;
-  END IF;
+  UPDATE dedup.feeds f
+     SET incarnation = p_incarnation, pos = p_pos, heard_ms = dedup.now_ms(), failure = p_failure,
+         planned_shards = coalesce(f.planned_shards, v_planned_shards)
+   WHERE f.process = p_process;
+  IF FOUND THEN RETURN; END IF;
+  INSERT INTO dedup.feeds (process, instance, region, incarnation, pos, heard_ms, planned_shards, failure)
+    VALUES (p_process, p_instance, p_region, p_incarnation, p_pos, dedup.now_ms(), v_planned_shards, p_failure)
+    ON CONFLICT (process) DO NOTHING;
+  -- Only a new process removes dead ones, so that a region's last processes stay listed.
+  DELETE FROM dedup.feeds f WHERE f.region = p_region AND f.heard_ms < dedup.now_ms() - 86400000;
 END $$;
 
 CREATE OR REPLACE FUNCTION dedup.feed_gone_v1(p_process uuid) RETURNS void LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -81,7 +90,7 @@ CREATE OR REPLACE FUNCTION dedup.feeds_v1(p_pos bigint) RETURNS TABLE (region te
   SELECT f.region, f.instance, f.heard_ms > dedup.now_ms() - 10000, f.incarnation = i AND f.pos >= p_pos FROM dedup.feeds f CROSS JOIN dedup.incarnation() i $$;
 
 GRANT EXECUTE ON FUNCTION dedup.audit_v2,
-  dedup.feed_seen_v1(uuid, text, text, int, bigint), dedup.feed_gone_v1(uuid), dedup.feeds_v1(bigint) TO dedup_service;
+  dedup.feed_seen_v3, dedup.feed_gone_v1(uuid), dedup.feeds_v1(bigint) TO dedup_service;
 
 -- The gauges of this home. p_scan is the limit of dedup.count_claims.
 CREATE OR REPLACE FUNCTION dedup.gauges_v3(p_home uuid, p_secret bytea, p_scan int,

@@ -137,17 +137,16 @@ END $$;
 
 -- What an instance's feed asks each second, and whenever it is notified: home time, how far the log and the topics are.
 -- PL/pgSQL caches the plan. Before version 18, Postgres replans a SQL function in every statement.
-CREATE OR REPLACE FUNCTION dedup.pulse_v1(OUT home_ms bigint, OUT forget_pos bigint, OUT topics_change bigint, OUT segments_change bigint, OUT incarnation int, OUT durable boolean,
+CREATE OR REPLACE FUNCTION dedup.pulse_v1(OUT home_ms bigint, OUT forget_pos bigint, OUT topics_change bigint, OUT segments_change bigint, OUT incarnation int,
     OUT standbys text, OUT node text) LANGUAGE plpgsql VOLATILE SECURITY DEFINER
   SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-  PERFORM dedup.timeline();   -- for its error
+  PERFORM dedup.require_supported_program(), dedup.timeline();   -- for their errors
   SELECT dedup.now_ms(), (SELECT pos FROM dedup.forget_position), (SELECT n FROM dedup.changes WHERE what = 'topics'),
     (SELECT n FROM dedup.changes WHERE what = 'segments'),
     (SELECT CASE WHEN pg_is_in_recovery() THEN 0 ELSE h.epoch * 2048 + dedup.timeline_of(h.timeline, h.timeline_boot, true) END FROM dedup.home h),
-    current_setting('fsync')::boolean AND current_setting('full_page_writes')::boolean AND dedup.commits_wait_v1(),
     current_setting('synchronous_standby_names'), current_setting('cluster_name')
-    INTO home_ms, forget_pos, topics_change, segments_change, incarnation, durable, standbys, node
+    INTO home_ms, forget_pos, topics_change, segments_change, incarnation, standbys, node
    WHERE dedup.require_unsuspended();
 END $$;
 CREATE OR REPLACE FUNCTION dedup.forgets_v1(p_after bigint, p_since_ms bigint, p_most bigint, p_limit int) RETURNS TABLE (pos bigint, digest uuid) LANGUAGE plpgsql STABLE SECURITY DEFINER

@@ -106,25 +106,11 @@ CREATE OR REPLACE FUNCTION dedup.shards_v1(OUT prefixes text[], OUT shards text,
     FROM dedup.home h $$;
 GRANT EXECUTE ON FUNCTION dedup.shards_v1() TO dedup_service, dedup_janitor;
 
--- Like feed_seen_v1, and records the shards that the instance will use after `dedup reshard`.
-CREATE OR REPLACE FUNCTION dedup.feed_seen_v2(p_process uuid, p_instance text, p_region text,
-    p_incarnation int, p_pos bigint, p_planned_shards text) RETURNS void
-  LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-BEGIN
-  PERFORM dedup.feed_seen_v1(p_process, p_instance, p_region, p_incarnation, p_pos);
-  IF p_planned_shards <> '{}' THEN
-    UPDATE dedup.feeds f SET planned_shards = p_planned_shards::jsonb
-     WHERE f.process = p_process AND f.planned_shards IS NULL;
-  END IF;
-END $$;
-GRANT EXECUTE ON FUNCTION dedup.feed_seen_v2(uuid, text, text, int, bigint, text) TO dedup_service;
-
--- Adds to the shard map. Programs before client version 2 would ignore it.
+-- Adds to the shard map.
 CREATE OR REPLACE FUNCTION dedup.record_shards(p_shards jsonb) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
   IF dedup.is_receiving() AND (SELECT h.prefixes <> '{}' FROM dedup.home h) THEN
     RAISE EXCEPTION 'this home is receiving keys from `dedup reshard`; finish or cancel that command first';
   END IF;
-  UPDATE dedup.home h SET shards = coalesce(h.shards, '{}') || p_shards, min_client = greatest(h.min_client, 2)
-   WHERE p_shards <> '{}';
+  UPDATE dedup.home h SET shards = coalesce(h.shards, '{}') || p_shards WHERE p_shards <> '{}';
 END $$;

@@ -23,7 +23,7 @@ CREATE OR REPLACE FUNCTION dedup.batch_decision_rows(p_decisions dedup.decision[
 --                               a topic has changed, it changes nothing and has the status `blocked`
 --   p_topics to p_keeps_keys    by topic. The ids are needed only together with a version
 --   p_last_grant                until when dedup.topic_use is known to cover the windows of this call
---   p_filters to p_locations    as in decide_v3
+--   p_filters to p_locations    as in decide_as_rows
 --   p_digests to p_owners       by request and sorted by digest, the fields of dedup.request
 --   p_expects_new               duplicates are so rare that attempt 0 leaves them to the unique index.
 --                               It still probes the candidates, and the first key, so that a call

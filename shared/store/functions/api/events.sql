@@ -31,7 +31,7 @@ BEGIN
 END $$;
 
 -- Applies events that are sorted by entity, and are in order within each entity. The other arguments
--- and the status are as in decide_v3. results and fences are those of dedup.applied_events: the
+-- and the status are as in decide_as_rows. results and fences are those of dedup.applied_events: the
 -- instance builds a new record from its fence, its result's at_ms and origin_ms.
 CREATE OR REPLACE FUNCTION dedup.apply_events_v2(p_home uuid, p_secret bytea, p_not_after bigint,
     p_machines text[], p_revisions bigint[], p_filters uuid[], p_candidates uuid[], p_locations int[],

@@ -1,5 +1,4 @@
--- The calls behind releases, extensions and fallback homes. Instances of earlier releases also use
--- them for checks, claims and completions. Each is one statement, and so one round trip.
+-- The calls behind releases, extensions and fallback homes. Each is one statement, and so one round trip.
 --
 -- Each returns rows for its items and then one row for the call, whose status is ok, or a reason
 -- why nothing was done: wrong-home, too-late (past p_not_after) or stale-topics.
@@ -41,11 +40,10 @@ END $$;
 -- the last row's at_ms, origin_ms and fences.
 --   p_filters                  the Bloom filters that the instance probed for every digest
 --   p_candidates, p_locations  their hits, as in dedup.find_records
-CREATE OR REPLACE FUNCTION dedup.decide_v3(p_home uuid, p_secret bytea, p_not_after bigint,
+CREATE OR REPLACE FUNCTION dedup.decide_as_rows(p_home uuid, p_secret bytea, p_not_after bigint,
     p_topics text[], p_revisions bigint[], p_filters uuid[], p_candidates uuid[], p_locations int[],
     p_digests uuid[], p_requests dedup.request[])
-  RETURNS SETOF dedup.decide_row LANGUAGE plpgsql SECURITY DEFINER
-  SET search_path = pg_catalog, pg_temp SET jit = off
+  RETURNS SETOF dedup.decide_row LANGUAGE plpgsql SET jit = off
   SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_bitmapscan = off AS $$
 DECLARE
   c        dedup.context := dedup.read_context(true);
@@ -102,4 +100,4 @@ BEGIN
   RETURN v_rows || v_last;
 END $$;
 
-GRANT EXECUTE ON FUNCTION dedup.decide_v3, dedup.finish_v3 TO dedup_service;
+GRANT EXECUTE ON FUNCTION dedup.finish_v3 TO dedup_service;

@@ -83,7 +83,8 @@ BEGIN
 END $$;
 
 -- What a program checks when it connects. Only the service role may read the secret (its instances compute digests).
--- A copy reports its own id as secret_id, so that earlier releases reject it too; see admin/copies.sql.
+-- secret_id identifies the deployment, so a copy reports its own id; see admin/copies.sql. A program that states its
+-- version compares min_client itself.
 CREATE OR REPLACE FUNCTION dedup.hello_v1() RETURNS TABLE (
     home_id uuid, name text, region text, prefixes text[], secret_id bytea, secret bytea, epoch int, schema int, min_client int,
     home_ms bigint, incarnation int, in_recovery boolean, fsync boolean, full_page_writes boolean, synchronous_commit text, encoding text, standbys text, node text, functions text)
@@ -92,37 +93,16 @@ CREATE OR REPLACE FUNCTION dedup.hello_v1() RETURNS TABLE (
          pg_is_in_recovery(), current_setting('fsync')::boolean, current_setting('full_page_writes')::boolean,
          current_setting('synchronous_commit'), current_setting('server_encoding'), current_setting('synchronous_standby_names'), current_setting('cluster_name'),
          h.functions
-  FROM dedup.home h $$;
+  FROM dedup.home h
+  WHERE CASE WHEN dedup.stated_client_version() IS NULL THEN dedup.require_supported_program() ELSE true END $$;
 
 GRANT EXECUTE ON FUNCTION dedup.hello_v1() TO dedup_service;
-
--- What a session of this login would get for a setting, where its role or this database says so.
-CREATE OR REPLACE FUNCTION dedup.login_setting(p_name text) RETURNS text LANGUAGE plpgsql STABLE AS $$
-BEGIN
-  RETURN (SELECT split_part(c, '=', 2) FROM pg_db_role_setting s CROSS JOIN unnest(s.setconfig) c
-    WHERE s.setdatabase IN (0, (SELECT d.oid FROM pg_database d WHERE d.datname = current_database()))
-      AND s.setrole IN (0, (SELECT r.oid FROM pg_roles r WHERE r.rolname = session_user)) AND split_part(c, '=', 1) = p_name
-    ORDER BY s.setrole <> 0 AND s.setdatabase <> 0 DESC, s.setrole <> 0 DESC LIMIT 1);
-END $$;
-
--- Whether commits wait until they are durable, in this session and in those that this login opens later.
-CREATE OR REPLACE FUNCTION dedup.commits_wait_v1() RETURNS boolean LANGUAGE plpgsql STABLE SECURITY DEFINER
-  SET search_path = pg_catalog, pg_temp AS $$
-BEGIN
-  RETURN current_setting('synchronous_commit') NOT IN ('off', 'local', 'remote_write')
-     AND coalesce(dedup.login_setting('synchronous_commit'), 'on') IN ('on', 'remote_apply', 'true', 'yes', '1');
-END $$;
-GRANT EXECUTE ON FUNCTION dedup.commits_wait_v1() TO dedup_service;
 
 -- Who this home is, without its secret. home_id is the one that its filters carry.
 CREATE OR REPLACE FUNCTION dedup.home_v1(OUT home_id uuid, OUT name text, OUT region text, OUT secret_id bytea, OUT schema int, OUT min_client int, OUT in_recovery boolean, OUT home_ms bigint, OUT functions text)
   LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-  -- The janitor of release 21d8ba1 could build a filter that misses keys. It ignores min_client, so
-  -- only its query identifies it.
-  IF starts_with(current_query(), 'SELECT home_id, name, region, secret_id, schema, in_recovery FROM') THEN
-    RAISE EXCEPTION 'this database was migrated by a newer version of dedup; upgrade this program';
-  END IF;
+  PERFORM dedup.require_supported_program();
   SELECT coalesce(h.first_home_id, h.home_id), h.name, h.region, h.secret_id, h.schema, h.min_client, pg_is_in_recovery(), dedup.now_ms(), h.functions
     INTO home_id, name, region, secret_id, schema, min_client, in_recovery, home_ms, functions
     FROM dedup.home h;

@@ -3,3 +3,4 @@
 -- the wrong one reads most of the table for each key, until autovacuum analyzes it again.
 CREATE OR REPLACE FUNCTION dedup.unindexed(condition boolean) RETURNS boolean
   LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$ SELECT condition IS TRUE $$;
+REVOKE EXECUTE ON FUNCTION dedup.unindexed FROM dedup_janitor;   -- homes of release 0.2.0 have this grant

@@ -3,7 +3,7 @@
 -- this or another database can have it.
 --
 -- Triggers refresh it in the transaction of each change, so no writer can forget it, not even an
--- older janitor or an operator. They run at commit, which makes its row the last lock taken.
+-- operator. They run at commit, which makes its row the last lock taken.
 
 CREATE OR REPLACE FUNCTION dedup.refresh_layout_summary() RETURNS void LANGUAGE plpgsql
   SET jit = off AS $$

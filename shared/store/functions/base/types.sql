@@ -17,3 +17,11 @@ BEGIN
       ADD ATTRIBUTE changed jsonb;              -- as overturned: later events that meet another state now, and are applied, or skipped, as before
   END IF;
 END $$;
+
+-- CREATE OR REPLACE cannot remove a result column.
+DO $$
+BEGIN
+  IF EXISTS (SELECT FROM pg_proc p WHERE p.oid = to_regprocedure('dedup.pulse_v1()') AND 'durable' = ANY (p.proargnames)) THEN
+    DROP FUNCTION dedup.pulse_v1();
+  END IF;
+END $$;

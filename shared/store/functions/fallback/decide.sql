@@ -43,7 +43,7 @@ BEGIN
 END $$;
 GRANT EXECUTE ON FUNCTION dedup.decided_here_v1 TO dedup_service;
 
--- As decide_v3, for keys of the home p_for. Every request has its group and key.
+-- As decide_as_rows, for keys of the home p_for. Every request has its group and key.
 CREATE OR REPLACE FUNCTION dedup.fallback_decide_v1(p_home uuid, p_secret bytea, p_not_after bigint,
     p_topics text[], p_revisions bigint[], p_filters uuid[], p_candidates uuid[], p_locations int[],
     p_digests uuid[], p_requests dedup.request[], p_for text)
@@ -62,7 +62,7 @@ BEGIN
   PERFORM dedup.remove_leftover_copies(p_for, ARRAY(SELECT p_digests[i] FROM unnest(v_items) i))
     WHERE EXISTS (SELECT FROM dedup.moves, dedup.home h WHERE h.home_id = p_home);
   FOR d IN
-    SELECT * FROM dedup.decide_v3(p_home, p_secret, p_not_after, p_topics, p_revisions, p_filters,
+    SELECT * FROM dedup.decide_as_rows(p_home, p_secret, p_not_after, p_topics, p_revisions, p_filters,
       p_candidates, p_locations,
       ARRAY(SELECT p_digests[i] FROM unnest(v_items) i),
       ARRAY(SELECT p_requests[i] FROM unnest(v_items) i))

@@ -50,9 +50,11 @@ BEGIN
 END $$;
 
 -- Applies a page of p_for's forget log that ends at p_pos, to the grants from before each forget.
--- It does nothing if the log has been followed that far already.
-CREATE OR REPLACE FUNCTION dedup.follow_forgets_v1(p_home uuid, p_secret bytea, p_for text,
-    p_incarnation int, p_pos bigint, p_digest uuid[], p_at bigint[]) RETURNS text
+-- It does nothing unless the log has been followed up to exactly p_from_*, because a page that another
+-- task has applied in part may be out of date (see forgotten_v2).
+CREATE OR REPLACE FUNCTION dedup.follow_forgets_v2(p_home uuid, p_secret bytea, p_for text,
+    p_incarnation int, p_pos bigint, p_digest uuid[], p_at bigint[], p_from_incarnation int,
+    p_from_pos bigint) RETURNS text
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
   SET lock_timeout = '1s' SET plan_cache_mode = force_generic_plan SET enable_seqscan = off AS $$
 DECLARE
@@ -62,7 +64,8 @@ DECLARE
 BEGIN
   IF NOT dedup.is_home(p_home, p_secret) THEN RETURN 'wrong-home'; END IF;
   UPDATE dedup.sides s SET heard_incarnation = p_incarnation, heard_pos = p_pos
-   WHERE s.for_home = p_for AND (s.heard_incarnation, s.heard_pos) < (p_incarnation, p_pos);
+   WHERE s.for_home = p_for AND (s.heard_incarnation, s.heard_pos) = (p_from_incarnation, p_from_pos)
+     AND (s.heard_incarnation, s.heard_pos) < (p_incarnation, p_pos);
   IF NOT FOUND THEN RETURN 'ok'; END IF;
   c := dedup.read_layout();
   FOR v_digest IN
@@ -83,29 +86,8 @@ BEGIN
   RETURN 'ok';
 END $$;
 
--- As follow_forgets_v1, unless the log is no longer followed up to exactly p_from_*. A page that
--- another task has applied in part may be out of date (see forgotten_v2).
-CREATE OR REPLACE FUNCTION dedup.follow_forgets_v2(p_home uuid, p_secret bytea, p_for text,
-    p_incarnation int, p_pos bigint, p_digest uuid[], p_at bigint[], p_from_incarnation int,
-    p_from_pos bigint) RETURNS text
-  LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '1s' AS $$
-BEGIN
-  PERFORM dedup.lock_layout();
-  IF NOT dedup.is_home(p_home, p_secret) THEN RETURN 'wrong-home'; END IF;
-  PERFORM FROM dedup.sides s WHERE s.for_home = p_for
-    AND s.heard_incarnation = p_from_incarnation AND s.heard_pos = p_from_pos FOR NO KEY UPDATE;
-  IF NOT FOUND THEN RETURN 'ok'; END IF;
-  RETURN dedup.follow_forgets_v1(p_home, p_secret, p_for, p_incarnation, p_pos, p_digest, p_at);
-END $$;
-
--- In the key's home: its own forgets after a position in its log.
-CREATE OR REPLACE FUNCTION dedup.forgotten_v1(p_after bigint, p_limit int, OUT pos bigint,
-    OUT digest uuid, OUT at_ms bigint) RETURNS SETOF record
-  LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-  SELECT g.pos, g.digest, g.at_ms FROM dedup.forget_log g
-   WHERE g.pos > p_after AND NOT g.here_only ORDER BY g.pos LIMIT p_limit $$;
-
--- As forgotten_v1, for the fallback home p_for. at_ms is null if that home has granted the key since.
+-- In the key's home: its own forgets after a position in its log, for the fallback home p_for.
+-- at_ms is null if that home has granted the key since.
 CREATE OR REPLACE FUNCTION dedup.forgotten_v2(p_after bigint, p_limit int, p_for text)
   RETURNS TABLE (pos bigint, digest uuid, at_ms bigint)
   LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
@@ -115,7 +97,7 @@ CREATE OR REPLACE FUNCTION dedup.forgotten_v2(p_after bigint, p_limit int, p_for
       UNION ALL
       SELECT FROM dedup.past_grants g WHERE g.digest = f.digest
         AND g.decided_in = p_for AND g.first_seen_ms > f.at_ms) THEN f.at_ms END
-    FROM dedup.forgotten_v1(p_after, p_limit) f ORDER BY f.pos $$;
+    FROM dedup.forget_log f
+   WHERE f.pos > p_after AND NOT f.here_only ORDER BY f.pos LIMIT p_limit $$;
 
-GRANT EXECUTE ON FUNCTION dedup.journal_forget_v1, dedup.follow_forgets_v1, dedup.follow_forgets_v2,
-  dedup.forgotten_v1, dedup.forgotten_v2 TO dedup_service;
+GRANT EXECUTE ON FUNCTION dedup.journal_forget_v1, dedup.follow_forgets_v2, dedup.forgotten_v2 TO dedup_service;

@@ -144,3 +144,7 @@ BEGIN
                       AND g.topic IS NOT NULL
                    OFFSET 0) g;
 END $$;
+
+-- Release 0.1.0-beta stored its grants without until_ms.
+UPDATE dedup.past_grants SET until_ms = dedup.exclusive_until(meta, expires_ms, ends_ms, 0)
+ WHERE until_ms = 0;

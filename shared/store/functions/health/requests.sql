@@ -27,15 +27,6 @@ BEGIN
   PERFORM set_config('synchronous_commit', 'off', true);
 END $$;
 
--- dedup.feed_seen_v2, with the reason why the instance's requests keep failing.
-CREATE OR REPLACE FUNCTION dedup.feed_seen_v3(p_process uuid, p_instance text, p_region text,
-    p_incarnation int, p_pos bigint, p_planned_shards text, p_failure text) RETURNS void
-  LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-BEGIN
-  PERFORM dedup.feed_seen_v2(p_process, p_instance, p_region, p_incarnation, p_pos, p_planned_shards);
-  UPDATE dedup.feeds f SET failure = p_failure WHERE f.process = p_process AND f.failure IS DISTINCT FROM p_failure;
-END $$;
-
 -- Returns the JSON of a `Diagnosis`.
 CREATE OR REPLACE FUNCTION dedup.diagnosis_v1() RETURNS text LANGUAGE plpgsql SECURITY DEFINER
   SET search_path = pg_catalog, pg_temp SET jit = off AS $$
@@ -50,4 +41,4 @@ BEGIN
       SELECT ARRAY[f.instance, f.failure] FROM dedup.feeds f
        WHERE f.failure IS NOT NULL AND f.heard_ms > dedup.now_ms() - 10000 ORDER BY 1));
 END $$;
-GRANT EXECUTE ON FUNCTION dedup.probe_v1, dedup.feed_seen_v3, dedup.diagnosis_v1 TO dedup_service;
+GRANT EXECUTE ON FUNCTION dedup.probe_v1, dedup.diagnosis_v1 TO dedup_service;

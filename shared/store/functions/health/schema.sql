@@ -83,6 +83,7 @@ CREATE OR REPLACE FUNCTION dedup.verify_schema_v1() RETURNS text LANGUAGE plpgsq
 DECLARE
   v_problem text := dedup.schema_problem();
 BEGIN
+  PERFORM dedup.require_supported_program();
   IF (v_problem IS NULL) <> EXISTS (
     SELECT FROM dedup.home h WHERE dedup.is_verified(h.tableoid, h.verified_table, h.verified_start))
   THEN

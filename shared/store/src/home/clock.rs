@@ -25,7 +25,7 @@ pub struct HomeClock {
 /// After this long even a looser bound replaces the old one, so that a step of the home's clock is followed.
 const FRESH_MS: i64 = 1000;
 /// Without a reply for so long there is no bound: the home strikes a process off the list of those whose caches count when it has not been heard of
-/// for twice that (`dedup.feed_seen_v1`).
+/// for twice that (`dedup.feeds_v1`).
 const UNHEARD_MS: i64 = 12 * 3_600_000;
 
 /// Readings of the two clocks, one after another, may differ by so much, ms.

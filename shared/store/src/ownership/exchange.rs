@@ -118,11 +118,7 @@ async fn try_exchange(client: &impl GenericClient, known: &OwnershipMap, report:
     if is_urgent || is_due && map != state.map || stored.is_reopened && position.is_some() {
         let (json, reason) = (serde_json::json!(map).to_string(), suspended.as_ref().filter(|_| received.is_none()));
         let (has_lost_commits, checkpoint) = (state.has_lost_commits(&merged), position.map(|position| position.checkpoint));
-        // Commands also write to homes that have yet to be upgraded.
-        let sql = match stored.opened_as {
-            Some(_) => "SELECT dedup.store_map_v2($1, $2, $3, $4, $5, $6, $7) /* dedup: ownership */",
-            None => "SELECT CASE WHEN dedup.store_map_v1($1, $2, $3, $4, $5, $6) THEN '[]' END /* dedup: ownership */",
-        };
+        let sql = "SELECT dedup.store_map_v2($1, $2, $3, $4, $5, $6, $7) /* dedup: ownership */";
         let written = client
             .query_typed_one(
                 sql,

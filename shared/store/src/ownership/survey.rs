@@ -61,6 +61,10 @@ impl Survey {
     pub async fn publish(&mut self) {
         let map = self.map.clone();
         self.update(async |client| {
+            // A home that is this old learns the map after its migration.
+            if let stored @ StoredState { opened_as: None, .. } = read_state(client).await? {
+                return Ok(stored);
+            }
             if !exchange(client, &map, Report::Nothing).await?.is_stored {
                 return Err("an open transaction blocks the update of the ownership map".into());
             }

@@ -99,7 +99,6 @@ pub struct Pulse {
 }
 
 pub async fn call_pulse(client: &Client) -> Result<Pulse, tokio_postgres::Error> {
-    // The function's column `durable` is for earlier releases, which rely on the login's default for synchronous_commit.
     let sql = "SELECT home_ms, forget_pos, topics_change, segments_change, incarnation,
             current_setting('fsync')::boolean AND current_setting('full_page_writes')::boolean AS durable, standbys, node
         FROM dedup.pulse_v1() /* dedup: pulse */";

@@ -11,8 +11,8 @@ use super::quorum::splits;
 use super::shards::{SHARDS_SINCE, ShardState, call_shards};
 use super::target::PgTarget;
 
-/// What this program is, in the numbering of the homes' `min_client`.
-pub const CLIENT_VERSION: i32 = 2;
+/// This release, in the numbering of the homes' `min_client`. It rises by one with each release.
+pub const CLIENT_VERSION: i32 = 3;
 
 /// What a home says of itself.
 #[derive(Debug, Clone)]

@@ -7,8 +7,10 @@ use tokio_postgres::{Client, Transaction};
 use super::AdvisoryLock;
 use super::connect::{ConnectError, connect_once};
 use super::functions::{self, SCHEMA_VERSION, functions_digest};
+use super::hello::CLIENT_VERSION;
 use super::preflight::obstacle;
 use super::roles::{Access, RESTORE_DEFAULT_PRIVILEGES};
+use super::running::running_programs;
 use super::shards::{SHARDS_SINCE, call_shards};
 use super::tables;
 use super::target::PgTarget;
@@ -16,8 +18,10 @@ use super::target::PgTarget;
 /// The part of the upgrade from release 0.1.0-alpha that needs the current schema.
 const FIRST_RELEASE_DATA: &str = include_str!("../../upgrades/21d8ba1_data.sql");
 
-/// Oldest program that can use a home at [`SCHEMA_VERSION`].
-const MIN_CLIENT: i32 = 1;
+/// The oldest program that can use a home at [`SCHEMA_VERSION`]: the previous release.
+const MIN_CLIENT: i32 = CLIENT_VERSION - 1;
+/// The previous release's schema version. The programs that serve an older home must stop before it is migrated.
+const PREVIOUS_SCHEMA: i32 = 63;
 /// The last schema version whose baseline revoked the owner's default privileges in the whole database.
 const LAST_TO_REVOKE_DEFAULTS: i32 = 44;
 
@@ -41,6 +45,18 @@ pub enum MigrateError {
     NewerHome {
         /// Of the home.
         found: i32,
+    },
+    /// Programs of a release before the previous one are connected.
+    #[error(
+        "this home has schema version {schema}, which is too old for a live upgrade, and is still in use by {}; \
+         stop the instances of all regions and this home's janitors, and migrate again. The home was not changed",
+        programs.join(", ")
+    )]
+    OldProgramsRunning {
+        /// Of the home.
+        schema: i32,
+        /// A description of each.
+        programs: Vec<String>,
     },
     /// The configuration would move keys.
     #[error(transparent)]
@@ -79,6 +95,8 @@ pub struct Migrated {
     pub prefixes: Vec<String>,
     /// The server refuses the WAL functions, so fences count its restarts instead of its timelines.
     pub counts_restarts: bool,
+    /// Why obsolete functions were not dropped: the user's objects that depend on each.
+    pub kept_functions: Vec<String>,
 }
 
 /// What a home is like, and what a migration would do.
@@ -120,6 +138,12 @@ impl Plan {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         !self.new_home && self.pending.is_empty() && !self.functions && self.new_prefixes.is_empty()
+    }
+
+    /// Whether the home's instances and janitors must stop first.
+    #[must_use]
+    pub fn needs_downtime(&self) -> bool {
+        !self.new_home && self.schema < PREVIOUS_SCHEMA
     }
 }
 
@@ -237,6 +261,12 @@ async fn apply(
     if plan.new_home && secret.is_none() {
         return Err(MigrateError::NoSecret);
     }
+    if plan.needs_downtime() {
+        let programs = running_programs(&client).await?;
+        if !programs.is_empty() {
+            return Err(MigrateError::OldProgramsRunning { schema: plan.schema, programs });
+        }
+    }
     let access = match plan.tables {
         Tables::Missing if access == Access::OwnerOnly => match obstacle(&client).await? {
             Some(obstacle) => return Err(MigrateError::Unsuitable(obstacle)),
@@ -272,7 +302,7 @@ async fn apply(
         Ok(())
     })
     .await?;
-    transact(&mut client, async |tx| tx.batch_execute("SELECT dedup.drop_obsolete() /* dedup: migrate */").await).await?;
+    let kept_functions = transact(&mut client, functions::drop_undefined).await?;
     index_existing_claims(&mut client).await?;
     let mut applied = plan.pending;
     if plan.functions {
@@ -285,7 +315,7 @@ async fn apply(
         applied.extend(plan.new_prefixes.iter().map(|prefix| format!("the new prefix {prefix}")));
     }
     let counts_restarts = client.query_one("SELECT dedup.counts_restarts_v1() /* dedup: plan */", &[]).await?.try_get(0)?;
-    Ok(Migrated { applied, new_home: plan.new_home, prefixes: plan.ownership.prefixes, counts_restarts })
+    Ok(Migrated { applied, new_home: plan.new_home, prefixes: plan.ownership.prefixes, counts_restarts, kept_functions })
 }
 
 /// Returns whether the database has a home with [`Access::SeparateRoles`].

@@ -1,5 +1,6 @@
 //! The Postgres settings of dedup's own sessions. They inherit none from their database or role.
 
+use super::hello::CLIENT_VERSION;
 use crate::tools::sabotage;
 
 /// Values that also override the server's configuration and the connection string's `options`.
@@ -34,7 +35,9 @@ const DEFAULTS: &str = "'transaction_timeout', 'exit_on_error', 'standard_confor
 /// Returns the settings that a session gets when it starts.
 pub(super) fn fixed() -> impl Iterator<Item = (&'static str, String)> {
     let skew = sabotage::skew().map(|ms| ("dedup.skew", ms.to_string()));
-    FIXED.map(|(name, value)| (name, value.to_owned())).into_iter().chain(skew)
+    // `base/programs.sql` reads it.
+    let version = ("dedup.client_version", CLIENT_VERSION.to_string());
+    FIXED.map(|(name, value)| (name, value.to_owned())).into_iter().chain([version]).chain(skew)
 }
 
 /// Returns the statement that sets the rest, in the rows of `pg_settings` that meet `condition`.

@@ -42,6 +42,7 @@ const FILES: &[(&str, &str)] = migration_files![
     "V28__janitor_tasks",
     "V29__copies_and_samples",
     "V30__mixed_calls",
+    "V31__unused_objects",
 ];
 
 /// Converts the schema of release 0.1.0-alpha into the baseline migration's.

@@ -26,7 +26,6 @@ struct Packer {
     /// Neighbours often share their class.
     last_class: Option<(Class, u16)>,
     keys_by_class: Vec<i64>,
-    has_details: bool,
     block: BlockBuilder,
     full_blocks: Vec<BlockRow>,
     filter_blocks: u32,
@@ -40,7 +39,6 @@ impl Packer {
             class_numbers: plan.classes.iter().copied().zip(0..=u16::MAX).collect(),
             last_class: None,
             keys_by_class: vec![0; plan.classes.len()],
-            has_details: false,
             block: BlockBuilder::new(plan.classes.len()),
             full_blocks: Vec::new(),
             filter_blocks,
@@ -58,7 +56,6 @@ impl Packer {
         };
         self.last_class = Some((class, number));
         self.keys_by_class[usize::from(number)] += 1;
-        self.has_details |= !details.is_empty();
         let full = self.block.push(BlockEntry { key, class: number, details });
         self.full_blocks.extend(full.map_err(|error| SegmentError::Verification(error.to_string()))?);
         let digest = key.lowest();
@@ -101,7 +98,7 @@ pub(super) async fn write(
             blocks += insert_blocks(tx, plan.archive, std::mem::take(&mut packer.full_blocks)).await?;
         }
     }
-    let Packer { keys_by_class, has_details, block, mut full_blocks, filter_blocks, mut chunk, .. } = packer;
+    let Packer { keys_by_class, block, mut full_blocks, filter_blocks, mut chunk, .. } = packer;
     full_blocks.push(block.finish());
     blocks += insert_blocks(tx, plan.archive, full_blocks).await?;
     reached("archive.blocks");
@@ -112,7 +109,7 @@ pub(super) async fn write(
     }
     let keys = keys_by_class.iter().sum::<i64>().unsigned_abs();
     let built = BuiltArchive { archive: plan.archive, keys, blocks, filter: filter.finish(tx, origin, -plan.archive, keys).await? };
-    insert_archive(tx, plan, &built, &keys_by_class, has_details).await?;
+    insert_archive(tx, plan, &built, &keys_by_class).await?;
     Ok(built)
 }
 
@@ -133,27 +130,15 @@ async fn insert_blocks(tx: &Transaction<'_>, archive: i32, blocks: Vec<BlockRow>
     Ok(i32::try_from(blocks.len()).unwrap_or(i32::MAX))
 }
 
-async fn insert_archive(
-    tx: &Transaction<'_>,
-    plan: &ArchivePlan,
-    built: &BuiltArchive,
-    keys_by_class: &[i64],
-    has_details: bool,
-) -> Result<(), SegmentError> {
+async fn insert_archive(tx: &Transaction<'_>, plan: &ArchivePlan, built: &BuiltArchive, keys_by_class: &[i64]) -> Result<(), SegmentError> {
     let (expires, flags): (Vec<i64>, Vec<i32>) = plan.classes.iter().map(|class| (class.expires_ms, class.flags)).unzip();
     let last_expiry_ms = expires.iter().zip(keys_by_class).filter(|(_, keys)| **keys > 0).map(|(ms, _)| *ms).max().unwrap_or(0);
-    // Janitors up to release 0.3.0 would fail to merge an archive with details. They skip one that has any import_source.
-    let import_source = has_details.then_some(0_i32);
     let sql = "INSERT INTO dedup.archives (archive_id, state, level, inputs, keys, blocks, from_ms, to_ms, expires_ms, filter_id,
-                   class_expires, class_flags, class_keys, import_source)
-               VALUES ($1, 'built', $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13) /* dedup: archive */";
+                   class_expires, class_flags, class_keys)
+               VALUES ($1, 'built', $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12) /* dedup: archive */";
     let ArchivePlan { archive, level, inputs, from_ms, to_ms, .. } = plan;
     let (keys, blocks, filter_id) = (&built.keys.cast_signed(), &built.blocks, &built.filter.filter_id);
     let last = &last_expiry_ms;
-    tx.execute(
-        sql,
-        &[archive, level, inputs, keys, blocks, from_ms, to_ms, last, filter_id, &expires, &flags, &keys_by_class, &import_source],
-    )
-    .await?;
+    tx.execute(sql, &[archive, level, inputs, keys, blocks, from_ms, to_ms, last, filter_id, &expires, &flags, &keys_by_class]).await?;
     Ok(())
 }

@@ -5,8 +5,7 @@ use crate::segments::context::Context;
 use crate::segments::error::SegmentError;
 
 const DISCARD: &str = "
-    WITH abandoned AS (DELETE FROM dedup.imports WHERE touched_ms < dedup.now_ms() - 604800000 RETURNING number),
-         staged AS (DELETE FROM dedup.import_rows r USING abandoned a WHERE r.import = a.number)
+    WITH abandoned AS (DELETE FROM dedup.imports WHERE touched_ms < dedup.now_ms() - 604800000 RETURNING number)
     SELECT count(*) FROM abandoned /* dedup: sweep imports */";
 
 pub(super) struct SweepImports;

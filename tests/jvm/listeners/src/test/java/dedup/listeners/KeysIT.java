@@ -116,8 +116,8 @@ class KeysIT extends ApplicationTest {
     /** This service pins every topic that REST creates without a region, so store one as a second region would. */
     private void createTopicWithoutRegion() {
         Servers.ADMIN.queryForList(
-                "SELECT * FROM dedup.put_topic_v1(?, 1, gen_random_uuid(), 0, '{}', false, 3600000, 30000, 86400000,"
-                        + " 'open', NULL, -1, false, NULL)",
+                "SELECT * FROM dedup.put_topic_v3(?, 1, gen_random_uuid(), 0, '{}', false, 3600000, 30000, 86400000,"
+                        + " 'open', NULL, -1, '{}', false, false, NULL, NULL, NULL, NULL)",
                 name);
         eventually(() -> assertThat(catchThrowable(() -> verdict("probe"))).isNull());
     }

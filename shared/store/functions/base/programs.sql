@@ -1,0 +1,23 @@
+-- A home serves the programs of its own release and of the previous one.
+
+-- Returns the client version that this session's program has stated (postgres/settings.rs).
+CREATE OR REPLACE FUNCTION dedup.stated_client_version() RETURNS int LANGUAGE sql STABLE AS $$
+  SELECT nullif(current_setting('dedup.client_version', true), '')::int $$;
+
+-- Raises an error if the session's program is older than the home's min_client. Programs reach it
+-- when they connect, in each heartbeat of an instance, and in each round of a janitor.
+CREATE OR REPLACE FUNCTION dedup.require_supported_program() RETURNS boolean LANGUAGE plpgsql STABLE AS $$
+DECLARE
+  v_version int := dedup.stated_client_version();
+BEGIN
+  -- Releases up to 0.4.0 state no version. Of these, only 0.4.0 sets its sessions' keepalives.
+  IF v_version IS NULL THEN
+    SELECT CASE WHEN s.source IN ('client', 'session') THEN 2 ELSE 1 END INTO v_version
+      FROM pg_settings s WHERE s.name = 'tcp_keepalives_count';
+  END IF;
+  IF v_version < (SELECT h.min_client FROM dedup.home h) THEN
+    RAISE SQLSTATE 'DD002' USING MESSAGE =
+      'this database was migrated by a newer version of dedup, and no longer serves this one; upgrade this program';
+  END IF;
+  RETURN true;
+END $$;
