@@ -168,7 +168,9 @@ pub async fn measure(args: &CpuArgs) -> anyhow::Result<Vec<Extra>> {
 async fn forget_another_topic(world: &World) -> anyhow::Result<()> {
     let client = dedup_client::Client::new(&world.region().instances[0].url())?.with_timeout(Duration::from_secs(30));
     client.put_topic("forgotten", &TopicPolicy { window_ms: Some(Window::Ms(86_400_000)), ..TopicPolicy::default() }).await?;
-    client.forget_all("forgotten", &ForgetAll { group: None, reason: "benchmark".into() }).await?;
+    client
+        .forget_all("forgotten", &ForgetAll { reason: "benchmark".into(), free_unfinished: Some(u32::MAX), ..ForgetAll::default() })
+        .await?;
     Ok(())
 }
 

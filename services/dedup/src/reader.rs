@@ -92,7 +92,14 @@ impl Reader {
                 (Layout::TableStart(Box::new(format.clone()), extra.clone()), ends)
             }
         };
-        Self { lines: LineReader::new(source, ends, bytes_max), layout, text: Vec::new(), line: 0, entry: Entry::new(format) }
+        let reader = Self { lines: LineReader::new(source, ends, bytes_max), layout, text: Vec::new(), line: 0, entry: Entry::new(format) };
+        if format.selects_field() { reader.strict() } else { reader }
+    }
+
+    /// Rejects every doubtful line, even a rare one. For input that consists of keys, unlike the lines of a log.
+    pub fn strict(mut self) -> Self {
+        self.entry.checks.doubts.is_strict = true;
+        self
     }
 
     /// Returns whether [`Reader::advance`] may have to wait for the source.
@@ -112,6 +119,7 @@ impl Reader {
         self.entry.key.clear();
         self.entry.group.clear();
         self.entry.time.clear();
+        self.entry.padding.value = None;
         let content = match &mut self.layout {
             Layout::TableStart(format, extra) => match header::read_start(&mut self.lines, &mut self.text, format, extra)? {
                 Start::Empty => return Ok(None),
@@ -145,6 +153,9 @@ impl Reader {
             }
         };
         let content = if self.entry.checks.is_verbatim { content } else { joined::check_encoding(&self.text).and(content) };
+        let padded =
+            self.entry.padding.value.as_ref().filter(|_| !self.entry.checks.is_verbatim && !matches!(self.layout, Layout::Lines(_)));
+        let content = content.and_then(|content| padded.map_or(Ok(content), |value| Err(padding_error(value))));
         match (content, self.settle_doubt()?) {
             (Err(bad @ Bad::SecondHeader { line }), _) => Err(invalid(format!("line {line}: {bad}"))),
             (Err(Bad::Unreadable(cause)), _) => Err(invalid(format!("line {}: {cause}", self.line))),
@@ -161,6 +172,19 @@ impl Reader {
 
     fn settle_doubt(&mut self) -> io::Result<Option<Bad>> {
         self.entry.checks.doubts.settle(self.line, &mut self.lines)
+    }
+
+    /// Fails if the input as a whole suggests that keys were misread. Otherwise returns the remaining warnings.
+    pub fn finish(&self) -> io::Result<Vec<String>> {
+        if !self.entry.checks.is_verbatim {
+            let of_lines = if let Layout::Lines(plain) = &self.layout { plain.warnings() } else { Default::default() };
+            if let Some(cause) =
+                of_lines.into_iter().chain([self.entry.padding.warning(), self.entry.checks.rounding.warning()]).flatten().next()
+            {
+                return Err(invalid(format!("{}, or pass --verbatim to use the keys as written", cause.trim_start_matches("warning: "))));
+            }
+        }
+        Ok(self.warnings(false))
     }
 
     /// Returns the warnings about the records so far. `allows_indentation` applies to plain lines.
@@ -198,6 +222,13 @@ fn read_json(line: &[u8], key: &Pointer, group: Option<&Pointer>, time: Option<&
         entry.time = other(time, "--time-column")?;
     }
     Ok(Content::Entry)
+}
+
+fn padding_error(value: &str) -> Bad {
+    Bad::ambiguous(format!(
+        "{} begins or ends with white space; pass --trim to remove it, or --verbatim to keep it",
+        quoted(value.as_bytes())
+    ))
 }
 
 struct Row {

@@ -23,7 +23,7 @@
 //!
 //! # Claim, work, complete
 //!
-//! If a worker crashes, the next delivery runs the handler again after the lease expires, unless the topic has `on_lapse: hold`. A crash
+//! If a worker crashes, the next delivery runs the handler again after the lease expires, unless the topic has `on_failure: hold`. A crash
 //! between the effect and the completion repeats the effect, so the guarantee is *at least once, by one owner at a time*. To stop an
 //! outdated owner, make your store reject an older [`Grant::fence`]. For exactly-once effects, your store also needs a unique constraint.
 //!
@@ -87,10 +87,10 @@ pub use client::{Client, End, Lease, Processed, Renewal};
 pub use decision::{Decision, Grant, Refusal};
 pub use error::{Error, Result};
 pub use outcome::{Failure, is_unknown_outcome};
-pub use wire::admin::{PutTopic, Readiness, TopicPolicy, TopicView, Topics};
+pub use wire::admin::{PutOptions, PutTopic, Readiness, TopicPolicy, TopicView, Topics};
 pub use wire::answer::{Answer, Certainty, Previous, Tier, Verdict};
 pub use wire::batch::{Batch, BatchAnswer, BatchItem, Detail};
-pub use wire::bulk::{ForgetAll, ForgetJob, ForgottenAll, Job, JobInHome, JobStarted};
+pub use wire::bulk::{ForgetAll, ForgetJob, ForgottenAll, Job, JobInHome, JobStarted, Unfinished};
 pub use wire::conflicts::{Acknowledge, AcknowledgeMany, Acknowledged, AcknowledgedMany, Conflict, ConflictFilter, Conflicts, Granted};
 pub use wire::held::{FindKey, FoundKey, KeyMatch, ResolveBatch, ResolveItem, ResolveResult, ResolvedBatch};
 pub use wire::issue::{Ids, IssueTokens, IssuedToken, IssuedTokens, NextIds};

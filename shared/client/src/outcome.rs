@@ -12,7 +12,7 @@ pub enum Failure {
     NoEffect,
     /// It may have had an effect. The key is released, and the topic's `on_failure` decides.
     Failed,
-    /// Its work may still be running. The lease expires, and the topic's `on_lapse` decides.
+    /// Its work may still be running. The lease expires, and the topic's `on_failure` decides.
     Unknown,
 }
 

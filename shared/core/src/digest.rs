@@ -32,12 +32,9 @@ impl DigestScope {
     }
 
     /// The digest of an event's record: of its id behind the key of its entity, or where it has none, of its request's. (`dedup.event_key` in SQL.)
-    pub fn event(&self, entity: &Key<'_>, event_id: Option<&str>, request_id: &str) -> Digest {
-        // No key, event id or request id has such a character.
-        self.of(&match event_id {
-            Some(id) => format!("{}\u{1f}{id}", entity.as_str()),
-            None => format!("{}\u{1f}\u{1f}{request_id}", entity.as_str()),
-        })
+    pub fn event(&self, entity: &Key<'_>, event_id: &str) -> Digest {
+        // No key or event id has such a character.
+        self.of(&format!("{}\u{1f}{event_id}", entity.as_str()))
     }
 
     fn of(&self, text: &str) -> Digest {

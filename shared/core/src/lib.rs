@@ -48,7 +48,7 @@ pub use judge::{Judgement, RequestTerms, Rules, judge};
 pub use key::{Key, KeyError, KeyRouting};
 pub use limits::Limits;
 pub use machine::{Fold, Machine, MachineError, Order, Placed, Table, TimedEvent};
-pub use policy::{Consistency, KeepKey, Keys, Mode, OnFailure, OnLapse, Policies, TOKEN_LIFETIME_MS, TopicPolicy};
+pub use policy::{Consistency, KeepKey, Keys, Mode, OnFailure, Policies, TOKEN_LIFETIME_MS, TopicPolicy};
 pub use record::{Outcome, Record, ReleaseKind, State};
 pub use request::{RequestHash, RequestId};
 pub use result::StoredResult;

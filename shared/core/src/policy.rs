@@ -33,20 +33,7 @@ words! {
 }
 
 words! {
-    /// What becomes of a claim whose lease lapsed.
-    #[derive(Default, Serialize, Deserialize)]
-    #[serde(rename_all = "snake_case")]
-    OnLapse {
-        /// The next one takes it over.
-        #[default]
-        Takeover = "takeover",
-        /// Nobody does, until somebody resolves it: doing the work twice would be worse than waiting.
-        Hold = "hold",
-    }
-}
-
-words! {
-    /// What happens to a key whose handler failed and may have had an effect.
+    /// What happens to a key whose handler failed and may have had an effect, or whose lease expired.
     #[derive(Default, Serialize, Deserialize)]
     #[serde(rename_all = "snake_case")]
     OnFailure {
@@ -55,16 +42,6 @@ words! {
         Retry = "retry",
         /// The key is in doubt until an operator resolves it.
         Hold = "hold",
-    }
-}
-
-impl OnFailure {
-    /// Returns the default of `on_lapse`. Clients let the lease expire after a timeout, so holding failures must hold those too.
-    pub fn default_on_lapse(self) -> OnLapse {
-        match self {
-            Self::Retry => OnLapse::Takeover,
-            Self::Hold => OnLapse::Hold,
-        }
     }
 }
 
@@ -109,10 +86,7 @@ pub struct Policies {
     /// Attempts of one key that are granted; 0: any number.
     #[serde(skip_serializing_if = "is_default")]
     pub max_attempts: i32,
-    /// What becomes of a lapsed claim.
-    #[serde(skip_serializing_if = "is_default")]
-    pub on_lapse: OnLapse,
-    /// What happens after a release of the kind `failed`.
+    /// What happens after a release of the kind `failed`, or an expired lease.
     #[serde(skip_serializing_if = "is_default")]
     pub on_failure: OnFailure,
     /// Whether its verdicts are told.
@@ -153,7 +127,6 @@ impl Default for Policies {
             keys: Keys::default(),
             token_lifetime_ms: TOKEN_LIFETIME_MS,
             max_attempts: 0,
-            on_lapse: OnLapse::default(),
             on_failure: OnFailure::default(),
             mode: Mode::default(),
             consistency: Consistency::default(),
@@ -226,7 +199,7 @@ impl TopicPolicy {
     pub fn rules(&self) -> Rules {
         Rules {
             max_attempts: self.policies.max_attempts,
-            hold: self.policies.on_lapse == OnLapse::Hold,
+            hold: self.policies.on_failure == OnFailure::Hold,
             machine: self.policies.machine.is_some(),
         }
     }

@@ -29,7 +29,7 @@ pub fn looks_like_seconds(number: i64) -> bool {
     (100_000_000..100_000_000_000).contains(&number)
 }
 
-/// Parses ISO 8601, RFC 3339, RFC 2822 or Unix milliseconds, and returns Unix milliseconds.
+/// Parses ISO 8601, RFC 3339, RFC 2822, `2 Jan 2027 10:00`, `02.01.2027 10:00` or Unix milliseconds, and returns Unix milliseconds.
 /// `zone` applies to a time that has none.
 ///
 /// # Errors
@@ -49,6 +49,7 @@ pub fn parse(text: &str, zone: Option<&TimeZone>) -> Result<i64, TimestampError>
     parse_iso(text, zone)
         .or_else(|| parse_iso(&normalize(text), zone))
         .or_else(|| parse_rfc2822(text).map(Ok))
+        .or_else(|| parse_iso(&normalize(&with_iso_date(text)?), zone))
         .unwrap_or(Err(TimestampError::Unrecognized))
 }
 
@@ -99,6 +100,15 @@ fn in_zone(local: DateTime, zone: Option<&TimeZone>) -> Result<i64, TimestampErr
     time.map(|time| time.as_millisecond()).map_err(|_| TimestampError::Unrecognized)
 }
 
+/// Rewrites a leading `2 Jan 2027` or `02.01.2027`. With slashes, the month may come first, so that form stays an error.
+fn with_iso_date(text: &str) -> Option<String> {
+    ["%d %b %Y", "%d %B %Y", "%d.%m.%Y"].into_iter().find_map(|format| {
+        let (day, length) = BrokenDownTime::parse_prefix(format, text).ok()?;
+        let day = day.to_date().ok().filter(|day| day.year() >= 1000)?;
+        Some(format!("{day}{}", text.get(length..)?))
+    })
+}
+
 /// Rewrites near-ISO forms: `2026/12/24`, a space before the offset, `UTC` or `GMT`, and fractions finer than nanoseconds.
 fn normalize(text: &str) -> String {
     let Some((day, rest)) = text.split_at_checked(10) else { return String::new() };
@@ -146,6 +156,8 @@ mod tests {
             "2026/12/24 10:00:00 GMT",
             "Thu, 24 Dec 2026 10:00:00 GMT",
             "24 Dec 2026 11:00:00 +0100 (CET)",
+            "24 December 2026 10:00:00 UTC",
+            "24.12.2026 11:00:00 +01:00",
             " 1798106400000 ",
             "1798106400000.0",
         ] {
@@ -166,6 +178,8 @@ mod tests {
             ("2026-12-24 10:00:00 CST", TimestampError::Unrecognized),
             ("Thu, 24 Dec 2026 11:00:00 CET", TimestampError::Unrecognized),
             ("01/02/2026 10:00:00 UTC", TimestampError::Unrecognized),
+            ("02.01.27 10:00:00 UTC", TimestampError::Unrecognized),
+            ("2 Jan 2027 10:00:00", TimestampError::NoZone),
             ("2026-02-30T10:00:00Z", TimestampError::Unrecognized),
             ("20261224100000", TimestampError::Unrecognized),
             ("2026-12-24é10", TimestampError::Unrecognized),
@@ -181,6 +195,9 @@ mod tests {
         let zone = Some(&berlin);
         assert_eq!(parse("2026-12-24 11:00:00", zone), Ok(MS));
         assert_eq!(parse("2026-12-24 10:00:00Z", zone), Ok(MS));
+        for text in ["2 Jan 2027 10:00:00", "02.01.2027 10:00:00", "2.1.2027 10:00"] {
+            assert_eq!(parse(text, zone), parse("2027-01-02T09:00:00Z", None), "{text}");
+        }
         assert_eq!(parse("2026-10-25 02:30:00", zone), parse("2026-10-25T02:30:00+01:00", None), "the later of two");
         assert_eq!(parse_with_format("24/12/2026 11:00", "%d/%m/%Y %H:%M", zone), Ok(MS));
         assert_eq!(parse_with_format("24/12/2026 11:00", "%d/%m/%Y %H:%M", None), Err(TimestampError::NoZone));

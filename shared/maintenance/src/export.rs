@@ -19,8 +19,6 @@ pub struct Summary {
     pub end: End,
     /// Open, released or issued records, which format 1 omits.
     pub unfinished: u64,
-    /// Held keys of the exported topics, if the format omits them.
-    pub omitted_held: i64,
     /// Records of deleted or forgotten topics, which no request can reach.
     pub unreachable: u64,
 }
@@ -46,7 +44,7 @@ pub async fn export<W: Write + Send + 'static>(
     // The output may be a pipe that stalls for long, and the responses of Postgres then stay unread.
     let allow_stalls = home.client().batch_execute("SET tcp_user_timeout = 0 /* dedup: export */");
     allow_stalls.await.map_err(|error| ExportError::Home(error.into()))?;
-    let omitted_held = count_omitted_held(home, scope).await.map_err(ExportError::Home)?;
+    check_omissions(home, scope).await.map_err(ExportError::Home)?;
     let mut encoder = Encoder {
         out: BufWriter::with_capacity(1 << 20, out),
         home: home.name.clone(),
@@ -54,7 +52,7 @@ pub async fn export<W: Write + Send + 'static>(
         is_full: scope.is_full(),
         scopes,
         topics: HashMap::new(),
-        summary: Summary { omitted_held, ..Summary::default() },
+        summary: Summary::default(),
     };
     let (sender, pages) = sync_channel(PAGES_AHEAD);
     let thread = std::thread::spawn(move || pages.into_iter().try_for_each(|page| encoder.page(page)).map(|()| encoder));
@@ -72,11 +70,22 @@ pub async fn export<W: Write + Send + 'static>(
     encoder.finish(commit).map_err(ExportError::Output)
 }
 
-async fn count_omitted_held(home: &Session, scope: &ReadScope) -> Result<i64, Error> {
-    if scope.is_full() {
-        return Ok(0);
-    }
-    Ok(home.connection.client.query_one("SELECT dedup.export_held_v1($1) /* dedup: export */", &[&scope.topic]).await?.try_get(0)?)
+/// An export of one topic has only completed keys whose texts are stored.
+async fn check_omissions(home: &Session, scope: &ReadScope) -> Result<(), Error> {
+    let Some(topic) = scope.topic else { return Ok(()) };
+    let sql = "SELECT held, keeps_keys FROM dedup.export_omissions_v1($1, $2) /* dedup: export */";
+    let row = home.connection.client.query_one(sql, &[&topic, &scope.group]).await?;
+    let cause = match (row.try_get::<_, Option<i64>>(0)?, row.try_get(1)?) {
+        (_, false) => {
+            "the topic does not have keep_key = \"always\", so its keys cannot be told from others; export without --topic".to_owned()
+        }
+        (None, _) => "`dedup migrate` has not finished; run it again".to_owned(),
+        (Some(0), _) => return Ok(()),
+        (Some(held), _) => format!(
+            "the file would omit {held} held keys, so a home that imports it would run their work again; resolve them, or export without --topic"
+        ),
+    };
+    Err(Error::Refused(format!("{cause}. Nothing was exported")))
 }
 
 /// Turns pages into lines.

@@ -2,11 +2,12 @@
 
 use std::io;
 use std::net::TcpListener;
+use std::num::NonZeroU32;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use socket2::{SockFilter, SockRef};
+use socket2::SockRef;
 
 /// HAProxy marks a server as down after three failed checks, which are two seconds apart by default.
 const CHECKS_FAIL_WITHIN: Duration = Duration::from_secs(7);
@@ -46,9 +47,9 @@ impl Drain {
         while let Some(until) = self.next_check_due().map(|due| due.min(latest)).filter(|until| *until > Instant::now()) {
             tokio::time::sleep_until(until.into()).await;
         }
-        match ignore_new_connections(&listener) {
+        match refuse_new_connections(&listener) {
             Ok(()) => tokio::time::sleep(LAST_REQUESTS).await,
-            Err(error) => tracing::debug!(%error, "failed to stop new connections before closing the listener"),
+            Err(error) => tracing::warn!(%error, "failed to stop new connections before closing the listener"),
         }
     }
 
@@ -57,19 +58,43 @@ impl Drain {
     }
 }
 
-/// Drops the first packet of every new connection. Closing the listener would reset the connections that it has not yet
-/// accepted, whose clients may have sent a request. A client that never connected can safely try another server.
-fn ignore_new_connections(listener: &TcpListener) -> io::Result<()> {
-    const LOAD_BYTE: u16 = 0x30;
-    const JUMP_IF_ANY_BIT: u16 = 0x45;
-    const RETURN_LENGTH: u16 = 0x06;
-    const TCP_FLAGS_OFFSET: u32 = 13;
-    const SYN: u32 = 0x02;
-    // Accepted connections inherit the filter, so it must pass all other packets.
-    SockRef::from(listener).attach_filter(&[
-        SockFilter::new(LOAD_BYTE, 0, 0, TCP_FLAGS_OFFSET),
-        SockFilter::new(JUMP_IF_ANY_BIT, 0, 1, SYN),
-        SockFilter::new(RETURN_LENGTH, 0, 0, 0),
-        SockFilter::new(RETURN_LENGTH, 0, 0, u32::MAX),
-    ])
+/// Refuses new connections by binding the listener to an interface that does not exist, which needs no privilege. Closing it would
+/// reset the connections that it has not yet accepted, whose clients may have sent a request. A client that never connected can
+/// safely try another server.
+fn refuse_new_connections(listener: &TcpListener) -> io::Result<()> {
+    // On Linux, this option is the same for IPv4 and IPv6.
+    SockRef::from(listener).bind_device_by_index_v4(NonZeroU32::new(i32::MAX.unsigned_abs()))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{Read, Write};
+    use std::net::TcpStream;
+
+    use rustix::thread::{CapabilitySet, CapabilitySets, set_capabilities};
+
+    use super::*;
+
+    #[test]
+    fn without_privileges_waiting_connections_are_served_and_new_ones_refused() -> io::Result<()> {
+        // Capabilities belong to a thread, so other tests keep theirs.
+        let unprivileged = std::thread::spawn(|| {
+            let none = CapabilitySet::empty();
+            set_capabilities(None, CapabilitySets { effective: none, permitted: none, inheritable: none })?;
+            let listener = TcpListener::bind("127.0.0.1:0")?;
+            let mut waiting = TcpStream::connect(listener.local_addr()?)?;
+
+            refuse_new_connections(&listener)?;
+
+            let late = TcpStream::connect_timeout(&listener.local_addr()?, Duration::from_secs(5));
+            assert_eq!(late.err().map(|error| error.kind()), Some(io::ErrorKind::ConnectionRefused));
+            waiting.write_all(b"request")?;
+            drop(waiting);
+            let mut received = String::new();
+            listener.accept()?.0.read_to_string(&mut received)?;
+            assert_eq!(received, "request");
+            Ok(())
+        });
+        unprivileged.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    }
 }

@@ -26,7 +26,7 @@ impl WholeFile {
         Self::with_mode(path, None)
     }
 
-    /// The same, readable by its owner only: for files that hold secrets.
+    /// The same, readable by its owner only: for files that hold secrets or users' data.
     ///
     /// # Errors
     /// As [`Self::create`].

@@ -31,6 +31,7 @@ mod claims;
 mod machines;
 
 mod admin;
+mod spread;
 mod stats;
 
 mod monitor;
@@ -43,8 +44,8 @@ pub use admin::lookup::{Looked, LookedUp, TierReport};
 pub use admin::open_claims::COUNTED_MAX;
 pub use admin::resolve::{HeldResult, HeldStatus, RecordName, ResolveHeld};
 pub use admin::types::{
-    AdminAction, AuditDetails, AuditEntry, ClaimQuery, Ended, EndedAnywhere, Forgotten, ForgottenAll, JobSpec, JobStarted, JobView, OpenAt,
-    OpenClaim, OpenPage, OpenState, Resolution, Spread,
+    AdminAction, AuditDetails, AuditEntry, ClaimQuery, Ended, EndedAnywhere, ForgetOutcome, Forgotten, ForgottenAll, JobSpec, JobStarted,
+    JobView, OpenAt, OpenClaim, OpenPage, OpenState, Resolution, Spread,
 };
 pub use cache::hot::{
     Connection as RedisConnection, Connector as RedisConnector, HotFigures, HotHealth, HotKind, HotSettings, HotTier, doctor_key,
@@ -83,7 +84,8 @@ pub use tools::timeouts::longer_in_tests;
 pub use tools::watched;
 pub use topics::Topics;
 pub use topics::changes::{SettingChange, SettingChanges};
-pub use topics::types::{DeleteOutcome, ForgotAll, PutOutcome, PutTopic, TopicSpec, TopicTag, TopicsError};
+pub use topics::types::{DeleteOutcome, ForgetAll, ForgotAll, PutOutcome, PutTopic, TopicSpec, TopicTag, TopicsError};
+pub use topics::unfinished::Unfinished;
 
 /// What makes a home's roles and database: for psql, as an administrator, before [`migrate`].
 pub const BOOTSTRAP: &str = include_str!("../bootstrap.sql");

@@ -136,7 +136,7 @@ pub const SABOTAGES: &[Sabotage] = &[
         name: "held-is-taken-over",
         what: "a lapsed claim is taken over where it should be held",
         fault: "none",
-        edits: &[("judge_v2", "WHEN dedup.holds_on_lapse(rules) THEN 9", "WHEN false THEN 9")],
+        edits: &[("judge_v2", "WHEN dedup.has_hold_policy(rules) THEN 9", "WHEN false THEN 9")],
     },
     Sabotage {
         name: "held-expires",

@@ -7,6 +7,7 @@ use futures_util::{StreamExt, stream};
 use serde_json::Value;
 
 use super::connect::{PENDING, shown};
+use super::forget_all::describe;
 use dedup_stdio::output::{complain, note, say};
 
 /// What became of one, for people, and whether every home has it.
@@ -15,7 +16,6 @@ pub struct Applied {
     everywhere: bool,
     /// A line for each changed setting.
     changes: Vec<String>,
-    warnings: Vec<String>,
 }
 
 impl Applied {
@@ -23,16 +23,20 @@ impl Applied {
     pub fn new(name: &str, did: &str, version: u64, homes: &[(String, String)]) -> Self {
         let texts: Vec<String> = homes.iter().map(|(home, state)| format!("{home} {state}")).collect();
         let line = format!("{name}: {did}, version {version} ({})", texts.join(", "));
-        Self { line, everywhere: homes.iter().all(|(_, state)| state == "applied"), changes: Vec::new(), warnings: Vec::new() }
+        Self { line, everywhere: homes.iter().all(|(_, state)| state == "applied"), changes: Vec::new() }
     }
 
     /// As the service told it.
     pub fn put(name: &str, did: &str, put: &PutTopic) -> Self {
         let homes: Vec<_> = put.homes.iter().map(|(home, state)| (home.clone(), state.clone())).collect();
-        let change = |(setting, old, new)| format!("  {setting}: {} -> {}", shown(Some(old)), shown(Some(new)));
-        let changes = put.changes().filter(|_| did != "created").map(change).collect();
-        let warnings = put.warnings().map(|warning| format!("warning: {name}: {warning}")).collect();
-        Self { changes, warnings, ..Self::new(name, did, put.version, &homes) }
+        let changes = if did == "created" { Vec::new() } else { changes(put) };
+        Self { changes, ..Self::new(name, did, put.version, &homes) }
+    }
+
+    /// The result of a dry run, whose changes belong to the standard output.
+    pub fn preview(name: &str, did: &str, put: &PutTopic) -> Self {
+        let first = if did == "unchanged" { format!("{name}: unchanged") } else { format!("{name}: would be {did} (dry run)") };
+        Self { line: [vec![first], changes(put)].concat().join("\n"), everywhere: true, changes: Vec::new() }
     }
 
     /// A topic that already has the wanted settings.
@@ -41,6 +45,11 @@ impl Applied {
         let homes: Vec<_> = home_versions(view).map(|(home, version)| (home.clone(), state(version).to_owned())).collect();
         Self::new(topic, "unchanged", view.version.unwrap_or_default(), &homes)
     }
+}
+
+fn changes(put: &PutTopic) -> Vec<String> {
+    let freed = (put.unfinished.total() > 0).then(|| format!("  freed: {}", describe(put.unfinished)));
+    put.changes().map(|(setting, old, new)| format!("  {setting}: {} -> {}", shown(Some(old)), shown(Some(new)))).chain(freed).collect()
 }
 
 /// Returns the version of a topic that each home has.
@@ -60,7 +69,7 @@ pub async fn each<T>(all: &[(String, T)], apply: impl AsyncFn(&str, &T) -> anyho
             Ok(applied) => {
                 say(applied.line);
                 // Scripts read one line per topic from standard output.
-                applied.changes.iter().chain(&applied.warnings).for_each(|line| note(line));
+                applied.changes.iter().for_each(|line| note(line));
                 pending |= !applied.everywhere;
             }
             Err(error) => {
@@ -71,7 +80,9 @@ pub async fn each<T>(all: &[(String, T)], apply: impl AsyncFn(&str, &T) -> anyho
         }
     }
     if pending {
-        complain(&anyhow::anyhow!("some homes have not applied the changes yet; the service keeps retrying"));
+        complain(&anyhow::anyhow!(
+            "some homes or instances have not applied the changes yet; the service keeps retrying, and the same command confirms them"
+        ));
     }
     match (failed, pending) {
         (true, _) => ExitCode::FAILURE,

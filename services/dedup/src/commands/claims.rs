@@ -3,14 +3,21 @@
 use std::process::ExitCode;
 
 use dedup_client::{ClaimFilter, Client, OpenClaim};
+use dedup_core::Fence;
+use uuid::Uuid;
 
-use super::connect::ConnectArgs;
+use super::connect::{ConnectArgs, shown};
 use super::listing::{Page, list_pages};
+
+const HEADER: [&str; 12] = ["HOME", "TOPIC", "GROUP", "KEY", "STATE", "OWNER", "ATTEMPT", "AGE_S", "LEASE_S", "FENCE", "RECORD", "NOTE"];
+const STATES: [&str; 5] = ["in_progress", "lapsed", "in_doubt", "exhausted", "released"];
 
 /// What `dedup claims` can do.
 #[derive(Debug, clap::Subcommand)]
 pub enum ClaimsCommand {
     /// List unfinished claims across all homes
+    ///
+    /// `dedup keys resolve --file` reads these lines, and resolves only the attempts that they show.
     List {
         #[command(flatten)]
         connect: ConnectArgs,
@@ -28,9 +35,9 @@ pub struct WhichArgs {
     /// Only claims in this state: in_progress, lapsed, in_doubt, exhausted or released (default: all except released)
     #[arg(long)]
     state: Option<String>,
-    /// Maximum number of claims to list
-    #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..))]
-    limit: u32,
+    /// List at most this many claims (default: fail if there are more than 1,000)
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
+    limit: Option<u32>,
 }
 
 /// Runs it.
@@ -41,10 +48,9 @@ pub async fn run(command: ClaimsCommand) -> anyhow::Result<ExitCode> {
 }
 
 async fn list(client: &Client, which: WhichArgs) -> anyhow::Result<ExitCode> {
-    let header = ["HOME", "TOPIC", "GROUP", "KEY", "STATE", "OWNER", "ATTEMPT", "AGE_S", "LEASE_S", "FENCE", "NOTE"];
     let WhichArgs { topic, state, limit } = which;
     let mut filter = ClaimFilter { topic, state, limit: None, cursor: None };
-    list_pages(header, limit, async |limit, cursor| {
+    list_pages(HEADER, limit, async |limit, cursor| {
         (filter.limit, filter.cursor) = (Some(limit), cursor);
         let page = client.open_claims(&filter).await?;
         Ok(Page { rows: page.claims.into_iter().map(row).collect(), next_cursor: page.next_cursor, incomplete: page.incomplete })
@@ -52,7 +58,7 @@ async fn list(client: &Client, which: WhichArgs) -> anyhow::Result<ExitCode> {
     .await
 }
 
-fn row(claim: OpenClaim) -> [String; 11] {
+fn row(claim: OpenClaim) -> [String; 12] {
     let text = |text: Option<String>| text.map_or_else(|| "-".to_owned(), |text| one_line(&text));
     let seconds = |ms: i64| format!("{}.{}", ms / 1000, ms % 1000 / 100);
     [
@@ -66,6 +72,7 @@ fn row(claim: OpenClaim) -> [String; 11] {
         seconds(claim.age_ms),
         claim.lease_ms_left.map_or_else(|| "-".to_owned(), seconds),
         claim.fence,
+        shown(claim.extra.get("record")),
         text(claim.note),
     ]
 }
@@ -73,4 +80,29 @@ fn row(claim: OpenClaim) -> [String; 11] {
 /// Notes may have line breaks; a row may not.
 fn one_line(text: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
+/// A line of the list, read back.
+pub struct ListedClaim {
+    pub topic: String,
+    /// For the output only: the key, or the record if the key is not stored.
+    pub label: String,
+    pub fence: String,
+    pub record: String,
+}
+
+impl ListedClaim {
+    /// Keys, owners and notes may contain spaces, so the fence and the record are found by their form.
+    pub fn parse(line: &str) -> Option<Self> {
+        let words: Vec<&str> = line.split_whitespace().collect();
+        let mut pairs = words.get(9..)?.windows(2).filter(|pair| Fence::parse(pair[0]).is_ok() && Uuid::try_parse(pair[1]).is_ok());
+        let (Some(&[fence, record]), None) = (pairs.next(), pairs.next()) else { return None };
+        let key: Vec<&str> = words[3..].iter().copied().take_while(|word| !STATES.contains(word)).collect();
+        let label = if key.is_empty() || key == ["-"] { record.to_owned() } else { key.join(" ") };
+        Some(Self { topic: words[1].to_owned(), label, fence: fence.to_owned(), record: record.to_owned() })
+    }
+}
+
+pub fn is_list_header(line: &str) -> bool {
+    line.split_whitespace().eq(HEADER)
 }

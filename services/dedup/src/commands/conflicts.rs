@@ -52,9 +52,9 @@ pub struct WhichArgs {
     /// Include acknowledged conflicts
     #[arg(long)]
     all: bool,
-    /// Maximum number of conflicts to list
-    #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..))]
-    limit: u32,
+    /// List at most this many conflicts (default: fail if there are more than 1,000)
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
+    limit: Option<u32>,
 }
 
 /// Runs it.

@@ -30,6 +30,10 @@ pub struct ConnectArgs {
 }
 
 impl ConnectArgs {
+    pub fn url(&self) -> &str {
+        &self.url
+    }
+
     /// A client of that instance.
     pub fn client(&self) -> anyhow::Result<Client> {
         // People at a terminal would rather hear soon that nobody is there.
@@ -55,11 +59,17 @@ pub fn explained(error: Error) -> anyhow::Error {
         return error.into();
     };
     let words = problem.detail.as_ref().or(problem.title.as_ref());
+    let words = words.map(|words| with_flags(words));
     let text = words.map_or_else(|| error.to_string(), |words| format!("{error}: {words}"));
     match problem.applied.as_ref().map(ToString::to_string).as_deref() {
         Some("unknown") => anyhow!("{text} (the request may have been applied)"),
         Some(_) | None => anyhow!(text),
     }
+}
+
+/// Names the options of the command line instead of the fields of a request.
+fn with_flags(detail: &str) -> String {
+    detail.replace("set force", "pass --force").replace("set free_unfinished to", "pass --free-unfinished")
 }
 
 /// A JSON value as a table shows it: text without quotes, nothing as `-`.

@@ -30,13 +30,13 @@ pub struct ExportArgs {
     /// Home to export (default: the region's only home)
     #[arg(long, value_name = "NAME")]
     home: Option<String>,
-    /// Export only this topic. Includes only records whose key text is stored, because other records do not identify their topic
+    /// Export only the completed keys of this topic. It needs keep_key = "always", and must have no held keys
     #[arg(long)]
     topic: Option<String>,
     /// Export only this consumer group of the topic
     #[arg(long, requires = "topic")]
     group: Option<String>,
-    /// Output file (default: standard output). It is written as FILE.part and renamed when complete. Symbolic links are followed; devices
+    /// Output file, which only its owner can read (default: standard output). It is written as FILE.part and renamed when complete. Symbolic links are followed; devices
     /// and pipes are written directly
     #[arg(long, value_name = "FILE")]
     output: Option<PathBuf>,
@@ -64,12 +64,12 @@ pub async fn run(args: ExportArgs) -> anyhow::Result<ExitCode> {
     let cannot_write = || format!("cannot write to {output}");
     let (began, mut progress) = (Instant::now(), Progress::new("records"));
     let count = |records| progress.add(records);
-    let exported = match args.output.as_deref().map(WholeFile::create).transpose().with_context(cannot_write)? {
+    let exported = match args.output.as_deref().map(WholeFile::create_private).transpose().with_context(cannot_write)? {
         Some(file) => export(&mut home, scopes, &scope, file, WholeFile::commit, count).await,
         None => export(&mut home, scopes, &scope, io::stdout(), |_| Ok(()), count).await,
     };
     progress.end();
-    let Summary { end, unfinished, omitted_held, unreachable } = exported.map_err(|error| match error {
+    let Summary { end, unfinished, unreachable } = exported.map_err(|error| match error {
         ExportError::Home(error) => error.into(),
         ExportError::Output(error) => anyhow::Error::from(error).context(cannot_write()),
     })?;
@@ -88,11 +88,5 @@ pub async fn run(args: ExportArgs) -> anyhow::Result<ExitCode> {
         unfinished,
         unreachable
     ));
-    if omitted_held > 0 {
-        note(&format!(
-            "warning: {omitted_held} held keys are not in this file, so a home that imports it would run their work again; \
-             resolve them and export again, or export without --topic"
-        ));
-    }
     Ok(ExitCode::SUCCESS)
 }

@@ -11,6 +11,9 @@ pub struct KeyArgs {
     pub topic: String,
     #[command(flatten)]
     scope: ScopeArgs,
+    /// Act only if the key still has this fence, as `dedup claims list` shows it
+    #[arg(long)]
+    fence: Option<String>,
     /// Key, as `<region>:<id>`. The prefix is optional if the topic has a default region; pinned topics use none
     key: String,
 }
@@ -52,7 +55,7 @@ impl KeyArgs {
 
     /// Returns the record for a request to the service.
     pub fn record(self, reason: Option<String>) -> RecordRef {
-        RecordRef { key: self.stored_key(), group: self.scope.group, reason }
+        RecordRef { key: self.stored_key(), group: self.scope.group, reason, fence: self.fence, ..RecordRef::default() }
     }
 }
 

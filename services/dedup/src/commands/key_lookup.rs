@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use anyhow::ensure;
 use dedup_client::{Client, FindKey, Lookup, RecordRef};
-use dedup_stdio::output::{note, say};
+use dedup_stdio::output::say;
 use serde_json::Value;
 
 use super::connect::{explained, shown};
@@ -28,7 +28,7 @@ pub struct LookupArgs {
 /// Prints the key's record in the given topic, or else each record that a search finds.
 pub async fn lookup(client: &Client, args: LookupArgs) -> anyhow::Result<ExitCode> {
     let search = FindKey { key: args.scope.stored_key(&args.key), topic: args.topic, group: args.scope.group };
-    let record = |group| RecordRef { key: search.key.clone(), group, reason: None };
+    let record = |group| RecordRef { key: search.key.clone(), group, ..RecordRef::default() };
     if let Some(topic) = &search.topic {
         if !show(client, topic, &record(search.group.clone())).await? {
             // This is only a hint, so a failed search is ignored.
@@ -39,15 +39,13 @@ pub async fn lookup(client: &Client, args: LookupArgs) -> anyhow::Result<ExitCod
         return Ok(ExitCode::SUCCESS);
     }
     let found = client.find_key(&search).await.map_err(explained)?;
-    if found.matches.is_empty() {
+    if found.matches.is_empty() && found.incomplete.is_empty() {
         say(format!("{}: no record found (pairs of topic and group searched: {})", search.key, found.searched));
     }
     for found in found.matches {
         show(client, &found.topic, &record(Some(found.group))).await?;
     }
-    if found.truncated {
-        note("warning: the search reached its limit; pass --topic or --group to search the rest");
-    }
+    ensure!(!found.truncated, "the search reached its limit; pass --topic or --group to search the rest");
     ensure!(found.incomplete.is_empty(), "the search is incomplete: no response from {}", found.incomplete.join(", "));
     Ok(ExitCode::SUCCESS)
 }
@@ -101,7 +99,7 @@ fn explain(topic: &str, found: &Lookup) {
         "released" => "the owner or an operator released the claim; the next request returns first",
         "expired" => "the window has ended; the next request returns first",
         "in_progress" if has_ended => "the claim has lapsed, because its lease expired; the next claim takes the key over",
-        "in_progress" => "the key is claimed; if the lease expires, the topic's on_lapse setting decides whether it can be taken over",
+        "in_progress" => "the key is claimed; if the lease expires, the topic's on_failure setting decides whether it can be taken over",
         "in_doubt" => "the outcome is unknown and the topic requires an operator's decision; run `dedup keys resolve`",
         "exhausted" => "max_attempts was reached; requests return exhausted until an operator runs `dedup keys resolve`",
         "issued" => "an issued idempotency key that has not been used yet",

@@ -17,15 +17,15 @@ pub struct Page<const N: usize> {
     pub incomplete: Vec<String>,
 }
 
-/// Prints `limit` entries at most; `ask` answers so many of them from a cursor on. Exit code 1 if a home could not be asked: whoever counts the lines must notice
-/// that some are missing.
+/// Prints `limit` entries at most; `ask` answers so many of them from a cursor on. Fails if entries are missing that the caller did not
+/// leave out with `limit`.
 pub async fn list_pages<const N: usize>(
     header: [&str; N],
-    limit: u32,
+    limit: Option<u32>,
     mut ask: impl AsyncFnMut(u32, Option<String>) -> Result<Page<N>, Error>,
 ) -> anyhow::Result<ExitCode> {
     let mut rows = vec![header.map(str::to_owned)];
-    let (mut left, mut cursor) = (limit, None);
+    let (mut left, mut cursor) = (limit.unwrap_or(PAGE), None);
     let incomplete = loop {
         let page = ask(left.min(PAGE), cursor).await.map_err(explained)?;
         left -= left.min(u32::try_from(page.rows.len()).unwrap_or(left));
@@ -40,7 +40,7 @@ pub async fn list_pages<const N: usize>(
     }
     table(&rows);
     if incomplete.is_empty() {
-        return Ok(ExitCode::SUCCESS);
+        return Ok(if cursor.is_some() && limit.is_none() { ExitCode::FAILURE } else { ExitCode::SUCCESS });
     }
     complain(&anyhow::anyhow!("the list is incomplete: no response from {}", incomplete.join(", ")));
     Ok(ExitCode::FAILURE)

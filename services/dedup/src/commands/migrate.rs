@@ -15,7 +15,7 @@ use secrecy::SecretString;
 
 use super::config::{self, ConfigArgs};
 use super::{fresh, ownership};
-use dedup_stdio::output::{note, say};
+use dedup_stdio::output::say;
 
 const OWNER_PASSWORD_ENV: &str = "DEDUP_OWNER_PASSWORD";
 
@@ -77,10 +77,8 @@ pub async fn run(args: MigrateArgs) -> anyhow::Result<ExitCode> {
         let mut survey = read_survey(&args, &config, homes[0]).await?;
         survey.map.merge(&before.map);
         survey.publish().await;
-        homes
-            .iter()
-            .filter_map(|home| Some(survey.suspension(&home.name)?.message(&home.name)))
-            .for_each(|why| note(&format!("in this database, {why}")));
+        let suspended: Vec<String> = homes.iter().filter_map(|home| Some(survey.suspension(&home.name)?.message(&home.name))).collect();
+        ensure!(suspended.is_empty(), "the migration is complete, but in this database, {}", suspended.join("; "));
     }
     Ok(ExitCode::SUCCESS)
 }

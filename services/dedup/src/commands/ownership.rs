@@ -3,7 +3,6 @@
 use anyhow::{anyhow, bail, ensure};
 use dedup_runtime::Config;
 use dedup_runtime::config::HomeConfig;
-use dedup_stdio::output::note;
 use dedup_store::{HomeLogin, Plan, Survey, check_same_copy};
 
 use super::config;
@@ -30,7 +29,7 @@ pub async fn check_targets(config: &Config, logins: &[HomeLogin], is_target: imp
 }
 
 /// Fails unless `home` may start to serve a prefix of which it has no keys.
-pub fn check_new_prefix(config: &Config, survey: &mut Survey, home: &HomeConfig, plan: &Plan, prefix: &String) -> anyhow::Result<()> {
+pub fn check_new_prefix(config: &Config, survey: &Survey, home: &HomeConfig, plan: &Plan, prefix: &String) -> anyhow::Result<()> {
     let (table, name) = (config.home_table(), &home.name);
     table.follow_moves(&survey.map);
     let Some(owners) = survey.map.homes_of(prefix) else { return check_unreachable(config, survey, home, plan, prefix) };
@@ -39,16 +38,7 @@ pub fn check_new_prefix(config: &Config, survey: &mut Survey, home: &HomeConfig,
         ensure!(plan.new_home || !has_moved, "home {name} has missed the move of prefix {prefix}; run `dedup recover --home {name}`");
         return Ok(());
     }
-    // Scripts that predate `dedup reshard` remove the prefix from its home by SQL, and copy its keys by export.
-    let has_given_up = |owner: &String| {
-        survey.state(owner).is_some_and(|state| !state.ownership.prefixes.contains(prefix)) && survey.suspension(owner).is_none()
-    };
     match owners {
-        [owner] if !has_moved && !config.shards.contains_key(prefix) && has_given_up(owner) => {
-            let version = survey.map.version_of(prefix) + 1;
-            survey.map.add_origin(prefix, std::slice::from_ref(name), version, 0);
-            Ok(())
-        }
         [owner] => bail!(
             "home {owner} holds the keys of prefix {prefix}; keep the prefix in its `prefixes` until `dedup reshard` has moved it. \
              Nothing was changed"
@@ -60,10 +50,12 @@ pub fn check_new_prefix(config: &Config, survey: &mut Survey, home: &HomeConfig,
 /// No reachable home knows the prefix. An unreachable one may hold it if no instance has spread its map yet.
 fn check_unreachable(config: &Config, survey: &Survey, new: &HomeConfig, plan: &Plan, prefix: &str) -> anyhow::Result<()> {
     let is_sharded = config.shards.contains_key(prefix);
-    for home in config.homes.iter().filter(|home| home.name != new.name && (is_sharded || !plan.new_home)) {
-        let (name, Some(why)) = (&home.name, survey.unreachable.get(&home.name)) else { continue };
-        ensure!(!is_sharded || home.region != new.region, "cannot check that home {name} has no keys of prefix {prefix}: {why}");
-        note(&format!("cannot reach home {name}; if it already has prefix {prefix}, instances will suspend home {}", new.name));
+    // While a deployment is being set up, the homes of other regions may not exist yet.
+    let may_own = |home: &&HomeConfig| home.name != new.name && (!plan.new_home || is_sharded && home.region == new.region);
+    if let Some((name, why)) = config.homes.iter().filter(may_own).find_map(|home| survey.unreachable.get_key_value(&home.name)) {
+        bail!(
+            "cannot check that home {name} has no keys of prefix {prefix}: {why}; run the command again when it responds. Nothing was changed"
+        );
     }
     Ok(())
 }

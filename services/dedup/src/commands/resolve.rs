@@ -1,23 +1,18 @@
 //! `dedup keys resolve`, for one key or a list of keys.
 
-use std::collections::HashSet;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
 
-use anyhow::{Context, anyhow, bail, ensure};
+use anyhow::{anyhow, bail, ensure};
 use dedup_client::{Client, FindKey, Resolve, ResolveBatch, ResolveItem, ResolveResult};
 use dedup_stdio::output::{note, say};
 
 use super::connect::explained;
 use super::key_args::ScopeArgs;
-use super::keys::say_where;
-use crate::reader::{Content, ExtraColumns, FormatArgs, RECORD_BYTES_MAX, Reader, decode};
+use super::key_file::{self, KeyFile, printable};
+use super::keys::report_homes;
+use crate::reader::FormatArgs;
 
-/// The whole input is read first, so that a bad line changes nothing.
-const KEYS_MAX: usize = 1_000_000;
-/// Longer than any stored key, and short enough for a batch to fit in a request.
-const KEY_BYTES_MAX: usize = 1024;
-const INPUT_BYTES_MAX: u64 = 256 << 20;
 /// Small enough to end well within the service's deadline.
 const BATCH_KEYS: usize = 250;
 /// How many of the keys that are not held are searched for in other groups.
@@ -36,12 +31,19 @@ pub struct ResolveArgs {
     /// Reason to record in the audit log
     #[arg(long)]
     reason: String,
-    /// Read the keys from this file, or from standard input with `-`, and resolve those that are in doubt or exhausted
+    /// Read the keys from this file, or from standard input with `-`, and resolve those that are in doubt or exhausted. Lines of
+    /// `dedup claims list` also carry their fences
     #[arg(long, value_name = "FILE", conflicts_with = "one_key")]
     file: Option<PathBuf>,
     /// Show which keys are in doubt or exhausted, and change nothing
     #[arg(long)]
     dry_run: bool,
+    /// Resolve the key only if it still has this fence, as `dedup claims list` shows it
+    #[arg(long, conflicts_with = "file")]
+    fence: Option<String>,
+    /// Resolve the key even if its lease is still active. Stop its owner first
+    #[arg(long, conflicts_with_all = ["file", "dry_run"])]
+    force: bool,
     /// Key, as `<region>:<id>`. The prefix is optional if the topic has a default region; pinned topics use none
     #[arg(value_name = "KEY", required_unless_present = "file")]
     one_key: Option<String>,
@@ -50,7 +52,7 @@ pub struct ResolveArgs {
 }
 
 /// What became of a key's work.
-#[derive(Debug, Clone, Copy, clap::ValueEnum)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum ResolveAs {
     /// The work completed successfully
     Succeeded,
@@ -71,54 +73,46 @@ impl ResolveAs {
     }
 }
 
+/// A key to resolve, with its name in the output.
+type Target = (String, ResolveItem);
+
 pub async fn resolve(client: &Client, args: &ResolveArgs) -> anyhow::Result<ExitCode> {
-    match (&args.one_key, &args.file) {
-        (Some(key), _) if !args.dry_run => resolve_one(client, args, args.scope.stored_key(key)).await,
-        (Some(key), _) => resolve_many(client, args, &[args.scope.stored_key(key)]).await,
-        (None, file) => resolve_many(client, args, &read_keys(file.as_deref(), args)?).await,
-    }
+    let by_key = |key: String| (key.clone(), ResolveItem { key: Some(key), fence: args.fence.clone(), ..ResolveItem::default() });
+    let targets = match &args.one_key {
+        Some(key) if !args.dry_run => return resolve_one(client, args, args.scope.stored_key(key)).await,
+        Some(key) => vec![by_key(args.scope.stored_key(key))],
+        None => match key_file::read(args.file.as_deref(), &args.format, &args.scope)? {
+            KeyFile::Keys(keys) => keys.into_iter().map(by_key).collect(),
+            KeyFile::Claims(claims) => {
+                ensure!(
+                    args.scope.group.is_none(),
+                    "the list names each claim's group; omit --group, and remove the lines that you do not mean"
+                );
+                if let Some(other) = claims.iter().find(|claim| claim.topic != args.topic) {
+                    bail!("the list has a claim of topic {}; list only those of {} with --topic", printable(&other.topic), args.topic);
+                }
+                let item = |record, fence| ResolveItem { record: Some(record), fence: Some(fence), ..ResolveItem::default() };
+                claims.into_iter().map(|claim| (claim.label, item(claim.record, claim.fence))).collect()
+            }
+        },
+    };
+    resolve_many(client, args, &targets).await
 }
 
 async fn resolve_one(client: &Client, args: &ResolveArgs, key: String) -> anyhow::Result<ExitCode> {
     let (word, meaning) = args.outcome.describe();
-    let (group, reason) = (args.scope.group.clone(), args.reason.clone());
-    let request = Resolve { key: key.clone(), group, outcome: word.to_owned(), result: None, reason };
+    let (group, reason, fence) = (args.scope.group.clone(), args.reason.clone(), args.fence.clone());
+    let request = Resolve { key: key.clone(), group, outcome: word.to_owned(), result: None, reason, fence, force: args.force };
     let resolved = client.resolve(&args.topic, &request).await.map_err(|error| {
         let is_held_elsewhere = error.problem().is_some_and(|problem| problem.extra.contains_key("held_in_groups"));
         if is_held_elsewhere { anyhow!("{}; pass that group with --group", explained(error)) } else { explained(error) }
     })?;
     let owner = resolved.owner.map_or_else(String::new, |owner| format!(" by {owner}"));
-    say(format!("{key}: resolved attempt {}{owner}; {meaning}", resolved.attempt));
-    say_where(resolved.decided_in.as_deref(), &resolved.incomplete);
-    Ok(ExitCode::SUCCESS)
-}
-
-/// Returns the distinct keys in their order.
-fn read_keys(path: Option<&Path>, args: &ResolveArgs) -> anyhow::Result<Vec<String>> {
-    let (name, file) = crate::input::open(path)?;
-    let read = || {
-        let source = decode(file, args.format.encoding)?.stream;
-        let mut reader = Reader::new(source, &args.format, &ExtraColumns::default(), RECORD_BYTES_MAX);
-        let (mut keys, mut seen) = (Vec::new(), HashSet::new());
-        while let Some(content) = reader.advance()? {
-            let line = reader.line;
-            ensure!(reader.position() <= INPUT_BYTES_MAX, "it has over {KEYS_MAX} keys or 256 MiB; split it");
-            let key = match content {
-                Content::Entry => std::str::from_utf8(&reader.entry.key).with_context(|| format!("line {line}: pass --encoding"))?,
-                Content::Header | Content::Blank => continue,
-                Content::Bad(bad) => bail!("line {line}: {bad}"),
-            };
-            ensure!(key.len() <= KEY_BYTES_MAX, "line {line}: the key has {} bytes, which no stored key has", key.len());
-            if !key.trim().is_empty() && seen.insert(key.to_owned()) {
-                ensure!(keys.len() < KEYS_MAX, "it has over {KEYS_MAX} keys or 256 MiB; split it");
-                keys.push(args.scope.stored_key(key));
-            }
-        }
-        reader.warnings(false).iter().for_each(|warning| note(warning));
-        ensure!(!keys.is_empty(), "it has no keys");
-        Ok(keys)
-    };
-    read().context(name)
+    say(match resolved.replayed {
+        true => format!("{key}: attempt {}{owner} has already been resolved as {word}", resolved.attempt),
+        false => format!("{key}: resolved attempt {}{owner}; {meaning}", resolved.attempt),
+    });
+    report_homes(resolved.decided_in.as_deref(), &resolved.incomplete)
 }
 
 /// What happened to the keys so far.
@@ -129,42 +123,47 @@ struct Tally<'k> {
     /// Those among `not_held` that have no record.
     absent: usize,
     failed: usize,
-    /// The first few of `not_held`.
+    /// The first few keys of `not_held`.
     examples: Vec<&'k str>,
 }
 
 impl<'k> Tally<'k> {
     /// Counts a result, and returns its description.
-    fn add(&mut self, key: &'k str, result: &ResolveResult) -> String {
+    fn add(&mut self, item: &'k ResolveItem, result: &ResolveResult, outcome: ResolveAs) -> String {
         let state = result.state.as_deref().unwrap_or_default();
-        match result.status.as_deref() {
-            None => {
-                self.failed += 1;
-                format!("failed: {}", result.problem.as_ref().and_then(|problem| problem.detail.as_deref()).unwrap_or("no result"))
+        let cause = match (result.status.as_deref(), state) {
+            (None, _) => result.problem.as_ref().and_then(|problem| problem.detail.clone()).unwrap_or_else(|| "no result".to_owned()),
+            _ if !result.incomplete.is_empty() => {
+                format!("it may still be held in {}, which did not respond", result.incomplete.join(", "))
             }
-            Some(_) if !result.incomplete.is_empty() => {
-                self.failed += 1;
-                format!("failed: it may still be held in {}, which did not respond", result.incomplete.join(", "))
-            }
-            Some(status @ ("resolved" | "would_resolve")) => {
+            (Some(status @ ("resolved" | "would_resolve" | "already_resolved")), _) => {
                 self.resolved += 1;
-                format!("{} ({state})", if status == "resolved" { "resolved" } else { "would be resolved" })
+                return match status {
+                    "resolved" => format!("resolved ({state})"),
+                    "would_resolve" => format!("would be resolved ({state})"),
+                    _ => "already resolved".to_owned(),
+                };
             }
-            Some(_) => {
+            (Some("changed"), _) => "a later attempt is held, so check the key again".to_owned(),
+            (_, "in_progress") => "its lease is active".to_owned(),
+            (_, "lapsed" | "released") if outcome != ResolveAs::Retry => {
+                format!("it is {state} and will run again, unless you resolve it by itself")
+            }
+            _ => {
                 self.not_held += 1;
                 self.absent += usize::from(state == "absent");
-                if self.examples.len() < SEARCHED_MAX {
-                    self.examples.push(key);
-                }
-                format!("not held ({state})")
+                self.examples.extend(item.key.as_deref().filter(|_| self.not_held <= SEARCHED_MAX));
+                return format!("not held ({state})");
             }
-        }
+        };
+        self.failed += 1;
+        format!("failed: {cause}")
     }
 }
 
 /// Prints a line for each key, and a summary.
-async fn resolve_many(client: &Client, args: &ResolveArgs, keys: &[String]) -> anyhow::Result<ExitCode> {
-    let (mut tally, mut rest, mut batch_keys) = (Tally::default(), keys, BATCH_KEYS);
+async fn resolve_many(client: &Client, args: &ResolveArgs, targets: &[Target]) -> anyhow::Result<ExitCode> {
+    let (mut tally, mut rest, mut batch_keys) = (Tally::default(), targets, BATCH_KEYS);
     while !rest.is_empty() {
         let (batch, later) = rest.split_at(batch_keys.min(rest.len()));
         let results = match client.resolve_batch(&args.topic, &request(args, batch)).await {
@@ -174,43 +173,49 @@ async fn resolve_many(client: &Client, args: &ResolveArgs, keys: &[String]) -> a
                 continue;
             }
             Err(error) => {
-                return Err(explained(error).context(format!("stopped after {} of {} keys", keys.len() - rest.len(), keys.len())));
+                return Err(explained(error).context(format!("stopped after {} of {} keys", targets.len() - rest.len(), targets.len())));
             }
         };
-        for (key, result) in batch.iter().zip(&results) {
-            say(format!("{}: {}", printable(key), tally.add(key, result)));
+        for ((label, item), result) in batch.iter().zip(&results) {
+            say(format!("{}: {}", printable(label), tally.add(item, result, args.outcome)));
         }
         rest = later;
     }
     let done = if args.dry_run { "would be resolved (dry run)" } else { "resolved" };
     note(&format!("{} {done}, {} not held, {} failed", tally.resolved, tally.not_held, tally.failed));
+    let mut is_held_elsewhere = false;
     for key in &tally.examples {
-        name_holding_groups(client, args, key).await;
+        is_held_elsewhere |= name_holding_groups(client, args, key).await;
     }
     ensure!(tally.failed == 0, "some keys failed; fix the cause, and run the command again with those keys");
-    ensure!(tally.absent < keys.len(), "none of the keys has a record; check --topic and --group, and pass --key-column for a table");
+    ensure!(
+        targets.is_empty() || tally.absent < targets.len(),
+        "none of the keys has a record; check --topic and --group, and pass --key-column for a table"
+    );
+    ensure!(
+        !is_held_elsewhere || args.scope.group.is_some(),
+        "some keys are held in another group; pass the group that you mean with --group"
+    );
     Ok(ExitCode::SUCCESS)
 }
 
-fn request(args: &ResolveArgs, keys: &[String]) -> ResolveBatch {
+fn request(args: &ResolveArgs, targets: &[Target]) -> ResolveBatch {
     ResolveBatch {
         outcome: args.outcome.describe().0.to_owned(),
         reason: args.reason.clone(),
         group: args.scope.group.clone(),
         dry_run: args.dry_run,
-        items: keys.iter().map(|key| ResolveItem { key: Some(key.clone()), ..ResolveItem::default() }).collect(),
+        items: targets.iter().map(|(_, item)| item.clone()).collect(),
     }
 }
 
-/// Reveals a missing or wrong `--group`. This is only a hint, so a failed search is ignored.
-async fn name_holding_groups(client: &Client, args: &ResolveArgs, key: &str) {
+/// Reveals a missing or wrong `--group`, and returns whether another group holds the key.
+async fn name_holding_groups(client: &Client, args: &ResolveArgs, key: &str) -> bool {
     let found = client.find_key(&FindKey { key: key.to_owned(), topic: Some(args.topic.clone()), group: None }).await;
-    for held in found.into_iter().flat_map(|found| found.matches).filter(|found| matches!(found.state.as_str(), "in_doubt" | "exhausted")) {
-        note(&format!("{} is held in group {}; pass that group with --group", printable(key), held.group));
+    let matches = found.into_iter().flat_map(|found| found.matches);
+    let held: Vec<_> = matches.filter(|found| matches!(found.state.as_str(), "in_doubt" | "exhausted")).collect();
+    for found in &held {
+        note(&format!("{} is held in group {}; pass that group with --group", printable(key), found.group));
     }
-}
-
-/// The service rejects a key with control characters, and they must not reach the terminal.
-fn printable(key: &str) -> String {
-    key.replace(char::is_control, "\u{fffd}")
+    !held.is_empty()
 }

@@ -6,6 +6,8 @@ use serde_json::{Map, Value, json};
 
 use crate::filter::parse_window;
 
+const ON_LAPSE_ADVICE: &str = "this option no longer exists; --on-failure hold holds both failed and interrupted work";
+
 /// The fields of a topic, by their names in the API. Null resets a field.
 pub type Settings = Map<String, Value>;
 
@@ -13,12 +15,10 @@ pub type Settings = Map<String, Value>;
 #[derive(Debug, clap::Args)]
 #[command(next_help_heading = "Policies")]
 pub struct PolicyArgs {
-    /// After a failure that may have had an effect, retry the key or hold it for an operator; use hold for payments (default: retry)
+    /// After a failure or an expired lease, retry the key or hold it for an operator; use hold for payments (default: retry)
     #[arg(long, value_name = "POLICY", value_parser = ["retry", "hold"])]
     on_failure: Option<String>,
-    /// After a lease expires, let the next claim take over or hold the key for an operator (default: hold with --on-failure hold,
-    /// otherwise takeover)
-    #[arg(long, value_name = "POLICY", value_parser = ["takeover", "hold"])]
+    #[arg(long, hide = true, value_parser = |_: &str| Err::<String, _>(ON_LAPSE_ADVICE))]
     on_lapse: Option<String>,
     /// Attempts per key, or 0 for no limit (default: 0)
     #[arg(long, value_name = "NUMBER")]
@@ -54,7 +54,6 @@ impl PolicyArgs {
     pub fn settings(self, others: &[(&str, Value)]) -> Settings {
         let flags = [
             ("on_failure", json!(self.on_failure)),
-            ("on_lapse", json!(self.on_lapse)),
             ("max_attempts", json!(self.max_attempts)),
             ("lease_ms", json!(self.lease)),
             ("lease_max_ms", json!(self.lease_max)),
@@ -72,7 +71,7 @@ impl PolicyArgs {
 /// Returns the settings of a stored topic, without the fields that only a response has.
 pub fn settings_of(policy: &TopicPolicy) -> Settings {
     let Value::Object(mut settings) = json!(policy) else { return Settings::new() };
-    settings.retain(|name, _| !["homes", "legacy_keys"].contains(&name.as_str()));
+    settings.retain(|name, _| !["homes", "legacy_keys", "on_lapse"].contains(&name.as_str()));
     settings
 }
 

@@ -1,7 +1,7 @@
 //! `dedup topics update`: changes only the settings that are given.
 
 use anyhow::{bail, ensure};
-use dedup_client::Client;
+use dedup_client::{Client, PutOptions};
 
 use super::applied::Applied;
 use super::connect::{explained, shown};
@@ -12,18 +12,14 @@ const ATTEMPTS: usize = 20;
 
 /// Writes the topic back only if it is still as it was read. After a concurrent change it starts again, unless that
 /// changed one of the same settings.
-pub async fn update(client: &Client, topic: &str, given: &Settings) -> anyhow::Result<Applied> {
+pub async fn update(client: &Client, topic: &str, given: &Settings, free_unfinished: u32) -> anyhow::Result<Applied> {
     ensure!(!given.is_empty(), "pass at least one setting to change, for example --window 30d");
-    let mut given = given.clone();
-    if value_of(&given, "on_failure") == "hold" {
-        given.entry("on_lapse").or_insert("hold".into());
-    }
     let mut original = None;
     for _ in 0..ATTEMPTS {
         let (view, etag) = client.get_topic_with_etag(topic).await.map_err(explained)?;
         let mut settings = settings_of(&view.policy);
         let original = original.get_or_insert_with(|| settings.clone());
-        for (name, wanted) in &given {
+        for (name, wanted) in given {
             let current = value_of(&settings, name);
             ensure!(
                 current == value_of(original, name) || current == wanted,
@@ -33,7 +29,10 @@ pub async fn update(client: &Client, topic: &str, given: &Settings) -> anyhow::R
         }
         settings.extend(given.clone());
         // This is sent even if it seems to change nothing, because the copy that was read may be stale.
-        match client.put_topic_if_match(topic, &policy_of(settings)?, &etag).await {
+        match client
+            .put_topic_with(topic, &policy_of(settings)?, &PutOptions { if_match: Some(etag), free_unfinished, dry_run: false })
+            .await
+        {
             Ok(put) => return Ok(Applied::put(topic, if put.changes().next().is_some() { "updated" } else { "unchanged" }, &put)),
             Err(error) if error.code() == Some("version-differs") => {}
             Err(error) => return Err(explained(error)),

@@ -4,12 +4,13 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context, ensure};
-use dedup_client::{Client, TopicPolicy, TopicView, Window};
-use dedup_core::{Consistency, Keys, Mode, OnFailure, OnLapse, TOKEN_LIFETIME_MS};
+use dedup_client::{Client, PutOptions, TopicPolicy, TopicView, Window};
+use dedup_core::{Consistency, Keys, Mode, OnFailure, TOKEN_LIFETIME_MS};
 use serde_json::json;
 
 use super::applied::{self, Applied, home_versions};
 use super::connect::{ConnectArgs, explained, shown};
+use super::forget_all::check_freed;
 use super::topic_settings::{PolicyArgs, Settings, policy_of, settings_of, value_of};
 use super::topic_update::update;
 use super::topics_file;
@@ -42,7 +43,8 @@ pub enum TopicsCommand {
     },
     /// Change some settings of a topic, and keep the others (audited)
     ///
-    /// It never overwrites a concurrent change. Exits with code 5 if a home is unreachable. That home applies the change automatically later.
+    /// It never overwrites a concurrent change. Exits with code 5 if a home or instance has not confirmed. It applies the change
+    /// automatically later.
     #[command(after_help = "Example:\n  dedup topics update payments --window 30d")]
     Update {
         #[command(flatten)]
@@ -52,21 +54,30 @@ pub enum TopicsCommand {
         /// How long new keys are retained: 7d, 24h, 15m, 90s or forever
         #[arg(long, value_parser = parse_window)]
         window: Option<Window>,
+        /// Let the change free up to this many keys that are in doubt or exhausted, whose work may then run twice
+        #[arg(long, value_name = "NUMBER", default_value_t = 0)]
+        free_unfinished: u32,
         #[command(flatten)]
         policies: PolicyArgs,
     },
     /// Create or update topics from a TOML file
     ///
     /// Settings that the file omits are reset, and topics that it omits are left unchanged. Exits with code 1 if a topic failed, or 5 if
-    /// a home is unreachable. That home applies the changes automatically later.
+    /// a home or instance has not confirmed. It applies the changes automatically later.
     Apply {
         #[command(flatten)]
         connect: ConnectArgs,
         /// TOML file with one `[topics.NAME]` table per topic, or `-` for standard input
         ///
         /// Required setting: window_ms (milliseconds, or "forever"). Optional settings: lease_ms, lease_max_ms, keep_key, default_region,
-        /// pinned_region, keep_results_ms, keys, token_lifetime_ms, max_attempts, on_lapse, on_failure, mode, consistency.
+        /// pinned_region, keep_results_ms, keys, token_lifetime_ms, max_attempts, on_failure, mode, consistency.
         file: PathBuf,
+        /// Show what would change, and change nothing
+        #[arg(long)]
+        dry_run: bool,
+        /// Let the change free up to this many keys per topic that are in doubt or exhausted, whose work may then run twice
+        #[arg(long, value_name = "NUMBER", default_value_t = 0)]
+        free_unfinished: u32,
     },
     /// List all topics and their settings
     List {
@@ -86,11 +97,13 @@ pub async fn run(command: TopicsCommand) -> anyhow::Result<ExitCode> {
             let others = [("window_ms", json!(window)), ("pinned_region", json!(pinned_region)), ("default_region", json!(default_region))];
             Ok(applied::each(&[(name, policies.settings(&others))], async |topic, given| create(&client, topic, given).await).await)
         }
-        TopicsCommand::Update { connect, name, window, policies } => {
+        TopicsCommand::Update { connect, name, window, free_unfinished, policies } => {
             let (client, given) = (connect.client()?, policies.settings(&[("window_ms", json!(window))]));
-            Ok(applied::each(&[(name, given)], async |topic, given| update(&client, topic, given).await).await)
+            Ok(applied::each(&[(name, given)], async |topic, given| update(&client, topic, given, free_unfinished).await).await)
         }
-        TopicsCommand::Apply { connect, file } => apply(&connect.client()?, &file).await,
+        TopicsCommand::Apply { connect, file, dry_run, free_unfinished } => {
+            apply(&connect.client()?, &file, &PutOptions { if_match: None, free_unfinished, dry_run }).await
+        }
         TopicsCommand::List { connect, ms } => list(&connect.client()?, ms).await,
     }
 }
@@ -113,46 +126,24 @@ async fn create(client: &Client, topic: &str, given: &Settings) -> anyhow::Resul
 }
 
 /// One topic after the other.
-async fn apply(client: &Client, file: &Path) -> anyhow::Result<ExitCode> {
+async fn apply(client: &Client, file: &Path, options: &PutOptions) -> anyhow::Result<ExitCode> {
     let (name, text) = crate::input::text(file)?;
     let topics = topics_file::parse(&text).context(name)?;
-    Ok(applied::each(&topics, async |topic, policy| apply_one(client, topic, policy).await).await)
+    Ok(applied::each(&topics, async |topic, policy| apply_one(client, topic, policy, options).await).await)
 }
 
-/// Puts a topic that is not yet so. Each PUT is a new version, so one that changes nothing is not sent.
-async fn apply_one(client: &Client, topic: &str, policy: &TopicPolicy) -> anyhow::Result<Applied> {
-    let before = match client.get_topic(topic).await {
-        Ok(view) => Some(view),
-        Err(error) if error.code() == Some("topic-not-found") => None,
-        Err(error) => return Err(explained(error)),
+async fn apply_one(client: &Client, topic: &str, policy: &TopicPolicy, options: &PutOptions) -> anyhow::Result<Applied> {
+    let put = client.put_topic_with(topic, policy, options).await.map_err(explained)?;
+    let did = match put.changes().find(|(name, ..)| *name == "window_ms") {
+        Some((_, old, _)) if old.is_null() => "created",
+        _ if put.changes().next().is_some() => "updated",
+        _ => "unchanged",
     };
-    if let Some(view) = before.as_ref().filter(|view| is_so(view, policy)) {
-        return Ok(Applied::unchanged(topic, view));
+    if !options.dry_run {
+        return Ok(Applied::put(topic, did, &put));
     }
-    let put = client.put_topic(topic, policy).await.map_err(explained)?;
-    let did = if before.is_some() { "updated" } else { "created" };
-    Ok(Applied::put(topic, did, &put))
-}
-
-/// A policy that omits `pinned_region` accepts the topic's current one.
-fn has_pin(view: &TopicView, policy: &TopicPolicy) -> bool {
-    policy.pinned_region().is_none_or(|region| view.policy.pinned_region() == Some(region))
-}
-
-fn is_so(view: &TopicView, policy: &TopicPolicy) -> bool {
-    let is = &view.policy;
-    let default_on_lapse = OnFailure::parse(policy.on_failure()).unwrap_or_default().default_on_lapse();
-    is.window_ms == policy.window_ms
-        && is.lease_ms == policy.lease_ms
-        && is.lease_max_ms == policy.lease_max_ms
-        && is.keep_key == policy.keep_key
-        && is.default_region == policy.default_region
-        && has_pin(view, policy)
-        && is.on_failure() == policy.on_failure()
-        && is.keep_results_ms == policy.keep_results_ms
-        && (&is.keys, is.token_lifetime_ms, is.max_attempts) == (&policy.keys, policy.token_lifetime_ms, policy.max_attempts)
-        && is.on_lapse.as_deref() == Some(policy.on_lapse.as_deref().unwrap_or(default_on_lapse.as_str()))
-        && (&is.mode, &is.consistency) == (&policy.mode, &policy.consistency)
+    check_freed(put.unfinished, options.free_unfinished)?;
+    Ok(Applied::preview(topic, did, &put))
 }
 
 async fn list(client: &Client, in_ms: bool) -> anyhow::Result<ExitCode> {
@@ -207,7 +198,6 @@ fn row(view: &TopicView, in_ms: bool) -> [String; 10] {
 fn others(policy: &TopicPolicy) -> String {
     let words = [
         ("keys", &policy.keys, Keys::default().as_str()),
-        ("on_lapse", &policy.on_lapse, OnLapse::default().as_str()),
         ("on_failure", &Some(policy.on_failure().to_owned()), OnFailure::default().as_str()),
         ("mode", &policy.mode, Mode::default().as_str()),
         ("consistency", &policy.consistency, Consistency::default().as_str()),

@@ -12,20 +12,19 @@
 //! keys = "any"                   # "any" (default), or "issued": only keys that the service issued for it
 //! token_lifetime_ms = 1800000    # how long an issued key can be used for the first time, ms (default: 1800000)
 //! max_attempts = 0               # attempts of one key that are granted (default: 0, any number)
-//! on_lapse = "takeover"          # of a lapsed claim: "takeover" (default), or "hold" until somebody resolves it
-//! on_failure = "retry"           # "retry" (default), or "hold", which also makes "hold" the default of on_lapse
+//! on_failure = "retry"           # after a failure or an expired lease: "retry" (default), or "hold" until somebody resolves the key
 //! mode = "enforce"               # "enforce" (default), or "observe": callers are told `first`, and what they would have been told
 //! consistency = "strong"         # who decides: "strong" (default, the key's home), "available" (while that is away the region that is asked), "eventual" (always that region)
 //! ```
 //!
-//! Defaults are filled in here and sent, so that what a topic is set to depends on the file alone, and a later run can tell whether
-//! anything differs. Omitted hold policies stay omitted, so that the service can reject an update that would free held keys.
+//! Defaults are filled in here and sent, so that what a topic is set to depends on the file alone. An omitted `on_failure` stays
+//! omitted, so that the service can reject an update that would remove a hold policy.
 
 use std::collections::BTreeMap;
 
 use anyhow::{Context, anyhow, bail};
 use dedup_client::{TopicPolicy, Window};
-use dedup_core::{Consistency, KeepKey, Keys, Mode, OnFailure, OnLapse, TOKEN_LIFETIME_MS, Topic};
+use dedup_core::{Consistency, KeepKey, Keys, Mode, OnFailure, TOKEN_LIFETIME_MS, Topic};
 use serde::Deserialize;
 
 const LEASE_MS: u64 = 30_000;
@@ -51,7 +50,6 @@ struct Entry {
     keys: Option<String>,
     token_lifetime_ms: Option<u64>,
     max_attempts: Option<u64>,
-    on_lapse: Option<String>,
     on_failure: Option<OnFailure>,
     mode: Option<String>,
     consistency: Option<String>,
@@ -79,6 +77,9 @@ pub fn parse(text: &str) -> anyhow::Result<Vec<(String, TopicPolicy)>> {
 
 fn policy(name: &str, value: toml::Value) -> anyhow::Result<TopicPolicy> {
     Topic::parse(name).context("invalid topic name")?;
+    if value.get("on_lapse").is_some() {
+        bail!("on_lapse is no longer a setting; remove it, and set on_failure = \"hold\" to hold both failed and interrupted work");
+    }
     let entry: Entry = value.try_into().map_err(|error: toml::de::Error| {
         anyhow!(error.to_string().trim_end().replace("expected u64", "expected a non-negative integer"))
     })?;
@@ -99,7 +100,6 @@ fn policy(name: &str, value: toml::Value) -> anyhow::Result<TopicPolicy> {
     if let Some(on_failure) = entry.on_failure {
         base = base.with_on_failure(on_failure.as_str());
     }
-    let on_lapse = entry.on_lapse.map(|given| word("on_lapse", Some(given), &words(OnLapse::ALL, OnLapse::as_str))).transpose()?;
     Ok(TopicPolicy {
         window_ms: Some(entry.window_ms),
         lease_ms: Some(entry.lease_ms.unwrap_or(LEASE_MS.min(lease_max_ms))),
@@ -110,7 +110,6 @@ fn policy(name: &str, value: toml::Value) -> anyhow::Result<TopicPolicy> {
         keys: word("keys", entry.keys, &words(Keys::ALL, Keys::as_str))?,
         token_lifetime_ms: Some(entry.token_lifetime_ms.unwrap_or(TOKEN_LIFETIME_MS.unsigned_abs())),
         max_attempts: Some(entry.max_attempts.unwrap_or(0)),
-        on_lapse: on_lapse.flatten(),
         mode: word("mode", entry.mode, &words(Mode::ALL, Mode::as_str))?,
         consistency: word("consistency", entry.consistency, &words(Consistency::ALL, Consistency::as_str))?,
         ..base
@@ -153,8 +152,8 @@ mod tests {
     #[test]
     fn hold_policies_are_sent_only_if_the_file_names_them() {
         let topics = parse("[topics.a]\nwindow_ms = 5000\non_failure = \"retry\"\n[topics.b]\nwindow_ms = 5000").expect("valid");
-        assert_eq!((&topics[0].1.other["on_failure"], &topics[0].1.on_lapse), (&"retry".into(), &None));
-        assert!(topics[1].1.other.is_empty() && topics[1].1.on_lapse.is_none());
+        assert_eq!(topics[0].1.other["on_failure"], "retry");
+        assert!(topics[1].1.other.is_empty());
     }
 
     #[test]

@@ -21,7 +21,9 @@ use crate::reader::FormatArgs;
 --key-column. A table's header is always printed. Input that is compressed with gzip or not UTF-8 is printed as UTF-8 text.
 A key that is blank, exceeds 512 bytes with its prefix, is not UTF-8, has control characters or starts with line-sha256- is
 replaced by its SHA-256: <region>:line-sha256-<hex>. A line is bad if its key is missing or the service rejects its key.
-If a run stops early, its output is correct up to that point and consists of whole lines.
+If a run stops early, its output is correct up to that point and consists of whole lines. If it may have recorded
+more lines, further runs in that topic and group fail until you resume it. Such runs are remembered in
+$XDG_STATE_HOME/dedup/filter (default: ~/.local/state/dedup/filter).
 
 Exit codes:
   0         success

@@ -18,6 +18,9 @@ pub fn check(mut file: &File, format: &FormatArgs, passes_bad_lines: bool) -> an
             bail!("line {}: {cause}", reader.line);
         }
     }
+    if format.selects_field() && !passes_bad_lines {
+        reader.finish()?;
+    }
     file.seek(SeekFrom::Start(start))?;
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Decides about lines that resemble damage. A rare one is probably data, so it is read with a warning.
+//! Decides about lines that resemble damage. In a log, a rare one is probably data, so it is read with a warning.
 
 use std::io;
 
@@ -11,6 +11,8 @@ const WARNINGS_MAX: u64 = 10;
 
 #[derive(Debug, Default)]
 pub struct Doubts {
+    /// Rejects rare ones too.
+    pub is_strict: bool,
     /// Why the current record may be damaged.
     current: Option<Bad>,
     count: u64,
@@ -27,7 +29,7 @@ impl Doubts {
     /// Returns why the record at `line` is rejected, if it is doubtful and such records are not rare.
     pub fn settle(&mut self, line: u64, lines: &mut LineReader) -> io::Result<Option<Bad>> {
         let Some(cause) = self.current.take() else { return Ok(None) };
-        let is_rare = self.count <= line / LINES_PER_DOUBT && lines.has_at_least(LINES_PER_DOUBT)?;
+        let is_rare = !self.is_strict && self.count <= line / LINES_PER_DOUBT && lines.has_at_least(LINES_PER_DOUBT)?;
         self.count += 1;
         if !is_rare {
             return Ok(Some(cause));

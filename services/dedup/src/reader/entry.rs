@@ -25,7 +25,7 @@ pub struct Entry {
 impl Entry {
     pub(super) fn new(format: &FormatArgs) -> Self {
         let checks = KeyChecks { is_verbatim: format.verbatim, ..KeyChecks::default() };
-        Self { padding: Padding { trim: format.trim, count: 0 }, checks, ..Self::default() }
+        Self { padding: Padding { trim: format.trim, ..Padding::default() }, checks, ..Self::default() }
     }
 }
 
@@ -63,6 +63,8 @@ impl KeyChecks {
 pub struct Padding {
     trim: bool,
     pub count: u64,
+    /// A padded value of the current record.
+    pub(super) value: Option<String>,
 }
 
 impl Padding {
@@ -71,7 +73,10 @@ impl Padding {
         if self.trim {
             return trimmed;
         }
-        self.count += u64::from(trimmed.len() < value.len() && !trimmed.is_empty());
+        if trimmed.len() < value.len() && !trimmed.is_empty() {
+            self.count += 1;
+            self.value.get_or_insert_with(|| value.to_owned());
+        }
         value
     }
 

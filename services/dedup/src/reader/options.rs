@@ -37,10 +37,10 @@ pub struct FormatArgs {
     /// Text encoding, such as windows-1252 or utf-16le (default: UTF-8, or UTF-16 with a byte order mark)
     #[arg(long, value_name = "NAME", value_parser = parse_encoding)]
     pub encoding: Option<&'static Encoding>,
-    /// Remove white space around keys
+    /// Remove white space around keys and groups
     #[arg(long)]
     pub trim: bool,
-    /// Use keys as written, even if they look like rounded ids, screen decoration, escapes or the start of a second file
+    /// Use keys as written, even if they have white space around them, or look like rounded ids, screen decoration, escapes or the start of a second file
     #[arg(long)]
     pub verbatim: bool,
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use actix_web::web::{Data, Path, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use dedup_runtime::config::Role;
-use dedup_store::{JobSpec, JobStarted, JobView, Spread};
+use dedup_store::{ForgetAll, JobSpec, JobStarted, JobView, Spread};
 use uuid::Uuid;
 
 use super::opening::{Opened, open};
@@ -14,7 +14,7 @@ use super::{json, ok};
 use crate::http::problem::{Code, Problem};
 use crate::service::Service;
 use crate::wire::parse::{check_reason, parse_group};
-use crate::wire::{ForgetAllBody, ForgetAllRequest, ForgetJobBody, ForgetJobRequest, JobBody, JobInHome, time_text};
+use crate::wire::{ForgetAllBody, ForgetAllRequest, ForgetJobBody, ForgetJobRequest, JobBody, JobInHome, UnfinishedBody, time_text};
 
 /// Regions and unheard instances as answers tell them.
 pub fn spread_body(regions: Vec<Spread>) -> (BTreeMap<String, &'static str>, BTreeMap<String, Vec<String>>) {
@@ -30,13 +30,17 @@ pub fn spread_body(regions: Vec<Spread>) -> (BTreeMap<String, &'static str>, BTr
 
 /// Forget all keys of a topic or consumer group
 ///
-/// Forgets the keys in one step, in every home region and cache. Open claims lose their leases. The action is recorded in the audit log.
+/// Forgets the keys in one step, in every home region and cache. It is refused while a home region is unreachable, and while claims are
+/// in progress, in doubt or exhausted, unless `free_unfinished` covers them. The action is recorded in the audit log.
 #[utoipa::path(post, path = "/v1/topics/{topic}/records/forget-all", tag = "records",
     params(("topic" = String, Path, description = "Topic name.")),
     request_body = ForgetAllRequest,
     responses(
         (status = 200, body = ForgetAllBody, description = "Applied in all home regions."),
-        (status = 202, body = ForgetAllBody, description = "Applied in some home regions. The service keeps retrying the others.")
+        (status = 202, body = ForgetAllBody, description = "Applied in some home regions. The service keeps retrying the others."),
+        (status = 404, description = "`group-not-found`: the group has not used the topic."),
+        (status = 409, description = "`unfinished-claims`: the request would free more claims than `free_unfinished`."),
+        (status = 503, description = "A home region is unreachable, or has a long transaction.")
     ))]
 pub async fn forget_all(
     request: HttpRequest,
@@ -47,25 +51,33 @@ pub async fn forget_all(
     let Opened { caller, deadline, asked, policy } = open::<ForgetAllRequest>(&service, &request, payload, &path, Role::Operate).await?;
     let group = asked.group.as_deref().map(|group| parse_group(Some(group))).transpose()?;
     let reason = check_reason(&asked.reason)?;
-    let group = group.as_ref().map(|g| g.as_str());
-    let done =
-        service.store.admin().forget_all(&policy.topic, group, caller.name(), reason, deadline).await.map_err(|e| topics_problem(&e))?;
+    let forget = ForgetAll {
+        topic: policy.topic.clone(),
+        group: group.map(|group| group.as_str().to_owned()),
+        free_unfinished: asked.free_unfinished.into(),
+        dry_run: asked.dry_run,
+        actor: caller.name().to_owned(),
+        reason: reason.to_owned(),
+    };
+    let done = service.store.admin().forget_all(&forget, deadline).await.map_err(|e| topics_problem(&e))?;
     let (regions, unheard) = spread_body(done.regions);
     let homes = applied(done.homes);
     let all = homes.values().all(|state| *state == "applied");
-    let body = ForgetAllBody { generation: done.generation, homes, regions, unheard };
+    let body = ForgetAllBody { generation: done.generation, homes, regions, unheard, unfinished: UnfinishedBody::of(done.freed) };
     Ok(json(if all { HttpResponse::Ok() } else { HttpResponse::Accepted() }, &body))
 }
 
 /// Start a job that forgets keys by time range
 ///
 /// The janitors (background maintenance processes) forget the keys first seen in the range, or only count them with `dry_run`. The topic
-/// must have `keep_key: always`. Archived keys are not affected. The action is recorded in the audit log.
+/// must have `keep_key: always`. The job leaves and counts keys that are `unfinished` or `undated`. The action is recorded in the
+/// audit log.
 #[utoipa::path(post, path = "/v1/topics/{topic}/forget-jobs", tag = "records",
     params(("topic" = String, Path, description = "Topic name.")),
     request_body = ForgetJobRequest,
     responses(
         (status = 202, body = ForgetJobBody, description = "The job is queued. `GET /v1/jobs/{job}` reports its progress."),
+        (status = 404, description = "`group-not-found`: the group has not used the topic."),
         (status = 409,
             description = "`keys-not-kept` (the topic lacks `keep_key: always`) or `job-differs` (the id belongs to another job).")
     ))]
@@ -92,6 +104,9 @@ pub async fn start_job(
         return Err(Problem::field("/to", "must be after from"));
     }
     let group = group.map(|g| g.as_str().to_owned());
+    if let Some(group) = &group {
+        service.store.admin().require_group(&policy.topic, group, deadline).await.map_err(|e| topics_problem(&e))?;
+    }
     let job = JobSpec { id, topic: policy.topic.clone(), group, from_ms, to_ms, dry_run: asked.dry_run };
     // Asked before anything is begun anywhere, so that no home begins what another refuses.
     let known = asked.job_id.is_some().then(|| service.store.admin().job(id, deadline));
@@ -162,6 +177,8 @@ fn in_home<E>(found: Result<Option<JobView>, E>) -> JobInHome {
             state: job.state,
             looked: Some(job.looked),
             matched: Some(job.matched),
+            unfinished: Some(job.unfinished).filter(|keys| *keys > 0),
+            undated: Some(job.undated).filter(|keys| *keys > 0),
             created_at: time_text(job.created_ms),
             changed_at: time_text(job.changed_ms),
         },

@@ -143,7 +143,7 @@ async fn apply_each_once(
     let mut answers = service.store.machines().apply(policy, queries, deadline).await;
     let (mut granted, mut positions, mut repeats) = (HashSet::new(), Vec::new(), Vec::new());
     for (position, (query, answer)) in queries.iter_mut().zip(&answers).enumerate() {
-        if let (Some(_), RequestIdentity::Given(..), Ok(answer)) = (query.event_id, &query.request, answer)
+        if let (RequestIdentity::Given(..), Ok(answer)) = (&query.request, answer)
             && matches!(answer.verdict, EventVerdict::Applied | EventVerdict::Skipped)
             && !granted.insert(answer.digest)
             && answer.replayed

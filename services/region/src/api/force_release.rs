@@ -8,12 +8,12 @@ use super::ok;
 use super::opening::{Opened, open_claim};
 use crate::http::problem::{Code, Problem};
 use crate::service::Service;
-use crate::wire::parse::{check_reason, parse_claim_key, parse_group};
+use crate::wire::parse::{check_reason, parse_claim_key, parse_fence, parse_group};
 use crate::wire::{ForceReleaseRequest, ForceReleasedBody};
 
 /// Force-release a claim
 ///
-/// Releases an open claim regardless of its owner and of whether its lease has expired. The next claim in any region gets `first`. Make
+/// Releases an open claim regardless of its owner, unless it is in doubt. The next claim in any region gets `first`. Make
 /// sure that the owner has stopped working: it only finds out on its next request, which fails with `lease-lost`. The action is recorded in
 /// the audit log.
 #[utoipa::path(post, path = "/v1/topics/{topic}/records/force-release", tag = "operators",
@@ -22,6 +22,7 @@ use crate::wire::{ForceReleaseRequest, ForceReleasedBody};
     responses(
         (status = 200, body = ForceReleasedBody),
         (status = 404, description = "`record-not-found`: the key has no open claim. See `state`."),
+        (status = 409, description = "`unfinished-claims`: the key is in doubt. `fence-differs`: it no longer has the `fence`."),
         (status = "4XX", description = "The request is invalid or not permitted."),
         (status = 503, description = "The home region is unavailable.")
     ))]
@@ -41,6 +42,11 @@ pub(super) fn not_open(what: &'static str, state: String, incomplete: Vec<String
     if incomplete.is_empty() { problem } else { problem.with("incomplete", incomplete) }
 }
 
+pub(super) fn fence_differs() -> Problem {
+    Problem::new(Code::FenceDiffers, "the key has changed since it had this fence, so nothing was done; look it up again")
+        .with("pointer", "/fence")
+}
+
 /// What [`force_release`] does.
 pub async fn force_release_key(service: &Service, opened: &Opened<ForceReleaseRequest>) -> Result<ForceReleasedBody, Problem> {
     let Opened { caller, deadline, asked, policy } = opened;
@@ -48,7 +54,14 @@ pub async fn force_release_key(service: &Service, opened: &Opened<ForceReleaseRe
     let key = parse_claim_key(&asked.key, &service.limits(), policy, store.table())?;
     let group = parse_group(asked.group.as_deref())?;
     let reason = check_reason(&asked.reason)?;
-    let action = AdminAction { actor: caller.name(), reason, topic: &policy.topic, group: &group };
+    let action = AdminAction {
+        actor: caller.name(),
+        reason,
+        topic: &policy.topic,
+        group: &group,
+        fence: parse_fence(asked.fence.as_deref())?,
+        force: false,
+    };
     let refused = |refusal| service.rejection_problem(caller, &policy.topic, refusal);
     let key = store.admin().locate_claim(policy, key, *deadline).await.map_err(refused)?;
     let done =
@@ -57,7 +70,7 @@ pub async fn force_release_key(service: &Service, opened: &Opened<ForceReleaseRe
     let decided_in = decided_in.map(|id| service.home_name(id));
     let incomplete = incomplete.into_iter().map(|id| service.home_name(id)).collect();
     match ended {
-        Ended::Ended { attempt, fence, owner } => Ok(ForceReleasedBody {
+        Ended::Ended { attempt, fence, owner, replayed } => Ok(ForceReleasedBody {
             state: "released",
             key: key.as_str().to_owned(),
             group: group.as_str().to_owned(),
@@ -67,7 +80,13 @@ pub async fn force_release_key(service: &Service, opened: &Opened<ForceReleaseRe
             owner,
             decided_in,
             incomplete,
+            replayed,
         }),
+        Ended::Changed => Err(fence_differs()),
+        Ended::Refused => {
+            let detail = "the key is in doubt; find out whether its work was done, and resolve it";
+            Err(Problem::new(Code::UnfinishedClaims, detail).with("state", "in_doubt"))
+        }
         Ended::NotOpen { state } => Err(not_open("this key has no open claim", state, incomplete)),
     }
 }

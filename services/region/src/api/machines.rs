@@ -98,7 +98,9 @@ pub async fn put_machine(
         spec,
         if_match,
         pin_if_new: service.pin_new_topics.clone(),
-        omitted: Vec::new(),
+        omits_on_failure: false,
+        free_unfinished: 0,
+        dry_run: false,
         actor: caller.name().to_owned(),
     };
     let done = service.store.topics().put(put, deadline).await;

@@ -1,19 +1,18 @@
-//! Reading a record without claiming it, and forgetting one.
+//! Reads a record without claiming it.
 
 use actix_web::web::{Data, Path, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use dedup_core::{Group, Judgement, Key, Record, RequestTerms, Rules, State, judge};
 use dedup_runtime::config::Role;
-use dedup_store::{AdminAction, LookedUp};
+use dedup_store::LookedUp;
 
-use super::bulk::spread_body;
 use super::finish::state_name;
 use super::ok;
 use super::opening::{Opened, open};
 use crate::http::problem::Problem;
 use crate::service::Service;
-use crate::wire::parse::{check_reason, parse_group, parse_key};
-use crate::wire::{CacheBody, ForgetBody, ForgetRequest, HomeBody, LookupBody, LookupRequest, RecordBody, ResultBody, time_text};
+use crate::wire::parse::{parse_group, parse_key};
+use crate::wire::{CacheBody, HomeBody, LookupBody, LookupRequest, RecordBody, ResultBody, time_text};
 
 /// Look up a key
 ///
@@ -96,31 +95,4 @@ pub async fn look_up<'a>(service: &Service, request: &HttpRequest, opened: &'a O
 /// Where a record lies: a segment's number, or minus an archive's.
 fn place_text(place: i32, state: &str) -> String {
     if place < 0 { format!("archive {} ({state})", place.unsigned_abs()) } else { format!("{place} ({state})") }
-}
-
-/// Forget a key
-///
-/// Removes the key from its home region and invalidates it in the caches of every region. The action is recorded in the audit log.
-#[utoipa::path(post, path = "/v1/topics/{topic}/records/forget", tag = "records",
-    params(("topic" = String, Path, description = "Topic name.")),
-    request_body = ForgetRequest,
-    responses((status = 200, body = ForgetBody), (status = 503, description = "The home region is unavailable.")))]
-pub async fn forget(request: HttpRequest, path: Path<String>, payload: Payload, service: Data<Service>) -> Result<HttpResponse, Problem> {
-    let opened = open::<ForgetRequest>(&service, &request, payload, &path, Role::Operate).await?;
-    forget_key(&service, &opened).await.map(|body| ok(&body))
-}
-
-/// What [`forget`] does.
-pub async fn forget_key(service: &Service, opened: &Opened<ForgetRequest>) -> Result<ForgetBody, Problem> {
-    let Opened { caller, deadline, asked, policy } = opened;
-    let store = &service.store;
-    let key = parse_key(&asked.key, &service.limits(), policy, store.table())?;
-    let group = parse_group(asked.group.as_deref())?;
-    let reason = check_reason(&asked.reason)?;
-    let action = AdminAction { actor: caller.name(), reason, topic: &policy.topic, group: &group };
-    let forgotten = store.admin().forget(&key, &action, *deadline).await;
-    let forgotten =
-        forgotten.map_err(|refusal| service.name_home(service.rejection_problem(caller, &policy.topic, refusal), key.home()))?;
-    let (regions, unheard) = spread_body(forgotten.regions);
-    Ok(ForgetBody { removed: forgotten.removed, regions, unheard })
 }

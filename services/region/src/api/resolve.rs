@@ -7,25 +7,26 @@ use dedup_store::{AdminAction, Ended, EndedAnywhere, Resolution};
 
 use super::find::find_key;
 use super::finish::parse_result;
-use super::force_release::not_open;
+use super::force_release::{fence_differs, not_open};
 use super::ok;
 use super::opening::{Opened, open_claim};
-use crate::http::problem::Problem;
+use crate::http::problem::{Code, Problem};
 use crate::service::Service;
-use crate::wire::parse::{check_reason, parse_claim_key, parse_group};
+use crate::wire::parse::{check_reason, parse_claim_key, parse_fence, parse_group};
 use crate::wire::{FindRequest, ResolveAs, ResolveRequest, ResolvedBody};
 
 /// Resolve an unfinished record
 ///
-/// Applies to a record that is `in_progress`, `lapsed`, `in_doubt`, `released` or `exhausted`. Either marks it as done with the given
-/// outcome, or lets it be claimed again from attempt 1. The previous owner gets `lease-lost` on its next request. The action is recorded in
-/// the audit log.
+/// Applies to a record that is `lapsed`, `in_doubt`, `released` or `exhausted`, and with `force` to one that is `in_progress`. Either marks
+/// it as done with the given outcome, or lets it be claimed again from attempt 1. The previous owner gets `lease-lost` on its next request.
+/// The action is recorded in the audit log.
 #[utoipa::path(post, path = "/v1/topics/{topic}/records/resolve", tag = "operators",
     params(("topic" = String, Path, description = "Topic name, or `machine%2F<name>` for the claim of an event.")),
     request_body = ResolveRequest,
     responses(
         (status = 200, body = ResolvedBody),
         (status = 404, description = "`record-not-found`: the key has no unfinished record. See `state`, and `held_in_groups`."),
+        (status = 409, description = "`unfinished-claims`: the lease is active. `fence-differs`: the key no longer has the `fence`."),
         (status = "4XX", description = "The request is invalid or not permitted."),
         (status = 503, description = "The home region is unavailable.")
     ))]
@@ -52,7 +53,14 @@ pub async fn resolve_key(service: &Service, opened: &Opened<ResolveRequest>) -> 
         None => Resolution::Retry,
     };
     let reason = check_reason(&asked.reason)?;
-    let action = AdminAction { actor: caller.name(), reason, topic: &policy.topic, group: &group };
+    let action = AdminAction {
+        actor: caller.name(),
+        reason,
+        topic: &policy.topic,
+        group: &group,
+        fence: parse_fence(asked.fence.as_deref())?,
+        force: asked.force,
+    };
     let refused = |refusal| service.rejection_problem(caller, &policy.topic, refusal);
     let key = store.admin().locate_claim(policy, key, *deadline).await.map_err(refused)?;
     let done =
@@ -61,7 +69,7 @@ pub async fn resolve_key(service: &Service, opened: &Opened<ResolveRequest>) -> 
     let decided_in = decided_in.map(|id| service.home_name(id));
     let incomplete = incomplete.into_iter().map(|id| service.home_name(id)).collect();
     match ended {
-        Ended::Ended { attempt, fence, owner } => Ok(ResolvedBody {
+        Ended::Ended { attempt, fence, owner, replayed } => Ok(ResolvedBody {
             state: if outcome.is_some() { "done" } else { "released" },
             outcome: outcome.map(Outcome::as_str),
             key: key.as_str().to_owned(),
@@ -72,7 +80,13 @@ pub async fn resolve_key(service: &Service, opened: &Opened<ResolveRequest>) -> 
             owner,
             decided_in,
             incomplete,
+            replayed,
         }),
+        Ended::Changed => Err(fence_differs()),
+        Ended::Refused => {
+            let detail = "the key's lease is active, so its work may still be running; wait for it, or stop its owner and set force";
+            Err(Problem::new(Code::UnfinishedClaims, detail).with("state", "in_progress"))
+        }
         Ended::NotOpen { state } => {
             let problem =
                 not_open("this key has no unfinished record to resolve; to run a completed key again, forget it", state, incomplete);

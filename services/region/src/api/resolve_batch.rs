@@ -14,7 +14,7 @@ use super::opening::{Opened, open};
 use crate::http::body;
 use crate::http::problem::Problem;
 use crate::service::Service;
-use crate::wire::parse::{check_reason, parse_group, parse_key};
+use crate::wire::parse::{check_reason, parse_fence, parse_group, parse_key};
 use crate::wire::{ResolveAs, ResolveBatch, ResolveBatchBody, ResolveBatchItem, ResolveItem, ResolveResult};
 
 /// A batch with its items parsed.
@@ -105,8 +105,7 @@ fn parse_item<'a>(
         (_, Some(_)) => return Err(Problem::field("/record", "cannot be combined with key or group")),
         (None, None) => return Err(Problem::field("/key", "is missing")),
     };
-    let fence = item.fence.as_deref().map(Fence::parse).transpose().map_err(|error| Problem::field("/fence", error))?;
-    Ok((name, fence))
+    Ok((name, parse_fence(item.fence.as_deref())?))
 }
 
 fn result_body(service: &Service, name: &RecordName<'_>, result: HeldResult, dry_run: bool) -> ResolveResult {
@@ -117,6 +116,7 @@ fn result_body(service: &Service, name: &RecordName<'_>, result: HeldResult, dry
     let status = match result.status {
         HeldStatus::Held if dry_run => "would_resolve",
         HeldStatus::Held => "resolved",
+        HeldStatus::Replayed => "already_resolved",
         HeldStatus::Changed => "changed",
         HeldStatus::NotHeld => "not_held",
     };

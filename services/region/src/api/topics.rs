@@ -2,24 +2,19 @@
 
 use actix_web::web::{Data, Path, Payload};
 use actix_web::{HttpRequest, HttpResponse};
-use dedup_core::{Consistency, KeepKey, Keys, Limits, Mode, OnFailure, OnLapse, Policies, TOKEN_LIFETIME_MS, TopicPolicy, Window};
+use dedup_core::{Consistency, KeepKey, Keys, Limits, Mode, OnFailure, Policies, TOKEN_LIFETIME_MS, TopicPolicy, Window};
 use dedup_runtime::config::Role;
-use dedup_store::{PutOutcome, PutTopic, TopicSpec, TopicTag, TopicsError};
+use dedup_store::{PutOutcome, PutTopic, Rejection, RejectionKind, TopicSpec, TopicTag, TopicsError, Unfinished};
 
 use super::{json, ok};
 use crate::http::body;
 use crate::http::problem::{Code, Problem};
+use crate::http::query::{Params, parameter};
 use crate::service::{Service, parse_topic};
 use crate::wire::parse::{lease, parse_window, token_lifetime};
-use crate::wire::{ChangeBody, TopicBody, TopicDeletedBody, TopicPut, TopicPutBody, TopicsBody};
+use crate::wire::{ChangeBody, TopicBody, TopicDeletedBody, TopicPut, TopicPutBody, TopicsBody, UnfinishedBody};
 
 const LEASE_MS: u64 = 30_000;
-/// The warning for losing each hold policy.
-const HOLD_WARNINGS: [(&str, &str); 2] = [
-    ("on_failure", "on_failure is no longer hold: work that fails from now on runs again without an operator"),
-    ("on_lapse", "on_lapse is no longer hold: interrupted work, and every key that was in doubt, runs again without an operator"),
-];
-const OBSERVE_WARNING: &str = "mode is now observe: every request gets first, so held work runs again without an operator";
 
 /// Create or update a topic
 ///
@@ -28,14 +23,17 @@ const OBSERVE_WARNING: &str = "mode is now observe: every request gets first, so
 #[utoipa::path(put, path = "/v1/topics/{topic}", tag = "topics",
     params(
         ("topic" = String, Path, description = "Topic name."),
-        ("If-Match" = Option<String>, Header, description = "Apply the request only if the current ETag matches this value.")
+        ("If-Match" = Option<String>, Header, description = "Apply the request only if the current ETag matches this value."),
+        ("dry_run" = Option<bool>, Query, description = "Report the changes and the keys that they would free, and change nothing."),
+        ("free_unfinished" = Option<u32>, Query, description = "Let the update free up to this many held keys. Default: 0.")
     ),
     request_body = TopicPut,
     responses(
-        (status = 200, body = TopicPutBody, description = "Applied in all home regions."),
-        (status = 202, body = TopicPutBody, description = "Applied in some home regions. The service keeps retrying the others."),
-        (status = 409, description = "`hold-omitted`: the update omits a hold policy, which would free held keys. `region-fixed`: it changes the region."),
-        (status = 503, description = "No home region is reachable.")
+        (status = 200, body = TopicPutBody, description = "Applied in all home regions, and on every instance that is connected to them."),
+        (status = 202, body = TopicPutBody, description = "Some home regions or instances lack the change. They will apply it by themselves."),
+        (status = 409, description = "`hold-omitted`: the update omits `on_failure: hold`. `unfinished-claims`: it would free held keys. \
+            `region-fixed`: it changes the region."),
+        (status = 503, description = "The home regions that the change needs are unreachable.")
     ))]
 pub async fn put(request: HttpRequest, path: Path<String>, payload: Payload, service: Data<Service>) -> Result<HttpResponse, Problem> {
     let caller = service.caller(&request).await?;
@@ -46,20 +44,21 @@ pub async fn put(request: HttpRequest, path: Path<String>, payload: Payload, ser
     caller.needs_topic(&topic)?;
     let spec = spec(&service, &asked)?;
     let if_match = if_match(&request)?;
-    let holds = [("on_lapse", &asked.on_lapse), ("on_failure", &asked.on_failure)];
-    let omitted = holds.into_iter().filter(|(_, value)| value.is_none()).map(|(name, _)| name).collect();
-    let put = PutTopic { topic, spec, if_match, pin_if_new: service.pin_new_topics.clone(), omitted, actor: caller.name().to_owned() };
+    let params = Params::read(&request, &["dry_run", "free_unfinished"])?;
+    let dry_run = params.get("dry_run").map_or(Ok(false), str::parse).map_err(|_| parameter("dry_run", "must be true or false"))?;
+    let free_unfinished = params.get("free_unfinished").map_or(Ok(0), str::parse::<u32>);
+    let free_unfinished = free_unfinished.map_err(|_| parameter("free_unfinished", "must be a number of keys"))?.into();
+    let (pin_if_new, actor) = (service.pin_new_topics.clone(), caller.name().to_owned());
+    let put = PutTopic { topic, spec, if_match, pin_if_new, omits_on_failure: asked.on_failure.is_none(), free_unfinished, dry_run, actor };
     let done = service.store.topics().put(put, deadline).await.map_err(|e| topics_problem(&e))?;
     Ok(put_answer(done))
 }
 
 /// 200 where every home has it, 202 where some get it later.
 pub(super) fn put_answer(done: PutOutcome) -> HttpResponse {
-    let lost_holds = HOLD_WARNINGS.into_iter().filter(|(name, _)| done.changes.get(*name).is_some_and(|change| change.old == "hold"));
-    let is_observed = done.changes.get("mode").is_some_and(|change| change.new == "observe");
-    let ignores_holds = is_observed && done.policy.policies.on_lapse == OnLapse::Hold;
-    let warnings = lost_holds.map(|(_, warning)| warning).chain(ignores_holds.then_some(OBSERVE_WARNING)).collect();
-    let body = TopicPutBody { version: done.policy.version, homes: applied(done.homes), changes: ChangeBody::all(done.changes), warnings };
+    let unfinished = UnfinishedBody::of(done.freed);
+    let body =
+        TopicPutBody { version: done.policy.version, homes: applied(done.homes), changes: ChangeBody::all(done.changes), unfinished };
     let all = body.homes.values().all(|h| *h == "applied");
     let mut response = if all { HttpResponse::Ok() } else { HttpResponse::Accepted() };
     response.insert_header(etag(done.tag));
@@ -114,27 +113,36 @@ fn policies(limits: &Limits, asked: &TopicPut) -> Result<Policies, Problem> {
     let lifetime = asked.token_lifetime_ms.map_or(Ok(TOKEN_LIFETIME_MS), |ms| token_lifetime("/token_lifetime_ms", ms, limits))?;
     let attempts = asked.max_attempts.map_or(Ok(0), |n| i32::try_from(n).ok().filter(|n| *n <= ATTEMPTS_MAX).ok_or(n));
     let on_failure = word("/on_failure", asked.on_failure.as_deref(), OnFailure::parse, "retry or hold")?;
-    let on_lapse = asked.on_lapse.as_deref().unwrap_or(on_failure.default_on_lapse().as_str());
     let policies = Policies {
         keys: word("/keys", asked.keys.as_deref(), Keys::parse, "any or issued")?,
         token_lifetime_ms: lifetime,
         max_attempts: attempts.map_err(|_| Problem::range("/max_attempts", 0, ATTEMPTS_MAX.into()))?,
-        on_lapse: word("/on_lapse", Some(on_lapse), OnLapse::parse, "takeover or hold")?,
         on_failure,
         mode: word("/mode", asked.mode.as_deref(), Mode::parse, "enforce or observe")?,
         consistency: word("/consistency", asked.consistency.as_deref(), Consistency::parse, "strong, available or eventual")?,
         pinned_region: asked.pinned_region.clone(),
         ..Policies::default()
     };
-    if on_failure == OnFailure::Hold && policies.on_lapse != OnLapse::Hold {
-        let why = "must be hold or omitted when on_failure is hold, because clients let the lease expire after a timeout";
+    // A client may send back what it has read.
+    if asked.on_lapse.as_deref().is_some_and(|given| given != on_lapse(on_failure)) {
+        let why = "is no longer a setting; remove it, and set on_failure to \"hold\" to hold both failed and interrupted work";
         return Err(Problem::field("/on_lapse", why));
     }
-    if policies.consistency == Consistency::Eventual && policies.on_lapse == OnLapse::Hold {
-        let why = "cannot be hold when consistency is eventual, because an expired claim would have to be held in every region";
-        return Err(Problem::field(if on_failure == OnFailure::Hold { "/on_failure" } else { "/on_lapse" }, why));
+    if on_failure == OnFailure::Hold && policies.consistency != Consistency::Strong {
+        let why = format!(
+            "cannot be hold when consistency is {}, because another region would run a held key again",
+            policies.consistency.as_str()
+        );
+        return Err(Problem::field("/on_failure", why));
     }
     Ok(policies)
+}
+
+fn on_lapse(on_failure: OnFailure) -> &'static str {
+    match on_failure {
+        OnFailure::Retry => "takeover",
+        OnFailure::Hold => "hold",
+    }
 }
 
 /// Get a topic
@@ -230,7 +238,22 @@ pub(super) fn topics_problem(error: &TopicsError) -> Problem {
         TopicsError::InUse { homes } => {
             Problem::new(Code::TopicInUse, "the topic may still have unexpired records or held keys").with("homes", homes.clone())
         }
-        TopicsError::HoldOmitted { setting, held, incomplete } => hold_omitted(setting, *held, incomplete),
+        TopicsError::HoldOmitted => {
+            let detail = "the topic has on_failure \"hold\", which the update omits; set it to \"hold\" to keep the policy, or to \"retry\" to \
+                          let failed work run again";
+            Problem::new(Code::HoldOmitted, detail).with("pointer", "/on_failure")
+        }
+        TopicsError::WouldFree(unfinished) => would_free(*unfinished),
+        TopicsError::GroupNotFound(groups) => {
+            let detail = format!("this group has not used the topic; its groups are: {}", groups.join(", "));
+            Problem::new(Code::GroupNotFound, detail).with("pointer", "/group").with("groups", groups.clone())
+        }
+        TopicsError::HomesUnavailable(homes) => {
+            let mut problem = Problem::from_rejection(Rejection::not_applied(RejectionKind::HomeUnavailable));
+            problem.detail =
+                format!("the request needs the home {}, which did not respond; nothing was changed", homes.join(" and the home "));
+            problem.with("homes", homes.clone())
+        }
         TopicsError::RegionFixed { setting } => {
             Problem::new(Code::RegionFixed, error.to_string() + "; delete and recreate the topic, or use a new topic")
                 .with("pointer", format!("/{setting}"))
@@ -242,17 +265,13 @@ pub(super) fn topics_problem(error: &TopicsError) -> Problem {
     }
 }
 
-fn hold_omitted(setting: &str, held: i64, incomplete: &[String]) -> Problem {
-    let keys = if held == 1 { "1 held key".to_owned() } else { format!("{held} held keys") };
-    let effect = match incomplete {
-        [] => format!("would free {keys}"),
-        homes if held == 0 => format!("could free held keys in {}, which cannot count them now", homes.join(", ")),
-        homes => format!("would free {keys}, and any in {}, which cannot count them now", homes.join(", ")),
-    };
-    let other = if setting == "on_failure" { OnFailure::Retry.as_str() } else { OnLapse::Takeover.as_str() };
-    let detail =
-        format!("omitting {setting} {effect}; set {setting} to \"hold\" to keep the policy, or to \"{other}\" to let held work run again");
-    Problem::new(Code::HoldOmitted, detail).with("pointer", format!("/{setting}")).with("held", held).with("incomplete", incomplete)
+fn would_free(unfinished: Unfinished) -> Problem {
+    let (Unfinished { in_progress, in_doubt, exhausted }, total) = (unfinished, unfinished.total());
+    let detail = format!(
+        "this would let unfinished work run again: {in_progress} in progress, {in_doubt} in doubt, {exhausted} exhausted; let it finish or \
+         resolve it first, or set free_unfinished to {total}. Nothing was changed"
+    );
+    Problem::new(Code::UnfinishedClaims, detail).with("unfinished", serde_json::json!(UnfinishedBody::of(unfinished)))
 }
 
 /// Milliseconds, or `"forever"`.
@@ -278,7 +297,7 @@ fn shape(policy: &TopicPolicy, homes: Vec<(String, i64)>) -> TopicBody {
         keys: policy.policies.keys.as_str(),
         token_lifetime_ms: policy.policies.token_lifetime_ms,
         max_attempts: policy.policies.max_attempts,
-        on_lapse: policy.policies.on_lapse.as_str(),
+        on_lapse: on_lapse(policy.policies.on_failure),
         on_failure: policy.policies.on_failure.as_str(),
         mode: policy.policies.mode.as_str(),
         consistency: policy.policies.consistency.as_str(),

@@ -48,7 +48,7 @@ impl Kind {
                 "The owner loses the claim, and the next request gets the verdict first. \
                  Make sure that the owner has stopped, or the work may run twice."
             }
-            Self::Resolve => "Record the outcome of the work manually. If the key is still claimed, its owner loses the claim.",
+            Self::Resolve => "Record the outcome of the work manually.",
             Self::Forget => "The key is removed in every region. The next request gets the verdict first, so the work runs again.",
         }
     }

@@ -1,5 +1,7 @@
 //! The list of open claims, from which an operator resolves held keys.
 
+use std::collections::HashSet;
+
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use dedup_runtime::config::Role;
@@ -73,6 +75,8 @@ async fn list(
     found.claims.sort_by_key(|claim| std::cmp::Reverse(claim.age_ms));
     let (counts, mut incomplete) = count_open(service, request, &visitor.caller, params.get("topic"), &found.incomplete).await?;
     incomplete.sort();
+    // Keys that are still held as they were stay selected, for example after an invalid reason.
+    let selected: HashSet<&str> = sent.into_iter().flat_map(|form| form.all("claim")).collect();
     let has_held = found.claims.iter().any(is_held);
     Ok(html! {
         (state_counts(params, &counts))
@@ -84,7 +88,7 @@ async fn list(
                 table.claims.open {
                     thead { tr {
                         @if has_held {
-                            th.pick scope="col" { input type="checkbox" data-select-all aria-label="Select all held keys on this page" hidden; }
+                            th.pick scope="col" { input type="checkbox" data-select-all autocomplete="off" aria-label="Select all held keys on this page" hidden; }
                         } @else {
                             td.pick {}
                         }
@@ -92,7 +96,7 @@ async fn list(
                         th scope="col" { "State" }
                         th scope="col" { "Error" }
                     } }
-                    tbody { @for claim in &found.claims { (row(visitor, claim)) } }
+                    tbody { @for claim in &found.claims { (row(visitor, claim, &selected)) } }
                 }
             }
         }
@@ -106,11 +110,13 @@ async fn list(
 
 /// The counts cover the chosen topic, whatever the other filters are.
 fn state_counts(params: &Params, counts: &[(OpenState, i64)]) -> Markup {
+    // The open states share one limit.
+    let open: i64 = counts.iter().filter(|(state, _)| *state != OpenState::Released).map(|(_, count)| count).sum();
     html! {
         nav.states aria-label="Claims by state" {
             @for state in STATES {
                 @let count: i64 = counts.iter().filter(|(other, _)| *other == state).map(|(_, count)| count).sum();
-                @let is_exact = matches!(state, OpenState::InDoubt | OpenState::Exhausted) || count < COUNTED_MAX.into();
+                @let is_exact = count < COUNTED_MAX.into() && (state == OpenState::Released || open < COUNTED_MAX.into());
                 @let link = address(params, &[("state", Some(state.as_str())), ("note", None), ("owner", None), ("cursor", None)]);
                 a href=(link) aria-current=[(params.get("state") == Some(state.as_str())).then_some("true")] {
                     b { (grouped(count.unsigned_abs())) @if !is_exact { "+" } } " " (state_label(state.as_str()))
@@ -188,14 +194,17 @@ fn is_held(claim: &OpenClaimBody) -> bool {
     matches!(claim.state, "in_doubt" | "exhausted")
 }
 
-fn row(visitor: &Visitor, claim: &OpenClaimBody) -> Markup {
+fn row(visitor: &Visitor, claim: &OpenClaimBody, selected: &HashSet<&str>) -> Markup {
     let mark = if matches!(claim.state, "in_progress" | "released") { "busy" } else { "bad" };
     html! {
         tr {
             td.pick {
                 @if is_held(claim) {
                     @let label = format!("Select {}", inert(claim.key.as_deref().unwrap_or(&claim.record)));
-                    input type="checkbox" form="resolve" name="claim" value=(checkbox_value(claim)) aria-label=(label);
+                    @let value = checkbox_value(claim);
+                    // Otherwise the browser restores the ticks by position, even if the rows have changed.
+                    input type="checkbox" form="resolve" name="claim" value=(value) checked[selected.contains(value.as_str())]
+                        autocomplete="off" aria-label=(label);
                 }
             }
             th scope="row" {

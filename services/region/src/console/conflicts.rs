@@ -10,7 +10,7 @@ use super::form::Form;
 use super::inert::inert;
 use super::key_view::linked;
 use super::layout::{self, Tab};
-use super::refused::Refused;
+use super::refused::{Refused, with_status_of};
 use super::session::enter;
 use super::visitor::Visitor;
 use super::words::clock_text;
@@ -25,7 +25,7 @@ const SHOWN: usize = 50;
 /// The list, the newest first, by topic and by whether somebody has seen to them.
 pub async fn page(request: HttpRequest, service: Data<Service>) -> Result<HttpResponse, Refused> {
     let visitor = enter(&request, &service).await?;
-    shown(&request, &service, &visitor, None).await
+    shown(&request, &service, &visitor, html! {}, None).await.map(layout::ok)
 }
 
 /// Acknowledges one, and shows the same list as it is now.
@@ -33,19 +33,34 @@ pub async fn acknowledge(request: HttpRequest, payload: Payload, service: Data<S
     let visitor = enter(&request, &service).await?;
     let form = Form::read_proven(&request, payload, &visitor).await?;
     visitor.caller.needs(Role::Operate)?;
-    let asked = AcknowledgeRequest { note: Some(form.get("note").to_owned()).filter(|note| !note.is_empty()) };
+    let asked = AcknowledgeRequest { note: Some(form.get("note").to_owned()).filter(|note| !note.trim().is_empty()) };
     let deadline = service.deadline_of(&request)?;
-    let done = acknowledge_conflict(&service, &visitor.caller, form.get("id").to_owned(), &asked, deadline).await?;
-    shown(&request, &service, &visitor, Some(&done.id)).await
+    let result = acknowledge_conflict(&service, &visitor.caller, form.get("id").to_owned(), &asked, deadline).await;
+    let notice = match &result {
+        Ok(done) => html! { p.notice.good role="status" { "Acknowledged: " (done.id) "." } },
+        Err(problem) => html! { p.notice.bad role="alert" { "Not acknowledged: " (inert(&problem.detail)) } },
+    };
+    let page = shown(&request, &service, &visitor, notice, result.is_err().then_some(&form)).await?;
+    Ok(match result {
+        Ok(_) => layout::ok(page),
+        Err(problem) => with_status_of(&problem, page),
+    })
 }
 
-async fn shown(request: &HttpRequest, service: &Service, visitor: &Visitor, done: Option<&str>) -> Result<HttpResponse, Refused> {
+/// A form that was rejected returns with its note.
+async fn shown(
+    request: &HttpRequest,
+    service: &Service,
+    visitor: &Visitor,
+    notice: Markup,
+    rejected: Option<&Form>,
+) -> Result<Markup, Refused> {
     visitor.caller.needs(Role::Operate)?;
     let params = Params::read(request, &["topic", "open", "cursor"])?;
     let found = list_conflicts(service, request, &visitor.caller, &params, SHOWN).await?;
     let content = html! {
         h1 { "Conflicts" }
-        @if let Some(id) = done { p.notice.good role="status" { "Acknowledged: " (id) "." } }
+        (notice)
         p {
             "These keys were accepted in two regions, so their work may have run twice. "
             "Conflicts occur only in topics whose consistency is available or eventual."
@@ -54,11 +69,11 @@ async fn shown(request: &HttpRequest, service: &Service, visitor: &Visitor, done
         @if !found.incomplete.is_empty() { p.notice.bad { "Incomplete list. No response from: " (found.incomplete.join(", ")) } }
         section {
             @if found.conflicts.is_empty() { p { "No conflicts found." } }
-            table.claims { @for conflict in &found.conflicts { (row(visitor, conflict, &address(&params, params.get("cursor")))) } }
+            table.claims { @for conflict in &found.conflicts { (row(visitor, conflict, &address(&params, params.get("cursor")), rejected)) } }
         }
         @if let Some(next) = &found.next_cursor { p { a href=(address(&params, Some(next))) { "Older conflicts" } } }
     };
-    Ok(layout::ok(layout::page(service, visitor, Tab::Conflicts, &content)))
+    Ok(layout::page(service, visitor, Tab::Conflicts, &content))
 }
 
 fn filters(service: &Service, visitor: &Visitor, params: &Params) -> Markup {
@@ -88,7 +103,7 @@ fn filters(service: &Service, visitor: &Visitor, params: &Params) -> Markup {
     }
 }
 
-fn row(visitor: &Visitor, conflict: &ConflictBody, here: &str) -> Markup {
+fn row(visitor: &Visitor, conflict: &ConflictBody, here: &str, rejected: Option<&Form>) -> Markup {
     html! {
         tr {
             th scope="row" {
@@ -103,7 +118,7 @@ fn row(visitor: &Visitor, conflict: &ConflictBody, here: &str) -> Markup {
                         @if let Some(note) = &conflict.note { ": “" bdi { (inert(note)) } "”" }
                         small { (clock_text(conflict.acknowledged_at.as_deref())) }
                     },
-                    None => (acknowledging(visitor, conflict, here)),
+                    None => (acknowledging(visitor, conflict, here, rejected)),
                 }
             }
         }
@@ -126,16 +141,17 @@ fn granted(side: &GrantedBody, counts: bool) -> Markup {
     }
 }
 
-fn acknowledging(visitor: &Visitor, conflict: &ConflictBody, here: &str) -> Markup {
+fn acknowledging(visitor: &Visitor, conflict: &ConflictBody, here: &str, rejected: Option<&Form>) -> Markup {
     let field = format!("note-{}", conflict.id);
+    let note = rejected.filter(|form| form.get("id") == conflict.id).map(|form| form.get("note"));
     html! {
-        details {
+        details open[note.is_some()] {
             summary { "Acknowledge " (conflict.id) }
             form.stack method="post" action=(here) {
                 input type="hidden" name="proof" value=(visitor.proof);
                 input type="hidden" name="id" value=(conflict.id);
                 label for=(field) { "Note on the action taken (optional)" }
-                input id=(field) name="note" maxlength="1024" autocomplete="off";
+                input id=(field) name="note" value=[note] maxlength="1024" autocomplete="off";
                 button.main type="submit" { "Acknowledge" }
             }
         }

@@ -10,45 +10,51 @@ use super::form::Form;
 use super::inert::inert;
 use super::key::{mistaken, shown};
 use super::key_fields::Meant;
-use super::key_view::{hidden, seen};
+use super::key_view::hidden;
 use super::layout::{self, Tab};
-use super::refused::Refused;
+use super::refused::{Refused, with_status_of};
 use super::session::enter;
 use super::visitor::Visitor;
-use crate::api::{Opened, force_release_key, forget_key, look_up, resolve_key};
+use crate::api::{Opened, force_release_key, forget_key, resolve_key};
 use crate::http::problem::{Code, Problem};
 use crate::service::Service;
-use crate::wire::{ForceReleaseRequest, ForgetRequest, LookupRequest, ResolveRequest};
+use crate::wire::{ForceReleaseRequest, ForgetRequest, ResolveRequest};
 
 /// The page that asks once more.
 pub async fn confirm(request: HttpRequest, payload: Payload, service: Data<Service>) -> Result<HttpResponse, Refused> {
     let visitor = enter(&request, &service).await?;
     let form = Form::read_proven(&request, payload, &visitor).await?;
     visitor.caller.needs(Role::Operate)?;
-    let page = question(&visitor, Kind::of(&form)?, &Meant::of(&form), form.get("seen"));
+    let page = question(&visitor, Kind::of(&form)?, &form, None);
     Ok(layout::ok(layout::page(&service, &visitor, Tab::Key, &page)))
 }
 
-fn question(visitor: &Visitor, kind: Kind, meant: &Meant<'_>, seen: &str) -> Markup {
+/// After a problem, the form returns with its input.
+fn question(visitor: &Visitor, kind: Kind, form: &Form, problem: Option<&Problem>) -> Markup {
+    let meant = &Meant::of(form);
     html! {
+        @if let Some(problem) = problem { p.notice.bad role="alert" { (inert(&sentence(problem))) } }
         article.key {
             p.of { (meant.topic) @if !matches!(meant.group, "" | "default") { " · group " (inert(meant.group)) } }
             h1 { (kind.title()) " " bdi { (inert(meant.key)) } "?" }
             p { (kind.means()) }
+            @if kind == Kind::Resolve && is_running(form) {
+                p.notice.bad { "The lease is still active, so the work may be running. Its owner will lose the claim." }
+            }
             form.stack method="post" action="/console/key/do" {
                 (hidden(visitor, meant))
                 input type="hidden" name="deed" value=(kind.as_str());
-                input type="hidden" name="seen" value=(seen);
+                @for name in ["fence", "running"] { input type="hidden" name=(name) value=(form.get(name)); }
                 @if kind == Kind::Resolve {
                     fieldset {
                         legend { "Outcome" }
                         @for (word, _, means) in OUTCOMES {
-                            label.choice { input type="radio" name="as" value=(word) required; span { (means) } }
+                            label.choice { input type="radio" name="as" value=(word) checked[form.get("as") == word] required; span { (means) } }
                         }
                     }
                 }
                 label for="reason" { "Reason (saved in the audit log)" }
-                input #reason name="reason" required maxlength="1024" autocomplete="off" autofocus;
+                input #reason name="reason" value=(form.get("reason")) required maxlength="1024" autocomplete="off" autofocus;
                 button.danger type="submit" { (kind.title()) " " bdi { (inert(meant.key)) } }
             }
             form method="post" action="/console/key" {
@@ -65,46 +71,62 @@ pub async fn perform(request: HttpRequest, payload: Payload, service: Data<Servi
     let form = Form::read_proven(&request, payload, &visitor).await?;
     visitor.caller.needs(Role::Operate)?;
     let (kind, meant) = (Kind::of(&form)?, Meant::of(&form));
-    // A page that is sent again, or was open while the key went on, means a record that is no longer there.
-    if let Err(problem) = still_there(&request, &service, &visitor, &meant, form.get("seen")).await {
-        return Ok(mistaken(&service, &visitor, &meant, &problem, None));
-    }
     Ok(match done(&service, &visitor, kind, &meant, &form).await {
         Ok(done) => shown(&request, &service, &visitor, &meant, Some(html! { (done) })).await,
-        Err(problem) => mistaken(&service, &visitor, &meant, &problem, None),
+        Err(problem) if matches!(problem.code, Code::FenceDiffers | Code::RecordNotFound | Code::UnfinishedClaims) => {
+            let detail = "No action was taken: the key changed after you loaded the page. Look it up again.";
+            mistaken(&service, &visitor, &meant, &Problem::new(Code::FenceDiffers, detail), None)
+        }
+        Err(problem) => {
+            with_status_of(&problem, layout::page(&service, &visitor, Tab::Key, &question(&visitor, kind, &form, Some(&problem))))
+        }
     })
 }
 
-async fn still_there(request: &HttpRequest, service: &Service, visitor: &Visitor, meant: &Meant<'_>, then: &str) -> Result<(), Problem> {
-    if then.is_empty() {
-        return Ok(());
-    }
-    let asked = LookupRequest { key: meant.key.to_owned(), group: meant.group() };
-    let opened = Opened::by(service, visitor.caller.clone(), Role::Use, meant.topic, asked).await?;
-    let now = seen(&look_up(service, request, &opened).await?.looked);
-    let changed =
-        || Problem::new(Code::VersionDiffers, "No action was taken: the key changed after you loaded the page. Look it up again.");
-    if now == then { Ok(()) } else { Err(changed()) }
+/// Whether the operator was shown an active lease.
+fn is_running(form: &Form) -> bool {
+    form.get("running") == "true"
 }
 
+fn sentence(problem: &Problem) -> String {
+    match problem.code {
+        Code::ClaimOutcomeUnknown => "The database did not confirm the action. It is safe to submit this form again.".to_owned(),
+        Code::HomeUnavailable => format!("No action was taken, and the key's state is unknown: {}.", problem.detail),
+        _ => format!("No action was taken: {}.", problem.detail.trim_end_matches('.')),
+    }
+}
+
+/// The fence limits the action to the record that the page showed, so a form that is sent twice acts once.
 async fn done(service: &Service, visitor: &Visitor, kind: Kind, meant: &Meant<'_>, form: &Form) -> Result<String, Problem> {
     let (key, group, reason) = (meant.key.to_owned(), meant.group(), form.get("reason").to_owned());
+    let fence = Some(form.get("fence").to_owned());
     let caller = visitor.caller.clone();
     match kind {
         Kind::ForceRelease => {
-            let opened = Opened::by(service, caller, Role::Operate, meant.topic, ForceReleaseRequest { key, group, reason }).await?;
+            let opened = Opened::by(service, caller, Role::Operate, meant.topic, ForceReleaseRequest { key, group, reason, fence }).await?;
             let released = force_release_key(service, &opened).await?;
-            Ok(format!("Released attempt {}. The next request gets the verdict first.", released.attempt))
+            Ok(format!(
+                "Released attempt {}. The next request gets the verdict first.{}",
+                released.attempt,
+                left_open(&released.incomplete)
+            ))
         }
         Kind::Resolve => {
             let (r#as, means) = outcome_of(form)?;
-            let asked = ResolveRequest { key, group, r#as, result: None, reason };
+            let asked = ResolveRequest { key, group, r#as, result: None, reason, fence, force: is_running(form) };
             let opened = Opened::by(service, caller, Role::Operate, meant.topic, asked).await?;
-            resolve_key(service, &opened).await?;
-            Ok(format!("Resolved. {means}"))
+            let resolved = resolve_key(service, &opened).await?;
+            Ok(format!("Resolved. {means}{}", left_open(&resolved.incomplete)))
         }
         Kind::Forget => {
-            let opened = Opened::by(service, caller, Role::Operate, meant.topic, ForgetRequest { key, group, reason }).await?;
+            let opened = Opened::by(
+                service,
+                caller,
+                Role::Operate,
+                meant.topic,
+                ForgetRequest { key, group, reason, fence, force: false, dry_run: false },
+            )
+            .await?;
             let forgotten = forget_key(service, &opened).await?;
             let late: Vec<String> = forgotten.regions.into_iter().filter(|(_, state)| *state != "done").map(|(region, _)| region).collect();
             Ok(match (forgotten.removed, late.as_slice()) {
@@ -116,4 +138,8 @@ async fn done(service: &Service, visitor: &Visitor, kind: Kind, meant: &Meant<'_
             })
         }
     }
+}
+
+fn left_open(homes: &[String]) -> String {
+    if homes.is_empty() { String::new() } else { format!(" A claim on the key may still be open in: {}.", homes.join(", ")) }
 }

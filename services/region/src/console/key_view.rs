@@ -12,6 +12,7 @@ use super::layout::encoded;
 use super::story::{is_archived, is_over, standing, story, told};
 use super::visitor::Visitor;
 use super::words::bytes;
+use crate::api::state_now;
 use crate::http::problem::Problem;
 use crate::service::Service;
 
@@ -95,7 +96,7 @@ pub fn result(view: &View<'_>, meant: &Meant<'_>, done: Option<&Markup>) -> Mark
                 }
                 Err(refusal) => {
                     p.standing { span.mark.bad { "Home unavailable" } }
-                    p { (inert(&Problem::from_rejection(*refusal).detail)) ". This region's cached copies are shown below." }
+                    p { (inert(&Problem::from_rejection(*refusal).detail)) ". The key's state is unknown. This region's cached copies are shown below." }
                 }
             }
             section.told aria-label="Expected verdict" {
@@ -198,29 +199,26 @@ fn stored(result: &StoredResult) -> Markup {
 /// What operators can do about it; `asks` of each leads to a page that says what it means.
 fn actions(view: &View<'_>) -> Markup {
     let record = view.looked.home.as_ref().ok().and_then(|home| Some((home.record.as_deref()?, home.home_ms)));
-    let live = record.filter(|(record, now)| !is_over(record, *now)).map(|(record, _)| record.state);
-    let kinds: &[Kind] = match live {
-        _ if !view.visitor.caller.may(Role::Operate) => &[],
-        None => &[],
-        Some(State::InProgress | State::InDoubt) => &[Kind::Resolve, Kind::ForceRelease, Kind::Forget],
-        Some(State::Released) => &[Kind::Resolve, Kind::Forget],
-        Some(State::Done | State::Issued) => &[Kind::Forget],
+    let Some((record, now)) = record.filter(|(record, now)| !is_over(record, *now) && view.visitor.caller.may(Role::Operate)) else {
+        return html! {};
+    };
+    let state = state_now(record, view.policy.rules(), now);
+    let is_running = record.state == State::InProgress && now < record.ends_ms;
+    let kinds: &[Kind] = match record.state {
+        _ if matches!(state, "in_doubt" | "exhausted") => &[Kind::Resolve],
+        _ if is_running => &[Kind::Resolve, Kind::ForceRelease],
+        State::InProgress | State::InDoubt => &[Kind::Resolve, Kind::ForceRelease, Kind::Forget],
+        State::Released => &[Kind::Resolve, Kind::Forget],
+        State::Done | State::Issued => &[Kind::Forget],
     };
     html! {
-        @if !kinds.is_empty() {
-            form.actions method="post" action="/console/key/confirm" {
-                (meant_fields(view))
-                input type="hidden" name="seen" value=(seen(view.looked));
-                @for kind in kinds { button.main[*kind == Kind::Resolve] type="submit" name="deed" value=(kind.as_str()) { (kind.title()) "…" } }
-            }
+        form.actions method="post" action="/console/key/confirm" {
+            (meant_fields(view))
+            input type="hidden" name="fence" value=(record.fence);
+            input type="hidden" name="running" value=(is_running);
+            @for kind in kinds { button.main[*kind == Kind::Resolve] type="submit" name="deed" value=(kind.as_str()) { (kind.title()) "…" } }
         }
     }
-}
-
-/// The record that a page shows, in a word: whoever acts on it means this one, and no later one.
-pub fn seen(looked: &LookedUp) -> String {
-    let record = looked.home.as_ref().ok().and_then(|home| home.record.as_deref());
-    record.map_or_else(String::new, |record| format!("{} {:?}", record.fence, record.state))
 }
 
 fn meant_fields(view: &View<'_>) -> Markup {

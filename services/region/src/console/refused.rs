@@ -31,7 +31,9 @@ impl Refused {
     pub fn sign_in(request: &HttpRequest, had_one: bool) -> Self {
         let came_from = request.headers().get("sec-fetch-site").and_then(|value| value.to_str().ok());
         let query = request.query_string();
+        let is_form = *request.method() == Method::POST;
         let why = match query {
+            _ if is_form => Some("Your session has ended, so nothing was changed. Sign in and try again."),
             _ if had_one => Some("Your session has ended."),
             "signed-in" => Some("The browser did not store the session cookie. HTTPS is required except on localhost."),
             _ => None,

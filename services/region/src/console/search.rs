@@ -14,7 +14,9 @@ pub fn matches(visitor: &Visitor, key: &str, found: &FindBody) -> Markup {
         @if !found.incomplete.is_empty() { p.notice.bad { "Incomplete search. No response from: " (found.incomplete.join(", ")) } }
         @if found.truncated { p.notice.bad { "The search reached its limit. Enter a topic or a group to search the rest." } }
         section #matches {
-            @if found.matches.is_empty() {
+            @if found.matches.is_empty() && !found.incomplete.is_empty() {
+                p { "The key's state is unknown, because a home is unreachable. It may have a record there." }
+            } @else if found.matches.is_empty() {
                 p { "No record was found. The key was never seen, has expired or was forgotten, or its group is not known." }
             } @else {
                 table.claims {

@@ -1,6 +1,7 @@
 //! Resolves the keys that an operator has selected in the list of claims.
 
 use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
 
 use actix_web::HttpRequest;
 use actix_web::web::Payload;
@@ -20,6 +21,9 @@ use crate::wire::{OpenClaimBody, ResolveAs, ResolveItem, ResolveResult};
 
 /// The largest page of the list.
 const SELECTED_MAX: usize = 1000;
+/// A longer list of resolved keys starts collapsed.
+const SHOWN_MAX: usize = 20;
+const BUSY_PAUSE: Duration = Duration::from_millis(200);
 const LABEL_CHARS: usize = 100;
 /// Enough for the longest topic and label.
 const VALUE_BYTES_MAX: usize = 1024;
@@ -46,18 +50,26 @@ pub async fn read_form(request: &HttpRequest, payload: Payload, visitor: &Visito
 /// Returns the report. An error means that nothing was changed.
 pub async fn resolve(form: &Form, service: &Service, visitor: &Visitor) -> Result<Markup, Problem> {
     let ((r#as, means), reason) = (outcome_of(form)?, check_reason(form.get("reason"))?);
-    let (mut resolved, mut unfinished) = (0, Vec::new());
+    let (mut resolved, mut unfinished) = (Vec::new(), Vec::new());
     for (topic, selected) in by_topic(form)? {
         for batch in selected.chunks(service.limits().batch_items) {
             let results = resolve_batch(service, visitor, topic, batch, r#as, reason).await;
             let results = results.unwrap_or_else(|problem| batch.iter().map(|_| Err(problem.clone())).collect());
-            resolved += results.iter().flatten().map(|result| u64::from(result.status == "resolved")).sum::<u64>();
-            unfinished.extend(batch.iter().zip(results).filter_map(|(claim, result)| Some((claim.label, topic, why_unfinished(result)?))));
+            for (claim, result) in batch.iter().zip(results) {
+                match why_unfinished(result) {
+                    Some(why) => unfinished.push((claim.label, topic, why)),
+                    None => resolved.push(claim.label),
+                }
+            }
         }
     }
     Ok(html! {
-        @if resolved > 0 {
-            p.notice.good role="status" { "Resolved " (grouped(resolved)) @if resolved == 1 { " key. " } @else { " keys. " } (means) }
+        @if !resolved.is_empty() {
+            p.notice.good role="status" { "Resolved " (grouped(resolved.len() as u64)) @if resolved.len() == 1 { " key. " } @else { " keys. " } (means) }
+            details #resolved open[resolved.len() <= SHOWN_MAX] {
+                summary { "Resolved keys" }
+                ul.wraps { @for label in &resolved { li { bdi { (inert(label)) } } } }
+            }
         }
         @if !unfinished.is_empty() {
             section role="alert" {
@@ -98,12 +110,21 @@ async fn resolve_batch(
     let item =
         |claim: &Selected<'_>| ResolveItem { record: Some(claim.record.into()), fence: Some(claim.fence.into()), ..ResolveItem::default() };
     let keys = HeldKeys { r#as, reason: reason.to_owned(), group: None, dry_run: false, items: batch.iter().map(item).map(Ok).collect() };
-    resolve_held(service, &Opened::by(service, visitor.caller.clone(), Role::Operate, topic, keys).await?).await
+    let opened = Opened::by(service, visitor.caller.clone(), Role::Operate, topic, keys).await?;
+    // After a double click, the first request still has the keys locked. The fences make it safe to ask again.
+    let last_try = Instant::now() + service.deadline / 2;
+    loop {
+        let results = resolve_held(service, &opened).await?;
+        if Instant::now() >= last_try || !results.iter().any(|result| result.as_ref().is_err_and(|problem| problem.code == Code::KeyBusy)) {
+            return Ok(results);
+        }
+        tokio::time::sleep(BUSY_PAUSE).await;
+    }
 }
 
 fn why_unfinished(result: Result<ResolveResult, Problem>) -> Option<String> {
     match result {
-        Ok(ResolveResult { status: "resolved", .. }) => None,
+        Ok(ResolveResult { status: "resolved" | "already_resolved", .. }) => None,
         Ok(ResolveResult { status: "changed", .. }) => {
             Some("Its claim has changed since you loaded the page, so it may have run again.".into())
         }

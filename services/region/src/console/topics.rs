@@ -2,7 +2,7 @@
 
 use actix_web::web::Data;
 use actix_web::{HttpRequest, HttpResponse};
-use dedup_core::{Consistency, KeepKey, Mode, OnFailure, OnLapse, TopicPolicy, Window};
+use dedup_core::{Consistency, KeepKey, Mode, OnFailure, TopicPolicy, Window};
 use dedup_runtime::config::Role;
 use maud::{Markup, html};
 
@@ -55,10 +55,7 @@ fn rules(policy: &TopicPolicy) -> String {
         text.push_str(&format!(" At most {} attempts.", policies.max_attempts));
     }
     if policies.on_failure == OnFailure::Hold {
-        text.push_str(" Failed claims are held in doubt.");
-    }
-    if policies.on_lapse == OnLapse::Hold {
-        text.push_str(" Claims with an expired lease are held in doubt.");
+        text.push_str(" Claims that fail or whose lease expires are held in doubt.");
     }
     if policies.mode == Mode::Observe {
         text.push_str(" Observe mode: every request gets the verdict first.");

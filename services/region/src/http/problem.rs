@@ -46,6 +46,8 @@ codes! {
     MachineNotFound = "machine-not-found", 404, "State machine not found";
     /// No such record, or not in the state the call needs.
     RecordNotFound = "record-not-found", 404, "Record not found";
+    /// The consumer group has never used the topic.
+    GroupNotFound = "group-not-found", 404, "Consumer group not found";
     /// No home has such a job.
     JobNotFound = "job-not-found", 404, "Job not found";
     /// The path exists, the method does not.
@@ -58,8 +60,12 @@ codes! {
     AlreadyCompleted = "already-completed", 409, "Claim already completed with a different outcome or result";
     /// Records of the topic may still live.
     TopicInUse = "topic-in-use", 409, "Topic in use";
-    /// An update omits a hold policy while keys may be held.
-    HoldOmitted = "hold-omitted", 409, "Update would free held keys";
+    /// An update omits a topic's hold policy.
+    HoldOmitted = "hold-omitted", 409, "Update would remove the hold policy";
+    /// An operator's action names a fence that the key no longer has.
+    FenceDiffers = "fence-differs", 409, "Key has changed";
+    /// An operator's action would free work that is running or held.
+    UnfinishedClaims = "unfinished-claims", 409, "Action would free unfinished claims";
     /// Entities are where the change leaves none, or live at all.
     MachineInUse = "machine-in-use", 409, "State machine in use";
     /// Keys would be other keys.

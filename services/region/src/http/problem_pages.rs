@@ -37,7 +37,8 @@ pub fn advice(code: Code) -> &'static str {
         }
         Code::RecordNotFound => {
             "The key has no open claim in this group, or the conflict does not exist. For a key, `state` gives its current state, and \
-             `held_in_groups` lists any groups in which it is in doubt or exhausted. Nothing was changed."
+             `held_in_groups` lists any groups in which it is in doubt or exhausted. After a forget without a group, `groups` lists those \
+             that have the key. Nothing was changed."
         }
         Code::MethodNotAllowed => "See the `Allow` header or /docs for the methods that this path supports.",
         Code::RequestTimeout => "The request body did not arrive in time. Nothing was changed. Retry the request.",
@@ -62,9 +63,21 @@ pub fn advice(code: Code) -> &'static str {
              some. The last expiry is tracked only roughly, so the error can outlast it by an eighth of the window, and at most an hour."
         }
         Code::HoldOmitted => {
-            "An update resets the fields that it omits, and without its hold policy the topic would run held keys again. Add the field \
-             that `pointer` names: `hold` keeps the keys held, and its other value frees them. `held` is their number, and `incomplete` \
-             lists the regions that could not count theirs. Nothing was changed."
+            "An update resets the fields that it omits, and without its hold policy the topic would run failed work again. Send \
+             `on_failure`: `hold` keeps the policy, and `retry` removes it. Nothing was changed."
+        }
+        Code::FenceDiffers => {
+            "The key no longer has the `fence` that the request names, so it has been claimed again, ended or forgotten since you saw it. \
+             Look it up again. Nothing was changed."
+        }
+        Code::UnfinishedClaims => {
+            "The action would let work run again that is in progress, in doubt or exhausted. For one key, `state` gives its state; for a \
+             topic, `unfinished` has the number in each state. Let the work finish or resolve it, or confirm with `force` or \
+             `free_unfinished`. Nothing was changed."
+        }
+        Code::GroupNotFound => {
+            "The service has not seen this consumer group use the topic. `groups` lists those that it has seen. After an import, a group \
+             is known again from its first request. Nothing was changed."
         }
         Code::MachineInUse => {
             "A state machine can be deleted only when it has no entities. To remove a state or one of its transitions while entities are \

@@ -123,6 +123,7 @@ pub fn durability(config: &Config, home: &HomeConfig) -> Durability {
         allow_weak: config.process.allow_weak_durability,
         durable_storage: home.durable_storage,
         standby_names_include_primary: home.standby_names_include_primary,
+        has_several_hosts: target(home).is_ok_and(|target| target.host_count() > 1),
     }
 }
 

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::UnfinishedBody;
+
 /// A request to forget all keys of a topic or consumer group.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
@@ -13,6 +15,12 @@ pub struct ForgetAllRequest {
     pub group: Option<String>,
     /// Reason to record in the audit log, 1–1,024 bytes.
     pub reason: String,
+    /// Let the request free up to this many claims that are in progress, in doubt or exhausted. Default: 0.
+    #[serde(default)]
+    pub free_unfinished: u32,
+    /// Count those claims, and change nothing. Default: false.
+    #[serde(default)]
+    pub dry_run: bool,
 }
 
 /// The result of forgetting all keys of a topic or consumer group.
@@ -20,13 +28,16 @@ pub struct ForgetAllRequest {
 pub struct ForgetAllBody {
     /// New generation number of the topic or group. Keys of earlier generations are ignored.
     pub generation: i64,
-    /// Status per home region: `applied`, or `pending` if the service is still retrying there.
+    /// Status per home region: `applied`, or `pending` if the service is still retrying there. Empty in a dry run.
     pub homes: BTreeMap<String, &'static str>,
     /// Cache invalidation status per region, as for `/records/forget`. It covers only the home regions that are `applied`.
     pub regions: BTreeMap<String, &'static str>,
     /// Instances that are out of contact, per region, as for `/records/forget`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub unheard: BTreeMap<String, Vec<String>>,
+    /// The claims that the request has freed, or would free in a dry run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unfinished: Option<UnfinishedBody>,
 }
 
 /// A request to forget the keys first seen in a time range. The topic must have `keep_key: always`.
@@ -91,6 +102,12 @@ pub struct JobInHome {
     /// Number of scanned records that matched. They were forgotten, unless the job is a dry run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub matched: Option<i64>,
+    /// Number of keys in the range that stay, because they are in progress, in doubt or exhausted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unfinished: Option<i64>,
+    /// Number of archived keys that stay, because the period of their archive is only partly in the range.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub undated: Option<i64>,
     /// When the job was created, by the home region's clock.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub created_at: Option<String>,

@@ -15,8 +15,8 @@ use super::time_text;
 pub struct AnswerBody<'a> {
     /// `first` (the key is accepted: do the work), `duplicate` (already done), `in_progress` (claimed, not yet completed) or `mismatch`
     /// (same key, different fingerprint). Depending on the request and the topic's policy, also `outside_window` (the message is older than
-    /// the window, or the issued key has expired), `exhausted` (`max_attempts` reached) or `in_doubt` (the lease expired under
-    /// `on_lapse: hold`, or the work failed under `on_failure: hold`).
+    /// the window, or the issued key has expired), `exhausted` (`max_attempts` reached) or `in_doubt` (the work failed or its
+    /// lease expired under `on_failure: hold`).
     #[schema(example = "first")]
     pub verdict: &'static str,
     /// True if this is a retry of a request that was already granted. The response repeats that grant.

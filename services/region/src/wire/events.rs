@@ -26,17 +26,16 @@ pub struct EventItem<'a> {
     #[serde(borrow)]
     #[schema(value_type = String, example = "pay")]
     pub event: Text<'a>,
-    /// Id of this event within the entity, 1–256 bytes; usually the message id. Each id is applied once. Without an id, the event is
-    /// deduplicated only by `request_id`.
+    /// Id of this event within the entity, 1–256 bytes; usually the message id. Each id is applied once.
     #[serde(borrow)]
-    #[schema(value_type = Option<String>, example = "pay-77")]
+    #[schema(value_type = String, required = true, example = "pay-77")]
     pub event_id: Option<Text<'a>>,
     /// Random id of this attempt. If the response is lost, retry the identical request with the same id. Generated if omitted.
     #[serde(borrow)]
     #[schema(value_type = Option<String>)]
     pub request_id: Option<Text<'a>>,
-    /// When the event occurred, according to its producer. If the state machine has `order: event_time`, this field and `event_id` are
-    /// required, and the time must be at most one day ahead of the home region's clock.
+    /// When the event occurred, according to its producer. If the state machine has `order: event_time`, this field is required,
+    /// and the time must be at most one day ahead of the home region's clock.
     pub occurred_at: Option<Moment>,
     /// Apply the event only if the entity has this version. 0 means that the entity must not exist yet.
     pub expected_version: Option<u64>,

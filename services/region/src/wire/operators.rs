@@ -104,6 +104,8 @@ pub struct ForceReleaseRequest {
     /// Reason to record in the audit log, 1–1,024 bytes.
     #[schema(min_length = 1)]
     pub reason: String,
+    /// The `fence` from a lookup or `GET /v1/claims`. With it, a repeated or late request changes nothing.
+    pub fence: Option<String>,
 }
 
 /// A claim that was force-released.
@@ -130,6 +132,10 @@ pub struct ForceReleasedBody {
     /// Home regions that did not respond, if the topic lets several regions grant a key. Any claim they hold on the key stays open.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub incomplete: Vec<String>,
+    /// True if an earlier request with this `fence` has already done it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[schema(required = false)]
+    pub replayed: bool,
 }
 
 /// How to resolve a record.
@@ -161,6 +167,11 @@ pub struct ResolveRequest {
     /// Reason to record in the audit log, 1–1,024 bytes.
     #[schema(min_length = 1)]
     pub reason: String,
+    /// The `fence` from a lookup or `GET /v1/claims`. With it, a repeated or late request changes nothing.
+    pub fence: Option<String>,
+    /// Resolve the key even if its lease is active. Default: false.
+    #[serde(default)]
+    pub force: bool,
 }
 
 /// A record that was resolved.
@@ -190,6 +201,10 @@ pub struct ResolvedBody {
     /// Home regions that did not respond, if the topic lets several regions grant a key. Any claim they hold on the key stays open.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub incomplete: Vec<String>,
+    /// True if an earlier request with this `fence` has already done it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[schema(required = false)]
+    pub replayed: bool,
 }
 
 /// An audit log entry.

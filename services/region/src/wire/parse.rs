@@ -137,6 +137,11 @@ pub fn check_reason(text: &str) -> Result<&str, Problem> {
     Ok(text)
 }
 
+/// Parses the fence that an operator has seen.
+pub fn parse_fence(text: Option<&str>) -> Result<Option<dedup_core::Fence>, Problem> {
+    text.map(dedup_core::Fence::parse).transpose().map_err(|error| Problem::field("/fence", error))
+}
+
 /// Validates a window against the limits.
 pub fn parse_window(window: WindowWord, limits: &Limits) -> Result<Window, Problem> {
     match window {

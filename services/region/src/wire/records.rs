@@ -28,6 +28,14 @@ pub struct ForgetRequest {
     pub group: Option<String>,
     /// Reason to record in the audit log, 1–1,024 bytes.
     pub reason: String,
+    /// The `fence` from a lookup or `GET /v1/claims`. With it, a repeated or late request changes nothing.
+    pub fence: Option<String>,
+    /// Forget the key even if it is in progress, in doubt or exhausted. Default: false.
+    #[serde(default)]
+    pub force: bool,
+    /// Report what would happen, and change nothing. Default: false.
+    #[serde(default)]
+    pub dry_run: bool,
 }
 
 /// The state of a key in each tier.
@@ -121,8 +129,12 @@ pub struct RecordBody {
 /// The result of forgetting a key.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct ForgetBody {
-    /// True if an unexpired record was removed.
+    /// True if an unexpired record was removed, or would be in a dry run.
     pub removed: bool,
+    /// True if an earlier request with this `fence` has already done it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[schema(required = false)]
+    pub replayed: bool,
     /// Cache invalidation status per region. `done`: every instance in contact with the home region has dropped the key, or the region has
     /// no instance that could have cached it. `pending`: each remaining instance drops the key when it receives the invalidation, within 1
     /// s if it is connected to the home region.

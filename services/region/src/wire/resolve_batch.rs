@@ -46,7 +46,8 @@ pub struct ResolveItem {
 /// What happened to one key.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct ResolveResult {
-    /// `resolved`, `would_resolve` (in a dry run), `not_held`, or `changed` (the key is held with another `fence`).
+    /// `resolved`, `would_resolve` (in a dry run), `already_resolved` (an earlier request has resolved this `fence` in the same way),
+    /// `not_held`, or `changed` (the key is held with another `fence`).
     #[schema(example = "resolved")]
     pub status: &'static str,
     /// State of the key before this request: `in_doubt`, `exhausted`, `in_progress`, `lapsed`, `released`, `done`, `expired` or `absent`.

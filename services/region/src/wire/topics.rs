@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use dedup_store::SettingChanges;
+use dedup_store::{SettingChanges, Unfinished};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -31,8 +31,7 @@ pub struct TopicPut {
     pub token_lifetime_ms: Option<u64>,
     /// Maximum number of attempts per key. Default: 0 (unlimited).
     pub max_attempts: Option<u64>,
-    /// What happens when a lease expires. `takeover` (default) lets the next claim take over. `hold` returns `in_doubt` until an operator
-    /// resolves the record.
+    /// Not a setting. It is accepted only with the value that a response has for the same `on_failure`.
     pub on_lapse: Option<String>,
     /// `enforce` (default) or `observe`. With `observe`, every request gets `first`, and the real verdict is in `would_be`.
     pub mode: Option<String>,
@@ -42,8 +41,8 @@ pub struct TopicPut {
     pub consistency: Option<String>,
     /// Stores every key in this region and treats keys as opaque text, so they need no prefix. Fixed when the topic is created.
     pub pinned_region: Option<String>,
-    /// What happens after a release of the kind `failed`. `retry` (default) lets the next claim run. `hold` returns `in_doubt` until an
-    /// operator resolves the record, and implies `on_lapse: hold`.
+    /// What happens after a release of the kind `failed`, or an expired lease. `retry` (default) lets the next claim run. `hold` returns
+    /// `in_doubt` until an operator resolves the record, and needs the consistency `strong`. Required if the topic has `hold`.
     pub on_failure: Option<String>,
 }
 
@@ -74,7 +73,7 @@ pub struct TopicBody {
     pub token_lifetime_ms: i64,
     /// Maximum number of attempts per key. 0 means unlimited.
     pub max_attempts: i32,
-    /// What happens when a lease expires: `takeover` or `hold`.
+    /// Follows from `on_failure`: `takeover` for `retry`, otherwise `hold`.
     pub on_lapse: &'static str,
     /// `enforce` or `observe`.
     pub mode: &'static str,
@@ -88,7 +87,7 @@ pub struct TopicBody {
     /// The region that stores every key, if the topic is pinned.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pinned_region: Option<String>,
-    /// What happens after a release of the kind `failed`: `retry` or `hold`.
+    /// What happens after a release of the kind `failed`, or an expired lease: `retry` or `hold`.
     #[schema(required = false)]
     pub on_failure: &'static str,
 }
@@ -105,14 +104,33 @@ pub struct TopicsBody {
 pub struct TopicPutBody {
     /// The new version.
     pub version: i64,
-    /// Status per home region: `applied`, or `pending` if the service is still retrying there.
+    /// Status per home region: `applied`, or `pending` if the home or an instance that uses it lacks the change. Empty in a dry run.
     pub homes: BTreeMap<String, &'static str>,
     /// The settings that this request changed, by name. For a new topic, all that are set.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub changes: BTreeMap<String, ChangeBody>,
-    /// One warning for each change that lets held work run again.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub warnings: Vec<&'static str>,
+    /// The held keys that the change has freed, or would free in a dry run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unfinished: Option<UnfinishedBody>,
+}
+
+/// The number of claims that keep their keys from running.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct UnfinishedBody {
+    /// Claims with an active lease.
+    pub in_progress: i64,
+    /// Claims that `on_failure: hold` holds.
+    pub in_doubt: i64,
+    /// Claims without attempts left.
+    pub exhausted: i64,
+}
+
+impl UnfinishedBody {
+    /// Returns `None` if there are no claims.
+    pub fn of(unfinished: Unfinished) -> Option<Self> {
+        let Unfinished { in_progress, in_doubt, exhausted } = unfinished;
+        (unfinished.total() > 0).then_some(Self { in_progress, in_doubt, exhausted })
+    }
 }
 
 /// A changed setting.

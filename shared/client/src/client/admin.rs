@@ -5,13 +5,14 @@ use serde_json::Value;
 
 use super::Client;
 use super::send::Repeat;
-use crate::{Error, PutTopic, Readiness, Result, TopicPolicy, TopicView, Topics};
+use crate::{Error, PutOptions, PutTopic, Readiness, Result, TopicPolicy, TopicView, Topics};
 
 impl Client {
     /// Sets a topic's policy in all homes; see [`PutTopic::is_everywhere`].
     ///
     /// # Errors
-    /// Code `hold-omitted` if `policy` lacks the topic's hold policy while keys are held; see [`Error`].
+    /// Code `hold-omitted` if `policy` lacks the topic's hold policy, or `unfinished-claims` if it would free held keys;
+    /// see [`Error`].
     pub async fn put_topic(&self, topic: &str, policy: &TopicPolicy) -> Result<PutTopic> {
         self.answer(self.put(&["v1", "topics", topic], policy)?).await
     }
@@ -49,8 +50,18 @@ impl Client {
     /// # Errors
     /// Code `version-differs` if it has changed; see [`Error`].
     pub async fn put_topic_if_match(&self, topic: &str, policy: &TopicPolicy, etag: &str) -> Result<PutTopic> {
-        let mut call = self.put(&["v1", "topics", topic], policy)?;
-        call.if_match = Some(etag.to_owned());
+        self.put_topic_with(topic, policy, &PutOptions { if_match: Some(etag.to_owned()), ..PutOptions::default() }).await
+    }
+
+    /// Like [`Self::put_topic`], with conditions.
+    ///
+    /// # Errors
+    /// As for [`Self::put_topic`] and [`Self::put_topic_if_match`].
+    pub async fn put_topic_with(&self, topic: &str, policy: &TopicPolicy, options: &PutOptions) -> Result<PutTopic> {
+        let free_unfinished = (options.free_unfinished > 0).then(|| options.free_unfinished.to_string());
+        let query = [("dry_run", options.dry_run.then_some("true")), ("free_unfinished", free_unfinished.as_deref())];
+        let mut call = self.put(&["v1", "topics", topic], policy)?.query(&query);
+        call.if_match.clone_from(&options.if_match);
         self.answer(call).await
     }
 

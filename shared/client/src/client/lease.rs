@@ -22,7 +22,7 @@ const RESULT_BYTES_MAX: usize = 2 << 20;
 
 /// A granted claim. Finish it with [`Lease::complete`] or [`Lease::release`].
 ///
-/// Dropping it means that the outcome is unknown: the lease expires, and the topic's `on_lapse` decides.
+/// Dropping it means that the outcome is unknown: the lease expires, and the topic's `on_failure` decides.
 #[derive(Debug)]
 pub struct Lease {
     client: Client,

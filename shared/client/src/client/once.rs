@@ -46,7 +46,7 @@ impl Client {
     /// Claims the key, runs `work` if this is the first claim, and records the outcome.
     ///
     /// If the handler returns an error or panics, the key is released. After a timeout or a lost connection it is not, because the work may
-    /// still be running: the call yields [`Processed::Lost`], and the topic's `on_lapse` decides. This needs an error whose causes the
+    /// still be running: the call yields [`Processed::Lost`], and the topic's `on_failure` decides. This needs an error whose causes the
     /// client can read: an `anyhow::Error`, a `Box<dyn Error>`, or an error of reqwest, hyper, `tokio::time::timeout` or `std::io`.
     /// For a type of your own, use [`Client::process_once_with`].
     ///

@@ -27,7 +27,7 @@ struct Record {
 /// Returns the reply if this request may already have run under its unescaped key.
 pub async fn reply(client: &Client, topic: &str, claim: &ClaimRequest, has_credentials: bool) -> Result<Option<Reply>> {
     let Some(key) = key::unescaped(&claim.key) else { return Ok(None) };
-    let mut found = client.lookup(topic, &RecordRef { key, group: claim.group.clone(), reason: None }).await?;
+    let mut found = client.lookup(topic, &RecordRef { key, group: claim.group.clone(), ..RecordRef::default() }).await?;
     let home = found.extra.remove("home").unwrap_or_default();
     let Home { state, at, record } = serde_json::from_value(home).map_err(|error| Error::Decode(error.to_string()))?;
     let Record { ends_at, outcome, result } = record.unwrap_or_default();

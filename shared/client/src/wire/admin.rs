@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::Window;
+use crate::{Unfinished, Window};
 
 /// A topic's policy. Unset fields use the service's defaults.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -37,9 +37,6 @@ pub struct TopicPolicy {
     /// The maximum number of attempts per key. 0 means unlimited.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_attempts: Option<u64>,
-    /// What happens when a lease expires: `takeover` allows another attempt, and `hold` leaves the key in doubt.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub on_lapse: Option<String>,
     /// `enforce` or `observe`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mode: Option<String>,
@@ -58,13 +55,13 @@ const ON_FAILURE: &str = "on_failure";
 const RETRY: &str = "retry";
 
 impl TopicPolicy {
-    /// Returns what happens after a failure that may have had an effect: `retry` or `hold`.
+    /// Returns what happens after a failure that may have had an effect, or an expired lease: `retry` or `hold`.
     #[must_use]
     pub fn on_failure(&self) -> &str {
         self.other.get(ON_FAILURE).and_then(Value::as_str).unwrap_or(RETRY)
     }
 
-    /// Sets `on_failure` to `retry` or `hold`. On a topic that holds keys, `retry` frees them, whereas an omitted policy is rejected.
+    /// Sets `on_failure` to `retry` or `hold`. An update of a topic with `hold` must set it.
     #[must_use]
     pub fn with_on_failure(mut self, policy: &str) -> Self {
         self.other.insert(ON_FAILURE.to_owned(), policy.into());
@@ -83,6 +80,17 @@ impl TopicPolicy {
         self.other.extend(region.map(|region| (PINNED_REGION.to_owned(), region.into())));
         self
     }
+}
+
+/// The conditions of [`Client::put_topic_with`](crate::Client::put_topic_with).
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PutOptions {
+    /// The `ETag` that the topic must still have.
+    pub if_match: Option<String>,
+    /// How many held keys the change may free.
+    pub free_unfinished: u32,
+    /// Reports the changes without applying them.
+    pub dry_run: bool,
 }
 
 /// A stored topic.
@@ -111,8 +119,10 @@ pub struct Topics {
 pub struct PutTopic {
     /// The new version.
     pub version: u64,
-    /// The status per home: `applied`, or `pending` if the service is still retrying.
+    /// The status per home: `applied`, or `pending` if the home or one of the instances lacks the change. Empty after a dry run.
     pub homes: BTreeMap<String, String>,
+    /// The held keys that the change has freed, or would free in a dry run.
+    pub unfinished: Unfinished,
     /// Other fields of the response.
     #[serde(flatten)]
     pub extra: Map<String, Value>,
@@ -123,11 +133,6 @@ impl PutTopic {
     pub fn changes(&self) -> impl Iterator<Item = (&str, &Value, &Value)> {
         let changes = self.extra.get("changes").and_then(Value::as_object).into_iter().flatten();
         changes.map(|(name, change)| (name.as_str(), &change["old"], &change["new"]))
-    }
-
-    /// Returns a warning for each hold policy that the topic has lost.
-    pub fn warnings(&self) -> impl Iterator<Item = &str> {
-        self.extra.get("warnings").and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str)
     }
 
     /// Whether every home has applied the change.

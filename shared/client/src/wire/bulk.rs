@@ -12,6 +12,32 @@ pub struct ForgetAll {
     pub group: Option<String>,
     /// The reason, for the audit log.
     pub reason: String,
+    /// How many claims that are in progress, in doubt or exhausted it may free. `None` means 0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub free_unfinished: Option<u32>,
+    /// Counts those claims, and changes nothing.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub dry_run: bool,
+}
+
+/// The number of claims that keep their keys from running.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+pub struct Unfinished {
+    /// With an active lease.
+    pub in_progress: u64,
+    /// Held by the topic's failure policy.
+    pub in_doubt: u64,
+    /// Without attempts left.
+    pub exhausted: u64,
+}
+
+impl Unfinished {
+    /// Returns their number.
+    #[must_use]
+    pub fn total(self) -> u64 {
+        self.in_progress + self.in_doubt + self.exhausted
+    }
 }
 
 /// The result of forgetting a topic's or group's keys.
@@ -26,6 +52,8 @@ pub struct ForgottenAll {
     pub regions: BTreeMap<String, String>,
     /// Per region, the instances that are out of contact. They may return `duplicate` from their caches until they reconnect.
     pub unheard: BTreeMap<String, Vec<String>>,
+    /// The claims that it has freed, or would free in a dry run.
+    pub unfinished: Unfinished,
 }
 
 /// A request to forget the keys that were first seen in a time range.
@@ -81,4 +109,8 @@ pub struct JobInHome {
     pub looked: u64,
     /// The number of records that matched. They were forgotten, unless the job is a dry run.
     pub matched: u64,
+    /// Keys in the range that stay, because they are in progress, in doubt or exhausted.
+    pub unfinished: u64,
+    /// Archived keys that stay, because the period of their archive is only partly in the range.
+    pub undated: u64,
 }

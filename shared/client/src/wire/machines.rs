@@ -79,8 +79,7 @@ pub struct Event {
     /// The event's name in the state machine.
     pub event: String,
     /// The id that deduplicates the event within its entity, usually the message id.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub event_id: Option<String>,
+    pub event_id: String,
     /// A random id for this attempt. If `None`, the client generates one per call.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub request_id: Option<String>,
@@ -101,7 +100,7 @@ pub struct Event {
 impl Event {
     /// Creates an event with an id and defaults for all other fields.
     pub fn new(entity: impl Into<String>, event: impl Into<String>, event_id: impl Into<String>) -> Self {
-        Self { entity: entity.into(), event: event.into(), event_id: Some(event_id.into()), ..Self::default() }
+        Self { entity: entity.into(), event: event.into(), event_id: event_id.into(), ..Self::default() }
     }
 }
 

@@ -79,13 +79,15 @@ pub struct ForceReleased {
     pub decided_in: Option<String>,
     /// Unreachable homes. Any claim on the key in those homes remains open.
     pub incomplete: Vec<String>,
+    /// Whether an earlier request with the same fence has already done it.
+    pub replayed: bool,
     /// Other fields of the response.
     #[serde(flatten)]
     pub extra: Map<String, Value>,
 }
 
 /// A request to resolve an uncompleted key, such as one that is in doubt or exhausted.
-#[derive(Clone, Debug, PartialEq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct Resolve {
     /// The key.
     pub key: String,
@@ -100,6 +102,12 @@ pub struct Resolve {
     pub result: Option<StoredResult>,
     /// The reason, for the audit log.
     pub reason: String,
+    /// The fence that the record must still have. With it, a repeated or late action changes nothing.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fence: Option<String>,
+    /// Resolves the key even if its lease is active.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub force: bool,
 }
 
 /// A record that was resolved.
@@ -116,6 +124,8 @@ pub struct Resolved {
     pub decided_in: Option<String>,
     /// Unreachable homes. Any claim on the key in those homes remains open.
     pub incomplete: Vec<String>,
+    /// Whether an earlier request with the same fence has already done it.
+    pub replayed: bool,
     /// Other fields of the response.
     #[serde(flatten)]
     pub extra: Map<String, Value>,

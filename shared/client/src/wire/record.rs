@@ -16,6 +16,15 @@ pub struct RecordRef {
     /// The reason for the audit log. Required to forget or force-release a key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
+    /// The fence that the record must still have. With it, a repeated or late action changes nothing.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fence: Option<String>,
+    /// Lets a forget remove a key that is in progress, in doubt or exhausted.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub force: bool,
+    /// Makes a forget report what it would do, and change nothing.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub dry_run: bool,
 }
 
 impl RecordRef {
@@ -46,6 +55,8 @@ pub struct Lookup {
 pub struct Forgotten {
     /// Whether there was a record.
     pub removed: bool,
+    /// Whether an earlier request with the same fence has already done it.
+    pub replayed: bool,
     /// The status per region: `done`, or `pending` if its caches have not been cleared yet.
     pub regions: BTreeMap<String, String>,
     /// Per region, the instances that are out of contact. They may return `duplicate` from their caches until they reconnect.

@@ -3,6 +3,7 @@
 use anyhow::anyhow;
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
+use tokio_postgres::error::{DbError, SqlState};
 
 use super::lines::Lines;
 use super::{Bytes, Chunk, Parser};
@@ -65,7 +66,10 @@ async fn find_damage(home: &Session, table: Option<&str>, rows: &[(&str, u64)]) 
 pub(super) fn in_header(error: Error) -> anyhow::Error {
     match about_data(&error) {
         Some(why) => anyhow!("line 1: invalid topic definitions: {why}. {ADVICE}"),
-        None => error.into(),
+        None => match db_error(&error).filter(|error| *error.code() == SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE) {
+            Some(refusal) => anyhow!("{}", refusal.message()),
+            None => error.into(),
+        },
     }
 }
 
@@ -82,6 +86,9 @@ pub(super) fn in_chunk(error: Error, chunk: &Chunk) -> anyhow::Error {
 
 /// Returns the message of an error in the SQLSTATE classes for cardinality, data and constraints.
 fn about_data(error: &Error) -> Option<&str> {
-    let Error::Postgres(error) = error else { return None };
-    error.as_db_error().filter(|error| matches!(&error.code().code()[..2], "21" | "22" | "23")).map(|error| error.message())
+    db_error(error).filter(|error| matches!(&error.code().code()[..2], "21" | "22" | "23")).map(DbError::message)
+}
+
+fn db_error(error: &Error) -> Option<&DbError> {
+    if let Error::Postgres(error) = error { error.as_db_error() } else { None }
 }

@@ -31,7 +31,8 @@ pub struct HomeConfig {
     pub connections: usize,
     /// `queue_items`: items that may wait for the home before callers are told `overloaded`, 1..=1,000,000. Default 20,000.
     pub queue_items: usize,
-    /// `durable_storage`: the provider's storage keeps and replicates commits, so `fsync` and `full_page_writes` may be off. Default false.
+    /// `durable_storage`: the provider's storage keeps and replicates commits, so `fsync` and `full_page_writes` may be off, and several
+    /// hosts need no synchronous standby. Default false.
     pub durable_storage: bool,
     /// `standby_names_include_primary`: `synchronous_standby_names` lists every node, including the primary. Default false.
     pub standby_names_include_primary: bool,

@@ -1,6 +1,38 @@
 -- Validates the rows of an export before the import writes any. Each function raises an error of
 -- class 22 or 23 for a damaged row.
 
+-- Names the field whose value has the wrong type, or breaks a constraint of the table.
+CREATE OR REPLACE FUNCTION dedup.check_values(p_table text, p_rows jsonb) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+  v_read  text := format('SELECT count(*) FROM jsonb_populate_recordset(NULL::dedup.%I, $1)', p_table);
+  v_field text;
+  v_count bigint;
+  c       record;
+BEGIN
+  BEGIN
+    EXECUTE v_read USING p_rows;
+  EXCEPTION WHEN data_exception THEN
+    FOR v_field IN SELECT DISTINCT jsonb_object_keys(r) FROM jsonb_array_elements(p_rows) r LOOP
+      BEGIN
+        EXECUTE v_read USING (SELECT jsonb_agg(jsonb_build_object(v_field, r -> v_field)) FROM jsonb_array_elements(p_rows) r);
+      EXCEPTION WHEN data_exception THEN
+        RAISE data_exception USING MESSAGE = format('the field %s is damaged: %s', v_field, SQLERRM);
+      END;
+    END LOOP;
+    RAISE;
+  END;
+  FOR c IN
+    SELECT pg_get_expr(k.conbin, k.conrelid, true) AS condition,
+           (SELECT string_agg(a.attname, ' or ') FROM pg_attribute a WHERE a.attrelid = k.conrelid AND a.attnum = ANY (k.conkey)) AS field
+      FROM pg_constraint k WHERE k.conrelid = format('dedup.%I', p_table)::regclass AND k.contype = 'c'
+  LOOP
+    EXECUTE format('%s WHERE NOT (%s)', v_read, c.condition) INTO v_count USING p_rows;
+    IF v_count > 0 THEN
+      RAISE check_violation USING MESSAGE = format('the field %s is damaged: it must satisfy %s', c.field, replace(c.condition, '::text', ''));
+    END IF;
+  END LOOP;
+END $$;
+
 -- p_rows must have the types of the table's columns, and a value wherever the import needs one.
 CREATE OR REPLACE FUNCTION dedup.check_rows_v1(p_table text, p_rows text) RETURNS void
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
@@ -8,7 +40,7 @@ DECLARE
   v_rows    jsonb := p_rows;
   v_missing text;
 BEGIN
-  EXECUTE format('SELECT count(*) FROM jsonb_populate_recordset(NULL::dedup.%I, $1)', p_table) USING v_rows;
+  PERFORM dedup.check_values(p_table, v_rows);
   SELECT c.name INTO v_missing
     FROM (SELECT CASE a.attname WHEN 'topic_id' THEN 'topic_name' ELSE a.attname::text END AS name
             FROM pg_attribute a

@@ -132,14 +132,14 @@ CREATE OR REPLACE FUNCTION dedup.export_entities_v1(p_after uuid, p_limit int)
    WHERE e.digest > p_after AND NOT t.deleted
    ORDER BY e.digest LIMIT p_limit $$;
 
--- The number of held claims in one topic or all. Format 1 cannot store them.
-CREATE OR REPLACE FUNCTION dedup.export_held_v1(p_topic int) RETURNS bigint
+-- What an export of one topic or group would lose: its held keys, or all keys if their texts are not kept.
+CREATE OR REPLACE FUNCTION dedup.export_omissions_v1(p_topic int, p_group text, OUT held bigint, OUT keeps_keys boolean)
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
   PERFORM dedup.lock_layout();
-  RETURN (SELECT coalesce(sum(dedup.count_held(t.name)), 0) FROM dedup.topics t
-           WHERE t.topic_id = coalesce(p_topic, t.topic_id) AND NOT t.deleted);
+  SELECT c.in_doubt + c.exhausted, t.keep_key = 'always' OR dedup.is_machine(t.rules) INTO held, keeps_keys
+    FROM dedup.topics t, dedup.count_unfinished(t.name, p_group) c WHERE t.topic_id = p_topic;
 END $$;
 
-GRANT EXECUTE ON FUNCTION dedup.table_catalog_v1(), dedup.export_home_v1(), dedup.export_held_v1,
+GRANT EXECUTE ON FUNCTION dedup.table_catalog_v1(), dedup.export_home_v1(), dedup.export_omissions_v1,
   dedup.export_rows_v1(text, int), dedup.export_entities_v1(uuid, int) TO dedup_janitor;

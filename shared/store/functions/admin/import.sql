@@ -3,7 +3,8 @@ CREATE OR REPLACE FUNCTION dedup.import_topics_v2()
   RETURNS TABLE (topic_id int, name text, generation bigint, groups text, window_ms bigint,
                  default_region text, policies text)
   LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-  SELECT t.topic_id, t.name, t.generation, t.groups::text, t.window_ms, t.default_region, t.policies::text
+  SELECT t.topic_id, t.name, t.generation, t.groups::text, t.window_ms, t.default_region,
+         (t.policies - 'on_lapse')::text
     FROM dedup.topics t WHERE NOT t.deleted $$;
 GRANT EXECUTE ON FUNCTION dedup.import_topics_v2() TO dedup_janitor;
 

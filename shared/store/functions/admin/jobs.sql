@@ -48,7 +48,12 @@ BEGIN
     INTO topic, grp, from_ms, to_ms, dry_run, state, looked, matched, created_ms, changed_ms
     FROM dedup.jobs j WHERE j.job_id = p_job;
 END $$;
-GRANT EXECUTE ON FUNCTION dedup.start_job_v1, dedup.job_v1 TO dedup_service;
+
+-- The keys that a job has left alone.
+CREATE OR REPLACE FUNCTION dedup.job_skipped_v1(p_job uuid, OUT unfinished bigint, OUT undated bigint)
+  LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+  SELECT coalesce(sum(j.unfinished), 0), coalesce(sum(j.undated), 0) FROM dedup.jobs j WHERE j.job_id = p_job $$;
+GRANT EXECUTE ON FUNCTION dedup.start_job_v1, dedup.job_v1, dedup.job_skipped_v1 TO dedup_service;
 
 CREATE OR REPLACE FUNCTION dedup.is_in_job(j dedup.jobs, first_seen bigint) RETURNS boolean
   LANGUAGE sql IMMUTABLE AS $$ SELECT first_seen >= j.from_ms AND first_seen < j.to_ms $$;
@@ -123,15 +128,26 @@ BEGIN
      WHERE o.topic_id = x.topic_id AND o.grp IN ('', x.grp) AND x.fence < o.fence);
 END $$;
 
--- Whether the record of a text is in the job's range and still counts, perhaps only because it is held.
-CREATE OR REPLACE FUNCTION dedup.is_record_in_job(c dedup.context, j dedup.jobs, x dedup.claim_texts)
-  RETURNS boolean LANGUAGE plpgsql STABLE AS $$
+-- Says what a job does with the record of a text: matched, unfinished or undated (see dedup.jobs), or
+-- null if it has expired or is outside the range.
+CREATE OR REPLACE FUNCTION dedup.match_in_job(c dedup.context, j dedup.jobs, x dedup.claim_texts)
+  RETURNS text LANGUAGE plpgsql STABLE AS $$
+DECLARE
+  f dedup.fact := (dedup.segment_record(c, x.digest)).fact;
 BEGIN
-  RETURN EXISTS (
-    SELECT FROM dedup.segment_rows(c, ARRAY[x.digest]) l
-     WHERE l.fence = x.fence AND dedup.is_in_job(j, l.first_seen)
-       AND (c.now_ms < dedup.present_until(l.meta, l.expires, l.ends)
-            OR dedup.is_open(l.meta) AND dedup.is_present((dedup.segment_record(c, x.digest)).fact)));
+  IF dedup.is_present(f) THEN
+    RETURN CASE
+      WHEN NOT EXISTS (SELECT FROM dedup.segment_rows(c, ARRAY[x.digest]) l
+                        WHERE l.fence = x.fence AND dedup.is_in_job(j, l.first_seen)) THEN NULL
+      WHEN NOT dedup.is_done(f.meta) AND dedup.is_blocking((dedup.key_state(j.topic, x.digest)).state) THEN 'unfinished'
+      ELSE 'matched' END;
+  END IF;
+  -- An archive knows only the period in which the key was first seen.
+  f := dedup.archived_fact(x.digest, c.archives, c.now_ms);
+  RETURN CASE
+    WHEN f.kind IS DISTINCT FROM dedup.kind_archived() OR f.ends < j.from_ms OR f.first_seen >= j.to_ms THEN NULL
+    WHEN dedup.is_in_job(j, f.first_seen) AND dedup.is_in_job(j, f.ends) THEN 'matched'
+    ELSE 'undated' END;
 END $$;
 
 -- Processes p_texts keys of the oldest unfinished job, and saves its progress in the same
@@ -146,6 +162,7 @@ DECLARE
   j        dedup.jobs;
   v_texts  dedup.claim_texts[];
   x        dedup.claim_texts;
+  v_match  text;
 BEGIN
   IF dedup.is_receiving() THEN RETURN; END IF;
   SELECT o.* INTO j FROM dedup.jobs o WHERE o.state <> 'done'
@@ -157,7 +174,12 @@ BEGIN
   FOREACH x IN ARRAY v_texts LOOP
     j.at_digest := x.digest;
     CONTINUE WHEN NOT dedup.is_in_job_group(j, x);
-    IF dedup.is_record_in_job(dedup.read_layout(), j, x) THEN
+    v_match := dedup.match_in_job(dedup.read_layout(), j, x);
+    IF v_match = 'unfinished' THEN
+      j.unfinished := coalesce(j.unfinished, 0) + 1;
+    ELSIF v_match = 'undated' THEN
+      j.undated := coalesce(j.undated, 0) + 1;
+    ELSIF v_match = 'matched' THEN
       matched := matched + 1;
       PERFORM dedup.forget_in_range(j, x.digest) WHERE NOT j.dry_run;
     ELSIF NOT j.dry_run AND EXISTS (
@@ -170,7 +192,7 @@ BEGIN
   UPDATE dedup.jobs o
      SET state = CASE WHEN ended THEN 'done' ELSE 'running' END, at_digest = j.at_digest,
          looked = o.looked + cardinality(v_texts), matched = o.matched + job_step_v1.matched,
-         changed_ms = dedup.now_ms()
+         unfinished = j.unfinished, undated = j.undated, changed_ms = dedup.now_ms()
    WHERE o.job_id = j.job_id;
   IF NOT j.dry_run THEN
     PERFORM pg_notify('dedup_forget', (SELECT p.pos::text FROM dedup.forget_position p));

@@ -78,7 +78,7 @@ DECLARE
   c        dedup.context := dedup.read_layout();
   v_texts  dedup.claim_texts[];
 BEGIN
-  PERFORM dedup.forget_one(d, c.now_ms) FROM unnest(p_forgotten) d;
+  PERFORM dedup.forget_one(d, c.now_ms, NULL) FROM unnest(p_forgotten) d;
   -- No segment is frozen during a move, so every row can be deleted.
   DELETE FROM dedup.claims x WHERE x.digest = ANY (p_records);
   DELETE FROM dedup.results r WHERE r.digest = ANY (p_replaced);

@@ -49,8 +49,8 @@ CREATE OR REPLACE FUNCTION dedup.listed_if(u dedup.unfinished_claims, p_now bigi
 CREATE OR REPLACE FUNCTION dedup.possible_states(p_states text[], p_rules int) RETURNS text[]
   LANGUAGE sql IMMUTABLE AS $$
   SELECT ARRAY(SELECT s FROM unnest(p_states) s
-                WHERE CASE s WHEN 'in_doubt' THEN dedup.holds_on_lapse(p_rules)
-                             WHEN 'lapsed' THEN NOT dedup.holds_on_lapse(p_rules)
+                WHERE CASE s WHEN 'in_doubt' THEN dedup.has_hold_policy(p_rules)
+                             WHEN 'lapsed' THEN NOT dedup.has_hold_policy(p_rules)
                              WHEN 'exhausted' THEN dedup.max_attempts(p_rules) > 0
                              ELSE true END) $$;
 
@@ -125,18 +125,18 @@ BEGIN
   SELECT c.*, v_now FROM dedup.list_claims(p_topics, p_states, p_note, p_owner, p_after_topic, p_after, p_limit, v_now) c;
 END $$;
 
--- Counts the claims of each topic and state, and those among them that are held. It reads all open claims
--- of a topic with a hold policy, and the latest p_limit of another topic. Of each topic's released claims,
--- it reads the exhausted ones and the latest p_released others.
-CREATE OR REPLACE FUNCTION dedup.count_claims(p_topics int[], p_limit int, p_released int, p_now bigint)
-  RETURNS TABLE (topic_id int, state text, claims bigint, held bigint, first_seen bigint)
+-- Counts the claims of each topic and state. It reads up to p_limit open claims of each topic: the oldest
+-- under a hold policy, so that no held key goes unnoticed, and otherwise the latest. It also reads up to
+-- p_limit exhausted claims, and the latest p_released other released ones.
+CREATE OR REPLACE FUNCTION dedup.claim_counts(p_topics int[], p_limit int, p_released int, p_now bigint)
+  RETURNS TABLE (topic_id int, state text, claims bigint, first_seen bigint)
   LANGUAGE plpgsql STABLE SET jit = off SET plan_cache_mode = force_generic_plan SET enable_seqscan = off
   SET enable_bitmapscan = off SET enable_hashjoin = off SET enable_mergejoin = off AS $$
 #variable_conflict use_column
 DECLARE
   v_packed_max constant int := 5000;   -- each one costs several index probes
   v_holding    int[] := ARRAY(
-    SELECT t.topic_id FROM dedup.topics t WHERE t.topic_id = ANY (p_topics) AND dedup.holds_on_lapse(t.rules));
+    SELECT t.topic_id FROM dedup.topics t WHERE t.topic_id = ANY (p_topics) AND dedup.has_hold_policy(t.rules));
   v_packed     dedup.unfinished_claims[] := dedup.packed_claims(v_holding, NULL)
     || dedup.packed_claims(ARRAY(SELECT unnest(p_topics) EXCEPT SELECT unnest(v_holding)), v_packed_max);
 BEGIN
@@ -145,18 +145,24 @@ BEGIN
     SELECT u.topic_id, u.first_seen, s.*
       FROM dedup.topics t,
            LATERAL ((SELECT * FROM dedup.unfinished_claims u
-                      WHERE u.topic_id = t.topic_id AND u.is_open
+                      WHERE u.topic_id = t.topic_id AND u.is_open AND dedup.has_hold_policy(t.rules)
+                      ORDER BY u.list_order
+                      LIMIT p_limit)
+                    UNION ALL
+                    (SELECT * FROM dedup.unfinished_claims u
+                      WHERE u.topic_id = t.topic_id AND u.is_open AND NOT dedup.has_hold_policy(t.rules)
                       ORDER BY u.list_order DESC
-                      LIMIT CASE WHEN NOT dedup.holds_on_lapse(t.rules) THEN p_limit END)
+                      LIMIT p_limit)
                     UNION ALL
                     (SELECT * FROM dedup.unfinished_claims u
                       WHERE u.topic_id = t.topic_id AND NOT u.is_open AND NOT dedup.is_last_attempt(u.meta, t.rules)
                       ORDER BY u.list_order DESC
                       LIMIT p_released)
                     UNION ALL
-                    SELECT * FROM dedup.unfinished_claims u
-                     WHERE u.topic_id = t.topic_id AND NOT u.is_open
-                       AND u.attempt >= nullif(dedup.max_attempts(t.rules), 0)
+                    (SELECT * FROM dedup.unfinished_claims u
+                      WHERE u.topic_id = t.topic_id AND NOT u.is_open
+                        AND u.attempt >= nullif(dedup.max_attempts(t.rules), 0)
+                      LIMIT p_limit)
                     OFFSET 0) u,
            dedup.listed_state(u::dedup.unfinished_claims, p_now, t.rules, t.hold_from_ms) s
      WHERE t.topic_id = ANY (p_topics)
@@ -165,11 +171,11 @@ BEGIN
       FROM unnest(v_packed) u,
            LATERAL (SELECT * FROM dedup.topics t WHERE t.topic_id = u.topic_id OFFSET 0) t,
            dedup.listed_state(u, p_now, t.rules, t.hold_from_ms) s)
-  SELECT s.topic_id, s.state, count(*), count(*) FILTER (WHERE s.is_held), min(s.first_seen)
+  SELECT s.topic_id, s.state, count(*), min(s.first_seen)
     FROM states s WHERE s.state <> 'expired' GROUP BY 1, 2;
 END $$;
 
--- The number of claims in each state, for the console. p_limit is as in count_claims.
+-- The number of claims in each state, for the console. p_limit is as in claim_counts.
 CREATE OR REPLACE FUNCTION dedup.claim_counts_v1(p_home uuid, p_secret bytea, p_topics text[], p_limit int)
   RETURNS TABLE (state text, claims bigint)
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -177,26 +183,43 @@ BEGIN
   PERFORM dedup.lock_layout(), dedup.need_primary(p_home, p_secret);
   RETURN QUERY
   SELECT c.state, sum(c.claims)::bigint
-    FROM dedup.count_claims(ARRAY(SELECT t.topic_id FROM dedup.topics t WHERE t.name = ANY (p_topics)),
+    FROM dedup.claim_counts(ARRAY(SELECT t.topic_id FROM dedup.topics t WHERE t.name = ANY (p_topics)),
            p_limit, p_limit, dedup.now_ms()) c
    GROUP BY c.state;
 END $$;
 
--- The number of held claims in a topic. It is null while `dedup migrate` is still indexing them.
-CREATE OR REPLACE FUNCTION dedup.count_held(p_topic text) RETURNS bigint LANGUAGE plpgsql AS $$
+-- Counts all claims of a topic, or of one of its groups, that keep their keys from running. `held` counts
+-- those that never expire. The numbers are null while `dedup migrate` is still indexing the claims.
+CREATE OR REPLACE FUNCTION dedup.count_unfinished(p_topic text, p_group text,
+    OUT in_progress bigint, OUT in_doubt bigint, OUT exhausted bigint, OUT held bigint)
+  LANGUAGE plpgsql SET jit = off SET plan_cache_mode = force_generic_plan SET enable_seqscan = off
+  SET enable_bitmapscan = off SET enable_hashjoin = off SET enable_mergejoin = off AS $$
 DECLARE
-  v_topic int := (SELECT t.topic_id FROM dedup.topics t WHERE t.name = p_topic AND dedup.holds_on_lapse(t.rules));
+  t     dedup.topics := (SELECT o FROM dedup.topics o WHERE o.name = p_topic);
+  v_now bigint := dedup.now_ms();
 BEGIN
-  IF v_topic IS NULL THEN RETURN 0; END IF;
-  IF EXISTS (SELECT FROM dedup.unfinished_backfill) THEN RETURN NULL; END IF;
-  RETURN (SELECT coalesce(sum(c.held), 0) FROM dedup.count_claims(ARRAY[v_topic], 0, 0, dedup.now_ms()) c);
+  IF EXISTS (SELECT FROM dedup.unfinished_backfill) THEN RETURN; END IF;
+  SELECT count(*) FILTER (WHERE s.state = 'in_progress'), count(*) FILTER (WHERE s.state = 'in_doubt'),
+         count(*) FILTER (WHERE s.state = 'exhausted'), count(*) FILTER (WHERE s.is_held)
+    INTO in_progress, in_doubt, exhausted, held
+    FROM (SELECT * FROM dedup.unfinished_claims u WHERE u.topic_id = t.topic_id AND u.is_open
+          UNION ALL
+          SELECT * FROM dedup.unfinished_claims u
+           WHERE u.topic_id = t.topic_id AND NOT u.is_open AND u.attempt >= nullif(dedup.max_attempts(t.rules), 0)
+          UNION ALL
+          SELECT * FROM unnest(dedup.packed_claims(ARRAY[t.topic_id], NULL))
+          OFFSET 0) u,
+         dedup.listed_state(u::dedup.unfinished_claims, v_now, t.rules, t.hold_from_ms) s
+   WHERE p_group IS NULL OR u.grp = p_group;
 END $$;
 
-CREATE OR REPLACE FUNCTION dedup.count_held_v1(p_home uuid, p_secret bytea, p_topic text) RETURNS bigint
+CREATE OR REPLACE FUNCTION dedup.count_unfinished_v1(p_home uuid, p_secret bytea, p_topic text, p_group text)
+  RETURNS TABLE (in_progress bigint, in_doubt bigint, exhausted bigint)
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
   PERFORM dedup.lock_layout(), dedup.need_primary(p_home, p_secret);
-  RETURN dedup.count_held(p_topic);
+  RETURN QUERY
+  SELECT c.in_progress, c.in_doubt, c.exhausted FROM dedup.count_unfinished(p_topic, p_group) c WHERE c.held IS NOT NULL;
 END $$;
 
-GRANT EXECUTE ON FUNCTION dedup.open_claims_v2, dedup.claim_counts_v1, dedup.count_held_v1 TO dedup_service;
+GRANT EXECUTE ON FUNCTION dedup.open_claims_v2, dedup.claim_counts_v1, dedup.count_unfinished_v1 TO dedup_service;

@@ -92,7 +92,7 @@ CREATE OR REPLACE FUNCTION dedup.feeds_v1(p_pos bigint) RETURNS TABLE (region te
 GRANT EXECUTE ON FUNCTION dedup.audit_v2,
   dedup.feed_seen_v3, dedup.feed_gone_v1(uuid), dedup.feeds_v1(bigint) TO dedup_service;
 
--- The gauges of this home. p_scan is the limit of dedup.count_claims.
+-- The gauges of this home. p_scan is the limit of dedup.claim_counts, and 0 leaves out the claims.
 CREATE OR REPLACE FUNCTION dedup.gauges_v3(p_home uuid, p_secret bytea, p_scan int,
     OUT status text, OUT database_bytes bigint, OUT state text[], OUT segments bigint[], OUT seg_rows bigint[], OUT seg_bytes bigint[], OUT open_segment_ms bigint, OUT layout_wait_ms bigint,
     OUT in_progress bigint, OUT lapsed bigint, OUT in_doubt bigint, OUT exhausted bigint, OUT oldest_ms bigint, OUT by_topic text)
@@ -110,13 +110,14 @@ BEGIN
     FROM (SELECT * FROM dedup.sizes_by_state() ORDER BY 1) z;
   SELECT greatest(v_now - s.opened_at_ms, 0) INTO open_segment_ms FROM dedup.segments s WHERE s.state = 'open';
   layout_wait_ms := (SELECT greatest(v_now - w.since_ms, 0) FROM dedup.layout_wait w);
+  IF p_scan = 0 THEN by_topic := '[]'; RETURN; END IF;
   WITH counts AS (
     SELECT c.topic_id, v_now - min(c.first_seen) AS oldest_ms,
            coalesce(sum(c.claims) FILTER (WHERE c.state = 'in_progress'), 0) AS in_progress,
            coalesce(sum(c.claims) FILTER (WHERE c.state = 'lapsed'), 0) AS lapsed,
            coalesce(sum(c.claims) FILTER (WHERE c.state = 'in_doubt'), 0) AS in_doubt,
            coalesce(sum(c.claims) FILTER (WHERE c.state = 'exhausted'), 0) AS exhausted
-      FROM dedup.count_claims(ARRAY(SELECT t.topic_id FROM dedup.topics t), p_scan, 0, v_now) c
+      FROM dedup.claim_counts(ARRAY(SELECT t.topic_id FROM dedup.topics t), p_scan, 0, v_now) c
      WHERE c.state <> 'released'
      GROUP BY c.topic_id)
   SELECT coalesce(sum(c.in_progress), 0), coalesce(sum(c.lapsed), 0), coalesce(sum(c.in_doubt), 0), coalesce(sum(c.exhausted), 0),

@@ -51,8 +51,8 @@ BEGIN
 END $$;
 
 -- Removes the records of one digest from all segments and archives and logs it for every instance's caches. The caller holds the layout lock, and
--- notifies.
-CREATE OR REPLACE FUNCTION dedup.forget_one(p_digest uuid, p_now bigint, OUT removed boolean, OUT pos bigint) LANGUAGE plpgsql AS $$
+-- notifies. Raises DD998 at a row whose fence is not among p_fences, unless that is null.
+CREATE OR REPLACE FUNCTION dedup.forget_one(p_digest uuid, p_now bigint, p_fences bigint[], OUT removed boolean, OUT pos bigint) LANGUAGE plpgsql AS $$
 #variable_conflict use_column
 DECLARE
   r         record;
@@ -65,6 +65,7 @@ BEGIN
   LOOP
     SELECT l.* INTO r FROM dedup.segment_rows(dedup.read_layout(), ARRAY[p_digest]) l LIMIT 1;
     EXIT WHEN NOT FOUND;
+    IF r.fence <> ALL (p_fences) THEN RAISE SQLSTATE 'DD998'; END IF;
     v_rounds := v_rounds + 1;
     IF v_rounds > 20 THEN RAISE EXCEPTION 'the record kept changing concurrently; gave up after 20 attempts' USING ERRCODE = '55P03'; END IF;
     IF r.frozen THEN
@@ -117,24 +118,6 @@ BEGIN
   UPDATE dedup.forget_log g SET here_only = true WHERE g.pos = v_pos;
 END $$;
 
--- One key, with its trace. status: ok · wrong-home.
-CREATE OR REPLACE FUNCTION dedup.forget_v1(p_home uuid, p_secret bytea, p_digest uuid, p_actor text, p_topic text, p_group text, p_reason text,
-    OUT status text, OUT removed boolean, OUT pos bigint, OUT home_ms bigint)
-  LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off SET lock_timeout = '1s' AS $$
-BEGIN
-  -- A journal delivery that has already read the forget log would store the key again.
-  PERFORM dedup.exclude_reconciliation();
-  PERFORM dedup.lock_layout();
-  home_ms := dedup.now_ms();
-  IF NOT EXISTS (SELECT 1 FROM dedup.home h WHERE h.home_id = p_home AND h.secret_id = p_secret) THEN status := 'wrong-home'; RETURN; END IF;
-  SELECT o.removed, o.pos INTO removed, pos FROM dedup.forget_one(p_digest, home_ms) o;
-  PERFORM dedup.note_forgotten(p_digest, home_ms);
-  INSERT INTO dedup.audit (at_ms, actor, action, topic, grp, digest, reason) VALUES (home_ms, p_actor, 'forget', p_topic, p_group, p_digest, p_reason);
-  PERFORM pg_notify('dedup_forget', pos::text);
-  status := 'ok';
-  home_ms := dedup.now_ms();
-END $$;
-
 -- What an instance's feed asks each second, and whenever it is notified: home time, how far the log and the topics are.
 -- PL/pgSQL caches the plan. Before version 18, Postgres replans a SQL function in every statement.
 CREATE OR REPLACE FUNCTION dedup.pulse_v1(OUT home_ms bigint, OUT forget_pos bigint, OUT topics_change bigint, OUT segments_change bigint, OUT incarnation int,
@@ -160,7 +143,7 @@ BEGIN
   RETURN QUERY SELECT g.pos, g.digest FROM dedup.forget_log g WHERE g.pos > v_from AND g.at_ms >= p_since_ms ORDER BY g.pos LIMIT p_limit;
 END $$;
 
-GRANT EXECUTE ON FUNCTION dedup.lookup_v1(uuid, bytea, uuid), dedup.forget_v1(uuid, bytea, uuid, text, text, text, text), dedup.pulse_v1(), dedup.forgets_v1(bigint, bigint, bigint, int)
+GRANT EXECUTE ON FUNCTION dedup.lookup_v1(uuid, bytea, uuid), dedup.pulse_v1(), dedup.forgets_v1(bigint, bigint, bigint, int)
   TO dedup_service;
 
 -- Appends one entry; the nil digest stands for a change of generations. The caller notifies.

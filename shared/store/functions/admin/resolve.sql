@@ -11,7 +11,6 @@ CREATE OR REPLACE FUNCTION dedup.end_claims(t dedup.topics, p_records dedup.foun
   SET enable_bitmapscan = off AS $$
 DECLARE
   v_prefix  bigint := dedup.fence_base();
-  v_note    text := CASE WHEN p_action <> 'force-release' THEN p_reason END;
   r         dedup.found_record;
   v_old     dedup.fact;
   f         dedup.fact;
@@ -37,20 +36,19 @@ BEGIN
     v_stored := v_stored || r.stored;
   END LOOP;
   PERFORM dedup.update_rows(v_stored, v_facts);
-  PERFORM dedup.journal_operator_actions(v_fences, v_facts, v_note);
+  PERFORM dedup.journal_operator_actions(v_fences, v_facts);
 
   INSERT INTO dedup.audit (at_ms, actor, action, topic, grp, digest, reason, details)
     SELECT f.at_ms, p_actor, p_action, t.name, coalesce(x.grp, p_group), (i.stored).digest, p_reason,
            jsonb_strip_nulls(jsonb_build_object(
-             'owner', x.owner, 'note', x.note, 'attempt', dedup.attempt_of((i.stored).meta)))
+             'owner', x.owner, 'note', x.note, 'attempt', dedup.attempt_of((i.stored).meta), 'fence', (i.stored).fence))
       FROM (SELECT unnest(v_stored) AS stored) i
       LEFT JOIN dedup.text_of((i.stored).digest, (i.stored).fence, (i.stored).meta) x ON true;
   IF dedup.is_done(f.meta) AND t.keep_key <> 'always' THEN
     DELETE FROM dedup.claim_texts x WHERE x.digest = ANY (v_digests);
   ELSE
     PERFORM dedup.save_texts(ARRAY(
-      SELECT (x.digest, i.fence, x.topic_id, x.grp, x.key, x.owner, coalesce(v_note, x.note),
-              x.replaced)::dedup.claim_texts
+      SELECT (x.digest, i.fence, x.topic_id, x.grp, x.key, x.owner, x.note, x.replaced)::dedup.claim_texts
         FROM (SELECT (unnest(v_facts)).fence, unnest(v_stored) AS stored) i,
              dedup.text_of((i.stored).digest, (i.stored).fence, (i.stored).meta) x));
   END IF;
@@ -72,27 +70,56 @@ BEGIN
     ELSE 'absent' END;
 END $$;
 
--- Ends one key if its operator_state is among p_states. `ended` is the new record, or null.
-CREATE OR REPLACE FUNCTION dedup.end_claim(p_digest uuid, p_states text[], p_action text,
-    p_has_result boolean, p_actor text, p_topic text, p_group text, p_reason text,
-    OUT state text, OUT attempt int, OUT fence bigint, OUT owner text, OUT home_ms bigint, OUT ended dedup.fact)
+-- The details of the audit entry with which an action was applied to the attempt with this fence, or null.
+CREATE OR REPLACE FUNCTION dedup.applied_action(p_topic text, p_digest uuid, p_action text, p_fence bigint)
+  RETURNS jsonb LANGUAGE plpgsql STABLE SET enable_seqscan = off AS $$
+BEGIN
+  IF p_fence IS NULL THEN RETURN NULL; END IF;
+  RETURN (SELECT a.details FROM dedup.audit a
+           WHERE a.digest = p_digest AND a.topic || '' = p_topic   -- keeps the plan on the digest's index
+             AND a.action = p_action AND a.details -> 'fence' = to_jsonb(p_fence)
+           LIMIT 1);
+END $$;
+
+-- Ends one key if its operator_state is among p_states. `ended` is the new record. The outcome is one of:
+--   ended
+--   replayed  this action has already ended the attempt with p_fence
+--   not-open  the key has another state
+--   changed   its fence is not p_fence
+--   refused   its record_state, which is then returned, is p_refused
+CREATE OR REPLACE FUNCTION dedup.end_claim(p_digest uuid, p_fence bigint, p_states text[], p_refused text,
+    p_action text, p_has_result boolean, p_actor text, p_topic text, p_group text, p_reason text,
+    OUT outcome text, OUT state text, OUT attempt int, OUT fence bigint, OUT owner text, OUT home_ms bigint,
+    OUT ended dedup.fact)
   LANGUAGE plpgsql AS $$
 DECLARE
-  t dedup.topics := (SELECT o FROM dedup.topics o WHERE o.name = p_topic);
-  c dedup.context;
-  r dedup.found_record;
+  t         dedup.topics := (SELECT o FROM dedup.topics o WHERE o.name = p_topic);
+  c         dedup.context;
+  r         dedup.found_record;
+  f         dedup.fact;
+  v_applied jsonb;
 BEGIN
   PERFORM dedup.lock_entries(p_digest);
   FOR round IN 1..5 LOOP
     BEGIN
       c := dedup.read_layout();
       r := dedup.segment_record(c, p_digest);
-      SELECT dedup.operator_state(c, p_digest, r), dedup.attempt_of((r.fact).meta), (r.fact).fence, c.now_ms
+      f := r.fact;
+      SELECT dedup.operator_state(c, p_digest, r), dedup.attempt_of(f.meta), f.fence, c.now_ms
         INTO state, attempt, fence, home_ms;
-      IF state = ANY (p_states) THEN
-        owner := (dedup.read_text(r.fact)).owner;
+      v_applied := dedup.applied_action(p_topic, p_digest, p_action, p_fence);
+      IF v_applied IS NOT NULL THEN
+        SELECT 'replayed', v_applied ->> 'attempt', p_fence, v_applied ->> 'owner' INTO outcome, attempt, fence, owner;
+      ELSIF state <> ALL (p_states) THEN
+        outcome := 'not-open';
+      ELSIF f.fence <> p_fence THEN
+        outcome := 'changed';
+      ELSIF dedup.record_state(f.meta, f.expires, f.ends, c.now_ms, t.rules) = p_refused THEN
+        SELECT 'refused', p_refused INTO outcome, state;
+      ELSE
+        owner := (dedup.read_text(f)).owner;
         ended := (dedup.end_claims(t, ARRAY[r], p_action, p_has_result, p_actor, p_group, p_reason))[1];
-        state := dedup.state_name(ended.meta);
+        SELECT 'ended', dedup.state_name(ended.meta) INTO outcome, state;
       END IF;
       RETURN;
     EXCEPTION WHEN SQLSTATE 'DD998' THEN NULL;
@@ -101,25 +128,27 @@ BEGIN
   RAISE lock_not_available USING MESSAGE = 'the record kept changing concurrently; gave up after 5 attempts';
 END $$;
 
--- Releases an open claim, even if its lease is active. The outcome is released or not-open.
+-- Releases an open claim, even if its lease is active, unless it is in doubt and p_keeps_held is set.
+-- The outcome is as in end_claim.
 CREATE OR REPLACE FUNCTION dedup.force_release_v1(p_home uuid, p_secret bytea, p_digest uuid, p_actor text,
-    p_topic text, p_group text, p_reason text,
+    p_topic text, p_group text, p_reason text, p_fence bigint DEFAULT NULL, p_keeps_held boolean DEFAULT false,
     OUT status text, OUT outcome text, OUT state text, OUT attempt int, OUT fence bigint, OUT owner text,
     OUT home_ms bigint)
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off SET lock_timeout = '1s' AS $$
 BEGIN
   PERFORM dedup.lock_layout();
   IF NOT dedup.is_home(p_home, p_secret) THEN status := 'wrong-home'; RETURN; END IF;
-  SELECT 'ok', CASE WHEN (e.ended).digest IS NULL THEN 'not-open' ELSE 'released' END,
-         e.state, e.attempt, e.fence, e.owner, e.home_ms
+  SELECT 'ok', e.outcome, e.state, e.attempt, e.fence, e.owner, e.home_ms
     INTO status, outcome, state, attempt, fence, owner, home_ms
-    FROM dedup.end_claim(p_digest, '{open}', 'force-release', false, p_actor, p_topic, p_group, p_reason) e;
+    FROM dedup.end_claim(p_digest, p_fence, '{open}', CASE WHEN p_keeps_held THEN 'in_doubt' END, 'force-release',
+           false, p_actor, p_topic, p_group, p_reason) e;
 END $$;
 
--- Resolves any unfinished record. p_as is succeeded, failed or retry. The outcome is resolved or not-open.
+-- Resolves an unfinished record, unless its lease is active and p_keeps_running is set. p_as is succeeded,
+-- failed or retry. The outcome is as in end_claim.
 CREATE OR REPLACE FUNCTION dedup.resolve_v1(p_home uuid, p_secret bytea, p_digest uuid, p_as text, p_hash uuid,
-    p_status int, p_omitted boolean, p_media text, p_headers text, p_body bytea,
-    p_actor text, p_topic text, p_group text, p_reason text,
+    p_status int, p_omitted boolean, p_media text, p_headers text, p_body bytea, p_actor text, p_topic text,
+    p_group text, p_reason text, p_fence bigint DEFAULT NULL, p_keeps_running boolean DEFAULT false,
     OUT status text, OUT outcome text, OUT state text, OUT attempt int, OUT fence bigint, OUT owner text,
     OUT home_ms bigint)
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off SET lock_timeout = '1s' AS $$
@@ -128,10 +157,9 @@ DECLARE
 BEGIN
   PERFORM dedup.lock_layout();
   IF NOT dedup.is_home(p_home, p_secret) THEN status := 'wrong-home'; RETURN; END IF;
-  e := dedup.end_claim(p_digest, '{open,released,issued}', 'resolve-' || p_as, p_hash IS NOT NULL,
-    p_actor, p_topic, p_group, p_reason);
-  SELECT 'ok', CASE WHEN (e.ended).digest IS NULL THEN 'not-open' ELSE 'resolved' END,
-         e.state, e.attempt, e.fence, e.owner, e.home_ms
+  e := dedup.end_claim(p_digest, p_fence, '{open,released,issued}', CASE WHEN p_keeps_running THEN 'in_progress' END,
+    'resolve-' || p_as, p_hash IS NOT NULL, p_actor, p_topic, p_group, p_reason);
+  SELECT 'ok', e.outcome, e.state, e.attempt, e.fence, e.owner, e.home_ms
     INTO status, outcome, state, attempt, fence, owner, home_ms;
   PERFORM dedup.insert_results(l.current_segment, e.home_ms, ARRAY[p_digest], ARRAY[(e.ended).fence],
       ARRAY[(e.ended).expires], ARRAY[t.keep_results_ms], ARRAY[p_hash], ARRAY[p_status], ARRAY[p_omitted],
@@ -174,6 +202,7 @@ END $$;
 -- Resolves those of the digests that are in doubt or exhausted. A digest with a fence in p_fences must
 -- still have it. Returns a row for each digest, with its state before the call and one of these statuses:
 --   held      it was resolved, or would have been without p_dry_run
+--   replayed  the attempt with that fence has already been resolved in this way
 --   not_held  it has another state
 --   changed   a later attempt is held
 --   busy      another transaction has locked it, or it is being delivered to its home
@@ -202,6 +231,11 @@ BEGIN
   LOOP
     SELECT r.item, CASE WHEN NOT r.is_locked THEN 'busy' ELSE r.status END, r.state, (r.text).grp, (r.text).key
       INTO item, status, state, grp, key;
+    IF status IN ('not_held', 'changed')
+      AND dedup.applied_action(p_topic, p_digests[r.item], 'resolve-' || p_as, p_fences[r.item]) IS NOT NULL
+    THEN
+      status := 'replayed';
+    END IF;
     RETURN NEXT;
     IF r.is_locked AND r.is_first THEN v_records := v_records || r.record; END IF;
   END LOOP;
@@ -210,4 +244,7 @@ BEGIN
   END IF;
 END $$;
 
-GRANT EXECUTE ON FUNCTION dedup.force_release_v1, dedup.resolve_v1, dedup.resolve_held_v1 TO dedup_service;
+GRANT EXECUTE ON FUNCTION dedup.resolve_held_v1,
+  dedup.force_release_v1(uuid, bytea, uuid, text, text, text, text, bigint, boolean),
+  dedup.resolve_v1(uuid, bytea, uuid, text, uuid, int, boolean, text, text, bytea, text, text, text, text, bigint, boolean)
+  TO dedup_service;

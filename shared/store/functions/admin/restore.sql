@@ -10,7 +10,8 @@ CREATE OR REPLACE FUNCTION dedup.json_hash(j jsonb) RETURNS uuid LANGUAGE sql ST
 -- Leaves out the columns that the janitor changes for its own purposes, and those that the marks
 -- of earlier releases do not cover.
 CREATE OR REPLACE FUNCTION dedup.row_hash(r anyelement) RETURNS uuid LANGUAGE sql STABLE AS $$
-  SELECT dedup.json_hash(to_jsonb(r) - 'segment_id' - 'check_ms' - 'replaced' - 'inbox_receipt' - 'details') $$;
+  SELECT dedup.json_hash(to_jsonb(r) - 'segment_id' - 'check_ms' - 'replaced' - 'inbox_receipt' - 'details'
+    - 'unfinished' - 'undated') $$;
 
 -- The hash that an earlier import left for a row, or null.
 CREATE OR REPLACE FUNCTION dedup.imported_hash(p_source int, p_kind text, p_id uuid) RETURNS uuid
@@ -35,6 +36,7 @@ DECLARE
   i    dedup.topics := jsonb_populate_record(NULL::dedup.topics, p_topic);
   v_id uuid := dedup.json_hash(p_topic -> 'name');
 BEGIN
+  i.policies := dedup.stored_policies(i.policies);
   INSERT INTO dedup.topics AS t (name, version, stamp, generation, groups, revision, deleted, window_ms,
       lease_ms, lease_max_ms, keep_key, default_region, keep_results_ms, policies, changed_ms,
       shorter_windows, hold_from_ms)
@@ -61,6 +63,7 @@ CREATE OR REPLACE FUNCTION dedup.restore_begin_v1(p_home uuid, p_name text, p_ex
     p_epoch int, p_topics text, OUT status text, OUT source int, OUT run int, OUT kept text[])
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
+  v_weaker    text;
   v_same_name boolean := p_name = (SELECT h.name FROM dedup.home h);
   -- Claim tokens work only in a home of the same name. Elsewhere the fences may change, and must be
   -- above the floors, or the records would count as forgotten.
@@ -77,11 +80,25 @@ BEGIN
     RETURNING s.number, s.run INTO source, run;
   IF NOT FOUND THEN status := 'older'; RETURN; END IF;
   status := 'ok';
+  PERFORM dedup.check_values('topics', p_topics::jsonb);
   PERFORM dedup.restore_topic(source, t) FROM jsonb_array_elements(p_topics::jsonb) t;
   kept := ARRAY(
     SELECT t.name FROM jsonb_populate_recordset(NULL::dedup.topics, p_topics::jsonb) i JOIN dedup.topics t USING (name)
      WHERE (t.deleted, t.window_ms, t.lease_ms, t.lease_max_ms, t.keep_key, t.keep_results_ms, t.policies)
-        <> (i.deleted, i.window_ms, i.lease_ms, i.lease_max_ms, i.keep_key, i.keep_results_ms, i.policies));
+        <> (i.deleted, i.window_ms, i.lease_ms, i.lease_max_ms, i.keep_key, i.keep_results_ms,
+            dedup.stored_policies(i.policies)));
+  SELECT t.name INTO v_weaker
+    FROM jsonb_populate_recordset(NULL::dedup.topics, p_topics::jsonb) i JOIN dedup.topics t USING (name),
+         nullif((i.policies ->> 'max_attempts')::int, 0) attempts
+   WHERE t.name = ANY (kept) AND NOT i.deleted
+     AND (dedup.stored_policies(i.policies) ->> 'on_failure' = 'hold' AND NOT dedup.has_hold_policy(t.rules)
+          OR dedup.max_attempts(t.rules) NOT BETWEEN 1 AND attempts AND attempts IS NOT NULL
+          OR dedup.is_observed(t.rules) AND NOT i.policies ? 'mode')
+   LIMIT 1;
+  IF FOUND THEN
+    RAISE object_not_in_prerequisite_state USING MESSAGE = format('topic %s would run work here that the export holds, because its '
+      'on_failure, max_attempts or mode differs; update or delete the topic first. Nothing was imported', v_weaker);
+  END IF;
   UPDATE dedup.home h SET epoch = dedup.checked_epoch(p_epoch + v_epochs + 1)
    WHERE h.epoch <= p_epoch + v_epochs AND p_home NOT IN (h.home_id, coalesce(h.first_home_id, h.home_id));
 END $$;
@@ -251,8 +268,7 @@ BEGIN
     SELECT o.ctid FROM dedup.imported o WHERE o.source = v_source LIMIT p_limit));
   GET DIAGNOSTICS v_removed = ROW_COUNT;
   IF v_removed < p_limit THEN
-    -- Not null, because the archive may have details: see `archive/writer.rs`.
-    UPDATE dedup.archives a SET import_source = 0, import_run = NULL WHERE a.import_source = v_source;
+    UPDATE dedup.archives a SET import_source = NULL, import_run = NULL WHERE a.import_source = v_source;
     DELETE FROM dedup.import_sources s WHERE s.number = v_source;
   END IF;
   RETURN v_removed;

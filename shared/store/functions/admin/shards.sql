@@ -71,7 +71,7 @@ BEGIN
       SELECT left(x.key, i - 1) FROM generate_series(1, length(x.key)) i
        WHERE substr(x.key, i, 1) = '#'
          AND x.digest = dedup.digest_v1(t.name, t.generation, 'default', 0,
-               dedup.event_key(left(x.key, i - 1), substr(x.key, i + 1), NULL))), x.key);
+               dedup.event_key(left(x.key, i - 1), substr(x.key, i + 1)))), x.key);
   END IF;
   RETURN dedup.home_after(m, x.key, t.policies ->> 'pinned_region');
 END $$;

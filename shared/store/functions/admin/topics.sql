@@ -61,21 +61,29 @@ CREATE OR REPLACE FUNCTION dedup.put_topic_v3(p_name text, p_version bigint, p_s
     p_lease_ms bigint, p_lease_max_ms bigint, p_keep_key text, p_default_region text, p_keep_results_ms bigint, p_policies text,
     p_next boolean, p_closed boolean, p_if uuid, p_action text, p_actor text, p_changes text)
   RETURNS TABLE (version bigint, stamp uuid) LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+  v_is_taken boolean;
 BEGIN
   INSERT INTO dedup.topics AS t (name, version, stamp, generation, groups, revision, deleted, window_ms, lease_ms, lease_max_ms, keep_key, default_region, keep_results_ms, policies, changed_ms)
     VALUES (p_name, p_version, p_stamp, p_generation, p_groups::jsonb, dedup.changed('topics'), p_deleted, p_window_ms, p_lease_ms, p_lease_max_ms, p_keep_key,
-            p_default_region, p_keep_results_ms, p_policies::jsonb, dedup.now_ms())
+            p_default_region, p_keep_results_ms, dedup.stored_policies(p_policies::jsonb), dedup.now_ms())
   ON CONFLICT (name) DO UPDATE SET version = p_version, stamp = p_stamp, generation = greatest(t.generation, p_generation),
     groups = dedup.higher_generations(t.groups, excluded.groups), revision = excluded.revision, deleted = p_deleted,
     shorter_windows = dedup.shorter_windows_after(t, p_window_ms, excluded.changed_ms),
-    hold_from_ms = CASE WHEN dedup.holds_on_lapse(t.rules) AND NOT t.deleted THEN t.hold_from_ms ELSE excluded.changed_ms END,
+    hold_from_ms = CASE WHEN dedup.has_hold_policy(t.rules) AND NOT t.deleted THEN t.hold_from_ms ELSE excluded.changed_ms END,
     window_ms = p_window_ms, lease_ms = p_lease_ms, lease_max_ms = p_lease_max_ms, keep_key = p_keep_key, default_region = p_default_region,
     keep_results_ms = p_keep_results_ms, policies = excluded.policies, changed_ms = excluded.changed_ms, closing = NULL, closing_deletes = false, closed_until_ms = 0
   WHERE (t.version, t.stamp) < (p_version, p_stamp) AND (NOT p_next OR t.version < p_version) AND (p_if IS NULL OR t.stamp = p_if)
     AND (t.revision > 0 OR t.deleted OR t.closing = p_stamp AND (NOT p_next OR t.closed_until_ms > dedup.now_ms()))
     AND NOT (p_next AND p_closed AND t.revision > 0)
     AND NOT (t.deleted AND NOT p_deleted AND p_generation <= t.generation);
-  IF FOUND AND p_action IS NOT NULL THEN
+  v_is_taken := FOUND;
+  -- Instances report their position in the forget log, so an entry there shows when they all have the update.
+  IF v_is_taken AND p_version > 1 THEN
+    PERFORM dedup.evict_from_caches('00000000-0000-0000-0000-000000000000', dedup.now_ms());
+    PERFORM pg_notify('dedup_forget', p.pos::text) FROM dedup.forget_position p;
+  END IF;
+  IF v_is_taken AND p_action IS NOT NULL THEN
     INSERT INTO dedup.audit (at_ms, actor, action, topic, grp, digest, reason, details)
       VALUES (dedup.now_ms(), p_actor, p_action, p_name, '', '00000000-0000-0000-0000-000000000000', '',
         jsonb_build_object('changes', p_changes::jsonb));
@@ -121,7 +129,7 @@ BEGIN
   status := CASE WHEN dedup.wait_for_readers(dedup.layout_readers(), p_ms) = '{}' THEN 'ok' ELSE 'held' END;
   IF NOT EXISTS (SELECT 1 FROM dedup.topics t WHERE t.name = p_name AND t.closing = p_closing AND t.revision < 0) THEN status := 'not-closed'; END IF;
   used := EXISTS (SELECT 1 FROM dedup.topics t JOIN dedup.topic_use u USING (topic_id) WHERE t.name = p_name AND u.live_until_ms >= dedup.now_ms())
-    OR dedup.count_held(p_name) IS DISTINCT FROM 0
+    OR (dedup.count_unfinished(p_name, NULL)).held IS DISTINCT FROM 0
     OR EXISTS (SELECT 1 FROM dedup.home h, dedup.topics t JOIN dedup.entities e USING (topic_id)
                 WHERE t.name = p_name AND dedup.owns_entity(h.prefixes, t.policies, e.name));
 END $$;

@@ -19,7 +19,7 @@ BEGIN
   END LOOP;
 END $$;
 
--- Drops the obsolete functions. Returns those that stay, each with the objects that depend on it.
+-- Drops the obsolete functions. Returns a null for each, or the objects that depend on one that stays.
 -- Call it after the new functions have committed, because calls that began earlier still use the old
 -- ones. A call that outlasts the wait fails without effect.
 CREATE OR REPLACE FUNCTION dedup.drop_undefined_functions(p_digest text) RETURNS SETOF text LANGUAGE plpgsql AS $$
@@ -38,6 +38,7 @@ BEGIN
   FOREACH v_function IN ARRAY v_obsolete LOOP
     BEGIN
       EXECUTE format('DROP ROUTINE %s', v_function);
+      RETURN NEXT NULL;
     EXCEPTION WHEN dependent_objects_still_exist THEN
       GET STACKED DIAGNOSTICS v_dependents = PG_EXCEPTION_DETAIL;
       RETURN NEXT replace(v_dependents, E'\n', '; ');

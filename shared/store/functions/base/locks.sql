@@ -40,6 +40,10 @@ CREATE OR REPLACE FUNCTION dedup.lock_reconciliation() RETURNS boolean LANGUAGE 
 CREATE OR REPLACE FUNCTION dedup.exclude_reconciliation() RETURNS boolean LANGUAGE sql AS $$
   SELECT pg_advisory_xact_lock_shared(dedup.lock_class(), 21) IS NOT NULL $$;
 
+-- Two forgets of one key take turns. The values from 1024 on are reserved for this.
+CREATE OR REPLACE FUNCTION dedup.lock_forget(p_digest uuid) RETURNS boolean LANGUAGE sql AS $$
+  SELECT pg_advisory_xact_lock(dedup.lock_class(), 1024 + get_byte(uuid_send(p_digest), 0)) IS NOT NULL $$;
+
 -- It is held until the session ends.
 CREATE OR REPLACE FUNCTION dedup.try_lock_import() RETURNS boolean LANGUAGE sql AS $$
   SELECT pg_try_advisory_lock(dedup.lock_class(), 30) $$;

@@ -21,7 +21,7 @@ CREATE OR REPLACE FUNCTION dedup.is_running(meta int) RETURNS boolean
   LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$ SELECT meta & 7 = 1 $$;
 
 -- A claim whose outcome is unknown: it is running, or it has ended in the state in_doubt. That
--- state counts as an expired lease, so on_lapse decides whether the next claim takes over.
+-- state counts as an expired lease, so on_failure decides whether the next claim takes over.
 CREATE OR REPLACE FUNCTION dedup.is_open(meta int) RETURNS boolean
   LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$ SELECT meta & 7 IN (1, 2) $$;
 
@@ -158,8 +158,8 @@ CREATE OR REPLACE FUNCTION dedup.is_reservation(fence bigint) RETURNS boolean
 CREATE OR REPLACE FUNCTION dedup.takes_issued_keys(rules int) RETURNS boolean
   LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$ SELECT rules & 1 <> 0 $$;
 
--- on_lapse: hold
-CREATE OR REPLACE FUNCTION dedup.holds_on_lapse(rules int) RETURNS boolean
+-- on_failure: hold
+CREATE OR REPLACE FUNCTION dedup.has_hold_policy(rules int) RETURNS boolean
   LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$ SELECT rules & 2 <> 0 $$;
 
 -- mode: observe
@@ -195,7 +195,7 @@ CREATE OR REPLACE FUNCTION dedup.is_last_attempt(meta int, rules int) RETURNS bo
 
 GRANT EXECUTE ON FUNCTION dedup.forever(), dedup.is_running(int), dedup.is_open(int),
   dedup.is_done(int), dedup.is_released(int), dedup.is_check(int), dedup.attempt_of(int),
-  dedup.archive_flags(int), dedup.present_until(int, bigint, bigint), dedup.holds_on_lapse(int),
+  dedup.archive_flags(int), dedup.present_until(int, bigint, bigint), dedup.has_hold_policy(int),
   dedup.machine_rules(), dedup.is_machine(int), dedup.is_last_attempt(int, int),
   dedup.has_receipt(int)
   TO dedup_service, dedup_janitor;

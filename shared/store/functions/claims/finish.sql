@@ -76,7 +76,7 @@ BEGIN
     f.ends := f.at_ms + least(r.lease_ms, f.expires - f.first_seen);
   ELSIF p_operation = 'not_started' THEN
     f := dedup.restored_claim(f, p_replaced, t.rules);
-  ELSIF p_operation = 'release' AND t.policies ->> 'on_failure' = 'hold' THEN
+  ELSIF p_operation = 'release' AND dedup.has_hold_policy(t.rules) THEN
     f.meta := dedup.held_failure_meta(f.meta);
   ELSE
     f.meta := dedup.released_meta(f.meta);

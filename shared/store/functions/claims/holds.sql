@@ -2,8 +2,8 @@
 -- or if it is still open when its window ends.
 --
 -- The row keeps its original expiry, so that a change of the policy rewrites no records. Instead,
--- the lookup reports that a held record never expires. Every verdict, and every instance of an
--- earlier release, then treats it correctly without knowing about holds.
+-- the lookup reports that a held record never expires. Every verdict then treats it correctly without
+-- knowing about holds.
 
 CREATE OR REPLACE FUNCTION dedup.is_overdue(meta int, expires bigint, ends bigint, now bigint)
   RETURNS boolean LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$
@@ -12,7 +12,7 @@ CREATE OR REPLACE FUNCTION dedup.is_overdue(meta int, expires bigint, ends bigin
 -- rules and hold_from are the topic's.
 CREATE OR REPLACE FUNCTION dedup.is_held(meta int, expires bigint, ends bigint, now bigint, rules int,
     hold_from bigint) RETURNS boolean LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$
-  SELECT dedup.holds_on_lapse(rules) AND dedup.is_overdue(meta, expires, ends, now)
+  SELECT dedup.has_hold_policy(rules) AND dedup.is_overdue(meta, expires, ends, now)
      AND greatest(expires, ends) > hold_from $$;
 
 -- The same for a stored row. Only its text names its topic.

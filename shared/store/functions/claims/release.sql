@@ -22,7 +22,7 @@ BEGIN
     -- Only the number of earlier attempts is known, as for a claim from an older schema. Assume an
     -- unknown outcome, unless the topic would have held it.
     f.meta := dedup.with_attempt(
-      CASE WHEN dedup.holds_on_lapse(p_rules) THEN dedup.released_meta(f.meta)
+      CASE WHEN dedup.has_hold_policy(p_rules) THEN dedup.released_meta(f.meta)
            ELSE dedup.lapsed_meta(f.meta) END,
       dedup.attempt_of(f.meta) - 1);
   ELSE

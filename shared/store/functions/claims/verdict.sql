@@ -21,7 +21,7 @@ CREATE OR REPLACE FUNCTION dedup.judge_v2(meta int, expires bigint, ends bigint,
     WHEN rec_request = request AND claim AND dedup.is_running(meta)
       THEN CASE WHEN now < ends THEN 5 ELSE 6 END
     WHEN now < ends AND dedup.is_running(meta) THEN 8
-    WHEN dedup.holds_on_lapse(rules) THEN 9
+    WHEN dedup.has_hold_policy(rules) THEN 9
     WHEN dedup.is_last_attempt(meta, rules) THEN 10
     ELSE 3 END $$;
 GRANT EXECUTE ON FUNCTION dedup.judge_v2(int, bigint, bigint, bigint, int, bigint, boolean, bigint, int, int)

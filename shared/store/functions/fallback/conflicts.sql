@@ -64,6 +64,14 @@ CREATE OR REPLACE FUNCTION dedup.list_conflicts(topic text, since timestamptz DE
    ORDER BY c.id DESC $$;
 GRANT EXECUTE ON FUNCTION dedup.list_conflicts(text, timestamptz) TO dedup_app;
 
+-- A later operator's note is appended with their name, unless it is already there. Over 16,384
+-- characters, the oldest text is dropped.
+CREATE OR REPLACE FUNCTION dedup.joined_notes(stored text, note text, actor text) RETURNS text
+  LANGUAGE sql IMMUTABLE AS $$
+  SELECT CASE WHEN stored IS NULL THEN note
+              WHEN note IS NULL OR strpos(stored, note) > 0 THEN stored
+              ELSE right(stored || ' | ' || actor || ': ' || note, 16384) END $$;
+
 -- Acknowledges conflicts of p_topics (null: of any topic) by id. Repeating it changes nothing.
 -- Returns those that exist.
 CREATE OR REPLACE FUNCTION dedup.acknowledge_ids_v1(p_home uuid, p_secret bytea, p_ids bigint[],
@@ -75,7 +83,7 @@ BEGIN
     UPDATE dedup.conflicts c SET
       acknowledged_ms = coalesce(c.acknowledged_ms, dedup.now_ms()),
       acknowledged_by = coalesce(c.acknowledged_by, p_actor),
-      note = coalesce(c.note, p_note)
+      note = dedup.joined_notes(c.note, p_note, p_actor)
      WHERE c.id = ANY (p_ids) AND (p_topics IS NULL OR c.topic = ANY (p_topics))
     RETURNING c.id, c.topic;
 END $$;

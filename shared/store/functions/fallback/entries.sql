@@ -92,14 +92,14 @@ BEGIN
 END $$;
 
 -- Records that an operator has ended claims. Their old ids may have been sent, so they are queued again.
-CREATE OR REPLACE FUNCTION dedup.journal_operator_actions(p_old_fences bigint[], p_facts dedup.fact[],
-    p_note text) RETURNS void LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION dedup.journal_operator_actions(p_old_fences bigint[], p_facts dedup.fact[])
+  RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
   IF NOT EXISTS (SELECT FROM dedup.journal) THEN RETURN; END IF;
   FOR i IN 1 .. cardinality(p_facts) LOOP
     UPDATE dedup.journal j SET
       id = dedup.new_queued_id(), fence = p_facts[i].fence, meta = p_facts[i].meta, ends_ms = p_facts[i].ends,
-      expires_ms = p_facts[i].expires, note = coalesce(p_note, j.note)
+      expires_ms = p_facts[i].expires
      WHERE j.digest = p_facts[i].digest AND j.fence = p_old_fences[i];
   END LOOP;
 END $$;

@@ -15,18 +15,21 @@ END $$;
 -- Returns whether it had a record.
 CREATE OR REPLACE FUNCTION dedup.forget_here(p_digest uuid) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
-  r record := dedup.forget_one(p_digest, dedup.now_ms());
+  r record := dedup.forget_one(p_digest, dedup.now_ms(), NULL);
 BEGIN
   UPDATE dedup.forget_log g SET here_only = true WHERE g.pos = r.pos;
   RETURN r.removed;
 END $$;
 
 -- An operator's forget of another home's key, before that home gets it.
--- Returns ok, removed if it had a record, busy if its entry is in delivery, or wrong-home.
+-- Returns ok, removed if it had a record, busy if its entry is in delivery, wrong-home, or a forget_obstacle.
 CREATE OR REPLACE FUNCTION dedup.journal_forget_v1(p_home uuid, p_secret bytea, p_digest uuid,
-    p_actor text, p_topic text, p_group text, p_reason text) RETURNS text
+    p_actor text, p_topic text, p_group text, p_reason text, p_fence bigint DEFAULT NULL,
+    p_force boolean DEFAULT true) RETURNS text
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
   SET lock_timeout = '1s' AS $$
+DECLARE
+  r record;
 BEGIN
   PERFORM dedup.lock_layout();
   IF NOT dedup.is_home(p_home, p_secret) THEN RETURN 'wrong-home'; END IF;
@@ -37,15 +40,17 @@ BEGIN
     IF NOT EXISTS (SELECT FROM dedup.sides s WHERE s.at_once) AND NOT EXISTS (SELECT FROM dedup.moves)
       OR dedup.stored_keys(ARRAY[p_digest]) = '{}'
     THEN
-      RETURN 'ok';
+      RETURN CASE WHEN dedup.applied_action(p_topic, p_digest, 'forget', p_fence) IS NULL THEN 'ok' ELSE 'replayed' END;
     END IF;
   ELSIF EXISTS (SELECT FROM dedup.journal j WHERE j.digest = p_digest AND dedup.is_in_delivery(j)) THEN
     RETURN 'busy';
   END IF;
+  r := dedup.forget_if_allowed(p_topic, p_digest, p_fence, p_force);
+  IF r.obstacle IS NOT NULL THEN RETURN r.obstacle; END IF;
   DELETE FROM dedup.journal j WHERE j.digest = p_digest;
-  IF NOT dedup.forget_here(p_digest) THEN RETURN 'ok'; END IF;
-  INSERT INTO dedup.audit (at_ms, actor, action, topic, grp, digest, reason)
-    VALUES (dedup.now_ms(), p_actor, 'forget', p_topic, p_group, p_digest, p_reason);
+  UPDATE dedup.forget_log g SET here_only = true WHERE g.pos = r.pos;
+  IF NOT r.removed THEN RETURN 'ok'; END IF;
+  PERFORM dedup.audit_forget(p_topic, p_group, p_digest, r.fence, p_actor, p_reason);
   RETURN 'removed';
 END $$;
 
@@ -100,4 +105,5 @@ CREATE OR REPLACE FUNCTION dedup.forgotten_v2(p_after bigint, p_limit int, p_for
     FROM dedup.forget_log f
    WHERE f.pos > p_after AND NOT f.here_only ORDER BY f.pos LIMIT p_limit $$;
 
-GRANT EXECUTE ON FUNCTION dedup.journal_forget_v1, dedup.follow_forgets_v2, dedup.forgotten_v2 TO dedup_service;
+GRANT EXECUTE ON FUNCTION dedup.journal_forget_v1(uuid, bytea, uuid, text, text, text, text, bigint, boolean),
+  dedup.follow_forgets_v2, dedup.forgotten_v2 TO dedup_service;

@@ -47,3 +47,17 @@ BEGIN
      WHERE dedup.fence_epoch(p_fence) <= m.epoch
        AND CASE h.name WHEN m.source THEN p_state NOT IN ('in_progress', 'in_doubt') ELSE h.name = ANY (m.homes) END);
 END $$;
+
+-- Removes such copies of claims that an operator has resolved by key. They all belong to other homes.
+CREATE OR REPLACE FUNCTION dedup.remove_claim_copies_v1(p_home uuid, p_secret bytea, p_digests uuid[]) RETURNS boolean
+  LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off SET lock_timeout = '1s' AS $$
+BEGIN
+  PERFORM dedup.lock_layout(), dedup.need_primary(p_home, p_secret);
+  PERFORM dedup.forget_here(l.digest)
+     FROM dedup.segment_rows(dedup.read_layout(), p_digests) l
+    WHERE NOT dedup.is_done(l.meta) AND NOT EXISTS (SELECT FROM dedup.journal j WHERE j.digest = l.digest)
+      AND EXISTS (SELECT FROM dedup.ownership o, jsonb_populate_recordset(NULL::dedup.moves, o.map -> 'moves') m
+                   WHERE dedup.fence_epoch(l.fence) <= m.epoch);
+  RETURN true;
+END $$;
+GRANT EXECUTE ON FUNCTION dedup.remove_claim_copies_v1 TO dedup_service;

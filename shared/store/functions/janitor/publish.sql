@@ -69,6 +69,26 @@ BEGIN
   RETURN 'published';
 END $$;
 
+-- An import leaves unfinished claims alone. Its archive would otherwise make them duplicates once they
+-- are released.
+CREATE OR REPLACE FUNCTION dedup.add_imported_archive(a dedup.archives) RETURNS text LANGUAGE plpgsql AS $$
+DECLARE
+  v_now     bigint := dedup.now_ms();
+  v_digests uuid[] := ARRAY(
+    SELECT u.digest
+      FROM (SELECT * FROM dedup.unfinished_claims
+            UNION ALL
+            SELECT * FROM unnest(dedup.packed_claims(ARRAY(SELECT t.topic_id FROM dedup.topics t), NULL))) u
+      JOIN dedup.topics t USING (topic_id)
+     WHERE v_now < dedup.present_until(u.meta, u.expires, u.ends)
+        OR dedup.is_held(u.meta, u.expires, u.ends, v_now, t.rules, t.hold_from_ms));
+BEGIN
+  INSERT INTO dedup.tombstones (digest, place)
+    SELECT f.digest, -a.archive_id FROM dedup.archived_facts(v_digests, ARRAY[a.archive_id], v_now) f
+    ON CONFLICT DO NOTHING;
+  RETURN 'published';
+END $$;
+
 -- Makes lookups use a built archive instead of its inputs. The transaction that stores an archive
 -- also verifies it, so a built one is a verified one. Returns one of:
 --   published, not-built
@@ -85,7 +105,7 @@ BEGIN
   SELECT x.* INTO a FROM dedup.archives x
    WHERE x.archive_id = p_archive AND x.state = 'built' FOR UPDATE;
   IF NOT FOUND THEN RETURN 'not-built'; END IF;
-  v_status := CASE WHEN a.inputs = '{}' THEN 'published'   -- an import
+  v_status := CASE WHEN a.inputs = '{}' THEN dedup.add_imported_archive(a)
                    WHEN a.level = 0 THEN dedup.replace_segment(a)
                    ELSE dedup.replace_archives(a) END;
   IF v_status = 'published' THEN

@@ -39,8 +39,8 @@ BEGIN
   RETURN r;
 END $$;
 
--- An event of an entity, in the caller's own transaction: state, event and effect are committed together, or none of them. Without an event_id
--- only its request id is remembered of it, and the state that it led to.
+-- An event of an entity, in the caller's own transaction: state, event and effect are committed together, or none of them.
+-- A missing event_id has a default only so that it gets a clear error.
 CREATE OR REPLACE FUNCTION dedup.apply_event(machine text, entity text, event text, event_id text DEFAULT NULL, occurred_at timestamptz DEFAULT NULL, expected_version bigint DEFAULT NULL,
     lease_ms bigint DEFAULT NULL, owner text DEFAULT NULL, request_id text DEFAULT NULL)
   RETURNS dedup.event_answer LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
@@ -69,18 +69,19 @@ BEGIN
   -- What the machine does not know (any more) may have been told before: that is asked, with a version that no entity has, so that nothing new is taken in.
   v_is_known := dedup.knows_event(m, event);
   IF NOT v_is_known AND event COLLATE "C" !~ '^[A-Za-z0-9._-]{1,64}$' THEN PERFORM dedup.refuse('event', 'is not an event of this machine'); END IF;
-  IF event_id = '' THEN PERFORM dedup.refuse('event_id', 'must not be empty'); END IF;
+  IF coalesce(event_id, '') = '' THEN
+    PERFORM dedup.refuse('event_id', 'is required, and must be the same for every delivery of the event; use the message''s id');
+  END IF;
   PERFORM dedup.need_text('event_id', event_id, 256, false);
   PERFORM dedup.need_text('owner', owner, 128, false);
-  IF m ->> 'order' = 'event_time' THEN
-    IF occurred_at IS NULL THEN PERFORM dedup.refuse('occurred_at', 'is required because the machine orders events by event time'); END IF;
-    IF event_id IS NULL THEN PERFORM dedup.refuse('event_id', 'is required because the machine orders events by event time'); END IF;
+  IF m ->> 'order' = 'event_time' AND occurred_at IS NULL THEN
+    PERFORM dedup.refuse('occurred_at', 'is required because the machine orders events by event time');
   END IF;
   IF expected_version < 0 THEN PERFORM dedup.refuse('expected_version', 'must be at least 0'); END IF;
   PERFORM dedup.need_lease(lease_ms, d.lease_max_ms);
 
   v.request_hash := dedup.request_of(d.request_outer, d.request_inner, v_request);
-  v.record := dedup.digest_in_scope(d.digest_outer, d.digest_inner, dedup.event_key(entity, event_id, v_request));
+  v.record := dedup.digest_in_scope(d.digest_outer, d.digest_inner, dedup.event_key(entity, event_id));
   v.event := event; v.event_id := event_id; v.lease_ms := lease_ms; v.expected_version := CASE WHEN v_is_known THEN expected_version ELSE -1 END; v.owner := nullif(owner, '');
   v.fingerprint := dedup.fingerprint_of(d.fingerprint_outer, d.fingerprint_inner, event);
   v.occurred_ms := floor(date_part('epoch', occurred_at) * 1000)::bigint;

@@ -34,5 +34,5 @@ CREATE OR REPLACE FUNCTION dedup.knows_event(m jsonb, event text) RETURNS boolea
   SELECT EXISTS (SELECT 1 FROM jsonb_each(m -> 'transitions') t WHERE t.value ? event) $$;
 
 -- The key of an event's record: the event's id, or where it has none its request's, behind its entity. No key, event id or request id has such a character.
-CREATE OR REPLACE FUNCTION dedup.event_key(entity text, event_id text, request_id text) RETURNS text LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$
-  SELECT entity || CASE WHEN event_id IS NULL THEN E'\x1f\x1f' || request_id ELSE E'\x1f' || event_id END $$;
+CREATE OR REPLACE FUNCTION dedup.event_key(entity text, event_id text) RETURNS text LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$
+  SELECT entity || E'\x1f' || event_id $$;

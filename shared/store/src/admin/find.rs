@@ -4,12 +4,14 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Instant;
 
-use dedup_core::{Group, HomeId, Key, TopicPolicy};
+use dedup_core::{Group, HomeId, Key, Topic, TopicPolicy};
 use futures_util::future::join_all;
 use tokio_postgres::Row;
 use uuid::Uuid;
 
 use super::Admin;
+use crate::topics::groups::{GROUPS_SAVED_MAX, SAVE_INTERVAL};
+use crate::topics::types::TopicsError;
 
 /// The pairs of topic and group that one search covers.
 pub const SEARCHED_MAX: usize = 2_000;
@@ -34,7 +36,9 @@ impl Admin {
         let now = Instant::now();
         let (groups, mut incomplete) = match group {
             Some(_) => Default::default(),
-            None => self.known_groups(topics, now + deadline.saturating_duration_since(now) / 2).await,
+            None => {
+                self.known_groups(topics.iter().map(|(policy, _)| &policy.topic), now + deadline.saturating_duration_since(now) / 2).await
+            }
         };
         let group = group.map(Group::into_owned).unwrap_or_default();
         let mut places: Vec<_> = (0..topics.len()).map(|topic| (topic, group.clone())).chain(groups).collect();
@@ -59,13 +63,42 @@ impl Admin {
         Candidates { places, searched: digests.len(), is_truncated, incomplete }
     }
 
+    /// Fails if a group has never used the topic, which means that its name is probably misspelled.
+    pub async fn require_group(&self, topic: &Topic, group: &str, deadline: Instant) -> Result<(), TopicsError> {
+        let was_forgotten = self.topics.known(topic).is_some_and(|policy| policy.groups.contains_key(group));
+        if was_forgotten || group == Group::default().as_str() {
+            return Ok(());
+        }
+        // Another instance may not have saved the group yet.
+        let last_look = (Instant::now() + SAVE_INTERVAL * 5 / 4).min(deadline - SAVE_INTERVAL / 2);
+        loop {
+            let is_last = Instant::now() >= last_look;
+            let (known, incomplete) = self.known_groups([topic].into_iter(), deadline).await;
+            let mut known: Vec<String> = known.into_iter().map(|(_, group)| group.as_str().to_owned()).collect();
+            if known.len() >= GROUPS_SAVED_MAX || known.iter().any(|other| other == group) {
+                return Ok(());
+            }
+            if !incomplete.is_empty() {
+                return Err(TopicsError::HomesUnavailable(
+                    incomplete.iter().map(|id| self.tiers.homes.get(*id).spec.name.clone()).collect(),
+                ));
+            }
+            if is_last {
+                known.push(Group::default().as_str().to_owned());
+                known.sort();
+                return Err(TopicsError::GroupNotFound(known));
+            }
+            tokio::time::sleep_until(last_look.into()).await;
+        }
+    }
+
     /// Returns the groups other than the default one, those with open claims first, and the homes that did not respond.
     async fn known_groups(
         &self,
-        topics: &[(Arc<TopicPolicy>, Key<'_>)],
+        topics: impl Iterator<Item = &Topic>,
         deadline: Instant,
     ) -> (Vec<(usize, Group<'static>)>, BTreeSet<HomeId>) {
-        let positions: BTreeMap<&str, usize> = topics.iter().enumerate().map(|(at, (policy, _))| (policy.topic.as_str(), at)).collect();
+        let positions: BTreeMap<&str, usize> = topics.enumerate().map(|(at, topic)| (topic.as_str(), at)).collect();
         let (names, limit) = (positions.keys().collect::<Vec<_>>(), i32::try_from(SEARCHED_MAX).unwrap_or(i32::MAX));
         let sql = "SELECT * FROM dedup.known_groups_v1($1, $2, $3, $4) /* dedup: find key */";
         let read = |row: &Row| Ok((row.try_get("topic")?, row.try_get("grp")?, row.try_get("has_open_claims")?));

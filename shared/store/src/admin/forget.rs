@@ -1,235 +1,189 @@
-//! Forgets keys in all homes and caches, and reports which regions have followed.
+//! Forgets a key in all homes and caches, and reports which regions have followed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use dedup_core::{Digest, Fence, HomeId, Key, Topic};
+use dedup_core::{Digest, Fence, HomeId, Key};
 use futures_util::future::join_all;
 use tokio_postgres::Row;
 
 use super::Admin;
-use super::types::{AdminAction, Forgotten, ForgottenAll, Spread};
+use super::types::{AdminAction, ForgetOutcome, Forgotten, OpenState};
 use crate::home::Home;
 use crate::home::link::Lane;
-use crate::postgres::calls::{Params, all, from_row};
+use crate::postgres::calls::{Params, from_row};
 use crate::rejection::{Applied, Rejection, RejectionKind};
+use crate::spread::{await_forget, spread};
 use crate::tools::timeouts::longer_in_tests;
 use crate::topics::retry::home_topic;
-use crate::topics::types::TopicsError;
 
 /// How long a forget waits for fallback homes in other regions, and for homes with copies from a move.
 const OTHER_REGIONS_WAIT: Duration = Duration::from_millis(500);
 const COPIES_WAIT: Duration = Duration::from_millis(300);
 const DELIVERY_POLL: Duration = Duration::from_millis(30);
-const SPREAD_POLL_MIN: Duration = Duration::from_millis(5);
-const SPREAD_POLL_MAX: Duration = Duration::from_millis(40);
-/// How long a forget waits for all instances to apply it. Connected ones take milliseconds.
-const SPREAD_WAIT: Duration = Duration::from_millis(300);
 
-/// Round trips for an instance to be notified, read the log and report, and for this one to see the report.
-const SPREAD_ROUND_TRIPS: u32 = 8;
-
-/// An instance's last report to a home.
-#[derive(Debug, Clone)]
-struct FeedRow {
-    region: String,
-    instance: String,
-    /// It has reported within 10 s.
-    live: bool,
-    /// It has applied the forget.
-    passed: bool,
-}
-
-/// The result of forgetting a key in fallback homes.
-struct ForgottenElsewhere {
-    /// One of them had a record.
-    removed: bool,
-    /// The forget may have committed in one of them.
-    begun: bool,
+/// A key's record in one home, before a forget.
+struct Preview {
+    state: String,
+    fence: Option<i64>,
+    /// The record with the operator's fence has already been forgotten here.
+    is_replayed: bool,
 }
 
 impl Admin {
-    fn spread_wait(&self) -> Duration {
-        longer_in_tests(SPREAD_WAIT) + self.tiers.homes.longest_round_trip() * SPREAD_ROUND_TRIPS
-    }
-
     /// Forgets a key in its home and in every cache of every instance, and waits briefly for the instances.
-    pub async fn forget(&self, key: &Key<'_>, action: &AdminAction<'_>, deadline: Instant) -> Result<Forgotten, Rejection> {
-        let elsewhere = self.forget_in_journal(key, action, deadline).await?;
-        let home = self.tiers.homes.get(key.home());
-        let at_home = async {
-            let digest = self.digest_of(home, key, action, deadline).await?;
-            Ok((digest, forget_at_home(home, digest, action, deadline).await?))
-        };
-        // If a fallback home has forgotten the key, a failure here leaves the forget partly applied.
-        let (digest, (removed, pos)) =
-            at_home.await.map_err(|refusal: Rejection| if elsewhere.begun { Rejection::unknown() } else { refusal })?;
-        self.tiers.local.forget(&digest);
-        self.forget_copies(key.home(), digest, action, deadline).await;
-        let rows = await_spread(home, pos, self.spread_wait(), deadline).await;
-        let regions = self.tiers.homes.table().iter().map(|(_, home)| home.region.clone());
-        Ok(Forgotten { removed: removed || elsewhere.removed, regions: spread(regions, rows.as_deref()) })
-    }
+    pub async fn forget(&self, key: &Key<'_>, action: &AdminAction<'_>, dry_run: bool, deadline: Instant) -> Result<Forgotten, Rejection> {
+        let (homes, home) = (&self.tiers.homes, self.tiers.homes.get(key.home()));
+        let unchanged = |outcome| Ok(Forgotten { outcome, regions: Vec::new() });
+        let fallbacks = self.fallbacks.possible_holders(home, action.topic);
+        let mut fences = BTreeMap::from([(home.id, action.fence)]);
+        // Each home has its own fence for the key, and none may forget it if another one would refuse.
+        if dry_run || !fallbacks.is_empty() {
+            let previews = self.preview_forget(key, &fallbacks, action, deadline).await?;
+            let outcome = expected_outcome(&previews, action);
+            if dry_run || !matches!(outcome, ForgetOutcome::Removed | ForgetOutcome::Absent) {
+                return unchanged(outcome);
+            }
+            fences = previews.iter().map(|(id, preview)| (*id, action.fence.and(preview.fence.map(Fence)))).collect();
+        }
+        let action_in = |id: HomeId| AdminAction { fence: fences.get(&id).copied().flatten(), ..*action };
 
-    /// Forgets all keys of a topic or of one of its groups, in all homes and caches, and waits briefly for the instances.
-    pub async fn forget_all(
-        &self,
-        topic: &Topic,
-        group: Option<&str>,
-        actor: &str,
-        reason: &str,
-        deadline: Instant,
-    ) -> Result<ForgottenAll, TopicsError> {
-        let done = self.topics.forget_all(topic, group, actor, reason, deadline).await?;
-        let raised = done.homes.iter().zip(self.tiers.homes.iter()).filter_map(|((_, pos), home)| Some((home, (*pos)?)));
-        let rows = join_all(raised.map(|(home, pos)| await_spread(home, pos, self.spread_wait(), deadline))).await;
-        let mut regions: Vec<Spread> = Vec::new();
-        for rows in rows {
-            let names = self.tiers.homes.table().iter().map(|(_, home)| home.region.clone());
-            for one in spread(names, rows.as_deref()) {
-                match regions.iter_mut().find(|other| other.region == one.region) {
-                    None => regions.push(one),
-                    Some(other) => {
-                        other.done &= one.done;
-                        other.unheard.extend(one.unheard);
-                        other.unheard.sort();
-                        other.unheard.dedup();
-                    }
-                }
+        let in_fallback = async |id: &HomeId| {
+            let (fallback, within) = (homes.get(*id), self.fallback_deadline(key, action, *id, deadline));
+            let Ok(policy) = home_topic(homes, fallback, action.topic).await else { return Ok(ForgetOutcome::Absent) };
+            forget_foreign_key(fallback, policy.scope(&self.tiers.secret, action.group).digest(key), &action_in(*id), within).await
+        };
+        let elsewhere = join_all(fallbacks.iter().map(in_fallback)).await;
+        let is_removed_elsewhere = elsewhere.contains(&Ok(ForgetOutcome::Removed));
+        // If a fallback home has forgotten the key, a failure leaves the forget partly applied.
+        let has_begun =
+            is_removed_elsewhere || elsewhere.iter().any(|result| matches!(result, Err(Rejection { applied: Applied::Unknown, .. })));
+        let failed = |rejection| if has_begun { Rejection::unknown() } else { rejection };
+        for (id, result) in fallbacks.iter().zip(elsewhere) {
+            match result {
+                Ok(ForgetOutcome::Removed | ForgetOutcome::Absent) => {}
+                Ok(obstacle) => return unchanged(obstacle),
+                Err(rejection) if self.is_own_fallback(key, action, *id) => return Err(failed(rejection)),
+                // Other regions follow the forget log anyway.
+                Err(_) => {}
             }
         }
-        let homes = done.homes.into_iter().map(|(name, pos)| (name, pos.is_some())).collect();
-        Ok(ForgottenAll { generation: done.generation, homes, regions })
+
+        let digest = self.digest_of(home, key, action, deadline).await.map_err(failed)?;
+        let (outcome, pos) = forget_at_home(home, digest, &action_in(home.id), deadline).await.map_err(failed)?;
+        let Some(pos) = pos else { return unchanged(outcome) };
+        self.tiers.local.forget(&digest);
+        self.forget_copies(home.id, digest, action, deadline).await;
+        let rows = await_forget(homes, home, pos, deadline).await;
+        let regions = spread(homes.table().iter().map(|(_, home)| home.region.clone()), rows.as_deref());
+        Ok(Forgotten { outcome: if is_removed_elsewhere { ForgetOutcome::Removed } else { outcome }, regions })
     }
 
-    /// Forgets a key in fallback homes, before its own home does. Fails with `KeyBusy` while its grant is being delivered.
-    /// Other regions follow the forget log anyway, and are called only to learn whether they had a record.
-    async fn forget_in_journal(&self, key: &Key<'_>, action: &AdminAction<'_>, deadline: Instant) -> Result<ForgottenElsewhere, Rejection> {
-        let (AdminAction { topic, group, .. }, key_home) = (*action, self.tiers.homes.get(key.home()));
-        let own = self.fallbacks.active(key_home, topic).map(|fallback| fallback.home.id);
-        let holders = self.fallbacks.possible_holders(key_home, topic);
-        let forget = async |id: &HomeId| {
-            let home = self.tiers.homes.get(*id);
-            let Ok(policy) = home_topic(&self.tiers.homes, home, topic).await else { return Ok(false) };
-            let digest = policy.scope(&self.tiers.secret, group).digest(key);
-            let within = if own == Some(*id) { deadline } else { deadline.min(Instant::now() + home.link.timeout(OTHER_REGIONS_WAIT, 2)) };
-            forget_foreign_key(home, digest, action, within).await
+    /// Reads the key in its home, and in those of its fallback homes that respond.
+    async fn preview_forget(
+        &self,
+        key: &Key<'_>,
+        fallbacks: &[HomeId],
+        action: &AdminAction<'_>,
+        deadline: Instant,
+    ) -> Result<Vec<(HomeId, Preview)>, Rejection> {
+        let sql = "SELECT * FROM dedup.preview_forget_v1($1, $2, $3, $4, $5) /* dedup: lookup */";
+        let read = |row: &Row| Ok(Some(from_row!(row, Preview { state, fence, is_replayed })));
+        let preview = async |id: HomeId, deadline| {
+            let home = self.tiers.homes.get(id);
+            let digest = self.digest_of(home, key, action, deadline).await?;
+            let params: Params<'_> = &[&digest.0, &action.topic.as_str(), &action.fence.map(|fence| fence.0)];
+            Ok::<_, Rejection>((id, home.query_one(Lane::Operators, deadline, sql, params, read).await?))
         };
-        let results = join_all(holders.iter().map(forget)).await;
-        let removed = results.contains(&Ok(true));
-        let begun = removed || results.iter().any(|result| matches!(result, Err(Rejection { applied: Applied::Unknown, .. })));
-        match holders.iter().zip(results).find(|(id, _)| own == Some(**id)) {
-            Some((_, Err(rejection))) => Err(if begun { Rejection::unknown() } else { rejection }),
-            _ => Ok(ForgottenElsewhere { removed, begun }),
+        let elsewhere = join_all(fallbacks.iter().map(|id| preview(*id, self.fallback_deadline(key, action, *id, deadline))));
+        let (own, elsewhere) = tokio::join!(preview(key.home(), deadline), elsewhere);
+        Ok([own?].into_iter().chain(elsewhere.into_iter().flatten()).collect())
+    }
+
+    fn is_own_fallback(&self, key: &Key<'_>, action: &AdminAction<'_>, id: HomeId) -> bool {
+        self.fallbacks.active(self.tiers.homes.get(key.home()), action.topic).is_some_and(|fallback| fallback.home.id == id)
+    }
+
+    fn fallback_deadline(&self, key: &Key<'_>, action: &AdminAction<'_>, id: HomeId, deadline: Instant) -> Instant {
+        if self.is_own_fallback(key, action, id) {
+            return deadline;
         }
+        deadline.min(Instant::now() + self.tiers.homes.get(id).link.timeout(OTHER_REGIONS_WAIT, 2))
     }
 
     /// Removes the copies of a forgotten record that `dedup reshard` left in other homes. They decide nothing
     /// while the key's own home is up, so an unreachable home does not fail the forget.
     async fn forget_copies(&self, own: HomeId, digest: Digest, action: &AdminAction<'_>, deadline: Instant) {
+        let action = AdminAction { fence: None, force: true, ..*action };
+        let deadline = deadline.min(Instant::now() + longer_in_tests(COPIES_WAIT));
+        join_all(self.homes_with_copies(own).iter().map(|id| forget_foreign_key(self.tiers.homes.get(*id), digest, &action, deadline)))
+            .await;
+    }
+
+    /// Returns the other homes of each move that this home took part in.
+    pub(super) fn homes_with_copies(&self, own: HomeId) -> BTreeSet<HomeId> {
         let homes = &self.tiers.homes;
         let moves = homes.iter().map(|source| [homes.successors(source.id, Fence(0), None), vec![source.id]].concat());
-        let holders: BTreeSet<HomeId> = moves.filter(|involved| involved.contains(&own)).flatten().filter(|id| *id != own).collect();
-        let deadline = deadline.min(Instant::now() + longer_in_tests(COPIES_WAIT));
-        join_all(holders.iter().map(|id| forget_foreign_key(homes.get(*id), digest, action, deadline))).await;
+        moves.filter(|involved| involved.contains(&own)).flatten().filter(|id| *id != own).collect()
     }
 }
 
-/// Returns whether the key had a live record, and the position in the forget log.
-async fn forget_at_home(home: &Home, digest: Digest, action: &AdminAction<'_>, deadline: Instant) -> Result<(bool, i64), Rejection> {
-    let sql = "SELECT removed, pos FROM dedup.forget_v1($1, $2, $3, $4, $5, $6, $7) /* dedup: forget */";
-    let (topic, group) = (action.topic.as_str(), action.group.as_str());
-    let params: Params<'_> = &[&digest.0, &action.actor, &topic, &group, &action.reason];
-    let read = |row: &Row| Ok(Option::zip(row.try_get(0)?, row.try_get(1)?));
-    let (removed, pos) = home.query_one(Lane::Operators, deadline, sql, params, read).await?;
-    // This instance applies its own forget at once, and the others when they read the log.
-    home.forgets.note(pos, digest, home.server.clock.bound_ms().unwrap_or_default());
-    home.health.heartbeat_now.notify_one();
-    Ok((removed, pos))
+/// `dedup.forget_obstacle` for a key that several homes may have.
+fn expected_outcome(previews: &[(HomeId, Preview)], action: &AdminAction<'_>) -> ForgetOutcome {
+    let previews = || previews.iter().map(|(_, preview)| preview);
+    if action.fence.is_some_and(|fence| previews().all(|preview| preview.fence != Some(fence.0))) {
+        return if previews().any(|preview| preview.is_replayed) { ForgetOutcome::Replayed } else { ForgetOutcome::Changed };
+    }
+    match previews().filter_map(|preview| OpenState::parse(&preview.state)).find(|state| state.is_blocking() && !action.force) {
+        Some(state) => ForgetOutcome::Unfinished(state),
+        None if previews().any(|preview| preview.fence.is_some()) => ForgetOutcome::Removed,
+        None => ForgetOutcome::Absent,
+    }
 }
 
-/// Forgets a key of another home, after waiting for any delivery of its grant. Returns whether it had a record.
-async fn forget_foreign_key(home: &Home, digest: Digest, action: &AdminAction<'_>, deadline: Instant) -> Result<bool, Rejection> {
-    let sql = "SELECT dedup.journal_forget_v1($1, $2, $3, $4, $5, $6, $7) /* dedup: forget in journal */";
-    let (topic, group) = (action.topic.as_str(), action.group.as_str());
-    let params: Params<'_> = &[&digest.0, &action.actor, &topic, &group, &action.reason];
+/// Returns `None` for `busy` and `wrong-home`.
+fn outcome_of(status: &str) -> Option<ForgetOutcome> {
+    match status {
+        "ok" => Some(ForgetOutcome::Absent),
+        "removed" => Some(ForgetOutcome::Removed),
+        "replayed" => Some(ForgetOutcome::Replayed),
+        "changed" => Some(ForgetOutcome::Changed),
+        state => OpenState::parse(state).map(ForgetOutcome::Unfinished),
+    }
+}
+
+/// Also returns the position in the forget log, unless an obstacle prevented the forget.
+async fn forget_at_home(
+    home: &Home,
+    digest: Digest,
+    action: &AdminAction<'_>,
+    deadline: Instant,
+) -> Result<(ForgetOutcome, Option<i64>), Rejection> {
+    let sql = "SELECT CASE WHEN removed THEN 'removed' ELSE status END, pos
+        FROM dedup.forget_v1($1, $2, $3, $4, $5, $6, $7, $8, $9) /* dedup: forget */";
+    let (topic, group, fence) = (action.topic.as_str(), action.group.as_str(), action.fence.map(|fence| fence.0));
+    let params: Params<'_> = &[&digest.0, &action.actor, &topic, &group, &action.reason, &fence, &action.force];
+    let read = |row: &Row| Ok(outcome_of(row.try_get(0)?).zip(Some(row.try_get(1)?)));
+    let (outcome, pos) = home.query_one(Lane::Operators, deadline, sql, params, read).await?;
+    // This instance applies its own forget at once, and the others when they read the log.
+    if let Some(pos) = pos {
+        home.forgets.note(pos, digest, home.server.clock.bound_ms().unwrap_or_default());
+        home.health.heartbeat_now.notify_one();
+    }
+    Ok((outcome, pos))
+}
+
+/// Forgets a key of another home, after waiting for any delivery of its grant.
+async fn forget_foreign_key(home: &Home, digest: Digest, action: &AdminAction<'_>, deadline: Instant) -> Result<ForgetOutcome, Rejection> {
+    let sql = "SELECT dedup.journal_forget_v1($1, $2, $3, $4, $5, $6, $7, $8, $9) /* dedup: forget in journal */";
+    let (topic, group, fence) = (action.topic.as_str(), action.group.as_str(), action.fence.map(|fence| fence.0));
+    let params: Params<'_> = &[&digest.0, &action.actor, &topic, &group, &action.reason, &fence, &action.force];
     let read = |row: &Row| Ok(Some(row.try_get::<_, String>(0)?).filter(|status| status != "wrong-home"));
     loop {
-        match home.query_one(Lane::Operators, deadline, sql, params, read).await?.as_str() {
-            "busy" if Instant::now() + DELIVERY_POLL < deadline => tokio::time::sleep(DELIVERY_POLL).await,
-            "busy" => return Err(Rejection::not_applied(RejectionKind::KeyBusy)),
-            status => return Ok(status == "removed"),
+        match outcome_of(&home.query_one(Lane::Operators, deadline, sql, params, read).await?) {
+            Some(outcome) => return Ok(outcome),
+            None if Instant::now() + DELIVERY_POLL < deadline => tokio::time::sleep(DELIVERY_POLL).await,
+            None => return Err(Rejection::not_applied(RejectionKind::KeyBusy)),
         }
-    }
-}
-
-/// Waits until every live instance has read the forget log up to `pos`, for at most `wait`. Returns
-/// the last known state of the instances.
-async fn await_spread(home: &Home, pos: i64, wait: Duration, deadline: Instant) -> Option<Vec<FeedRow>> {
-    let sql = "SELECT region, instance, live, passed FROM dedup.feeds_v1($1) /* dedup: feeds */";
-    let read = |row: &Row| Ok(from_row!(row, FeedRow { region, instance, live, passed }));
-    let until = deadline.min(Instant::now() + wait);
-    // A call that times out closes the operators' connection, so start one only if it has time to finish.
-    let call_time = home.link.network_time(2);
-    let (mut pause, mut last) = (SPREAD_POLL_MIN, None);
-    while Instant::now() + call_time < until {
-        let Ok(rows) = home.direct(until, async |client, _| all(client, sql, &[&pos], read).await).await else { break };
-        let waiting = rows.iter().any(|row| row.live && !row.passed);
-        last = Some(rows);
-        if !waiting || Instant::now() + pause >= until {
-            break;
-        }
-        tokio::time::sleep(pause).await;
-        pause = (pause * 2).min(SPREAD_POLL_MAX);
-    }
-    last
-}
-
-/// Returns each region's progress. A region without instances has no cache, so it is done. One whose instances are all
-/// disconnected may still serve the key, so it is pending.
-fn spread(regions: impl Iterator<Item = String>, rows: Option<&[FeedRow]>) -> Vec<Spread> {
-    let mut by_region: BTreeMap<String, Vec<&FeedRow>> = regions.map(|name| (name, Vec::new())).collect();
-    for row in rows.unwrap_or_default() {
-        // A killed instance of a removed region leaves its row behind.
-        if row.live || by_region.contains_key(&row.region) {
-            by_region.entry(row.region.clone()).or_default().push(row);
-        }
-    }
-    let one = |(region, mine): (String, Vec<&FeedRow>)| {
-        let live = || mine.iter().filter(|row| row.live);
-        let done = rows.is_some() && (mine.is_empty() || live().next().is_some()) && live().all(|row| row.passed);
-        let lost = mine.iter().filter(|row| !row.live && !row.passed);
-        // A restarted process has the name of the one before it.
-        let lost = lost.filter(|row| live().all(|other| other.instance != row.instance));
-        let mut unheard: Vec<String> = lost.map(|row| row.instance.clone()).collect();
-        unheard.sort();
-        unheard.dedup();
-        Spread { region, done, unheard }
-    };
-    by_region.into_iter().map(one).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn states(rows: Option<&[FeedRow]>) -> Vec<(bool, Vec<String>)> {
-        spread(["ap", "eu"].map(String::from).into_iter(), rows).into_iter().map(|s| (s.done, s.unheard)).collect()
-    }
-
-    #[test]
-    fn done_is_said_only_of_what_is_known() {
-        let row = |region: &str, instance: &str, live, passed| FeedRow { region: region.into(), instance: instance.into(), live, passed };
-        assert_eq!(states(None), [(false, vec![]), (false, vec![])], "nothing is known");
-        assert_eq!(states(Some(&[])), [(true, vec![]), (true, vec![])], "nobody was ever connected, or all ended in good order");
-        let rows = [row("ap", "ap-1", false, false), row("eu", "eu-1", true, true), row("eu", "eu-2", true, false)];
-        assert_eq!(states(Some(&rows)), [(false, vec!["ap-1".to_owned()]), (false, vec![])]);
-        let rows = [
-            row("ap", "ap-1", false, false),
-            row("ap", "ap-1", true, true),
-            row("eu", "eu-1", true, true),
-            row("eu", "eu-2", false, false),
-        ];
-        assert_eq!(states(Some(&rows)), [(true, vec![]), (true, vec!["eu-2".to_owned()])]);
     }
 }

@@ -28,7 +28,7 @@ impl Admin {
 
     /// Reads a job in every home. It is `None` in a home that has no such job.
     pub async fn job(&self, id: Uuid, deadline: Instant) -> ByHome<Option<JobView>> {
-        let sql = "SELECT $3::uuid AS id, * FROM dedup.job_v1($1, $2, $3) /* dedup: job */";
+        let sql = "SELECT $3::uuid AS id, * FROM dedup.job_v1($1, $2, $3), dedup.job_skipped_v1($3) /* dedup: job */";
         self.in_every_home(deadline, sql, &[&id], |row| if_ok(row, read_job)).await
     }
 
@@ -51,5 +51,5 @@ fn read_started(row: &Row) -> Decoded<Option<JobStarted>> {
 fn read_job(row: &Row) -> Decoded<Option<JobView>> {
     let Some(Ok(topic)) = row.try_get::<_, Option<&str>>("topic")?.map(Topic::parse) else { return Ok(None) };
     let spec = from_row!(row, JobSpec { id, from_ms, to_ms, dry_run; topic, group: row.try_get("grp")? });
-    Ok(Some(from_row!(row, JobView { state, looked, matched, created_ms, changed_ms; spec })))
+    Ok(Some(from_row!(row, JobView { state, looked, matched, unfinished, undated, created_ms, changed_ms; spec })))
 }

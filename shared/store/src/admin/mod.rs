@@ -3,6 +3,7 @@
 mod audit;
 pub mod find;
 mod forget;
+mod forget_all;
 mod jobs;
 mod last_forgotten;
 pub mod lookup;

@@ -5,6 +5,7 @@ use std::time::Instant;
 use dedup_core::{Fence, HomeId, Key, Record, State, Topic, TopicPolicy};
 use futures_util::future::join_all;
 use tokio_postgres::Row;
+use uuid::Uuid;
 
 use super::Admin;
 use super::types::{AdminAction, ClaimQuery, Ended, EndedAnywhere, OpenAt, OpenClaim, OpenPage, OpenState, Resolution};
@@ -13,7 +14,7 @@ use crate::machines::calls::call_event_claim;
 use crate::postgres::calls::{Decoded, Params, from_row, if_ok};
 use crate::rejection::Rejection;
 
-/// The claims of one topic and state that [`Admin::count_claims`] counts in a home, unless they are in doubt or exhausted.
+/// The claims of one topic and state that [`Admin::count_claims`] counts in a home.
 pub const COUNTED_MAX: i32 = 10_000;
 
 impl Admin {
@@ -49,8 +50,8 @@ impl Admin {
 
     /// Releases an open claim in any home that has granted it, so that the next claim is `first`.
     pub async fn force_release(&self, key: &Key<'_>, action: &AdminAction<'_>, deadline: Instant) -> Result<EndedAnywhere, Rejection> {
-        let sql = "SELECT * FROM dedup.force_release_v1($1, $2, $3, $4, $5, $6, $7) /* dedup: force release */";
-        self.wherever_open(key, action, deadline, sql, &[]).await
+        let sql = "SELECT * FROM dedup.force_release_v1($1, $2, $3, $4, $5, $6, $7, $8, $9) /* dedup: force release */";
+        self.wherever_open(key, &AdminAction { force: false, ..*action }, deadline, sql, &[]).await
     }
 
     /// Records the outcome of a claim that its owner can no longer finish, in any home that has granted it.
@@ -66,7 +67,8 @@ impl Admin {
         let (status, omitted) = (result.and_then(|r| r.status).map(i32::from), result.is_some_and(|r| r.omitted));
         let (media_type, body) = (result.and_then(|r| r.media_type.as_deref()), result.and_then(|r| r.body.as_deref()));
         let headers = result.map_or("{}", |r| r.headers.as_str());
-        let sql = "SELECT * FROM dedup.resolve_v1($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14) /* dedup: resolve */";
+        let sql =
+            "SELECT * FROM dedup.resolve_v1($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16) /* dedup: resolve */";
         self.wherever_open(key, action, deadline, sql, &[&resolution, &hash, &status, &omitted, &media_type, &headers, &body]).await
     }
 
@@ -85,19 +87,34 @@ impl Admin {
             let home = self.tiers.homes.get(*id);
             let (digest, topic, group) =
                 (self.digest_of(home, key, action, deadline).await?.0, action.topic.as_str(), action.group.as_str());
-            let params = [&[&digest as _], details, &[&action.actor, &topic, &group, &action.reason]].concat();
+            let (fence, is_guarded) = (action.fence.map(|fence| fence.0), !action.force);
+            let params = [&[&digest as _], details, &[&action.actor, &topic, &group, &action.reason, &fence, &is_guarded]].concat();
             home.query_one(Lane::Operators, deadline, sql, &params, |row| if_ok(row, read_ended)).await
         };
         let results = join_all(homes.iter().map(one)).await;
-        let incomplete = homes.iter().zip(&results).filter(|(_, result)| result.is_err()).map(|(id, _)| *id).collect();
+        let is_left_open = |result: &Result<Ended, _>| matches!(result, Err(_) | Ok(Ended::Refused));
+        let mut incomplete: Vec<_> = homes.iter().zip(&results).filter(|(_, result)| is_left_open(result)).map(|(id, _)| *id).collect();
         let found = |wanted: fn(&Ended) -> bool| results.iter().position(|result| result.as_ref().is_ok_and(wanted));
         // If no claim was open, prefer the response of the key's home, unless that has no record.
         let at = found(|ended| matches!(ended, Ended::Ended { .. }))
             .or_else(|| results[0].is_err().then_some(0))
+            .or_else(|| found(|ended| matches!(ended, Ended::Refused | Ended::Changed)))
             .or_else(|| found(|ended| !matches!(ended, Ended::NotOpen { state } if state == "absent")));
         let at = at.unwrap_or_default();
         let ended = results.into_iter().nth(at).unwrap_or_else(|| Err(Rejection::unknown()))?;
+        if matches!(ended, Ended::Ended { .. } | Ended::NotOpen { .. }) && !self.homes_with_copies(key.home()).is_empty() {
+            let digest = self.digest_of(self.tiers.homes.get(key.home()), key, action, deadline).await.map_err(|_| Rejection::unknown())?;
+            incomplete.extend(self.remove_claim_copies(key.home(), &[digest.0], deadline).await);
+        }
         Ok(EndedAnywhere { ended, decided_in: (at > 0).then_some(homes[at]), incomplete })
+    }
+
+    /// Removes the copies that `dedup reshard` made of claims without a key text, which other homes would otherwise list for good.
+    /// The claims have ended in their own home. Returns the homes that did not respond.
+    pub(super) async fn remove_claim_copies(&self, own: HomeId, digests: &[Uuid], deadline: Instant) -> Vec<HomeId> {
+        let sql = "SELECT dedup.remove_claim_copies_v1($1, $2, $3) /* dedup: resolve */";
+        let remove = async |id: HomeId| self.tiers.homes.get(id).query(deadline, sql, &[&digests], |_| Ok(())).await.is_err().then_some(id);
+        join_all(self.homes_with_copies(own).into_iter().map(remove)).await.into_iter().flatten().collect()
     }
 
     /// Returns the key in the shard that holds its claim. The claim of an event is listed as `entity#event_id`,
@@ -148,6 +165,13 @@ fn read_claim(row: &Row) -> Decoded<(OpenAt, Option<OpenClaim>)> {
 fn read_ended(row: &Row) -> Decoded<Ended> {
     Ok(match row.try_get("outcome")? {
         "not-open" => Ended::NotOpen { state: row.try_get("state")? },
-        _ => Ended::Ended { attempt: row.try_get("attempt")?, fence: Fence(row.try_get("fence")?), owner: row.try_get("owner")? },
+        "changed" => Ended::Changed,
+        "refused" => Ended::Refused,
+        outcome => Ended::Ended {
+            attempt: row.try_get("attempt")?,
+            fence: Fence(row.try_get("fence")?),
+            owner: row.try_get("owner")?,
+            replayed: outcome == "replayed",
+        },
     })
 }

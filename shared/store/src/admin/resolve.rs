@@ -7,9 +7,9 @@ use futures_util::future::join_all;
 use tokio_postgres::Row;
 
 use super::Admin;
-use super::types::Resolution;
+use super::types::{OpenState, Resolution};
 use crate::home::Home;
-use crate::postgres::calls::from_row;
+use crate::postgres::calls::{Params, from_row};
 use crate::rejection::{Applied, Rejection, RejectionKind};
 use crate::topics::retry::home_topic;
 
@@ -44,6 +44,8 @@ pub struct ResolveHeld<'a> {
 pub enum HeldStatus {
     /// It was in doubt or exhausted, so it is resolved unless the request was a dry run.
     Held,
+    /// An earlier request has resolved the attempt with the given fence in this way.
+    Replayed,
     /// A later attempt than the one with the given fence is held.
     Changed,
     /// It has another state.
@@ -115,13 +117,32 @@ impl Admin {
         let (digests, fences): (Vec<_>, Vec<_>) = records.map(|(name, fence)| (digest(name), fence.map(|fence| fence.0))).unzip();
         let sql = "SELECT * FROM dedup.resolve_held_v1($1, $2, $3, $4, $5, $6, $7, $8, $9) ORDER BY item /* dedup: resolve */";
         let ResolveHeld { topic, resolution, dry_run, actor, reason, .. } = request;
-        home.query(deadline, sql, &[&topic.as_str(), &digests, &fences, &resolution.as_str(), dry_run, actor, reason], read_result).await
+        let params: Params<'_> = &[&topic.as_str(), &digests, &fences, &resolution.as_str(), dry_run, actor, reason];
+        let mut results = home.query(deadline, sql, params, read_result).await?;
+
+        // A record id reaches every home by itself, but a key reaches only its own.
+        let has_ended_here = |at: &usize| {
+            let is_own = matches!(&request.records[items[*at]].0, RecordName::Key(_, key) if key.home() == home.id);
+            let has_ended = |result: &HeldResult| {
+                result.status == HeldStatus::Held || !matches!(OpenState::parse(&result.state), Some(state) if state.is_blocking())
+            };
+            is_own && !dry_run && results[*at].as_ref().is_ok_and(has_ended)
+        };
+        let ended: Vec<usize> = (0..results.len()).filter(has_ended_here).collect();
+        if !ended.is_empty() {
+            let incomplete = self.remove_claim_copies(home.id, &ended.iter().map(|at| digests[*at]).collect::<Vec<_>>(), deadline).await;
+            for at in ended {
+                results[at].iter_mut().for_each(|result| result.incomplete.clone_from(&incomplete));
+            }
+        }
+        Ok(results)
     }
 }
 
 fn read_result(row: &Row) -> Result<HomeResult, tokio_postgres::Error> {
     let status = match row.try_get("status")? {
         "held" => HeldStatus::Held,
+        "replayed" => HeldStatus::Replayed,
         "changed" => HeldStatus::Changed,
         "not_held" => HeldStatus::NotHeld,
         _ => return Ok(Err(Rejection::not_applied(RejectionKind::KeyBusy))),
@@ -131,14 +152,16 @@ fn read_result(row: &Row) -> Result<HomeResult, tokio_postgres::Error> {
 
 /// Combines the results of the homes for one key. It counts as not held only if all of them have responded.
 fn combine(results: Vec<(HomeId, HomeResult)>) -> HomeResult {
-    let incomplete = results.iter().filter(|(_, result)| result.is_err()).map(|(home, _)| *home).collect();
+    let missing = |(home, result): &(HomeId, HomeResult)| result.as_ref().map_or_else(|_| vec![*home], |result| result.incomplete.clone());
+    let incomplete = results.iter().flat_map(missing).collect();
     let precedence = |result: &HomeResult| match result {
         Ok(HeldResult { status: HeldStatus::Held, .. }) => 0,
         Err(Rejection { applied: Applied::Unknown, .. }) => 1,
         Err(_) => 2,
-        Ok(HeldResult { status: HeldStatus::Changed, .. }) => 3,
-        Ok(result) if result.state != "absent" => 4,
-        Ok(_) => 5,
+        Ok(HeldResult { status: HeldStatus::Replayed, .. }) => 3,
+        Ok(HeldResult { status: HeldStatus::Changed, .. }) => 4,
+        Ok(result) if result.state != "absent" => 5,
+        Ok(_) => 6,
     };
     let result = results.into_iter().map(|(_, result)| result).min_by_key(precedence).expect("every key has a home")?;
     Ok(HeldResult { incomplete, ..result })

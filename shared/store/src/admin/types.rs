@@ -6,6 +6,7 @@ use dedup_core::{Fence, Group, HomeId, Outcome, StoredResult, Topic};
 use uuid::Uuid;
 
 use crate::topics::changes::SettingChanges;
+use crate::topics::unfinished::Unfinished;
 
 /// How a claim that is not done stands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,6 +36,11 @@ impl OpenState {
             Self::Exhausted => "exhausted",
             Self::Released => "released",
         }
+    }
+
+    /// Whether such a claim keeps its key from running.
+    pub fn is_blocking(self) -> bool {
+        matches!(self, Self::InProgress | Self::InDoubt | Self::Exhausted)
     }
 
     /// The state of a word.
@@ -123,7 +129,13 @@ pub enum Ended {
         fence: Fence,
         /// Who had it.
         owner: Option<String>,
+        /// An earlier request has ended it, so this one changed nothing.
+        replayed: bool,
     },
+    /// The key has another fence than the operator has seen.
+    Changed,
+    /// The action does not apply to this state: a resolve to an active lease, or a forced release to a key in doubt.
+    Refused,
     /// Nothing is open, but something else is there: `absent`, `expired`, `done`, `released` or `issued`.
     NotOpen {
         /// The word.
@@ -214,6 +226,10 @@ pub struct AdminAction<'a> {
     pub topic: &'a Topic,
     /// Group of the record.
     pub group: &'a Group<'a>,
+    /// The fence that the record must still have.
+    pub fence: Option<Fence>,
+    /// Whether a resolve may end an active lease, and a forget may remove a claim that blocks its key.
+    pub force: bool,
 }
 
 /// How far a forget has come in one region.
@@ -227,11 +243,26 @@ pub struct Spread {
     pub unheard: Vec<String>,
 }
 
+/// What became of a key that was to be forgotten.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ForgetOutcome {
+    /// Its record was removed.
+    Removed,
+    /// It had no record.
+    Absent,
+    /// An earlier request has removed the record with the operator's fence.
+    Replayed,
+    /// It has another fence, or no record any more.
+    Changed,
+    /// It has a claim in this state, which stays.
+    Unfinished(OpenState),
+}
+
 /// What a forget did.
 #[derive(Debug, Clone)]
 pub struct Forgotten {
-    /// A live record was removed, in the key's home or where it was decided.
-    pub removed: bool,
+    /// In the key's home, or where it was decided.
+    pub outcome: ForgetOutcome,
     /// Per region, by name.
     pub regions: Vec<Spread>,
 }
@@ -245,6 +276,8 @@ pub struct ForgottenAll {
     pub homes: Vec<(String, bool)>,
     /// Caches, for the homes where it is done.
     pub regions: Vec<Spread>,
+    /// The claims that it has freed.
+    pub freed: Unfinished,
 }
 
 /// A job that forgets what was first seen within a range of time.
@@ -288,6 +321,10 @@ pub struct JobView {
     pub looked: i64,
     /// Of them, those that were meant (and, unless it is a dry run, forgotten).
     pub matched: i64,
+    /// Claims in the range that it has left, because they keep their keys from running.
+    pub unfinished: i64,
+    /// Archived keys that it has left, because they may be outside the range.
+    pub undated: i64,
     /// Home time, ms.
     pub created_ms: i64,
     /// Home time of the latest progress, ms.

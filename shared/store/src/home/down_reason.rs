@@ -38,7 +38,7 @@ pub enum DownReason {
     ReplicationWaitCancelled,
     #[error("the database is no longer durable (fsync or full_page_writes was turned off)")]
     NotDurable,
-    /// Two primaries could both be confirmed.
+    /// No standby confirms commits, or two primaries could both be confirmed.
     #[error("{0}")]
     WeakQuorum(String),
     #[error("the database became a standby")]
@@ -50,6 +50,9 @@ impl DownReason {
     pub fn check(pulse: &Pulse, durability: Durability) -> Result<(), Self> {
         if !(durability.allow_weak || durability.durable_storage || pulse.durable) {
             return Err(Self::NotDurable);
+        }
+        if durability.lacks_standby(&pulse.standbys) {
+            return Err(Self::WeakQuorum(HomeProblem::NoStandby.to_string()));
         }
         let split = splits(&pulse.standbys, &pulse.node, durability.standby_names_include_primary);
         if let Some(why) = split.filter(|_| !durability.allow_weak) {

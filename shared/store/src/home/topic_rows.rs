@@ -57,7 +57,8 @@ pub struct TopicChanges {
 
 /// Reads the topics that have changed since a position.
 pub async fn call_topics(client: &impl GenericClient, since: TopicsPosition) -> Result<TopicChanges, tokio_postgres::Error> {
-    let sql = "SELECT *, dedup.shorter_windows_v1(name) AS shorter_windows FROM dedup.topics_v3($1, $2) /* dedup: topics */";
+    let sql = "SELECT *, dedup.shorter_windows_v1(name) AS shorter_windows, (policies::jsonb - 'on_lapse')::text AS settings
+        FROM dedup.topics_v3($1, $2) /* dedup: topics */";
     let rows = client.query_typed(sql, &[(&since.incarnation, Type::INT4), (&since.change, Type::INT8)]).await?;
     let mut changes = TopicChanges { at: since, is_complete: false, topics: Vec::new() };
     for row in &rows {
@@ -73,7 +74,7 @@ pub async fn call_topics(client: &impl GenericClient, since: TopicsPosition) -> 
 fn read(row: &Row, topic: Topic) -> Result<Option<TopicRow>, tokio_postgres::Error> {
     let Some(keep_key) = KeepKey::parse(row.try_get("keep_key")?) else { return Ok(None) };
     let Ok(groups) = serde_json::from_str(row.try_get("groups")?) else { return Ok(None) };
-    let Ok(policies) = serde_json::from_str(row.try_get("policies")?) else { return Ok(None) };
+    let Ok(policies) = serde_json::from_str(row.try_get("settings")?) else { return Ok(None) };
     let Ok(shorter_windows) = serde_json::from_str(row.try_get("shorter_windows")?) else { return Ok(None) };
     let window = Window::from_stored(row.try_get("window_ms")?);
     let keep_results_ms = Some(row.try_get("keep_results_ms")?).filter(|ms| *ms >= 0);

@@ -60,9 +60,9 @@ impl Machines {
         let events: Vec<Event> = queries
             .iter()
             .map(|query| Event {
-                record: scope.event(&query.entity, query.event_id, query.request.text().as_str()),
+                record: scope.event(&query.entity, query.event_id),
                 event: query.event.to_owned(),
-                event_id: query.event_id.map(str::to_owned),
+                event_id: query.event_id.to_owned(),
                 request: query.request.hash(secret),
                 fingerprint: Fingerprint::parse(query.event, secret).expect("names of events are short and printable"),
                 occurred_ms: query.occurred_ms,

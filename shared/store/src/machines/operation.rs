@@ -113,7 +113,7 @@ async fn send(call: &Call<'_, ()>, requests: &[&EntityEvents]) -> Result<Vec<Row
         &positions,
         &events.iter().map(|e| e.record.0).collect::<Vec<_>>(),
         &events.iter().map(|e| e.event.as_str()).collect::<Vec<_>>(),
-        &sparse(&events, |e| e.event_id.as_deref()),
+        &sparse(&events, |e| Some(e.event_id.as_str())),
         &events.iter().map(|e| e.request.get()).collect::<Vec<_>>(),
         &events.iter().map(|e| Fingerprint::to_stored(Some(e.fingerprint))).collect::<Vec<_>>(),
         &sparse(&events, |e| e.lease_ms),

@@ -16,7 +16,7 @@ pub struct EventQuery<'a> {
     /// What happened.
     pub event: &'a str,
     /// Names this event of this entity.
-    pub event_id: Option<&'a str>,
+    pub event_id: &'a str,
     /// Request id.
     pub request: RequestIdentity,
     /// When it happened, by its producer, ms.
@@ -50,7 +50,7 @@ pub struct Event {
     /// What happened.
     pub event: String,
     /// Its id.
-    pub event_id: Option<String>,
+    pub event_id: String,
     /// The request; made by the service where the caller gave none.
     pub request: RequestHash,
     /// Of what happened: under one id no other event may come.

@@ -57,10 +57,19 @@ impl Hello {
 pub struct Durability {
     /// All checks (`allow_weak_durability`).
     pub allow_weak: bool,
-    /// The checks of `fsync` and `full_page_writes` (`durable_storage`).
+    /// The checks of `fsync`, `full_page_writes` and a missing standby (`durable_storage`).
     pub durable_storage: bool,
     /// One name in `synchronous_standby_names` is the primary's, and does not count as a standby.
     pub standby_names_include_primary: bool,
+    /// The connection string lists several hosts, so the home is expected to fail over.
+    pub has_several_hosts: bool,
+}
+
+impl Durability {
+    /// Whether a failover would lose acknowledged keys, given the home's `synchronous_standby_names`.
+    pub fn lacks_standby(self, standbys: &str) -> bool {
+        self.has_several_hosts && standbys.trim().is_empty() && !self.allow_weak && !self.durable_storage
+    }
 }
 
 /// Why a home is not used. Each names what to do about it.
@@ -133,6 +142,13 @@ pub enum HomeProblem {
          for this home, or DEDUP_HOMES__0__DURABLE_STORAGE=true under `dedup start`; or set allow_weak_durability = true to start anyway)"
     )]
     UnsyncedStorage(&'static str),
+    /// It can fail over to a server that lacks acknowledged keys.
+    #[error(
+        "the database is not durable: the home lists several hosts, but synchronous_standby_names is empty, so a failover would accept \
+         acknowledged keys again (if the provider replicates the storage, set durable_storage = true for this home; or set \
+         allow_weak_durability = true to start anyway)"
+    )]
+    NoStandby,
     /// Two primaries could both be confirmed by standbys.
     #[error("{0} (set allow_weak_durability = true to start anyway)")]
     Splits(String),
@@ -234,6 +250,9 @@ pub fn check_home(hello: &Hello, table: &HomeTable, home: HomeId, secret_id: Opt
             problems.push(HomeProblem::WeakDurability(format!("synchronous_commit is {}", hello.synchronous_commit)));
         }
         problems.extend(splits(&hello.standbys, &hello.node, durability.standby_names_include_primary).map(HomeProblem::Splits));
+    }
+    if durability.lacks_standby(&hello.standbys) {
+        problems.push(HomeProblem::NoStandby);
     }
     if hello.encoding != "UTF8" {
         problems.push(HomeProblem::Encoding(hello.encoding.clone()));

@@ -39,8 +39,8 @@ pub enum MigrateError {
     Refinery(#[from] refinery_core::Error),
     /// Somebody migrated it with a newer program.
     #[error(
-        "the database has schema version {found}, newer than this binary's {SCHEMA_VERSION}; run `dedup migrate` with the newer binary \
-         (instances of this version can keep running if the home's min_client allows it)"
+        "the database has schema version {found}, newer than this binary's {SCHEMA_VERSION}; use the newer binary. \
+         A migration cannot be undone, but `dedup serve` of the release before it can keep running"
     )]
     NewerHome {
         /// Of the home.
@@ -58,6 +58,9 @@ pub enum MigrateError {
         /// A description of each.
         programs: Vec<String>,
     },
+    /// The login cannot act as the owner of the home's tables.
+    #[error("the home belongs to the role {0}; pass --owner {0}, with its password in DEDUP_OWNER_PASSWORD")]
+    NotOwner(String),
     /// The configuration would move keys.
     #[error(transparent)]
     Shards(#[from] ShardMismatch),
@@ -250,6 +253,7 @@ async fn apply(
     wanted: Prefixes,
 ) -> Result<Migrated, MigrateError> {
     let mut client = connect_exclusively(target).await?;
+    become_owner(&client).await?;
     // A switch between the plan and its commit would be undone.
     let lock = format!("SELECT pg_try_advisory_lock_shared({}) /* dedup: migrate */", AdvisoryLock::Move);
     if !client.query_one(&lock, &[]).await?.try_get::<_, bool>(0)? {
@@ -281,7 +285,7 @@ async fn apply(
     };
     let restores_defaults = access == Access::SeparateRoles && !plan.new_home && plan.schema <= LAST_TO_REVOKE_DEFAULTS;
     let secret = secret.map(|secret| secret.expose().as_slice());
-    transact(&mut client, async |tx| {
+    let converted_topics = transact(&mut client, async |tx| {
         match plan.tables {
             Tables::Missing => tables::create(tx, access).await?,
             Tables::FirstRelease => tables::upgrade_first_release(tx).await?,
@@ -299,15 +303,20 @@ async fn apply(
         let sql = "SELECT dedup.init_home($1, $2, $3, $4, $5, $6, $7) /* dedup: identity */";
         tx.execute(sql, &[&home.name, &home.region, prefixes, &secret, &SCHEMA_VERSION, &MIN_CLIENT, &functions_digest()]).await?;
         tx.execute("SELECT dedup.record_shards($1::text::jsonb) /* dedup: identity */", &[&shards]).await?;
-        Ok(())
+        let converted = tx.query("SELECT dedup.convert_hold_topics() /* dedup: migrate */", &[]).await?;
+        converted.iter().map(|row| row.try_get(0)).collect::<Result<Vec<String>, _>>()
     })
     .await?;
-    let kept_functions = transact(&mut client, functions::drop_undefined).await?;
+    let obsolete = transact(&mut client, functions::drop_undefined).await?;
+    let dropped = obsolete.iter().filter(|dependents| dependents.is_none()).count();
+    let kept_functions = obsolete.into_iter().flatten().collect();
     index_existing_claims(&mut client).await?;
     let mut applied = plan.pending;
     if plan.functions {
         applied.push(format!("SQL functions of schema version {SCHEMA_VERSION}"));
     }
+    applied.extend((dropped > 0).then(|| format!("the removal of obsolete SQL functions ({dropped})")));
+    applied.extend(converted_topics);
     if restores_defaults {
         applied.push(format!("`{RESTORE_DEFAULT_PRIVILEGES}`, the Postgres default, which an earlier version had revoked for the owner"));
     }
@@ -345,6 +354,19 @@ pub async fn separate_roles(target: &PgTarget) -> Result<(), MigrateError> {
         tx.batch_execute("SELECT dedup.give_segments_to_janitor()").await
     })
     .await
+}
+
+/// Acts as the owner of an existing home. Functions that another role created would be closed to the existing ones.
+async fn become_owner(client: &Client) -> Result<(), MigrateError> {
+    let sql = "SELECT pg_get_userbyid(c.relowner)::text, pg_has_role(c.relowner, 'MEMBER')
+        FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+        WHERE n.nspname = 'dedup' AND c.relname = 'home' AND pg_get_userbyid(c.relowner) <> current_user /* dedup: migrate */";
+    let Some(row) = client.query_opt(sql, &[]).await? else { return Ok(()) };
+    let owner: String = row.try_get(0)?;
+    if !row.try_get::<_, bool>(1)? {
+        return Err(MigrateError::NotOwner(owner));
+    }
+    Ok(client.execute("SELECT set_config('role', $1, false) /* dedup: migrate */", &[&owner]).await.map(drop)?)
 }
 
 /// Connects and waits for other migrations. Later lock waits are short, because requests queue behind them.

@@ -43,6 +43,7 @@ const FILES: &[(&str, &str)] = migration_files![
     "V29__copies_and_samples",
     "V30__mixed_calls",
     "V31__unused_objects",
+    "V32__skipped_keys",
 ];
 
 /// Converts the schema of release 0.1.0-alpha into the baseline migration's.

@@ -10,6 +10,7 @@ use serde::de::DeserializeOwned;
 
 use super::figures::call_gauges;
 use super::{HomeFigures, HomeStats, StatsHistory, StatsReport};
+use crate::admin::open_claims::COUNTED_MAX;
 use crate::home::Homes;
 use crate::home::link::Lane;
 use crate::postgres::calls::{Params, scalar};
@@ -49,7 +50,7 @@ impl Homes {
 
     /// Reads the open claims and segments of a home in any region.
     pub async fn figures(&self, home: HomeId, deadline: Instant) -> Result<HomeFigures, String> {
-        self.call(home, deadline, async |client, identity| call_gauges(client, identity).await).await
+        self.call(home, deadline, async |client, identity| call_gauges(client, identity, COUNTED_MAX).await).await
     }
 
     async fn read_json<T: DeserializeOwned>(&self, home: HomeId, deadline: Instant, sql: &str, params: Params<'_>) -> Result<T, String> {

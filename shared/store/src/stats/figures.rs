@@ -6,9 +6,6 @@ use tokio_postgres::Row;
 use crate::postgres::calls::{Decoded, array, from_row, if_ok, unreadable};
 use crate::postgres::{CallError, Identity, TaskFailure, call_failing_tasks, classify};
 
-/// The open claims that one reading counts in each topic without a hold policy. It counts all that are in doubt or exhausted.
-const SCAN: i32 = 10_000;
-
 /// The size of a home, and its open claims.
 #[derive(Debug, Clone, Default)]
 pub struct HomeFigures {
@@ -26,7 +23,7 @@ pub struct HomeFigures {
     pub in_progress: i64,
     /// Claims with an expired lease that have not been taken over.
     pub lapsed: i64,
-    /// The same under `on_lapse: hold`.
+    /// The same under `on_failure: hold`.
     pub in_doubt: i64,
     /// Expired or released claims without attempts left.
     pub exhausted: i64,
@@ -71,7 +68,7 @@ pub struct ClaimCounts {
     pub in_progress: i64,
     /// With an expired lease.
     pub lapsed: i64,
-    /// With an expired lease under `on_lapse: hold`.
+    /// With an expired lease under `on_failure: hold`.
     pub in_doubt: i64,
     /// Without attempts left.
     pub exhausted: i64,
@@ -96,10 +93,10 @@ impl HomeFigures {
     }
 }
 
-/// Returns `None` if the wrong home has responded.
-pub async fn call_gauges(client: &Client, who: &Identity) -> Result<Option<HomeFigures>, CallError> {
+/// Counts up to `claims` open claims of each topic. Returns `None` if the wrong home has responded.
+pub async fn call_gauges(client: &Client, who: &Identity, claims: i32) -> Result<Option<HomeFigures>, CallError> {
     let sql = "SELECT * FROM dedup.gauges_v3($1, $2, $3) /* dedup: gauges */";
-    let gauges = async { client.query_one(&client.prepare_cached(sql).await?, &[&who.home_id, &who.secret_id, &SCAN]).await };
+    let gauges = async { client.query_one(&client.prepare_cached(sql).await?, &[&who.home_id, &who.secret_id, &claims]).await };
     let sql = "SELECT * FROM dedup.sql_verdicts_v1() /* dedup: gauges */";
     let verdicts = async { client.query(&client.prepare_cached(sql).await?, &[]).await };
     // Pipelined, because the home may be distant.

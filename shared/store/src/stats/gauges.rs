@@ -1,67 +1,112 @@
 //! Reads the gauges of the region's homes and Redis in the background, so that a scrape never waits for them.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use arc_swap::ArcSwap;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::figures::{HomeFigures, call_gauges};
+use crate::admin::open_claims::COUNTED_MAX;
 use crate::cache::hot::{HotFigures, HotTier};
 use crate::home::link::Lane;
 use crate::home::{Home, Homes};
+use crate::tools::chain::chain;
 use crate::tools::watched;
 
 const INTERVAL: Duration = Duration::from_secs(5);
 /// After a home has not responded, as at startup.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(2);
+/// Counting claims is followed by a pause this many times as long, which limits it to 5% of a core.
+const COUNT_PAUSE_FACTOR: u32 = 19;
 
 /// The latest readings. A home or Redis that has not responded has none.
 #[derive(Clone, Default)]
-pub struct Figures(Arc<ArcSwap<Readings>>);
+pub struct Figures(Arc<Mutex<Readings>>);
 
 #[derive(Default)]
 struct Readings {
-    homes: Vec<(String, HomeFigures)>,
+    /// Without claims, so that a slow count hides no other gauge.
+    homes: BTreeMap<String, HomeFigures>,
+    claims: BTreeMap<String, HomeFigures>,
     hot: Option<HotFigures>,
 }
 
 impl Figures {
     /// Starts the background task.
     pub fn start(homes: &Homes, hot: Option<HotTier>, stop: &CancellationToken) -> Self {
-        let (this, homes, stop) = (Self::default(), homes.clone(), stop.clone());
-        let latest = Arc::clone(&this.0);
+        let this = Self::default();
+        let (figures, homes, stop) = (this.clone(), homes.clone(), stop.clone());
         watched::spawn("figures", async move {
-            let mut next = Instant::now();
-            while stop.run_until_cancelled(sleep_until(next)).await.is_some() {
-                watched::point("figures");
-                let (began, mut found) = (Instant::now(), Vec::new());
-                for home in homes.own() {
-                    found.extend(read_home(home).await.map(|figures| (home.spec.name.clone(), figures)));
-                }
-                let hot = if let Some(hot) = &hot { hot.figures(TIMEOUT).await } else { None };
-                next = if found.len() < homes.own().count() { Instant::now() + RETRY_PAUSE } else { began + INTERVAL };
-                latest.store(Arc::new(Readings { homes: found, hot }));
-            }
+            let homes = futures_util::future::join_all(homes.own().map(|home| figures.follow_home(home)));
+            stop.run_until_cancelled(async { tokio::join!(homes, figures.follow_redis(hot)) }).await;
         });
         this
     }
 
-    /// Returns the figures of the region's homes, each with its name.
+    /// Returns the figures of the region's homes without their claims, each with its name.
     pub fn homes(&self) -> Vec<(String, HomeFigures)> {
-        self.0.load().homes.clone()
+        self.readings().homes.clone().into_iter().collect()
+    }
+
+    /// Returns the figures of the homes that have counted their claims.
+    pub fn claims(&self) -> Vec<(String, HomeFigures)> {
+        self.readings().claims.clone().into_iter().collect()
     }
 
     /// Returns the figures of the region's Redis.
     pub fn hot(&self) -> Option<HotFigures> {
-        self.0.load().hot
+        self.readings().hot
+    }
+
+    fn readings(&self) -> MutexGuard<'_, Readings> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn follow_home(&self, home: &Home) {
+        let (name, mut next_count) = (&home.spec.name, Instant::now());
+        loop {
+            watched::point("figures");
+            let began = Instant::now();
+            let Some(figures) = read_home(home, 0).await else {
+                self.readings().homes.remove(name);
+                self.readings().claims.remove(name);
+                sleep(RETRY_PAUSE).await;
+                continue;
+            };
+            let without_claims = began.elapsed();
+            self.readings().homes.insert(name.clone(), figures);
+            if began >= next_count {
+                let counting = Instant::now();
+                match read_home(home, COUNTED_MAX).await {
+                    Some(figures) => self.readings().claims.insert(name.clone(), figures),
+                    None => self.readings().claims.remove(name),
+                };
+                next_count = began + counting.elapsed().saturating_sub(without_claims) * COUNT_PAUSE_FACTOR;
+            }
+            sleep_until(began + INTERVAL).await;
+        }
+    }
+
+    async fn follow_redis(&self, hot: Option<HotTier>) {
+        let Some(hot) = hot else { return };
+        loop {
+            let figures = hot.figures(TIMEOUT).await;
+            self.readings().hot = figures;
+            sleep(if figures.is_some() { INTERVAL } else { RETRY_PAUSE }).await;
+        }
     }
 }
 
-async fn read_home(home: &Home) -> Option<HomeFigures> {
+async fn read_home(home: &Home, claims: i32) -> Option<HomeFigures> {
     let known = home.server.verified().filter(|_| home.rejection().is_none())?;
-    let call = async |client: &_| call_gauges(client, &known.identity).await;
-    home.link.call(Lane::LockedKeys, home.link.timeout(TIMEOUT, 4), call).await.ok()?
+    let call = async |client: &_| call_gauges(client, &known.identity, claims).await;
+    let figures = home.link.call(Lane::LockedKeys, home.link.timeout(TIMEOUT, 4), call).await;
+    // The health probe reports a home that fails altogether.
+    if let Some(error) = figures.as_ref().err().filter(|_| claims > 0) {
+        tracing::warn!(home = %home.spec.name, error = chain(error), "cannot count the open claims, so their gauges are missing");
+    }
+    figures.ok()?
 }

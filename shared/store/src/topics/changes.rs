@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use dedup_core::{OnFailure, OnLapse, TopicPolicy, Window};
+use dedup_core::{TopicPolicy, Window};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
@@ -63,7 +63,6 @@ fn settings(policy: &TopicPolicy) -> Map<String, Value> {
             "keys": policies.keys,
             "token_lifetime_ms": policies.token_lifetime_ms,
             "max_attempts": policies.max_attempts,
-            "on_lapse": policies.on_lapse,
             "on_failure": policies.on_failure,
             "mode": policies.mode,
             "consistency": policies.consistency,
@@ -72,13 +71,4 @@ fn settings(policy: &TopicPolicy) -> Map<String, Value> {
     settings["window_ms"] = window(policy.window);
     settings["pinned_region"] = json!(policies.pinned_region);
     if let Value::Object(settings) = settings { settings } else { Map::new() }
-}
-
-/// Returns the setting that makes a topic hold keys, if it does. `on_failure: hold` implies the other one.
-pub(super) fn hold_setting(policy: &TopicPolicy) -> Option<&'static str> {
-    match (policy.policies.on_failure, policy.policies.on_lapse) {
-        (OnFailure::Hold, _) => Some("on_failure"),
-        (_, OnLapse::Hold) => Some("on_lapse"),
-        _ => None,
-    }
 }

@@ -11,6 +11,7 @@ use uuid::Uuid;
 
 use super::calls::{call_await_closed, call_close_topic, call_entities_in, call_open_topic};
 use super::changes::TopicAudit;
+use super::unfinished::Unfinished;
 use super::{AWAY, BUSY, Topics, applied, closed_wait_ms, tag};
 use crate::home::{Closing, Home, TopicRow};
 use crate::rejection::{Applied, Rejection};
@@ -40,9 +41,7 @@ impl Topics {
         actor: &str,
         deadline: Instant,
     ) -> Result<DeleteOutcome, TopicsError> {
-        if self.refresh().await.contains(&false) {
-            return Err(AWAY.into());
-        }
+        self.require_homes(self.refresh().await)?;
         let old = self.newest(topic).filter(|r| !r.deleted).ok_or(TopicsError::NotFound)?;
         if let Some(wanted) = if_match
             && !self.is_meant(topic, Some(&old), wanted)
@@ -62,12 +61,10 @@ impl Topics {
         actor: &str,
         deadline: Instant,
     ) -> Result<PutOutcome, TopicsError> {
-        if self.refresh().await.contains(&false) {
-            return Err(AWAY.into());
-        }
+        self.require_homes(self.refresh().await)?;
         let changes = TopicAudit::new(actor, Some(&old.policy), Some(&policy)).changes;
         let (row, homes) = self.change(old.clone(), Change::Put(Box::new(policy), states), actor, deadline).await?;
-        Ok(PutOutcome { tag: tag(&row), policy: row.policy, changes, homes })
+        Ok(PutOutcome { tag: tag(&row), policy: row.policy, changes, homes, freed: Unfinished::default() })
     }
 
     /// Once begun, it goes on if its caller does not.
@@ -91,9 +88,7 @@ impl Topics {
         deadline: Instant,
     ) -> Result<(TopicRow, Vec<(String, bool)>), TopicsError> {
         // A home without a copy would get one from others, open, while the rest is closed.
-        if self.offer_all(old, deadline).await.iter().any(|(_, kept)| kept.is_none()) {
-            return Err(AWAY.into());
-        }
+        self.require_homes(self.offer_all(old, deadline).await.iter().map(|(_, kept)| kept.is_some()))?;
         let (closing, topic) = (Uuid::new_v4(), &old.policy.topic);
         let done = self.change_closed(old, change, actor, closing, deadline).await;
         let undecided = matches!(&done, Err(TopicsError::Refused(refusal)) if refusal.applied == Applied::Unknown);
@@ -161,7 +156,7 @@ impl Topics {
         let closed = Closing { id: closing, deletes: deleted, has_expired: false };
         let row = TopicRow { stamp: closing, deleted, changed_ms: 0, policy: TopicPolicy { version, ..policy }, closing: Some(closed) };
         let audit = TopicAudit::new(actor, Some(&old.policy), (!deleted).then_some(&row.policy));
-        if !self.settle_at_decider(&row, None, &audit, deadline).await? {
+        if !self.settle([decider], &row, None, &audit, deadline).await? {
             return Err(BUSY.into());
         }
         let homes = applied(self.offer_all(&row, deadline).await, &row);

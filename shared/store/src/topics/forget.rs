@@ -1,4 +1,4 @@
-//! All keys of a topic or group are forgotten: each home raises the generation that its digests are made with.
+//! Forgets all keys of a topic or group: each home raises the generation that is part of their digests.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -8,117 +8,138 @@ use futures_util::future::join_all;
 use uuid::Uuid;
 
 use super::calls::{call_await_closed, call_close_topic, call_open_topic, call_raise_generation};
+use super::unfinished::Unfinished;
 use super::{AWAY, BUSY, Topics, closed_wait_ms};
 use crate::home::Home;
-use crate::rejection::{Applied, Rejection};
+use crate::rejection::{Applied, Rejection, RejectionKind};
 use crate::tools::watched;
-use crate::topics::types::{ForgotAll, GROUPS_MAX, TopicsError};
+use crate::topics::types::{ForgetAll, ForgotAll, GROUPS_MAX, TopicsError};
 
-/// A topic that is closed to be forgotten opens again after so long, whatever became of whoever closed it.
+/// A topic that is closed to be forgotten reopens after this time, even if the process that closed it has died.
 const FORGET_CLOSES: Duration = Duration::from_secs(5);
-/// Between two tries to raise a generation: claims of the topic go on meanwhile.
-const RAISE_PAUSE: Duration = Duration::from_secs(1);
+/// Between two attempts. The topic serves claims meanwhile.
+const ATTEMPT_PAUSE: Duration = Duration::from_secs(1);
 /// With less time left, another attempt would time out instead of reporting the open transaction.
 const ATTEMPT_TIME_MIN: Duration = Duration::from_millis(500);
 
 impl Topics {
-    /// Forgets all keys of a topic, or of one of its groups (`None`: all of them), in all homes that can be reached; the others follow as soon
-    /// as they can.
-    pub async fn forget_all(
+    /// Forgets the keys in every home. Nothing changes unless all homes have counted their unfinished claims. A home that fails after
+    /// that is left to the repair task.
+    pub async fn forget_all(&self, request: &ForgetAll, deadline: Instant) -> Result<ForgotAll, TopicsError> {
+        self.require_homes(self.refresh().await)?;
+        let newest = self.newest(&request.topic).filter(|row| !row.deleted).ok_or(TopicsError::NotFound)?;
+        let mut policy = newest.policy.clone();
+        let generation = match &request.group {
+            None => &mut policy.generation,
+            Some(group) if policy.groups.len() >= GROUPS_MAX && !policy.groups.contains_key(group) => {
+                return Err(TopicsError::TooManyGroups);
+            }
+            Some(group) => policy.groups.entry(group.clone()).or_default(),
+        };
+        // This first count spares the consumers a pause if the request is going to be refused.
+        let unfinished = self.count_unfinished(&request.topic, request.group.as_deref(), deadline).await?;
+        if request.dry_run {
+            return Ok(ForgotAll { generation: *generation, homes: Vec::new(), freed: unfinished });
+        }
+        unfinished.at_most(request.free_unfinished)?;
+        *generation += 1;
+        let generation = *generation;
+        // A home that lacks the topic has nothing to close.
+        self.offer_all(&newest, deadline).await;
+        let (raised, freed) = retry_while_busy(deadline, || {
+            let (this, request, policy) = (self.clone(), request.clone(), policy.clone());
+            async move { this.try_forget_all(&request, &policy, deadline).await }
+        })
+        .await?;
+        Ok(ForgotAll { generation, homes: self.homes.iter().map(|home| home.spec.name.clone()).zip(raised).collect(), freed })
+    }
+
+    /// Counts while the topic is closed in all homes, so that no claim is granted between the count and the forget.
+    async fn try_forget_all(
         &self,
-        topic: &Topic,
-        group: Option<&str>,
-        actor: &str,
-        reason: &str,
+        request: &ForgetAll,
+        policy: &TopicPolicy,
         deadline: Instant,
-    ) -> Result<ForgotAll, TopicsError> {
-        let fresh = self.refresh().await;
-        let mut policy = self.newest(topic).filter(|r| !r.deleted).ok_or(TopicsError::NotFound)?.policy;
-        let generation = match group {
-            None => {
-                policy.generation += 1;
-                policy.generation
-            }
-            Some(group) => {
-                if policy.groups.len() >= GROUPS_MAX && !policy.groups.contains_key(group) {
-                    return Err(TopicsError::TooManyGroups);
-                }
-                let generation = policy.groups.entry(group.to_owned()).or_default();
-                *generation += 1;
-                *generation
+    ) -> Result<(Vec<Option<i64>>, Unfinished), TopicsError> {
+        let (topic, closing) = (&policy.topic, Uuid::new_v4());
+        let closed = join_all(self.homes.iter().map(|home| close(home, topic, closing, deadline))).await;
+        let counted = async {
+            self.require_homes(closed.iter().map(|result| result.is_ok() || *result == Err(BUSY)))?;
+            closed.into_iter().collect::<Result<(), _>>()?;
+            self.count_unfinished(topic, request.group.as_deref(), deadline).await?.at_most(request.free_unfinished)
+        };
+        let freed = match counted.await {
+            Ok(freed) => freed,
+            Err(error) => {
+                join_all(self.homes.iter().map(|home| reopen(home, topic, closing))).await;
+                return Err(error);
             }
         };
-        let (policy, group) = (&policy, group.unwrap_or_default());
-        let raised = join_all(self.homes.iter().zip(fresh).map(|(home, fresh)| async move {
-            // A home whose copy could not be read may have this generation already, and would forget nothing: it is left to the repair.
-            if fresh { raise(home, policy, actor, group, reason, deadline).await } else { Err(AWAY) }
-        }))
-        .await;
+        let audit = (request.actor.as_str(), request.group.as_deref().unwrap_or_default(), request.reason.as_str());
+        let raised = join_all(self.homes.iter().map(|home| raise(home, policy, closing, audit))).await;
         if raised.iter().all(Result::is_err) {
-            let why: Vec<Rejection> = raised.into_iter().filter_map(Result::err).collect();
-            let unknown = why.iter().find(|refusal| refusal.applied == Applied::Unknown);
-            return Err(unknown.or(why.first()).copied().unwrap_or(AWAY).into());
+            let rejections = raised.into_iter().filter_map(Result::err);
+            return Err(rejections.max_by_key(|rejection| rejection.applied == Applied::Unknown).unwrap_or(AWAY).into());
         }
-        let names = self.homes.iter().map(|h| h.spec.name.clone());
-        Ok(ForgotAll { generation, homes: names.zip(raised.into_iter().map(Result::ok)).collect() })
+        Ok((raised.into_iter().map(Result::ok).collect(), freed))
     }
 }
 
-/// Raises the generations in one home; its position in the forget log.
-pub async fn raise(
-    home: &Arc<Home>,
-    policy: &TopicPolicy,
-    actor: &str,
-    group: &str,
-    reason: &str,
-    deadline: Instant,
-) -> Result<i64, Rejection> {
-    loop {
-        if home.topics.get(&policy.topic).is_none_or(|c| c.row.deleted) {
-            return Err(AWAY);
-        }
-        // The attempt can outlive the request. If it ended with a request that times out or
-        // disconnects, the topic would stay closed to all callers for `FORGET_CLOSES`.
-        let attempt = watched::spawn_call("forget-all", {
-            let (home, policy) = (Arc::clone(home), policy.clone());
-            let [actor, group, reason] = [actor, group, reason].map(str::to_owned);
-            async move { try_raise(&home, &policy, &actor, &group, &reason, deadline).await }
-        });
-        let Ok(Ok(Some(raised))) = tokio::time::timeout_at(deadline.into(), attempt).await else {
-            return Err(Rejection::unknown());
-        };
-        match raised? {
-            Some(pos) => {
-                home.topics.refresh(Instant::now()).await;
-                return Ok(pos);
+/// Applies a forget that a home has missed.
+pub async fn catch_up(home: &Arc<Home>, policy: &TopicPolicy, deadline: Instant) -> Result<(), Rejection> {
+    let attempt = || {
+        let (home, policy, closing) = (Arc::clone(home), policy.clone(), Uuid::new_v4());
+        async move {
+            if let Err(rejection) = close(&home, &policy.topic, closing, deadline).await {
+                reopen(&home, &policy.topic, closing).await;
+                return Err(rejection.into());
             }
-            None if Instant::now() + RAISE_PAUSE + ATTEMPT_TIME_MIN < deadline => tokio::time::sleep(RAISE_PAUSE).await,
-            None => return Err(BUSY),
+            Ok(raise(&home, &policy, closing, ("repair", "", "forgotten earlier in another home")).await?)
         }
+    };
+    retry_while_busy(deadline, attempt)
+        .await
+        .map(drop)
+        .map_err(|error| if let TopicsError::Refused(rejection) = error { rejection } else { AWAY })
+}
+
+/// Each attempt can outlive the request. If it ended with a request that times out or disconnects, the topic would stay closed.
+async fn retry_while_busy<T, F>(deadline: Instant, attempt: impl Fn() -> F) -> Result<T, TopicsError>
+where
+    T: Send + 'static,
+    F: Future<Output = Result<T, TopicsError>> + Send + 'static,
+{
+    loop {
+        let Ok(Ok(Some(result))) = tokio::time::timeout_at(deadline.into(), watched::spawn_call("forget-all", attempt())).await else {
+            return Err(Rejection::unknown().into());
+        };
+        let is_busy = matches!(result, Err(TopicsError::Refused(Rejection { kind: RejectionKind::KeyBusy, .. })));
+        if !is_busy || Instant::now() + ATTEMPT_PAUSE + ATTEMPT_TIME_MIN >= deadline {
+            return result;
+        }
+        tokio::time::sleep(ATTEMPT_PAUSE).await;
     }
 }
 
-/// Closes the topic, raises its generations and reopens it. Returns `None` if an open transaction or
-/// another change of the topic prevents that.
-async fn try_raise(
-    home: &Home,
-    policy: &TopicPolicy,
-    actor: &str,
-    group: &str,
-    reason: &str,
-    deadline: Instant,
-) -> Result<Option<i64>, Rejection> {
-    let (topic, closing) = (&policy.topic, Uuid::new_v4());
-    home.direct(deadline.max(Instant::now() + FORGET_CLOSES), async |client, who| {
-        let ms = i32::try_from(FORGET_CLOSES.as_millis()).unwrap_or(i32::MAX);
-        if call_close_topic(client, topic, closing, false, ms).await?.is_none() {
-            return Ok(None);
-        }
-        if call_await_closed(client, topic, closing, closed_wait_ms(deadline)).await?.is_none() {
-            call_open_topic(client, topic, closing, false).await?;
-            return Ok(None);
-        }
-        call_raise_generation(client, who, policy, closing, actor, group, reason).await
-    })
-    .await
+/// Closes the topic and waits for the transactions that have read it. Fails with `BUSY` if one stays open, or another change is under way.
+async fn close(home: &Home, topic: &Topic, closing: Uuid, deadline: Instant) -> Result<(), Rejection> {
+    let ms = i32::try_from(FORGET_CLOSES.as_millis()).unwrap_or(i32::MAX);
+    let closed = home.direct(deadline.max(Instant::now() + FORGET_CLOSES), async |client, _| {
+        Ok(call_close_topic(client, topic, closing, false, ms).await?.is_some()
+            && call_await_closed(client, topic, closing, closed_wait_ms(deadline)).await?.is_some())
+    });
+    if closed.await? { Ok(()) } else { Err(BUSY) }
+}
+
+/// If this fails, the repair task reopens the topic.
+async fn reopen(home: &Home, topic: &Topic, closing: Uuid) {
+    let _ = home.direct(Instant::now() + FORGET_CLOSES, async |client, _| call_open_topic(client, topic, closing, false).await).await;
+}
+
+/// Raises the generations and reopens the topic. Returns the position in the home's forget log.
+async fn raise(home: &Home, policy: &TopicPolicy, closing: Uuid, (actor, group, reason): (&str, &str, &str)) -> Result<i64, Rejection> {
+    let call = async |client: &_, who: &_| call_raise_generation(client, who, policy, closing, actor, group, reason).await;
+    let position = home.direct(Instant::now() + FORGET_CLOSES, call).await?.ok_or(BUSY)?;
+    home.topics.refresh(Instant::now()).await;
+    Ok(position)
 }

@@ -14,7 +14,9 @@ use crate::tools::watched;
 
 /// The pairs of topic and group that an instance remembers. It ignores further ones.
 const PAIRS_MAX: usize = 10_000;
-const SAVE_INTERVAL: Duration = Duration::from_secs(1);
+/// As in `dedup.note_group`.
+pub const GROUPS_SAVED_MAX: usize = 1_000;
+pub const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 const SAVE_TIMEOUT: Duration = Duration::from_secs(2);
 const SAVE_PAIRS: usize = 200;
 

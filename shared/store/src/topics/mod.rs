@@ -9,6 +9,7 @@ mod put;
 mod repair;
 pub(crate) mod retry;
 pub(crate) mod types;
+pub(crate) mod unfinished;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,7 +23,7 @@ use uuid::Uuid;
 use self::calls::{Proposal, call_put_topic};
 use crate::home::{Home, Homes, TopicRow};
 use crate::rejection::{Applied, Rejection, RejectionKind};
-use crate::topics::types::TopicTag;
+use crate::topics::types::{TopicTag, TopicsError};
 
 /// Topics over all homes.
 #[derive(Clone)]
@@ -81,6 +82,13 @@ impl Topics {
     async fn refresh(&self) -> Vec<bool> {
         let asked = Instant::now();
         join_all(self.homes.iter().map(|h| async move { h.rejection().is_none() && h.topics.refresh(asked).await })).await
+    }
+
+    /// Fails with the names of the homes that have not responded. `responded` has an entry for each home.
+    fn require_homes(&self, responded: impl IntoIterator<Item = bool>) -> Result<(), TopicsError> {
+        let missing: Vec<String> =
+            self.homes.iter().zip(responded).filter(|(_, responded)| !responded).map(|(home, _)| home.spec.name.clone()).collect();
+        if missing.is_empty() { Ok(()) } else { Err(TopicsError::HomesUnavailable(missing)) }
     }
 
     /// Names of all live topics: those that every home that answers has by now.
@@ -151,8 +159,6 @@ impl Topics {
 const AWAY: Rejection = Rejection { kind: RejectionKind::HomeUnavailable, applied: Applied::No };
 /// What is said while somebody's transaction, or somebody else's change, is in the way.
 const BUSY: Rejection = Rejection { kind: RejectionKind::KeyBusy, applied: Applied::No };
-/// What the audit of a home says that heard of it later.
-const LATER: (&str, &str) = ("repair", "forgotten earlier in another home");
 /// No such topic.
 const NO_TOPIC: TopicTag = TopicTag { version: 0, stamp: None };
 
@@ -173,8 +179,7 @@ async fn offer(home: &Arc<Home>, row: &TopicRow, proposal: Option<Proposal<'_>>,
     // What was forgotten elsewhere is forgotten here by its own call, which sees to the claims under way.
     let here = home.topics.get(&row.policy.topic).filter(|c| !c.row.deleted && !row.deleted);
     if here.as_ref().is_some_and(|c| c.policy.is_behind(&row.policy)) {
-        let (actor, reason) = LATER;
-        forget::raise(home, &row.policy, actor, "", reason, deadline).await?;
+        forget::catch_up(home, &row.policy, deadline).await?;
     }
     if let Some(rank) = here.map(|c| c.row.rank()).filter(|rank| *rank >= row.rank()) {
         return Ok(rank);

@@ -4,23 +4,37 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
 
-use dedup_core::{OnLapse, Topic, TopicPolicy};
+use dedup_core::{OnFailure, Topic, TopicPolicy};
 use futures_util::future::join_all;
 use uuid::Uuid;
 
 use super::calls::Proposal;
-use super::changes::{SettingChanges, TopicAudit, hold_setting};
-use super::{AWAY, NO_TOPIC, Topics, applied, offer, tag};
+use super::changes::{SettingChanges, TopicAudit};
+use super::unfinished::Unfinished;
+use super::{NO_TOPIC, Topics, applied, offer, tag};
 use crate::home::{Home, TopicRow};
 use crate::rejection::{Applied, Rejection, RejectionKind};
+use crate::spread::await_topics;
 use crate::topics::types::{PutOutcome, PutTopic, TopicSpec, TopicsError};
 
 /// Most changes of others that one change gives way to.
 const SETTLE_TRIES: usize = 50;
 
 impl Topics {
-    /// Sets a topic in all homes that can be reached; the others get it as soon as they can.
+    /// Sets a topic in all homes that can be reached; the others get it as soon as they can. An update counts as applied in a home
+    /// once every connected instance has read it there, because instances also answer from their caches.
     pub async fn put(&self, put: PutTopic, deadline: Instant) -> Result<PutOutcome, TopicsError> {
+        let mut outcome = self.put_in_homes(&put, deadline).await?;
+        if outcome.policy.version > 1 {
+            let confirm = async |((_, applied), home): (&mut (String, bool), &Arc<Home>)| {
+                *applied = *applied && await_topics(&self.homes, home, deadline).await;
+            };
+            join_all(outcome.homes.iter_mut().zip(self.homes.iter()).map(confirm)).await;
+        }
+        Ok(outcome)
+    }
+
+    async fn put_in_homes(&self, put: &PutTopic, deadline: Instant) -> Result<PutOutcome, TopicsError> {
         for _ in 0..SETTLE_TRIES {
             self.refresh().await;
             let old = self.newest(&put.topic);
@@ -34,86 +48,79 @@ impl Topics {
                 Some(row) => put.spec.after(&row.policy)?,
                 None => (put.spec.created(put.pin_if_new.as_ref()), BTreeSet::new()),
             };
+            if put.omits_on_failure && live.is_some_and(|old| old.policy.policies.on_failure == OnFailure::Hold) {
+                return Err(TopicsError::HoldOmitted);
+            }
             // The same again changes nothing; homes that lag get it now.
             if let Some(row) = live.filter(|row| spec.is_of(&row.policy)) {
-                let kept = self.offer_all(row, deadline).await;
+                let kept = if put.dry_run { Vec::new() } else { self.offer_all(row, deadline).await };
                 // It is not the newest any more, or was read before a home was lost sight of.
                 if kept.iter().any(|(_, rank)| rank.is_some_and(|rank| rank > row.rank())) {
                     continue;
                 }
+                let (changes, freed) = (SettingChanges::new(), Unfinished::default());
+                return Ok(PutOutcome { policy: row.policy.clone(), tag: tag(row), changes, homes: applied(kept, row), freed });
+            }
+            let freed = match live {
+                Some(old) => self.count_freed(&put.topic, &old.policy.policies, &spec.policies, deadline).await?,
+                None => Unfinished::default(),
+            };
+            let row = next(old.as_ref(), &put.topic, &spec);
+            let audit = TopicAudit::new(&put.actor, live.map(|old| &old.policy), Some(&row.policy));
+            if put.dry_run {
                 return Ok(PutOutcome {
-                    policy: row.policy.clone(),
-                    tag: tag(row),
-                    changes: SettingChanges::new(),
-                    homes: applied(kept, row),
+                    tag: live.map_or(NO_TOPIC, tag),
+                    policy: row.policy,
+                    changes: audit.changes,
+                    homes: Vec::new(),
+                    freed,
                 });
             }
-            if let Some(old) = live {
-                self.reject_omitted_hold(&old.policy, &put, deadline).await?;
-            }
-            let row = next(old.as_ref(), &put.topic, &spec);
+            freed.at_most(put.free_unfinished)?;
             if let Some(old) = live.filter(|_| !empty.is_empty()) {
                 return self.put_emptied(old, row.policy, empty, &put.actor, deadline).await;
             }
-            // Two partitioned regions must not pin the same new topic to different homes.
-            let needs_decider = put.if_match.is_some() || (live.is_none() && spec.policies.pinned_region.is_some());
-            let audit = TopicAudit::new(&put.actor, live.map(|old| &old.policy), Some(&row.policy));
-            let settled = if needs_decider {
-                self.settle_at_decider(&row, live, &audit, deadline).await?
-            } else {
-                self.settle(&row, &audit, deadline).await?
-            };
-            if settled {
+            let mut deciders: Vec<&Arc<Home>> = self.homes.iter().collect();
+            deciders.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
+            // Two partitioned regions must not both create a topic that must be new, or pin it to different homes.
+            if live.is_none() && (put.if_match.is_some() || spec.policies.pinned_region.is_some()) {
+                deciders.truncate(1);
+            }
+            if self.settle(deciders, &row, live.filter(|_| put.if_match.is_some()), &audit, deadline).await? {
                 let homes = applied(self.offer_all(&row, deadline).await, &row);
-                return Ok(PutOutcome { tag: tag(&row), policy: row.policy, changes: audit.changes, homes });
+                return Ok(PutOutcome { tag: tag(&row), policy: row.policy, changes: audit.changes, homes, freed });
             }
         }
         Err(Rejection::not_applied(RejectionKind::Overloaded).into())
     }
 
-    /// Fails if the update loses the topic's hold policy by omitting it, unless every home confirms that it holds no keys.
-    async fn reject_omitted_hold(&self, old: &TopicPolicy, put: &PutTopic, deadline: Instant) -> Result<(), TopicsError> {
-        let omitted = hold_setting(old).filter(|setting| put.omitted.contains(setting));
-        let Some(setting) = omitted.filter(|_| put.spec.policies.on_lapse != OnLapse::Hold) else { return Ok(()) };
-        let sql = "SELECT dedup.count_held_v1($1, $2, $3) /* dedup: count held keys */";
-        let count = async |home: &Arc<Home>| {
-            let rows = home.query(deadline, sql, &[&put.topic.as_str()], |row| row.try_get::<_, Option<i64>>(0)).await;
-            rows.ok()?.pop()?
-        };
-        let counts = join_all(self.homes.iter().map(count)).await;
-        let unknown = self.homes.iter().zip(&counts).filter(|(_, count)| count.is_none());
-        let (held, incomplete) = (counts.iter().flatten().sum(), unknown.map(|(home, _)| home.spec.name.clone()).collect::<Vec<_>>());
-        if held == 0 && incomplete.is_empty() { Ok(()) } else { Err(TopicsError::HoldOmitted { setting, held, incomplete }) }
-    }
-
-    /// Has one home decide between changes that were made of the same version: the first by name that can be reached. False: another was first.
-    /// A home that may have taken it ends it: asking the next one then could have both decide.
-    async fn settle(&self, row: &TopicRow, audit: &TopicAudit<'_>, deadline: Instant) -> Result<bool, TopicsError> {
-        let mut homes: Vec<&Arc<Home>> = self.homes.iter().collect();
-        homes.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
-        for home in homes {
-            match offer(home, row, Some(Proposal { expected_stamp: None, audit }), deadline).await {
-                Ok(kept) => return Ok(kept == row.rank()),
-                Err(refusal) if refusal.applied == Applied::Unknown => return Err(refusal.into()),
-                Err(_) => {}
-            }
-        }
-        Err(Rejection::not_applied(RejectionKind::HomeUnavailable).into())
-    }
-
-    /// The same where one of two changes must be refused, whoever can reach whom: always by the same home, which has `of` before.
-    pub(super) async fn settle_at_decider(
+    /// Lets the first reachable one of the homes choose between concurrent changes, and returns whether `row` has won. With
+    /// `replaced`, it can replace only that copy.
+    pub(super) async fn settle(
         &self,
+        deciders: impl IntoIterator<Item = &Arc<Home>>,
         row: &TopicRow,
-        of: Option<&TopicRow>,
+        replaced: Option<&TopicRow>,
         audit: &TopicAudit<'_>,
         deadline: Instant,
     ) -> Result<bool, TopicsError> {
-        let home = self.decider().ok_or(AWAY)?;
-        if let Some(of) = of {
-            offer(home, of, None, deadline).await?;
+        let mut unreachable = Vec::new();
+        for home in deciders {
+            let propose = async {
+                if let Some(replaced) = replaced {
+                    offer(home, replaced, None, deadline).await?;
+                }
+                offer(home, row, Some(Proposal { expected_stamp: replaced.map(|replaced| replaced.stamp), audit }), deadline).await
+            };
+            match propose.await {
+                Ok(kept) => return Ok(kept == row.rank()),
+                // This home may have chosen, so the next one must not.
+                Err(rejection) if rejection.applied == Applied::Unknown => return Err(rejection.into()),
+                Err(rejection) if rejection.kind == RejectionKind::KeyBusy => return Err(rejection.into()),
+                Err(_) => unreachable.push(home.spec.name.clone()),
+            }
         }
-        Ok(offer(home, row, Some(Proposal { expected_stamp: of.map(|of| of.stamp), audit }), deadline).await? == row.rank())
+        Err(TopicsError::HomesUnavailable(unreachable))
     }
 }
 

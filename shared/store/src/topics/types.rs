@@ -6,6 +6,7 @@ use dedup_core::{KeepKey, MachineError, Policies, Topic, TopicPolicy, Window};
 use uuid::Uuid;
 
 use super::changes::SettingChanges;
+use super::unfinished::Unfinished;
 use crate::rejection::Rejection;
 
 /// What a PUT sets.
@@ -75,8 +76,12 @@ pub struct PutTopic {
     pub if_match: Option<TopicTag>,
     /// The `pinned_region` of the topic if it is new and `spec` names no region.
     pub pin_if_new: Option<String>,
-    /// Those of `on_lapse` and `on_failure` that have their default only because the request omits them.
-    pub omitted: Vec<&'static str>,
+    /// Whether `on_failure` has its default only because the request omits it.
+    pub omits_on_failure: bool,
+    /// How many held keys the change may free.
+    pub free_unfinished: i64,
+    /// Whether to only report the changes.
+    pub dry_run: bool,
     /// The caller, for the audit log.
     pub actor: String,
 }
@@ -120,8 +125,10 @@ pub struct PutOutcome {
     pub tag: TopicTag,
     /// The settings that it has changed.
     pub changes: SettingChanges,
-    /// Home name → applied (else: kept trying).
+    /// Home name → applied (else: kept trying). Empty after a dry run.
     pub homes: Vec<(String, bool)>,
+    /// The held keys that it has freed.
+    pub freed: Unfinished,
 }
 
 /// What a DELETE did.
@@ -133,13 +140,32 @@ pub struct DeleteOutcome {
     pub homes: Vec<(String, bool)>,
 }
 
+/// A request to forget all keys of a topic or group.
+#[derive(Debug, Clone)]
+pub struct ForgetAll {
+    /// The topic.
+    pub topic: Topic,
+    /// `None` stands for all groups.
+    pub group: Option<String>,
+    /// How many unfinished claims it may free.
+    pub free_unfinished: i64,
+    /// Whether to only count those.
+    pub dry_run: bool,
+    /// The caller, for the audit log.
+    pub actor: String,
+    /// The reason, for the audit log.
+    pub reason: String,
+}
+
 /// What forgetting a topic or group did.
 #[derive(Debug, Clone)]
 pub struct ForgotAll {
     /// The generation that counts now, of the topic or of the group.
     pub generation: i64,
-    /// Home name → its position in the home's forget log, where it was raised; else: kept trying.
+    /// Home name → its position in the home's forget log, where it was raised; else: kept trying. Empty after a dry run.
     pub homes: Vec<(String, Option<i64>)>,
+    /// The claims that it has freed.
+    pub freed: Unfinished,
 }
 
 /// Groups of one topic that can be forgotten by themselves.
@@ -163,16 +189,18 @@ pub enum TopicsError {
         /// Name of the setting.
         setting: &'static str,
     },
-    /// The update omits a hold policy, and would or might free keys.
-    #[error("the update omits {setting}, which holds {held} keys")]
-    HoldOmitted {
-        /// Name of the setting.
-        setting: &'static str,
-        /// The held keys in the homes that have counted them.
-        held: i64,
-        /// The other homes.
-        incomplete: Vec<String>,
-    },
+    /// The update would remove a hold policy by omitting it.
+    #[error("the update omits on_failure, which is hold")]
+    HoldOmitted,
+    /// The change would free more claims than the operator has agreed to.
+    #[error("the change would free {} unfinished claims", .0.total())]
+    WouldFree(Unfinished),
+    /// The group has never used the topic. These groups have.
+    #[error("the topic has no such group")]
+    GroupNotFound(Vec<String>),
+    /// The change needs these homes, and they have not responded.
+    #[error("no response from {}", .0.join(", "))]
+    HomesUnavailable(Vec<String>),
     /// Records of it may still live.
     #[error("unexpired records may still exist in homes {homes:?}")]
     InUse {

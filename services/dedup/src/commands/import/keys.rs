@@ -9,7 +9,6 @@ use dedup_maintenance::import::{Bytes, Chunk, LINE_BYTES_MAX, Parser};
 use dedup_maintenance::{KeyRecord, Scopes, Tier};
 
 use super::options::KeyArgs;
-use super::warnings::Warnings;
 use crate::reader::{Content, RECORD_BYTES_MAX, Reader, quoted};
 
 /// How far the clock that wrote a time may be ahead of the home's.
@@ -24,7 +23,6 @@ pub struct Keys {
     scopes: Scopes,
     window_ms: i64,
     home_ms: i64,
-    warnings: Warnings,
 }
 
 /// One key of the file.
@@ -69,8 +67,10 @@ impl Parser for Keys {
 impl Keys {
     pub fn new(topic: &str, args: KeyArgs, scopes: Scopes, home_ms: i64) -> anyhow::Result<Self> {
         let stored = scopes.topic(topic).context("--topic")?;
-        let warnings = Warnings::new(args.region.as_deref(), stored.policies.pinned_region.is_some());
-        Ok(Self { topic: topic.to_owned(), window_ms: stored.window_ms, args, scopes, home_ms, warnings })
+        if let Some(region) = args.region.as_ref().filter(|_| stored.policies.pinned_region.is_some() && !args.format.verbatim) {
+            bail!("the topic is pinned, so its keys need no prefix; omit --region, or pass --verbatim if consumers also send {region}:");
+        }
+        Ok(Self { topic: topic.to_owned(), window_ms: stored.window_ms, args, scopes, home_ms })
     }
 
     /// Calls `visit` with each record after the first `from` bytes, and with the position of its end, while it returns true.
@@ -84,8 +84,7 @@ impl Keys {
         let mut args = self.args.clone();
         args.format.verbatim |= args.whole_lines;
         let bytes_max = if args.format.selects_field() { RECORD_BYTES_MAX } else { LINE_BYTES_MAX as usize };
-        let mut reader = Reader::new(Box::new(file), &args.format, &args.extra_columns(), bytes_max);
-        self.warnings.reset();
+        let mut reader = Reader::new(Box::new(file), &args.format, &args.extra_columns(), bytes_max).strict();
         while let Some(content) = reader.advance()? {
             let (line, position) = (reader.line, reader.position());
             if position <= from {
@@ -100,7 +99,7 @@ impl Keys {
                 break;
             }
         }
-        Ok(reader.warnings(false).into_iter().chain(self.warnings.texts()).collect())
+        Ok(reader.finish()?)
     }
 
     fn key<'e>(&mut self, args: &'e KeyArgs, reader: &'e mut Reader) -> anyhow::Result<Option<FileKey<'e>>> {
@@ -118,7 +117,13 @@ impl Keys {
             let time = &reader.entry.time;
             (Cow::Borrowed(utf8(&reader.entry.key)?), (!time.is_empty()).then(|| args.parse_time(time)).transpose()?)
         };
-        self.warnings.inspect(&key);
+        if let Some(region) = args.region.as_ref().filter(|region| key.split_once(':').is_some_and(|(prefix, _)| prefix == *region)) {
+            ensure!(
+                args.format.verbatim,
+                "{} already begins with {region}:, and would get it twice; omit --region, or pass --verbatim if consumers send it twice",
+                quoted(key.as_bytes())
+            );
+        }
         let key = args.region.as_ref().map(|region| Cow::Owned(format!("{region}:{key}"))).unwrap_or(key);
         let group = if args.has_group_column() { &reader.entry.group } else { args.group.as_deref().unwrap_or("default") };
         let digest = self.scopes.digest(&self.topic, group, &key).with_context(|| quoted(key.as_bytes()))?;

@@ -4,7 +4,6 @@ mod keys;
 mod options;
 mod preview;
 mod report;
-mod warnings;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -92,7 +91,7 @@ pub async fn run(args: ImportArgs) -> anyhow::Result<ExitCode> {
     } else {
         import.export(scopes).await?
     };
-    report.summary(&home.name, &summary);
+    report.summary(&home.name, &summary)?;
     Ok(ExitCode::SUCCESS)
 }
 

@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use anyhow::{bail, ensure};
 use dedup_maintenance::import::{Event, Skipped, Summary};
 use dedup_stdio::output::{Progress, note, say};
 
@@ -52,7 +53,8 @@ impl Report {
         }
     }
 
-    pub fn summary(&self, home: &str, summary: &Summary) {
+    /// Fails if the import has left something undone.
+    pub fn summary(&self, home: &str, summary: &Summary) -> anyhow::Result<()> {
         let Summary { keys: taken, new_keys: kept, removed, .. } = *summary;
         let Skipped { foreign, expired: past, other, ref home_bound } = summary.skipped;
         let took = self.began.elapsed().as_secs_f64();
@@ -87,13 +89,15 @@ impl Report {
             format!("{home}: imported {kept} distinct keys ({taken} staged in this run) in {took:.1} s ({rate:.0} keys/s); {lines}")
         });
         let left = |table: &str| home_bound.get(table).copied().unwrap_or_default();
-        if left("journal") + left("conflicts") > 0 {
-            note(&format!(
-                "{} journal entries and {} conflicts were not imported, because the source home has a different name; \
-             keep the source home running until its journal is empty",
-                left("journal"),
-                left("conflicts")
-            ));
+        if left("conflicts") > 0 {
+            note(&format!("{} conflicts were not imported, because the source home has a different name", left("conflicts")));
         }
+        ensure!(
+            left("journal") == 0,
+            "{} journal entries were not imported, because the source home has a different name; keep it running until its journal is \
+             empty, or their keys are accepted again",
+            left("journal")
+        );
+        summary.suspended.as_ref().map_or(Ok(()), |why| bail!("{why}"))
     }
 }

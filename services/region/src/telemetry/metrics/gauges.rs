@@ -41,6 +41,12 @@ impl Sources {
         [self.region(), KeyValue::new("home_region", home.to_owned())]
     }
 
+    fn each_claim_count(&self, mut see: impl FnMut(&HomeFigures, [KeyValue; 2])) {
+        for (name, figures) in self.figures.claims() {
+            see(&figures, self.of_home(&name));
+        }
+    }
+
     fn each_home(&self, mut see: impl FnMut(&HomeFigures, [KeyValue; 2])) {
         for (name, figures) in self.figures.homes() {
             see(&figures, self.of_home(&name));
@@ -192,9 +198,10 @@ fn homes(meter: &Meter, sources: &Sources) {
         }
     });
     let what = "Open claims in a home database of this region, by state: in_progress (lease active), lapsed (lease expired), \
-                in_doubt (held after a failure or an expired lease) or exhausted (no attempts left); aggregate with max";
+                in_doubt (held after a failure or an expired lease) or exhausted (no attempts left); counts about 10,000 per topic at most; \
+                aggregate with max";
     gauge(meter, sources, ("dedup_open_claims", "", what), |s, observer| {
-        s.each_home(|figures, [region, home]| {
+        s.each_claim_count(|figures, [region, home]| {
             for (state, n) in [
                 ("in_progress", figures.in_progress),
                 ("lapsed", figures.lapsed),
@@ -210,7 +217,7 @@ fn homes(meter: &Meter, sources: &Sources) {
         .f64_observable_gauge("dedup_open_claim_age_seconds")
         .with_unit("s")
         .with_description("Age of the oldest claim in progress in a home database of this region, or 0; aggregate with max")
-        .with_callback(move |observer| s.each_home(|figures, home| observer.observe(seconds(figures.oldest_claim_ms), &home)))
+        .with_callback(move |observer| s.each_claim_count(|figures, home| observer.observe(seconds(figures.oldest_claim_ms), &home)))
         .build();
     let what = "Segments in a home database of this region that are prepared, open, sealed or frozen, and its archives as cold; \
                 aggregate with max";

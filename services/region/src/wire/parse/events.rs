@@ -30,18 +30,13 @@ impl EventParser<'_> {
         if !Machine::may_be_named(&item.event) {
             return Err(unknown_event(self.machine, Problem::from_rejection(Rejection::not_applied(RejectionKind::EventUnknown))));
         }
-        let event_id = item.event_id.as_deref();
-        if let Some(id) = event_id {
-            if id.is_empty() {
-                return Err(Problem::field("/event_id", "must not be empty"));
-            }
-            check_free_text(id, EVENT_ID_BYTES).map_err(|e| text_problem("/event_id", &e))?;
-        }
-        if self.machine.order == Order::EventTime {
-            let missing = [("/occurred_at", item.occurred_at.is_none()), ("/event_id", event_id.is_none())];
-            if let Some((pointer, _)) = missing.iter().find(|(_, missing)| *missing) {
-                return Err(Problem::field(pointer, "is required because the state machine's order is event_time"));
-            }
+        let event_id = item.event_id.as_deref().filter(|id| !id.is_empty());
+        let missing =
+            || Problem::field("/event_id", "is required, and must be the same for every delivery of the event; use the message's id");
+        let event_id = event_id.ok_or_else(missing)?;
+        check_free_text(event_id, EVENT_ID_BYTES).map_err(|e| text_problem("/event_id", &e))?;
+        if self.machine.order == Order::EventTime && item.occurred_at.is_none() {
+            return Err(Problem::field("/occurred_at", "is required because the state machine's order is event_time"));
         }
         let request = match item.request_id.as_deref() {
             Some(text) => {

@@ -1,0 +1,159 @@
+//! `dedup keys forget`, for one key or a list of keys.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use anyhow::{anyhow, bail, ensure};
+use dedup_client::{Client, Error, Forgotten, RecordRef};
+use dedup_stdio::output::{complain, note, say};
+use futures_util::{StreamExt, stream};
+
+use super::connect::{PENDING, explained};
+use super::key_args::ScopeArgs;
+use super::key_file::{self, KeyFile, printable};
+use super::key_lookup::NO_RECORD_HINT;
+use crate::reader::FormatArgs;
+
+/// Concurrent requests.
+const AT_ONCE: usize = 16;
+
+#[derive(Debug, clap::Args)]
+pub struct ForgetArgs {
+    /// Topic of the keys
+    #[arg(long)]
+    topic: String,
+    #[command(flatten)]
+    scope: ScopeArgs,
+    /// Reason to record in the audit log
+    #[arg(long)]
+    reason: String,
+    /// Read the keys from this file, or from standard input with `-`. All of them are checked before the first is forgotten
+    #[arg(long, value_name = "FILE", conflicts_with = "one_key")]
+    file: Option<PathBuf>,
+    /// Show which keys would be forgotten, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Forget the key only if it still has this fence, as `dedup keys lookup` shows it
+    #[arg(long, conflicts_with = "file")]
+    fence: Option<String>,
+    /// Also forget keys that are in progress, in doubt or exhausted, whose work may then run twice
+    #[arg(long)]
+    force: bool,
+    /// Key, as `<region>:<id>`. The prefix is optional if the topic has a default region; pinned topics use none
+    #[arg(value_name = "KEY", required_unless_present = "file")]
+    one_key: Option<String>,
+    #[command(flatten)]
+    format: FormatArgs,
+}
+
+impl ForgetArgs {
+    async fn forget(&self, client: &Client, key: &str, dry_run: bool) -> Result<Forgotten, Error> {
+        let (group, reason, fence) = (self.scope.group.clone(), Some(self.reason.clone()), self.fence.clone());
+        client.forget(&self.topic, &RecordRef { key: key.to_owned(), group, reason, fence, force: self.force, dry_run }).await
+    }
+}
+
+pub async fn forget(client: &Client, args: &ForgetArgs) -> anyhow::Result<ExitCode> {
+    let Some(key) = &args.one_key else { return forget_file(client, args).await };
+    let key = args.scope.stored_key(key);
+    let forgotten = args.forget(client, &key, args.dry_run).await.map_err(with_advice)?;
+    ensure!(forgotten.removed, "{key}: no record found, so nothing was forgotten; {NO_RECORD_HINT}");
+    say(format!("{key}: {}", describe(&forgotten, args.dry_run)));
+    Ok(report_caches(&forgotten.regions, &forgotten.unheard))
+}
+
+fn describe(forgotten: &Forgotten, dry_run: bool) -> &'static str {
+    match forgotten {
+        Forgotten { removed: false, .. } => "no record",
+        Forgotten { replayed: true, .. } => "already forgotten",
+        _ if dry_run => "would be forgotten",
+        _ => "forgotten",
+    }
+}
+
+fn with_advice(error: Error) -> anyhow::Error {
+    match error.code() {
+        Some("record-not-found") => anyhow!("{}; pass the group that you mean with --group", explained(error)),
+        _ => explained(error),
+    }
+}
+
+async fn forget_file(client: &Client, args: &ForgetArgs) -> anyhow::Result<ExitCode> {
+    let KeyFile::Keys(keys) = key_file::read(args.file.as_deref(), &args.format, &args.scope)? else {
+        bail!("this is a list of unfinished claims; pass it to `dedup keys resolve --file`");
+    };
+    let preview = forget_each(client, args, &keys, true).await?;
+    if args.dry_run {
+        note(&format!("{} would be forgotten (dry run), {} without a record, {} refused", preview.removed, preview.absent, preview.failed));
+    }
+    ensure!(preview.failed == 0, "{} of {} keys cannot be forgotten, so nothing was changed", preview.failed, keys.len());
+    ensure!(preview.removed > 0, "none of the keys has a record; check --topic and --group, and pass --key-column for a table");
+    if args.dry_run {
+        return Ok(ExitCode::SUCCESS);
+    }
+    let done = forget_each(client, args, &keys, false).await?;
+    note(&format!("{} forgotten, {} without a record, {} failed", done.removed, done.absent, done.failed));
+    ensure!(done.failed == 0, "some keys failed; fix the cause, and run the command again with those keys");
+    Ok(report_caches(&done.pending, &done.unheard))
+}
+
+#[derive(Default)]
+struct Tally {
+    removed: usize,
+    absent: usize,
+    failed: usize,
+    /// The regions that have not confirmed some key.
+    pending: BTreeMap<String, String>,
+    unheard: BTreeMap<String, Vec<String>>,
+}
+
+/// Prints a line for each key. A dry run that precedes the real one prints only failures.
+async fn forget_each(client: &Client, args: &ForgetArgs, keys: &[String], dry_run: bool) -> anyhow::Result<Tally> {
+    let mut tally = Tally::default();
+    let mut results = stream::iter(keys).map(async |key| (key, args.forget(client, key, dry_run).await)).buffered(AT_ONCE);
+    while let Some((key, result)) = results.next().await {
+        match result {
+            Ok(forgotten) => {
+                if dry_run == args.dry_run {
+                    say(format!("{}: {}", printable(key), describe(&forgotten, dry_run)));
+                }
+                *(if forgotten.removed { &mut tally.removed } else { &mut tally.absent }) += 1;
+                tally.pending.extend(forgotten.regions.into_iter().filter(|(_, state)| state != "done"));
+                tally.unheard.extend(forgotten.unheard);
+            }
+            Err(error) if concerns_one_key(&error) => {
+                say(format!("{}: failed: {}", printable(key), with_advice(error)));
+                tally.failed += 1;
+            }
+            Err(error) if dry_run => return Err(explained(error).context("nothing was changed")),
+            Err(error) => {
+                return Err(explained(error).context(format!("stopped at {}; run the command again from that key on", printable(key))));
+            }
+        }
+    }
+    Ok(tally)
+}
+
+fn concerns_one_key(error: &Error) -> bool {
+    let is_about_key = error.problem().is_some_and(|problem| problem.extra.get("pointer").is_some_and(|pointer| pointer == "/key"));
+    is_about_key || matches!(error.code(), Some("unfinished-claims" | "record-not-found" | "key-busy" | "unknown-region"))
+}
+
+/// Prints which caches have dropped the keys. A replay would be skipped where they have not.
+pub fn report_caches(regions: &BTreeMap<String, String>, unheard: &BTreeMap<String, Vec<String>>) -> ExitCode {
+    for (region, state) in regions {
+        say(format!("  caches in {region}: {state}"));
+    }
+    for (region, instances) in unheard {
+        let names = instances.join(", ");
+        say(format!(
+            "  caches in {region}: no contact with {names} (a stopped instance has no cache, but a disconnected one may still return duplicate)"
+        ));
+    }
+    if regions.values().all(|state| state == "done") {
+        return ExitCode::SUCCESS;
+    }
+    complain(&anyhow!("some caches may still return duplicate; before you replay, check with `dedup keys lookup` in those regions"));
+    ExitCode::from(PENDING)
+}

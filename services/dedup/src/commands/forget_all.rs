@@ -1,0 +1,82 @@
+//! `dedup keys forget-all` and `dedup keys forget-range`.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::{anyhow, ensure};
+use dedup_client::{Client, ForgetAll, ForgetJob, Job, JobInHome, Unfinished};
+use dedup_stdio::output::{complain, say};
+
+use super::connect::{PENDING, explained};
+use super::forget::report_caches;
+
+/// Between two looks at a job.
+const WATCH_PAUSE: Duration = Duration::from_millis(500);
+
+pub async fn forget_all(client: &Client, topic: &str, request: &ForgetAll) -> anyhow::Result<ExitCode> {
+    let done = client.forget_all(topic, request).await.map_err(explained)?;
+    let scope = request.group.as_ref().map_or_else(|| format!("topic {topic}"), |group| format!("group {group} of topic {topic}"));
+    if request.dry_run {
+        say(format!("{scope}: all keys would be forgotten (dry run); unfinished claims: {}", describe(done.unfinished)));
+        return check_freed(done.unfinished, request.free_unfinished.unwrap_or_default()).map(|()| ExitCode::SUCCESS);
+    }
+    let homes: Vec<String> = done.homes.iter().map(|(home, state)| format!("{home} {state}")).collect();
+    let is_pending = done.homes.values().any(|state| state != "applied");
+    let outcome = if is_pending { "keys forgotten in some homes; the others will follow" } else { "all keys forgotten" };
+    say(format!("{scope}: {outcome} (generation {}; homes: {})", done.generation, homes.join(", ")));
+    if done.unfinished.total() > 0 {
+        say(format!("  freed: {}", describe(done.unfinished)));
+    }
+    let code = report_caches(&done.regions, &done.unheard);
+    Ok(if is_pending { ExitCode::from(PENDING) } else { code })
+}
+
+pub fn describe(Unfinished { in_progress, in_doubt, exhausted }: Unfinished) -> String {
+    format!("{in_progress} in progress, {in_doubt} in doubt, {exhausted} exhausted")
+}
+
+/// Makes a dry run fail if the real command would.
+pub fn check_freed(unfinished: Unfinished, allowed: u32) -> anyhow::Result<()> {
+    let total = unfinished.total();
+    ensure!(
+        total <= allowed.into(),
+        "this would let unfinished work run again: {}; let it finish or resolve it first, or pass --free-unfinished {total}",
+        describe(unfinished)
+    );
+    Ok(())
+}
+
+pub async fn forget_range(client: &Client, topic: &str, request: &ForgetJob) -> anyhow::Result<ExitCode> {
+    let started = client.start_forget_job(topic, request).await.map_err(explained)?;
+    say(format!("job {}", started.job_id));
+    let (mut last, verb) = (String::new(), if request.dry_run { "matched" } else { "forgotten" });
+    let job = loop {
+        let job: Job = client.job(&started.job_id).await.map_err(explained)?;
+        let line = |(home, at): (&String, &JobInHome)| format!("{home} {}: {} scanned, {} {verb}", at.state, at.looked, at.matched);
+        let line = job.homes.iter().map(line).collect::<Vec<_>>().join("; ");
+        if line != last {
+            say(&line);
+            last = line;
+        }
+        if job.homes.values().all(|at| !matches!(at.state.as_str(), "queued" | "running")) {
+            break job;
+        }
+        tokio::time::sleep(WATCH_PAUSE).await;
+    };
+    let unfinished: u64 = job.homes.values().map(|at| at.unfinished).sum();
+    let undated: u64 = job.homes.values().map(|at| at.undated).sum();
+    if unfinished > 0 {
+        complain(&anyhow!("keys that stay because they are in progress, in doubt or exhausted: {unfinished}; see `dedup claims list`"));
+    }
+    if undated > 0 {
+        complain(&anyhow!(
+            "archived keys that stay because their archive's period is only partly in the range: {undated}; widen the range to the period \
+             that `dedup keys lookup` shows for such a key, or use `dedup keys forget --file`"
+        ));
+    }
+    if job.homes.values().any(|at| at.state != "done") {
+        complain(&anyhow!("the job did not complete in every home; run the command again with --job {}", started.job_id));
+        return Ok(ExitCode::from(PENDING));
+    }
+    Ok(if unfinished + undated > 0 { ExitCode::FAILURE } else { ExitCode::SUCCESS })
+}

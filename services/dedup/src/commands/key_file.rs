@@ -1,0 +1,80 @@
+//! Reads the keys for `dedup keys resolve --file` and `dedup keys forget --file`.
+
+use std::collections::HashSet;
+use std::io::{Cursor, Read};
+use std::path::Path;
+
+use anyhow::{Context, bail, ensure};
+use dedup_stdio::output::note;
+
+use super::claims::{ListedClaim, is_list_header};
+use super::key_args::ScopeArgs;
+use crate::input::without_mark;
+use crate::reader::{Content, ExtraColumns, FormatArgs, RECORD_BYTES_MAX, Reader, decode};
+
+/// The whole input is read first, so that a bad line changes nothing.
+const KEYS_MAX: usize = 1_000_000;
+/// Longer than any stored key, and short enough for a batch to fit in a request.
+const KEY_BYTES_MAX: usize = 1024;
+const INPUT_BYTES_MAX: u64 = 256 << 20;
+
+/// The distinct entries of a file, in their order.
+pub enum KeyFile {
+    /// As the service stores them.
+    Keys(Vec<String>),
+    /// Lines that `dedup claims list` has written.
+    Claims(Vec<ListedClaim>),
+}
+
+pub fn read(path: Option<&Path>, format: &FormatArgs, scope: &ScopeArgs) -> anyhow::Result<KeyFile> {
+    let (name, file) = crate::input::open(path)?;
+    let read = || {
+        let mut input = Vec::new();
+        decode(file, format.encoding)?.stream.take(INPUT_BYTES_MAX + 1).read_to_end(&mut input)?;
+        ensure!(input.len() as u64 <= INPUT_BYTES_MAX, "it has over {KEYS_MAX} keys or 256 MiB; split it");
+        let text = String::from_utf8_lossy(without_mark(&input));
+        let first_line = text.lines().find(|line| !line.trim().is_empty()).unwrap_or_default();
+        if is_list_header(first_line) || ListedClaim::parse(first_line).is_some() {
+            return read_claims(&text).map(KeyFile::Claims);
+        }
+        read_keys(input, format, scope).map(KeyFile::Keys)
+    };
+    read().context(name)
+}
+
+fn read_claims(text: &str) -> anyhow::Result<Vec<ListedClaim>> {
+    let (mut claims, mut seen) = (Vec::new(), HashSet::new());
+    for (line, number) in text.lines().zip(1..).filter(|(line, _)| !line.trim().is_empty() && !is_list_header(line)) {
+        let claim = ListedClaim::parse(line).with_context(|| format!("line {number}: expected a whole line of `dedup claims list`"))?;
+        if seen.insert((claim.record.clone(), claim.fence.clone())) {
+            claims.push(claim);
+        }
+    }
+    Ok(claims)
+}
+
+fn read_keys(input: Vec<u8>, format: &FormatArgs, scope: &ScopeArgs) -> anyhow::Result<Vec<String>> {
+    let mut reader = Reader::new(Box::new(Cursor::new(input)), format, &ExtraColumns::default(), RECORD_BYTES_MAX).strict();
+    let (mut keys, mut seen) = (Vec::new(), HashSet::new());
+    while let Some(content) = reader.advance()? {
+        let line = reader.line;
+        let key = match content {
+            Content::Entry => std::str::from_utf8(&reader.entry.key).with_context(|| format!("line {line}: pass --encoding"))?,
+            Content::Header | Content::Blank => continue,
+            Content::Bad(bad) => bail!("line {line}: {bad}"),
+        };
+        ensure!(key.len() <= KEY_BYTES_MAX, "line {line}: the key has {} bytes, which no stored key has", key.len());
+        if !key.trim().is_empty() && seen.insert(key.to_owned()) {
+            ensure!(keys.len() < KEYS_MAX, "it has over {KEYS_MAX} keys or 256 MiB; split it");
+            keys.push(scope.stored_key(key));
+        }
+    }
+    reader.finish()?.iter().for_each(|warning| note(warning));
+    ensure!(!keys.is_empty(), "it has no keys");
+    Ok(keys)
+}
+
+/// The service rejects a key with control characters, and they must not reach the terminal.
+pub fn printable(key: &str) -> String {
+    key.replace(char::is_control, "\u{fffd}")
+}

@@ -1,0 +1,96 @@
+-- An operator forgets one key.
+
+-- Whether a claim in this record_state keeps its key from running. Forgetting it would free the key.
+CREATE OR REPLACE FUNCTION dedup.is_blocking(state text) RETURNS boolean LANGUAGE sql IMMUTABLE AS $$
+  SELECT state IN ('in_progress', 'in_doubt', 'exhausted') $$;
+
+-- The record_state of a key, or absent, and its fence. An archived record has the fence 0.
+CREATE OR REPLACE FUNCTION dedup.key_state(p_topic text, p_digest uuid, OUT state text, OUT fence bigint)
+  LANGUAGE plpgsql STABLE AS $$
+DECLARE
+  c dedup.context := dedup.read_layout();
+  r dedup.found_record := dedup.segment_record(c, p_digest);
+  f dedup.fact := r.fact;
+BEGIN
+  IF dedup.is_present(f) THEN
+    SELECT dedup.record_state(f.meta, f.expires, f.ends, c.now_ms, coalesce(min(t.rules), 0)), f.fence
+      INTO state, fence FROM dedup.topics t WHERE t.name = p_topic;
+  ELSIF dedup.operator_state(c, p_digest, r) = 'done' THEN
+    SELECT 'done', 0 INTO state, fence;
+  ELSE
+    state := 'absent';
+  END IF;
+END $$;
+
+-- Returns why a key in this state must not be forgotten, or null:
+--   replayed                          the record with p_fence has already been forgotten
+--   changed                           the key has another fence, or no record
+--   in_progress, in_doubt, exhausted  its state, unless p_force is set
+CREATE OR REPLACE FUNCTION dedup.forget_obstacle(p_topic text, p_digest uuid, p_state text, p_current bigint,
+    p_fence bigint, p_force boolean) RETURNS text LANGUAGE sql STABLE AS $$
+  SELECT CASE
+    WHEN p_fence IS NOT NULL AND p_current IS DISTINCT FROM p_fence
+    THEN CASE WHEN dedup.applied_action(p_topic, p_digest, 'forget', p_fence) IS NULL THEN 'changed' ELSE 'replayed' END
+    WHEN dedup.is_blocking(p_state) AND NOT p_force THEN p_state END $$;
+
+-- What a forget would find.
+CREATE OR REPLACE FUNCTION dedup.preview_forget_v1(p_home uuid, p_secret bytea, p_digest uuid, p_topic text,
+    p_fence bigint, OUT state text, OUT fence bigint, OUT is_replayed boolean)
+  LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+BEGIN
+  PERFORM dedup.lock_layout(), dedup.need_primary(p_home, p_secret);
+  SELECT s.state, s.fence, dedup.applied_action(p_topic, p_digest, 'forget', p_fence) IS NOT NULL
+    INTO state, fence, is_replayed FROM dedup.key_state(p_topic, p_digest) s;
+END $$;
+
+-- Forgets a key unless it has a forget_obstacle. `fence` is that of the record that it had.
+CREATE OR REPLACE FUNCTION dedup.forget_if_allowed(p_topic text, p_digest uuid, p_fence bigint, p_force boolean,
+    OUT obstacle text, OUT fence bigint, OUT removed boolean, OUT pos bigint) LANGUAGE plpgsql AS $$
+DECLARE
+  v_fences bigint[];
+BEGIN
+  PERFORM dedup.lock_forget(p_digest);
+  FOR round IN 1..5 LOOP
+    BEGIN
+      -- Read before the state, so that a grant in between is noticed.
+      v_fences := ARRAY(SELECT l.fence FROM dedup.segment_rows(dedup.read_layout(), ARRAY[p_digest]) l);
+      SELECT dedup.forget_obstacle(p_topic, p_digest, s.state, s.fence, p_fence, p_force), s.fence
+        INTO obstacle, fence FROM dedup.key_state(p_topic, p_digest) s;
+      IF obstacle IS NULL THEN
+        SELECT o.removed, o.pos INTO removed, pos FROM dedup.forget_one(p_digest, dedup.now_ms(), v_fences) o;
+      END IF;
+      RETURN;
+    EXCEPTION WHEN SQLSTATE 'DD998' THEN NULL;
+    END;
+  END LOOP;
+  RAISE lock_not_available USING MESSAGE = 'the record kept changing concurrently; gave up after 5 attempts';
+END $$;
+
+CREATE OR REPLACE FUNCTION dedup.audit_forget(p_topic text, p_group text, p_digest uuid, p_fence bigint,
+    p_actor text, p_reason text) RETURNS void LANGUAGE sql AS $$
+  INSERT INTO dedup.audit (at_ms, actor, action, topic, grp, digest, reason, details)
+    VALUES (dedup.now_ms(), p_actor, 'forget', p_topic, p_group, p_digest, p_reason,
+      CASE WHEN p_fence IS NOT NULL THEN jsonb_build_object('fence', p_fence) END) $$;
+
+-- Forgets a key in its own home. The status is ok, wrong-home or a forget_obstacle.
+CREATE OR REPLACE FUNCTION dedup.forget_v1(p_home uuid, p_secret bytea, p_digest uuid, p_actor text, p_topic text,
+    p_group text, p_reason text, p_fence bigint DEFAULT NULL, p_force boolean DEFAULT true,
+    OUT status text, OUT removed boolean, OUT pos bigint, OUT home_ms bigint)
+  LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off SET lock_timeout = '1s' AS $$
+DECLARE
+  r record;
+BEGIN
+  -- A journal delivery that has already read the forget log would store the key again.
+  PERFORM dedup.exclude_reconciliation();
+  PERFORM dedup.lock_layout();
+  IF NOT dedup.is_home(p_home, p_secret) THEN status := 'wrong-home'; RETURN; END IF;
+  r := dedup.forget_if_allowed(p_topic, p_digest, p_fence, p_force);
+  SELECT coalesce(r.obstacle, 'ok'), r.removed, r.pos, dedup.now_ms() INTO status, removed, pos, home_ms;
+  IF status <> 'ok' THEN RETURN; END IF;
+  PERFORM dedup.note_forgotten(p_digest, home_ms);
+  PERFORM dedup.audit_forget(p_topic, p_group, p_digest, r.fence, p_actor, p_reason);
+  PERFORM pg_notify('dedup_forget', pos::text);
+END $$;
+
+GRANT EXECUTE ON FUNCTION dedup.preview_forget_v1,
+  dedup.forget_v1(uuid, bytea, uuid, text, text, text, text, bigint, boolean) TO dedup_service;
