@@ -120,6 +120,23 @@ groups:
           summary: "Keys in home {{ $labels.home_region }} have used all their attempts"
           description: "{{ $value }} keys have reached the topic's max_attempts and cannot be claimed. Look for their messages in the dead-letter queue."
           runbook_url: docs/operate/runbook.md#dedupexhausted
+      - alert: DedupClaimGaugesMissing
+        # A region reports gauges only for its own homes. Such a home has the region's name, or has had gauges in the past day.
+        expr: |
+          (
+            group by (region, home_region) (dedup_open_segment_age_seconds)
+            or region_home:dedup_home_up:max == 1 and on (region, home_region) (
+              label_replace(group by (region) (region_home:dedup_home_up:max), "home_region", "$1", "region", "(.+)")
+              or group by (region, home_region) (last_over_time(dedup_open_segment_age_seconds[1d]))
+            )
+          )
+          unless on (home_region) dedup_open_claims
+        for: 10m
+        labels: { severity: ticket }
+        annotations:
+          summary: "The open claims of home {{ $labels.home_region }} are not being counted"
+          description: "The home is up, but no instance in {{ $labels.region }} reports dedup_open_claims for it. The alerts for claims that are in doubt, exhausted or abandoned cannot fire."
+          runbook_url: docs/operate/runbook.md#dedupclaimgaugesmissing
       - alert: DedupUndecidedFast
         expr: |
           region:dedup_undecided:ratio_rate1h > 14.4 * 0.001

@@ -707,3 +707,64 @@ tests:
       - expr: count by (home_region) (ALERTS{alertname="DedupPossibleLoss", alertstate="firing"})
         eval_time: 15m
         exp_samples: []
+  - name: "missing claim gauges fire for a home that is up; a short gap, a home that is down and a home of another region do not fire"
+    interval: 1m
+    input_series:
+      # Only the claims are missing, until minute 40.
+      - series: 'dedup_tier_up{region="eu", home_region="eu", tier="warm", instance="a"}'
+        values: '1x60'
+      - series: 'dedup_open_segment_age_seconds{region="eu", home_region="eu", instance="a"}'
+        values: '1x60'
+      - series: 'dedup_open_claims{region="eu", home_region="eu", state="in_doubt", instance="a"}'
+        values: '0x10 stale _x28 0x20'
+      # A shard loses all its gauges.
+      - series: 'dedup_tier_up{region="eu", home_region="eu2", tier="warm", instance="a"}'
+        values: '1x60'
+      - series: 'dedup_open_segment_age_seconds{region="eu", home_region="eu2", instance="a"}'
+        values: '1x10 stale'
+      - series: 'dedup_open_claims{region="eu", home_region="eu2", state="in_doubt", instance="a"}'
+        values: '0x10 stale'
+      # A home never had any.
+      - series: 'dedup_tier_up{region="us", home_region="us", tier="warm", instance="b"}'
+        values: '1x60'
+      # A short gap.
+      - series: 'dedup_tier_up{region="eu", home_region="eu3", tier="warm", instance="a"}'
+        values: '1x60'
+      - series: 'dedup_open_segment_age_seconds{region="eu", home_region="eu3", instance="a"}'
+        values: '1x60'
+      - series: 'dedup_open_claims{region="eu", home_region="eu3", state="in_doubt", instance="a"}'
+        values: '0x22 stale _x4 0x32'
+      # A home that is down.
+      - series: 'dedup_tier_up{region="eu", home_region="eu4", tier="warm", instance="a"}'
+        values: '1x10 0x49'
+      - series: 'dedup_open_segment_age_seconds{region="eu", home_region="eu4", instance="a"}'
+        values: '1x10 stale'
+      - series: 'dedup_open_claims{region="eu", home_region="eu4", state="in_doubt", instance="a"}'
+        values: '0x10 stale'
+      # Another Prometheus monitors the region of this home.
+      - series: 'dedup_tier_up{region="eu", home_region="ap", tier="warm", instance="a"}'
+        values: '1x60'
+      # One of two instances still counts.
+      - series: 'dedup_tier_up{region="af", home_region="af", tier="warm", instance="c"}'
+        values: '1x60'
+      - series: 'dedup_tier_up{region="af", home_region="af", tier="warm", instance="d"}'
+        values: '1x60'
+      - series: 'dedup_open_segment_age_seconds{region="af", home_region="af", instance="c"}'
+        values: '1x60'
+      - series: 'dedup_open_claims{region="af", home_region="af", state="in_doubt", instance="d"}'
+        values: '0x60'
+    promql_expr_test:
+      - expr: count by (home_region) (ALERTS{alertname="DedupClaimGaugesMissing", alertstate="firing"})
+        eval_time: 8m
+        exp_samples: []
+      - expr: count by (home_region) (ALERTS{alertname="DedupClaimGaugesMissing", alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - { labels: '{home_region="eu"}', value: 1 }
+          - { labels: '{home_region="eu2"}', value: 1 }
+          - { labels: '{home_region="us"}', value: 1 }
+      - expr: count by (home_region) (ALERTS{alertname="DedupClaimGaugesMissing", alertstate="firing"})
+        eval_time: 50m
+        exp_samples:
+          - { labels: '{home_region="eu2"}', value: 1 }
+          - { labels: '{home_region="us"}', value: 1 }
