@@ -62,9 +62,10 @@ def other_calls(cluster: Cluster, name: str) -> None:
     api.call("POST", "/v1/claims/complete", ending)
     late = {"key": f"{key}-late", "sent_at": "2020-01-01T00:00:00Z"}
     api.call("POST", "/v1/topics/other-calls/checks", late)
-    for _ in range(2):
+    for n in range(2):
         api.call("POST", "/v1/topics/observed/checks", {"key": key})
-        api.call("POST", "/v1/machines/order/events", {"entity": key, "event": "pay"})
+        event = {"entity": key, "event": "pay", "event_id": f"pay-{n}"}
+        api.call("POST", "/v1/machines/order/events", event)
     url = f"http://127.0.0.1:{cluster.apis['proxy'].port}/orders"
     urlopen(Request(url, b"", {"Idempotency-Key": f"proxied-{name}"}), timeout=TIMEOUT_S).close()
 
