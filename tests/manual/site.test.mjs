@@ -94,7 +94,7 @@ for (const [screenName, screen] of Object.entries(SCREENS)) {
           ['Stripe webhook', 'guides/webhooks.html'],
           ['inbox MySQL', 'guides/own-database.html'],
           ['restore backup', 'operate/backup.html'],
-          ['on_lapse', 'guides/failures.html'],
+          ['on_failure', 'guides/failures.html'],
           ['DedupHomeUnreachable', 'operate/runbook.html'],
         ]) {
           await page.goto(`${root}index.html`);
