@@ -88,7 +88,7 @@ func goexit() error {
 }
 
 func TestStrictTopicsAreNotClaimedAhead(t *testing.T) {
-	for name, value := range (object{"max_attempts": 1, "on_lapse": "hold", "on_failure": "hold"}) {
+	for name, value := range (object{"max_attempts": 1, "on_failure": "hold"}) {
 		t.Run(name, func(t *testing.T) {
 			f := setUp(t, object{name: value})
 			outcomes := f.batch(background, strings.Fields("a a b c"), on("b", func() error {

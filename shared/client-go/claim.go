@@ -16,8 +16,8 @@ type policy struct {
 }
 
 // batchSize returns how many keys may be claimed before their handlers run. With max_attempts or
-// on_lapse=hold, which on_failure=hold implies, a crash after claiming ahead would exhaust messages
-// that never ran, or leave them in doubt.
+// on_failure=hold, a crash after claiming ahead would exhaust messages that never ran, or leave them
+// in doubt.
 func (c *Client) batchSize(ctx context.Context, s scope) int {
 	if cached, ok := c.policies.Load(s.topic); ok && time.Now().Before(cached.(policy).expires) {
 		return cached.(policy).batchSize
@@ -25,7 +25,7 @@ func (c *Client) batchSize(ctx context.Context, s scope) int {
 	for _, e := range c.preferredEndpoints() {
 		if topic := c.attempt(ctx, e, s.path(), nil, c.config.Timeout); topic.Problem == nil {
 			size := 1
-			if topic.MaxAttempts == 0 && topic.OnLapse == "takeover" {
+			if topic.MaxAttempts == 0 && topic.OnFailure == "retry" {
 				size = batchItemsMax
 			}
 			c.policies.Store(s.topic, policy{size, time.Now().Add(policyLifetime)})

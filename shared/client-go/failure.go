@@ -17,7 +17,7 @@ import (
 func Permanent(err error) error { return mark(err, true) }
 
 // OutcomeUnknown marks a handler's error as one after which the effect may have happened. The key is
-// not released, so the topic's on_lapse applies. OutcomeUnknown(nil) is nil.
+// not released, so the topic's on_failure applies once the lease has expired. OutcomeUnknown(nil) is nil.
 //
 // The client treats these errors in the same way: context, network and EOF errors, an HTTPStatusCode()
 // of 502 or 504, the usual texts of gRPC and database drivers, and any error after the handler's

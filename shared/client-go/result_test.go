@@ -202,7 +202,7 @@ func TestMissingResultNamesItsCause(t *testing.T) {
 	must(f.once("large", func(context.Context, Work) (string, error) { return strings.Repeat("x", 70_000), nil }))
 	expect("large", "has expired, or was too large")
 	f.call("POST", "/claims", object{"key": "resolved"})
-	f.call("POST", "/records/resolve", object{"key": "resolved", "as": "succeeded", "reason": "test"})
+	f.call("POST", "/records/resolve", object{"key": "resolved", "as": "succeeded", "force": true, "reason": "test"})
 	expect("resolved", "completed without a result")
 	f.intercept("/claims", func(*http.Request) (*http.Response, error) {
 		return respond(200, `{"verdict":"duplicate","key":"archived","outcome":"succeeded","tier":"cold"}`)

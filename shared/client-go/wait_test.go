@@ -61,7 +61,7 @@ func TestOnlyKeepWaitingWaitsForAKeyInDoubt(t *testing.T) {
 	}
 	waiting := f.start(background, "k", echo, keepWaiting)
 	f.awaitWarnings(1)
-	f.forceRelease("k")
+	f.call("POST", "/records/resolve", object{"key": "k", "as": "retry", "reason": "test"})
 	f.equal(waiting(), nil)
 }
 

@@ -63,7 +63,7 @@ type response struct {
 	State         string        `json:"state"`
 	ResultReason  string        `json:"result_reason"`
 	MaxAttempts   int           `json:"max_attempts"`
-	OnLapse       string        `json:"on_lapse"`
+	OnFailure     string        `json:"on_failure"`
 	Results       []response    `json:"results"`
 	Problem       *problem      `json:"problem"`
 }

@@ -59,8 +59,7 @@ type Policy struct {
 	Lease       time.Duration
 	LeaseMax    time.Duration
 	MaxAttempts int
-	OnLapse     string // "takeover" or "hold"
-	OnFailure   string // "retry" or "hold"
+	OnFailure   string // "retry" or "hold", for both a failed handler and an expired lease
 }
 
 // Topic declares a topic's policy before the topic's first use. It ends the test if the policy is invalid.
@@ -76,7 +75,7 @@ func (d *InMemoryDedup) Topic(name string, policy Policy) {
 			body[field] = length.Milliseconds()
 		}
 	}
-	body.addTexts(texts{"on_lapse": policy.OnLapse, "on_failure": policy.OnFailure})
+	body.addTexts(texts{"on_failure": policy.OnFailure})
 	d.mustCall(http.MethodPut, "/v1/topics/"+name, body)
 }
 
@@ -89,11 +88,24 @@ func (d *InMemoryDedup) Advance(duration time.Duration) {
 	d.engine.advance(duration)
 }
 
+// A ResolveOption is an option of [InMemoryDedup.Resolve].
+type ResolveOption struct{ fields object }
+
+// WithFence limits a resolution to the attempt with this fence. Repeating it then changes nothing.
+func WithFence(fence string) ResolveOption { return ResolveOption{object{"fence": fence}} }
+
+// WithForce resolves a key even if its lease is active.
+func WithForce() ResolveOption { return ResolveOption{object{"force": true}} }
+
 // Resolve resolves an unfinished key as "retry", "succeeded" or "failed", as an operator does with
-// `dedup keys resolve`. It ends the test if there is no such key. An empty group is the default group.
-func (d *InMemoryDedup) Resolve(topic, group, key, outcome string) {
+// `dedup keys resolve`. It ends the test if there is no such key, or if its lease is active.
+// An empty group is the default group.
+func (d *InMemoryDedup) Resolve(topic, group, key, outcome string, options ...ResolveOption) {
 	d.t.Helper()
 	body := object{"key": key, "as": outcome, "reason": "resolved by a test"}.addTexts(texts{"group": group})
+	for _, option := range options {
+		body.add(option.fields)
+	}
 	d.mustCall(http.MethodPost, "/v1/topics/"+topic+"/records/resolve", body)
 }
 
@@ -155,11 +167,11 @@ func (t transport) RoundTrip(request *http.Request) (*http.Response, error) {
 			return nil, err
 		}
 	}
-	status, answer := t.exchange(request.Context(), request.Method, request.URL.Path, body)
+	status, answer := t.exchange(request.Context(), request.Method, request.URL.RequestURI(), body)
 	return &http.Response{StatusCode: status, Header: http.Header{}, Body: io.NopCloser(bytes.NewReader(answer)), Request: request}, nil
 }
 
 func encode(body any) []byte {
-	text, _ := json.Marshal(body) // strings, integers and their collections cannot fail
+	text, _ := json.Marshal(body) // strings, integers, booleans and their collections cannot fail
 	return text
 }

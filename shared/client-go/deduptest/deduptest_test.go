@@ -101,6 +101,23 @@ func TestOperatorResolvesAHeldKey(t *testing.T) {
 	equal(t, must(once(service.Client, attempt)), 1)
 }
 
+func TestResolveTakesAFenceAndForce(t *testing.T) {
+	test := &recordedTest{TB: t}
+	service := deduptest.New(test)
+	claim := func() map[string]any {
+		_, response := service.Request("POST", "/v1/topics/orders/claims", map[string]any{"key": "a"})
+		return response
+	}
+	fence := claim()["fence"].(string)
+	service.Resolve("orders", "", "a", "retry")
+	for _, verdict := range []string{"first", "in_progress"} {
+		service.Resolve("orders", "", "a", "retry", deduptest.WithFence(fence), deduptest.WithForce())
+		equal(t, claim()["verdict"].(string), verdict)
+	}
+	equal(t, len(test.failures), 1)
+	equal(t, strings.Contains(test.failures[0], "lease is active"), true)
+}
+
 func TestConfigConnectsAnotherClient(t *testing.T) {
 	service := deduptest.New(t)
 	equal(t, must(service.Client.Check(ctx, "orders", dedup.Key{ID: "a"})), true)

@@ -7,13 +7,14 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"regexp"
+	"strings"
 	"sync"
 	"time"
 )
 
 var (
 	claimRoute = regexp.MustCompile(`^/v1/claims/(complete|release|extend)(/batch)?$`)
-	topicRoute = regexp.MustCompile(`^/v1/topics/([^/]+)(.*)$`)
+	topicRoute = regexp.MustCompile(`^/v1/topics/([^/?]+)(.*)$`)
 	topicName  = regexp.MustCompile(`^[\w.-]{1,249}$`)
 )
 
@@ -72,6 +73,9 @@ func (e *engine) handle(ctx context.Context, method, path string, text []byte) (
 	if p != nil {
 		return nil, p
 	}
+	if query, ok := strings.CutPrefix(rest, "?"); method == http.MethodPut && (ok || rest == "") {
+		return t.put(body, query, e.now())
+	}
 	switch method + " " + rest {
 	case "POST /checks", "POST /claims":
 		return e.decideOrWait(ctx, decider{t, rest == "/checks", e.generation}, body)
@@ -85,8 +89,6 @@ func (e *engine) handle(ctx context.Context, method, path string, text []byte) (
 		return t.resolve(body, e.now())
 	case "POST /records/force-release":
 		return t.forceRelease(body, e.now())
-	case "PUT ":
-		return t.put(body)
 	case "GET ":
 		return t.get(name), nil
 	}

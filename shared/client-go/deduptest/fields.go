@@ -36,6 +36,8 @@ var checks = map[string]check{
 	"note":           text(0, 4096, regexp.MustCompile(`^[\P{Cc}\t\n\r]*$`), "no control characters except line breaks and tabs"),
 	"fingerprint":    text(1, 128, regexp.MustCompile(`^[ -~]*$`), "only printable ASCII"),
 	"inbox_receipt":  text(16, 16, regexp.MustCompile(`^[0-9a-fA-F]*$`), "only hex digits"),
+	"fence":          text(26, 26, regexp.MustCompile(`^\d{5}-\d{5}-\d{14}$`), "the digits and hyphens of a fence"),
+	"force":          checkBoolean,
 	"window_ms":      checkWindow,
 	"lease_ms":       integer(1000, dayMS),
 	"lease_max_ms":   integer(1000, dayMS),
@@ -45,7 +47,6 @@ var checks = map[string]check{
 	"kind":           word("failed", "no_effect", "not_started"),
 	"as":             word("succeeded", "failed", "retry"),
 	"detail":         word("full", "verdict", "token"),
-	"on_lapse":       word("takeover", "hold"),
 	"on_failure":     word("retry", "hold"),
 }
 
@@ -154,6 +155,13 @@ func word(words ...string) check {
 		}
 		return nil
 	}
+}
+
+func checkBoolean(pointer string, value any) *problem {
+	if _, ok := value.(bool); !ok {
+		return invalid(pointer, "must be true or false")
+	}
+	return nil
 }
 
 func checkWindow(pointer string, value any) *problem {

@@ -1,73 +1,11 @@
 package deduptest
 
-import (
-	"encoding/json"
-	"fmt"
-	"net/http"
-)
+import "net/http"
 
-// Only the defaults of these settings are supported.
-var fixedSettings = object{
-	"keep_key": "open", "keys": "any", "token_lifetime_ms": json.Number("1800000"), "mode": "enforce", "consistency": "strong",
-}
-
-func (t *topic) put(body any) (object, *problem) {
-	next, p := parsePolicy(body)
-	if p != nil {
-		return nil, p
-	}
-	if next != t.policy && len(t.records) > 0 {
-		return nil, unsupported("changing a topic that has keys (declare the policy before the topic's first use)")
-	}
-	if next != t.policy || t.version == 0 {
-		t.policy, t.version = next, t.version+1
-	}
-	return object{"version": t.version, "homes": object{place: "applied"}}, nil
-}
-
-func parsePolicy(body any) (next policy, p *problem) {
-	optional := []string{"lease_ms", "lease_max_ms", "max_attempts", "on_lapse", "on_failure", "default_region", "pinned_region"}
-	for name := range fixedSettings {
-		optional = append(optional, name)
-	}
-	given, p := parse(body, []string{"window_ms"}, optional...)
-	if p != nil {
-		return next, p
-	}
-	for name, value := range fixedSettings {
-		if given.has(name) && given[name] != value {
-			return next, unsupported(fmt.Sprintf("the policy %s: %v", name, given[name]))
-		}
-	}
-	if given.has("default_region") && given.has("pinned_region") {
-		return next, invalid("/pinned_region", "cannot be combined with default_region; set one of them")
-	}
-	next = defaultPolicy
-	next.defaultRegion, next.pinnedRegion = given.text("default_region"), given.text("pinned_region")
-	next.windowMS, next.maxAttempts = given.number("window_ms", 0), given.number("max_attempts", 0)
-	next.leaseMaxMS = given.number("lease_max_ms", next.leaseMaxMS)
-	next.leaseMS = given.number("lease_ms", min(next.leaseMS, next.leaseMaxMS))
-	if next.onFailure = given.textOr("on_failure", next.onFailure); next.onFailure == "hold" {
-		next.onLapse = "hold"
-	}
-	next.onLapse = given.textOr("on_lapse", next.onLapse)
-	if p = next.checkLease(given); p == nil && next.onFailure == "hold" && next.onLapse != "hold" {
-		p = invalid("/on_lapse", "must be hold or omitted when on_failure is hold")
-	}
-	return next, p
-}
-
-func (t *topic) get(name string) object {
-	version := max(t.version, 1)
-	body := object{
-		"topic": name, "version": version, "homes": object{place: version},
-		"window_ms": t.windowMS, "lease_ms": t.leaseMS, "lease_max_ms": t.leaseMaxMS,
-		"max_attempts": t.maxAttempts, "on_lapse": t.onLapse, "on_failure": t.onFailure,
-	}
-	if t.windowMS == forever {
-		body["window_ms"] = "forever"
-	}
-	return body.add(fixedSettings).addTexts(texts{"default_region": t.defaultRegion, "pinned_region": t.pinnedRegion})
+// An operatorAction is a resolution of one attempt, or with an empty "as", its forced release.
+type operatorAction struct {
+	slot
+	as, fence string
 }
 
 func (t *topic) lookUp(body any, now int64) (object, *problem) {
@@ -122,7 +60,7 @@ func lastForgotten(body any) (object, *problem) {
 }
 
 func (t *topic) resolve(body any, now int64) (object, *problem) {
-	request, p := parse(body, []string{"key", "reason", "as"}, "group", "result")
+	request, p := parse(body, []string{"key", "reason", "as"}, "group", "fence", "result", "force")
 	if p != nil {
 		return nil, p
 	}
@@ -137,7 +75,7 @@ func (t *topic) resolve(body any, now int64) (object, *problem) {
 }
 
 func (t *topic) forceRelease(body any, now int64) (object, *problem) {
-	request, p := parse(body, []string{"key", "reason"}, "group")
+	request, p := parse(body, []string{"key", "reason"}, "group", "fence")
 	if p != nil {
 		return nil, p
 	}
@@ -147,26 +85,49 @@ func (t *topic) forceRelease(body any, now int64) (object, *problem) {
 // override applies an operator's action. The key's new fence ends the owner's token.
 func (t *topic) override(request object, result *result, now int64) (object, *problem) {
 	at, action := slotOf(request), request.text("as")
-	r := t.records[at]
-	state := t.stateOf(r, now)
-	if state != "absent" && state != "expired" {
-		state = r.state
+	if earlier := t.applied[operatorAction{at, action, request.text("fence")}]; earlier != nil {
+		return object{"replayed": true}.add(earlier), nil
 	}
-	if state != inProgress && state != inDoubt && (state != released || action == "") {
-		detail := "this key has no claim that the call could end"
-		return nil, &problem{status: http.StatusNotFound, code: "record-not-found", detail: detail, more: object{"state": state}}
+	r := t.records[at]
+	if p := t.checkEndable(r, request, now); p != nil {
+		return nil, p
 	}
 	answer := object{"key": at.key, "group": at.group, "home_region": place, "attempt": r.attempt, "fence": r.fence}
 	answer.addTexts(texts{"owner": r.owner})
-	r.fence = t.nextFence()
 	if action == "succeeded" || action == "failed" {
 		t.finish(r, action == "failed", result, now)
-		return answer.add(object{"state": done, "outcome": action}), nil
+		answer["outcome"] = action
+	} else {
+		t.restartWindowIfHeld(r, now)
+		r.state, r.ends, r.failed = released, now, false
 	}
-	t.restartWindowIfHeld(r, now)
-	r.state, r.ends, r.failed = released, now, false
 	if action == "retry" {
-		r.attempt, r.note = 0, request.text("reason")
+		r.attempt = 0
 	}
-	return answer.add(object{"state": released}), nil
+	answer["state"] = r.state
+	t.applied[operatorAction{at, action, r.fence}] = answer
+	r.fence = t.nextFence()
+	return answer, nil
+}
+
+func (t *topic) checkEndable(r *record, request object, now int64) *problem {
+	state, verdict, isResolve := t.stateOf(r, now), t.judge(r, now, nil, false), request.has("as")
+	if verdict != firstNew {
+		state = r.state
+	}
+	switch {
+	case state != inProgress && state != inDoubt && (state != released || !isResolve):
+		detail := "this key has no claim that the call could end"
+		return &problem{status: http.StatusNotFound, code: "record-not-found", detail: detail, more: object{"state": state}}
+	case request.textOr("fence", r.fence) != r.fence:
+		detail := "the key has changed since it had this fence, so look it up again"
+		return conflict("fence-differs", detail, object{"pointer": "/fence"})
+	case isResolve && verdict == inProgress && request["force"] != true:
+		detail := "the key's lease is active, so its work may still be running; wait for it, or stop its owner and set force"
+		return conflict("unfinished-claims", detail, object{"state": verdict})
+	case !isResolve && verdict == inDoubt:
+		detail := "the key is in doubt; find out whether its work was done, and resolve it"
+		return conflict("unfinished-claims", detail, object{"state": verdict})
+	}
+	return nil
 }

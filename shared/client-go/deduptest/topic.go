@@ -22,11 +22,11 @@ const (
 
 type policy struct {
 	windowMS, leaseMS, leaseMaxMS, maxAttempts int64
-	onLapse, onFailure                         string
+	onFailure                                  string
 	defaultRegion, pinnedRegion                string // only reported back; they do not affect keys
 }
 
-var defaultPolicy = policy{windowMS: dayMS, leaseMS: 30_000, leaseMaxMS: dayMS, onLapse: "takeover", onFailure: "retry"}
+var defaultPolicy = policy{windowMS: dayMS, leaseMS: 30_000, leaseMaxMS: dayMS, onFailure: "retry"}
 
 // A record is the latest grant of a key. Times are Unix milliseconds.
 type record struct {
@@ -71,10 +71,12 @@ type topic struct {
 	records   map[slot]*record
 	slots     map[string]slot // by key id, which a claim token contains
 	lastFence int
+	holdFrom  int64                     // when on_failure became hold; a key that had expired by then is not held
+	applied   map[operatorAction]object // the responses
 }
 
 func newTopic() *topic {
-	return &topic{policy: defaultPolicy, records: map[slot]*record{}, slots: map[string]slot{}}
+	return &topic{policy: defaultPolicy, records: map[slot]*record{}, slots: map[string]slot{}, applied: map[operatorAction]object{}}
 }
 
 func (t *topic) nextFence() string {
@@ -91,7 +93,7 @@ func (p policy) checkLease(request object) *problem {
 
 func (t *topic) isHeld(r *record, now int64) bool {
 	isOverdue := r.state == inDoubt || (r.state == inProgress && now >= min(r.expires, r.ends))
-	return isOverdue && t.onLapse == "hold"
+	return isOverdue && t.onFailure == "hold" && max(r.expires, r.ends) > t.holdFrom
 }
 
 // expiry is forever for a held key, which time never frees.
@@ -127,7 +129,7 @@ func (t *topic) judge(r *record, now int64, request object, isCheck bool) string
 		return "duplicate"
 	case r.state == inProgress && now < r.ends:
 		return inProgress
-	case t.onLapse == "hold":
+	case t.onFailure == "hold":
 		return inDoubt
 	}
 	if t.maxAttempts > 0 && r.attempt >= t.maxAttempts {
