@@ -21,7 +21,6 @@ def store(rec: Recording) -> None:
     policies(rec)
     held_failures(rec)
     held_past_window(rec, "open")
-    held_on_available_topic(rec)
     late_hold_policy(rec)
     audit_details(rec)
     used_groups(rec)
@@ -48,7 +47,7 @@ def policies(rec: Recording) -> None:
     rec.post("/v1/claims/release", token(rec.claim("limited", body)))
     rec.migrated.claim("exhausted attempts", "limited", body, "exhausted")
 
-    rec.topic("held", on_lapse="hold")
+    rec.topic("held", on_failure="hold")
     rec.claim("held", {**body, "lease_ms": 1000})
     rec.migrated.claim("claim in doubt", "held", body, "in_doubt")
 
@@ -194,7 +193,7 @@ def inbox_keys(rec: Recording) -> None:
     rec.topic("inbox")
     body = {"key": "eu:forgotten"}
     key_id = pick(rec.claim("inbox", body), "key_id")
-    rec.operate("inbox", "records/forget", **body)
+    rec.operate("inbox", "records/forget", force=True, **body)
     path, keys = "/v1/topics/inbox/records/last-forgotten", {"keys": [body["key"], "eu:unknown"]}
     times = rec.post(path, keys)
     for steps in (rec.migrated, rec.imported):
@@ -285,28 +284,15 @@ def archived_details(rec: Recording, tier: str) -> None:
 
 def held_past_window(rec: Recording, tier: str) -> None:
     """A held key outlives its window and its segment."""
-    for policy in ("on_lapse", "on_failure"):
-        topic = f"{tier}-{policy}"
-        rec.topic(topic, **{policy: "hold"})
-        keys = ["eu:lapsed"]
-        rec.claim(topic, {"key": "eu:lapsed", **SHORT_CLAIM})
-        if policy == "on_failure":
-            keys.append("eu:failed")
-            claim = rec.claim(topic, {"key": "eu:failed", **SHORT_CLAIM})
-            rec.post("/v1/claims/release", token(claim))
-        listed = {"claims": [{"key": key} for key in keys]}
-        for steps in (rec.migrated, rec.imported):
-            steps.get(f"{topic}: held keys", f"/v1/claims?topic={topic}&state=in_doubt", listed)
-            for key in keys:
-                steps.claim(f"{topic}: key past its window", topic, {"key": key}, "in_doubt")
-
-
-def held_on_available_topic(rec: Recording) -> None:
-    topic, body = "held-available", {"key": "eu:1"}
-    rec.topic(topic, on_lapse="hold", consistency="available")
-    rec.claim(topic, {**body, "lease_ms": 1000})
+    topic, keys = f"{tier}-on_failure", ["eu:lapsed", "eu:failed"]
+    rec.topic(topic, on_failure="hold")
+    rec.claim(topic, {"key": "eu:lapsed", **SHORT_CLAIM})
+    rec.post("/v1/claims/release", token(rec.claim(topic, {"key": "eu:failed", **SHORT_CLAIM})))
+    listed = {"claims": [{"key": key} for key in keys]}
     for steps in (rec.migrated, rec.imported):
-        steps.claim("held key of an available topic", topic, body, "in_doubt")
+        steps.get(f"{topic}: held keys", f"/v1/claims?topic={topic}&state=in_doubt", listed)
+        for key in keys:
+            steps.claim(f"{topic}: key past its window", topic, {"key": key}, "in_doubt")
 
 
 def late_hold_policy(rec: Recording) -> None:

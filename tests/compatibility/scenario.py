@@ -143,7 +143,7 @@ def ended_claims(rec: Recording) -> None:
         expect_lease_lost(rec, f"token of a {name} claim", claim)
 
     claim = rec.claim("payments", {"key": "eu:forgotten-claim"})
-    rec.operate("payments", "records/forget", key="eu:forgotten-claim")
+    rec.operate("payments", "records/forget", key="eu:forgotten-claim", force=True)
     expect_lease_lost(rec, "token of a forgotten claim", claim)
 
     rec.check("payments", {"key": "eu:expired", "window_ms": 1000})
@@ -189,7 +189,7 @@ def forgotten_groups(rec: Recording) -> None:
             rec.migrated.check("key beside forgotten groups", "reset", body, "duplicate")
             rec.migrated.complete("token beside forgotten groups", claim)
         else:
-            rec.operate("reset", "records/forget-all", group=group)
+            rec.operate("reset", "records/forget-all", group=group, free_unfinished=1)
             rec.migrated.check(f"key of forgotten group {group}", "reset", body, "first")
             expect_lease_lost(rec, f"token of forgotten group {group}", claim)
 
