@@ -49,7 +49,7 @@ interface Session {
  * `waitMs`. Further requests queue until their deadline. It ignores `HTTP_PROXY`.
  *
  * If a claim request is cancelled or gets no response, the service may still have granted it. The client releases that key
- * once the service responds again. If the process exits first, or 10,000 such keys are waiting, the key follows `on_lapse`.
+ * once the service responds again. If the process exits first, or 10,000 such keys are waiting, the key follows `on_failure`.
  */
 export class Client {
   // Private fields keep the token out of console.log.
@@ -207,7 +207,7 @@ export class Client {
     if (cached && now() < cached.expiresAt) return cached.size;
     const policy = await transport.get(topicPath, { trace, signal, deadlineMs: POLICY_DEADLINE_MS });
     if (policy.problem) return 1;
-    const size = policy.max_attempts || policy.on_lapse === 'hold' ? 1 : BATCH_ITEMS_MAX;
+    const size = policy.max_attempts || policy.on_failure === 'hold' ? 1 : BATCH_ITEMS_MAX;
     batchSizes.set(topicPath, { size, expiresAt: now() + POLICY_CACHE_MS });
     return size;
   }

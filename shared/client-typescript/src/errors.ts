@@ -79,7 +79,7 @@ export class PermanentFailure extends DedupError {
 }
 
 /**
- * Throw it if the effect may have happened. The key is not released, so the topic's `on_lapse` applies.
+ * Throw it if the effect may have happened. The topic's `on_failure` applies once the lease has expired.
  *
  * The client treats these errors in the same way: common timeouts and lost connections, an `AbortError`, a `status` of 502
  * or 504, and any error after `work.signal` has aborted. It also searches an error's `cause` and `errors`. It cannot know

@@ -43,7 +43,7 @@ export interface Reply {
   result_reason?: string;
   tier?: string;
   state?: string;
-  on_lapse?: string;
+  on_failure?: string;
   max_attempts?: number;
 }
 

@@ -76,7 +76,7 @@ test("no message overtakes another worker's key or an unknown outcome", async ()
   await assertUnused(topic, 'd');
 });
 
-for (const policy of [{ max_attempts: 2 }, { on_lapse: 'hold' }, { on_failure: 'hold' }, undefined]) {
+for (const policy of [{ max_attempts: 2 }, { on_failure: 'hold' }, undefined]) {
   test(`a batch does not claim ahead with ${policy ? Object.keys(policy) : 'an unreadable policy'}`, async (t) => {
     const topic = await newTopic(policy);
     const { url } = await relay(t, ({ body }) => (policy || body ? undefined : { status: 403 }));

@@ -34,7 +34,7 @@ test('a blocked event loop keeps the leases of a whole batch', async () => {
 });
 
 test('a blocked handler detects a lost lease, and its key is not released', async (t) => {
-  const topic = await newTopic({ on_lapse: 'hold', lease_ms: 3000 });
+  const topic = await newTopic({ on_failure: 'hold', lease_ms: 3000 });
   let started = false;
   const { url, calls } = await relay(t, () => (started ? OUTAGE : undefined));
   const handler = (work) => {
@@ -91,7 +91,7 @@ test('a late grant does not start the handler after another worker has taken ove
 });
 
 test('the wait for an expired lease ends at the deadline', async (t) => {
-  const topic = await newTopic({ on_lapse: 'hold', lease_ms: 1000 });
+  const topic = await newTopic({ on_failure: 'hold', lease_ms: 1000 });
   const { url } = await relay(t, async ({ path, forward }) => {
     if (path.includes('extend')) return OUTAGE;
     const reply = await forward();

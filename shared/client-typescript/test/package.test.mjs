@@ -36,8 +36,8 @@ test("a lease is renewed if the threads' clocks have different origins, as in De
   assert.equal(await node(['-r', preload, 'test/programs/long-handler.mjs', await newTopic()]), 'in_progress\npaid\n');
 });
 
-for (const policy of ['on_lapse', 'on_failure']) {
-  test(`with ${policy}: hold, Stripe's minified SDK charges once if its connection drops`, async (t) => {
+for (const policy of ['retry', 'hold']) {
+  test(`with on_failure: ${policy}, Stripe's minified SDK charges once if its connection drops`, async (t) => {
     // The SDK's own retries repeat their idempotency key, so Stripe counts them as one charge.
     const charges = new Set();
     const stripe = createServer(async (request, response) => {
@@ -47,7 +47,7 @@ for (const policy of ['on_lapse', 'on_failure']) {
     });
     await once(stripe.listen(0, '127.0.0.1'), 'listening');
     t.after(() => stripe.close());
-    await node([minify(t, 'stripe.mjs'), stripe.address().port, await newTopic({ [policy]: 'hold' })]);
+    await node([minify(t, 'stripe.mjs'), stripe.address().port, await newTopic({ on_failure: policy })]);
     assert.equal(charges.size, 1);
   });
 }

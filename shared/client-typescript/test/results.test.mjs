@@ -121,7 +121,7 @@ test('the error for a missing result names its cause', async (t) => {
   await client.processOnce(topic, 'large', () => 'x'.repeat(70_000));
   await assert.rejects(read('large'), /has expired, or was too large/);
   await claim(topic, 'resolved');
-  await rest(`/v1/topics/${topic}/records/resolve`, { key: 'resolved', as: 'succeeded', reason: 'test' });
+  await rest(`/v1/topics/${topic}/records/resolve`, { key: 'resolved', as: 'succeeded', force: true, reason: 'test' });
   await assert.rejects(read('resolved'), /completed without a result/);
   const archive = await relay(t, async ({ forward }) => ({
     status: 200,

@@ -115,6 +115,17 @@ test('resolve frees a held key of the given group', async () => {
   assert.equal((await deliver(attempt)).value, 1);
 });
 
+test('resolve takes a fence and force', async () => {
+  const dedup = new InMemoryDedup();
+  const claim = async () => (await dedup.request('POST', '/v1/topics/t/claims', { key: 'a' })).body;
+  const { fence } = await claim();
+  await assert.rejects(dedup.resolve('t', 'a', 'retry'), { code: 'unfinished-claims' });
+  for (const verdict of ['first', 'in_progress']) {
+    await dedup.resolve('t', 'a', 'retry', { fence, force: true });
+    assert.equal((await claim()).verdict, verdict);
+  }
+});
+
 test('a message that is older than the window is rejected', async () => {
   const dedup = new InMemoryDedup();
   const key = { key: 'a', sentAt: new Date() };
@@ -137,6 +148,7 @@ test('bad arguments throw at once', () => {
   const dedup = new InMemoryDedup();
   assert.throws(() => dedup.topic('t', { on_failure: 'hold' }), /unknown field on_failure; use .*onFailure/);
   assert.throws(() => dedup.topic('t', { onFailure: 'held' }), { name: 'DedupError', message: /one of retry, hold/ });
+  assert.throws(() => dedup.topic('t', { onLapse: 'hold' }), /remove it, and set onFailure to 'hold'/);
   for (const duration of [-1, NaN, '1s']) assert.throws(() => dedup.advance(duration), /milliseconds/);
   for (const client of [undefined, {}]) assert.throws(() => dedup.attach(client), /takes a Client/);
 });

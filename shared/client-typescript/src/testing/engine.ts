@@ -5,7 +5,8 @@ import { now, sleep, type Signal } from '../timing.js';
 import { decide, decideBatch, parseRequest, type Call } from './claims.js';
 import { end, type Operation } from './endings.js';
 import { parseBatch } from './fields.js';
-import { endClaim, getTopic, lastForgotten, lookUp, putTopic } from './operators.js';
+import { endClaim, lastForgotten, lookUp } from './operators.js';
+import { getTopic, putTopic } from './policies.js';
 import { invalid, itemResult, Rejection, unsupported, type Body } from './rejection.js';
 import { Topic } from './topic.js';
 
@@ -52,7 +53,8 @@ export class Engine {
         ? { results: parseBatch(body, []).items.map((item) => itemResult(() => endOne(item))) }
         : endOne(body);
     }
-    const [, name = '', rest] = /^\/v1\/topics\/([^/]+)(.*)$/.exec(path) ?? [];
+    const [, name = '', rest] = /^\/v1\/topics\/([^/?]+)(.*)$/.exec(path) ?? [];
+    if (method === 'PUT' && rest?.startsWith('?')) return putTopic(this.topic(name), body, rest.slice(1), time);
     const call = (isCheck: boolean): Call => ({
       topic: this.topic(name),
       isCheck,
@@ -74,7 +76,7 @@ export class Engine {
       case 'POST /records/force-release':
         return endClaim(this.topic(name), body, rest === '/records/resolve', time);
       case 'PUT ':
-        return putTopic(this.topic(name), body);
+        return putTopic(this.topic(name), body, '', time);
       case 'GET ':
         return getTopic(this.topic(name), name);
     }
@@ -95,7 +97,7 @@ export class Engine {
     }
   }
 
-  private time(): number {
+  time(): number {
     return Math.floor(now() + this.clockOffsetMs);
   }
 

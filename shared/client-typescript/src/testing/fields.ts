@@ -18,6 +18,8 @@ export interface Fields {
   reason: string;
   note: string;
   claim_token: string;
+  fence: string;
+  force: boolean;
   inbox_receipt: string;
   window_ms: number | 'forever';
   lease_ms: number;
@@ -28,7 +30,6 @@ export interface Fields {
   kind: 'failed' | 'no_effect' | 'not_started';
   as: 'succeeded' | 'failed' | 'retry';
   detail: 'full' | 'verdict' | 'token';
-  on_lapse: 'takeover' | 'hold';
   on_failure: 'retry' | 'hold';
   default_region: string;
   pinned_region: string;
@@ -61,6 +62,8 @@ const CHECKS = new Map(
     note: text(0, 4096, /^[\P{Cc}\t\n\r]*$/u, 'no control characters except line breaks and tabs'),
     fingerprint: text(1, 128, /^[ -~]*$/, 'only printable ASCII'),
     inbox_receipt: text(16, 16, /^[\da-f]*$/i, 'only hex digits'),
+    fence: text(26, 26, /^\d{5}-\d{5}-\d{14}$/, 'the digits and hyphens of a fence'),
+    force: word(true, false),
     window_ms: checkWindow,
     lease_ms: integer(1000, DAY_MS),
     lease_max_ms: integer(1000, DAY_MS),
@@ -70,7 +73,6 @@ const CHECKS = new Map(
     kind: word('failed', 'no_effect', 'not_started'),
     as: word('succeeded', 'failed', 'retry'),
     detail: word('full', 'verdict', 'token'),
-    on_lapse: word('takeover', 'hold'),
     on_failure: word('retry', 'hold'),
   }),
 );

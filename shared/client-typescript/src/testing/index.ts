@@ -7,10 +7,10 @@ import type { Signal } from '../timing.js';
 import type { Problem } from '../wire.js';
 import { Engine } from './engine.js';
 import { DAY_MS } from './fields.js';
-import { putTopic } from './operators.js';
+import { putTopic } from './policies.js';
 import { Rejection, type Body } from './rejection.js';
 
-const POLICY_FIELDS = ['windowMs', 'leaseMs', 'leaseMaxMs', 'maxAttempts', 'onLapse', 'onFailure'];
+const POLICY_FIELDS = ['windowMs', 'leaseMs', 'leaseMaxMs', 'maxAttempts', 'onFailure'];
 
 /** The settings of a topic. Except for the window, their defaults are the service's. */
 export interface TopicPolicy {
@@ -19,7 +19,6 @@ export interface TopicPolicy {
   leaseMs?: number | undefined;
   leaseMaxMs?: number | undefined;
   maxAttempts?: number | undefined;
-  onLapse?: 'takeover' | 'hold' | undefined;
   onFailure?: 'retry' | 'hold' | undefined;
 }
 
@@ -72,11 +71,16 @@ export class InMemoryDedup {
 
   /** Declares a topic's policy, before the topic's first use. A topic with the default policy needs no declaration. */
   topic(name: string, policy: TopicPolicy): this {
+    if (Object.hasOwn(policy, 'onLapse')) {
+      throw invalidArgument(
+        "onLapse is no longer a setting; remove it, and set onFailure to 'hold' to hold both failed and interrupted work",
+      );
+    }
     rejectUnknownFields('the policy', policy, POLICY_FIELDS);
     const fields = Object.entries(policy).map(([field, value]): [string, unknown] => [snakeCase(field), value]);
     const body = { ...Object.fromEntries(fields), window_ms: policy.windowMs ?? DAY_MS };
     try {
-      putTopic(this.#engine.topic(name), body);
+      putTopic(this.#engine.topic(name), body, '', this.#engine.time());
     } catch (error) {
       throw error instanceof Rejection ? errorOf(error.body) : error;
     }
@@ -89,14 +93,19 @@ export class InMemoryDedup {
     this.#engine.advance(durationMs);
   }
 
-  /** Resolves an unfinished key, as an operator does with `dedup keys resolve`. Rejects if there is none. */
+  /**
+   * Resolves an unfinished key, as an operator does with `dedup keys resolve`. Rejects if there is none.
+   *
+   * With `fence`, a repeated call changes nothing, and a call for an earlier attempt rejects. A key whose lease is active
+   * needs `force`.
+   */
   async resolve(
     topic: string,
     key: string,
     outcome: 'retry' | 'succeeded' | 'failed',
-    options: { group?: string | undefined } = {},
+    options: { group?: string | undefined; fence?: string | undefined; force?: boolean | undefined } = {},
   ): Promise<void> {
-    rejectUnknownFields('options', options, ['group']);
+    rejectUnknownFields('options', options, ['group', 'fence', 'force']);
     const request = { key, ...options, as: outcome, reason: 'resolved by a test' };
     const { status, body } = await this.request('POST', `/v1/topics/${topic}/records/resolve`, request);
     if (status !== 200) throw errorOf(body);

@@ -1,51 +1,9 @@
-// Reads and changes topics, and looks up, resolves and force-releases keys.
-import { isDeepStrictEqual } from 'node:util';
+// Looks up, resolves and force-releases keys.
 import { PLACE } from './claims.js';
 import { finish, update } from './endings.js';
-import { DAY_MS, integer, parse, parseResult } from './fields.js';
-import { invalid, Rejection, unsupported, type Body } from './rejection.js';
-import { DEFAULT_POLICY, outcomeOf, slotOf, timeText, type Topic } from './topic.js';
-
-// Only the defaults of these settings are supported.
-const FIXED = { keep_key: 'open', keys: 'any', token_lifetime_ms: 1_800_000, mode: 'enforce', consistency: 'strong' };
-
-export function putTopic(topic: Topic, body: unknown): Body {
-  const given = parse(body, ['window_ms'], Object.keys({ ...DEFAULT_POLICY, ...FIXED }));
-  for (const [name, value] of Object.entries(FIXED)) {
-    if ((given[name] ?? value) !== value) throw unsupported(`the policy ${name}: ${String(given[name])}`);
-  }
-  const {
-    window_ms,
-    lease_max_ms = DAY_MS,
-    max_attempts = 0,
-    on_failure = 'retry',
-    default_region,
-    pinned_region,
-  } = given;
-  const {
-    lease_ms = Math.min(DEFAULT_POLICY.lease_ms, lease_max_ms),
-    on_lapse = on_failure === 'hold' ? 'hold' : 'takeover',
-  } = given;
-  integer(1000, lease_max_ms)('/lease_ms', lease_ms);
-  if (on_failure === 'hold' && on_lapse !== 'hold')
-    throw invalid('/on_lapse', 'must be hold or omitted when on_failure is hold');
-  if (default_region && pinned_region)
-    throw invalid('/pinned_region', 'cannot be combined with default_region; set one of them');
-  const regions = { default_region, pinned_region };
-  const policy = { window_ms, lease_ms, lease_max_ms, max_attempts, on_lapse, on_failure, ...regions };
-  const isChanged = !isDeepStrictEqual(policy, topic.policy);
-  if (isChanged && topic.grants.size > 0) {
-    throw unsupported("changing a topic that has keys (declare the policy before the topic's first use)");
-  }
-  topic.policy = policy;
-  if (isChanged || topic.version === 0) topic.version += 1;
-  return { version: topic.version, homes: { memory: 'applied' } };
-}
-
-export function getTopic(topic: Topic, name: string): Body {
-  const version = Math.max(topic.version, 1);
-  return { topic: name, version, ...topic.policy, ...FIXED, homes: { memory: version } };
-}
+import { parse, parseResult, type Request } from './fields.js';
+import { invalid, Rejection, type Body } from './rejection.js';
+import { outcomeOf, slotOf, timeText, type Grant, type Topic } from './topic.js';
 
 export function lookUp(topic: Topic, body: unknown, now: number): Body {
   const request = parse(body, ['key'], ['group']);
@@ -82,33 +40,50 @@ export function lastForgotten(body: unknown): Body {
 /** Resolves or force-releases a key. Its new fence ends the owner's token. */
 export function endClaim(topic: Topic, body: unknown, isResolve: boolean, now: number): Body {
   const request = isResolve
-    ? parse(body, ['key', 'reason', 'as'], ['group', 'result'])
-    : parse(body, ['key', 'reason'], ['group']);
+    ? parse(body, ['key', 'reason', 'as'], ['group', 'fence', 'result', 'force'])
+    : parse(body, ['key', 'reason'], ['group', 'fence']);
   const { key, group = 'default', as: action } = request;
   const result = parseResult(request.result);
   if (result && action === 'retry') throw invalid('/result', 'is not allowed when resolving as retry');
-  const grant = topic.grants.get(slotOf(request));
-  const state = !grant ? 'absent' : topic.judge(grant, now) === 'new' ? 'expired' : grant.state;
-  if (!grant || !(state === 'in_progress' || state === 'in_doubt' || (isResolve && state === 'released'))) {
-    throw new Rejection(404, 'record-not-found', `this key has no ${isResolve ? 'unfinished record' : 'open claim'}`, {
-      state,
-    });
-  }
-  const answer = {
-    key,
-    group,
-    home_region: PLACE.home_region,
-    attempt: grant.attempt,
-    fence: grant.fence,
-    owner: grant.owner,
-  };
-  grant.fence = topic.nextFence();
-  if (action === 'succeeded' || action === 'failed') {
+  const actionOn = (fence: string | undefined): string => JSON.stringify([slotOf(request), action, fence]);
+  const earlier = topic.applied.get(actionOn(request.fence));
+  if (earlier) return { ...earlier, replayed: true };
+  const grant = findEndable(topic, request, isResolve, now);
+  const { attempt, fence, owner } = grant;
+  const isDone = action === 'succeeded' || action === 'failed';
+  if (isDone) {
     finish(topic, grant, action === 'failed', result, now);
-    return { ...answer, state: 'done', outcome: action };
+  } else {
+    topic.restartWindowIfHeld(grant, now);
+    update(grant, { state: 'released', ends: now, failed: false, attempt: action === 'retry' ? 0 : attempt });
   }
-  topic.restartWindowIfHeld(grant, now);
-  update(grant, { state: 'released', ends: now, failed: false });
-  if (action === 'retry') update(grant, { attempt: 0, note: request.reason });
-  return { ...answer, state: 'released' };
+  grant.fence = topic.nextFence();
+  const outcome = isDone ? action : undefined;
+  const answer = { key, group, home_region: PLACE.home_region, attempt, fence, owner, state: grant.state, outcome };
+  topic.applied.set(actionOn(fence), answer);
+  return answer;
+}
+
+function findEndable(topic: Topic, request: Request<'key'>, isResolve: boolean, now: number): Grant {
+  const grant = topic.grants.get(slotOf(request));
+  const verdict = topic.judge(grant, now);
+  const state = !grant ? 'absent' : verdict === 'new' ? 'expired' : grant.state;
+  if (!grant || !(state === 'in_progress' || state === 'in_doubt' || (isResolve && state === 'released'))) {
+    const detail = `this key has no ${isResolve ? 'unfinished record' : 'open claim'}`;
+    throw new Rejection(404, 'record-not-found', detail, { state });
+  }
+  if (request.fence && request.fence !== grant.fence) {
+    const detail = 'the key has changed since it had this fence, so nothing was done; look it up again';
+    throw new Rejection(409, 'fence-differs', detail, { pointer: '/fence' });
+  }
+  if (isResolve && verdict === 'in_progress' && !request.force) {
+    const detail =
+      "the key's lease is active, so its work may still be running; wait for it, or stop its owner and set force";
+    throw new Rejection(409, 'unfinished-claims', detail, { state: verdict });
+  }
+  if (!isResolve && verdict === 'in_doubt') {
+    const detail = 'the key is in doubt; find out whether its work was done, and resolve it';
+    throw new Rejection(409, 'unfinished-claims', detail, { state: verdict });
+  }
+  return grant;
 }

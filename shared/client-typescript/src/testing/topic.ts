@@ -1,12 +1,10 @@
 // A topic's records, and the verdict for a request. The rules are those of the service's claims/verdict.sql.
 import { DAY_MS, integer, type Fields, type Request, type Result } from './fields.js';
+import type { Body } from './rejection.js';
 
 export const FOREVER = Number.MAX_SAFE_INTEGER;
 
-export type Policy = Pick<
-  Fields,
-  'window_ms' | 'lease_ms' | 'lease_max_ms' | 'max_attempts' | 'on_lapse' | 'on_failure'
-> & {
+export type Policy = Pick<Fields, 'window_ms' | 'lease_ms' | 'lease_max_ms' | 'max_attempts' | 'on_failure'> & {
   /** The regions are only reported back. They do not affect keys. */
   default_region: string | undefined;
   pinned_region: string | undefined;
@@ -17,7 +15,6 @@ export const DEFAULT_POLICY: Policy = {
   lease_ms: 30_000,
   lease_max_ms: DAY_MS,
   max_attempts: 0,
-  on_lapse: 'takeover',
   on_failure: 'retry',
   default_region: undefined,
   pinned_region: undefined,
@@ -57,6 +54,10 @@ export class Topic {
   readonly grants = new Map<string, Grant>();
   /** The slot of each key id, which a claim token contains. */
   readonly slots = new Map<string, string>();
+  /** The responses to operators' actions, by slot, action and fence. */
+  readonly applied = new Map<string, Body>();
+  /** When `on_failure` became `hold`. A key that had expired by then is not held. */
+  holdFrom = 0;
   private lastFence = 0;
 
   nextFence(): string {
@@ -79,7 +80,7 @@ export class Topic {
 
   judge(grant: Grant | undefined, now: number, request: Partial<Fields> = {}, isCheck = false): Judgement {
     if (!grant || now >= Math.max(this.expiry(grant, now), isOpen(grant) ? grant.ends : 0)) return 'new';
-    const { max_attempts, on_lapse } = this.policy;
+    const { max_attempts, on_failure } = this.policy;
     const nextAttempt = max_attempts > 0 && grant.attempt >= max_attempts ? 'exhausted' : 'next_attempt';
     if (grant.state === 'released') return nextAttempt;
     if (request.fingerprint && grant.fingerprint && request.fingerprint !== grant.fingerprint) return 'mismatch';
@@ -87,12 +88,12 @@ export class Topic {
     if (grant.state === 'done') return isRetry && isCheck ? 'replay' : 'duplicate';
     if (grant.state === 'in_progress' && isRetry) return 'replay';
     if (grant.state === 'in_progress' && now < grant.ends) return 'in_progress';
-    return on_lapse === 'hold' ? 'in_doubt' : nextAttempt;
+    return on_failure === 'hold' ? 'in_doubt' : nextAttempt;
   }
 
   private isHeld({ state, expires, ends }: Grant, now: number): boolean {
     const isOverdue = state === 'in_doubt' || (state === 'in_progress' && now >= Math.min(expires, ends));
-    return isOverdue && this.policy.on_lapse === 'hold';
+    return isOverdue && this.policy.on_failure === 'hold' && Math.max(expires, ends) > this.holdFrom;
   }
 }
 
