@@ -18,7 +18,7 @@ from psycopg.conninfo import conninfo_to_dict
 from sqlalchemy import NullPool, create_engine
 from sqlalchemy.ext.asyncio import create_async_engine
 
-from dedup_client import AsyncClient, Client, _withdrawals
+from dedup_client import AsyncClient, Client, InDoubt, _withdrawals
 
 pytest_plugins = ["inbox_fixtures"]
 
@@ -149,6 +149,11 @@ def state(client, key, topic="payments"):
     return client.lookup(topic, key)["home"]["state"]
 
 
+def is_held_after_expiry(decision: object) -> bool:
+    """A failed release also leaves a key in doubt, so the verdict alone does not show that the client let the lease expire."""
+    return isinstance(decision, InDoubt) and decision.raw["previous"]["ended"] == "lapsed"
+
+
 class Blocking:
     """Gives an AsyncClient the interface of Client, with a new event loop for each call."""
 
@@ -166,16 +171,8 @@ def connect(request):
 
 
 @pytest.fixture(scope="session")
-def hold_topic(demo):
+def hold_topic(demo: Demo) -> str:
     topic = f"hold-{uuid.uuid4().hex}"
-    with Client(demo.eu) as client:
-        client.put_topic(topic, {"window_ms": 3_600_000, "on_lapse": "hold", "default_region": "eu"})
-    return topic
-
-
-@pytest.fixture(scope="session")
-def failure_hold_topic(demo: Demo) -> str:
-    topic = f"failure-hold-{uuid.uuid4().hex}"
     with Client(demo.eu) as client:
         client.put_topic(topic, {"window_ms": 3_600_000, "on_failure": "hold", "default_region": "eu"})
     return topic

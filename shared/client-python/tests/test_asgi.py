@@ -125,7 +125,7 @@ def test_cancellation_does_not_release(options):
 
 @pytest.mark.parametrize(("status", "retry"), [(201, 201), (503, 409)])
 def test_a_lost_lease_neither_cancels_nor_releases(options, demo, client, status, retry):
-    app, charges, topic = FastAPI(), [], new_topic(client, lease_ms=2000)
+    app, charges, topic = FastAPI(), [], new_topic(client, on_failure="hold", lease_ms=2000)
 
     @app.post("/pay", status_code=status)
     def pay():
@@ -141,6 +141,7 @@ def test_a_lost_lease_neither_cancels_nor_releases(options, demo, client, status
     with Faulty(reject_extensions, upstream=demo.eu) as service:
         app.add_middleware(IdempotencyMiddleware, **options | {"client": AsyncClient(service.url), "topic": topic})
         assert ([post_asgi(app).status_code for _ in range(2)], charges) == ([status, retry], [1])
+    assert not any("release" in request.path for request in service.seen)
 
 
 def test_files_are_stored_when_the_server_offers_pathsend(options, tmp_path):

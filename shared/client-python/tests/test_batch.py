@@ -201,7 +201,7 @@ def test_unusable_message_data_rejects_only_its_message(demo, connect):
 
 
 @pytest.mark.parametrize("ordered", [True, False])
-@pytest.mark.parametrize("policy", [{"on_lapse": "hold"}, {"on_failure": "hold"}, {"max_attempts": 3}, None], ids=str)
+@pytest.mark.parametrize("policy", [{"on_failure": "hold"}, {"max_attempts": 3}, None], ids=str)
 def test_a_crash_would_affect_only_the_running_key(demo, client, connect, policy, ordered):
     def claimed_keys(*_):
         return [key for key in keys if state(client, key, topic) == "in_progress"]

@@ -6,14 +6,14 @@ from contextlib import suppress
 import django_site
 import pytest
 from asgiref.sync import async_to_sync, sync_to_async
-from conftest import state
+from conftest import is_held_after_expiry, state
 from django import test
 from django.db import DatabaseError, connections, transaction
 from django.http import HttpResponse
 from django.urls import path
 from psycopg.conninfo import conninfo_to_dict
 
-from dedup_client import Advice, AsyncClient, Claim, Done, Duplicate, FailedForGood, First, Grant, InDoubt, Mismatch, idempotent, sql
+from dedup_client import Advice, AsyncClient, Claim, Done, Duplicate, FailedForGood, First, Grant, Mismatch, idempotent, sql
 
 
 @pytest.fixture
@@ -98,7 +98,7 @@ def test_a_commit_that_loses_its_connection_is_unknown(demo, client, db, connect
     key = demo.key()
     with pytest.raises(DatabaseError):
         pay()
-    assert isinstance(client.claim(hold_topic, Claim(key, wait_ms=20_000)), InDoubt)
+    assert is_held_after_expiry(client.claim(hold_topic, Claim(key, wait_ms=20_000)))
 
 
 def test_a_failing_commit_hook_does_not_release(demo, client, db):

@@ -16,7 +16,7 @@ from types import SimpleNamespace
 import fastapi
 import pydantic
 import pytest
-from conftest import KEPT_LEASE_MS
+from conftest import KEPT_LEASE_MS, is_held_after_expiry
 from fastapi.testclient import TestClient
 from faulty import Faulty, pass_on, reply
 from pool_tasks import pooled
@@ -42,7 +42,7 @@ from dedup_client import (
 def topic(client, demo, monkeypatch):
     monkeypatch.setenv("DEDUP_URL", demo.eu)
     name = f"idempotent-{uuid.uuid4().hex}"
-    client.put_topic(name, {"window_ms": 600_000, "pinned_region": "eu", "on_lapse": "hold"})
+    client.put_topic(name, {"window_ms": 600_000, "pinned_region": "eu"})
     return name
 
 
@@ -99,12 +99,14 @@ def test_exception_propagates_and_the_retry_runs(once):
 
 
 @pytest.mark.parametrize("error", [TimeoutError, OutcomeUnknown])
-def test_unknown_outcome_keeps_the_key(once, error):
+def test_unknown_outcome_keeps_the_key(once, client, topic, error):
+    client.put_topic(topic, {"window_ms": 600_000, "pinned_region": "eu", "on_failure": "hold"})
     pay = once(raising(error), lease_ms=1000, wait_ms=20_000)
     with pytest.raises(error):
         pay(1)
     with pytest.raises(RetryLater, match="in_doubt"):
         pay(1)
+    assert is_held_after_expiry(client.claim(topic, "1"))
 
 
 def test_lost_lease_is_retried(topic, client):

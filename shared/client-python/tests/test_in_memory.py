@@ -236,13 +236,22 @@ def test_threads_get_one_grant(dedup_in_memory):
 
 
 def test_hold_and_resolve(dedup_in_memory):
-    dedup_in_memory.topic("orders", on_lapse="hold")
+    dedup_in_memory.topic("orders", on_failure="hold")
     claim = Claim("o", group="g")
     CLIENT.claim("orders", claim)
     dedup_in_memory.advance(timedelta(days=2))
     assert isinstance(CLIENT.claim("orders", claim), InDoubt)
     dedup_in_memory.resolve("orders", "o", "succeeded", group="g", result=StoredResult.of("paid"))
     assert CLIENT.claim("orders", claim).result.text == "paid"
+
+
+def test_resolve_takes_a_fence_and_force(dedup_in_memory: InMemoryDedup) -> None:
+    fence = CLIENT.claim("orders", "o").fence
+    with pytest.raises(DedupError, match="unfinished-claims"):
+        dedup_in_memory.resolve("orders", "o", "retry")
+    for verdict in Grant, InProgress:
+        dedup_in_memory.resolve("orders", "o", "retry", fence=fence, force=True)
+        assert isinstance(CLIENT.claim("orders", "o"), verdict)
 
 
 @pytest.mark.parametrize("now", [lambda: datetime.now(timezone.utc), lambda: time.time() * 1000], ids=["datetime", "float"])
@@ -266,7 +275,7 @@ def test_clock_follows_a_replaced_time(dedup_in_memory, monkeypatch):
         (lambda: asyncio.run(ASYNC_CLIENT.process_once("orders", Claim("o", sent_at=RFC_2822), asyncio.sleep)), "sent_at"),
         (lambda: CLIENT.process_once("orders", Claim("o", sent_at=RFC_2822), print), "sent_at"),
         (lambda: CLIENT.process_batch("orders", ["a", "b"], print, key=lambda key: Claim(key, sent_at=RFC_2822)), "sent_at"),
-        (lambda: CLIENT.event("order", Event("o", "pay")), "/v1/machines/order/events"),
+        (lambda: CLIENT.event("order", Event("o", "pay", "e")), "/v1/machines/order/events"),
         (lambda: CLIENT.process_event("order", Event("o", "pay", event_id="e"), print), "/v1/machines/order/events"),
         (lambda: CLIENT.put_topic("orders", {"window_ms": 1000, "mode": "observe"}), "mode"),
         (lambda: InMemoryDedup().topic("orders", keep_results_ms=0), "keep_results_ms"),
@@ -284,6 +293,8 @@ def test_unsupported_call_raises(call, named):
         (lambda dedup: dedup.advance(30), TypeError, "timedelta"),
         (lambda dedup: dedup.advance(timedelta(seconds=-1)), ValueError, "forward"),
         (lambda dedup: dedup.topic("orders", on_failure="keep"), DedupError, "retry, hold"),
+        (lambda dedup: dedup.topic("orders", on_lapse="hold"), TypeError, 'set on_failure to "hold"'),
+        (lambda dedup: dedup.topic("orders", on_lapse="takeover"), TypeError, "remove it"),
         (lambda dedup: dedup.resolve("orders", "o", "retry"), DedupError, "record-not-found"),
     ],
 )
@@ -309,7 +320,7 @@ def test_policy_is_not_cached_between_tests():
             return CLIENT.process_batch("orders", "ab", lambda *_: CLIENT.lookup("orders", "b")["home"]["state"], key=str)[0].value
 
     assert second_key_during_the_first_handler() == "in_progress"
-    assert second_key_during_the_first_handler(on_lapse="hold") == "absent"
+    assert second_key_during_the_first_handler(on_failure="hold") == "absent"
 
 
 def test_claim_that_outlives_the_test_never_reaches_the_service():

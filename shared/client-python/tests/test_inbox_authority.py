@@ -124,7 +124,7 @@ def test_a_restore_undoes_the_run_after_a_forget(consumer, store, database, monk
 def test_keys_that_were_completed_elsewhere_are_skipped(consumer, store, database, empty_database):
     consumer.client.process_once(consumer.topic, consumer.claim("claim mode"), lambda _: None)
     consumer.client.claim(consumer.topic, consumer.claim("resolved"))
-    consumer.operate("resolve", key="resolved", **{"as": "succeeded"})
+    consumer.operate("resolve", key="resolved", force=True, **{"as": "succeeded"})
     empty_database.create_tables()
     with closing(SessionStore(empty_database.url)) as other:
         consumer.payer(other)("other database")
@@ -161,7 +161,7 @@ def test_a_rerun_under_a_shorter_retention_keeps_its_row_as_long_as_the_receipt(
 
 @on_servers
 @with_session
-@pytest.mark.parametrize("policy", [{"on_failure": "hold", "on_lapse": "hold"}, {"max_attempts": 1}], ids=["in_doubt", "exhausted"])
+@pytest.mark.parametrize("policy", [{"on_failure": "hold"}, {"max_attempts": 1}], ids=["in_doubt", "exhausted"])
 def test_a_key_with_a_row_needs_no_operator(consumer, store, database, policy):
     consumer.topic = f"inbox-{consumer.group}"
     consumer.client.put_topic(consumer.topic, {**POLICY, **policy})
@@ -170,7 +170,7 @@ def test_a_key_with_a_row_needs_no_operator(consumer, store, database, policy):
         pay("a", lambda: 1)
     assert pay("a", pytest.fail) == 1
 
-    consumer.operate("forget", key="a")
+    consumer.operate("forget", key="a", force=True)
     with pytest.raises(KeyError):
         pay("a", fail)
     assert kinds(consumer.batch(store, "a")) == ["Exhausted" if "max_attempts" in policy else "InDoubt"]
@@ -179,6 +179,7 @@ def test_a_key_with_a_row_needs_no_operator(consumer, store, database, policy):
 @on_postgres
 @with_session
 def test_rows_outlive_the_service_until_the_next_forget_all(consumer, emptied, store, database):
+    consumer.batch(store, "x")
     consumer.operate("forget-all")
     consumer.batch(store, "ab")
     assert kinds(emptied.batch(store, "a")) == ["Duplicate"]

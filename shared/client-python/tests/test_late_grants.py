@@ -29,7 +29,7 @@ def test_a_handler_does_not_repeat_another_workers_work(demo: Demo, connect: Any
 
 def test_a_middleware_does_not_repeat_another_workers_work(demo: Demo, client: Client) -> None:
     for module, connect, post in (wsgi, Client, post_wsgi), (asgi, AsyncClient, post_asgi):
-        topic, app = new_topic(client, on_lapse="takeover", lease_ms=1000), Mock()
+        topic, app = new_topic(client, lease_ms=1000), Mock()
         with Faulty(after_expiry, pass_on, upstream=demo.eu) as proxy:
             assert post(module.IdempotencyMiddleware(app, connect(proxy.url), topic, None)).status_code == 503
         assert not app.called

@@ -77,12 +77,17 @@ def test_the_log_omits_the_caller_of_a_request(demo, link, caplog):
 
 
 @pytest.mark.parametrize(
-    ("error", "expected"), [(ValueError(), "on_failure decides"), (OutcomeUnknown(), "on_lapse decides"), (NoEffect(), "no effect")]
+    ("error", "expected"),
+    [
+        (ValueError(), "failed; the topic's on_failure decides"),
+        (OutcomeUnknown(), "after its lease expires, the topic's on_failure decides"),
+        (NoEffect(), "no effect"),
+    ],
 )
 def test_a_failure_is_not_logged_as_a_release(demo, client, caplog, error, expected):
     client.put_topic(topic := demo.key("hold").replace(":", "-"), {"window_ms": 60_000, "on_failure": "hold"})
     client.process_once(topic, key := demo.key(), raising(error))
-    assert isinstance(client.claim(topic, key), InDoubt) == (expected == "on_failure decides")
+    assert isinstance(client.claim(topic, key), InDoubt) == (type(error) is ValueError)
     assert any(expected in message for message in caplog.messages)
     assert not any("released" in message for message in caplog.messages)
 

@@ -66,8 +66,8 @@ def test_an_archived_result(archiving):
         function("a")
 
 
-def test_a_key_that_an_operator_has_resolved(consumer, failure_hold_topic):
-    consumer.topic = failure_hold_topic
+def test_a_key_that_an_operator_has_resolved(consumer, hold_topic):
+    consumer.topic = hold_topic
     function = consumer.decorate(None)(lambda name: 1 / 0)
     with pytest.raises(ZeroDivisionError):
         function("a")

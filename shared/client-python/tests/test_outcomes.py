@@ -17,7 +17,7 @@ import httpx
 import pytest
 import requests
 from celery.exceptions import Ignore, SoftTimeLimitExceeded
-from conftest import KEPT_LEASE_MS
+from conftest import KEPT_LEASE_MS, is_held_after_expiry
 from faulty import Faulty, pass_on, reply
 from testkit import wait_until
 
@@ -112,7 +112,7 @@ def test_an_unknown_outcome_is_not_released(demo, client, connect, error):
 def test_an_interrupt_lets_the_lease_expire(demo, client, connect, hold_topic, kind):
     with pytest.raises(kind):
         connect(demo.eu).process_once(hold_topic, Claim(key := demo.key(), lease_ms=1000), raising(kind()))
-    assert isinstance(client.claim(hold_topic, Claim(key, wait_ms=20_000)), InDoubt)
+    assert is_held_after_expiry(client.claim(hold_topic, Claim(key, wait_ms=20_000)))
 
 
 @pytest.mark.parametrize("error", [*map(ValueError, ["a\r\nb", "a\0b\x1b\x85", "\udc80", "😀" * 100_000, "timeout"]), Unprintable()])
@@ -239,7 +239,7 @@ def test_a_failure_after_an_outage_is_not_released(demo, client, connect, hold_t
         result = connect(line.url).process_once(hold_topic, Claim(key := demo.key(), lease_ms=1000), lambda work: pool.submit(charge, work))
     assert isinstance(result, Unsettled)
     # The lease expires in the client first.
-    assert isinstance(client.claim(hold_topic, Claim(key, wait_ms=20_000)), InDoubt)
+    assert is_held_after_expiry(client.claim(hold_topic, Claim(key, wait_ms=20_000)))
 
 
 def test_extensions_resume_after_an_outage(demo, client, hold_topic):

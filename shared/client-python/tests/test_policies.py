@@ -54,7 +54,7 @@ def test_a_message_that_fails_too_often(demo: Demo, client: Client) -> None:
 
 def test_a_worker_that_died_where_doing_it_twice_is_worse(demo: Demo, client: Client) -> None:
     """Seen to fail with a client that does not know the word."""
-    name, key = topic(client, on_lapse="hold"), demo.key()
+    name, key = topic(client, on_failure="hold"), demo.key()
     assert isinstance(client.claim(name, Claim(key, lease_ms=1000)), Grant)
     held = client.process_once(name, Claim(key, wait_ms=20_000), lambda _: None)
     assert isinstance(held, InDoubt)

@@ -331,3 +331,8 @@ def test_a_caller_that_is_cancelled_before_the_response_releases_the_work(demo, 
         asyncio.run(abandon(proxy.url))
     assert (orders.log, orders.version()) == ([], 1)
     assert orders.deliver("pay") == ("applied", Advice.ACK)
+
+
+def test_an_event_needs_an_id() -> None:
+    with pytest.raises(TypeError, match="event_id"):
+        Event("eu:order", "pay")

@@ -164,7 +164,7 @@ def test_a_batch_response_must_match_item_by_item(demo, change):
 @pytest.mark.parametrize("members", [{"entity": "eu:b", "event": "pay"}, {"entity": "eu:a", "event": "ship"}, {"key": "eu:a"}])
 def test_a_response_for_another_event_is_an_error(members):
     with Faulty(reply(200, {"verdict": "duplicate", **members})) as server, pytest.raises(DedupError, match="wrong-response"):
-        Client(server.url).event("order", Event("eu:a", "pay"))
+        Client(server.url).event("order", Event("eu:a", "pay", "p1"))
 
 
 def test_a_default_region_may_prefix_the_key(client, hold_topic):

@@ -33,15 +33,16 @@ def test_isolation(dedup_client, dedup_url, shared_topic, repeat):
     # A generation other than 0 makes the inbox rows of earlier test runs outdated.
     assert dedup_client.claim("orders", "generation").raw["generation"] != 0
     assert isinstance(dedup_client.claim("default", "open"), First)
-    assert dedup_client.get_topic("orders")["on_lapse"] == "takeover"
+    assert dedup_client.get_topic("orders")["on_failure"] == "retry"
     assert dedup_client.get_topic("shared")["max_attempts"] == 3
     for topic in ("orders", "shared"):
         dedup_client.put_topic(topic, {"window_ms": 60_000, "on_failure": "hold"})
+        dedup_client.release(dedup_client.claim(topic, "held").claim_token)
 
 def test_own_policy_is_kept(dedup_client):
-    dedup_client.put_topic("held", {"window_ms": 60_000, "on_lapse": "hold"})
+    dedup_client.put_topic("held", {"window_ms": 60_000, "on_failure": "hold"})
     asyncio.run(idempotent("held", key="delay")(asyncio.sleep)(0))
-    assert dedup_client.get_topic("held")["on_lapse"] == "hold"
+    assert dedup_client.get_topic("held")["on_failure"] == "hold"
 
 consumer = types.SimpleNamespace(client=Client("http://127.0.0.1:1"))
 

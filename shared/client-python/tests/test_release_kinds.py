@@ -31,28 +31,28 @@ def caused(error: Exception, cause: Exception) -> Exception:
     ],
     ids=repr,
 )
-def test_only_no_effect_is_retried(demo: Demo, connect: Any, failure_hold_topic: str, error: Exception, runs: int) -> None:
+def test_only_no_effect_is_retried(demo: Demo, connect: Any, hold_topic: str, error: Exception, runs: int) -> None:
     client, key, charge = connect(demo.eu), demo.key(), Mock(side_effect=error)
-    results = [client.process_once(failure_hold_topic, key, charge) for _ in range(3)]
+    results = [client.process_once(hold_topic, key, charge) for _ in range(3)]
     assert [type(result) for result in results] == [Released] * runs + [InDoubt] * (3 - runs)
     assert charge.call_count == runs
 
 
-def test_no_effect_speaks_only_for_the_innermost_claim(demo: Demo, client: Client, connect: Any, failure_hold_topic: str) -> None:
-    @idempotent(failure_hold_topic, key="key", client=client)
+def test_no_effect_speaks_only_for_the_innermost_claim(demo: Demo, client: Client, connect: Any, hold_topic: str) -> None:
+    @idempotent(hold_topic, key="key", client=client)
     def send_receipt(key: str) -> None:
         raise NoEffect
 
     outer, inner = demo.key(), demo.key()
-    connect(demo.eu).process_once(failure_hold_topic, outer, lambda _: send_receipt(inner))
-    assert [type(one) for one in client.claim_batch(failure_hold_topic, [outer, inner])] == [InDoubt, Grant]
+    connect(demo.eu).process_once(hold_topic, outer, lambda _: send_receipt(inner))
+    assert [type(one) for one in client.claim_batch(hold_topic, [outer, inner])] == [InDoubt, Grant]
 
 
-def test_no_effect_of_a_sql_effect_does_not_speak_for_the_handler(demo: Demo, client: Client, failure_hold_topic: str) -> None:
+def test_no_effect_of_a_sql_effect_does_not_speak_for_the_handler(demo: Demo, client: Client, hold_topic: str) -> None:
     key, effect = demo.key(), Mock(side_effect=NoEffect)
     with psycopg.connect(demo.dsn) as database:
-        result = client.process_once(failure_hold_topic, key, lambda _: sql.run_once(database, "payments", key, effect))
-    assert (type(result.error), type(client.claim(failure_hold_topic, key))) == (NoEffect, InDoubt)
+        result = client.process_once(hold_topic, key, lambda _: sql.run_once(database, "payments", key, effect))
+    assert (type(result.error), type(client.claim(hold_topic, key))) == (NoEffect, InDoubt)
 
 
 def test_cancelled_claims_use_no_attempts(demo: Demo, client: Client) -> None:
@@ -105,26 +105,26 @@ def test_a_failed_set_up_uses_no_attempt(demo: Demo, client: Client) -> None:
 
 
 @pytest.mark.usefixtures("no_threads")
-def test_a_grant_that_an_earlier_call_got_may_have_started(demo: Demo, client: Client, failure_hold_topic: str) -> None:
+def test_a_grant_that_an_earlier_call_got_may_have_started(demo: Demo, client: Client, hold_topic: str) -> None:
     claim = Claim(demo.key(), request_id="0123456789abcdef" * 2)
-    client.claim(failure_hold_topic, claim)
+    client.claim(hold_topic, claim)
     with pytest.raises(RuntimeError, match="new thread"):
-        client.process_once(failure_hold_topic, claim, pytest.fail)
-    assert isinstance(client.claim(failure_hold_topic, claim.key), InDoubt)
+        client.process_once(hold_topic, claim, pytest.fail)
+    assert isinstance(client.claim(hold_topic, claim.key), InDoubt)
 
 
-def test_low_level_releases(demo: Demo, connect: Any, failure_hold_topic: str) -> None:
+def test_low_level_releases(demo: Demo, connect: Any, hold_topic: str) -> None:
     client, keys = connect(demo.eu), [demo.key() for _ in range(3)]
-    tokens = [grant.claim_token for grant in client.claim_batch(failure_hold_topic, keys)]
+    tokens = [grant.claim_token for grant in client.claim_batch(hold_topic, keys)]
     client.release(tokens[0], kind="not_started")
     assert client.release_batch([Release(tokens[1], kind="no_effect"), Release(tokens[2])])[1].state == "in_doubt"
-    assert [(type(one), one.attempt) for one in client.claim_batch(failure_hold_topic, keys[:2])] == [(Grant, 1), (Grant, 2)]
+    assert [(type(one), one.attempt) for one in client.claim_batch(hold_topic, keys[:2])] == [(Grant, 1), (Grant, 2)]
 
 
-def test_a_rejected_note_keeps_the_kind(demo: Demo, client: Client, failure_hold_topic: str) -> None:
+def test_a_rejected_note_keeps_the_kind(demo: Demo, client: Client, hold_topic: str) -> None:
     def spoil_note(server: Faulty, request: Request) -> Response | None:
         return pass_on(server, replace(request, body=request.body.replace(b"marker", rb"\u0000")))
 
     with Faulty(spoil_note, upstream=demo.eu) as proxy:
-        Client(proxy.url).process_once(failure_hold_topic, key := demo.key(), Mock(side_effect=NoEffect("marker")))
-    assert client.claim(failure_hold_topic, key).previous.note is None
+        Client(proxy.url).process_once(hold_topic, key := demo.key(), Mock(side_effect=NoEffect("marker")))
+    assert client.claim(hold_topic, key).previous.note is None

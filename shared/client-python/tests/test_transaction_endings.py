@@ -7,6 +7,7 @@ from contextvars import Context
 import fastapi
 import flask
 import pytest
+from conftest import is_held_after_expiry
 from django.db import IntegrityError, connections, transaction
 from fastapi.testclient import TestClient
 from inbox_fixtures import (
@@ -28,7 +29,7 @@ from sqlalchemy import ForeignKey, exc, func, select
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column, relationship
 
-from dedup_client import Advice, AsyncClient, Claim, InDoubt, asgi, wsgi
+from dedup_client import Advice, AsyncClient, Claim, asgi, wsgi
 
 AFTER_COMMIT = {
     "mask": lambda session, entry: setattr(entry, "name", "****"),
@@ -250,7 +251,7 @@ def test_a_commit_that_loses_its_connection_is_unknown(consumer, store, database
     database.query(f"SELECT pg_terminate_backend({store.driver_connection().info.backend_pid}, 60000)")
     with pytest.raises(exc.OperationalError):
         store.owner.commit()
-    assert isinstance(consumer.client.claim(hold_topic, Claim(consumer.group, wait_ms=20_000)), InDoubt)
+    assert is_held_after_expiry(consumer.client.claim(hold_topic, Claim(consumer.group, wait_ms=20_000)))
 
 
 @on_all_servers

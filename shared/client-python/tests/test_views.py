@@ -145,8 +145,8 @@ def test_a_raised_redirect_counts_as_finished(demo, protect, runs):
     ("status", "states"),
     [(400, ["released", "in_doubt"]), (401, ["released", "in_doubt"]), (500, ["released", "in_doubt"]), (504, ["in_progress"] * 2)],
 )
-def test_a_webhook_view_stores_no_error(demo, client, failure_hold_topic, respond, status, states):
-    for topic, expected in zip(["payments", failure_hold_topic], states, strict=True):
+def test_a_webhook_view_stores_no_error(demo, client, hold_topic, respond, status, states):
+    for topic, expected in zip(["payments", hold_topic], states, strict=True):
         app, key = flask.Flask(__name__), demo.key()
         app.post("/<key>")(idempotent(topic, key="key", client=client, webhook=True)(lambda key: respond(status)))
         assert (app.test_client().post(f"/{key}").status_code, state(client, key, topic)) == (status, expected)

@@ -7,6 +7,7 @@ from itertools import repeat
 from wsgiref.validate import validator
 
 import pytest
+from conftest import is_held_after_expiry
 from testkit import wait_until
 from web_support import code, environ, new_topic, post_wsgi
 
@@ -122,10 +123,12 @@ def test_an_endless_response_is_streamed_and_stops_after_a_disconnect(wrap, monk
 
 
 def test_the_lease_of_a_dropped_response_expires(client):
-    app = IdempotencyMiddleware(script(EVENTS, b"a"), client, new_topic(client, lease_ms=1000), None, wait_ms=0)
+    topic = new_topic(client, on_failure="hold", lease_ms=1000)
+    app = IdempotencyMiddleware(script(EVENTS, b"a"), client, topic, None, wait_ms=0)
     start(app)
     gc.collect()
     wait_until(lambda: code(post_wsgi(app)) == (409, "in-doubt"))
+    assert is_held_after_expiry(client.claim(topic, "k"))
 
 
 @pytest.mark.parametrize(

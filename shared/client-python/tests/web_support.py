@@ -17,7 +17,7 @@ KEY = {"idempotency-key": "k"}
 
 def new_topic(client, **policy):
     topic = f"web-{uuid.uuid4().hex}"
-    client.put_topic(topic, {"window_ms": 3_600_000, "default_region": "eu", "on_lapse": "hold", **policy})
+    client.put_topic(topic, {"window_ms": 3_600_000, "default_region": "eu", **policy})
     return topic
 
 

@@ -336,8 +336,7 @@ class Poll(Generic[M]):
             policy = yield from calls.cached_policy(self._settings, self._topic, min(self._settings.deadline_s, calls.POLICY_WAIT_S))
         except DedupError:
             policy = None
-        # `on_failure: hold` implies `on_lapse: hold`.
-        if policy is None or policy.get("max_attempts") or policy.get("on_lapse") == "hold":
+        if policy is None or policy.get("max_attempts") or policy.get("on_failure") == "hold":
             self._batch_size = 1
 
     def batches(self) -> Iterator[Batch[M]]:

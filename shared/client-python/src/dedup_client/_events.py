@@ -54,6 +54,7 @@ class EventClaiming(Single):
         return ((run, self._answer) for run in self.runs)
 
     def _find_problem(self) -> Problem | None:
+        # A message without an id, such as a missing header, must not stop the consumer.
         return _NO_ID if self._event.event_id is None else find_unsendable(self._event, ("entity", "event", "event_id", "occurred_at"))
 
     def _send(self) -> Steps[Grant | None]:
@@ -108,7 +109,7 @@ def _due(event: Event, result: ProcessedEvent[Any]) -> list[Correction]:
     answer = result.answer
     if answer is None or result.advice in (Advice.HOLD, Advice.STOP):
         return []
-    own = [EventName(event.event_id or "", event.event, answer.compensate)]
+    own = [EventName(event.event_id, event.event, answer.compensate)]
     lists: list[tuple[CorrectionKind, Sequence[EventName]]] = [
         ("compensate", own),
         ("undo", answer.overturned),

@@ -156,11 +156,7 @@ class Run:
             self._outcome = Outcome(
                 None, Unsettled(problem or Problem(code="outcome-unknown", detail=_note(describe(error))), ran=True, error=error)
             )
-            log.warning(
-                "a handler's outcome is unknown; after its lease expires, "
-                "the topic's on_lapse decides whether its key is retried or held in doubt",
-                exc_info=error,
-            )
+            log.warning("a handler's outcome is unknown; after its lease expires, %s", ON_FAILURE_APPLIES, exc_info=error)
         else:
             release = self._release(describe(error), "no_effect" if no_effect else "failed")
             self._outcome = Outcome(release, Released(error, self.work.grant))

@@ -131,7 +131,8 @@ class Client(BaseClient[httpx.Client]):
     def put_topic(self, topic: str, policy: Mapping[str, Any]) -> Mapping[str, Any]:
         """Creates a topic or replaces its policy, such as `{"window_ms": 86_400_000}`. Omitted fields are reset to their defaults.
 
-        Raises `DedupError` with the code `hold-omitted` if that would free held keys.
+        Raises `DedupError` with the code `hold-omitted` if the topic has `on_failure: hold` and the policy omits that field, or with
+        `unfinished-claims` if the change would free held keys.
         """
         return self._run(calls.put_topic(self._settings, topic, policy))
 
@@ -180,7 +181,7 @@ class Client(BaseClient[httpx.Client]):
 
         The handler's result is stored for duplicates. If the handler raises, the key is released; `FailedForGood` completes it as failed.
         On a topic with `on_failure: hold`, only `NoEffect` lets a failed handler run again.
-        After a timeout, an interrupt, a lost lease (`Work.lost`) or `OutcomeUnknown`, the lease expires and the topic's `on_lapse` applies.
+        After a timeout, an interrupt, a lost lease (`Work.lost`) or `OutcomeUnknown`, `on_failure` applies once the lease expires.
         Inside a Django or SQLAlchemy transaction, the claim completes on commit and is released on rollback: see `Claim.join_transaction`.
 
         Timeouts and connections that were lost after sending are recognized by their class names, also among causes and in exception
@@ -239,7 +240,7 @@ class Client(BaseClient[httpx.Client]):
         *,
         on_correction: Callable[[Correction], object] | None = None,
     ) -> ProcessedEvent[T]:
-        """Applies an event, which needs an `event_id`. If the verdict is `applied`, runs `handler(work, answer)` as `process_once` does.
+        """Applies an event. If the verdict is `applied`, runs `handler(work, answer)` as `process_once` does.
 
         If the handler fails, the entity keeps its new state, and a redelivery runs the handler again. Its result is not stored.
 

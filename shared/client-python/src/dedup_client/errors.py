@@ -90,7 +90,7 @@ class LeaseLost(DedupError):
 
 
 class OutcomeUnknown(_PicklableError):
-    """Raised by a handler whose effect may have happened. The key is not released, so the topic's `on_lapse` applies."""
+    """Raised by a handler whose effect may have happened. The topic's `on_failure` applies once the lease has expired."""
 
 
 class NoEffect(_PicklableError):

@@ -32,7 +32,7 @@ class Event:
     """The entity's name, in the form of a key: `<region>:<rest>`."""
     event: str
     """The event's name in the machine's definition."""
-    event_id: str | None = None
+    event_id: str
     """Identifies the event within its entity, so that it is applied at most once. Usually the message id."""
     _: KW_ONLY
     occurred_at: datetime | int | str | None = None

@@ -23,8 +23,10 @@ from .testing import InMemoryDedup
 
 _START_TIMEOUT_S = 120
 _STOP_TIMEOUT_S = 30
-_READ_ONLY_FIELDS = ("topic", "version", "homes")
-_DEFAULT_POLICY = {"window_ms": 7 * 86_400_000}
+_READ_ONLY_FIELDS = ("topic", "version", "homes", "on_lapse")
+_DEFAULT_POLICY = {"window_ms": 7 * 86_400_000, "on_failure": "retry"}
+# A test may leave any number of keys in progress, in doubt or exhausted.
+_FORGET_ALL = {"reason": "reset for a test", "free_unfinished": 2**32 - 1}
 
 
 @pytest.fixture
@@ -84,7 +86,7 @@ def dedup_url(dedup_server: str, monkeypatch: pytest.MonkeyPatch) -> Iterator[st
                 with httpx.Client(base_url=dedup_server, trust_env=False, timeout=30) as own:
                     if own.put(topic_path(topic), json=_DEFAULT_POLICY, headers={"If-Match": "0"}).is_success:
                         # The application's inbox table may have the rows of an earlier test run.
-                        own.post(topic_path(topic, "records", "forget-all"), json={"reason": "start of test"})
+                        own.post(topic_path(topic, "records", "forget-all"), json=_FORGET_ALL)
                 existing.add(topic)
 
         monkeypatch.setenv("DEDUP_URL", dedup_server)
@@ -92,7 +94,7 @@ def dedup_url(dedup_server: str, monkeypatch: pytest.MonkeyPatch) -> Iterator[st
         monkeypatch.setattr(_default_client, "prepare_topic", prepare_topic)
         yield dedup_server
         for topic, policy in _policies(http).items():
-            http.post(topic_path(topic, "records", "forget-all"), json={"reason": "end of test"}).raise_for_status()
+            http.post(topic_path(topic, "records", "forget-all"), json=_FORGET_ALL).raise_for_status()
             if policy != before.get(topic):
                 # A topic cannot be deleted while it may have records, and its default region cannot change.
                 initial = before.get(topic) or {**_DEFAULT_POLICY, "default_region": policy.get("default_region")}

@@ -10,7 +10,7 @@ from .._calls import topic_path
 from ..errors import DedupError, Problem
 from ..results import StoredResult
 from ._engine import Engine
-from ._fields import DAY_MS, UNSUPPORTED, Json
+from ._fields import DAY_MS, ON_LAPSE_REMOVED, UNSUPPORTED, Json
 from ._leftovers import Leftovers
 from ._transport import EngineTransport
 
@@ -36,9 +36,11 @@ class InMemoryDedup:
     def topic(self, name: str, **policy: int | str) -> None:
         """Declares a topic before its first use, as in `topic("payments", on_failure="hold")`.
 
-        It takes `window_ms`, `lease_ms`, `lease_max_ms`, `max_attempts`, `on_lapse` and `on_failure`. A `default_region` or
+        It takes `window_ms`, `lease_ms`, `lease_max_ms`, `max_attempts` and `on_failure`. A `default_region` or
         `pinned_region` has no effect.
         """
+        if "on_lapse" in policy:
+            raise TypeError(f"on_lapse {ON_LAPSE_REMOVED}")
         self._call("PUT", topic_path(name), {"window_ms": DAY_MS, **policy})
 
     def advance(self, duration: timedelta) -> None:
@@ -57,10 +59,15 @@ class InMemoryDedup:
         *,
         group: str | None = None,
         result: StoredResult | None = None,
+        fence: str | None = None,
+        force: bool = False,
     ) -> None:
-        """Resolves an unfinished key, as an operator does with `dedup keys resolve`. Raises `DedupError` if there is none."""
+        """Resolves an unfinished key, as an operator does with `dedup keys resolve`. Raises `DedupError` if there is none.
+
+        With `fence`, a repeated call changes nothing, and a call for an earlier attempt raises. A key whose lease is active needs `force`.
+        """
         request = {"key": key, "group": group, "as": outcome, "result": result and result.write(), "reason": "resolved by a test"}
-        self._call("POST", topic_path(topic, "records", "resolve"), request)
+        self._call("POST", topic_path(topic, "records", "resolve"), {**request, "fence": fence, "force": force})
 
     def _call(self, method: str, path: str, body: Json) -> None:
         status, response = self._engine.handle(method, path, body)

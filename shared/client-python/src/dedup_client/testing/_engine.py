@@ -11,7 +11,7 @@ import threading
 import time
 from urllib.parse import unquote
 
-from . import _claims, _endings, _operators
+from . import _claims, _endings, _operators, _topics
 from ._fields import Json, Rejection, invalid, unsupported
 from ._state import Topic
 
@@ -59,10 +59,11 @@ class Engine:
                 return _operators.last_forgotten(body)
             case ["POST", "v1", "topics", name, "records", "resolve" | "force-release" as action]:
                 return _operators.end_claim(self._topic(name), body, action == "resolve", now)
-            case ["PUT", "v1", "topics", name]:
-                return _operators.put_topic(self._topic(name), body)
+            case ["PUT", "v1", "topics", target]:
+                name, _, query = target.partition("?")
+                return _topics.put_topic(self._topic(name), body, query, now)
             case ["GET", "v1", "topics", name]:
-                return _operators.get_topic(self._topic(name), unquote(name))
+                return _topics.get_topic(self._topic(name), unquote(name))
         raise unsupported(f"{method} {path}")
 
     def _topic(self, segment: str) -> Topic:

@@ -13,6 +13,7 @@ Json = dict[str, Any]
 DAY_MS = 86_400_000
 RESULT_BYTES_MAX = 65_536
 UNSUPPORTED = "unsupported-in-memory"
+ON_LAPSE_REMOVED = 'is no longer a setting; remove it, and set on_failure to "hold" to hold both failed and interrupted work'
 
 # The end of the year 9999.
 _TIME_MS_MAX = 253_402_300_799_999
@@ -28,6 +29,7 @@ _TEXTS = {
     "note": (0, 4096, r"[^\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f]*", "no control characters except line breaks and tabs"),
     "fingerprint": (1, 128, r"[ -~]*", "only printable ASCII"),
     "inbox_receipt": (16, 16, r"[0-9a-fA-F]*", "only hex digits"),
+    "fence": (26, 26, r"[0-9]{5}-[0-9]{5}-[0-9]{14}", "the digits and hyphens of a fence"),
     "claim_token": (1, 1024, _NO_CONTROLS, "no control characters"),
     "default_region": (1, 255, _NO_CONTROLS, "no control characters"),
     "pinned_region": (1, 255, _NO_CONTROLS, "no control characters"),
@@ -38,7 +40,6 @@ _WORDS = {
     "kind": ("failed", "no_effect", "not_started"),
     "as": ("succeeded", "failed", "retry"),
     "detail": ("full", "verdict", "token"),
-    "on_lapse": ("takeover", "hold"),
     "on_failure": ("retry", "hold"),
 }
 
@@ -93,6 +94,8 @@ def _check(name: str, value: object) -> None:
         check_range(f"/{name}", value, *_NUMBERS[name])
     elif name in _WORDS and value not in _WORDS[name]:
         raise invalid(f"/{name}", f"must be one of {', '.join(_WORDS[name])}")
+    elif name == "force" and not isinstance(value, bool):
+        raise invalid("/force", "must be true or false")
     elif name == "window_ms" and value != "forever":
         why = 'must be from 1 second to 365 days in whole milliseconds, or "forever"'
         if type(value) is not int or value < 0:

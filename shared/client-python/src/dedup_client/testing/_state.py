@@ -16,7 +16,6 @@ class Policy:
     lease_ms: int = 30_000
     lease_max_ms: int = DAY_MS
     max_attempts: int = 0
-    on_lapse: str = "takeover"
     on_failure: str = "retry"
     # The regions are only reported back. They do not affect keys.
     default_region: str | None = None
@@ -66,6 +65,10 @@ class Topic:
     slots: dict[str, tuple[str, str]] = field(default_factory=dict)
     """The group and key of each `key_id`, which a claim token contains."""
     last_fence: int = 0
+    hold_from: int = 0
+    """When `on_failure` became `hold`. A key that had expired by then is not held."""
+    applied: dict[tuple[tuple[str, str], str, str], Json] = field(default_factory=dict)
+    """The responses to operators' actions, by group and key, action and fence."""
 
     def next_fence(self) -> str:
         self.last_fence += 1
@@ -73,7 +76,7 @@ class Topic:
 
     def is_held(self, record: Record, now: int) -> bool:
         is_overdue = record.state == "in_doubt" or (record.state == "in_progress" and now >= min(record.expires, record.ends))
-        return is_overdue and self.policy.on_lapse == "hold"
+        return is_overdue and self.policy.on_failure == "hold" and max(record.expires, record.ends) > self.hold_from
 
     def expiry(self, record: Record, now: int) -> int:
         """Time never frees a held key."""
@@ -102,7 +105,7 @@ class Topic:
             return "replay"
         if record.state == "in_progress" and now < record.ends:
             return "in_progress"
-        return "in_doubt" if self.policy.on_lapse == "hold" else next_attempt
+        return "in_doubt" if self.policy.on_failure == "hold" else next_attempt
 
 
 def window_ms(word: int | str) -> int:
