@@ -2,7 +2,7 @@
 'use strict';
 const assert = require('node:assert/strict');
 const { open } = require('./browser.js');
-const { eu, look, post, putTopic, runSteps, until, withCallers } = require('./support.js');
+const { eu, follow, look, navigate, post, putTopic, runSteps, until, withCallers } = require('./support.js');
 
 const OPERATOR = { authorization: 'Bearer operate-token' };
 const PHONE = { width: 360, height: 740 };
@@ -75,8 +75,6 @@ async function listed(route, field, filters) {
 }
 
 const showList = (page, filters) => page.goto(`${url}/console/claims?${new URLSearchParams({ topic: 'charges', ...filters })}`);
-const navigate = (page, action) => Promise.all([page.waitForEvent('load'), action()]);
-const follow = (page, locator) => navigate(page, () => locator.click());
 const resolveButton = (page) => page.locator('#resolve button');
 const hasFocus = (locator) => locator.evaluate((element) => element === document.activeElement);
 
@@ -92,8 +90,10 @@ function expectedRow({ key, group, owner, note = 'None reported' }) {
 
 const EXPECTED_ROWS = new Map(HELD.map(expectedRow).map((row) => [row.key, row]));
 
-async function assertCounts(page, inDoubt, inProgress, released) {
-  const expected = [`${inDoubt} in doubt`, '0 exhausted', '0 lease expired', `${inProgress} in progress`, `${released} released`];
+/** From 10,000 open claims on, their counts are lower bounds, and `mark` is the plus sign that says so. */
+async function assertCounts(page, inDoubt, inProgress, released, mark = '') {
+  const counts = [[inDoubt, 'in doubt'], [0, 'exhausted'], [0, 'lease expired'], [inProgress, 'in progress']];
+  const expected = [...counts.map(([count, state]) => `${count}${mark} ${state}`), `${released} released`];
   assert.deepEqual(await page.locator('.states a').allTextContents(), expected);
 }
 
@@ -127,7 +127,7 @@ const steps = {
     await showList(page);
     assert.equal(await page.locator('h1').innerText(), 'Open claims');
     assert.deepEqual(await page.locator('.claims thead th:not(.pick)').allTextContents(), ['Key', 'State', 'Error']);
-    await assertCounts(page, '10,000', 1, 0);
+    await assertCounts(page, '10,000', 1, 0, '+');
     await follow(page, page.locator('.states a', { hasText: 'in doubt' }));
     const first = await rowsOf(page);
     await follow(page, page.locator('.pages a', { hasText: 'Next page' }));
@@ -195,7 +195,8 @@ const steps = {
     for (const claim of [running, heldAgain]) await resolve(claim, 'retry');
     await claimAll([running]);
     await hold([{ ...heldAgain, note: 'failed again' }]);
-    await fillOutcome(page, 'should be retried', 'nothing was charged');
+    // With the colleague's outcome, a key would count as already resolved.
+    await fillOutcome(page, 'failed permanently', 'the cards were declined');
     await follow(page, resolveButton(page));
 
     assert.match(await page.getByRole('status').innerText(), /^Resolved 2 keys\./);
@@ -204,10 +205,10 @@ const steps = {
     assert.match(await why(done), /no longer held: done/);
     assert.match(await why(running), /no longer held: in progress/);
     assert.match(await why(heldAgain), /has changed .* may have run again/);
-    await assertCounts(page, '8,996', 2, 2);
+    await assertCounts(page, '8,996', 2, 0);
     await inspect(page, 'report');
     const { results } = await call('topics/charges/claims/batch', { items: ORDINARY.slice(0, 5).map(({ key, group }) => ({ key, group })) });
-    assert.deepEqual(results.map((result) => result.verdict), ['duplicate', 'in_progress', 'in_doubt', 'first', 'first']);
+    assert.deepEqual(results.map((result) => result.verdict), ['duplicate', 'in_progress', 'in_doubt', 'duplicate', 'duplicate']);
   },
 
   async 'a key is found without its group, and its page shows who resolved it, when and why'({ page }) {
@@ -316,6 +317,6 @@ module.exports = async ({ browser, folder }) => {
     await follow(page, page.getByRole('button', { name: 'Sign in' }));
     await runSteps(steps, { browser, page });
   } finally {
-    instance.service.kill();
+    await instance.stop();
   }
 };

@@ -3,6 +3,7 @@
 const assert = require('node:assert/strict');
 const { createHash } = require('node:crypto');
 const { spawn } = require('node:child_process');
+const { once } = require('node:events');
 const fs = require('node:fs');
 const path = require('node:path');
 const { faults, TIMEOUT_MS } = require('./browser.js');
@@ -30,6 +31,30 @@ async function until(what, holds) {
     await new Promise((done) => setTimeout(done, 50));
   }
   return Date.now() - begun;
+}
+
+const navigate = (page, action) => Promise.all([page.waitForEvent('load'), action()]);
+const follow = (page, locator) => navigate(page, () => locator.click());
+
+/** Suspends the Postgres server of one of the demo's regions while `action` runs. */
+async function whileFrozen(region, action) {
+  const { postgres } = region.pids;
+  const children = fs.readFileSync(`/proc/${postgres}/task/${postgres}/children`, 'utf8');
+  const family = [postgres, ...children.split(' ').filter(Boolean).map(Number)];
+  const signal = (name) => family.forEach((pid) => {
+    try {
+      process.kill(pid, name);
+    } catch (error) {
+      // A backend may have exited since the list was read.
+      if (error.code !== 'ESRCH') throw error;
+    }
+  });
+  signal('SIGSTOP');
+  try {
+    await action();
+  } finally {
+    signal('SIGCONT');
+  }
 }
 
 /** Asserts that a page has no horizontal overflow and no axe violations of the given impacts. */
@@ -61,7 +86,8 @@ async function withCallers(folder, env = {}) {
   await until('an instance with callers', () => fs.existsSync(bound));
   const url = `http://${JSON.parse(fs.readFileSync(bound, 'utf8')).listen}`;
   await until('it is ready', async () => (await fetch(`${url}/readyz`)).ok);
-  return { service, url };
+  const exited = once(service, 'exit');
+  return { url, stop: () => { service.kill(); return exited; } };
 }
 
 function passwords() {
@@ -83,4 +109,4 @@ async function runSteps(steps, context) {
   }
 }
 
-module.exports = { dedup, eu, look, passwords, post, putTopic, runSteps, tools, until, us, withCallers };
+module.exports = { dedup, eu, follow, look, navigate, passwords, post, putTopic, runSteps, tools, until, us, whileFrozen, withCallers };

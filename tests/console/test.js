@@ -4,9 +4,10 @@ const assert = require('node:assert/strict');
 const { spawnSync } = require('node:child_process');
 const fs = require('node:fs');
 const path = require('node:path');
+const repeatActions = require('./actions.js');
 const { launch, open } = require('./browser.js');
 const clearHeldKeys = require('./held.js');
-const { dedup, eu, look, passwords, post, putTopic, runSteps, tools, until, us, withCallers } = require('./support.js');
+const { dedup, eu, follow, look, passwords, post, putTopic, runSteps, tools, until, us, whileFrozen, withCallers } = require('./support.js');
 
 const claim = (url, key, more = {}) => post(`${url}/v1/topics/payments/claims`, { key, ...more });
 
@@ -100,7 +101,7 @@ const steps = {
 
   async 'the console of eu shows a spike and a claim in doubt in us, also on a phone'({ browser }) {
     const topic = `${us.url}/v1/topics/refunds`;
-    await putTopic(us.url, 'refunds', { window_ms: 3_600_000, on_lapse: 'hold' });
+    await putTopic(us.url, 'refunds', { window_ms: 3_600_000, on_failure: 'hold' });
     await post(`${topic}/claims`, { key: `us:refund-${'7'.repeat(60)}`, owner: `worker_${'f'.repeat(60)}`, lease_ms: 1000 });
     await post(`${topic}/checks/batch`, { items: Array.from({ length: 99 }, (_, n) => ({ key: `us:${n % 14}` })) });
     const page = await open(browser, { width: 320, height: 740 });
@@ -136,27 +137,39 @@ const steps = {
   async 'keys that two homes granted are found from the overview, and acknowledged'({ browser }) {
     await putTopic(us.url, 'newsletters', { window_ms: 3_600_000, consistency: 'available' });
     const ask = (url, key, owner) => post(`${url}/v1/topics/newsletters/claims`, { key, owner, lease_ms: 3_600_000 });
-    assert.equal((await ask(us.url, 'us:reader-1', 'mailer-2')).verdict, 'first');
+    for (const key of ['us:reader-1', 'us:reader-2']) assert.equal((await ask(us.url, key, 'mailer-2')).verdict, 'first');
     // The home of us falls silent, and eu decides in its place.
-    const children = fs.readFileSync(`/proc/${us.pids.postgres}/task/${us.pids.postgres}/children`, 'utf8');
-    const family = [us.pids.postgres, ...children.split(' ').filter(Boolean).map(Number)];
-    const signal = (name) => family.forEach((pid) => process.kill(pid, name));
-    signal('SIGSTOP');
-    try {
+    await whileFrozen(us, async () => {
       let n = 0;
       await until('eu decides', async () => (await ask(eu.url, `us:probe-${n += 1}`)).certainty === 'provisional');
       assert.equal((await ask(eu.url, 'us:reader-1', 'mailer-7')).verdict, 'first');
-    } finally {
-      signal('SIGCONT');
-    }
+      assert.equal((await ask(eu.url, 'us:reader-2', 'mailer-8')).verdict, 'first');
+    });
     const page = await open(browser, { width: 360, height: 740 });
     await page.goto(`${us.url}/console`);
     await page.getByRole('listitem').filter({ hasText: 'accepted in two regions' }).getByRole('link').click();
     // (The demo's clicks are in conflict by now, too.)
     await page.goto(`${us.url}/console/conflicts?topic=newsletters&open=true`);
+    await until('both conflicts are listed', async () => {
+      await page.reload();
+      return (await page.getByText('Acknowledge us-').count()) === 2;
+    });
+    // A note of only white space counts as none.
+    const blank = page.locator('tr', { hasText: 'mailer-8' });
+    await blank.getByText('Acknowledge us-').click();
+    await blank.getByLabel('Note on the action taken').fill(' ');
+    await follow(page, blank.getByRole('button', { name: 'Acknowledge', exact: true }));
+    assert.match(await page.getByRole('status').innerText(), /^Acknowledged/);
+
     await page.getByText('mailer-7').waitFor();
     await page.getByText('Acknowledge us-').click();
-    await page.getByLabel('Note on the action taken').fill('apologised');
+    const note = page.getByLabel('Note on the action taken');
+    const tooLong = 'ж'.repeat(600);
+    await note.fill(tooLong);
+    await follow(page, page.getByRole('button', { name: 'Acknowledge', exact: true }));
+    assert.match(await page.getByRole('alert').innerText(), /^Not acknowledged: .*note/);
+    assert.equal(await note.inputValue(), tooLong, 'the form returns with its input');
+    await note.fill('apologised');
     await look(page, 'conflicts');
     await page.keyboard.press('Enter');
     await page.getByRole('status').getByText('Acknowledged').waitFor();
@@ -174,7 +187,7 @@ const steps = {
   },
 
   async 'roles and sites: who may not is shown nothing to press, and refused'({ browser, folder }) {
-    const { service, url } = await withCallers(folder);
+    const { stop, url } = await withCallers(folder);
     try {
       const page = await open(browser, { width: 360, height: 740 });
       const signIn = async (token) => {
@@ -217,9 +230,11 @@ const steps = {
       await other.getByRole('link', { name: 'key', exact: true }).click();
       await other.getByRole('heading', { name: 'eu:held' }).waitFor();
     } finally {
-      service.kill();
+      await stop();
     }
   },
+
+  'an operator repeats and corrects actions': repeatActions,
 
   'an operator clears held keys after an outage': clearHeldKeys,
 
