@@ -24,7 +24,7 @@ import java.util.stream.IntStream;
  *
  * <p>After an outage, the client sends the completions and releases that it could not deliver, up to 256 at a time. It
  * also releases up to 10,000 claims whose responses were lost. Beyond these limits, or if the process exits first, the
- * keys follow the topic's {@code on_lapse}.
+ * keys follow the topic's {@code on_failure}.
  */
 public final class DedupClient {
     private final Settings settings;
@@ -236,7 +236,8 @@ public final class DedupClient {
 
     /**
      * Creates a topic or replaces its policy, such as {@code Map.of("window_ms", 86_400_000)}. Omitted fields get their defaults.
-     * The call fails with the code {@code hold-omitted} if that would free held keys.
+     * The call fails with the code {@code hold-omitted} if the topic has {@code on_failure: hold} and the policy omits that field, or with
+     * {@code unfinished-claims} if the change would free held keys.
      */
     public Map<String, Object> putTopic(String topic, Map<String, Object> policy) {
         return new Attempts(settings).ask("PUT", path(topic, ""), new LinkedHashMap<>(policy));

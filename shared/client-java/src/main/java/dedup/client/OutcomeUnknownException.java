@@ -1,7 +1,7 @@
 package dedup.client;
 
 /**
- * Thrown by a handler that cannot tell whether its effect happened. The client lets the lease expire, and the topic's {@code on_lapse}
+ * Thrown by a handler that cannot tell whether its effect happened. The client lets the lease expire, and the topic's {@code on_failure}
  * decides whether the handler runs again.
  *
  * <p>Throw it for errors that the client does not recognize, such as gRPC's {@code DEADLINE_EXCEEDED}. The client

@@ -4,13 +4,15 @@ import java.time.Duration;
 import java.util.Map;
 import java.util.function.BooleanSupplier;
 
-/** A topic with {@code on_lapse: hold} on the real service. */
+/** A topic for each {@code on_failure} on the real service. */
 final class Fixture {
     static final DedupClient CLIENT = LiveIT.client();
     static final String TOPIC = "java-" + Question.newRequestId();
+    static final String HOLD_TOPIC = TOPIC + "-hold";
 
     static {
-        CLIENT.putTopic(TOPIC, Map.of("window_ms", 600_000, "on_lapse", "hold", "default_region", "eu"));
+        CLIENT.putTopic(TOPIC, Map.of("window_ms", 600_000, "default_region", "eu"));
+        CLIENT.putTopic(HOLD_TOPIC, Map.of("window_ms", 600_000, "on_failure", "hold", "default_region", "eu"));
     }
 
     private Fixture() {}
@@ -30,13 +32,24 @@ final class Fixture {
     }
 
     static StoredResult replay(Claim claim) {
-        return process(claim, work -> {
+        return replay(TOPIC, claim);
+    }
+
+    static StoredResult replay(String topic, Claim claim) {
+        return CLIENT.processOnce(topic, claim, work -> {
             throw new AssertionError("the handler ran again");
         }).response();
     }
 
     static String nextVerdict(Claim claim) {
         return CLIENT.claim(TOPIC, claim).whenGranted(grant -> "first", Refusal::verdict);
+    }
+
+    /** The verdict in {@link #HOLD_TOPIC}. For a key in doubt, it says how the attempt ended: {@code lapsed} or {@code released}. */
+    static String holdVerdict(Claim claim) {
+        ClaimDecision decision = CLIENT.claim(HOLD_TOPIC, claim);
+        if (decision instanceof Refusal.InDoubt held) return "held " + Fields.object(held.raw().get("previous")).get("ended");
+        return decision.whenGranted(grant -> "first", Refusal::verdict);
     }
 
     static Handler<Object> throwing(Exception error) {

@@ -1,6 +1,6 @@
 package dedup.client;
 
-import static dedup.client.Fixture.TOPIC;
+import static dedup.client.Fixture.HOLD_TOPIC;
 import static dedup.client.Fixture.process;
 import static dedup.client.Fixture.replay;
 import static dedup.client.Fixture.waitUntil;
@@ -73,14 +73,15 @@ public class HttpClaimIT {
     public void testRecordingContinuesAfterTheResponse() throws Exception {
         AtomicBoolean down = new AtomicBoolean();
         try (Faulty link = new Faulty(LiveIT.url("eu"), (server, request) -> down.get() ? null : Faulty.PASS_ON.reply(server, request))) {
-            Processed<String> first = DedupClient.of(link.url).processOnce(TOPIC, request("").lease(Duration.ofSeconds(1)), work -> {
+            Claim claim = request("").lease(Duration.ofSeconds(1));
+            Processed<String> first = DedupClient.of(link.url).processOnce(HOLD_TOPIC, claim, work -> {
                 down.set(true);
                 waitUntil(() -> work.lost().isPresent());
                 return "paid";
             });
             assertEquals("paid", first.response().text());
             down.set(false);
-            waitUntil(() -> replay(request("")).text().equals("paid"));
+            waitUntil(() -> replay(HOLD_TOPIC, request("")).text().equals("paid"));
         }
     }
 

@@ -126,7 +126,7 @@ public class LiveIT {
         client.release(assertInstanceOf(Grant.class, client.claim(few, Claim.of(key))).claimToken(), null);
         assertInstanceOf(Refusal.Exhausted.class, client.claim(few, Claim.of(key)));
 
-        String hold = topic(Map.of("on_lapse", "hold"));
+        String hold = topic(Map.of("on_failure", "hold"));
         assertInstanceOf(Grant.class, client.claim(hold, Claim.of(key).lease(SECOND)));
         assertInstanceOf(Refusal.InDoubt.class, client.claim(hold, Claim.of(key).waitFor(Duration.ofSeconds(20))));
 

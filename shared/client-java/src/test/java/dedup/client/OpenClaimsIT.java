@@ -1,7 +1,9 @@
 package dedup.client;
 
 import static dedup.client.Fixture.CLIENT;
+import static dedup.client.Fixture.HOLD_TOPIC;
 import static dedup.client.Fixture.TOPIC;
+import static dedup.client.Fixture.holdVerdict;
 import static dedup.client.Fixture.newClaim;
 import static dedup.client.Fixture.nextVerdict;
 import static dedup.client.Fixture.waitUntil;
@@ -72,23 +74,23 @@ class OpenClaimsIT {
     @Test
     void renewsEveryLeaseUntilItIsClosed() throws InterruptedException {
         List<Claim> claims = List.of(newClaim().lease(SHORT_LEASE), newClaim().lease(SHORT_LEASE));
-        try (OpenClaims open = CLIENT.openClaims(TOPIC, claims)) {
+        try (OpenClaims open = CLIENT.openClaims(HOLD_TOPIC, claims)) {
             assertEquals(2, open.decisions().size());
             Claim notRenewed = newClaim().lease(SHORT_LEASE);
-            assertEquals("first", nextVerdict(notRenewed));
-            waitUntil(() -> nextVerdict(notRenewed).equals("in_doubt"));
-            claims.forEach(claim -> assertEquals("in_progress", nextVerdict(claim)));
+            assertEquals("first", holdVerdict(notRenewed));
+            waitUntil(() -> holdVerdict(notRenewed).equals("held lapsed"));
+            claims.forEach(claim -> assertEquals("in_progress", holdVerdict(claim)));
         }
-        waitUntil(() -> claims.stream().map(Fixture::nextVerdict).allMatch("in_doubt"::equals));
+        waitUntil(() -> claims.stream().map(Fixture::holdVerdict).allMatch("held lapsed"::equals));
     }
 
     @Test
     void letsTheLeaseExpireAfterATimeout() throws InterruptedException {
         Claim claim = newClaim().lease(SHORT_LEASE);
-        try (OpenClaims open = CLIENT.openClaims(TOPIC, List.of(claim))) {
+        try (OpenClaims open = CLIENT.openClaims(HOLD_TOPIC, List.of(claim))) {
             open.fail(new IllegalStateException(new TimeoutException()));
         }
-        waitUntil(() -> nextVerdict(claim).equals("in_doubt"));
+        waitUntil(() -> holdVerdict(claim).equals("held lapsed"));
     }
 
     @Test

@@ -1,7 +1,9 @@
 package dedup.client;
 
 import static dedup.client.Fixture.CLIENT;
+import static dedup.client.Fixture.HOLD_TOPIC;
 import static dedup.client.Fixture.TOPIC;
+import static dedup.client.Fixture.holdVerdict;
 import static dedup.client.Fixture.newClaim;
 import static dedup.client.Fixture.nextVerdict;
 import static dedup.client.Fixture.process;
@@ -98,11 +100,11 @@ public class OutcomesIT {
         Faulty.Step noRenewals = (server, request) -> request.path().endsWith("/extend") ? null : Faulty.PASS_ON.reply(server, request);
         try (Faulty link = new Faulty(LiveIT.url("eu"), noRenewals)) {
             Claim claim = newClaim().lease(Duration.ofSeconds(1));
-            DedupClient.of(link.url).processOnce(TOPIC, claim, work -> {
+            DedupClient.of(link.url).processOnce(HOLD_TOPIC, claim, work -> {
                 Fixture.waitUntil(() -> work.lost().isPresent());
                 throw new IOException("stopped");
             });
-            assertEquals("in_doubt", nextVerdict(claim.waitFor(Duration.ofSeconds(20))));
+            assertEquals("held lapsed", holdVerdict(claim.waitFor(Duration.ofSeconds(20))));
         }
     }
 

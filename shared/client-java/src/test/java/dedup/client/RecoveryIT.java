@@ -1,7 +1,9 @@
 package dedup.client;
 
 import static dedup.client.Fixture.CLIENT;
+import static dedup.client.Fixture.HOLD_TOPIC;
 import static dedup.client.Fixture.TOPIC;
+import static dedup.client.Fixture.holdVerdict;
 import static dedup.client.Fixture.newClaim;
 import static dedup.client.Fixture.nextVerdict;
 import static dedup.client.Fixture.replay;
@@ -48,18 +50,18 @@ class RecoveryIT {
 
     private void outlastLease(Claim claim, int status) throws InterruptedException {
         step = failing(status);
-        waitUntil(() -> nextVerdict(claim).equals("in_doubt"));
+        waitUntil(() -> holdVerdict(claim).equals("held lapsed"));
         int requests = link.seen.size();
         waitUntil(() -> link.seen.size() > requests + 3);
         step = Faulty.PASS_ON;
-        waitUntil(() -> nextVerdict(claim).equals("in_progress"));
+        waitUntil(() -> holdVerdict(claim).equals("in_progress"));
     }
 
     @ParameterizedTest
     @ValueSource(ints = {401, 503})
     void aHandlerRegainsItsLease(int status) {
         Claim claim = newClaim().lease(LEASE);
-        Processed<String> result = client.processOnce(TOPIC, claim, work -> {
+        Processed<String> result = client.processOnce(HOLD_TOPIC, claim, work -> {
             outlastLease(claim, status);
             waitUntil(() -> work.lost().isEmpty());
             return "paid";
@@ -70,7 +72,7 @@ class RecoveryIT {
     @Test
     void aBatchRegainsItsLeases() throws InterruptedException {
         Claim claim = newClaim().lease(LEASE);
-        try (OpenClaims open = client.openClaims(TOPIC, List.of(claim, newClaim()))) {
+        try (OpenClaims open = client.openClaims(HOLD_TOPIC, List.of(claim, newClaim()))) {
             outlastLease(claim, 401);
             assertEquals(List.of(), open.complete(null, false));
         }
@@ -80,7 +82,7 @@ class RecoveryIT {
     void aCompletionWaitsForTheNextToken(@TempDir Path directory) throws IOException {
         Path file = Files.writeString(directory.resolve("token"), "old");
         Claim claim = newClaim();
-        Processed<String> result = client.withTokenFile(file).processOnce(TOPIC, claim, work -> {
+        Processed<String> result = client.withTokenFile(file).processOnce(HOLD_TOPIC, claim, work -> {
             step = (server, request) -> {
                 if (link.seen.size() == 4) Files.writeString(file, "new");
                 boolean valid = request.headers().get("authorization").equals("Bearer new");
@@ -89,7 +91,7 @@ class RecoveryIT {
             return "paid";
         });
         assertInstanceOf(Processed.Done.class, result);
-        assertEquals("paid", replay(claim).text());
+        assertEquals("paid", replay(HOLD_TOPIC, claim).text());
     }
 
     @ParameterizedTest
@@ -98,8 +100,8 @@ class RecoveryIT {
         DedupClient impatient = client.withTimes(Duration.ofSeconds(10), Duration.ofSeconds(2));
         Claim single = newClaim();
         Claim batched = newClaim();
-        try (OpenClaims open = impatient.openClaims(TOPIC, List.of(batched))) {
-            Processed<String> result = impatient.processOnce(TOPIC, single, work -> {
+        try (OpenClaims open = impatient.openClaims(HOLD_TOPIC, List.of(batched))) {
+            Processed<String> result = impatient.processOnce(HOLD_TOPIC, single, work -> {
                 step = failing(status);
                 return "paid";
             });
@@ -109,8 +111,8 @@ class RecoveryIT {
             assertEquals(1, open.complete(null, false).size());
         }
         step = Faulty.PASS_ON;
-        waitUntil(() -> Stream.of(single, batched).map(Fixture::nextVerdict).allMatch("duplicate"::equals));
-        assertEquals("paid", replay(single).text());
+        waitUntil(() -> Stream.of(single, batched).map(Fixture::holdVerdict).allMatch("duplicate"::equals));
+        assertEquals("paid", replay(HOLD_TOPIC, single).text());
     }
 
     @Test

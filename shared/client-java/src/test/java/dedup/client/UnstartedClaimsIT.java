@@ -1,7 +1,9 @@
 package dedup.client;
 
 import static dedup.client.Fixture.CLIENT;
+import static dedup.client.Fixture.HOLD_TOPIC;
 import static dedup.client.Fixture.TOPIC;
+import static dedup.client.Fixture.holdVerdict;
 import static dedup.client.Fixture.newClaim;
 import static dedup.client.Fixture.nextVerdict;
 import static dedup.client.Fixture.throwing;
@@ -56,7 +58,7 @@ class UnstartedClaimsIT {
     }
 
     private Faulty.Step replyAfterExpiry() {
-        return replyAfter(() -> waitUntil(() -> nextVerdict(claim).equals("in_doubt")));
+        return replyAfter(() -> waitUntil(() -> holdVerdict(claim).equals("held lapsed")));
     }
 
     private Grant nextGrant(String topic) {
@@ -83,7 +85,7 @@ class UnstartedClaimsIT {
     @ParameterizedTest
     @ValueSource(booleans = {false, true})
     void aLateGrantDoesNotRepeatAnotherWorkersWork(boolean batch) throws IOException {
-        String topic = Fixture.newTopic("on_lapse", "takeover");
+        String topic = Fixture.newTopic("on_failure", "retry");
         Faulty.Step overtaken =
                 replyAfter(() -> CLIENT.complete(nextGrant(topic).claimToken(), null));
         try (Faulty link = new Faulty(LiveIT.url("eu"), overtaken, Faulty.PASS_ON)) {
@@ -94,7 +96,7 @@ class UnstartedClaimsIT {
     @Test
     void aLateGrantStartsAfterAnExtension() throws IOException {
         try (Faulty link = new Faulty(LiveIT.url("eu"), replyAfterExpiry(), Faulty.PASS_ON)) {
-            assertTrue(starts(DedupClient.of(link.url), TOPIC, claim.lease(LEASE), false));
+            assertTrue(starts(DedupClient.of(link.url), HOLD_TOPIC, claim.lease(LEASE), false));
             assertEquals("/v1/claims/extend", link.seen.get(1).path());
         }
     }
@@ -105,15 +107,15 @@ class UnstartedClaimsIT {
                 (server, request) -> request.path().endsWith("/extend") ? null : Faulty.PASS_ON.reply(server, request);
         try (Faulty link = new Faulty(LiveIT.url("eu"), replyAfterExpiry(), noExtensions)) {
             DedupClient client = DedupClient.of(link.url).withTimes(Duration.ofSeconds(10), Duration.ofSeconds(8));
-            assertFalse(starts(client, TOPIC, claim.lease(LEASE), false));
-            assertEquals(1, nextGrant(TOPIC).attempt());
+            assertFalse(starts(client, HOLD_TOPIC, claim.lease(LEASE), false));
+            assertEquals(1, nextGrant(HOLD_TOPIC).attempt());
         }
     }
 
     @ParameterizedTest
     @CsvSource({"false,lapsed", "true,lapsed", "false,released", "true,released"})
     void anUnconfirmedGrantKeepsThePreviousAttempt(boolean batch, String ended) throws IOException {
-        String topic = Fixture.newTopic("on_lapse", "takeover");
+        String topic = Fixture.newTopic("on_failure", "retry");
         CLIENT.claim(topic, claim.lease(LEASE));
         ReleaseKind kind = ended.equals("lapsed") ? ReleaseKind.NOT_STARTED : ReleaseKind.FAILED;
         CLIENT.release(nextGrant(topic).claimToken(), null, kind);
@@ -134,14 +136,14 @@ class UnstartedClaimsIT {
 
     @Test
     void aClaimMayWaitForLongerThanItsLease() {
-        String topic = Fixture.newTopic("on_lapse", "takeover");
+        String topic = Fixture.newTopic("on_failure", "retry");
         CLIENT.claim(topic, claim.lease(LEASE.multipliedBy(2)));
         assertTrue(starts(CLIENT, topic, claim.lease(LEASE).waitFor(Duration.ofSeconds(20)), false));
     }
 
     @Test
     void aMessageBehindAFailingOneKeepsItsHistory() {
-        String topic = Fixture.newTopic("on_lapse", "takeover");
+        String topic = Fixture.newTopic("on_failure", "retry");
         CLIENT.claim(topic, claim.lease(LEASE));
         CLIENT.release(nextGrant(topic).claimToken(), null, ReleaseKind.NOT_STARTED);
         for (int delivery = 0; delivery < 4; delivery++) {
