@@ -10,6 +10,14 @@ from testkit import run
 from advice import apply_everywhere, attempts, insist, settle
 from backups import back_up, restore, restore_in_parts, run_and_lose
 from configuration import add_homes, add_prefix, edit_prefixes, start_outdated
+from held_keys import (
+    apply_retry_policy,
+    forget_all_held,
+    forget_listed,
+    import_held,
+    reshard_held,
+    resolve_listed,
+)
 from imports import finish_imports, import_keys, resume_import
 from layout import REGIONS, Layout
 from oracle import WINDOWS_S
@@ -29,6 +37,8 @@ from traffic import background_traffic, check_by_sql, new_keys
 from world import World
 
 STEPS = 14
+# This episode runs each action on held keys once, so that even a short run has them all.
+HELD_KEYS_SEED = 0
 
 
 def forget_all(world: World) -> None:
@@ -37,7 +47,9 @@ def forget_all(world: World) -> None:
     # A home that applies it late also forgets the keys granted meanwhile, so traffic pauses.
     with world.lock:
         path = f"/v1/topics/{topic}/records/forget-all"
-        apply_everywhere(world, "POST", path, {"reason": "test"})
+        # The traffic always has some open claims.
+        body = {"reason": "test", "free_unfinished": 1_000_000}
+        apply_everywhere(world, "POST", path, body)
         world.oracle.forget(topic)
 
 
@@ -56,6 +68,14 @@ class Action:
     is_possible: Callable[[World], object] = lambda _: True
 
 
+HELD_KEY_ACTIONS = [
+    Action(reshard_held, 1, movable_prefixes),
+    Action(resolve_listed, 1),
+    Action(forget_listed, 1),
+    Action(forget_all_held, 1),
+    Action(apply_retry_policy, 1),
+    Action(import_held, 1),
+]
 # Each group of actions, with the share of episodes that use it.
 GROUPS = [
     (0.55, [Action(back_up, 4), Action(restore, 4, lambda world: world.backups)]),
@@ -77,6 +97,7 @@ GROUPS = [
     (0.4, [Action(forget_all, 2)]),
     (0.3, [Action(step_clock, 2)]),
     (0.5, [Action(restore_in_parts, 2), Action(serve_copy, 2), Action(return_old_primary, 2)]),
+    (0.3, HELD_KEY_ACTIONS),
 ]
 
 
@@ -118,12 +139,16 @@ def play(world: World, seed: int, is_out_of_time: Callable[[], bool]) -> None:
     set_up(world)
     actions, previous = choose_actions(world), None
     loss_rate = world.random.choice([0, 0, 0.4])
+    if seed == HELD_KEYS_SEED:
+        loss_rate = 0
     with background_traffic(world, Random(seed)):
         for step in range(1, STEPS + 1):
             # Timing can change how many numbers a step draws. That must not affect later steps.
             world.random = Random(f"{seed}/{step}")
             possible = [action for action in actions if action.is_possible(world)]
-            if not possible or is_out_of_time():
+            if seed == HELD_KEYS_SEED:
+                possible = HELD_KEY_ACTIONS[step - 1 : step]
+            if not possible or (seed != HELD_KEYS_SEED and is_out_of_time()):
                 break
             weights = [action.weight / (4 if action is previous else 1) for action in possible]
             previous = action = world.random.choices(possible, weights)[0]

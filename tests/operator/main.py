@@ -23,9 +23,9 @@ from world import Environment, EpisodeError, World
 
 def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--seed", type=int, default=1, help="of the first episode (default: 1)")
+    parser.add_argument("--seed", type=int, default=0, help="of the first episode (default: 0)")
     limit = parser.add_mutually_exclusive_group()
-    limit.add_argument("--seconds", type=float, default=90, help="run this long (default: 90)")
+    limit.add_argument("--seconds", type=float, default=120, help="run this long (default: 120)")
     limit.add_argument("--episodes", type=int, help="run this many episodes")
     parser.add_argument("--keep-going", action="store_true", help="continue after a failed episode")
     parser.add_argument(

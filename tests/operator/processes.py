@@ -76,6 +76,10 @@ class Server(Command):
         except (OSError, HTTPException, json.JSONDecodeError) as error:
             return {"code": "no-response", "detail": str(error)}
 
+    @property
+    def url(self) -> str:
+        return f"http://127.0.0.1:{self._instance().port}"
+
     def metrics(self) -> str:
         return self._instance().request("GET", "/metrics")[1]
 
