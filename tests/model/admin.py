@@ -1,18 +1,13 @@
 """Operations on topics, links and homes. They affect many keys and take longer."""
 
-import uuid
-
 from testkit import Json, wait_until
 
 from archives import add_key, probe
-from clock import ARCHIVE_ROUNDING_MS, STEP_MS, format_time
+from clock import ARCHIVE_ROUNDING_MS
 from cluster import REGIONS
 from entities import MACHINES
-from keys import Key
-from report import show_time
-from settle import check_record, reached_homes, settle, wait_for_forgets, wait_for_links
-from topics import Topic
-from world import GROUPS, World
+from settle import reached_homes, settle, wait_for_forgets, wait_for_links
+from world import World
 
 
 def is_applied_everywhere(body: Json) -> bool:
@@ -20,7 +15,7 @@ def is_applied_everywhere(body: Json) -> bool:
 
 
 def definitions(world: World) -> dict[str, Json]:
-    topics = {f"/v1/topics/{topic.name}": topic.policy.body() for topic in world.topics}
+    topics = {f"/v1/topics/{topic.name}": topic.policy.settings() for topic in world.topics}
     return topics | {f"/v1/machines/{machine.name}": machine.body() for machine in MACHINES}
 
 
@@ -43,59 +38,6 @@ def advance_clock(world: World) -> str:
     return "advance-clock"
 
 
-def keys_of(world: World, topic: Topic, group: str | None) -> list[Key]:
-    return [key for key in world.all_keys if key.topic is topic and group in (None, key.group)]
-
-
-def forget_all(world: World, group: str | None) -> None:
-    settle(world)
-    topic = world.random.choice(world.topics)
-    world.log(topic.name, f"forget-all of {f'group {group}' if group else 'the topic'}")
-    path, body = f"/v1/topics/{topic.name}/records/forget-all", {"group": group, "reason": "model"}
-    world.cluster.apis[world.operator].call("POST", path, body, until=is_applied_everywhere)
-    wait_for_forgets(world)
-    for key in keys_of(world, topic, group):
-        key.forget_everywhere(world.unreached(key.home), world.now)
-        world.audit.expect_blank(key)
-    for key in keys_of(world, topic, None):
-        with world.checking(key):
-            check_record(world, key, "forget")
-
-
-def forget_topic(world: World) -> str:
-    forget_all(world, None)
-    return "forget-topic"
-
-
-def forget_group(world: World) -> str:
-    forget_all(world, world.random.choice(GROUPS))
-    return "forget-group"
-
-
-def forget_range(world: World) -> str:
-    settle(world)
-    random, api = world.random, world.cluster.apis[world.operator]
-    topic = random.choice([topic for topic in world.topics if topic.policy.keep_key == "always"])
-    group = random.choice([None, None, *GROUPS])
-    start = world.clock.step_start - random.randrange(5) * STEP_MS + random.randrange(50)
-    times = range(min(start, world.now - 1), min(start + random.randint(1, 4) * STEP_MS, world.now))
-    span = f"from {show_time(times.start)} to {show_time(times.stop)}"
-    world.log(topic.name, f"forget job for group {group or 'any'} {span}")
-    job = str(uuid.uuid4())
-    body = {"job_id": job, "group": group, "reason": "model"}
-    body |= {"from": format_time(times.start), "to": format_time(times.stop)}
-    api.call("POST", f"/v1/topics/{topic.name}/forget-jobs", body, until=is_applied_everywhere)
-    api.call("GET", f"/v1/jobs/{job}", until=lambda job: job["done"])
-    wait_for_forgets(world)
-    for key in keys_of(world, topic, group):
-        if key.forget_range(times, world.unreached(key.home), world.now):
-            world.audit.expect_blank(key)
-    for key in keys_of(world, topic, None):
-        with world.checking(key):
-            check_record(world, key, "forget-range")
-    return "forget-range"
-
-
 def partition_or_recover(world: World) -> str:
     settle(world)
     links = world.cluster.links
@@ -106,6 +48,7 @@ def partition_or_recover(world: World) -> str:
         world.log("links", "cut " + ", ".join(f"{region} from {home}" for region, home in cut))
         for pair in cut:
             links[pair].cut()
+        world.partitioned_at = world.now
         wait_for_links(world)
         return "partition"
     world.log("links", "all links are up")

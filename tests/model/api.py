@@ -46,6 +46,15 @@ class Api:
             parsed["http_status"] = response.status
         return parsed
 
+    def send_until_available(self, method: str, path: str, body: Json) -> Json:
+        """Repeats a request after each 503 that has changed nothing."""
+
+        def attempt() -> Json | None:
+            response = self.send(method, path, body)
+            return None if response.get("applied") == "no" else response
+
+        return wait_until(attempt, what=f"{method} {path} {body}")
+
     def call(
         self,
         method: str,

@@ -23,6 +23,8 @@ class Grant:
     forgotten_at: int | None = None
     # A forget job may have missed it, because it had expired or been archived.
     may_be_forgotten: bool = False
+    # A forget job has left it in some home, because it was unfinished there.
+    was_skipped: bool = False
     # When this open claim was merged into another home's grant to the same request.
     merged_at: int | None = None
     # When it was released as `not_started`. Its record is then the restored one.
@@ -55,7 +57,7 @@ class Grant:
         return self.record.state == "in_progress" and (not ended or moment < ended)
 
     def certainly_excludes_until(self, topic: Topic) -> int:
-        """The docs do not say whether a change of `on_lapse` applies to earlier grants."""
+        """The docs do not say whether a change of `on_failure` applies to earlier grants."""
         holds = all(policy.holds for policy in topic.policies_since(self.first_seen))
         until = self.excludes_until(holds=holds)
         return min(until, self.merged_at or until)
@@ -75,7 +77,7 @@ def must_overlap(one: Grant, other: Grant, topic: Topic) -> bool:
 
 
 def may_overlap(one: Grant, other: Grant, topic: Topic) -> bool:
-    """Also allows for a changed `on_lapse`, and for an owner that acted after its lease."""
+    """Also allows for a changed `on_failure`, and for an owner that acted after its lease."""
     earlier, later = sorted([one, other], key=lambda grant: grant.first_seen)
     if earlier.forgotten_at and earlier.forgotten_at < later.first_seen:
         return False

@@ -1,4 +1,4 @@
-"""Operations that end one key's claim or record: by token, or by forgetting it."""
+"""Operations that end one key's claim by its token, or look the key up."""
 
 from collections.abc import Iterator
 
@@ -9,8 +9,8 @@ from grants import Grant
 from key_requests import claim
 from keys import Key
 from records import Record, end_options
-from report import matches, require, unexpected
-from settle import check_record, wait_for_forgets
+from report import matches, unexpected
+from settle import check_record
 from topics import LEASES_MS
 from world import World
 
@@ -153,16 +153,3 @@ def look_up(world: World, key: Key) -> str | None:
         return None
     check_record(world, key, "record")
     return "lookup"
-
-
-def forget(world: World, key: Key) -> str | None:
-    if key.in_transit(world.cluster.reaches, world.now):
-        return None
-    path = f"/v1/topics/{key.topic.name}/records/forget"
-    body = {"key": key.name, "group": key.group, "reason": "model"}
-    require("forget", [{"code": None}], world.post(key, world.operator, path, body))
-    wait_for_forgets(world)
-    key.forget(world.unreached(key.home), world.now)
-    world.audit.expect_blank(key)
-    check_record(world, key, "forget")
-    return "forget-key"

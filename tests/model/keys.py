@@ -6,7 +6,7 @@ from dataclasses import dataclass, field, replace
 from itertools import chain, permutations
 
 from grants import Grant, must_overlap
-from records import Record, reconcile
+from records import BLOCKING_STATES, Record, reconcile, state_for_operator
 from report import Subject
 from topics import Topic
 
@@ -32,6 +32,8 @@ class Key(Subject):
     deferring: set[str] = field(default_factory=set)
     # Pairs of grants that must be listed as conflicts.
     overlaps: set[frozenset[Grant]] = field(default_factory=set)
+    # What operators have done in the key's home, each with the fence of the record that it ended.
+    actions: list[tuple[str, str]] = field(default_factory=list)
     last_forgotten_at: int = 0
     # The region of the latest request. The next one probably goes there, too.
     region: str = ""
@@ -46,9 +48,14 @@ class Key(Subject):
     def is_live(self, record: Record, now: int) -> bool:
         return record.is_live(self.topic.policy, now)
 
-    def may_be_held_later(self, now: int) -> bool:
+    def is_live_elsewhere(self, now: int) -> bool:
+        others = (options for home, options in self.records.items() if home != self.home)
+        return any(self.is_live(record, now) for record in filter(None, chain(*others)))
+
+    def is_unfinished(self, now: int) -> bool:
+        """Whether the key is held or exhausted, or could be so after a change of its topic."""
         records = filter(None, chain(*self.records.values()))
-        return any(r.state == "in_progress" and self.is_live(r, now) for r in records)
+        return any(r.state != "done" and self.is_live(r, now) for r in records)
 
     def store(self, home: str, options: Iterable[Record | None]) -> None:
         self.records[home] = list(dict.fromkeys(options))
@@ -142,17 +149,24 @@ class Key(Subject):
         """Applies a forget-all, which reaches every home. Only caches can lag behind."""
         self.forget(unreached, now)
         self.records.clear()
+        self.actions.clear()
 
     def forget_range(self, times: range, unreached: set[str], now: int) -> bool:
         """Applies a forget job. Returns whether it certainly removes the home's record."""
         for grant in self.grants.values():
             if grant.first_seen in times:
+                home = grant.decided_in if grant in self.journal else self.home
+                skips = [self._is_skipped(record, times, now) for record in self.records[home]]
+                if all(skips):
+                    continue
                 self.last_forgotten_at = now
                 is_warm = grant in self.journal or not grant.record.may_be_archived
-                if is_warm and self.is_live(grant.record, now):
+                if is_warm and self.is_live(grant.record, now) and not any(skips):
                     grant.forgotten_at = grant.forgotten_at or now
                 else:
                     grant.may_be_forgotten = True
+        for record in filter(None, chain(*self.records.values())):
+            self.grants[record.first_seen].was_skipped |= self._is_skipped(record, times, now)
         is_removed = all(r and self._is_forgotten(r) for r in self.records[self.home])
         self._uncache([r for r in self.cached if self._is_forgotten(r)], unreached)
         for home, options in list(self.records.items()):
@@ -164,9 +178,11 @@ class Key(Subject):
         self.cached = {record: None for record, users in self.cached.items() if users is None}
         for home, options in list(self.records.items()):
             kept = [None if r and self._is_forgotten(r) else r for r in options]
-            # A forget job does not remove an archived copy.
-            archived: Options = [r for r in options if r and r.may_be_archived]
-            self.store(home, kept + archived)
+            # A forget job may leave an archived or unfinished copy.
+            for record in filter(None, options):
+                if record.may_be_archived or self.grants[record.first_seen].was_skipped:
+                    kept.append(record)
+            self.store(home, kept)
 
     def archive(self, home: str, *, drops_fingerprints: bool) -> None:
         def archived(record: Record) -> Record:
@@ -183,6 +199,11 @@ class Key(Subject):
         for grant in list(self.journal):
             if grant.decided_in == region and grant.record.state == "in_progress":
                 self.update_grants(replace(grant.record, state="released"), [grant.first_seen])
+
+    def _is_skipped(self, record: Record | None, times: range, now: int) -> bool:
+        """Whether a forget job counts the record as unfinished, and leaves the key alone."""
+        is_blocking = state_for_operator(record, self.topic.policy, now) in BLOCKING_STATES
+        return record is not None and record.first_seen in times and is_blocking
 
     def _is_forgotten(self, record: Record) -> bool:
         return self.grants[record.first_seen].forgotten_at is not None
@@ -264,7 +285,7 @@ class Key(Subject):
         )
 
     def _after_job(self, home: str, record: Record | None, times: range, now: int) -> Options:
-        if record is None or not self.is_live(record, now):
+        if record is None or not self.is_live(record, now) or self._is_skipped(record, times, now):
             return [record]
         survivors = [
             grant

@@ -10,6 +10,7 @@ from testkit import DEDUP_BIN
 from admin import define, definitions
 from cluster import start_cluster
 from held_claims import check_index
+from refusals import use_groups
 from report import Report
 from settle import settle, wait_for_links
 from workload import SHORT_RUN, missing_coverage, operations
@@ -19,7 +20,7 @@ from world import StopError, World
 def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     # With the current workload, this seed reaches every slow operation unusually early.
-    parser.add_argument("--seed", type=int, default=4362, help="default: 4362")
+    parser.add_argument("--seed", type=int, default=18242, help="default: 18242")
     limit = parser.add_mutually_exclusive_group()
     limit.add_argument(
         "--seconds",
@@ -38,6 +39,7 @@ def run(world: World, seconds: float, limit: int | None) -> None:
     wait_for_links(world)
     for path, body in definitions(world).items():
         define(world, path, body)
+    use_groups(world)
     deadline = time.monotonic() + seconds
     for count, kind in enumerate(operations(world), start=1):
         world.operations[kind] += 1

@@ -9,6 +9,8 @@ from clock import ARCHIVE_ROUNDING_MS
 from topics import Policy
 
 LEASE_LOST: Json = {"code": "lease-lost"}
+# A claim in one of these states keeps its key from running, so forgetting it would free the key.
+BLOCKING_STATES = ("in_progress", "in_doubt", "exhausted")
 
 
 @dataclass(frozen=True)
@@ -55,6 +57,9 @@ class Record:
         """Whether the token can still complete the claim."""
         return self.state == "in_progress" and not self.released_as
 
+    def is_running(self, now: int) -> bool:
+        return self.state == "in_progress" and now < self.ends
+
     def is_held(self, policy: Policy, now: int) -> bool:
         """Whether the claim is in doubt or has outlasted its window, and so does not expire."""
         if self.state != "in_progress" or not policy.holds:
@@ -63,8 +68,7 @@ class Record:
         return not had_expired and (now >= self.ends or now >= self.expires)
 
     def is_live(self, policy: Policy, now: int) -> bool:
-        is_running = self.state == "in_progress" and now < self.ends
-        return now < self.expires or is_running or self.is_held(policy, now)
+        return now < self.expires or self.is_running(now) or self.is_held(policy, now)
 
     def expires_at(self, policy: Policy, now: int) -> int | None:
         return None if self.is_held(policy, now) else self.expires
@@ -107,7 +111,9 @@ def state_for_operator(record: Record | None, policy: Policy, now: int) -> str:
     if record is None or not record.is_live(policy, now):
         return "absent"
     verdict = verdict_for_stranger(record, policy, now)
-    return verdict if verdict in ("in_doubt", "exhausted") else record.state
+    if verdict == "first":
+        return "released" if record.state == "released" else "lapsed"
+    return "done" if verdict == "duplicate" else verdict
 
 
 def rank(record: Record | None, policy: Policy, now: int) -> Rank:

@@ -1,68 +1,57 @@
-"""Operators end claims: of one key in any state, or of those keys in a batch that are held."""
+"""Operators resolve those keys in a batch that are held. Each batch is sent twice."""
 
 from testkit import Json
 
-import records
+from key_actions import RESOLUTIONS, draw_fence, end_claim
 from keys import Key
-from records import Record, state_for_operator
+from records import state_for_operator
 from report import require, show
+from settle import check_record
 from world import UnknownOutcomeError, World
 
-RESOLUTIONS = ["retry", "succeeded", "failed"]
-RESOLVABLE_IN_BATCH = ("in_doubt", "exhausted")
-
-
-def resolve(world: World, key: Key) -> str | None:
-    """Resolves or force-releases a key that only its home has granted."""
-    elsewhere = [r for home, rs in key.records.items() if home != key.home for r in rs if r]
-    record, *other_options = key.records[key.home]
-    if key.journal or other_options or any(key.is_live(r, world.now) for r in elsewhere):
-        return None
-    how = world.random.choice([*RESOLUTIONS, "force-release"])
-    action = "force-release" if how == "force-release" else "resolve"
-    body = {"key": key.name, "group": key.group, "reason": "model"}
-    body |= {"as": how} if action == "resolve" else {}
-    response = world.post(
-        key, world.operator, f"/v1/topics/{key.topic.name}/records/{action}", body
-    )
-    states = ["in_progress", "released"] if action == "resolve" else ["in_progress"]
-    if not record or not key.is_live(record, world.now) or record.state not in states:
-        require("resolve", [{"code": "record-not-found"}], response)
-    else:
-        ended = apply(world, key, key.home, record, how)
-        require("resolve", [{"code": None, "state": ended.state}], response)
-    return action
-
-
-def apply(world: World, key: Key, home: str, record: Record, how: str) -> Record:
-    was_held = record.is_held(key.topic.policy, world.now)
-    world.cases.update(["held:resolve"] if was_held else [])
-    ended = records.resolve(record, how, key.topic.policy, world.now)
-    key.update_grants(ended, record.owners | {record.first_seen}, was_held=was_held)
-    key.grants[record.first_seen].is_resolved = True
-    key.store(home, [ended])
-    return ended
+RESOLVABLE = ("in_doubt", "exhausted")
+CASES = {
+    f"resolve-batch:{status}"
+    for status in ("resolved", "would_resolve", "not_held", "changed", "already_resolved")
+}
 
 
 def resolve_batch(world: World, key: Key) -> str | None:
     """Sends keys in any state, including retired ones and those of fallback homes."""
     random = world.random
     pool = [k for k in world.all_keys if k.topic is key.topic and is_certain(world, k)]
-    keys = random.sample(pool, min(len(pool), random.randint(1, 6)))
-    if not keys:
-        return None
-    how, is_dry = random.choice(RESOLUTIONS), random.random() < 0.3
-    items = [{"key": each.name, "group": each.group} for each in keys]
-    body = {"as": how, "dry_run": is_dry, "reason": "model", "items": items}
-    path = f"/v1/topics/{key.topic.name}/records/resolve/batch"
-    response = world.cluster.apis[world.operator].send("POST", path, body)
-    results = response.get("results", [{"problem": response}] * len(keys))
-    for each, result in zip(keys, results, strict=True):
-        call = f"{world.operator} resolve/batch as={how} dry_run={is_dry}"
-        each.history.append((world.now, f"{call} -> {result.get('status')} {show(result)}"))
+    items: dict[Key, Json] = {}
+    for each in random.sample(pool, min(len(pool), random.randint(1, 6))):
         with world.checking(each):
-            check_item(world, each, None if is_dry else how, result)
-    return "resolve-batch"
+            fence = draw_fence(world, each, check_record(world, each, "record"))
+            items[each] = {"key": each.name, "group": each.group}
+            # Each home has its own fence for a key.
+            if fence and not each.is_live_elsewhere(world.now):
+                items[each]["fence"] = fence
+    how, is_dry = random.choice(RESOLUTIONS), random.random() < 0.3
+    for _ in range(2):
+        world.clock.tick()
+        send(world, items, how, is_dry=is_dry)
+    return "resolve-batch" if items else None
+
+
+def send(world: World, items: dict[Key, Json], how: str, *, is_dry: bool) -> None:
+    """Leaves out the keys whose delivery an earlier batch has started."""
+    fences: dict[Key, str | None] = {}
+    for key in (key for key in items if key in world.all_keys and is_certain(world, key)):
+        with world.checking(key):
+            fences[key] = check_record(world, key, "resolve-batch")
+    if not fences:
+        return
+    body = {"as": how, "dry_run": is_dry, "reason": "model", "items": [items[k] for k in fences]}
+    path = f"/v1/topics/{next(iter(fences)).topic.name}/records/resolve/batch"
+    response = world.cluster.apis[world.operator].send("POST", path, body)
+    results = response.get("results", [{"problem": response}] * len(fences))
+    for (key, current), result in zip(fences.items(), results, strict=True):
+        call = f"{world.operator} resolve/batch as={how} dry_run={is_dry} {show(items[key])}"
+        key.history.append((world.now, f"{call} -> {result.get('status')} {show(result)}"))
+        with world.checking(key):
+            check_item(world, key, body | items[key], current, result)
 
 
 def is_certain(world: World, key: Key) -> bool:
@@ -72,13 +61,13 @@ def is_certain(world: World, key: Key) -> bool:
     policy = key.topic.policy
     return all(
         len(options) == 1
-        or all(state_for_operator(r, policy, world.now) not in RESOLVABLE_IN_BATCH for r in options)
+        or all(state_for_operator(r, policy, world.now) not in RESOLVABLE for r in options)
         for options in key.records.values()
     )
 
 
-def check_item(world: World, key: Key, how: str | None, result: Json) -> None:
-    """`how` is `None` in a dry run."""
+def check_item(world: World, key: Key, request: Json, current: str | None, result: Json) -> None:
+    """`request` has the fields of the batch and the item, and `current` is the key's fence."""
     if result.get("incomplete") or "applied" in result.get("problem", {}):
         raise UnknownOutcomeError
     states = {
@@ -86,11 +75,16 @@ def check_item(world: World, key: Key, how: str | None, result: Json) -> None:
         for home, options in key.records.items()
         for record in options
     }
-    held = {place: state for place, state in states.items() if state in RESOLVABLE_IN_BATCH}
-    status = "not_held" if not held else "resolved" if how else "would_resolve"
-    # A lookup does not tell these states apart.
-    same = {"expired": "absent", "lapsed": "in_progress"}
-    actual = result | {"state": same.get(result.get("state", ""), result.get("state"))}
+    held = {place: state for place, state in states.items() if state in RESOLVABLE}
+    how, fence = request["as"], request.get("fence")
+    if held and fence in (None, current):
+        status = "would_resolve" if request["dry_run"] else "resolved"
+    elif (how, fence) in key.actions:
+        status = "already_resolved"
+    else:
+        status = "changed" if held else "not_held"
+    # The model does not know when the janitor removes an expired record.
+    actual = result | ({"state": "absent"} if result.get("state") == "expired" else {})
     expected = {"status": status, "key": key.name, "group": key.group}
     allowed = list((held or states).values()) or ["absent"]
     # An expired record in one home can hide the state in another.
@@ -98,5 +92,5 @@ def check_item(world: World, key: Key, how: str | None, result: Json) -> None:
     require("resolve-batch", [expected | {"state": state} for state in allowed], actual)
     world.cases[f"resolve-batch:{status}"] += 1
     for home, record in held:
-        if how and record:
-            apply(world, key, home, record, how)
+        if status == "resolved" and record:
+            end_claim(world, key, home, record, how, current)

@@ -106,13 +106,13 @@ def settle(world: World, *, relist: bool = False) -> None:
             world.audit.check(key, conflicts)
     world.audit.finish()
     check_list(world)
-    world.retired = [k for k in world.retired if k.journal or k.may_be_held_later(world.now)]
+    world.retired = [k for k in world.retired if k.journal or k.is_unfinished(world.now)]
 
 
 def check_record(
     world: World, key: Key, invariant: str, options: Iterable[Record | None] | None = None
-) -> None:
-    """Looks a key up in its home, and keeps the options that match."""
+) -> str | None:
+    """Looks a key up in its home, keeps the options that match, and returns the record's fence."""
     records = list(dict.fromkeys(key.records[key.home] if options is None else options))
     path = f"/v1/topics/{key.topic.name}/records/lookup"
     home = world.post(key, key.home, path, {"key": key.name, "group": key.group})["home"]
@@ -125,6 +125,7 @@ def check_record(
     if not found:
         raise unexpected(invariant, expected, actual)
     key.store(key.home, found)
+    return str(actual["fence"]) if "fence" in actual else None
 
 
 def describe(record: Record | None, key: Key, now: int, actual: Json) -> Json:
@@ -136,8 +137,10 @@ def describe(record: Record | None, key: Key, now: int, actual: Json) -> Json:
         reported = actual.get("has_fingerprint")
         has_fingerprint = reported if reported in allowed else allowed[0]
         return {"state": "done", "has_fingerprint": has_fingerprint} | archived
+    state = state_for_operator(record, policy, now)
     return {
-        "state": state_for_operator(record, policy, now),
+        # A lookup does not tell these states apart.
+        "state": "in_progress" if state == "lapsed" else state,
         "first_seen_at": record.first_seen,
         "expires_at": record.expires_at(policy, now),
         "ends_at": record.ends,

@@ -1,84 +1,80 @@
-"""Changes of topics: an omission never frees held work, and every change is audited."""
+"""Changes of topics: none frees held work unconfirmed, and each is audited and sent twice."""
 
 from dataclasses import replace
 
 from testkit import Json
 
-from admin import is_applied_everywhere, wait_for_version
-from cluster import REGIONS
-from held_claims import list_held
+import unfinished
+from admin import advance_clock, is_applied_everywhere, wait_for_version
+from refusals import check_omission
 from report import Subject, require, show
-from settle import reached_homes, settle
-from topics import HOLDING, Policy, Topic
+from settle import settle
+from topics import Policy, Topic
 from world import World
 
-HOLD_SETTINGS = ["on_lapse", "on_failure"]
+CASES = {"topic-change:frees-in_doubt", "topic-change:frees-exhausted"}
 
 
 def change(world: World) -> str:
-    settle(world)
     topic = world.random.choice(world.topics)
-    policy = topic.draw_policy(world.random)
-    body = policy.body()
-    for name in HOLD_SETTINGS:
-        if body.get(name) != "hold" and world.random.random() < 0.5:
-            body.pop(name, None)
-    with world.checking(Subject(name=f"topic {topic.name}", home=topic.name)):
-        if refusal := expected_refusal(world, topic, body, world.operator):
-            check_refused(world, topic, body, world.operator, refusal)
-            body = policy.settings()
-        put(world, topic, policy, body)
-    settle(world)
+    change_to(world, topic, topic.draw_policy(world.random))
     return "change-topic"
 
 
-def omit_hold(world: World) -> str:
-    """Omits a hold policy in each region that must refuse that, also during a partition."""
+def change_to(world: World, topic: Topic, policy: Policy) -> None:
+    # A home waits for an instance that was cut off, until 10 s of its own time have passed.
+    if world.partitioned_at >= world.clock.step_start:
+        advance_clock(world)
     settle(world)
-    topic = next(topic for topic in world.topics if topic.name == HOLDING)
-    body = {name: value for name, value in topic.policy.body().items() if name not in HOLD_SETTINGS}
-    with world.checking(Subject(name=f"topic {topic.name}", home=topic.name)):
-        for region in REGIONS:
-            if refusal := expected_refusal(world, topic, body, region):
-                check_refused(world, topic, body, region, refusal)
-    return "omit-hold"
-
-
-def expected_refusal(world: World, topic: Topic, body: Json, region: str) -> Json | None:
-    """Takes the held keys from the list, which `settle` has just compared with the model."""
-    governing = "on_failure" if topic.policy.on_failure == "hold" else "on_lapse"
-    if not topic.policy.holds or governing in body or "hold" in map(body.get, HOLD_SETTINGS):
-        return None
-    reached = reached_homes(world, region)
-    held = sum(c["topic"] == topic.name and c["home_region"] in reached for c in list_held(world))
-    incomplete = [home for home in REGIONS if home not in reached]
-    refusal = {"http_status": 409, "code": "hold-omitted", "held": held, "incomplete": incomplete}
-    return refusal if held or incomplete else None
-
-
-def check_refused(world: World, topic: Topic, body: Json, region: str, refusal: Json) -> None:
-    response = world.cluster.apis[region].send("PUT", f"/v1/topics/{topic.name}", body)
-    require("hold-omitted", [refusal], response)
-    world.cases["held:omitted-partition" if refusal["incomplete"] else "held:omitted"] += 1
-
-
-def put(world: World, topic: Topic, policy: Policy, body: Json) -> None:
+    freed = policy.frees(topic.policy)
+    claims = [c for c in unfinished.list_unfinished(world, topic) if c["state"] in freed]
+    world.cases.update({f"topic-change:frees-{claim['state']}" for claim in claims})
     old, new = topic.policy.settings(), policy.settings()
     changes = {name: {"old": old[name], "new": new[name]} for name in old if old[name] != new[name]}
-    lost = [name for name in HOLD_SETTINGS if old[name] == "hold" != new[name]]
-    topic.change(policy, world.now)
-    world.log(topic.name, f"the topic changes to {show(body)}")
-    api, path = world.cluster.apis[world.operator], f"/v1/topics/{topic.name}"
+    expected = {"code": None, "changes": changes or None, "unfinished": unfinished.count(claims)}
+    with world.checking(topic.subject):
+        body = draw_body(world, topic, policy)
+        world.log(topic.name, f"the topic changes to {show(body)}")
+        world.expect_twice("topic-dry-run", "PUT", path_of(topic) + "?dry_run=true", body, expected)
+        if claims:
+            path = path_of(topic, unfinished.too_few(world, claims))
+            world.expect_twice("topic-refused", "PUT", path, body, unfinished.refusal(claims))
+        topic.change(policy, world.now)
+        put(world, topic, path_of(topic, unfinished.enough(world, claims)), body, expected)
+    settle(world)
+
+
+def path_of(topic: Topic, free_unfinished: int | None = None) -> str:
+    query = "" if free_unfinished is None else f"?free_unfinished={free_unfinished}"
+    return f"/v1/topics/{topic.name}{query}"
+
+
+def draw_body(world: World, topic: Topic, policy: Policy) -> Json:
+    """May omit the default failure policy, or return the `on_lapse` that a GET has derived."""
+    body, roll = policy.settings(), world.random.random()
+    if roll < 0.2:
+        return body | {"on_lapse": "hold" if policy.holds else "takeover"}
+    if roll < 0.6 and not policy.holds:
+        omitting = {name: value for name, value in body.items() if name != "on_failure"}
+        if not topic.policy.holds:
+            return omitting
+        check_omission(world, topic.name, omitting, world.operator)
+    return body
+
+
+def put(world: World, topic: Topic, path: str, body: Json, expected: Json) -> None:
+    api = world.cluster.apis[world.operator]
     response = api.send("PUT", path, body)
     # Repeating the request changes nothing more, and waits for slow homes.
-    repeated = api.call("PUT", path, policy.settings(), until=is_applied_everywhere)
-    wait_for_version(world, path, repeated["version"])
+    repeated = api.call("PUT", path, body, until=is_applied_everywhere)
+    wait_for_version(world, path_of(topic), repeated["version"])
     if response.get("http_status") != 503:
-        warned = [n for n in HOLD_SETTINGS if any(n in w for w in response.get("warnings", []))]
-        actual = response | {"changes": response.get("changes", {}), "warnings": warned}
-        require("topic-change", [{"code": None, "changes": changes, "warnings": lost}], actual)
-    expected = [{"action": "update-topic", "changes": changes}] if changes else []
-    require("topic-audit", [{"entries": expected}], {"entries": audited_now(world, topic.name)})
+        require("topic-change", [expected], response)
+        unchanged = {"version": response["version"], "changes": None, "unfinished": None}
+        require("topic-change-repeated", [unchanged], repeated)
+    changes = expected["changes"]
+    entries = [{"action": "update-topic", "changes": changes}] if changes else []
+    require("topic-audit", [{"entries": entries}], {"entries": audited_now(world, topic.name)})
 
 
 def audited_now(world: World, topic: str) -> list[Json]:
@@ -97,8 +93,8 @@ def create_and_delete(world: World) -> str:
     policy = replace(world.random.choice(world.topics).policy, max_attempts=2)
     api, path = world.cluster.apis[world.operator], f"/v1/topics/{name}"
     with world.checking(Subject(name=f"topic {name}", home=name)):
-        world.log(name, f"the topic is created with {show(policy.body())}")
-        api.call("PUT", path, policy.body(), until=is_applied_everywhere)
+        world.log(name, f"the topic is created with {show(policy.settings())}")
+        api.call("PUT", path, policy.settings(), until=is_applied_everywhere)
         check_audited(world, name, "create-topic", "new", policy)
         world.log(name, "the topic is deleted")
         api.call("DELETE", path)

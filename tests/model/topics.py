@@ -6,19 +6,20 @@ from random import Random
 from testkit import Json
 
 from clock import duration_ms
+from report import Subject
 
 WINDOWS_MS = [duration_ms(steps) for steps in (1, 3, 8, 20)]
 LEASES_MS = [duration_ms(steps) for steps in (0, 0, 1, 4)]
 CONSISTENCIES = ["strong", "available", "eventual"]
-# This topic changes only its window, so that fallback homes hold failures in every partition.
+# This topic changes only its window, so that it always has a hold policy.
 HOLDING = "holding"
+CHANGING = "changing"
 
 
 @dataclass(frozen=True)
 class Policy:
     consistency: str
     window_ms: int = WINDOWS_MS[2]
-    on_lapse: str = "takeover"
     on_failure: str = "retry"
     max_attempts: int = 0
     keep_key: str = "always"
@@ -27,17 +28,16 @@ class Policy:
 
     @property
     def holds(self) -> bool:
-        return self.on_lapse == "hold"
+        return self.on_failure == "hold"
 
     def settings(self) -> Json:
         return {name: value for name, value in asdict(self).items() if name != "holds_since"}
 
-    def body(self) -> Json:
-        body = self.settings()
-        if self.on_failure == "hold":
-            # The service must infer it.
-            del body["on_lapse"]
-        return body
+    def frees(self, old: "Policy") -> set[str]:
+        """Returns the states of the keys that run again if this policy replaces `old`."""
+        is_raised = old.max_attempts > 0 and not 0 < self.max_attempts <= old.max_attempts
+        changes = {"in_doubt": old.holds and not self.holds, "exhausted": is_raised}
+        return {state for state, is_freed in changes.items() if is_freed}
 
 
 class Topic:
@@ -45,6 +45,10 @@ class Topic:
         self.name = name
         self.policy = policy
         self._past: list[tuple[int, Policy]] = []
+
+    @property
+    def subject(self) -> Subject:
+        return Subject(name=f"topic {self.name}", home=self.name)
 
     def change(self, policy: Policy, now: int) -> None:
         self._past.append((now, self.policy))
@@ -59,13 +63,12 @@ class Topic:
         if self.name == HOLDING:
             return replace(self.policy, window_ms=random.choice(WINDOWS_MS))
         consistency = self.name if self.name in CONSISTENCIES else random.choice(CONSISTENCIES)
-        holds = random.random() < 0.5 and consistency != "eventual"
+        holds = random.random() < 0.6 and consistency == "strong"
         return replace(
             self.policy,
             consistency=consistency,
             window_ms=random.choice(WINDOWS_MS),
-            on_lapse="hold" if holds else "takeover",
-            on_failure="hold" if holds and random.random() < 0.5 else "retry",
+            on_failure="hold" if holds else "retry",
             max_attempts=random.choice([0, 0, 2, 3]),
         )
 
@@ -73,9 +76,9 @@ class Topic:
 def initial_topics() -> list[Topic]:
     return [
         Topic("strong", Policy("strong", max_attempts=3)),
-        Topic("available", Policy("available", on_lapse="hold")),
-        Topic(HOLDING, Policy("available", on_lapse="hold", on_failure="hold")),
+        Topic("available", Policy("available")),
+        Topic(HOLDING, Policy("strong", on_failure="hold")),
         Topic("eventual", Policy("eventual")),
-        Topic("changing", Policy("available", max_attempts=2)),
+        Topic(CHANGING, Policy("available", max_attempts=2)),
         Topic("changing-no-keys", Policy("available", keep_key="open")),
     ]

@@ -8,7 +8,7 @@ from testkit import Json
 from keys import Key
 from report import require, show
 from settle import settle, wait_for_links
-from topics import HOLDING, LEASES_MS
+from topics import LEASES_MS
 from world import UnknownOutcomeError, World
 
 UNKNOWN = {"http_status": 503, "applied": "unknown"}
@@ -20,7 +20,7 @@ def retry_during_delivery(world: World) -> str:
     settle(world)
     links = world.cluster.links
     region, home = world.random.choice([pair for pair, link in links.items() if link.is_up])
-    topic = next(topic for topic in world.topics if topic.name == HOLDING)
+    topic = world.topic("available")
     key = Key(name=f"{home}:lost-{world.now}", home=home, topic=topic, group="default")
     world.untracked.add(key.id)
     with world.checking(key):

@@ -7,10 +7,14 @@ from typing import TypeVar
 import admin
 import archives
 import batches
+import bulk_forgets
 import event_batches
 import event_requests
+import holds
+import key_actions
 import key_endings
 import key_requests
+import refusals
 import resolutions
 import topic_changes
 import unknown_outcomes
@@ -32,9 +36,9 @@ KEY_OPERATIONS: dict[Callable[[World, Key], str | None], float] = {
     key_endings.claim_and_release: 14,
     key_endings.release_by_sql: 10,
     key_endings.look_up: 3,
-    resolutions.resolve: 3,
-    resolutions.resolve_batch: 1.5,
-    key_endings.forget: 0.4,
+    key_actions.resolve: 6,
+    resolutions.resolve_batch: 2,
+    key_actions.forget: 2,
 }
 ENTITY_OPERATIONS: dict[Callable[[World, Entity], str | None], float] = {
     event_requests.new_event: 30,
@@ -58,14 +62,18 @@ KINDS = {
     *["complete-event", "release-event", "extend-event", "event-batch"],
     *["advance-clock", "change-topic", "partition", "recover", "archive"],
     *["move-begin", "move-finish", "resolve-batch", "omit-hold", "delete-topic", "unknown-retry"],
+    *["free-held-keys", "invalid-policy", "wrong-group", "event-without-id"],
 }
 CASES = {
     *archives.CASES,
+    *bulk_forgets.CASES,
     *event_batches.CASES,
+    *key_actions.CASES,
+    *resolutions.CASES,
+    *topic_changes.CASES,
     "duplicate-compensates",
     *["held:after-window-home", "held:listed-home", "held:listed-fallback"],
-    *["held:complete", "held:release", "held:resolve", "held:omitted"],
-    *["resolve-batch:resolved", "resolve-batch:would_resolve", "resolve-batch:not_held"],
+    *["held:complete", "held:release", "held:resolve"],
 }
 OPERATIONS_PER_CLOCK_STEP = 150
 OPERATIONS_PER_CARD = 200
@@ -83,15 +91,19 @@ def deal(random: Random) -> Iterator[Callable[[World], str]]:
     move = Move()
     deck: list[Callable[[World], str]] = [
         *[topic_changes.change] * 8,
-        *[topic_changes.omit_hold] * 3,
+        holds.free_held_keys,
+        refusals.omit_hold,
+        refusals.invalid_policies,
+        refusals.wrong_groups,
+        refusals.events_without_id,
         topic_changes.create_and_delete,
         unknown_outcomes.retry_during_delivery,
-        *[admin.forget_range] * 5,
-        *[admin.partition_or_recover] * 4,
+        *[bulk_forgets.forget_range] * 5,
+        *[holds.partition_or_recover] * 4,
         move.begin,
         *[admin.archive] * 2,
-        admin.forget_group,
-        admin.forget_topic,
+        bulk_forgets.forget_group,
+        bulk_forgets.forget_topic,
     ]
     while True:
         cards = random.sample(deck, len(deck))

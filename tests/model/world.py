@@ -14,8 +14,8 @@ from cluster import REGIONS, Cluster
 from conflicts import ConflictAudit
 from entities import MACHINES, Entity, Machine
 from keys import Key, KeyId
-from report import Report, Subject, ViolationError, show
-from topics import initial_topics
+from report import Report, Subject, ViolationError, require, show
+from topics import Topic, initial_topics
 
 T = TypeVar("T")
 GROUPS = ["default", "other"]
@@ -48,6 +48,7 @@ class World:
         self.unknown_outcomes = 0
         # Operators call this region. It always reaches every home.
         self.operator = REGIONS[0]
+        self.partitioned_at = 0
         # The latest time that each region has certainly heard from each home.
         self.heard: dict[tuple[str, str], int] = {}
         self._names: Counter[object] = Counter()
@@ -68,6 +69,9 @@ class World:
     @property
     def all_keys(self) -> list[Key]:
         return self.keys + self.retired
+
+    def topic(self, name: str) -> Topic:
+        return next(topic for topic in self.topics if topic.name == name)
 
     def recent(self, items: Sequence[T]) -> T:
         """Draws an item, preferring the last few."""
@@ -117,6 +121,17 @@ class World:
             if unexplained == 20 or time.monotonic() > deadline:
                 raise ViolationError("availability", f"{response['code']} does not end")
             time.sleep(0.05)
+
+    def expect_twice(
+        self, invariant: str, method: str, path: str, body: Json, expected: Json, region: str = ""
+    ) -> Json:
+        """Sends a request that must change nothing twice, by default in the operators' region."""
+        api = self.cluster.apis[region or self.operator]
+        send = api.send if "applied" in expected else api.send_until_available
+        for _ in range(2):
+            response = send(method, path, body)
+            require(invariant, [expected], response)
+        return response
 
     def note_response(self, subject: Subject, region: str, response: Json) -> None:
         self.responses.update(response[n] for n in ("verdict", "code", "tier") if n in response)
@@ -170,7 +185,7 @@ class World:
         began = subject.history[0][0] if subject.history else self.now
         title, scopes = str(subject), ["links", subject.home]
         if isinstance(subject, Key):
-            title += f": {show(subject.topic.policies_since(began)[0].body())}"
+            title += f": {show(subject.topic.policies_since(began)[0].settings())}"
             scopes += [subject.topic.name, *REGIONS]
         links = [line for at, scope, line in self._history if scope == "links" and at < began]
         shared = [
