@@ -86,7 +86,7 @@ class Scenarios:
         assert self.refunds.wait(240) == 1
         output = self.refunds.output()
         assert "stopping at doubtful: topic-not-found" in output, output
-        self.dedup.create_topic("refunds", on_lapse="hold")
+        self.dedup.create_topic("refunds", on_failure="hold")
         post(self.dedup, "topics/refunds/claims", key="doubtful", lease_ms=1000)
         self.refunds.start()
         wait_for(self.refunds, "postponed doubtful: in_doubt")

@@ -19,7 +19,7 @@ import java.util.regex.Pattern;
  */
 final class Engine {
     private static final Pattern ENDING = Pattern.compile("POST /v1/claims/(complete|release|extend)(/batch)?");
-    private static final Pattern TOPIC_CALL = Pattern.compile("/v1/topics/([^/]+)(.*)");
+    private static final Pattern TOPIC_CALL = Pattern.compile("/v1/topics/([^/?]+)(.*)");
     private static final Pattern TOPIC_NAME = Pattern.compile("(?!(\\.|\\.\\.|other)$)[\\w.-]{1,249}");
 
     private final Map<String, Topic> topics = new HashMap<>();
@@ -80,6 +80,10 @@ final class Engine {
         String name = URLDecoder.decode(call.group(1), StandardCharsets.UTF_8);
         Topic topic = topic(name);
         Operators operators = new Operators(topic, nowMs());
+        Policies policies = new Policies(topic, nowMs());
+        if (method.equals("PUT") && call.group(2).startsWith("?")) {
+            return policies.put(body, call.group(2).substring(1), ifAbsent);
+        }
         return switch (method + call.group(2)) {
             case "POST/checks" -> decide(new Claims(topic, true, generation), body);
             case "POST/claims" -> decide(new Claims(topic, false, generation), body);
@@ -89,9 +93,9 @@ final class Engine {
             case "POST/records/last-forgotten" -> operators.lastForgotten(body);
             case "POST/records/resolve" -> operators.resolve(body);
             case "POST/records/force-release" -> operators.forceRelease(body);
-            case "PUT" -> operators.putTopic(body, ifAbsent);
+            case "PUT" -> policies.put(body, "", ifAbsent);
             case "GET" -> {
-                if (topic.version > 0 || !awaitedTopics.contains(name)) yield operators.getTopic(name);
+                if (topic.version > 0 || !awaitedTopics.contains(name)) yield policies.get(name);
                 throw new Rejection(404, "topic-not-found", "the application has not declared this topic yet");
             }
             default -> throw Rejection.unsupported(method + " " + path);

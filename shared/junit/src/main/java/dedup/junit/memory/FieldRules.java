@@ -18,6 +18,7 @@ final class FieldRules {
         LINES("[\\P{Cc}\\t\\n\\r]*", "no control characters except line breaks and tabs"),
         ASCII("[ -~]*", "only printable ASCII"),
         HEX("[0-9a-fA-F]*", "only hex digits"),
+        FENCE("\\d{5}-\\d{5}-\\d{14}", "the digits and hyphens of a fence"),
         HEADER_NAME("[!#$%&'*+.^_`|~0-9A-Za-z-]+", "only the characters of a header's name");
 
         private final Pattern pattern;
@@ -46,6 +47,8 @@ final class FieldRules {
             case "note" -> checkText(name, value, 0, 4096, Characters.LINES);
             case "fingerprint" -> checkText(name, value, 1, 128, Characters.ASCII);
             case "inbox_receipt" -> checkText(name, value, 16, 16, Characters.HEX);
+            case "fence" -> checkText(name, value, 26, 26, Characters.FENCE);
+            case "force" -> checkBoolean(name, value);
             case "lease_ms", "lease_max_ms" -> checkRange(name, value, LEASE_MS_MIN, DAY_MS);
             case "wait_ms" -> checkRange(name, value, 0, 30_000);
             case "max_attempts" -> checkRange(name, value, 0, 1_000_000);
@@ -53,7 +56,6 @@ final class FieldRules {
             case "kind" -> checkWord(name, value, "failed", "no_effect", "not_started");
             case "as" -> checkWord(name, value, "succeeded", "failed", "retry");
             case "detail" -> checkWord(name, value, "full", "verdict", "token");
-            case "on_lapse" -> checkWord(name, value, "takeover", "hold");
             case "on_failure" -> checkWord(name, value, "retry", "hold");
             case "window_ms" -> checkWindow(value);
             case "sent_at" -> sentAtMs(value);
@@ -102,6 +104,10 @@ final class FieldRules {
     private static void checkWord(String name, Object value, String... words) {
         if (!List.of(words).contains(value))
             throw Rejection.invalid(name, "must be one of " + String.join(", ", words));
+    }
+
+    private static void checkBoolean(String name, Object value) {
+        if (!(value instanceof Boolean)) throw Rejection.invalid(name, "must be true or false");
     }
 
     private static void checkWindow(Object value) {

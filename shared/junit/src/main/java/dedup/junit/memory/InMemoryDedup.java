@@ -11,7 +11,7 @@ import java.util.function.Consumer;
 /**
  * An in-memory stand-in for the service, for unit tests. It is thread-safe, and each instance has its own keys.
  *
- * <p>It supports checks, claims, results, fingerprints, batches, both hold policies and {@code max_attempts}. Anything
+ * <p>It supports checks, claims, results, fingerprints, batches, {@code on_failure} and {@code max_attempts}. Anything
  * else fails the test. A topic that is not declared has the service's defaults and a window of one day.
  *
  * @see AutoConfigureInMemoryDedup
@@ -39,8 +39,10 @@ public final class InMemoryDedup {
      * Declares a topic before its first use, and returns this stand-in.
      *
      * @param policy as for {@link DedupClient#putTopic}, except that {@code window_ms} defaults to one day
+     * @throws IllegalArgumentException if the policy has {@code on_lapse}
      */
     public InMemoryDedup topic(String name, Map<String, ?> policy) {
+        if (policy.containsKey("on_lapse")) throw new IllegalArgumentException("on_lapse " + Policy.ON_LAPSE_REMOVED);
         Map<String, Object> complete = new LinkedHashMap<>(policy);
         complete.putIfAbsent("window_ms", Policy.DEFAULT.windowMs());
         client.putTopic(name, complete);
@@ -66,13 +68,25 @@ public final class InMemoryDedup {
      * @param key as the client has sent it, with any prefix from {@code dedup.region}
      * @param group null for the default group
      * @param outcome {@code retry}, {@code succeeded} or {@code failed}
-     * @throws IllegalArgumentException if the key has no unfinished record, or an argument is invalid
+     * @throws IllegalArgumentException if the key has no unfinished record, its lease is active, or an argument is invalid
      */
     public void resolve(String topic, String key, String group, String outcome) {
+        resolve(topic, key, group, outcome, null, false);
+    }
+
+    /**
+     * Like {@link #resolve(String, String, String, String)}, with the options {@code --fence} and {@code --force}.
+     *
+     * @param fence null for any attempt; otherwise a repeated call changes nothing, and a call for an earlier attempt throws
+     * @param force whether to resolve the key even if its lease is active
+     */
+    public void resolve(String topic, String key, String group, String outcome, String fence, boolean force) {
         Reply request = new Reply()
                 .with("key", key)
                 .with("group", group)
                 .with("as", outcome)
+                .with("fence", fence)
+                .with("force", force)
                 .with("reason", "resolved by a test");
         String path = "/v1/topics/" + URLEncoder.encode(topic, StandardCharsets.UTF_8) + "/records/resolve";
         Reply reply = engine.handle("POST", path, request.bytes(), false);

@@ -2,31 +2,9 @@ package dedup.junit.memory;
 
 import dedup.junit.memory.KeyRecord.State;
 import java.util.List;
-import java.util.Map;
 
-/** Reads and changes a topic, and looks up, resolves and force-releases its keys. */
+/** Looks up, resolves and force-releases a topic's keys. */
 record Operators(Topic topic, long nowMs) {
-    Reply putTopic(Object body, boolean ifAbsent) {
-        Policy policy = Policy.parse(body);
-        if (ifAbsent && topic.version > 0) throw new Rejection(412, "version-differs", "the topic already exists");
-        if (!policy.equals(topic.policy) && !topic.records.isEmpty()) {
-            throw Rejection.unsupported(
-                    "changing a topic that has keys (declare the policy before the topic's first use)");
-        }
-        if (!policy.equals(topic.policy) || topic.version == 0) topic.version++;
-        topic.policy = policy;
-        return new Reply().with("version", topic.version).with("homes", Map.of(Topic.PLACE, "applied"));
-    }
-
-    Reply getTopic(String name) {
-        long version = Math.max(topic.version, 1);
-        return topic.policy
-                .describe()
-                .with("topic", name)
-                .with("version", version)
-                .with("homes", Map.of(Topic.PLACE, version));
-    }
-
     Reply lookup(Object body) {
         Topic.Slot slot = Request.parse(body, List.of("key"), "group").slot();
         KeyRecord record = topic.records.get(slot);
@@ -45,11 +23,11 @@ record Operators(Topic topic, long nowMs) {
     }
 
     Reply resolve(Object body) {
-        return endClaim(Request.parse(body, List.of("key", "reason", "as"), "group", "result"));
+        return endClaim(Request.parse(body, List.of("key", "reason", "as"), "group", "fence", "result", "force"));
     }
 
     Reply forceRelease(Object body) {
-        return endClaim(Request.parse(body, List.of("key", "reason"), "group"));
+        return endClaim(Request.parse(body, List.of("key", "reason"), "group", "fence"));
     }
 
     private Reply endClaim(Request request) {
@@ -58,11 +36,15 @@ record Operators(Topic topic, long nowMs) {
         if (result != null && action.equals("retry")) {
             throw Rejection.invalid("result", "is not allowed when resolving as retry");
         }
+        Reply earlier = topic.applied.get(new Topic.Action(request.slot(), action, request.text("fence")));
+        if (earlier != null) return earlier.copy().with("replayed", true);
         KeyRecord record = findUnfinished(request.slot(), request.has("as"));
+        checkEndable(record, request);
         Reply reply = about(request.slot())
                 .with("attempt", record.attempt)
                 .with("fence", record.fence)
                 .with("owner", record.owner);
+        topic.applied.put(new Topic.Action(request.slot(), action, record.fence), reply);
         // The new fence ends the owner's token.
         record.fence = topic.nextFence();
         if (action.equals("succeeded") || action.equals("failed")) {
@@ -73,10 +55,7 @@ record Operators(Topic topic, long nowMs) {
         record.state = State.RELEASED;
         record.endsMs = nowMs;
         record.failed = false;
-        if (action.equals("retry")) {
-            record.attempt = 0;
-            record.note = request.text("reason");
-        }
+        if (action.equals("retry")) record.attempt = 0;
         return reply.with("state", "released");
     }
 
@@ -89,6 +68,23 @@ record Operators(Topic topic, long nowMs) {
         else state = record.state.toString();
         String detail = "this key has no " + (mayBeReleased ? "unfinished record" : "open claim");
         throw new Rejection(404, "record-not-found", detail).with("state", state);
+    }
+
+    private void checkEndable(KeyRecord record, Request request) {
+        if (!request.text("fence", record.fence).equals(record.fence)) {
+            String detail = "the key has changed since it had this fence, so nothing was done; look it up again";
+            throw new Rejection(409, "fence-differs", detail).with("pointer", "/fence");
+        }
+        Verdict verdict = topic.judge(record, nowMs);
+        if (request.has("as") && verdict == Verdict.IN_PROGRESS && !request.isTrue("force")) {
+            String detail = "the key's lease is active, so its work may still be running;"
+                    + " wait for it, or stop its owner and set force";
+            throw new Rejection(409, "unfinished-claims", detail).with("state", "in_progress");
+        }
+        if (!request.has("as") && verdict == Verdict.IN_DOUBT) {
+            String detail = "the key is in doubt; find out whether its work was done, and resolve it";
+            throw new Rejection(409, "unfinished-claims", detail).with("state", "in_doubt");
+        }
     }
 
     private String state(KeyRecord record) {

@@ -10,14 +10,16 @@ record Policy(
         long leaseMs,
         long leaseMaxMs,
         long maxAttempts,
-        boolean holdsOnLapse,
         boolean holdsOnFailure,
         String defaultRegion,
         String pinnedRegion) {
     /** The length of an endless window, and the time at which it ends. */
     static final long FOREVER = (1L << 53) - 1;
 
-    static final Policy DEFAULT = new Policy(FieldRules.DAY_MS, 30_000, FieldRules.DAY_MS, 0, false, false, null, null);
+    static final Policy DEFAULT = new Policy(FieldRules.DAY_MS, 30_000, FieldRules.DAY_MS, 0, false, null, null);
+
+    static final String ON_LAPSE_REMOVED = "is no longer a setting; remove it, and set on_failure to \"hold\""
+            + " to hold both failed and interrupted work";
 
     /** Only the defaults of these settings are supported. */
     private static final Map<String, Object> FIXED = Map.of(
@@ -27,11 +29,14 @@ record Policy(
             "mode", "enforce",
             "consistency", "strong");
 
-    static Policy parse(Object body) {
+    static Request parseRequest(Object body) {
         String[] settings = Stream.concat(
                         DEFAULT.describe().names().stream(), Stream.of("default_region", "pinned_region"))
                 .toArray(String[]::new);
-        Request given = Request.parse(body, List.of("window_ms"), settings);
+        return Request.parse(body, List.of("window_ms"), settings);
+    }
+
+    static Policy of(Request given) {
         FIXED.forEach((name, fixed) -> {
             Object value = given.fields().getOrDefault(name, fixed);
             if (!value.equals(fixed)) throw Rejection.unsupported("the policy " + name + ": " + value);
@@ -40,23 +45,33 @@ record Policy(
         long leaseMs = given.number("lease_ms", Math.min(DEFAULT.leaseMs, leaseMaxMs));
         FieldRules.checkRange("lease_ms", leaseMs, FieldRules.LEASE_MS_MIN, leaseMaxMs);
         boolean holdsOnFailure = "hold".equals(given.text("on_failure"));
-        if (holdsOnFailure && "takeover".equals(given.text("on_lapse"))) {
-            throw Rejection.invalid("on_lapse", "must be hold or omitted when on_failure is hold");
-        }
         if (given.has("default_region") && given.has("pinned_region")) {
             throw Rejection.invalid("pinned_region", "cannot be combined with default_region; set one of them");
         }
-        boolean holdsOnLapse = holdsOnFailure || "hold".equals(given.text("on_lapse"));
+        if (given.has("on_lapse")
+                && !onLapse(holdsOnFailure).equals(given.fields().get("on_lapse"))) {
+            throw Rejection.invalid("on_lapse", ON_LAPSE_REMOVED);
+        }
         long maxAttempts = given.number("max_attempts", 0);
         return new Policy(
                 given.windowMs(0),
                 leaseMs,
                 leaseMaxMs,
                 maxAttempts,
-                holdsOnLapse,
                 holdsOnFailure,
                 given.text("default_region"),
                 given.text("pinned_region"));
+    }
+
+    /** The service derives {@code on_lapse} from {@code on_failure}, and accepts only that value back. */
+    private static String onLapse(boolean holdsOnFailure) {
+        return holdsOnFailure ? "hold" : "takeover";
+    }
+
+    /** Returns a copy with the other's {@code on_failure} and {@code max_attempts}. */
+    Policy withFailureRulesOf(Policy other) {
+        return new Policy(
+                windowMs, leaseMs, leaseMaxMs, other.maxAttempts, other.holdsOnFailure, defaultRegion, pinnedRegion);
     }
 
     /** Returns the lease that the request names, or else the topic's. */
@@ -74,7 +89,7 @@ record Policy(
                 .with("lease_ms", leaseMs)
                 .with("lease_max_ms", leaseMaxMs)
                 .with("max_attempts", maxAttempts)
-                .with("on_lapse", holdsOnLapse ? "hold" : "takeover")
+                .with("on_lapse", onLapse(holdsOnFailure))
                 .with("on_failure", holdsOnFailure ? "hold" : "retry")
                 .with("default_region", defaultRegion)
                 .with("pinned_region", pinnedRegion);

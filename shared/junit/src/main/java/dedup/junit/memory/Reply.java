@@ -34,6 +34,12 @@ final class Reply {
         return this;
     }
 
+    Reply copy() {
+        Reply copy = new Reply();
+        copy.fields.putAll(fields);
+        return copy;
+    }
+
     Object get(String name) {
         return fields.get(name);
     }

@@ -46,6 +46,10 @@ record Request(Map<String, Object> fields) {
         return fields.containsKey(name);
     }
 
+    boolean isTrue(String name) {
+        return Boolean.TRUE.equals(fields.get(name));
+    }
+
     /** Null if the field is absent. */
     String text(String name) {
         return text(name, null);

@@ -12,13 +12,20 @@ final class Topic {
 
     record Slot(String group, String key) {}
 
+    /** A resolution of one attempt, or its forced release. */
+    record Action(Slot slot, String name, String fence) {}
+
     final Map<Slot, KeyRecord> records = new HashMap<>();
     /** By {@code key_id}, which a claim token contains. */
     final Map<String, Slot> slots = new HashMap<>();
+    /** The responses to operators' actions. */
+    final Map<Action, Reply> applied = new HashMap<>();
 
     Policy policy = Policy.DEFAULT;
     /** 0 until the topic is declared. */
     long version;
+    /** When {@code on_failure} became {@code hold}. A key that had expired by then is not held. */
+    long holdFromMs;
 
     private long lastFence;
 
@@ -77,12 +84,12 @@ final class Topic {
         if (record.state == State.DONE) return isRetry && isCheck ? Verdict.REPLAY : Verdict.DUPLICATE;
         if (record.state == State.IN_PROGRESS && isRetry) return Verdict.REPLAY;
         if (record.state == State.IN_PROGRESS && nowMs < record.endsMs) return Verdict.IN_PROGRESS;
-        return policy.holdsOnLapse() ? Verdict.IN_DOUBT : next;
+        return policy.holdsOnFailure() ? Verdict.IN_DOUBT : next;
     }
 
     private boolean isHeld(KeyRecord record, long nowMs) {
         boolean isOverdue = record.state == State.IN_DOUBT
                 || record.state == State.IN_PROGRESS && nowMs >= Math.min(record.expiresMs, record.endsMs);
-        return isOverdue && policy.holdsOnLapse();
+        return isOverdue && policy.holdsOnFailure() && Math.max(record.expiresMs, record.endsMs) > holdFromMs;
     }
 }

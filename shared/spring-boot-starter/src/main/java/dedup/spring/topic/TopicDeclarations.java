@@ -23,15 +23,9 @@ final class TopicDeclarations {
     private static final List<String> DURATIONS =
             List.of("window", "lease", "lease-max", "keep-results", "token-lifetime");
     private static final List<String> OTHERS = List.of(
-            "max-attempts",
-            "on-lapse",
-            "on-failure",
-            "keep-key",
-            "keys",
-            "mode",
-            "consistency",
-            "default-region",
-            "pinned-region");
+            "max-attempts", "on-failure", "keep-key", "keys", "mode", "consistency", "default-region", "pinned-region");
+    private static final String ON_LAPSE_REMOVED = "Invalid %1$s.%2$s: on-lapse is no longer a setting; remove it,"
+            + " and set %1$s.%3$s.on-failure=hold to hold both failed and interrupted work";
 
     private TopicDeclarations() {}
 
@@ -42,6 +36,10 @@ final class TopicDeclarations {
         properties.forEach((name, value) -> {
             int dot = name.lastIndexOf('.');
             String topic = dot < 0 ? name : name.substring(0, dot);
+            // Checked first, because a warning would leave the application believing that its keys are held.
+            if (dot >= 0 && isSpellingOf("on-lapse", name.substring(dot + 1))) {
+                throw new IllegalStateException(ON_LAPSE_REMOVED.formatted(PREFIX, name, topic));
+            }
             if (!properties.containsKey(topic + ".window")) {
                 LogFactory.getLog(Idempotent.class)
                         .warn("%1$s.%2$s declares no topic without %1$s.%3$s.window".formatted(PREFIX, name, topic));
@@ -71,11 +69,15 @@ final class TopicDeclarations {
         }
     }
 
+    private static boolean isSpellingOf(String setting, String spelling) {
+        return setting.replace("-", "").equalsIgnoreCase(spelling.replaceAll("[-_]", ""));
+    }
+
     private static void add(Map<String, Object> policy, String spelling, String value) {
         List<String> settings =
                 Stream.concat(DURATIONS.stream(), OTHERS.stream()).toList();
         String setting = settings.stream()
-                .filter(known -> known.replace("-", "").equalsIgnoreCase(spelling.replaceAll("[-_]", "")))
+                .filter(known -> isSpellingOf(known, spelling))
                 .findFirst()
                 .orElseThrow(() -> new IllegalArgumentException("unknown setting; use one of " + settings));
         String field = setting.replace('-', '_');

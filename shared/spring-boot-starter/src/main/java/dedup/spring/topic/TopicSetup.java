@@ -157,8 +157,7 @@ public final class TopicSetup implements SmartLifecycle, AopInfrastructureBean {
     }
 
     private void noteIfHolds(String topic, Map<String, Object> policy) {
-        boolean holds = "hold".equals(policy.get("on_failure")) || "hold".equals(policy.get("on_lapse"));
-        if (holds && holdTopics.add(topic)) onHoldTopic.accept(topic);
+        if ("hold".equals(policy.get("on_failure")) && holdTopics.add(topic)) onHoldTopic.accept(topic);
     }
 
     private void create(String topic, String missing) {

@@ -36,7 +36,7 @@ abstract class BrokerContract extends ContainerContract {
 
     @Test
     void waitsForAnOperatorToResolveAKeyInDoubt() {
-        createTopic(Map.of("on_lapse", "hold"));
+        createTopic(Map.of("on_failure", "hold"));
         Servers.DEDUP.claim(name, Claim.of("eu:a").lease(Duration.ofSeconds(1)));
 
         assertHeldUntil(RetryLaterException.Reason.IN_DOUBT, () -> Servers.resolveAsRetry(name, "eu:a"));

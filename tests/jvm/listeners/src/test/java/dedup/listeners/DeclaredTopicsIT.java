@@ -22,7 +22,7 @@ class DeclaredTopicsIT extends ApplicationTest {
     void createsAnAbsentTopicAndKeepsAnExistingOne() {
         createTopic();
         String absent = name + ".Order_events.v1";
-        Map.of("window", "forever", "leaseMax", "1h", "max-attempts", "3", "on-lapse", "hold", "default-region", "eu")
+        Map.of("window", "forever", "leaseMax", "1h", "max-attempts", "3", "on-failure", "hold", "default-region", "eu")
                 .forEach((setting, value) -> properties.put("dedup.topics." + absent + "." + setting, value));
 
         startApplication("Dedup", Payments.class);
@@ -32,7 +32,7 @@ class DeclaredTopicsIT extends ApplicationTest {
                 .containsEntry("window_ms", "forever")
                 .containsEntry("lease_max_ms", 3_600_000L)
                 .containsEntry("max_attempts", 3L)
-                .containsEntry("on_lapse", "hold")
+                .containsEntry("on_failure", "hold")
                 .containsEntry("default_region", "eu");
     }
 
@@ -64,10 +64,10 @@ class DeclaredTopicsIT extends ApplicationTest {
 
     @Test
     void aPolicyThatTheServiceRejectsFailsStartup() {
-        properties.put("dedup.topics." + name + ".on-lapse", "wait");
+        properties.put("dedup.topics." + name + ".on-failure", "wait");
 
         assertThatThrownBy(() -> startApplication("Dedup", Payments.class))
                 .rootCause()
-                .hasMessageContainingAll("Invalid dedup.topics." + name, "on_lapse");
+                .hasMessageContainingAll("Invalid dedup.topics." + name, "on_failure");
     }
 }

@@ -46,7 +46,7 @@ class HeldKeyIT extends ApplicationTest {
 
     @BeforeEach
     void holdKey() {
-        createTopic(Map.of("on_lapse", "hold"));
+        createTopic(Map.of("on_failure", "hold"));
         Servers.DEDUP.claim(name, Claim.of("eu:held").lease(Duration.ofSeconds(1)));
         eventually(() -> assertThat(verdict("held")).isEqualTo("in_doubt"));
     }

@@ -67,7 +67,7 @@ abstract class InboxContract extends ApplicationTest {
     void onlyAForgetLetsAKeyRunAgain() {
         start();
         String first = depositWithoutCompletion("a");
-        operate("resolve", Map.of("key", "a", "as", "retry"));
+        operate("resolve", Map.of("key", "a", "as", "retry", "force", true));
         assertThat(deposits.one("a")).isEqualTo(first);
 
         operate("forget", Map.of("key", "a"));
@@ -113,7 +113,7 @@ abstract class InboxContract extends ApplicationTest {
             }
         }
         claimElsewhere("resolved");
-        operate("resolve", Map.of("key", "resolved", "as", "succeeded"));
+        operate("resolve", Map.of("key", "resolved", "as", "succeeded", "force", true));
 
         deposits.all(List.of("elsewhere", "resolved", "new"));
 
@@ -158,7 +158,7 @@ abstract class InboxContract extends ApplicationTest {
 
     @Test
     void aHeldKeyWithARowNeedsNoOperator() {
-        createTopic(Map.of("on_lapse", "hold", "on_failure", "hold"));
+        createTopic(Map.of("on_failure", "hold"));
         start();
         work.during(
                 "a",
@@ -172,7 +172,7 @@ abstract class InboxContract extends ApplicationTest {
         assertThat(verdict("a")).isEqualTo("in_doubt");
         assertThat(deposits.one("a")).isNotNull();
 
-        operate("forget", Map.of("key", "a"));
+        operate("forget", Map.of("key", "a", "force", true));
         work.fail("a", 1);
         assertThatThrownBy(() -> deposits.one("a")).hasMessage("scripted failure");
         assertThatThrownBy(() -> deposits.one("a")).hasMessageContaining("in doubt");

@@ -68,7 +68,7 @@ class KafkaAcknowledgmentIT extends ApplicationTest {
         work.during("b", this::noteOffset);
         kafka.send("a", "b");
 
-        start(Committing.class, Map.of("on_lapse", "hold"));
+        start(Committing.class, Map.of("on_failure", "hold"));
 
         awaitEffects("a", "b");
         assertThat(offsetsInTransaction).containsExactly(0L);

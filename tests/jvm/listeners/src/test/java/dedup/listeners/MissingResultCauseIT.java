@@ -21,7 +21,7 @@ class MissingResultCauseIT extends ApplicationTest {
     void anOperatorResolvedTheKey(Idempotent.Mode mode) {
         Reports reports = start(Map.of());
         claimElsewhere("a");
-        operate("resolve", Map.of("key", "a", "as", "succeeded"));
+        operate("resolve", Map.of("key", "a", "as", "succeeded", "force", true));
 
         assertUnavailable(() -> render(reports, mode), NEVER_STORED, DROPPED);
     }

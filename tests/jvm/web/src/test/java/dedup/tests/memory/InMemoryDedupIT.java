@@ -110,8 +110,28 @@ class InMemoryDedupIT {
         assertThatIllegalArgumentException()
                 .isThrownBy(() -> dedup.resolve("payouts", "a", null, "succeeded"))
                 .withMessageContaining("no unfinished record");
-        dedup.resolve("payouts", "a", "bank", "succeeded");
+        dedup.resolve("payouts", "a", "bank", "succeeded", null, true);
         assertThat(client.claim("payouts", Claim.of("a").group("bank"))).isInstanceOf(Refusal.Duplicate.class);
+    }
+
+    @Test
+    void resolveTakesAFenceAndForce() {
+        String fence = ((Grant) client.claim("payouts", Claim.of("a"))).fence();
+
+        assertThatIllegalArgumentException()
+                .isThrownBy(() -> dedup.resolve("payouts", "a", null, "retry"))
+                .withMessageContaining("lease is active");
+        for (Class<?> verdict : List.of(Grant.class, Refusal.InProgress.class)) {
+            dedup.resolve("payouts", "a", null, "retry", fence, true);
+            assertThat(client.claim("payouts", Claim.of("a"))).isInstanceOf(verdict);
+        }
+    }
+
+    @Test
+    void onLapseIsAnErrorThatNamesTheFix() {
+        assertThatIllegalArgumentException()
+                .isThrownBy(() -> dedup.topic("payouts", Map.of("on_lapse", "takeover")))
+                .withMessageContaining("remove it, and set on_failure");
     }
 
     @Test

@@ -67,7 +67,17 @@ class DedupTestIT {
             assertThat(server.client().getTopic("declared"))
                     .containsEntry("window_ms", 3_600_000L)
                     .containsEntry("on_failure", "hold");
-            server.client().putTopic("declared", Map.of("window_ms", 60_000, "default_region", "eu"));
+            server.client()
+                    .putTopic("declared", Map.of("window_ms", 60_000, "on_failure", "retry", "default_region", "eu"));
+        }
+
+        @RepeatedTest(2)
+        void areRestoredAlthoughAKeyIsHeld(DedupServer server) {
+            assertThat(server.client().getTopic("undeclared")).containsEntry("on_failure", "retry");
+            server.client().putTopic("undeclared", Map.of("window_ms", 60_000, "on_failure", "hold"));
+            Grant grant = (Grant) server.client().claim("undeclared", Claim.of("held"));
+            assertThat(server.client().release(grant.claimToken(), null).state())
+                    .isEqualTo("in_doubt");
         }
     }
 }
