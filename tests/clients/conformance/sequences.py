@@ -4,11 +4,11 @@ import random
 
 from testkit import Json
 
-from transcripts import START, TICK, Call, Sequence, Ticks, Token
+from transcripts import START, TICK, Call, Fence, Sequence, Ticks, Token
 
 SHORT = Ticks(1)
-HOLD_LAPSES = {"on_lapse": "hold"}
-HOLD_FAILURES = {"on_failure": "hold"}
+HOLD = {"on_failure": "hold"}
+LASTING = {"window_ms": Ticks(1000), "lease_ms": Ticks(100)}
 RESULT = {"status": 201, "media_type": "text/plain", "headers": {"Location": "/a", "etag": "1"}, "body": "9,90 € \0\n"}
 RECEIPT = "0123456789abcdef"
 LONG_AGO = 1_608_804_000_123
@@ -42,8 +42,8 @@ def resolve(action: str, key: str = "k", **fields: object) -> Call:
     return Call("records/resolve", {"key": key, "as": action, "reason": "checked", **fields})
 
 
-def force_release(key: str = "k") -> Call:
-    return Call("records/force-release", {"key": key, "reason": "stuck"})
+def force_release(key: str = "k", **fields: object) -> Call:
+    return Call("records/force-release", {"key": key, "reason": "stuck", **fields})
 
 
 def batch(*calls: Call, **defaults: object) -> Call:
@@ -52,6 +52,11 @@ def batch(*calls: Call, **defaults: object) -> Call:
 
 def put(**policy: object) -> Call:
     return Call("", {"window_ms": 60_000, **policy}, "PUT")
+
+
+def change(free_unfinished: int | None = None, **policy: object) -> Call:
+    """Keeps the window and lease of `LASTING`."""
+    return Call("", LASTING | policy, "PUT", query="" if free_unfinished is None else f"?free_unfinished={free_unfinished}")
 
 
 def stored(key: str, result: Json) -> list[Call]:
@@ -108,20 +113,21 @@ SEQUENCES = {
         check("longer"),
     ], {"window_ms": SHORT}),
     "hold-lapses": Sequence([
-        claim("failed"), release(), claim("failed"), claim(lease_ms=SHORT, owner="a", fingerprint="a"), claim("slow", lease_ms=SHORT),
-        claim("revived", lease_ms=SHORT), TICK, claim(), claim(fingerprint="b"), check(), lookup(), extend(lease_ms=SHORT),
-        claim("revived"), TICK, claim(), complete(1), claim("slow"), resolve("retry"), claim(), force_release("revived"), claim("revived"),
-    ], HOLD_LAPSES | {"window_ms": Ticks(2)}),
+        claim("safe"), release(kind="no_effect"), claim("safe"), claim(lease_ms=SHORT, owner="a", fingerprint="a"),
+        claim("slow", lease_ms=SHORT), claim("revived", lease_ms=SHORT), TICK, claim(), claim(fingerprint="b"), check(), lookup(),
+        extend(lease_ms=SHORT), claim("revived"), TICK, claim(), complete(1), claim("slow"), resolve("retry"), claim(),
+        force_release("revived"), claim("revived"), resolve("retry", "revived"), claim("revived"),
+    ], HOLD | {"window_ms": Ticks(2)}),
     "held-keys-get-a-new-window": Sequence([
         claim("longer", window_ms=Ticks(4)), claim("shorter", window_ms=SHORT), claim("forever", window_ms="forever"), claim("released"),
-        claim("overdue", window_ms=Ticks(2), lease_ms=Ticks(2)), TICK, complete(4), complete(3), complete(2), release(1),
-        extend(lease_ms=Ticks(2)), TICK, claim("overdue"), complete(),
-    ], HOLD_LAPSES | {"window_ms": Ticks(3), "lease_ms": SHORT}),
+        claim("overdue", window_ms=Ticks(2), lease_ms=Ticks(2)), TICK, complete(4), complete(3), complete(2),
+        release(1, kind="no_effect"), extend(lease_ms=Ticks(2)), TICK, claim("overdue"), complete(),
+    ], HOLD | {"window_ms": Ticks(3), "lease_ms": SHORT}),
     "hold-failures": Sequence([
         claim(request_id="r", fingerprint="a"), release(note="reset"), release(), complete(), claim(request_id="r"), claim(fingerprint="b"),
         lookup(), claim("n"), release(kind="no_effect"), claim("n"), TICK, claim(), resolve("succeeded", result=RESULT), claim(), TICK,
         claim(),
-    ], HOLD_FAILURES | {"window_ms": SHORT}),
+    ], HOLD | {"window_ms": SHORT}),
     "max-attempts": Sequence([
         claim(), release(), claim(), release(kind="not_started"), claim(owner="a"), release(note="last"), claim(), check(), lookup(),
         resolve("retry"), lookup(), claim(), claim("crash"), release(), claim("crash", lease_ms=SHORT, window_ms=Ticks(2)), TICK,
@@ -129,9 +135,46 @@ SEQUENCES = {
     ], {"max_attempts": 2}),
     "operators": Sequence([
         resolve("retry"), force_release(), claim(owner="a"), extend(note="n"), force_release(), complete(), force_release(), claim(),
-        resolve("failed"), release(), claim(), resolve("retry"), force_release(), claim("g", group="g"), resolve("succeeded", "g"),
-        resolve("retry", "g", group="g", result=RESULT), resolve("succeeded", "g", group="g", result={"body": "x" * 70_000}),
-        claim("g", group="g"),
+        resolve("failed"), resolve("failed", force=False), resolve("failed", force=True), release(), claim(), resolve("retry"),
+        force_release(), claim("g", group="g"), resolve("succeeded", "g"), resolve("retry", "g", group="g", result=RESULT),
+        resolve("succeeded", "g", group="g", result={"body": "x" * 70_000}, force=True), claim("g", group="g"),
+    ]),
+    "resolve-sent-twice": Sequence([
+        claim(owner="a"), release(note="reset"), resolve("retry", fence=Fence()), lookup(), resolve("retry", fence=Fence()),
+        resolve("succeeded", fence=Fence()), claim(owner="b"), resolve("retry", fence=Fence(1), force=True), claim(), release(),
+        resolve("retry", fence=Fence(1)), resolve("failed", fence=Fence(1)), claim(), resolve("succeeded", fence=Fence(), result=RESULT),
+        resolve("succeeded", fence=Fence()), resolve("failed", fence=Fence()), resolve("succeeded"), claim(),
+        resolve("succeeded", fence=Fence(), group="g"), resolve("succeeded", "other", fence=Fence()),
+    ], HOLD),
+    "force-release-sent-twice": Sequence([
+        claim(owner="a"), force_release(fence=Fence()), force_release(fence=Fence()), resolve("retry", fence=Fence()), claim(owner="b"),
+        force_release(fence=Fence(1)), claim(), release(), claim(), force_release(fence=Fence(1)), resolve("retry", fence=Fence(1)),
+        resolve("retry", fence=Fence()), complete(), force_release(fence=Fence(2)), force_release(fence=Fence()), claim(),
+    ]),
+    "only-resolve-frees-a-held-key": Sequence([
+        claim("running"), force_release("running"), claim(), release(), force_release(), force_release(fence=Fence()),
+        force_release(fence=Fence(1)), claim(), claim("crash", lease_ms=SHORT), resolve("retry", "crash"), TICK, force_release("crash"),
+        resolve("retry", "crash"), claim("crash"),
+    ], HOLD),
+    "an-expired-lease-needs-no-force": Sequence([
+        claim(lease_ms=SHORT), claim("other", lease_ms=SHORT), TICK, resolve("succeeded"), force_release("other"), claim(), claim("other"),
+    ]),
+    "leaving-hold": Sequence([
+        claim(), release(note="reset"), claim("second"), release(), claim("running"), change(), change(2), change(on_failure="retry"),
+        change(1, on_failure="retry"), change(on_failure="hold", max_attempts=5), claim(), GET, change(2, on_failure="retry"), GET,
+        lookup(), claim(), release(), claim(), change(),
+    ], HOLD),
+    "entering-hold": Sequence([
+        claim("expired", window_ms=SHORT, lease_ms=SHORT), claim("lapsed", lease_ms=SHORT), claim("released"), release(), claim(), TICK,
+        change(on_failure="hold"), release(), claim(), claim("expired"), claim("lapsed"), claim("released"),
+    ]),
+    "raising-max-attempts": Sequence([
+        claim(), release(), claim(), release(), change(max_attempts=3), change(), change(max_attempts=1),
+        change(max_attempts=1, on_failure="hold"), change(max_attempts=1, on_failure="retry"), claim(), change(9, max_attempts=3), claim(),
+    ], {"max_attempts": 2}),
+    "on-lapse-is-no-setting": Sequence([
+        put(on_lapse="hold"), put(on_lapse="wait"), put(on_failure="hold", on_lapse="takeover"), put(on_lapse="takeover"), GET,
+        put(on_failure="hold", on_lapse="hold"), GET, put(on_lapse="hold"), put(on_lapse="takeover"), put(), put(on_failure="retry"), GET,
     ]),
     "batches": Sequence([
         batch(check("a"), check(""), check("a"), check("a", group="g"), check("b", request_id="r"), check("b", request_id="r")),
@@ -175,7 +218,7 @@ SEQUENCES = {
     ], {"default_region": "main"}),
     "topics": Sequence([
         put(), GET, put(), put(window_ms="forever", lease_max_ms=5000, max_attempts=3, on_failure="hold", mode="enforce"), GET,
-        claim(lease_ms=5001), put(lease_ms=2000, lease_max_ms=1000), put(on_failure="hold", on_lapse="takeover"), put(on_lapse="wait"),
+        claim(lease_ms=5001), put(lease_ms=2000, lease_max_ms=1000), put(on_failure="wait"),
         put(max_attempts=1_000_001), put(window_ms=999), put(window_ms=None), Call("/v1/topics/a%20b", {"window_ms": 1000}, "PUT"), GET,
     ]),
     "invalid-requests": Sequence([
@@ -188,7 +231,8 @@ SEQUENCES = {
             "text", {"status": 99}, {"body": {}}, {"body": "a", "body_base64": "YQ=="}, {"body_base64": "?"}, {"media_type": "a\n"},
             {"headers": {"a b": "c"}}, {"headers": {"a": "\n"}}, {"headers": {"a": "1", "A": "2"}},
         ]),
-        resolve("maybe", "open"), resolve("retry", "open", reason=" "), lookup("open"),
+        resolve("maybe", "open"), resolve("retry", "open", reason=" "), resolve("retry", "open", fence="1"),
+        resolve("retry", "open", force="yes"), force_release("open", fence=1), lookup("open"),
     ]),
 }
 # fmt: on
@@ -210,6 +254,7 @@ def random_sequence(seed: int) -> Sequence:
     def any_release() -> Call:
         return release(pick([0, 0, 1, 2]), **some(kind=[None, "no_effect", "not_started"], note=[None, "n", "m"]))
 
+    fences = [None, None, Fence(), Fence(1)]
     calls = [
         *[any_claim] * 6,
         *[any_release] * 4,
@@ -219,9 +264,9 @@ def random_sequence(seed: int) -> Sequence:
         lambda: extend(pick([0, 1]), **some(lease_ms=[None, SHORT, Ticks(2)], note=[None, "e"])),
         lambda: lookup(pick("ab")),
         lambda: lookup(pick("ab")),
-        lambda: resolve(pick(["retry", "retry", "failed"]), pick("ab")),
-        lambda: force_release(pick("ab")),
+        lambda: resolve(pick(["retry", "retry", "failed"]), pick("ab"), **some(fence=fences, force=[None, True])),
+        lambda: force_release(pick("ab"), **some(fence=fences)),
     ]
     steps = [step for _ in range(4) for step in [*(pick(calls)() for _ in range(12)), TICK]][:-1]
-    policy = [{}, HOLD_LAPSES, HOLD_FAILURES][seed % 3] | some(max_attempts=[None, 2], window_ms=[SHORT, Ticks(3)], lease_ms=[Ticks(2)])
+    policy = [{}, HOLD][seed % 2] | some(max_attempts=[None, 2], window_ms=[SHORT, Ticks(3)], lease_ms=[Ticks(2)])
     return Sequence(steps, policy)

@@ -16,6 +16,7 @@ from servers import wait_until
 STARTING = threading.Semaphore(4)
 POLL_S_MAX = 3
 EXPIRED = "in_doubt", "lapsed"
+ENDED = "done", "released", "held_failure"
 
 
 def digest(text):
@@ -38,6 +39,7 @@ class Run:
         self.deliveries = []
         # The latest delivery whose handler ran, and the one that `start` began.
         self.first = self.started = None
+        self.resolution: dict[str, str] = {}
 
     def execute(self, steps):
         try:
@@ -85,6 +87,9 @@ class Run:
 
     def state(self, key=None, await_expiry=False):
         home = self.call_topic("records/lookup", key=key or self.service_key())["home"]
+        # A hold topic has the same state for an expired lease and for a failed release.
+        if home["state"] == "in_doubt" and any(release.get("kind", "failed") == "failed" for release in self.traffic.releases):
+            return "held_failure"
         if home["state"] != "in_progress":
             return home["state"]
         left_s = (datetime.fromisoformat(home["record"]["ends_at"]) - datetime.fromisoformat(home["at"])).total_seconds()
@@ -174,7 +179,7 @@ class Run:
             self.wait_for_state(expected, key)
 
     def wait_for_state(self, expected, key):
-        [state] = wait_until(lambda: {self.state(key, expected in EXPIRED)} & {expected, "done", "released"}, f"the state {expected}")
+        [state] = wait_until(lambda: {self.state(key, expected in EXPIRED)} & {expected, *ENDED}, f"the state {expected}")
         assert state == expected, f"the key is {state}"
 
     def step_next_state(self, expected):
@@ -184,8 +189,13 @@ class Run:
     def step_pause_ms(self, duration_ms):
         time.sleep(duration_ms / 1000)
 
-    def step_resolve(self, outcome):
-        self.call_topic("records/resolve", key=self.service_key(), reason="conformance", **{"as": outcome})
+    def step_resolve(self, outcome: str) -> None:
+        fence = self.call_topic("records/lookup", key=self.service_key())["home"]["record"]["fence"]
+        self.resolution = {"key": self.service_key(), "as": outcome, "fence": fence, "reason": "conformance"}
+        assert "replayed" not in self.call_topic("records/resolve", **self.resolution)
+
+    def step_resolve_again(self, _: bool) -> None:
+        assert self.call_topic("records/resolve", **self.resolution).get("replayed"), "the resolve was applied twice"
 
     def step_note(self, text: str) -> None:
         """Claims the key, and expects one earlier attempt with this text in its note."""
@@ -201,7 +211,9 @@ class Run:
         """Allows a release only with the error of the returned work, which proves that the target waited for it."""
         wait_until(lambda: self.state(await_expiry=True) != "in_progress", "the claim to end")
         if self.traffic.releases:
-            self.step_note(error_text)
+            self.step_state("held_failure")
+            record = self.call_topic("records/lookup", key=self.service_key())["home"]["record"]
+            assert (record["attempt"], error_text in record.get("note", "")) == (1, True), f"the key has {record}"
         else:
             self.step_state("in_doubt")
 

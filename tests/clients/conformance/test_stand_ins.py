@@ -17,7 +17,7 @@ RANDOM_COUNT = 12 * int(os.environ.get("DEDUP_REPEAT", "1"))
 ALL = SEQUENCES | {f"random-{seed}": random_sequence(seed) for seed in range(FIRST_SEED, FIRST_SEED + RANDOM_COUNT)}
 UNSUPPORTED = {
     "/v1/ids": ("POST", "/v1/ids", {}),
-    "/v1/machines/m/events": ("POST", "/v1/machines/m/events", {"entity": "e", "event": "paid"}),
+    "/v1/machines/m/events": ("POST", "/v1/machines/m/events", {"entity": "e", "event": "paid", "event_id": "p"}),
     "/v1/topics/t/tokens": ("POST", "/v1/topics/t/tokens", {}),
     "/v1/topics/t/records/forget": ("POST", "/v1/topics/t/records/forget", {"key": "k", "reason": "r"}),
     "DELETE": ("DELETE", "/v1/topics/t", None),
@@ -25,6 +25,7 @@ UNSUPPORTED = {
     "mode": ("PUT", "/v1/topics/t", {"window_ms": 1000, "mode": "observe"}),
     "consistency": ("PUT", "/v1/topics/t", {"window_ms": 1000, "consistency": "eventual"}),
     "keep_results_ms": ("PUT", "/v1/topics/t", {"window_ms": 1000, "keep_results_ms": 0}),
+    "dry_run": ("PUT", "/v1/topics/t?dry_run=true", {"window_ms": 1000}),
     "has keys": ("PUT", "/v1/topics/used", {"window_ms": 1000}),
 }
 

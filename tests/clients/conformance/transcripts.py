@@ -24,8 +24,8 @@ REAL_TICKS_MS = 2000, 4000, 8000, 16_000, 32_000
 # Spreads the calls of overlapping sequences over a tick.
 STARTING = threading.Lock()
 # These describe the deployment, or are prose.
-IGNORED = {"tier", "home_region", "served_by", "caches", "segment", "homes", "pinned_region", "changes", "warnings"}
-PROBLEM_FIELDS = {"status", "code", "pointer", "state", "attempt", "fence", "outcome", "retry_without"}
+IGNORED = {"tier", "home_region", "served_by", "caches", "segment", "homes", "pinned_region", "changes"}
+PROBLEM_FIELDS = {"status", "code", "pointer", "state", "attempt", "fence", "outcome", "retry_without", "unfinished"}
 OPAQUE = {"claim_token", "key_id", "fence", "generation", "request_id"}
 TICK = "tick"
 # In a request, the time at which the sequence started.
@@ -47,6 +47,13 @@ class Token:
 
 
 @dataclass(frozen=True)
+class Fence:
+    """The fence of a claim of this sequence. 0 is the latest."""
+
+    age: int = 0
+
+
+@dataclass(frozen=True)
 class Call:
     path: str
     """Relative to the sequence's own topic, unless it starts with a slash."""
@@ -54,6 +61,7 @@ class Call:
     method: str = "POST"
     waits: bool = False
     """The call must block until the next step has run."""
+    query: str = ""
 
 
 @dataclass(frozen=True)
@@ -92,6 +100,7 @@ class Recorder:
         self.api, self.tick_ms, self.is_real = api, tick_ms, is_real
         self.topic = f"t{secrets.token_hex(8)}"
         self.tokens: list[str] = []
+        self.claim_fences: list[str] = []
         self.numbers: dict[str, dict[object, int]] = {name: {} for name in OPAQUE}
         self.fences: dict[str, str] = {}
         self.transcript: list[Json] = []
@@ -140,7 +149,7 @@ class Recorder:
 
     def send(self, call: Call) -> tuple[int, Json]:
         path = call.path if call.path.startswith("/") else f"/v1/topics/{self.topic}/{call.path}".rstrip("/")
-        status, text = self.api.request(call.method, path, json.loads(json.dumps(call.body, default=self.fill_in)))
+        status, text = self.api.request(call.method, path + call.query, json.loads(json.dumps(call.body, default=self.fill_in)))
         return status, json.loads(text)
 
     def fill_in(self, value: object) -> object:
@@ -148,11 +157,13 @@ class Recorder:
             return value.count * self.tick_ms - self.tick_ms // 2
         if isinstance(value, Token):
             return self.tokens[-1 - value.age % len(self.tokens)] if self.tokens else "none"
+        if isinstance(value, Fence):
+            return self.claim_fences[-1 - value.age % len(self.claim_fences)] if self.claim_fences else None
         assert value is START
         return round(self.start_ms)
 
     def note(self, call: Call, status: int, body: Json) -> None:
-        request = f"{call.method} {call.path} {call.body}"[:300]
+        request = f"{call.method} {call.path}{call.query} {call.body}"[:300]
         self.transcript.append({"request": request, "status": status, "response": self.normalise("problem" if status >= 400 else "", body)})
 
     def normalise(self, name: str, value: Any) -> Any:
@@ -161,6 +172,8 @@ class Recorder:
         if isinstance(value, list):
             return [self.normalise(name, item) for item in value]
         if isinstance(value, dict):
+            if "claim_token" in value and "fence" in value and value["fence"] not in self.claim_fences:
+                self.claim_fences.append(value["fence"])
             names = value.keys() & PROBLEM_FIELDS if name == "problem" else value.keys() - IGNORED
             return {inner: self.normalise(inner, value[inner]) for inner in sorted(names)} | self.compare_fence(value)
         if name == "claim_token" and value not in self.tokens:

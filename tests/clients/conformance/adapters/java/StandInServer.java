@@ -22,7 +22,7 @@ public final class StandInServer implements HttpHandler {
     }
 
     private Reply serve(HttpExchange exchange) throws IOException {
-        String path = exchange.getRequestURI().getRawPath();
+        String path = exchange.getRequestURI().toString();
         byte[] body = exchange.getRequestBody().readAllBytes();
         if (path.equals("/clock")) {
             engine.advance((Long) ((Map<?, ?>) new StoredResult(body, null).json()).get("advance_ms"));
