@@ -16,7 +16,7 @@ from typing import Any
 
 import httpx
 import psycopg
-from dedup_client import AsyncClient, Client, Duplicate, FailedForGood, InProgress, StoredResult, Unsettled, Work
+from dedup_client import AsyncClient, Client, Duplicate, FailedForGood, InProgress, NoEffect, StoredResult, Unsettled, Work
 from testkit import TIMEOUT_S
 from testkit.http_server import Request, Response
 from testkit.proxy import HttpProxy
@@ -80,7 +80,7 @@ class EveryAnswer(Way):
             # There is no such topic yet.
             assert end_of(self.consume) == 1, "a consumer goes on though its configuration is wrong"
             # Every consumer can use up an attempt of the stolen order before the first has noted its lost lease.
-            create_topic(self.services, self.topic, lease_ms=LEASE_MS, max_attempts=self.tries, on_lapse="hold")
+            create_topic(self.services, self.topic, lease_ms=LEASE_MS, max_attempts=self.tries, on_failure="hold")
             self.broker.send(done + aside)
             self.settle(0)
             self.broker.send([done[0], aside[0], forged])
@@ -125,9 +125,10 @@ class EveryAnswer(Way):
         if name == "hopeless":
             raise FailedForGood("nobody can charge this")
         if name == "poison":
-            raise ValueError("the bank is closed")
+            # After any other exception, the topic would hold the order instead of using up its attempts.
+            raise NoEffect("the bank is closed")
         if name == "stolen" and ROWS["409 `lease-lost`"] not in self.noted():
-            self.operate("records/force-release", key=work.grant.key)
+            self.operate("records/force-release", key=work.grant.key, fence=work.grant.fence)
             return True
         return False
 
@@ -180,7 +181,8 @@ class EveryAnswer(Way):
             # Read after the list, so that the books include all that the listed claims did.
             effects = self.charges.books().effects
             for claim in reply["claims"]:
-                self.operate("records/resolve", key=claim["key"], **{"as": "succeeded" if claim["key"] in effects else "retry"})
+                outcome = "succeeded" if claim["key"] in effects else "retry"
+                self.operate("records/resolve", key=claim["key"], fence=claim["fence"], **{"as": outcome})
         elif not self.unhandled_outages(noted):
             # Waiting for their effects could take for ever: one of them may itself be in doubt, or held behind such an order.
             self.outages.append(self.order(f"outage-{len(self.outages)}"))
