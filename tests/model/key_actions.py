@@ -117,8 +117,11 @@ def end_claim(
     was_held = record.is_held(key.topic.policy, world.now)
     world.cases.update(["held:resolve"] if was_held else [])
     ended = records.resolve(record, how, key.topic.policy, world.now)
-    key.update_grants(ended, record.owners | {record.first_seen}, was_held=was_held)
-    key.grants[record.first_seen].is_resolved = True
+    grant = key.grants[record.first_seen]
+    # A region's copy of a grant that it has already delivered changes only there.
+    if home == key.home or grant in key.journal:
+        key.update_grants(ended, record.owners | {record.first_seen}, was_held=was_held)
+    grant.is_resolved = True
     key.store(home, [ended])
     if current and home == key.home:
         key.actions.append((how, current))
