@@ -44,7 +44,11 @@ impl Page {
 
     /// What its forms are told apart by.
     fn proof(&self) -> String {
-        self.html.split("name=\"proof\" value=\"").nth(1).and_then(|rest| rest.split('"').next()).unwrap_or_default().to_owned()
+        self.field("proof")
+    }
+
+    fn field(&self, name: &str) -> String {
+        self.html.split(&format!("name=\"{name}\" value=\"")).nth(1).and_then(|rest| rest.split('"').next()).unwrap_or_default().to_owned()
     }
 }
 
@@ -161,7 +165,8 @@ fn a_session_is_its_callers_alone() {
         assert_eq!(page.status, 200);
         page.has("worker-7").has("in_progress").lacks("Force-release").lacks(">Overview<");
         assert_eq!(user.find("orders", "eu:stuck").await.status, 403, "a topic that is not granted");
-        let release = [("topic", "payments"), ("key", "eu:stuck"), ("deed", "force-release"), ("reason", "test")];
+        let fence = Visitor::signed_in(&url, &operator).await.find("payments", "eu:stuck").await.field("fence");
+        let release = [("topic", "payments"), ("key", "eu:stuck"), ("deed", "force-release"), ("reason", "test"), ("fence", &fence)];
         for path in ["/console/key/confirm", "/console/key/do"] {
             assert_eq!(user.post(path, &release).await.status, 403);
         }
@@ -272,7 +277,8 @@ fn what_callers_sent_is_shown_and_never_run() {
         page.lacks("<img").lacks("<script>alert").lacks("\u{0}").has("⟨U+0000⟩⟨U+202E⟩").has("text/html").has("Done");
         assert!(page.html.len() < 400_000, "{} bytes", page.html.len());
         // What is done about it takes the very same key.
-        let fields = [("topic", t.as_str()), ("group", &group), ("key", &key), ("deed", "forget"), ("reason", markup)];
+        let fence = page.field("fence");
+        let fields = [("topic", t.as_str()), ("group", &group), ("key", &key), ("deed", "forget"), ("reason", markup), ("fence", &fence)];
         visitor.post("/console/key/confirm", &fields).await.lacks("<img").has("Forget <bdi>");
         visitor.post("/console/key/do", &fields).await.has("Forgotten").has("No record");
 
@@ -300,7 +306,7 @@ fn what_callers_sent_is_shown_and_never_run() {
 fn a_key_is_explained_as_it_is_then_answered() {
     run(async {
         let (visitor, other) = (Visitor::new(&url("eu", 0).await), Visitor::new(&url("eu", 1).await));
-        let t = topic_with(&visitor.url, "console-key", json!({"window_ms": 86_400_000, "max_attempts": 2, "on_lapse": "hold"})).await;
+        let t = topic_with(&visitor.url, "console-key", json!({"window_ms": 86_400_000, "max_attempts": 2, "on_failure": "hold"})).await;
         let expect = async |visitor: &Visitor, key: &str, verdict: &str, place: &str| {
             let page = visitor.find(&t, key).await;
             page.has(&format!("would get <strong>{verdict}</strong> from {place}"));
@@ -309,7 +315,7 @@ fn a_key_is_explained_as_it_is_then_answered() {
         expect(&visitor, "eu:a", "first", "Postgres in home eu").await.has("No record");
         let claimed = claim(&visitor.url, &t, json!({"key": "eu:a", "owner": "charge-7f9c", "lease_ms": 600_000})).await.is("first");
         expect(&visitor, "eu:a", "in_progress", "Postgres in home eu").await.has("charge-7f9c claimed it on").has("lease expires in");
-        crate::api::release(&visitor.url, &claimed.text("claim_token")).await;
+        crate::api::release_as(&visitor.url, &claimed, "no_effect").await;
         expect(&visitor, "eu:a", "first", "Postgres in home eu").await.has(">Released<").has("this would be attempt 2");
         let claimed = claim(&visitor.url, &t, json!({"key": "eu:a", "lease_ms": 1_000})).await.is("first");
         wait_until("the lease has ended", Duration::from_secs(20), || async {
@@ -318,7 +324,9 @@ fn a_key_is_explained_as_it_is_then_answered() {
         })
         .await;
         claim(&visitor.url, &t, json!({"key": "eu:a"})).await.is("in_doubt");
-        let resolve = [("topic", t.as_str()), ("key", "eu:a"), ("deed", "resolve"), ("as", "succeeded"), ("reason", "the charge is there")];
+        let fence = visitor.find(&t, "eu:a").await.lacks("Force-release…").lacks("Forget…").field("fence");
+        let resolve =
+            [("topic", t.as_str()), ("key", "eu:a"), ("deed", "resolve"), ("as", "succeeded"), ("reason", "charged"), ("fence", &fence)];
         visitor.post("/console/key/do", &resolve).await.has("Resolved. The work succeeded.").has("<strong>duplicate</strong>");
         assert_eq!(crate::api::complete(&visitor.url, &claimed.text("claim_token")).await.code(), "lease-lost");
         claim(&visitor.url, &t, json!({"key": "eu:a"})).await.is("duplicate");
@@ -367,7 +375,9 @@ fn lists_say_what_rest_says() {
         assert_eq!(visitor.post("/console/machines", &[("machine", "none"), ("entity", "eu:order-1")]).await.status, 404);
 
         visitor.open("/console/storage").await.has("Home eu").has("Home us").has("segment 1");
-        let forget = [("topic", t.as_str()), ("key", "eu:twice"), ("deed", "forget"), ("reason", "asked by <b>somebody</b>")];
+        let fence = visitor.find(&t, "eu:twice").await.field("fence");
+        let forget =
+            [("topic", t.as_str()), ("key", "eu:twice"), ("deed", "forget"), ("reason", "asked by <b>somebody</b>"), ("fence", &fence)];
         visitor.post("/console/key/do", &forget).await.has("Forgotten");
         visitor.open("/console/audit").await.has("“asked by &lt;b&gt;somebody&lt;/b&gt;”");
     });
@@ -407,6 +417,8 @@ fn conflicts_are_counted_until_somebody_has_seen_to_them() {
         visitor.post(&list, &fields).await.has(&format!("Acknowledged: {id}.")).has("No conflicts found.");
         visitor.open("/console/conflicts").await.has("apologised to &lt;i&gt;them&lt;/i&gt;").has(">Acknowledged<").lacks("name=\"note\"");
         assert_eq!(cut.conflicts("").await[0]["note"], json!(fields[1].1));
+        visitor.post(&list, &[("id", &id), ("note", "refunded")]).await.has("Acknowledged");
+        visitor.open("/console/conflicts").await.has("apologised to").has("refunded");
         overview("it is counted no more", false).await;
         cut.testbed.stop().await.unwrap();
     });
@@ -423,14 +435,33 @@ fn a_form_that_is_sent_again_ends_no_later_claim() {
         claimed().await.is("first");
         let key = [("topic", t.as_str()), ("key", "eu:k")];
         let page = visitor.post("/console/key", &key).await;
-        let seen = page.html.split("name=\"seen\" value=\"").nth(1).and_then(|rest| rest.split('"').next()).unwrap().to_owned();
-        let deed = [&key[..], &[("deed", "force-release"), ("reason", "test"), ("seen", seen.as_str())]].concat();
-        visitor.post("/console/key/confirm", &deed).await.has(&seen);
-        visitor.post("/console/key/do", &deed).await.has("The next request gets the verdict first");
+        let fence = page.field("fence");
+        let action = |name| [&key[..], &[("deed", name), ("reason", "test"), ("fence", fence.as_str())]].concat();
+        visitor.post("/console/key/confirm", &action("force-release")).await.has(&fence);
+        visitor.post("/console/key/do", &action("force-release")).await.has("Released attempt 1");
         claimed().await.is("first");
-        let again = visitor.post("/console/key/do", &deed).await;
-        assert_eq!(again.status, 412, "{again:?}");
-        again.has("No action was taken");
+        visitor.post("/console/key/do", &action("force-release")).await.has("Released attempt 1");
+        let late = visitor.post("/console/key/do", &action("forget")).await;
+        assert_eq!(late.has("No action was taken").status, 409);
         claimed().await.is("in_progress");
+    });
+}
+
+#[test]
+fn the_state_of_a_key_is_unknown_while_its_home_is_down() {
+    run(async {
+        let testbed = Testbed::start(crate::shards::operator::uncached(&["eu", "us"])).await.unwrap();
+        let visitor = Visitor::new(&testbed.region("eu").instances[0].url());
+        let t = topic(&visitor.url, "down").await;
+        check(&visitor.url, &t, json!({"key": "us:k"})).await.is("first");
+        let fence = visitor.find(&t, "us:k").await.field("fence");
+        testbed.region("us").postgres.stop_fast().await;
+        visitor.wait_for_overview(&["unreachable"]).await;
+
+        let forget = [("topic", t.as_str()), ("key", "us:k"), ("deed", "forget"), ("reason", "replay"), ("fence", &fence)];
+        visitor.post("/console/key/do", &forget).await.has("state is unknown").has("unreachable").lacks("key changed");
+        for topic in ["", t.as_str()] {
+            visitor.find(topic, "us:k").await.has("state is unknown").lacks("never seen");
+        }
     });
 }

@@ -71,7 +71,7 @@ fn p11_a_batch_gives_the_verdicts_of_its_items_in_sequence() {
     run(async {
         let mut clock = clocked().await;
         let mut differences = Vec::new();
-        for policy in [json!({}), json!({"on_lapse": "hold"}), json!({"max_attempts": 1})] {
+        for policy in [json!({}), json!({"on_failure": "hold"}), json!({"max_attempts": 1})] {
             let mut settings = policy.clone();
             settings["window_ms"] = json!(3_600_000);
             let topic = topic_with(&clock.url(0), "equal", settings).await;

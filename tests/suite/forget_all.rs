@@ -65,7 +65,7 @@ fn p1_p5_a_forgotten_topic_is_forgotten_everywhere_at_once() {
         assert_eq!((sql("eu:0", "default").await, sql("eu:0", "g").await), ("duplicate".into(), "duplicate".into()));
 
         // One group first.
-        let gone = forget_all(&urls[3], &t, json!({"group": "g", "reason": "a bad import"})).await;
+        let gone = forget_all(&urls[3], &t, json!({"group": "g", "reason": "a bad import", "free_unfinished": 1})).await;
         assert_eq!((gone.status, &gone.body["generation"]), (200, &json!(1)), "{gone:?}");
         assert_eq!(gone.body["homes"], json!({"eu": "applied", "us": "applied"}));
         assert_eq!(gone.body["regions"], json!({"eu": "done", "us": "done"}));
@@ -227,15 +227,18 @@ fn a_forget_all_that_times_out_reopens_its_topic() {
         let t = topic(&url, "forget-timeout").await;
         check(&url, &t, json!({"key": "eu:a"})).await.is("first");
         let owner = testbed.region("eu").postgres.connect("dedup_owner").await;
+        let before: i64 = owner.query_one("SELECT revision FROM dedup.topics WHERE name = $1", &[&t]).await.unwrap().get(0);
         owner.batch_execute("BEGIN; SELECT FROM dedup.changes WHERE what = 'topics' FOR UPDATE").await.unwrap();
         let (path, reason) = (format!("/v1/topics/{t}/records/forget-all"), Some(json!({"reason": "times out"})));
         within("400", reqwest::Method::POST, &url, &path, reason).await.fails(503, "claim-outcome-unknown");
         owner.batch_execute("COMMIT").await.unwrap();
-        wait_until("the key is forgotten", Duration::from_secs(20), || async {
-            let reply = check(&url, &t, json!({"key": "eu:a"})).await;
-            if reply.body["verdict"] == "first" { Ok(()) } else { Err(format!("{reply:?}")) }
+        wait_until("the topic was closed and is open again", Duration::from_secs(20), || async {
+            let revision: i64 = owner.query_one("SELECT revision FROM dedup.topics WHERE name = $1", &[&t]).await.unwrap().get(0);
+            if revision > before { Ok(()) } else { Err(revision.to_string()) }
         })
         .await;
+        check(&url, &t, json!({"key": "eu:b"})).await.is("first");
+        check(&url, &t, json!({"key": "eu:a"})).await.is("duplicate");
         testbed.stop().await.unwrap();
     });
 }

@@ -1,7 +1,9 @@
 //! Held work stays held until a person decides, and operators can find and resolve it.
 
 mod counts;
+mod fences;
 mod find;
+mod forgets;
 mod moves;
 mod resolve;
 mod time;
@@ -11,8 +13,10 @@ use std::collections::BTreeSet;
 
 use dedup_testbed::Region;
 use serde_json::{Value, json};
+use tokio::process::Command;
 
 use crate::api::{Reply, claim, get, post, release_as, topic_with};
+use crate::harness::dedup_command;
 
 pub const HOUR_MS: i64 = 3_600_000;
 
@@ -45,6 +49,13 @@ async fn claim_and_release(url: &str, topic: &str, items: Vec<Value>, release: V
 
 async fn resolve(url: &str, topic: &str, key: &str, outcome: &str) -> Reply {
     post(url, &format!("/v1/topics/{topic}/records/resolve"), json!({"key": key, "as": outcome, "reason": "checked"})).await
+}
+
+/// `dedup keys ACTION` in a topic.
+fn keys(url: &str, action: &str, topic: &str, args: &[&str]) -> Command {
+    let mut command = dedup_command();
+    command.args(["keys", action, "--url", url, "--topic", topic, "--reason", "checked"]).args(args);
+    command
 }
 
 /// The claims on all pages of a list.

@@ -119,7 +119,9 @@ fn case_f4_e3_topics_and_groups_are_independent() {
             (batch.body["results"][0]["verdict"].clone(), batch.body["results"][1]["verdict"].clone()),
             (json!("first"), json!("duplicate"))
         );
-        let gone = post(&url, &format!("/v1/topics/{pay}/records/forget"), json!({"key": "eu:k", "group": "g2", "reason": "test"})).await;
+        let gone =
+            post(&url, &format!("/v1/topics/{pay}/records/forget"), json!({"key": "eu:k", "group": "g2", "reason": "test", "force": true}))
+                .await;
         assert_eq!(gone.body["removed"], json!(true));
         claim(&url, &pay, json!({"key": "eu:k", "group": "g1"})).await.is("duplicate");
         claim(&url, &pay, json!({"key": "eu:k", "group": ""})).await.fails(400, "invalid-field");

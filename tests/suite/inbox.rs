@@ -8,7 +8,9 @@ use crate::api::{Reply, claim, complete, post, release, topic, topic_with};
 use crate::harness::{run, url};
 
 pub async fn forget(url: &str, topic: &str, key: &str) {
-    let reply = post(url, &format!("/v1/topics/{topic}/records/forget"), json!({"key": key, "reason": "test"})).await;
+    let reply =
+        post(url, &format!("/v1/topics/{topic}/records/forget"), json!({"key": key, "group": "default", "reason": "test", "force": true}))
+            .await;
     assert_eq!(reply.status, 200, "{reply:?}");
 }
 
@@ -60,7 +62,7 @@ fn only_a_forget_has_a_time_and_it_lies_between_the_grants() {
         let t = topic(&eu, "last-forgotten").await;
         let before = claim(&eu, &t, json!({"key": "us:forgotten"})).await.is("first").text("first_seen_at");
         claim(&eu, &t, json!({"key": "eu:resolved"})).await.is("first");
-        let retry = json!({"key": "eu:resolved", "as": "retry", "reason": "test"});
+        let retry = json!({"key": "eu:resolved", "as": "retry", "reason": "test", "force": true});
         assert_eq!(post(&eu, &format!("/v1/topics/{t}/records/resolve"), retry).await.status, 200);
         forget(&eu, &t, "us:forgotten").await;
         let after = claim(&eu, &t, json!({"key": "us:forgotten"})).await.is("first").text("first_seen_at");
@@ -116,7 +118,7 @@ fn a_duplicate_has_the_receipt_of_its_own_completion_in_every_region() {
         assert_eq!(receipt(&eu, "eu:plain").await, Value::Null);
 
         let late = grant("eu:resolved").await.text("claim_token");
-        let resolution = json!({"key": "eu:resolved", "as": "succeeded", "reason": "test"});
+        let resolution = json!({"key": "eu:resolved", "as": "succeeded", "reason": "test", "force": true});
         assert_eq!(post(&eu, &format!("/v1/topics/{t}/records/resolve"), resolution).await.status, 200);
         let completion = json!({"claim_token": late, "outcome": "succeeded", "inbox_receipt": RECEIPT});
         post(&eu, "/v1/claims/complete", completion).await.fails(409, "lease-lost");

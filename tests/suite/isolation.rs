@@ -39,7 +39,8 @@ fn other_topics_are_served_while_large_batches_occupy_their_connections() {
         .await
         .unwrap();
         let turns = |entity: &str, events: usize| -> Value {
-            let items = (0..events).map(|n| json!({"entity": entity, "event": if n % 2 == 0 { "on" } else { "off" }}));
+            let items =
+                (0..events).map(|n| json!({"entity": entity, "event_id": n.to_string(), "event": if n % 2 == 0 { "on" } else { "off" }}));
             json!({"items": items.collect::<Vec<_>>()})
         };
         let paths = slow.map(|machine| format!("/v1/machines/{machine}/events/batch"));
@@ -47,7 +48,7 @@ fn other_topics_are_served_while_large_batches_occupy_their_connections() {
         let others = async {
             wait_for_blocked_calls(&root, 2).await;
             post_within(10_000, &url, &format!("/v1/topics/{t}/checks"), json!({"key": "eu:1"})).await.is("first");
-            post_within(10_000, &url, &format!("/v1/machines/{other}/events"), json!({"entity": "eu:1", "event": "on"}))
+            post_within(10_000, &url, &format!("/v1/machines/{other}/events"), json!({"entity": "eu:1", "event": "on", "event_id": "1"}))
                 .await
                 .is("applied");
             let batch = post_within(10_000, &url, &format!("/v1/machines/{other}/events/batch"), turns("eu:2", 100)).await;

@@ -53,7 +53,12 @@ pub async fn machine(url: &str, name: &str, definition: Value) -> String {
 }
 
 pub async fn event(url: &str, machine: &str, body: Value) -> Reply {
-    post(url, &format!("/v1/machines/{machine}/events"), body).await
+    post(url, &format!("/v1/machines/{machine}/events"), identified(body)).await
+}
+
+/// Gives an event a new id, unless it has the field.
+fn identified(event: Value) -> Value {
+    with(json!({"event_id": uuid::Uuid::new_v4().to_string()}), event)
 }
 
 pub async fn entity(url: &str, machine: &str, entity: &str) -> Value {
@@ -80,11 +85,12 @@ const WAYS: [Way; 4] = [Way::Rest, Way::Remote, Way::Batch, Way::Sql];
 impl Way {
     /// What is answered, with the names of REST and without members that are null.
     async fn tell(self, caller: &Client, machine: &str, event: Value) -> Value {
+        let event = identified(event);
         match self {
             Self::Rest => self::event(&url("eu", rand::random_range(0..2)).await, machine, event).await.body,
             Self::Remote => self::event(&url("us", 0).await, machine, event).await.body,
             Self::Batch => {
-                let beside = |n: u64| json!({"entity": format!("eu:{n:016x}"), "event": event["event"]});
+                let beside = |n: u64| json!({"entity": format!("eu:{n:016x}"), "event": event["event"], "event_id": "1"});
                 let items = json!({"items": [beside(rand::random()), event, beside(rand::random())]});
                 post(&url("eu", 1).await, &format!("/v1/machines/{machine}/events/batch"), items).await.body["results"][1].clone()
             }

@@ -104,7 +104,7 @@ fn a_detour_is_noticed_by_the_version_alone() {
             json!({"initial": "shut", "transitions": {"shut": {"open": "open"}, "open": {"shut": "shut"}}, "window_ms": 600_000});
         assert_eq!(put(&url, &format!("/v1/machines/{machine}"), definition).await.status, 200);
         let event = async |entity: &str, event: &str, version: Option<u64>| {
-            let mut body = json!({"entity": entity, "event": event});
+            let mut body = json!({"entity": entity, "event": event, "event_id": uuid::Uuid::new_v4().to_string()});
             if let Some(version) = version {
                 body["expected_version"] = json!(version);
             }

@@ -53,7 +53,7 @@ fn work_is_done_once_and_what_fails_again() {
 fn a_lost_lease_stops_the_handler_and_only_a_failure_releases() {
     run(async {
         let url = url("eu", 0).await;
-        let t = topic_with(&url, "once-lost", json!({"window_ms": 86_400_000, "on_lapse": "hold"})).await;
+        let t = topic_with(&url, "once-lost", json!({"window_ms": 86_400_000, "on_failure": "hold"})).await;
         let client = Client::new(&url).unwrap();
         let work = async |_: &Grant| {
             let body = json!({"key": "eu:k", "reason": "a test"});
@@ -79,7 +79,7 @@ fn a_lost_lease_stops_the_handler_and_only_a_failure_releases() {
             async move { client.process_once(&t, &long, async |_| -> Result<(), Infallible> { panic!("a test") }).await }
         });
         assert!(dies.await.unwrap_err().is_panic());
-        claim(&url, &t, json!({"key": "eu:p"})).await.is("first");
+        claim(&url, &t, json!({"key": "eu:p"})).await.is("in_doubt");
     });
 }
 

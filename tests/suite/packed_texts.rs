@@ -155,7 +155,8 @@ fn a_forget_job_finds_claims_from_before_the_topic_kept_its_keys() {
         assert_eq!(put(&home.url, &format!("/v1/topics/{}", home.topic), policy).await.status, 200);
         let job = json!({"from": "2020-01-01T00:00:00Z", "reason": "replay"});
         assert_eq!(post(&home.url, &format!("/v1/topics/{}/forget-jobs", home.topic), job).await.status, 202);
-        assert_eq!(home.owner.query_one("SELECT matched FROM dedup.job_step_v1(1000)", &[]).await.unwrap().get::<_, i64>(0), 100);
+        home.owner.batch_execute("SELECT dedup.job_step_v1(1000)").await.unwrap();
+        assert_eq!(home.owner.query_one("SELECT unfinished FROM dedup.jobs", &[]).await.unwrap().get::<_, i64>(0), 100);
         home.testbed.stop().await.unwrap();
     });
 }

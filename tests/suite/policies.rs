@@ -93,7 +93,7 @@ fn a_lapsed_claim_is_held_until_its_doubt_ends() {
     run(async {
         let mut clocked = clocked().await;
         let url = clocked.url(0);
-        let t = topic_with(&url, "held", json!({"window_ms": 24 * HOUR, "on_lapse": "hold"})).await;
+        let t = topic_with(&url, "held", json!({"window_ms": 24 * HOUR, "on_failure": "hold"})).await;
         let ask = |key: &str, owner: &str| json!({"key": key, "owner": owner, "lease_ms": 60_000});
         let back = claim(&url, &t, ask("eu:back", "a")).await.is("first");
         let gone = claim(&url, &t, ask("eu:gone", "a")).await.is("first");

@@ -235,7 +235,7 @@ fn what_the_backend_did_not_do_is_sent_again() {
     run(async {
         let service = url("eu", 0).await;
         let (t, backend) =
-            (topic_with(&service, "proxy-release", json!({"window_ms": 86_400_000, "on_lapse": "hold"})).await, Backend::start().await);
+            (topic_with(&service, "proxy-release", json!({"window_ms": 86_400_000, "lease_ms": 600_000})).await, Backend::start().await);
         let proxy = Proxy::start(&service, &backend.url(), &t, &["--wait-ms", "0"]).await;
         for status in [503, 429, 401] {
             assert_eq!(proxy.post("k", "{}", &[("x-do", format!("refuse={status}").as_str())]).await.status, status);

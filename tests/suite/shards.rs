@@ -168,7 +168,7 @@ fn a_sql_caller_on_the_wrong_shard_is_told_the_right_one() {
         let calls = [
             format!("SELECT dedup.is_first('{t}', $1)"),
             format!("SELECT dedup.check_many('{t}', ARRAY[$1])"),
-            format!("SELECT dedup.apply_event('{m}', $1, 'on')"),
+            format!("SELECT dedup.apply_event('{m}', $1, 'on', '1')"),
         ];
         for key in keys("k", 12).chain(unusual) {
             for call in &calls {

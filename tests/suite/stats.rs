@@ -47,7 +47,7 @@ fn any_instance_shows_the_rates_and_alerts_of_all_regions_across_restarts() {
         options.extra_tables = "[telemetry]\ntopics_max = 1\n".into();
         let testbed = Testbed::start(options).await.unwrap();
         let (eu, us) = (testbed.region("eu").instances[0].url(), testbed.region("us"));
-        let held = topic_with(&eu, "held", json!({"window_ms": 86_400_000, "on_lapse": "hold"})).await;
+        let held = topic_with(&eu, "held", json!({"window_ms": 86_400_000, "on_failure": "hold"})).await;
         claim(&us.instances[0].url(), &held, json!({"key": "us:1", "lease_ms": 1_000})).await.is("first");
         let orders = topic(&eu, "orders").await;
         send(&eu, &orders, "eu:a", 9, 1).await;

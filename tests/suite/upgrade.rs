@@ -121,11 +121,7 @@ fn a_newer_home_is_left_alone_and_a_migration_leaves_no_error() {
         owner.batch_execute("UPDATE dedup.home SET schema = schema + 1, functions = 'newer'").await.unwrap();
         for more in [&[][..], &["--dry-run"][..]] {
             let refused = migrate(region, testbed.secret_hex(), more).await;
-            assert!(
-                refused.status.code() == Some(1) && said(&refused).contains("run `dedup migrate` with the newer binary"),
-                "{}",
-                said(&refused)
-            );
+            assert!(refused.status.code() == Some(1) && said(&refused).contains("use the newer binary"), "{}", said(&refused));
         }
         let functions: String = owner.query_one("SELECT functions FROM dedup.home", &[]).await.unwrap().get(0);
         assert_eq!(functions, "newer");

@@ -154,7 +154,7 @@ fn p1_fences_rise_over_a_new_epoch_and_a_forget_after_the_context_was_read() {
                c dedup.context := dedup.read_context(true);
                r dedup.request := (gen_random_uuid(), 1, 1000, 0, 1, NULL, NULL, NULL, NULL, NULL, NULL)::dedup.request;
              BEGIN
-               PERFORM dedup.raise_epoch_v1('test'), dedup.forget_one(r.digest, c.now_ms);
+               PERFORM dedup.raise_epoch_v1('test'), dedup.forget_one(r.digest, c.now_ms, NULL);
                ASSERT (dedup.grant_keys(c, dedup.read_topics('{{{topic}}}', '{{1}}'), ARRAY[r]))[1] > dedup.fence_base();
              END $$"
         );

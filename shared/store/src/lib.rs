@@ -19,6 +19,8 @@ pub mod ownership;
 
 mod home;
 
+mod spread;
+
 mod batch;
 pub mod segments;
 mod tiers;
@@ -29,10 +31,9 @@ mod fallback;
 mod claims;
 
 mod machines;
+mod stats;
 
 mod admin;
-mod spread;
-mod stats;
 
 mod monitor;
 
@@ -41,11 +42,10 @@ mod store;
 pub use admin::Admin;
 pub use admin::find::{Candidates, SEARCHED_MAX};
 pub use admin::lookup::{Looked, LookedUp, TierReport};
-pub use admin::open_claims::COUNTED_MAX;
 pub use admin::resolve::{HeldResult, HeldStatus, RecordName, ResolveHeld};
 pub use admin::types::{
     AdminAction, AuditDetails, AuditEntry, ClaimQuery, Ended, EndedAnywhere, ForgetOutcome, Forgotten, ForgottenAll, JobSpec, JobStarted,
-    JobView, OpenAt, OpenClaim, OpenPage, OpenState, Resolution, Spread,
+    JobView, OpenAt, OpenClaim, OpenPage, OpenState, Resolution,
 };
 pub use cache::hot::{
     Connection as RedisConnection, Connector as RedisConnector, HotFigures, HotHealth, HotKind, HotSettings, HotTier, doctor_key,
@@ -74,9 +74,10 @@ pub use postgres::{
 };
 pub use rejection::{Applied, Rejection, RejectionKind};
 pub use segments::list::SegmentInfo;
+pub use spread::Spread;
 pub use stats::{
-    ClaimCounts, Counter, Counts, Figures, HomeFigures, HomeStats, InstanceHealth, InstanceReport, NewCounts, SegmentFigures, SeriesStats,
-    SqlVerdicts, StatsHistory, StatsReport,
+    COUNTED_MAX, ClaimCounts, Counter, Counts, Figures, HomeFigures, HomeStats, InstanceHealth, InstanceReport, NewCounts, SegmentFigures,
+    SeriesStats, SqlVerdicts, StatsHistory, StatsReport,
 };
 pub use store::{Store, StoreSettings};
 pub use tools::chain::chain;

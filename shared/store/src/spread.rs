@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 
 use tokio_postgres::Row;
 
-use crate::admin::types::Spread;
 use crate::home::{Home, Homes};
 use crate::postgres::calls::{all, from_row, scalar};
 use crate::tools::timeouts::longer_in_tests;
@@ -18,6 +17,17 @@ const TOPICS_WAIT: Duration = Duration::from_secs(1);
 
 /// Round trips for an instance to be notified, read the log and report, and for this one to see the report.
 const SPREAD_ROUND_TRIPS: u32 = 8;
+
+/// How far a forget has come in one region.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Spread {
+    /// Which.
+    pub region: String,
+    /// Every instance of it that the home hears of has read past the forget.
+    pub done: bool,
+    /// Instances the home has not heard of for 10 s, and which did not end in good order: down (they hold nothing then), or cut off.
+    pub unheard: Vec<String>,
+}
 
 /// An instance's last report to a home.
 #[derive(Debug, Clone)]

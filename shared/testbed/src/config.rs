@@ -13,6 +13,8 @@ pub(crate) struct Home {
     /// Host and port of its nodes.
     pub(crate) nodes: Vec<(String, u16)>,
     pub(crate) password: String,
+    /// Its standbys do not confirm commits, which the service accepts only with `durable_storage`.
+    pub(crate) is_asynchronous: bool,
 }
 
 impl Home {
@@ -36,13 +38,16 @@ pub(crate) fn text(instance: &Instance, listen_port: u16, homes: &[Home], keys: 
     let Instance { region, name, redis } = instance;
     let mut text = format!("region = \"{region}\"\ninstance = \"{name}\"\nlisten = \"127.0.0.1:{listen_port}\"\ndrain_ms = 0\n{keys}\n");
     let mut line = |args: std::fmt::Arguments<'_>| text.write_fmt(args).expect("a string takes all that is written");
-    for Home { name, prefixes, region, nodes, .. } in homes {
+    for Home { name, prefixes, region, nodes, is_asynchronous, .. } in homes {
         let hosts = nodes.iter().map(|(host, _)| host.as_str()).collect::<Vec<_>>().join(",");
         let ports = nodes.iter().map(|(_, port)| port.to_string()).collect::<Vec<_>>().join(",");
         line(format_args!(
             "\n[[homes]]\nname = \"{name}\"\nregion = \"{region}\"\nprefixes = {prefixes:?}\n\
              postgres = \"host={hosts} port={ports} user=dedup_svc dbname=dedup\"\n"
         ));
+        if *is_asynchronous {
+            line(format_args!("durable_storage = true\n"));
+        }
     }
     if let Some(settings) = redis {
         line(format_args!("\n[redis]\n{settings}\n"));

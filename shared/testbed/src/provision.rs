@@ -36,6 +36,7 @@ pub(crate) fn homes(regions: &[Region], options: &Options) -> Vec<Home> {
         .chain(region.standbys.iter().map(|standby| (standby.host_for_instances(), standby.port())))
         .collect(),
         password: region.postgres.password().into(),
+        is_asynchronous: options.standbys > 0 && options.postgres_settings.iter().all(|(name, _)| name != "synchronous_standby_names"),
     };
     regions.iter().map(home).collect()
 }

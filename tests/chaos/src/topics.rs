@@ -37,7 +37,7 @@ pub fn all() -> Vec<(String, Value)> {
         (format!("topics/{SHORT}"), json!({"window_ms": 3000})),
         (format!("topics/{GROUPED}"), json!({"window_ms": 86_400_000, "keep_results_ms": KEEP_MS})),
         (format!("topics/{ISSUED}"), json!({"window_ms": 86_400_000, "keys": "issued"})),
-        (format!("topics/{HELD}"), json!({"window_ms": 1000, "lease_ms": 1000, "on_lapse": "hold"})),
+        (format!("topics/{HELD}"), json!({"window_ms": 1000, "lease_ms": 1000, "on_failure": "hold"})),
         (format!("topics/{OBSERVED}"), json!({"window_ms": 86_400_000, "mode": "observe"})),
         (format!("machines/{}", MACHINES[0]), machine("arrival")),
         (format!("machines/{}", MACHINES[1]), machine("event_time")),

@@ -258,7 +258,8 @@ fn a_late_or_repeated_forget_keeps_a_newer_archived_grant() {
         cut.delivered().await;
         cut.line().set_mode(Mode::Refuse);
         cut.line().cut();
-        cut.in_us("SELECT $1 || count(dedup.forget_one(d, dedup.now_ms())) FROM unnest(ARRAY(SELECT digest FROM dedup.claims)) d").await;
+        cut.in_us("SELECT $1 || count(dedup.forget_one(d, dedup.now_ms(), NULL)) FROM unnest(ARRAY(SELECT digest FROM dedup.claims)) d")
+            .await;
         cut.set_clocks(1).await;
         check(&eu, t, json!({"key": "us:newer"})).await.is("first");
         cut.run_janitor("eu", 3).await;

@@ -99,7 +99,7 @@ fn a_region_decides_at_once_and_tells_the_home_after() {
         cut.settled().await;
         let found = cut.conflicts("").await;
         assert_eq!((found.len(), &found[0]["key"], &found[0]["sides"][0]["decided_in"]), (1, &json!("us:both"), &json!("us")), "{found:?}");
-        let hold = json!({"window_ms": 86_400_000, "consistency": "eventual", "on_lapse": "hold"});
+        let hold = json!({"window_ms": 86_400_000, "consistency": "eventual", "on_failure": "hold"});
         put(&here, "/v1/topics/held", hold).await.fails(400, "invalid-field");
         cut.testbed.stop().await.unwrap();
     });
@@ -186,7 +186,7 @@ fn a_forget_that_never_reached_the_home_takes_nothing_from_it() {
             if told.code() == "home-unavailable" { Ok(()) } else { Err(format!("{told:?}")) }
         })
         .await;
-        forget("us:known").await.fails(503, "claim-outcome-unknown");
+        forget("us:known").await.fails(503, "home-unavailable");
         cut.mend().await;
         cut.settled().await;
         // A forget that is heard of there says that the log was followed that far.

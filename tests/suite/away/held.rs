@@ -1,45 +1,11 @@
-//! Held work in a fallback home, and retries whose outcome is unknown.
+//! Retries whose outcome is unknown, in a fallback home.
 
 use dedup_testbed::{Mode, Odds};
 use serde_json::json;
 
 use super::{Cut, exact, provisional};
-use crate::api::{check, claim, complete, post, post_within};
-use crate::harness::{run, timed};
-use crate::held::{HOUR_MS, assert_index_matches_records, held_keys, hold};
-
-#[test]
-fn a_key_stays_held_through_an_outage_that_outlasts_its_window() {
-    run(async {
-        let cut = Cut::with_instances("available", 1).await;
-        cut.change_topic("available", json!({"on_failure": "hold", "window_ms": HOUR_MS})).await;
-        let (url, topic) = (cut.url(0), &cut.topic);
-        cut.cut().await;
-        for key in ["us:failed", "us:resolved"] {
-            hold(&url, topic, key).await;
-        }
-        let token = claim(&url, topic, json!({"key": "us:crashed"})).await.is("first").text("claim_token");
-        cut.set_clocks(7200).await;
-        for key in ["us:failed", "us:crashed"] {
-            provisional(claim(&url, topic, json!({"key": key})).await, "in_doubt");
-        }
-        let batch = json!({"as": "succeeded", "reason": "charged", "items": [{"key": "us:resolved"}]});
-        let resolved = post(&url, &format!("/v1/topics/{topic}/records/resolve/batch"), batch).await;
-        assert_eq!(resolved.body["results"][0]["status"], "resolved", "{resolved:?}");
-
-        cut.recover().await;
-        assert_eq!(held_keys(&url, topic).await, ["us:crashed", "us:failed"]);
-        assert_eq!(cut.there("us:crashed", true).await, "in_doubt");
-        assert_eq!(complete(&url, &token).await.body["state"], "done");
-        cut.set_clocks(7200 + 3000).await;
-        for (key, verdict) in [("us:failed", "in_doubt"), ("us:resolved", "duplicate"), ("us:crashed", "duplicate")] {
-            assert_eq!(cut.there(key, true).await, verdict, "{key}");
-        }
-        for home in cut.testbed.regions() {
-            assert_index_matches_records(home).await;
-        }
-    });
-}
+use crate::api::{check, post_within};
+use crate::harness::timed;
 
 #[test]
 fn a_retry_with_an_unknown_outcome_waits_for_the_grant_of_its_own_region() {

@@ -14,7 +14,7 @@ async fn force_release(url: &str, topic: &str, key: &str) -> Reply {
 }
 
 async fn resolve(url: &str, topic: &str, key: &str, word: &str) -> Reply {
-    post(url, &format!("/v1/topics/{topic}/records/resolve"), json!({"key": key, "as": word, "reason": "looked"})).await
+    post(url, &format!("/v1/topics/{topic}/records/resolve"), json!({"key": key, "as": word, "reason": "looked", "force": true})).await
 }
 
 async fn forget(url: &str, topic: &str, key: &str) -> Value {
@@ -42,7 +42,7 @@ fn what_a_region_decided_is_ended_from_anywhere() {
 
         // Said to be done from the home, and known there and where it was granted.
         let lost = provisional(claim(&here, t, json!({"key": "us:lost"})).await, "first");
-        let said = json!({"key": "us:lost", "as": "succeeded", "reason": "seen in the shop", "result": {"body": "made"}});
+        let said = json!({"key": "us:lost", "as": "succeeded", "reason": "seen in the shop", "force": true, "result": {"body": "made"}});
         let said = post(&there, &format!("/v1/topics/{t}/records/resolve"), said).await;
         assert_eq!((&said.body["state"], &said.body["decided_in"]), (&json!("done"), &json!("eu")), "{said:?}");
         complete(&here, &lost.text("claim_token")).await.fails(409, "lease-lost");
@@ -94,9 +94,14 @@ fn what_another_region_knew_is_said_to_be_forgotten() {
         let cut = Cut::with("eventual").await;
         let (here, there, t) = (cut.url(0), cut.us().instances[0].url(), &cut.topic);
         let held = provisional(claim(&here, t, json!({"key": "us:held"})).await, "first");
-        assert_eq!(forget(&there, t, "us:held").await["removed"], true);
+        let (path, request) = (format!("/v1/topics/{t}/records/forget"), json!({"key": "us:held", "reason": "again"}));
+        post(&there, &path, request.clone()).await.fails(409, "unfinished-claims");
+        let confirmed = crate::machines::with(request, json!({"force": true, "fence": held.body["fence"]}));
+        assert_eq!(post(&there, &path, confirmed.clone()).await.body["removed"], true);
         assert_eq!(complete(&here, &held.text("claim_token")).await.fails(409, "lease-lost").body["state"], "forgotten");
         assert_eq!(provisional(claim(&here, t, json!({"key": "us:held"})).await, "first").body["attempt"], 1);
+        assert_eq!(post(&there, &path, confirmed).await.body["replayed"], true);
+        claim(&here, t, json!({"key": "us:held"})).await.is("in_progress");
         assert_eq!(forget(&there, t, "us:never").await["removed"], false);
         cut.testbed.stop().await.unwrap();
     });
@@ -136,10 +141,9 @@ fn what_was_granted_in_an_outage_is_ended_in_it() {
     });
 }
 
-/// What an operator wants forgotten while the home is away is forgotten here and in the audit, if it was decided here; what is known from the home stays done, as nothing was
-/// changed (P3). Seen to fail where regions that decide at once forgot whatever they were told to.
+/// A forget in the fallback home alone would leave the key's home with its record.
 #[test]
-fn a_forget_in_an_outage_takes_what_was_decided_here_alone() {
+fn a_forget_in_an_outage_changes_nothing() {
     run(async {
         let cut = Cut::start().await;
         let (here, t) = (cut.url(0), &cut.topic);
@@ -160,10 +164,8 @@ fn a_forget_in_an_outage_takes_what_was_decided_here_alone() {
         check(&here, t, json!({"key": "us:known"})).await.is("duplicate");
 
         provisional(check(&here, t, json!({"key": "us:new"})).await, "first");
-        post(&here, &path, json!({"key": "us:new", "reason": "sent by mistake"})).await.fails(503, "claim-outcome-unknown");
-        provisional(check(&here, t, json!({"key": "us:new"})).await, "first");
-        let deeds = get(&here, &format!("/v1/audit?topic={t}")).await.body["entries"].clone();
-        assert_eq!((&deeds[0]["action"], &deeds[0]["reason"]), (&json!("forget"), &json!("sent by mistake")), "{deeds}");
+        post(&here, &path, json!({"key": "us:new", "reason": "sent by mistake"})).await.fails(503, "home-unavailable");
+        check(&here, t, json!({"key": "us:new"})).await.is("duplicate");
         cut.testbed.stop().await.unwrap();
     });
 }
@@ -189,33 +191,6 @@ fn what_a_job_forgot_does_not_come_home() {
         cut.settled().await;
         exact(check(&there, t, json!({"key": "us:bad"})).await, "first");
         exact(check(&there, t, json!({"key": "us:good"})).await, "duplicate");
-        cut.testbed.stop().await.unwrap();
-    });
-}
-
-/// Where a lapsed claim keeps everybody out, whoever was let in beside it is told of: its work may have been done twice.
-/// Seen to fail where a lapsed lease was always an end.
-#[test]
-fn slow_a_claim_in_doubt_and_a_grant_beside_it_are_a_conflict() {
-    run(async {
-        let cut = Cut::start().await;
-        let here = cut.url(0);
-        let policy = json!({"window_ms": 86_400_000, "consistency": "available", "on_lapse": "hold"});
-        let t = &topic_with(&here, "held", policy).await;
-        exact(claim(&here, t, json!({"key": "us:order", "owner": "w1", "lease_ms": 1000})).await, "first");
-        wait_until("its lease has lapsed", Duration::from_secs(20), || async {
-            let answer = claim(&here, t, json!({"key": "us:order"})).await;
-            if answer.verdict() == "in_doubt" { Ok(()) } else { Err(format!("{answer:?}")) }
-        })
-        .await;
-        cut.cut().await;
-        let beside = provisional(claim(&here, t, json!({"key": "us:order", "owner": "w2"})).await, "first");
-        assert_eq!(complete(&here, &beside.text("claim_token")).await.body["state"], "done");
-        cut.mend().await;
-        cut.settled().await;
-        let found = get(&here, &format!("/v1/conflicts?topic={t}")).await.body["conflicts"].clone();
-        let owners: Vec<_> = found[0]["sides"].as_array().unwrap().iter().map(|side| side["owner"].clone()).collect();
-        assert_eq!((found.as_array().unwrap().len(), owners), (1, vec![json!("w2"), json!("w1")]), "{found}");
         cut.testbed.stop().await.unwrap();
     });
 }

@@ -61,27 +61,21 @@ impl Cut {
 }
 
 #[test]
-fn a_release_in_another_region_keeps_a_key_in_doubt_or_exhausted() {
+fn a_release_in_another_region_keeps_a_key_exhausted() {
     run(async {
         let cut = Cut::with_instances("available", 1).await;
-        cut.change_topic("available", json!({"on_lapse": "hold", "max_attempts": 2})).await;
+        cut.change_topic("available", json!({"max_attempts": 2})).await;
         let (here, t) = (cut.url(0), &cut.topic);
-        let in_doubt = claim(&here, t, json!({"key": "us:doubt", "lease_ms": 1_000})).await.is("first");
         for key in ["us:spent", "us:spent", "us:busy", "us:busy"] {
             release(&here, &claim(&here, t, json!({"key": key})).await.is("first").text("claim_token")).await;
         }
         cut.set_clocks(2).await;
         cut.cut().await;
-        for key in ["us:doubt", "us:spent"] {
-            release(&here, &claim(&here, t, json!({"key": key})).await.is("first").text("claim_token")).await;
-        }
+        release(&here, &claim(&here, t, json!({"key": "us:spent"})).await.is("first").text("claim_token")).await;
         let busy = claim(&here, t, json!({"key": "us:busy"})).await.is("first");
         cut.recover().await;
 
-        claim(&here, t, json!({"key": "us:doubt"})).await.is("in_doubt");
         claim(&here, t, json!({"key": "us:spent"})).await.is("exhausted");
-        assert_eq!(cut.deciders("us:doubt").await, ["us eu"]);
-        assert_eq!(complete(&here, &in_doubt.text("claim_token")).await.status, 200);
         // A live claim goes on, and does not reset the attempts.
         claim(&here, t, json!({"key": "us:busy"})).await.is("in_progress");
         assert_eq!(release(&here, &busy.text("claim_token")).await.status, 200);

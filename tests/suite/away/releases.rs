@@ -7,29 +7,6 @@ use crate::api::{claim, release_as};
 use crate::harness::run;
 
 #[test]
-fn a_held_failure_stays_in_doubt_after_delivery() {
-    run(async {
-        let cut = Cut::with_instances("available", 1).await;
-        cut.change_topic("available", json!({"on_failure": "hold"})).await;
-        let url = cut.url(0);
-        let claim_key = async |key: &str| claim(&url, &cut.topic, json!({"key": key})).await;
-        let rival = claim_key("us:failed").await.is("first");
-        cut.cut().await;
-        for kind in ["failed", "no_effect"] {
-            release_as(&url, &claim_key(&format!("us:{kind}")).await.is("first"), kind).await;
-        }
-        claim_key("us:failed").await.is("in_doubt");
-        let open = claim_key("us:open").await.is("first");
-        cut.recover().await;
-
-        assert_eq!(release_as(&url, &open, "failed").await.body["state"], "in_doubt");
-        release_as(&url, &rival, "not_started").await.fails(409, "lease-lost");
-        claim_key("us:failed").await.is("in_doubt");
-        assert_eq!(claim_key("us:no_effect").await.is("first").body["attempt"], 2);
-    });
-}
-
-#[test]
 fn an_unstarted_claim_hides_no_expired_lease_of_either_home() {
     run(async {
         let cut = Cut::with_instances("available", 1).await;

@@ -60,6 +60,14 @@ fn slow_damage_names_its_line_and_imports_nothing() {
             let error = error_of(&mut import(&edited.join("\n")), &[&format!("line {}:", index + 1)]).await;
             assert!(!error.contains("SQL statement"), "{error}");
         }
+        for (pointer, index, value, cause) in [
+            ("/source/topics/0/keep_key", 0, r#""sometimes""#, "the field keep_key is damaged: it must satisfy"),
+            ("/row/fence", result, r#""high""#, "the field fence is damaged: invalid input syntax"),
+        ] {
+            let (mut edited, (_, line)) = (lines.clone(), replaced(index, pointer, value));
+            edited[index] = &line;
+            error_of(&mut import(&edited.join("\n")), &[&format!("line {}:", index + 1), cause]).await;
+        }
         error_of(&mut import(&format!("{export}junk\n")), &[&format!("line {}:", end + 2)]).await;
         let owner = target.region("eu").postgres.connect("dedup_owner").await;
         let stored = "SELECT (SELECT count(*) FROM dedup.results) + (SELECT count(*) FROM dedup.entities)";

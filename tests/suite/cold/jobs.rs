@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::{Cold, all_are, check_all};
 use crate::api::{Reply, check, claim, get, post, topic_with};
-use crate::harness::run;
+use crate::harness::{dedup_command, error_of, run, stdout_of};
 
 async fn now_text(cold: &Cold) -> String {
     let sql = "SELECT to_char(dedup.now() AT TIME ZONE 'UTC', 'YYYY-MM-DD\"T\"HH24:MI:SS.MS\"Z\"')";
@@ -30,7 +30,7 @@ async fn done(url: &str, id: &str) -> Value {
 
 /// Of a topic that keeps its keys a job forgets what was first seen within the range, in the group that was named, and nothing else; a dry run
 /// counts the same and forgets nothing; it goes on where it was after its janitor was killed; the same job asked for twice is one job. Open
-/// claims in the range lose their leases. What is in other segments than the open one is found, too.
+/// claims in the range stay, and are counted. What is in other segments than the open one is found, too.
 /// Seen to fail with a range that is not looked at, with a group that is not, and with a dry run that forgets.
 #[test]
 fn a_job_forgets_a_range_of_time() {
@@ -55,7 +55,7 @@ fn a_job_forgets_a_range_of_time() {
         let dry = start(&url, &t, json!({"group": "default", "from": from, "to": to, "dry_run": true, "reason": "how many?"})).await;
         assert_eq!((dry.status, &dry.body["homes"]), (202, &json!({"eu": "queued"})), "{dry:?}");
         let counted = done(&url, &dry.text("job_id")).await;
-        assert_eq!((&counted["homes"]["eu"]["matched"], &counted["dry_run"]), (&json!(1201), &json!(true)), "{counted}");
+        assert_eq!((&counted["homes"]["eu"]["matched"], &counted["dry_run"]), (&json!(1200), &json!(true)), "{counted}");
         all_are(&check_all(&url, &t, many("within", 1200)).await, "duplicate");
 
         // Killed on its way, and asked for twice.
@@ -81,7 +81,7 @@ fn a_job_forgets_a_range_of_time() {
         .await;
         cold.janitor().start().await.unwrap();
         let forgotten = done(&url, id).await;
-        assert_eq!(forgotten["homes"]["eu"]["matched"], json!(1201), "{forgotten}");
+        assert_eq!(forgotten["homes"]["eu"]["matched"], json!(1200), "{forgotten}");
         all_are(&check_all(&url, &t, many("before", 700)).await, "duplicate");
         all_are(&check_all(&url, &t, many("after", 700)).await, "duplicate");
         all_are(&check_all(&url, &other, many("within", 50)).await, "duplicate");
@@ -89,11 +89,41 @@ fn a_job_forgets_a_range_of_time() {
         all_are(&check_all(&url, &t, many("within", 1200)).await, "first");
         let times = crate::inbox::last_forgotten(&url, &t, json!({"keys": ["eu:before-1", "eu:within-1"]})).await;
         assert!(matches!(times[..], [None, Some(_)]), "{times:?}");
-        crate::api::complete(&url, &open.text("claim_token")).await.fails(409, "lease-lost");
+        assert_eq!(forgotten["homes"]["eu"]["unfinished"], 1, "{forgotten}");
+        assert_eq!(crate::api::complete(&url, &open.text("claim_token")).await.status, 200);
         let audit = get(&url, &format!("/v1/audit?topic={t}")).await;
         let deeds: Vec<&Value> = audit.body["entries"].as_array().unwrap().iter().map(|d| &d["action"]).collect();
         assert_eq!(deeds, ["forget-job", "create-topic"], "one, and none of the dry run: {audit:?}");
         cold.testbed.stop().await.unwrap();
+    });
+}
+
+#[test]
+fn archived_keys_are_forgotten_if_their_whole_period_is_in_the_range() {
+    run(async {
+        let mut cold = Cold::start("warm_ms = 0\n").await;
+        let url = cold.url();
+        let topic = topic_with(&url, "archived", json!({"window_ms": "forever", "keep_key": "always"})).await;
+        let keys = || (0..50).map(|n| format!("eu:{n}"));
+        all_are(&check_all(&url, &topic, keys()).await, "first");
+        cold.forward(Duration::from_secs(60)).await;
+        let within = now_text(&cold).await;
+        cold.forward(Duration::from_secs(60)).await;
+        check(&url, &topic, json!({"key": "eu:later"})).await.is("first");
+        for _ in 0..2 {
+            cold.next_day().await;
+        }
+        super::cold_duplicate(&url, &topic, "eu:0").await;
+
+        let forget_range = |args: [&str; 2]| {
+            let mut command = dedup_command();
+            command.args(["keys", "forget-range", "--url", &url, "--topic", &topic, "--reason", "replay"]).args(args);
+            command
+        };
+        error_of(&mut forget_range(["--to", &within]), &["only partly in the range: 51"]).await;
+        all_are(&check_all(&url, &topic, keys()).await, "duplicate");
+        assert!(stdout_of(&mut forget_range(["--from", "2020-01-01T00:00:00Z"])).await.contains("51 forgotten"));
+        all_are(&check_all(&url, &topic, keys()).await, "first");
     });
 }
 

@@ -93,9 +93,9 @@ fn misleading_files_get_an_error_or_a_warning() {
         check(&url, &name, json!({"key": "eu:1"})).await.is("first");
 
         for (options, text, phrase, key) in [
-            ("--region eu", " a \nb\t\t\n".replace('\t', " "), "2 keys begin or end with white space", "eu: a "),
+            ("--region eu --verbatim", " a \nb\t\t\n".replace('\t', " "), "2 keys begin or end with white space", "eu: a "),
             ("--region eu --trim", " c \n".to_owned(), "imported 1 ", "eu:c"),
-            ("--region eu", "eu:d\n".to_owned(), "already begin with eu:", "eu:eu:d"),
+            ("--region eu --verbatim", "eu:d\n".to_owned(), "imported 1 ", "eu:eu:d"),
             ("--whole-lines", "eu:e,f\n".to_owned(), "imported 1 ", "eu:e,f"),
             ("--region eu --key /id --time-column t --time-format %s", "{\"id\":10,\"t\":1766570400}\n".to_owned(), "imported 1 ", "eu:10"),
             ("--region eu --key-column 2 --key-column 1", "1,shop\n".to_owned(), "imported 1 ", "eu:shop:1"),
@@ -104,5 +104,39 @@ fn misleading_files_get_an_error_or_a_warning() {
             check(&url, &name, json!({"key": key})).await.is("duplicate");
         }
         cold.testbed.stop().await.unwrap();
+    });
+}
+
+#[test]
+fn keys_that_no_consumer_would_send_are_refused() {
+    run(async {
+        let cold = Cold::start("").await;
+        let name = topic_with(&cold.url(), "padded", json!({"window_ms": "forever"})).await;
+        let columns = "--key-column 1 --group-column 2 --no-header";
+        for (options, text) in [(columns, "eu:order-1, billing\n"), (columns, "eu:order-1 ,billing\n"), ("", "eu:order-1 \n")] {
+            let (succeeded, output) = import(&cold, &name, options, text).await;
+            assert!(!succeeded && output.contains("--trim") && output.contains("--verbatim"), "{text:?}: {output}");
+        }
+        expect(&cold, &name, "--region eu", "eu:order-1\n", false, "would get it twice").await;
+        assert_eq!(cold.archives().await, 0);
+        expect(&cold, &name, &format!("{columns} --trim"), "eu:order-1, billing\n", true, "imported 1").await;
+        check(&cold.url(), &name, json!({"key": "eu:order-1", "group": "billing"})).await.is("duplicate");
+    });
+}
+
+#[test]
+fn an_import_leaves_a_held_key_to_its_operator() {
+    run(async {
+        let cold = Cold::start("").await;
+        let url = cold.url();
+        for tier in ["cold", "warm"] {
+            let name = topic_with(&url, "held", json!({"window_ms": DAY_MS, "on_failure": "hold"})).await;
+            crate::held::hold(&url, &name, "eu:held").await;
+            expect(&cold, &name, &format!("--into {tier}"), "eu:held\neu:other\n", true, "imported").await;
+            let resolve = json!({"key": "eu:held", "as": "retry", "reason": "not charged"});
+            assert_eq!(crate::api::post(&url, &format!("/v1/topics/{name}/records/resolve"), resolve).await.status, 200);
+            check(&url, &name, json!({"key": "eu:held"})).await.is("first");
+            check(&url, &name, json!({"key": "eu:other"})).await.is("duplicate");
+        }
     });
 }

@@ -23,7 +23,8 @@ struct Deployment {
 
 impl Deployment {
     async fn empty(release: &Release) -> Self {
-        let expected = release.json("expected.json");
+        let mut expected = release.json("expected.json");
+        convert_hold_topics(&mut expected);
         let homes: Vec<&str> = expected["homes"].as_array().unwrap().iter().map(|home| home.as_str().unwrap()).collect();
         let mut options = options(&homes, 0);
         options.redis = false;
@@ -109,6 +110,19 @@ impl Deployment {
     }
 }
 
+/// Applies the upgrade step for hold topics to their definitions, and to the responses that show them.
+fn convert_hold_topics(value: &mut Value) {
+    if value["on_lapse"] == "hold" {
+        value["on_failure"] = json!("hold");
+        value["consistency"] = json!("strong");
+    }
+    match value {
+        Value::Object(fields) => fields.values_mut().for_each(convert_hold_topics),
+        Value::Array(items) => items.iter_mut().for_each(convert_hold_topics),
+        _ => {}
+    }
+}
+
 /// Objects may have gained fields.
 fn contains(actual: &Value, expected: &Value) -> bool {
     match (actual, expected) {
@@ -129,6 +143,26 @@ fn databases_migrate_to_the_schema_of_a_new_home_with_their_verdicts() {
             deployment.replay("after_migration").await;
             stdout_of(&mut deployment.dedup(&["export"])).await;
         }
+    });
+}
+
+#[test]
+fn the_migration_names_converted_topics_and_keeps_a_function_with_a_familiar_name() {
+    run(async {
+        let release = Release::all().into_iter().find(|release| release.0.ends_with("ec8716b")).unwrap();
+        let deployment = Deployment::restored(&release).await;
+        let owner = deployment.eu().connect("dedup_owner").await;
+        owner.batch_execute("CREATE FUNCTION dedup.lookup(n int) RETURNS int RETURN n").await.unwrap();
+        error_of(&mut deployment.dedup(&["migrate", "--owner", "dedup_svc"]), &["--owner dedup_owner"]).await;
+
+        let said = stdout_of(&mut deployment.dedup(&["migrate", "--owner", "postgres"])).await;
+        assert!(
+            said.contains("on_failure = hold for topic held,") && said.contains("consistency = strong for topic held-available"),
+            "{said}"
+        );
+        assert_eq!(owner.query_one("SELECT dedup.lookup(7)", &[]).await.unwrap().get::<_, i32>(0), 7);
+        let foreign = "SELECT count(*) FROM pg_proc WHERE pronamespace = 'dedup'::regnamespace AND proowner <> 'dedup_owner'::regrole";
+        assert_eq!(owner.query_one(foreign, &[]).await.unwrap().get::<_, i64>(0), 0, "a superuser migrates as the owner");
     });
 }
 

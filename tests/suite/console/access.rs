@@ -27,7 +27,7 @@ impl Deployment {
         .concat();
         let this = Self(Testbed::start(options).await.unwrap());
         for topic in ["mine", "theirs"] {
-            this.admin(Method::PUT, &format!("/v1/topics/{topic}"), json!({"window_ms": 86_400_000, "on_lapse": "hold"})).await;
+            this.admin(Method::PUT, &format!("/v1/topics/{topic}"), json!({"window_ms": 86_400_000, "on_failure": "hold"})).await;
         }
         this.admin(Method::PUT, "/v1/machines/order", order()).await;
         this
@@ -67,7 +67,7 @@ fn metrics_and_patterns_reveal_only_granted_topics_and_machines() {
         for topic in ["mine", "theirs"] {
             eu.admin(Method::POST, &format!("/v1/topics/{topic}/checks"), json!({"key": "eu:1"})).await;
         }
-        let pay = json!({"entity": "eu:1", "event": "pay"});
+        let pay = json!({"entity": "eu:1", "event": "pay", "event_id": "1"});
         eu.admin(Method::POST, "/v1/machines/order/events", pay.clone()).await;
         eu.call("mine", Method::POST, "/v1/machines/order/events", pay).await.fails(403, "topic-not-permitted");
 

@@ -19,9 +19,11 @@ fn a_key_has_the_same_state_in_the_list_and_on_its_page() {
     run(async {
         let url = url("eu", 0).await;
         let visitor = Visitor::new(&url);
-        for (setting, value, state) in
-            [("on_lapse", json!("hold"), "In doubt"), ("max_attempts", json!(1), "Exhausted"), ("max_attempts", json!(2), "Lease expired")]
-        {
+        for (setting, value, state) in [
+            ("on_failure", json!("hold"), "In doubt"),
+            ("max_attempts", json!(1), "Exhausted"),
+            ("max_attempts", json!(2), "Lease expired"),
+        ] {
             let topic = topic_with(&url, "states", json!({"window_ms": 86_400_000, setting: value})).await;
             claim(&url, &topic, json!({"key": "eu:1", "owner": "worker-1", "lease_ms": 1_000})).await.is("first");
             wait_until("the lease expires", Duration::from_secs(20), || async {
@@ -47,7 +49,6 @@ fn lookups_and_lists_explain_groups_fields_and_durations() {
         let in_default_group = [("topic", topic.as_str()), ("group", "default"), ("key", "eu:1")];
         Visitor::new(&url).post("/console/key", &in_default_group).await.has("in the group <b>default</b>").has("another group");
         assert!(dedup(&url, &["keys", "lookup", "--topic", &topic, "eu:1"]).await.contains("pass --group"));
-        assert!(dedup(&url, &["keys", "forget", "--topic", &topic, "--reason", "test", "eu:1"]).await.contains("pass --group"));
         let found = dedup(&url, &["keys", "lookup", "--topic", &topic, "--group", "billing", "eu:1"]).await;
         assert!(found.contains("Z (end of the lease)") && found.contains("one_shot false (recorded by a claim"), "{found}");
         assert!(dedup(&url, &["topics", "list"]).await.contains(&format!("{topic} 1 7d 90500ms")));

@@ -2,7 +2,7 @@
 
 use dedup_testbed::Testbed;
 
-use super::runs::{Watched, events, file, first_occurrences, id, run_id, topic};
+use super::runs::{Watched, command, events, file, filter, first_occurrences, id, run_id, topic};
 use crate::harness::{options, run, shared};
 
 /// Attacks a crash of the filter: killed (−9) twice in the middle, with answers in flight, the resumed run prints exactly what an uninterrupted
@@ -86,7 +86,7 @@ fn a_service_that_stays_away_is_exit_code_4_and_can_be_resumed() {
         let run_id = run_id(&gone.err);
         assert!(gone.err.contains(&format!("to resume, run the same command on the same input with --resume {run_id}")), "{}", gone.err);
         // Nobody there from the start is the same.
-        let nobody = Watched::start(&testbed, &topic, &path, &args).end().await;
+        let nobody = Watched::start(&testbed, "another", &path, &args).end().await;
         assert_eq!((nobody.code, nobody.out.as_str()), (Some(4), ""), "{}", nobody.err);
         instance.start().await.unwrap();
         let resumed = Watched::start(&testbed, &topic, &path, &[&args[..], &["--resume", &run_id]].concat()).end().await;
@@ -105,9 +105,9 @@ fn a_run_resumed_too_late_says_so() {
         let mut cold = crate::cold::Cold::start("warm_ms = 0\n").await;
         let topic = crate::api::topic_with(&cold.url(), "late", serde_json::json!({"window_ms": 30 * 86_400_000_i64})).await;
         let input: String = (0..50).map(|n| format!("eu:{n}\n")).collect();
-        let first = super::runs::filter(&cold.url(), &topic, &["--resume", "mine"], &input).await;
+        let first = filter(&cold.url(), &topic, &["--resume", "mine"], &input).await;
         assert_eq!((first.code, &first.out), (Some(0), &input), "{}", first.err);
-        let first = super::runs::filter(&cold.url(), &topic, &["--resume", "mine"], &input).await;
+        let first = filter(&cold.url(), &topic, &["--resume", "mine"], &input).await;
         assert_eq!((first.code, &first.out), (Some(0), &input), "resumed in time: {}", first.err);
         cold.forward(std::time::Duration::from_secs(86_400 + 1)).await;
         cold.settled().await;
@@ -119,11 +119,32 @@ fn a_run_resumed_too_late_says_so() {
             redis.start().await.unwrap();
         }
         region.instances[0].start().await.unwrap();
-        let late = super::runs::filter(&cold.url(), &topic, &["--resume", "mine"], &input).await;
+        let late = filter(&cold.url(), &topic, &["--resume", "mine"], &input).await;
         assert_eq!((late.code, late.out.as_str()), (Some(5), ""), "{}", late.err);
         assert!(late.err.contains("archived"), "{}", late.err);
-        let stranger = super::runs::filter(&cold.url(), &topic, &[], &input).await;
-        assert_eq!((stranger.code, stranger.out.as_str()), (Some(0), ""), "a new run has no part in it: {}", stranger.err);
+        let stranger = filter(&cold.url(), &topic, &[], &input).await;
+        assert_eq!(stranger.code, Some(1), "the lost lines must be given up explicitly: {}", stranger.err);
+        std::fs::remove_file(stranger.err.split("by deleting ").nth(1).unwrap().trim_end()).unwrap();
+        assert_eq!(filter(&cold.url(), &topic, &[], &input).await.code, Some(0));
         cold.testbed.stop().await.unwrap();
+    });
+}
+
+#[test]
+fn after_a_full_disk_the_next_run_fails_until_the_lost_lines_are_printed() {
+    run(async {
+        let (url, name) = (crate::harness::url("eu", 0).await, topic("full"));
+        let input = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&input, "eu:a\neu:b\n").unwrap();
+        let path = input.path().to_str().unwrap();
+        let full = std::fs::File::options().write(true).open("/dev/full").unwrap();
+        assert_eq!(command(&url, &name, &[path]).stdout(full).spawn().unwrap().wait_with_output().await.unwrap().status.code(), Some(1));
+
+        let again = filter(&url, &name, &[path], "").await;
+        assert_eq!((again.code, again.out.as_str()), (Some(1), ""), "{again:?}");
+        let run_id = again.err.split("--resume ").nth(1).and_then(|rest| rest.split(',').next()).unwrap();
+        assert_eq!(filter(&url, &name, &[path, "--resume", run_id], "").await.out, "eu:a\neu:b\n");
+        let next = filter(&url, &name, &[path], "").await;
+        assert_eq!((next.code, next.out.as_str()), (Some(0), ""), "{next:?}");
     });
 }

@@ -87,7 +87,7 @@ fn other_encodings_line_ends_and_tables_are_filtered() {
             assert_eq!((ended.code, ended.out.as_str()), (Some(0), printed), "{script}: {}", ended.err);
         }
         let ragged = in_shell(&url, &topic("ragged"), r#"printf 'id,n\n1,"a\nb"\n2\n 3,c\n' | filter --key-column id"#).await;
-        assert_eq!((ragged.code, ragged.out.as_str()), (Some(3), "id,n\n1,\"a\nb\"\n 3,c\n"));
+        assert_eq!((ragged.code, ragged.out.as_str()), (Some(3), "id,n\n1,\"a\nb\"\n"));
         assert!(ragged.err.contains("line 4: expected 2 fields") && ragged.err.contains("--trim"), "{}", ragged.err);
     });
 }

@@ -53,10 +53,35 @@ fn slow_released_claims_neither_hide_held_keys_nor_make_them_costly() {
         })
         .await;
         let list = format!("open_claims_v2(home_id, secret_id, '{{{topic}}}', '{{in_doubt}}', NULL, NULL, 0, NULL, 100)");
-        for call in [list.as_str(), "gauges_v3(home_id, secret_id, 10000)", &format!("count_held('{topic}')")] {
+        for call in [list.as_str(), "gauges_v3(home_id, secret_id, 10000)", &format!("count_unfinished('{topic}', NULL)")] {
             let rows = rows_read(&owner, call).await;
             assert!((10..1000).contains(&rows), "{call} read {rows} rows");
         }
+    });
+}
+
+#[test]
+fn the_gauges_read_a_bounded_number_of_held_keys() {
+    run(async {
+        let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();
+        let url = testbed.region("eu").instances[0].url();
+        let topic = holding_topic(&url, "flooded").await;
+        claim_and_release(&url, &topic, items("held", 2_000), json!({})).await;
+        let owner = testbed.region("eu").postgres.connect("dedup_owner").await;
+        wait_until("the texts are swept", Duration::from_secs(60), || async {
+            let packed: i64 = owner.query_one("SELECT count(*) FROM dedup.packed_texts", &[]).await.unwrap().get(0);
+            if packed == 0 { Ok(()) } else { Err(packed.to_string()) }
+        })
+        .await;
+        let rows = rows_read(&owner, "gauges_v3(home_id, secret_id, 100)").await;
+        assert!((100..1000).contains(&rows), "read {rows} rows");
+
+        owner.batch_execute("DROP FUNCTION dedup.claim_counts").await.unwrap();
+        wait_until("only the claims' gauges are missing", Duration::from_secs(60), || async {
+            let text = metrics(&url).await;
+            if text.contains("\ndedup_segments{") && !text.contains("\ndedup_open_claims{") { Ok(()) } else { Err(text) }
+        })
+        .await;
     });
 }
 

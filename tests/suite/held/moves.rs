@@ -5,9 +5,10 @@ use std::time::Duration;
 use dedup_testbed::Testbed;
 use serde_json::json;
 
-use super::{assert_index_matches_records, held_keys, hold, resolve};
-use crate::api::{claim, complete, topic_with, wait_for_homes};
+use super::{assert_index_matches_records, held_keys, hold, listed, resolve};
+use crate::api::{claim, complete, post, topic_with, wait_for_homes};
 use crate::harness::{run, stdout_of};
+use crate::machines::with;
 use crate::shards::operator::{advance_position, assert_suspended, recover, uncached};
 use crate::shards::reshard::{prepared, reshard, switched};
 use crate::shards::{SHARDS, key_in};
@@ -55,6 +56,32 @@ fn slow_held_keys_move_to_their_shards() {
         assert_eq!(held_keys(&url, &topic).await, [""; 0]);
         for home in testbed.regions() {
             assert_index_matches_records(home).await;
+        }
+    });
+}
+
+#[test]
+fn slow_held_keys_without_a_text_leave_the_list_when_they_are_resolved_after_a_move() {
+    run(async {
+        let testbed = prepared(&SHARDS, 1).await;
+        let url = testbed.region("eu").instances[0].url();
+        let topic = topic_with(&url, "textless", with(super::holding(super::HOUR_MS), json!({"keep_key": "never"}))).await;
+        let (alone, in_batch) = (SHARDS.map(|shard| key_in(shard, "alone")), SHARDS.map(|shard| key_in(shard, "batch")));
+        for key in alone.iter().chain(&in_batch) {
+            hold(&url, &topic, key).await;
+        }
+        stdout_of(&mut reshard(&testbed)).await;
+        switched(&url, &topic, &alone[1], "eu2").await;
+
+        for key in &alone {
+            assert_eq!(resolve(&url, &topic, key, "succeeded").await.status, 200);
+        }
+        assert_eq!(listed(&url, &format!("topic={topic}")).await.len(), SHARDS.len());
+        let batch = json!({"as": "succeeded", "reason": "checked", "items": in_batch.clone().map(|key| json!({"key": key}))});
+        assert_eq!(post(&url, &format!("/v1/topics/{topic}/records/resolve/batch"), batch).await.body["counts"]["resolved"], SHARDS.len());
+        assert_eq!(listed(&url, &format!("topic={topic}")).await.len(), 0);
+        for key in alone.iter().chain(&in_batch) {
+            claim(&url, &topic, json!({"key": key})).await.is("duplicate");
         }
     });
 }

@@ -18,7 +18,7 @@ fn a_held_key_outlives_its_window_and_gets_a_new_one_when_it_ends() {
         // A jump this long would round the times of other tests.
         let mut clocked = Clocked::start(options(&["eu"], 2)).await;
         let url = clocked.url(0);
-        let policy = json!({"window_ms": HOUR_MS, "on_lapse": "hold", "lease_ms": 60_000});
+        let policy = json!({"window_ms": HOUR_MS, "on_failure": "hold", "lease_ms": 60_000});
         let (by_lapse, by_failure) = (topic_with(&url, "lapse", policy).await, holding_topic(&url, "failure").await);
         let grant = async |topic: &str, key: &str| claim(&url, topic, json!({"key": key})).await.is("first");
         let mut owners = Vec::new();
@@ -62,7 +62,7 @@ fn a_claim_that_runs_past_its_window_is_not_granted_again() {
     run(async {
         let mut clocked = clocked().await;
         let url = clocked.url(0);
-        let topic = topic_with(&url, "long", json!({"window_ms": 120_000, "on_lapse": "hold", "lease_ms": 100_000})).await;
+        let topic = topic_with(&url, "long", json!({"window_ms": 120_000, "on_failure": "hold", "lease_ms": 100_000})).await;
         let grant = async |key: &str| claim(&url, &topic, json!({"key": key})).await.is("first").text("claim_token");
         let tokens = [grant("eu:finishes").await, grant("eu:crashes").await];
         clocked.forward_and_tell(Duration::from_secs(90), &topic).await;
@@ -139,10 +139,14 @@ fn a_held_key_survives_rotation_archiving_and_an_export() {
 
         let file = old.testbed.dir().join("export");
         let path = file.to_str().unwrap();
-        let incomplete = old.run("export", &["--topic", &topics[1], "--output", path]).await;
-        let warning = String::from_utf8(incomplete.stderr).unwrap();
-        assert!(warning.contains("warning: 2 held keys are not in this file"), "{warning}");
+        let kept = topic_with(&url, "kept", crate::machines::with(holding(HOUR_MS), json!({"keep_key": "always"}))).await;
+        hold(&url, &kept, "eu:failed").await;
+        for (topic, cause) in [(&kept, "would omit 1 held keys"), (&topics[0], "keep_key")] {
+            let refused = old.run("export", &["--topic", topic, "--output", path]).await;
+            assert!(!refused.status.success() && String::from_utf8_lossy(&refused.stderr).contains(cause) && !file.exists(), "{refused:?}");
+        }
         assert!(old.run("export", &["--output", path]).await.status.success());
+        assert_eq!(std::os::unix::fs::MetadataExt::mode(&file.metadata().unwrap()) & 0o777, 0o600);
         let mut new = Cold::with_secret(secret, "warm_ms = 0\n").await;
         new.forward(HOUR * 73).await;
         let imported = new.run("import", &[path]).await;

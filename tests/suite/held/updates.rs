@@ -6,9 +6,10 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use tokio::process::Command;
 
-use super::{HOUR_MS, hold, holding, holding_topic, resolve};
-use crate::api::{call, claim, get, put, topic_with};
+use super::{HOUR_MS, hold, holding, holding_topic};
+use crate::api::{call, check, claim, get, post, put, release_as, topic_with};
 use crate::harness::{Clocked, dedup_command, error_of, options, run, stdout_of, url};
+use crate::machines::with;
 use crate::shards::operator::{TIMEOUT, uncached};
 
 fn topics(url: &str, args: &[&str]) -> Command {
@@ -18,62 +19,110 @@ fn topics(url: &str, args: &[&str]) -> Command {
 }
 
 #[test]
-fn omitting_a_hold_policy_is_refused_while_keys_are_held() {
+fn omitting_a_hold_policy_is_refused_even_if_no_key_is_held() {
     run(async {
         let url = url("eu", 0).await;
         let topic = holding_topic(&url, "omitted").await;
         let path = format!("/v1/topics/{topic}");
-        for key in ["eu:k", "us:k"] {
-            hold(&url, &topic, key).await;
-        }
-        let longer = json!({"window_ms": 2 * HOUR_MS});
-        let refused = put(&url, &path, longer.clone()).await.fails(409, "hold-omitted");
-        assert_eq!((&refused.body["held"], &refused.body["pointer"]), (&json!(2), &json!("/on_failure")));
-
+        assert_eq!(put(&url, &path, json!({"window_ms": 2 * HOUR_MS})).await.fails(409, "hold-omitted").body["pointer"], "/on_failure");
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, format!("[topics.{topic}]\nwindow_ms = 7200000\n")).unwrap();
-        let applied = topics(&url, &["apply", file.path().to_str().unwrap()]).output().await.unwrap();
-        let error = String::from_utf8(applied.stderr).unwrap();
-        assert!(!applied.status.success() && error.contains("2 held keys") && error.contains("set on_failure"), "{error}");
+        error_of(&mut topics(&url, &["apply", file.path().to_str().unwrap()]), &["hold-omitted", "on_failure"]).await;
         assert_eq!(get(&url, &path).await.body["version"], 1);
-        claim(&url, &topic, json!({"key": "us:k"})).await.is("in_doubt");
-
-        for key in ["eu:k", "us:k"] {
-            resolve(&url, &topic, key, "failed").await;
-        }
-        let reset = put(&url, &path, longer).await.body;
-        assert_eq!(reset["changes"]["on_failure"], json!({"old": "hold", "new": "retry"}), "{reset}");
-        assert!(reset["warnings"][0].as_str().unwrap().contains("hold"), "{reset}");
     });
 }
 
 #[test]
-fn naming_the_policy_frees_the_keys_with_a_warning() {
+fn a_change_frees_held_keys_only_if_the_operator_confirms_their_number() {
     run(async {
         let url = url("eu", 0).await;
         let topic = holding_topic(&url, "named").await;
-        hold(&url, &topic, "eu:k").await;
-        let observing =
-            put(&url, &format!("/v1/topics/{topic}"), crate::machines::with(holding(HOUR_MS), json!({"mode": "observe"}))).await;
-        assert!(observing.body["warnings"][0].as_str().unwrap().contains("observe"), "{observing:?}");
-        assert_eq!(put(&url, &format!("/v1/topics/{topic}"), holding(HOUR_MS)).await.body["changes"]["mode"]["new"], "enforce");
-        let output = topics(&url, &["update", &topic, "--on-failure", "retry", "--on-lapse", "takeover"]).output().await.unwrap();
-        let notes = String::from_utf8(output.stderr).unwrap();
-        assert!(output.status.success() && notes.contains("on_lapse: hold -> takeover") && notes.contains("warning"), "{notes}");
+        let path = format!("/v1/topics/{topic}");
+        for key in ["eu:k", "us:k"] {
+            hold(&url, &topic, key).await;
+        }
+        let observing = put(&url, &path, with(holding(HOUR_MS), json!({"mode": "observe"}))).await.fails(409, "unfinished-claims");
+        assert_eq!(observing.body["unfinished"], json!({"in_progress": 0, "in_doubt": 2, "exhausted": 0}));
+        let retry = |allowed| topics(&url, &["update", &topic, "--on-failure", "retry", "--free-unfinished", allowed]);
+        error_of(&mut retry("1"), &["2 in doubt", "--free-unfinished 2"]).await;
+        claim(&url, &topic, json!({"key": "eu:k"})).await.is("in_doubt");
+        stdout_of(&mut retry("2")).await;
         assert_eq!(claim(&url, &topic, json!({"key": "eu:k"})).await.is("first").body["attempt"], 2);
     });
 }
 
 #[test]
-fn omitting_a_hold_policy_is_refused_while_a_home_cannot_count() {
+fn omitting_the_attempt_limit_does_not_free_exhausted_keys() {
+    run(async {
+        let url = url("eu", 0).await;
+        let topic = topic_with(&url, "limited", json!({"window_ms": HOUR_MS, "max_attempts": 1})).await;
+        release_as(&url, &claim(&url, &topic, json!({"key": "eu:k"})).await.is("first"), "failed").await;
+        put(&url, &format!("/v1/topics/{topic}"), json!({"window_ms": HOUR_MS})).await.fails(409, "unfinished-claims");
+        claim(&url, &topic, json!({"key": "eu:k"})).await.is("exhausted");
+    });
+}
+
+#[test]
+fn definitions_that_cannot_hold_are_refused_with_the_fix() {
+    run(async {
+        let url = url("eu", 0).await;
+        for (settings, pointer) in [
+            (json!({"on_lapse": "hold"}), "/on_lapse"),
+            (json!({"on_failure": "hold", "consistency": "available"}), "/on_failure"),
+            (json!({"on_failure": "hold", "consistency": "eventual"}), "/on_failure"),
+        ] {
+            let refused =
+                put(&url, "/v1/topics/cannot-hold", with(json!({"window_ms": HOUR_MS}), settings)).await.fails(400, "invalid-field");
+            assert!(refused.body["pointer"] == pointer && refused.text("detail").contains("on_failure"), "{refused:?}");
+        }
+        let output = topics(&url, &["create", "cannot-hold", "--window", "1h", "--on-lapse", "hold"]).output().await.unwrap();
+        assert!(!output.status.success() && String::from_utf8_lossy(&output.stderr).contains("--on-failure hold"), "{output:?}");
+    });
+}
+
+#[test]
+fn a_dry_run_shows_the_changes_and_makes_none() {
+    run(async {
+        let url = url("eu", 0).await;
+        let topic = holding_topic(&url, "previewed").await;
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let text = format!("[topics.{topic}]\nwindow_ms = 7200000\non_failure = 'hold'\n[topics.{topic}-new]\nwindow_ms = 60000\n");
+        std::fs::write(&file, text).unwrap();
+        let shown = stdout_of(&mut topics(&url, &["apply", "--dry-run", file.path().to_str().unwrap()])).await;
+        assert!(shown.contains("window_ms: 3600000 -> 7200000") && shown.contains("-new: would be created"), "{shown}");
+        assert_eq!(get(&url, &format!("/v1/topics/{topic}")).await.body["version"], 1);
+        get(&url, &format!("/v1/topics/{topic}-new")).await.fails(404, "topic-not-found");
+    });
+}
+
+#[test]
+fn while_a_home_is_down_only_changes_that_free_no_key_are_made() {
     run(async {
         let testbed = Testbed::start(uncached(&["eu", "us"])).await.unwrap();
-        let url = testbed.region("eu").instances[0].url();
-        let path = format!("/v1/topics/{}", holding_topic(&url, "unknown").await);
-        testbed.region("us").postgres.stop_fast().await;
-        let refused = put(&url, &path, json!({"window_ms": HOUR_MS})).await.fails(409, "hold-omitted");
-        assert_eq!((&refused.body["held"], &refused.body["incomplete"]), (&json!(0), &json!(["us"])));
-        assert_eq!(put(&url, &path, holding(2 * HOUR_MS)).await.body["changes"]["window_ms"]["new"], 2 * HOUR_MS);
+        let url = testbed.region("us").instances[0].url();
+        let (held, plain) = (holding_topic(&url, "unknown").await, topic_with(&url, "plain", json!({"window_ms": HOUR_MS})).await);
+        testbed.region("eu").postgres.stop_fast().await;
+        error_of(&mut topics(&url, &["update", &held, "--on-failure", "retry"]), &["the home eu", "nothing was changed"]).await;
+        let refused = post(&url, &format!("/v1/topics/{plain}/records/forget-all"), json!({"reason": "replay"})).await;
+        assert_eq!(refused.fails(503, "home-unavailable").body["homes"], json!(["eu"]));
+
+        let output = topics(&url, &["update", &plain, "--consistency", "available"]).output().await.unwrap();
+        assert_eq!(output.status.code(), Some(5), "{output:?}");
+        assert_eq!(get(&url, &format!("/v1/topics/{plain}")).await.body["consistency"], "available");
+    });
+}
+
+#[test]
+fn an_applied_update_holds_on_every_instance() {
+    run(async {
+        let (here, there) = (url("eu", 0).await, url("eu", 1).await);
+        let topic = topic_with(&here, "enforced", json!({"window_ms": HOUR_MS})).await;
+        check(&there, &topic, json!({"key": "eu:cached"})).await.is("first");
+        for (mode, verdict) in [("observe", "first"), ("enforce", "duplicate")].repeat(5) {
+            let applied = put(&here, &format!("/v1/topics/{topic}"), json!({"window_ms": HOUR_MS, "mode": mode})).await;
+            assert_eq!(applied.status, 200, "{applied:?}");
+            check(&there, &topic, json!({"key": "eu:cached"})).await.is(verdict);
+        }
     });
 }
 
@@ -133,15 +182,15 @@ fn concurrent_updates_each_change_only_their_own_setting() {
 fn create_has_a_flag_for_every_policy() {
     run(async {
         let url = url("eu", 0).await;
-        let flags = "--window 1d --on-failure hold --on-lapse hold --max-attempts 4 --lease 10s --lease-max 1h --keep-results 2h \
+        let flags = "--window 1d --on-failure hold --max-attempts 4 --lease 10s --lease-max 1h --keep-results 2h \
                      --keep-key never --keys issued --token-lifetime 5m --mode enforce --consistency strong --default-region us";
         stdout_of(topics(&url, &["create", "every-flag"]).args(flags.split_whitespace())).await;
         let policy = get(&url, "/v1/topics/every-flag").await.body;
         let expected = json!({
-            "window_ms": 86_400_000, "on_failure": "hold", "on_lapse": "hold", "max_attempts": 4, "lease_ms": 10_000,
+            "window_ms": 86_400_000, "on_failure": "hold", "max_attempts": 4, "lease_ms": 10_000,
             "lease_max_ms": HOUR_MS, "keep_results_ms": 2 * HOUR_MS, "keep_key": "never", "keys": "issued",
             "token_lifetime_ms": 300_000, "default_region": "us"
         });
-        assert_eq!(crate::machines::with(policy.clone(), expected), policy);
+        assert_eq!(with(policy.clone(), expected), policy);
     });
 }

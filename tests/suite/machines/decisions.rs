@@ -132,7 +132,7 @@ fn an_operator_can_list_release_and_resolve_the_claim_of_an_event() {
         assert_eq!(end("force-release", key.clone()).await.body["state"], "released");
         complete(&here, &first.text("claim_token")).await.fails(409, "lease-lost");
         assert_eq!(event(&here, &m, pay.clone()).await.is("applied").body["attempt"], 2);
-        assert_eq!(end("resolve", with(key, json!({"as": "succeeded"}))).await.body["state"], "done");
+        assert_eq!(end("resolve", with(key, json!({"as": "succeeded", "force": true}))).await.body["state"], "done");
         event(&here, &m, pay).await.is("duplicate");
     });
 }

@@ -13,7 +13,7 @@ use crate::harness::{clocked, run, shared, url};
 async fn traces(machine: &str, name: &str, id: &str) -> i64 {
     let owner = shared().await.region("eu").postgres.connect("dedup_owner").await;
     let sql = "WITH t AS (SELECT 'machine/' || $1 AS name), \
-                    e AS (SELECT dedup.digest_v1(t.name, 0, 'default', 0, $2) AS d, dedup.digest_v1(t.name, 0, 'default', 0, dedup.event_key($2, $3, NULL)) AS r FROM t) \
+                    e AS (SELECT dedup.digest_v1(t.name, 0, 'default', 0, $2) AS d, dedup.digest_v1(t.name, 0, 'default', 0, dedup.event_key($2, $3)) AS r FROM t) \
                SELECT (SELECT count(*) FROM dedup.entities, e WHERE digest = d) + (SELECT count(*) FROM dedup.entity_events, e WHERE entity = d) \
                     + (SELECT count(*) FROM dedup.claims, e WHERE digest = r) + (SELECT count(*) FROM dedup.all_texts, e WHERE digest = r)";
     owner.query_one(sql, &[&machine, &name, &id]).await.unwrap().get(0)

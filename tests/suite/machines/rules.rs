@@ -45,7 +45,7 @@ fn rust_and_sql_fold_alike() {
     });
 }
 
-/// The identity of an event's record is the same on both sides, with an id and without.
+/// The identity of an event's record is the same on both sides.
 /// Seen to fail with another separator in SQL.
 #[test]
 fn rust_and_sql_name_events_alike() {
@@ -56,10 +56,10 @@ fn rust_and_sql_name_events_alike() {
         let homes = HomeTable::new(vec![HomeSpec { name: "eu".into(), region: "eu".into(), prefixes: vec!["eu".into()] }]).unwrap();
         let entity = Key::parse("eu:order-1", 512, None, &homes).unwrap();
         let topic = Topic::of_machine("order").unwrap();
-        for (id, request) in [(Some("pay-77"), "r"), (None, "r"), (Some("ü"), "x")] {
-            let ours = DigestScope::new(&secret, &topic, 3, &Group::default(), 0).event(&entity, id, request);
-            let sql = "SELECT dedup.digest_v1('machine/order', 3, 'default', 0, dedup.event_key('eu:order-1', $1, $2))";
-            let row = owner.query_one(sql, &[&id, &request]).await.unwrap();
+        for id in ["pay-77", "ü"] {
+            let ours = DigestScope::new(&secret, &topic, 3, &Group::default(), 0).event(&entity, id);
+            let sql = "SELECT dedup.digest_v1('machine/order', 3, 'default', 0, dedup.event_key('eu:order-1', $1))";
+            let row = owner.query_one(sql, &[&id]).await.unwrap();
             assert_eq!(row.get::<_, uuid::Uuid>(0), ours.0, "{id:?}");
         }
     });

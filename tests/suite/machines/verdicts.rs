@@ -170,7 +170,7 @@ fn what_is_not_valid_is_named() {
         let (url, caller) = (url("eu", 0).await, caller().await);
         let m = machine(&url, "fields", order()).await;
         let timed = machine(&url, "fields-timed", with(order(), json!({"order": "event_time"}))).await;
-        let pay = |more: Value| with(json!({"entity": "eu:1", "event": "pay"}), more);
+        let pay = |more: Value| with(json!({"entity": "eu:1", "event": "pay", "event_id": "a"}), more);
         for (machine, body, pointer, argument) in [
             (&m, pay(json!({"entity": "order-1"})), "/entity", "entity"),
             (&m, pay(json!({"entity": "eu:\u{1f}"})), "/entity", "entity"),
@@ -181,7 +181,7 @@ fn what_is_not_valid_is_named() {
             (&m, pay(json!({"lease_ms": 1})), "/lease_ms", "lease_ms"),
             (&m, pay(json!({"owner": "\n"})), "/owner", "owner"),
             (&timed, pay(json!({"event_id": "a"})), "/occurred_at", "occurred_at"),
-            (&timed, pay(json!({"occurred_at": "2026-01-01T00:00:00Z"})), "/event_id", "event_id"),
+            (&m, pay(json!({"event_id": null})), "/event_id", "event_id"),
             (&timed, pay(json!({"event_id": "a", "occurred_at": "2999-01-01T00:00:00Z"})), "/occurred_at", "occurred_at"),
         ] {
             let reply = event(&url, machine, body.clone()).await.fails(400, "invalid-field");

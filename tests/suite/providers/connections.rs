@@ -103,7 +103,7 @@ fn a_silent_host_does_not_hide_the_next_one() {
         let both = format!("host=127.0.0.1,127.0.0.1 port={},{port} {login}", silent.port());
         // The order of hosts is random.
         while silent.accepted() < 4 {
-            expect(&mut dedup(&testbed, &both, "", &["doctor"]), true, "0 errors").await;
+            expect(&mut dedup(&testbed, &both, "durable_storage = true", &["doctor"]), true, "0 errors").await;
         }
         let alone = format!("host=127.0.0.1 port={} {login}", silent.port());
         expect(&mut dedup(&testbed, &alone, "", &["doctor"]), false, &format!("within {:?}", Duration::from_secs(2))).await;
@@ -163,6 +163,19 @@ fn a_transaction_pooler_is_rejected_before_any_setting_leaks() {
             }
             testbed.stop().await.unwrap();
         }
+    });
+}
+
+#[test]
+fn several_hosts_without_a_synchronous_standby_are_refused() {
+    run(async {
+        let testbed = Testbed::start(one_home(1)).await.unwrap();
+        let port = testbed.region("eu").postgres.port();
+        let hosts = format!("host=127.0.0.1,127.0.0.1 port={port},{} user=dedup_svc dbname=dedup", dedup_testbed::free_port().unwrap());
+        let mut serve = dedup(&testbed, &hosts, "", &["serve"]);
+        expect(serve.env("DEDUP_LISTEN", "127.0.0.1:0"), false, "synchronous_standby_names is empty").await;
+        let doctor = dedup(&testbed, &hosts, "durable_storage = true", &["doctor"]).output().await.unwrap();
+        assert!(!String::from_utf8_lossy(&doctor.stdout).contains("synchronous_standby_names is empty"), "{doctor:?}");
     });
 }
 

@@ -13,8 +13,8 @@ use crate::api::{get, http, post, topic_with};
 use crate::harness::{options, run, timed, url};
 
 /// A day; leases of five seconds.
-fn policy(on_lapse: &str) -> serde_json::Value {
-    json!({"window_ms": 86_400_000, "lease_ms": 5_000, "on_lapse": on_lapse})
+fn policy(on_failure: &str) -> serde_json::Value {
+    json!({"window_ms": 86_400_000, "lease_ms": 5_000, "on_failure": on_failure})
 }
 
 async fn effects(backend: &Backend, n: u64) {
@@ -37,7 +37,7 @@ async fn after(passing: &str, proxy: &Proxy, key: &str) -> Told {
 fn a_backend_that_dies_leaves_it_to_the_topic() {
     run(async {
         let (service, backend) = (url("eu", 0).await, Backend::start().await);
-        let again = topic_with(&service, "proxy-again", policy("takeover")).await;
+        let again = topic_with(&service, "proxy-again", policy("retry")).await;
         let proxy = Proxy::start(&service, &backend.url(), &again, &[]).await;
         proxy.post("k", "{}", &[("x-do", "die")]).await.fails(502, "backend-lost");
         after("in-progress", &proxy, "k").await.is_effect(2);
@@ -136,7 +136,7 @@ fn slow_readiness_reports_a_recovery_without_traffic() {
 }
 
 /// The service dies while the backend works: its answer is told as one that is not recorded, and recorded later. If the proxy is killed before that, nobody
-/// knows, and with `on_lapse: hold` nobody does it again.
+/// knows, and with `on_failure: hold` nobody does it again.
 #[test]
 fn slow_an_answer_outlives_the_service_but_not_the_proxy() {
     run(async {
@@ -214,7 +214,7 @@ fn under_load_a_proxy_may_stop_and_may_die() {
     const KEYS: usize = 30;
     run(async {
         let (service, backend) = (url("eu", 0).await, Backend::start().await);
-        let held = json!({"window_ms": 86_400_000, "lease_ms": 10_000, "on_lapse": "hold"});
+        let held = json!({"window_ms": 86_400_000, "lease_ms": 10_000, "on_failure": "hold"});
         let t = topic_with(&service, "proxy-load", held).await;
         let mut doubts = 0;
         for signal in ["-TERM", "-KILL"] {

@@ -15,7 +15,7 @@ use secrecy::SecretString;
 
 use super::config::{self, ConfigArgs};
 use super::{fresh, ownership};
-use dedup_stdio::output::say;
+use dedup_stdio::output::{note, say};
 
 const OWNER_PASSWORD_ENV: &str = "DEDUP_OWNER_PASSWORD";
 
@@ -51,6 +51,7 @@ pub async fn run(args: MigrateArgs) -> anyhow::Result<ExitCode> {
     let (homes, table) = (chosen(&config, args.home.as_deref())?, config.home_table());
     check_deployment(&args, &config, &homes).await?;
     let survey = check_prefixes(&args, &config, &homes).await?;
+    let mut created = Vec::new();
     for home in homes.iter().copied() {
         let target = owner_target(home, args.owner.as_deref())?;
         if args.dry_run {
@@ -61,6 +62,7 @@ pub async fn run(args: MigrateArgs) -> anyhow::Result<ExitCode> {
         }
         let migrated = one(&config, home, &target, &mut secret).await.with_context(|| format!("home {}", home.name))?;
         if migrated.new_home {
+            created.push(&home.name);
             let logins = ownership::logins(&config, &home.name, args.owner.as_deref())?;
             // The survey has already waited for the unreachable ones.
             let has_responded = |login: &HomeLogin| survey.as_ref().is_some_and(|survey| !survey.unreachable.contains_key(&login.name));
@@ -77,8 +79,11 @@ pub async fn run(args: MigrateArgs) -> anyhow::Result<ExitCode> {
         let mut survey = read_survey(&args, &config, homes[0]).await?;
         survey.map.merge(&before.map);
         survey.publish().await;
-        let suspended: Vec<String> = homes.iter().filter_map(|home| Some(survey.suspension(&home.name)?.message(&home.name))).collect();
-        ensure!(suspended.is_empty(), "the migration is complete, but in this database, {}", suspended.join("; "));
+        for (name, why) in homes.iter().filter_map(|home| Some((&home.name, survey.suspension(&home.name)?.message(&home.name)))) {
+            // The new database of a home that is being moved stays suspended until its import.
+            ensure!(created.contains(&name), "the migration is complete, but in this database, {why}");
+            note(&format!("in this database, {why}"));
+        }
     }
     Ok(ExitCode::SUCCESS)
 }

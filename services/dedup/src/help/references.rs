@@ -17,7 +17,7 @@ struct SharedFlags<'a> {
 
 impl<'a> SharedFlags<'a> {
     fn new(heading: &'static str, command: &'a Command, is_shared: impl Fn(&Arg) -> bool) -> Self {
-        Self { heading, flags: command.get_arguments().filter(|flag| is_shared(flag)).collect() }
+        Self { heading, flags: command.get_arguments().filter(|flag| !flag.is_hide_set() && is_shared(flag)).collect() }
     }
 
     fn contains(&self, flag: &Arg) -> bool {

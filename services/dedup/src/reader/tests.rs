@@ -119,7 +119,7 @@ fn columns_by_number_and_joined_keys() {
     assert_keys("id,name\n1,ann\n", "--key-column 2 --header", &["ann"]);
     assert_keys("ann,paris\n", "--key-column 1 --no-header", &["ann"]);
     assert_keys("n,shop\n 7 ,eu:x\n", "--key-column shop --key-column 1 --trim", &["eu:x:7"]);
-    assert_keys("1 2\n", "--key-column 2 --delimiter 1", &[" 2"]);
+    assert_keys("1 2\n", "--key-column 2 --delimiter 1 --verbatim", &[" 2"]);
 }
 
 #[test]
@@ -335,13 +335,17 @@ fn text_that_only_resembles_an_error_value_is_a_key() {
 }
 
 #[test]
-fn a_rare_line_that_resembles_damage_is_read_with_a_warning() {
+fn a_rare_line_that_resembles_damage_is_read_in_a_log_but_not_in_a_key_column() {
     for odd in ["#N/A", "#WERT!", "Err:502", "1.5E+18", "(7 rows)", "7 rows selected."] {
         for line in [2, 150, 300] {
             let mut lines: Vec<String> = (0..299).map(|n| format!("k{n}")).collect();
             lines.insert(line - 1, odd.to_owned());
             let lines: Vec<&str> = lines.iter().map(String::as_str).collect();
-            for (options, keys) in [("", &lines[..]), ("--key-column k0", &lines[1..])] {
+            let is_footer = odd.contains("rows");
+            if !is_footer {
+                assert_rejected(lines.join("\n"), "--key-column k0", &format!("line {line}: "));
+            }
+            for (options, keys) in [("", &lines[..]), ("--key-column k0", &lines[1..])].into_iter().take(1 + usize::from(is_footer)) {
                 assert_keys(lines.join("\n"), options, keys);
                 assert!(warnings(&lines.join("\n"), options).contains(&format!("line {line} was read as data")), "{odd} at {line}");
             }

@@ -229,7 +229,7 @@ pub struct DeedBody {
     pub record: String,
     /// Reason that the caller gave. Empty for a change of a topic.
     pub reason: String,
-    /// Owner of the claim that was resolved or force-released. Forgetting that one key erases `owner`, `note` and `attempt`.
+    /// Owner of the claim that was resolved or force-released. Forgetting that one key erases `owner` and `note`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub owner: Option<String>,
     /// Its note, which usually holds the error.

@@ -106,7 +106,9 @@ pub fn check_digests(
     for (topic, generation) in &header.generations {
         match scopes.has_generation(topic, *generation, header.groups.get(topic)) {
             Some(true) => {}
-            None => bail!("topic {topic} does not exist here, so its keys would not be found; create it first. Nothing was imported"),
+            None => report(Event::Note(format!(
+                "topic {topic} does not exist here; its digests take effect once it is created with generation {generation}"
+            ))),
             Some(false) => bail!(
                 "topic {topic} or one of its groups has a different generation here than in the export (topic generation {generation}), \
                  because it was forgotten or recreated. Its digests would match no keys, or only forgotten ones. Nothing was imported"

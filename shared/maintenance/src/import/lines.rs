@@ -168,7 +168,14 @@ impl Lines {
 
     fn table_row(&self, text: &str) -> anyhow::Result<Parsed> {
         let TableLine { table, row } = serde_json::from_str::<TableLine<'_, &RawValue>>(text).context("invalid table row")?;
-        let Some(full) = &self.full else { return Ok(Parsed::Other) };
+        let Some(full) = &self.full else {
+            ensure!(
+                table != "claims",
+                "this claim was exported with a different secret, so its work would run again here; set up this home with the exported \
+                 home's DEDUP_SECRET, or export single topics with --topic"
+            );
+            return Ok(Parsed::Other);
+        };
         let scope = full.tables.get(table).with_context(|| format!("unknown table {table:?}; upgrade dedup"))?;
         let RowKey { topic_name, key } = serde_json::from_str(row.get()).context("invalid table row")?;
         if table == "claims" {

@@ -144,11 +144,6 @@ impl Import<'_> {
             scopes.renew(restore::begin(self.home, header, source, true).await.map_err(damage::in_header)?.topics)?;
         }
         checks::check_digests(header, end, is_warm, self.home.connection.secret_id(), &scopes, self.report)?;
-        anyhow::ensure!(
-            header.source.is_none() || source.is_some(),
-            "the export was created with a different secret, so its claims, results and other state cannot be imported. Nothing was \
-             imported. Set up this home with the exported home's DEDUP_SECRET, or export single topics with --topic"
-        );
         let (tables, drop_horizon_ms) = (restore::importable_tables(self.home).await?, self.home.connection.times().await?.horizon_ms);
         let full = source.map(|_| FullState { tables, is_same_home, archives_done: self.tier == Some(Tier::Cold), drop_horizon_ms });
         let lines = Lines::new(end, scopes, self.home.connection.times().await?.now_ms, is_warm, full);

@@ -104,8 +104,8 @@ BEGIN
   DELETE FROM dedup.past_grants g WHERE g.digest = p_digest;
   PERFORM dedup.clear_origins(ARRAY[p_digest]);
   UPDATE dedup.conflicts c SET key = NULL WHERE c.digest = p_digest AND c.key IS NOT NULL;
-  -- A note may quote the key.
-  UPDATE dedup.audit a SET details = NULL WHERE a.digest = p_digest AND a.details IS NOT NULL;
+  -- A note or owner may quote the key. The fence stays, so that a repeated action is still recognized.
+  UPDATE dedup.audit a SET details = a.details - 'note' - 'owner' WHERE a.digest = p_digest AND a.details ?| '{note,owner}';
   pos := dedup.log_forget(p_digest, p_now);
 END $$;
 

@@ -65,8 +65,7 @@ impl Admin {
 
     /// Fails if a group has never used the topic, which means that its name is probably misspelled.
     pub async fn require_group(&self, topic: &Topic, group: &str, deadline: Instant) -> Result<(), TopicsError> {
-        let was_forgotten = self.topics.known(topic).is_some_and(|policy| policy.groups.contains_key(group));
-        if was_forgotten || group == Group::default().as_str() {
+        if group == Group::default().as_str() {
             return Ok(());
         }
         // Another instance may not have saved the group yet.
@@ -75,7 +74,8 @@ impl Admin {
             let is_last = Instant::now() >= last_look;
             let (known, incomplete) = self.known_groups([topic].into_iter(), deadline).await;
             let mut known: Vec<String> = known.into_iter().map(|(_, group)| group.as_str().to_owned()).collect();
-            if known.len() >= GROUPS_SAVED_MAX || known.iter().any(|other| other == group) {
+            let was_forgotten = self.topics.known(topic).is_some_and(|policy| policy.groups.contains_key(group));
+            if was_forgotten || known.len() >= GROUPS_SAVED_MAX || known.iter().any(|other| other == group) {
                 return Ok(());
             }
             if !incomplete.is_empty() {

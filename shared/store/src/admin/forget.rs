@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use dedup_core::{Digest, Fence, HomeId, Key};
+use dedup_core::{Consistency, Digest, Fence, HomeId, Key};
 use futures_util::future::join_all;
 use tokio_postgres::Row;
 
@@ -35,7 +35,12 @@ impl Admin {
     pub async fn forget(&self, key: &Key<'_>, action: &AdminAction<'_>, dry_run: bool, deadline: Instant) -> Result<Forgotten, Rejection> {
         let (homes, home) = (&self.tiers.homes, self.tiers.homes.get(key.home()));
         let unchanged = |outcome| Ok(Forgotten { outcome, regions: Vec::new() });
-        let fallbacks = self.fallbacks.possible_holders(home, action.topic);
+        // A fallback home reports an outage only some time after its first grant.
+        let may_fall_back = self.topics.known(action.topic).is_some_and(|policy| policy.policies.consistency != Consistency::Strong);
+        let fallbacks = match may_fall_back {
+            true => homes.iter().map(|other| other.id).filter(|id| *id != home.id).collect(),
+            false => self.fallbacks.possible_holders(home, action.topic),
+        };
         let mut fences = BTreeMap::from([(home.id, action.fence)]);
         // Each home has its own fence for the key, and none may forget it if another one would refuse.
         if dry_run || !fallbacks.is_empty() {

@@ -5,8 +5,8 @@ use std::time::Instant;
 use futures_util::future::join_all;
 
 use super::Admin;
-use super::types::{ForgottenAll, Spread};
-use crate::spread::{await_forget, spread};
+use super::types::ForgottenAll;
+use crate::spread::{Spread, await_forget, spread};
 use crate::topics::types::{ForgetAll, TopicsError};
 
 impl Admin {

@@ -13,9 +13,7 @@ use crate::home::link::Lane;
 use crate::machines::calls::call_event_claim;
 use crate::postgres::calls::{Decoded, Params, from_row, if_ok};
 use crate::rejection::Rejection;
-
-/// The claims of one topic and state that [`Admin::count_claims`] counts in a home.
-pub const COUNTED_MAX: i32 = 10_000;
+use crate::stats::COUNTED_MAX;
 
 impl Admin {
     /// Returns up to `limit` claims of one home.

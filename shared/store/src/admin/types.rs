@@ -5,6 +5,7 @@ use std::sync::Arc;
 use dedup_core::{Fence, Group, HomeId, Outcome, StoredResult, Topic};
 use uuid::Uuid;
 
+use crate::spread::Spread;
 use crate::topics::changes::SettingChanges;
 use crate::topics::unfinished::Unfinished;
 
@@ -201,7 +202,7 @@ pub struct AuditEntry {
     pub details: AuditDetails,
 }
 
-/// What an audited action changed. Forgetting a key erases the details of its entries.
+/// What an audited action changed. Forgetting a key erases the owner and note of its entries.
 #[derive(Debug, Clone, Default, serde::Deserialize)]
 #[serde(default)]
 pub struct AuditDetails {
@@ -230,17 +231,6 @@ pub struct AdminAction<'a> {
     pub fence: Option<Fence>,
     /// Whether a resolve may end an active lease, and a forget may remove a claim that blocks its key.
     pub force: bool,
-}
-
-/// How far a forget has come in one region.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Spread {
-    /// Which.
-    pub region: String,
-    /// Every instance of it that the home hears of has read past the forget.
-    pub done: bool,
-    /// Instances the home has not heard of for 10 s, and which did not end in good order: down (they hold nothing then), or cut off.
-    pub unheard: Vec<String>,
 }
 
 /// What became of a key that was to be forgotten.

@@ -156,6 +156,7 @@ impl Plan {
 /// No connection, a statement that fails, or a home that is newer than this program.
 pub async fn plan_migration(target: &PgTarget, table: &HomeTable, home: HomeId) -> Result<Plan, MigrateError> {
     let client = connect_once(target).await?;
+    become_owner(&client).await?;
     plan(&client, table, home, Prefixes::Configured).await
 }
 

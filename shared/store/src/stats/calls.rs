@@ -8,9 +8,8 @@ use deadpool_postgres::Client;
 use dedup_core::HomeId;
 use serde::de::DeserializeOwned;
 
-use super::figures::call_gauges;
+use super::figures::{COUNTED_MAX, call_gauges};
 use super::{HomeFigures, HomeStats, StatsHistory, StatsReport};
-use crate::admin::open_claims::COUNTED_MAX;
 use crate::home::Homes;
 use crate::home::link::Lane;
 use crate::postgres::calls::{Params, scalar};

@@ -6,6 +6,9 @@ use tokio_postgres::Row;
 use crate::postgres::calls::{Decoded, array, from_row, if_ok, unreadable};
 use crate::postgres::{CallError, Identity, TaskFailure, call_failing_tasks, classify};
 
+/// How many open claims of each topic a home counts at most.
+pub const COUNTED_MAX: i32 = 10_000;
+
 /// The size of a home, and its open claims.
 #[derive(Debug, Clone, Default)]
 pub struct HomeFigures {

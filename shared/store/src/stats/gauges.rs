@@ -7,8 +7,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-use super::figures::{HomeFigures, call_gauges};
-use crate::admin::open_claims::COUNTED_MAX;
+use super::figures::{COUNTED_MAX, HomeFigures, call_gauges};
 use crate::cache::hot::{HotFigures, HotTier};
 use crate::home::link::Lane;
 use crate::home::{Home, Homes};

@@ -7,6 +7,6 @@ mod gauges;
 mod types;
 
 pub use counts::{Counter, Counts};
-pub use figures::{ClaimCounts, HomeFigures, SegmentFigures, SqlVerdicts};
+pub use figures::{COUNTED_MAX, ClaimCounts, HomeFigures, SegmentFigures, SqlVerdicts};
 pub use gauges::Figures;
 pub use types::{HomeStats, InstanceHealth, InstanceReport, NewCounts, SeriesStats, StatsHistory, StatsReport};
