@@ -61,7 +61,7 @@ def kill_after_check(route: Route, *keys: str) -> None:
 
 def wait_until_idle(route: Route, relay: Relay) -> None:
     metadata = partial(route.cluster.offset_metadata, route.group, route.source)
-    relay.wait(lambda: re.match(r"relay \S+ unchecked", metadata()), "it closes its partition")
+    relay.wait(lambda: re.match(r"topic-id=\S+ unchecked", metadata()), "it closes its partition")
 
 
 def test_duplicates_of_imported_keys_are_dropped(stack: Stack) -> None:
