@@ -3,8 +3,10 @@
 from dataclasses import replace
 
 import admin
+import key_actions
 import key_requests
 import refusals
+import resolutions
 from bulk_forgets import forget_times
 from cluster import REGIONS
 from key_endings import send_ending
@@ -65,6 +67,22 @@ def hold_in_fallback_home(world: World) -> None:
     settle(world)
 
 
+def send_stale_fence(world: World, key: Key) -> None:
+    """Holds a key's second attempt, and then acts on the fence of its first one."""
+    for kind in "no_effect", "failed":
+        claim(world, key, key.home)
+        release(world, key, kind)
+    if key not in world.all_keys:
+        return
+    stale = {"fence": key.grants[min(key.grants)].fence}
+    with world.checking(key):
+        for action, fields in ("force-release", stale), ("resolve", stale | {"as": "retry"}):
+            key_actions.send_twice(world, key, action, fields, key_actions.check_ending)
+    item = {"key": key.name, "group": key.group} | stale
+    for _ in range(2):
+        resolutions.send(world, {key: item}, "retry", is_dry=False)
+
+
 def free_held_keys(world: World) -> str:
     """A key in doubt and an exhausted one outlast a forget job, until topic changes free them."""
     topic, home = world.topic(CHANGING), world.random.choice(REGIONS)
@@ -77,7 +95,7 @@ def free_held_keys(world: World) -> str:
         release(world, key, kind)
     settle(world)
     forget_times(world, topic, None, range(began, world.now))
-    if world.random.random() < 0.5:
-        change_to(world, topic, replace(strict, max_attempts=2))
+    change_to(world, topic, replace(strict, max_attempts=2))
+    send_stale_fence(world, new_key(world, home))
     change_to(world, topic, replace(strict, on_failure="retry", max_attempts=0))
     return "free-held-keys"

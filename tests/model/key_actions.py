@@ -45,7 +45,7 @@ def send_twice(
     """`check` gets the request, the key's fence before it, and the response."""
     current = check_record(world, key, "record")
     body = {"key": key.name, "group": key.group, "reason": "model"} | fields
-    if fence := draw_fence(world, key, current):
+    if "fence" not in body and (fence := draw_fence(world, key, current)):
         body["fence"] = fence
     for _ in range(2):
         world.clock.tick()
