@@ -114,6 +114,8 @@ def apply_retry_policy(world: World) -> None:
 
 def import_held(world: World) -> None:
     """A cold import leaves a held key alone, so the key runs once it is resolved as retry."""
+    # A home refuses imports during a move.
+    finish_move(world)
     topic = HeldTopic.create(world)
     held, imported = topic.add_keys("in_doubt"), topic.unused_keys()
     for home in dict.fromkeys(map(world.oracle.owner, held)):
