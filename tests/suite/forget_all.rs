@@ -84,7 +84,7 @@ fn p1_p5_a_forgotten_topic_is_forgotten_everywhere_at_once() {
         claim(&urls[0], &t, json!({"key": "eu:open", "group": "g"})).await.is("first");
 
         // Then all of it.
-        let gone = forget_all(&urls[1], &t, json!({"reason": "a worse import"})).await;
+        let gone = forget_all(&urls[1], &t, json!({"reason": "a worse import", "free_unfinished": 1})).await;
         assert_eq!((gone.status, &gone.body["generation"]), (200, &json!(1)), "{gone:?}");
         for (k, key) in keys.iter().enumerate().skip(1) {
             for group in ["default", "g"] {
@@ -243,11 +243,10 @@ fn a_forget_all_that_times_out_reopens_its_topic() {
     });
 }
 
-/// A home that is away is said to be pending, and forgets as soon as it is back, with a trace of it; the others have forgotten at once. A long
-/// transaction of a SQL caller makes its home pending, too, and its record is not lost: it was made under the old generation.
+/// Nothing is forgotten while a home is away or has a long transaction. A home that has missed a forget applies it later, with a trace.
 /// Seen to fail without the repair of generations, and with homes that take questions asked with an older copy of the topic.
 #[test]
-fn a_home_that_is_away_forgets_later() {
+fn a_forget_needs_every_home_and_one_that_misses_it_catches_up() {
     timed(async {
         let testbed = Testbed::start(options(&["eu", "us"], 1)).await.unwrap();
         let (eu, us) = (testbed.region("eu").instances[0].url(), testbed.region("us").instances[0].url());
@@ -262,9 +261,11 @@ fn a_home_that_is_away_forgets_later() {
             if reply.status == 503 { Ok(()) } else { Err(format!("{reply:?}")) }
         })
         .await;
-        let gone = forget_all(&eu, &t, json!({"reason": "while us is away"})).await;
-        assert_eq!((gone.status, &gone.body["homes"]), (202, &json!({"eu": "applied", "us": "pending"})), "{gone:?}");
-        check(&eu, &t, json!({"key": "eu:a"})).await.is("first");
+        forget_all(&eu, &t, json!({"reason": "while us is away"})).await.fails(503, "home-unavailable");
+        check(&eu, &t, json!({"key": "eu:a"})).await.is("duplicate");
+        // As if `us` had failed between its count and its forget.
+        let raise = "UPDATE dedup.topics SET generation = 1, revision = dedup.changed('topics') WHERE name = $1";
+        testbed.region("eu").postgres.connect("dedup_owner").await.execute(raise, &[&t]).await.unwrap();
         postgres.start().await.unwrap();
         wait_until("us forgets", Duration::from_secs(30), || async {
             let audit = get(&us, &format!("/v1/audit?topic={t}")).await;
@@ -288,15 +289,11 @@ fn a_home_that_is_away_forgets_later() {
         )
         .await
         .unwrap();
-        assert_eq!((gone.status, &gone.body["homes"]), (202, &json!({"eu": "applied", "us": "pending"})), "{gone:?}");
-        check(&us, &t, json!({"key": "us:a"})).await.is("duplicate");
+        gone.fails(503, "key-busy");
         tx.commit().await.unwrap();
-        wait_until("us forgets", Duration::from_secs(30), || async {
-            let reply = post(&us, &format!("/v1/topics/{t}/records/lookup"), json!({"key": "us:a"})).await;
-            if reply.body["home"]["state"] == "absent" { Ok(()) } else { Err(format!("{reply:?}")) }
-        })
-        .await;
-        check(&us, &t, json!({"key": "us:held"})).await.is("first");
+        for key in ["us:a", "us:held"] {
+            check(&us, &t, json!({"key": key})).await.is("duplicate");
+        }
         testbed.stop().await.unwrap();
     });
 }

@@ -86,7 +86,10 @@ fn the_generation_changes_only_with_a_forget_all_of_the_topic_or_group() {
         let generation = async |key: &str, group: &str| {
             claim(&eu, &t, json!({"key": key, "group": group})).await.is("first").body["generation"].as_i64().unwrap()
         };
-        let forget_all = async |body| assert_eq!(post(&eu, &format!("/v1/topics/{t}/records/forget-all"), body).await.status, 200);
+        let forget_all = async |body| {
+            let body = crate::machines::with(body, json!({"free_unfinished": 10}));
+            assert_eq!(post(&eu, &format!("/v1/topics/{t}/records/forget-all"), body).await.status, 200);
+        };
         assert_eq!(generation("us:a", "g").await, 0);
         forget(&eu, &t, "us:a").await;
         forget_all(json!({"reason": "test", "group": "g"})).await;

@@ -271,7 +271,7 @@ impl Net {
     pub async fn forget(&self, who: u32, node: usize, place: &Place) {
         let op = self.recorder.call(Call::new(Kind::Forget, who, self.name(node), place.recorded()));
         let path = format!("/v1/topics/{}/records/forget", place.topic);
-        let body = json!({"key": place.key, "group": place.group(), "reason": "chaos"});
+        let body = json!({"key": place.key, "group": place.group(), "reason": "chaos", "force": true});
         let out = match self.post(node, &path, &body).await {
             Heard::Status(200, body) => forgotten(&body),
             other => self.hear(other, Kind::Forget).out,
@@ -283,9 +283,9 @@ impl Net {
     pub async fn forget_all(&self, who: u32, node: usize, topic: &str, group: &str) {
         let op = self.recorder.call(Call::new(Kind::ForgetAll, who, self.name(node), recorded_group(topic, group)));
         let path = format!("/v1/topics/{topic}/records/forget-all");
-        let out = match self.post(node, &path, &json!({"group": group, "reason": "chaos"})).await {
+        let out = match self.post(node, &path, &json!({"group": group, "reason": "chaos", "free_unfinished": u32::MAX})).await {
             Heard::Status(200, body) => forgotten(&body),
-            // A home that is away follows by itself.
+            // A home that failed halfway follows by itself.
             Heard::Status(202, _) => Out::Unknown("pending".into()),
             other => self.hear(other, Kind::ForgetAll).out,
         };
@@ -314,7 +314,7 @@ impl Net {
                 Out::Ok(Answer { conflict, ..Answer::new(Verdict::LeaseLost) })
             }
             ("already-completed", _) => Out::Ok(Answer::new(Verdict::AlreadyCompleted)),
-            (_, Some("no")) => Out::No(code),
+            ("group-not-found", _) | (_, Some("no")) => Out::No(code),
             (_, Some("unknown")) => Out::Unknown(code),
             _ => {
                 self.recorder.odd(format!("{status}: {body}"));

@@ -84,9 +84,11 @@ fn a_list_of_claims_resolves_only_the_attempts_that_it_shows() {
         assert!(stdout_of(&mut resolve_as("retry")).await.contains("eu:with a space: resolved"));
 
         hold(&url, &topic, "us:other").await;
-        assert!(stdout_of(&mut resolve_as("retry")).await.contains("us:other: already resolved"));
+        assert!(stdout_of(&mut resolve_as("retry")).await.contains("us:other: already resolved, but a later attempt is in_doubt"));
         let late = resolve_as("succeeded").output().await.unwrap();
         assert!(!late.status.success() && String::from_utf8_lossy(&late.stdout).contains("us:other: failed: a later attempt"), "{late:?}");
+        std::fs::write(&list, format!("us:other\n{}", std::fs::read_to_string(&list).unwrap())).unwrap();
+        error_of(&mut resolve_as("retry"), &["line 1", "not a whole line of `dedup claims list`"]).await;
         assert_eq!(held_keys(&url, &topic).await, ["us:other"]);
     });
 }

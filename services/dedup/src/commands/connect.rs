@@ -69,7 +69,10 @@ pub fn explained(error: Error) -> anyhow::Error {
 
 /// Names the options of the command line instead of the fields of a request.
 fn with_flags(detail: &str) -> String {
-    detail.replace("set force", "pass --force").replace("set free_unfinished to", "pass --free-unfinished")
+    detail
+        .replace("set force", "pass --force")
+        .replace("set free_unfinished to", "pass --free-unfinished")
+        .replace("/records/forget-all", "`dedup keys forget-all`")
 }
 
 /// A JSON value as a table shows it: text without quotes, nothing as `-`.

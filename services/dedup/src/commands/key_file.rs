@@ -33,8 +33,7 @@ pub fn read(path: Option<&Path>, format: &FormatArgs, scope: &ScopeArgs) -> anyh
         decode(file, format.encoding)?.stream.take(INPUT_BYTES_MAX + 1).read_to_end(&mut input)?;
         ensure!(input.len() as u64 <= INPUT_BYTES_MAX, "it has over {KEYS_MAX} keys or 256 MiB; split it");
         let text = String::from_utf8_lossy(without_mark(&input));
-        let first_line = text.lines().find(|line| !line.trim().is_empty()).unwrap_or_default();
-        if is_list_header(first_line) || ListedClaim::parse(first_line).is_some() {
+        if lines(&text).any(|line| is_list_header(line) || ListedClaim::parse(line).is_some()) {
             return read_claims(&text).map(KeyFile::Claims);
         }
         read_keys(input, format, scope).map(KeyFile::Keys)
@@ -42,10 +41,16 @@ pub fn read(path: Option<&Path>, format: &FormatArgs, scope: &ScopeArgs) -> anyh
     read().context(name)
 }
 
+fn lines(text: &str) -> impl Iterator<Item = &str> {
+    text.lines().flat_map(|line| line.split('\r'))
+}
+
 fn read_claims(text: &str) -> anyhow::Result<Vec<ListedClaim>> {
     let (mut claims, mut seen) = (Vec::new(), HashSet::new());
-    for (line, number) in text.lines().zip(1..).filter(|(line, _)| !line.trim().is_empty() && !is_list_header(line)) {
-        let claim = ListedClaim::parse(line).with_context(|| format!("line {number}: expected a whole line of `dedup claims list`"))?;
+    for (line, number) in lines(text).zip(1..).filter(|(line, _)| !line.trim().is_empty() && !is_list_header(line)) {
+        let claim = ListedClaim::parse(line).with_context(|| {
+            format!("line {number}: this is not a whole line of `dedup claims list`, as others in the file are; remove it")
+        })?;
         if seen.insert((claim.record.clone(), claim.fence.clone())) {
             claims.push(claim);
         }

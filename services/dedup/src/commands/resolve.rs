@@ -141,10 +141,14 @@ impl<'k> Tally<'k> {
                 return match status {
                     "resolved" => format!("resolved ({state})"),
                     "would_resolve" => format!("would be resolved ({state})"),
+                    _ if matches!(state, "in_doubt" | "exhausted") => format!("already resolved, but a later attempt is {state}"),
                     _ => "already resolved".to_owned(),
                 };
             }
             (Some("changed"), _) => "a later attempt is held, so check the key again".to_owned(),
+            (_, "done") if item.fence.is_some() && outcome == ResolveAs::Retry => {
+                "it is done, so it runs again only if you forget it".to_owned()
+            }
             (_, "in_progress") => "its lease is active".to_owned(),
             (_, "lapsed" | "released") if outcome != ResolveAs::Retry => {
                 format!("it is {state} and will run again, unless you resolve it by itself")
