@@ -1,10 +1,11 @@
-//! The janitor removes the entities of a prefix that has left their home.
+//! Prefixes that join or leave a home.
 
 use dedup_testbed::Testbed;
 use serde_json::json;
 
-use crate::harness::{options, run};
+use crate::harness::{error_of, options, run};
 use crate::machines::{event, machine, switch};
+use crate::shards::operator::migrate;
 
 #[test]
 fn entities_of_a_prefix_that_the_home_does_not_own_are_removed_after_a_week() {
@@ -26,5 +27,17 @@ fn entities_of_a_prefix_that_the_home_does_not_own_are_removed_after_a_week() {
             owner.batch_execute(&format!("{review}; {older}; {review}")).await.unwrap();
             assert_eq!(owner.query_one(names, &[]).await.unwrap().get::<_, String>(0), left);
         }
+    });
+}
+
+#[test]
+fn a_prefix_is_not_added_while_a_home_that_may_own_it_is_unreachable() {
+    run(async {
+        let testbed = Testbed::start(options(&["eu", "us"], 1)).await.unwrap();
+        testbed.region("us").postgres.stop_fast().await;
+        let path = testbed.region("eu").instances[0].config_path();
+        let config = std::fs::read_to_string(path).unwrap();
+        std::fs::write(path, config.replace(r#"prefixes = ["eu"]"#, r#"prefixes = ["eu", "pay"]"#)).unwrap();
+        error_of(&mut migrate(&testbed, "eu"), &["cannot check that home us has no keys of prefix pay", "Nothing was changed"]).await;
     });
 }

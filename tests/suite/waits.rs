@@ -98,7 +98,8 @@ fn slow_operators_calls_make_no_claim_wait() {
             tx.execute("SELECT dedup.complete($1)", &[token]).await.unwrap();
         }
         let path = format!("/v1/topics/{t}/records/forget");
-        let forget_all_four = || join_all((0..4).map(|k| post(&url, &path, json!({"key": format!("eu:held-{k}"), "reason": "test"}))));
+        let forget_all_four =
+            || join_all((0..4).map(|k| post(&url, &path, json!({"key": format!("eu:held-{k}"), "reason": "test", "force": true}))));
         let lock_waits = LockWaits::watch(&eu.postgres).await;
         let replies = claim_during(&url, &t, forget_all_four()).await;
         assert!(replies.iter().all(|r| r.status != 200), "their keys are held: {replies:?}");

@@ -176,3 +176,22 @@ async fn assert_still_held(cold: &Cold, topics: &[String]) {
     }
     assert_index_matches_records(cold.region()).await;
 }
+
+#[test]
+fn an_import_that_would_free_a_held_key_is_refused() {
+    run(async {
+        let secret = Some("5e".repeat(32));
+        let source = Cold::with_secret(secret.clone(), "").await;
+        let topic = topic_with(&source.url(), "exported", crate::machines::with(holding(HOUR_MS), json!({"keep_key": "always"}))).await;
+        hold(&source.url(), &topic, "eu:failed").await;
+        let file = source.testbed.dir().join("export");
+        let path = file.to_str().unwrap();
+        assert!(source.run("export", &["--output", path]).await.status.success());
+
+        for (secret, cause) in [(secret, "would run work here that the export holds"), (None, "exported with a different secret")] {
+            let target = Cold::with_secret(secret, "").await;
+            assert_eq!(crate::api::put(&target.url(), &format!("/v1/topics/{topic}"), json!({"window_ms": HOUR_MS})).await.status, 200);
+            crate::harness::error_of(&mut target.command("import", &[path]), &[cause]).await;
+        }
+    });
+}

@@ -109,7 +109,7 @@ fn slow_a_new_database_is_suspended_until_it_gets_a_current_export_or_is_recover
         for shard in ["eu2", "eu3"] {
             replace_with_empty_database(&testbed, shard).await;
         }
-        stdout_of(&mut import(&testbed, "eu2", &stale)).await;
+        error_of(&mut import(&testbed, "eu2", &stale), &["suspended", "import a current export"]).await;
         assert_suspended_in_sql(&testbed, &t, "eu2").await;
         instance.start().await.unwrap();
         for shard in ["eu2", "eu3"] {
