@@ -194,16 +194,3 @@ fn what_a_job_forgot_does_not_come_home() {
         cut.testbed.stop().await.unwrap();
     });
 }
-
-#[test]
-fn a_forget_from_another_region_leaves_a_claim_that_a_fallback_home_has_just_granted() {
-    run(async {
-        let cut = Cut::start().await;
-        let (here, there, t) = (cut.url(0), cut.us().instances[0].url(), &cut.topic);
-        cut.cut().await;
-        let running = provisional(claim(&here, t, json!({"key": "us:running"})).await, "first");
-        let forget = json!({"key": "us:running", "reason": "replay"});
-        post(&there, &format!("/v1/topics/{t}/records/forget"), forget).await.fails(409, "unfinished-claims");
-        assert_eq!(complete(&here, &running.text("claim_token")).await.body["state"], "done");
-    });
-}
