@@ -190,7 +190,7 @@ fn an_import_that_would_free_a_held_key_is_refused() {
 
         for (secret, cause) in [(secret, "would run work here that the export holds"), (None, "exported with a different secret")] {
             let target = Cold::with_secret(secret, "").await;
-            assert_eq!(crate::api::put(&target.url(), &format!("/v1/topics/{topic}"), json!({"window_ms": HOUR_MS})).await.status, 200);
+            assert_eq!(put(&target.url(), &format!("/v1/topics/{topic}"), json!({"window_ms": HOUR_MS})).await.status, 200);
             crate::harness::error_of(&mut target.command("import", &[path]), &[cause]).await;
         }
     });
