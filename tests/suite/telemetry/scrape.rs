@@ -148,7 +148,7 @@ fn slow_no_caller_makes_series() {
         let before: BTreeSet<String> = wait_until("the background figures", Duration::from_secs(20), || async {
             let text = metrics(&url).await;
             let has_topic = text.lines().any(|line| line.starts_with("dedup_sql_decisions_total") && line.contains(&t));
-            if has_topic && text.contains("dedup_segments{") { Ok(lines(&text)) } else { Err("not yet".to_owned()) }
+            if has_topic && text.contains("dedup_open_claims{") { Ok(lines(&text)) } else { Err("not yet".to_owned()) }
         })
         .await;
         let rounds = number("DEDUP_SERIES_KEYS", 100_000) / 4_000;
