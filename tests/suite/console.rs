@@ -377,9 +377,9 @@ fn lists_say_what_rest_says() {
         visitor.open("/console/storage").await.has("Home eu").has("Home us").has("segment 1");
         let fence = visitor.find(&t, "eu:twice").await.field("fence");
         let forget =
-            [("topic", t.as_str()), ("key", "eu:twice"), ("deed", "forget"), ("reason", "asked by <b>somebody</b>"), ("fence", &fence)];
+            [("topic", t.as_str()), ("key", "eu:twice"), ("deed", "forget"), ("reason", "asked by <b>customer</b>"), ("fence", &fence)];
         visitor.post("/console/key/do", &forget).await.has("Forgotten");
-        visitor.open("/console/audit").await.has("“asked by &lt;b&gt;somebody&lt;/b&gt;”");
+        visitor.open("/console/audit").await.has("“asked by &lt;b&gt;customer&lt;/b&gt;”");
     });
 }
 

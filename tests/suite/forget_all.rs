@@ -243,7 +243,7 @@ fn a_forget_all_that_times_out_reopens_its_topic() {
     });
 }
 
-/// Nothing is forgotten while a home is away or has a long transaction. A home that has missed a forget applies it later, with a trace.
+/// Nothing is forgotten while a home is unreachable or has a long transaction. A home that misses a forget applies and audits it later.
 /// Seen to fail without the repair of generations, and with homes that take questions asked with an older copy of the topic.
 #[test]
 fn a_forget_needs_every_home_and_one_that_misses_it_catches_up() {
@@ -261,7 +261,7 @@ fn a_forget_needs_every_home_and_one_that_misses_it_catches_up() {
             if reply.status == 503 { Ok(()) } else { Err(format!("{reply:?}")) }
         })
         .await;
-        forget_all(&eu, &t, json!({"reason": "while us is away"})).await.fails(503, "home-unavailable");
+        forget_all(&eu, &t, json!({"reason": "while us is down"})).await.fails(503, "home-unavailable");
         check(&eu, &t, json!({"key": "eu:a"})).await.is("duplicate");
         // As if `us` had failed between its count and its forget.
         let raise = "UPDATE dedup.topics SET generation = 1, revision = dedup.changed('topics') WHERE name = $1";
