@@ -1,4 +1,7 @@
--- Validates and normalizes the arguments of SQL callers: applications that call the functions in callers.sql.
+-- Validates and normalizes the arguments of the SQL API (callers.sql), which applications call inside
+-- their own transactions. These calls bypass the service, so this file repeats the validation that
+-- `dedup_core` does for REST. A key has the form `<region>:<rest>`, unless its topic names a region.
+-- An invalid argument raises DD011, and a key of another home raises DD012.
 
 -- Raises the error for an invalid argument. Callers validate before they write anything.
 CREATE OR REPLACE FUNCTION dedup.reject_argument(argument text, reason text) RETURNS void
@@ -8,118 +11,126 @@ BEGIN
 END $$;
 
 -- Validates the length in bytes and the characters of a text, like `dedup_core::check_text`. With
--- is_multiline, line breaks and tabs are allowed.
-CREATE OR REPLACE FUNCTION dedup.validate_text(argument text, t text, max_bytes int,
-    is_multiline boolean) RETURNS void
+-- p_is_multiline, line breaks and tabs are allowed.
+CREATE OR REPLACE FUNCTION dedup.validate_text(p_argument text, p_text text, p_max_bytes int,
+    p_is_multiline boolean) RETURNS void
   LANGUAGE plpgsql AS $$
 DECLARE
-  v_at int;
+  v_valid_chars int;
 BEGIN
-  IF octet_length(t) > max_bytes THEN
-    PERFORM dedup.reject_argument(argument,
-      format('must be at most %s bytes, has %s', max_bytes, octet_length(t)));
+  IF octet_length(p_text) > p_max_bytes THEN
+    PERFORM dedup.reject_argument(p_argument,
+      format('must be at most %s bytes, has %s', p_max_bytes, octet_length(p_text)));
   END IF;
   -- ASCII without control characters is the common case.
-  IF t COLLATE "C" ~ '^[ -~]*$' THEN RETURN; END IF;
-  v_at := length(substring(t COLLATE "C" FROM CASE
-    WHEN is_multiline THEN E'^[^\\u0001-\\u0008\\u000b\\u000c\\u000e-\\u001f\\u007f-\\u009f]*'
+  IF p_text COLLATE "C" ~ '^[ -~]*$' THEN RETURN; END IF;
+  v_valid_chars := length(substring(p_text COLLATE "C" FROM CASE
+    WHEN p_is_multiline THEN E'^[^\\u0001-\\u0008\\u000b\\u000c\\u000e-\\u001f\\u007f-\\u009f]*'
     ELSE E'^[^\\u0001-\\u001f\\u007f-\\u009f]*' END));
-  IF v_at < length(t) THEN
-    PERFORM dedup.reject_argument(argument,
+  IF v_valid_chars < length(p_text) THEN
+    PERFORM dedup.reject_argument(p_argument,
       format('must not contain control characters; there is one at byte %s',
-             octet_length(left(t, v_at))));
+             octet_length(left(p_text, v_valid_chars))));
   END IF;
 END $$;
 
-CREATE OR REPLACE FUNCTION dedup.is_blank(t text) RETURNS boolean
+-- Whether a text is empty or has only Unicode white space.
+CREATE OR REPLACE FUNCTION dedup.is_blank(p_text text) RETURNS boolean
   LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$
-  SELECT t COLLATE "C"
+  SELECT p_text COLLATE "C"
     ~ E'^[ \\t-\\r\\u0085\\u00a0\\u1680\\u2000-\\u200a\\u2028\\u2029\\u202f\\u205f\\u3000]*$' $$;
 
 -- Rejects text that is not a valid key in any topic.
-CREATE OR REPLACE FUNCTION dedup.validate_key(argument text, k text) RETURNS void
+CREATE OR REPLACE FUNCTION dedup.validate_key(p_argument text, p_key text) RETURNS void
   LANGUAGE plpgsql AS $$
 BEGIN
-  IF k IS NULL THEN PERFORM dedup.reject_argument(argument, 'is missing'); END IF;
-  IF octet_length(k) <= 512 AND dedup.is_blank(k) THEN
-    PERFORM dedup.reject_argument(argument, 'must not be empty or blank');
+  IF p_key IS NULL THEN PERFORM dedup.reject_argument(p_argument, 'is missing'); END IF;
+  IF octet_length(p_key) <= 512 AND dedup.is_blank(p_key) THEN
+    PERFORM dedup.reject_argument(p_argument, 'must not be empty or blank');
   END IF;
-  PERFORM dedup.validate_text(argument, k, 512, false);
+  PERFORM dedup.validate_text(p_argument, p_key, 512, false);
 END $$;
 
 -- Returns a key with its region prefix. It parses like `dedup_core::Key`, except that a home does not
 -- know the prefixes of other homes. Even if the topic has a default region, it therefore rejects a
--- key that may begin with another home's prefix. `own` has this home's prefixes, and `argument` is the
--- name for error messages.
-CREATE OR REPLACE FUNCTION dedup.full_key(argument text, k text, default_region text, own text[])
+-- key that may begin with another home's prefix. p_own_prefixes are this home's prefixes, and
+-- p_argument is the name for error messages.
+CREATE OR REPLACE FUNCTION dedup.full_key(p_argument text, p_key text, p_default_region text,
+    p_own_prefixes text[])
   RETURNS text LANGUAGE plpgsql AS $$
 DECLARE
-  v_colon  int := strpos(k, ':');
-  v_prefix text := split_part(k, ':', 1);
-  v_full   text := k;
+  v_colon    int := strpos(p_key, ':');
+  v_prefix   text := split_part(p_key, ':', 1);
+  v_full_key   text := p_key;
 BEGIN
-  PERFORM dedup.validate_key(argument, k);
-  IF v_colon > 0 AND v_prefix = ANY (own) THEN
-    IF dedup.is_blank(substr(k, v_colon + 1)) THEN
-      PERFORM dedup.reject_argument(argument, 'must not be empty after the region prefix');
+  PERFORM dedup.validate_key(p_argument, p_key);
+  IF v_colon > 0 AND v_prefix = ANY (p_own_prefixes) THEN
+    IF dedup.is_blank(substr(p_key, v_colon + 1)) THEN
+      PERFORM dedup.reject_argument(p_argument, 'must not be empty after the region prefix');
     END IF;
-    RETURN k;
+    RETURN p_key;
   END IF;
   IF v_colon > 0 AND v_prefix COLLATE "C" ~ '^[A-Za-z0-9._-]{1,32}$' THEN
-    RAISE EXCEPTION USING ERRCODE = 'DD012', COLUMN = argument,
+    RAISE EXCEPTION USING ERRCODE = 'DD012', COLUMN = p_argument,
       MESSAGE = format('%s begins with "%s:", which is not a prefix of this home (%s)',
-                       argument, v_prefix, dedup.prefix_list(own)),
-      HINT = CASE WHEN default_region IS NULL
+                       p_argument, v_prefix, dedup.prefix_list(p_own_prefixes)),
+      HINT = CASE WHEN p_default_region IS NULL
                THEN 'Connect to the database that owns the prefix, or use the REST API.'
              ELSE format('If that is part of the key, add the default prefix: %s:%s',
-                         default_region, left(k, 80)) END;
+                         p_default_region, left(p_key, 80)) END;
   END IF;
-  IF default_region IS NULL THEN
-    PERFORM dedup.reject_argument(argument,
+  IF p_default_region IS NULL THEN
+    PERFORM dedup.reject_argument(p_argument,
       'must be <region>:<rest>, because the topic has no default_region or pinned_region');
   END IF;
-  IF NOT default_region = ANY (own) THEN
-    RAISE EXCEPTION USING ERRCODE = 'DD012', COLUMN = argument,
+  IF NOT p_default_region = ANY (p_own_prefixes) THEN
+    RAISE EXCEPTION USING ERRCODE = 'DD012', COLUMN = p_argument,
       MESSAGE = format('the topic''s default region "%s" is not a prefix of this home (%s)',
-                       default_region, dedup.prefix_list(own)),
+                       p_default_region, dedup.prefix_list(p_own_prefixes)),
       HINT = 'Connect to the database that owns the prefix, or use the REST API.';
   END IF;
-  v_full := default_region || ':' || k;
-  IF octet_length(v_full) > 512 THEN
-    PERFORM dedup.reject_argument(argument,
-      format('must be at most 512 bytes, has %s', octet_length(v_full)));
+  v_full_key := p_default_region || ':' || p_key;
+  IF octet_length(v_full_key) > 512 THEN
+    PERFORM dedup.reject_argument(p_argument,
+      format('must be at most 512 bytes, has %s', octet_length(v_full_key)));
   END IF;
-  RETURN v_full;
+  RETURN v_full_key;
 END $$;
 
 -- Validates a key of a topic with a pinned_region, which needs no prefix, and returns it unchanged.
-CREATE OR REPLACE FUNCTION dedup.pinned_key(argument text, k text, pinned_region text, own text[])
+CREATE OR REPLACE FUNCTION dedup.pinned_key(p_argument text, p_key text, p_pinned_region text,
+    p_own_prefixes text[])
   RETURNS text LANGUAGE plpgsql AS $$
 BEGIN
-  PERFORM dedup.validate_key(argument, k);
-  IF NOT pinned_region = ANY (own) THEN
-    RAISE EXCEPTION USING ERRCODE = 'DD012', COLUMN = argument,
+  PERFORM dedup.validate_key(p_argument, p_key);
+  IF NOT p_pinned_region = ANY (p_own_prefixes) THEN
+    RAISE EXCEPTION USING ERRCODE = 'DD012', COLUMN = p_argument,
       MESSAGE = format('the topic is pinned to "%s", which is not a prefix of this home (%s)',
-                       pinned_region, dedup.prefix_list(own)),
+                       p_pinned_region, dedup.prefix_list(p_own_prefixes)),
       HINT = 'Connect to the database of that region, or use the REST API.';
   END IF;
-  RETURN k;
+  RETURN p_key;
 END $$;
 
 -- Returns the key as the topic stores it, or raises an error. The planner inlines this function, so
 -- the common case (printable ASCII that belongs to this home) costs no call.
-CREATE OR REPLACE FUNCTION dedup.stored_key(argument text, k text, default_region text,
-    pinned_region text, own text[]) RETURNS text LANGUAGE sql AS $$
+CREATE OR REPLACE FUNCTION dedup.stored_key(p_argument text, p_key text, p_default_region text,
+    p_pinned_region text, p_own_prefixes text[]) RETURNS text LANGUAGE sql AS $$
   SELECT CASE
-    WHEN pinned_region IS NULL AND octet_length(k) <= 512 AND k COLLATE "C" ~ '^[!-9;-~]+: *[!-~][ -~]*$'
-      AND split_part(k, ':', 1) = ANY (own) THEN k
-    WHEN pinned_region IS NULL THEN dedup.full_key(argument, k, default_region, own)
-    WHEN pinned_region = ANY (own) AND octet_length(k) <= 512 AND k COLLATE "C" ~ '^[!-~][ -~]*$' THEN k
-    ELSE dedup.pinned_key(argument, k, pinned_region, own)
+    WHEN p_pinned_region IS NULL
+      AND octet_length(p_key) <= 512 AND p_key COLLATE "C" ~ '^[!-9;-~]+: *[!-~][ -~]*$'
+      AND split_part(p_key, ':', 1) = ANY (p_own_prefixes)
+      THEN p_key
+    WHEN p_pinned_region IS NULL
+      THEN dedup.full_key(p_argument, p_key, p_default_region, p_own_prefixes)
+    WHEN p_pinned_region = ANY (p_own_prefixes)
+      AND octet_length(p_key) <= 512 AND p_key COLLATE "C" ~ '^[!-~][ -~]*$'
+      THEN p_key
+    ELSE dedup.pinned_key(p_argument, p_key, p_pinned_region, p_own_prefixes)
   END $$;
 
--- Validates the topic, group and window of a call. topic_id is null if the topic does not exist, and its
--- revision is negative while it is being changed.
+-- Validates the topic, group and window of a call. topic_id is null if the topic does not exist. The
+-- topic's revision (change counter) is negative while the topic is being changed.
 CREATE OR REPLACE FUNCTION dedup.validate_scope(topic_id int, revision bigint, topic text, grp text,
     window_ms bigint) RETURNS void
   LANGUAGE plpgsql AS $$
@@ -168,24 +179,28 @@ CREATE OR REPLACE FUNCTION dedup.headers_text(headers jsonb) RETURNS text
 BEGIN
   IF headers IS NULL THEN RETURN '{}'; END IF;
   IF jsonb_typeof(headers) <> 'object'
-    OR EXISTS (SELECT 1 FROM jsonb_each(headers) e WHERE jsonb_typeof(e.value) <> 'string') THEN
+    OR EXISTS (SELECT 1 FROM jsonb_each(headers) header
+                WHERE jsonb_typeof(header.value) <> 'string') THEN
     PERFORM dedup.reject_argument('result_headers', 'must be an object of strings');
   END IF;
-  IF EXISTS (SELECT 1 FROM jsonb_object_keys(headers) k WHERE k !~ '^[!#$%&''*+.^_`|~0-9A-Za-z-]+$') THEN
+  IF EXISTS (SELECT 1 FROM jsonb_object_keys(headers) header_name
+              WHERE header_name !~ '^[!#$%&''*+.^_`|~0-9A-Za-z-]+$') THEN
     PERFORM dedup.reject_argument('result_headers', 'contains an invalid HTTP header name');
   END IF;
-  IF EXISTS (SELECT 1 FROM jsonb_object_keys(headers) k GROUP BY lower(k) HAVING count(*) > 1) THEN
+  IF EXISTS (SELECT 1 FROM jsonb_object_keys(headers) header_name
+              GROUP BY lower(header_name) HAVING count(*) > 1) THEN
     PERFORM dedup.reject_argument('result_headers',
       'contains a duplicate header name (names are case-insensitive)');
   END IF;
-  PERFORM dedup.validate_text('result_headers', e.value, 1048576, false)
-     FROM jsonb_each_text(headers) e;
+  PERFORM dedup.validate_text('result_headers', header.value, 1048576, false)
+     FROM jsonb_each_text(headers) header;
   RETURN (
-    SELECT '{' || coalesce(string_agg(to_json(e.key)::text || ':' || to_json(e.value)::text,
-                                      ',' ORDER BY e.key COLLATE "C"), '') || '}'
-      FROM jsonb_each_text(headers) e);
+    SELECT '{' || coalesce(string_agg(to_json(header.key)::text || ':' || to_json(header.value)::text,
+                                      ',' ORDER BY header.key COLLATE "C"), '') || '}'
+      FROM jsonb_each_text(headers) header);
 END $$;
 
+-- Validates a lease in ms against the topic's maximum. Null passes, and means the topic's default.
 CREATE OR REPLACE FUNCTION dedup.validate_lease(p_lease bigint, p_max bigint) RETURNS void
   LANGUAGE plpgsql AS $$
 BEGIN

@@ -1,4 +1,7 @@
--- Checks and claims inside an application's own transaction.
+-- The entry points of the SQL API for one key: dedup.check, dedup.is_first and dedup.claim. An
+-- application calls them inside its own transaction, so that the key commits or rolls back with its
+-- work (docs/guides/sql-transactions.md). A dedup.answer is the verdict row that the application
+-- receives. caller_scope.sql explains dedup.context and dedup.caller_scope.
 --
 -- The role dedup_app may call check, is_first, check_many, claim, complete, release, extend,
 -- apply_event, issue_tokens, next_ids and forever. Their result columns may be added to, never removed.
@@ -27,50 +30,61 @@
 --   25006  this is a standby
 --   XX001  an archive of this home cannot be read: no verdict for this key
 
--- Decides one check or claim. It validates all arguments before it writes anything.
-CREATE OR REPLACE FUNCTION dedup.decide_single(p_is_claim boolean, p_topic text, p_key text, p_group text,
-    p_fingerprint text, p_window bigint, p_sent timestamptz, p_request_id text DEFAULT NULL,
-    p_owner text DEFAULT NULL, p_lease bigint DEFAULT NULL) RETURNS dedup.answer LANGUAGE plpgsql AS $$
+-- Decides one check or claim. It validates all arguments before it writes anything. p_window overrides
+-- the topic's window, and p_sent is the time at which the message was sent.
+CREATE OR REPLACE FUNCTION dedup.decide_single(p_is_claim boolean, p_topic text, p_key text,
+    p_group text, p_fingerprint text, p_window bigint, p_sent timestamptz,
+    p_request_id text DEFAULT NULL, p_owner text DEFAULT NULL, p_lease bigint DEFAULT NULL)
+  RETURNS dedup.answer LANGUAGE plpgsql AS $$
 DECLARE
-  c dedup.context := dedup.read_caller_context();
-  s dedup.caller_scope := dedup.read_scope(p_topic, p_group, p_window, false);
-  v_key text := dedup.stored_key('key', p_key, s.default_region, s.pinned_region, s.prefixes);
-  r dedup.request;
-  d dedup.decisions;
-  w dedup.answer;
+  v_context  dedup.context := dedup.read_caller_context();
+  v_scope    dedup.caller_scope := dedup.read_scope(p_topic, p_group, p_window, false);
+  v_key      text := dedup.stored_key('key', p_key, v_scope.default_region, v_scope.pinned_region,
+                                      v_scope.prefixes);
+  v_request  dedup.request;
+  v_decided  dedup.decisions;
+  v_response dedup.answer;
 BEGIN
-  IF s.shards IS NOT NULL THEN
-    PERFORM dedup.require_shard('key', dedup.shard_of(s.shards, v_key, s.pinned_region), s.home);
+  IF v_scope.shards IS NOT NULL THEN
+    PERFORM dedup.require_shard('key',
+      dedup.shard_of(v_scope.shards, v_key, v_scope.pinned_region), v_scope.home);
   END IF;
-  r := (dedup.digest_in_scope(s.digest_outer, s.digest_inner, v_key),
-        CASE WHEN p_request_id IS NULL THEN dedup.random_request_hash()
-             ELSE dedup.request_of(s.request_outer, s.request_inner, p_request_id) END,
-        s.window_ms, dedup.fingerprint_of(s.fingerprint_outer, s.fingerprint_inner, p_fingerprint),
-        /* topic: */ 1, NULL, NULL, NULL, p_group, v_key, NULL)::dedup.request;
-  IF dedup.takes_issued_keys((s.topic).rules) THEN
-    r.keep_until := dedup.issued_until(p_topic, s.generation, v_key);
+  v_request := (
+    dedup.digest_in_scope(v_scope.digest_outer, v_scope.digest_inner, v_key),
+    CASE WHEN p_request_id IS NULL THEN dedup.random_request_hash()
+         ELSE dedup.request_of(v_scope.request_outer, v_scope.request_inner, p_request_id) END,
+    v_scope.window_ms,
+    dedup.fingerprint_of(v_scope.fingerprint_outer, v_scope.fingerprint_inner, p_fingerprint),
+    /* topic: */ 1, NULL, NULL, NULL, p_group, v_key, NULL)::dedup.request;
+  IF dedup.takes_issued_keys((v_scope.topic).rules) THEN
+    v_request.keep_until := dedup.issued_until(p_topic, v_scope.generation, v_key);
   END IF;
-  r.first_until := least(r.keep_until, dedup.too_old_at(p_sent, s.window_ms, s.shorter_windows, c.now_ms));
+  -- From first_until on, a key without a record is outside_window instead of first.
+  v_request.first_until := least(v_request.keep_until,
+    dedup.too_old_at(p_sent, v_scope.window_ms, v_scope.shorter_windows, v_context.now_ms));
   IF p_is_claim THEN
     PERFORM dedup.validate_text('owner', p_owner, 128, false),
-            dedup.validate_lease(p_lease, s.lease_max_ms);
-    r.lease_ms := coalesce(p_lease, s.lease_ms);
+            dedup.validate_lease(p_lease, v_scope.lease_max_ms);
+    v_request.lease_ms := coalesce(p_lease, v_scope.lease_ms);
   END IF;
-  d := dedup.decide_for_caller(c, s, p_group, ARRAY[r.digest], ARRAY[r.request_hash], ARRAY[r.fingerprint],
-    CASE WHEN p_is_claim THEN ARRAY[r.lease_ms] END, ARRAY[r.first_until],
-    CASE WHEN r.keep_until IS NOT NULL THEN ARRAY[r.keep_until] END,
+  v_decided := dedup.decide_for_caller(v_context, v_scope, p_group,
+    ARRAY[v_request.digest], ARRAY[v_request.request_hash], ARRAY[v_request.fingerprint],
+    CASE WHEN p_is_claim THEN ARRAY[v_request.lease_ms] END, ARRAY[v_request.first_until],
+    CASE WHEN v_request.keep_until IS NOT NULL THEN ARRAY[v_request.keep_until] END,
     ARRAY[v_key], ARRAY[nullif(p_owner, '')]);
-  w := dedup.respond(c, s.topic, r, d.fences[1], d.others[1]);
-  IF p_is_claim AND w.verdict = 'first' THEN
+  v_response := dedup.respond(v_context, v_scope.topic, v_request, v_decided.fences[1],
+                              v_decided.others[1]);
+  IF p_is_claim AND v_response.verdict = 'first' THEN
     -- In observe mode, a caller that would not have been first gets a token that finishes nothing.
-    w.claim_token := dedup.claim_token(p_topic, p_group, r.digest,
-      CASE WHEN w.would_be <> 'first' THEN 0 ELSE coalesce(d.fences[1], (d.others[1].fact).fence) END);
+    v_response.claim_token := dedup.claim_token(p_topic, p_group, v_request.digest,
+      CASE WHEN v_response.would_be <> 'first' THEN 0
+           ELSE coalesce(v_decided.fences[1], (v_decided.others[1].fact).fence) END);
   END IF;
-  RETURN w;
+  RETURN v_response;
 END $$;
 
 -- Marks the key as done when the transaction commits. Leave out request_id if the effect is in this
--- transaction, so that a retry is a duplicate.
+-- transaction, so that a retry is a duplicate. It first tries the fast path in check_new_key.sql.
 CREATE OR REPLACE FUNCTION dedup.check(topic text, key text,
     grp text DEFAULT 'default', fingerprint text DEFAULT NULL, request_id text DEFAULT NULL,
     window_ms bigint DEFAULT NULL)
@@ -78,11 +92,14 @@ CREATE OR REPLACE FUNCTION dedup.check(topic text, key text,
   SET jit = off SET plan_cache_mode = force_generic_plan SET enable_seqscan = off
   SET enable_bitmapscan = off AS $$
 DECLARE
-  g record;
+  v_grant record;
 BEGIN
   IF window_ms IS NULL AND request_id IS NULL THEN
-    g := dedup.check_new_key(topic, key, grp, fingerprint, NULL);
-    IF g.fence > 0 THEN RETURN dedup.first_response(g.key, g.fence, g.now, g.window_ms, g.origin); END IF;
+    v_grant := dedup.check_new_key(topic, key, grp, fingerprint, NULL);
+    IF v_grant.fence > 0 THEN
+      RETURN dedup.first_response(v_grant.key, v_grant.fence, v_grant.now, v_grant.window_ms,
+                                  v_grant.origin);
+    END IF;
   END IF;
   RETURN dedup.decide_single(false, topic, key, grp, fingerprint, window_ms, NULL, request_id);
 END $$;
@@ -94,11 +111,14 @@ CREATE OR REPLACE FUNCTION dedup.check(topic text, key text, sent_at timestamptz
   SET jit = off SET plan_cache_mode = force_generic_plan SET enable_seqscan = off
   SET enable_bitmapscan = off AS $$
 DECLARE
-  g record;
+  v_grant record;
 BEGIN
   IF window_ms IS NULL AND request_id IS NULL THEN
-    g := dedup.check_new_key(topic, key, grp, fingerprint, sent_at);
-    IF g.fence > 0 THEN RETURN dedup.first_response(g.key, g.fence, g.now, g.window_ms, g.origin); END IF;
+    v_grant := dedup.check_new_key(topic, key, grp, fingerprint, sent_at);
+    IF v_grant.fence > 0 THEN
+      RETURN dedup.first_response(v_grant.key, v_grant.fence, v_grant.now, v_grant.window_ms,
+                                  v_grant.origin);
+    END IF;
   END IF;
   RETURN dedup.decide_single(false, topic, key, grp, fingerprint, window_ms, sent_at, request_id);
 END $$;
@@ -131,6 +151,8 @@ BEGIN
     dedup.decide_single(false, topic, key, grp, fingerprint, window_ms, sent_at));
 END $$;
 
+-- Reserves the key for a lease. The verdict `first` comes with a claim token, which the functions in
+-- callers_finish.sql and the REST API both accept.
 CREATE OR REPLACE FUNCTION dedup.claim(topic text, key text,
     grp text DEFAULT 'default', fingerprint text DEFAULT NULL, request_id text DEFAULT NULL,
     owner text DEFAULT NULL, lease_ms bigint DEFAULT NULL, window_ms bigint DEFAULT NULL)

@@ -1,62 +1,72 @@
--- Completing, releasing and extending a claim in a caller's own transaction. callers.sql lists the
--- SQLSTATEs.
+-- dedup.complete, dedup.release and dedup.extend, which an application calls with a claim token inside
+-- its own transaction. "Finish" stands for any of the three. A dedup.finish_item is the request, a
+-- dedup.finish_row is its outcome from claims/finish.sql, and a dedup.settled is the row that the
+-- application receives. callers.sql lists the SQLSTATEs.
 
 -- Validates a result and adds it to a request. One that is too large is omitted, and the claim is
 -- still completed. As in REST, its size excludes JSON punctuation.
-CREATE OR REPLACE FUNCTION dedup.with_valid_result(r dedup.finish_item, p_status int, p_media text,
-    p_headers jsonb, p_body bytea) RETURNS dedup.finish_item LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION dedup.with_valid_result(p_request dedup.finish_item, p_status int,
+    p_media_type text, p_headers jsonb, p_body bytea)
+  RETURNS dedup.finish_item LANGUAGE plpgsql AS $$
 BEGIN
   IF p_status NOT BETWEEN 100 AND 599 THEN
     PERFORM dedup.reject_argument('result_status', 'must be between 100 and 599');
   END IF;
-  PERFORM dedup.validate_text('result_media_type', p_media, 1048576, false);
-  r.status := p_status;
-  r.headers := dedup.headers_text(p_headers);
-  r.result_hash := dedup.result_hash(p_status, p_media, r.headers, p_body);
-  r.omitted := 65536 < coalesce(octet_length(p_body), 0) + coalesce(octet_length(p_media), 0)
-    + (SELECT coalesce(sum(octet_length(e.key) + octet_length(e.value)), 0)
-         FROM jsonb_each_text(p_headers) e);
-  IF r.omitted THEN
-    r.headers := '{}';
+  PERFORM dedup.validate_text('result_media_type', p_media_type, 1048576, false);
+  p_request.status := p_status;
+  p_request.headers := dedup.headers_text(p_headers);
+  p_request.result_hash := dedup.result_hash(p_status, p_media_type, p_request.headers, p_body);
+  p_request.omitted := 65536 < coalesce(octet_length(p_body), 0)
+    + coalesce(octet_length(p_media_type), 0)
+    + (SELECT coalesce(sum(octet_length(header.key) + octet_length(header.value)), 0)
+         FROM jsonb_each_text(p_headers) header);
+  IF p_request.omitted THEN
+    p_request.headers := '{}';
   ELSE
-    r.media_type := p_media;
-    r.body := p_body;
+    p_request.media_type := p_media_type;
+    p_request.body := p_body;
   END IF;
-  RETURN r;
+  RETURN p_request;
 END $$;
 
-CREATE OR REPLACE FUNCTION dedup.finish_for_caller(c dedup.context, p_operation text,
-    r dedup.finish_item) RETURNS dedup.finish_row LANGUAGE plpgsql
+-- Applies the operation with a lock timeout that does not leak into the caller's transaction. The
+-- status is `busy` if the claim is locked or keeps changing.
+CREATE OR REPLACE FUNCTION dedup.finish_for_caller(p_context dedup.context, p_operation text,
+    p_request dedup.finish_item) RETURNS dedup.finish_row LANGUAGE plpgsql
   SET lock_timeout = '100ms' SET plan_cache_mode = force_generic_plan SET enable_seqscan = off
   SET enable_bitmapscan = off AS $$
 BEGIN
-  RETURN coalesce((dedup.try_finish(c, p_operation, ARRAY[r]))[1], dedup.row_without_record(1, 'busy'));
+  RETURN coalesce((dedup.try_finish(p_context, p_operation, ARRAY[p_request]))[1],
+                  dedup.row_without_record(1, 'busy'));
 END $$;
 
--- A failure is an error, so that the effect in the same transaction cannot commit.
-CREATE OR REPLACE FUNCTION dedup.raise_finish_error(d dedup.finish_row, p_fence bigint) RETURNS void
-  LANGUAGE plpgsql AS $$
+-- Raises the error for an operation that was not applied. An error aborts the caller's transaction, so
+-- the effect in it cannot commit.
+CREATE OR REPLACE FUNCTION dedup.raise_finish_error(p_row dedup.finish_row, p_token_fence bigint)
+  RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-  IF d.status = 'busy' THEN
+  IF p_row.status = 'busy' THEN
     PERFORM dedup.raise_key_busy();
-  ELSIF d.status = 'already-completed' THEN
+  ELSIF p_row.status = 'already-completed' THEN
     RAISE EXCEPTION USING ERRCODE = 'DD021',
       MESSAGE = 'already-completed: the claim was already completed with a different outcome or '
                 'result; nothing was changed',
-      DETAIL = format('outcome %s, fence %s', dedup.outcome_name(d.meta), dedup.fence_text(d.fence));
+      DETAIL = format('outcome %s, fence %s',
+                      dedup.outcome_name(p_row.meta), dedup.fence_text(p_row.fence));
   END IF;
   RAISE EXCEPTION USING ERRCODE = 'DD020',
     MESSAGE = format('lease-lost: %s; nothing was changed', CASE
-      WHEN d.fence IS NULL THEN 'the key no longer has a record'
-      WHEN d.fence <> p_fence THEN 'the fence of this claim token is outdated'
-      WHEN dedup.is_done(d.meta) THEN 'the claim is already completed and cannot be released or extended'
+      WHEN p_row.fence IS NULL THEN 'the key no longer has a record'
+      WHEN p_row.fence <> p_token_fence THEN 'the fence of this claim token is outdated'
+      WHEN dedup.is_done(p_row.meta)
+        THEN 'the claim is already completed and cannot be released or extended'
       ELSE 'the claim was released and cannot be completed or extended' END),
     DETAIL = CASE
-      WHEN d.status = 'forgotten' THEN 'state forgotten'
-      WHEN d.fence IS NULL THEN 'state expired'
-      ELSE format('state %s, attempt %s, fence %s', dedup.state_name(d.meta),
-                  dedup.attempt_of(d.meta), dedup.fence_text(d.fence)) END,
-    HINT = CASE WHEN d.fence = p_fence AND dedup.is_done(d.meta)
+      WHEN p_row.status = 'forgotten' THEN 'state forgotten'
+      WHEN p_row.fence IS NULL THEN 'state expired'
+      ELSE format('state %s, attempt %s, fence %s', dedup.state_name(p_row.meta),
+                  dedup.attempt_of(p_row.meta), dedup.fence_text(p_row.fence)) END,
+    HINT = CASE WHEN p_row.fence = p_token_fence AND dedup.is_done(p_row.meta)
       THEN 'Roll back. The completed claim needs no further action.'
       ELSE 'Roll back: you no longer own this key. Claim it again and act on the new verdict.' END;
 END $$;
@@ -67,53 +77,63 @@ CREATE OR REPLACE FUNCTION dedup.finish_single(p_operation text, p_token text, p
     p_lease bigint, p_note text, p_status int, p_media text, p_headers jsonb, p_body bytea)
   RETURNS dedup.settled LANGUAGE plpgsql AS $$
 DECLARE
-  c dedup.context;
-  r dedup.finish_item;
-  d dedup.finish_row;
-  w dedup.settled;
-  t record;
+  v_context  dedup.context;
+  v_request  dedup.finish_item;
+  v_row      dedup.finish_row;
+  v_response dedup.settled;
+  v_settings record;
 BEGIN
-  SELECT k.*, p_failed, p_note INTO r.topic, r.grp, r.digest, r.fence, r.failed, r.note
-    FROM dedup.read_token(p_token) k;
-  -- The response in observe mode if nothing changes. Fence 0 was never granted.
-  w.enforced := false;
-  w.replayed := false;
-  w.state := CASE p_operation WHEN 'complete' THEN 'done' WHEN 'extend' THEN 'in_progress'
-                              ELSE 'released' END;
-  IF r.fence = 0 THEN RETURN w; END IF;
-  c := dedup.read_caller_context();
-  SELECT h.shards, o.rules, o.lease_ms, o.lease_max_ms, o.keep_results_ms INTO t
-    FROM dedup.home h LEFT JOIN dedup.topics o ON o.name = r.topic AND NOT o.deleted;
-  IF t.shards IS NOT NULL THEN PERFORM dedup.require_unmoved_claim(r.digest, r.fence); END IF;
+  SELECT token.*, p_failed, p_note
+    INTO v_request.topic, v_request.grp, v_request.digest, v_request.fence,
+         v_request.failed, v_request.note
+    FROM dedup.read_token(p_token) token;
+  -- Start with the response for a topic in observe mode, if nothing changes. There, a caller that
+  -- would not have been first has a token with fence 0, which no record has.
+  v_response.enforced := false;
+  v_response.replayed := false;
+  v_response.state := CASE p_operation WHEN 'complete' THEN 'done' WHEN 'extend' THEN 'in_progress'
+                                       ELSE 'released' END;
+  IF v_request.fence = 0 THEN RETURN v_response; END IF;
+  v_context := dedup.read_caller_context();
+  SELECT h.shards, topic_row.rules, topic_row.lease_ms, topic_row.lease_max_ms,
+         topic_row.keep_results_ms
+    INTO v_settings
+    FROM dedup.home h
+    LEFT JOIN dedup.topics topic_row ON topic_row.name = v_request.topic AND NOT topic_row.deleted;
+  IF v_settings.shards IS NOT NULL THEN
+    PERFORM dedup.require_unmoved_claim(v_request.digest, v_request.fence);
+  END IF;
   PERFORM dedup.validate_text('note', p_note, 4096, true);
   IF p_operation = 'extend' THEN
-    PERFORM dedup.validate_lease(p_lease, least(t.lease_max_ms, 86400000));
-    r.lease_ms := coalesce(p_lease, t.lease_ms);
-    IF r.lease_ms IS NULL THEN
+    PERFORM dedup.validate_lease(p_lease, least(v_settings.lease_max_ms, 86400000));
+    v_request.lease_ms := coalesce(p_lease, v_settings.lease_ms);
+    IF v_request.lease_ms IS NULL THEN
       PERFORM dedup.reject_argument('lease_ms', 'is required because the claim''s topic was deleted');
     END IF;
   ELSIF num_nonnulls(p_status, p_media, p_headers, p_body) > 0 THEN
-    r := dedup.with_valid_result(r, p_status, p_media, p_headers, p_body);
+    v_request := dedup.with_valid_result(v_request, p_status, p_media, p_headers, p_body);
   END IF;
-  d := dedup.finish_for_caller(c, p_operation, r);
-  IF d.status NOT IN ('done', 'released', 'extended', 'replayed', 'happened', 'unverified') THEN
-    IF dedup.is_observed(t.rules) THEN RETURN w; END IF;
-    PERFORM dedup.raise_finish_error(d, r.fence);
+  v_row := dedup.finish_for_caller(v_context, p_operation, v_request);
+  IF v_row.status NOT IN ('done', 'released', 'extended', 'replayed', 'happened', 'unverified') THEN
+    IF dedup.is_observed(v_settings.rules) THEN RETURN v_response; END IF;
+    PERFORM dedup.raise_finish_error(v_row, v_request.fence);
   END IF;
-  w.enforced := NULL;
-  w.replayed := d.status = 'replayed';
-  w.expires_at := dedup.as_timestamp(d.expires);
+  v_response.enforced := NULL;
+  v_response.replayed := v_row.status = 'replayed';
+  v_response.expires_at := dedup.as_timestamp(v_row.expires);
   IF p_operation = 'complete' THEN
-    w.result_stored := r.omitted IS FALSE AND t.keep_results_ms IS DISTINCT FROM 0
-      AND d.at_ms < d.expires;
+    v_response.result_stored := v_request.omitted IS FALSE
+      AND v_settings.keep_results_ms IS DISTINCT FROM 0
+      AND v_row.at_ms < v_row.expires;
   ELSIF p_operation = 'extend' THEN
-    w.lease_expires_at := dedup.as_timestamp(d.ends);
-    w.state := dedup.state_name(d.meta);
-  ELSIF dedup.is_held_failure(d.meta) OR dedup.is_open(d.meta) AND dedup.has_hold_policy(t.rules) THEN
-    w.state := 'in_doubt';
-    w.expires_at := NULL;
+    v_response.lease_expires_at := dedup.as_timestamp(v_row.ends);
+    v_response.state := dedup.state_name(v_row.meta);
+  ELSIF dedup.is_held_failure(v_row.meta)
+    OR dedup.is_open(v_row.meta) AND dedup.has_hold_policy(v_settings.rules) THEN
+    v_response.state := 'in_doubt';
+    v_response.expires_at := NULL;
   END IF;
-  RETURN w;
+  RETURN v_response;
 END $$;
 
 -- Completes a claim. If the effect is in the same transaction, call this first, and skip the effect

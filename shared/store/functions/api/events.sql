@@ -1,33 +1,44 @@
--- Applies a batch of state machine events that a service instance sends. machines/apply.sql does the work.
+-- The entry point through which a service instance applies a batch of state machine events. It
+-- verifies the call, and machines/apply.sql does the work. An event moves an entity, such as an order,
+-- from one state to another. Each machine is stored as a row of dedup.topics, and a dedup.machines
+-- holds the settings, windows and definitions of the machines in one call.
 
--- Returns null unless every machine has the revision (change counter) that the instance knows.
+-- Loads the machines. Returns null unless each has the revision (change counter) that the instance
+-- knows.
 CREATE OR REPLACE FUNCTION dedup.find_machines(p_names text[], p_revisions bigint[])
   RETURNS dedup.machines LANGUAGE plpgsql AS $$
 DECLARE
-  t record;
-  m dedup.machines;
+  v_topic    record;
+  v_machines dedup.machines;
 BEGIN
-  FOR i IN 1 .. cardinality(p_names) LOOP
-    SELECT o.topic_id, o.rules, o.keep_key, o.window_ms, o.policies -> 'machine' AS definition,
-           (SELECT u.live_until_ms FROM dedup.topic_use u
-             WHERE u.topic_id = o.topic_id ORDER BY 1 DESC LIMIT 1) AS used_until
-      INTO t
-      FROM dedup.topics o
-     WHERE o.name = p_names[i] AND o.revision = p_revisions[i] AND o.revision > 0 AND NOT o.deleted;
-    IF t.definition IS NULL THEN RETURN NULL; END IF;
-    m := (m.topics || (t.topic_id, t.rules, t.keep_key, t.used_until)::dedup.topic_state,
-          m.windows || t.window_ms, m.definitions || t.definition)::dedup.machines;
+  FOR v_index IN 1 .. cardinality(p_names) LOOP
+    SELECT topic_row.topic_id, topic_row.rules, topic_row.keep_key, topic_row.window_ms,
+           topic_row.policies -> 'machine' AS definition,
+           (SELECT topic_usage.live_until_ms FROM dedup.topic_use topic_usage
+             WHERE topic_usage.topic_id = topic_row.topic_id ORDER BY 1 DESC LIMIT 1) AS used_until
+      INTO v_topic
+      FROM dedup.topics topic_row
+     WHERE topic_row.name = p_names[v_index] AND topic_row.revision = p_revisions[v_index]
+       AND topic_row.revision > 0 AND NOT topic_row.deleted;
+    IF v_topic.definition IS NULL THEN RETURN NULL; END IF;
+    v_machines := (
+      v_machines.topics
+        || (v_topic.topic_id, v_topic.rules, v_topic.keep_key, v_topic.used_until)::dedup.topic_state,
+      v_machines.windows || v_topic.window_ms,
+      v_machines.definitions || v_topic.definition)::dedup.machines;
   END LOOP;
-  RETURN m;
+  RETURN v_machines;
 END $$;
 
-CREATE OR REPLACE FUNCTION dedup.apply_for_instance(c dedup.context, p_machines dedup.machines,
+-- Tries all events together. If that fails because of another transaction, it applies each entity's
+-- events separately, so that a locked entity fails alone.
+CREATE OR REPLACE FUNCTION dedup.apply_for_instance(p_context dedup.context, p_machines dedup.machines,
     p_events dedup.incoming_event[], p_candidates uuid[], p_locations int[])
   RETURNS dedup.applied_events LANGUAGE plpgsql SET lock_timeout = '25ms' AS $$
 BEGIN
   RETURN coalesce(
-    dedup.try_events(c, p_machines, p_events, p_candidates, p_locations, p_locks => false),
-    dedup.apply_separately(dedup.with_locations(c, p_locations), p_machines, p_events));
+    dedup.try_events(p_context, p_machines, p_events, p_candidates, p_locations, p_locks => false),
+    dedup.apply_separately(dedup.with_locations(p_context, p_locations), p_machines, p_events));
 END $$;
 
 -- Applies events that are sorted by entity, and are in order within each entity. instances.sql explains
@@ -44,23 +55,23 @@ CREATE OR REPLACE FUNCTION dedup.apply_events_v2(p_home uuid, p_secret bytea, p_
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
   SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_bitmapscan = off AS $$
 DECLARE
-  c dedup.context := dedup.read_context(true);
-  m dedup.machines := dedup.find_machines(p_machines, p_revisions);
-  a dedup.applied_events;
+  v_context  dedup.context := dedup.read_context(true);
+  v_machines dedup.machines := dedup.find_machines(p_machines, p_revisions);
+  v_applied  dedup.applied_events;
 BEGIN
-  status := dedup.verify_call(c, p_home, p_secret, p_not_after, NOT m IS NULL);
+  status := dedup.verify_call(v_context, p_home, p_secret, p_not_after, NOT v_machines IS NULL);
   IF status = 'ok' THEN
     IF cardinality(p_filters) > 0 THEN
-      p_locations := dedup.live_locations(c, p_filters, p_locations);
-      c := dedup.without_filtered(c, p_filters);
+      p_locations := dedup.live_locations(v_context, p_filters, p_locations);
+      v_context := dedup.without_filtered(v_context, p_filters);
     END IF;
-    a := dedup.apply_for_instance(c, m, p_events, p_candidates, p_locations);
-    results := a.results;
-    fences := a.fences;
+    v_applied := dedup.apply_for_instance(v_context, v_machines, p_events, p_candidates, p_locations);
+    results := v_applied.results;
+    fences := v_applied.fences;
   END IF;
-  as_of := c.forget_pos;
-  incarnation := dedup.incarnation_of(c);
-  origin_ms := c.origin_ms;
+  as_of := v_context.forget_pos;
+  incarnation := dedup.incarnation_of(v_context);
+  origin_ms := v_context.origin_ms;
   home_ms := dedup.now_ms();
   confirmed := dedup.is_confirmed();
 END $$;

@@ -1,68 +1,83 @@
--- What all calls from service instances share, and finish_v3, with which they release and extend claims.
+-- The conventions and helpers that all calls from service instances share, and dedup.finish_v3, with
+-- which instances release and extend claims. A dedup.context is the state of the home at the start of
+-- a call (claims/context.sql). A dedup.decision has a request's position in its batch, the key's
+-- decoded record (a dedup.fact), and the previous attempt if the request replaced one.
 --
--- Each call is one statement, and so one round trip. p_home and p_secret identify the home and deployment
--- that the instance expects, and p_not_after is the deadline on the home's clock. The call returns rows
--- for its items and then one row for itself:
---   status       ok, or why nothing was done: wrong-home, too-late or stale-topics
---   as_of        the end of the forget log, so that a later forget invalidates cached results
---   incarnation  rises with every failover or restore (base/home.sql)
+-- Each call is one statement, and so one round trip. p_home and p_secret identify the home and
+-- deployment that the instance expects, and p_not_after is the deadline on the home's clock. The call
+-- returns rows for its items and then one row for itself:
+--   status       ok, or why nothing was done: wrong-home, too-late, or stale-topics if the instance's
+--                copy of a topic is outdated
+--   as_of        the end of the log of forgotten keys, so that a later forget invalidates cached results
+--   incarnation  a number that rises with every failover or restore (base/home.sql)
 --   home_ms      the home's time
 --   confirmed    false if no required standby has confirmed this primary (base/confirmed.sql)
 
--- Adds the owner, the previous attempt and the stored result to decisions.
+-- Turns decisions into the rows that an instance receives. It adds the claim's owner, the previous
+-- attempt and the stored result, and looks each up only for the records that can have one.
 CREATE OR REPLACE FUNCTION dedup.decision_rows(p_decisions dedup.decision[])
   RETURNS SETOF dedup.decide_row LANGUAGE sql STABLE AS $$
-  SELECT d.item, (d.f).kind, (d.f).fence, (d.f).request_hash, (d.f).fingerprint, (d.f).first_seen,
-         (d.f).expires, (d.f).ends, (d.f).meta, (d.f).at_ms,
-         CASE WHEN dedup.is_open((d.f).meta) THEN t.owner END,
-         CASE WHEN (d.f).kind = dedup.kind_granted() THEN d.previous
-              WHEN dedup.is_running((d.f).meta) AND (d.f).at_ms < (d.f).ends THEN
-                CASE WHEN dedup.attempt_of((d.f).meta) > 1 THEN dedup.as_previous(t.replaced) END
-              WHEN NOT dedup.is_done((d.f).meta) THEN dedup.attempt_json(d.f, t.owner, t.note)
-                || jsonb_build_object('verification', dedup.verification_in(t.replaced, d.f)) END::text,
-         r.status, r.omitted, r.keep_until_ms, r.media_type, r.headers, r.body,
+  SELECT decided.item, (decided.rec).kind, (decided.rec).fence, (decided.rec).request_hash,
+         (decided.rec).fingerprint, (decided.rec).first_seen, (decided.rec).expires,
+         (decided.rec).ends, (decided.rec).meta, (decided.rec).at_ms,
+         CASE WHEN dedup.is_open((decided.rec).meta) THEN texts.owner END,
+         -- The previous attempt.
+         CASE WHEN (decided.rec).kind = dedup.kind_granted() THEN decided.previous
+              WHEN dedup.is_running((decided.rec).meta)
+                AND (decided.rec).at_ms < (decided.rec).ends THEN
+                CASE WHEN dedup.attempt_of((decided.rec).meta) > 1
+                     THEN dedup.as_previous(texts.replaced) END
+              WHEN NOT dedup.is_done((decided.rec).meta) THEN
+                dedup.attempt_json(decided.rec, texts.owner, texts.note)
+                || jsonb_build_object('verification',
+                                      dedup.verification_in(texts.replaced, decided.rec))
+         END::text,
+         result.status, result.omitted, result.keep_until_ms, result.media_type, result.headers,
+         result.body,
          -- These belong to the call's last row.
          NULL::text AS status, NULL::bigint AS as_of, NULL::int AS incarnation,
          NULL::bigint AS home_ms, NULL::boolean AS confirmed, NULL::bigint AS origin_ms,
          NULL::bigint[] AS fences, NULL::uuid AS version, NULL::timestamptz AS server_start,
          NULL::int AS topic_id, NULL::bigint AS used_until
-    FROM unnest(p_decisions) d(item, f, previous)
+    FROM unnest(p_decisions) decided(item, rec, previous)
     LEFT JOIN LATERAL (
-      SELECT * FROM dedup.text_of((d.f).digest, (d.f).fence, (d.f).meta)
-       WHERE (d.f).kind <> dedup.kind_granted() AND NOT dedup.is_done((d.f).meta) OFFSET 0) t ON true
+      SELECT * FROM dedup.text_of((decided.rec).digest, (decided.rec).fence, (decided.rec).meta)
+       WHERE (decided.rec).kind <> dedup.kind_granted() AND NOT dedup.is_done((decided.rec).meta)
+      OFFSET 0) texts ON true
     LEFT JOIN LATERAL (
-      SELECT * FROM dedup.result_of((d.f).digest, (d.f).fence, (d.f).at_ms)
-       WHERE dedup.has_result((d.f).meta) OFFSET 0) r ON true $$;
+      SELECT * FROM dedup.result_of((decided.rec).digest, (decided.rec).fence, (decided.rec).at_ms)
+       WHERE dedup.has_result((decided.rec).meta) OFFSET 0) result ON true $$;
 
 -- The last row of a call that returns dedup.finish_row.
-CREATE OR REPLACE FUNCTION dedup.finish_call_row(c dedup.context, p_status text) RETURNS dedup.finish_row
-  LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION dedup.finish_call_row(p_context dedup.context, p_status text)
+  RETURNS dedup.finish_row LANGUAGE plpgsql AS $$
 DECLARE
-  d dedup.finish_row;
+  v_row dedup.finish_row;
 BEGIN
-  d.status := p_status;
-  d.as_of := c.forget_pos;
-  d.incarnation := dedup.incarnation_of(c);
-  d.home_ms := dedup.now_ms();
-  d.confirmed := dedup.is_confirmed();
-  RETURN d;
+  v_row.status := p_status;
+  v_row.as_of := p_context.forget_pos;
+  v_row.incarnation := dedup.incarnation_of(p_context);
+  v_row.home_ms := dedup.now_ms();
+  v_row.confirmed := dedup.is_confirmed();
+  RETURN v_row;
 END $$;
 
--- Applies one operation to claims: complete, extend, not_happened, or one of those in claims/release.sql.
+-- Applies one operation to claims: complete, extend, not_happened, or one of the releases in
+-- claims/release.sql.
 CREATE OR REPLACE FUNCTION dedup.finish_v3(p_home uuid, p_secret bytea, p_not_after bigint,
     p_operation text, p_requests dedup.finish_item[])
   RETURNS dedup.finish_row[] LANGUAGE plpgsql SECURITY DEFINER
   SET search_path = pg_catalog, pg_temp SET jit = off
   SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_bitmapscan = off AS $$
 DECLARE
-  c        dedup.context := dedup.read_context(true);
-  v_status text := coalesce(dedup.rejection(c, p_home, p_secret, p_not_after), 'ok');
-  v_rows   dedup.finish_row[];
+  v_context dedup.context := dedup.read_context(true);
+  v_status  text := coalesce(dedup.rejection(v_context, p_home, p_secret, p_not_after), 'ok');
+  v_rows    dedup.finish_row[];
 BEGIN
   IF v_status = 'ok' AND p_requests <> '{}' THEN
-    v_rows := dedup.finish(c, p_operation, p_requests);
+    v_rows := dedup.finish(v_context, p_operation, p_requests);
   END IF;
-  RETURN v_rows || dedup.finish_call_row(c, v_status);
+  RETURN v_rows || dedup.finish_call_row(v_context, v_status);
 END $$;
 
 GRANT EXECUTE ON FUNCTION dedup.finish_v3 TO dedup_service;

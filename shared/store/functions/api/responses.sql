@@ -1,5 +1,7 @@
--- Builds the responses and errors of the SQL API (callers.sql), as `services/region/src/wire` does for REST.
--- base/record.sql explains a record's `meta`, `ends` and `expires`.
+-- Builds the responses and errors of the SQL API (callers.sql), as `services/region/src/wire` does for
+-- REST. A dedup.answer is the verdict row that the application receives. A dedup.fact is a key's
+-- decoded record, and its `kind` says whether this call granted it, found it as a row or in an
+-- archive, or why there is none. base/record.sql explains a record's `meta`, `ends` and `expires`.
 
 -- Converts a home time in ms to a timestamp. Forever becomes null.
 CREATE OR REPLACE FUNCTION dedup.as_timestamp(ms bigint) RETURNS timestamptz
@@ -9,7 +11,8 @@ CREATE OR REPLACE FUNCTION dedup.as_timestamp(ms bigint) RETURNS timestamptz
 CREATE OR REPLACE FUNCTION dedup.raise_key_busy() RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
   RAISE EXCEPTION USING ERRCODE = 'lock_not_available',
-    MESSAGE = 'key-busy: another open transaction has locked this key or entity, or the database is overloaded',
+    MESSAGE =
+      'key-busy: another open transaction has locked this key or entity, or the database is overloaded',
     HINT = 'Nothing was changed. Roll back and try again in a moment.';
 END $$;
 
@@ -24,121 +27,131 @@ END $$;
 CREATE OR REPLACE FUNCTION dedup.first_response(p_key text, p_fence bigint, p_now bigint,
     p_window bigint, p_origin bigint) RETURNS dedup.answer LANGUAGE plpgsql AS $$
 DECLARE
-  v_stored  int := dedup.t_in(p_origin, dedup.after(p_now, p_window));
-  v_expires bigint := dedup.t_out(p_origin, v_stored);
-  w         dedup.answer;
+  v_stored_expiry int := dedup.t_in(p_origin, dedup.after(p_now, p_window));
+  v_expires       bigint := dedup.t_out(p_origin, v_stored_expiry);
+  v_response      dedup.answer;
 BEGIN
-  w.verdict := 'first';
-  w.replayed := false;
-  w.key := p_key;
-  w.fence := dedup.fence_text(p_fence);
-  w.attempt := 1;
-  w.first_seen_at := dedup.as_timestamp(p_now);
-  w.expires_at := dedup.as_timestamp(v_expires);
-  RETURN w;
+  v_response.verdict := 'first';
+  v_response.replayed := false;
+  v_response.key := p_key;
+  v_response.fence := dedup.fence_text(p_fence);
+  v_response.attempt := 1;
+  v_response.first_seen_at := dedup.as_timestamp(p_now);
+  v_response.expires_at := dedup.as_timestamp(v_expires);
+  RETURN v_response;
 END $$;
 
--- The response to the request r, whose key has the granted, found or archived record f. p_rules are the
--- topic's policy bits, and p_previous describes the attempt that a grant replaced.
-CREATE OR REPLACE FUNCTION dedup.record_response(f dedup.fact, r dedup.request, p_rules int,
-    p_previous jsonb) RETURNS dedup.answer LANGUAGE plpgsql AS $$
+-- The response to a request whose key has a granted, found or archived record. p_rules are the topic's
+-- policy bits, and p_previous describes the attempt that a grant replaced. A retry of the request that
+-- was granted the key gets `first` again, with `replayed` set.
+CREATE OR REPLACE FUNCTION dedup.record_response(p_record dedup.fact, p_request dedup.request,
+    p_rules int, p_previous jsonb) RETURNS dedup.answer LANGUAGE plpgsql AS $$
 DECLARE
-  w dedup.answer;
+  v_response dedup.answer;
 BEGIN
-  IF f.kind = dedup.kind_archived() THEN
-    w.verdict := replace(dedup.archived_verdict(f, r), 'archived', 'duplicate');
-    IF w.verdict = 'mismatch' THEN RETURN w; END IF;
+  IF p_record.kind = dedup.kind_archived() THEN
+    v_response.verdict :=
+      replace(dedup.archived_verdict(p_record, p_request), 'archived', 'duplicate');
+    IF v_response.verdict = 'mismatch' THEN RETURN v_response; END IF;
   ELSE
-    w.verdict := CASE f.kind WHEN dedup.kind_found()
-                   THEN replace(dedup.verdict_of(f, r, p_rules), 'replay', 'first') ELSE 'first' END;
-    w.first_seen_at := dedup.as_timestamp(f.first_seen);
-    IF w.verdict = 'mismatch' THEN RETURN w; END IF;
-    w.fence := dedup.fence_text(f.fence);
-    w.attempt := dedup.attempt_of(f.meta);
+    v_response.verdict := CASE p_record.kind
+      WHEN dedup.kind_found()
+        THEN replace(dedup.verdict_of(p_record, p_request, p_rules), 'replay', 'first')
+      ELSE 'first' END;
+    v_response.first_seen_at := dedup.as_timestamp(p_record.first_seen);
+    IF v_response.verdict = 'mismatch' THEN RETURN v_response; END IF;
+    v_response.fence := dedup.fence_text(p_record.fence);
+    v_response.attempt := dedup.attempt_of(p_record.meta);
   END IF;
-  w.expires_at := dedup.as_timestamp(f.expires);
-  IF f.kind <> dedup.kind_granted() THEN
-    w.fingerprint_checked := f.fingerprint <> 0 AND r.fingerprint <> 0;
+  v_response.expires_at := dedup.as_timestamp(p_record.expires);
+  IF p_record.kind <> dedup.kind_granted() THEN
+    v_response.fingerprint_checked := p_record.fingerprint <> 0 AND p_request.fingerprint <> 0;
   END IF;
-  CASE w.verdict
+  CASE v_response.verdict
     WHEN 'first' THEN
-      w.replayed := f.kind <> dedup.kind_granted();
-      IF w.replayed THEN p_previous := dedup.previous_of_claim(f); END IF;
-      IF r.lease_ms IS NOT NULL THEN w.lease_expires_at := dedup.as_timestamp(f.ends); END IF;
+      v_response.replayed := p_record.kind <> dedup.kind_granted();
+      IF v_response.replayed THEN p_previous := dedup.previous_of_claim(p_record); END IF;
+      IF p_request.lease_ms IS NOT NULL THEN
+        v_response.lease_expires_at := dedup.as_timestamp(p_record.ends);
+      END IF;
     WHEN 'duplicate' THEN
-      w.outcome := dedup.outcome_name(f.meta);
-      IF f.kind = dedup.kind_found() THEN w.completed_at := dedup.as_timestamp(f.ends); END IF;
-      IF dedup.has_result(f.meta) THEN
-        SELECT s.status, s.media_type, s.headers::jsonb, s.body, s.omitted,
-               dedup.as_timestamp(s.keep_until_ms)
-          INTO w.result_status, w.result_media_type, w.result_headers, w.result_body,
-               w.result_omitted, w.result_expires_at
-          FROM dedup.result_of(f.digest, f.fence, f.at_ms) s;
-        w.result_omitted := NOT FOUND OR w.result_omitted;
+      v_response.outcome := dedup.outcome_name(p_record.meta);
+      IF p_record.kind = dedup.kind_found() THEN
+        v_response.completed_at := dedup.as_timestamp(p_record.ends);
+      END IF;
+      IF dedup.has_result(p_record.meta) THEN
+        SELECT result.status, result.media_type, result.headers::jsonb, result.body, result.omitted,
+               dedup.as_timestamp(result.keep_until_ms)
+          INTO v_response.result_status, v_response.result_media_type, v_response.result_headers,
+               v_response.result_body, v_response.result_omitted, v_response.result_expires_at
+          FROM dedup.result_of(p_record.digest, p_record.fence, p_record.at_ms) result;
+        v_response.result_omitted := NOT FOUND OR v_response.result_omitted;
       END IF;
     WHEN 'in_progress' THEN
-      w.lease_expires_at := dedup.as_timestamp(f.ends);
-      w.owner := (dedup.read_text(f)).owner;
-    ELSE p_previous := dedup.previous_attempt(f);
+      v_response.lease_expires_at := dedup.as_timestamp(p_record.ends);
+      v_response.owner := (dedup.read_text(p_record)).owner;
+    ELSE p_previous := dedup.previous_attempt(p_record);
   END CASE;
   IF p_previous IS NOT NULL THEN
-    w.previous := dedup.public_attempt(p_previous);
+    v_response.previous := dedup.public_attempt(p_previous);
   END IF;
-  RETURN w;
+  RETURN v_response;
 END $$;
 
 -- In observe mode every verdict is `first`, and would_be has the real one.
-CREATE OR REPLACE FUNCTION dedup.observed_response(w dedup.answer) RETURNS dedup.answer
+CREATE OR REPLACE FUNCTION dedup.observed_response(p_actual dedup.answer) RETURNS dedup.answer
   LANGUAGE plpgsql AS $$
 DECLARE
-  o dedup.answer;
+  v_observed dedup.answer;
 BEGIN
-  IF w.verdict = 'first' THEN
-    o := w;
+  IF p_actual.verdict = 'first' THEN
+    v_observed := p_actual;
   ELSE
-    o.verdict := 'first';
-    o.replayed := false;
-    o.fence := w.fence;
-    o.attempt := coalesce(w.attempt, 1);
+    v_observed.verdict := 'first';
+    v_observed.replayed := false;
+    v_observed.fence := p_actual.fence;
+    v_observed.attempt := coalesce(p_actual.attempt, 1);
   END IF;
-  o.enforced := false;
-  o.would_be := w.verdict;
-  RETURN o;
+  v_observed.enforced := false;
+  v_observed.would_be := p_actual.verdict;
+  RETURN v_observed;
 END $$;
 
--- Returns and counts the response to a request, or raises its error. A new key has p_fence, and any
--- other has the decision d.
-CREATE OR REPLACE FUNCTION dedup.respond(c dedup.context, t dedup.topic_state, r dedup.request,
-    p_fence bigint, d dedup.decision) RETURNS dedup.answer LANGUAGE plpgsql AS $$
+-- Returns the response to a request and counts its verdict, or raises its error. A new key has
+-- p_fence, and any other has p_decision.
+CREATE OR REPLACE FUNCTION dedup.respond(p_context dedup.context, p_topic dedup.topic_state,
+    p_request dedup.request, p_fence bigint, p_decision dedup.decision)
+  RETURNS dedup.answer LANGUAGE plpgsql AS $$
 DECLARE
-  f dedup.fact := CASE WHEN p_fence IS NULL THEN d.fact
-                       ELSE dedup.granted_fact(r, p_fence, 1, c.now_ms, c.origin_ms) END;
-  w dedup.answer;
-  v_count bigint;
+  v_record   dedup.fact := CASE
+    WHEN p_fence IS NULL THEN p_decision.fact
+    ELSE dedup.granted_fact(p_request, p_fence, 1, p_context.now_ms, p_context.origin_ms) END;
+  v_response dedup.answer;
+  v_count    bigint;
 BEGIN
-  IF f.fence IS NOT NULL THEN
-    w := dedup.record_response(f, r, t.rules, d.previous);
-  ELSIF f.kind = dedup.kind_absent() THEN
-    w.verdict := 'outside_window';
-    w.first_until := dedup.as_timestamp(r.first_until);
-  ELSIF dedup.is_observed(t.rules) THEN
-    w.verdict := 'undecided';
-  ELSIF f.kind = dedup.kind_unreadable() THEN
+  IF v_record.fence IS NOT NULL THEN
+    v_response := dedup.record_response(v_record, p_request, p_topic.rules, p_decision.previous);
+  ELSIF v_record.kind = dedup.kind_absent() THEN
+    v_response.verdict := 'outside_window';
+    v_response.first_until := dedup.as_timestamp(p_request.first_until);
+  ELSIF dedup.is_observed(p_topic.rules) THEN
+    v_response.verdict := 'undecided';
+  ELSIF v_record.kind = dedup.kind_unreadable() THEN
     PERFORM dedup.raise_archive_unreadable();
   ELSE
     PERFORM dedup.raise_key_busy();
   END IF;
-  v_count := nextval(dedup.sql_counter(t.topic_id, dedup.counted_verdict(w)));
-  IF dedup.is_observed(t.rules) THEN w := dedup.observed_response(w); END IF;
-  w.key := r.key;
-  RETURN w;
+  v_count := nextval(dedup.sql_counter(p_topic.topic_id, dedup.counted_verdict(v_response)));
+  IF dedup.is_observed(p_topic.rules) THEN v_response := dedup.observed_response(v_response); END IF;
+  v_response.key := p_request.key;
+  RETURN v_response;
 END $$;
 
 -- The result of dedup.is_first. Raises an error for any verdict but first and duplicate.
-CREATE OR REPLACE FUNCTION dedup.verdict_as_boolean(w dedup.answer) RETURNS boolean
+CREATE OR REPLACE FUNCTION dedup.verdict_as_boolean(p_response dedup.answer) RETURNS boolean
   LANGUAGE plpgsql AS $$
 BEGIN
-  CASE w.verdict
+  CASE p_response.verdict
     WHEN 'first' THEN RETURN true;
     WHEN 'duplicate' THEN RETURN false;
     WHEN 'mismatch' THEN
