@@ -1,5 +1,7 @@
--- Finds a key without knowing its topic or group. A record names neither, so the instance computes
--- the key's digest (the hash under which it is stored) for each known pair.
+-- Lets an operator find a key without knowing its topic or group. A key is stored only under its
+-- digest, a hash of topic, group and key. The home therefore keeps a list of each topic's groups.
+-- The service instance reads it (known_groups_v1), computes the key's digest for each pair, and
+-- checks which of those exist (stored_keys_v1).
 
 -- Records that a group uses a topic, for up to 1,000 groups.
 CREATE OR REPLACE FUNCTION dedup.note_group(p_topic int, p_group text) RETURNS void LANGUAGE plpgsql AS $$
@@ -12,37 +14,42 @@ BEGIN
      WHERE (SELECT count(*) FROM dedup.topic_groups g WHERE g.topic_id = p_topic) < 1000;
 END $$;
 
+-- Calls note_group for each pair of topic name and group. The list is only a search aid, so the
+-- commit does not wait for the disk or a standby.
 CREATE OR REPLACE FUNCTION dedup.note_groups_v1(p_topics text[], p_groups text[]) RETURNS boolean
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
   PERFORM set_config('synchronous_commit', 'off', true);
-  PERFORM dedup.note_group(t.topic_id, i.grp)
-     FROM unnest(p_topics, p_groups) i(topic, grp) JOIN dedup.topics t ON t.name = i.topic;
+  PERFORM dedup.note_group(t.topic_id, pair.grp)
+     FROM unnest(p_topics, p_groups) pair(topic, grp)
+     JOIN dedup.topics t ON t.name = pair.topic;
   RETURN true;
 END $$;
 
--- Up to p_limit groups of these topics, other than the default one. Groups with open claims come first.
--- note_group may have missed those, because their claims can come from another home or an older dedup.
+-- Returns up to p_limit groups of these topics, other than the default one. Groups with open claims
+-- come first. note_group may have missed those, because their claims can come from another home or
+-- an older dedup.
 CREATE OR REPLACE FUNCTION dedup.known_groups_v1(p_home uuid, p_secret bytea, p_topics text[], p_limit int)
   RETURNS TABLE (topic text, grp text, has_open_claims boolean)
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
 BEGIN
   PERFORM dedup.require_primary(p_home, p_secret);
   RETURN QUERY
-  SELECT t.name, g.grp, bool_or(g.is_open)
+  SELECT t.name, known.grp, bool_or(known.is_open)
     FROM dedup.topics t,
-         LATERAL ((SELECT u.grp, true AS is_open FROM dedup.unfinished_claims u
-                    WHERE u.topic_id = t.topic_id AND u.is_open
-                    ORDER BY u.list_order DESC LIMIT 100000)
+         LATERAL ((SELECT claim.grp, true AS is_open FROM dedup.unfinished_claims claim
+                    WHERE claim.topic_id = t.topic_id AND claim.is_open
+                    ORDER BY claim.list_order DESC LIMIT 100000)
                   UNION ALL
-                  SELECT o.grp, false FROM dedup.topic_groups o WHERE o.topic_id = t.topic_id) g
-   WHERE t.name = ANY (p_topics) AND g.grp <> 'default'
+                  SELECT noted.grp, false FROM dedup.topic_groups noted
+                   WHERE noted.topic_id = t.topic_id) known
+   WHERE t.name = ANY (p_topics) AND known.grp <> 'default'
    GROUP BY 1, 2
    ORDER BY 3 DESC, 1, 2
    LIMIT p_limit;
 END $$;
 
--- Those of the digests that have a row, or may be in an archive.
+-- Returns those of the digests that have a row in dedup.claims, or may be in an archive.
 CREATE OR REPLACE FUNCTION dedup.stored_keys_v1(p_home uuid, p_secret bytea, p_digests uuid[])
   RETURNS SETOF uuid LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
   SET jit = off AS $$

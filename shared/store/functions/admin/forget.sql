@@ -1,21 +1,31 @@
--- Forgets one key for an operator: deletes its record (base/record.sql), so that the key is `first` again.
+-- Forgets one key for an operator: deletes its record, so that the key is `first` again. Service
+-- instances call preview_forget_v1 and forget_v1, and forget_one (records.sql) does the deleting.
+--
+-- A record is what the home stores under a key's digest (its hash), and dedup.fact is its decoded
+-- form; see base/record.sql. Each grant of a key has a new fence, so an operator can pass the fence
+-- that they saw, to avoid forgetting a later grant.
 
--- Whether a claim in this record_state keeps its key from running. Forgetting it would free the key.
+-- Whether a claim in this state (see dedup.record_state) keeps other workers from getting its key.
+-- Forgetting such a claim would let the work run again.
 CREATE OR REPLACE FUNCTION dedup.is_blocking(state text) RETURNS boolean LANGUAGE sql IMMUTABLE AS $$
   SELECT state IN ('in_progress', 'in_doubt', 'exhausted') $$;
 
--- The state of a key as in dedup.record_state, or absent, and its fence. An archived record has the fence 0.
+-- Returns a key's state, which is `absent` or a value of dedup.record_state, and its fence. An
+-- archived record has the fence 0.
 CREATE OR REPLACE FUNCTION dedup.key_state(p_topic text, p_digest uuid, OUT state text, OUT fence bigint)
   LANGUAGE plpgsql STABLE AS $$
 DECLARE
-  c dedup.context := dedup.read_layout();
-  r dedup.found_record := dedup.segment_record(c, p_digest);
-  f dedup.fact := r.fact;
+  v_context dedup.context := dedup.read_layout();
+  v_found   dedup.found_record := dedup.segment_record(v_context, p_digest);
+  v_record  dedup.fact := v_found.fact;
 BEGIN
-  IF dedup.is_present(f) THEN
-    SELECT dedup.record_state(f.meta, f.expires, f.ends, c.now_ms, coalesce(min(t.rules), 0)), f.fence
-      INTO state, fence FROM dedup.topics t WHERE t.name = p_topic;
-  ELSIF dedup.operator_state(c, p_digest, r) = 'done' THEN
+  IF dedup.is_present(v_record) THEN
+    SELECT dedup.record_state(v_record.meta, v_record.expires, v_record.ends, v_context.now_ms,
+                              coalesce(min(t.rules), 0)),
+           v_record.fence
+      INTO state, fence
+      FROM dedup.topics t WHERE t.name = p_topic;
+  ELSIF dedup.operator_state(v_context, p_digest, v_found) = 'done' THEN
     SELECT 'done', 0 INTO state, fence;
   ELSE
     state := 'absent';
@@ -41,8 +51,10 @@ CREATE OR REPLACE FUNCTION dedup.preview_forget_v1(p_home uuid, p_secret bytea, 
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
 BEGIN
   PERFORM dedup.lock_layout(), dedup.require_primary(p_home, p_secret);
-  SELECT s.state, s.fence, dedup.applied_action(p_topic, p_digest, 'forget', p_fence) IS NOT NULL
-    INTO state, fence, is_replayed FROM dedup.key_state(p_topic, p_digest) s;
+  SELECT existing.state, existing.fence,
+         dedup.applied_action(p_topic, p_digest, 'forget', p_fence) IS NOT NULL
+    INTO state, fence, is_replayed
+    FROM dedup.key_state(p_topic, p_digest) existing;
 END $$;
 
 -- Forgets a key unless it has a forget_obstacle. `fence` is that of its old record, `removed` says whether
@@ -56,15 +68,19 @@ BEGIN
   PERFORM dedup.lock_forget(p_digest);
   FOR round IN 1..5 LOOP
     BEGIN
-      -- Read before the state, so that a grant in between is noticed.
-      v_fences := ARRAY(SELECT l.fence FROM dedup.segment_rows(dedup.read_layout(), ARRAY[p_digest]) l);
-      SELECT dedup.forget_obstacle(p_topic, p_digest, s.state, s.fence, p_fence, p_force), s.fence
-        INTO obstacle, fence FROM dedup.key_state(p_topic, p_digest) s;
+      -- Read the fences before the state, so that forget_one notices a grant in between.
+      v_fences := ARRAY(
+        SELECT stored.fence FROM dedup.segment_rows(dedup.read_layout(), ARRAY[p_digest]) stored);
+      SELECT dedup.forget_obstacle(p_topic, p_digest, existing.state, existing.fence, p_fence, p_force),
+             existing.fence
+        INTO obstacle, fence
+        FROM dedup.key_state(p_topic, p_digest) existing;
       IF obstacle IS NULL THEN
-        SELECT o.removed, o.pos INTO removed, pos FROM dedup.forget_one(p_digest, dedup.now_ms(), v_fences) o;
+        SELECT forgotten.removed, forgotten.pos INTO removed, pos
+          FROM dedup.forget_one(p_digest, dedup.now_ms(), v_fences) forgotten;
       END IF;
       RETURN;
-    EXCEPTION WHEN SQLSTATE 'DD998' THEN NULL;
+    EXCEPTION WHEN SQLSTATE 'DD998' THEN NULL;   -- the record changed concurrently: try again
     END;
   END LOOP;
   RAISE lock_not_available USING MESSAGE = 'the record kept changing concurrently; gave up after 5 attempts';
@@ -84,18 +100,19 @@ CREATE OR REPLACE FUNCTION dedup.forget_v1(p_home uuid, p_secret bytea, p_digest
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
   SET lock_timeout = '1s' AS $$
 DECLARE
-  r record;
+  v_result record;
 BEGIN
-  -- Otherwise a concurrent reconciliation (fallback/reconcile.sql) could miss this forget and store the key
-  -- again.
+  -- Block deliveries of grants from fallback homes (fallback/reconcile.sql). A concurrent one could
+  -- miss this forget and store the key again.
   PERFORM dedup.exclude_reconciliation();
   PERFORM dedup.lock_layout();
   IF NOT dedup.is_home(p_home, p_secret) THEN status := 'wrong-home'; RETURN; END IF;
-  r := dedup.forget_if_allowed(p_topic, p_digest, p_fence, p_force);
-  SELECT coalesce(r.obstacle, 'ok'), r.removed, r.pos, dedup.now_ms() INTO status, removed, pos, home_ms;
+  v_result := dedup.forget_if_allowed(p_topic, p_digest, p_fence, p_force);
+  SELECT coalesce(v_result.obstacle, 'ok'), v_result.removed, v_result.pos, dedup.now_ms()
+    INTO status, removed, pos, home_ms;
   IF status <> 'ok' THEN RETURN; END IF;
   PERFORM dedup.note_forgotten(p_digest, home_ms);
-  PERFORM dedup.audit_forget(p_topic, p_group, p_digest, r.fence, p_actor, p_reason);
+  PERFORM dedup.audit_forget(p_topic, p_group, p_digest, v_result.fence, p_actor, p_reason);
   PERFORM pg_notify('dedup_forget', pos::text);
 END $$;
 

@@ -1,8 +1,11 @@
--- Forget jobs: each home forgets the keys of a topic that were first seen in a range of time.
+-- Forget jobs, which forget the keys of a topic that were first seen in a range of time. A service
+-- instance queues a job in each home (start_job_v1), and the home's janitor runs it in steps
+-- (job_step_v1).
 --
--- A record names no topic, so a job goes through the topic's texts: the rows of dedup.claim_texts with each
--- record's group and key. A key can also have further grants (`first` verdicts) from fallback homes, which
--- dedup.past_grants keeps; see fallback/grants.sql.
+-- A key's record (base/record.sql; dedup.fact when decoded) names no topic, so a job goes through
+-- the topic's texts: the rows of dedup.claim_texts with each record's group and key. A key can also
+-- have further grants (`first` verdicts) from fallback homes, which decide while the key's own home
+-- is unreachable. dedup.past_grants keeps those; see fallback/grants.sql.
 
 -- Queues a job. Returns one of:
 --   ok             also if the same job exists already
@@ -15,16 +18,17 @@ CREATE OR REPLACE FUNCTION dedup.start_job_v1(p_home uuid, p_secret bytea, p_job
 DECLARE
   v_no_digest constant uuid := '00000000-0000-0000-0000-000000000000';
   v_now       bigint := dedup.now_ms();
-  t           dedup.topics;
+  v_topic     dedup.topics;
 BEGIN
   IF NOT dedup.is_home(p_home, p_secret) THEN RETURN 'wrong-home'; END IF;
-  SELECT o.* INTO t FROM dedup.topics o WHERE o.name = p_topic AND NOT o.deleted;
+  SELECT topic_row.* INTO v_topic FROM dedup.topics topic_row
+   WHERE topic_row.name = p_topic AND NOT topic_row.deleted;
   IF NOT FOUND THEN RETURN 'no-topic'; END IF;
-  IF t.keep_key <> 'always' THEN RETURN 'keys-not-kept'; END IF;
+  IF v_topic.keep_key <> 'always' THEN RETURN 'keys-not-kept'; END IF;
   INSERT INTO dedup.jobs (job_id, topic_id, topic, grp, from_ms, to_ms, dry_run, actor, reason,
       state, at_digest, looked, matched, created_ms, changed_ms)
-    VALUES (p_job, t.topic_id, p_topic, p_group, p_from, least(p_to, v_now + 1), p_dry_run, p_actor,
-      p_reason, 'queued', v_no_digest, 0, 0, v_now, v_now)
+    VALUES (p_job, v_topic.topic_id, p_topic, p_group, p_from, least(p_to, v_now + 1), p_dry_run,
+      p_actor, p_reason, 'queued', v_no_digest, 0, 0, v_now, v_now)
     ON CONFLICT DO NOTHING;
   IF NOT FOUND THEN
     PERFORM FROM dedup.jobs j
@@ -60,102 +64,117 @@ CREATE OR REPLACE FUNCTION dedup.job_skipped_v1(p_job uuid, OUT unfinished bigin
     FROM dedup.jobs j WHERE j.job_id = p_job $$;
 GRANT EXECUTE ON FUNCTION dedup.start_job_v1, dedup.job_v1, dedup.job_skipped_v1 TO dedup_service;
 
-CREATE OR REPLACE FUNCTION dedup.is_in_job(j dedup.jobs, first_seen bigint) RETURNS boolean
-  LANGUAGE sql IMMUTABLE AS $$ SELECT first_seen >= j.from_ms AND first_seen < j.to_ms $$;
+-- Whether a time is in the job's range.
+CREATE OR REPLACE FUNCTION dedup.is_in_job(p_job dedup.jobs, p_first_seen bigint) RETURNS boolean
+  LANGUAGE sql IMMUTABLE AS $$
+  SELECT p_first_seen >= p_job.from_ms AND p_first_seen < p_job.to_ms $$;
 
--- Makes the strongest remaining grant of a key its record, after a job has removed the old one.
-CREATE OR REPLACE FUNCTION dedup.restore_grant(g dedup.past_grants, p_topic int)
+-- Turns a past grant into its key's record, after a job has removed the old record.
+CREATE OR REPLACE FUNCTION dedup.restore_grant(p_grant dedup.past_grants, p_topic int)
   RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
-  f dedup.fact := (dedup.kind_found(), g.digest, dedup.fence_base() | nextval('dedup.fence_counter'),
-    g.request_hash, g.fingerprint, g.first_seen_ms, g.expires_ms, g.ends_ms, g.meta, dedup.now_ms());
+  v_record dedup.fact := (
+    dedup.kind_found(), p_grant.digest, dedup.fence_base() | nextval('dedup.fence_counter'),
+    p_grant.request_hash, p_grant.fingerprint, p_grant.first_seen_ms, p_grant.expires_ms,
+    p_grant.ends_ms, p_grant.meta, dedup.now_ms());
 BEGIN
-  -- This home's tokens name the record's fence. Only those of other homes are looked up in dedup.taken.
-  IF dedup.is_running(g.meta) AND g.decided_in = (SELECT h.name FROM dedup.home h) THEN
-    f.fence := g.fence;
+  -- A running claim that this home granted keeps its fence, because its token must match the record.
+  -- Only the tokens of other homes are mapped to a new fence, through dedup.taken.
+  IF dedup.is_running(p_grant.meta) AND p_grant.decided_in = (SELECT h.name FROM dedup.home h) THEN
+    v_record.fence := p_grant.fence;
   END IF;
-  DELETE FROM dedup.past_grants o
-   WHERE o.digest = g.digest AND o.decided_in = g.decided_in AND o.fence = g.fence;
-  f.expires := greatest(f.expires, dedup.past_grants_until(g.digest));
-  PERFORM dedup.insert_copy(dedup.read_layout(), f, NULL);
-  PERFORM dedup.store_grant_text(g, f.fence, p_topic, NULL);
-  PERFORM dedup.set_origin(g, f);
+  DELETE FROM dedup.past_grants past
+   WHERE past.digest = p_grant.digest AND past.decided_in = p_grant.decided_in
+     AND past.fence = p_grant.fence;
+  v_record.expires := greatest(v_record.expires, dedup.past_grants_until(p_grant.digest));
+  PERFORM dedup.insert_copy(dedup.read_layout(), v_record, NULL);
+  PERFORM dedup.store_grant_text(p_grant, v_record.fence, p_topic, NULL);
+  PERFORM dedup.set_origin(p_grant, v_record);
 END $$;
 
--- Forgets a key whose record is in the job's range, and keeps its grants outside that range.
--- Every home runs the job for its own copy, so the other homes must not follow this forget.
-CREATE OR REPLACE FUNCTION dedup.forget_in_range(j dedup.jobs, p_digest uuid) RETURNS void
+-- Forgets a key whose record is in the job's range, and keeps its grants outside that range. If one of
+-- those is still valid, the one with the highest precedence becomes the record. Every home runs the
+-- job for its own copy, so the other homes must not follow this forget.
+CREATE OR REPLACE FUNCTION dedup.forget_in_range(p_job dedup.jobs, p_digest uuid) RETURNS void
   LANGUAGE plpgsql AS $$
 DECLARE
   v_outside dedup.past_grants[] := ARRAY(
     SELECT g FROM dedup.past_grants g
-     WHERE g.digest = p_digest AND NOT dedup.is_in_job(j, g.first_seen_ms)
+     WHERE g.digest = p_digest AND NOT dedup.is_in_job(p_job, g.first_seen_ms)
      ORDER BY g.until_ms <= dedup.now_ms(), dedup.row_precedence(g.meta), g.first_seen_ms);
 BEGIN
-  DELETE FROM dedup.journal e
-   WHERE e.digest = p_digest AND NOT dedup.is_in_delivery(e) AND dedup.is_in_job(j, e.first_seen_ms);
+  -- The journal queues the grants that this home made as a fallback for another home.
+  DELETE FROM dedup.journal entry
+   WHERE entry.digest = p_digest AND NOT dedup.is_in_delivery(entry)
+     AND dedup.is_in_job(p_job, entry.first_seen_ms);
   PERFORM dedup.forget_here(p_digest);
   INSERT INTO dedup.past_grants SELECT * FROM unnest(v_outside);
   IF v_outside[1].until_ms > dedup.now_ms() AND v_outside[1].topic IS NOT NULL THEN
-    PERFORM dedup.restore_grant(v_outside[1], j.topic_id);
+    PERFORM dedup.restore_grant(v_outside[1], p_job.topic_id);
   ELSE
     PERFORM dedup.note_forgotten(p_digest, dedup.now_ms());
   END IF;
 END $$;
 
--- Forgets the grants in the job's range that lost a conflict, and the time that they added to the
--- record's window. The record itself is outside the range.
-CREATE OR REPLACE FUNCTION dedup.forget_losers(j dedup.jobs, p_digest uuid) RETURNS void
+-- For a key whose record is outside the job's range, forgets the grants inside the range that lost a
+-- conflict with that record. Also takes back the time that they added to the record's window.
+CREATE OR REPLACE FUNCTION dedup.forget_losers(p_job dedup.jobs, p_digest uuid) RETURNS void
   LANGUAGE plpgsql AS $$
 DECLARE
   v_reservation bigint := dedup.reservation_of(p_digest);
-  c             dedup.context := dedup.read_layout();
+  v_context     dedup.context := dedup.read_layout();
   v_found       dedup.found_record;
-  f             dedup.fact;
+  v_record      dedup.fact;
 BEGIN
-  DELETE FROM dedup.past_grants g WHERE g.digest = p_digest AND dedup.is_in_job(j, g.first_seen_ms);
-  v_found := dedup.segment_record(c, p_digest);
-  f := v_found.fact;
-  IF f.digest IS NULL THEN RETURN; END IF;
-  f.expires := greatest((dedup.grant_of(f, 0)).expires_ms, dedup.past_grants_until(p_digest));
-  IF f.expires >= (v_found.fact).expires THEN RETURN; END IF;
+  DELETE FROM dedup.past_grants g
+   WHERE g.digest = p_digest AND dedup.is_in_job(p_job, g.first_seen_ms);
+  v_found := dedup.segment_record(v_context, p_digest);
+  v_record := v_found.fact;
+  IF v_record.digest IS NULL THEN RETURN; END IF;
+  v_record.expires := greatest((dedup.grant_of(v_record, 0)).expires_ms,
+                               dedup.past_grants_until(p_digest));
+  IF v_record.expires >= (v_found.fact).expires THEN RETURN; END IF;
   PERFORM dedup.remove_found(v_found);
-  PERFORM dedup.insert_copy(c, f, v_reservation);
+  PERFORM dedup.insert_copy(v_context, v_record, v_reservation);
   PERFORM dedup.evict_from_caches(p_digest, dedup.now_ms());
 END $$;
 
 -- Whether a text belongs to the job's group, and has not been forgotten with its topic or group.
-CREATE OR REPLACE FUNCTION dedup.is_in_job_group(j dedup.jobs, x dedup.claim_texts) RETURNS boolean
-  LANGUAGE plpgsql STABLE AS $$
+-- Such a forget leaves a floor: a fence below which all claims of that topic or group are void.
+CREATE OR REPLACE FUNCTION dedup.is_in_job_group(p_job dedup.jobs, p_text dedup.claim_texts)
+  RETURNS boolean LANGUAGE plpgsql STABLE AS $$
 BEGIN
-  RETURN (j.grp IS NULL OR x.grp = j.grp) AND NOT EXISTS (
-    SELECT FROM dedup.floors o
-     WHERE o.topic_id = x.topic_id AND o.grp IN ('', x.grp) AND x.fence < o.fence);
+  RETURN (p_job.grp IS NULL OR p_text.grp = p_job.grp) AND NOT EXISTS (
+    SELECT FROM dedup.floors f
+     WHERE f.topic_id = p_text.topic_id AND f.grp IN ('', p_text.grp) AND p_text.fence < f.fence);
 END $$;
 
 -- Classifies the record of a text for a job, or returns null if it has expired or is outside the range:
 --   matched     the job forgets it
 --   unfinished  it is in progress, in doubt or exhausted
 --   undated     it is archived with a period that only overlaps the range
-CREATE OR REPLACE FUNCTION dedup.match_in_job(c dedup.context, j dedup.jobs, x dedup.claim_texts)
+CREATE OR REPLACE FUNCTION dedup.match_in_job(p_context dedup.context, p_job dedup.jobs,
+    p_text dedup.claim_texts)
   RETURNS text LANGUAGE plpgsql STABLE AS $$
 DECLARE
-  f dedup.fact := (dedup.segment_record(c, x.digest)).fact;
+  v_record dedup.fact := (dedup.segment_record(p_context, p_text.digest)).fact;
 BEGIN
-  IF dedup.is_present(f) THEN
+  IF dedup.is_present(v_record) THEN
     RETURN CASE
-      WHEN NOT EXISTS (SELECT FROM dedup.segment_rows(c, ARRAY[x.digest]) l
-                        WHERE l.fence = x.fence AND dedup.is_in_job(j, l.first_seen)) THEN NULL
-      WHEN NOT dedup.is_done(f.meta)
-        AND dedup.is_blocking((dedup.key_state(j.topic, x.digest)).state) THEN 'unfinished'
+      WHEN NOT EXISTS (SELECT FROM dedup.segment_rows(p_context, ARRAY[p_text.digest]) stored
+                        WHERE stored.fence = p_text.fence
+                          AND dedup.is_in_job(p_job, stored.first_seen)) THEN NULL
+      WHEN NOT dedup.is_done(v_record.meta)
+        AND dedup.is_blocking((dedup.key_state(p_job.topic, p_text.digest)).state) THEN 'unfinished'
       ELSE 'matched' END;
   END IF;
-  -- An archive knows only the period in which the key was first seen.
-  f := dedup.archived_fact(x.digest, c.archives, c.now_ms);
+  -- An archive knows only the period in which the key was first seen: from first_seen to `ends`.
+  v_record := dedup.archived_fact(p_text.digest, p_context.archives, p_context.now_ms);
   RETURN CASE
-    WHEN f.kind IS DISTINCT FROM dedup.kind_archived()
-      OR f.ends < j.from_ms OR f.first_seen >= j.to_ms THEN NULL
-    WHEN dedup.is_in_job(j, f.first_seen) AND dedup.is_in_job(j, f.ends) THEN 'matched'
+    WHEN v_record.kind IS DISTINCT FROM dedup.kind_archived()
+      OR v_record.ends < p_job.from_ms OR v_record.first_seen >= p_job.to_ms THEN NULL
+    WHEN dedup.is_in_job(p_job, v_record.first_seen) AND dedup.is_in_job(p_job, v_record.ends)
+      THEN 'matched'
     ELSE 'undated' END;
 END $$;
 
@@ -168,42 +187,45 @@ CREATE OR REPLACE FUNCTION dedup.job_step_v1(p_texts int, OUT job uuid, OUT matc
   SET enable_hashjoin = off SET enable_mergejoin = off SET lock_timeout = '1s' AS $$
 DECLARE
   v_locked boolean := dedup.lock_layout();
-  j        dedup.jobs;
+  v_job    dedup.jobs;
   v_texts  dedup.claim_texts[];
-  x        dedup.claim_texts;
+  v_text   dedup.claim_texts;
   v_match  text;
 BEGIN
+  -- While `dedup reshard` moves keys here, only the changes of their source home may alter them.
   IF dedup.is_receiving() THEN RETURN; END IF;
-  SELECT o.* INTO j FROM dedup.jobs o WHERE o.state <> 'done'
-   ORDER BY o.created_ms, o.job_id LIMIT 1 FOR UPDATE;
+  SELECT job_row.* INTO v_job FROM dedup.jobs job_row WHERE job_row.state <> 'done'
+   ORDER BY job_row.created_ms, job_row.job_id LIMIT 1 FOR UPDATE;
   IF NOT FOUND THEN RETURN; END IF;
-  job := j.job_id;
+  job := v_job.job_id;
   matched := 0;
-  v_texts := dedup.texts_of_topic(j.topic_id, j.at_digest, p_texts);
-  FOREACH x IN ARRAY v_texts LOOP
-    j.at_digest := x.digest;
-    CONTINUE WHEN NOT dedup.is_in_job_group(j, x);
-    v_match := dedup.match_in_job(dedup.read_layout(), j, x);
+  v_texts := dedup.texts_of_topic(v_job.topic_id, v_job.at_digest, p_texts);
+  FOREACH v_text IN ARRAY v_texts LOOP
+    v_job.at_digest := v_text.digest;
+    CONTINUE WHEN NOT dedup.is_in_job_group(v_job, v_text);
+    v_match := dedup.match_in_job(dedup.read_layout(), v_job, v_text);
     IF v_match = 'unfinished' THEN
-      j.unfinished := coalesce(j.unfinished, 0) + 1;
+      v_job.unfinished := coalesce(v_job.unfinished, 0) + 1;
     ELSIF v_match = 'undated' THEN
-      j.undated := coalesce(j.undated, 0) + 1;
+      v_job.undated := coalesce(v_job.undated, 0) + 1;
     ELSIF v_match = 'matched' THEN
       matched := matched + 1;
-      PERFORM dedup.forget_in_range(j, x.digest) WHERE NOT j.dry_run;
-    ELSIF NOT j.dry_run AND EXISTS (
-      SELECT FROM dedup.past_grants g WHERE g.digest = x.digest AND dedup.is_in_job(j, g.first_seen_ms))
+      PERFORM dedup.forget_in_range(v_job, v_text.digest) WHERE NOT v_job.dry_run;
+    ELSIF NOT v_job.dry_run AND EXISTS (
+      SELECT FROM dedup.past_grants g
+       WHERE g.digest = v_text.digest AND dedup.is_in_job(v_job, g.first_seen_ms))
     THEN
-      PERFORM dedup.forget_losers(j, x.digest);
+      PERFORM dedup.forget_losers(v_job, v_text.digest);
     END IF;
   END LOOP;
   ended := cardinality(v_texts) < p_texts;
-  UPDATE dedup.jobs o
-     SET state = CASE WHEN ended THEN 'done' ELSE 'running' END, at_digest = j.at_digest,
-         looked = o.looked + cardinality(v_texts), matched = o.matched + job_step_v1.matched,
-         unfinished = j.unfinished, undated = j.undated, changed_ms = dedup.now_ms()
-   WHERE o.job_id = j.job_id;
-  IF NOT j.dry_run THEN
+  UPDATE dedup.jobs job_row
+     SET state = CASE WHEN ended THEN 'done' ELSE 'running' END, at_digest = v_job.at_digest,
+         looked = job_row.looked + cardinality(v_texts),
+         matched = job_row.matched + job_step_v1.matched,
+         unfinished = v_job.unfinished, undated = v_job.undated, changed_ms = dedup.now_ms()
+   WHERE job_row.job_id = v_job.job_id;
+  IF NOT v_job.dry_run THEN
     PERFORM pg_notify('dedup_forget', (SELECT p.pos::text FROM dedup.forget_position p));
   END IF;
 END $$;

@@ -1,5 +1,6 @@
--- Lists and counts unfinished claims. The cost depends on the claims in the requested states and on
--- those in flight, but not on the other keys of the home.
+-- Lists and counts unfinished claims: for operators, for the gauge metrics, and before a topic is
+-- changed. The cost depends on the claims in the requested states and on those in flight, but not on
+-- the other keys of the home.
 --
 -- A claim is unfinished until it is completed. It is open while its owner has not released it, even after
 -- its lease has expired. In a row, `ends` is the end of the lease and `expires` the end of the window.
@@ -14,58 +15,64 @@ CREATE OR REPLACE FUNCTION dedup.packed_claims(p_topics int[], p_limit int)
   RETURNS dedup.unfinished_claims[] LANGUAGE plpgsql STABLE AS $$
 BEGIN
   RETURN ARRAY(
-    SELECT u
+    SELECT claim
       FROM (SELECT p AS packed, sum(cardinality(p.fences)) OVER (ORDER BY p.first_fence DESC) AS texts
               FROM dedup.packed_texts p
              WHERE dedup.packed_topics(p) && p_topics
              ORDER BY p.first_fence DESC
-             LIMIT p_limit) p,
-           dedup.current_texts(p.packed) x,
-           dedup.as_unfinished(x, (p.packed).segment_id) u
-     WHERE (p.texts > p_limit) IS NOT TRUE AND x.topic_id = ANY (p_topics));
+             LIMIT p_limit) latest,
+           dedup.current_texts(latest.packed) claim_text,
+           dedup.as_unfinished(claim_text, (latest.packed).segment_id) claim
+     WHERE (latest.texts > p_limit) IS NOT TRUE AND claim_text.topic_id = ANY (p_topics));
 END $$;
 
--- The state of a claim as in record_state, and whether it is held, and so never expires. p_rules and
--- p_hold_from are the topic's, as in dedup.is_held. Returns no row if the claim's topic or group was
--- forgotten (dedup.floors has the first fence after that), or if it is a copy that a reshard left behind.
-CREATE OR REPLACE FUNCTION dedup.listed_state(u dedup.unfinished_claims, p_now bigint, p_rules int,
-    p_hold_from bigint) RETURNS TABLE (state text, is_held boolean) LANGUAGE sql STABLE AS $$
-  SELECT s.state, s.is_held
-    FROM (SELECT dedup.record_state(u.meta, h.expires, u.ends, p_now, p_rules) AS state, h.is_held
+-- Returns a claim's state as in dedup.record_state, and whether it is held, and so never expires.
+-- p_rules is the topic's policy, and p_hold_from the time since which it holds failed work. Returns
+-- no row if the claim's topic or group was forgotten (dedup.floors has the first fence after that),
+-- or if it is a copy that a reshard left behind.
+CREATE OR REPLACE FUNCTION dedup.listed_state(p_claim dedup.unfinished_claims, p_now bigint,
+    p_rules int, p_hold_from bigint)
+  RETURNS TABLE (state text, is_held boolean) LANGUAGE sql STABLE AS $$
+  SELECT judged.state, judged.is_held
+    FROM (SELECT dedup.record_state(p_claim.meta, expiry.expires, p_claim.ends, p_now, p_rules) AS state,
+                 expiry.is_held
             -- Postgres inlines record_state only if its arguments are cheap, so they are computed first.
-            FROM (SELECT h.is_held, CASE WHEN h.is_held THEN dedup.forever() ELSE u.expires END AS expires
-                    FROM dedup.is_held(u.meta, u.expires, u.ends, p_now, p_rules, p_hold_from) h(is_held)
-                  OFFSET 0) h
-          OFFSET 0) s
-   WHERE (u.has_key OR NOT dedup.is_unlisted_copy(u.fence, s.state))
-     AND NOT EXISTS (SELECT FROM dedup.floors o
-                      WHERE o.topic_id = u.topic_id AND o.grp IN ('', u.grp) AND u.fence < o.fence) $$;
+            FROM (SELECT holding.is_held,
+                         CASE WHEN holding.is_held THEN dedup.forever() ELSE p_claim.expires END AS expires
+                    FROM dedup.is_held(p_claim.meta, p_claim.expires, p_claim.ends, p_now, p_rules,
+                                       p_hold_from) holding(is_held)
+                  OFFSET 0) expiry
+          OFFSET 0) judged
+   WHERE (p_claim.has_key OR NOT dedup.is_unlisted_copy(p_claim.fence, judged.state))
+     AND NOT EXISTS (SELECT FROM dedup.floors f
+                      WHERE f.topic_id = p_claim.topic_id AND f.grp IN ('', p_claim.grp)
+                        AND p_claim.fence < f.fence) $$;
 
--- Returns a row if a list with these filters shows the claim. Its note and owner must contain p_note
--- and p_owner, in any case, unless those are null.
-CREATE OR REPLACE FUNCTION dedup.listed_if(u dedup.unfinished_claims, p_now bigint, p_rules int,
+-- Returns the claim's listed_state if it passes a list's filters, and otherwise no row. Its note and
+-- owner must contain p_note and p_owner, ignoring case, unless those are null.
+CREATE OR REPLACE FUNCTION dedup.listed_if(p_claim dedup.unfinished_claims, p_now bigint, p_rules int,
     p_hold_from bigint, p_states text[], p_note text, p_owner text)
   RETURNS TABLE (state text, is_held boolean) LANGUAGE sql STABLE AS $$
-  SELECT s.* FROM dedup.listed_state(u, p_now, p_rules, p_hold_from) s
-   WHERE CASE WHEN s.state <> ALL (p_states) THEN false
+  SELECT listed.* FROM dedup.listed_state(p_claim, p_now, p_rules, p_hold_from) listed
+   WHERE CASE WHEN listed.state <> ALL (p_states) THEN false
               WHEN p_note IS NULL AND p_owner IS NULL THEN true
-              ELSE (SELECT (p_note IS NULL OR strpos(lower(x.note), lower(p_note)) > 0)
-                       AND (p_owner IS NULL OR strpos(lower(x.owner), lower(p_owner)) > 0)
-                      FROM dedup.text_of(u.digest, u.fence, u.meta) x) END $$;
+              ELSE (SELECT (p_note IS NULL OR strpos(lower(claim_text.note), lower(p_note)) > 0)
+                       AND (p_owner IS NULL OR strpos(lower(claim_text.owner), lower(p_owner)) > 0)
+                      FROM dedup.text_of(p_claim.digest, p_claim.fence, p_claim.meta) claim_text) END $$;
 
 -- Keeps those of p_states that the topic's policy allows. `lapsed` means that the lease has expired and
 -- the key may be retried.
 CREATE OR REPLACE FUNCTION dedup.possible_states(p_states text[], p_rules int) RETURNS text[]
   LANGUAGE sql IMMUTABLE AS $$
-  SELECT ARRAY(SELECT s FROM unnest(p_states) s
-                WHERE CASE s WHEN 'in_doubt' THEN dedup.has_hold_policy(p_rules)
-                             WHEN 'lapsed' THEN NOT dedup.has_hold_policy(p_rules)
-                             WHEN 'exhausted' THEN dedup.max_attempts(p_rules) > 0
-                             ELSE true END) $$;
+  SELECT ARRAY(SELECT state FROM unnest(p_states) state
+                WHERE CASE state WHEN 'in_doubt' THEN dedup.has_hold_policy(p_rules)
+                                 WHEN 'lapsed' THEN NOT dedup.has_hold_policy(p_rules)
+                                 WHEN 'exhausted' THEN dedup.max_attempts(p_rules) > 0
+                                 ELSE true END) $$;
 
--- A page of claims in p_states (values of record_state) after a position. Topics are sorted by their
--- number, and each topic's claims oldest first. It is STABLE, so it cannot miss a text that is being
--- unpacked.
+-- Returns a page of the claims in p_states (values of dedup.record_state) that follow the position
+-- (p_after_topic, p_after). Topics are sorted by their id, and each topic's claims oldest first. The
+-- function is STABLE and so reads one snapshot: it cannot miss a text that is being unpacked.
 CREATE OR REPLACE FUNCTION dedup.list_claims(p_topics text[], p_states text[], p_note text, p_owner text,
     p_after_topic int, p_after uuid, p_limit int, p_now bigint)
   RETURNS TABLE (topic_id int, list_order uuid, topic text, digest uuid, grp text, key text, owner text,
@@ -74,56 +81,64 @@ CREATE OR REPLACE FUNCTION dedup.list_claims(p_topics text[], p_states text[], p
 #variable_conflict use_column
 DECLARE
   v_packed dedup.unfinished_claims[] := dedup.packed_claims(ARRAY(
-    SELECT o.topic_id FROM dedup.topics o
-     WHERE o.name = ANY (p_topics) AND o.topic_id >= p_after_topic
-       AND dedup.possible_states(p_states, o.rules) <> '{}'), NULL);
-  t        record;
+    SELECT topic_row.topic_id FROM dedup.topics topic_row
+     WHERE topic_row.name = ANY (p_topics) AND topic_row.topic_id >= p_after_topic
+       AND dedup.possible_states(p_states, topic_row.rules) <> '{}'), NULL);
+  v_topic  record;
   v_rows   int;
 BEGIN
-  FOR t IN
-    SELECT o.topic_id, o.name, o.rules, o.hold_from_ms, dedup.possible_states(p_states, o.rules) AS states,
-           CASE o.topic_id WHEN p_after_topic THEN p_after
+  FOR v_topic IN
+    SELECT topic_row.topic_id, topic_row.name, topic_row.rules, topic_row.hold_from_ms,
+           dedup.possible_states(p_states, topic_row.rules) AS states,
+           CASE topic_row.topic_id WHEN p_after_topic THEN p_after
                 ELSE '00000000-0000-0000-0000-000000000000' END AS after
-      FROM dedup.topics o
-     WHERE o.name = ANY (p_topics) AND o.topic_id >= p_after_topic
-     ORDER BY o.topic_id
+      FROM dedup.topics topic_row
+     WHERE topic_row.name = ANY (p_topics) AND topic_row.topic_id >= p_after_topic
+     ORDER BY topic_row.topic_id
   LOOP
-    CONTINUE WHEN t.states = '{}';
+    CONTINUE WHEN v_topic.states = '{}';
     RETURN QUERY
+    -- One ordered index scan for the open claims and one for the released ones, each only if needed.
     WITH open_or_released AS (
-      SELECT c.*
-        FROM (SELECT true WHERE t.states <> '{released}'
+      SELECT page.*
+        FROM (SELECT true WHERE v_topic.states <> '{released}'
               UNION ALL
-              SELECT false WHERE 'released' = ANY (t.states)) k(is_open),
-             LATERAL (SELECT u.*, s.*
-                        FROM dedup.unfinished_claims u,
-                             dedup.listed_if(u, p_now, t.rules, t.hold_from_ms, t.states, p_note, p_owner) s
-                       WHERE u.topic_id = t.topic_id AND u.is_open = k.is_open AND u.list_order > t.after
-                       ORDER BY u.list_order LIMIT p_limit) c),
+              SELECT false WHERE 'released' = ANY (v_topic.states)) wanted(is_open),
+             LATERAL (SELECT claim.*, listed.*
+                        FROM dedup.unfinished_claims claim,
+                             dedup.listed_if(claim, p_now, v_topic.rules, v_topic.hold_from_ms,
+                                             v_topic.states, p_note, p_owner) listed
+                       WHERE claim.topic_id = v_topic.topic_id AND claim.is_open = wanted.is_open
+                         AND claim.list_order > v_topic.after
+                       ORDER BY claim.list_order LIMIT p_limit) page),
+    -- Claims that those scans miss: those released on their last attempt, and those with packed texts.
     exhausted_or_packed AS (
-      SELECT u.*, s.*
-        FROM (SELECT * FROM dedup.unfinished_claims u
-               WHERE 'exhausted' = ANY (t.states) AND 'released' <> ALL (t.states)
-                 AND u.topic_id = t.topic_id AND NOT u.is_open AND u.attempt >= dedup.max_attempts(t.rules)
+      SELECT claim.*, listed.*
+        FROM (SELECT * FROM dedup.unfinished_claims claim
+               WHERE 'exhausted' = ANY (v_topic.states) AND 'released' <> ALL (v_topic.states)
+                 AND claim.topic_id = v_topic.topic_id AND NOT claim.is_open
+                 AND claim.attempt >= dedup.max_attempts(v_topic.rules)
               UNION ALL
-              SELECT * FROM unnest(v_packed) u WHERE u.topic_id = t.topic_id
-              OFFSET 0) u,
-             dedup.listed_if(u::dedup.unfinished_claims, p_now, t.rules, t.hold_from_ms, t.states,
-                             p_note, p_owner) s
-       WHERE u.list_order > t.after)
-    SELECT c.topic_id, c.list_order, t.name, c.digest, c.grp, x.key, x.owner, x.note, c.state, c.fence,
-           c.first_seen, CASE WHEN c.is_held THEN dedup.forever() ELSE c.expires END, c.ends, c.meta
+              SELECT * FROM unnest(v_packed) claim WHERE claim.topic_id = v_topic.topic_id
+              OFFSET 0) claim,
+             dedup.listed_if(claim::dedup.unfinished_claims, p_now, v_topic.rules,
+                             v_topic.hold_from_ms, v_topic.states, p_note, p_owner) listed
+       WHERE claim.list_order > v_topic.after)
+    SELECT page.topic_id, page.list_order, v_topic.name, page.digest, page.grp,
+           claim_text.key, claim_text.owner, claim_text.note, page.state, page.fence, page.first_seen,
+           CASE WHEN page.is_held THEN dedup.forever() ELSE page.expires END, page.ends, page.meta
       FROM (SELECT * FROM open_or_released UNION ALL SELECT * FROM exhausted_or_packed
-             ORDER BY list_order LIMIT p_limit) c
-      LEFT JOIN dedup.text_of(c.digest, c.fence, c.meta) x ON true
-     ORDER BY c.list_order;
+             ORDER BY list_order LIMIT p_limit) page
+      LEFT JOIN dedup.text_of(page.digest, page.fence, page.meta) claim_text ON true
+     ORDER BY page.list_order;
     GET DIAGNOSTICS v_rows = ROW_COUNT;
     p_limit := p_limit - v_rows;
     EXIT WHEN p_limit = 0;
   END LOOP;
 END $$;
 
--- A row of list_claims for each claim. To get the next page, pass the last row's topic_id and list_order.
+-- The service's entry point to list_claims. To get the next page, pass the last row's topic_id and
+-- list_order.
 CREATE OR REPLACE FUNCTION dedup.open_claims_v2(p_home uuid, p_secret bytea, p_topics text[],
     p_states text[], p_note text, p_owner text, p_after_topic int, p_after uuid, p_limit int)
   RETURNS TABLE (topic_id int, list_order uuid, topic text, digest uuid, grp text, key text,
@@ -161,38 +176,40 @@ DECLARE
 BEGIN
   RETURN QUERY
   WITH states AS (
-    SELECT u.topic_id, u.first_seen, s.*
+    SELECT claim.topic_id, claim.first_seen, listed.*
       FROM dedup.topics t,
-           LATERAL ((SELECT * FROM dedup.unfinished_claims u
-                      WHERE u.topic_id = t.topic_id AND u.is_open AND dedup.has_hold_policy(t.rules)
-                      ORDER BY u.list_order
+           LATERAL ((SELECT * FROM dedup.unfinished_claims claim
+                      WHERE claim.topic_id = t.topic_id AND claim.is_open
+                        AND dedup.has_hold_policy(t.rules)
+                      ORDER BY claim.list_order
                       LIMIT p_limit)
                     UNION ALL
-                    (SELECT * FROM dedup.unfinished_claims u
-                      WHERE u.topic_id = t.topic_id AND u.is_open AND NOT dedup.has_hold_policy(t.rules)
-                      ORDER BY u.list_order DESC
+                    (SELECT * FROM dedup.unfinished_claims claim
+                      WHERE claim.topic_id = t.topic_id AND claim.is_open
+                        AND NOT dedup.has_hold_policy(t.rules)
+                      ORDER BY claim.list_order DESC
                       LIMIT p_limit)
                     UNION ALL
-                    (SELECT * FROM dedup.unfinished_claims u
-                      WHERE u.topic_id = t.topic_id AND NOT u.is_open
-                        AND NOT dedup.is_last_attempt(u.meta, t.rules)
-                      ORDER BY u.list_order DESC
+                    (SELECT * FROM dedup.unfinished_claims claim
+                      WHERE claim.topic_id = t.topic_id AND NOT claim.is_open
+                        AND NOT dedup.is_last_attempt(claim.meta, t.rules)
+                      ORDER BY claim.list_order DESC
                       LIMIT p_released)
                     UNION ALL
-                    (SELECT * FROM dedup.unfinished_claims u
-                      WHERE u.topic_id = t.topic_id AND NOT u.is_open
-                        AND u.attempt >= nullif(dedup.max_attempts(t.rules), 0)
+                    (SELECT * FROM dedup.unfinished_claims claim
+                      WHERE claim.topic_id = t.topic_id AND NOT claim.is_open
+                        AND claim.attempt >= nullif(dedup.max_attempts(t.rules), 0)
                       LIMIT p_limit)
-                    OFFSET 0) u,
-           dedup.listed_state(u::dedup.unfinished_claims, p_now, t.rules, t.hold_from_ms) s
+                    OFFSET 0) claim,
+           dedup.listed_state(claim::dedup.unfinished_claims, p_now, t.rules, t.hold_from_ms) listed
      WHERE t.topic_id = ANY (p_topics)
     UNION ALL
-    SELECT u.topic_id, u.first_seen, s.*
-      FROM unnest(v_packed) u,
-           LATERAL (SELECT * FROM dedup.topics t WHERE t.topic_id = u.topic_id OFFSET 0) t,
-           dedup.listed_state(u, p_now, t.rules, t.hold_from_ms) s)
-  SELECT s.topic_id, s.state, count(*), min(s.first_seen)
-    FROM states s WHERE s.state <> 'expired' GROUP BY 1, 2;
+    SELECT claim.topic_id, claim.first_seen, listed.*
+      FROM unnest(v_packed) claim,
+           LATERAL (SELECT * FROM dedup.topics t WHERE t.topic_id = claim.topic_id OFFSET 0) t,
+           dedup.listed_state(claim, p_now, t.rules, t.hold_from_ms) listed)
+  SELECT listed.topic_id, listed.state, count(*), min(listed.first_seen)
+    FROM states listed WHERE listed.state <> 'expired' GROUP BY 1, 2;
 END $$;
 
 -- The number of claims in each state, for the console. p_limit is as in claim_counts.
@@ -208,32 +225,39 @@ BEGIN
    GROUP BY c.state;
 END $$;
 
--- Counts all claims of a topic, or of one of its groups, that keep their keys from running. `held` counts
--- those that never expire. The numbers are null while `dedup migrate` is still indexing the claims.
+-- Counts all claims of a topic, or of one of its groups, that keep other workers from getting their
+-- keys. `held` counts those that never expire. The numbers are null while `dedup migrate` is still
+-- indexing the claims.
 CREATE OR REPLACE FUNCTION dedup.count_unfinished(p_topic text, p_group text,
     OUT in_progress bigint, OUT in_doubt bigint, OUT exhausted bigint, OUT held bigint)
   LANGUAGE plpgsql SET jit = off SET plan_cache_mode = force_generic_plan SET enable_seqscan = off
   SET enable_bitmapscan = off SET enable_hashjoin = off SET enable_mergejoin = off AS $$
 DECLARE
-  t     dedup.topics := (SELECT o FROM dedup.topics o WHERE o.name = p_topic);
-  v_now bigint := dedup.now_ms();
+  v_topic dedup.topics := (
+    SELECT topic_row FROM dedup.topics topic_row WHERE topic_row.name = p_topic);
+  v_now   bigint := dedup.now_ms();
 BEGIN
   IF EXISTS (SELECT FROM dedup.unfinished_backfill) THEN RETURN; END IF;
-  SELECT count(*) FILTER (WHERE s.state = 'in_progress'), count(*) FILTER (WHERE s.state = 'in_doubt'),
-         count(*) FILTER (WHERE s.state = 'exhausted'), count(*) FILTER (WHERE s.is_held)
+  SELECT count(*) FILTER (WHERE listed.state = 'in_progress'),
+         count(*) FILTER (WHERE listed.state = 'in_doubt'),
+         count(*) FILTER (WHERE listed.state = 'exhausted'),
+         count(*) FILTER (WHERE listed.is_held)
     INTO in_progress, in_doubt, exhausted, held
-    FROM (SELECT * FROM dedup.unfinished_claims u WHERE u.topic_id = t.topic_id AND u.is_open
+    FROM (SELECT * FROM dedup.unfinished_claims claim
+           WHERE claim.topic_id = v_topic.topic_id AND claim.is_open
           UNION ALL
-          SELECT * FROM dedup.unfinished_claims u
-           WHERE u.topic_id = t.topic_id AND NOT u.is_open
-             AND u.attempt >= nullif(dedup.max_attempts(t.rules), 0)
+          SELECT * FROM dedup.unfinished_claims claim
+           WHERE claim.topic_id = v_topic.topic_id AND NOT claim.is_open
+             AND claim.attempt >= nullif(dedup.max_attempts(v_topic.rules), 0)
           UNION ALL
-          SELECT * FROM unnest(dedup.packed_claims(ARRAY[t.topic_id], NULL))
-          OFFSET 0) u,
-         dedup.listed_state(u::dedup.unfinished_claims, v_now, t.rules, t.hold_from_ms) s
-   WHERE p_group IS NULL OR u.grp = p_group;
+          SELECT * FROM unnest(dedup.packed_claims(ARRAY[v_topic.topic_id], NULL))
+          OFFSET 0) claim,
+         dedup.listed_state(claim::dedup.unfinished_claims, v_now, v_topic.rules,
+                            v_topic.hold_from_ms) listed
+   WHERE p_group IS NULL OR claim.grp = p_group;
 END $$;
 
+-- The service's entry point to count_unfinished. Returns no row while the numbers are unknown.
 CREATE OR REPLACE FUNCTION dedup.count_unfinished_v1(p_home uuid, p_secret bytea, p_topic text, p_group text)
   RETURNS TABLE (in_progress bigint, in_doubt bigint, exhausted bigint)
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$

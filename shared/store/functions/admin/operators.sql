@@ -1,4 +1,8 @@
--- Bulk forgets, the audit log, the list of instances, and the home's gauges.
+-- Functions that service instances call for operators and monitoring: forgetting a whole topic or
+-- group, reading the audit log, listing the instances, and reading the home's gauge metrics.
+--
+-- The forget log is the list of forgotten keys, which instances follow to evict them from their
+-- caches (records.sql). A feed, a row of dedup.feeds, is one instance's position in that log.
 
 -- Forgets a whole topic or one of its groups, and reopens the topic. It raises the generation, a counter
 -- that is hashed into every key's digest, so the old records are never found again and expire as usual.
@@ -15,42 +19,46 @@ CREATE OR REPLACE FUNCTION dedup.raise_generation_v1(p_home uuid, p_secret bytea
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
 #variable_conflict use_column
 DECLARE
-  t        dedup.topics;
-  v_groups jsonb;
-  v_floor  bigint;
-  v_now    bigint;
+  v_topic    dedup.topics;
+  v_groups   jsonb;
+  v_floor    bigint;
+  v_now      bigint;
   v_revision bigint;
 BEGIN
   IF NOT EXISTS (SELECT 1 FROM dedup.home h WHERE h.home_id = p_home AND h.secret_id = p_secret) THEN
     status := 'wrong-home';
     RETURN;
   END IF;
-  v_revision := dedup.changed('topics');   -- before the topic's row, as put_topic_v3 does
-  SELECT o.* INTO t FROM dedup.topics o
-   WHERE o.name = p_topic AND o.closing = p_closing AND o.revision < 0 FOR UPDATE;
+  v_revision := dedup.changed('topics');   -- locked before the topic's row, as in put_topic_v3
+  SELECT topic_row.* INTO v_topic FROM dedup.topics topic_row
+   WHERE topic_row.name = p_topic AND topic_row.closing = p_closing AND topic_row.revision < 0
+     FOR UPDATE;
   IF NOT FOUND THEN status := 'not-closed'; RETURN; END IF;
   status := 'ok';
   v_now := dedup.now_ms();
-  v_groups := dedup.higher_generations(t.groups, p_groups::jsonb);
-  IF t.generation >= p_generation AND v_groups = t.groups THEN
-    UPDATE dedup.topics o SET revision = v_revision, closing = NULL, closed_until_ms = 0
-     WHERE o.topic_id = t.topic_id;
+  v_groups := dedup.higher_generations(v_topic.groups, p_groups::jsonb);
+  IF v_topic.generation >= p_generation AND v_groups = v_topic.groups THEN
+    UPDATE dedup.topics topic_row
+       SET revision = v_revision, closing = NULL, closed_until_ms = 0
+     WHERE topic_row.topic_id = v_topic.topic_id;
     SELECT p.pos INTO pos FROM dedup.forget_position p;
     RETURN;
   END IF;
   v_floor := dedup.fence_base() | nextval('dedup.fence_counter');
+  -- A floor for each generation that rises. The group '' stands for the whole topic.
   INSERT INTO dedup.floors AS f (topic_id, grp, fence, conflict_id)
-    SELECT t.topic_id, x.grp, v_floor, (SELECT coalesce(max(c.id), 0) FROM dedup.conflicts c) FROM (
-      SELECT '' WHERE t.generation < p_generation
-      UNION ALL
-      SELECT g.key FROM jsonb_each_text(v_groups) g
-       WHERE g.value::bigint > coalesce((t.groups ->> g.key)::bigint, 0)) x(grp)
+    SELECT v_topic.topic_id, raised.grp, v_floor, (SELECT coalesce(max(c.id), 0) FROM dedup.conflicts c)
+      FROM (SELECT '' WHERE v_topic.generation < p_generation
+            UNION ALL
+            SELECT new_group.key FROM jsonb_each_text(v_groups) new_group
+             WHERE new_group.value::bigint > coalesce((v_topic.groups ->> new_group.key)::bigint, 0)
+           ) raised(grp)
     ON CONFLICT ON CONSTRAINT floors_pkey DO UPDATE SET
       fence = excluded.fence, conflict_id = excluded.conflict_id;
-  UPDATE dedup.topics o SET
-    generation = greatest(o.generation, p_generation), groups = v_groups, revision = v_revision,
+  UPDATE dedup.topics topic_row SET
+    generation = greatest(topic_row.generation, p_generation), groups = v_groups, revision = v_revision,
     changed_ms = v_now, closing = NULL, closed_until_ms = 0
-    WHERE o.topic_id = t.topic_id;
+    WHERE topic_row.topic_id = v_topic.topic_id;
   -- Fails SQL callers with an older snapshot, which would still use the old generation.
   UPDATE dedup.layout SET generation = generation + 1;
   pos := dedup.log_forget('00000000-0000-0000-0000-000000000000', v_now);
@@ -62,7 +70,8 @@ END $$;
 GRANT EXECUTE ON FUNCTION
   dedup.raise_generation_v1(uuid, bytea, text, uuid, bigint, text, text, text, text) TO dedup_service;
 
--- Audit entries before an id, newest first. The topic and the record's digest are optional filters.
+-- Returns the audit entries before the id p_before, newest first. The topic and the key's digest are
+-- optional filters.
 CREATE OR REPLACE FUNCTION dedup.audit_v2(p_home uuid, p_secret bytea, p_topic text, p_digest uuid,
     p_before bigint, p_limit int)
   RETURNS TABLE (id bigint, at_ms bigint, actor text, action text, topic text, grp text, digest uuid,
@@ -80,9 +89,9 @@ BEGIN
    ORDER BY a.id DESC LIMIT p_limit;
 END $$;
 
--- Records an instance's position in the forget log (which it follows to evict its caches), the shards that it
--- will use after `dedup reshard`, and the reason why its requests keep failing. A position is valid only in
--- the home's incarnation, which a failover or restore ends.
+-- Records an instance's position in the forget log, the shards that it will use after a reshard,
+-- and the reason why its requests keep failing, if they do. A position is valid only in
+-- one incarnation of the home, a number that rises with every failover or restore.
 CREATE OR REPLACE FUNCTION dedup.feed_seen_v3(p_process uuid, p_instance text, p_region text,
     p_incarnation int, p_pos bigint, p_planned_shards text, p_failure text) RETURNS void
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -116,14 +125,14 @@ CREATE OR REPLACE FUNCTION dedup.feeds_v1(p_pos bigint)
   RETURNS TABLE (region text, instance text, live boolean, passed boolean)
   LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
   SELECT f.region, f.instance, f.heard_ms > dedup.now_ms() - 10000,
-         f.incarnation = i AND f.pos >= p_pos
-    FROM dedup.feeds f CROSS JOIN dedup.incarnation() i $$;
+         f.incarnation = home_incarnation AND f.pos >= p_pos
+    FROM dedup.feeds f CROSS JOIN dedup.incarnation() home_incarnation $$;
 
 GRANT EXECUTE ON FUNCTION dedup.audit_v2,
   dedup.feed_seen_v3, dedup.feed_gone_v1(uuid), dedup.feeds_v1(bigint) TO dedup_service;
 
--- The values of this home's gauge metrics. p_scan is the limit of dedup.claim_counts, and 0 leaves out the
--- claims.
+-- Returns the values of this home's gauge metrics. p_scan limits the claims that are read for each
+-- topic (see dedup.claim_counts), and 0 skips the claim counts.
 CREATE OR REPLACE FUNCTION dedup.gauges_v3(p_home uuid, p_secret bytea, p_scan int, OUT status text,
     OUT database_bytes bigint, OUT state text[], OUT segments bigint[], OUT seg_rows bigint[],
     OUT seg_bytes bigint[], OUT open_segment_ms bigint, OUT layout_wait_ms bigint,
@@ -142,9 +151,9 @@ BEGIN
   END IF;
   status := 'ok';
   database_bytes := pg_database_size(current_database());
-  SELECT array_agg(z.state), array_agg(z.segments), array_agg(z.keys), array_agg(z.bytes)
+  SELECT array_agg(sizes.state), array_agg(sizes.segments), array_agg(sizes.keys), array_agg(sizes.bytes)
     INTO state, segments, seg_rows, seg_bytes
-    FROM (SELECT * FROM dedup.sizes_by_state() ORDER BY 1) z;
+    FROM (SELECT * FROM dedup.sizes_by_state() ORDER BY 1) sizes;
   SELECT greatest(v_now - s.opened_at_ms, 0) INTO open_segment_ms
     FROM dedup.segments s WHERE s.state = 'open';
   layout_wait_ms := (SELECT greatest(v_now - w.since_ms, 0) FROM dedup.layout_wait w);

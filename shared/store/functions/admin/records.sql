@@ -1,11 +1,15 @@
--- Looks up and removes single records (base/record.sql), and maintains the forget log: the list of forgotten
--- keys, which service instances follow to evict them from their caches.
+-- Looks up and removes single records for operators, and maintains the forget log: the list of
+-- forgotten keys, which service instances follow to evict them from their caches.
 --
--- A tombstone hides a forgotten key in a frozen segment or an archive, which are immutable.
+-- A record (dedup.fact when decoded) is stored under its key's digest, in a segment (a partition of
+-- dedup.claims) or an archive; see base/record.sql. The layout is the current list of those, and
+-- dedup.context holds it. Frozen segments and archives are immutable, so there a tombstone hides a
+-- forgotten key.
 
--- The record of one key, even an expired one. Its columns are null if there is none.
--- The segment_id of an archived record is the negated id of its archive. The r_* columns are its result,
--- and api/instances.sql explains status, as_of and incarnation.
+-- Returns the record of one key, even an expired one. Its columns are null if there is none. The
+-- segment_id of an archived record is the negated id of its archive. The r_* columns are the stored
+-- result of the work. as_of (the end of the forget log) and incarnation let the instance cache the
+-- record; see api/instances.sql.
 CREATE OR REPLACE FUNCTION dedup.lookup_v1(p_home uuid, p_secret bytea, p_digest uuid,
     OUT status text, OUT as_of bigint, OUT incarnation int, OUT segment_id int, OUT segment_state text,
     OUT digest uuid, OUT fence bigint, OUT request_hash bigint, OUT fingerprint int,
@@ -15,45 +19,48 @@ CREATE OR REPLACE FUNCTION dedup.lookup_v1(p_home uuid, p_secret bytea, p_digest
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
 DECLARE
   v_locked   boolean := dedup.lock_layout();
-  c          dedup.context := dedup.read_layout();
-  r          dedup.found_record;
-  f          dedup.fact;
+  v_context  dedup.context := dedup.read_layout();
+  v_found    dedup.found_record;
+  v_record   dedup.fact;
   v_archived record;
 BEGIN
   as_of := (SELECT p.pos FROM dedup.forget_position p);
-  home_ms := c.now_ms;
+  home_ms := v_context.now_ms;
   incarnation := dedup.incarnation();
   IF NOT dedup.is_home(p_home, p_secret) THEN status := 'wrong-home'; RETURN; END IF;
   IF incarnation = 0 THEN
     RAISE EXCEPTION 'this server is a standby; connect to the primary' USING ERRCODE = '25006';
   END IF;
   status := 'ok';
-  r := dedup.segment_record(c, p_digest);
-  f := r.fact;
+  v_found := dedup.segment_record(v_context, p_digest);
+  v_record := v_found.fact;
   SELECT s.segment_id, s.state INTO segment_id, segment_state
-    FROM dedup.segments s WHERE s.segment_id = (r.stored).segment_id;
-  SELECT a.id, x AS fact INTO v_archived
-    FROM unnest(c.archives) WITH ORDINALITY a(id, n),
-         dedup.archived_facts(ARRAY[p_digest], ARRAY[a.id], c.now_ms) x
-   WHERE NOT dedup.is_present(f)
-   ORDER BY (x.fingerprint <> 0 OR dedup.has_receipt(x.meta)) IS NOT TRUE,   -- as in find_archived
-            x.expires DESC NULLS LAST, a.n LIMIT 1;
+    FROM dedup.segments s WHERE s.segment_id = (v_found.stored).segment_id;
+  -- Without a live row, search the archives, and choose among them as find_archived does.
+  SELECT archive.id, archived AS fact INTO v_archived
+    FROM unnest(v_context.archives) WITH ORDINALITY archive(id, ordinal),
+         dedup.archived_facts(ARRAY[p_digest], ARRAY[archive.id], v_context.now_ms) archived
+   WHERE NOT dedup.is_present(v_record)
+   ORDER BY (archived.fingerprint <> 0 OR dedup.has_receipt(archived.meta)) IS NOT TRUE,
+            archived.expires DESC NULLS LAST, archive.ordinal LIMIT 1;
   IF FOUND THEN
-    f := v_archived.fact;
-    IF f.kind = dedup.kind_unreadable() THEN
+    v_record := v_archived.fact;
+    IF v_record.kind = dedup.kind_unreadable() THEN
       RAISE EXCEPTION 'an archive in this home is unreadable' USING ERRCODE = 'data_corrupted';
     END IF;
     segment_id := -v_archived.id;
     segment_state := 'cold';
   ELSE
-    SELECT t.owner, t.note INTO owner, note FROM dedup.text_of(f.digest, f.fence, f.meta) t;
+    SELECT claim_text.owner, claim_text.note INTO owner, note
+      FROM dedup.text_of(v_record.digest, v_record.fence, v_record.meta) claim_text;
   END IF;
-  SELECT f.digest, f.fence, f.request_hash, f.fingerprint, f.first_seen, f.expires, f.ends, f.meta
+  SELECT v_record.digest, v_record.fence, v_record.request_hash, v_record.fingerprint,
+         v_record.first_seen, v_record.expires, v_record.ends, v_record.meta
     INTO digest, fence, request_hash, fingerprint, first_seen, expires, ends, meta;
-  SELECT x.status, x.omitted, x.keep_until_ms, x.media_type, x.headers, x.body
+  SELECT saved.status, saved.omitted, saved.keep_until_ms, saved.media_type, saved.headers, saved.body
     INTO r_status, r_omitted, r_keep, r_media, r_headers, r_body
-    FROM dedup.result_of(f.digest, f.fence, c.now_ms) x
-   WHERE f.kind = dedup.kind_found() OR dedup.has_result(f.meta);
+    FROM dedup.result_of(v_record.digest, v_record.fence, v_context.now_ms) saved
+   WHERE v_record.kind = dedup.kind_found() OR dedup.has_result(v_record.meta);
 END $$;
 
 -- Removes a digest's records from all segments and archives, and logs the forget so that instances
@@ -64,7 +71,7 @@ CREATE OR REPLACE FUNCTION dedup.forget_one(p_digest uuid, p_now bigint, p_fence
   LANGUAGE plpgsql AS $$
 #variable_conflict use_column
 DECLARE
-  r          record;
+  v_row      record;
   v_archive  int;
   v_kind     int;
   v_searched int[] := '{}';
@@ -72,25 +79,26 @@ DECLARE
 BEGIN
   removed := dedup.is_present((dedup.segment_record(dedup.read_layout(), p_digest)).fact);
   LOOP
-    SELECT l.* INTO r FROM dedup.segment_rows(dedup.read_layout(), ARRAY[p_digest]) l LIMIT 1;
+    SELECT stored.* INTO v_row
+      FROM dedup.segment_rows(dedup.read_layout(), ARRAY[p_digest]) stored LIMIT 1;
     EXIT WHEN NOT FOUND;
-    IF r.fence <> ALL (p_fences) THEN RAISE SQLSTATE 'DD998'; END IF;
+    IF v_row.fence <> ALL (p_fences) THEN RAISE SQLSTATE 'DD998'; END IF;
     v_rounds := v_rounds + 1;
     IF v_rounds > 20 THEN
       RAISE EXCEPTION 'the record kept changing concurrently; gave up after 20 attempts'
         USING ERRCODE = '55P03';
     END IF;
-    IF r.frozen THEN
-      INSERT INTO dedup.tombstones (digest, place) VALUES (p_digest, r.segment_id)
+    IF v_row.frozen THEN
+      INSERT INTO dedup.tombstones (digest, place) VALUES (p_digest, v_row.segment_id)
         ON CONFLICT DO NOTHING;
     ELSE
       DELETE FROM dedup.claims c
-       WHERE c.segment_id = r.segment_id AND c.digest = p_digest AND c.fence = r.fence;
+       WHERE c.segment_id = v_row.segment_id AND c.digest = p_digest AND c.fence = v_row.fence;
     END IF;
-    IF FOUND OR r.frozen THEN
+    IF FOUND OR v_row.frozen THEN
       -- The key may have been granted since the first lookup.
-      removed := removed OR p_now < dedup.present_until(r.meta, r.expires, r.ends);
-      DELETE FROM dedup.claim_texts t WHERE t.digest = p_digest AND t.fence = r.fence;
+      removed := removed OR p_now < dedup.present_until(v_row.meta, v_row.expires, v_row.ends);
+      DELETE FROM dedup.claim_texts t WHERE t.digest = p_digest AND t.fence = v_row.fence;
     END IF;
   END LOOP;
   PERFORM dedup.index_claims(ARRAY[p_digest]);
@@ -102,7 +110,8 @@ BEGIN
      WHERE a.state = 'live' AND NOT a.archive_id = ANY (v_searched) LIMIT 1;
     EXIT WHEN NOT FOUND;
     v_searched := v_searched || v_archive;
-    SELECT f.kind INTO v_kind FROM dedup.archived_facts(ARRAY[p_digest], ARRAY[v_archive], p_now) f;
+    SELECT archived.kind INTO v_kind
+      FROM dedup.archived_facts(ARRAY[p_digest], ARRAY[v_archive], p_now) archived;
     CONTINUE WHEN NOT FOUND;
     PERFORM 1 FROM dedup.archives a WHERE a.archive_id = v_archive AND a.state = 'live' FOR SHARE;
     CONTINUE WHEN NOT FOUND;
@@ -111,16 +120,16 @@ BEGIN
     DELETE FROM dedup.claim_texts t WHERE t.digest = p_digest;
     -- The archive's source segment gets one too, because lookups may still read its tables.
     INSERT INTO dedup.tombstones (digest, place)
-      SELECT p_digest, x.location
+      SELECT p_digest, target.location
         FROM dedup.archives a,
-             unnest(ARRAY[-v_archive, CASE WHEN a.level = 0 THEN a.inputs[1] END]) x(location)
-       WHERE a.archive_id = v_archive AND x.location IS NOT NULL
+             unnest(ARRAY[-v_archive, CASE WHEN a.level = 0 THEN a.inputs[1] END]) target(location)
+       WHERE a.archive_id = v_archive AND target.location IS NOT NULL
       ON CONFLICT DO NOTHING;
   END LOOP;
   -- This runs twice. If a result is moving to another partition, the first statement waits for the
   -- move, and the second finds the result.
-  DELETE FROM dedup.results x WHERE x.digest = p_digest;
-  DELETE FROM dedup.results x WHERE x.digest = p_digest;
+  DELETE FROM dedup.results saved WHERE saved.digest = p_digest;
+  DELETE FROM dedup.results saved WHERE saved.digest = p_digest;
   -- A forgotten grant must not conflict with a later one.
   DELETE FROM dedup.past_grants g WHERE g.digest = p_digest;
   PERFORM dedup.clear_origins(ARRAY[p_digest]);
@@ -131,13 +140,14 @@ BEGIN
   pos := dedup.log_forget(p_digest, p_now);
 END $$;
 
--- Makes instances drop a cached record. Other homes keep their copies.
+-- Makes instances drop a cached record. The log entry is marked here_only, so that other homes,
+-- which also follow the log, keep their copies of the key.
 CREATE OR REPLACE FUNCTION dedup.evict_from_caches(p_digest uuid, p_now bigint) RETURNS void
   LANGUAGE plpgsql AS $$
 DECLARE
   v_pos bigint := dedup.log_forget(p_digest, p_now);
 BEGIN
-  UPDATE dedup.forget_log g SET here_only = true WHERE g.pos = v_pos;
+  UPDATE dedup.forget_log logged SET here_only = true WHERE logged.pos = v_pos;
 END $$;
 
 -- The heartbeat that an instance runs every second and after each notification. Returns the home's time,
@@ -174,12 +184,12 @@ DECLARE
 BEGIN
   -- at_ms never decreases along the log, so the entries before p_since_ms can be skipped by position.
   v_from := greatest(v_from, (
-    SELECT g.pos FROM dedup.forget_log g WHERE g.at_ms >= p_since_ms
-     ORDER BY g.at_ms, g.pos LIMIT 1) - 1);
+    SELECT logged.pos FROM dedup.forget_log logged WHERE logged.at_ms >= p_since_ms
+     ORDER BY logged.at_ms, logged.pos LIMIT 1) - 1);
   RETURN QUERY
-  SELECT g.pos, g.digest FROM dedup.forget_log g
-   WHERE g.pos > v_from AND g.at_ms >= p_since_ms
-   ORDER BY g.pos LIMIT p_limit;
+  SELECT logged.pos, logged.digest FROM dedup.forget_log logged
+   WHERE logged.pos > v_from AND logged.at_ms >= p_since_ms
+   ORDER BY logged.pos LIMIT p_limit;
 END $$;
 
 GRANT EXECUTE ON FUNCTION dedup.lookup_v1(uuid, bytea, uuid), dedup.pulse_v1(),

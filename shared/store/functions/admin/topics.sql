@@ -1,11 +1,13 @@
--- Reads and changes this home's copies of the topics.
+-- Reads and changes this home's copies of the topics. Service instances call these functions to keep
+-- their own copies current, and to apply an operator's change to every home.
 --
--- Among the copies in all homes, the highest (version, stamp) wins; the stamp is a random tie-breaker. The
--- revision is this home's own change counter. It is negative while the topic is closed, which stops its
--- requests. A generation is hashed into every key's digest, and rises to forget a topic or group.
+-- Among the copies in all homes, the highest (version, stamp) wins; the stamp is a random
+-- tie-breaker. The revision is this home's own change counter. It is negative while the topic is
+-- closed, which stops its requests. A generation is a counter that is hashed into every key's
+-- digest, so raising it forgets a topic or group.
 
--- Records that the topic has records until p_until. The stored bound includes a margin, so that most
--- calls write nothing.
+-- Notes that the topic has keys that are retained until p_until, for await_closed_v1. The stored
+-- time includes a margin, so that most calls write nothing.
 CREATE OR REPLACE FUNCTION dedup.mark_topic_used(p_topic int, p_until bigint, p_now bigint)
   RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
@@ -33,14 +35,16 @@ CREATE OR REPLACE FUNCTION dedup.topics_v3(p_incarnation int, p_change bigint)
   LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN   -- PL/pgSQL caches the plan
   RETURN QUERY
-  SELECT h.incarnation, h.n, h.incarnation <> p_incarnation OR h.n < p_change,
+  SELECT latest.incarnation, latest.n, latest.incarnation <> p_incarnation OR latest.n < p_change,
          t.name, t.version, t.stamp, t.generation, t.groups::text, t.revision, t.deleted,
          t.window_ms, t.lease_ms, t.lease_max_ms, t.keep_key, t.default_region,
          t.keep_results_ms, t.changed_ms, t.closing, t.closing_deletes,
          t.closed_until_ms <= dedup.now_ms(), t.policies::text
-    FROM (SELECT dedup.incarnation() AS incarnation, c.n FROM dedup.changes c WHERE c.what = 'topics') h
+    FROM (SELECT dedup.incarnation() AS incarnation, c.n
+            FROM dedup.changes c WHERE c.what = 'topics') latest
     LEFT JOIN dedup.topics t
-      ON h.incarnation <> p_incarnation OR h.n < p_change OR t.revision > p_change OR t.revision < 0;
+      ON latest.incarnation <> p_incarnation OR latest.n < p_change
+      OR t.revision > p_change OR t.revision < 0;
 END $$;
 
 -- Returns a topic's shorter_windows: pairs of the time when its window grew, and the old window. It is a
@@ -54,29 +58,38 @@ GRANT EXECUTE ON FUNCTION dedup.shorter_windows_v1(text) TO dedup_service;
 
 -- A topic's shorter_windows after its window changes. A longer window cannot bring back keys that
 -- have expired, so the old one still applies to messages that were sent before the change.
-CREATE OR REPLACE FUNCTION dedup.shorter_windows_after(t dedup.topics, p_window_ms bigint, p_now bigint)
+CREATE OR REPLACE FUNCTION dedup.shorter_windows_after(p_topic dedup.topics, p_window_ms bigint,
+    p_now bigint)
   RETURNS jsonb LANGUAGE sql IMMUTABLE AS $$
-  SELECT CASE WHEN t.deleted THEN '[]' WHEN p_window_ms <= t.window_ms THEN t.shorter_windows ELSE
-    (SELECT coalesce(jsonb_agg(w), '[]') FROM jsonb_array_elements(t.shorter_windows) w
-      WHERE (w ->> 1)::bigint < t.window_ms AND p_now - (w ->> 0)::bigint < t.window_ms)
-    || jsonb_build_array(jsonb_build_array(p_now, t.window_ms)) END $$;
+  SELECT CASE
+    WHEN p_topic.deleted THEN '[]'
+    WHEN p_window_ms <= p_topic.window_ms THEN p_topic.shorter_windows
+    ELSE (SELECT coalesce(jsonb_agg(pair), '[]')
+            FROM jsonb_array_elements(p_topic.shorter_windows) pair
+           WHERE (pair ->> 1)::bigint < p_topic.window_ms
+             AND p_now - (pair ->> 0)::bigint < p_topic.window_ms)
+         || jsonb_build_array(jsonb_build_array(p_now, p_topic.window_ms)) END $$;
 
--- The shortest window that a topic has had since a message was sent.
+-- The shortest window that a topic has had since a message was sent. `shorter` is the topic's
+-- shorter_windows.
 CREATE OR REPLACE FUNCTION dedup.window_since(sent_at timestamptz, window_ms bigint, shorter jsonb)
   RETURNS bigint LANGUAGE plpgsql STABLE AS $$
 BEGIN
   IF shorter = '[]' THEN RETURN window_ms; END IF;
-  RETURN (SELECT least(window_ms, min((w ->> 1)::bigint)) FROM jsonb_array_elements(shorter) w
-           WHERE sent_at < to_timestamp((w ->> 0)::bigint / 1000::float8));
+  RETURN (SELECT least(window_ms, min((pair ->> 1)::bigint))
+            FROM jsonb_array_elements(shorter) pair
+           WHERE sent_at < to_timestamp((pair ->> 0)::bigint / 1000::float8));
 END $$;
 
 -- Merges two maps of generations, keeping the higher generation of each group.
-CREATE OR REPLACE FUNCTION dedup.higher_generations(a jsonb, b jsonb) RETURNS jsonb
+CREATE OR REPLACE FUNCTION dedup.higher_generations(p_left jsonb, p_right jsonb) RETURNS jsonb
   LANGUAGE sql IMMUTABLE AS $$
-  SELECT coalesce(jsonb_object_agg(g.name, g.generation), '{}')
-    FROM (SELECT e.key AS name, max(e.value::bigint) AS generation
-            FROM (SELECT * FROM jsonb_each_text(a) UNION ALL SELECT * FROM jsonb_each_text(b)) e
-           GROUP BY e.key) g $$;
+  SELECT coalesce(jsonb_object_agg(highest.name, highest.generation), '{}')
+    FROM (SELECT pair.key AS name, max(pair.value::bigint) AS generation
+            FROM (SELECT * FROM jsonb_each_text(p_left)
+                  UNION ALL
+                  SELECT * FROM jsonb_each_text(p_right)) pair
+           GROUP BY pair.key) highest $$;
 
 -- Stores a copy of a topic if it is newer than this home's. Returns the version and stamp that the
 -- home has afterwards.
@@ -145,21 +158,24 @@ CREATE OR REPLACE FUNCTION dedup.close_topic_v1(p_name text, p_closing uuid, p_d
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 #variable_conflict use_column
 DECLARE
-  t          dedup.topics;
-  v_revision bigint := dedup.changed('topics');   -- before the topic's row, as put_topic_v3 does
+  v_topic    dedup.topics;
+  v_revision bigint := dedup.changed('topics');   -- locked before the topic's row, as in put_topic_v3
 BEGIN
-  SELECT o.* INTO t FROM dedup.topics o WHERE o.name = p_name AND NOT o.deleted FOR UPDATE;
+  SELECT topic_row.* INTO v_topic FROM dedup.topics topic_row
+   WHERE topic_row.name = p_name AND NOT topic_row.deleted FOR UPDATE;
   IF NOT FOUND THEN status := 'no-topic'; RETURN; END IF;
-  IF t.closing <> p_closing AND (t.closing_deletes OR t.closed_until_ms > dedup.now_ms()) THEN
+  IF v_topic.closing <> p_closing
+    AND (v_topic.closing_deletes OR v_topic.closed_until_ms > dedup.now_ms())
+  THEN
     status := 'busy';
     RETURN;
   END IF;
-  UPDATE dedup.topics o SET
+  UPDATE dedup.topics topic_row SET
     revision = -v_revision, closing = p_closing, closing_deletes = p_deletes,
     closed_until_ms = dedup.now_ms() + p_ms
-    WHERE o.topic_id = t.topic_id;
+    WHERE topic_row.topic_id = v_topic.topic_id;
   status := 'ok';
-  version := t.version;
+  version := v_topic.version;
 END $$;
 
 -- Reopens a topic if it is still closed for p_closing. With p_over, it must also have timed out.
@@ -182,7 +198,7 @@ END $$;
 -- Waits up to p_ms for the transactions that may have read the topic while it was open. Call it after
 -- close_topic_v1 has committed.
 -- status: ok, held if some are still running, or not-closed if the topic is no longer closed.
--- used: whether the topic may still have live records or entities.
+-- used: whether the topic may still have live records, or entities of a state machine.
 CREATE OR REPLACE FUNCTION dedup.await_closed_v1(p_name text, p_closing uuid, p_ms int,
     OUT status text, OUT used boolean)
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
