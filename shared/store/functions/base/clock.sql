@@ -1,4 +1,6 @@
--- The home's clock, and the encoding of stored times.
+-- The home's clock, and the encoding of the times in dedup.claims. Every function that decides a
+-- window or lease reads the time here. Times are bigint milliseconds since 1970, and the greatest
+-- bigint, 9223372036854775807, means forever.
 
 -- The only clock that decides windows and leases. No setting changes it: tests replace this function
 -- as the schema's owner.
@@ -17,30 +19,31 @@ CREATE OR REPLACE FUNCTION dedup.now_ms() RETURNS bigint
 --
 -- Distant times have a separate function, because Postgres sets up all of an inlined expression for
 -- every statement.
-CREATE OR REPLACE FUNCTION dedup.encode_distant_time(origin bigint, t bigint) RETURNS int
+CREATE OR REPLACE FUNCTION dedup.encode_distant_time(p_origin bigint, p_time bigint) RETURNS int
   LANGUAGE plpgsql IMMUTABLE PARALLEL SAFE AS $$
 BEGIN
-  IF t = 9223372036854775807 THEN RETURN 2147483647; END IF;
-  IF t > origin THEN
-    RETURN least(1073741824 + (t - origin - 1073741824 + 999) / 1000, 2147483646)::int;
+  IF p_time = 9223372036854775807 THEN RETURN 2147483647; END IF;
+  IF p_time > p_origin THEN
+    RETURN least(1073741824 + (p_time - p_origin - 1073741824 + 999) / 1000, 2147483646)::int;
   END IF;
-  RETURN greatest(-1073741824 - (origin - t - 1073741824 + 999) / 1000, -2147483648)::int;
+  RETURN greatest(-1073741824 - (p_origin - p_time - 1073741824 + 999) / 1000, -2147483648)::int;
 END $$;
 
--- Encodes a time for storage.
-CREATE OR REPLACE FUNCTION dedup.t_in(origin bigint, t bigint) RETURNS int
+-- Encodes a time for storage in the segment that began at p_origin.
+CREATE OR REPLACE FUNCTION dedup.t_in(p_origin bigint, p_time bigint) RETURNS int
   LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$
-  SELECT CASE WHEN abs(t - origin) > 1073741824 THEN dedup.encode_distant_time(origin, t)
-              ELSE (t - origin)::int END $$;
+  SELECT CASE WHEN abs(p_time - p_origin) > 1073741824
+              THEN dedup.encode_distant_time(p_origin, p_time)
+              ELSE (p_time - p_origin)::int END $$;
 
--- Decodes a stored time.
-CREATE OR REPLACE FUNCTION dedup.t_out(origin bigint, v int) RETURNS bigint
+-- Decodes a stored time: the inverse of t_in.
+CREATE OR REPLACE FUNCTION dedup.t_out(p_origin bigint, p_stored int) RETURNS bigint
   LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$
   SELECT CASE
-    WHEN v = 2147483647 THEN 9223372036854775807
-    WHEN v >= 1073741824 THEN origin + 1073741824 + (v::bigint - 1073741824) * 1000
-    WHEN v < -1073741824 THEN origin - 1073741824 + (v::bigint + 1073741824) * 1000
-    ELSE origin + v END $$;
+    WHEN p_stored = 2147483647 THEN 9223372036854775807
+    WHEN p_stored >= 1073741824 THEN p_origin + 1073741824 + (p_stored::bigint - 1073741824) * 1000
+    WHEN p_stored < -1073741824 THEN p_origin - 1073741824 + (p_stored::bigint + 1073741824) * 1000
+    ELSE p_origin + p_stored END $$;
 GRANT EXECUTE ON FUNCTION dedup.now(), dedup.now_ms(), dedup.t_in(bigint, bigint),
   dedup.encode_distant_time(bigint, bigint), dedup.t_out(bigint, int)
   TO dedup_service, dedup_janitor, dedup_app;

@@ -1,7 +1,9 @@
--- The values of dedup.fact.kind. A fact is what a request found or wrote for its key: a decoded record, or
--- the reason why it got none. `claims/decide_call.rs` has the same list.
+-- Names the values of dedup.fact.kind. A dedup.fact is what a check or claim found or wrote for its
+-- key: a decoded record (record.sql), or the reason why it got none. The functions in claims/ set
+-- the kind, and the service instance derives its response from it. `claims/decide_call.rs` has the
+-- same list.
 
--- The record is unchanged.
+-- The key has a record, which the request did not change.
 CREATE OR REPLACE FUNCTION dedup.kind_found() RETURNS int
   LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$ SELECT 0 $$;
 
@@ -9,7 +11,7 @@ CREATE OR REPLACE FUNCTION dedup.kind_found() RETURNS int
 CREATE OR REPLACE FUNCTION dedup.kind_granted() RETURNS int
   LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$ SELECT 1 $$;
 
--- A retry got its expired lease back.
+-- The request is a retry by the claim's owner, whose expired lease was renewed.
 CREATE OR REPLACE FUNCTION dedup.kind_renewed() RETURNS int
   LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$ SELECT 2 $$;
 
@@ -25,8 +27,9 @@ CREATE OR REPLACE FUNCTION dedup.kind_contended() RETURNS int
 CREATE OR REPLACE FUNCTION dedup.kind_unreadable() RETURNS int
   LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$ SELECT 5 $$;
 
--- An archive (claims/archives.sql) holds the key. It was first seen between the fact's first_seen and `ends`.
--- Its fence is 0, and its request_hash is an inbox receipt (record.sql) or 0.
+-- An archive (claims/archives.sql) holds the key. It was first seen between the fact's first_seen
+-- and `ends`. Its fence is 0, and its request_hash is 0 or an inbox receipt, which identifies the
+-- consumer's inbox table.
 CREATE OR REPLACE FUNCTION dedup.kind_archived() RETURNS int
   LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$ SELECT 6 $$;
 
@@ -38,13 +41,14 @@ CREATE OR REPLACE FUNCTION dedup.kind_absent() RETURNS int
 CREATE OR REPLACE FUNCTION dedup.kind_elsewhere() RETURNS int
   LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$ SELECT 8 $$;
 
+-- Builds the fact for a request that got no record, as when its key is locked.
 CREATE OR REPLACE FUNCTION dedup.fact_without_record(kind int, digest uuid, at_ms bigint)
   RETURNS dedup.fact LANGUAGE plpgsql IMMUTABLE PARALLEL SAFE AS $$
 DECLARE
-  f dedup.fact;
+  v_record dedup.fact;
 BEGIN
-  f.kind := kind;
-  f.digest := digest;
-  f.at_ms := at_ms;
-  RETURN f;
+  v_record.kind := kind;
+  v_record.digest := digest;
+  v_record.at_ms := at_ms;
+  RETURN v_record;
 END $$;

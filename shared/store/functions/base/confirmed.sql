@@ -1,6 +1,7 @@
--- Standby confirmation. A primary with synchronous standbys may be cut off from them, or show commits
--- that none of them has. Its results are therefore valid only for a short time after a standby has
--- confirmed one of its commits.
+-- Standby confirmation. A primary with synchronous standbys may be cut off from them, or show
+-- commits that none of them has. Its results are therefore valid only for a short time after a
+-- standby has confirmed one of its commits. Service instances renew that confirmation with
+-- heartbeat_v1 and confirm_v1. These detect a promotion by its new timeline (timeline.sql).
 
 -- How long a confirmation is valid.
 CREATE OR REPLACE FUNCTION dedup.confirmation_lifetime() RETURNS interval
@@ -33,21 +34,22 @@ CREATE OR REPLACE FUNCTION dedup.is_confirmed() RETURNS boolean LANGUAGE sql AS 
 CREATE OR REPLACE FUNCTION dedup.heartbeat_v1() RETURNS text
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-  c          dedup.confirmed;
-  v_at       timestamptz := clock_timestamp();
-  v_lsn      pg_lsn;
-  v_timeline int := dedup.timeline();
+  v_confirmed dedup.confirmed;
+  v_at        timestamptz := clock_timestamp();
+  v_lsn       pg_lsn;
+  v_timeline  int := dedup.timeline();
 BEGIN
   IF current_setting('synchronous_standby_names') = '' OR v_timeline = 0 THEN RETURN NULL; END IF;
   IF NOT dedup.try_lock_heartbeat() THEN RETURN NULL; END IF;
-  SELECT * INTO c FROM dedup.confirmed WHERE boot = pg_postmaster_start_time();
-  IF c.at BETWEEN v_at - interval '400 ms' AND v_at THEN RETURN NULL; END IF;
+  SELECT * INTO v_confirmed FROM dedup.confirmed WHERE boot = pg_postmaster_start_time();
+  IF v_confirmed.at BETWEEN v_at - interval '400 ms' AND v_at THEN RETURN NULL; END IF;
   PERFORM set_config('synchronous_commit', 'on', true);
   v_lsn := pg_current_wal_insert_lsn();
   -- A new timeline is stored only once the promoted server's confirmation has taken effect. Until
   -- then, confirm_v1 treats each heartbeat as the first after a promotion.
   UPDATE dedup.heartbeat
-     SET at = v_at, timeline = CASE WHEN c.counts_from <= v_at THEN v_timeline ELSE timeline END;
+     SET at = v_at,
+         timeline = CASE WHEN v_confirmed.counts_from <= v_at THEN v_timeline ELSE timeline END;
   RETURN concat_ws('|', pg_postmaster_start_time(), v_at, v_lsn);
 END $$;
 
@@ -61,6 +63,7 @@ DECLARE
   v_boot timestamptz := split_part(p_proof, '|', 1);
   v_at   timestamptz := split_part(p_proof, '|', 2);
 BEGIN
+  -- Ignore a heartbeat from before a restart, or from before the last doubt_v1.
   IF v_boot <> pg_postmaster_start_time()
     OR EXISTS (SELECT 1 FROM dedup.doubt d WHERE d.lsn > split_part(p_proof, '|', 3)::pg_lsn)
   THEN

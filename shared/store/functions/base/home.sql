@@ -1,4 +1,5 @@
--- The identity, epoch and incarnation of a home.
+-- The identity, epoch and incarnation of a home, which the one row of dedup.home stores. `dedup migrate`
+-- creates that row. Instances and janitors check it, so that they never use the wrong database.
 --
 -- A fence is the rising number that identifies each grant of a key. It begins with the epoch, which a
 -- restore, import or reshard raises, and the timeline, which a failover raises (timeline.sql). The
@@ -12,25 +13,26 @@ CREATE OR REPLACE FUNCTION dedup.init_home(p_name text, p_region text, p_prefixe
     p_secret bytea, p_schema int, p_min_client int, p_functions text) RETURNS void
   LANGUAGE plpgsql AS $$
 DECLARE
-  h dedup.home;
+  v_home dedup.home;
 BEGIN
-  SELECT * INTO h FROM dedup.home;
+  SELECT * INTO v_home FROM dedup.home;
   IF FOUND THEN
-    IF h.name <> p_name OR h.region <> p_region THEN
+    IF v_home.name <> p_name OR v_home.region <> p_region THEN
       RAISE EXCEPTION
         'this database belongs to home "%" in region "%", but the configuration expects "%" in "%"',
-        h.name, h.region, p_name, p_region;
+        v_home.name, v_home.region, p_name, p_region;
     END IF;
-    IF p_secret IS NOT NULL AND h.secret <> p_secret THEN
+    IF p_secret IS NOT NULL AND v_home.secret <> p_secret THEN
       RAISE EXCEPTION
         'this database was initialized with a different secret; DEDUP_SECRET must be the same for all homes';
     END IF;
-    IF NOT h.prefixes <@ p_prefixes THEN
+    IF NOT v_home.prefixes <@ p_prefixes THEN
       RAISE EXCEPTION 'prefixes cannot be removed: this home has %, but the configuration lists %',
-        h.prefixes, p_prefixes;
+        v_home.prefixes, p_prefixes;
     END IF;
     UPDATE dedup.home
-       SET prefixes = p_prefixes, schema = p_schema, min_client = p_min_client, functions = p_functions;
+       SET prefixes = p_prefixes, schema = p_schema, min_client = p_min_client,
+           functions = p_functions;
     PERFORM dedup.choose_timeline();
   ELSE
     INSERT INTO dedup.home (name, region, prefixes, secret, secret_id, inner_pad, outer_pad,
@@ -85,8 +87,8 @@ BEGIN
   RETURN dedup.fence_prefix(v_epoch, v_timeline);
 END $$;
 
--- Like dedup.incarnation, but 0 if the timeline is unusable. Commands that repair that must be able
--- to connect.
+-- Like dedup.incarnation, but 0 if the timeline is unusable. The commands that repair the timeline
+-- must still be able to connect.
 CREATE OR REPLACE FUNCTION dedup.incarnation_or_zero() RETURNS int LANGUAGE plpgsql AS $$
 BEGIN
   PERFORM dedup.timeline();
@@ -105,9 +107,10 @@ BEGIN
   RETURN p_epoch;
 END $$;
 
--- What a program checks when it connects. Only the service role may read the secret (its instances
--- compute digests). secret_id identifies the deployment, so a copy reports its own id; see
--- admin/copies.sql. A program that states its version compares min_client itself.
+-- Returns the identity and settings that a program checks when it connects. Only the service role
+-- may read the secret (its instances compute digests). secret_id identifies the deployment, so a
+-- copy of the database reports its own id; see admin/copies.sql. A program that states its version
+-- (programs.sql) compares min_client itself.
 CREATE OR REPLACE FUNCTION dedup.hello_v1()
   RETURNS TABLE (home_id uuid, name text, region text, prefixes text[], secret_id bytea,
     secret bytea, epoch int, schema int, min_client int, home_ms bigint, incarnation int,
@@ -151,13 +154,14 @@ DECLARE
 BEGIN
   IF coalesce(p_reason, '') = '' THEN RAISE EXCEPTION 'a reason is required'; END IF;
   -- Running calls continue with the old epoch, whose fences are lower. A takeover reads the epoch
-  -- again.
+  -- again. The new epoch also exceeds the one that dedup.ownership lists for this home.
   UPDATE dedup.home h SET
-    epoch = dedup.checked_epoch(greatest(h.epoch, (o.map -> 'homes' -> h.name ->> 'epoch')::int) + 1),
+    epoch = dedup.checked_epoch(greatest(h.epoch, (own.map -> 'homes' -> h.name ->> 'epoch')::int) + 1),
     timeline = 0, timeline_boot = NULL
-    FROM dedup.ownership o RETURNING h.epoch INTO v_epoch;
+    FROM dedup.ownership own RETURNING h.epoch INTO v_epoch;
   -- A restore may have set the fence and id counters back. Accept that: the new epoch keeps them unique.
-  UPDATE dedup.ownership o SET issued = dedup.issued_count() WHERE o.issued > dedup.issued_count();
+  UPDATE dedup.ownership own SET issued = dedup.issued_count()
+   WHERE own.issued > dedup.issued_count();
   PERFORM dedup.choose_timeline();
   INSERT INTO dedup.audit (at_ms, actor, action, topic, grp, digest, reason)
     VALUES (dedup.now_ms(), session_user, 'raise-epoch', '', '', '00000000-0000-0000-0000-000000000000',
@@ -165,6 +169,8 @@ BEGIN
   RETURN v_epoch;
 END $$;
 
+-- Whether this database is the home that the caller expects. p_secret is the secret's id, not the
+-- secret itself.
 CREATE OR REPLACE FUNCTION dedup.is_home(p_home uuid, p_secret bytea) RETURNS boolean
   LANGUAGE plpgsql STABLE AS $$
 BEGIN

@@ -1,5 +1,6 @@
--- The advisory locks. `postgres/locks.rs` names those that programs take themselves: 1 to 4, and 31.
--- Releases that run side by side share the numbers, so none may change.
+-- The advisory locks that the other SQL functions take, each behind a function that names it.
+-- `postgres/locks.rs` names those that programs take themselves: 1 to 4, and 31. Releases that run
+-- side by side share the numbers, so none may change.
 --
 -- A lock is held until the transaction ends, unless its comment says otherwise. The functions
 -- return a value because PL/pgSQL runs an assignment faster than PERFORM.
@@ -26,17 +27,18 @@ CREATE OR REPLACE FUNCTION dedup.try_lock_heartbeat() RETURNS boolean LANGUAGE s
 CREATE OR REPLACE FUNCTION dedup.try_lock_layout_wait() RETURNS boolean LANGUAGE sql AS $$
   SELECT pg_try_advisory_xact_lock(dedup.lock_class(), 11) $$;
 
--- Take it before the statement that reads which home decides for an unreachable one.
+-- The fallback state says whether this home decides keys for an unreachable home
+-- (fallback/state.sql). Take this lock before the statement that reads it.
 CREATE OR REPLACE FUNCTION dedup.lock_fallback_state() RETURNS boolean LANGUAGE sql AS $$
   SELECT pg_advisory_xact_lock_shared(dedup.lock_class(), 20) IS NOT NULL $$;
 
--- Waits until every grant under the old fallback state is in the journal, the queue of grants that this
--- home made for other homes.
+-- Take this lock to change the fallback state. It waits until every grant under the old state is in
+-- the journal, the queue of grants that this home made for other homes.
 CREATE OR REPLACE FUNCTION dedup.lock_fallback_change() RETURNS boolean LANGUAGE sql AS $$
   SELECT pg_advisory_xact_lock(dedup.lock_class(), 20) IS NOT NULL $$;
 
--- Serializes the deliveries of other homes' journals, because two of the same key would not see each
--- other's grant.
+-- Serializes reconciliation, which merges the grants that fallback homes deliver to this home. Two
+-- concurrent deliveries of the same key would not see each other's grant.
 CREATE OR REPLACE FUNCTION dedup.lock_reconciliation() RETURNS boolean LANGUAGE sql AS $$
   SELECT pg_advisory_xact_lock(dedup.lock_class(), 21) IS NOT NULL $$;
 
@@ -48,11 +50,11 @@ CREATE OR REPLACE FUNCTION dedup.exclude_reconciliation() RETURNS boolean LANGUA
 CREATE OR REPLACE FUNCTION dedup.lock_forget(p_digest uuid) RETURNS boolean LANGUAGE sql AS $$
   SELECT pg_advisory_xact_lock(dedup.lock_class(), 1024 + get_byte(uuid_send(p_digest), 0)) IS NOT NULL $$;
 
--- This lock is held until the session ends.
+-- Allows one import at a time. This lock is held until the session ends.
 CREATE OR REPLACE FUNCTION dedup.try_lock_import() RETURNS boolean LANGUAGE sql AS $$
   SELECT pg_try_advisory_lock(dedup.lock_class(), 30) $$;
 
--- Fails while `dedup reshard` or `dedup recover` is running.
+-- Returns false while `dedup reshard` or `dedup recover` is running.
 CREATE OR REPLACE FUNCTION dedup.try_exclude_move() RETURNS boolean LANGUAGE sql AS $$
   SELECT pg_try_advisory_xact_lock_shared(dedup.lock_class(), 31) $$;
 
@@ -80,7 +82,8 @@ CREATE OR REPLACE FUNCTION dedup.lock_holders(p_id int)
      AND l.database = (SELECT d.oid FROM pg_database d WHERE d.datname = current_database())
      AND l.granted AND l.pid IS DISTINCT FROM pg_backend_pid() $$;
 
--- Whether another session's SQL caller may be the reason for a lock timeout.
+-- Whether another session has an open transaction that mark_sql_caller has marked. That transaction
+-- may be the reason for a lock timeout.
 CREATE OR REPLACE FUNCTION dedup.is_sql_caller_open() RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
   RETURN EXISTS (SELECT FROM dedup.lock_holders(40));

@@ -6,6 +6,8 @@
 -- Triggers refresh it in the transaction of each change, so no writer can forget it, not even an
 -- operator. They run at commit, which makes its row the last lock taken.
 
+-- Rebuilds the row. filter_ids are the Bloom filters of the segments and archives. floor_fence is
+-- the highest floor: the fence below which the claims of a forgotten topic or group are void.
 CREATE OR REPLACE FUNCTION dedup.refresh_layout_summary() RETURNS void LANGUAGE plpgsql
   SET jit = off AS $$
 BEGIN
@@ -32,6 +34,7 @@ BEGIN
   FROM dedup.layout l;
 END $$;
 
+-- The deferred trigger on each table that the summary or its version depends on.
 CREATE OR REPLACE FUNCTION dedup.state_changed() RETURNS trigger LANGUAGE plpgsql
   SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -42,4 +45,5 @@ BEGIN
   RETURN NULL;
 END $$;
 
+-- Creates the triggers if they are missing (health/schema.sql).
 SELECT dedup.repair_triggers();

@@ -1,9 +1,11 @@
--- The timeline is the middle part of every fence (record.sql). It must rise whenever commits may have been
+-- Computes the home's timeline, which is the middle part of every fence, the rising number that
+-- identifies each grant of a key (record.sql). The timeline must rise whenever commits may have been
 -- lost, so that no fence is issued twice.
 --
 -- Normally it is the WAL timeline, which rises with every promotion. Where the WAL functions are
 -- refused, as on Aurora, it counts server starts, because a failover or restore runs on another server.
 
+-- The Postgres timeline, which is the first 8 hex digits of the current WAL file's name.
 CREATE OR REPLACE FUNCTION dedup.wal_timeline() RETURNS int LANGUAGE sql VOLATILE AS $$
   SELECT ('x' || substring(pg_walfile_name(pg_current_wal_lsn()) FOR 8))::bit(32)::int $$;
 
@@ -44,7 +46,8 @@ BEGIN
   RETURN v_timeline;
 END $$;
 
--- Unlike dedup.timeline_of, this explains a refused WAL function. That is too slow for requests.
+-- Returns the timeline without recording it. Unlike dedup.timeline_of, it explains the error if the
+-- server refuses a WAL function. Catching that error is too slow for requests.
 CREATE OR REPLACE FUNCTION dedup.timeline() RETURNS int LANGUAGE plpgsql VOLATILE AS $$
 BEGIN
   RETURN (SELECT dedup.timeline_of(h.timeline, h.timeline_boot, false) FROM dedup.home h);
@@ -75,6 +78,7 @@ EXCEPTION WHEN SQLSTATE 'DD002' THEN
   NULL;   -- the timeline went back, and `dedup recover` must still be able to upgrade the schema
 END $$;
 
+-- Whether this home counts server starts instead of WAL timelines.
 CREATE OR REPLACE FUNCTION dedup.counts_restarts_v1() RETURNS boolean LANGUAGE sql STABLE SECURITY DEFINER
   SET search_path = pg_catalog, pg_temp AS $$
   SELECT timeline_boot IS NOT NULL FROM dedup.home $$;
