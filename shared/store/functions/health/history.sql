@@ -1,32 +1,39 @@
--- Records the home's runs, and losses: periods whose keys it may lack after a failover or restore. A run
--- is the time under one server start and one epoch (base/home.sql). A checkpoint is a counter that rises
--- about once a second while the home grants keys. See docs/decisions.md (29).
+-- Records in dedup.ownership what is needed to notice and report keys that a failover or restore has
+-- lost (docs/decisions.md, 29). A loss is a period whose keys the home may lack. A run is the time
+-- under one server start and one epoch, a number that a restore, import or reshard raises
+-- (base/home.sql). A checkpoint is a counter that rises about once a second while the home grants
+-- keys. admin/ownership.sql updates the runs, and instances call check_last_write_v1.
 
 -- Names this server and database for operators.
 CREATE OR REPLACE FUNCTION dedup.server_name() RETURNS text LANGUAGE sql STABLE AS $$
   SELECT format('%s:%s/%s', coalesce(host(inet_server_addr()), 'localhost'),
                 current_setting('port'), current_database()) $$;
 
--- Returns the runs after a write that has changed p_old to p_new. It keeps the last four, as the ownership
--- map (admin/ownership.sql) does.
-CREATE OR REPLACE FUNCTION dedup.updated_runs(p_old dedup.ownership, p_new dedup.ownership) RETURNS jsonb
-  LANGUAGE plpgsql AS $$
+-- Returns the JSON list of runs after a write that has changed p_old to p_new. It starts a run after
+-- a restart, restore or new epoch, and notes the latest checkpoint in the last run. It keeps the last
+-- four runs, as the ownership map (admin/ownership.sql) does.
+CREATE OR REPLACE FUNCTION dedup.updated_runs(p_old dedup.ownership, p_new dedup.ownership)
+  RETURNS jsonb LANGUAGE plpgsql AS $$
 DECLARE
   v_epoch int := (SELECT h.epoch FROM dedup.home h);
   v_runs  jsonb := p_old.runs;
 BEGIN
-  IF p_old.run_opened_as IS DISTINCT FROM dedup.opened_as() OR (v_runs -> -1 ->> 'epoch')::int <> v_epoch THEN
-    v_runs := CASE WHEN jsonb_array_length(v_runs) < 4 THEN v_runs ELSE v_runs - 0 END || jsonb_build_object(
-      'opened_ms', greatest(dedup.now_ms(), (v_runs -> -1 ->> 'opened_ms')::bigint + 1),
-      'server', dedup.server_name(), 'epoch', v_epoch,
-      'since_ms', p_old.checkpoint_ms, 'first_checkpoint', p_new.checkpoint);
+  IF p_old.run_opened_as IS DISTINCT FROM dedup.opened_as()
+    OR (v_runs -> -1 ->> 'epoch')::int <> v_epoch THEN
+    v_runs := CASE WHEN jsonb_array_length(v_runs) < 4 THEN v_runs ELSE v_runs - 0 END
+      || jsonb_build_object(
+        'opened_ms', greatest(dedup.now_ms(), (v_runs -> -1 ->> 'opened_ms')::bigint + 1),
+        'server', dedup.server_name(), 'epoch', v_epoch,
+        'since_ms', p_old.checkpoint_ms, 'first_checkpoint', p_new.checkpoint);
   END IF;
   RETURN jsonb_set(v_runs, '{-1}',
-    v_runs -> -1 || jsonb_build_object('checkpoint', p_new.checkpoint, 'checkpoint_ms', p_new.checkpoint_ms));
+    v_runs -> -1
+      || jsonb_build_object('checkpoint', p_new.checkpoint, 'checkpoint_ms', p_new.checkpoint_ms));
 END $$;
 
--- Extends the loss that no operator has acknowledged yet. A p_from_ms of 0 means that any earlier key may be
--- missing. The loss ends now, or at p_seen_ms if that is later, because the last lost keys left no trace.
+-- Records a loss, or widens the one that no operator has acknowledged yet. A p_from_ms of 0 means
+-- that any earlier key may be missing. The loss ends now, or at p_seen_ms if that is later, because
+-- the last lost keys left no trace.
 CREATE OR REPLACE FUNCTION dedup.record_loss(p_from_ms bigint, p_seen_ms bigint) RETURNS void
   LANGUAGE plpgsql AS $$
 BEGIN
@@ -35,6 +42,7 @@ BEGIN
     loss_until_ms = greatest(o.loss_until_ms, p_seen_ms, dedup.now_ms());
 END $$;
 
+-- The trigger for TRUNCATE of dedup.claims, after which any key may be missing.
 CREATE OR REPLACE FUNCTION dedup.claims_truncated() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER
   SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -56,18 +64,21 @@ DECLARE
 BEGIN
   PERFORM set_config('synchronous_commit', 'local', true);
   PERFORM dedup.record_loss(dedup.opened_with_ms(o), 0)
-     FROM dedup.ownership o, dedup.home h, dedup.layout_summary l
+     FROM dedup.ownership o, dedup.home h, dedup.layout_summary summary
     WHERE h.epoch = p_incarnation / 2048 AND p_expires_ms > dedup.now_ms()
+      -- The server was restarted, promoted or restored after the write.
       AND (o.run_opened_as IS DISTINCT FROM dedup.opened_as()
            OR (o.runs -> -1 ->> 'opened_ms')::bigint > p_at_ms)
-      -- The forget log covers at least an hour.
+      -- An older write may have been forgotten without a trace: the forget log covers at least an hour.
       AND p_at_ms > dedup.now_ms() - 3600000
-      AND NOT EXISTS (SELECT FROM dedup.claims x
-                       WHERE x.digest = p_digest
-                         AND (x.fence > p_fence OR x.fence = p_fence AND dedup.is_done(x.meta) >= p_is_done))
-      AND NOT EXISTS (SELECT FROM dedup.forget_log g WHERE g.digest = p_digest)
-      AND CASE WHEN l.archives = '{}' THEN true
-               ELSE coalesce(cardinality(
-                 dedup.find_archived(ARRAY[p_digest], l.archives, NULL, NULL, dedup.now_ms())), 0) = 0 END;
+      -- The write is missing, and its key was neither granted again, forgotten nor archived.
+      AND NOT EXISTS (SELECT FROM dedup.claims claim
+                       WHERE claim.digest = p_digest
+                         AND (claim.fence > p_fence
+                              OR claim.fence = p_fence AND dedup.is_done(claim.meta) >= p_is_done))
+      AND NOT EXISTS (SELECT FROM dedup.forget_log forgotten WHERE forgotten.digest = p_digest)
+      AND CASE WHEN summary.archives = '{}' THEN true
+               ELSE coalesce(cardinality(dedup.find_archived(
+                 ARRAY[p_digest], summary.archives, NULL, NULL, dedup.now_ms())), 0) = 0 END;
 END $$;
 GRANT EXECUTE ON FUNCTION dedup.check_last_write_v1 TO dedup_service;

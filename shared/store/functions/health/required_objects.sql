@@ -1,13 +1,15 @@
--- The one list of the schema's indexes, constraints, triggers and partitions. A test compares it
--- with a new home, so a migration that adds one must add it here.
+-- The one list of the indexes, constraints, triggers and partitions that a home must have.
+-- health/schema.sql compares the catalog with it to detect a partial restore, and `dedup recover`
+-- recreates missing objects from it. A test compares it with a new home, so a migration that adds an
+-- object must add it here.
 
--- detail is an index's predicate, a constraint's definition, a trigger's name or a partition's parent.
--- is_essential says that verdicts depend on the object.
+-- Returns one row per object. `detail` is an index's predicate, a constraint's definition, a
+-- trigger's name or a partition's parent. is_essential says that verdicts depend on the object.
 CREATE OR REPLACE FUNCTION dedup.required_objects()
   RETURNS TABLE (relation text, kind text, columns text, detail text, is_essential boolean)
   LANGUAGE sql STABLE AS $$
   -- Every table with a key is listed, because pg_restore builds a key only after the table's COPY.
-  SELECT k.relation, 'primary key', k.columns, NULL, true FROM (VALUES
+  SELECT pkey.relation, 'primary key', pkey.columns, NULL, true FROM (VALUES
     ('archives', 'archive_id'), ('audit', 'id'), ('blocks', 'archive_id, first'), ('changes', 'what'),
     ('claim_texts', 'digest'), ('confirmed', 'one'), ('conflicts', 'id'),
     ('damaged_archives', 'archive_id'), ('doubt', 'one'),
@@ -26,7 +28,7 @@ CREATE OR REPLACE FUNCTION dedup.required_objects()
     ('stats_sql_current', 'one'), ('stats_totals', 'topic, home'), ('taken', 'decided_in, fence'),
     ('tombstones', 'digest, place'), ('topics', 'topic_id'),
     ('unfinished_backfill', 'after'), ('unfinished_claims', 'digest'),
-    ('untrimmed_entities', 'digest, version')) k(relation, columns)
+    ('untrimmed_entities', 'digest, version')) pkey(relation, columns)
   UNION ALL VALUES
     ('import_sources', 'unique key', 'home_id', NULL, true),
     ('topics', 'unique key', 'name', NULL, true),
@@ -41,12 +43,15 @@ CREATE OR REPLACE FUNCTION dedup.required_objects()
     ('topics', 'trigger', NULL, 'state_changed', true),
     ('topics', 'trigger', NULL, 'create_sql_counters', false),
     ('claims', 'trigger', NULL, 'claims_truncated', false),
-    -- It must not be behind the last checkpoint, as in a copy that was made without sequences.
+    -- The counter must not be behind the value noted in dedup.ownership, as it is in a copy of the
+    -- database that was made without sequences.
     ('fence_counter', 'sequence value', NULL, NULL, true)
   UNION ALL
-  -- A prepared segment holds no keys. dedup.rotate_begin_v1 checks it before it does.
-  SELECT o.parent || '_s' || s.segment_id, o.kind, o.columns, o.detail,
-         s.state <> 'prepared' AND o.kind IN ('partition', 'unique index')
+  -- Each segment is a partition of both dedup.claims and dedup.results. A prepared one holds no keys,
+  -- so it is not essential yet. dedup.rotate_begin_v1 checks it before it receives any.
+  SELECT per_segment.parent || '_s' || s.segment_id, per_segment.kind, per_segment.columns,
+         per_segment.detail,
+         s.state <> 'prepared' AND per_segment.kind IN ('partition', 'unique index')
     FROM dedup.segments s, (VALUES
       ('claims', 'partition', NULL, 'claims'),
       ('claims', 'unique index', 'digest', NULL),
@@ -55,10 +60,10 @@ CREATE OR REPLACE FUNCTION dedup.required_objects()
       ('results', 'partition', NULL, 'results'),
       ('results', 'unique index', 'digest, fence', NULL),
       ('results', 'index', 'keep_until_ms', 'keep_until_ms > 0 AND NOT omitted'))
-      o(parent, kind, columns, detail)
+      per_segment(parent, kind, columns, detail)
    WHERE s.state IN ('prepared', 'next', 'open', 'sealed', 'frozen')
   UNION ALL
-  SELECT i.relation, 'index', i.columns, i.predicate, false FROM (VALUES
+  SELECT idx.relation, 'index', idx.columns, idx.predicate, false FROM (VALUES
     ('audit', 'topic, id', NULL), ('audit', 'digest', NULL),
     ('claim_texts', 'topic_id, digest', 'topic_id IS NOT NULL'),
     ('conflicts', 'digest', NULL), ('conflicts', 'topic, id', NULL),
@@ -75,9 +80,9 @@ CREATE OR REPLACE FUNCTION dedup.required_objects()
     ('unfinished_claims', 'topic_id, is_open, list_order', 'topic_id IS NOT NULL'),
     ('unfinished_claims', 'topic_id, attempt', 'NOT is_open'), ('topic_groups', 'topic_id, grp', NULL),
     ('topic_use', 'topic_id, live_until_ms', NULL), ('topics', 'name', 'keep_key = ''always'''))
-    i(relation, columns, predicate)
+    idx(relation, columns, predicate)
   UNION ALL
-  SELECT c.relation, 'constraint', c.columns, c.definition, false FROM (VALUES
+  SELECT con.relation, 'constraint', con.columns, con.definition, false FROM (VALUES
     ('archives', 'archive_id', 'CHECK (archive_id > 0)'),
     ('archives', 'state', 'CHECK (state IN (''built'', ''live'', ''dead''))'),
     ('changes', 'what', 'CHECK (what IN (''topics'', ''segments''))'),
@@ -91,8 +96,9 @@ CREATE OR REPLACE FUNCTION dedup.required_objects()
      'CHECK (state IN (''prepared'', ''next'', ''open'', ''sealed'', ''frozen'', ''cold'', ''dropped''))'),
     ('topics', 'keep_key', 'CHECK (keep_key IN (''open'', ''always'', ''never''))'),
     ('topics', 'name', 'CHECK (name ~ ''^(machine/)?[A-Za-z0-9._-]{1,249}$'')'),
-    ('topics', 'version', 'CHECK (version > 0)')) c(relation, columns, definition)
+    ('topics', 'version', 'CHECK (version > 0)')) con(relation, columns, definition)
   UNION ALL
+  -- The tables that have a single row.
   SELECT unnest(ARRAY['confirmed', 'doubt', 'entity_pass', 'forget_position', 'heartbeat', 'home',
                       'janitor_clock', 'layout', 'layout_summary', 'layout_wait', 'ownership', 'reconciled',
                       'stats_sql_current']), 'constraint', 'one', 'CHECK (one)', false $$;

@@ -1,69 +1,79 @@
--- Compares the schema with dedup.required_objects, and repairs it.
+-- Compares the Postgres catalog with dedup.required_objects, and repairs the differences. A missing
+-- or invalid object is called a fault. A partial restore can cause one, and without a unique index a
+-- key could be accepted twice. Instances and the janitor call verify_schema_v1 in the background, and
+-- only `dedup recover` calls repair_schema_v1 (docs/decisions.md, 29).
 
+-- Returns one row: the names of a table's columns with these numbers, separated by commas.
 CREATE OR REPLACE FUNCTION dedup.column_names(p_table oid, p_numbers int2[]) RETURNS SETOF text
   LANGUAGE sql STABLE AS $$
   SELECT string_agg((SELECT a.attname FROM pg_attribute a
-                      WHERE a.attrelid = p_table AND a.attnum = k.number), ', ')
-    FROM (SELECT unnest(p_numbers) AS number) k $$;
+                      WHERE a.attrelid = p_table AND a.attnum = listed.number), ', ')
+    FROM (SELECT unnest(p_numbers) AS number) listed $$;
 
--- Returns the missing and invalid objects. Without p_all, only those that verdicts depend on.
--- It reads the catalog by name, so that the list of segments and their tables are of one snapshot.
+-- Returns the missing and invalid objects, or without p_all only those that verdicts depend on.
+-- `kind` is that of the object, or else `table` or `WAL logging` if its table is missing or unlogged.
+-- It reads pg_class by name, so that the list of segments and their tables come from one snapshot.
 CREATE OR REPLACE FUNCTION dedup.schema_faults(p_all boolean)
   RETURNS TABLE (relation text, kind text, columns text, detail text, is_essential boolean)
   LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off
   SET plan_cache_mode = force_generic_plan SET enable_hashjoin = off SET enable_mergejoin = off AS $$
 BEGIN
   RETURN QUERY
-  SELECT o.relation, f.kind, o.columns, o.detail, o.is_essential
-    FROM dedup.required_objects() o
-    LEFT JOIN LATERAL (SELECT c.oid, c.relpersistence, c.relispartition, c.relreplident FROM pg_class c
-                        WHERE c.relname = o.relation::name AND c.relnamespace = 'dedup'::regnamespace
-                       OFFSET 0) t ON true
+  SELECT required.relation, fault.kind, required.columns, required.detail, required.is_essential
+    FROM dedup.required_objects() required
+    LEFT JOIN LATERAL (
+      SELECT c.oid, c.relpersistence, c.relispartition, c.relreplident FROM pg_class c
+       WHERE c.relname = required.relation::name AND c.relnamespace = 'dedup'::regnamespace
+      OFFSET 0) rel ON true
    CROSS JOIN LATERAL (SELECT CASE
-      WHEN t.oid IS NULL THEN 'table'
+      WHEN rel.oid IS NULL THEN 'table'
       -- A crash would empty the table.
-      WHEN t.relpersistence = 'u'
-        AND o.relation NOT IN ('confirmed', 'doubt', 'imports', 'reconciled', 'stats_sql_current')
+      WHEN rel.relpersistence = 'u'
+        AND required.relation
+          NOT IN ('confirmed', 'doubt', 'imports', 'reconciled', 'stats_sql_current')
         THEN 'WAL logging'
-      WHEN NOT CASE o.kind
-        WHEN 'partition' THEN t.relispartition
+      WHEN NOT CASE required.kind
+        WHEN 'partition' THEN rel.relispartition
         WHEN 'sequence value' THEN NOT EXISTS (
-          SELECT FROM dedup.ownership w WHERE w.issued > dedup.issued_count())
-        WHEN 'replica identity' THEN t.relreplident = 'f'
-          OR EXISTS (SELECT FROM pg_index x WHERE x.indrelid = t.oid AND x.indisreplident)
-        -- Otherwise a trigger does not fire with session_replication_role = replica.
+          SELECT FROM dedup.ownership own WHERE own.issued > dedup.issued_count())
+        WHEN 'replica identity' THEN rel.relreplident = 'f'
+          OR EXISTS (SELECT FROM pg_index idx WHERE idx.indrelid = rel.oid AND idx.indisreplident)
+        -- Only with ENABLE ALWAYS ('A') does a trigger fire under session_replication_role = replica.
         WHEN 'trigger' THEN EXISTS (
-          SELECT FROM pg_trigger g
-           WHERE g.tgrelid = t.oid AND g.tgname = o.detail::name
-             AND (g.tgenabled = 'A' OR g.tgenabled = 'O' AND NOT p_all
+          SELECT FROM pg_trigger trg
+           WHERE trg.tgrelid = rel.oid AND trg.tgname = required.detail::name
+             AND (trg.tgenabled = 'A' OR trg.tgenabled = 'O' AND NOT p_all
                   AND current_setting('session_replication_role') <> 'replica'))
         WHEN 'constraint' THEN EXISTS (
-          SELECT FROM pg_constraint k, dedup.column_names(k.conrelid, k.conkey) n
-           WHERE k.conrelid = t.oid AND k.contype IN ('c', 'f') AND n = o.columns)
+          SELECT FROM pg_constraint con, dedup.column_names(con.conrelid, con.conkey) column_list
+           WHERE con.conrelid = rel.oid AND con.contype IN ('c', 'f')
+             AND column_list = required.columns)
         ELSE EXISTS (
-          SELECT FROM pg_index x, dedup.column_names(x.indrelid, x.indkey::int2[]) n
-           WHERE x.indrelid = t.oid AND x.indisvalid AND x.indimmediate
-             AND x.indisunique = (o.kind <> 'index')
-             AND (x.indpred IS NULL) = (o.detail IS NULL) AND n = o.columns) END
-      THEN o.kind END AS kind OFFSET 0) f
-   WHERE (p_all OR o.is_essential) AND f.kind IS NOT NULL;
+          SELECT FROM pg_index idx, dedup.column_names(idx.indrelid, idx.indkey::int2[]) column_list
+           WHERE idx.indrelid = rel.oid AND idx.indisvalid AND idx.indimmediate
+             AND idx.indisunique = (required.kind <> 'index')
+             AND (idx.indpred IS NULL) = (required.detail IS NULL)
+             AND column_list = required.columns) END
+      THEN required.kind END AS kind OFFSET 0) fault
+   WHERE (p_all OR required.is_essential) AND fault.kind IS NOT NULL;
 END $$;
 
+-- Returns schema_faults as sorted phrases for error messages.
 CREATE OR REPLACE FUNCTION dedup.describe_faults(p_all boolean) RETURNS SETOF text
   LANGUAGE plpgsql STABLE AS $$
 BEGIN
   RETURN QUERY
-  SELECT DISTINCT CASE f.kind
-           WHEN 'table' THEN 'table dedup.' || f.relation
-           WHEN 'partition' THEN 'partition dedup.' || f.relation
-           WHEN 'WAL logging' THEN 'WAL logging of dedup.' || f.relation
-           WHEN 'sequence value' THEN 'value of sequence dedup.' || f.relation
-           WHEN 'trigger' THEN format('trigger %s on dedup.%s', f.detail, f.relation)
-           ELSE format('%s on dedup.%s (%s)', f.kind, f.relation, f.columns) END
-    FROM dedup.schema_faults(p_all) f ORDER BY 1;
+  SELECT DISTINCT CASE fault.kind
+           WHEN 'table' THEN 'table dedup.' || fault.relation
+           WHEN 'partition' THEN 'partition dedup.' || fault.relation
+           WHEN 'WAL logging' THEN 'WAL logging of dedup.' || fault.relation
+           WHEN 'sequence value' THEN 'value of sequence dedup.' || fault.relation
+           WHEN 'trigger' THEN format('trigger %s on dedup.%s', fault.detail, fault.relation)
+           ELSE format('%s on dedup.%s (%s)', fault.kind, fault.relation, fault.columns) END
+    FROM dedup.schema_faults(p_all) fault ORDER BY 1;
 END $$;
 
--- Returns why the schema cannot give verdicts, or null.
+-- Returns an error message if an object that verdicts depend on is missing or invalid, or else null.
 CREATE OR REPLACE FUNCTION dedup.schema_problem() RETURNS text LANGUAGE plpgsql STABLE AS $$
 DECLARE
   v_faults text[] := ARRAY(SELECT dedup.describe_faults(false));
@@ -75,9 +85,11 @@ BEGIN
     coalesce((SELECT h.name FROM dedup.home h LIMIT 1), 'NAME'));
 END $$;
 
--- Whether an instance or janitor has found the schema complete, since this database was last
--- restarted or restored. Requests test only this.
-CREATE OR REPLACE FUNCTION dedup.is_verified(home_table oid, verified_table oid, verified_start timestamptz)
+-- Whether an instance or janitor has found the schema complete since this database was last restarted
+-- or restored. The arguments come from dedup.home, and a restore changes its OID or the server's
+-- start time. Requests test only this, because reading the catalog is slow.
+CREATE OR REPLACE FUNCTION dedup.is_verified(home_table oid, verified_table oid,
+    verified_start timestamptz)
   RETURNS boolean LANGUAGE sql STABLE AS $$
   SELECT verified_table = home_table AND verified_start = pg_postmaster_start_time() $$;
 
@@ -99,7 +111,7 @@ BEGIN
 END $$;
 GRANT EXECUTE ON FUNCTION dedup.verify_schema_v1 TO dedup_service, dedup_janitor;
 
--- If this cannot write, the next check tries again.
+-- Sets or clears the mark that is_verified tests. If it cannot write, the next check tries again.
 CREATE OR REPLACE FUNCTION dedup.record_verified(p_is_complete boolean) RETURNS void LANGUAGE plpgsql
   SET lock_timeout = '100ms' AS $$
 BEGIN
@@ -107,7 +119,7 @@ BEGIN
   UPDATE dedup.home h SET
     verified_table = CASE WHEN p_is_complete THEN h.tableoid ELSE h.verified_table END,
     verified_start = CASE WHEN p_is_complete THEN pg_postmaster_start_time() END;
-  -- An instance that has verified the home tests only the summary's version.
+  -- An instance that has verified the home tests only the version in dedup.layout_summary.
   PERFORM dedup.refresh_layout_summary();
 EXCEPTION WHEN lock_not_available OR disk_full OR read_only_sql_transaction THEN NULL;
 END $$;
@@ -115,12 +127,13 @@ END $$;
 -- Creates the missing triggers, and makes all fire in every session.
 CREATE OR REPLACE FUNCTION dedup.repair_triggers() RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
-  f record;
+  v_fault record;
 BEGIN
-  FOR f IN SELECT * FROM dedup.schema_faults(true) WHERE kind = 'trigger' LOOP
+  FOR v_fault IN SELECT * FROM dedup.schema_faults(true) WHERE kind = 'trigger' LOOP
     IF NOT EXISTS (SELECT FROM pg_trigger
-                    WHERE tgrelid = ('dedup.' || f.relation)::regclass AND tgname = f.detail) THEN
-      EXECUTE format(CASE f.detail
+                    WHERE tgrelid = ('dedup.' || v_fault.relation)::regclass
+                      AND tgname = v_fault.detail) THEN
+      EXECUTE format(CASE v_fault.detail
         WHEN 'state_changed' THEN
           'CREATE CONSTRAINT TRIGGER state_changed AFTER INSERT OR DELETE OR UPDATE %2$s ON dedup.%1$I
              INITIALLY DEFERRED FOR EACH ROW WHEN (set_config(''dedup.summary'', ''outdated'', true) IS NOT NULL)
@@ -129,15 +142,19 @@ BEGIN
           'CREATE TRIGGER create_sql_counters AFTER INSERT ON dedup.%1$I FOR EACH ROW EXECUTE FUNCTION dedup.topic_inserted()'
         WHEN 'claims_truncated' THEN
           'CREATE TRIGGER claims_truncated AFTER TRUNCATE ON dedup.%1$I EXECUTE FUNCTION dedup.claims_truncated()' END,
-        f.relation, 'OF ' || f.columns);
+        v_fault.relation, 'OF ' || v_fault.columns);
     END IF;
-    EXECUTE format('ALTER TABLE ONLY dedup.%I ENABLE ALWAYS TRIGGER %I', f.relation, f.detail);
+    EXECUTE format('ALTER TABLE ONLY dedup.%I ENABLE ALWAYS TRIGGER %I',
+                   v_fault.relation, v_fault.detail);
   END LOOP;
   PERFORM dedup.refresh_layout_summary();
 END $$;
 
--- Deletes the rows that would make a unique index fail. Returns how many keys were accepted twice.
-CREATE OR REPLACE FUNCTION dedup.delete_repeated_rows(p_relation text) RETURNS bigint LANGUAGE plpgsql AS $$
+-- Deletes repeated rows, so that a unique index can be built. A segment of dedup.claims keeps one row
+-- per digest, and other tables lose only exact copies. Returns how many keys were accepted twice,
+-- which shows as rows with different fences.
+CREATE OR REPLACE FUNCTION dedup.delete_repeated_rows(p_relation text)
+  RETURNS bigint LANGUAGE plpgsql AS $$
 DECLARE
   v_is_claims boolean := starts_with(p_relation, 'claims_s');
   v_keys      bigint;
@@ -162,9 +179,9 @@ END $$;
 -- Moves each sequence past the values that are in use.
 CREATE OR REPLACE FUNCTION dedup.advance_sequences() RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
-  s record;
+  v_sequence record;
 BEGIN
-  FOR s IN
+  FOR v_sequence IN
     SELECT pg_get_serial_sequence(a.attrelid::regclass::text, a.attname) AS name,
            a.attrelid::regclass AS used_in, a.attname
       FROM pg_attribute a JOIN pg_class c ON c.oid = a.attrelid
@@ -173,7 +190,7 @@ BEGIN
                      ('dedup.fence_counter', 'dedup.ownership', 'issued')
   LOOP
     EXECUTE format('SELECT setval(%L, greatest(max(abs(%I)), pg_sequence_last_value(%1$L))) FROM %3$s',
-                   s.name, s.attname, s.used_in);
+                   v_sequence.name, v_sequence.attname, v_sequence.used_in);
   END LOOP;
 END $$;
 
@@ -182,40 +199,47 @@ CREATE OR REPLACE FUNCTION dedup.is_partly_restored() RETURNS boolean LANGUAGE s
   SELECT EXISTS (SELECT FROM dedup.home h WHERE h.verified_table IS DISTINCT FROM h.tableoid)
      AND dedup.schema_problem() IS NOT NULL $$;
 
--- Repairs every fault, for `dedup recover`. Returns how many keys were accepted twice meanwhile.
+-- Repairs every fault, for `dedup recover`. Returns how many keys were accepted twice while a unique
+-- index was missing.
 CREATE OR REPLACE FUNCTION dedup.repair_schema_v1() RETURNS bigint LANGUAGE plpgsql
   SET search_path = pg_catalog, pg_temp SET lock_timeout = '200ms' AS $$
 DECLARE
   v_is_partial boolean := dedup.is_partly_restored();
   v_keys       bigint := 0;
-  f            record;
+  v_fault      record;
 BEGIN
   -- A table without logging hides its other faults, so it comes first.
-  FOR f IN SELECT DISTINCT relation, kind FROM dedup.schema_faults(true)
-           WHERE kind IN ('table', 'WAL logging')
+  FOR v_fault IN
+    SELECT DISTINCT relation, kind FROM dedup.schema_faults(true)
+     WHERE kind IN ('table', 'WAL logging')
   LOOP
-    IF f.kind = 'table' THEN
-      RAISE EXCEPTION 'table dedup.% is missing; restore the whole database from a backup', f.relation;
+    IF v_fault.kind = 'table' THEN
+      RAISE EXCEPTION 'table dedup.% is missing; restore the whole database from a backup',
+        v_fault.relation;
     END IF;
-    EXECUTE format('ALTER TABLE dedup.%I SET LOGGED', f.relation);
+    EXECUTE format('ALTER TABLE dedup.%I SET LOGGED', v_fault.relation);
   END LOOP;
-  -- Deleting rows needs their partition, and a foreign key needs its primary key.
-  FOR f IN SELECT * FROM dedup.schema_faults(true) WHERE kind NOT IN ('trigger', 'replica identity')
-            ORDER BY kind <> 'partition', kind = 'constraint'
+  -- Partitions come first, because rows are deleted through their parent. Constraints come last,
+  -- because a foreign key needs its primary key.
+  FOR v_fault IN
+    SELECT * FROM dedup.schema_faults(true)
+     WHERE kind NOT IN ('trigger', 'replica identity')
+     ORDER BY kind <> 'partition', kind = 'constraint'
   LOOP
-    IF f.kind IN ('primary key', 'unique key', 'unique index') THEN
-      v_keys := v_keys + dedup.delete_repeated_rows(f.relation);
+    IF v_fault.kind IN ('primary key', 'unique key', 'unique index') THEN
+      v_keys := v_keys + dedup.delete_repeated_rows(v_fault.relation);
     END IF;
-    EXECUTE format(CASE f.kind
+    EXECUTE format(CASE v_fault.kind
       WHEN 'primary key' THEN 'ALTER TABLE dedup.%1$I ADD PRIMARY KEY (%2$s)'
       WHEN 'unique key' THEN 'ALTER TABLE dedup.%1$I ADD UNIQUE (%2$s)'
       WHEN 'unique index' THEN 'CREATE UNIQUE INDEX ON dedup.%1$I (%2$s)'
       WHEN 'index' THEN 'CREATE INDEX ON dedup.%1$I (%2$s)'
-        || CASE WHEN f.detail IS NULL THEN '' ELSE ' WHERE %3$s' END
+        || CASE WHEN v_fault.detail IS NULL THEN '' ELSE ' WHERE %3$s' END
       WHEN 'sequence value' THEN 'SELECT dedup.advance_sequences()'
       WHEN 'constraint' THEN 'ALTER TABLE dedup.%1$I ADD %3$s'
-      WHEN 'partition' THEN 'ALTER TABLE dedup.%3$I ATTACH PARTITION dedup.%1$I FOR VALUES IN (%4$s)' END,
-      f.relation, f.columns, f.detail, substring(f.relation FROM '[0-9]+$'));
+      WHEN 'partition'
+        THEN 'ALTER TABLE dedup.%3$I ATTACH PARTITION dedup.%1$I FOR VALUES IN (%4$s)' END,
+      v_fault.relation, v_fault.columns, v_fault.detail, substring(v_fault.relation FROM '[0-9]+$'));
   END LOOP;
   PERFORM dedup.set_replica_identities(), dedup.repair_triggers();
   IF v_is_partial THEN PERFORM dedup.record_loss(0, 0); END IF;

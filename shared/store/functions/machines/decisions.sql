@@ -1,57 +1,77 @@
--- The stored decision about a state machine event: its transition, and its compensation, the action that the
--- machine's `compensate` map names for it. Replays, duplicates and later attempts all read it here.
+-- Stores and finds the decision about each state machine event, so that retries and duplicates get
+-- the original response. A decision is the event's transition and its compensation: the action, such
+-- as a refund, that the machine's definition names for it. The event's record, the row of
+-- dedup.claims that deduplicates its id, has no room for these. The janitor calls the clean-ups.
 --
--- A decision is in the entity's history (dedup.entity_events). It gets a row in dedup.event_decisions when
--- it leaves the history, which is called settling, or has `changes`: the later events that a late one
--- affects. An event's record is the deduplication record of its id, and m is the machine's definition.
+-- A decision starts in its entity's history of recent events (dedup.entity_events). It gets a row in
+-- dedup.event_decisions when it leaves the history, which is called settling, or if it has `changes`:
+-- the later events that a late one affects (event_time.sql).
 
-CREATE OR REPLACE FUNCTION dedup.compensation(m jsonb, state text, event text) RETURNS text
-  LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$
-  SELECT coalesce(m -> 'compensate' -> state ->> event, '') $$;
+-- Returns the action that the `compensate` map names for this state and event, or '' if there is
+-- none.
+CREATE OR REPLACE FUNCTION dedup.compensation(p_definition jsonb, p_state text, p_event text)
+  RETURNS text LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$
+  SELECT coalesce(p_definition -> 'compensate' -> p_state ->> p_event, '') $$;
 
-CREATE OR REPLACE FUNCTION dedup.as_decision(h dedup.entity_events, check_ms bigint, final_from text,
-    final_to text) RETURNS dedup.event_decisions LANGUAGE sql IMMUTABLE AS $$
-  SELECT (h.record, h.version, h.at_ms, check_ms, h.event, h.from_state, h.to_state, h.compensate,
-          /* changes: */ NULL, final_from, final_to)::dedup.event_decisions $$;
+-- Converts a row of the history to a row of dedup.event_decisions. p_final_from and p_final_to are
+-- the event's transition when it settles, which late events may have changed.
+CREATE OR REPLACE FUNCTION dedup.as_decision(p_event dedup.entity_events, p_check_ms bigint,
+    p_final_from text, p_final_to text)
+  RETURNS dedup.event_decisions LANGUAGE sql IMMUTABLE AS $$
+  SELECT (p_event.record, p_event.version, p_event.at_ms, p_check_ms, p_event.event,
+          p_event.from_state, p_event.to_state, p_event.compensate,
+          /* changes: */ NULL, p_final_from, p_final_to)::dedup.event_decisions $$;
 
--- Returns one row. Its decision is null if the event is unknown.
+-- Looks up an event's decision in both tables, by the digests of its entity and its record. Always
+-- returns one row, whose decision is null if the event is unknown.
 CREATE OR REPLACE FUNCTION dedup.find_decision(p_entity uuid, p_record uuid)
   RETURNS TABLE (decision dedup.event_decisions, in_history boolean) LANGUAGE sql STABLE AS $$
-  -- A row with another version is from an earlier window of the same event id.
-  SELECT CASE WHEN h.version IS NULL OR ((d.stored).version, (d.stored).at_ms) = (h.version, h.at_ms)
-              THEN d.stored
-              ELSE dedup.as_decision(h, 0, NULL, NULL) END,
-         h.version IS NOT NULL
-    FROM (SELECT (SELECT x FROM dedup.event_decisions x WHERE x.record = p_record) AS stored OFFSET 0) d
-    LEFT JOIN (SELECT * FROM dedup.entity_events x WHERE x.entity = p_entity AND x.record = p_record
-                ORDER BY x.version DESC LIMIT 1) h ON true $$;
+  -- A kept row with another version is from an earlier window of the same event id.
+  SELECT CASE WHEN history.version IS NULL
+                OR ((kept.stored).version, (kept.stored).at_ms) = (history.version, history.at_ms)
+              THEN kept.stored
+              ELSE dedup.as_decision(history, 0, NULL, NULL) END,
+         history.version IS NOT NULL
+    FROM (SELECT (SELECT candidate FROM dedup.event_decisions candidate
+                   WHERE candidate.record = p_record) AS stored
+          OFFSET 0) kept
+    LEFT JOIN (SELECT * FROM dedup.entity_events candidate
+                WHERE candidate.entity = p_entity AND candidate.record = p_record
+                ORDER BY candidate.version DESC LIMIT 1) history ON true $$;
 
--- When sweep_decisions_v2 next checks a decision whose record ends at p_until. Records are archived after
--- some days, so it is checked daily. The margin covers a new attempt that has not committed yet.
+-- Returns when sweep_decisions_v2 next checks a decision whose record expires at p_until. Records are
+-- archived after some days, so it checks at least daily. The margin of ten minutes covers a new
+-- attempt that has not committed yet.
 CREATE OR REPLACE FUNCTION dedup.next_decision_check(p_until bigint, p_now bigint) RETURNS bigint
   LANGUAGE sql IMMUTABLE AS $$ SELECT least(p_until, p_now + 86400000) + 600000 $$;
 
--- The decision to store for the event v with the result r, whose record is granted now.
-CREATE OR REPLACE FUNCTION dedup.granted_decision(v dedup.incoming_event, r dedup.event_result,
-    now bigint, window_ms bigint) RETURNS dedup.event_decisions LANGUAGE sql IMMUTABLE AS $$
-  SELECT (v.record, r.version, r.at_ms, dedup.next_decision_check(dedup.after(now, window_ms), now),
-          v.event, r.from_state, r.to_state, r.compensate, r.changes, /* final_from: */ NULL,
+-- Builds the decision to store for an event whose record is being written now.
+CREATE OR REPLACE FUNCTION dedup.granted_decision(p_event dedup.incoming_event,
+    p_result dedup.event_result, p_now bigint, p_window_ms bigint)
+  RETURNS dedup.event_decisions LANGUAGE sql IMMUTABLE AS $$
+  SELECT (p_event.record, p_result.version, p_result.at_ms,
+          dedup.next_decision_check(dedup.after(p_now, p_window_ms), p_now),
+          p_event.event, p_result.from_state, p_result.to_state, p_result.compensate,
+          p_result.changes, /* final_from: */ NULL,
           /* final_to: */ NULL)::dedup.event_decisions $$;
 
--- Stores decisions that say more than their rows in the history. Their records are distinct.
+-- Stores or replaces the decisions of late events and of new attempts, which say more than their rows
+-- in the history. No two may have the same record.
 CREATE OR REPLACE FUNCTION dedup.store_decisions(p_decisions dedup.event_decisions[]) RETURNS void
   LANGUAGE plpgsql AS $$
 BEGIN
-  DELETE FROM dedup.event_decisions x WHERE x.record = ANY (ARRAY(SELECT (unnest(p_decisions)).record));
+  DELETE FROM dedup.event_decisions d
+   WHERE d.record = ANY (ARRAY(SELECT (unnest(p_decisions)).record));
   INSERT INTO dedup.event_decisions SELECT * FROM unnest(p_decisions);
 END $$;
 
--- A settled event of a machine that orders by arrival. Its transition never changes, so it has no final one.
-CREATE OR REPLACE FUNCTION dedup.as_settled(h dedup.entity_events) RETURNS dedup.settled_event
+-- Prepares an event for keep_settled, if its machine orders by arrival. Its transition can never
+-- change, so it needs no separate final one.
+CREATE OR REPLACE FUNCTION dedup.as_settled(p_event dedup.entity_events) RETURNS dedup.settled_event
   LANGUAGE sql IMMUTABLE AS $$
-  SELECT (h, /* final_from: */ NULL, /* final_to: */ NULL)::dedup.settled_event $$;
+  SELECT (p_event, /* final_from: */ NULL, /* final_to: */ NULL)::dedup.settled_event $$;
 
--- Keeps the decisions of events that leave the history.
+-- Copies the decisions of events that leave the history to dedup.event_decisions.
 CREATE OR REPLACE FUNCTION dedup.keep_settled(p_events dedup.settled_event[]) RETURNS void
   LANGUAGE plpgsql AS $$
 DECLARE
@@ -59,37 +79,47 @@ DECLARE
   v_check bigint := dedup.next_decision_check(v_now, v_now);
 BEGIN
   -- Replace the rows of earlier windows of an event id, and keep the `changes` of the others.
-  INSERT INTO dedup.event_decisions AS d
-    SELECT (i.d).*
-      FROM (SELECT DISTINCT ON ((s.event).record)
-                   dedup.as_decision(s.event, v_check, s.final_from, s.final_to) AS d
-              FROM unnest(p_events) s
-             ORDER BY (s.event).record, (s.event).version DESC) i
+  INSERT INTO dedup.event_decisions AS existing
+    SELECT (latest.decision).*
+      FROM (SELECT DISTINCT ON ((settled.event).record)
+                   dedup.as_decision(settled.event, v_check, settled.final_from, settled.final_to)
+                     AS decision
+              FROM unnest(p_events) settled
+             ORDER BY (settled.event).record, (settled.event).version DESC) latest
     ON CONFLICT (record) DO UPDATE SET
       (version, at_ms, check_ms, event, from_state, to_state, compensate, changes) = (
-        SELECT n.version, n.at_ms, n.check_ms, n.event, n.from_state, n.to_state, n.compensate, n.changes
-          FROM (SELECT (CASE WHEN (d.version, d.at_ms) = (excluded.version, excluded.at_ms)
-                             THEN d ELSE excluded END).*) n),
+        SELECT chosen.version, chosen.at_ms, chosen.check_ms, chosen.event, chosen.from_state,
+               chosen.to_state, chosen.compensate, chosen.changes
+          FROM (SELECT (CASE WHEN (existing.version, existing.at_ms)
+                                = (excluded.version, excluded.at_ms)
+                             THEN existing ELSE excluded END).*) chosen),
       final_from = excluded.final_from,
       final_to = excluded.final_to
-      WHERE d.at_ms <= excluded.at_ms;
+      WHERE existing.at_ms <= excluded.at_ms;
 END $$;
 
--- Under arrival order, the history decides nothing, so the janitor trims it later and in bulk.
--- An entity requests a trim once per this many events. Readers skip the events that are due to leave.
+-- If a machine orders by arrival, no verdict depends on the history, so the janitor trims it later
+-- and in bulk. An entity requests a trim once per this many events. Readers skip the events that are
+-- due to be trimmed.
 CREATE OR REPLACE FUNCTION dedup.events_per_trim() RETURNS int
   LANGUAGE sql IMMUTABLE AS $$ SELECT 8 $$;
 
-CREATE OR REPLACE FUNCTION dedup.is_trim_due(m jsonb, version bigint) RETURNS boolean
+-- Whether an entity that has reached p_version must request a trim. The definition's `history` is the
+-- number of events to keep.
+CREATE OR REPLACE FUNCTION dedup.is_trim_due(p_definition jsonb, p_version bigint) RETURNS boolean
   LANGUAGE sql IMMUTABLE AS $$
-  SELECT version % dedup.events_per_trim() = 0 AND version > (m ->> 'history')::int $$;
+  SELECT p_version % dedup.events_per_trim() = 0
+     AND p_version > (p_definition ->> 'history')::int $$;
 
--- The last version that is no longer part of an entity's history.
-CREATE OR REPLACE FUNCTION dedup.trimmed_until(m jsonb, version bigint) RETURNS bigint
+-- Returns the last version that is no longer part of the history of an entity at p_version. It is 0
+-- if the machine orders by event time, because such a history is shortened as it is written.
+CREATE OR REPLACE FUNCTION dedup.trimmed_until(p_definition jsonb, p_version bigint) RETURNS bigint
   LANGUAGE sql IMMUTABLE AS $$
-  SELECT CASE WHEN m ->> 'order' = 'event_time' THEN 0 ELSE version - (m ->> 'history')::int END $$;
+  SELECT CASE WHEN p_definition ->> 'order' = 'event_time' THEN 0
+              ELSE p_version - (p_definition ->> 'history')::int END $$;
 
--- Trims the histories whose trim requests cover about p_limit events. Returns that number of events.
+-- Takes trim requests for about p_limit events from dedup.untrimmed_entities, and settles the old
+-- events of those entities. Returns the number of events that the requests stand for.
 CREATE OR REPLACE FUNCTION dedup.trim_histories_v1(p_limit int) RETURNS int
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
   SET plan_cache_mode = force_generic_plan SET jit = off SET enable_seqscan = off
@@ -99,29 +129,30 @@ DECLARE
   v_trimmed  dedup.settled_event[];
 BEGIN
   WITH due AS (
-    DELETE FROM dedup.untrimmed_entities u WHERE u.ctid = ANY (ARRAY(
-      SELECT o.ctid FROM dedup.untrimmed_entities o ORDER BY o.digest
+    DELETE FROM dedup.untrimmed_entities untrimmed WHERE untrimmed.ctid = ANY (ARRAY(
+      SELECT queued.ctid FROM dedup.untrimmed_entities queued ORDER BY queued.digest
        LIMIT (p_limit - 1) / dedup.events_per_trim() + 1))
-    RETURNING u.digest)
+    RETURNING untrimmed.digest)
   SELECT array_agg(d.digest) INTO v_entities FROM due d;
   IF v_entities IS NULL THEN RETURN 0; END IF;
   WITH trimmed AS (
-    DELETE FROM dedup.entity_events x WHERE x.ctid = ANY (ARRAY(
-      SELECT h.ctid
+    DELETE FROM dedup.entity_events history WHERE history.ctid = ANY (ARRAY(
+      SELECT oldest.ctid
         FROM dedup.entities e JOIN dedup.topics t USING (topic_id),
-             LATERAL (SELECT h.ctid FROM dedup.entity_events h
-                       WHERE h.entity = e.digest
-                         AND h.version <= dedup.trimmed_until(t.policies -> 'machine', e.version)
-                       ORDER BY h.version LIMIT p_limit) h
+             LATERAL (SELECT oldest.ctid FROM dedup.entity_events oldest
+                       WHERE oldest.entity = e.digest
+                         AND oldest.version <= dedup.trimmed_until(t.policies -> 'machine', e.version)
+                       ORDER BY oldest.version LIMIT p_limit) oldest
        WHERE e.digest = ANY (v_entities)))
-    RETURNING dedup.as_settled(x) AS event)
+    RETURNING dedup.as_settled(history) AS event)
   SELECT array_agg(t.event) INTO v_trimmed FROM trimmed t;
   PERFORM dedup.keep_settled(v_trimmed);
   RETURN cardinality(v_entities) * dedup.events_per_trim();
 END $$;
 
--- Removes the decisions whose records have ended. Of an archived record, it keeps only a decision
--- that requires an action. Returns how many it checked.
+-- Checks up to p_limit decisions that are due, and removes those whose records have expired. If a
+-- record is archived, its decision is kept only if it requires an action. Returns how many it
+-- checked.
 CREATE OR REPLACE FUNCTION dedup.sweep_decisions_v2(p_limit int) RETURNS int
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
   SET plan_cache_mode = force_generic_plan SET jit = off SET enable_seqscan = off
@@ -134,57 +165,67 @@ BEGIN
                   ORDER BY d.check_ms LIMIT p_limit FOR UPDATE SKIP LOCKED);
   IF v_due = '{}' THEN RETURN 0; END IF;
   PERFORM dedup.lock_layout();
-  UPDATE dedup.event_decisions d SET check_ms = r.check_ms
-    FROM (SELECT l.digest, dedup.next_decision_check(
-                   max(dedup.present_until(l.meta, l.expires, l.ends)), v_now) AS check_ms
-            FROM dedup.segment_rows(dedup.read_layout(), v_due) l GROUP BY l.digest) r
-   WHERE d.record = r.digest AND r.check_ms >= v_now;
-  UPDATE dedup.event_decisions d SET check_ms = dedup.next_decision_check(f.expires, v_now)
+  -- Postpone the check of every decision that is still needed, and then delete the rest.
+  UPDATE dedup.event_decisions d SET check_ms = next_check.check_ms
+    FROM (SELECT stored.digest,
+                 dedup.next_decision_check(
+                   max(dedup.present_until(stored.meta, stored.expires, stored.ends)),
+                   v_now) AS check_ms
+            FROM dedup.segment_rows(dedup.read_layout(), v_due) stored
+           GROUP BY stored.digest) next_check
+   WHERE d.record = next_check.digest AND next_check.check_ms >= v_now;
+  UPDATE dedup.event_decisions d SET check_ms = dedup.next_decision_check(archived.expires, v_now)
     FROM dedup.archived_facts(ARRAY(
-           SELECT o.record FROM dedup.event_decisions o
-            WHERE o.record = ANY (v_due) AND (o.compensate <> '' OR o.changes IS NOT NULL)),
-         (dedup.read_layout()).archives, v_now) f
-   WHERE d.record = f.digest AND dedup.unindexed(d.check_ms < v_now);
+           SELECT actionable.record FROM dedup.event_decisions actionable
+            WHERE actionable.record = ANY (v_due)
+              AND (actionable.compensate <> '' OR actionable.changes IS NOT NULL)),
+         (dedup.read_layout()).archives, v_now) archived
+   WHERE d.record = archived.digest AND dedup.unindexed(d.check_ms < v_now);
   DELETE FROM dedup.event_decisions d
    WHERE d.record = ANY (v_due) AND dedup.unindexed(d.check_ms < v_now);
   RETURN cardinality(v_due);
 END $$;
 GRANT EXECUTE ON FUNCTION dedup.trim_histories_v1, dedup.sweep_decisions_v2 TO dedup_janitor;
 
--- The response to an event that has the record x and the decision d. A duplicate also gets the
--- compensation and `changes`, because the consumer may have crashed before it acted on them.
-CREATE OR REPLACE FUNCTION dedup.recorded_event(x dedup.found_record, d dedup.event_decisions,
-    v dedup.incoming_event) RETURNS dedup.event_result LANGUAGE plpgsql STABLE AS $$
+-- Builds the result for an event that already has a record. p_found has that record, decoded, and its
+-- verdict (claims/verdict.sql). A duplicate also gets the compensation and `changes`, because the
+-- consumer may have crashed before it acted on them.
+CREATE OR REPLACE FUNCTION dedup.recorded_event(p_found dedup.found_record,
+    p_decision dedup.event_decisions, p_event dedup.incoming_event)
+  RETURNS dedup.event_result LANGUAGE plpgsql STABLE AS $$
 DECLARE
-  f         dedup.fact := x.fact;
-  v_verdict text := x.verdict;
-  r         dedup.event_result;
+  v_record  dedup.fact := p_found.fact;
+  v_verdict text := p_found.verdict;
+  v_result  dedup.event_result;
 BEGIN
-  r.f := f;
-  IF f.kind = dedup.kind_unreadable() OR v_verdict = 'mismatch' THEN
-    r.verdict := CASE v_verdict WHEN 'mismatch' THEN 'mismatch' ELSE 'unreadable' END;
-    RETURN r;
+  v_result.f := v_record;
+  IF v_record.kind = dedup.kind_unreadable() OR v_verdict = 'mismatch' THEN
+    v_result.verdict := CASE v_verdict WHEN 'mismatch' THEN 'mismatch' ELSE 'unreadable' END;
+    RETURN v_result;
   ELSIF v_verdict IN ('duplicate', 'in_progress') THEN
     -- A retry is a replay whether or not it requests a lease again.
-    v_verdict := dedup.verdict_name(dedup.judge_v2(f.meta, f.expires, f.ends, f.request_hash,
-      f.fingerprint, f.at_ms, NOT dedup.is_check(f.meta), v.request_hash, v.fingerprint,
+    v_verdict := dedup.verdict_name(dedup.judge_v2(
+      v_record.meta, v_record.expires, v_record.ends, v_record.request_hash, v_record.fingerprint,
+      v_record.at_ms, NOT dedup.is_check(v_record.meta), p_event.request_hash, p_event.fingerprint,
       dedup.machine_rules()));
   END IF;
-  r.verdict := CASE WHEN v_verdict IN ('duplicate', 'archived') THEN 'duplicate'
-                    WHEN v_verdict = 'in_progress' THEN 'in_progress'
-                    WHEN d.version IS NOT NULL AND d.to_state IS NULL THEN 'skipped'
-                    ELSE 'applied' END;
-  r.from_state := d.from_state;
-  r.to_state := d.to_state;
-  r.version := d.version;
-  r.at_ms := coalesce(d.at_ms, CASE WHEN v_verdict <> 'archived' THEN f.first_seen END);
-  r.replayed := v_verdict NOT IN ('released', 'lapsed');
-  IF r.verdict IN ('applied', 'skipped', 'duplicate') THEN
-    IF r.replayed THEN r.previous := dedup.previous_of_claim(f); END IF;
-    r.compensate := d.compensate;
-    r.changes := d.changes;
-  ELSIF r.verdict = 'in_progress' THEN
-    r.owner := (dedup.read_text(f)).owner;
+  v_result.verdict := CASE
+    WHEN v_verdict IN ('duplicate', 'archived') THEN 'duplicate'
+    WHEN v_verdict = 'in_progress' THEN 'in_progress'
+    WHEN p_decision.version IS NOT NULL AND p_decision.to_state IS NULL THEN 'skipped'
+    ELSE 'applied' END;
+  v_result.from_state := p_decision.from_state;
+  v_result.to_state := p_decision.to_state;
+  v_result.version := p_decision.version;
+  v_result.at_ms := coalesce(p_decision.at_ms,
+                             CASE WHEN v_verdict <> 'archived' THEN v_record.first_seen END);
+  v_result.replayed := v_verdict NOT IN ('released', 'lapsed');
+  IF v_result.verdict IN ('applied', 'skipped', 'duplicate') THEN
+    IF v_result.replayed THEN v_result.previous := dedup.previous_of_claim(v_record); END IF;
+    v_result.compensate := p_decision.compensate;
+    v_result.changes := p_decision.changes;
+  ELSIF v_result.verdict = 'in_progress' THEN
+    v_result.owner := (dedup.read_text(v_record)).owner;
   END IF;
-  RETURN r;
+  RETURN v_result;
 END $$;

@@ -1,12 +1,15 @@
--- Counts and removes the entities of state machines. An entity is one thing that a machine tracks, such as
--- an order. An event's record is the deduplication record of its id, and m is the machine's definition.
+-- Counts and removes entities: the objects, such as orders, whose states a state machine tracks. The
+-- service counts them before it changes a machine. The janitor removes those that have been in a
+-- final state for long enough, and reviews all of them after a machine has changed. A machine is
+-- stored as a topic, whose `policies` contain its definition. An event's record is the row of
+-- dedup.claims that deduplicates its id.
 
 -- Whether an entity's region prefix is one of `prefixes`. `dedup reshard` can move it to another home.
 CREATE OR REPLACE FUNCTION dedup.owns_entity(prefixes text[], policies jsonb, entity text)
   RETURNS boolean LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$
   SELECT coalesce(policies ->> 'pinned_region', split_part(entity, ':', 1)) = ANY (prefixes) $$;
 
--- How many of the home's own entities are in each of these states.
+-- Counts a machine's entities in each of these states, leaving out those that belong to another home.
 CREATE OR REPLACE FUNCTION dedup.entities_in_v1(p_machine text, p_states text[])
   RETURNS TABLE (state text, entities bigint)
   LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -23,7 +26,8 @@ CREATE OR REPLACE FUNCTION dedup.is_final_now(policies jsonb, state text) RETURN
   SELECT dedup.is_final(policies -> 'machine',
                         dedup.source_state(policies -> 'machine', state, NULL)) $$;
 
-CREATE OR REPLACE FUNCTION dedup.delete_entities(p_entities uuid[]) RETURNS void LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION dedup.delete_entities(p_entities uuid[])
+  RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
   DELETE FROM dedup.entity_events h WHERE h.entity = ANY (p_entities);
   DELETE FROM dedup.entities e WHERE e.digest = ANY (p_entities);
@@ -32,30 +36,37 @@ END $$;
 -- Before entities are removed, copies the decisions in their histories to dedup.event_decisions (see
 -- decisions.sql). It does so only for an entity with an unexpired event record, which a retry could still
 -- find: an open or released claim, or a record with a longer window than the machine has now.
-CREATE OR REPLACE FUNCTION dedup.keep_live_decisions(m jsonb, p_entities uuid[], p_now bigint)
+CREATE OR REPLACE FUNCTION dedup.keep_live_decisions(p_definition jsonb, p_entities uuid[],
+    p_now bigint)
   RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
   v_entities uuid[];
   v_records  uuid[];
   v_live     uuid[];
-  e          dedup.entities;
+  v_entity   dedup.entities;
   v_history  dedup.entity_events[];
 BEGIN
-  SELECT array_agg(h.entity), array_agg(h.record) INTO v_entities, v_records
-    FROM dedup.entities o,
-         LATERAL (SELECT * FROM dedup.entity_events h WHERE h.entity = o.digest OFFSET 0) h
-   WHERE o.digest = ANY (p_entities)
-     AND (h.version = o.version OR (SELECT true FROM dedup.claim_texts x WHERE x.digest = h.record));
+  -- Test each entity's last event, and its unfinished claims, which have a row in dedup.claim_texts.
+  SELECT array_agg(history.entity), array_agg(history.record) INTO v_entities, v_records
+    FROM dedup.entities entity_row,
+         LATERAL (SELECT * FROM dedup.entity_events history
+                   WHERE history.entity = entity_row.digest OFFSET 0) history
+   WHERE entity_row.digest = ANY (p_entities)
+     AND (history.version = entity_row.version
+          OR (SELECT true FROM dedup.claim_texts texts WHERE texts.digest = history.record));
   IF v_records IS NULL THEN RETURN; END IF;
-  v_live := ARRAY(SELECT l.digest FROM dedup.segment_rows(dedup.read_layout(), v_records) l
-                   WHERE p_now < dedup.present_until(l.meta, l.expires, l.ends));
-  FOR e IN
-    SELECT o.* FROM dedup.entities o WHERE o.digest = ANY (ARRAY(
-      SELECT i.entity FROM unnest(v_entities, v_records) i(entity, record) WHERE i.record = ANY (v_live)))
+  v_live := ARRAY(SELECT stored.digest FROM dedup.segment_rows(dedup.read_layout(), v_records) stored
+                   WHERE p_now < dedup.present_until(stored.meta, stored.expires, stored.ends));
+  FOR v_entity IN
+    SELECT entity_row.* FROM dedup.entities entity_row
+     WHERE entity_row.digest = ANY (ARRAY(
+      SELECT candidate.entity FROM unnest(v_entities, v_records) candidate(entity, record)
+       WHERE candidate.record = ANY (v_live)))
   LOOP
-    v_history := (dedup.read_history(e.digest)).events;
-    IF m ->> 'order' = 'event_time' THEN
-      PERFORM dedup.keep_settled((dedup.settle_history(m, 0, e, v_history)).settled);
+    v_history := (dedup.read_history(v_entity.digest)).events;
+    IF p_definition ->> 'order' = 'event_time' THEN
+      PERFORM dedup.keep_settled(
+        (dedup.settle_history(p_definition, 0, v_entity, v_history)).settled);
     ELSE
       PERFORM dedup.keep_settled(ARRAY(SELECT dedup.as_settled(unnest(v_history))));
     END IF;
@@ -72,18 +83,24 @@ DECLARE
   v_now   bigint := dedup.now_ms();
   v_total int := 0;
   v_due   uuid[];
-  t       record;
+  v_topic record;
 BEGIN
   PERFORM dedup.lock_layout();
+  -- While a reshard moves keys into this home, only their source may change them.
   IF dedup.is_receiving() THEN RETURN 0; END IF;
-  FOR t IN SELECT o.topic_id, o.policies, o.policies -> 'machine' AS machine FROM dedup.topics o
-            WHERE dedup.is_machine(o.rules) AND NOT o.deleted LOOP
-    v_due := ARRAY(SELECT e.digest FROM dedup.entities e
-      WHERE e.topic_id = t.topic_id AND e.final_ms < v_now - (t.machine ->> 'keep_final_ms')::bigint
-        AND dedup.is_final_now(t.policies, e.state)
-      ORDER BY e.final_ms LIMIT p_limit - v_total FOR UPDATE SKIP LOCKED);
+  FOR v_topic IN
+    SELECT topic.topic_id, topic.policies, topic.policies -> 'machine' AS machine
+      FROM dedup.topics topic
+     WHERE dedup.is_machine(topic.rules) AND NOT topic.deleted
+  LOOP
+    v_due := ARRAY(
+      SELECT e.digest FROM dedup.entities e
+       WHERE e.topic_id = v_topic.topic_id
+         AND e.final_ms < v_now - (v_topic.machine ->> 'keep_final_ms')::bigint
+         AND dedup.is_final_now(v_topic.policies, e.state)
+       ORDER BY e.final_ms LIMIT p_limit - v_total FOR UPDATE SKIP LOCKED);
     CONTINUE WHEN v_due = '{}';
-    PERFORM dedup.keep_live_decisions(t.machine, v_due, v_now);
+    PERFORM dedup.keep_live_decisions(v_topic.machine, v_due, v_now);
     PERFORM dedup.delete_entities(v_due);
     v_total := v_total + cardinality(v_due);
     EXIT WHEN v_total >= p_limit;
@@ -91,29 +108,33 @@ BEGIN
   RETURN v_total;
 END $$;
 
--- Returns the digest after which the janitor's pass over all entities continues, or null. Starts a pass if
--- a machine has changed since the last. drops_foreign says to delete the entities of prefixes that have
--- moved to another home. That waits for a week, because the move exports them later.
+-- Returns the digest after which the janitor's pass over all entities continues, or null if no pass
+-- is running. Starts a pass if drops_foreign or a machine (its topic's `stamp`) has changed since the
+-- last one. drops_foreign says to delete the entities of prefixes that have moved to another home.
+-- That waits for a week, because the move exports them later.
 CREATE OR REPLACE FUNCTION dedup.current_entity_pass(OUT after uuid, OUT drops_foreign boolean)
   LANGUAGE plpgsql AS $$
 DECLARE
   v_inputs text;
 BEGIN
-  UPDATE dedup.entity_pass p SET prefixes = h.prefixes, prefixes_ms = dedup.now_ms(),
-    departed = ARRAY(SELECT unnest(p.departed || p.prefixes) EXCEPT SELECT unnest(h.prefixes))
-    FROM dedup.home h WHERE p.prefixes <> h.prefixes;
-  drops_foreign := (SELECT p.departed <> '{}' AND p.prefixes_ms < dedup.now_ms() - 604800000
-                      FROM dedup.entity_pass p);
-  SELECT encode(sha256(convert_to(concat(drops_foreign, string_agg(t.stamp::text, '' ORDER BY t.topic_id)),
-           'UTF8')), 'hex')
+  UPDATE dedup.entity_pass pass SET
+    prefixes = h.prefixes,
+    prefixes_ms = dedup.now_ms(),
+    departed = ARRAY(SELECT unnest(pass.departed || pass.prefixes) EXCEPT SELECT unnest(h.prefixes))
+    FROM dedup.home h WHERE pass.prefixes <> h.prefixes;
+  drops_foreign := (SELECT pass.departed <> '{}' AND pass.prefixes_ms < dedup.now_ms() - 604800000
+                      FROM dedup.entity_pass pass);
+  SELECT encode(sha256(convert_to(
+           concat(drops_foreign, string_agg(t.stamp::text, '' ORDER BY t.topic_id)), 'UTF8')), 'hex')
     INTO v_inputs FROM dedup.topics t WHERE dedup.is_machine(t.rules);
-  UPDATE dedup.entity_pass p SET inputs = v_inputs, after = '00000000-0000-0000-0000-000000000000'
-   WHERE p.after IS NULL AND p.inputs <> v_inputs;
-  after := (SELECT p.after FROM dedup.entity_pass p);
+  UPDATE dedup.entity_pass pass SET inputs = v_inputs, after = '00000000-0000-0000-0000-000000000000'
+   WHERE pass.after IS NULL AND pass.inputs <> v_inputs;
+  after := (SELECT pass.after FROM dedup.entity_pass pass);
 END $$;
 
--- Corrects final_ms for the next page of that pass, because a new definition can change which states are
--- final. If it skips a locked entity, it requests another pass. Returns how many it read, at most p_limit.
+-- Reviews the next page of the current pass. It corrects final_ms, the time at which an entity became
+-- final, because a new definition can change which states are final. If it skips a locked entity, it
+-- requests another pass by clearing `inputs`. Returns how many entities it read, at most p_limit.
 CREATE OR REPLACE FUNCTION dedup.review_entities_v1(p_limit int) RETURNS int
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
   SET plan_cache_mode = force_generic_plan SET jit = off SET enable_seqscan = off
@@ -129,20 +150,23 @@ BEGIN
                    ORDER BY e.digest LIMIT p_limit);
   IF v_pass.drops_foreign THEN
     PERFORM dedup.delete_entities(ARRAY(
-      SELECT e.digest FROM dedup.entity_pass p, dedup.entities e JOIN dedup.topics t USING (topic_id)
-       WHERE e.digest = ANY (v_page) AND dedup.owns_entity(p.departed, t.policies, e.name)));
+      SELECT e.digest
+        FROM dedup.entity_pass pass, dedup.entities e JOIN dedup.topics t USING (topic_id)
+       WHERE e.digest = ANY (v_page) AND dedup.owns_entity(pass.departed, t.policies, e.name)));
   END IF;
   v_outdated := ARRAY(
     SELECT e.digest FROM dedup.entities e JOIN dedup.topics t USING (topic_id)
-     WHERE e.digest = ANY (v_page) AND (e.final_ms IS NOT NULL) <> dedup.is_final_now(t.policies, e.state));
+     WHERE e.digest = ANY (v_page)
+       AND (e.final_ms IS NOT NULL) <> dedup.is_final_now(t.policies, e.state));
   v_locked := ARRAY(SELECT e.digest FROM dedup.entities e WHERE e.digest = ANY (v_outdated)
                        FOR UPDATE SKIP LOCKED);
   UPDATE dedup.entities e
      SET final_ms = CASE WHEN dedup.is_final_now(t.policies, e.state) THEN e.changed_ms END
     FROM dedup.topics t WHERE t.topic_id = e.topic_id AND e.digest = ANY (v_locked);
-  UPDATE dedup.entity_pass p SET
+  UPDATE dedup.entity_pass pass SET
     after = v_page[p_limit],
-    inputs = CASE WHEN cardinality(v_locked) = cardinality(v_outdated) THEN p.inputs ELSE '' END;
+    inputs = CASE WHEN cardinality(v_locked) = cardinality(v_outdated) THEN pass.inputs ELSE '' END;
   RETURN cardinality(v_page);
 END $$;
-GRANT EXECUTE ON FUNCTION dedup.sweep_entities_v1(int), dedup.review_entities_v1(int) TO dedup_janitor;
+GRANT EXECUTE ON FUNCTION dedup.sweep_entities_v1(int), dedup.review_entities_v1(int)
+  TO dedup_janitor;

@@ -1,27 +1,31 @@
--- Decides events for state machines that order by event time. An entity's history is its latest events.
--- Its state is their fold: the result of applying them in the order of (occurred_ms, event_id). An event
--- is late if it sorts before one that arrived earlier. Events that leave the history are "settled": they
--- are folded into settled_state, from which the history starts. m is the machine's definition, e an
--- entity, and v an incoming event. An event's record is the deduplication record of its id.
+-- The rules for state machines that order events by event time, which plan.sql and events.sql call.
+-- An entity, such as an order, keeps its latest events as its history. Its state is their fold: the
+-- result of applying them in the order of (occurred_ms, event_id). An event is late if it sorts
+-- before one that arrived earlier. Events that leave the history are settled: they are folded into
+-- the entity's settled_state, from which the history starts.
 
+-- Returns an entity's history in event time order, and the digests of the records that deduplicate
+-- those events.
 CREATE OR REPLACE FUNCTION dedup.read_history(p_entity uuid, OUT events dedup.entity_events[],
     OUT records uuid[]) LANGUAGE plpgsql STABLE AS $$
 BEGIN
-  SELECT coalesce(array_agg(h.event), '{}'), array_agg(h.record) INTO events, records
-    FROM (SELECT h AS event, h.record FROM dedup.entity_events h WHERE h.entity = p_entity
-           ORDER BY h.occurred_ms, h.event_id COLLATE "C") h;
+  SELECT coalesce(array_agg(history.event), '{}'), array_agg(history.record) INTO events, records
+    FROM (SELECT history AS event, history.record FROM dedup.entity_events history
+           WHERE history.entity = p_entity
+           ORDER BY history.occurred_ms, history.event_id COLLATE "C") history;
 END $$;
 
--- How many events of a sorted history precede this one.
+-- Returns how many events of a sorted history precede the one with this time and id.
 CREATE OR REPLACE FUNCTION dedup.count_earlier(p_history dedup.entity_events[], p_occurred_ms bigint,
     p_event_id text) RETURNS int LANGUAGE plpgsql IMMUTABLE AS $$
 DECLARE
-  n int := cardinality(p_history);
+  v_count int := cardinality(p_history);
 BEGIN
-  WHILE (p_history[n].occurred_ms, p_history[n].event_id COLLATE "C") > (p_occurred_ms, p_event_id) LOOP
-    n := n - 1;
+  WHILE (p_history[v_count].occurred_ms, p_history[v_count].event_id COLLATE "C")
+      > (p_occurred_ms, p_event_id) LOOP
+    v_count := v_count - 1;
   END LOOP;
-  RETURN n;
+  RETURN v_count;
 END $$;
 
 CREATE OR REPLACE FUNCTION dedup.event_names(p_events dedup.entity_events[]) RETURNS text[]
@@ -31,130 +35,157 @@ BEGIN
 END $$;
 
 -- The resulting state of dedup.fold, without the cost of listing each transition.
-CREATE OR REPLACE FUNCTION dedup.state_after(m jsonb, state text, p_events dedup.entity_events[])
+CREATE OR REPLACE FUNCTION dedup.state_after(p_definition jsonb, p_state text,
+    p_events dedup.entity_events[])
   RETURNS text LANGUAGE plpgsql IMMUTABLE AS $$
 DECLARE
-  h dedup.entity_events;
+  v_event dedup.entity_events;
 BEGIN
-  FOREACH h IN ARRAY p_events LOOP
-    state := coalesce(dedup.target_state(m, dedup.source_state(m, state, h.event), h.event), state);
+  FOREACH v_event IN ARRAY p_events LOOP
+    p_state := coalesce(
+      dedup.target_state(
+        p_definition, dedup.source_state(p_definition, p_state, v_event.event), v_event.event),
+      p_state);
   END LOOP;
-  RETURN state;
+  RETURN p_state;
 END $$;
 
--- Returns how the events p_later change if they start from the state p_after instead of p_before:
--- overturned (now skipped), now_applied, or changed (same verdict, but another transition).
-CREATE OR REPLACE FUNCTION dedup.late_changes(m jsonb, p_later dedup.entity_events[], p_before text,
-    p_after text, OUT changes jsonb, OUT state text) LANGUAGE plpgsql IMMUTABLE AS $$
+-- Returns how a late event affects the events p_later, which now start from the state p_after instead
+-- of p_before, and the state after them. `changes` lists each affected event as overturned (now
+-- skipped), now_applied, or changed (same verdict, but another transition).
+CREATE OR REPLACE FUNCTION dedup.late_changes(p_definition jsonb, p_later dedup.entity_events[],
+    p_before text, p_after text, OUT changes jsonb, OUT state text)
+  LANGUAGE plpgsql IMMUTABLE AS $$
 DECLARE
   v_names text[] := dedup.event_names(p_later);
   v_old   record;
   v_new   record;
 BEGIN
-  v_new := dedup.fold(m, p_after, v_names);
-  IF p_before IS DISTINCT FROM p_after THEN v_old := dedup.fold(m, p_before, v_names);
+  v_new := dedup.fold(p_definition, p_after, v_names);
+  IF p_before IS DISTINCT FROM p_after THEN v_old := dedup.fold(p_definition, p_before, v_names);
   ELSE v_old := v_new;
   END IF;
   state := v_new.state;
   SELECT jsonb_build_object(
            'overturned',
-             coalesce(jsonb_agg(x.event) FILTER (WHERE x.was_applied AND NOT x.is_applied), '[]'),
+             coalesce(jsonb_agg(affected.event)
+                        FILTER (WHERE affected.was_applied AND NOT affected.is_applied), '[]'),
            'now_applied',
-             coalesce(jsonb_agg(x.event) FILTER (WHERE x.is_applied AND NOT x.was_applied), '[]'),
+             coalesce(jsonb_agg(affected.event)
+                        FILTER (WHERE affected.is_applied AND NOT affected.was_applied), '[]'),
            'changed',
-             coalesce(jsonb_agg(x.event) FILTER (WHERE x.is_applied = x.was_applied), '[]'))
+             coalesce(jsonb_agg(affected.event)
+                        FILTER (WHERE affected.is_applied = affected.was_applied), '[]'))
     INTO changes
-    FROM (SELECT jsonb_strip_nulls(jsonb_build_object('event_id', s.event_id, 'event', s.event,
-                   'compensate', nullif(dedup.compensation(m, s.new_from, s.event), ''))) AS event,
-                 s.old_to IS NOT NULL AS was_applied, s.new_to IS NOT NULL AS is_applied
+    FROM (SELECT jsonb_strip_nulls(jsonb_build_object(
+                   'event_id', later.event_id,
+                   'event', later.event,
+                   'compensate',
+                     nullif(dedup.compensation(p_definition, later.new_from, later.event), '')
+                 )) AS event,
+                 later.old_to IS NOT NULL AS was_applied, later.new_to IS NOT NULL AS is_applied
             FROM unnest(ARRAY(SELECT (unnest(p_later)).event_id), v_names, v_old.from_states,
                         v_old.to_states, v_new.from_states, v_new.to_states)
-                   WITH ORDINALITY s(event_id, event, old_from, old_to, new_from, new_to, n)
-           WHERE (s.old_from, s.old_to) IS DISTINCT FROM (s.new_from, s.new_to)
-           ORDER BY s.n) x;
+                   WITH ORDINALITY later(event_id, event, old_from, old_to, new_from, new_to, place)
+           WHERE (later.old_from, later.old_to) IS DISTINCT FROM (later.new_from, later.new_to)
+           ORDER BY later.place) affected;
 END $$;
 
--- Decides a new event at its position in the history. The result has the entity's state afterwards.
-CREATE OR REPLACE FUNCTION dedup.decide_at_time(m jsonb, e dedup.entities,
-    p_history dedup.entity_events[], v dedup.incoming_event)
+-- Decides a new event at its position in the history. It is `stale` unless it sorts after the last
+-- settled event. The result's `state` is the entity's state after the whole history.
+CREATE OR REPLACE FUNCTION dedup.decide_at_time(p_definition jsonb, p_entity dedup.entities,
+    p_history dedup.entity_events[], p_event dedup.incoming_event)
   RETURNS dedup.event_result LANGUAGE plpgsql IMMUTABLE AS $$
 DECLARE
-  r         dedup.event_result;
-  v_earlier int := dedup.count_earlier(p_history, v.occurred_ms, v.event_id);
+  v_result  dedup.event_result;
+  v_earlier int := dedup.count_earlier(p_history, p_event.occurred_ms, p_event.event_id);
   v_is_late boolean := v_earlier < cardinality(p_history);
-  v_before  text := e.state;
+  v_before  text := p_entity.state;
   v_rest    record;
 BEGIN
-  IF (v.occurred_ms, v.event_id COLLATE "C") <= (e.settled_ms, e.settled_id) THEN
-    r.verdict := 'stale';
-    RETURN r;
+  IF (p_event.occurred_ms, p_event.event_id COLLATE "C")
+    <= (p_entity.settled_ms, p_entity.settled_id) THEN
+    v_result.verdict := 'stale';
+    RETURN v_result;
   END IF;
-  -- The latest event starts from e.state, with one exception. Under `begins_with`, the state `initial` can
-  -- also mean that every event so far was skipped, and only a fold tells the two apart.
-  IF v_is_late OR e.state = m ->> 'initial' AND e.settled_state IS NULL AND m ? 'begins_with' THEN
-    v_before := dedup.state_after(m, e.settled_state, p_history[:v_earlier]);
+  -- The latest event starts from the entity's state, with one exception. Under `begins_with`, the
+  -- state `initial` can also mean that every event so far was skipped, and only a fold can tell.
+  IF v_is_late
+    OR p_entity.state = p_definition ->> 'initial' AND p_entity.settled_state IS NULL
+      AND p_definition ? 'begins_with' THEN
+    v_before := dedup.state_after(p_definition, p_entity.settled_state, p_history[:v_earlier]);
   END IF;
-  r.from_state := dedup.source_state(m, v_before, v.event);
-  r.to_state := dedup.target_state(m, r.from_state, v.event);
-  r.from_state := coalesce(r.from_state, m ->> 'initial');
-  r.verdict := CASE WHEN r.to_state IS NULL THEN 'skipped' ELSE 'applied' END;
-  r.state := coalesce(r.to_state, v_before);
+  v_result.from_state := dedup.source_state(p_definition, v_before, p_event.event);
+  v_result.to_state := dedup.target_state(p_definition, v_result.from_state, p_event.event);
+  v_result.from_state := coalesce(v_result.from_state, p_definition ->> 'initial');
+  v_result.verdict := CASE WHEN v_result.to_state IS NULL THEN 'skipped' ELSE 'applied' END;
+  v_result.state := coalesce(v_result.to_state, v_before);
   IF v_is_late THEN
-    v_rest := dedup.late_changes(m, p_history[v_earlier + 1:], v_before, r.state);
-    r.changes := v_rest.changes;
-    r.state := v_rest.state;
+    v_rest := dedup.late_changes(p_definition, p_history[v_earlier + 1:], v_before, v_result.state);
+    v_result.changes := v_rest.changes;
+    v_result.state := v_rest.state;
   END IF;
-  r.state := coalesce(r.state, m ->> 'initial');
-  RETURN r;
+  v_result.state := coalesce(v_result.state, p_definition ->> 'initial');
+  RETURN v_result;
 END $$;
 
--- Folds all but the latest p_keep events of a sorted history into the entity's settled state.
--- Returns those events and their records.
-CREATE OR REPLACE FUNCTION dedup.settle_history(m jsonb, p_keep int, INOUT e dedup.entities,
-    p_history dedup.entity_events[], OUT settled dedup.settled_event[], OUT records uuid[])
+-- Folds all but the latest p_keep events of a sorted history into the settled state of the entity
+-- `e`. Returns the updated entity, those events with their final transitions, and their records'
+-- digests.
+CREATE OR REPLACE FUNCTION dedup.settle_history(p_definition jsonb, p_keep int,
+    INOUT e dedup.entities, p_history dedup.entity_events[], OUT settled dedup.settled_event[],
+    OUT records uuid[])
   LANGUAGE plpgsql IMMUTABLE AS $$
 DECLARE
-  h      dedup.entity_events;
-  v_step record;
+  v_event dedup.entity_events;
+  v_step  record;
 BEGIN
-  FOR i IN 1 .. cardinality(p_history) - p_keep LOOP
-    h := p_history[i];
-    v_step := dedup.fold(m, e.settled_state, ARRAY[h.event]);
-    settled[i] := (h, v_step.from_states[1], v_step.to_states[1])::dedup.settled_event;
-    records[i] := h.record;
-    e.settled_ms := h.occurred_ms;
-    e.settled_id := h.event_id;
+  FOR v_index IN 1 .. cardinality(p_history) - p_keep LOOP
+    v_event := p_history[v_index];
+    v_step := dedup.fold(p_definition, e.settled_state, ARRAY[v_event.event]);
+    settled[v_index] := (v_event, v_step.from_states[1], v_step.to_states[1])::dedup.settled_event;
+    records[v_index] := v_event.record;
+    e.settled_ms := v_event.occurred_ms;
+    e.settled_id := v_event.event_id;
     e.settled_state := v_step.state;
   END LOOP;
 END $$;
 
-CREATE OR REPLACE FUNCTION dedup.with_event(history dedup.entity_events[], h dedup.entity_events)
+-- Returns a sorted history with p_event inserted at its position.
+CREATE OR REPLACE FUNCTION dedup.with_event(p_history dedup.entity_events[],
+    p_event dedup.entity_events)
   RETURNS dedup.entity_events[] LANGUAGE plpgsql IMMUTABLE AS $$
 DECLARE
-  v_earlier int := dedup.count_earlier(history, h.occurred_ms, h.event_id);
+  v_earlier int := dedup.count_earlier(p_history, p_event.occurred_ms, p_event.event_id);
 BEGIN
-  RETURN history[:v_earlier] || h || history[v_earlier + 1:];
+  RETURN p_history[:v_earlier] || p_event || p_history[v_earlier + 1:];
 END $$;
 
--- Returns the decision d with the transition that its event makes now. Late events may have changed it.
-CREATE OR REPLACE FUNCTION dedup.current_decision(m jsonb, e dedup.entities,
-    p_history dedup.entity_events[], d dedup.event_decisions)
+-- Returns a stored decision (decisions.sql) with the transition that its event makes now, which late
+-- events may have changed. It refolds the history if the event is still in it, and otherwise uses the
+-- final transition that was stored when the event settled.
+CREATE OR REPLACE FUNCTION dedup.current_decision(p_definition jsonb, p_entity dedup.entities,
+    p_history dedup.entity_events[], p_decision dedup.event_decisions)
   RETURNS dedup.event_decisions LANGUAGE plpgsql IMMUTABLE AS $$
 DECLARE
-  v_from text := d.final_from;
-  v_to   text := d.final_to;
-  v_at   int := (SELECT h.ordinality FROM unnest(p_history) WITH ORDINALITY h
-                  WHERE h.record = d.record AND h.version = d.version);
-  v_fold record;
+  v_from     text := p_decision.final_from;
+  v_to       text := p_decision.final_to;
+  v_position int := (
+    SELECT history.ordinality FROM unnest(p_history) WITH ORDINALITY history
+     WHERE history.record = p_decision.record AND history.version = p_decision.version);
+  v_fold     record;
 BEGIN
-  IF v_at IS NOT NULL THEN
-    v_fold := dedup.fold(m, e.settled_state, dedup.event_names(p_history[:v_at]));
-    v_from := v_fold.from_states[v_at];
-    v_to := v_fold.to_states[v_at];
+  IF v_position IS NOT NULL THEN
+    v_fold := dedup.fold(
+      p_definition, p_entity.settled_state, dedup.event_names(p_history[:v_position]));
+    v_from := v_fold.from_states[v_position];
+    v_to := v_fold.to_states[v_position];
   END IF;
-  IF v_from IS NULL THEN RETURN d; END IF;
-  IF v_from <> d.from_state THEN d.compensate := dedup.compensation(m, v_from, d.event); END IF;
-  d.from_state := v_from;
-  d.to_state := v_to;
-  RETURN d;
+  IF v_from IS NULL THEN RETURN p_decision; END IF;
+  IF v_from <> p_decision.from_state THEN
+    p_decision.compensate := dedup.compensation(p_definition, v_from, p_decision.event);
+  END IF;
+  p_decision.from_state := v_from;
+  p_decision.to_state := v_to;
+  RETURN p_decision;
 END $$;
