@@ -1,43 +1,51 @@
--- Describes the attempt before a claim. The argument f is a decoded record.
+-- Describes the previous attempt at a key, which a new claim returns in the response field
+-- `previous`. A takeover (takeover.sql) builds the description from the old record, and stores it
+-- in the column `replaced` of the new claim's text. A text is a record's group, key, owner and
+-- note (texts.sql), and a dedup.fact is a decoded record.
 
--- What the next claim stores about a claim that was released or whose lease has expired, in order to
--- report or restore it.
-CREATE OR REPLACE FUNCTION dedup.attempt_json(f dedup.fact, owner text, note text) RETURNS jsonb
-  LANGUAGE sql STABLE AS $$
+-- Describes a claim that was released or whose lease has expired. The next claim stores this in
+-- order to report that attempt, or to restore it (release.sql).
+CREATE OR REPLACE FUNCTION dedup.attempt_json(p_record dedup.fact, p_owner text, p_note text)
+  RETURNS jsonb LANGUAGE sql STABLE AS $$
   SELECT jsonb_build_object(
-    'attempt', dedup.attempt_of(f.meta),
-    'ended', CASE WHEN dedup.is_released(f.meta) OR dedup.is_held_failure(f.meta) THEN 'released'
-                  ELSE 'lapsed' END,
-    'owner', owner, 'note', note, 'at', f.ends, 'meta', f.meta, 'fingerprint', f.fingerprint) $$;
+    'attempt', dedup.attempt_of(p_record.meta),
+    'ended', CASE WHEN dedup.is_released(p_record.meta) OR dedup.is_held_failure(p_record.meta)
+                  THEN 'released' ELSE 'lapsed' END,
+    'owner', p_owner, 'note', p_note, 'at', p_record.ends,
+    'meta', p_record.meta, 'fingerprint', p_record.fingerprint) $$;
 
--- attempt_json as an SQL caller receives it, without the fields that only serve to restore a record.
-CREATE OR REPLACE FUNCTION dedup.public_attempt(attempt jsonb) RETURNS jsonb LANGUAGE sql STABLE AS $$
+-- Converts an attempt_json for an SQL caller: `at` becomes a timestamp, and the fields that only
+-- serve to restore a record are removed.
+CREATE OR REPLACE FUNCTION dedup.public_attempt(attempt jsonb) RETURNS jsonb
+  LANGUAGE sql STABLE AS $$
   SELECT attempt - '{meta,fingerprint}'::text[]
     || jsonb_build_object('at', to_timestamp((attempt ->> 'at')::bigint / 1000::float8)) $$;
 
--- The response field `previous` of a grant, from the attempt_json that it has stored. There is none after
--- an operator has reset the attempts.
+-- Returns a stored attempt_json as the response field `previous`, or null if an operator has reset
+-- the attempts.
 CREATE OR REPLACE FUNCTION dedup.as_previous(replaced jsonb) RETURNS jsonb
   LANGUAGE sql IMMUTABLE AS $$
   SELECT CASE WHEN replaced ->> 'attempt' <> '0' THEN replaced END $$;
 
--- The functions below read the text of one record: its group, key, owner and note (texts.sql).
-
-CREATE OR REPLACE FUNCTION dedup.read_text(f dedup.fact) RETURNS dedup.claim_texts
+-- Returns the record's text, or null if it has none.
+CREATE OR REPLACE FUNCTION dedup.read_text(p_record dedup.fact) RETURNS dedup.claim_texts
   LANGUAGE plpgsql STABLE AS $$
 BEGIN
-  RETURN (SELECT x FROM dedup.text_of(f.digest, f.fence, f.meta) x);
+  RETURN (SELECT claim_text
+            FROM dedup.text_of(p_record.digest, p_record.fence, p_record.meta) claim_text);
 END $$;
 
-CREATE OR REPLACE FUNCTION dedup.previous_attempt(f dedup.fact) RETURNS jsonb LANGUAGE plpgsql AS $$
+-- Returns the attempt_json of the record itself, with the owner and note from its text.
+CREATE OR REPLACE FUNCTION dedup.previous_attempt(p_record dedup.fact) RETURNS jsonb
+  LANGUAGE plpgsql AS $$
 DECLARE
-  t dedup.claim_texts := dedup.read_text(f);
+  v_text dedup.claim_texts := dedup.read_text(p_record);
 BEGIN
-  RETURN dedup.attempt_json(f, t.owner, t.note);
+  RETURN dedup.attempt_json(p_record, v_text.owner, v_text.note);
 END $$;
 
--- The field `previous` for a retry that gets the running claim f again.
-CREATE OR REPLACE FUNCTION dedup.previous_of_claim(f dedup.fact) RETURNS jsonb
+-- Returns the `previous` that a running claim was granted with, so that a retry gets it again.
+CREATE OR REPLACE FUNCTION dedup.previous_of_claim(p_record dedup.fact) RETURNS jsonb
   LANGUAGE sql STABLE AS $$
-  SELECT CASE WHEN dedup.is_running(f.meta) AND dedup.attempt_of(f.meta) > 1
-              THEN dedup.as_previous((dedup.read_text(f)).replaced) END $$;
+  SELECT CASE WHEN dedup.is_running(p_record.meta) AND dedup.attempt_of(p_record.meta) > 1
+              THEN dedup.as_previous((dedup.read_text(p_record)).replaced) END $$;

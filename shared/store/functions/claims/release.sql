@@ -1,5 +1,7 @@
--- Releases a claim. The operation says what is known about the consumer's work:
---   release      it failed, and the topic's on_failure decides
+-- Helpers that finish.sql calls when a consumer releases a claim. A dedup.fact is a decoded record:
+-- `at_ms` is when it was read, `ends` the end of its lease, and `expires` the end of its window.
+-- The operation says what is known about the consumer's work:
+--   release      it failed, and the topic's on_failure decides whether it may run again
 --   no_effect    it failed without an effect
 --   not_started  it never ran, so the record that the claim replaced is restored
 
@@ -7,29 +9,34 @@ CREATE OR REPLACE FUNCTION dedup.is_release(operation text) RETURNS boolean
   LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$
   SELECT operation IN ('release', 'no_effect', 'not_started') $$;
 
--- Returns the claim f as if its attempt had never been granted. It keeps its fence, so that earlier tokens
--- stay invalid and a repeated release is recognized. p_replaced is the dedup.attempt_json of the previous
--- attempt, and p_rules are the topic's policy bits.
-CREATE OR REPLACE FUNCTION dedup.restored_claim(f dedup.fact, p_replaced jsonb, p_rules int)
+-- Returns the record as if its latest attempt had never been granted. It keeps its fence, so that
+-- earlier tokens stay invalid and a repeated release is recognized. p_replaced is the
+-- dedup.attempt_json of the previous attempt, and p_rules are the topic's policy bits.
+CREATE OR REPLACE FUNCTION dedup.restored_claim(p_record dedup.fact, p_replaced jsonb, p_rules int)
   RETURNS dedup.fact LANGUAGE plpgsql IMMUTABLE AS $$
 BEGIN
-  f.ends := f.at_ms;
+  p_record.ends := p_record.at_ms;
   IF p_replaced IS NOT NULL THEN
-    f.meta := p_replaced ->> 'meta';
-    f.ends := p_replaced ->> 'at';
-    f.fingerprint := p_replaced ->> 'fingerprint';
-    IF dedup.is_running(f.meta) THEN f.meta := dedup.lapsed_meta(f.meta); END IF;
-  ELSIF dedup.attempt_of(f.meta) > 1 THEN
+    p_record.meta := p_replaced ->> 'meta';
+    p_record.ends := p_replaced ->> 'at';
+    p_record.fingerprint := p_replaced ->> 'fingerprint';
+    IF dedup.is_running(p_record.meta) THEN
+      p_record.meta := dedup.lapsed_meta(p_record.meta);
+    END IF;
+  ELSIF dedup.attempt_of(p_record.meta) > 1 THEN
     -- Only the number of earlier attempts is known, as for a claim from an older schema. Assume an
     -- unknown outcome, unless the topic would have held it.
-    f.meta := dedup.with_attempt(
-      CASE WHEN dedup.has_hold_policy(p_rules) THEN dedup.released_meta(f.meta)
-           ELSE dedup.lapsed_meta(f.meta) END,
-      dedup.attempt_of(f.meta) - 1);
+    p_record.meta := dedup.with_attempt(
+      CASE WHEN dedup.has_hold_policy(p_rules) THEN dedup.released_meta(p_record.meta)
+           ELSE dedup.lapsed_meta(p_record.meta) END,
+      dedup.attempt_of(p_record.meta) - 1);
   ELSE
-    f.meta := dedup.reset_meta();
-    -- A state machine event has already changed its entity, so its record must stay.
-    IF NOT dedup.is_machine(p_rules) THEN f.expires := least(f.expires, f.at_ms); END IF;
+    p_record.meta := dedup.reset_meta();
+    -- This was the first attempt, so the record expires now and the key is new again. The record
+    -- of a state machine event must stay, because the event has already changed its entity.
+    IF NOT dedup.is_machine(p_rules) THEN
+      p_record.expires := least(p_record.expires, p_record.at_ms);
+    END IF;
   END IF;
-  RETURN f;
+  RETURN p_record;
 END $$;

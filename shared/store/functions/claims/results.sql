@@ -1,8 +1,10 @@
 -- Stores the results of completed claims: the status, headers and body that duplicates get back.
+-- It runs when a consumer completes a claim, or an operator resolves one. A result is stored under
+-- the claim's digest (the hash of its key) and fence, in a segment: a partition of dedup.results.
 
--- The arrays have one element per completion, which has a result if it has a hash.
--- p_keep_ms is the topic's keep_results_ms: how long to keep a result. 0 keeps only its hash, and -1 or
--- null keeps it until the record is archived.
+-- Inserts a result for each completion that has a hash. The arrays have one element per completion.
+-- p_keep_ms is the topic's keep_results_ms: how long to keep a result. 0 keeps only its hash, and
+-- -1 or null keeps it until the record is archived, which is stored as keep_until_ms = 0.
 CREATE OR REPLACE FUNCTION dedup.insert_results(p_segment int, p_now bigint, p_digests uuid[],
     p_fences bigint[], p_expires bigint[], p_keep_ms bigint[], p_hashes uuid[], p_statuses int[],
     p_omitted boolean[], p_media_types text[], p_headers text[], p_bodies bytea[])
@@ -10,21 +12,22 @@ CREATE OR REPLACE FUNCTION dedup.insert_results(p_segment int, p_now bigint, p_d
 BEGIN
   INSERT INTO dedup.results (digest, fence, segment_id, result_hash, keep_until_ms, omitted,
                              status, media_type, headers, body)
-    SELECT i.digest, i.fence, p_segment, i.hash,
-           CASE WHEN i.keep_ms >= 0 THEN least(p_now + i.keep_ms, i.expires) ELSE 0 END,
-           CASE i.keep_ms WHEN 0 THEN true ELSE i.omitted END,
-           CASE i.keep_ms WHEN 0 THEN NULL ELSE i.status END,
-           CASE i.keep_ms WHEN 0 THEN NULL ELSE i.media_type END,
-           CASE i.keep_ms WHEN 0 THEN '{}' ELSE i.headers END,
-           CASE i.keep_ms WHEN 0 THEN NULL ELSE i.body END
-      FROM (SELECT unnest(p_digests) AS digest, unnest(p_fences) AS fence, unnest(p_expires) AS expires,
-                   unnest(p_keep_ms) AS keep_ms, unnest(p_hashes) AS hash, unnest(p_statuses) AS status,
+    SELECT item.digest, item.fence, p_segment, item.hash,
+           CASE WHEN item.keep_ms >= 0 THEN least(p_now + item.keep_ms, item.expires) ELSE 0 END,
+           CASE item.keep_ms WHEN 0 THEN true ELSE item.omitted END,
+           CASE item.keep_ms WHEN 0 THEN NULL ELSE item.status END,
+           CASE item.keep_ms WHEN 0 THEN NULL ELSE item.media_type END,
+           CASE item.keep_ms WHEN 0 THEN '{}' ELSE item.headers END,
+           CASE item.keep_ms WHEN 0 THEN NULL ELSE item.body END
+      FROM (SELECT unnest(p_digests) AS digest, unnest(p_fences) AS fence,
+                   unnest(p_expires) AS expires, unnest(p_keep_ms) AS keep_ms,
+                   unnest(p_hashes) AS hash, unnest(p_statuses) AS status,
                    unnest(p_omitted) AS omitted, unnest(p_media_types) AS media_type,
-                   unnest(p_headers) AS headers, unnest(p_bodies) AS body) i
-     WHERE i.hash IS NOT NULL;
+                   unnest(p_headers) AS headers, unnest(p_bodies) AS body) item
+     WHERE item.hash IS NOT NULL;
 END $$;
 
--- How long a result is kept: `no`, `limited` (for keep_results_ms), or null (with its record).
+-- Says whether a result is kept: `no`, `limited` (for keep_results_ms), or null (with its record).
 -- `claims/complete_call.rs` has the same rule.
 CREATE OR REPLACE FUNCTION dedup.result_kept(is_omitted boolean, is_limited boolean) RETURNS text
   LANGUAGE sql IMMUTABLE AS $$

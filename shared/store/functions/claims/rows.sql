@@ -1,12 +1,15 @@
--- Changes rows of dedup.claims that a lookup has read. Raises DD998, on which callers retry, unless they
--- are still exactly as they were read.
+-- Deletes or updates rows of dedup.claims that a lookup has read without locking them, for example
+-- to take over or finish a claim. If a row is no longer exactly as it was read, these functions
+-- raise SQLSTATE DD998, and the caller reads it again and retries. A digest is the hash of a key,
+-- a segment is a partition of dedup.claims, and a dedup.fact is a decoded record.
 --
--- No statement joins a segment (a partition), because a join that is planned on an empty one reads all of
--- it. Each sorts its digests, so that width_bucket finds a row's position by bisection, and so that
--- overlapping calls lock in the same order.
+-- No statement joins a segment, because a join that is planned on an empty one reads all of it.
+-- The digests are sorted instead, so that width_bucket finds a row's position in the arrays by
+-- binary search, and so that overlapping calls lock in the same order.
 
--- Deletes the rows. A frozen segment is immutable, so a row in dedup.tombstones hides its row instead. That
--- also hides the key in the segment's archive, where expiries are rounded up.
+-- Deletes the rows. A frozen segment is being archived and cannot change, so a row in
+-- dedup.tombstones hides its row instead. That also hides the key in the segment's archive, where
+-- expiries are rounded up.
 CREATE OR REPLACE FUNCTION dedup.delete_rows(p_rows dedup.claims[], p_is_frozen boolean[])
   RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
@@ -17,26 +20,28 @@ DECLARE
   v_deleted   int;
 BEGIN
   FOR v_segment, v_is_frozen, v_digests, v_rows IN
-    SELECT i.segment, i.is_frozen, array_agg(i.digest), array_agg(i.stored)
-      FROM (SELECT (u.stored).segment_id AS segment, u.is_frozen, (u.stored).digest, u.stored
-              FROM (SELECT unnest(p_rows) AS stored, unnest(p_is_frozen) AS is_frozen) u
-             ORDER BY 1, 2, 3) i
+    SELECT sorted.segment, sorted.is_frozen, array_agg(sorted.digest), array_agg(sorted.stored)
+      FROM (SELECT (item.stored).segment_id AS segment, item.is_frozen, (item.stored).digest,
+                   item.stored
+              FROM (SELECT unnest(p_rows) AS stored, unnest(p_is_frozen) AS is_frozen) item
+             ORDER BY 1, 2, 3) sorted
      GROUP BY 1, 2
   LOOP
     IF v_is_frozen THEN
       INSERT INTO dedup.tombstones (digest, place) SELECT unnest(v_digests), v_segment
         ON CONFLICT DO NOTHING;
     ELSE
-      DELETE FROM dedup.claims x
-       WHERE x.segment_id = v_segment AND x.digest = ANY (v_digests)
-         AND x = v_rows[width_bucket(x.digest, v_digests)];
+      DELETE FROM dedup.claims claim
+       WHERE claim.segment_id = v_segment AND claim.digest = ANY (v_digests)
+         AND claim = v_rows[width_bucket(claim.digest, v_digests)];
       GET DIAGNOSTICS v_deleted = ROW_COUNT;
       IF v_deleted < cardinality(v_digests) THEN PERFORM dedup.raise_record_changed(); END IF;
     END IF;
   END LOOP;
 END $$;
 
--- Gives each row the fence, state and times of its new record in p_facts. Its segment and first_seen stay.
+-- Overwrites each row with the record at the same position in p_facts, except for its segment and
+-- first_seen. A row's times are relative to its segment's origin, and dedup.t_in converts them.
 CREATE OR REPLACE FUNCTION dedup.update_rows(p_rows dedup.claims[], p_facts dedup.fact[])
   RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
@@ -44,24 +49,29 @@ DECLARE
   v_origin  bigint;
   v_digests uuid[];
   v_rows    dedup.claims[];
-  v_facts   dedup.fact[];
+  v_records dedup.fact[];
   v_updated int;
 BEGIN
-  FOR v_segment, v_origin, v_digests, v_rows, v_facts IN
-    SELECT i.segment, (SELECT s.origin_ms FROM dedup.segments s WHERE s.segment_id = i.segment),
-           array_agg(i.digest), array_agg(i.stored), array_agg(i.f)
-      FROM (SELECT (u.stored).segment_id AS segment, (u.stored).digest, u.stored, u.f
-              FROM (SELECT unnest(p_rows) AS stored, unnest(p_facts) AS f) u
-             ORDER BY 1, 2) i
+  FOR v_segment, v_origin, v_digests, v_rows, v_records IN
+    SELECT sorted.segment,
+           (SELECT s.origin_ms FROM dedup.segments s WHERE s.segment_id = sorted.segment),
+           array_agg(sorted.digest), array_agg(sorted.stored), array_agg(sorted.record)
+      FROM (SELECT (item.stored).segment_id AS segment, (item.stored).digest, item.stored,
+                   item.record
+              FROM (SELECT unnest(p_rows) AS stored, unnest(p_facts) AS record) item
+             ORDER BY 1, 2) sorted
      GROUP BY 1
   LOOP
-    UPDATE dedup.claims x
+    UPDATE dedup.claims claim
        SET (fence, meta, request_hash, fingerprint, expires, ends) = (
-             SELECT (n.f).fence, (n.f).meta, (n.f).request_hash, (n.f).fingerprint,
-                    dedup.t_in(v_origin, (n.f).expires), dedup.t_in(v_origin, (n.f).ends)
-               FROM (SELECT v_facts[width_bucket(x.digest, v_digests)] AS f OFFSET 0) n)
-     WHERE x.segment_id = v_segment AND x.digest = ANY (v_digests)
-       AND x = v_rows[width_bucket(x.digest, v_digests)];
+             SELECT (changed.record).fence, (changed.record).meta,
+                    (changed.record).request_hash, (changed.record).fingerprint,
+                    dedup.t_in(v_origin, (changed.record).expires),
+                    dedup.t_in(v_origin, (changed.record).ends)
+               FROM (SELECT v_records[width_bucket(claim.digest, v_digests)] AS record
+                     OFFSET 0) changed)
+     WHERE claim.segment_id = v_segment AND claim.digest = ANY (v_digests)
+       AND claim = v_rows[width_bucket(claim.digest, v_digests)];
     GET DIAGNOSTICS v_updated = ROW_COUNT;
     IF v_updated < cardinality(v_digests) THEN PERFORM dedup.raise_record_changed(); END IF;
   END LOOP;

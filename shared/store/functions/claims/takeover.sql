@@ -1,37 +1,44 @@
--- Lets a request take over an existing record (base/record.sql): a retry renews its own expired lease, or a
--- new grant replaces the record. p_items are positions in p_requests and p_records.
+-- Lets a request take over an existing record: a retry renews its own expired lease, or a new grant
+-- replaces the record. judge.sql calls these functions once it has the verdicts of a batch.
+--
+-- A dedup.found_record is the result of a lookup: the decoded record (`fact`), its row as it was
+-- read (`stored`) and the verdict. p_items are the positions to handle in p_requests and p_records.
 
--- Renews the expired leases of retried claims.
+-- Renews the expired leases of claims that were retried with the same request id. Each claim keeps
+-- its fence and attempt.
 CREATE OR REPLACE FUNCTION dedup.renew_leases(p_requests dedup.request[],
     p_records dedup.found_record[], p_items int[]) RETURNS dedup.decision[] LANGUAGE plpgsql AS $$
 DECLARE
   v_now       bigint := dedup.now_ms();
   v_item      int;
-  r           dedup.request;
-  f           dedup.fact;
+  v_request   dedup.request;
+  v_record    dedup.fact;
   v_rows      dedup.claims[];
-  v_facts     dedup.fact[];
+  v_renewed   dedup.fact[];
   v_decisions dedup.decision[];
 BEGIN
   FOREACH v_item IN ARRAY p_items LOOP
-    r := p_requests[v_item];
-    f := dedup.stored_fact(p_records[v_item]);
-    f.kind := dedup.kind_renewed();
-    f.at_ms := v_now;
-    f.ends := v_now + least(r.lease_ms, dedup.window_of(r, v_now));
+    v_request := p_requests[v_item];
+    v_record := dedup.stored_fact(p_records[v_item]);
+    v_record.kind := dedup.kind_renewed();
+    v_record.at_ms := v_now;
+    v_record.ends := v_now + least(v_request.lease_ms, dedup.window_of(v_request, v_now));
     v_rows := v_rows || p_records[v_item].stored;
-    v_facts := v_facts || f;
-    IF v_now >= f.expires THEN f.expires := p_records[v_item].fact.expires; END IF;   -- it may still be held
-    v_decisions := v_decisions || (v_item, f, NULL)::dedup.decision;
+    v_renewed := v_renewed || v_record;
+    -- Past its window the claim may still be held (holds.sql), so return the lookup's expiry.
+    IF v_now >= v_record.expires THEN v_record.expires := p_records[v_item].fact.expires; END IF;
+    v_decisions := v_decisions || (v_item, v_record, NULL)::dedup.decision;
   END LOOP;
-  PERFORM dedup.update_rows(v_rows, v_facts);
-  PERFORM dedup.unpack_texts(array_agg(x.digest), array_agg(x.fence)) FROM unnest(v_rows) x;
+  PERFORM dedup.update_rows(v_rows, v_renewed);
+  PERFORM dedup.unpack_texts(array_agg(claim.digest), array_agg(claim.fence))
+     FROM unnest(v_rows) claim;
   RETURN v_decisions;
 END $$;
 
--- Deletes records whose window or lease has expired, or that were released. Keeps their grants for comparison
--- with those of fallback homes (fallback/grants.sql). Returns, by request, the next attempt's number and the
--- dedup.attempt_json of the old one.
+-- Deletes records whose window or lease has expired, or that were released, and their texts
+-- (texts.sql). Keeps their grants, to detect that a fallback home granted the same key meanwhile
+-- (fallback/grants.sql). Returns, by request, the next attempt's number and the dedup.attempt_json
+-- of the old one. After an expired window, the attempts start again at 1.
 CREATE OR REPLACE FUNCTION dedup.retire_records(p_topics dedup.topic_state[],
     p_requests dedup.request[], p_records dedup.found_record[], OUT attempts int[],
     OUT replaced jsonb[], OUT highest_fence bigint) LANGUAGE plpgsql AS $$
@@ -39,48 +46,58 @@ DECLARE
   v_digests uuid[];
   v_fences  bigint[];
 BEGIN
-  PERFORM dedup.delete_rows(array_agg(x.stored), array_agg(x.is_frozen)) FROM unnest(p_records) x;
+  PERFORM dedup.delete_rows(array_agg(existing.stored), array_agg(existing.is_frozen))
+     FROM unnest(p_records) existing;
   WITH old AS MATERIALIZED (
-    SELECT i.f, i.verdict <> 'expired' AS counts, p_topics[i.topic].rules, t.owner, t.note
-      FROM (SELECT (u.x).fact AS f, (u.x).verdict, (u.r).topic
-              FROM (SELECT unnest(p_records) AS x, unnest(p_requests) AS r) u OFFSET 0) i
-      LEFT JOIN dedup.text_of((i.f).digest, (i.f).fence, (i.f).meta) t ON true),
+    SELECT item.record, item.verdict <> 'expired' AS in_window, p_topics[item.topic].rules,
+           claim_text.owner, claim_text.note
+      FROM (SELECT (pair.existing).fact AS record, (pair.existing).verdict, (pair.incoming).topic
+              FROM (SELECT unnest(p_records) AS existing, unnest(p_requests) AS incoming) pair
+            OFFSET 0) item
+      LEFT JOIN dedup.text_of((item.record).digest, (item.record).fence,
+                              (item.record).meta) claim_text ON true),
   retired AS (
     INSERT INTO dedup.past_grants
-      SELECT g.* FROM old o, dedup.grant_behind(o.f, o.rules, o.owner) g
-       WHERE NOT dedup.is_machine(o.rules))
-  SELECT array_agg(CASE WHEN o.counts THEN dedup.attempt_of((o.f).meta) + 1 ELSE 1 END),
-         array_agg(CASE WHEN o.counts THEN dedup.attempt_json(o.f, o.owner, o.note) END),
-         max((o.f).fence), array_agg((o.f).digest), array_agg((o.f).fence)
+      SELECT past_grant.*
+        FROM old prior, dedup.grant_behind(prior.record, prior.rules, prior.owner) past_grant
+       WHERE NOT dedup.is_machine(prior.rules))
+  SELECT array_agg(CASE WHEN prior.in_window
+                        THEN dedup.attempt_of((prior.record).meta) + 1 ELSE 1 END),
+         array_agg(CASE WHEN prior.in_window
+                        THEN dedup.attempt_json(prior.record, prior.owner, prior.note) END),
+         max((prior.record).fence),
+         array_agg((prior.record).digest), array_agg((prior.record).fence)
     INTO attempts, replaced, highest_fence, v_digests, v_fences
-    FROM old o;
+    FROM old prior;
   PERFORM dedup.clear_origins(v_digests), dedup.delete_texts(v_digests, v_fences);
 END $$;
 
 -- Deletes the old records, and grants their keys to the requests.
-CREATE OR REPLACE FUNCTION dedup.replace_records(c dedup.context, p_topics dedup.topic_state[],
-    p_requests dedup.request[], p_records dedup.found_record[], p_items int[])
-  RETURNS dedup.decision[] LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION dedup.replace_records(p_context dedup.context,
+    p_topics dedup.topic_state[], p_requests dedup.request[], p_records dedup.found_record[],
+    p_items int[]) RETURNS dedup.decision[] LANGUAGE plpgsql AS $$
 DECLARE
-  v_old    record;
-  v_fences bigint[];
-  v_facts  dedup.fact[];
+  v_retired record;
+  v_fences  bigint[];
+  v_granted dedup.fact[];
 BEGIN
-  SELECT array_agg(p_requests[i]), array_agg(p_records[i]) INTO p_requests, p_records
-    FROM unnest(p_items) i;
-  v_old := dedup.retire_records(p_topics, p_requests, p_records);
-  -- An old record may have ended after the context was read, even in a later epoch.
-  c.now_ms := dedup.now_ms();
-  IF dedup.fence_epoch(v_old.highest_fence) > c.epoch THEN
-    SELECT h.epoch, dedup.timeline() INTO c.epoch, c.timeline FROM dedup.home h;
+  SELECT array_agg(p_requests[chosen]), array_agg(p_records[chosen]) INTO p_requests, p_records
+    FROM unnest(p_items) chosen;
+  v_retired := dedup.retire_records(p_topics, p_requests, p_records);
+  -- An old record may have ended after the context was read, even in a later epoch (the leading
+  -- part of a fence). The new grant must follow it, in both time and fence.
+  p_context.now_ms := dedup.now_ms();
+  IF dedup.fence_epoch(v_retired.highest_fence) > p_context.epoch THEN
+    SELECT h.epoch, dedup.timeline() INTO p_context.epoch, p_context.timeline FROM dedup.home h;
   END IF;
-  v_fences := dedup.grant_keys(c, p_topics, p_requests, p_attempts => v_old.attempts,
-                               p_replaced => v_old.replaced);
-  v_facts := ARRAY(SELECT dedup.granted_fact(unnest(p_requests), unnest(v_fences),
-                                             unnest(v_old.attempts), c.now_ms, c.origin_ms));
-  PERFORM dedup.list_conflicts_of_regrants(p_topics, p_requests, v_facts);
+  v_fences := dedup.grant_keys(p_context, p_topics, p_requests, p_attempts => v_retired.attempts,
+                               p_replaced => v_retired.replaced);
+  v_granted := ARRAY(
+    SELECT dedup.granted_fact(unnest(p_requests), unnest(v_fences), unnest(v_retired.attempts),
+                              p_context.now_ms, p_context.origin_ms));
+  PERFORM dedup.list_conflicts_of_regrants(p_topics, p_requests, v_granted);
   RETURN ARRAY(
-    SELECT (i.item, i.f, dedup.as_previous(i.replaced))::dedup.decision
-      FROM (SELECT unnest(p_items) AS item, unnest(v_facts) AS f,
-                   unnest(v_old.replaced) AS replaced) i);
+    SELECT (chosen.item, chosen.granted, dedup.as_previous(chosen.replaced))::dedup.decision
+      FROM (SELECT unnest(p_items) AS item, unnest(v_granted) AS granted,
+                   unnest(v_retired.replaced) AS replaced) chosen);
 END $$;

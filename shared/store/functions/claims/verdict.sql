@@ -1,17 +1,22 @@
--- The verdict for a request over an existing record. `dedup_core::judge` is the same table in Rust,
--- and a test compares the two. judge_v2 returns one of these numbers, and verdict_name its name:
+-- The rules that give a request its verdict when its key already has a record. judge.sql applies
+-- them to requests, and claim lists and reconciliation derive a record's state from them. A
+-- dedup.fact is a decoded record. base/record.sql decodes `meta` (a record's state bits) and
+-- `rules` (a topic's policy bits).
+
+-- Returns the verdict as one of these numbers, which verdict_name names. `dedup_core::judge` is the
+-- same table in Rust, and a test compares the two.
 --
 --    1 first: the window has ended    5 the same grant again             8 in_progress
 --    2 first: released                6 the same, with a renewed lease   9 in_doubt
 --    3 first: the lease has expired   7 duplicate                       10 exhausted
 --    4 mismatch
 --
--- The record has meta (its state bits), expires (the end of its window), ends (the end of its lease),
--- rec_request and rec_fingerprint. The request has claim (false for a check), request (the hash of its id)
--- and fp (its fingerprint, or 0). base/record.sql decodes meta and the topic's rules.
+-- The record has meta, expires (the end of its window), ends (the end of its lease), rec_request
+-- and rec_fingerprint. The request has claim (false for a check), request (the hash of its id) and
+-- fp (its fingerprint, or 0).
 --
--- A released key may be claimed with another fingerprint. A released state machine event may not, because
--- it has already changed its entity.
+-- A released key may be claimed with another fingerprint. A released state machine event may not,
+-- because it has already changed its entity.
 CREATE OR REPLACE FUNCTION dedup.judge_v2(meta int, expires bigint, ends bigint, rec_request bigint,
     rec_fingerprint int, now bigint, claim boolean, request bigint, fp int, rules int)
   RETURNS int LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$
@@ -19,7 +24,8 @@ CREATE OR REPLACE FUNCTION dedup.judge_v2(meta int, expires bigint, ends bigint,
     WHEN now >= dedup.present_until(meta, expires, ends) THEN 1
     WHEN rec_fingerprint <> 0 AND fp <> 0 AND rec_fingerprint <> fp
       AND (dedup.is_machine(rules) OR NOT dedup.is_released(meta)) THEN 4
-    WHEN dedup.is_released(meta) THEN CASE WHEN dedup.is_last_attempt(meta, rules) THEN 10 ELSE 2 END
+    WHEN dedup.is_released(meta)
+      THEN CASE WHEN dedup.is_last_attempt(meta, rules) THEN 10 ELSE 2 END
     WHEN rec_request = request AND dedup.is_done(meta) AND dedup.is_check(meta) AND NOT claim THEN 5
     WHEN dedup.is_done(meta) THEN 7
     WHEN rec_request = request AND claim AND dedup.is_running(meta)
@@ -28,7 +34,8 @@ CREATE OR REPLACE FUNCTION dedup.judge_v2(meta int, expires bigint, ends bigint,
     WHEN dedup.has_hold_policy(rules) THEN 9
     WHEN dedup.is_last_attempt(meta, rules) THEN 10
     ELSE 3 END $$;
-GRANT EXECUTE ON FUNCTION dedup.judge_v2(int, bigint, bigint, bigint, int, bigint, boolean, bigint, int, int)
+GRANT EXECUTE ON FUNCTION
+  dedup.judge_v2(int, bigint, bigint, bigint, int, bigint, boolean, bigint, int, int)
   TO dedup_service;
 
 -- The state of a record for a new request without a fingerprint. Claim lists and reconciliation
@@ -44,8 +51,8 @@ CREATE OR REPLACE FUNCTION dedup.record_state(meta int, expires bigint, ends big
     WHEN 9 THEN 'in_doubt'
     WHEN 10 THEN 'exhausted' END $$;
 
--- How strongly a record restricts a new request. Of two grants of one key, the higher one counts.
--- A null meta stands for no record.
+-- Ranks a record by how strongly it restricts a new request. When reconciliation or a restore finds
+-- two records of one key, the higher rank wins. A null meta stands for no record.
 CREATE OR REPLACE FUNCTION dedup.strength(meta int, expires bigint, ends bigint, now bigint,
     rules int) RETURNS int LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$
   SELECT CASE WHEN meta IS NULL THEN 0 ELSE
@@ -58,8 +65,8 @@ CREATE OR REPLACE FUNCTION dedup.strength(meta int, expires bigint, ends bigint,
       WHEN 'expired' THEN 0
       ELSE 1 END END $$;
 
--- Until when a grant excludes other owners: the end of its window if it is done or would be in doubt, and
--- otherwise the end of its lease or the time of its release.
+-- Until when a grant excludes other owners: the end of its window if it is done or would be in
+-- doubt, and otherwise the end of its lease or the time of its release.
 CREATE OR REPLACE FUNCTION dedup.exclusive_until(meta int, expires bigint, ends bigint, rules int)
   RETURNS bigint LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$
   SELECT CASE
@@ -72,20 +79,25 @@ CREATE OR REPLACE FUNCTION dedup.verdict_name(verdict int) RETURNS text
   SELECT (ARRAY['expired', 'released', 'lapsed', 'mismatch', 'replay', 'renew', 'duplicate',
                 'in_progress', 'in_doubt', 'exhausted'])[verdict] $$;
 
-CREATE OR REPLACE FUNCTION dedup.verdict_of(f dedup.fact, r dedup.request, rules int) RETURNS text
-  LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$
+-- Returns the name of the request's verdict, as of the time at which the record was read.
+CREATE OR REPLACE FUNCTION dedup.verdict_of(p_record dedup.fact, p_request dedup.request,
+    p_rules int) RETURNS text LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$
   SELECT dedup.verdict_name(
-    dedup.judge_v2(f.meta, f.expires, f.ends, f.request_hash, f.fingerprint, f.at_ms,
-                   r.lease_ms IS NOT NULL, r.request_hash, r.fingerprint, rules)) $$;
+    dedup.judge_v2(p_record.meta, p_record.expires, p_record.ends, p_record.request_hash,
+                   p_record.fingerprint, p_record.at_ms, p_request.lease_ms IS NOT NULL,
+                   p_request.request_hash, p_request.fingerprint, p_rules)) $$;
 
--- An archive keeps no request id, so only the fingerprint can make a request anything but a duplicate.
-CREATE OR REPLACE FUNCTION dedup.archived_verdict(f dedup.fact, r dedup.request) RETURNS text
-  LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$
-  SELECT CASE WHEN f.fingerprint <> 0 AND r.fingerprint <> 0 AND f.fingerprint <> r.fingerprint
+-- Returns the verdict for an archived record: `archived`, which is a duplicate, or `mismatch`. An
+-- archive keeps no request id, so it cannot recognize a retry.
+CREATE OR REPLACE FUNCTION dedup.archived_verdict(p_record dedup.fact, p_request dedup.request)
+  RETURNS text LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$
+  SELECT CASE WHEN p_record.fingerprint <> 0 AND p_request.fingerprint <> 0
+               AND p_record.fingerprint <> p_request.fingerprint
               THEN 'mismatch' ELSE 'archived' END $$;
 
--- What a request does, given the verdict on its record, which is null if it has none. `absent` grants
--- nothing, because the message is too old (outside_window).
+-- Returns what to write for a request, given its verdict, which is null if the key has no record.
+-- `keep` writes nothing. Nor does `absent`: the key has no unexpired record, but the message is too
+-- old to be granted after first_until (outside_window).
 CREATE OR REPLACE FUNCTION dedup.action_for(verdict text, first_until bigint, now bigint)
   RETURNS text LANGUAGE sql IMMUTABLE AS $$
   SELECT CASE WHEN verdict IN ('released', 'lapsed') THEN 'replace'

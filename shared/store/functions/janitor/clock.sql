@@ -1,8 +1,13 @@
+-- Helps the janitor, the background maintenance process, to schedule its tasks. One function
+-- repairs timestamps after the home's clock was wrong, and the other shows whether there may be new
+-- work.
+
 -- Resets the timestamps that schedule maintenance, if a wrong clock left them over an hour in the
--- future. Returns how many rows it changed. p_now is a home time that the janitor trusts.
+-- future. Returns how many rows it changed. p_now is a time from the home's clock that the janitor
+-- trusts.
 --
--- Records keep their expiry, which callers have seen. So does dedup.topic_use, the upper bound of those
--- expiries.
+-- Records keep their expiry, which callers have seen. So does dedup.topic_use, the upper bound of
+-- those expiries.
 CREATE OR REPLACE FUNCTION dedup.reset_future_times_v1(p_now bigint) RETURNS bigint
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
   SET jit = off SET lock_timeout = '200ms' AS $$
@@ -14,12 +19,12 @@ DECLARE
   v_table  text;
   v_column text;
 BEGIN
-  -- The right dedup.reconciled_until is unknown. Without a row, expired records are kept until instances
-  -- store a new one.
+  -- This row says up to which time the grants of fallback homes have arrived. The right time is
+  -- unknown. Without a row, expired records are kept until instances store a new one.
   DELETE FROM dedup.reconciled r WHERE r.until_ms > v_future;
   GET DIAGNOSTICS v_total = ROW_COUNT;
 
-  -- Not segments.origin_ms: the times of records are relative to it.
+  -- segments.origin_ms must stay, because the times of records are relative to it.
   FOR v_table, v_column IN VALUES
     ('segments', 'opened_at_ms'),
     ('segments', 'sealed_at_ms'),
@@ -44,13 +49,14 @@ BEGIN
   -- Read the clock under the lock, so that no entry gets a time before its forget.
   v_now := greatest(v_now, dedup.now_ms());
   UPDATE dedup.forget_position SET at_ms = v_now;
-  UPDATE dedup.forget_log g SET at_ms = v_now WHERE g.at_ms > v_now;
+  UPDATE dedup.forget_log l SET at_ms = v_now WHERE l.at_ms > v_now;
   GET DIAGNOSTICS v_rows = ROW_COUNT;
   RETURN v_total + v_rows + 1;
 END $$;
 GRANT EXECUTE ON FUNCTION dedup.reset_future_times_v1(bigint) TO dedup_janitor;
 
--- Changes whenever the janitor may have new work other than by the passing of time.
+-- Returns a value that changes whenever the janitor may have new work other than by the passing of
+-- time: after a grant, a forget or a change of topics or segments, and while a job is unfinished.
 CREATE OR REPLACE FUNCTION dedup.activity_v1() RETURNS text LANGUAGE plpgsql SECURITY DEFINER
   SET search_path = pg_catalog, pg_temp AS $$
 BEGIN

@@ -1,8 +1,10 @@
--- Moves or deletes the rows that refer to a segment (a partition of dedup.claims) that is being dropped. Each
--- call does one page.
+-- Moves or deletes the rows that refer to a segment (a partition of dedup.claims) that the janitor
+-- drops, because it was archived or has expired. Each call does one page.
 --
--- A text is a record's group, key, owner and note. A tombstone hides a forgotten key in an immutable
--- segment or archive. Its `place` is the segment's id or the archive's negated id.
+-- A text is a record's group, key, owner and note (claims/texts.sql). A tombstone hides a forgotten
+-- key in an immutable segment or archive, and its `place` is the segment's id or the archive's
+-- negated id. A segment is settled once no transaction can still use its earlier state
+-- (settle.sql).
 
 -- Moves results that outlive the segment to the open one. Returns how many, at most p_limit.
 CREATE OR REPLACE FUNCTION dedup.carry_results_v1(p_segment int, p_limit int) RETURNS int
@@ -18,8 +20,8 @@ BEGIN
   WITH moved AS (
     DELETE FROM dedup.results r
      WHERE r.segment_id = p_segment AND (r.digest, r.fence) IN (
-       SELECT x.digest, x.fence FROM dedup.results x
-        WHERE x.segment_id = p_segment AND x.keep_until_ms > v_now LIMIT p_limit)
+       SELECT kept.digest, kept.fence FROM dedup.results kept
+        WHERE kept.segment_id = p_segment AND kept.keep_until_ms > v_now LIMIT p_limit)
     RETURNING r.*)
   INSERT INTO dedup.results (digest, fence, segment_id, status, keep_until_ms, omitted, result_hash,
       media_type, headers, body)
@@ -30,8 +32,9 @@ BEGIN
   RETURN v_moved;
 END $$;
 
--- Deletes the texts of the segment's expired records, among the p_limit records after p_after. The
--- segment may be detached. `last_digest` is null at the end, and `locked` counts texts that stay.
+-- Deletes the texts of the segment's expired or unfinished records, among the p_limit records after
+-- p_after. The segment may be detached. `last_digest` is null at the end, and `locked` counts the
+-- texts that stay because they are locked.
 CREATE OR REPLACE FUNCTION dedup.sweep_segment_texts_v1(p_segment int, p_after uuid, p_limit int,
     OUT last_digest uuid, OUT locked int)
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
@@ -56,28 +59,30 @@ BEGIN
   locked := dedup.delete_unlocked_texts(v_digests, v_fences);
 END $$;
 
--- Gives the tombstones of segments without tables to their archives, or deletes them if the archive
--- has expired too. Returns how many, at most p_limit.
+-- Gives the tombstones of segments whose tables were dropped (NOT parted) to their archives, or
+-- deletes them if the archive has expired too. Returns how many, at most p_limit.
 CREATE OR REPLACE FUNCTION dedup.move_tombstones_v1(p_limit int) RETURNS int LANGUAGE plpgsql
   SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
   SET enable_seqscan = off SET lock_timeout = '200ms' AS $$
 DECLARE
-  s       dedup.segments;
-  v_total int := 0;
+  v_segment dedup.segments;
+  v_total   int := 0;
 BEGIN
-  FOR s IN
-    SELECT g.* FROM dedup.segments g
-     WHERE g.state IN ('cold', 'dropped') AND NOT g.parted AND g.settled
-       AND EXISTS (SELECT FROM dedup.tombstones t WHERE t.place = g.segment_id)
+  FOR v_segment IN
+    SELECT segment.* FROM dedup.segments segment
+     WHERE segment.state IN ('cold', 'dropped') AND NOT segment.parted AND segment.settled
+       AND EXISTS (SELECT FROM dedup.tombstones t WHERE t.place = segment.segment_id)
   LOOP
     WITH deleted AS (
       DELETE FROM dedup.tombstones t
-       WHERE t.place = s.segment_id AND t.digest IN (
-         SELECT x.digest FROM dedup.tombstones x WHERE x.place = s.segment_id LIMIT p_limit - v_total)
+       WHERE t.place = v_segment.segment_id AND t.digest IN (
+         SELECT page.digest FROM dedup.tombstones page
+          WHERE page.place = v_segment.segment_id
+          LIMIT p_limit - v_total)
       RETURNING t.digest),
     inserted AS (
       INSERT INTO dedup.tombstones (digest, place)
-        SELECT d.digest, -s.archive_id FROM deleted d WHERE s.state = 'cold'
+        SELECT d.digest, -v_segment.archive_id FROM deleted d WHERE v_segment.state = 'cold'
         ON CONFLICT DO NOTHING)
     SELECT v_total + count(*) INTO v_total FROM deleted;
     EXIT WHEN v_total >= p_limit;
@@ -85,8 +90,9 @@ BEGIN
   -- A forget in an archive also writes a tombstone for its segment, even if that is long gone.
   WITH deleted AS (
     DELETE FROM dedup.tombstones t WHERE t.ctid = ANY (ARRAY(
-      SELECT x.ctid FROM dedup.tombstones x
-       WHERE x.place > 0 AND x.place < (SELECT min(g.segment_id) FROM dedup.segments g)
+      SELECT page.ctid FROM dedup.tombstones page
+       WHERE page.place > 0
+         AND page.place < (SELECT min(segment.segment_id) FROM dedup.segments segment)
        LIMIT p_limit - v_total))
     RETURNING 1)
   SELECT v_total + count(*) INTO v_total FROM deleted;

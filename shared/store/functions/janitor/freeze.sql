@@ -1,101 +1,118 @@
--- Freezes a sealed segment, a partition of dedup.claims that gets no new keys (rotate.sql): carries its
--- unfinished records over to the open segment, and then makes it immutable, so that it can be archived.
+-- Freezes a sealed segment, a partition of dedup.claims that gets no new keys (rotate.sql), so that
+-- it can be archived. The janitor first calls carry_v1 to move ("carry") its unfinished records to
+-- the open segment, and then freeze_v1 to make it immutable.
+--
+-- A dedup.fact is a decoded record, with absolute times. A row's times are relative to its
+-- segment's origin: dedup.t_out decodes them, and dedup.t_in encodes them.
 
--- Whether the row r, whose times are relative to p_origin, has expired and is not held.
-CREATE OR REPLACE FUNCTION dedup.has_row_ended(r dedup.claims, p_origin bigint, p_now bigint)
+-- Whether the row has expired and is not held in doubt (claims/holds.sql).
+CREATE OR REPLACE FUNCTION dedup.has_row_ended(p_row dedup.claims, p_origin bigint, p_now bigint)
   RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
-  RETURN p_now >= dedup.present_until(r.meta, dedup.t_out(p_origin, r.expires),
-                                      dedup.t_out(p_origin, r.ends))
-     AND NOT dedup.is_held_row(r, p_now);
+  RETURN p_now >= dedup.present_until(p_row.meta, dedup.t_out(p_origin, p_row.expires),
+                                      dedup.t_out(p_origin, p_row.ends))
+     AND NOT dedup.is_held_row(p_row, p_now);
 END $$;
 
--- Cleans up after an unfinished record that has ended. Keeps its grant if a fallback home may still
--- deliver one that overlaps it.
-CREATE OR REPLACE FUNCTION dedup.discard_unfinished(f dedup.fact) RETURNS void LANGUAGE plpgsql AS $$
-BEGIN
-  PERFORM dedup.retire_grant(dedup.grant_of(f, t.rules))
-     FROM dedup.text_of(f.digest, f.fence, f.meta) x JOIN dedup.topics t USING (topic_id)
-    WHERE NOT dedup.is_machine(t.rules) AND greatest(f.expires, f.ends) > dedup.reconciled_until();
-  PERFORM dedup.delete_text(f.digest, f.fence);
-END $$;
-
--- Inserts a record into the open segment. After an import, that segment may already have a row of the key. Of
--- the two rows, the one that a lookup would choose stays.
-CREATE OR REPLACE FUNCTION dedup.insert_carried(c dedup.context, f dedup.fact) RETURNS void
+-- Deletes the text (claims/texts.sql) of an unfinished record that has ended. Keeps its grant in
+-- dedup.past_grants if a fallback home may still deliver one that overlaps it.
+CREATE OR REPLACE FUNCTION dedup.discard_unfinished(p_record dedup.fact) RETURNS void
   LANGUAGE plpgsql AS $$
-DECLARE
-  v_other dedup.claims;
 BEGIN
-  FOR attempt IN 1..3 LOOP
+  PERFORM dedup.retire_grant(dedup.grant_of(p_record, t.rules))
+     FROM dedup.text_of(p_record.digest, p_record.fence, p_record.meta) claim_text
+     JOIN dedup.topics t USING (topic_id)
+    WHERE NOT dedup.is_machine(t.rules)
+      AND greatest(p_record.expires, p_record.ends) > dedup.reconciled_until();
+  PERFORM dedup.delete_text(p_record.digest, p_record.fence);
+END $$;
+
+-- Inserts a record into the open segment. After an import, that segment may already have a row of
+-- the key. Of the two rows, the one that a lookup would choose stays.
+CREATE OR REPLACE FUNCTION dedup.insert_carried(p_context dedup.context, p_record dedup.fact)
+  RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+  v_existing dedup.claims;
+BEGIN
+  FOR v_try IN 1..3 LOOP
     INSERT INTO dedup.claims
         (digest, fence, request_hash, segment_id, fingerprint, first_seen, expires, ends, meta)
-      VALUES (f.digest, f.fence, f.request_hash, c.current_segment, f.fingerprint,
-              dedup.t_in(c.origin_ms, f.first_seen), dedup.t_in(c.origin_ms, f.expires),
-              dedup.t_in(c.origin_ms, f.ends), f.meta)
+      VALUES (p_record.digest, p_record.fence, p_record.request_hash, p_context.current_segment,
+              p_record.fingerprint, dedup.t_in(p_context.origin_ms, p_record.first_seen),
+              dedup.t_in(p_context.origin_ms, p_record.expires),
+              dedup.t_in(p_context.origin_ms, p_record.ends), p_record.meta)
       ON CONFLICT DO NOTHING;
     IF FOUND THEN RETURN; END IF;
-    SELECT x.* INTO v_other FROM dedup.claims x
-     WHERE x.segment_id = c.current_segment AND x.digest = f.digest FOR UPDATE;
+    SELECT claim.* INTO v_existing FROM dedup.claims claim
+     WHERE claim.segment_id = p_context.current_segment AND claim.digest = p_record.digest
+       FOR UPDATE;
     CONTINUE WHEN NOT FOUND;
-    IF NOT dedup.has_row_ended(v_other, c.origin_ms, f.at_ms)
-      AND (dedup.row_precedence(v_other.meta), f.fence) < (dedup.row_precedence(f.meta), v_other.fence)
+    -- The existing row wins with a lower precedence value, or the same one and a higher fence.
+    IF NOT dedup.has_row_ended(v_existing, p_context.origin_ms, p_record.at_ms)
+      AND (dedup.row_precedence(v_existing.meta), p_record.fence)
+        < (dedup.row_precedence(p_record.meta), v_existing.fence)
     THEN
-      PERFORM dedup.index_claims(ARRAY[f.digest]);
+      PERFORM dedup.index_claims(ARRAY[p_record.digest]);
       RETURN;
     END IF;
-    DELETE FROM dedup.claims x
-     WHERE x.segment_id = c.current_segment AND x.digest = f.digest AND x.fence = v_other.fence;
+    DELETE FROM dedup.claims claim
+     WHERE claim.segment_id = p_context.current_segment AND claim.digest = p_record.digest
+       AND claim.fence = v_existing.fence;
     DELETE FROM dedup.unfinished_claims u
-     WHERE u.digest = f.digest AND u.fence = v_other.fence AND v_other.fence <> f.fence;
+     WHERE u.digest = p_record.digest AND u.fence = v_existing.fence
+       AND v_existing.fence <> p_record.fence;
   END LOOP;
   RAISE lock_not_available
     USING MESSAGE = 'the record kept changing concurrently; gave up after 3 attempts';
 END $$;
 
 -- Moves an unfinished record unchanged to the open segment, or deletes it if it has ended.
-CREATE OR REPLACE FUNCTION dedup.carry_record(c dedup.context, s dedup.segments, p_digest uuid)
-  RETURNS void LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION dedup.carry_record(p_context dedup.context, p_segment dedup.segments,
+    p_digest uuid) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
-  r           dedup.claims;
-  f           dedup.fact;
+  v_row       dedup.claims;
+  v_record    dedup.fact;
   v_has_ended boolean;
 BEGIN
-  SELECT x.* INTO r FROM dedup.claims x
-   WHERE x.segment_id = s.segment_id AND x.digest = p_digest FOR UPDATE;
-  IF NOT FOUND OR dedup.is_done(r.meta) THEN RETURN; END IF;
-  f := (dedup.kind_found(), r.digest, r.fence, r.request_hash, r.fingerprint,
-        dedup.t_out(s.origin_ms, r.first_seen), dedup.t_out(s.origin_ms, r.expires),
-        dedup.t_out(s.origin_ms, r.ends), r.meta, dedup.now_ms());
-  v_has_ended := dedup.has_row_ended(r, s.origin_ms, f.at_ms);
+  SELECT claim.* INTO v_row FROM dedup.claims claim
+   WHERE claim.segment_id = p_segment.segment_id AND claim.digest = p_digest FOR UPDATE;
+  IF NOT FOUND OR dedup.is_done(v_row.meta) THEN RETURN; END IF;
+  v_record := (dedup.kind_found(), v_row.digest, v_row.fence, v_row.request_hash, v_row.fingerprint,
+               dedup.t_out(p_segment.origin_ms, v_row.first_seen),
+               dedup.t_out(p_segment.origin_ms, v_row.expires),
+               dedup.t_out(p_segment.origin_ms, v_row.ends), v_row.meta, dedup.now_ms());
+  v_has_ended := dedup.has_row_ended(v_row, p_segment.origin_ms, v_record.at_ms);
   -- An UPDATE that moved the row would raise an error in each transaction that waits for it.
-  DELETE FROM dedup.claims x
-   WHERE x.segment_id = s.segment_id AND x.digest = p_digest AND x.fence = r.fence;
+  DELETE FROM dedup.claims claim
+   WHERE claim.segment_id = p_segment.segment_id AND claim.digest = p_digest
+     AND claim.fence = v_row.fence;
   IF v_has_ended THEN
-    PERFORM dedup.discard_unfinished(f);
+    PERFORM dedup.discard_unfinished(v_record);
   ELSE
-    PERFORM dedup.insert_carried(c, f);
+    PERFORM dedup.insert_carried(p_context, v_record);
   END IF;
 END $$;
 
--- Carries these records of a sealed segment. `held` counts those that stay because they are locked.
+-- Moves these records of a sealed segment to the open one. `held` counts those that stay because
+-- they are locked, and has nothing to do with the policy `hold`.
 CREATE OR REPLACE FUNCTION dedup.carry_v1(p_segment int, p_digests uuid[], OUT carried int,
     OUT held int) LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
   SET lock_timeout = '200ms' SET plan_cache_mode = force_generic_plan SET enable_seqscan = off AS $$
 DECLARE
-  v_locked boolean := dedup.lock_layout();
-  c        dedup.context := dedup.read_layout();
-  s        dedup.segments;
-  v_digest uuid;
+  v_locked  boolean := dedup.lock_layout();
+  v_context dedup.context := dedup.read_layout();
+  v_segment dedup.segments;
+  v_digest  uuid;
 BEGIN
   carried := 0;
   held := 0;
-  SELECT x.* INTO s FROM dedup.segments x WHERE x.segment_id = p_segment AND x.state = 'sealed';
+  SELECT segment.* INTO v_segment FROM dedup.segments segment
+   WHERE segment.segment_id = p_segment AND segment.state = 'sealed';
   IF NOT FOUND THEN RETURN; END IF;
   PERFORM set_config('lock_timeout', '5ms', true);
   FOREACH v_digest IN ARRAY p_digests LOOP
     BEGIN
-      PERFORM dedup.carry_record(c, s, v_digest);
+      PERFORM dedup.carry_record(v_context, v_segment, v_digest);
       carried := carried + 1;
     EXCEPTION WHEN lock_not_available THEN
       held := held + 1;
@@ -103,17 +120,20 @@ BEGIN
   END LOOP;
 END $$;
 
--- Returns frozen, not-sealed, or unfinished if records remain to be carried. A sealed segment gets no new
--- ones once it is settled: once all transactions that saw its earlier state have ended. Until the freeze
--- is settled, requests may still delete done records.
+-- Freezes the segment. Returns frozen, not-sealed, or unfinished if records remain to be carried. A
+-- sealed segment gets no new ones once it is settled: once all transactions that saw its earlier
+-- state have ended. Until the freeze is settled, requests may still delete done records. not-sealed
+-- also covers an unsettled segment, and a home whose keys are being resharded.
 CREATE OR REPLACE FUNCTION dedup.freeze_v1(p_segment int) RETURNS text LANGUAGE plpgsql
   SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '1s' AS $$
 BEGIN
-  IF EXISTS (SELECT FROM dedup.claims c WHERE c.segment_id = p_segment AND NOT dedup.is_done(c.meta)) THEN
+  IF EXISTS (SELECT FROM dedup.claims c
+              WHERE c.segment_id = p_segment AND NOT dedup.is_done(c.meta)) THEN
     RETURN 'unfinished';
   END IF;
   UPDATE dedup.segments s SET state = 'frozen', settled = false, waits_for = NULL
-   WHERE s.segment_id = p_segment AND s.state = 'sealed' AND s.settled AND NOT dedup.is_moving_v1();
+   WHERE s.segment_id = p_segment AND s.state = 'sealed' AND s.settled
+     AND NOT dedup.is_moving_v1();
   IF NOT FOUND THEN RETURN 'not-sealed'; END IF;
   PERFORM dedup.announce_layout();
   RETURN 'frozen';

@@ -1,19 +1,22 @@
--- Changes which segments and archives (base/record.sql) a lookup searches. Each function checks its own
--- conditions and is one short transaction. A segment or archive that it takes out of use stays readable until
--- the transactions that may still use it have ended (settle.sql).
+-- Changes which segments (partitions of dedup.claims) and archives a lookup searches. The janitor
+-- calls these functions when it has built an archive, or when a segment or archive has expired.
+-- Each checks its own conditions and is one short transaction. A segment or archive that it takes
+-- out of use stays readable until the transactions that may still use it have ended (settle.sql).
 --
--- An archive is built from its inputs: at level 0 one frozen (immutable) segment, and at higher levels the
--- archives that it merges. An imported archive has none. A tombstone hides a forgotten key in a frozen
--- segment or an archive.
+-- An archive is built from its inputs: at level 0 one frozen (immutable) segment, and at higher
+-- levels the archives that it merges. An imported archive has none. A tombstone hides a forgotten
+-- key in a frozen segment or an archive, and its `place` is the segment's id or the archive's
+-- negated id.
 
--- How many of these different digests a request would find in an archive, even an unpublished one.
+-- Counts how many of these distinct digests a request would find in an archive, even an unpublished
+-- one. The janitor uses it to verify an archive that it has built.
 CREATE OR REPLACE FUNCTION dedup.count_archived_v1(p_digests uuid[], p_archive int, p_now bigint)
   RETURNS bigint LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-  SELECT count(*) FROM dedup.archived_facts(p_digests, ARRAY[p_archive], p_now) f
-   WHERE f.kind = dedup.kind_archived() $$;
+  SELECT count(*) FROM dedup.archived_facts(p_digests, ARRAY[p_archive], p_now) record
+   WHERE record.kind = dedup.kind_archived() $$;
 
--- Takes a frozen segment out of use without an archive. Returns retired, not-frozen, or not-expired
--- if one of its records still counts.
+-- Takes a frozen segment out of use without archiving it. Returns retired, not-frozen, or
+-- not-expired if it has a done record whose window has not ended.
 CREATE OR REPLACE FUNCTION dedup.retire_v1(p_segment int) RETURNS text LANGUAGE plpgsql
   SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '1s' AS $$
 DECLARE
@@ -32,64 +35,76 @@ BEGIN
   RETURN 'retired';
 END $$;
 
--- Replaces a segment with its archive a. The segment's tombstones apply to the archive too.
-CREATE OR REPLACE FUNCTION dedup.replace_segment(a dedup.archives) RETURNS text LANGUAGE plpgsql AS $$
+-- Replaces a segment with its archive. The segment's tombstones apply to the archive too. Returns a
+-- status of publish_v1.
+CREATE OR REPLACE FUNCTION dedup.replace_segment(p_archive dedup.archives) RETURNS text
+  LANGUAGE plpgsql AS $$
 BEGIN
   UPDATE dedup.segments s
-     SET state = 'cold', archive_id = a.archive_id, settled = false, waits_for = NULL
-   WHERE s.segment_id = a.inputs[1] AND s.state = 'frozen' AND s.settled;
+     SET state = 'cold', archive_id = p_archive.archive_id, settled = false, waits_for = NULL
+   WHERE s.segment_id = p_archive.inputs[1] AND s.state = 'frozen' AND s.settled;
   RETURN CASE WHEN FOUND THEN 'published' ELSE 'stale' END;
 END $$;
 
--- Replaces the inputs of the merged archive a, and gives it the tombstones that they got meanwhile.
-CREATE OR REPLACE FUNCTION dedup.replace_archives(a dedup.archives) RETURNS text LANGUAGE plpgsql AS $$
+-- Replaces the inputs of a merged archive with it, and gives it the tombstones that they got during
+-- the merge. The merge has already left out the keys whose tombstones name it in seen_by. Returns a
+-- status of publish_v1.
+CREATE OR REPLACE FUNCTION dedup.replace_archives(p_archive dedup.archives) RETURNS text
+  LANGUAGE plpgsql AS $$
 DECLARE
-  v_late_max constant int := 200;   -- forgets wait while these are looked up
-  v_late     uuid[];
+  v_late_max     constant int := 200;   -- forgets wait while these are looked up
+  v_late_forgets uuid[];
 BEGIN
   -- A forget locks the row of each archive that has its key, so this waits for those in progress.
   IF (SELECT count(*)
-        FROM (SELECT FROM dedup.archives x
-               WHERE x.archive_id = ANY (a.inputs) AND x.state = 'live' FOR UPDATE) x)
-     <> cardinality(a.inputs) THEN
+        FROM (SELECT FROM dedup.archives source
+               WHERE source.archive_id = ANY (p_archive.inputs) AND source.state = 'live'
+                 FOR UPDATE) source)
+     <> cardinality(p_archive.inputs) THEN
     RETURN 'stale';
   END IF;
-  v_late := ARRAY(
+  v_late_forgets := ARRAY(
     SELECT DISTINCT t.digest
-      FROM unnest(a.inputs) i(archive)
-      JOIN dedup.tombstones t ON t.place = -i.archive AND t.seen_by IS DISTINCT FROM a.archive_id
+      FROM unnest(p_archive.inputs) merged(archive)
+      JOIN dedup.tombstones t
+        ON t.place = -merged.archive AND t.seen_by IS DISTINCT FROM p_archive.archive_id
      LIMIT v_late_max + 1);
-  IF cardinality(v_late) > v_late_max THEN RETURN 'forgets'; END IF;
+  IF cardinality(v_late_forgets) > v_late_max THEN RETURN 'forgets'; END IF;
   -- A key that another input still has was granted again after it was forgotten.
   INSERT INTO dedup.tombstones (digest, place)
-    SELECT l.digest, -a.archive_id FROM unnest(v_late) l(digest)
+    SELECT late.digest, -p_archive.archive_id FROM unnest(v_late_forgets) late(digest)
      WHERE NOT EXISTS (
-       SELECT FROM dedup.archived_facts(ARRAY[l.digest], ARRAY(
-         SELECT unnest(a.inputs)
+       SELECT FROM dedup.archived_facts(ARRAY[late.digest], ARRAY(
+         SELECT unnest(p_archive.inputs)
          EXCEPT
-         SELECT -t.place FROM dedup.tombstones t WHERE t.digest = l.digest), dedup.now_ms()));
-  UPDATE dedup.archives x SET state = 'dead', settled = false, waits_for = NULL
-   WHERE x.archive_id = ANY (a.inputs);
-  UPDATE dedup.segments s SET archive_id = a.archive_id WHERE s.archive_id = ANY (a.inputs);
+         SELECT -t.place FROM dedup.tombstones t WHERE t.digest = late.digest), dedup.now_ms()));
+  UPDATE dedup.archives source SET state = 'dead', settled = false, waits_for = NULL
+   WHERE source.archive_id = ANY (p_archive.inputs);
+  UPDATE dedup.segments s SET archive_id = p_archive.archive_id
+   WHERE s.archive_id = ANY (p_archive.inputs);
   RETURN 'published';
 END $$;
 
--- Hides the keys of unfinished claims in the imported archive a. It would otherwise make them duplicates
--- once they are released.
-CREATE OR REPLACE FUNCTION dedup.add_imported_archive(a dedup.archives) RETURNS text LANGUAGE plpgsql AS $$
+-- Adds tombstones to an imported archive for the keys that have unfinished claims in this home. The
+-- archive would otherwise make them duplicates once they are released.
+CREATE OR REPLACE FUNCTION dedup.add_imported_archive(p_archive dedup.archives) RETURNS text
+  LANGUAGE plpgsql AS $$
 DECLARE
   v_now     bigint := dedup.now_ms();
   v_digests uuid[] := ARRAY(
-    SELECT u.digest
+    SELECT unfinished.digest
       FROM (SELECT * FROM dedup.unfinished_claims
             UNION ALL
-            SELECT * FROM unnest(dedup.packed_claims(ARRAY(SELECT t.topic_id FROM dedup.topics t), NULL))) u
+            SELECT * FROM unnest(dedup.packed_claims(
+              ARRAY(SELECT t.topic_id FROM dedup.topics t), NULL))) unfinished
       JOIN dedup.topics t USING (topic_id)
-     WHERE v_now < dedup.present_until(u.meta, u.expires, u.ends)
-        OR dedup.is_held(u.meta, u.expires, u.ends, v_now, t.rules, t.hold_from_ms));
+     WHERE v_now < dedup.present_until(unfinished.meta, unfinished.expires, unfinished.ends)
+        OR dedup.is_held(unfinished.meta, unfinished.expires, unfinished.ends, v_now,
+                         t.rules, t.hold_from_ms));
 BEGIN
   INSERT INTO dedup.tombstones (digest, place)
-    SELECT f.digest, -a.archive_id FROM dedup.archived_facts(v_digests, ARRAY[a.archive_id], v_now) f
+    SELECT record.digest, -p_archive.archive_id
+      FROM dedup.archived_facts(v_digests, ARRAY[p_archive.archive_id], v_now) record
     ON CONFLICT DO NOTHING;
   RETURN 'published';
 END $$;
@@ -104,21 +119,21 @@ CREATE OR REPLACE FUNCTION dedup.publish_v1(p_archive int) RETURNS text LANGUAGE
   SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
   SET enable_seqscan = off SET lock_timeout = '50ms' AS $$
 DECLARE
-  a        dedup.archives;
-  v_status text;
+  v_archive dedup.archives;
+  v_status  text;
 BEGIN
-  SELECT x.* INTO a FROM dedup.archives x
-   WHERE x.archive_id = p_archive AND x.state = 'built' FOR UPDATE;
+  SELECT archive.* INTO v_archive FROM dedup.archives archive
+   WHERE archive.archive_id = p_archive AND archive.state = 'built' FOR UPDATE;
   IF NOT FOUND THEN RETURN 'not-built'; END IF;
-  v_status := CASE WHEN a.inputs = '{}' THEN dedup.add_imported_archive(a)
-                   WHEN a.level = 0 THEN dedup.replace_segment(a)
-                   ELSE dedup.replace_archives(a) END;
+  v_status := CASE WHEN v_archive.inputs = '{}' THEN dedup.add_imported_archive(v_archive)
+                   WHEN v_archive.level = 0 THEN dedup.replace_segment(v_archive)
+                   ELSE dedup.replace_archives(v_archive) END;
   IF v_status = 'published' THEN
-    UPDATE dedup.archives x SET state = 'live' WHERE x.archive_id = p_archive;
+    UPDATE dedup.archives archive SET state = 'live' WHERE archive.archive_id = p_archive;
     PERFORM dedup.announce_layout();
   ELSE
-    UPDATE dedup.archives x SET state = 'dead', settled = false, waits_for = NULL
-     WHERE x.archive_id = p_archive;
+    UPDATE dedup.archives archive SET state = 'dead', settled = false, waits_for = NULL
+     WHERE archive.archive_id = p_archive;
   END IF;
   RETURN v_status;
 EXCEPTION WHEN lock_not_available THEN

@@ -1,20 +1,23 @@
--- A rotation seals the open segment, the partition that receives new keys, and opens the next one.
+-- A rotation seals the open segment, the partition of dedup.claims that receives new keys, and
+-- opens the next one. The janitor rotates on a schedule, and an operator can call rotate_v1.
 --
--- Concurrent grants of a key meet in a unique index, and no index spans two segments. A rotation
--- therefore has two steps, between which each grant also inserts a placeholder row, a reservation, into
--- the next segment.
+-- Only a unique index stops two concurrent grants of a key, and no index spans two segments. A
+-- rotation therefore has two steps, between which each grant also inserts a placeholder row, a
+-- reservation, into the next segment. After each step, the transactions that saw the earlier state
+-- must end, which makes the change settled (settle.sql).
 
+-- Whether the segment is attached, and its tables have no schema fault that prevents its use.
 CREATE OR REPLACE FUNCTION dedup.is_ready_to_open(p_segment int) RETURNS boolean LANGUAGE sql AS $$
   SELECT EXISTS (SELECT FROM pg_inherits i
                   WHERE i.inhparent = 'dedup.claims'::regclass AND NOT i.inhdetachpending
                     AND i.inhrelid = to_regclass('dedup.claims_s' || p_segment))
-     AND NOT EXISTS (SELECT FROM dedup.schema_faults(true) f
-                      WHERE f.relation ~ ('_s' || p_segment || '$')
-                        AND f.kind NOT IN ('index', 'replica identity')) $$;
+     AND NOT EXISTS (SELECT FROM dedup.schema_faults(true) fault
+                      WHERE fault.relation ~ ('_s' || p_segment || '$')
+                        AND fault.kind NOT IN ('index', 'replica identity')) $$;
 
--- Returns begun (also if it had begun before), not-prepared, or held if older transactions block it.
--- It does not begin while a transaction runs for longer than p_ms, because grants would pay for
--- reservations until that ends.
+-- The first step: makes the oldest prepared segment the next one. Returns begun (also if it had
+-- begun before), not-prepared, or held if older transactions block it. It does not begin while a
+-- transaction runs for longer than p_ms, because grants would pay for reservations until that ends.
 CREATE OR REPLACE FUNCTION dedup.rotate_begin_v1(p_ms int) RETURNS text LANGUAGE plpgsql
   SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '1s' AS $$
 DECLARE
@@ -40,7 +43,8 @@ BEGIN
   RETURN 'begun';
 END $$;
 
--- Returns rotated, not-begun, or held while transactions from before the first step are running.
+-- The second step: seals the open segment and opens the next. Returns rotated, not-begun, or held
+-- while transactions from before the first step are running.
 CREATE OR REPLACE FUNCTION dedup.rotate_end_v1() RETURNS text LANGUAGE plpgsql SECURITY DEFINER
   SET search_path = pg_catalog, pg_temp SET lock_timeout = '1s' AS $$
 DECLARE

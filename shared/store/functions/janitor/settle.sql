@@ -1,9 +1,10 @@
--- Waits for the transactions that may still act on an old layout: the set of segments and archives that
--- hold keys, and their states.
+-- Waits for the transactions that may still act on an old layout: the set of segments and archives
+-- that hold keys, and their states. The janitor calls settle_v1 between the steps of a change.
 --
--- Every transaction takes the layout lock, shared, before it reads the layout or a topic. A change
--- therefore blocks no request: it commits with `settled = false`, and its next step waits until the
--- transactions that held the lock at that time, the readers, have ended.
+-- Every transaction takes the layout lock, a shared advisory lock, before it reads the layout or a
+-- topic. Its holders are called readers. A change blocks none of them: it commits with `settled =
+-- false`, and becomes settled, which allows its next step, once the readers of that time have
+-- ended.
 
 -- Increments the counter that instances watch for changes of `topics` or `segments`, and returns it.
 CREATE OR REPLACE FUNCTION dedup.changed(p_what text) RETURNS bigint LANGUAGE plpgsql
@@ -15,20 +16,22 @@ BEGIN
   RETURN v_count;
 END $$;
 
--- Notifies instances of a layout change, and invalidates older snapshots (see guard_snapshot).
+-- Notifies instances of a layout change, and makes dedup.guard_snapshot reject older snapshots.
 CREATE OR REPLACE FUNCTION dedup.announce_layout() RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
   UPDATE dedup.layout SET generation = generation + 1;
   PERFORM dedup.changed('segments');
 END $$;
 
--- The virtual ids of the current readers. All other transactions see every change committed so far.
+-- Returns the virtual transaction ids of the current readers. Any other transaction will see every
+-- change committed so far.
 CREATE OR REPLACE FUNCTION dedup.layout_readers() RETURNS text[] LANGUAGE sql VOLATILE
   SET search_path = pg_catalog, pg_temp AS $$
   SELECT ARRAY(SELECT l.virtualtransaction FROM dedup.lock_holders(dedup.layout_lock_id()) l) $$;
 
-CREATE OR REPLACE FUNCTION dedup.common_readers(a text[], b text[]) RETURNS text[]
-  LANGUAGE sql IMMUTABLE AS $$ SELECT ARRAY(SELECT unnest(a) INTERSECT SELECT unnest(b)) $$;
+CREATE OR REPLACE FUNCTION dedup.common_readers(p_readers text[], p_other_readers text[])
+  RETURNS text[] LANGUAGE sql IMMUTABLE AS $$
+  SELECT ARRAY(SELECT unnest(p_readers) INTERSECT SELECT unnest(p_other_readers)) $$;
 
 -- Waits up to p_ms for these readers to end, and returns those that have not.
 CREATE OR REPLACE FUNCTION dedup.wait_for_readers(p_readers text[], p_ms int) RETURNS text[]
@@ -43,8 +46,10 @@ BEGIN
   END LOOP;
 END $$;
 
--- Records which readers block a change. The wait's start stays as long as one of its readers does.
-CREATE OR REPLACE FUNCTION dedup.record_blockers(p_readers text[]) RETURNS void LANGUAGE plpgsql AS $$
+-- Records in dedup.layout_wait which readers block a change, and since when. The start time stays
+-- as long as one of the recorded readers still blocks.
+CREATE OR REPLACE FUNCTION dedup.record_blockers(p_readers text[]) RETURNS void
+  LANGUAGE plpgsql AS $$
 BEGIN
   IF p_readers = '{}' THEN
     DELETE FROM dedup.layout_wait;
@@ -61,23 +66,25 @@ END $$;
 -- The schema's owner needs the role pg_signal_backend.
 CREATE OR REPLACE FUNCTION dedup.end_callers_v1(p_ms bigint) RETURNS int LANGUAGE sql VOLATILE
   SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-  SELECT count(pg_terminate_backend(u.pid))::int
-    FROM (SELECT DISTINCT l.pid
-            FROM dedup.layout_wait w, dedup.lock_holders(dedup.layout_lock_id()) l
-           WHERE w.since_ms <= dedup.now_ms() - p_ms AND l.virtualtransaction = ANY (w.who)
-             AND l.pid IS NOT NULL) u $$;
+  SELECT count(pg_terminate_backend(blocker.pid))::int
+    FROM (SELECT DISTINCT holder.pid
+            FROM dedup.layout_wait w, dedup.lock_holders(dedup.layout_lock_id()) holder
+           WHERE w.since_ms <= dedup.now_ms() - p_ms
+             AND holder.virtualtransaction = ANY (w.who) AND holder.pid IS NOT NULL) blocker $$;
 
 CREATE OR REPLACE FUNCTION dedup.count_unsettled() RETURNS int LANGUAGE sql AS $$
   SELECT ((SELECT count(*) FROM dedup.segments WHERE NOT settled)
         + (SELECT count(*) FROM dedup.archives WHERE NOT settled))::int $$;
 
+-- Returns the readers that unsettled changes are waiting for.
 CREATE OR REPLACE FUNCTION dedup.awaited_readers() RETURNS text[] LANGUAGE sql AS $$
   SELECT ARRAY(SELECT unnest(waits_for) FROM dedup.segments WHERE NOT settled
                UNION
                SELECT unnest(waits_for) FROM dedup.archives WHERE NOT settled) $$;
 
--- Waits up to p_ms for the readers of unsettled changes. Returns how many changes stay unsettled.
--- One session at a time does the work, and the others wait for its result.
+-- Waits up to p_ms for the readers of unsettled changes, and marks a change as settled once its
+-- readers (waits_for) have ended. Returns how many changes stay unsettled. One session at a time
+-- does the work, and the others wait for its result.
 CREATE OR REPLACE FUNCTION dedup.settle_v1(p_ms int) RETURNS int LANGUAGE plpgsql SECURITY DEFINER
   SET search_path = pg_catalog, pg_temp SET lock_timeout = '1s' AS $$
 DECLARE
@@ -93,8 +100,10 @@ BEGIN
     END LOOP;
     RETURN dedup.count_unsettled();
   END IF;
-  v_segments := ARRAY(SELECT segment_id FROM dedup.segments WHERE NOT settled AND waits_for IS NULL);
-  v_archives := ARRAY(SELECT archive_id FROM dedup.archives WHERE NOT settled AND waits_for IS NULL);
+  v_segments := ARRAY(SELECT segment_id FROM dedup.segments
+                       WHERE NOT settled AND waits_for IS NULL);
+  v_archives := ARRAY(SELECT archive_id FROM dedup.archives
+                       WHERE NOT settled AND waits_for IS NULL);
   -- The readers must be listed after those changes have committed.
   v_readers := dedup.layout_readers();
   UPDATE dedup.segments SET waits_for = v_readers
@@ -105,10 +114,12 @@ BEGIN
   PERFORM dedup.wait_for_readers(dedup.awaited_readers(), p_ms);
   v_readers := dedup.layout_readers();
   UPDATE dedup.segments
-     SET settled = NOT waits_for && v_readers, waits_for = dedup.common_readers(waits_for, v_readers)
+     SET settled = NOT waits_for && v_readers,
+         waits_for = dedup.common_readers(waits_for, v_readers)
    WHERE NOT settled AND waits_for IS NOT NULL;
   UPDATE dedup.archives
-     SET settled = NOT waits_for && v_readers, waits_for = dedup.common_readers(waits_for, v_readers)
+     SET settled = NOT waits_for && v_readers,
+         waits_for = dedup.common_readers(waits_for, v_readers)
    WHERE NOT settled AND waits_for IS NOT NULL;
   PERFORM dedup.record_blockers(dedup.awaited_readers());
   RETURN dedup.count_unsettled();

@@ -1,13 +1,14 @@
--- What instances, operators and the janitor read about the janitor's tasks, segments and archives
--- (base/record.sql). A segment is prepared, next, open and sealed (rotate.sql), then frozen (freeze.sql), and
--- finally cold, which means archived, or dropped (publish.sql).
+-- Reports on segments (partitions of dedup.claims), archives and the janitor's failing tasks.
+-- Instances, operators and the janitor read these reports. A segment is prepared, next, open and
+-- sealed (rotate.sql), then frozen (freeze.sql), and finally cold, which means archived, or dropped
+-- (publish.sql). A `place` is a segment's id or an archive's negated id.
 
 CREATE OR REPLACE VIEW dedup.segment_list AS
   SELECT segment_id, state, origin_ms, opened_at_ms, sealed_at_ms, filter_id FROM dedup.segments;
 GRANT SELECT ON dedup.segment_list TO dedup_service, dedup_janitor;
 
--- The Bloom filters that lookups use: those of sealed and frozen segments, and of live archives. `place`
--- is a segment's id or an archive's negated id, and `head` is the filter's header.
+-- Lists the Bloom filters that lookups use: those of sealed and frozen segments, and of live
+-- archives. `head` is the filter's header.
 CREATE OR REPLACE FUNCTION dedup.filters_v1()
   RETURNS TABLE (filter_id uuid, place int, bytes bigint, chunks int, head bytea)
   LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -16,19 +17,22 @@ CREATE OR REPLACE FUNCTION dedup.filters_v1()
                   WHERE s.segment_id = f.place AND s.filter_id = f.filter_id
                     AND s.state IN ('sealed', 'frozen'))
       OR EXISTS (SELECT FROM dedup.archives a
-                  WHERE a.archive_id = -f.place AND a.filter_id = f.filter_id AND a.state = 'live') $$;
+                  WHERE a.archive_id = -f.place AND a.filter_id = f.filter_id
+                    AND a.state = 'live') $$;
 
+-- Returns chunk number p_n of a Bloom filter, which is stored as several rows.
 CREATE OR REPLACE FUNCTION dedup.filter_chunk_v1(p_filter uuid, p_n int) RETURNS bytea
   LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
   SELECT string_agg(data, '' ORDER BY page) FROM dedup.filter_chunks
    WHERE filter_id = p_filter AND n = p_n $$;
 
--- Each block fills one page.
-CREATE OR REPLACE FUNCTION dedup.archive_bytes(a dedup.archives) RETURNS bigint
-  LANGUAGE sql IMMUTABLE AS $$ SELECT a.blocks::bigint * 8192 $$;
+-- The size of an archive. Each of its blocks fills one Postgres page.
+CREATE OR REPLACE FUNCTION dedup.archive_bytes(p_archive dedup.archives) RETURNS bigint
+  LANGUAGE sql IMMUTABLE AS $$ SELECT p_archive.blocks::bigint * 8192 $$;
 
--- Segments and archives, for operators. `partition` says whether a segment's tables exist, and `level` how
--- often an archive was merged. The keys of a segment without a filter are an estimate, at 97 rows per page.
+-- Segments and archives, for operators. `partition` says whether a segment's tables exist, and
+-- `level` how often an archive was merged. The keys of a segment without a filter are an estimate,
+-- at 97 rows per page.
 CREATE OR REPLACE FUNCTION dedup.segments_v1(OUT place int, OUT state text, OUT from_ms bigint,
     OUT to_ms bigint, OUT keys bigint, OUT bytes bigint, OUT filter_id uuid, OUT filter_bytes bigint,
     OUT filter_keys bigint, OUT level int, OUT expires_ms bigint, OUT partition boolean)
@@ -36,11 +40,12 @@ CREATE OR REPLACE FUNCTION dedup.segments_v1(OUT place int, OUT state text, OUT 
   SET search_path = pg_catalog, pg_temp AS $$
   SELECT s.segment_id, CASE s.state WHEN 'next' THEN 'prepared' ELSE s.state END,
          coalesce(s.opened_at_ms, s.origin_ms), s.sealed_at_ms,
-         coalesce(f.keys, pg_relation_size(r.heap) / 8192 * 97), pg_total_relation_size(r.heap),
+         coalesce(f.keys, pg_relation_size(claims_table.heap) / 8192 * 97),
+         pg_total_relation_size(claims_table.heap),
          f.filter_id, f.bytes, f.keys, NULL::int, NULL::bigint, s.parted
     FROM dedup.segments s
     LEFT JOIN dedup.filters f ON f.filter_id = s.filter_id
-   CROSS JOIN LATERAL (SELECT to_regclass('dedup.claims_s' || s.segment_id) AS heap) r
+   CROSS JOIN LATERAL (SELECT to_regclass('dedup.claims_s' || s.segment_id) AS heap) claims_table
    WHERE s.state IN ('prepared', 'next', 'open', 'sealed', 'frozen') OR s.parted
   UNION ALL
   SELECT -a.archive_id, CASE a.state WHEN 'live' THEN 'cold' ELSE a.state END, a.from_ms, a.to_ms,
@@ -48,27 +53,29 @@ CREATE OR REPLACE FUNCTION dedup.segments_v1(OUT place int, OUT state text, OUT 
     FROM dedup.archives a
     LEFT JOIN dedup.filters f ON f.filter_id = a.filter_id $$;
 
--- The gauges for each state of a segment. A cold segment and its keys are counted as its archive,
--- and the keys of other segments are Postgres's estimate.
+-- Returns the values of the gauges for each state of a segment. A cold segment and its keys are
+-- counted as its archive, and the keys of other segments are Postgres's estimate.
 CREATE OR REPLACE FUNCTION dedup.sizes_by_state()
   RETURNS TABLE (state text, segments bigint, keys bigint, bytes bigint) LANGUAGE sql AS $$
   WITH parts (state, segments, keys, bytes) AS (
     SELECT CASE s.state WHEN 'next' THEN 'prepared' ELSE s.state END, (s.state <> 'cold')::int,
            (SELECT greatest(c.reltuples, 0)::bigint FROM pg_class c
-             WHERE c.oid = t.claims AND s.state <> 'cold'),
-           coalesce(pg_total_relation_size(t.claims), 0) + coalesce(pg_total_relation_size(t.results), 0)
+             WHERE c.oid = tables.claims AND s.state <> 'cold'),
+           coalesce(pg_total_relation_size(tables.claims), 0)
+             + coalesce(pg_total_relation_size(tables.results), 0)
       FROM dedup.segments s,
            LATERAL (SELECT to_regclass('dedup.claims_s' || s.segment_id) AS claims,
-                           to_regclass('dedup.results_s' || s.segment_id) AS results) t
+                           to_regclass('dedup.results_s' || s.segment_id) AS results) tables
     UNION ALL
     SELECT 'cold', 1, a.keys, dedup.archive_bytes(a) FROM dedup.archives a WHERE a.state = 'live')
-  SELECT w.state, coalesce(sum(p.segments), 0), coalesce(sum(p.keys), 0)::bigint,
-         coalesce(sum(p.bytes), 0)::bigint
-    FROM unnest(ARRAY['prepared', 'open', 'sealed', 'frozen', 'cold']) w(state)
-    LEFT JOIN parts p USING (state)
-   GROUP BY w.state $$;
+  SELECT listed.state, coalesce(sum(part.segments), 0), coalesce(sum(part.keys), 0)::bigint,
+         coalesce(sum(part.bytes), 0)::bigint
+    FROM unnest(ARRAY['prepared', 'open', 'sealed', 'frozen', 'cold']) listed(state)
+    LEFT JOIN parts part USING (state)
+   GROUP BY listed.state $$;
 
--- Records that a task has failed, or with a null error that it has succeeded again.
+-- Records that a janitor task has failed, or with a null error that it has succeeded again.
+-- Repeated failures keep the time of the first.
 CREATE OR REPLACE FUNCTION dedup.report_task_v1(p_task text, p_error text) RETURNS void
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
