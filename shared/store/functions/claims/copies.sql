@@ -1,73 +1,81 @@
--- Writes records that were granted elsewhere: by another system, another home or a fallback home. A
--- dedup.fact is a decoded record (base/record.sql). The caller holds the layout lock (base/locks.sql), which
--- keeps the segments in c usable.
+-- Writes copies of records that were granted elsewhere: by another system, another home or a fallback
+-- home. Imports, resharding, recovery and the reconciliation of fallback grants call these functions.
+-- A dedup.fact is a decoded record (base/record.sql), stored as a row in a segment, which is a
+-- partition of dedup.claims. The caller holds the layout lock (base/locks.sql), so the segments that
+-- p_context names stay usable.
 
--- Inserts the facts into the open segment, in their order and with their fences. It skips digests
--- that have a row there, and returns the others. During a rotation to the next segment, use insert_copy.
-CREATE OR REPLACE FUNCTION dedup.insert_copies(c dedup.context, p_facts dedup.fact[])
+-- Inserts the records into the current segment, in their order and with their own fences. Skips
+-- digests that already have a row there, and returns the inserted ones. While the janitor switches
+-- to the next segment (janitor/rotate.sql), use insert_copy instead.
+CREATE OR REPLACE FUNCTION dedup.insert_copies(p_context dedup.context, p_records dedup.fact[])
   RETURNS SETOF uuid LANGUAGE plpgsql AS $$
 DECLARE
   v_inserted uuid[];
 BEGIN
   WITH inserted AS (
-      INSERT INTO dedup.claims AS x
+      INSERT INTO dedup.claims AS claim
           (digest, fence, request_hash, segment_id, fingerprint, first_seen, expires, ends, meta)
-        SELECT f.digest, f.fence, f.request_hash, c.current_segment, f.fingerprint,
-               dedup.t_in(c.origin_ms, f.first_seen), dedup.t_in(c.origin_ms, f.expires),
-               dedup.t_in(c.origin_ms, f.ends), f.meta
-          FROM unnest(p_facts) f
-        ON CONFLICT DO NOTHING RETURNING x.digest)
-  SELECT array_agg(i.digest) INTO v_inserted FROM inserted i;
-  PERFORM dedup.index_claims(v_inserted, c.current_segment);
+        SELECT incoming.digest, incoming.fence, incoming.request_hash, p_context.current_segment,
+               incoming.fingerprint,
+               dedup.t_in(p_context.origin_ms, incoming.first_seen),
+               dedup.t_in(p_context.origin_ms, incoming.expires),
+               dedup.t_in(p_context.origin_ms, incoming.ends), incoming.meta
+          FROM unnest(p_records) incoming
+        ON CONFLICT DO NOTHING RETURNING claim.digest)
+  SELECT array_agg(new_row.digest) INTO v_inserted FROM inserted new_row;
+  PERFORM dedup.index_claims(v_inserted, p_context.current_segment);
   RETURN QUERY SELECT unnest(v_inserted);
 END $$;
 
--- The fence of the digest's reservation (a placeholder row; see dedup.reserve_keys) in the open segment,
--- or null. Read it before looking for a record.
+-- The fence of the digest's reservation (a placeholder row; see dedup.reserve_keys) in the current
+-- segment, or null. Read it before looking up the key's record, and pass it to insert_copy.
 CREATE OR REPLACE FUNCTION dedup.reservation_of(p_digest uuid) RETURNS bigint LANGUAGE plpgsql AS $$
 BEGIN
-  RETURN (SELECT c.fence FROM dedup.claims c
-           WHERE c.segment_id = (SELECT l.current_segment FROM dedup.layout l)
-             AND c.digest = p_digest AND dedup.is_reservation(c.fence));
+  RETURN (SELECT claim.fence FROM dedup.claims claim
+           WHERE claim.segment_id = (SELECT l.current_segment FROM dedup.layout l)
+             AND claim.digest = p_digest AND dedup.is_reservation(claim.fence));
 END $$;
 
--- Inserts one fact, after the caller has removed the key's old row. Raises lock_not_available if
--- another transaction has granted the key since p_reservation was read.
-CREATE OR REPLACE FUNCTION dedup.insert_copy(c dedup.context, f dedup.fact, p_reservation bigint)
-  RETURNS void LANGUAGE plpgsql AS $$
+-- Inserts one record, after the caller has removed the key's old row. Like a grant, it reserves the
+-- key in the next segment, if there is one. Raises lock_not_available if another transaction has
+-- granted the key since p_reservation_fence was read.
+CREATE OR REPLACE FUNCTION dedup.insert_copy(p_context dedup.context, p_record dedup.fact,
+    p_reservation_fence bigint) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-  IF c.next_segment IS NOT NULL THEN
+  IF p_context.next_segment IS NOT NULL THEN
     BEGIN
-      DELETE FROM dedup.claims x
-       WHERE x.segment_id = c.next_segment AND x.digest = f.digest AND dedup.is_reservation(x.fence);
-      PERFORM dedup.reserve_keys(c.next_segment, ARRAY[f.digest]);
+      DELETE FROM dedup.claims claim
+       WHERE claim.segment_id = p_context.next_segment AND claim.digest = p_record.digest
+         AND dedup.is_reservation(claim.fence);
+      PERFORM dedup.reserve_keys(p_context.next_segment, ARRAY[p_record.digest]);
     EXCEPTION WHEN unique_violation THEN
       PERFORM dedup.raise_key_busy();
     END;
   END IF;
-  DELETE FROM dedup.claims x
-   WHERE x.segment_id = c.current_segment AND x.digest = f.digest AND x.fence = p_reservation;
-  PERFORM FROM dedup.insert_copies(c, ARRAY[f]);
+  DELETE FROM dedup.claims claim
+   WHERE claim.segment_id = p_context.current_segment AND claim.digest = p_record.digest
+     AND claim.fence = p_reservation_fence;
+  PERFORM FROM dedup.insert_copies(p_context, ARRAY[p_record]);
   IF NOT FOUND THEN PERFORM dedup.raise_key_busy(); END IF;
 END $$;
 
--- Removes the row of a record. Raises lock_not_available if it has changed since the lookup.
--- A frozen segment is immutable, so a tombstone hides its row instead. An archived record stays, because a
--- row in a segment takes precedence over it.
-CREATE OR REPLACE FUNCTION dedup.remove_found(r dedup.found_record) RETURNS void
+-- Removes the row that a lookup has found. Raises lock_not_available if it has changed since.
+-- A frozen segment is being archived and cannot change, so a row in dedup.tombstones hides the key
+-- instead. An archived record stays, because a row in a segment takes precedence over it.
+CREATE OR REPLACE FUNCTION dedup.remove_found(p_found dedup.found_record) RETURNS void
   LANGUAGE plpgsql AS $$
 DECLARE
-  v_row dedup.claims := r.stored;
+  v_row dedup.claims := p_found.stored;
 BEGIN
   IF v_row.digest IS NULL THEN RETURN; END IF;
-  IF r.is_frozen THEN
+  IF p_found.is_frozen THEN
     INSERT INTO dedup.tombstones (digest, place) VALUES (v_row.digest, v_row.segment_id)
       ON CONFLICT DO NOTHING;
     RETURN;
   END IF;
-  DELETE FROM dedup.claims x
-   WHERE x.segment_id = v_row.segment_id AND x.digest = v_row.digest
-     AND (x.fence, x.meta, x.ends) = (v_row.fence, v_row.meta, v_row.ends);
+  DELETE FROM dedup.claims claim
+   WHERE claim.segment_id = v_row.segment_id AND claim.digest = v_row.digest
+     AND (claim.fence, claim.meta, claim.ends) = (v_row.fence, v_row.meta, v_row.ends);
   IF NOT FOUND THEN PERFORM dedup.raise_key_busy(); END IF;
   PERFORM dedup.index_claims(ARRAY[v_row.digest]);
 END $$;
