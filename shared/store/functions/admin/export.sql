@@ -1,10 +1,12 @@
--- Reads a home's topics, tables and entities for an export. The crate dedup-maintenance reads the keys'
--- records and archives itself.
+-- Reads a home's topics, tables and state machine entities for `dedup export`, which writes them as
+-- JSON lines. `dedup reshard` and `dedup recover` copy data between homes in the same format. The
+-- stored keys themselves (records and archives) are read by the crate dedup-maintenance.
 
--- Every table, and how it gets to another database. A test fails if a table is missing here.
---   rows        as JSON rows, identified by key
---   home rows   the same, but imported only by a home of the same name, because other homes refer to it
---   own format  by code of its own
+-- Lists every table, and how it is exported. A test fails if a table is missing here.
+--   rows        as JSON rows, identified by the columns in `key`
+--   home rows   the same, but imported only by a home of the same name, because other homes refer
+--               to these rows
+--   own format  by code that is specific to the table
 --   local       deliberately not exported
 CREATE OR REPLACE FUNCTION dedup.table_catalog_v1()
   RETURNS TABLE (name text, export text, key text[], note text) LANGUAGE sql IMMUTABLE AS $$
@@ -71,53 +73,64 @@ CREATE OR REPLACE FUNCTION dedup.table_catalog_v1()
     ('import_sources',  'local',      NULL, 'history of imports into this database'),
     ('imported',        'local',      NULL, 'history of imports into this database') $$;
 
--- For the header of an export. topics is a JSON array that includes machines and deleted topics.
-CREATE OR REPLACE FUNCTION dedup.export_home_v1(OUT home_id uuid, OUT epoch int, OUT reconciled_ms bigint,
-    OUT topics text) LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+-- Returns the header of an export. `topics` is a JSON array that includes state machines and
+-- deleted topics. `home_id` is the home's original id, which survives a reshard or recovery.
+CREATE OR REPLACE FUNCTION dedup.export_home_v1(OUT home_id uuid, OUT epoch int,
+    OUT reconciled_ms bigint, OUT topics text)
+  LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
   SELECT coalesce(h.first_home_id, h.home_id), h.epoch, dedup.reconciled_until(),
     (SELECT coalesce(jsonb_agg(
-              to_jsonb(t) - '{topic_id,revision,rules,closing,closing_deletes,closed_until_ms}'::text[]
+              to_jsonb(topic)
+              - '{topic_id,revision,rules,closing,closing_deletes,closed_until_ms}'::text[]
               || jsonb_build_object('used_until_ms',
-                   (SELECT max(u.live_until_ms) FROM dedup.topic_use u WHERE u.topic_id = t.topic_id))
-              ORDER BY t.name), '[]')::text
-       FROM dedup.topics t)
+                   (SELECT max(used.live_until_ms) FROM dedup.topic_use used
+                     WHERE used.topic_id = topic.topic_id))
+              ORDER BY topic.name), '[]')::text
+       FROM dedup.topics topic)
     FROM dedup.home h $$;
 
--- The export's JSON line for a table row, without topic and segment ids, which are local to a database.
--- It runs as its owner because the janitor, which fetches from the cursor, cannot read the topics.
-CREATE OR REPLACE FUNCTION dedup.row_line(p_table text, j jsonb) RETURNS text
+-- Formats a table row as an export line, without topic and segment ids, which are local to a
+-- database. It runs as its owner because the janitor's role, which fetches from the cursor of
+-- export_rows_v1, cannot read the topics.
+CREATE OR REPLACE FUNCTION dedup.row_line(p_table text, p_row jsonb) RETURNS text
   LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-  IF j ? 'topic_id' THEN
-    j := j || coalesce((SELECT jsonb_build_object('topic_name', t.name) FROM dedup.topics t
-                         WHERE t.topic_id = (j ->> 'topic_id')::int), '{}');
+  IF p_row ? 'topic_id' THEN
+    p_row := p_row || coalesce((SELECT jsonb_build_object('topic_name', t.name) FROM dedup.topics t
+                                 WHERE t.topic_id = (p_row ->> 'topic_id')::int), '{}');
   END IF;
-  RETURN '{"table":"' || p_table || '","row":' || (j - 'topic_id' - 'segment_id')::text || '}';
+  RETURN '{"table":"' || p_table || '","row":' || (p_row - 'topic_id' - 'segment_id')::text || '}';
 END $$;
 
--- The line of an entity with its events. p_topic is the machine's topic.
-CREATE OR REPLACE FUNCTION dedup.entity_line(e dedup.entities, p_topic text) RETURNS text
+-- Formats an entity and its events as an export line. p_topic is `machine/<name of the machine>`.
+CREATE OR REPLACE FUNCTION dedup.entity_line(p_entity dedup.entities, p_topic text) RETURNS text
   LANGUAGE plpgsql STABLE AS $$
 BEGIN
   RETURN json_build_object(
     'machine', substr(p_topic, 9),
-    'entity', jsonb_strip_nulls(to_jsonb(e) - 'topic_id'),
-    'events', (SELECT jsonb_agg(jsonb_strip_nulls(to_jsonb(h)) ORDER BY h.version)
-                 FROM dedup.entity_events h WHERE h.entity = e.digest))::text;
+    'entity', jsonb_strip_nulls(to_jsonb(p_entity) - 'topic_id'),
+    'events', (SELECT jsonb_agg(jsonb_strip_nulls(to_jsonb(history)) ORDER BY history.version)
+                 FROM dedup.entity_events history WHERE history.entity = p_entity.digest))::text;
 END $$;
 
--- Opens a cursor over the lines of one table. p_segment selects a partition of dedup.results.
+-- Opens a cursor over the export lines of one table, and returns its name. p_segment selects a
+-- partition of dedup.results. The texts (key, group and owner) of claims below a floor are left
+-- out: a floor is the fence below which the claims of a forgotten topic or group are void.
 CREATE OR REPLACE FUNCTION dedup.export_rows_v1(p_table text, p_segment int) RETURNS text
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
   v_cursor refcursor := 'dedup_export';
 BEGIN
-  IF NOT EXISTS (SELECT FROM dedup.table_catalog_v1() c WHERE c.name = p_table AND c.key IS NOT NULL) THEN
+  IF NOT EXISTS (SELECT FROM dedup.table_catalog_v1() listed
+                  WHERE listed.name = p_table AND listed.key IS NOT NULL)
+  THEN
     RAISE EXCEPTION 'table % cannot be exported as rows', p_table;
   END IF;
-  OPEN v_cursor NO SCROLL FOR EXECUTE format('SELECT dedup.row_line(%L, to_jsonb(t)) FROM dedup.%I t %s',
+  OPEN v_cursor NO SCROLL FOR EXECUTE format(
+    'SELECT dedup.row_line(%L, to_jsonb(t)) FROM dedup.%I t %s',
     p_table,
-    CASE p_table WHEN 'claim_texts' THEN 'all_texts' ELSE p_table END || coalesce('_s' || p_segment, ''),
+    CASE p_table WHEN 'claim_texts' THEN 'all_texts' ELSE p_table END
+      || coalesce('_s' || p_segment, ''),
     CASE p_table
       WHEN 'forget_log' THEN 'WHERE NOT t.here_only ORDER BY t.pos'
       WHEN 'claim_texts' THEN $sql$ WHERE NOT EXISTS (SELECT FROM dedup.floors o
@@ -125,7 +138,7 @@ BEGIN
   RETURN v_cursor;
 END $$;
 
--- Entities with their events, as lines of an export, in digest order after p_after.
+-- Returns a page of entities with their events as export lines, in digest order after p_after.
 CREATE OR REPLACE FUNCTION dedup.export_entities_v1(p_after uuid, p_limit int)
   RETURNS TABLE (digest uuid, line text)
   LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -134,15 +147,19 @@ CREATE OR REPLACE FUNCTION dedup.export_entities_v1(p_after uuid, p_limit int)
    WHERE e.digest > p_after AND NOT t.deleted
    ORDER BY e.digest LIMIT p_limit $$;
 
--- What an export of one topic or group would lose: its held keys, or all keys if the topic does not keep
--- their texts, because nothing else links a record to its topic.
+-- Reports what an export of one topic or group would lose.
+--   held        the number of keys that are in doubt or exhausted
+--   keeps_keys  whether the topic stores the text of every key. If not, all keys would be lost,
+--               because nothing else links a record to its topic
 CREATE OR REPLACE FUNCTION dedup.export_omissions_v1(p_topic int, p_group text, OUT held bigint,
     OUT keeps_keys boolean)
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
   PERFORM dedup.lock_layout();
-  SELECT c.in_doubt + c.exhausted, t.keep_key = 'always' OR dedup.is_machine(t.rules) INTO held, keeps_keys
-    FROM dedup.topics t, dedup.count_unfinished(t.name, p_group) c WHERE t.topic_id = p_topic;
+  SELECT counts.in_doubt + counts.exhausted, t.keep_key = 'always' OR dedup.is_machine(t.rules)
+    INTO held, keeps_keys
+    FROM dedup.topics t, dedup.count_unfinished(t.name, p_group) counts
+   WHERE t.topic_id = p_topic;
 END $$;
 
 GRANT EXECUTE ON FUNCTION dedup.table_catalog_v1(), dedup.export_home_v1(), dedup.export_omissions_v1,

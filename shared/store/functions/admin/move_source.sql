@@ -1,22 +1,22 @@
--- `dedup reshard` in the home that hands a prefix over. The schema's owner calls these functions.
--- docs/decisions.md (23) explains the steps.
---
--- The source copies its data to the target homes, while triggers log further changes. It sends those too,
--- and then hands the prefix over in one commit, the switch. Its row in dedup.moves goes through copying,
--- copied, switched and done.
+-- The source's side of a move: `dedup reshard` calls these functions, as the schema's owner, in the
+-- home that hands a prefix over to other homes, the targets. The source copies its data to the
+-- targets, while triggers log further changes in dedup.move_changes. It sends those too, and then
+-- hands the prefix over in one commit, the switch. Its row in dedup.moves goes through the states
+-- copying, copied, switched and done. docs/decisions.md (23) explains the design.
 
+-- Logs the digest (the hash of the key or entity) of a changed row. TG_ARGV[0] names the table.
 CREATE OR REPLACE FUNCTION dedup.log_move_change() RETURNS trigger
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-  r record;
+  v_row record;
 BEGIN
-  IF TG_OP = 'DELETE' THEN r := OLD; ELSE r := NEW; END IF;
+  IF TG_OP = 'DELETE' THEN v_row := OLD; ELSE v_row := NEW; END IF;
   IF TG_ARGV[0] = 'entity_events' THEN
-    INSERT INTO dedup.move_changes (digest, in_table) VALUES (r.entity, TG_ARGV[0]);
+    INSERT INTO dedup.move_changes (digest, in_table) VALUES (v_row.entity, TG_ARGV[0]);
   ELSIF TG_ARGV[0] = 'event_decisions' THEN
-    INSERT INTO dedup.move_changes (digest, in_table) VALUES (r.record, TG_ARGV[0]);
+    INSERT INTO dedup.move_changes (digest, in_table) VALUES (v_row.record, TG_ARGV[0]);
   ELSE
-    INSERT INTO dedup.move_changes (digest, in_table) VALUES (r.digest, TG_ARGV[0]);
+    INSERT INTO dedup.move_changes (digest, in_table) VALUES (v_row.digest, TG_ARGV[0]);
   END IF;
   RETURN NULL;
 END $$;
@@ -32,8 +32,9 @@ BEGIN
     dedup.entity_events, dedup.forget_log IN SHARE UPDATE EXCLUSIVE MODE;
 END $$;
 
--- Creates or drops the triggers that fill dedup.move_changes. Requests queue behind each lock, so it
--- skips busy tables. Returns whether all tables are done.
+-- Creates (p_on) or drops the triggers that fill dedup.move_changes. Requests queue behind each
+-- table lock, so it gives up on a busy table. Returns whether all tables are done; if not, a later
+-- call continues.
 CREATE OR REPLACE FUNCTION dedup.log_changes_v1(p_on boolean) RETURNS boolean
   LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '50ms' AS $$
 DECLARE
@@ -44,7 +45,8 @@ BEGIN
     '{claims,results,claim_texts,event_decisions,entities,entity_events,forget_log}'::text[]
   LOOP
     CONTINUE WHEN p_on = EXISTS (
-      SELECT FROM pg_trigger WHERE tgrelid = ('dedup.' || v_table)::regclass AND tgname = 'log_move_change'
+      SELECT FROM pg_trigger
+       WHERE tgrelid = ('dedup.' || v_table)::regclass AND tgname = 'log_move_change'
          AND (tgenabled = 'A' OR NOT p_on));
     BEGIN
       IF p_on THEN
@@ -66,8 +68,9 @@ EXCEPTION WHEN lock_not_available THEN
   RETURN false;
 END $$;
 
--- Cancels a move that has made no progress for a day, and drops triggers that are no longer needed.
--- Returns whether it cancelled one.
+-- The janitor's clean-up after an abandoned `dedup reshard`; it does nothing while one is running.
+-- Cancels a move that stopped during its first copy or has made no progress for a day, and drops
+-- triggers that are no longer needed. Returns whether it cancelled a move.
 CREATE OR REPLACE FUNCTION dedup.sweep_moves_v1() RETURNS boolean
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -90,147 +93,179 @@ BEGIN
 END $$;
 GRANT EXECUTE ON FUNCTION dedup.sweep_moves_v1() TO dedup_janitor;
 
--- Returns why the prefix cannot move now, or null. p_switching adds the temporary obstacles.
+-- Returns why the prefix cannot move now, or null. p_switching adds the temporary obstacles, which
+-- prevent only the switch.
 CREATE OR REPLACE FUNCTION dedup.move_obstacle_v1(p_prefix text, p_switching boolean) RETURNS text
   LANGUAGE sql STABLE AS $$
   SELECT coalesce(
     (SELECT format('the move of prefix %s is unfinished; finish or cancel it first', m.prefix)
        FROM dedup.moves m
-      WHERE m.state IN ('copying', 'copied', 'switched', 'receiving') AND m.prefix <> p_prefix LIMIT 1),
+      WHERE m.state IN ('copying', 'copied', 'switched', 'receiving') AND m.prefix <> p_prefix
+      LIMIT 1),
     (SELECT format('topic %s has consistency %s; set it to strong until the move is done',
                    t.name, t.policies ->> 'consistency')
-       FROM dedup.topics t WHERE NOT t.deleted AND t.policies ->> 'consistency' <> 'strong' LIMIT 1),
+       FROM dedup.topics t
+      WHERE NOT t.deleted AND t.policies ->> 'consistency' <> 'strong' LIMIT 1),
     (SELECT 'an import has not published its archive yet; let the janitor run'
-       FROM dedup.archives a WHERE a.state = 'built' AND a.inputs = '{}' LIMIT 1),
+       FROM dedup.archives a
+      WHERE a.state = 'built' AND a.inputs = '{}' LIMIT 1),
     (SELECT format('a forget job of topic %s is still running', j.topic)
-       FROM dedup.jobs j WHERE p_switching AND j.state <> 'done' LIMIT 1),
+       FROM dedup.jobs j
+      WHERE p_switching AND j.state <> 'done' LIMIT 1),
     (SELECT format('topic %s is being changed', t.name)
-       FROM dedup.topics t WHERE p_switching AND t.revision < 0 AND NOT t.deleted LIMIT 1)) $$;
+       FROM dedup.topics t
+      WHERE p_switching AND t.revision < 0 AND NOT t.deleted LIMIT 1)) $$;
 
--- Lowers p_limit so that the results and events of that many changes have about p_bytes at most.
+-- Returns how many logged changes to take in one batch: p_limit, or fewer if their results and
+-- events reach p_bytes sooner.
 CREATE OR REPLACE FUNCTION dedup.changes_within_v1(p_limit int, p_bytes bigint) RETURNS int
   LANGUAGE sql STABLE SET jit = off SET enable_seqscan = off AS $$
-  SELECT coalesce(min(p.n) FILTER (WHERE p.bytes >= p_bytes), p_limit)::int
-    FROM (SELECT row_number() OVER w AS n,
-                 sum((SELECT coalesce(sum(coalesce(octet_length(r.body), 0) + octet_length(r.headers)), 0)
-                        FROM dedup.results r WHERE r.digest = c.digest)
-                   + (SELECT coalesce(sum(pg_column_size(e)), 0)
-                        FROM dedup.entity_events e WHERE e.entity = c.digest)) OVER w AS bytes
-            FROM (SELECT * FROM dedup.move_changes o ORDER BY o.id LIMIT p_limit) c
-          WINDOW w AS (ORDER BY c.id)) p $$;
+  SELECT coalesce(min(running.changes) FILTER (WHERE running.bytes >= p_bytes), p_limit)::int
+    FROM (SELECT row_number() OVER log_order AS changes,
+                 sum((SELECT coalesce(sum(coalesce(octet_length(result.body), 0)
+                                          + octet_length(result.headers)), 0)
+                        FROM dedup.results result WHERE result.digest = change.digest)
+                   + (SELECT coalesce(sum(pg_column_size(history)), 0)
+                        FROM dedup.entity_events history WHERE history.entity = change.digest))
+                   OVER log_order AS bytes
+            FROM (SELECT * FROM dedup.move_changes logged ORDER BY logged.id LIMIT p_limit) change
+          WINDOW log_order AS (ORDER BY change.id)) running $$;
 
--- Removes the oldest changes from the log, and returns the current state of their digests as lines
--- of an export. The caller commits after the targets have stored them. A later change is logged again.
--- records and forgotten are subsets of digests. No record is archived during a move, so one that has
--- changed is a row or is gone.
+-- Removes the oldest changes from the log, and returns the current state of their digests as export
+-- lines. The caller commits after the targets have stored them. A later change is logged again.
+-- Nothing is archived during a move, so a changed record is either a row in a segment or gone.
+--   taken, backlog  how many changes were removed, and about how many remain
+--   records         those of `digests` whose record changed or was forgotten
+--   forgotten       those of `digests` that were forgotten
+--   topics_change   a counter that rises when a topic changes
 CREATE OR REPLACE FUNCTION dedup.take_changes_v1(p_limit int, OUT taken int, OUT backlog bigint,
-    OUT digests uuid[], OUT records uuid[], OUT forgotten uuid[], OUT lines text[], OUT topics_change bigint)
+    OUT digests uuid[], OUT records uuid[], OUT forgotten uuid[], OUT lines text[],
+    OUT topics_change bigint)
   LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET jit = off SET enable_seqscan = off
   SET enable_hashjoin = off SET enable_mergejoin = off AS $$
 BEGIN
   WITH page AS (
-    DELETE FROM dedup.move_changes c
-     WHERE c.id = ANY (ARRAY(SELECT o.id FROM dedup.move_changes o ORDER BY o.id LIMIT p_limit))
-    RETURNING c.*)
-  SELECT count(*), coalesce(pg_sequence_last_value('dedup.move_changes_id_seq') - max(p.id), 0),
+    DELETE FROM dedup.move_changes change
+     WHERE change.id = ANY (ARRAY(
+       SELECT oldest.id FROM dedup.move_changes oldest ORDER BY oldest.id LIMIT p_limit))
+    RETURNING change.*)
+  SELECT count(*),
+         coalesce(pg_sequence_last_value('dedup.move_changes_id_seq') - max(p.id), 0),
          coalesce(array_agg(DISTINCT p.digest), '{}'),
-         coalesce(array_agg(DISTINCT p.digest) FILTER (WHERE p.in_table IN ('claims', 'forget_log')), '{}'),
+         coalesce(array_agg(DISTINCT p.digest)
+                    FILTER (WHERE p.in_table IN ('claims', 'forget_log')), '{}'),
          coalesce(array_agg(DISTINCT p.digest) FILTER (WHERE p.in_table = 'forget_log'), '{}')
-    INTO taken, backlog, digests, records, forgotten FROM page p;
+    INTO taken, backlog, digests, records, forgotten
+    FROM page p;
   lines := ARRAY(
-    SELECT dedup.row_line('claims', to_jsonb(l)) FROM dedup.segment_rows(dedup.read_layout(), records) l
+    SELECT dedup.row_line('claims', to_jsonb(claim_row))
+      FROM dedup.segment_rows(dedup.read_layout(), records) claim_row
     UNION ALL
-    SELECT dedup.row_line('results', to_jsonb(r)) FROM dedup.results r WHERE r.digest = ANY (digests)
+    SELECT dedup.row_line('results', to_jsonb(result))
+      FROM dedup.results result WHERE result.digest = ANY (digests)
     UNION ALL
-    (SELECT DISTINCT ON (x.digest) dedup.row_line('claim_texts', to_jsonb(x))
-       FROM (SELECT * FROM dedup.claim_texts x WHERE x.digest = ANY (digests)
+    -- A claim's texts (key, group and owner) may be packed with others; see claims/texts.sql.
+    (SELECT DISTINCT ON (texts.digest) dedup.row_line('claim_texts', to_jsonb(texts))
+       FROM (SELECT * FROM dedup.claim_texts texts WHERE texts.digest = ANY (digests)
              UNION ALL
-             SELECT x.* FROM dedup.segment_rows(dedup.read_layout(), digests) l,
-                             dedup.text_of(l.digest, l.fence, l.meta) x) x
-      ORDER BY x.digest, x.fence DESC)
+             SELECT texts.*
+               FROM dedup.segment_rows(dedup.read_layout(), digests) claim_row,
+                    dedup.text_of(claim_row.digest, claim_row.fence, claim_row.meta) texts) texts
+      ORDER BY texts.digest, texts.fence DESC)
     UNION ALL
-    SELECT dedup.row_line('event_decisions', to_jsonb(d))
-      FROM dedup.event_decisions d WHERE d.record = ANY (digests)
+    SELECT dedup.row_line('event_decisions', to_jsonb(decision))
+      FROM dedup.event_decisions decision WHERE decision.record = ANY (digests)
     UNION ALL
-    SELECT dedup.row_line('forgotten_keys', to_jsonb(f))
-      FROM dedup.forgotten_keys f WHERE f.digest = ANY (forgotten)
+    SELECT dedup.row_line('forgotten_keys', to_jsonb(forgotten_key))
+      FROM dedup.forgotten_keys forgotten_key WHERE forgotten_key.digest = ANY (forgotten)
     UNION ALL
-    SELECT dedup.entity_line(e, t.name) FROM dedup.entities e JOIN dedup.topics t USING (topic_id)
-     WHERE e.digest = ANY (digests) AND NOT t.deleted);
+    SELECT dedup.entity_line(entity, t.name)
+      FROM dedup.entities entity JOIN dedup.topics t USING (topic_id)
+     WHERE entity.digest = ANY (digests) AND NOT t.deleted);
   topics_change := (SELECT c.n FROM dedup.changes c WHERE c.what = 'topics');
+  -- Show progress to sweep_moves_v1, at most once a minute.
   UPDATE dedup.moves m SET touched_ms = dedup.now_ms()
    WHERE m.state = 'copied' AND m.touched_ms < dedup.now_ms() - 60000;
 END $$;
 
--- The arguments of receive_topics_v1.
+-- Returns the arguments of receive_topics_v1 (move_target.sql), which explains them.
 CREATE OR REPLACE FUNCTION dedup.send_topics_v1(OUT topics text, OUT floors text, OUT epoch int)
   LANGUAGE sql AS $$
-  SELECT h.topics,
-         (SELECT coalesce(jsonb_agg(jsonb_build_object('topic', t.name, 'grp', f.grp, 'fence', f.fence)),
-                          '[]')::text
+  SELECT header.topics,
+         (SELECT coalesce(jsonb_agg(
+                   jsonb_build_object('topic', t.name, 'grp', f.grp, 'fence', f.fence)), '[]')::text
             FROM dedup.floors f JOIN dedup.topics t USING (topic_id)),
-         h.epoch
-    FROM dedup.export_home_v1() h $$;
+         header.epoch
+    FROM dedup.export_home_v1() header $$;
 
--- Hands the prefix over. The new home_id rejects calls that were routed earlier. The caller blocks all
--- requests by holding the layout lock exclusively, and the targets have every change.
+-- The switch: hands the prefix over. The new home_id rejects calls that were routed earlier. The
+-- caller has sent every change to the targets, and blocks all requests by holding the layout lock
+-- exclusively, which each request takes in shared mode.
 CREATE OR REPLACE FUNCTION dedup.switch_move_v1(p_prefix text) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
-  m dedup.moves;
+  v_move dedup.moves;
 BEGIN
-  UPDATE dedup.moves o SET state = 'switched', epoch = h.epoch, touched_ms = dedup.now_ms()
-    FROM dedup.home h WHERE o.prefix = p_prefix AND o.state = 'copied'
-    RETURNING o.* INTO STRICT m;
+  UPDATE dedup.moves move SET state = 'switched', epoch = h.epoch, touched_ms = dedup.now_ms()
+    FROM dedup.home h
+   WHERE move.prefix = p_prefix AND move.state = 'copied'
+    RETURNING move.* INTO STRICT v_move;
   UPDATE dedup.home h SET
     first_home_id = coalesce(h.first_home_id, h.home_id),
     home_id = gen_random_uuid(),
     epoch = dedup.checked_epoch(h.epoch + 1),
-    prefixes = CASE WHEN h.name = ANY (m.homes) THEN h.prefixes ELSE array_remove(h.prefixes, p_prefix) END;
-  PERFORM dedup.record_shards(jsonb_build_object(p_prefix, m.homes));
+    prefixes = CASE WHEN h.name = ANY (v_move.homes) THEN h.prefixes
+                    ELSE array_remove(h.prefixes, p_prefix) END;
+  PERFORM dedup.record_shards(jsonb_build_object(p_prefix, v_move.homes));
   -- Fails SQL callers whose snapshot is older than the switch.
   UPDATE dedup.layout SET generation = generation + 1;
   PERFORM pg_notify('dedup_forget', '');
 END $$;
 
--- Removes these texts (the key, group and owner of claims) and their unfinished records, if their keys
--- belong to another home.
-CREATE OR REPLACE FUNCTION dedup.remove_foreign_claims(m dedup.moves, p_texts dedup.claim_texts[])
+-- Removes those of p_texts (the key, group and owner of claims) whose keys belong to another home
+-- after the move, together with their unfinished records.
+CREATE OR REPLACE FUNCTION dedup.remove_foreign_claims(p_move dedup.moves,
+    p_texts dedup.claim_texts[])
   RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
   v_foreign uuid[] := ARRAY(
-    SELECT x.digest FROM unnest(p_texts) x
-     WHERE dedup.home_of_text_after(m, x) <> (SELECT h.name FROM dedup.home h));
+    SELECT texts.digest FROM unnest(p_texts) texts
+     WHERE dedup.home_of_text_after(p_move, texts) <> (SELECT h.name FROM dedup.home h));
 BEGIN
   DELETE FROM dedup.claims c WHERE c.digest = ANY (v_foreign) AND NOT dedup.is_done(c.meta);
-  DELETE FROM dedup.claim_texts x WHERE x.digest = ANY (v_foreign);
+  DELETE FROM dedup.claim_texts texts WHERE texts.digest = ANY (v_foreign);
   PERFORM dedup.index_claims(v_foreign);
 END $$;
 
--- Removes the claims and entities that have left, for one page of digests after p_after.
--- Returns where the next page starts, or null at the end.
-CREATE OR REPLACE FUNCTION dedup.clean_up_move_v1(p_prefix text, p_after uuid, p_limit int) RETURNS uuid
+-- After the switch, removes the claims and state machine entities that now belong to other homes,
+-- for one page of digests after p_after. Returns the next p_after, or null at the end.
+CREATE OR REPLACE FUNCTION dedup.clean_up_move_v1(p_prefix text, p_after uuid, p_limit int)
+  RETURNS uuid
   LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET jit = off SET enable_seqscan = off
   SET lock_timeout = '25ms' AS $$
 DECLARE
-  m      dedup.moves := (SELECT o FROM dedup.moves o WHERE o.prefix = p_prefix AND o.state = 'switched');
+  v_move dedup.moves := (
+    SELECT move FROM dedup.moves move WHERE move.prefix = p_prefix AND move.state = 'switched');
   v_page uuid[];
 BEGIN
   PERFORM dedup.lock_layout();
-  -- Handle packed texts (claims/texts.sql) first. One that is unpacked meanwhile is then on a later page.
+  -- Handle packed texts (claims/texts.sql) before the first page. One that is unpacked meanwhile
+  -- then appears on a later page.
   IF p_after = '00000000-0000-0000-0000-000000000000' THEN
-    PERFORM dedup.remove_foreign_claims(m, ARRAY(
-      SELECT x FROM dedup.packed_texts p, dedup.current_texts(p) x));
+    PERFORM dedup.remove_foreign_claims(v_move, ARRAY(
+      SELECT texts FROM dedup.packed_texts pack, dedup.current_texts(pack) texts));
   END IF;
   v_page := ARRAY(
-    (SELECT x.digest FROM dedup.claim_texts x WHERE x.digest > p_after ORDER BY 1 LIMIT p_limit)
+    (SELECT texts.digest FROM dedup.claim_texts texts
+      WHERE texts.digest > p_after ORDER BY 1 LIMIT p_limit)
     UNION ALL
-    (SELECT e.digest FROM dedup.entities e WHERE e.digest > p_after ORDER BY 1 LIMIT p_limit)
+    (SELECT e.digest FROM dedup.entities e
+      WHERE e.digest > p_after ORDER BY 1 LIMIT p_limit)
     ORDER BY 1 LIMIT p_limit);
-  PERFORM dedup.remove_foreign_claims(m, ARRAY(
-    SELECT x FROM dedup.claim_texts x WHERE x.digest = ANY (v_page)));
+  PERFORM dedup.remove_foreign_claims(v_move, ARRAY(
+    SELECT texts FROM dedup.claim_texts texts WHERE texts.digest = ANY (v_page)));
   PERFORM dedup.delete_entities(ARRAY(
     SELECT e.digest FROM dedup.entities e JOIN dedup.topics t USING (topic_id)
      WHERE e.digest = ANY (v_page)
-       AND dedup.home_after(m, e.name, t.policies ->> 'pinned_region') <> m.source));
+       AND dedup.home_after(v_move, e.name, t.policies ->> 'pinned_region') <> v_move.source));
   RETURN v_page[p_limit];
 END $$;

@@ -1,8 +1,8 @@
--- This home's copy of the ownership map, which lists the prefixes and the latest position of every home. A
--- position is the home's epoch and timeline (base/home.sql) and its checkpoint: not Postgres's, but a counter
--- that rises about once a second while the home grants keys.
--- Instances merge the copies, and suspend a home that is behind the map, as after a restore. A run is the
--- time under one server start (health/history.sql).
+-- Stores this home's copy of the ownership map, which lists the prefixes and the latest position of
+-- every home. Instances merge the copies every second, and suspend a home that is behind the map,
+-- as after a restore. A position is the home's epoch and timeline (base/home.sql) and its
+-- checkpoint: not Postgres's, but a counter that rises about once a second while the home grants
+-- keys. A run is the period from one server start to the next (health/history.sql).
 --
 -- dedup_core::HomeState has the rules, and docs/decisions.md (25) the reasons.
 
@@ -11,27 +11,33 @@ CREATE OR REPLACE FUNCTION dedup.issued_count() RETURNS bigint LANGUAGE sql AS $
   SELECT coalesce(pg_sequence_last_value('dedup.fence_counter'), 0)
        + coalesce(pg_sequence_last_value('dedup.id_counter'), 0) $$;
 
--- Returns a value that changes with every kind of restore, and with a restart.
+-- Identifies this start of the server and this physical copy of the data. The value changes with
+-- every kind of restore, and with a restart.
 CREATE OR REPLACE FUNCTION dedup.opened_as() RETURNS text LANGUAGE sql STABLE AS $$
   SELECT concat_ws(' ', extract(epoch FROM pg_postmaster_start_time()),
                    pg_relation_filepath('dedup.ownership')) $$;
 
--- The time of the last checkpoint before the latest restart or restore. If that was an unnoticed restore,
--- keys are missing from this time on, even if the home has served since.
-CREATE OR REPLACE FUNCTION dedup.opened_with_ms(o dedup.ownership) RETURNS bigint LANGUAGE sql STABLE AS $$
-  SELECT CASE o.opened_as WHEN dedup.opened_as() THEN o.opened_with_ms ELSE o.checkpoint_ms END $$;
+-- The time of the last checkpoint before the latest restart or restore. If that was an unnoticed
+-- restore, keys are missing from this time on, even if the home has served since.
+CREATE OR REPLACE FUNCTION dedup.opened_with_ms(p_ownership dedup.ownership) RETURNS bigint
+  LANGUAGE sql STABLE AS $$
+  SELECT CASE p_ownership.opened_as WHEN dedup.opened_as() THEN p_ownership.opened_with_ms
+                                    ELSE p_ownership.checkpoint_ms END $$;
 
--- A hash of everything that a suspension depends on. store_map_v2 writes only if it is unchanged. It leaves
--- out the positions and runs, which change so often that a distant instance's write would always fail. An
--- overwritten position is reported again a second later.
-CREATE OR REPLACE FUNCTION dedup.ownership_revision(h dedup.home, o dedup.ownership) RETURNS uuid
-  LANGUAGE plpgsql STABLE AS $$
+-- A hash of everything that a suspension depends on. store_map_v2 writes only if it is unchanged.
+-- It leaves out the positions and runs, which change so often that a distant instance's write would
+-- always fail. An overwritten position is reported again a second later.
+CREATE OR REPLACE FUNCTION dedup.ownership_revision(p_home dedup.home, p_ownership dedup.ownership)
+  RETURNS uuid LANGUAGE plpgsql STABLE AS $$
 BEGIN
-  RETURN dedup.json_hash(jsonb_build_array(h.epoch, h.prefixes, h.shards, h.suspended, o.imported,
-    o.map - 'homes' - 'runs', ARRAY(SELECT m.run || m.state FROM dedup.moves m ORDER BY 1)));
+  RETURN dedup.json_hash(jsonb_build_array(
+    p_home.epoch, p_home.prefixes, p_home.shards, p_home.suspended,
+    p_ownership.imported, p_ownership.map - 'homes' - 'runs',
+    ARRAY(SELECT m.run || m.state FROM dedup.moves m ORDER BY 1)));
 END $$;
 
--- Returns the JSON of a `StoredState`. It also works in a home that cannot issue fences.
+-- Returns this home's map and state, as the JSON of the Rust type `StoredState`. It also works in a
+-- home that cannot issue fences, where dedup.timeline() raises an error.
 CREATE OR REPLACE FUNCTION dedup.home_state_v1() RETURNS text
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
 DECLARE
@@ -72,10 +78,12 @@ BEGIN
         jsonb_build_object('from_ms', o.loss_from_ms, 'until_ms', o.loss_until_ms) END,
       'revision', dedup.ownership_revision(h, o),
       'is_confirmed', v_timeline > 0 AND dedup.is_confirmed(),
-      'is_write_due', o.written_at NOT BETWEEN clock_timestamp() - interval '900 ms' AND clock_timestamp())
+      'is_write_due',
+        o.written_at NOT BETWEEN clock_timestamp() - interval '900 ms' AND clock_timestamp())
       FROM dedup.home h, dedup.ownership o);
 END $$;
 
+-- Suspends the home, so that it decides no keys, or lifts the suspension if p_reason is null.
 CREATE OR REPLACE FUNCTION dedup.set_suspended(p_reason text) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
   UPDATE dedup.home h SET suspended = p_reason WHERE h.suspended IS DISTINCT FROM p_reason;
@@ -86,15 +94,18 @@ BEGIN
   END IF;
 END $$;
 
--- Stores a merged map and its consequences. Returns the home's runs as JSON, or null if the state has
--- changed since p_revision.
---   p_suspended   why the home must not decide keys, or null
---   p_checkpoint  set if the map has this home's own position
---   p_received    the last batch of a reshard that has switched, if this home has received all of it
---   p_loss        set to the two ends of a period if the map shows that this home lacks it
+-- Stores the map that an instance has merged, and the conclusions that it drew. Returns the home's
+-- runs as JSON, or null if the state is locked or has changed since p_revision.
+--   p_suspended         why the home must not decide keys, or null
+--   p_has_lost_commits  whether the map shows that this home has lost commits
+--   p_checkpoint        the home's checkpoint, if the map has this home's own position
+--   p_received          the last batch of a reshard that has switched, if this home has received
+--                       all of it; the home then starts to serve the prefix
+--   p_loss              the start and end of a period whose keys this home lacks, or null
 CREATE OR REPLACE FUNCTION dedup.store_map_v2(p_revision uuid, p_map text, p_suspended text,
     p_has_lost_commits boolean, p_checkpoint bigint, p_received uuid, p_loss bigint[]) RETURNS text
-  LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '200ms' AS $$
+  LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+  SET lock_timeout = '200ms' AS $$
 DECLARE
   v_old dedup.ownership;
 BEGIN
@@ -127,12 +138,13 @@ EXCEPTION WHEN lock_not_available THEN
 END $$;
 GRANT EXECUTE ON FUNCTION dedup.home_state_v1, dedup.store_map_v2 TO dedup_service, dedup_janitor;
 
--- Replaces the home's prefixes, and adds moves that have switched. Its data must reflect both.
+-- Replaces the home's prefixes and shard map, and records the moves (runs of `dedup reshard`) that
+-- have handed their prefix over. The home's data must already reflect both.
 CREATE OR REPLACE FUNCTION dedup.adopt_ownership(p_ownership jsonb, p_moves jsonb) RETURNS void
   LANGUAGE plpgsql AS $$
 BEGIN
-  DELETE FROM dedup.moves m USING jsonb_populate_recordset(NULL::dedup.moves, p_moves) i
-   WHERE (m.prefix, m.source) = (i.prefix, i.source);
+  DELETE FROM dedup.moves m USING jsonb_populate_recordset(NULL::dedup.moves, p_moves) incoming
+   WHERE (m.prefix, m.source) = (incoming.prefix, incoming.source);
   DELETE FROM dedup.moves m WHERE m.state = 'receiving' AND p_ownership -> 'prefixes' <> '[]';
   INSERT INTO dedup.moves SELECT * FROM jsonb_populate_recordset(NULL::dedup.moves, p_moves);
   UPDATE dedup.home SET
@@ -140,23 +152,26 @@ BEGIN
   PERFORM dedup.record_shards(p_ownership -> 'shards');
 END $$;
 
--- Begins to replace a home with a database that is not in service yet. That database counts as incomplete
--- until it has imported the home's export.
+-- `dedup import` calls this before it loads a home's export into a database that replaces the home.
+-- If this database is not in service yet, it counts as incomplete until end_replacement_v1.
 CREATE OR REPLACE FUNCTION dedup.begin_replacement_v1() RETURNS void
   LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
   UPDATE dedup.ownership o SET imported = '{}' FROM dedup.home h
    WHERE (h.suspended IS NOT NULL OR o.checkpoint = 0 AND o.inherited = '{}')
      AND (o.map -> 'homes' -> h.name ->> 'created_ms')::bigint IS DISTINCT FROM o.created_ms $$;
 
--- Ends that import. p_ownership is null if the home has missed no move of the export.
+-- Ends that import, and records the time and position of the export. p_ownership is null unless
+-- the export reflects a move that this home has missed.
 CREATE OR REPLACE FUNCTION dedup.end_replacement_v1(p_exported_ms bigint, p_position text,
     p_ownership text, p_moves text) RETURNS void
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
   UPDATE dedup.ownership o SET
-    imported = p_position::jsonb, checkpoint_ms = p_exported_ms, opened_as = NULL, lost_from_ms = NULL,
-    loss_from_ms = NULL, loss_until_ms = NULL
+    imported = p_position::jsonb, checkpoint_ms = p_exported_ms, opened_as = NULL,
+    lost_from_ms = NULL, loss_from_ms = NULL, loss_until_ms = NULL
    WHERE o.imported IS NOT NULL;
-  IF p_ownership IS NOT NULL THEN PERFORM dedup.adopt_ownership(p_ownership::jsonb, p_moves::jsonb); END IF;
+  IF p_ownership IS NOT NULL THEN
+    PERFORM dedup.adopt_ownership(p_ownership::jsonb, p_moves::jsonb);
+  END IF;
 END $$;
 GRANT EXECUTE ON FUNCTION dedup.begin_replacement_v1, dedup.end_replacement_v1 TO dedup_janitor;
