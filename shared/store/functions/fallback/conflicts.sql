@@ -1,22 +1,29 @@
--- Lists and acknowledges conflicts. A conflict is a key that two homes granted at overlapping times, and
--- its sides are the two grants.
+-- Lists and acknowledges conflicts, for the REST API and for applications that call SQL directly.
+-- A conflict is a key that two homes granted (answered with `first`) at overlapping times, so its work
+-- may have been done twice. Its `sides` are the two grants, with the winner first. The key's home
+-- stores it when a fallback home delivers the other grant (reconcile.sql).
 
--- Returns a conflict's key, or null if the key was forgotten with its topic or group.
-CREATE OR REPLACE FUNCTION dedup.conflict_key(c dedup.conflicts) RETURNS text LANGUAGE sql STABLE AS $$
-  SELECT c.key WHERE NOT EXISTS (
-    SELECT FROM dedup.topics t JOIN dedup.floors o USING (topic_id)
-     WHERE t.name = c.topic AND o.grp IN ('', c.grp) AND c.id <= o.conflict_id) $$;
+-- Returns a conflict's key, or null if its whole topic or group was forgotten since. Such a forget
+-- writes a row of dedup.floors with the last conflict id that it covers. The group '' means all groups.
+CREATE OR REPLACE FUNCTION dedup.conflict_key(p_conflict dedup.conflicts) RETURNS text
+  LANGUAGE sql STABLE AS $$
+  SELECT p_conflict.key WHERE NOT EXISTS (
+    SELECT FROM dedup.topics t JOIN dedup.floors forget_floor USING (topic_id)
+     WHERE t.name = p_conflict.topic AND forget_floor.grp IN ('', p_conflict.grp)
+       AND p_conflict.id <= forget_floor.conflict_id) $$;
 
 CREATE OR REPLACE FUNCTION dedup.require_home(p_home uuid, p_secret bytea) RETURNS void
   LANGUAGE plpgsql STABLE AS $$
 BEGIN
   IF NOT dedup.is_home(p_home, p_secret) THEN
-    RAISE EXCEPTION 'wrong home: the home ID or secret does not match this database' USING ERRCODE = 'DD001';
+    RAISE EXCEPTION 'wrong home: the home ID or secret does not match this database'
+      USING ERRCODE = 'DD001';
   END IF;
 END $$;
 
--- Conflicts before an id, newest first. Each filter is optional.
--- p_in: the home that decided a side. p_since: found since then. p_open: not acknowledged.
+-- Returns a page of the conflicts with an id below p_before that were found since p_since, newest
+-- first. p_open omits acknowledged ones. p_topic and p_in (the home that made one of the two grants)
+-- are optional filters.
 CREATE OR REPLACE FUNCTION dedup.conflicts_v1(p_home uuid, p_secret bytea, p_topic text, p_in text,
     p_since bigint, p_open boolean, p_before bigint, p_limit int)
   RETURNS TABLE (id bigint, found_ms bigint, topic text, grp text, key text, sides text,
@@ -26,8 +33,8 @@ CREATE OR REPLACE FUNCTION dedup.conflicts_v1(p_home uuid, p_secret bytea, p_top
 BEGIN
   PERFORM dedup.require_home(p_home, p_secret);
   RETURN QUERY
-    SELECT c.id, c.found_ms, c.topic, c.grp, dedup.conflict_key(c), c.sides::text, c.acknowledged_ms,
-           c.acknowledged_by, c.note
+    SELECT c.id, c.found_ms, c.topic, c.grp, dedup.conflict_key(c), c.sides::text,
+           c.acknowledged_ms, c.acknowledged_by, c.note
       FROM dedup.conflicts c
      WHERE c.id < p_before AND c.found_ms >= p_since
        AND (p_topic IS NULL OR c.topic = p_topic)
@@ -44,29 +51,29 @@ CREATE OR REPLACE FUNCTION dedup.count_open_conflicts_v1(p_topics text[]) RETURN
 BEGIN
   IF p_topics IS NULL THEN
     RETURN (SELECT count(*) FROM (
-      SELECT FROM dedup.conflicts c WHERE c.acknowledged_ms IS NULL LIMIT 10000) o);
+      SELECT FROM dedup.conflicts c WHERE c.acknowledged_ms IS NULL LIMIT 10000) capped);
   END IF;
   RETURN (SELECT count(*) FROM (
-    SELECT FROM unnest(p_topics) t(name) CROSS JOIN LATERAL (
-      SELECT FROM dedup.conflicts c WHERE c.topic = t.name AND c.acknowledged_ms IS NULL
-       ORDER BY c.id LIMIT 10000) c
-    LIMIT 10000) o);
+    SELECT FROM unnest(p_topics) wanted(name) CROSS JOIN LATERAL (
+      SELECT FROM dedup.conflicts c WHERE c.topic = wanted.name AND c.acknowledged_ms IS NULL
+       ORDER BY c.id LIMIT 10000) of_topic
+    LIMIT 10000) capped);
 END $$;
 
--- For SQL callers: the conflicts of a topic, newest first. The side that counts comes first.
+-- For SQL callers: the conflicts of a topic, newest first. The winning side comes first.
 CREATE OR REPLACE FUNCTION dedup.list_conflicts(topic text, since timestamptz DEFAULT '-infinity')
   RETURNS TABLE (id text, found_at timestamptz, grp text, key text, sides jsonb,
     acknowledged_at timestamptz)
   LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
-  SELECT h.name || '-' || c.id, dedup.as_timestamp(c.found_ms), c.grp, dedup.conflict_key(c), c.sides,
-         dedup.as_timestamp(c.acknowledged_ms)
+  SELECT h.name || '-' || c.id, dedup.as_timestamp(c.found_ms), c.grp, dedup.conflict_key(c),
+         c.sides, dedup.as_timestamp(c.acknowledged_ms)
     FROM dedup.conflicts c CROSS JOIN dedup.home h
    WHERE c.topic = $1 AND dedup.as_timestamp(c.found_ms) >= $2
    ORDER BY c.id DESC $$;
 GRANT EXECUTE ON FUNCTION dedup.list_conflicts(text, timestamptz) TO dedup_app;
 
--- A later operator's note is appended with their name, unless it is already there. Over 16,384
--- characters, the oldest text is dropped.
+-- Appends an operator's name and note to a conflict's stored note, unless the note is already there.
+-- Beyond 16,384 characters, the oldest text is dropped.
 CREATE OR REPLACE FUNCTION dedup.joined_notes(stored text, note text, actor text) RETURNS text
   LANGUAGE sql IMMUTABLE AS $$
   SELECT CASE WHEN stored IS NULL THEN note
@@ -74,7 +81,7 @@ CREATE OR REPLACE FUNCTION dedup.joined_notes(stored text, note text, actor text
               ELSE right(stored || ' | ' || actor || ': ' || note, 16384) END $$;
 
 -- Acknowledges conflicts of p_topics (null: of any topic) by id. Repeating it changes nothing.
--- Returns those that exist.
+-- Returns the id and topic of each conflict that matched.
 CREATE OR REPLACE FUNCTION dedup.acknowledge_ids_v1(p_home uuid, p_secret bytea, p_ids bigint[],
     p_topics text[], p_actor text, p_note text) RETURNS TABLE (id bigint, topic text)
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '1s' AS $$
@@ -89,7 +96,7 @@ BEGIN
     RETURNING c.id, c.topic;
 END $$;
 
--- Acknowledges the oldest open conflicts of a topic that were found before p_before.
+-- Acknowledges the oldest unacknowledged conflicts of a topic that were found before the time p_before.
 -- Returns how many, at most p_limit.
 CREATE OR REPLACE FUNCTION dedup.acknowledge_topic_v1(p_home uuid, p_secret bytea, p_topic text,
     p_before bigint, p_limit int, p_actor text, p_note text) RETURNS bigint

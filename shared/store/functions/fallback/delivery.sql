@@ -1,14 +1,18 @@
--- A fallback home queues the grants that it made for the home p_for in its journal (entries.sql). To
--- deliver them, an instance reads entries with journal_next_v1, gives them to take_in_v1 in p_for, and
--- acknowledges them with journal_moved_v1.
+-- The sending side of a journal's delivery. A fallback home decides keys in place of their own home
+-- (p_for), and queues each grant (`first` verdict) as an entry of its journal (entries.sql). A background
+-- task of an instance reads a page of entries with journal_next_v1, passes it to take_in_v1 in p_for
+-- (reconcile.sql), and then acknowledges it here with journal_moved_v1.
 
-CREATE OR REPLACE FUNCTION dedup.entry_result(j dedup.journal) RETURNS SETOF dedup.results
+-- Returns the result that was stored with the entry's completion, if any.
+CREATE OR REPLACE FUNCTION dedup.entry_result(p_entry dedup.journal) RETURNS SETOF dedup.results
   LANGUAGE sql STABLE AS $$
   SELECT * FROM dedup.results r
-   WHERE dedup.has_result(j.meta) AND r.digest = j.digest AND r.fence = j.fence LIMIT 1 $$;
+   WHERE dedup.has_result(p_entry.meta) AND r.digest = p_entry.digest AND r.fence = p_entry.fence
+   LIMIT 1 $$;
 
--- The queued entries for p_for after the id p_after, with little more than 4 MB of results.
--- One process, p_mover, delivers at a time, and keeps its turn for 10 s after each call.
+-- Returns the queued entries for p_for after the id p_after as JSON, and marks them as in delivery.
+-- The page ends with the entry whose result takes it over 4 MB. Only one process delivers at a time:
+-- p_mover identifies the caller, which keeps its turn for 10 s after each call.
 -- status: ok, wrong-home, or `another` if it is not p_mover's turn or p_for is unreachable again.
 CREATE OR REPLACE FUNCTION dedup.journal_next_v1(p_home uuid, p_secret bytea, p_for text,
     p_mover uuid, p_limit int, p_after bigint DEFAULT 0, OUT status text, OUT ids bigint[],
@@ -25,16 +29,17 @@ BEGIN
   IF NOT FOUND THEN status := 'another'; RETURN; END IF;
   IF p_after = 0 THEN PERFORM dedup.queue_deferred(p_for); END IF;
   ids := ARRAY(
-    SELECT p.id
-      FROM (SELECT e.id, sum(e.bytes) OVER (ORDER BY e.id) - e.bytes AS bytes_before
+    SELECT page.id
+      FROM (SELECT sized.id, sum(sized.bytes) OVER (ORDER BY sized.id) - sized.bytes AS bytes_before
               FROM (SELECT j.id,
-                           coalesce((SELECT octet_length(r.body) FROM dedup.entry_result(j) r), 0) AS bytes
+                           coalesce((SELECT octet_length(r.body) FROM dedup.entry_result(j) r), 0)
+                             AS bytes
                       FROM dedup.journal j
                      WHERE j.for_home = p_for AND dedup.is_queued(j) AND j.id > p_after
-                     ORDER BY j.id LIMIT p_limit) e) p
-     WHERE p.bytes_before <= 4194304 ORDER BY p.id);
+                     ORDER BY j.id LIMIT p_limit) sized) page
+     WHERE page.bytes_before <= 4194304 ORDER BY page.id);
   PERFORM dedup.mark_in_delivery(p_for, ids);
-  -- A separate statement sees the changes that the one above has waited for.
+  -- This is a separate statement, so that it sees the commits that mark_in_delivery has waited for.
   entries := ARRAY(
     SELECT (to_jsonb(j) || coalesce(
               (SELECT jsonb_build_object('result', r) FROM dedup.entry_result(j) r), '{}'))::text
@@ -42,26 +47,30 @@ BEGIN
   status := 'ok';
 END $$;
 
--- Removes the records of delivered grants, with their results, key texts and index rows.
+-- Removes the records of delivered grants from the writable segments, with their results, key texts
+-- and rows in the index of unfinished claims.
 CREATE OR REPLACE FUNCTION dedup.remove_delivered(p_digests uuid[], p_fences bigint[]) RETURNS void
   LANGUAGE plpgsql AS $$
 DECLARE
   v_segment int;
 BEGIN
-  FOR v_segment IN SELECT s.segment_id FROM dedup.segments s WHERE s.state IN ('open', 'next', 'sealed') LOOP
-    DELETE FROM dedup.claims c USING unnest(p_digests, p_fences) i(digest, fence)
-     WHERE c.segment_id = v_segment AND c.digest = i.digest AND c.fence = i.fence;
+  FOR v_segment IN
+    SELECT s.segment_id FROM dedup.segments s WHERE s.state IN ('open', 'next', 'sealed')
+  LOOP
+    DELETE FROM dedup.claims c USING unnest(p_digests, p_fences) delivered(digest, fence)
+     WHERE c.segment_id = v_segment AND c.digest = delivered.digest AND c.fence = delivered.fence;
   END LOOP;
-  DELETE FROM dedup.results r USING unnest(p_digests, p_fences) i(digest, fence)
-   WHERE r.digest = i.digest AND r.fence = i.fence;
-  DELETE FROM dedup.claim_texts t USING unnest(p_digests, p_fences) i(digest, fence)
-   WHERE t.digest = i.digest AND t.fence = i.fence;
-  DELETE FROM dedup.unfinished_claims u USING unnest(p_digests, p_fences) i(digest, fence)
-   WHERE u.digest = i.digest AND u.fence = i.fence;
+  DELETE FROM dedup.results r USING unnest(p_digests, p_fences) delivered(digest, fence)
+   WHERE r.digest = delivered.digest AND r.fence = delivered.fence;
+  DELETE FROM dedup.claim_texts t USING unnest(p_digests, p_fences) delivered(digest, fence)
+   WHERE t.digest = delivered.digest AND t.fence = delivered.fence;
+  DELETE FROM dedup.unfinished_claims u USING unnest(p_digests, p_fences) delivered(digest, fence)
+   WHERE u.digest = delivered.digest AND u.fence = delivered.fence;
 END $$;
 
--- Acknowledges entries that the key's home has reconciled. Their records here are removed, except that ended
--- ones stay for their window if this home decides `eventual` topics for p_for. Returns ok or wrong-home.
+-- Deletes the entries that the key's home has reconciled, and their records in this home. If this home
+-- decides `eventual` topics for p_for, the records of ended grants stay for their window, so that it
+-- can recognise redeliveries by itself. Returns ok or wrong-home.
 CREATE OR REPLACE FUNCTION dedup.journal_moved_v1(p_home uuid, p_secret bytea, p_for text,
     p_ids bigint[]) RETURNS text LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
   SET jit = off SET lock_timeout = '1s' SET plan_cache_mode = force_generic_plan
@@ -78,6 +87,7 @@ BEGIN
      WHERE j.for_home = p_for AND j.id = ANY (p_ids)
        AND (dedup.is_in_delivery(j) OR NOT dedup.is_open(j.meta))
     RETURNING j.digest, j.fence, j.meta, j.expires_ms),
+  -- Remember the claims that are still open, so that requests for their keys go to the key's home.
   delivered_open AS (
     INSERT INTO dedup.moved_open AS m (digest, until_ms)
       SELECT d.digest, max(d.expires_ms) FROM delivered d WHERE dedup.is_open(d.meta) GROUP BY 1
@@ -86,19 +96,21 @@ BEGIN
     FROM delivered d WHERE NOT v_keeps_ended OR dedup.is_open(d.meta);
   IF v_digests IS NULL THEN RETURN 'ok'; END IF;
   PERFORM dedup.remove_delivered(v_digests, v_fences);
-  -- Open claims are never frozen or archived, and a later grant of the key must stay.
+  -- Here only open claims were to be removed. Those are never frozen or archived, and a later grant
+  -- of the key must stay.
   IF v_keeps_ended THEN RETURN 'ok'; END IF;
+  -- Frozen segments and archives are read-only, so a record in one has to be forgotten instead.
   IF EXISTS (SELECT FROM dedup.segments s WHERE s.state IN ('frozen', 'cold'))
     OR EXISTS (SELECT FROM dedup.archives a WHERE a.state = 'live')
   THEN
-    PERFORM dedup.forget_here(d) FROM unnest(dedup.stored_keys(ARRAY(
-      SELECT d FROM unnest(v_digests) d
-       WHERE NOT EXISTS (SELECT FROM dedup.journal j WHERE j.digest = d)))) d;
+    PERFORM dedup.forget_here(stored_digest) FROM unnest(dedup.stored_keys(ARRAY(
+      SELECT key_digest FROM unnest(v_digests) key_digest
+       WHERE NOT EXISTS (SELECT FROM dedup.journal j WHERE j.digest = key_digest)))) stored_digest;
   END IF;
   RETURN 'ok';
 END $$;
 
--- This home has delivered every grant that it made for p_for before the returned time.
+-- Returns the time before which every grant that this home made for p_for has been delivered.
 CREATE OR REPLACE FUNCTION dedup.delivered_until_v1(p_for text) RETURNS bigint
   LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
   SELECT least(dedup.now_ms(),

@@ -1,10 +1,13 @@
--- Reconciliation: the key's home merges the grants of a fallback home (p_from) with its own records. They
--- arrive as entries of that home's journal (entries.sql), and dedup.taken remembers those that are done.
+-- Reconciliation: a key's home merges the grants (`first` verdicts) of a fallback home (p_from) into its
+-- own records, and stores a conflict where two grants overlap. An instance delivers the grants as entries
+-- of that home's journal (entries.sql) by calling take_in_v1, near the end of this file. The table
+-- dedup.taken remembers the reconciled entries, so that a delivery can be repeated safely.
 --
--- A dedup.fact is a decoded record, and p_rules are its topic's policy bits. grants.sql explains past
--- grants, overlaps and origins. take_in_v1, near the end, is the entry point.
+-- A dedup.fact is a decoded record, p_rules are its topic's policy bits, and a dedup.context has the
+-- call's time and the home's segments and archives. grants.sql explains past grants and origins.
 
--- How long to recognise an entry that is sent again, and to accept its claim token, in ms.
+-- How long to recognise an entry that is sent again, and to accept its claim token, in ms: 30 days if
+-- it is not done or has a conflict, and otherwise an hour in an `eventual` topic or a day in others.
 CREATE OR REPLACE FUNCTION dedup.entry_retention_ms(meta int, conflict bigint, rules int)
   RETURNS bigint LANGUAGE sql IMMUTABLE AS $$
   SELECT CASE WHEN NOT dedup.is_done(meta) OR conflict IS NOT NULL THEN 2592000000
@@ -13,34 +16,39 @@ CREATE OR REPLACE FUNCTION dedup.entry_retention_ms(meta int, conflict bigint, r
 
 -- Whether an entry has been reconciled. The fence alone does not identify it, because a home that was
 -- restored from a backup can reuse a fence.
-CREATE OR REPLACE FUNCTION dedup.is_taken(p_from text, e dedup.journal) RETURNS boolean
+CREATE OR REPLACE FUNCTION dedup.is_taken(p_from text, p_entry dedup.journal) RETURNS boolean
   LANGUAGE plpgsql STABLE AS $$
 BEGIN
   RETURN EXISTS (SELECT FROM dedup.taken t
-    WHERE t.decided_in = p_from AND t.fence = e.fence AND t.digest = e.digest
-      AND coalesce(t.first_seen_ms = e.first_seen_ms, true));
+    WHERE t.decided_in = p_from AND t.fence = p_entry.fence AND t.digest = p_entry.digest
+      AND coalesce(t.first_seen_ms = p_entry.first_seen_ms, true));
 END $$;
 
-CREATE OR REPLACE FUNCTION dedup.grant_of_entry(p_from text, e dedup.journal, p_rules int)
+CREATE OR REPLACE FUNCTION dedup.grant_of_entry(p_from text, p_entry dedup.journal, p_rules int)
   RETURNS dedup.past_grants LANGUAGE sql IMMUTABLE AS $$
-  SELECT e.digest, e.fence, p_from, e.request_hash, e.first_seen_ms, e.expires_ms, e.ends_ms, e.meta,
-    e.owner, dedup.exclusive_until(e.meta, e.expires_ms, e.ends_ms, p_rules), e.fingerprint,
-    e.topic, e.grp, e.key $$;
+  SELECT p_entry.digest, p_entry.fence, p_from, p_entry.request_hash, p_entry.first_seen_ms,
+    p_entry.expires_ms, p_entry.ends_ms, p_entry.meta, p_entry.owner,
+    dedup.exclusive_until(p_entry.meta, p_entry.expires_ms, p_entry.ends_ms, p_rules),
+    p_entry.fingerprint, p_entry.topic, p_entry.grp, p_entry.key $$;
 
--- Whether the incoming record g replaces the record f. The stronger one counts, and f wins a tie.
--- Of two grants that both leave the key free (strength 1), the later one has the current attempt.
-CREATE OR REPLACE FUNCTION dedup.is_stronger(g dedup.fact, f dedup.fact, p_rules int) RETURNS boolean
-  LANGUAGE plpgsql IMMUTABLE AS $$
+-- Whether the incoming record replaces the existing one. The record that restricts new requests more
+-- wins (see dedup.strength), and the existing one wins a tie. But if both leave the key free (strength
+-- 1), the later one wins, because it has the current attempt.
+CREATE OR REPLACE FUNCTION dedup.is_stronger(p_incoming dedup.fact, p_existing dedup.fact, p_rules int)
+  RETURNS boolean LANGUAGE plpgsql IMMUTABLE AS $$
 DECLARE
-  v_incoming int := dedup.strength(g.meta, g.expires, g.ends, g.at_ms, p_rules);
-  v_record   int := dedup.strength(f.meta, f.expires, f.ends, g.at_ms, p_rules);
+  v_incoming_strength int :=
+    dedup.strength(p_incoming.meta, p_incoming.expires, p_incoming.ends, p_incoming.at_ms, p_rules);
+  v_existing_strength int :=
+    dedup.strength(p_existing.meta, p_existing.expires, p_existing.ends, p_incoming.at_ms, p_rules);
 BEGIN
-  RETURN v_incoming > v_record
-      OR v_incoming = 1 AND v_record = 1 AND g.first_seen >= f.first_seen;
+  RETURN v_incoming_strength > v_existing_strength
+      OR v_incoming_strength = 1 AND v_existing_strength = 1
+         AND p_incoming.first_seen >= p_existing.first_seen;
 END $$;
 
--- Whether one request reached two homes, so that either token may finish the claim. A release ends
--- a grant, and two fences of one home are always two grants.
+-- Whether two grants count as one, because retries of one request reached two homes. Either token may
+-- then finish the claim. A release ends a grant, and two fences of one home are always two grants.
 CREATE OR REPLACE FUNCTION dedup.is_one_grant(incoming dedup.past_grants, existing dedup.past_grants,
     p_home_fence bigint) RETURNS boolean LANGUAGE plpgsql STABLE AS $$
 BEGIN
@@ -52,7 +60,8 @@ BEGIN
                       AND t.decided_in = incoming.decided_in AND t.home_fence = p_home_fence);
 END $$;
 
--- Returns the winner with the higher attempt number of the two and, if they are one grant, the later lease.
+-- Returns the winning record. Unless it is done or the loser has expired, it gets the higher attempt
+-- number of the two and, if they are one grant, the later lease.
 CREATE OR REPLACE FUNCTION dedup.merged_record(winner dedup.fact, loser dedup.fact,
     p_one_grant boolean, p_now bigint) RETURNS dedup.fact LANGUAGE plpgsql IMMUTABLE AS $$
 BEGIN
@@ -67,355 +76,415 @@ BEGIN
   RETURN winner;
 END $$;
 
--- Stores the key text of a grant that became the record with p_fence.
-CREATE OR REPLACE FUNCTION dedup.store_grant_text(g dedup.past_grants, p_fence bigint, p_topic int,
-    p_note text) RETURNS void LANGUAGE plpgsql AS $$
+-- Stores the texts (group, key, owner and note) of a grant that became the record with p_fence.
+CREATE OR REPLACE FUNCTION dedup.store_grant_text(p_grant dedup.past_grants, p_fence bigint,
+    p_topic int, p_note text) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
   INSERT INTO dedup.claim_texts (digest, fence, topic_id, grp, key, owner, note)
-    VALUES (g.digest, p_fence, p_topic, g.grp, g.key, g.owner, p_note)
+    VALUES (p_grant.digest, p_fence, p_topic, p_grant.grp, p_grant.key, p_grant.owner, p_note)
     ON CONFLICT ON CONSTRAINT claim_texts_pkey DO UPDATE SET
       fence = excluded.fence, topic_id = excluded.topic_id, grp = excluded.grp, key = excluded.key,
       owner = excluded.owner, note = excluded.note, replaced = NULL;
-  PERFORM dedup.index_claims(ARRAY[g.digest]);
+  PERFORM dedup.index_claims(ARRAY[p_grant.digest]);
 END $$;
 
--- The request_hash of a row that is copied from the archived record f.
-CREATE OR REPLACE FUNCTION dedup.request_of_archived(f dedup.fact) RETURNS bigint
+-- The request_hash for a row that is copied from an archived record: its inbox receipt if it has one,
+-- and otherwise a constant that marks copies, because an archive keeps no request hashes.
+CREATE OR REPLACE FUNCTION dedup.request_of_archived(p_archived dedup.fact) RETURNS bigint
   LANGUAGE sql IMMUTABLE AS $$
-  SELECT CASE WHEN dedup.has_receipt(f.meta) THEN f.request_hash ELSE dedup.request_of_copy() END $$;
+  SELECT CASE WHEN dedup.has_receipt(p_archived.meta) THEN p_archived.request_hash
+              ELSE dedup.request_of_copy() END $$;
 
--- Whether a row or past grant was copied from the archived record f.
-CREATE OR REPLACE FUNCTION dedup.is_copy_of_archived(request_hash bigint, first_seen bigint,
-    f dedup.fact) RETURNS boolean LANGUAGE sql IMMUTABLE AS $$
-  SELECT request_hash = dedup.request_of_archived(f) AND first_seen BETWEEN f.first_seen AND f.ends $$;
+-- Whether the row or past grant with this hash and time was copied from the archived record.
+CREATE OR REPLACE FUNCTION dedup.is_copy_of_archived(p_request_hash bigint, p_first_seen bigint,
+    p_archived dedup.fact) RETURNS boolean LANGUAGE sql IMMUTABLE AS $$
+  SELECT p_request_hash = dedup.request_of_archived(p_archived)
+     AND p_first_seen BETWEEN p_archived.first_seen AND p_archived.ends $$;
 
--- Lists a conflict with an archived grant that counted when g was granted and has expired since.
-CREATE OR REPLACE FUNCTION dedup.list_archived_conflict(c dedup.context, g dedup.past_grants,
-    p_archive int, p_rules int) RETURNS bigint LANGUAGE plpgsql AS $$
+-- Stores a conflict with a record in p_archive that was live when p_incoming was granted and has expired
+-- since, so that the ordinary lookup misses it. Returns the conflict's id, or null.
+CREATE OR REPLACE FUNCTION dedup.list_archived_conflict(p_context dedup.context,
+    p_incoming dedup.past_grants, p_archive int, p_rules int) RETURNS bigint LANGUAGE plpgsql AS $$
 DECLARE
-  f dedup.fact := dedup.archived_fact(g.digest, ARRAY[p_archive], g.first_seen_ms);
+  v_archived dedup.fact :=
+    dedup.archived_fact(p_incoming.digest, ARRAY[p_archive], p_incoming.first_seen_ms);
 BEGIN
-  IF f.digest IS NULL OR c.now_ms < f.expires THEN RETURN NULL; END IF;
+  IF v_archived.digest IS NULL OR p_context.now_ms < v_archived.expires THEN RETURN NULL; END IF;
   -- If the archived record has been copied to a row, that copy is compared instead.
-  IF EXISTS (SELECT FROM dedup.past_grants o
-              WHERE o.digest = g.digest AND dedup.unindexed(o.until_ms > g.first_seen_ms)
-                AND dedup.is_copy_of_archived(o.request_hash, o.first_seen_ms, f))
-    OR EXISTS (SELECT FROM dedup.segment_rows(dedup.read_layout(), ARRAY[g.digest]) l
-                WHERE dedup.is_copy_of_archived(l.request_hash, l.first_seen, f))
+  IF EXISTS (SELECT FROM dedup.past_grants past
+              WHERE past.digest = p_incoming.digest
+                AND dedup.unindexed(past.until_ms > p_incoming.first_seen_ms)
+                AND dedup.is_copy_of_archived(past.request_hash, past.first_seen_ms, v_archived))
+    OR EXISTS (SELECT FROM dedup.segment_rows(dedup.read_layout(), ARRAY[p_incoming.digest]) warm
+                WHERE dedup.is_copy_of_archived(warm.request_hash, warm.first_seen, v_archived))
   THEN
     RETURN NULL;
   END IF;
-  RETURN dedup.list_conflict(g, dedup.grant_of(f, p_rules));
+  RETURN dedup.list_conflict(p_incoming, dedup.grant_of(v_archived, p_rules));
 END $$;
 
--- The record to compare an entry with. An expired row can remain beside a live archived record, for
--- example after an import. It would block the key's next row, so it becomes an earlier grant.
-CREATE OR REPLACE FUNCTION dedup.record_to_reconcile(c dedup.context, p_digest uuid, p_rules int)
-  RETURNS dedup.found_record LANGUAGE plpgsql AS $$
+-- Returns the record to compare an entry with. An expired row can remain beside a live archived record,
+-- for example after an import. It would block the key's next row, so it is moved to dedup.past_grants.
+CREATE OR REPLACE FUNCTION dedup.record_to_reconcile(p_context dedup.context, p_digest uuid,
+    p_rules int) RETURNS dedup.found_record LANGUAGE plpgsql AS $$
 DECLARE
-  r          dedup.found_record := dedup.segment_record(c, p_digest);
+  v_found    dedup.found_record := dedup.segment_record(p_context, p_digest);
   v_archived dedup.fact;
 BEGIN
-  IF dedup.is_present(r.fact) OR c.archives = '{}' THEN RETURN r; END IF;
-  v_archived := dedup.archived_fact(p_digest, c.archives, c.now_ms);
-  IF v_archived.digest IS NULL THEN RETURN r; END IF;
-  r := dedup.expired_row(c, p_digest);
-  IF (r.fact).digest IS NOT NULL THEN
-    INSERT INTO dedup.past_grants SELECT * FROM dedup.grant_of(r.fact, p_rules);
-    PERFORM dedup.remove_found(r);
+  IF dedup.is_present(v_found.fact) OR p_context.archives = '{}' THEN RETURN v_found; END IF;
+  v_archived := dedup.archived_fact(p_digest, p_context.archives, p_context.now_ms);
+  IF v_archived.digest IS NULL THEN RETURN v_found; END IF;
+  v_found := dedup.expired_row(p_context, p_digest);
+  IF (v_found.fact).digest IS NOT NULL THEN
+    INSERT INTO dedup.past_grants SELECT * FROM dedup.grant_of(v_found.fact, p_rules);
+    PERFORM dedup.remove_found(v_found);
   END IF;
   RETURN (v_archived, NULL, true, NULL)::dedup.found_record;
 END $$;
 
 -- Converts a journal entry to a record.
-CREATE OR REPLACE FUNCTION dedup.entry_fact(e dedup.journal, p_fence bigint, p_now bigint)
+CREATE OR REPLACE FUNCTION dedup.entry_fact(p_entry dedup.journal, p_fence bigint, p_now bigint)
   RETURNS dedup.fact LANGUAGE sql IMMUTABLE AS $$
-  SELECT (dedup.kind_found(), e.digest, p_fence, coalesce(e.inbox_receipt, e.request_hash),
-          e.fingerprint, e.first_seen_ms, e.expires_ms, e.ends_ms,
-          dedup.with_receipt(e.meta, e.inbox_receipt), p_now)::dedup.fact $$;
+  SELECT (dedup.kind_found(), p_entry.digest, p_fence,
+          coalesce(p_entry.inbox_receipt, p_entry.request_hash), p_entry.fingerprint,
+          p_entry.first_seen_ms, p_entry.expires_ms, p_entry.ends_ms,
+          dedup.with_receipt(p_entry.meta, p_entry.inbox_receipt), p_now)::dedup.fact $$;
 
--- Stores the results of entries that became records. Each is a JSON object or null.
-CREATE OR REPLACE FUNCTION dedup.store_entry_results(c dedup.context, p_facts dedup.fact[],
+-- Stores the results of the entries that became p_records. Each result is a JSON object or null.
+CREATE OR REPLACE FUNCTION dedup.store_entry_results(p_context dedup.context, p_records dedup.fact[],
     p_results jsonb[]) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
   INSERT INTO dedup.results (digest, fence, segment_id, status, keep_until_ms, omitted, result_hash,
       media_type, headers, body)
-    SELECT (i.f).digest, (i.f).fence, c.current_segment, x.status, x.keep_until_ms, x.omitted,
-           x.result_hash, x.media_type, x.headers, x.body
-      FROM (SELECT unnest(p_facts) AS f, unnest(p_results) AS result) i,
-           jsonb_populate_record(NULL::dedup.results, i.result) x
-     WHERE jsonb_typeof(i.result) = 'object';
+    SELECT (item.rec).digest, (item.rec).fence, p_context.current_segment, parsed.status,
+           parsed.keep_until_ms, parsed.omitted, parsed.result_hash, parsed.media_type,
+           parsed.headers, parsed.body
+      FROM (SELECT unnest(p_records) AS rec, unnest(p_results) AS result) item,
+           jsonb_populate_record(NULL::dedup.results, item.result) parsed
+     WHERE jsonb_typeof(item.result) = 'object';
 END $$;
 
--- Stores the key text of an entry that has replaced the record p_old. p_keep is the topic's keep_key.
-CREATE OR REPLACE FUNCTION dedup.store_entry_text(e dedup.journal, g dedup.past_grants, p_fence bigint,
-    p_topic int, p_keep text, p_old dedup.fact, p_one_grant boolean) RETURNS void
-  LANGUAGE plpgsql AS $$
+-- Stores the texts of an entry that has replaced p_old_record. A done key has texts only if its topic
+-- always keeps keys. For a running claim, `replaced` describes the previous attempt.
+CREATE OR REPLACE FUNCTION dedup.store_entry_text(p_entry dedup.journal, p_grant dedup.past_grants,
+    p_fence bigint, p_topic int, p_keep_key text, p_old_record dedup.fact, p_one_grant boolean)
+  RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-  IF p_keep <> 'always' AND dedup.is_done(e.meta) THEN
-    DELETE FROM dedup.claim_texts x WHERE x.digest = e.digest;
+  IF p_keep_key <> 'always' AND dedup.is_done(p_entry.meta) THEN
+    DELETE FROM dedup.claim_texts texts WHERE texts.digest = p_entry.digest;
     RETURN;
   END IF;
-  IF e.replaced IS NULL AND p_old.at_ms < p_old.expires THEN
-    e.replaced := CASE WHEN p_one_grant THEN (dedup.read_text(p_old)).replaced
-                       ELSE dedup.previous_attempt(p_old) END;
+  IF p_entry.replaced IS NULL AND p_old_record.at_ms < p_old_record.expires THEN
+    p_entry.replaced := CASE WHEN p_one_grant THEN (dedup.read_text(p_old_record)).replaced
+                             ELSE dedup.previous_attempt(p_old_record) END;
   END IF;
-  PERFORM dedup.store_grant_text(g, p_fence, p_topic, e.note);
-  UPDATE dedup.claim_texts x SET replaced = e.replaced
-   WHERE x.digest = e.digest AND dedup.is_running(e.meta);
+  PERFORM dedup.store_grant_text(p_grant, p_fence, p_topic, p_entry.note);
+  UPDATE dedup.claim_texts texts SET replaced = p_entry.replaced
+   WHERE texts.digest = p_entry.digest AND dedup.is_running(p_entry.meta);
 END $$;
 
--- Lists the conflicts of an entry's grant e with the earlier grants of its key. Returns the id of one.
-CREATE OR REPLACE FUNCTION dedup.list_past_conflicts(e dedup.past_grants, p_existing dedup.past_grants)
-  RETURNS bigint LANGUAGE plpgsql AS $$
+-- Stores the conflicts of an incoming grant with the past grants of its key, and returns the highest id
+-- or null. p_existing is the grant of the key's current record, which the caller compares itself.
+CREATE OR REPLACE FUNCTION dedup.list_past_conflicts(p_incoming dedup.past_grants,
+    p_existing dedup.past_grants) RETURNS bigint LANGUAGE plpgsql AS $$
 BEGIN
   RETURN (
-    SELECT max(dedup.list_conflict(e, g)) FROM dedup.past_grants g
-     WHERE g.digest = e.digest AND dedup.unindexed(g.until_ms > e.first_seen_ms)
+    SELECT max(dedup.list_conflict(p_incoming, past)) FROM dedup.past_grants past
+     WHERE past.digest = p_incoming.digest
+       AND dedup.unindexed(past.until_ms > p_incoming.first_seen_ms)
        -- Skips a retry of the record's request, and the record if it was replaced since the lookup.
-       AND (dedup.is_same_request(g, p_existing) AND dedup.grants_overlap(g, p_existing)
-            AND dedup.grants_overlap(e, p_existing)) IS NOT TRUE);
+       AND (dedup.is_same_request(past, p_existing) AND dedup.grants_overlap(past, p_existing)
+            AND dedup.grants_overlap(p_incoming, p_existing)) IS NOT TRUE);
 END $$;
 
 -- Records that an entry has been reconciled. p_home_fence is the fence that its claim token maps to
 -- here, if any.
-CREATE OR REPLACE FUNCTION dedup.mark_reconciled(g dedup.past_grants, p_home_fence bigint,
+CREATE OR REPLACE FUNCTION dedup.mark_reconciled(p_grant dedup.past_grants, p_home_fence bigint,
     p_conflict bigint, p_now bigint, p_rules int) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-  DELETE FROM dedup.taken t WHERE t.decided_in = g.decided_in AND t.fence = g.fence;
+  DELETE FROM dedup.taken t WHERE t.decided_in = p_grant.decided_in AND t.fence = p_grant.fence;
   INSERT INTO dedup.taken (decided_in, fence, digest, home_fence, conflict, until_ms, first_seen_ms,
       expires_ms)
-    VALUES (g.decided_in, g.fence, g.digest, p_home_fence, p_conflict,
-      p_now + dedup.entry_retention_ms(g.meta, p_conflict, p_rules), g.first_seen_ms, g.expires_ms);
+    VALUES (p_grant.decided_in, p_grant.fence, p_grant.digest, p_home_fence, p_conflict,
+      p_now + dedup.entry_retention_ms(p_grant.meta, p_conflict, p_rules),
+      p_grant.first_seen_ms, p_grant.expires_ms);
 END $$;
 
--- Reconciles one entry. Raises lock_not_available if another transaction changes the key meanwhile.
-CREATE OR REPLACE FUNCTION dedup.reconcile_entry(c dedup.context, p_from text, e dedup.journal,
-    p_result jsonb, p_topic int, p_keep text) RETURNS void LANGUAGE plpgsql AS $$
+-- Reconciles one entry with whatever this home knows of its key. Raises lock_not_available if another
+-- transaction changes the key meanwhile. A held record is one that the policy `hold` keeps in doubt. It
+-- is compared as if it never expired, but is written with its stored expiry (claims/holds.sql).
+CREATE OR REPLACE FUNCTION dedup.reconcile_entry(p_context dedup.context, p_from text,
+    p_entry dedup.journal, p_result jsonb, p_topic int, p_keep_key text)
+  RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
-  t             dedup.topics := (SELECT o FROM dedup.topics o WHERE o.topic_id = p_topic);
-  v_rules       int := t.rules;
-  v_reservation bigint := dedup.reservation_of(e.digest);
-  v_incoming    dedup.past_grants := dedup.grant_of_entry(p_from, e, v_rules);
-  v_existing    dedup.past_grants;
-  v_found       dedup.found_record;
-  v_arrived     dedup.fact;   -- like v_found, it has no expiry if it is held
-  v_old         dedup.fact;
-  v_new         dedup.fact;
-  v_wins        boolean;
-  v_one_grant   boolean;
-  v_until       bigint;
-  v_conflict    bigint;
+  v_topic          dedup.topics :=
+    (SELECT topic_row FROM dedup.topics topic_row WHERE topic_row.topic_id = p_topic);
+  v_rules          int := v_topic.rules;
+  v_reservation    bigint := dedup.reservation_of(p_entry.digest);
+  v_incoming_grant dedup.past_grants := dedup.grant_of_entry(p_from, p_entry, v_rules);
+  v_existing_grant dedup.past_grants;
+  v_found          dedup.found_record;   -- this home's record; never expires if it is held
+  v_entry_record   dedup.fact;           -- the entry as a record; never expires if it is held
+  v_old_record     dedup.fact;           -- v_found with its stored expiry
+  v_new_record     dedup.fact;           -- the record to write
+  v_entry_wins     boolean;
+  v_one_grant      boolean;
+  v_losers_until   bigint;               -- until when the key's other grants exclude other owners
+  v_conflict       bigint;
 BEGIN
-  IF dedup.is_taken(p_from, e) THEN RETURN; END IF;
-  c.now_ms := dedup.now_ms();
+  IF dedup.is_taken(p_from, p_entry) THEN RETURN; END IF;
+  p_context.now_ms := dedup.now_ms();
 
   -- 1. Choose the record. It lasts as long as any grant of the key excludes other owners.
-  v_found := dedup.record_to_reconcile(c, e.digest, v_rules);
-  v_old := dedup.stored_fact(v_found);
-  IF v_old.digest IS NOT NULL THEN v_existing := dedup.grant_of(v_old, v_rules); END IF;
-  v_new := dedup.entry_fact(e, e.fence, c.now_ms);
-  v_arrived := v_new;
+  v_found := dedup.record_to_reconcile(p_context, p_entry.digest, v_rules);
+  v_old_record := dedup.stored_fact(v_found);
+  IF v_old_record.digest IS NOT NULL THEN
+    v_existing_grant := dedup.grant_of(v_old_record, v_rules);
+  END IF;
+  v_new_record := dedup.entry_fact(p_entry, p_entry.fence, p_context.now_ms);
+  v_entry_record := v_new_record;
   -- A held grant has excluded other owners until now, even if the other home's clock is ahead.
-  IF dedup.is_held(e.meta, e.expires_ms, e.ends_ms, c.now_ms, v_rules, t.hold_from_ms) THEN
-    v_arrived.expires := dedup.forever();
-    v_incoming.until_ms := greatest(v_incoming.until_ms, c.now_ms, v_old.first_seen + 1);
+  IF dedup.is_held(p_entry.meta, p_entry.expires_ms, p_entry.ends_ms, p_context.now_ms, v_rules,
+                   v_topic.hold_from_ms) THEN
+    v_entry_record.expires := dedup.forever();
+    v_incoming_grant.until_ms :=
+      greatest(v_incoming_grant.until_ms, p_context.now_ms, v_old_record.first_seen + 1);
   END IF;
-  IF (v_found.fact).expires > v_old.expires THEN
-    v_existing.until_ms := greatest(v_existing.until_ms, c.now_ms, e.first_seen_ms + 1);
+  IF (v_found.fact).expires > v_old_record.expires THEN   -- this home's record is held
+    v_existing_grant.until_ms :=
+      greatest(v_existing_grant.until_ms, p_context.now_ms, p_entry.first_seen_ms + 1);
   END IF;
-  v_wins := dedup.is_stronger(v_arrived, v_found.fact, v_rules);
-  v_one_grant := dedup.is_one_grant(v_incoming, v_existing, v_old.fence);
-  v_new := CASE WHEN v_wins THEN dedup.merged_record(v_new, v_found.fact, v_one_grant, c.now_ms)
-                ELSE dedup.merged_record(v_old, v_arrived, v_one_grant, c.now_ms) END;
-  v_until := greatest(CASE WHEN v_wins THEN v_existing.until_ms ELSE v_incoming.until_ms END,
-    dedup.past_grants_until(e.digest));
-  IF v_until > greatest(c.now_ms, dedup.present_until(v_new.meta, v_new.expires, v_new.ends))
-    AND v_new.digest IS NOT NULL THEN
-    v_new.expires := v_until;
+  v_entry_wins := dedup.is_stronger(v_entry_record, v_found.fact, v_rules);
+  v_one_grant := dedup.is_one_grant(v_incoming_grant, v_existing_grant, v_old_record.fence);
+  v_new_record := CASE
+    WHEN v_entry_wins THEN dedup.merged_record(v_new_record, v_found.fact, v_one_grant, p_context.now_ms)
+    ELSE dedup.merged_record(v_old_record, v_entry_record, v_one_grant, p_context.now_ms) END;
+  v_losers_until := greatest(
+    CASE WHEN v_entry_wins THEN v_existing_grant.until_ms ELSE v_incoming_grant.until_ms END,
+    dedup.past_grants_until(p_entry.digest));
+  IF v_losers_until > greatest(p_context.now_ms,
+      dedup.present_until(v_new_record.meta, v_new_record.expires, v_new_record.ends))
+    AND v_new_record.digest IS NOT NULL
+  THEN
+    v_new_record.expires := v_losers_until;
   END IF;
-  SELECT max(dedup.list_archived_conflict(c, v_incoming, a, v_rules)) INTO v_conflict
-    FROM unnest(c.archives) a;   -- before the record changes
+  -- The archives must be compared before the record changes.
+  SELECT max(dedup.list_archived_conflict(p_context, v_incoming_grant, archive_id, v_rules))
+    INTO v_conflict FROM unnest(p_context.archives) archive_id;
 
-  -- 2. Write it.
-  IF v_wins OR v_new IS DISTINCT FROM v_old THEN
-    v_new.fence := CASE WHEN v_old.fence > 0 AND (v_one_grant OR NOT v_wins) THEN v_old.fence
-                        ELSE dedup.fence_base() | nextval('dedup.fence_counter') END;
-    IF v_old.kind = dedup.kind_archived() AND NOT v_wins THEN   -- an archive keeps none of these
-      v_new.request_hash := dedup.request_of_archived(v_old);
-      v_new.first_seen := v_existing.first_seen_ms;   -- grant_of finds its origin by this
-      v_new.meta := dedup.with_attempt(v_new.meta, 1);
+  -- 2. Write it. It keeps its fence, if it has one, unless a different grant has won.
+  IF v_entry_wins OR v_new_record IS DISTINCT FROM v_old_record THEN
+    v_new_record.fence := CASE
+      WHEN v_old_record.fence > 0 AND (v_one_grant OR NOT v_entry_wins) THEN v_old_record.fence
+      ELSE dedup.fence_base() | nextval('dedup.fence_counter') END;
+    -- An archived winner becomes a row again, which needs the fields that an archive does not keep.
+    IF v_old_record.kind = dedup.kind_archived() AND NOT v_entry_wins THEN
+      v_new_record.request_hash := dedup.request_of_archived(v_old_record);
+      v_new_record.first_seen := v_existing_grant.first_seen_ms;   -- grant_of finds its origin by this
+      v_new_record.meta := dedup.with_attempt(v_new_record.meta, 1);
     END IF;
     PERFORM dedup.remove_found(v_found);
-    PERFORM dedup.insert_copy(c, v_new, v_reservation);
+    PERFORM dedup.insert_copy(p_context, v_new_record, v_reservation);
   END IF;
-  IF v_wins THEN
-    PERFORM dedup.store_entry_results(c, ARRAY[v_new], ARRAY[p_result]);
-    PERFORM dedup.store_entry_text(e, v_incoming, v_new.fence, p_topic, p_keep, v_found.fact, v_one_grant);
+  IF v_entry_wins THEN
+    PERFORM dedup.store_entry_results(p_context, ARRAY[v_new_record], ARRAY[p_result]);
+    PERFORM dedup.store_entry_text(p_entry, v_incoming_grant, v_new_record.fence, p_topic, p_keep_key,
+                                   v_found.fact, v_one_grant);
   END IF;
 
-  -- 3. List the conflicts, and remember the entry, the loser and the origin of the record.
-  v_conflict := coalesce(CASE WHEN v_wins THEN dedup.list_conflict(v_incoming, v_existing)
-                              ELSE dedup.list_conflict(v_existing, v_incoming) END, v_conflict);
-  SELECT coalesce(v_conflict, id) INTO v_conflict FROM dedup.list_past_conflicts(v_incoming, v_existing) id;
-  PERFORM dedup.mark_reconciled(v_incoming, CASE WHEN v_one_grant THEN v_old.fence END, v_conflict,
-    c.now_ms, v_rules);
-  IF v_wins THEN
-    SELECT e.topic, e.grp, e.key INTO v_existing.topic, v_existing.grp, v_existing.key;
-    PERFORM dedup.retire_grant(v_existing) WHERE v_existing.digest IS NOT NULL;
-    PERFORM dedup.set_origin(v_incoming, v_new);
+  -- 3. Store the conflicts, and remember the entry, the losing grant and the origin of the record.
+  v_conflict := coalesce(
+    CASE WHEN v_entry_wins THEN dedup.list_conflict(v_incoming_grant, v_existing_grant)
+         ELSE dedup.list_conflict(v_existing_grant, v_incoming_grant) END,
+    v_conflict);
+  SELECT coalesce(v_conflict, past_conflict) INTO v_conflict
+    FROM dedup.list_past_conflicts(v_incoming_grant, v_existing_grant) past_conflict;
+  PERFORM dedup.mark_reconciled(v_incoming_grant, CASE WHEN v_one_grant THEN v_old_record.fence END,
+                                v_conflict, p_context.now_ms, v_rules);
+  IF v_entry_wins THEN
+    SELECT p_entry.topic, p_entry.grp, p_entry.key
+      INTO v_existing_grant.topic, v_existing_grant.grp, v_existing_grant.key;
+    PERFORM dedup.retire_grant(v_existing_grant) WHERE v_existing_grant.digest IS NOT NULL;
+    PERFORM dedup.set_origin(v_incoming_grant, v_new_record);
   ELSE
-    IF v_one_grant AND dedup.is_open(e.meta) THEN   -- from now on it ends with the record
-      v_incoming.until_ms := least(v_incoming.until_ms, c.now_ms);
+    -- The same claim continues in this home's record, so the incoming grant ends now.
+    IF v_one_grant AND dedup.is_open(p_entry.meta) THEN
+      v_incoming_grant.until_ms := least(v_incoming_grant.until_ms, p_context.now_ms);
     END IF;
-    INSERT INTO dedup.past_grants VALUES (v_incoming.*);
-    IF v_new.expires > v_old.expires THEN PERFORM dedup.set_origin(v_existing, v_new); END IF;
+    INSERT INTO dedup.past_grants VALUES (v_incoming_grant.*);
+    IF v_new_record.expires > v_old_record.expires THEN
+      PERFORM dedup.set_origin(v_existing_grant, v_new_record);
+    END IF;
   END IF;
 END $$;
 
--- The positions of the entries that are the only trace of their key, in this page and in this home.
-CREATE OR REPLACE FUNCTION dedup.new_key_entries(c dedup.context, p_from text, e dedup.journal[],
-    p_topics int[]) RETURNS int[] LANGUAGE plpgsql AS $$
+-- Returns the positions of the entries that cannot conflict and can simply be inserted: they are neither
+-- expired nor forgotten, their key occurs once in p_entries, and this home has no trace of it.
+CREATE OR REPLACE FUNCTION dedup.new_key_entries(p_context dedup.context, p_from text,
+    p_entries dedup.journal[], p_topics int[]) RETURNS int[] LANGUAGE plpgsql AS $$
 DECLARE
-  -- An archived record may conflict if it counted when an entry was granted.
-  v_found dedup.found := dedup.search(ARRAY(SELECT x.digest FROM unnest(e) x), c.segments, c.archives,
-                                      (SELECT min(x.first_seen_ms) FROM unnest(e) x));
+  -- Search as of the oldest grant, because an archived record that was live then may conflict.
+  v_found dedup.found := dedup.search(
+    ARRAY(SELECT entry.digest FROM unnest(p_entries) entry), p_context.segments, p_context.archives,
+    (SELECT min(entry.first_seen_ms) FROM unnest(p_entries) entry));
 BEGIN
   RETURN ARRAY(
-    SELECT i.n
-      FROM (SELECT u.*, count(*) OVER (PARTITION BY (u.x).digest) AS of_key
-              FROM (SELECT generate_subscripts(e, 1) AS n, unnest(e) AS x,
-                           unnest(v_found.records) AS own, unnest(v_found.archived) AS archived) u) i
-     WHERE i.of_key = 1 AND p_topics[i.n] > 0
-       AND (i.own).fact.digest IS NULL AND (i.archived).digest IS NULL
-       AND c.now_ms < dedup.present_until((i.x).meta, (i.x).expires_ms, (i.x).ends_ms)
-       AND NOT EXISTS (SELECT FROM dedup.past_grants g WHERE g.digest = (i.x).digest)
-       AND NOT EXISTS (SELECT FROM dedup.taken t WHERE t.decided_in = p_from AND t.fence = (i.x).fence)
-     ORDER BY i.n);
+    SELECT item.pos
+      FROM (SELECT lookup.*, count(*) OVER (PARTITION BY (lookup.entry).digest) AS entries_of_key
+              FROM (SELECT generate_subscripts(p_entries, 1) AS pos, unnest(p_entries) AS entry,
+                           unnest(v_found.records) AS warm,
+                           unnest(v_found.archived) AS archived) lookup) item
+     WHERE item.entries_of_key = 1 AND p_topics[item.pos] > 0
+       AND (item.warm).fact.digest IS NULL AND (item.archived).digest IS NULL
+       AND p_context.now_ms
+           < dedup.present_until((item.entry).meta, (item.entry).expires_ms, (item.entry).ends_ms)
+       AND NOT EXISTS (SELECT FROM dedup.past_grants past WHERE past.digest = (item.entry).digest)
+       AND NOT EXISTS (SELECT FROM dedup.taken t
+                        WHERE t.decided_in = p_from AND t.fence = (item.entry).fence)
+     ORDER BY item.pos);
 END $$;
 
--- Reconciles the new_key_entries, the common case, in a few statements. Returns the positions of the ones
--- that are done; the others need reconcile_entry.
-CREATE OR REPLACE FUNCTION dedup.reconcile_new_keys(c dedup.context, p_from text, e dedup.journal[],
-    p_results jsonb[], p_topics int[], p_keep text[]) RETURNS int[] LANGUAGE plpgsql AS $$
+-- The fast path for the common case: reconciles all new_key_entries in a few statements. Returns the
+-- positions of the entries that it has reconciled. The others need reconcile_entry.
+CREATE OR REPLACE FUNCTION dedup.reconcile_new_keys(p_context dedup.context, p_from text,
+    p_entries dedup.journal[], p_results jsonb[], p_topics int[], p_keep_key text[])
+  RETURNS int[] LANGUAGE plpgsql AS $$
 DECLARE
-  v_items    int[] := dedup.new_key_entries(c, p_from, e, p_topics);
-  v_prefix   bigint := dedup.fence_base();
-  v_facts    dedup.fact[];   -- by position in e
-  v_inserted uuid[];
+  v_items      int[] := dedup.new_key_entries(p_context, p_from, p_entries, p_topics);
+  v_fence_base bigint := dedup.fence_base();
+  v_records    dedup.fact[];   -- by position in p_entries
+  v_inserted   uuid[];
 BEGIN
   IF v_items = '{}' THEN RETURN '{}'; END IF;
-  FOR i IN 1 .. cardinality(e) LOOP
-    v_facts[i] := dedup.entry_fact(e[i], v_prefix | nextval('dedup.fence_counter'), c.now_ms);
+  FOR v_index IN 1 .. cardinality(p_entries) LOOP
+    v_records[v_index] := dedup.entry_fact(p_entries[v_index],
+      v_fence_base | nextval('dedup.fence_counter'), p_context.now_ms);
   END LOOP;
-  v_inserted := ARRAY(SELECT dedup.insert_copies(c, ARRAY(
-    SELECT v_facts[i] FROM unnest(v_items) i ORDER BY v_facts[i].digest)));
-  -- Another transaction may have granted a key meanwhile.
-  v_items := ARRAY(SELECT i FROM unnest(v_items) i
-                    WHERE v_facts[i].digest IN (SELECT unnest(v_inserted)) IS TRUE);
+  v_inserted := ARRAY(SELECT dedup.insert_copies(p_context, ARRAY(
+    SELECT v_records[pos] FROM unnest(v_items) pos ORDER BY v_records[pos].digest)));
+  -- Continue only with the inserted keys: another transaction may have granted one meanwhile.
+  v_items := ARRAY(SELECT pos FROM unnest(v_items) pos
+                    WHERE v_records[pos].digest IN (SELECT unnest(v_inserted)) IS TRUE);
 
-  PERFORM dedup.store_entry_results(c, array_agg(v_facts[i]), array_agg(p_results[i]))
-     FROM unnest(v_items) i WHERE p_results[i] IS NOT NULL;
+  PERFORM dedup.store_entry_results(p_context, array_agg(v_records[pos]), array_agg(p_results[pos]))
+     FROM unnest(v_items) pos WHERE p_results[pos] IS NOT NULL;
   INSERT INTO dedup.claim_texts (digest, fence, topic_id, grp, key, owner, note, replaced)
-    SELECT x.digest, v_facts[i].fence, p_topics[i], x.grp, x.key, x.owner, x.note, x.replaced
-      FROM unnest(v_items) i, unnest(ARRAY[e[i]]) x
-     WHERE p_keep[i] = 'always' OR NOT dedup.is_done(x.meta)
+    SELECT entry.digest, v_records[pos].fence, p_topics[pos], entry.grp, entry.key, entry.owner,
+           entry.note, entry.replaced
+      FROM unnest(v_items) pos, unnest(ARRAY[p_entries[pos]]) entry
+     WHERE p_keep_key[pos] = 'always' OR NOT dedup.is_done(entry.meta)
     ON CONFLICT ON CONSTRAINT claim_texts_pkey DO UPDATE SET
       fence = excluded.fence, topic_id = excluded.topic_id, grp = excluded.grp, key = excluded.key,
       owner = excluded.owner, note = excluded.note, replaced = excluded.replaced;
-  PERFORM dedup.index_claims(v_inserted, c.current_segment);
+  PERFORM dedup.index_claims(v_inserted, p_context.current_segment);
   INSERT INTO dedup.taken (decided_in, fence, digest, home_fence, until_ms, first_seen_ms, expires_ms,
       origin_until_ms)
-    SELECT p_from, x.fence, x.digest, v_facts[i].fence,
-           greatest(c.now_ms + dedup.entry_retention_ms(x.meta, NULL, t.rules), o.until_ms),
-           x.first_seen_ms, x.expires_ms, o.until_ms
-      FROM unnest(v_items) i JOIN dedup.topics t ON t.topic_id = p_topics[i],
-           unnest(ARRAY[e[i]]) x, dedup.origin_until(x.first_seen_ms, x.expires_ms) o(until_ms);
+    SELECT p_from, entry.fence, entry.digest, v_records[pos].fence,
+           greatest(p_context.now_ms + dedup.entry_retention_ms(entry.meta, NULL, t.rules),
+                    origin.until_ms),
+           entry.first_seen_ms, entry.expires_ms, origin.until_ms
+      FROM unnest(v_items) pos JOIN dedup.topics t ON t.topic_id = p_topics[pos],
+           unnest(ARRAY[p_entries[pos]]) entry,
+           dedup.origin_until(entry.first_seen_ms, entry.expires_ms) origin(until_ms);
   RETURN v_items;
 END $$;
 
--- The topic id and keep_key of each entry, and how many of the first entries can be reconciled now.
--- An entry waits while this home's copy of its topic is missing, is being changed, or has missed a bulk
--- forget that the sender has seen (it has a lower generation). Topic 0 marks an entry that was forgotten
--- since: by topic, group, key or job.
-CREATE OR REPLACE FUNCTION dedup.entry_topics(e dedup.journal[], OUT topics int[], OUT keep text[],
-    OUT ready int) LANGUAGE plpgsql STABLE AS $$
+-- Returns the topic id and keep_key setting of each entry, and in `ready` how many leading entries can
+-- be reconciled now. An entry waits while this home's copy of its topic is missing, is being changed, or
+-- has missed a bulk forget that the sender has seen (each one raises the topic's or group's generation).
+-- The topic id is 0 if the entry was forgotten since its grant: by topic, group, key or forget job.
+CREATE OR REPLACE FUNCTION dedup.entry_topics(p_entries dedup.journal[], OUT topics int[],
+    OUT keep text[], OUT ready int) LANGUAGE plpgsql STABLE AS $$
 BEGIN
-  SELECT array_agg(CASE WHEN f.forgotten THEN 0 ELSE t.topic_id END ORDER BY x.ordinality),
-         array_agg(t.keep_key ORDER BY x.ordinality),
-         coalesce(min(x.ordinality) FILTER (WHERE f.waits) - 1, count(*))
+  SELECT array_agg(CASE WHEN checks.forgotten THEN 0 ELSE t.topic_id END ORDER BY entry.ordinality),
+         array_agg(t.keep_key ORDER BY entry.ordinality),
+         coalesce(min(entry.ordinality) FILTER (WHERE checks.waits) - 1, count(*))
     INTO topics, keep, ready
-    FROM unnest(e) WITH ORDINALITY x
-    LEFT JOIN dedup.topics t ON t.name = x.topic
-    CROSS JOIN LATERAL (SELECT coalesce((t.groups ->> x.grp)::bigint, 0) AS generation) g
+    FROM unnest(p_entries) WITH ORDINALITY entry
+    LEFT JOIN dedup.topics t ON t.name = entry.topic
+    CROSS JOIN LATERAL (SELECT coalesce((t.groups ->> entry.grp)::bigint, 0) AS generation) group_here
     CROSS JOIN LATERAL (SELECT
       t.revision IS NULL OR t.revision < 0
-        OR x.generation > t.generation OR x.group_generation > g.generation AS waits,
-      t.deleted OR x.generation < t.generation OR x.group_generation < g.generation
-        OR EXISTS (SELECT FROM dedup.forget_log o
-                    WHERE o.digest = x.digest AND dedup.unindexed(o.at_ms >= x.first_seen_ms)
-                      AND NOT o.here_only)
-        OR EXISTS (SELECT FROM dedup.jobs j
-                    WHERE j.topic_id = t.topic_id AND NOT j.dry_run AND (j.grp IS NULL OR j.grp = x.grp)
-                      AND x.first_seen_ms >= j.from_ms AND x.first_seen_ms < j.to_ms) AS forgotten) f;
+        OR entry.generation > t.generation OR entry.group_generation > group_here.generation AS waits,
+      t.deleted OR entry.generation < t.generation OR entry.group_generation < group_here.generation
+        OR EXISTS (SELECT FROM dedup.forget_log forget
+                    WHERE forget.digest = entry.digest
+                      AND dedup.unindexed(forget.at_ms >= entry.first_seen_ms)
+                      AND NOT forget.here_only)
+        OR EXISTS (SELECT FROM dedup.jobs job
+                    WHERE job.topic_id = t.topic_id AND NOT job.dry_run
+                      AND (job.grp IS NULL OR job.grp = entry.grp)
+                      AND entry.first_seen_ms >= job.from_ms AND entry.first_seen_ms < job.to_ms)
+        AS forgotten) checks;
 END $$;
 
--- Reconciles a page of another home's journal, oldest first.
--- done has the positions of the reconciled entries, from 1. The others wait for a lock or a topic.
--- status: ok, wrong-home, or later if the first entry waits for its topic.
+-- Reconciles a page of the journal of the home p_from, given as JSON entries, oldest first.
+-- done: the positions, from 1, of the entries that were reconciled or dropped as forgotten. The others
+-- wait for a lock or for their topic (see entry_topics), and must be sent again.
+-- status: ok, wrong-home, or `later` if the first entry waits for its topic.
 CREATE OR REPLACE FUNCTION dedup.take_in_v1(p_home uuid, p_secret bytea, p_from text,
     p_entries text[], OUT status text, OUT done int[])
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
   SET lock_timeout = '25ms' SET plan_cache_mode = force_generic_plan SET enable_seqscan = off
   SET enable_hashjoin = off SET enable_mergejoin = off AS $$
 DECLARE
-  c         dedup.context;
-  e         dedup.journal[];
-  v_results jsonb[];
-  v_topics  int[];
-  v_keep    text[];
-  v_ready   int;
-  i         int;
+  v_context  dedup.context;
+  v_entries  dedup.journal[];
+  v_results  jsonb[];
+  v_topics   int[];
+  v_keep_key text[];
+  v_ready    int;
+  v_item     int;
 BEGIN
   PERFORM set_config('lock_timeout', '2s', true);
   PERFORM dedup.lock_reconciliation();
   PERFORM set_config('lock_timeout', '25ms', true);
   PERFORM dedup.lock_layout();
   IF NOT dedup.is_home(p_home, p_secret) THEN status := 'wrong-home'; RETURN; END IF;
-  c := dedup.read_layout();
-  SELECT array_agg(jsonb_populate_record(NULL::dedup.journal, l.line) ORDER BY l.n),
-         array_agg(l.line -> 'result' ORDER BY l.n) INTO e, v_results
-    FROM unnest(p_entries::jsonb[]) WITH ORDINALITY l(line, n);
-  SELECT t.topics, t.keep, t.ready INTO v_topics, v_keep, v_ready FROM dedup.entry_topics(e) t;
+  v_context := dedup.read_layout();
+  SELECT array_agg(jsonb_populate_record(NULL::dedup.journal, page.line) ORDER BY page.pos),
+         array_agg(page.line -> 'result' ORDER BY page.pos) INTO v_entries, v_results
+    FROM unnest(p_entries::jsonb[]) WITH ORDINALITY page(line, pos);
+  SELECT t.topics, t.keep, t.ready INTO v_topics, v_keep_key, v_ready
+    FROM dedup.entry_topics(v_entries) t;
   IF v_ready = 0 THEN status := 'later'; RETURN; END IF;
   status := 'ok';
   BEGIN
-    done := CASE WHEN c.next_segment IS NOT NULL THEN '{}'
-                 ELSE dedup.reconcile_new_keys(c, p_from, e[:v_ready], v_results, v_topics, v_keep) END;
-    FOREACH i IN ARRAY ARRAY(SELECT generate_series(1, v_ready) EXCEPT SELECT unnest(done) ORDER BY 1) LOOP
-      PERFORM dedup.reconcile_entry(c, p_from, e[i], v_results[i], v_topics[i], v_keep[i])
-        WHERE v_topics[i] > 0;
-      done := done || i;
+    -- The fast path is skipped while the janitor is switching to the next segment.
+    done := CASE WHEN v_context.next_segment IS NOT NULL THEN '{}'
+                 ELSE dedup.reconcile_new_keys(v_context, p_from, v_entries[:v_ready], v_results,
+                                               v_topics, v_keep_key) END;
+    FOREACH v_item IN ARRAY
+      ARRAY(SELECT generate_series(1, v_ready) EXCEPT SELECT unnest(done) ORDER BY 1)
+    LOOP
+      PERFORM dedup.reconcile_entry(v_context, p_from, v_entries[v_item], v_results[v_item],
+                                    v_topics[v_item], v_keep_key[v_item])
+        WHERE v_topics[v_item] > 0;
+      done := done || v_item;
     END LOOP;
   EXCEPTION WHEN lock_not_available THEN
-    -- Entry by entry, so that only those of locked keys wait.
+    -- Start again with one subtransaction per entry, so that only the entries of locked keys wait.
     done := '{}';
-    FOR i IN 1 .. v_ready LOOP
+    FOR v_index IN 1 .. v_ready LOOP
       BEGIN
-        PERFORM dedup.reconcile_entry(c, p_from, e[i], v_results[i], v_topics[i], v_keep[i])
-          WHERE v_topics[i] > 0;
-        done := done || i;
+        PERFORM dedup.reconcile_entry(v_context, p_from, v_entries[v_index], v_results[v_index],
+                                      v_topics[v_index], v_keep_key[v_index])
+          WHERE v_topics[v_index] > 0;
+        done := done || v_index;
       EXCEPTION WHEN lock_not_available THEN NULL;
       END;
     END LOOP;
   END;
-  PERFORM dedup.mark_topic_used(v_topics[x.ordinality], max(greatest(x.expires_ms, x.ends_ms)),
-                                dedup.now_ms())
-     FROM unnest(e) WITH ORDINALITY x WHERE v_topics[x.ordinality] > 0 GROUP BY v_topics[x.ordinality];
+  PERFORM dedup.mark_topic_used(v_topics[entry.ordinality],
+                                max(greatest(entry.expires_ms, entry.ends_ms)), dedup.now_ms())
+     FROM unnest(v_entries) WITH ORDINALITY entry
+    WHERE v_topics[entry.ordinality] > 0
+    GROUP BY v_topics[entry.ordinality];
 END $$;
 
--- Returns the outcome of a grant of the home p_in. known: it has been reconciled. fence: its fence
--- here, or null if another grant counts. conflict: the conflict that it is part of.
+-- Returns what became of the grant with p_fence that the fallback home p_in made, so that an instance
+-- can finish that claim here. known: whether it has been reconciled. fence: its fence in this home, or
+-- null if it lost to another grant. conflict: the id of its conflict, if any.
 CREATE OR REPLACE FUNCTION dedup.taken_v1(p_home uuid, p_secret bytea, p_digest uuid, p_in text,
     p_fence bigint, OUT status text, OUT known boolean, OUT fence bigint, OUT conflict bigint)
   LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$

@@ -1,9 +1,11 @@
--- The other homes whose keys this home decides in their place, as a fallback. dedup.sides has a row for each,
--- which all instances of the region follow. `available` and `eventual` are values of a topic's `consistency`:
---   apart    The home is unreachable, so this one decides its keys of `available` topics.
---   at_once  The home is in another region, so this one always decides its keys of `eventual` topics.
+-- Reads and sets the state of a fallback home: a home that decides the keys of another home (p_for) in
+-- its place. The table dedup.sides has a row for each such other home. The region's instances all read
+-- that row, so that they agree on where to send a request, and update it when an outage begins or ends.
+-- Two of its flags say which topics this home decides, by their `consistency` setting:
+--   apart    p_for is unreachable, so this home decides its keys of `available` topics.
+--   at_once  p_for is in another region, so this home always decides its keys of `eventual` topics.
 
--- The topics whose keys of p_for this home always decides.
+-- Returns the topics in which this home always decides the keys of p_for.
 CREATE OR REPLACE FUNCTION dedup.eventual_topics(p_for text) RETURNS text[]
   LANGUAGE plpgsql STABLE AS $$
 BEGIN
@@ -11,10 +13,12 @@ BEGIN
                 WHERE dedup.is_eventual(t.rules) AND s.for_home = p_for AND s.at_once);
 END $$;
 
--- A row for each home that this one decides for, or one row with a null key_home.
--- as_of_ms and conflicts describe this home itself. `epoch` counts the row's changes, and forget_* say how
--- far that home's forget log was followed. entries (an estimate), age_ms and topics describe the journal:
--- the grants that are still to be delivered to it.
+-- Returns a row for each home that this one decides for, or one row with a null key_home.
+--   as_of_ms, conflicts      This home's time, and the count of its unacknowledged conflicts.
+--   epoch                    The version of the row in dedup.sides, which set_side_v1 compares.
+--   forget_*                 How far this home has applied key_home's forget log (forgets.sql).
+--   entries, age_ms, topics  The estimated length, the age and the topics of the journal: the grants
+--                            that are still to be delivered to key_home (entries.sql).
 CREATE OR REPLACE FUNCTION dedup.fallback_states_v1()
   RETURNS TABLE (as_of_ms bigint, conflicts bigint, key_home text, is_unreachable boolean,
     epoch bigint, is_eventual boolean, forget_incarnation int, forget_pos bigint, entries bigint,
@@ -27,19 +31,22 @@ DECLARE
   v_conflicts bigint := dedup.count_open_conflicts_v1(NULL);
 BEGIN
   RETURN QUERY
-    SELECT v_now, v_conflicts, s.for_home, s.apart, s.epoch, s.at_once, s.heard_incarnation, s.heard_pos,
+    SELECT v_now, v_conflicts, s.for_home, s.apart, s.epoch, s.at_once,
+           s.heard_incarnation, s.heard_pos,
            coalesce(newest.id - oldest.id + 1, 0) + (
-             SELECT count(*) FROM (SELECT FROM dedup.journal j
-                                    WHERE j.for_home = s.for_home AND dedup.is_deferred(j) LIMIT 10000) d),
+             SELECT count(*)
+               FROM (SELECT FROM dedup.journal j
+                      WHERE j.for_home = s.for_home AND dedup.is_deferred(j) LIMIT 10000) deferred),
            greatest(v_now - oldest.since_ms, 0),
            -- One index probe per topic, however long the journal is.
-           ARRAY(WITH RECURSIVE t(name) AS (
+           ARRAY(WITH RECURSIVE journal_topic(name) AS (
                    SELECT ''
                    UNION ALL
                    SELECT (SELECT j.topic FROM dedup.journal j
-                            WHERE j.for_home = s.for_home AND j.topic > t.name ORDER BY 1 LIMIT 1)
-                     FROM t WHERE t.name IS NOT NULL)
-                 SELECT t.name FROM t WHERE t.name <> '')
+                            WHERE j.for_home = s.for_home AND j.topic > journal_topic.name
+                            ORDER BY 1 LIMIT 1)
+                     FROM journal_topic WHERE journal_topic.name IS NOT NULL)
+                 SELECT journal_topic.name FROM journal_topic WHERE journal_topic.name <> '')
       FROM (SELECT) one
       LEFT JOIN dedup.sides s ON true
       LEFT JOIN LATERAL (
@@ -52,8 +59,9 @@ BEGIN
          ORDER BY j.id DESC LIMIT 1) newest ON true;
 END $$;
 
--- Begins to decide the keys of p_for in `eventual` topics, and to follow its forget log from p_pos. That
--- position is valid in p_incarnation, which a failover or restore of p_for ends.
+-- Makes this home decide the keys of p_for in `eventual` topics, and follow that home's forget log from
+-- the position p_pos. A position is valid only within one incarnation of p_for, which lasts until its
+-- next failover or restore. Repeating the call changes nothing.
 CREATE OR REPLACE FUNCTION dedup.decide_at_once_v1(p_home uuid, p_secret bytea, p_for text,
     p_incarnation int, p_pos bigint) RETURNS text LANGUAGE plpgsql SECURITY DEFINER
   SET search_path = pg_catalog, pg_temp SET jit = off SET lock_timeout = '1s' AS $$
@@ -88,7 +96,7 @@ BEGIN
        AND (p_apart OR s.since_ms NOT BETWEEN dedup.now_ms() - 1000 AND dedup.now_ms());
     IF NOT FOUND THEN RETURN 'changed'; END IF;
   END IF;
-  PERFORM pg_notify('dedup_forget', '');   -- instances then read everything that may have changed
+  PERFORM pg_notify('dedup_forget', '');   -- makes the instances reread this state
   RETURN 'ok';
 END $$;
 
