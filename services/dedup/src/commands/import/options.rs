@@ -39,16 +39,16 @@ pub struct KeyArgs {
 impl KeyArgs {
     /// Rejects combinations that clap cannot express.
     pub fn validate(&self, has_topic: bool) -> anyhow::Result<()> {
-        ensure!(has_topic || self.identity().is_empty() && !self.whole_lines, "the input format options need --topic");
+        ensure!(has_topic || self.identity().is_empty(), "the input format options need --topic");
         let has_extra = self.group_column.is_some() || self.time_column.is_some();
         ensure!(self.format.selects_field() || !has_extra, "--group-column and --time-column need --key-column or --key");
         Ok(())
     }
 
-    /// Describes the options, except `--group` and `--whole-lines`. An interrupted import resumes only with the same text. It is empty if
-    /// none of them was given.
+    /// Describes the options, except `--group`. An interrupted import resumes only with the same text. It is empty if none of them was
+    /// given.
     pub fn identity(&self) -> String {
-        let describe = |args: &Self| format!("{:?}", Self { group: None, whole_lines: false, ..args.clone() });
+        let describe = |args: &Self| format!("{:?}", Self { group: None, ..args.clone() });
         Some(describe(self)).filter(|text| *text != describe(&Self::default())).unwrap_or_default()
     }
 
@@ -80,4 +80,14 @@ impl KeyArgs {
 
 fn parse_zone(text: &str) -> Result<TimeZone, String> {
     DateTimeParser::new().parse_time_zone(text).map_err(|_| "expected a zone such as UTC, Europe/Berlin or +08:00".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_import_does_not_resume_with_whole_lines_toggled() {
+        assert_ne!(KeyArgs { whole_lines: true, ..KeyArgs::default() }.identity(), KeyArgs::default().identity());
+    }
 }
