@@ -1,5 +1,5 @@
 -- dedup.check_many checks up to 1,000 keys inside an application's own transaction. callers.sql lists
--- the errors. The entry points at the end call dedup.decide_batch, which validates the keys
+-- the errors. The entry points at the end call dedup.check_batch, which validates the keys
 -- (parse_batch), decides them (decide_rounds) and builds the responses.
 --
 -- An item is a position in `keys`, from 1. A dedup.context is the state of the home, and a
@@ -141,7 +141,7 @@ END $$;
 
 -- Implements both overloads of dedup.check_many. Returns one response per key, in order. p_window
 -- overrides the topic's window, and p_sent has the time at which each message was sent.
-CREATE OR REPLACE FUNCTION dedup.decide_batch(p_topic text, p_keys text[], p_group text,
+CREATE OR REPLACE FUNCTION dedup.check_batch(p_topic text, p_keys text[], p_group text,
     p_fingerprints text[], p_window bigint, p_sent timestamptz[])
   RETURNS SETOF dedup.answer LANGUAGE plpgsql AS $$
 DECLARE
@@ -200,7 +200,7 @@ CREATE OR REPLACE FUNCTION dedup.check_many(topic text, keys text[],
   SET jit = off SET plan_cache_mode = force_generic_plan SET enable_seqscan = off
   SET enable_bitmapscan = off AS $$
 BEGIN
-  RETURN QUERY SELECT * FROM dedup.decide_batch(topic, keys, grp, fingerprints, window_ms, NULL);
+  RETURN QUERY SELECT * FROM dedup.check_batch(topic, keys, grp, fingerprints, window_ms, NULL);
 END $$;
 
 CREATE OR REPLACE FUNCTION dedup.check_many(topic text, keys text[], sent_at timestamptz[],
@@ -209,7 +209,7 @@ CREATE OR REPLACE FUNCTION dedup.check_many(topic text, keys text[], sent_at tim
   SET jit = off SET plan_cache_mode = force_generic_plan SET enable_seqscan = off
   SET enable_bitmapscan = off AS $$
 BEGIN
-  RETURN QUERY SELECT * FROM dedup.decide_batch(topic, keys, grp, fingerprints, window_ms, sent_at);
+  RETURN QUERY SELECT * FROM dedup.check_batch(topic, keys, grp, fingerprints, window_ms, sent_at);
 END $$;
 
 GRANT EXECUTE ON FUNCTION

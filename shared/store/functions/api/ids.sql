@@ -6,7 +6,7 @@
 -- restore raises the epoch (base/home.sql), so ids keep increasing after both.
 
 -- Reserves a block of 10,000 ids for each of p_calls calls, and returns the first id of each block.
-CREATE OR REPLACE FUNCTION dedup.id_calls(p_calls int) RETURNS text[]
+CREATE OR REPLACE FUNCTION dedup.reserve_id_blocks(p_calls int) RETURNS text[]
   LANGUAGE plpgsql SET enable_seqscan = off AS $$
 DECLARE
   v_fence_prefix bigint := dedup.fence_base();   -- raises an error on a standby
@@ -35,7 +35,7 @@ BEGIN
     status := 'wrong-home';
     RETURN;
   END IF;
-  first := dedup.id_calls(p_calls);
+  first := dedup.reserve_id_blocks(p_calls);
   status := 'ok';
 END $$;
 GRANT EXECUTE ON FUNCTION dedup.ids_v1(uuid, bytea, int) TO dedup_service;
@@ -54,7 +54,7 @@ BEGIN
   -- Ids must be unique and rise across all shards, so only the first shard issues them.
   PERFORM dedup.require_shard('id sequence',
     v_home.shards -> dedup.first_prefix(v_home.prefixes) ->> 0, v_home.name);
-  v_first_id := (dedup.id_calls(1))[1];
+  v_first_id := (dedup.reserve_id_blocks(1))[1];
   RETURN QUERY
   SELECT v_home.prefixes[1] || ':' || left(v_first_id, 21) || lpad(id_index::text, 4, '0')
     FROM generate_series(0, n - 1) id_index;

@@ -47,13 +47,6 @@ CREATE OR REPLACE FUNCTION dedup.digest_in_scope(outer_pad bytea, scope bytea, f
     scope || int2send(octet_length(full_key)::int2) || convert_to(full_key, 'UTF8'))
   ) FOR 16), 'hex')::uuid $$;
 
--- As dedup.digest_v1, for a caller that has already read the HMAC pads.
-CREATE OR REPLACE FUNCTION dedup.digest_of(outer_pad bytea, inner_pad bytea, topic text,
-    generation bigint, grp text, group_generation bigint, full_key text)
-  RETURNS uuid LANGUAGE sql STABLE AS $$
-  SELECT dedup.digest_in_scope(outer_pad,
-    dedup.digest_scope(inner_pad, topic, generation, grp, group_generation), full_key) $$;
-
 -- Validates a fingerprint and returns the hash that a record stores, or 0 if there is no fingerprint.
 CREATE OR REPLACE FUNCTION dedup.fingerprint_of(outer_pad bytea, inner_pad bytea, fingerprint text)
   RETURNS int LANGUAGE plpgsql STABLE AS $$

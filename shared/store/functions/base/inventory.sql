@@ -8,15 +8,16 @@ CREATE OR REPLACE FUNCTION dedup.function_mark(p_digest text) RETURNS text LANGU
 -- Marks the functions that this transaction has defined, and closes them to PUBLIC.
 CREATE OR REPLACE FUNCTION dedup.mark_defined_functions(p_digest text) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
-  f record;
+  v_function record;
 BEGIN
-  FOR f IN
+  FOR v_function IN
     SELECT p.oid::regprocedure AS signature, p.proname FROM pg_proc p
      WHERE p.pronamespace = 'dedup'::regnamespace AND p.xmin = pg_current_xact_id()::xid
+       AND p.proname NOT LIKE '%\_replaced'   -- types.sql has only renamed these
   LOOP
-    EXECUTE format('REVOKE EXECUTE ON ROUTINE %s FROM PUBLIC', f.signature);
-    CONTINUE WHEN f.proname IN ('pad', 'derived');   -- only the baseline migration defines these
-    EXECUTE format('COMMENT ON ROUTINE %s IS %L', f.signature, dedup.function_mark(p_digest));
+    EXECUTE format('REVOKE EXECUTE ON ROUTINE %s FROM PUBLIC', v_function.signature);
+    CONTINUE WHEN v_function.proname IN ('pad', 'derived');   -- only the baseline migration defines these
+    EXECUTE format('COMMENT ON ROUTINE %s IS %L', v_function.signature, dedup.function_mark(p_digest));
   END LOOP;
 END $$;
 

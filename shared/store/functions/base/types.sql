@@ -1,3 +1,6 @@
+-- Prepares the changes to types and signatures that CREATE OR REPLACE cannot make. `dedup migrate` runs
+-- this file in the transaction that replaces the functions.
+
 -- Adds the attributes that the baseline migration's types lack. A type must not change while an older
 -- function is using it. Every call holds the layout lock (locks.sql) in shared mode, so this takes it
 -- exclusively. New calls wait for this transaction, which also replaces the functions.
@@ -32,4 +35,21 @@ BEGIN
               WHERE p.oid = to_regprocedure('dedup.pulse_v1()') AND 'durable' = ANY (p.proargnames)) THEN
     DROP FUNCTION dedup.pulse_v1();
   END IF;
+END $$;
+
+-- CREATE OR REPLACE cannot rename a parameter, and earlier releases had one-letter ones. Those functions
+-- make room for their successors, and are dropped once running calls have ended (inventory.sql).
+DO $$
+DECLARE
+  v_function record;
+BEGIN
+  FOR v_function IN
+    SELECT p.oid::regprocedure AS signature, p.proname FROM pg_proc p
+     WHERE p.pronamespace = 'dedup'::regnamespace AND p.proname NOT LIKE '%\_replaced'
+       AND p.proname <> 'next_ids'   -- applications call it, so its parameter keeps its name
+       AND starts_with(obj_description(p.oid, 'pg_proc'), 'Defined by dedup: ')
+       AND EXISTS (SELECT FROM unnest(p.proargnames) parameter WHERE length(parameter) = 1)
+  LOOP
+    EXECUTE format('ALTER FUNCTION %s RENAME TO %I', v_function.signature, v_function.proname || '_replaced');
+  END LOOP;
 END $$;

@@ -1,254 +1,299 @@
--- Completes, releases and extends claims. A request can change a record only if its claim token has the
--- record's current fence. base/record.sql explains fences, `meta`, `ends` and `expires`.
+-- Finishes claims, which means to complete, release or extend them, for instances, applications that
+-- call the SQL API, and operators. A request (dedup.finish_item) can change a record only if its claim
+-- token has the record's current fence. A dedup.fact is a decoded record, in which `meta` is the state,
+-- `ends` the end of the lease and `expires` the end of the window (base/record.sql). A claim's group,
+-- key, owner and note are stored separately, as its texts (texts.sql).
 --
--- p_operation is complete, extend, one of the releases in release.sql, or not_happened (verify.sql). A
--- dedup.fact is a decoded record, and a claim's text is its group, key, owner and note (texts.sql).
---
--- The status of a dedup.finish_row is one of:
+-- p_operation is complete, extend, one of the releases in release.sql, or not_happened (verify.sql).
+-- Each request gets a dedup.finish_row as its response, with one of these statuses:
 --   done, released, extended  the operation was applied
 --   happened                  a completion has ended a verification; verify.sql has further statuses
 --   replayed                  the same completion or release was applied before
---   already-completed         with another outcome or result
---   lease-lost, forgotten     the row has the key's current record, if there is one
+--   already-completed         it was completed before, with another outcome or result
+--   lease-lost, forgotten     the token is no longer valid. The row has the key's current record, if any
 --   busy, contended           the key is locked; base/codes.sql explains the difference
 
--- Whether a claim was forgotten with its topic or group. Such a forget stores a floor: a fence below which
--- all claims are void.
+-- Whether a claim was forgotten with its topic or group. Such a forget stores a floor: a fence below
+-- which all claims are void. The floor of a whole topic has the group ''.
 CREATE OR REPLACE FUNCTION dedup.is_floored(p_topic text, p_group text, p_fence bigint)
   RETURNS boolean LANGUAGE plpgsql STABLE AS $$
 BEGIN
   RETURN EXISTS (
-    SELECT FROM dedup.topics t JOIN dedup.floors o USING (topic_id)
-     WHERE t.name = p_topic AND o.grp IN ('', p_group) AND p_fence < o.fence);
+    SELECT FROM dedup.topics topic JOIN dedup.floors floor USING (topic_id)
+     WHERE topic.name = p_topic AND floor.grp IN ('', p_group) AND p_fence < floor.fence);
 END $$;
 
--- Calls is_floored for a claim token. A token of release 0.1.0-alpha names no group, so the stored claim
--- supplies it.
+-- Calls is_floored for a claim token. A token of release 0.1.0-alpha names no group, so the claim's
+-- texts supply it.
 CREATE OR REPLACE FUNCTION dedup.is_claim_floored(p_topic text, p_group text, p_digest uuid,
     p_fence bigint) RETURNS boolean LANGUAGE plpgsql STABLE AS $$
 BEGIN
   IF p_group IS NULL THEN
-    SELECT x.grp INTO p_group FROM dedup.claim_texts x WHERE x.digest = p_digest AND x.fence = p_fence;
+    SELECT texts.grp INTO p_group FROM dedup.claim_texts texts
+     WHERE texts.digest = p_digest AND texts.fence = p_fence;
   END IF;
   RETURN dedup.is_floored(p_topic, coalesce(p_group, ''), p_fence);
 END $$;
 
+-- A response with only a status. `item` is the request's position in the call.
 CREATE OR REPLACE FUNCTION dedup.row_without_record(item int, status text) RETURNS dedup.finish_row
   LANGUAGE plpgsql IMMUTABLE AS $$
 DECLARE
-  d dedup.finish_row;
+  v_response dedup.finish_row;
 BEGIN
-  d.item := item;
-  d.status := status;
-  RETURN d;
+  v_response.item := item;
+  v_response.status := status;
+  RETURN v_response;
 END $$;
 
--- Returns, by request, the record with the token's fence, or else the key's current row, or null.
-CREATE OR REPLACE FUNCTION dedup.find_claims(c dedup.context, p_requests dedup.finish_item[])
+-- Returns, for each request, the record with the token's fence. If there is none, it returns the
+-- key's current record in the segments (partitions of dedup.claims), or else null.
+CREATE OR REPLACE FUNCTION dedup.find_claims(p_context dedup.context, p_requests dedup.finish_item[])
   RETURNS dedup.found_record[] LANGUAGE plpgsql STABLE AS $$
 DECLARE
   v_records dedup.found_record[];
-  v_others  dedup.found;
+  v_current dedup.found;
 BEGIN
   -- The segments are sorted newest first, so the first probe usually finds the claim.
   v_records := ARRAY(
-    SELECT (SELECT r.record
-              FROM (SELECT unnest(c.segments) AS segment) s,
-                   LATERAL (SELECT ROW(x.*)::dedup.claims AS stored FROM dedup.claims x
-                             WHERE x.segment_id = s.segment AND x.digest = (i.r).digest
-                               AND x.fence = (i.r).fence OFFSET 0) x,
-                   dedup.as_record(x.stored, c.now_ms) r
+    SELECT (SELECT decoded.record
+              FROM (SELECT unnest(p_context.segments) AS segment) searched,
+                   LATERAL (SELECT ROW(claim.*)::dedup.claims AS stored FROM dedup.claims claim
+                             WHERE claim.segment_id = searched.segment
+                               AND claim.digest = (item.request).digest
+                               AND claim.fence = (item.request).fence OFFSET 0) hit,
+                   dedup.as_record(hit.stored, p_context.now_ms) decoded
              LIMIT 1)
-      FROM (SELECT unnest(p_requests) AS r) i);
+      FROM (SELECT unnest(p_requests) AS request) item);
   IF array_position(v_records, NULL) IS NULL THEN RETURN v_records; END IF;
-  c.archives := '{}';
-  v_others := dedup.find_records(c, ARRAY(SELECT (unnest(p_requests)).digest), NULL, NULL);
-  RETURN ARRAY(SELECT coalesce(i.own, i.other)
-                 FROM (SELECT unnest(v_records) AS own, unnest(v_others.records) AS other) i);
+  p_context.archives := '{}';
+  v_current := dedup.find_records(p_context, ARRAY(SELECT (unnest(p_requests)).digest), NULL, NULL);
+  RETURN ARRAY(
+    SELECT coalesce(item.own, item.other)
+      FROM (SELECT unnest(v_records) AS own, unnest(v_current.records) AS other) item);
 END $$;
 
--- Returns the running claim f after the operation. t is null if the topic does not exist here. p_replaced
--- describes the previous attempt, which not_started restores.
-CREATE OR REPLACE FUNCTION dedup.finished_claim(f dedup.fact, p_operation text,
-    r dedup.finish_item, t dedup.topics, p_replaced jsonb)
+-- Returns the record of a running claim as the operation leaves it, and writes nothing. p_topic is
+-- null if the topic does not exist in this home. p_replaced describes the previous attempt, which the
+-- release not_started restores.
+CREATE OR REPLACE FUNCTION dedup.finished_claim(p_record dedup.fact, p_operation text,
+    p_request dedup.finish_item, p_topic dedup.topics, p_replaced jsonb)
   RETURNS dedup.fact LANGUAGE plpgsql IMMUTABLE AS $$
 DECLARE
-  v_expires bigint := dedup.expiry_after_hold(f, t);
+  v_expires bigint := dedup.expiry_after_hold(p_record, p_topic);
 BEGIN
-  f.ends := f.at_ms;
+  p_record.ends := p_record.at_ms;   -- at_ms is the time of the lookup
   IF p_operation = 'complete' THEN
-    f.meta := dedup.with_receipt(dedup.completed_meta(f.meta, r.failed, r.result_hash IS NOT NULL),
-                                 r.inbox_receipt);
-    f.request_hash := coalesce(r.inbox_receipt, f.request_hash);
+    p_record.meta := dedup.with_receipt(
+      dedup.completed_meta(p_record.meta, p_request.failed, p_request.result_hash IS NOT NULL),
+      p_request.inbox_receipt);
+    p_record.request_hash := coalesce(p_request.inbox_receipt, p_record.request_hash);
   ELSIF p_operation = 'extend' THEN
-    f.ends := f.at_ms + least(r.lease_ms, f.expires - f.first_seen);
+    p_record.ends := p_record.at_ms + least(p_request.lease_ms, p_record.expires - p_record.first_seen);
   ELSIF p_operation = 'not_started' THEN
-    f := dedup.restored_claim(f, p_replaced, t.rules);
-  ELSIF p_operation = 'release' AND dedup.has_hold_policy(t.rules) THEN
-    f.meta := dedup.held_failure_meta(f.meta);
+    p_record := dedup.restored_claim(p_record, p_replaced, p_topic.rules);
+  ELSIF p_operation = 'release' AND dedup.has_hold_policy(p_topic.rules) THEN
+    p_record.meta := dedup.held_failure_meta(p_record.meta);
   ELSE
-    f.meta := dedup.released_meta(f.meta);
+    p_record.meta := dedup.released_meta(p_record.meta);
   END IF;
-  IF p_operation <> 'not_started' AND NOT dedup.is_open(f.meta) THEN f.expires := v_expires; END IF;
-  RETURN f;
+  IF p_operation <> 'not_started' AND NOT dedup.is_open(p_record.meta) THEN
+    p_record.expires := v_expires;
+  END IF;
+  RETURN p_record;
 END $$;
 
-CREATE OR REPLACE FUNCTION dedup.row_of_record(item int, status text, f dedup.fact, result_kept text)
-  RETURNS dedup.finish_row LANGUAGE sql IMMUTABLE AS $$
-  SELECT (item, status, f.fence, f.request_hash, f.fingerprint, f.first_seen, f.expires, f.ends, f.meta,
-          f.at_ms, result_kept, /* the fields of the call's last row: */ NULL, NULL, NULL, NULL
+-- A response with a status and the key's record.
+CREATE OR REPLACE FUNCTION dedup.row_of_record(p_item int, p_status text, p_record dedup.fact,
+    p_result_kept text) RETURNS dedup.finish_row LANGUAGE sql IMMUTABLE AS $$
+  SELECT (p_item, p_status, p_record.fence, p_record.request_hash, p_record.fingerprint,
+          p_record.first_seen, p_record.expires, p_record.ends, p_record.meta, p_record.at_ms,
+          p_result_kept, /* the fields of the call's last row: */ NULL, NULL, NULL, NULL
          )::dedup.finish_row $$;
 
--- The row of a request that changes nothing, because f is not its running claim.
-CREATE OR REPLACE FUNCTION dedup.unchanged_row(p_item int, f dedup.fact, p_operation text,
-    r dedup.finish_item) RETURNS dedup.finish_row LANGUAGE plpgsql STABLE AS $$
+-- The response to a request that changes nothing, because p_record is not its running claim. It
+-- distinguishes the retry of an applied request from a token that is no longer valid.
+CREATE OR REPLACE FUNCTION dedup.unchanged_row(p_item int, p_record dedup.fact, p_operation text,
+    p_request dedup.finish_item) RETURNS dedup.finish_row LANGUAGE plpgsql STABLE AS $$
 DECLARE
-  d      dedup.finish_row := dedup.row_of_record(p_item, 'lease-lost', f, NULL);
-  v_hash uuid;
+  v_response    dedup.finish_row := dedup.row_of_record(p_item, 'lease-lost', p_record, NULL);
+  v_result_hash uuid;
 BEGIN
-  IF f.fence IS NULL THEN
-    IF EXISTS (SELECT FROM dedup.forget_log g WHERE g.digest = r.digest) THEN d.status := 'forgotten'; END IF;
-  ELSIF f.fence <> r.fence OR dedup.is_check(f.meta) THEN
-    RETURN d;
-  ELSIF NOT dedup.is_done(f.meta) AND dedup.is_release(p_operation) THEN
-    d.status := 'replayed';
-  ELSIF dedup.is_done(f.meta) AND p_operation = 'complete' THEN
-    IF dedup.has_result(f.meta) THEN
-      SELECT s.result_hash, dedup.result_kept(s.omitted, s.keep_until_ms IS NOT NULL)
-        INTO v_hash, d.result_kept FROM dedup.result_of(r.digest, r.fence, f.at_ms) s;
+  IF p_record.fence IS NULL THEN
+    IF EXISTS (SELECT FROM dedup.forget_log forget WHERE forget.digest = p_request.digest) THEN
+      v_response.status := 'forgotten';
     END IF;
-    d.status := CASE WHEN dedup.is_failed(f.meta) = r.failed AND v_hash IS NOT DISTINCT FROM r.result_hash
-                     THEN 'replayed' ELSE 'already-completed' END;
+  ELSIF p_record.fence <> p_request.fence OR dedup.is_check(p_record.meta) THEN
+    RETURN v_response;
+  ELSIF NOT dedup.is_done(p_record.meta) AND dedup.is_release(p_operation) THEN
+    v_response.status := 'replayed';
+  ELSIF dedup.is_done(p_record.meta) AND p_operation = 'complete' THEN
+    IF dedup.has_result(p_record.meta) THEN
+      SELECT stored.result_hash, dedup.result_kept(stored.omitted, stored.keep_until_ms IS NOT NULL)
+        INTO v_result_hash, v_response.result_kept
+        FROM dedup.result_of(p_request.digest, p_request.fence, p_record.at_ms) stored;
+    END IF;
+    v_response.status := CASE WHEN dedup.is_failed(p_record.meta) = p_request.failed
+                               AND v_result_hash IS NOT DISTINCT FROM p_request.result_hash
+                              THEN 'replayed' ELSE 'already-completed' END;
   END IF;
-  RETURN d;
+  RETURN v_response;
 END $$;
 
--- Stores the results of completed claims, and deletes or keeps their texts.
--- The arrays have one element per claim.
-CREATE OR REPLACE FUNCTION dedup.after_completions(c dedup.context, p_requests dedup.finish_item[],
-    p_facts dedup.fact[], p_keep_ms bigint[], p_keeps_key boolean[]) RETURNS void LANGUAGE plpgsql AS $$
+-- Stores the results of completed claims, and deletes their texts unless the topic has
+-- keep_key = always. The arrays have one element per claim.
+CREATE OR REPLACE FUNCTION dedup.after_completions(p_context dedup.context,
+    p_requests dedup.finish_item[], p_records dedup.fact[], p_keep_results_ms bigint[],
+    p_keeps_key boolean[]) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-  PERFORM CASE WHEN i.keeps_key
-            THEN dedup.unpack_texts(array_agg((i.r).digest), array_agg((i.r).fence))
-            ELSE dedup.delete_texts(array_agg((i.r).digest), array_agg((i.r).fence)) END,
-          CASE WHEN count((i.r).result_hash) > 0 THEN dedup.insert_results(
-            p_segment => c.current_segment, p_now => c.now_ms,
-            p_digests => array_agg((i.r).digest), p_fences => array_agg((i.r).fence),
-            p_expires => array_agg((i.f).expires), p_keep_ms => array_agg(i.keep_ms),
-            p_hashes => array_agg((i.r).result_hash), p_statuses => array_agg((i.r).status),
-            p_omitted => array_agg((i.r).omitted), p_media_types => array_agg((i.r).media_type),
-            p_headers => array_agg((i.r).headers), p_bodies => array_agg((i.r).body)) END
-     FROM (SELECT unnest(p_requests) AS r, unnest(p_facts) AS f, unnest(p_keep_ms) AS keep_ms,
-                  unnest(p_keeps_key) AS keeps_key) i
-    GROUP BY i.keeps_key;
+  PERFORM CASE WHEN item.keeps_key
+            THEN dedup.unpack_texts(array_agg((item.request).digest), array_agg((item.request).fence))
+            ELSE dedup.delete_texts(array_agg((item.request).digest), array_agg((item.request).fence))
+          END,
+          CASE WHEN count((item.request).result_hash) > 0 THEN dedup.insert_results(
+            p_segment => p_context.current_segment,
+            p_now => p_context.now_ms,
+            p_digests => array_agg((item.request).digest),
+            p_fences => array_agg((item.request).fence),
+            p_expires => array_agg((item.record).expires),
+            p_keep_ms => array_agg(item.keep_ms),
+            p_hashes => array_agg((item.request).result_hash),
+            p_statuses => array_agg((item.request).status),
+            p_omitted => array_agg((item.request).omitted),
+            p_media_types => array_agg((item.request).media_type),
+            p_headers => array_agg((item.request).headers),
+            p_bodies => array_agg((item.request).body)) END
+     FROM (SELECT unnest(p_requests) AS request, unnest(p_records) AS record,
+                  unnest(p_keep_results_ms) AS keep_ms, unnest(p_keeps_key) AS keeps_key) item
+    GROUP BY item.keeps_key;
 END $$;
 
--- Stores the notes of released or extended claims. not_started restores the earlier owner and note.
+-- Stores the notes of released or extended claims. not_started restores the owner and note of the
+-- previous attempt instead.
 CREATE OR REPLACE FUNCTION dedup.store_notes(p_operation text, p_requests dedup.finish_item[],
     p_facts dedup.fact[]) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
   v_restores boolean := p_operation = 'not_started';
 BEGIN
   PERFORM dedup.save_texts(ARRAY(
-    SELECT (t.digest, t.fence, t.topic_id, t.grp, t.key,
-            CASE WHEN v_restores THEN t.replaced ->> 'owner' ELSE t.owner END,
-            CASE WHEN v_restores THEN t.replaced ->> 'note' ELSE (i.r).note END,
-            t.replaced)::dedup.claim_texts
-      FROM (SELECT unnest(p_requests) AS r, unnest(p_facts) AS f) i,
-           dedup.text_of((i.f).digest, (i.f).fence, (i.f).meta) t
-     WHERE v_restores OR (i.r).note IS NOT NULL));
+    SELECT (texts.digest, texts.fence, texts.topic_id, texts.grp, texts.key,
+            CASE WHEN v_restores THEN texts.replaced ->> 'owner' ELSE texts.owner END,
+            CASE WHEN v_restores THEN texts.replaced ->> 'note' ELSE (item.request).note END,
+            texts.replaced)::dedup.claim_texts
+      FROM (SELECT unnest(p_requests) AS request, unnest(p_facts) AS record) item,
+           dedup.text_of((item.record).digest, (item.record).fence, (item.record).meta) texts
+     WHERE v_restores OR (item.request).note IS NOT NULL));
 END $$;
 
--- Applies the operation to the running claims among the requests, and returns a row for each request.
--- Raises DD998 if another transaction has changed one of these claims since it was read.
--- not_happened ends a verification. Once the claim is running, a repeat only extends it.
-CREATE OR REPLACE FUNCTION dedup.finish_claims(c dedup.context, p_operation text,
+-- Applies the operation to the running claims among the requests, and returns a response for each
+-- request. It computes the new records in a loop, and then writes them together. Raises DD998 if
+-- another transaction has changed one of these claims since it was read.
+--
+-- not_happened ends the verification of a key in doubt. If it is retried once the claim is running
+-- again, it only extends the lease.
+CREATE OR REPLACE FUNCTION dedup.finish_claims(p_context dedup.context, p_operation text,
     p_requests dedup.finish_item[]) RETURNS dedup.finish_row[] LANGUAGE plpgsql AS $$
 DECLARE
-  v_records   dedup.found_record[] := dedup.find_claims(c, p_requests);
-  v_requested text := p_operation;
-  v_status    text := CASE WHEN p_operation = 'complete' THEN 'done'
-                           WHEN dedup.is_release(p_operation) THEN 'released' ELSE 'extended' END;
-  v_replaced  jsonb[];
-  v_verifying jsonb;
-  r           dedup.finish_item;
-  f           dedup.fact;
-  t           dedup.topics;
-  v_rows      dedup.finish_row[];
-  v_has_notes boolean := p_operation = 'not_started';
-  -- By applied request
-  v_applied   dedup.finish_item[];
-  v_stored    dedup.claims[];
-  v_facts     dedup.fact[];
-  v_keep_ms   bigint[];
-  v_keeps_key boolean[];
+  v_found               dedup.found_record[] := dedup.find_claims(p_context, p_requests);
+  v_requested_operation text := p_operation;
+  v_status              text := CASE WHEN p_operation = 'complete' THEN 'done'
+                                     WHEN dedup.is_release(p_operation) THEN 'released'
+                                     ELSE 'extended' END;
+  v_previous_attempts   jsonb[];
+  v_verification        jsonb;
+  v_request             dedup.finish_item;
+  v_record              dedup.fact;
+  v_topic               dedup.topics;
+  v_responses           dedup.finish_row[];
+  v_has_notes           boolean := p_operation = 'not_started';
+  -- One element for each request that is applied:
+  v_applied             dedup.finish_item[];
+  v_old_rows            dedup.claims[];
+  v_new_records         dedup.fact[];
+  v_keep_results_ms     bigint[];
+  v_keeps_key           boolean[];
 BEGIN
   IF p_operation = 'not_happened' THEN p_operation := 'extend'; END IF;
   IF p_operation = 'not_started' THEN
-    v_replaced := ARRAY(
-      SELECT (SELECT x.replaced FROM dedup.text_of((i.f).digest, (i.f).fence, (i.f).meta) x)
-        FROM (SELECT (unnest(v_records)).fact AS f) i);
+    v_previous_attempts := ARRAY(
+      SELECT (SELECT texts.replaced
+                FROM dedup.text_of((item.record).digest, (item.record).fence, (item.record).meta) texts)
+        FROM (SELECT (unnest(v_found)).fact AS record) item);
   END IF;
-  FOR i IN 1 .. cardinality(p_requests) LOOP
-    r := p_requests[i];
-    f := v_records[i].fact;
-    v_verifying := NULL;
-    IF f.fence = r.fence AND NOT dedup.is_running(f.meta) THEN
-      v_verifying := dedup.open_verification(f);
+  FOR v_item IN 1 .. cardinality(p_requests) LOOP
+    v_request := p_requests[v_item];
+    v_record := v_found[v_item].fact;
+    v_verification := NULL;
+    IF v_record.fence = v_request.fence AND NOT dedup.is_running(v_record.meta) THEN
+      v_verification := dedup.open_verification(v_record);
     END IF;
-    IF r.fence < c.floor_fence AND (f.fence <> r.fence OR dedup.is_check(f.meta)) IS NOT TRUE
-      AND dedup.is_claim_floored(r.topic, r.grp, r.digest, r.fence) THEN
-      v_rows[i] := dedup.row_without_record(i, 'forgotten');
-    ELSIF v_verifying IS NOT NULL AND p_operation <> 'complete' THEN
-      v_rows[i] := dedup.finish_verification(i, v_requested, r, v_records[i], v_verifying);
-    ELSIF v_verifying IS NOT NULL OR f.fence = r.fence AND dedup.is_running(f.meta) THEN
-      IF t.name IS DISTINCT FROM r.topic THEN
-        SELECT * INTO t FROM dedup.topics o WHERE o.name = r.topic;
+    -- floor_fence is the home's highest floor, so most tokens need no lookup in dedup.floors.
+    IF v_request.fence < p_context.floor_fence
+      AND (v_record.fence <> v_request.fence OR dedup.is_check(v_record.meta)) IS NOT TRUE
+      AND dedup.is_claim_floored(v_request.topic, v_request.grp, v_request.digest, v_request.fence) THEN
+      v_responses[v_item] := dedup.row_without_record(v_item, 'forgotten');
+    ELSIF v_verification IS NOT NULL AND p_operation <> 'complete' THEN
+      v_responses[v_item] := dedup.finish_verification(v_item, v_requested_operation, v_request,
+                                                       v_found[v_item], v_verification);
+    ELSIF v_verification IS NOT NULL
+      OR v_record.fence = v_request.fence AND dedup.is_running(v_record.meta) THEN
+      -- The token owns the running claim, or completes a key that it is verifying.
+      IF v_topic.name IS DISTINCT FROM v_request.topic THEN
+        SELECT * INTO v_topic FROM dedup.topics named WHERE named.name = v_request.topic;
       END IF;
-      f := dedup.finished_claim(f, p_operation, r, t, v_replaced[i]);
-      v_rows[i] := dedup.row_of_record(i, v_status, f, CASE WHEN r.result_hash IS NOT NULL
-        THEN dedup.result_kept(r.omitted OR t.keep_results_ms = 0, t.keep_results_ms > 0) END);
-      IF v_verifying IS NOT NULL THEN
-        PERFORM dedup.audit_verification(v_records[i].fact, r.topic, v_verifying, 'happened', NULL);
-        v_rows[i].status := 'happened';
+      v_record := dedup.finished_claim(v_record, p_operation, v_request, v_topic,
+                                       v_previous_attempts[v_item]);
+      v_responses[v_item] := dedup.row_of_record(v_item, v_status, v_record,
+        CASE WHEN v_request.result_hash IS NOT NULL
+             THEN dedup.result_kept(v_request.omitted OR v_topic.keep_results_ms = 0,
+                                    v_topic.keep_results_ms > 0) END);
+      IF v_verification IS NOT NULL THEN
+        PERFORM dedup.audit_verification(v_found[v_item].fact, v_request.topic, v_verification,
+                                         'happened', NULL);
+        v_responses[v_item].status := 'happened';
       END IF;
-      IF dedup.is_held(f.meta, f.expires, f.ends, f.at_ms, t.rules, t.hold_from_ms) THEN
-        v_rows[i].expires := dedup.forever();
+      IF dedup.is_held(v_record.meta, v_record.expires, v_record.ends, v_record.at_ms,
+                       v_topic.rules, v_topic.hold_from_ms) THEN
+        v_responses[v_item].expires := dedup.forever();
       END IF;
-      v_applied := v_applied || r;
-      v_stored := v_stored || v_records[i].stored;
-      v_facts := v_facts || f;
-      v_keep_ms := v_keep_ms || t.keep_results_ms;
-      v_keeps_key := v_keeps_key || (t.keep_key = 'always' IS TRUE);
-      v_has_notes := v_has_notes OR r.note IS NOT NULL;
-      IF p_operation = 'extend' AND f.ends > f.expires AND t.topic_id IS NOT NULL THEN
-        PERFORM dedup.mark_topic_used(t.topic_id, f.ends, c.now_ms);
-      ELSIF f.expires > v_records[i].fact.expires THEN
-        PERFORM dedup.record_new_window(f, t.topic_id);
+      v_applied := v_applied || v_request;
+      v_old_rows := v_old_rows || v_found[v_item].stored;
+      v_new_records := v_new_records || v_record;
+      v_keep_results_ms := v_keep_results_ms || v_topic.keep_results_ms;
+      v_keeps_key := v_keeps_key || (v_topic.keep_key = 'always' IS TRUE);
+      v_has_notes := v_has_notes OR v_request.note IS NOT NULL;
+      -- If the record now outlives its original window, raise the topic's bound in dedup.topic_use.
+      IF p_operation = 'extend' AND v_record.ends > v_record.expires
+        AND v_topic.topic_id IS NOT NULL THEN
+        PERFORM dedup.mark_topic_used(v_topic.topic_id, v_record.ends, p_context.now_ms);
+      ELSIF v_record.expires > v_found[v_item].fact.expires THEN
+        PERFORM dedup.record_new_window(v_record, v_topic.topic_id);
       END IF;
     ELSE
-      v_rows[i] := dedup.unchanged_row(i, f, p_operation, r);
+      v_responses[v_item] := dedup.unchanged_row(v_item, v_record, p_operation, v_request);
     END IF;
   END LOOP;
-  IF v_applied IS NULL THEN RETURN v_rows; END IF;
-  PERFORM dedup.update_rows(v_stored, v_facts);
+  IF v_applied IS NULL THEN RETURN v_responses; END IF;
+  PERFORM dedup.update_rows(v_old_rows, v_new_records);
   IF p_operation = 'complete' THEN
-    PERFORM dedup.after_completions(c, v_applied, v_facts, v_keep_ms, v_keeps_key);
+    PERFORM dedup.after_completions(p_context, v_applied, v_new_records, v_keep_results_ms, v_keeps_key);
   ELSE
-    IF v_has_notes THEN PERFORM dedup.store_notes(p_operation, v_applied, v_facts); END IF;
-    PERFORM dedup.unpack_texts(array_agg(x.digest), array_agg(x.fence)) FROM unnest(v_stored) x;
+    IF v_has_notes THEN PERFORM dedup.store_notes(p_operation, v_applied, v_new_records); END IF;
+    PERFORM dedup.unpack_texts(array_agg(claim.digest), array_agg(claim.fence))
+       FROM unnest(v_old_rows) claim;
   END IF;
-  RETURN v_rows;
+  RETURN v_responses;
 END $$;
 
--- Returns null, and changes nothing, if a claim is locked or keeps changing. The digests are distinct.
-CREATE OR REPLACE FUNCTION dedup.try_finish(c dedup.context, p_operation text,
+-- Calls finish_claims, and retries if a claim has changed concurrently. Returns null, and changes
+-- nothing, if a claim is locked or keeps changing. The requests' digests must be distinct.
+CREATE OR REPLACE FUNCTION dedup.try_finish(p_context dedup.context, p_operation text,
     p_requests dedup.finish_item[]) RETURNS dedup.finish_row[] LANGUAGE plpgsql AS $$
 BEGIN
-  FOR attempt IN 1..5 LOOP
+  FOR v_attempt IN 1..5 LOOP
     BEGIN
-      c.now_ms := dedup.now_ms();
-      RETURN dedup.finish_claims(c, p_operation, p_requests);
+      p_context.now_ms := dedup.now_ms();
+      RETURN dedup.finish_claims(p_context, p_operation, p_requests);
     EXCEPTION
       WHEN SQLSTATE 'DD998' THEN NULL;
       WHEN lock_not_available THEN EXIT;
@@ -257,29 +302,30 @@ BEGIN
   RETURN NULL;
 END $$;
 
--- Finishes all requests together, or one by one if a claim is locked or keeps changing.
-CREATE OR REPLACE FUNCTION dedup.finish(c dedup.context, p_operation text,
+-- The entry point for instances. Finishes all requests together, or one by one if a claim is locked
+-- or keeps changing.
+CREATE OR REPLACE FUNCTION dedup.finish(p_context dedup.context, p_operation text,
     p_requests dedup.finish_item[]) RETURNS dedup.finish_row[] LANGUAGE plpgsql
   SET lock_timeout = '25ms' AS $$
 BEGIN
-  RETURN coalesce(dedup.try_finish(c, p_operation, p_requests),
-                  dedup.finish_separately(c, p_operation, p_requests));
+  RETURN coalesce(dedup.try_finish(p_context, p_operation, p_requests),
+                  dedup.finish_separately(p_context, p_operation, p_requests));
 END $$;
 
 -- Gives each request its own subtransaction, so that a locked key fails alone.
-CREATE OR REPLACE FUNCTION dedup.finish_separately(c dedup.context, p_operation text,
+CREATE OR REPLACE FUNCTION dedup.finish_separately(p_context dedup.context, p_operation text,
     p_requests dedup.finish_item[]) RETURNS dedup.finish_row[] LANGUAGE plpgsql
   SET lock_timeout = '3ms' AS $$
 DECLARE
-  v_locked text := CASE WHEN dedup.is_sql_caller_open() THEN 'busy' ELSE 'contended' END;
-  d        dedup.finish_row;
-  v_rows   dedup.finish_row[];
+  v_locked_status text := CASE WHEN dedup.is_sql_caller_open() THEN 'busy' ELSE 'contended' END;
+  v_response      dedup.finish_row;
+  v_responses     dedup.finish_row[];
 BEGIN
-  FOR i IN 1 .. cardinality(p_requests) LOOP
-    d := (dedup.try_finish(c, p_operation, ARRAY[p_requests[i]]))[1];
-    d.item := i;
-    d.status := coalesce(d.status, v_locked);
-    v_rows[i] := d;
+  FOR v_item IN 1 .. cardinality(p_requests) LOOP
+    v_response := (dedup.try_finish(p_context, p_operation, ARRAY[p_requests[v_item]]))[1];
+    v_response.item := v_item;
+    v_response.status := coalesce(v_response.status, v_locked_status);
+    v_responses[v_item] := v_response;
   END LOOP;
-  RETURN v_rows;
+  RETURN v_responses;
 END $$;

@@ -95,7 +95,7 @@ BEGIN
   v_granted := ARRAY(
     SELECT dedup.granted_fact(unnest(p_requests), unnest(v_fences), unnest(v_retired.attempts),
                               p_context.now_ms, p_context.origin_ms));
-  PERFORM dedup.list_conflicts_of_regrants(p_topics, p_requests, v_granted);
+  PERFORM dedup.store_conflicts_of_regrants(p_topics, p_requests, v_granted);
   RETURN ARRAY(
     SELECT (chosen.item, chosen.granted, dedup.as_previous(chosen.replaced))::dedup.decision
       FROM (SELECT unnest(p_items) AS item, unnest(v_granted) AS granted,

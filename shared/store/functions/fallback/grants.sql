@@ -139,7 +139,7 @@ CREATE OR REPLACE FUNCTION dedup.grant_json(p_grant dedup.past_grants) RETURNS j
     'first_seen', p_grant.first_seen_ms, 'ends', p_grant.ends_ms, 'owner', p_grant.owner) $$;
 
 -- Stores a conflict if two grants overlap and are of different requests. Returns its id, or null.
-CREATE OR REPLACE FUNCTION dedup.list_conflict(p_winner dedup.past_grants, p_loser dedup.past_grants)
+CREATE OR REPLACE FUNCTION dedup.store_conflict(p_winner dedup.past_grants, p_loser dedup.past_grants)
   RETURNS bigint LANGUAGE plpgsql AS $$
 DECLARE
   v_id bigint;
@@ -156,12 +156,12 @@ END $$;
 
 -- Stores the conflicts of keys that this home has just granted again, with the new records p_facts.
 -- A claim that lost a conflict can outlast the winner, and then overlaps this home's next grant.
-CREATE OR REPLACE FUNCTION dedup.list_conflicts_of_regrants(p_topics dedup.topic_state[],
+CREATE OR REPLACE FUNCTION dedup.store_conflicts_of_regrants(p_topics dedup.topic_state[],
     p_requests dedup.request[], p_facts dedup.fact[]) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
   PERFORM FROM dedup.past_grants past WHERE past.until_ms > p_facts[1].at_ms LIMIT 1;
   IF NOT FOUND THEN RETURN; END IF;
-  PERFORM dedup.list_conflict(dedup.grant_of(regrant.rec, p_topics[(regrant.req).topic].rules),
+  PERFORM dedup.store_conflict(dedup.grant_of(regrant.rec, p_topics[(regrant.req).topic].rules),
                               overlapping.lost)
      FROM (SELECT unnest(p_requests) AS req, unnest(p_facts) AS rec) regrant,
           LATERAL (SELECT past AS lost FROM dedup.past_grants past

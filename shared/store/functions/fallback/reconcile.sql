@@ -103,7 +103,7 @@ CREATE OR REPLACE FUNCTION dedup.is_copy_of_archived(p_request_hash bigint, p_fi
 
 -- Stores a conflict with a record in p_archive that was live when p_incoming was granted and has expired
 -- since, so that the ordinary lookup misses it. Returns the conflict's id, or null.
-CREATE OR REPLACE FUNCTION dedup.list_archived_conflict(p_context dedup.context,
+CREATE OR REPLACE FUNCTION dedup.store_archived_conflict(p_context dedup.context,
     p_incoming dedup.past_grants, p_archive int, p_rules int) RETURNS bigint LANGUAGE plpgsql AS $$
 DECLARE
   v_archived dedup.fact :=
@@ -120,7 +120,7 @@ BEGIN
   THEN
     RETURN NULL;
   END IF;
-  RETURN dedup.list_conflict(p_incoming, dedup.grant_of(v_archived, p_rules));
+  RETURN dedup.store_conflict(p_incoming, dedup.grant_of(v_archived, p_rules));
 END $$;
 
 -- Returns the record to compare an entry with. An expired row can remain beside a live archived record,
@@ -185,11 +185,11 @@ END $$;
 
 -- Stores the conflicts of an incoming grant with the past grants of its key, and returns the highest id
 -- or null. p_existing is the grant of the key's current record, which the caller compares itself.
-CREATE OR REPLACE FUNCTION dedup.list_past_conflicts(p_incoming dedup.past_grants,
+CREATE OR REPLACE FUNCTION dedup.store_past_conflicts(p_incoming dedup.past_grants,
     p_existing dedup.past_grants) RETURNS bigint LANGUAGE plpgsql AS $$
 BEGIN
   RETURN (
-    SELECT max(dedup.list_conflict(p_incoming, past)) FROM dedup.past_grants past
+    SELECT max(dedup.store_conflict(p_incoming, past)) FROM dedup.past_grants past
      WHERE past.digest = p_incoming.digest
        AND dedup.unindexed(past.until_ms > p_incoming.first_seen_ms)
        -- Skips a retry of the record's request, and the record if it was replaced since the lookup.
@@ -269,7 +269,7 @@ BEGIN
     v_new_record.expires := v_losers_until;
   END IF;
   -- The archives must be compared before the record changes.
-  SELECT max(dedup.list_archived_conflict(p_context, v_incoming_grant, archive_id, v_rules))
+  SELECT max(dedup.store_archived_conflict(p_context, v_incoming_grant, archive_id, v_rules))
     INTO v_conflict FROM unnest(p_context.archives) archive_id;
 
   -- 2. Write it. It keeps its fence, if it has one, unless a different grant has won.
@@ -294,11 +294,11 @@ BEGIN
 
   -- 3. Store the conflicts, and remember the entry, the losing grant and the origin of the record.
   v_conflict := coalesce(
-    CASE WHEN v_entry_wins THEN dedup.list_conflict(v_incoming_grant, v_existing_grant)
-         ELSE dedup.list_conflict(v_existing_grant, v_incoming_grant) END,
+    CASE WHEN v_entry_wins THEN dedup.store_conflict(v_incoming_grant, v_existing_grant)
+         ELSE dedup.store_conflict(v_existing_grant, v_incoming_grant) END,
     v_conflict);
   SELECT coalesce(v_conflict, past_conflict) INTO v_conflict
-    FROM dedup.list_past_conflicts(v_incoming_grant, v_existing_grant) past_conflict;
+    FROM dedup.store_past_conflicts(v_incoming_grant, v_existing_grant) past_conflict;
   PERFORM dedup.mark_reconciled(v_incoming_grant, CASE WHEN v_one_grant THEN v_old_record.fence END,
                                 v_conflict, p_context.now_ms, v_rules);
   IF v_entry_wins THEN

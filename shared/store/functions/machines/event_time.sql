@@ -129,11 +129,10 @@ BEGIN
   RETURN v_result;
 END $$;
 
--- Folds all but the latest p_keep events of a sorted history into the settled state of the entity
--- `e`. Returns the updated entity, those events with their final transitions, and their records'
--- digests.
+-- Folds all but the latest p_keep events of a sorted history into the settled state of the entity.
+-- Returns the updated entity, those events with their final transitions, and their records' digests.
 CREATE OR REPLACE FUNCTION dedup.settle_history(p_definition jsonb, p_keep int,
-    INOUT e dedup.entities, p_history dedup.entity_events[], OUT settled dedup.settled_event[],
+    INOUT entity dedup.entities, p_history dedup.entity_events[], OUT settled dedup.settled_event[],
     OUT records uuid[])
   LANGUAGE plpgsql IMMUTABLE AS $$
 DECLARE
@@ -142,12 +141,12 @@ DECLARE
 BEGIN
   FOR v_index IN 1 .. cardinality(p_history) - p_keep LOOP
     v_event := p_history[v_index];
-    v_step := dedup.fold(p_definition, e.settled_state, ARRAY[v_event.event]);
+    v_step := dedup.fold(p_definition, entity.settled_state, ARRAY[v_event.event]);
     settled[v_index] := (v_event, v_step.from_states[1], v_step.to_states[1])::dedup.settled_event;
     records[v_index] := v_event.record;
-    e.settled_ms := v_event.occurred_ms;
-    e.settled_id := v_event.event_id;
-    e.settled_state := v_step.state;
+    entity.settled_ms := v_event.occurred_ms;
+    entity.settled_id := v_event.event_id;
+    entity.settled_state := v_step.state;
   END LOOP;
 END $$;
 

@@ -169,7 +169,7 @@ BEGIN
       IF cardinality(v_history) > (v_definition ->> 'history')::int THEN
         v_step := dedup.settle_history(
           v_definition, (v_definition ->> 'history')::int, v_entity, v_history);
-        v_entity := v_step.e;
+        v_entity := v_step.entity;
         v_history := v_history[cardinality(v_step.records) + 1:];
         FOREACH v_settled_event IN ARRAY v_step.settled LOOP
           v_settled := v_settled || v_settled_event;   -- in place; joining two arrays would copy

@@ -24,7 +24,7 @@ pub const SABOTAGES: &[Sabotage] = &[
         name: "loser-is-first",
         description: "an insert that changed zero rows is treated as a grant",
         fault: "none",
-        edits: &[("insert_records", "WHERE i.digest IS NOT NULL;", "WHERE i.digest IS NOT NULL ON CONFLICT DO NOTHING;")],
+        edits: &[("insert_records", "WHERE request.digest IS NOT NULL;", "WHERE request.digest IS NOT NULL ON CONFLICT DO NOTHING;")],
     },
     Sabotage {
         name: "rotation-without-lock",
@@ -48,7 +48,7 @@ pub const SABOTAGES: &[Sabotage] = &[
         name: "complete-by-key",
         description: "completions, releases and extensions ignore the fence",
         fault: "service-stall",
-        edits: &[("finish_claims", "f := v_records[i].fact;", "f := v_records[i].fact; r.fence := f.fence;")],
+        edits: &[("finish_claims", "v_record := v_found[v_item].fact;", "v_record := v_found[v_item].fact; v_request.fence := v_record.fence;")],
     },
     Sabotage {
         name: "fence-not-raised",
@@ -76,7 +76,7 @@ pub const SABOTAGES: &[Sabotage] = &[
         name: "own-claim-unknown",
         description: "the request id of a grant is not stored",
         fault: "ack-eater",
-        edits: &[("insert_records", "coalesce(i.request_hash,", "coalesce(i.request_hash # 1,")],
+        edits: &[("insert_records", "coalesce(request.request_hash,", "coalesce(request.request_hash # 1,")],
     },
     Sabotage {
         name: "archive-overlooked",
@@ -97,14 +97,14 @@ pub const SABOTAGES: &[Sabotage] = &[
         fault: "none",
         edits: &[
             ("read_event_state", "IF v_found IS NULL THEN RETURN; END IF;", "RETURN;"),
-            ("insert_records", "WHERE i.digest IS NOT NULL;", "WHERE i.digest IS NOT NULL ON CONFLICT DO NOTHING;"),
+            ("insert_records", "WHERE request.digest IS NOT NULL;", "WHERE request.digest IS NOT NULL ON CONFLICT DO NOTHING;"),
         ],
     },
     Sabotage {
         name: "version-not-compared",
         description: "an event is applied whatever version was expected",
         fault: "none",
-        edits: &[("decide_new_event", "IF v.expected_version <> coalesce(e.version, 0) THEN", "IF false THEN")],
+        edits: &[("decide_new_event", "IF p_event.expected_version <> coalesce(p_entity.version, 0) THEN", "IF false THEN")],
     },
     Sabotage {
         name: "rejected-is-remembered",
@@ -112,14 +112,14 @@ pub const SABOTAGES: &[Sabotage] = &[
         fault: "none",
         edits: &[(
             "plan_events",
-            "CONTINUE WHEN (r.verdict IN ('applied', 'skipped')",
-            "IF r.verdict IN ('rejected', 'conflict', 'stale') THEN
-               v_written := v_written || v.record;
-               v_items := v_items || i;
-               v_requests := v_requests || dedup.record_request(v, v_window, NULL);
-               IF v_found IS NOT NULL THEN v_records := v_records || v_found[i]; END IF;
+            "CONTINUE WHEN (v_result.verdict IN ('applied', 'skipped')",
+            "IF v_result.verdict IN ('rejected', 'conflict', 'stale') THEN
+               v_written := v_written || v_event.record;
+               v_items := v_items || v_index;
+               v_requests := v_requests || dedup.record_request(v_event, v_window, NULL);
+               IF v_found IS NOT NULL THEN v_records := v_records || v_found[v_index]; END IF;
              END IF;
-             CONTINUE WHEN (r.verdict IN ('applied', 'skipped')",
+             CONTINUE WHEN (v_result.verdict IN ('applied', 'skipped')",
         )],
     },
     Sabotage {
@@ -128,8 +128,8 @@ pub const SABOTAGES: &[Sabotage] = &[
         fault: "none",
         edits: &[(
             "decide_at_time",
-            "r.state := v_rest.state;",
-            "r.state := e.state;",
+            "v_result.state := v_rest.state;",
+            "v_result.state := p_entity.state;",
         )],
     },
     Sabotage {
@@ -148,7 +148,7 @@ pub const SABOTAGES: &[Sabotage] = &[
         name: "held-not-counted",
         description: "held claims are neither counted nor listed",
         fault: "none",
-        edits: &[("listed_state", "WHERE (u.has_key OR", "WHERE false AND (u.has_key OR")],
+        edits: &[("listed_state", "WHERE (p_claim.has_key OR", "WHERE false AND (p_claim.has_key OR")],
     },
     Sabotage {
         name: "observing-changes-verdicts",
@@ -166,7 +166,7 @@ pub const SABOTAGES: &[Sabotage] = &[
         name: "ids-repeat",
         description: "the id counter does not increase with each call",
         fault: "none",
-        edits: &[("id_calls", "nextval('dedup.id_counter')::text", "(nextval('dedup.id_counter') / 3)::text")],
+        edits: &[("reserve_id_blocks", "nextval('dedup.id_counter')::text", "(nextval('dedup.id_counter') / 3)::text")],
     },
     Sabotage { name: "application-clock", description: "each instance uses its own clock for verdicts", fault: "none", edits: &[] },
     Sabotage { name: "unknown-is-no", description: "an unknown outcome is reported as a failure", fault: "ack-eater", edits: &[] },
@@ -190,7 +190,7 @@ pub const SABOTAGES: &[Sabotage] = &[
         name: "journal-apart",
         description: "some fallback grants are missing from the journal",
         fault: "away-cut",
-        edits: &[("journal_grants", "WHERE f.kind = dedup.kind_granted();", "WHERE f.kind = dedup.kind_granted() AND f.fence % 20 <> 0;")],
+        edits: &[("journal_grants", "WHERE decided.kind = dedup.kind_granted();", "WHERE decided.kind = dedup.kind_granted() AND decided.fence % 20 <> 0;")],
     },
     Sabotage {
         name: "provisional-in-doubt",
@@ -219,13 +219,13 @@ pub const SABOTAGES: &[Sabotage] = &[
         name: "taken-in-twice",
         description: "a journal entry that is delivered twice is reconciled twice",
         fault: "away-cut",
-        edits: &[("reconcile_entry", "IF dedup.is_taken(p_from, e) THEN RETURN; END IF;", "")],
+        edits: &[("reconcile_entry", "IF dedup.is_taken(p_from, p_entry) THEN RETURN; END IF;", "")],
     },
     Sabotage {
         name: "past-grants-overlooked",
         description: "a reconciled grant is compared only with the current record, and not with earlier grants of the key",
         fault: "away-cut",
-        edits: &[("list_past_conflicts", "WHERE g.digest = e.digest", "WHERE false AND g.digest = e.digest")],
+        edits: &[("store_past_conflicts", "WHERE past.digest = p_incoming.digest", "WHERE false AND past.digest = p_incoming.digest")],
     },
     Sabotage {
         name: "held-key-stalls",
