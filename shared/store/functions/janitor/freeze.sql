@@ -14,8 +14,12 @@ BEGIN
      AND NOT dedup.is_held_row(p_row, p_now);
 END $$;
 
--- Deletes the text (claims/texts.sql) of an unfinished record that has ended. Keeps its grant in
--- dedup.past_grants if a fallback home may still deliver one that overlaps it.
+-- Cleans up after an unfinished record that has expired, by deleting its key, owner and note, which are
+-- stored separately (claims/texts.sql).
+--
+-- During an outage, another region may have accepted the same key at the same time, and not reported
+-- that yet. If so, the claim is saved in dedup.past_grants, so that the conflict can still be detected.
+-- The events of state machines are never accepted in another region, so they are skipped.
 CREATE OR REPLACE FUNCTION dedup.discard_unfinished(p_record dedup.fact) RETURNS void
   LANGUAGE plpgsql AS $$
 BEGIN

@@ -46,8 +46,8 @@ pub enum DownReason {
 }
 
 impl DownReason {
-    /// Fails if `pulse`, the response to a heartbeat, shows that the home must not be used. A standby reports 0 as its incarnation, the
-    /// counter that `server.rs` defines.
+    /// Fails if `pulse`, the response to a heartbeat, shows that the home must not be used. Its incarnation is a counter that rises with
+    /// each failover or restore, and a standby reports 0.
     pub fn check(pulse: &Pulse, durability: Durability) -> Result<(), Self> {
         if !(durability.allow_weak || durability.durable_storage || pulse.durable) {
             return Err(Self::NotDurable);
