@@ -45,6 +45,7 @@ check() {
             check run
             has ps || need procps
             has ip || need iproute2
+            has jq || need jq
             has openssl || need openssl
             has pgbouncer || need pgbouncer
             { has prometheus && has promtool; } || need prometheus
