@@ -47,6 +47,26 @@ groups:
           summary: "Home {{ $labels.home_region }} may have lost the keys from {{ $labels.from }} to {{ $labels.until }}"
           description: "A failover or restore has undone commits, so keys granted or completed in that period can be accepted again. Check them in your application, then acknowledge the loss with dedup recover --home {{ $labels.home_region }}."
           runbook_url: docs/operate/runbook.md#deduppossibleloss
+      - alert: DedupStandbysLost
+        # The wait covers a standby's restart, or the old primary's return as a standby. A home without a primary has no gauge.
+        expr: max by (home_region) (dedup_standbys_lost) > 0
+        for: 15m
+        keep_firing_for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "Home {{ $labels.home_region }} has lost a synchronous standby"
+          description: "Either a listed standby is not connected, and the home stops serving once too few are left. Or synchronous_standby_names was emptied in the past week, and a failover would lose keys. The console shows which."
+          runbook_url: docs/operate/runbook.md#dedupstandbyslost
+      - alert: DedupWalArchiveFailing
+        # The wait covers a failover, after which the new primary has to catch up.
+        expr: max by (home_region) (dedup_wal_archive_failing) > 0
+        for: 15m
+        keep_firing_for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "The WAL archive of home {{ $labels.home_region }} is failing"
+          description: "Postgres cannot archive its write-ahead log, or has fallen behind. A restore would lose recent keys, and the unarchived WAL fills the disk. The Postgres log names the cause."
+          runbook_url: docs/operate/runbook.md#dedupwalarchivefailing
       - alert: DedupRedisDown
         expr: max by (region) (dedup_tier_up{tier="hot"}) == 0
         for: 5m
@@ -89,39 +109,40 @@ groups:
           description: "Workers are finishing claims that another worker has taken over. The work ran twice unless the downstream system checks the fence."
           runbook_url: docs/operate/runbook.md#dedupleaseslost
       - alert: DedupOpenClaimsAgeing
-        expr: max by (home_region) (dedup_open_claim_age_seconds) > 43200
+        expr: max by (home_region, topic) (dedup_open_claim_age_seconds) > 43200
         for: 15m
         labels: { severity: ticket }
         annotations:
-          summary: "A claim in home {{ $labels.home_region }} has been open for over 12 hours"
+          summary: "A claim on topic {{ $labels.topic }} in home {{ $labels.home_region }} has been open for over 12 hours"
           description: "The oldest open claim is {{ $value | humanizeDuration }} old. Its worker keeps extending the lease, or it crashed and the message was not redelivered."
           runbook_url: docs/operate/runbook.md#dedupopenclaimsageing
       - alert: DedupClaimsAbandoned
-        expr: max by (home_region) (dedup_open_claims{state="lapsed"}) > 10
+        expr: max by (home_region, topic) (dedup_open_claims{state="lapsed"}) > 10
         for: 30m
         labels: { severity: ticket }
         annotations:
-          summary: "Expired claims in home {{ $labels.home_region }} are not being retried"
+          summary: "Expired claims on topic {{ $labels.topic }} in home {{ $labels.home_region }} are not being retried"
           description: "{{ $value }} claims have expired without a takeover. Their workers stopped and the messages have not been redelivered."
           runbook_url: docs/operate/runbook.md#dedupclaimsabandoned
       - alert: DedupInDoubt
-        expr: max by (home_region) (dedup_open_claims{state="in_doubt"}) > 0
+        expr: max by (home_region, topic) (dedup_open_claims{state="in_doubt"}) > 0
         for: 10m
         labels: { severity: ticket }
         annotations:
-          summary: "Claims in home {{ $labels.home_region }} remain in doubt"
-          description: "{{ $value }} claims expired or failed on topics that hold them. Their keys are blocked until a consumer verifies them, or an operator runs dedup keys resolve."
+          summary: "Claims on topic {{ $labels.topic }} in home {{ $labels.home_region }} remain in doubt"
+          description: "{{ $value }} claims expired or failed on a topic that holds them. Their keys are blocked until a consumer verifies them, or an operator runs dedup keys resolve."
           runbook_url: docs/operate/runbook.md#dedupindoubt
       - alert: DedupExhausted
-        expr: max by (home_region) (dedup_open_claims{state="exhausted"}) > 0
+        expr: max by (home_region, topic) (dedup_open_claims{state="exhausted"}) > 0
         for: 10m
         labels: { severity: ticket }
         annotations:
-          summary: "Keys in home {{ $labels.home_region }} have used all their attempts"
+          summary: "Keys on topic {{ $labels.topic }} in home {{ $labels.home_region }} have used all their attempts"
           description: "{{ $value }} keys have reached the topic's max_attempts and cannot be claimed. Look for their messages in the dead-letter queue."
           runbook_url: docs/operate/runbook.md#dedupexhausted
       - alert: DedupClaimGaugesMissing
         # A region reports gauges only for its own homes. Such a home has the region's name, or has had gauges in the past day.
+        # A home without open claims still reports them as 0, under topic="other".
         expr: |
           (
             group by (region, home_region) (dedup_open_segment_age_seconds)

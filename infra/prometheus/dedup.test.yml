@@ -220,51 +220,136 @@ tests:
         eval_time: 40m
         exp_samples:
           - { labels: '{region="eu"}', value: 1 }
-  - name: "claims that stay open fire; claims that finish do not fire"
+  - name: "claims that stay open fire for their topic; claims that finish do not fire"
     interval: 1m
     input_series:
-      - series: 'dedup_open_claim_age_seconds{region="eu", home_region="eu", instance="a"}'
+      - series: 'dedup_open_claim_age_seconds{region="eu", home_region="eu", topic="orders", instance="a"}'
         values: '40000+60x120'
-      - series: 'dedup_open_claim_age_seconds{region="us", home_region="us", instance="b"}'
+      - series: 'dedup_open_claim_age_seconds{region="eu", home_region="eu", topic="orders", instance="c"}'
+        values: '40000+60x120'
+      - series: 'dedup_open_claim_age_seconds{region="eu", home_region="eu", topic="emails", instance="a"}'
+        values: '5x120'
+      - series: 'dedup_open_claim_age_seconds{region="eu", home_region="eu", topic="other", instance="a"}'
+        values: '0x120'
+      - series: 'dedup_open_claim_age_seconds{region="us", home_region="us", topic="orders", instance="b"}'
         values: '0+60x60 0+60x59'
-      - series: 'dedup_open_claims{region="eu", home_region="eu", state="lapsed", instance="a"}'
+      - series: 'dedup_open_claims{region="eu", home_region="eu", topic="orders", state="lapsed", instance="a"}'
         values: '50x120'
-      - series: 'dedup_open_claims{region="us", home_region="us", state="lapsed", instance="b"}'
+      # Both instances report the same six claims.
+      - series: 'dedup_open_claims{region="eu", home_region="eu", topic="emails", state="lapsed", instance="a"}'
+        values: '6x120'
+      - series: 'dedup_open_claims{region="eu", home_region="eu", topic="emails", state="lapsed", instance="c"}'
+        values: '6x120'
+      - series: 'dedup_open_claims{region="us", home_region="us", topic="orders", state="lapsed", instance="b"}'
         values: '50x20 0x100'
-      - series: 'dedup_open_claims{region="us", home_region="us", state="in_progress", instance="b"}'
+      - series: 'dedup_open_claims{region="us", home_region="us", topic="orders", state="in_progress", instance="b"}'
         values: '5000x120'
     promql_expr_test:
-      - expr: count by (home_region) (ALERTS{alertname="DedupOpenClaimsAgeing", alertstate="firing"})
+      - expr: count by (home_region, topic) (ALERTS{alertname="DedupOpenClaimsAgeing", alertstate="firing"})
         eval_time: 30m
         exp_samples: []
-      - expr: count by (home_region) (ALERTS{alertname="DedupOpenClaimsAgeing", alertstate="firing"})
+      - expr: count by (home_region, topic) (ALERTS{alertname="DedupOpenClaimsAgeing", alertstate="firing"})
         eval_time: 100m
         exp_samples:
-          - { labels: '{home_region="eu"}', value: 1 }
-      - expr: count by (home_region) (ALERTS{alertname="DedupClaimsAbandoned", alertstate="firing"})
+          - { labels: '{home_region="eu", topic="orders"}', value: 1 }
+      - expr: count by (home_region, topic) (ALERTS{alertname="DedupClaimsAbandoned", alertstate="firing"})
         eval_time: 100m
         exp_samples:
-          - { labels: '{home_region="eu"}', value: 1 }
-  - name: "keys that stay in doubt or exhausted fire; keys that are resolved quickly do not fire"
+          - { labels: '{home_region="eu", topic="orders"}', value: 1 }
+  - name: "keys that stay in doubt or exhausted fire once for each topic; keys that are resolved quickly do not fire"
     interval: 1m
     input_series:
-      - series: 'dedup_open_claims{region="eu", home_region="eu", state="in_doubt", instance="a"}'
-        values: '0x10 1x50'
-      - series: 'dedup_open_claims{region="eu", home_region="eu", state="exhausted", instance="a"}'
+      # A topic has series only while it has open claims.
+      - series: 'dedup_open_claims{region="eu", home_region="eu", topic="payments", state="in_doubt", instance="a"}'
+        values: '_x10 1x50'
+      - series: 'dedup_open_claims{region="eu", home_region="eu", topic="payments", state="in_doubt", instance="c"}'
+        values: '_x10 1x50'
+      - series: 'dedup_open_claims{region="eu", home_region="eu", topic="payments", state="exhausted", instance="a"}'
+        values: '_x10 0x50'
+      - series: 'dedup_open_claims{region="eu", home_region="eu", topic="refunds", state="in_doubt", instance="a"}'
+        values: '_x10 2x25 stale'
+      - series: 'dedup_open_claims{region="eu", home_region="eu", topic="other", state="in_doubt", instance="a"}'
         values: '0x60'
-      - series: 'dedup_open_claims{region="us", home_region="us", state="in_doubt", instance="b"}'
-        values: '0x10 1x5 0x45'
-      - series: 'dedup_open_claims{region="us", home_region="us", state="exhausted", instance="b"}'
-        values: '0x10 3x50'
+      - series: 'dedup_open_claims{region="us", home_region="us", topic="payments", state="in_doubt", instance="b"}'
+        values: '_x10 1x5 stale'
+      - series: 'dedup_open_claims{region="us", home_region="us", topic="emails", state="exhausted", instance="b"}'
+        values: '_x10 3x50'
     promql_expr_test:
-      - expr: count by (home_region) (ALERTS{alertname="DedupInDoubt", alertstate="firing"})
+      - expr: count by (home_region, topic) (ALERTS{alertname="DedupInDoubt", alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - { labels: '{home_region="eu", topic="payments"}', value: 1 }
+          - { labels: '{home_region="eu", topic="refunds"}', value: 1 }
+      - expr: count by (home_region, topic) (ALERTS{alertname="DedupInDoubt", alertstate="firing"})
         eval_time: 50m
+        exp_samples:
+          - { labels: '{home_region="eu", topic="payments"}', value: 1 }
+      - expr: count by (home_region, topic) (ALERTS{alertname="DedupExhausted", alertstate="firing"})
+        eval_time: 50m
+        exp_samples:
+          - { labels: '{home_region="us", topic="emails"}', value: 1 }
+  - name: "a lost standby fires until it returns; a standby's restart and a failover do not fire"
+    interval: 1m
+    input_series:
+      # The gauge is missing for a moment at minute 32.
+      - series: 'dedup_standbys_lost{region="eu", home_region="eu", instance="a"}'
+        values: '0x9 1x21 stale _ 1x15 0x10'
+      - series: 'dedup_standbys_lost{region="eu", home_region="eu", instance="c"}'
+        values: '0x9 1x21 stale _ 1x15 0x10'
+      - series: 'dedup_standbys_lost{region="us", home_region="us", instance="b"}'
+        values: '0x9 1x4 0x45'
+      # A failover.
+      - series: 'dedup_standbys_lost{region="ap", home_region="ap", instance="d"}'
+        values: '0x9 stale _ 1x11 0x36'
+    promql_expr_test:
+      - expr: count by (home_region) (ALERTS{alertname="DedupStandbysLost", alertstate="firing"})
+        eval_time: 14m
+        exp_samples: []
+      - expr: count by (home_region) (ALERTS{alertname="DedupStandbysLost", alertstate="firing"})
+        eval_time: 22m
+        exp_samples: []
+      - expr: count by (home_region) (ALERTS{alertname="DedupStandbysLost", alertstate="firing"})
+        eval_time: 30m
         exp_samples:
           - { labels: '{home_region="eu"}', value: 1 }
-      - expr: count by (home_region) (ALERTS{alertname="DedupExhausted", alertstate="firing"})
-        eval_time: 50m
+      - expr: count by (home_region) (ALERTS{alertname="DedupStandbysLost", alertstate="firing"})
+        eval_time: 36m
         exp_samples:
-          - { labels: '{home_region="us"}', value: 1 }
+          - { labels: '{home_region="eu"}', value: 1 }
+      - expr: count by (home_region) (ALERTS{alertname="DedupStandbysLost", alertstate="firing"})
+        eval_time: 60m
+        exp_samples: []
+  - name: "a failing WAL archive fires until it works; a short failure and a failover do not fire"
+    interval: 1m
+    input_series:
+      # The gauge is missing for a moment at minute 32.
+      - series: 'dedup_wal_archive_failing{region="eu", home_region="eu", instance="a"}'
+        values: '0x9 1x21 stale _ 1x15 0x10'
+      - series: 'dedup_wal_archive_failing{region="eu", home_region="eu", instance="c"}'
+        values: '0x9 1x21 stale _ 1x15 0x10'
+      - series: 'dedup_wal_archive_failing{region="us", home_region="us", instance="b"}'
+        values: '0x9 1x4 0x45'
+      # A failover.
+      - series: 'dedup_wal_archive_failing{region="ap", home_region="ap", instance="d"}'
+        values: '0x9 stale _ 1x11 0x36'
+    promql_expr_test:
+      - expr: count by (home_region) (ALERTS{alertname="DedupWalArchiveFailing", alertstate="firing"})
+        eval_time: 14m
+        exp_samples: []
+      - expr: count by (home_region) (ALERTS{alertname="DedupWalArchiveFailing", alertstate="firing"})
+        eval_time: 22m
+        exp_samples: []
+      - expr: count by (home_region) (ALERTS{alertname="DedupWalArchiveFailing", alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - { labels: '{home_region="eu"}', value: 1 }
+      - expr: count by (home_region) (ALERTS{alertname="DedupWalArchiveFailing", alertstate="firing"})
+        eval_time: 36m
+        exp_samples:
+          - { labels: '{home_region="eu"}', value: 1 }
+      - expr: count by (home_region) (ALERTS{alertname="DedupWalArchiveFailing", alertstate="firing"})
+        eval_time: 60m
+        exp_samples: []
   - name: "error budget: a home outage fires quickly and a low error rate slowly; one bad minute or no errors does not fire"
     interval: 1m
     input_series:
@@ -715,14 +800,14 @@ tests:
         values: '1x60'
       - series: 'dedup_open_segment_age_seconds{region="eu", home_region="eu", instance="a"}'
         values: '1x60'
-      - series: 'dedup_open_claims{region="eu", home_region="eu", state="in_doubt", instance="a"}'
+      - series: 'dedup_open_claims{region="eu", home_region="eu", topic="other", state="in_doubt", instance="a"}'
         values: '0x10 stale _x28 0x20'
       # A shard loses all its gauges.
       - series: 'dedup_tier_up{region="eu", home_region="eu2", tier="warm", instance="a"}'
         values: '1x60'
       - series: 'dedup_open_segment_age_seconds{region="eu", home_region="eu2", instance="a"}'
         values: '1x10 stale'
-      - series: 'dedup_open_claims{region="eu", home_region="eu2", state="in_doubt", instance="a"}'
+      - series: 'dedup_open_claims{region="eu", home_region="eu2", topic="other", state="in_doubt", instance="a"}'
         values: '0x10 stale'
       # A home never had any.
       - series: 'dedup_tier_up{region="us", home_region="us", tier="warm", instance="b"}'
@@ -732,14 +817,14 @@ tests:
         values: '1x60'
       - series: 'dedup_open_segment_age_seconds{region="eu", home_region="eu3", instance="a"}'
         values: '1x60'
-      - series: 'dedup_open_claims{region="eu", home_region="eu3", state="in_doubt", instance="a"}'
+      - series: 'dedup_open_claims{region="eu", home_region="eu3", topic="other", state="in_doubt", instance="a"}'
         values: '0x22 stale _x4 0x32'
       # A home that is down.
       - series: 'dedup_tier_up{region="eu", home_region="eu4", tier="warm", instance="a"}'
         values: '1x10 0x49'
       - series: 'dedup_open_segment_age_seconds{region="eu", home_region="eu4", instance="a"}'
         values: '1x10 stale'
-      - series: 'dedup_open_claims{region="eu", home_region="eu4", state="in_doubt", instance="a"}'
+      - series: 'dedup_open_claims{region="eu", home_region="eu4", topic="other", state="in_doubt", instance="a"}'
         values: '0x10 stale'
       # Another Prometheus monitors the region of this home.
       - series: 'dedup_tier_up{region="eu", home_region="ap", tier="warm", instance="a"}'
@@ -751,7 +836,7 @@ tests:
         values: '1x60'
       - series: 'dedup_open_segment_age_seconds{region="af", home_region="af", instance="c"}'
         values: '1x60'
-      - series: 'dedup_open_claims{region="af", home_region="af", state="in_doubt", instance="d"}'
+      - series: 'dedup_open_claims{region="af", home_region="af", topic="other", state="in_doubt", instance="d"}'
         values: '0x60'
     promql_expr_test:
       - expr: count by (home_region) (ALERTS{alertname="DedupClaimGaugesMissing", alertstate="firing"})

@@ -127,6 +127,11 @@ def gauge_max(metric: str, labels: str, by: str) -> str:
     return f"max by ({by}) ({metric}{{{labels}}})"
 
 
+def open_claims(labels: str, by: str) -> str:
+    """Takes each home's count for a topic once, and then adds up the counts."""
+    return total(gauge_max("dedup_open_claims", labels, "home_region, topic, state"), by)
+
+
 def ratio(part: str, whole: str) -> str:
     """Divides two sums. Returns no data when there is no traffic."""
     return f"{part} / ({whole} > 0)"

@@ -18,6 +18,7 @@ from .promql import (
     SELECTED,
     gauge_max,
     gauge_sum,
+    open_claims,
     rate,
     store_rate,
 )
@@ -225,11 +226,7 @@ def _segments() -> Panels:
             "without a takeover. in_doubt: waiting for an operator. exhausted: no attempts are "
             "left.",
             "short",
-            {
-                "{{home_region}} {{state}}": gauge_max(
-                    "dedup_open_claims", HOMES, "home_region, state"
-                )
-            },
+            {"{{home_region}} {{state}}": open_claims(HOMES, "home_region, state")},
         ),
         lines(
             "Age of the oldest open claim",

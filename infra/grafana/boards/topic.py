@@ -15,6 +15,8 @@ from .panels import (
     steps,
 )
 from .promql import (
+    DUPLICATES,
+    FIRSTS_AND_DUPLICATES,
     INTERVAL,
     RANGE,
     RECORDED_TOPICS,
@@ -23,6 +25,7 @@ from .promql import (
     bucket,
     duplicate_rate,
     increase,
+    open_claims,
     quantile,
     rate,
     ratio,
@@ -30,6 +33,8 @@ from .promql import (
 )
 
 AGE = "dedup_duplicate_age_seconds"
+GROUP_DECISIONS = "dedup_group_decisions_total"
+GROUPS_SHOWN = 10
 # Each is a bucket bound of that histogram.
 WINDOWS = {
     "1 minute": 60,
@@ -59,7 +64,8 @@ def _missed(window_seconds: int) -> str:
 def build() -> Dashboard:
     return assemble(
         "topic",
-        "Duplicate rate and age of duplicates for one topic. Use it to choose a window.",
+        "Duplicates of one topic, by consumer group and by age. Use it to find their source, and "
+        "to choose a window.",
         ["region", "instance", "topic"],
         [*_verdicts(), *_windows(), *_calls(), *_state_machines()],
     )
@@ -85,6 +91,7 @@ def _verdicts() -> Panels:
             },
         ).span(12),
         *shared.interfaces(),
+        *_consumers(),
         stacked(
             "Verdicts",
             "Checks and claims for the selected topics, by verdict. SQL callers add only first "
@@ -140,6 +147,41 @@ def _verdicts() -> Panels:
             },
         ).span(12),
     ]
+
+
+def _consumers() -> Panels:
+    """Fixed ids keep links to the panels below these valid."""
+    duplicates = rate(GROUP_DECISIONS, DUPLICATES, "topic, group")
+    top = f"topk({GROUPS_SHOWN}, {duplicates} > 0)"
+    counts = lines(
+        "Duplicates per second by group",
+        f"The {GROUPS_SHOWN} consumer groups with the most duplicates at each moment, without SQL "
+        "callers. Groups beyond an instance's limit of labels are summed as (other).",
+        "reqps",
+        {"{{topic}} {{group}}": top},
+    )
+    # Ranked by rate, a group with a single duplicate request would displace a retry storm.
+    rates = fractions(
+        "Duplicate rate by group",
+        f"Computed as duplicate / (first + duplicate) for the {GROUPS_SHOWN} consumer groups with "
+        "the most duplicates at each moment, without SQL callers.",
+        {
+            "{{topic}} {{group}}": ratio(
+                top, rate(GROUP_DECISIONS, FIRSTS_AND_DUPLICATES, "topic, group")
+            )
+        },
+    )
+    # A topic without open claims has no series. The topic `other` shows that they are counted.
+    zeros = "0 * " + open_claims(f'{SELECTED}, topic="other"', "state")
+    claims = lines(
+        "Open claims by state",
+        "in_progress: a worker holds the lease. lapsed: the lease expired without a takeover. "
+        "in_doubt: waiting for verify or an operator. exhausted: no attempts are left. Claims "
+        "count in their home's region, and topics beyond telemetry.topics_max count as other.",
+        "short",
+        {"{{state}}": f"{open_claims(TOPICS, 'state')}\nor {zeros}"},
+    )
+    return [counts.id(103), rates.id(104), claims.id(105)]
 
 
 def _windows() -> Panels:

@@ -1,6 +1,6 @@
 """What every panel must show, given the true totals in a ledger."""
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from dataclasses import dataclass
 from functools import cached_property
 from itertools import pairwise
@@ -9,6 +9,7 @@ from ledger import Ledger, Values
 
 DECISIONS = "dedup_decisions_total"
 SQL_DECISIONS = "dedup_sql_decisions_total"
+GROUP_DECISIONS = "dedup_group_decisions_total"
 UNDECIDED = "dedup_undecided_total"
 DURATION = "dedup_decision_duration_seconds"
 ROUND_TRIP = "dedup_home_roundtrip_seconds"
@@ -184,8 +185,16 @@ class Expected:
         ages = self.buckets(AGE, "")[""]
         observed = "|".join(self.ledger.gauge(max, "dedup_topic_observed", "{topic}"))
         events = "dedup_machine_events_total"
+        group = "{topic} {group}"
+        duplicates = self.rate(GROUP_DECISIONS, group, verdict="duplicate")
+        top_groups = dict(Counter(duplicates).most_common(10))
         return {
             "Duplicate rate by region": self.duplicate_rate("{region} {topic}"),
+            "Duplicates per second by group": top_groups,
+            "Duplicate rate by group": divide(
+                top_groups, self.rate(GROUP_DECISIONS, group, verdict=JUDGED)
+            ),
+            "Open claims by state": self.ledger.store_gauge("dedup_open_claims", "{state}"),
             "Rejected by topic policy": self.rest(
                 "{topic} {verdict}", verdict="outside_window|exhausted|in_doubt"
             ),
@@ -249,7 +258,7 @@ class Expected:
             "Dropped log lines": self.rate("dedup_log_lines_dropped_total", "{region} {instance}"),
             "Maintenance blocked by a transaction": store("dedup_layout_wait_seconds", HOME),
             "Open claims": store("dedup_open_claims", state),
-            "Age of the oldest open claim": store("dedup_open_claim_age_seconds", HOME),
+            "Age of the oldest open claim": gauge(max, "dedup_open_claim_age_seconds", HOME),
             "Failing janitor tasks": store("dedup_janitor_task_failing", "{home_region} {task}"),
         }
 

@@ -25,6 +25,9 @@ COUNTERS = [
     f"{DECISIONS} op=check|claim verdict=duplicate tier=local|hot|warm",
     f"{DECISIONS} op=claim verdict=first|in_progress|mismatch|replayed|in_doubt tier=warm",
     f"{DECISIONS} op=complete verdict=applied|lease_lost tier=warm",
+    # More groups than the panels show.
+    "dedup_group_decisions_total topic=orders|late group=a|b|c|d|e|(other)"
+    " verdict=first|duplicate|undecided",
     f"dedup_undecided_total {HOMES} topic=orders|late op=check code=overloaded|key-busy",
     f"dedup_machine_events_total {HOMES} machine=order verdict=applied|rejected",
     "dedup_http_responses_total status=200|503",
@@ -64,8 +67,9 @@ STORE_GAUGES = [
     "dedup_tier_entries|dedup_tier_size_bytes tier=hot",
     "dedup_tier_size_bytes tier=warm home_region=OWN",
     "dedup_segments|dedup_segment_rows|dedup_segment_size_bytes home_region=OWN state=open|cold",
-    "dedup_open_claims home_region=OWN state=in_progress|lapsed",
-    "dedup_open_segment_age_seconds|dedup_open_claim_age_seconds home_region=OWN",
+    "dedup_open_claims home_region=OWN topic=orders|late|other state=in_progress|lapsed",
+    "dedup_open_claim_age_seconds home_region=OWN topic=orders|late|other",
+    "dedup_open_segment_age_seconds home_region=OWN",
     "dedup_layout_wait_seconds|dedup_conflicts home_region=OWN",
     "dedup_janitor_task_failing home_region=OWN task=merge",
     # Both regions hold grants for a third.

@@ -196,6 +196,27 @@ def test_rest_and_sql_are_shown_apart(view, board):
     assert rates == near({"REST": 0.25, "SQL": 500 / 600})
 
 
+def test_the_group_panels_show_which_consumer_has_the_duplicates(view):
+    # The SQL callers of the topic `both` have no group series, and `mail` has no duplicates.
+    counts = view.counts("topic", "Duplicates per second by group", topic="groups|both")
+    assert counts == about({"groups billing": 300, "groups search": 100, "both default": 100})
+    rates = view.values("topic", "Duplicate rate by group", topic="groups|both")
+    assert rates == near({"groups billing": 0.75, "groups search": 0.2, "both default": 0.25})
+
+
+def test_open_claims_count_once_per_home_and_topic(view):
+    def by_state(**selected):
+        return view.values("topic", "Open claims by state", **selected)
+
+    none = dict.fromkeys(["in_progress", "lapsed", "in_doubt", "exhausted"], 0)
+    assert by_state() == none | {"in_doubt": 9, "in_progress": 2}
+    assert by_state(topic="payments") == none | {"in_doubt": 4, "in_progress": 2}
+    assert by_state(topic="payments", region="us") == none | {"in_doubt": 1}
+    assert by_state(topic="rest") == none
+    by_home = {"eu in_doubt": 8, "eu in_progress": 2, "us in_doubt": 1}
+    assert view.nonzero("tiers", "Open claims") == by_home
+
+
 def test_the_baseline_table_has_one_full_row_per_topic(view):
     panel = find_panel("overview", "Duplicate rate: current and baseline")
     current, baseline = (
@@ -236,8 +257,35 @@ def test_the_instance_table_lists_dedup_under_any_service_name(view):
 
 
 def test_healthy_instances_fire_no_alert(view):
-    names = "DedupNoInstances|DedupInstanceDown|DedupCardinalityOverflow"
+    names = (
+        "DedupNoInstances|DedupInstanceDown|DedupCardinalityOverflow|DedupClaimGaugesMissing"
+        "|DedupStandbysLost|DedupWalArchiveFailing"
+    )
     assert view.query("overview", f'ALERTS{{alertname=~"{names}", alertstate="firing"}}') == []
+
+
+def test_keys_in_doubt_fire_an_alert_for_each_topic(view):
+    firing = view.query("overview", 'ALERTS{alertname="DedupInDoubt", alertstate="firing"}')
+    owners = sorted(f"{labels['home_region']} {labels['topic']}" for labels, _ in firing)
+    assert owners == ["eu payments", "eu refunds", "us payments"]
+
+
+def test_removed_standbys_fire_an_alert_until_the_runbook_ends_it(cluster, period):
+    def wait_for(homes):
+        for setup, server in cluster.prometheus.items():
+            wait_until(
+                lambda server=server: server.firing("DedupStandbysLost", "home_region") == homes,
+                what=f"DedupStandbysLost for {homes} in {setup}",
+            )
+
+    # As if a commit had required a standby a moment ago.
+    cluster.deployment.sql("UPDATE dedup.heartbeat SET at = clock_timestamp()", "us")
+    wait_for({"us"})
+
+    runbook = (INFRA.parent / "docs/operate/runbook.md").read_text()
+    [statement] = re.findall(r"UPDATE dedup\.heartbeat .*;", runbook)
+    cluster.deployment.sql(statement, "us", "dedup_owner")
+    wait_for(set())
 
 
 def test_stopped_instances_fire_alerts(cluster, period):

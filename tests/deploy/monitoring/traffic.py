@@ -15,6 +15,15 @@ from ledger import Life
 # First and duplicate verdicts by region and topic. In us, these topics have only SQL callers.
 REST = {("eu", "rest"): (300, 100), ("eu", "both"): (300, 100)}
 SQL = {("eu", "sql"): (100, 300), ("eu", "both"): (100, 500), ("us", "sql"): (200, 200)}
+# First and duplicate verdicts by consumer group, on the topic `groups`.
+GROUPS = {"billing": (100, 300), "search": (400, 100), "mail": (200, 0)}
+# Claims that stay open throughout, by region, topic and state.
+OPEN_CLAIMS = {
+    ("eu", "payments", "in_doubt"): 3,
+    ("eu", "payments", "in_progress"): 2,
+    ("us", "payments", "in_doubt"): 1,
+    ("eu", "refunds", "in_doubt"): 5,
+}
 # The topic `aged` gets this many duplicates that are two days old, and as many new ones.
 AGED = 100
 # Checks that arrive before their series is first scraped, on a topic for each cause.
@@ -37,16 +46,16 @@ def keys(region: str, prefix: str, count: int, distinct: int) -> list[str]:
     return [f"{region}:{prefix}-{n % distinct}" for n in range(count)]
 
 
-def check(cluster: Cluster, instance: str, topic: str, names: list[str]) -> None:
+def check(cluster: Cluster, instance: str, topic: str, names: list[str], **fields: str) -> None:
     for start in range(0, len(names), 500):
-        body = {"items": [{"key": key} for key in names[start : start + 500]]}
+        body = {"items": [{"key": key, **fields} for key in names[start : start + 500]]}
         cluster.apis[instance].call("POST", f"/v1/topics/{topic}/checks/batch", body)
 
 
-def check_rest(cluster: Cluster, topic: str, names: list[str]) -> None:
+def check_rest(cluster: Cluster, topic: str, names: list[str], **fields: str) -> None:
     """Sends half of the keys to each instance in eu."""
-    check(cluster, "eu-1", topic, names[: len(names) // 2])
-    check(cluster, "eu-2", topic, names[len(names) // 2 :])
+    check(cluster, "eu-1", topic, names[: len(names) // 2], **fields)
+    check(cluster, "eu-2", topic, names[len(names) // 2 :], **fields)
 
 
 def check_sql(cluster: Cluster, region: str, topic: str, names: list[str]) -> None:
@@ -70,6 +79,15 @@ def other_calls(cluster: Cluster, name: str) -> None:
     urlopen(Request(url, b"", {"Idempotency-Key": f"proxied-{name}"}), timeout=TIMEOUT_S).close()
 
 
+def open_claims(cluster: Cluster) -> None:
+    api = cluster.apis["eu-1"]
+    for (region, topic, state), count in OPEN_CLAIMS.items():
+        for key in keys(region, state, count, count):
+            claim = api.call("POST", f"/v1/topics/{topic}/claims", {"key": key})
+            if state == "in_doubt":
+                api.call("POST", "/v1/claims/release", {"claim_token": claim["claim_token"]})
+
+
 def unseen_keys(region: str, topic: str, prefix: str = "after") -> list[str]:
     return keys(region, prefix, UNSEEN[topic], UNSEEN[topic])
 
@@ -80,6 +98,10 @@ def prepare(cluster: Cluster) -> None:
         for topic in ["rest", "sql", "both", "aged", "other-calls", "same-name", "new-name"]:
             api.call("PUT", f"/v1/topics/{topic}", {"window_ms": 7 * DAY_MS})
         api.call("PUT", "/v1/topics/replaced", {"window_ms": DAY_MS})
+        api.call("PUT", "/v1/topics/groups", {"window_ms": DAY_MS})
+        holding = {"window_ms": DAY_MS, "lease_ms": 600_000, "on_failure": "hold"}
+        for topic in ["payments", "refunds"]:
+            api.call("PUT", f"/v1/topics/{topic}", holding)
         api.call("PUT", "/v1/topics/observed", {"window_ms": DAY_MS, "mode": "observe"})
         machine = {"initial": "new", "transitions": {"new": {"pay": "paid"}}, "final": ["paid"]}
         api.call("PUT", "/v1/machines/order", machine | {"window_ms": DAY_MS})
@@ -91,6 +113,7 @@ def prepare(cluster: Cluster) -> None:
     for topic in ["rest", "both", "aged"]:
         check_rest(cluster, topic, keys("eu", "warm-up", 4, 1))
     other_calls(cluster, "warm-up")
+    open_claims(cluster)
     # After its restart, eu-2 counts as many again, so Prometheus sees no change at all.
     check(cluster, "eu-2", "same-name", unseen_keys("eu", "same-name", "before"))
 
@@ -165,6 +188,8 @@ def send(cluster: Cluster) -> Traffic:
     check(cluster, "eu-1", "new-topic", unseen_keys("eu", "new-topic"))
     for (region, topic), (first, duplicate) in REST.items():
         check_rest(cluster, topic, keys(region, "rest", first + duplicate, first))
+    for group, (first, duplicate) in GROUPS.items():
+        check_rest(cluster, "groups", keys("eu", "shared", first + duplicate, first), group=group)
     check_rest(cluster, "aged", keys("eu", "old", AGED, AGED))
     check_rest(cluster, "aged", keys("eu", "new", 2 * AGED, AGED))
     other_calls(cluster, "counted")
