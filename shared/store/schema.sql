@@ -83,6 +83,14 @@ CREATE TABLE dedup.archives (
     CONSTRAINT archives_state_check CHECK ((state = ANY (ARRAY['built'::text, 'live'::text, 'dead'::text])))
 );
 
+CREATE TABLE dedup.stats_totals (
+    topic text NOT NULL COLLATE pg_catalog."C",
+    home text NOT NULL COLLATE pg_catalog."C",
+    minute integer NOT NULL,
+    counts bigint[] NOT NULL
+)
+WITH (fillfactor='45');
+
 CREATE TABLE dedup.claim_texts (
     digest uuid NOT NULL,
     fence bigint NOT NULL,
@@ -763,14 +771,6 @@ CREATE UNLOGGED TABLE dedup.stats_sql_current (
     one boolean DEFAULT true NOT NULL,
     CONSTRAINT stats_sql_current_one_check CHECK (one)
 );
-
-CREATE TABLE dedup.stats_totals (
-    topic text NOT NULL COLLATE pg_catalog."C",
-    home text NOT NULL COLLATE pg_catalog."C",
-    minute integer NOT NULL,
-    counts bigint[] NOT NULL
-)
-WITH (fillfactor='45');
 
 CREATE TABLE dedup.taken (
     decided_in text NOT NULL,

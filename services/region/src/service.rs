@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use actix_web::{HttpMessage, HttpRequest};
 use arc_swap::ArcSwap;
-use dedup_core::{HomeId, Limits, Op, Topic, TopicPolicy};
+use dedup_core::{Group, HomeId, Limits, Op, Topic, TopicPolicy};
 use dedup_runtime::Traces;
 use dedup_runtime::drain::Drain;
 use dedup_runtime::metrics::Metrics;
@@ -250,10 +250,10 @@ impl Service {
         body::check_count(items, &self.limits())
     }
 
-    /// Counts an item that could not be decided.
-    pub fn count_undecided(&self, topic: &Topic, home: HomeId, op: Op, code: Code) {
+    /// Counts an item that could not be decided. Only checks and claims have a `group`.
+    pub fn count_undecided(&self, topic: &Topic, home: HomeId, group: Option<&Group<'_>>, op: Op, code: Code) {
         let known = self.store.topics().known(topic).is_some();
-        self.decisions.count_undecided(topic, known, home, op, code);
+        self.decisions.count_undecided(topic, known, home, group, op, code);
     }
 
     /// Converts the store's error into the problem that this caller may see.

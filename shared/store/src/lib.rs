@@ -71,15 +71,16 @@ pub use machines::types::{ChangedEvent, Changes, Effect, Entity, EntityEvents, E
 pub use metrics::{LATENCY_SECONDS, StoreMetrics};
 pub use ownership::{HomeLogin, OutsideCopy, Survey, check_same_copy, positions_in_redis};
 pub use postgres::{
-    Access, CLIENT_VERSION, ConnectError, Durability, Hello, HomeProblem, MigrateError, Migrated, PgTarget, Plan, ReadPosition,
-    SCHEMA_VERSION, ShardState, TaskFailure, check_home, connect_once, create_database, create_default_topic, fetch_hello, migrate,
-    plan_migration, raise_epoch, separate_roles, upgrade_schema, uses_separate_roles,
+    Access, ArchiveFailure, CLIENT_VERSION, ConnectError, Durability, Hello, HomeProblem, MigrateError, Migrated, PgTarget, Plan,
+    ReadPosition, SCHEMA_VERSION, ServerStatus, ShardState, Standbys, TaskFailure, WalArchive, call_wal_archive, check_home, connect_once,
+    create_database, create_default_topic, fetch_hello, migrate, plan_migration, raise_epoch, separate_roles, upgrade_schema,
+    uses_separate_roles,
 };
 pub use propagation::RegionProgress;
 pub use rejection::{Applied, Rejection, RejectionKind};
 pub use stats::{
-    COUNTED_MAX, ClaimCounts, Counter, Counts, Figures, HomeFigures, HomeStats, InstanceHealth, InstanceReport, NewCounts, SegmentFigures,
-    SeriesStats, SqlVerdicts, StatsHistory, StatsReport,
+    AGE_BOUNDS_SECONDS, COUNTED_MAX, ClaimCounts, Counter, Counts, DuplicateAges, FailureStreak, Figures, HomeFigures, HomeStats,
+    InstanceHealth, InstanceReport, NewCounts, SegmentFigures, SeriesStats, Source, SqlVerdicts, StatsHistory, StatsReport,
 };
 pub use store::{Store, StoreSettings};
 pub use tools::chain::chain;

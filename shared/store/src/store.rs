@@ -75,8 +75,8 @@ impl Store {
         let instance =
             Arc::new(Instance { process: Uuid::new_v4(), name: instance, deployment, tiers, fallbacks, positions, keep_forgets });
         let monitors = TaskTracker::new();
-        for (home, settings) in homes.iter().zip(home_settings) {
-            let monitor = Monitor::new(Arc::clone(&instance), Arc::clone(home), settings.durability);
+        for home in homes.iter() {
+            let monitor = Monitor::new(Arc::clone(&instance), Arc::clone(home));
             monitors.spawn(watched::watched("feed", monitor.run(stop.clone())));
         }
         monitors.close();

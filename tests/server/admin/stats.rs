@@ -54,8 +54,10 @@ fn any_instance_shows_the_rates_and_alerts_of_all_regions_across_restarts() {
         send(&eu, &orders, "us:a", 5, 0).await;
         send(&us.instances[0].url(), &orders, "us:b", 15, 85).await;
         let visitor = Visitor::new(&eu);
-        let page = visitor.wait_for_overview(&[&format!("{orders} in us: 85.0%, against 6.7%"), "1 claim in doubt in home us"]).await;
-        page.has("keys of us");
+        visitor
+            .wait_for_overview(&[&format!("{orders} in us: 85.0%, against 6.7%"), "1 claim in doubt in home us", &format!("{held}: 1;")])
+            .await;
+        visitor.open(&format!("/console?topic={orders}")).await.has("keys of us");
 
         let sql = "SELECT dedup.is_first($1, 'us:sql-' || n % 3) FROM generate_series(1, 20) n";
         us.postgres.connect("dedup_owner").await.query(sql, &[&orders]).await.unwrap();

@@ -184,7 +184,7 @@ fn deployment_statistics_cover_only_the_callers_topics() {
         Visitor::signed_in(&eu.url(0), "admin-token").await.wait_for_overview(&["theirs", "33.3%"]).await;
         let visitor = Visitor::signed_in(&eu.url(0), "mine-token").await;
         visitor.wait_for_overview(&["topic=mine"]).await.lacks("theirs").lacks("33.3");
-        visitor.open("/console/hour").await.has(",0.0]").lacks("33.3");
+        visitor.open("/console/hour").await.has(",[1,0]]").lacks("[2,1]");
         for path in ["/console", "/console/live", "/console/hour"] {
             assert_eq!(visitor.open(&format!("{path}?topic=theirs")).await.status, 403);
         }

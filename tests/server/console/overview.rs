@@ -40,17 +40,12 @@ fn the_link_of_a_topic_leads_to_the_counts_of_all_regions() {
                 check(&instance.url(), &t, json!({"key": "eu:again"})).await;
             }
         }
-        let link = format!("/console?topic={}", t.replace('-', "%2D"));
-        visitor.open("/console/topics").await.has(&format!(r#"href="{link}""#));
+        let link = format!("/console?topic={t}");
+        visitor.open(&format!("/console/topics?topic={t}")).await.has(&format!(r#"href="{link}""#));
         // One instance alone has seen 90% or 100% duplicates, and one region 95% or 100%.
         wait_until("the page shows 39 of 40", Duration::from_secs(40), || async {
             let page = visitor.open(&link).await;
-            if page.html.contains("97.5%") {
-                page.has(&format!(r#"href="{link}""#));
-                Ok(())
-            } else {
-                Err(page.html)
-            }
+            if page.html.contains("<b>97.5%</b> <small>39 of 40") { Ok(()) } else { Err(page.html) }
         })
         .await;
     });
@@ -77,9 +72,8 @@ fn slow_fifty_visitors_and_a_hundred_topics_are_cheap() {
             let reply = post(&visitor.url, &format!("/v1/topics/{topic}/checks/batch"), json!({"items": items})).await;
             assert_eq!(reply.body["counts"], json!({"first": 6, "duplicate": 6}), "{reply:?}");
         }
-        visitor.wait_for_overview(&["busiest of 300"]).await;
+        visitor.wait_for_overview(&["1 to 50 of 100", "600 of 1,200"]).await;
         let page = visitor.open("/console").await;
-        page.has("Showing the 24 busiest of 300.");
         let mut bytes = page.html.len();
         for part in page.html.split("\"/console/assets/").skip(1) {
             bytes += visitor.open(&format!("/console/assets/{}", part.split('"').next().unwrap())).await.html.len();

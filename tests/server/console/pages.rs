@@ -22,7 +22,7 @@ pub struct Page {
 }
 
 impl Page {
-    fn header(&self, name: &str) -> &str {
+    pub fn header(&self, name: &str) -> &str {
         self.headers.get(name).map(|value| value.to_str().unwrap()).unwrap_or_default()
     }
 
@@ -43,7 +43,7 @@ impl Page {
         self.field("proof")
     }
 
-    fn field(&self, name: &str) -> String {
+    pub fn field(&self, name: &str) -> String {
         self.html.split(&format!("name=\"{name}\" value=\"")).nth(1).and_then(|rest| rest.split('"').next()).unwrap_or_default().to_owned()
     }
 }
@@ -89,8 +89,13 @@ impl Visitor {
 
     /// Reloads the overview until it contains all these texts.
     pub async fn wait_for_overview(&self, texts: &[&str]) -> Page {
-        wait_until(&format!("the overview shows {texts:?}"), Duration::from_secs(40), || async {
-            let page = self.open("/console").await;
+        self.wait_for("/console", texts).await
+    }
+
+    /// Reloads a page until it contains all these texts.
+    pub async fn wait_for(&self, path: &str, texts: &[&str]) -> Page {
+        wait_until(&format!("{path} shows {texts:?}"), Duration::from_secs(40), || async {
+            let page = self.open(path).await;
             if texts.iter().all(|text| page.html.contains(text)) { Ok(page) } else { Err(page.html) }
         })
         .await
@@ -359,7 +364,8 @@ fn lists_match_the_rest_api() {
         let twice = json!({"items": [{"key": "eu:twice"}, {"key": "eu:twice"}]});
         let batch = post(&visitor.url, &format!("/v1/topics/{t}/checks/batch"), twice).await;
         assert_eq!(batch.body["counts"], json!({"first": 1, "duplicate": 1}));
-        visitor.open("/console/topics").await.has(&t).has("all within <b>1 s</b> of the first");
+        visitor.open("/console/topics").await.has(&t);
+        visitor.wait_for(&format!("/console/topics?topic={t}"), &["all within <b>1 s</b> of the first"]).await;
 
         let machine = format!("console-{:08x}", rand::random::<u32>());
         let table = json!({"created": {"pay": "paid"}, "paid": {"ship": "shipped"}});
@@ -377,7 +383,7 @@ fn lists_match_the_rest_api() {
         let forget =
             [("topic", t.as_str()), ("key", "eu:twice"), ("deed", "forget"), ("reason", "asked by <b>customer</b>"), ("fence", &fence)];
         visitor.post("/console/key/do", &forget).await.has("Forgotten");
-        visitor.open("/console/audit").await.has("“asked by &lt;b&gt;customer&lt;/b&gt;”");
+        visitor.open("/console/audit").await.has("“<bdi>asked by &lt;b&gt;customer&lt;/b&gt;</bdi>”");
     });
 }
 
@@ -407,7 +413,12 @@ fn conflicts_are_counted_until_they_are_acknowledged() {
         let list = format!("/console/conflicts?topic={}&open=true", cut.topic);
         let page = visitor.open(&list).await;
         page.has("<bdi>us:both</bdi>").has("&lt;b&gt;w1&lt;/b&gt;").has("in <b>eu</b>").has("in <b>us</b>").lacks(owner);
-        visitor.open("/console/conflicts?topic=another").await.has("No conflicts found.");
+        let another = topic(&visitor.url, "another").await;
+        visitor.open(&format!("/console/conflicts?topic={another}")).await.has("No conflicts found.");
+        let key_page = visitor.find(&cut.topic, "us:both").await;
+        let link = key_page.html.split("run twice. <a href=\"").nth(1).unwrap().split('"').next().unwrap().replace("&amp;", "&");
+        visitor.open(&link).await.has("<bdi>us:both</bdi>");
+        visitor.open(&format!("/console/conflicts?record={}", uuid::Uuid::new_v4())).await.has("No conflicts found.");
         let id = cut.conflicts("").await[0]["id"].as_str().unwrap().to_owned();
         let fields = [("id", id.as_str()), ("note", "apologised to <i>them</i>")];
         assert_eq!(visitor.send(&list, &fields, &[]).await.status, 403, "a form without a CSRF token");
@@ -419,6 +430,7 @@ fn conflicts_are_counted_until_they_are_acknowledged() {
         visitor.post(&list, &[("id", &id), ("note", "refunded")]).await.has("Acknowledged");
         visitor.open("/console/conflicts").await.has("apologised to").has("refunded");
         overview("the conflict is no longer counted", false).await;
+        visitor.find(&cut.topic, "us:both").await.lacks("Open the conflict");
         cut.testbed.stop().await.unwrap();
     });
 }

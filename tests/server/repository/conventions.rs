@@ -136,7 +136,8 @@ fn each_metric_that_is_named_exists() {
 /// The console names only alerts that exist, so that operators can find them in the runbook.
 #[test]
 fn the_console_names_alerts_that_exist() {
-    let (console, alerts) = (read("services/region/src/console/alerts.rs"), read("infra/prometheus/dedup.alerts.yml"));
+    let files = files_with_extensions(&["rs"]).into_iter().filter(|(file, _)| file.starts_with("services/region/src/console/alerts/"));
+    let (console, alerts): (String, _) = (files.map(|(_, text)| text).collect(), read("infra/prometheus/dedup.alerts.yml"));
     let named: BTreeSet<String> = console.match_indices("\"Dedup").map(|(at, _)| word(&console[at + 1..], "")).collect();
     let missing: Vec<_> = named.iter().filter(|name| !alerts.contains(&format!("alert: {name}\n"))).collect();
     assert!(named.len() > 5 && missing.is_empty(), "{missing:?}");

@@ -2,6 +2,7 @@
 
 mod collector;
 mod counters;
+mod homes;
 mod incident;
 mod logs;
 mod otlp;

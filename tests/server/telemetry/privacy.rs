@@ -7,7 +7,8 @@ use serde_json::json;
 use crate::support::api::{call, check, claim, complete, metrics, topic};
 use crate::support::harness::{options, run};
 
-/// No raw key appears in a log line or metric, even if the call is rejected, fails or has an unknown outcome.
+/// No raw key appears in a log line or metric, even if the call is rejected, fails or has an unknown outcome. Groups are metric labels, but
+/// are not logged either.
 #[test]
 fn keys_stay_out_of_logs_and_metrics() {
     run(async {
@@ -17,9 +18,9 @@ fn keys_stay_out_of_logs_and_metrics() {
         let instance = &testbed.region("eu").instances[0];
         let url = instance.url();
         let t = topic(&url, "private").await;
-        let secret = "patient-4711";
+        let (secret, group) = ("patient-4711", "ward-12");
         for _ in 0..2 {
-            check(&url, &t, json!({"key": format!("eu:{secret}"), "group": secret})).await;
+            check(&url, &t, json!({"key": format!("eu:{secret}"), "group": group})).await;
         }
         let first =
             claim(&url, &t, json!({"key": format!("eu:c-{secret}"), "owner": secret, "request_id": secret, "fingerprint": secret})).await;
@@ -34,7 +35,7 @@ fn keys_stay_out_of_logs_and_metrics() {
         proxy.cut();
         assert!(!metrics(&url).await.contains(secret));
         let log = std::fs::read_to_string(instance.log_path()).unwrap();
-        let leaks: Vec<&str> = log.lines().filter(|l| l.contains(secret)).collect();
+        let leaks: Vec<&str> = log.lines().filter(|l| l.contains(secret) || l.contains(group)).collect();
         assert!(log.lines().count() > 3 && leaks.is_empty(), "{} lines; {leaks:?}", log.lines().count());
         testbed.stop().await.unwrap();
     });

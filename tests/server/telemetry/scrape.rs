@@ -145,7 +145,11 @@ fn slow_callers_cannot_create_series() {
         let before: BTreeSet<String> = wait_until("the background metrics", Duration::from_secs(20), || async {
             let text = metrics(&url).await;
             let has_topic = text.lines().any(|line| line.starts_with("dedup_sql_decisions_total") && line.contains(&t));
-            if has_topic && text.contains("dedup_open_claims{") { Ok(lines(&text)) } else { Err("not yet".to_owned()) }
+            if has_topic && text.contains("dedup_open_claims{") && text.contains("dedup_standbys_lost{") {
+                Ok(lines(&text))
+            } else {
+                Err("not yet".to_owned())
+            }
         })
         .await;
         let rounds = env_number("DEDUP_SERIES_KEYS", 100_000) / 4_000;
@@ -172,7 +176,10 @@ fn slow_callers_cannot_create_series() {
         let rss_before = rss_kb(instance.pid());
         let after: BTreeSet<String> = lines(&all(rounds / 5..rounds).await);
         let rss_after = rss_kb(instance.pid());
-        let new: Vec<&String> = after.difference(&before).filter(|l| !l.contains("status=\"404\"")).collect();
+        let new = after.difference(&before).filter(|l| !l.contains("status=\"404\""));
+        let (of_groups, new): (Vec<&String>, Vec<&String>) = new.partition(|l| l.starts_with("dedup_group_decisions_total"));
+        // The default group has one of the 100 labels, and `(other)` is an extra one. Each has two verdicts.
+        assert_eq!(of_groups.len(), 200);
         let workload = format!("{} keys and {} made-up topics", rounds * 4_000, made_up * rounds * 8);
         println!("{workload}: {} series, {rss_before} KiB after the first fifth, {rss_after} KiB after all", after.len());
         assert!(new.is_empty(), "{workload} made {new:?}");

@@ -2,7 +2,7 @@
 
 use actix_web::web::Data;
 use actix_web::{HttpRequest, HttpResponse};
-use dedup_core::{Digest, Topic};
+use dedup_core::Digest;
 use dedup_runtime::config::Role;
 use uuid::Uuid;
 
@@ -44,34 +44,34 @@ pub async fn list_actions(
     limit: usize,
 ) -> Result<AuditResponse, Problem> {
     let topics = service.scope(caller, params.get("topic"))?;
-    let record = params.get("record").map(Uuid::try_parse).transpose().map_err(|_| parameter("record", "must be the id of a record"))?;
+    let records = parse_record(params)?.map(|record| vec![record]);
     let cursor = Cursor::parse(params.get("cursor"), service.store.table())?;
-    entries(service, request, topics.as_deref(), record.map(Digest), cursor, limit).await
+    entries(service, request, topics.as_deref(), records.as_deref(), cursor, limit).await
 }
 
-/// Returns the latest entries about one record, which the log identifies by its key's digest.
-pub async fn record_history(
-    service: &Service,
-    request: &HttpRequest,
-    topic: &Topic,
-    record: Digest,
-    limit: usize,
-) -> Result<AuditResponse, Problem> {
-    entries(service, request, Some(&[topic.to_string()]), Some(record), Cursor::default(), limit).await
+/// Returns the parameter `record`: the id of a record, which is its key's digest.
+pub fn parse_record(params: &Params) -> Result<Option<Digest>, Problem> {
+    let parse = |text| Uuid::try_parse(text).map(Digest).map_err(|_| parameter("record", "must be the id of a record"));
+    params.get("record").map(parse).transpose()
 }
 
-/// Returns the page at `cursor`. `None` for `topics` or `record` applies no filter.
+/// Returns the latest entries about these records. The caller must have the right to use their topics.
+pub async fn record_history(service: &Service, request: &HttpRequest, records: &[Digest], limit: usize) -> Result<AuditResponse, Problem> {
+    entries(service, request, None, Some(records), Cursor::default(), limit).await
+}
+
+/// Returns the page at `cursor`. `None` for `topics` or `records` applies no filter.
 async fn entries(
     service: &Service,
     request: &HttpRequest,
     topics: Option<&[String]>,
-    record: Option<Digest>,
+    records: Option<&[Digest]>,
     cursor: Cursor,
     limit: usize,
 ) -> Result<AuditResponse, Problem> {
     let deadline = service.deadline_of(request)?;
     let _permit = service.lists.acquire(request, deadline).await?;
-    let fetch = async |home, before, max_entries| service.store.admin().audit(home, topics, record, before, max_entries, deadline).await;
+    let fetch = async |home, before, max_entries| service.store.admin().audit(home, topics, records, before, max_entries, deadline).await;
     let found = newest_page(service.store.table(), cursor, limit, fetch).await?;
     let entries = found.entries.into_iter().map(|(home, entry)| OperatorAction::new(home, entry)).collect();
     Ok(AuditResponse { entries, next_cursor: found.next_cursor, incomplete: found.incomplete })

@@ -12,6 +12,7 @@ use dedup_store::{Acknowledgement, ConflictQuery};
 
 use futures_util::future::join_all;
 
+use super::audit::parse_record;
 use super::ok;
 use crate::auth::Caller;
 use crate::http::body;
@@ -54,7 +55,7 @@ pub async fn conflicts(request: HttpRequest, service: Data<Service>) -> Result<H
     list_conflicts(&service, &request, &caller, &params, limit).await.map(|body| ok(&body))
 }
 
-/// Returns a page of conflicts for the query parameters `topic`, `region`, `since`, `open` and `cursor`.
+/// Returns a page of conflicts for the query parameters `topic`, `region`, `since`, `open`, `record` and `cursor`.
 pub async fn list_conflicts(
     service: &Service,
     request: &HttpRequest,
@@ -73,6 +74,7 @@ pub async fn list_conflicts(
         topics,
         decided_in: decided_in.transpose()?,
         since_ms: params.get("since").map_or(Ok(0), since)?,
+        record: parse_record(params)?,
         open: match params.get("open") {
             None | Some("false") => false,
             Some("true") => true,

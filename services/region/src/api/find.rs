@@ -5,9 +5,9 @@ use std::time::Instant;
 
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
-use dedup_core::{Group, Key, TopicPolicy};
+use dedup_core::{Digest, Group, Key, TopicPolicy};
 use dedup_runtime::config::Role;
-use dedup_store::Rejection;
+use dedup_store::HomeLookup;
 use futures_util::{StreamExt, stream};
 
 use super::ok;
@@ -36,28 +36,70 @@ pub async fn find(request: HttpRequest, payload: Payload, service: Data<Service>
     find_key(&service, &caller, &search, deadline).await.map(|body| ok(&body))
 }
 
-/// Implements [`find`]. The console and other handlers call it too.
+/// The result of a search, with the records themselves.
+pub struct FoundRecords<'k> {
+    /// Sorted by topic and group.
+    pub matches: Vec<FoundRecord<'k>>,
+    /// The key's digest in each pair of topic and group that was searched.
+    pub searched: Vec<Digest>,
+    pub truncated: bool,
+    pub incomplete: Vec<String>,
+}
+
+/// A key's record in one topic and group.
+pub struct FoundRecord<'k> {
+    pub policy: Arc<TopicPolicy>,
+    pub group: Group<'static>,
+    pub key: Key<'k>,
+    pub home: HomeLookup,
+}
+
+/// Implements [`find`]. Other handlers call it too.
 pub async fn find_key(service: &Service, caller: &Caller, search: &FindRequest, deadline: Instant) -> Result<FindResponse, Problem> {
+    let FoundRecords { matches, searched, truncated, incomplete } = find_records(service, caller, search, deadline).await?;
+    let describe = |FoundRecord { policy, group, key, home }| {
+        Some(KeyMatch {
+            topic: policy.topic.to_string(),
+            group: group.as_str().to_owned(),
+            key: key.as_str().to_owned(),
+            home_region: service.home_name(key.home()),
+            state: state_now(home.record.as_deref()?, policy.rules(), home.home_ms),
+        })
+    };
+    Ok(FindResponse { matches: matches.into_iter().filter_map(describe).collect(), searched: searched.len(), truncated, incomplete })
+}
+
+/// Searches the topics that the caller may use, and reads each match from its home.
+pub async fn find_records<'k>(
+    service: &Service,
+    caller: &Caller,
+    search: &'k FindRequest,
+    deadline: Instant,
+) -> Result<FoundRecords<'k>, Problem> {
     let group = search.group.as_deref().map(|group| parse_group(Some(group))).transpose()?;
     let topics = routed(service, &search.key, policies(service, caller, search.topic.as_deref()).await?)?;
     let mut found = service.store.admin().find(&topics, group, deadline).await;
     let truncated = found.is_truncated || found.scopes.len() > MATCHES_MAX;
     found.scopes.truncate(MATCHES_MAX);
 
-    let lookup = async |(topic, group): &(usize, Group<'_>)| {
-        let (policy, key) = &topics[*topic];
-        (key.home(), look_up(service, policy, group, key, deadline).await)
+    let lookup = async |(topic, group): (usize, Group<'static>)| {
+        let (policy, key) = topics[topic].clone();
+        match service.store.admin().lookup(&policy.topic, &group, &key, deadline).await.and_then(|tiers| tiers.home) {
+            Ok(home) => Ok(FoundRecord { policy, group, key, home }),
+            Err(_) => Err(key.home()),
+        }
     };
     let mut matches = Vec::new();
-    for (home, result) in stream::iter(&found.scopes).map(lookup).buffered(LOOKUPS_AT_ONCE).collect::<Vec<_>>().await {
+    for result in stream::iter(found.scopes).map(lookup).buffered(LOOKUPS_AT_ONCE).collect::<Vec<_>>().await {
         match result {
-            Ok(record) => matches.extend(record),
-            Err(_) => _ = found.incomplete.insert(home),
+            // The home may have no record, for example if the search found a copy that `dedup reshard` left behind.
+            Ok(record) => matches.extend(record.home.record.is_some().then_some(record)),
+            Err(home) => _ = found.incomplete.insert(home),
         }
     }
-    matches.sort_by(|a, b| (&a.topic, &a.group).cmp(&(&b.topic, &b.group)));
+    matches.sort_by(|a, b| (&a.policy.topic, a.group.as_str()).cmp(&(&b.policy.topic, b.group.as_str())));
     let incomplete = found.incomplete.into_iter().map(|home| service.home_name(home)).collect();
-    Ok(FindResponse { matches, searched: found.searched, truncated, incomplete })
+    Ok(FoundRecords { matches, searched: found.searched, truncated, incomplete })
 }
 
 async fn policies(service: &Service, caller: &Caller, topic: Option<&str>) -> Result<Vec<Arc<TopicPolicy>>, Problem> {
@@ -79,22 +121,4 @@ fn routed<'k>(service: &Service, key: &'k str, policies: Vec<Arc<TopicPolicy>>) 
         }
     }
     problem.filter(|_| topics.is_empty()).map_or(Ok(topics), Err)
-}
-
-/// Reads a match from the key's home. It may have no record, for example if the search found a copy that `dedup reshard` left behind.
-async fn look_up(
-    service: &Service,
-    policy: &TopicPolicy,
-    group: &Group<'_>,
-    key: &Key<'_>,
-    deadline: Instant,
-) -> Result<Option<KeyMatch>, Rejection> {
-    let home = service.store.admin().lookup(&policy.topic, group, key, deadline).await?.home?;
-    Ok(home.record.map(|record| KeyMatch {
-        topic: policy.topic.to_string(),
-        group: group.as_str().to_owned(),
-        key: key.as_str().to_owned(),
-        home_region: service.home_name(key.home()),
-        state: state_now(&record, policy.rules(), home.home_ms),
-    }))
 }

@@ -29,6 +29,7 @@ use crate::wire::{OpenClaimDetails, OpenClaimsResponse};
         ("topic" = Option<String>, Query, description = "Filter by topic. Default: all topics that the caller may use."),
         ("state" = Option<String>, Query,
             description = "`in_progress`, `lapsed`, `in_doubt`, `exhausted` or `released`. Default: all except `released`."),
+        ("group" = Option<String>, Query, description = "Filter by consumer group."),
         ("note" = Option<String>, Query, description = "Only claims whose note, usually the error, contains this text. Case is ignored."),
         ("owner" = Option<String>, Query, description = "Only claims whose owner contains this text. Case is ignored."),
         ("limit" = Option<u32>, Query, minimum = 1, maximum = 1000, description = "Maximum number of entries per page. Default: 100."),
@@ -42,12 +43,12 @@ use crate::wire::{OpenClaimDetails, OpenClaimsResponse};
 pub async fn open_claims(request: HttpRequest, service: Data<Service>) -> Result<HttpResponse, Problem> {
     let caller = service.caller(&request).await?;
     caller.needs(Role::Operate)?;
-    let params = Params::read(&request, &["topic", "state", "note", "owner", "limit", "cursor"])?;
+    let params = Params::read(&request, &["topic", "state", "group", "note", "owner", "limit", "cursor"])?;
     let limit = params.limit()?;
     list_open(&service, &request, &caller, &params, limit).await.map(|body| ok(&body))
 }
 
-/// Returns a page of open claims for the query parameters `topic`, `state`, `note`, `owner` and `cursor`.
+/// Returns a page of open claims for the query parameters `topic`, `state`, `group`, `note`, `owner` and `cursor`.
 pub async fn list_open(
     service: &Service,
     request: &HttpRequest,
@@ -65,7 +66,8 @@ pub async fn list_open(
     let cursor = Cursor::parse(params.get("cursor"), service.store.table())?;
     let _permit = service.lists.acquire(request, deadline).await?;
     let topics = topics_of(service, caller, params.get("topic")).await?;
-    let query = ClaimQuery { topics: &topics, states: &states, note: text_filter(params, "note")?, owner: text_filter(params, "owner")? };
+    let (note, owner, group) = (text_filter(params, "note")?, text_filter(params, "owner")?, text_filter(params, "group")?);
+    let query = ClaimQuery { topics: &topics, states: &states, note, owner, group };
     // Stop early if the client has disconnected and other list requests are queued.
     let is_abandoned = || service.lists.has_waiters() && connections::has_closed(request);
     page(service, query, limit, cursor, deadline, is_abandoned).await

@@ -1,5 +1,6 @@
 //! Verdict counts of this instance, or of all regions.
 
+use std::cmp::Reverse;
 use std::time::Instant;
 
 use actix_web::web::Data;
@@ -17,12 +18,12 @@ use crate::service::Service;
 use crate::stats::history::{self, Points};
 use crate::stats::regions::{Region, by_region};
 use crate::stats::{DAY_MINUTES, READ_TIMEOUT};
-use crate::wire::{RegionStats, StatsPoint, StatsResponse, TopicStats, time_text};
+use crate::wire::{GroupStats, RegionStats, StatsPoint, StatsResponse, TopicStats, time_text};
 
 /// Get statistics
 ///
-/// Returns verdict counts and the duplicate rate of checks and claims per topic and home region. With `period`, they cover all regions
-/// and include SQL callers. Otherwise they cover this instance since it started.
+/// Returns verdict counts and the duplicate rate of checks and claims per topic and home region. With `period`, they cover all regions,
+/// include SQL callers, and are also given per consumer group. Otherwise they cover this instance since it started.
 #[utoipa::path(get, path = "/v1/stats", tag = "operators",
     params(
         ("period" = Option<String>, Query, description = "From `1m` to `24h`. The start is rounded down to a minute, or to a quarter hour \
@@ -61,6 +62,7 @@ fn of_instance(service: &Service, caller: &Caller) -> StatsResponse {
         instance: service.instance.clone(),
         since_ms: u64::try_from(service.started.elapsed().as_millis()).unwrap_or(u64::MAX),
         regions: None,
+        groups: None,
         stats: tallies.map(|(topic, home, counts)| TopicStats::new(None, topic.as_str(), &service.home_name(home), &counts)).collect(),
     }
 }
@@ -70,18 +72,25 @@ async fn of_deployment(service: &Service, scope: Option<&[String]>, minutes: i32
     service.recorder.flush().await;
     let (store, periods) = (&service.store, [minutes]);
     let homes = join_all(store.table().iter().map(|(id, _)| store.homes().stats(id, &periods, deadline)));
-    let (homes, mut history) = join(homes, history::read(store, scope, minutes, deadline)).await;
-    let regions: Vec<Region<'_, 1>> = by_region(store.table(), homes.iter().map(|stats| stats.as_ref().ok()), scope);
+    let (homes, mut history) = join(homes, history::read(store, scope, None, minutes, deadline)).await;
+    let regions: Vec<Region<'_, 1>> = by_region(service, homes.iter().map(|stats| stats.as_ref().ok()), scope);
     let stats = regions.iter().flat_map(|region| {
         let active = region.series.iter().filter(|(_, [counts])| counts.requests() > 0);
         active.map(|((topic, home), [counts])| TopicStats::new(Some(region.name), topic, home, counts))
     });
+    let mut groups = Vec::new();
+    for region in &regions {
+        let active = region.sources.iter().filter(|(_, [counts])| counts.requests() > 0);
+        groups.extend(active.map(|((topic, source), [counts])| GroupStats::new(region.name, topic, *source, counts)));
+    }
+    groups.sort_by_key(|group| Reverse(group.counts.duplicate));
     StatsResponse {
         region: service.region.clone(),
         instance: service.instance.clone(),
         since_ms: regions.iter().map(|region| region.periods_ms[0]).max().unwrap_or_default(),
         regions: Some(regions.iter().map(|region| region_body(region, history.regions.remove(region.name).flatten())).collect()),
         stats: stats.collect(),
+        groups: Some(groups),
     }
 }
 
@@ -93,7 +102,7 @@ fn region_body(region: &Region<'_, 1>, history: Option<Points>) -> RegionStats {
         region: region.name.to_owned(),
         status: if region.unknown.is_some() { "unknown" } else { "ok" },
         reason: region.unknown.map(|reason| reason.to_string()),
-        silent_instances: region.silent_instances.iter().map(|name| (*name).to_owned()).collect(),
+        silent_instances: region.silent_instances.keys().map(|name| (*name).to_owned()).collect(),
         first: total.map(|total| total.of(Verdict::First)),
         duplicate: total.map(|total| total.of(Verdict::Duplicate)),
         undecided: total.map(|total| total[Counter::Undecided]),

@@ -33,7 +33,8 @@ pub async fn confirm(request: HttpRequest, payload: Payload, service: Data<Servi
 fn confirmation_form(visitor: &Visitor, kind: ActionKind, form: &Form, problem: Option<&Problem>) -> Markup {
     let fields = &KeyFields::of(form);
     html! {
-        @if let Some(problem) = problem { p.notice.bad role="alert" { (sanitize(&error_message(problem))) } }
+        (layout::address(&fields.link()))
+        @if let Some(problem) = problem { (layout::outcome(&html! { p.notice.bad role="alert" { (sanitize(&error_message(problem))) } })) }
         article.key {
             p.of { (fields.topic) @if !matches!(fields.group, "" | "default") { " · group " (sanitize(fields.group)) } }
             h1 { (kind.title()) " " bdi { (sanitize(fields.key)) } "?" }
@@ -57,7 +58,7 @@ fn confirmation_form(visitor: &Visitor, kind: ActionKind, form: &Form, problem: 
                 input #reason name="reason" value=(form.get("reason")) required maxlength="1024" autocomplete="off" autofocus;
                 button.danger type="submit" { (kind.title()) " " bdi { (sanitize(fields.key)) } }
             }
-            form method="post" action="/console/key" {
+            form method="post" action="/console/key" data-lookup {
                 (hidden_inputs(visitor, fields))
                 button.link type="submit" { "Cancel" }
             }
@@ -72,7 +73,10 @@ pub async fn perform(request: HttpRequest, payload: Payload, service: Data<Servi
     visitor.caller.needs(Role::Operate)?;
     let (kind, fields) = (ActionKind::of(&form)?, KeyFields::of(&form));
     Ok(match apply(&service, &visitor, kind, &fields, &form).await {
-        Ok(notice) => key_page(&request, &service, &visitor, &fields, Some(html! { (notice) })).await,
+        Ok(notice) => {
+            let notice = layout::outcome(&html! { p.notice.good role="status" { (notice) } });
+            key_page(&request, &service, &visitor, &fields, Some(notice)).await
+        }
         Err(problem) if matches!(problem.code, Code::FenceDiffers | Code::RecordNotFound | Code::UnfinishedClaims) => {
             let detail = "No action was taken: the key changed after you loaded the page. Look it up again.";
             error_page(&service, &visitor, &fields, &Problem::new(Code::FenceDiffers, detail), None)

@@ -13,8 +13,10 @@ use super::form::Form;
 use super::formatting::{duration_text, grouped, state_label};
 use super::key_view::key_link;
 use super::layout::{self, Tab};
+use super::links::with_changes;
 use super::page_error::{PageError, with_status_of};
 use super::sanitize::{sanitize, shortened};
+use super::scope::{scope, topic_filter};
 use super::selection::{self, checkbox_value};
 use super::session::authenticate;
 use super::visitor::Visitor;
@@ -24,7 +26,7 @@ use crate::http::query::Params;
 use crate::service::Service;
 use crate::wire::OpenClaimDetails;
 
-const PARAMETERS: [&str; 6] = ["topic", "state", "note", "owner", "limit", "cursor"];
+const PARAMETERS: [&str; 7] = ["topic", "state", "group", "note", "owner", "limit", "cursor"];
 /// The states, most urgent first. `Lapsed` means that the lease has expired.
 const STATES: [OpenState; 5] = [OpenState::InDoubt, OpenState::Exhausted, OpenState::Lapsed, OpenState::InProgress, OpenState::Released];
 /// The list cuts a claim's note, usually its error, to this length. The key's page has the whole note.
@@ -33,7 +35,8 @@ const NOTE_CHARS: usize = 200;
 pub async fn page(request: HttpRequest, service: Data<Service>) -> Result<HttpResponse, PageError> {
     let visitor = authenticate(&request, &service).await?;
     visitor.caller.needs(Role::Operate)?;
-    let params = Params::read(&request, &PARAMETERS)?;
+    let params = Params::read_known(&request, &PARAMETERS)?;
+    scope(&service, &visitor, params.get("topic")).await?;
     let list = list(&request, &service, &visitor, &params, None).await?;
     Ok(layout::ok(layout::page(&service, &visitor, Tab::Claims, &html! { h1 { "Open claims" } (list) })))
 }
@@ -42,20 +45,16 @@ pub async fn page(request: HttpRequest, service: Data<Service>) -> Result<HttpRe
 pub async fn resolve(request: HttpRequest, payload: Payload, service: Data<Service>) -> Result<HttpResponse, PageError> {
     let visitor = authenticate(&request, &service).await?;
     visitor.caller.needs(Role::Operate)?;
-    let params = Params::read(&request, &PARAMETERS)?;
+    let params = Params::read_known(&request, &PARAMETERS)?;
     let form = selection::read_form(&request, payload, &visitor).await?;
     let report = selection::resolve(&form, &service, &visitor).await;
     // The operator must see which keys were resolved, even if loading the list fails.
     let list = list(&request, &service, &visitor, &params, Some(&form)).await;
-    let content = html! {
-        h1 { "Open claims" }
-        @for part in [&report, &list] {
-            @match part {
-                Ok(part) => (part),
-                Err(problem) => p.notice.bad role="alert" { (sanitize(&problem.detail)) },
-            }
-        }
+    let or_error = |part: &Result<Markup, Problem>| match part {
+        Ok(part) => part.clone(),
+        Err(problem) => html! { p.notice.bad role="alert" { (sanitize(&problem.detail)) } },
     };
+    let content = html! { h1 { "Open claims" } (layout::outcome(&or_error(&report))) (or_error(&list)) };
     let page = layout::page(&service, &visitor, Tab::Claims, &content);
     Ok(match report {
         Ok(_) => layout::ok(page),
@@ -101,8 +100,8 @@ async fn list(
             }
         }
         p.pages {
-            @if params.get("cursor").is_some() { a href=(list_url(params, &[("cursor", None)])) { "First page" } }
-            @if let Some(next) = &found.next_cursor { a href=(list_url(params, &[("cursor", Some(next))])) { "Next page" } }
+            @if params.get("cursor").is_some() { a href=(list_url(params, &[("cursor", "")])) { "First page" } }
+            @if let Some(next) = &found.next_cursor { a href=(list_url(params, &[("cursor", next)])) { "Next page" } }
             span.hint { (grouped(found.claims.len() as u64)) " shown" @if found.next_cursor.is_some() { ", more follow" } }
         }
     })
@@ -117,7 +116,7 @@ fn state_counts(params: &Params, counts: &[(OpenState, i64)]) -> Markup {
             @for state in STATES {
                 @let count: i64 = counts.iter().filter(|(other, _)| *other == state).map(|(_, count)| count).sum();
                 @let is_exact = count < COUNTED_MAX.into() && (state == OpenState::Released || open < COUNTED_MAX.into());
-                @let link = list_url(params, &[("state", Some(state.as_str())), ("note", None), ("owner", None), ("cursor", None)]);
+                @let link = list_url(params, &[("state", state.as_str()), ("group", ""), ("note", ""), ("owner", ""), ("cursor", "")]);
                 a href=(link) aria-current=[(params.get("state") == Some(state.as_str())).then_some("true")] {
                     b { (grouped(count.unsigned_abs())) @if !is_exact { "+" } } " " (state_label(state.as_str()))
                 }
@@ -127,19 +126,10 @@ fn state_counts(params: &Params, counts: &[(OpenState, i64)]) -> Markup {
 }
 
 fn filters(service: &Service, visitor: &Visitor, params: &Params) -> Markup {
-    let topics = service.store.topics().names();
     let selected = |name, value: &str| params.get(name) == Some(value);
     html! {
         form."ask".filters method="get" action="/console/claims" {
-            div {
-                label for="topic" { "Topic" }
-                select #topic name="topic" {
-                    option value="" { "all" }
-                    @for topic in topics.iter().filter(|topic| visitor.caller.may_use(topic)) {
-                        option value=(topic) selected[selected("topic", topic.as_str())] { (topic) }
-                    }
-                }
-            }
+            (topic_filter(service, visitor, params.get("topic")))
             div {
                 label for="state" { "State" }
                 select #state name="state" {
@@ -147,7 +137,7 @@ fn filters(service: &Service, visitor: &Visitor, params: &Params) -> Markup {
                     @for state in STATES.map(OpenState::as_str) { option value=(state) selected[selected("state", state)] { (state_label(state)) } }
                 }
             }
-            @for (name, label) in [("note", "Error contains"), ("owner", "Owner contains")] {
+            @for (name, label) in [("group", "Group"), ("note", "Error contains"), ("owner", "Owner contains")] {
                 div {
                     label for=(name) { (label) }
                     input id=(name) name=(name) value=(params.get(name).unwrap_or_default()) autocomplete="off" spellcheck="false";
@@ -208,13 +198,13 @@ fn row(visitor: &Visitor, claim: &OpenClaimDetails, selected: &HashSet<&str>) ->
                 }
             }
             th scope="row" {
-                // The claim of a state machine's event gets no link, because the key page cannot show it.
+                // The key of a state machine's event is `<entity>#<event id>`, and the key page cannot show it.
                 @if claim.topic.starts_with("machine/") {
                     bdi { (sanitize(claim.key.as_deref().unwrap_or_default())) }
                 } @else {
                     (key_link(visitor, &claim.topic, &claim.group, claim.key.as_deref()))
                 }
-                small { (claim.topic) " · " bdi { (sanitize(&claim.group)) } " · " bdi { (sanitize(claim.owner.as_deref().unwrap_or("no owner"))) } }
+                small { (claim.topic) " · " bdi { (sanitize(&claim.group)) } @if let Some(owner) = &claim.owner { " · " bdi { (sanitize(owner)) } } }
             }
             td.state {
                 span.mark.(mark) { (state_label(claim.state)) }
@@ -235,8 +225,6 @@ fn row(visitor: &Visitor, claim: &OpenClaimDetails, selected: &HashSet<&str>) ->
 }
 
 /// Returns the address of this list with some parameters replaced or removed.
-fn list_url(params: &Params, changes: &[(&str, Option<&str>)]) -> String {
-    let value = |name: &str| changes.iter().find(|(changed, _)| *changed == name).map_or_else(|| params.get(name), |(_, value)| *value);
-    let pairs = PARAMETERS.into_iter().filter_map(|name| Some(format!("{name}={}", layout::encoded(value(name)?))));
-    format!("/console/claims?{}", pairs.collect::<Vec<_>>().join("&"))
+fn list_url(params: &Params, changes: &[(&str, &str)]) -> String {
+    with_changes("/console/claims", params, changes)
 }

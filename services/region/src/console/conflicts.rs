@@ -2,7 +2,6 @@
 
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
-use dedup_core::{Consistency, Topic};
 use dedup_runtime::config::Role;
 use maud::{Markup, html};
 
@@ -10,8 +9,10 @@ use super::form::Form;
 use super::formatting::clock_text;
 use super::key_view::key_link;
 use super::layout::{self, Tab};
+use super::links::with_changes;
 use super::page_error::{PageError, with_status_of};
 use super::sanitize::sanitize;
+use super::scope::{scope, topic_filter};
 use super::session::authenticate;
 use super::visitor::Visitor;
 use crate::api::{acknowledge_conflict, list_conflicts};
@@ -19,6 +20,7 @@ use crate::http::query::Params;
 use crate::service::Service;
 use crate::wire::{AcknowledgeRequest, ConflictDetails, ConflictGrant};
 
+const PATH: &str = "/console/conflicts";
 const PAGE_SIZE: usize = 50;
 
 /// Lists conflicts, newest first, filtered by topic and acknowledgement.
@@ -39,7 +41,7 @@ pub async fn acknowledge(request: HttpRequest, payload: Payload, service: Data<S
         Ok(done) => html! { p.notice.good role="status" { "Acknowledged: " (done.id) "." } },
         Err(problem) => html! { p.notice.bad role="alert" { "Not acknowledged: " (sanitize(&problem.detail)) } },
     };
-    let page = render(&request, &service, &visitor, notice, result.is_err().then_some(&form)).await?;
+    let page = render(&request, &service, &visitor, layout::outcome(&notice), result.is_err().then_some(&form)).await?;
     Ok(match result {
         Ok(_) => layout::ok(page),
         Err(problem) => with_status_of(&problem, page),
@@ -55,7 +57,8 @@ async fn render(
     rejected: Option<&Form>,
 ) -> Result<Markup, PageError> {
     visitor.caller.needs(Role::Operate)?;
-    let params = Params::read(request, &["topic", "open", "cursor"])?;
+    let params = Params::read_known(request, &["topic", "open", "record", "cursor"])?;
+    scope(service, visitor, params.get("topic")).await?;
     let found = list_conflicts(service, request, &visitor.caller, &params, PAGE_SIZE).await?;
     let content = html! {
         h1 { "Conflicts" }
@@ -65,31 +68,21 @@ async fn render(
             "Conflicts occur only in topics whose consistency is available or eventual."
         }
         (filters(service, visitor, &params))
+        @if params.get("record").is_some() { p { "Showing the conflicts of one key. " a href=(with_changes(PATH, &params, &[("record", "")])) { "Show all" } } }
         @if !found.incomplete.is_empty() { p.notice.bad { "Incomplete list. No response from: " (found.incomplete.join(", ")) } }
         section {
             @if found.conflicts.is_empty() { p { "No conflicts found." } }
-            table.claims { @for conflict in &found.conflicts { (row(visitor, conflict, &list_url(&params, params.get("cursor")), rejected)) } }
+            table.claims { @for conflict in &found.conflicts { (row(visitor, conflict, &with_changes(PATH, &params, &[]), rejected)) } }
         }
-        @if let Some(next) = &found.next_cursor { p { a href=(list_url(&params, Some(next))) { "Older conflicts" } } }
+        @if let Some(next) = &found.next_cursor { p { a href=(with_changes(PATH, &params, &[("cursor", next)])) { "Older conflicts" } } }
     };
     Ok(layout::page(service, visitor, Tab::Conflicts, &content))
 }
 
 fn filters(service: &Service, visitor: &Visitor, params: &Params) -> Markup {
-    let chosen = params.get("topic");
-    let known = service.store.topics();
-    let is_available = |topic: &Topic| known.known(topic).is_some_and(|policy| policy.policies.consistency != Consistency::Strong);
-    let mut topics = known.names();
-    topics.retain(|topic| visitor.caller.may_use(topic) && (chosen == Some(topic.as_str()) || is_available(topic)));
     html! {
-        form."ask" method="get" action="/console/conflicts" {
-            div {
-                label for="topic" { "Topic" }
-                select #topic name="topic" {
-                    option value="" { "all" }
-                    @for topic in &topics { option value=(topic) selected[chosen == Some(topic.as_str())] { (topic) } }
-                }
-            }
+        form."ask" method="get" action=(PATH) {
+            (topic_filter(service, visitor, params.get("topic")))
             div {
                 label for="open" { "Status" }
                 select #open name="open" {
@@ -113,7 +106,7 @@ fn row(visitor: &Visitor, conflict: &ConflictDetails, page_url: &str, rejected: 
                 @for (n, grant) in conflict.sides.iter().enumerate() { (grant_summary(grant, n == 0)) }
                 @match &conflict.acknowledged_by {
                     Some(who) => p {
-                        span.mark.good { "Acknowledged" } " by " (who)
+                        span.mark.good { "Acknowledged" } " by " bdi { (sanitize(who)) }
                         @if let Some(note) = &conflict.note { ": “" bdi { (sanitize(note)) } "”" }
                         small { (clock_text(conflict.acknowledged_at.as_deref())) }
                     },
@@ -134,7 +127,7 @@ fn grant_summary(grant: &ConflictGrant, takes_precedence: bool) -> Markup {
     };
     html! {
         p {
-            span.mark.(mark) { (state) } " in " b { (grant.decided_in) } " by " bdi { (sanitize(grant.owner.as_deref().unwrap_or("no owner"))) }
+            span.mark.(mark) { (state) } " in " b { (grant.decided_in) } @if let Some(owner) = &grant.owner { " by " bdi { (sanitize(owner)) } }
             small { "accepted " (clock_text(grant.first_seen_at.as_deref())) @if takes_precedence { "; this record takes precedence" } }
         }
     }
@@ -155,11 +148,4 @@ fn acknowledge_form(visitor: &Visitor, conflict: &ConflictDetails, page_url: &st
             }
         }
     }
-}
-
-/// Returns the URL of this list with the same filters, starting at `cursor`.
-fn list_url(params: &Params, cursor: Option<&str>) -> String {
-    let parts = [("topic", params.get("topic")), ("open", params.get("open")), ("cursor", cursor)];
-    let parts = parts.into_iter().filter_map(|(name, value)| Some(format!("{name}={}", layout::encoded(value?))));
-    format!("/console/conflicts?{}", parts.collect::<Vec<_>>().join("&"))
 }

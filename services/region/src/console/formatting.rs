@@ -1,6 +1,9 @@
 //! Formats numbers and times for display.
 
+use std::time::Instant;
+
 use dedup_core::FOREVER_MS;
+use dedup_store::Source;
 use maud::{Markup, html};
 
 use crate::wire::time_text;
@@ -9,9 +12,6 @@ const SECOND: i64 = 1000;
 const MINUTE: i64 = 60 * SECOND;
 const HOUR: i64 = 60 * MINUTE;
 const DAY: i64 = 24 * HOUR;
-
-/// Shown when a key is not found. `dedup proxy` and the HTTP middlewares store a key together with the request's path or caller.
-pub const HTTP_KEY_HINT: &str = "A webhook's key needs its path, and an Idempotency-Key needs its caller. Enter them below.";
 
 /// Formats a duration with a precision that suits its size: `340 ms`, `1.2 s`, `4 min`, `3 h 5 min`, `6 days`.
 pub fn duration_text(ms: i64) -> String {
@@ -24,9 +24,27 @@ pub fn duration_text(ms: i64) -> String {
         ms if ms < MINUTE => format!("{} s", ms / SECOND),
         ms if ms < HOUR => format!("{} min", ms / MINUTE),
         ms if ms < DAY => two(ms / HOUR, "h", ms % HOUR / MINUTE, "min"),
-        ms if ms < 2 * DAY => two(1, "day", ms % DAY / HOUR, "h"),
-        ms => format!("{} days", ms / DAY),
+        // Rounded, so that a new window of 7 days does not end "in 6 days 23 h".
+        ms => exact_duration(ms.saturating_add(HOUR / 2) / HOUR * HOUR),
     }
+}
+
+/// Formats a setting's duration without rounding: `1 min 30 s`, `2 days 12 h`.
+pub fn exact_duration(ms: i64) -> String {
+    let units = [(ms % DAY / HOUR, "h"), (ms % HOUR / MINUTE, "min"), (ms % MINUTE / SECOND, "s"), (ms % SECOND, "ms")];
+    let days = (ms >= DAY).then(|| pluralize(ms / DAY, "day"));
+    let parts: Vec<String> = days.into_iter().chain(units.iter().filter(|(n, _)| *n > 0).map(|(n, unit)| format!("{n} {unit}"))).collect();
+    if parts.is_empty() { "0 ms".to_owned() } else { parts.join(" ") }
+}
+
+pub fn elapsed_text(since: Instant) -> String {
+    duration_text(i64::try_from(since.elapsed().as_millis()).unwrap_or(i64::MAX))
+}
+
+/// Formats the start of a problem as the end of a sentence, as in `, since 2026-12-17 03:04 UTC`. It is empty if the start is unknown.
+pub fn since_text(unix_seconds: Option<u64>) -> String {
+    let text = unix_seconds.and_then(|seconds| time_text(i64::try_from(seconds).ok()?.checked_mul(SECOND)?));
+    text.as_deref().and_then(|text| text.get(..16)).map(|minute| format!(", since {} UTC", minute.replace('T', " "))).unwrap_or_default()
 }
 
 /// Formats a timestamp, followed by its distance from `now_ms`. Both come from the home's clock.
@@ -77,9 +95,28 @@ pub fn share(part: u64, all: u64) -> Option<f64> {
     (all > 0).then(|| part as f64 / all as f64)
 }
 
-/// Formats a fraction as in `12.3%`, or `None` as `–`.
+/// Formats a fraction as in `12.3%`, or `None` as `–`. Only none and all are `0.0%` and `100.0%`.
 pub fn percent(share: Option<f64>) -> String {
-    share.map_or_else(|| "–".into(), |share| format!("{:.1}%", share * 100.0))
+    match share {
+        None => "–".into(),
+        Some(share) if share > 0.0 && share < 0.001 => "<0.1%".into(),
+        Some(share) if share > 0.999 && share < 1.0 => ">99.9%".into(),
+        Some(share) => format!("{:.1}%", share * 100.0),
+    }
+}
+
+/// Formats a part of a count, as in `85 of 1,000`.
+pub fn fraction_text(part: u64, all: u64) -> String {
+    format!("{} of {}", grouped(part), grouped(all))
+}
+
+/// Names who sent requests, within a sentence.
+pub fn source_label(source: Source<'_>) -> String {
+    match source {
+        Source::Group(group) => format!("group {group}"),
+        Source::SqlCallers => "SQL callers".into(),
+        Source::OtherGroups => "other groups".into(),
+    }
 }
 
 /// Formats a size, as in `12 KiB`.
@@ -99,8 +136,9 @@ pub fn state_label(state: &str) -> &str {
 }
 
 /// Formats a count with its noun: `1 claim`, `2 claims`.
-pub fn pluralize(n: i64, one: &str) -> String {
-    format!("{n} {one}{}", if n == 1 { "" } else { "s" })
+pub fn pluralize(count: impl TryInto<u64>, one: &str) -> String {
+    let n = count.try_into().unwrap_or_default();
+    format!("{} {one}{}", grouped(n), if n == 1 { "" } else { "s" })
 }
 
 #[cfg(test)]
@@ -110,8 +148,10 @@ mod tests {
     #[test]
     fn formats_numbers_and_times() {
         let spans =
-            [-5, 340, 1_250, 26_000, 4 * MINUTE + 59_000, 3 * HOUR, 3 * HOUR + 5 * MINUTE, DAY + HOUR, 7 * DAY + HOUR].map(duration_text);
+            [-5, 340, 1_250, 26_000, 4 * MINUTE + 59_000, 3 * HOUR, 3 * HOUR + 5 * MINUTE, DAY + HOUR, 7 * DAY - 5].map(duration_text);
         assert_eq!(spans, ["0 ms", "340 ms", "1.2 s", "26 s", "4 min", "3 h", "3 h 5 min", "1 day 1 h", "7 days"]);
+        assert_eq!([90_500, 60 * HOUR, DAY].map(exact_duration), ["1 min 30 s 500 ms", "2 days 12 h", "1 day"]);
+        assert_eq!([0.0, 0.0004, 0.9996, 1.0].map(|share| percent(Some(share))), ["0.0%", "<0.1%", ">99.9%", "100.0%"]);
         assert_eq!([0.0, 0.01, 3.06, 12.6, 1234.0].map(rate_text), ["0", "0.1", "3.1", "13", "1,234"]);
         assert_eq!((percent(None), percent(Some(0.1234))), ("–".into(), "12.3%".into()));
         assert_eq!(

@@ -1,54 +1,67 @@
 //! The history on a key's page: operators' actions, and verifications, in which a consumer found out whether work in doubt happened.
 
 use actix_web::HttpRequest;
-use dedup_core::{Digest, Topic};
+use dedup_core::Digest;
 use maud::{Markup, html};
 
 use super::formatting::clock_text;
 use super::sanitize::sanitize;
 use crate::api::record_history;
+use crate::http::problem::Problem;
 use crate::service::Service;
-use crate::wire::OperatorAction;
+use crate::wire::{AuditResponse, OperatorAction};
 
 const ENTRIES_MAX: usize = 20;
 
-/// Renders the audit log's entries for the key with the digest `record`. Call it only for a visitor with the role `operate`.
-pub async fn history(service: &Service, request: &HttpRequest, topic: &Topic, record: Digest) -> Markup {
-    let found = match record_history(service, request, topic, record, ENTRIES_MAX).await {
-        Ok(found) if found.entries.is_empty() && found.incomplete.is_empty() => return html! {},
-        found => found,
-    };
+/// Returns the audit log's entries for a key's digests, or `None` if it certainly has none. Call it only for a visitor with the role
+/// `operate`.
+pub async fn read(service: &Service, request: &HttpRequest, records: &[Digest]) -> Result<Option<AuditResponse>, Problem> {
+    let found = record_history(service, request, records, ENTRIES_MAX).await?;
+    Ok(Some(found).filter(|found| !found.entries.is_empty() || !found.incomplete.is_empty()))
+}
+
+pub fn render(found: &AuditResponse) -> Markup {
     html! {
         section #history {
             h2 { "History" }
-            @match found {
-                Err(problem) => p { "The history is unavailable: " (sanitize(&problem.detail)) },
-                Ok(found) => {
-                    @if !found.incomplete.is_empty() { p { "It may be incomplete. No response from: " (found.incomplete.join(", ")) } }
-                    table { @for entry in &found.entries { (row(entry)) } }
-                    @if found.next_cursor.is_some() { p.hint { "Showing the latest " (ENTRIES_MAX) " actions." } }
-                }
-            }
+            @if !found.incomplete.is_empty() { p { "It may be incomplete. No response from: " (found.incomplete.join(", ")) } }
+            table { @for entry in &found.entries { (row(entry)) } }
+            @if found.next_cursor.is_some() { p.hint { "Showing the latest " (ENTRIES_MAX) " actions." } }
         }
     }
 }
 
+/// Describes an audited action as what its actor did. `key` refers to the key, if the action was on one.
+pub fn action_text(action: &str, key: &str) -> String {
+    match action {
+        "resolve-succeeded" => format!("resolved {key} as succeeded"),
+        "resolve-failed" => format!("resolved {key} as failed"),
+        "resolve-retry" => format!("resolved {key} for a retry"),
+        "force-release" => format!("force-released {key}"),
+        "forget" => format!("forgot {key}"),
+        "verify-failed" => format!("failed to verify {key}"),
+        "verify-happened" => "verified that the work happened".into(),
+        "verify-not-happened" => "verified that the work did not happen".into(),
+        "forget-group" => "forgot all keys of a group".into(),
+        "forget-topic" => "forgot all keys of a topic".into(),
+        "forget-job" => "forgot the keys of a time range".into(),
+        "create-topic" => "created a topic".into(),
+        "update-topic" => "changed a topic".into(),
+        "delete-topic" => "deleted a topic".into(),
+        "raise-epoch" => "raised the home's epoch".into(),
+        other => other.into(),
+    }
+}
+
 fn row(entry: &OperatorAction) -> Markup {
-    let action = match entry.action.as_str() {
-        "resolve-succeeded" => "resolved it as succeeded",
-        "resolve-failed" => "resolved it as failed",
-        "resolve-retry" => "resolved it for a retry",
-        "force-release" => "force-released it",
-        "forget" => "forgot it",
-        "verify-happened" => "verified that the work happened",
-        "verify-not-happened" => "verified that the work did not happen",
-        "verify-failed" => "failed to verify it",
-        other => other,
-    };
     let is_verification = entry.action.starts_with("verify-");
     html! {
         tr {
-            th scope="row" { b { bdi { (sanitize(&entry.actor)) } } " " (action) small { (clock_text(entry.at.as_deref())) } }
+            th scope="row" {
+                b { bdi { (sanitize(&entry.actor)) } } " " (action_text(&entry.action, "it"))
+                small { (clock_text(entry.at.as_deref())) }
+                small.wraps { (entry.topic) " · " bdi { (sanitize(&entry.group)) } }
+            }
             td {
                 dl {
                     @if !is_verification { dt { "Reason" } dd { bdi { (sanitize(&entry.reason)) } } }

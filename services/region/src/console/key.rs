@@ -3,22 +3,25 @@
 
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
+use dedup_core::{Digest, HomeId};
 use dedup_runtime::config::Role;
+use dedup_store::ConflictQuery;
 use maud::{Markup, html};
 
 use super::form::Form;
-use super::history::history;
 use super::key_fields::{KeyFields, searched_key};
 use super::key_view::{View, key_content, search_form};
 use super::layout::{self, Tab};
 use super::page_error::{PageError, with_status_of};
+use super::sanitize::sanitize;
 use super::search::matches;
 use super::session::authenticate;
 use super::visitor::Visitor;
-use crate::api::{FoundKey, TopicCall, find_key, look_up};
+use super::{history, links::with_query};
+use crate::api::{FoundKey, FoundRecords, TopicCall, find_records, look_up};
 use crate::http::problem::Problem;
 use crate::service::Service;
-use crate::wire::{FindRequest, FindResponse, LookupRequest};
+use crate::wire::{FindRequest, LookupRequest};
 
 /// Shows the empty search form. A link to a key carries it in the URL fragment, which a script copies into the form.
 pub async fn search_page(request: HttpRequest, service: Data<Service>) -> Result<HttpResponse, PageError> {
@@ -36,30 +39,45 @@ pub async fn submit(request: HttpRequest, payload: Payload, service: Data<Servic
     if !fields.topic.is_empty() && !fields.group.is_empty() {
         return Ok(key_page(&request, &service, &visitor, &fields, None).await);
     }
-    let found = match search(&request, &service, &visitor, &fields).await {
+    let topic = Some(fields.topic.to_owned()).filter(|topic| !topic.is_empty());
+    let wanted = FindRequest { key: fields.key.to_owned(), topic, group: fields.group() };
+    let found = match search(&request, &service, &visitor, &wanted).await {
         Ok(found) => found,
         Err(problem) => return Ok(error_page(&service, &visitor, &fields, &problem, None)),
     };
+    // A key without a record may have been forgotten.
+    let may_have_actions = found.matches.is_empty() && found.incomplete.is_empty() && visitor.caller.may(Role::Operate);
+    let actions = if may_have_actions { history::read(&service, &request, &found.searched).await? } else { None };
     Ok(match found.matches.as_slice() {
         [only] if !found.truncated && found.incomplete.is_empty() => {
-            key_page(&request, &service, &visitor, &KeyFields { topic: &only.topic, group: &only.group, ..fields }, None).await
+            key_page(
+                &request,
+                &service,
+                &visitor,
+                &KeyFields { topic: only.policy.topic.as_str(), group: only.group.as_str(), ..fields },
+                None,
+            )
+            .await
         }
         // The key page also shows the expected verdict, and the cached copies if the home is down.
-        [] if !fields.topic.is_empty() => key_page(&request, &service, &visitor, &fields, None).await,
+        [] if !fields.topic.is_empty() && actions.is_none() => key_page(&request, &service, &visitor, &fields, None).await,
         _ => {
-            let content =
-                html! { (matches(&visitor, fields.key, &found)) h2 { "Find another key" } (search_form(&service, &visitor, &fields)) };
+            let content = html! { (matches(&visitor, fields.key, &found, actions.as_ref())) h2 { "Find another key" } (search_form(&service, &visitor, &fields)) };
             layout::ok(layout::page(&service, &visitor, Tab::Key, &content))
         }
     })
 }
 
-async fn search(request: &HttpRequest, service: &Service, visitor: &Visitor, fields: &KeyFields<'_>) -> Result<FindResponse, Problem> {
+async fn search<'k>(
+    request: &HttpRequest,
+    service: &Service,
+    visitor: &Visitor,
+    wanted: &'k FindRequest,
+) -> Result<FoundRecords<'k>, Problem> {
     visitor.caller.needs(Role::Use)?;
-    let topic = Some(fields.topic.to_owned()).filter(|topic| !topic.is_empty());
     let deadline = service.deadline_of(request)?;
     let _permit = service.lists.acquire(request, deadline).await?;
-    find_key(service, &visitor.caller, &FindRequest { key: fields.key.to_owned(), topic, group: fields.group() }, deadline).await
+    find_records(service, &visitor.caller, wanted, deadline).await
 }
 
 /// Returns a key's page. `notice` describes the action that was just performed, if any.
@@ -86,8 +104,9 @@ pub fn error_page(
 ) -> HttpResponse {
     let content = html! {
         h1 { "Find a key" }
-        @if let Some(notice) = notice { p.notice.good role="status" { (notice) } }
-        p.notice.bad role="alert" { (super::sanitize::sanitize(&problem.detail)) }
+        (layout::address(&fields.link()))
+        @if let Some(notice) = notice { (notice) }
+        p.notice.bad role="alert" { (sanitize(&problem.detail)) }
         (search_form(service, visitor, fields))
     };
     with_status_of(problem, layout::page(service, visitor, Tab::Key, &content))
@@ -104,11 +123,29 @@ async fn render_lookup(
     let opened = TopicCall::new(service, visitor.caller.clone(), Role::Use, fields.topic, body).await?;
     let FoundKey { key, group, tiers: lookup } = look_up(service, request, &opened).await?;
     let record = opened.policy.scope(service.store.secret(), &group).digest(&key);
-    let history = if visitor.caller.may(Role::Operate) {
-        history(service, request, &opened.policy.topic, record).await
-    } else {
-        html! {}
-    };
-    let view = View { service, visitor, policy: &opened.policy, key: &key, group: &group, lookup: &lookup, history };
+    let (mut history, mut conflict) = (html! {}, html! {});
+    if visitor.caller.may(Role::Operate) {
+        history = match history::read(service, request, &[record]).await {
+            Ok(found) => found.as_ref().map(history::render).unwrap_or_default(),
+            Err(problem) => html! { p.notice.none { "The history is unavailable: " (sanitize(&problem.detail)) } },
+        };
+        if lookup.home.is_ok() {
+            conflict = open_conflict(service, &opened, key.home(), record).await;
+        }
+    }
+    let view = View { service, visitor, policy: &opened.policy, key: &key, group: &group, lookup: &lookup, history, conflict };
     Ok(key_content(&view, fields, notice))
+}
+
+/// Renders a link to the key's unacknowledged conflicts, if two regions have accepted it.
+async fn open_conflict(service: &Service, call: &TopicCall<LookupRequest>, home: HomeId, record: Digest) -> Markup {
+    let query = ConflictQuery { open: true, record: Some(record), ..ConflictQuery::default() };
+    let link = with_query("/console/conflicts", [("topic", call.policy.topic.as_str()), ("record", &record.0.to_string())]);
+    match service.store.fallbacks().conflicts(home, &query, i64::MAX, 1, call.deadline).await {
+        Ok(found) if found.is_empty() => html! {},
+        Ok(_) => {
+            html! { p.notice.bad { "Two regions accepted this key, so its work may have run twice. " a href=(link) { "Open the conflict" } } }
+        }
+        Err(_) => html! { p.notice.none { "Whether the key has a conflict is unknown, because its home did not respond." } },
+    }
 }

@@ -3,6 +3,7 @@
 use dedup_client::idempotency::KeyScope;
 
 use super::form::Form;
+use super::links;
 
 /// The record that a form refers to.
 #[derive(Default)]
@@ -18,6 +19,11 @@ pub struct KeyFields<'a> {
 impl<'a> KeyFields<'a> {
     pub fn of(form: &'a Form) -> Self {
         Self { topic: form.get("topic").trim(), group: form.get("group"), key: form.get("key"), with_result: form.get("show") == "result" }
+    }
+
+    /// Returns the address of the key's page.
+    pub fn link(&self) -> String {
+        links::key(self.topic, self.group, self.key)
     }
 
     pub fn group(&self) -> Option<String> {

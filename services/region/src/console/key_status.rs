@@ -9,7 +9,7 @@ use dedup_core::{
 use dedup_store::{HomeLookup, KeyLookup, RejectionKind};
 use maud::{Markup, html};
 
-use super::formatting::{HTTP_KEY_HINT, duration_text, time_with_age};
+use super::formatting::{duration_text, time_with_age};
 use super::sanitize::sanitize;
 use crate::api::state_now;
 
@@ -50,14 +50,23 @@ pub fn is_expired(record: &Record, now_ms: i64) -> bool {
     now_ms >= record.present_until_ms()
 }
 
+/// Renders the common reasons why a key that was used is not found.
+pub fn lookup_hints(key: &str) -> Markup {
+    html! {
+        @if key.trim() != key { p.notice.none { "The key begins or ends with white space, which is part of a key. Try it without." } }
+        // `dedup proxy` and the HTTP middlewares store a key together with the request's path or caller.
+        p { "A webhook's key needs its path, and an Idempotency-Key needs its caller. Enter them below." }
+    }
+}
+
 /// Describes what happened to the key in a few sentences.
-pub fn describe(lookup: &HomeLookup, policy: &TopicPolicy, group: &str) -> Markup {
+pub fn describe(lookup: &HomeLookup, policy: &TopicPolicy, group: &str, key: &str) -> Markup {
     let now = lookup.home_ms;
     let Some(record) = lookup.record.as_deref() else {
         return html! {
             p { "The home has no record of this key in the group " b { (sanitize(group)) } ". It was never seen there, has expired, or was forgotten." }
             p { "Each consumer group has its own records. If your consumer sets another group, enter it below with the topic." }
-            p { (HTTP_KEY_HINT) }
+            (lookup_hints(key))
         };
     };
     // The owner can be missing, because most topics discard it at completion. The text below does not say who ended the claim,
@@ -90,7 +99,13 @@ pub fn describe(lookup: &HomeLookup, policy: &TopicPolicy, group: &str) -> Marku
                     "The lease expired " b { (duration_text(now - record.ends_ms)) " ago" } "."
                 }
             }
-            @if record.attempt > 1 { " This was attempt " (record.attempt) "." }
+        }
+        @if record.attempt > 1 {
+            p {
+                "This was attempt " (record.attempt) ", and the times are its own. "
+                @if record.state == State::Done { "A completed key does not keep" } @else { "This page does not have" }
+                " the times and errors of earlier attempts, so look for them in the consumer's log."
+            }
         }
         @if let Some(note) = &lookup.note {
             p.wraps.note tabindex="0" { @if record.is_held_failure() { "Error: “" } @else { "Note: “" } bdi { (sanitize(note)) } "”" }

@@ -9,9 +9,9 @@ use super::action_kind::ActionKind;
 use super::formatting::bytes;
 use super::key_fields::KeyFields;
 use super::key_status::{describe, is_archived, is_expired, predict, status_of};
-use super::layout::encoded;
 use super::sanitize::{hex_dump, sanitize};
 use super::visitor::Visitor;
+use super::{layout, links};
 use crate::api::state_now;
 use crate::http::problem::Problem;
 use crate::service::Service;
@@ -29,6 +29,8 @@ pub struct View<'a> {
     pub lookup: &'a KeyLookup,
     /// The key's entries in the audit log, already rendered.
     pub history: Markup,
+    /// The notice about its open conflict, already rendered.
+    pub conflict: Markup,
 }
 
 /// Renders the search form.
@@ -37,7 +39,7 @@ pub fn search_form(service: &Service, visitor: &Visitor, fields: &KeyFields<'_>)
     let topics: Vec<_> =
         topics.iter().filter(|topic| topic.machine().is_none() && visitor.caller.may_use(topic)).take(SUGGESTED_TOPICS_MAX).collect();
     html! {
-        form."ask" method="post" action="/console/key" data-from-link {
+        form."ask" method="post" action="/console/key" data-lookup data-from-link {
             input type="hidden" name="proof" value=(visitor.csrf_token);
             div {
                 label for="key" { "Key" }
@@ -83,7 +85,8 @@ const SUGGESTED_TOPICS_MAX: usize = 200;
 pub fn key_content(view: &View<'_>, fields: &KeyFields<'_>, notice: Option<&Markup>) -> Markup {
     let prediction = predict(view.lookup, view.policy, view.key, view.service.store.secret());
     html! {
-        @if let Some(notice) = notice { p.notice.good role="status" { (notice) } }
+        (layout::address(&link(view)))
+        @if let Some(notice) = notice { (notice) }
         article.key {
             p.of { (view.policy.topic) @if *view.group != Group::default() { " · group " (sanitize(view.group.as_str())) } }
             h1 { bdi { (sanitize(view.key.as_str())) } }
@@ -91,7 +94,8 @@ pub fn key_content(view: &View<'_>, fields: &KeyFields<'_>, notice: Option<&Mark
                 Ok(home) => {
                     @let status = status_of(home, view.policy);
                     p.standing { span.mark.(status.mark) { (status.label) } }
-                    (describe(home, view.policy, view.group.as_str()))
+                    (view.conflict)
+                    (describe(home, view.policy, view.group.as_str(), view.key.as_str()))
                     @if let Some(fallback) = home.decided_in {
                         p { span.mark.busy { "Provisional" } " " (name(view, fallback)) " decided this instead of the key's home." }
                     }
@@ -162,12 +166,13 @@ fn tiers(view: &View<'_>) -> Markup {
                     @match report.state {
                         "absent" => (row(report.tier, "none", "Not found", "")),
                         "believed" => (row(report.tier, "good", "Found", "and valid")),
-                        reason => (row(report.tier, "busy", "Ignored", reason)),
+                        reason => (row(report.tier, "busy", "Outdated", &format!("and not used ({reason})"))),
                     }
                 }
                 (in_home(Tier::Warm))
                 (in_home(Tier::Cold))
             }
+            p.hint { "A key's home is the Postgres database that stores it. Memory and Redis only cache completed keys." }
         }
     }
 }
@@ -251,7 +256,7 @@ pub fn hidden_inputs(visitor: &Visitor, fields: &KeyFields<'_>) -> Markup {
 pub fn key_link(visitor: &Visitor, topic: &str, group: &str, key: Option<&str>) -> Markup {
     html! {
         @match key {
-            Some(key) => form method="post" action="/console/key" {
+            Some(key) => form method="post" action="/console/key" data-lookup {
                 (hidden_inputs(visitor, &KeyFields { topic, group, key, with_result: false }))
                 button.link type="submit" { bdi { (sanitize(key)) } }
             },
@@ -280,9 +285,6 @@ fn details(view: &View<'_>) -> Markup {
     }
 }
 
-/// Returns a link to this key's page.
 fn link(view: &View<'_>) -> String {
-    let parts = [("topic", view.policy.topic.as_str()), ("group", view.group.as_str()), ("key", view.key.as_str())];
-    let encoded = parts.map(|(name, value)| format!("{name}={}", encoded(value)));
-    format!("/console/key#{}", encoded.join("&"))
+    links::key(view.policy.topic.as_str(), view.group.as_str(), view.key.as_str())
 }

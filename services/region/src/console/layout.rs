@@ -5,11 +5,12 @@ use actix_web::http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use actix_web::web::Bytes;
 use dedup_runtime::config::Role;
 use maud::{DOCTYPE, Markup, html};
-use percent_encoding::{NON_ALPHANUMERIC, PercentEncode, utf8_percent_encode};
 use serde_json::Value;
 
-use super::assets;
+use super::links::with_query;
 use super::visitor::Visitor;
+use super::{assets, runbook};
+use crate::http::query;
 use crate::service::Service;
 
 pub const HTML: &str = "text/html; charset=utf-8";
@@ -29,11 +30,12 @@ pub enum Tab {
     Machines,
     Storage,
     Audit,
+    Runbook,
 }
 
 impl Tab {
-    const ALL: [Self; 8] =
-        [Self::Overview, Self::Key, Self::Claims, Self::Conflicts, Self::Topics, Self::Machines, Self::Storage, Self::Audit];
+    const ALL: [Self; 9] =
+        [Self::Overview, Self::Key, Self::Claims, Self::Conflicts, Self::Topics, Self::Machines, Self::Storage, Self::Audit, Self::Runbook];
 
     /// Returns the tab's path, title and required role. The role is that of the REST calls whose data it shows.
     fn describe(self) -> (&'static str, &'static str, Role) {
@@ -43,9 +45,10 @@ impl Tab {
             Self::Claims => ("/console/claims", "Open claims", Role::Operate),
             Self::Conflicts => ("/console/conflicts", "Conflicts", Role::Operate),
             Self::Topics => ("/console/topics", "Topics", Role::Use),
-            Self::Machines => ("/console/machines", "Machines", Role::Use),
+            Self::Machines => ("/console/machines", "State machines", Role::Use),
             Self::Storage => ("/console/storage", "Storage", Role::Operate),
             Self::Audit => ("/console/audit", "Audit", Role::Operate),
+            Self::Runbook => (runbook::PATH, "Runbook", Role::Operate),
         }
     }
 
@@ -62,9 +65,22 @@ impl Tab {
     }
 }
 
-/// Returns `path` if it belongs to a tab, and otherwise the overview's path. The result is a safe redirect target.
-pub fn safe_path(path: &str) -> &'static str {
-    Tab::ALL.into_iter().map(Tab::path).find(|own| *own == path).unwrap_or("/console")
+/// Returns `address` if its path is a tab's, without a trailing slash. The result is a safe redirect target.
+pub fn own_address(address: &str) -> Option<String> {
+    let (path, query) = address.split_once('?').unwrap_or((address, ""));
+    let path = Tab::ALL.into_iter().map(Tab::path).find(|own| *own == path.trim_end_matches('/'))?;
+    let pairs = query::pairs(query).unwrap_or_default();
+    Some(with_query(path, pairs.iter().map(|(name, value)| (name.as_str(), value.as_str()))))
+}
+
+/// Marks the outcome of a form. The script keeps it for a reload and for Back, so that the browser never submits the form again.
+pub fn outcome(content: &Markup) -> Markup {
+    html! { div data-outcome { (content) } }
+}
+
+/// Names the address under which the browser can open the response to a form again.
+pub fn address(link: &str) -> Markup {
+    html! { span hidden data-address=(link) {} }
 }
 
 /// Renders a full page, with the tabs that the visitor may open.
@@ -92,7 +108,7 @@ pub fn page(service: &Service, visitor: &Visitor, tab: Tab, content: &Markup) ->
                         }
                     }
                 }
-                main #main tabindex="-1" { (content) }
+                main #main.wide[tab == Tab::Overview] tabindex="-1" { (content) }
             }
         }
     }
@@ -151,13 +167,8 @@ pub fn data(figures: &Value) -> HttpResponse {
     response
 }
 
-/// Percent-encodes text for use in a URL.
-pub fn encoded(text: &str) -> PercentEncode<'_> {
-    utf8_percent_encode(text, NON_ALPHANUMERIC)
-}
-
 /// Returns a 303 redirect.
-pub fn see_other(path: &'static str) -> HttpResponse {
+pub fn see_other(path: &str) -> HttpResponse {
     HttpResponse::SeeOther().insert_header((header::LOCATION, path)).finish()
 }
 

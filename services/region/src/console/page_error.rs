@@ -10,13 +10,18 @@ use super::layout;
 use super::sanitize::sanitize;
 use crate::http::problem::{Code, Problem};
 
+/// The query parameter right after a sign-in.
+pub const SIGNED_IN: &str = "signed-in";
+/// The query parameter after the reload that follows a link from another site.
+const RELOADED: &str = "again";
+
 /// The reason that a page cannot be shown.
 #[derive(Debug)]
 pub enum PageError {
     /// The request has no valid session.
     SignIn {
         /// The page to open after signing in.
-        next: &'static str,
+        next: String,
         /// An error message to show above the form.
         why: Option<&'static str>,
         /// The visitor followed a link from another site, so the browser omitted any session cookie. The page then reloads once.
@@ -30,23 +35,32 @@ impl PageError {
     /// Returns the sign-in page for a request without a valid session.
     pub fn sign_in(request: &HttpRequest, had_cookie: bool) -> Self {
         let fetch_site = request.headers().get("sec-fetch-site").and_then(|value| value.to_str().ok());
-        let query = request.query_string();
+        let has = |marker| request.query_string().split('&').any(|parameter| parameter == marker);
         let is_form = *request.method() == Method::POST;
-        // The query is `signed-in` right after a sign-in, and `again` after the reload that `reload_once` causes.
-        let why = match query {
+        let why = match has(SIGNED_IN) {
             _ if is_form => Some("Your session has ended, so nothing was changed. Sign in and try again."),
             _ if had_cookie => Some("Your session has ended."),
-            "signed-in" => Some("The browser did not store the session cookie. HTTPS is required except on localhost."),
-            _ => None,
+            true => Some("The browser did not store the session cookie. HTTPS is required except on localhost."),
+            false => None,
         };
-        let next = if *request.method() == Method::GET { layout::safe_path(request.path()) } else { "/console" };
-        Self::SignIn { next, why, reload_once: fetch_site == Some("cross-site") && query != "again" }
+        let next = next_page(&format!("{}?{}", request.path(), request.query_string()));
+        Self::SignIn { next, why, reload_once: fetch_site == Some("cross-site") && !is_form && !has(RELOADED) }
     }
 
     /// Returns the sign-in page after an invalid token.
     pub fn sign_in_again(next: &str, why: &'static str) -> Self {
-        Self::SignIn { next: layout::safe_path(next), why: Some(why), reload_once: false }
+        Self::SignIn { next: next_page(next), why: Some(why), reload_once: false }
     }
+}
+
+/// Returns the page to open after a sign-in: the requested one, with its filters, or else the overview.
+pub fn next_page(requested: &str) -> String {
+    layout::own_address(requested).unwrap_or_else(|| "/console".to_owned())
+}
+
+/// Adds a query parameter without a value. [`next_page`] drops it again.
+pub fn with_marker(address: &str, marker: &str) -> String {
+    format!("{address}{}{marker}", if address.contains('?') { '&' } else { '?' })
 }
 
 impl From<Problem> for PageError {
@@ -85,6 +99,12 @@ pub fn with_status_of(problem: &Problem, page: Markup) -> HttpResponse {
     response
 }
 
+/// Handles an unknown path. A page's path with a trailing slash leads to that page.
+pub async fn not_found(request: HttpRequest) -> Result<HttpResponse, PageError> {
+    let page = layout::own_address(&format!("{}?{}", request.path(), request.query_string()));
+    Ok(layout::see_other(&page.ok_or_else(|| Problem::new(Code::NotFound, "The console has no such page."))?))
+}
+
 /// Handles an unsupported method on an existing path.
 pub async fn method_not_allowed() -> Result<HttpResponse, PageError> {
     Err(Problem::new(Code::MethodNotAllowed, "This page does not support this HTTP method.").into())
@@ -104,7 +124,7 @@ fn sign_in_form(next: &str, why: Option<&str>, reload_once: bool) -> Markup {
         @if let Some(why) = why {
             p.notice.bad role="alert" { (why) }
         }
-        form.stack method="post" action="/console/sign-in" data-keep-fragment "data-ask-again"=[reload_once.then_some(next)] {
+        form.stack method="post" action="/console/sign-in" data-keep-fragment data-reload=[reload_once.then(|| with_marker(next, RELOADED))] {
             input type="hidden" name="next" value=(next);
             label for="token" { "API token" }
             input #token type="password" name="token" required autocomplete="current-password" autofocus spellcheck="false";

@@ -2,39 +2,48 @@
 
 use maud::{Markup, html};
 
-use super::formatting::{HTTP_KEY_HINT, grouped, state_label};
+use super::formatting::grouped;
+use super::history;
+use super::key_status::{lookup_hints, status_of};
 use super::key_view::key_link;
 use super::sanitize::sanitize;
 use super::visitor::Visitor;
-use crate::wire::FindResponse;
+use crate::api::{FoundRecord, FoundRecords};
+use crate::wire::AuditResponse;
 
-pub fn matches(visitor: &Visitor, key: &str, found: &FindResponse) -> Markup {
+/// `actions` has the key's entries in the audit log, if it has no record and the visitor may read them.
+pub fn matches(visitor: &Visitor, key: &str, found: &FoundRecords<'_>, actions: Option<&AuditResponse>) -> Markup {
     html! {
         h1 { bdi { (sanitize(key)) } }
         @if !found.incomplete.is_empty() { p.notice.bad { "Incomplete search. No response from: " (found.incomplete.join(", ")) } }
         @if found.truncated { p.notice.bad { "The search reached its limit. Enter a topic or a group to search the rest." } }
         section #matches {
-            @if found.matches.is_empty() && !found.incomplete.is_empty() {
-                p { "The key's state is unknown, because a home is unreachable. It may have a record there." }
-            } @else if found.matches.is_empty() {
-                p { "No record was found. The key was never seen, has expired or was forgotten, or its group is not known." }
-                p { (HTTP_KEY_HINT) }
-            } @else {
+            @if !found.matches.is_empty() {
                 table.claims {
                     thead { tr { th scope="col" { "Key" } th scope="col" { "Topic and group" } th scope="col" { "State" } } }
-                    tbody {
-                        @for record in &found.matches {
-                            @let mark = match record.state { "in_doubt" | "exhausted" => "bad", "done" => "good", "expired" => "none", _ => "busy" };
-                            tr {
-                                th scope="row" { (key_link(visitor, &record.topic, &record.group, Some(&record.key))) }
-                                td.wraps { (record.topic) small { bdi { (sanitize(&record.group)) } } }
-                                td { span.mark.(mark) { (state_label(record.state)) } }
-                            }
-                        }
-                    }
+                    tbody { @for record in &found.matches { (row(visitor, record)) } }
                 }
+            } @else if !found.incomplete.is_empty() {
+                p { "The key's state is unknown, because a home is unreachable. It may have a record there." }
+            } @else if actions.is_some() {
+                p { "The key has no record now. The audit log has these actions on it." }
+            } @else {
+                p { "No record was found. The key was never seen, has expired or was forgotten, or its group is not known." }
+                (lookup_hints(key))
             }
         }
-        p.hint { "Pairs of topic and group searched: " (grouped(found.searched as u64)) "." }
+        @if let Some(actions) = actions { (history::render(actions)) }
+        p.hint { "Pairs of topic and group searched: " (grouped(found.searched.len() as u64)) "." }
+    }
+}
+
+fn row(visitor: &Visitor, FoundRecord { policy, group, key, home }: &FoundRecord<'_>) -> Markup {
+    let status = status_of(home, policy);
+    html! {
+        tr {
+            th scope="row" { (key_link(visitor, policy.topic.as_str(), group.as_str(), Some(key.as_str()))) }
+            td.wraps { (policy.topic) small { bdi { (sanitize(group.as_str())) } } }
+            td { span.mark.(status.mark) { (status.label) } }
+        }
     }
 }

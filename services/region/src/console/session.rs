@@ -16,7 +16,7 @@ use uuid::Uuid;
 
 use super::form::Form;
 use super::layout;
-use super::page_error::PageError;
+use super::page_error::{PageError, SIGNED_IN, next_page, with_marker};
 use super::visitor::Visitor;
 use crate::auth::Caller;
 use crate::auth::host_check::is_loopback;
@@ -93,9 +93,8 @@ pub async fn sign_in(request: HttpRequest, payload: Payload, service: Data<Servi
     // The nonce keeps sessions apart that begin in the same second.
     let subject = format!("{name}~{}", Uuid::new_v4().simple());
     let text = format!("{expires_at}.{subject}.{}", signature(service.store.secret(), expires_at, &subject, &token));
-    // If the browser drops the cookie, the `signed-in` parameter makes the sign-in page explain why.
-    let next = layout::safe_path(form.get("next"));
-    Ok(with_cookie(&request, &format!("{next}?signed-in"), &text, SESSION_SECONDS))
+    // If the browser drops the cookie, the marker makes the sign-in page explain why.
+    Ok(with_cookie(&request, &with_marker(&next_page(form.get("next")), SIGNED_IN), &text, SESSION_SECONDS))
 }
 
 /// Ends the session, also for copies of its cookie. An exhausted quota does not prevent it.

@@ -2,8 +2,7 @@
 
 use dedup_core::HomeTable;
 
-use super::renderings::Renderings;
-use super::snapshots::Snapshots;
+use super::overview::{Renderings, Snapshots};
 
 /// The caches of the overview page.
 pub struct Console {

@@ -23,8 +23,9 @@ pub async fn page(request: HttpRequest, service: Data<Service>) -> Result<HttpRe
     let content = html! {
         h1 { "Segments and archives" }
         p {
-            "Keys are stored in daily segments. By default, a segment is compacted into an archive after a week. "
-            "Archives keep fewer details per key and are merged as they age."
+            "A home is the Postgres database that stores a region's keys. It writes new keys to its open segment. "
+            "The janitor, a maintenance process, regularly opens the next one, and compacts old segments into archives, "
+            "which keep fewer details per key."
         }
         @for (home, found) in &homes {
             section {
@@ -78,8 +79,12 @@ fn timeline(found: &[(SegmentInfo, bool)]) -> Markup {
                             }
                         }
                         td.n {
+                            // A segment's keys are first counted for its filter.
+                            @let is_estimate = segment.location > 0 && segment.filter_id.is_none() && segment.keys > Some(0);
+                            @if is_estimate { "about " }
                             (segment.keys.map_or_else(|| "–".into(), |keys| grouped(u64::try_from(keys).unwrap_or(0))))
                             small {
+                                @if is_estimate { "estimated from the size" br; }
                                 (segment.bytes.map(|n| bytes(usize::try_from(n).unwrap_or(0))).unwrap_or_default())
                                 @if segment.filter_id.is_some() { br; (if *loaded { "filter loaded" } else { "filter not loaded" }) }
                             }

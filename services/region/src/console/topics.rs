@@ -1,105 +1,197 @@
-//! The topics page, which shows each topic's policy. It also compares the window (how long keys are retained) with the ages of
-//! duplicates (how long after the first request they arrived).
+//! The list of topics, and a topic's page with every setting. That page also compares the window (how long keys are retained) with
+//! the ages of duplicates (how long after the first request they arrived).
+
+use std::time::Instant;
 
 use actix_web::web::Data;
 use actix_web::{HttpRequest, HttpResponse};
-use dedup_core::{Consistency, KeepKey, Mode, OnFailure, TopicPolicy, Window};
+use dedup_core::{Consistency, KeepKey, Keys, Mode, OnFailure, TopicPolicy, Window};
 use dedup_runtime::config::Role;
 use maud::{Markup, html};
 
-use super::formatting::{duration_text, grouped, percent};
-use super::layout::{self, Tab, encoded};
+use super::formatting::{exact_duration, grouped, percent, pluralize, share};
+use super::layout::{self, Tab};
+use super::links::{self, with_query};
 use super::page_error::PageError;
+use super::scope::no_such_topic;
 use super::session::authenticate;
+use super::visitor::Visitor;
+use crate::http::query::Params;
 use crate::service::Service;
-use crate::telemetry::metrics::Missed;
+use crate::stats::READ_TIMEOUT;
+use crate::stats::ages::Ages;
 
 pub async fn page(request: HttpRequest, service: Data<Service>) -> Result<HttpResponse, PageError> {
     let visitor = authenticate(&request, &service).await?;
     visitor.caller.needs(Role::Use)?;
-    let deadline = service.deadline_of(&request)?;
-    let permit = service.lists.acquire(&request, deadline).await?;
+    let params = Params::read_known(&request, &["topic"])?;
+    let _permit = service.lists.acquire(&request, service.deadline_of(&request)?).await?;
     let mut topics = service.store.topics().list().await;
-    drop(permit);
     topics.retain(|(policy, _)| policy.topic.machine().is_none() && visitor.caller.may_use(&policy.topic));
-    let content = html! {
-        h1 { "Topics" }
-        @if topics.is_empty() { section { p { "No topics yet." } } }
-        @for (policy, homes) in &topics {
-            section.topic {
-                h2 { (policy.topic) }
-                p { (describe_policy(policy)) }
-                @let behind: Vec<&str> = homes.iter().filter(|(_, version)| *version < policy.version).map(|(home, _)| home.as_str()).collect();
-                @if !behind.is_empty() { p { span.mark.bad { "Policy out of date" } " in " (behind.join(", ")) } }
-                p { a href={ "/console?topic=" (encoded(policy.topic.as_str())) } { "Counts and rates of all regions" } }
-                (ages(policy.window, &service.decisions.missed(&policy.topic)))
+    let content = match params.get("topic") {
+        None => html! {
+            h1 { "Topics" }
+            (unreachable_homes(&service))
+            section {
+                @if topics.is_empty() {
+                    p { "No topics yet. Create one with " code { "dedup topics create" } ", or see " a href="/docs" { "the API's page" } "." }
+                } @else {
+                    table.topics {
+                        thead { tr { @for title in ["Topic", "Window", "On failure", "Consistency"] { th scope="col" { (title) } } } }
+                        tbody { @for (policy, versions) in &topics { (row(&service, policy, versions)) } }
+                    }
+                }
             }
+        },
+        Some(name) => {
+            let (policy, versions) = topics.iter().find(|(policy, _)| policy.topic.as_str() == name).ok_or_else(|| no_such_topic(name))?;
+            let ages = Ages::read(&service.store, name, Instant::now() + READ_TIMEOUT).await;
+            topic_page(&service, &visitor, policy, versions, &ages)
         }
-        p.hint { "The ages of duplicates are a sample: those that " (service.instance) " has served since it started." }
     };
     Ok(layout::ok(layout::page(&service, &visitor, Tab::Topics, &content)))
 }
 
-/// Describes a policy in words, omitting the options that have their default value.
-fn describe_policy(policy: &TopicPolicy) -> String {
-    let mut text = match policy.window {
-        Window::Ms(ms) => format!("Keys are retained for {}", duration_text(ms)),
-        Window::Forever => "Keys are retained forever".into(),
-    };
-    text.push_str(&format!(". The default lease is {}.", duration_text(policy.lease_ms)));
+fn unreachable_homes(service: &Service) -> Markup {
+    let homes: Vec<String> = service.store.homes().health().into_iter().filter(|home| !home.up).map(|home| home.name).collect();
+    html! { @if !homes.is_empty() { p.notice.none { "The settings in " (homes.join(", ")) " are unknown, because that home is unreachable." } } }
+}
+
+/// Marks a topic of which a reachable home has an older version.
+fn outdated_homes(service: &Service, policy: &TopicPolicy, versions: &[(String, i64)]) -> Markup {
+    let homes = versions.iter().zip(service.store.homes().health());
+    let behind: Vec<String> =
+        homes.filter(|((_, version), home)| home.up && *version < policy.version).map(|(_, home)| home.name).collect();
+    html! { @if !behind.is_empty() { " " span.mark.bad { "Policy out of date in " (behind.join(", ")) } } }
+}
+
+fn window_text(window: Window) -> String {
+    match window {
+        Window::Ms(ms) => exact_duration(ms),
+        Window::Forever => "forever".to_owned(),
+    }
+}
+
+fn row(service: &Service, policy: &TopicPolicy, versions: &[(String, i64)]) -> Markup {
     let policies = &policy.policies;
-    if let Some(region) = &policies.pinned_region {
-        text.push_str(&format!(" Pinned to {region}: keys need no prefix."));
+    html! {
+        tr {
+            th.wraps scope="row" {
+                a href=(with_query("/console/topics", [("topic", policy.topic.as_str())])) { (policy.topic) }
+                @if policies.mode == Mode::Observe { " " span.mark.busy { "observe mode" } }
+                (outdated_homes(service, policy, versions))
+            }
+            td { (window_text(policy.window)) }
+            td { (policies.on_failure.as_str()) }
+            td { (policies.consistency.as_str()) }
+        }
     }
-    if policies.max_attempts > 0 {
-        text.push_str(&format!(" At most {} attempts.", policies.max_attempts));
+}
+
+fn topic_page(service: &Service, visitor: &Visitor, policy: &TopicPolicy, versions: &[(String, i64)], ages: &Ages) -> Markup {
+    let name = policy.topic.as_str();
+    html! {
+        div.head {
+            h1.wraps { (name) (outdated_homes(service, policy, versions)) }
+            @if visitor.caller.may(Role::Operate) {
+                a href=(links::overview(name, "")) { "Counts and rates of all regions" }
+                a href=(with_query("/console/audit", [("topic", name)])) { "Changes and actions" }
+            }
+        }
+        (unreachable_homes(service))
+        div.columns {
+            section #settings {
+                h2 { "Settings, version " (policy.version) }
+                table { @for (setting, value, meaning) in settings(policy) {
+                    tr { th scope="row" { code { (setting) } } td { b { (value) } small { (meaning) } } }
+                } }
+            }
+            section #ages { h2 { "How late duplicates arrive" } (late_duplicates(policy.window, ages)) }
+        }
     }
-    if policies.on_failure == OnFailure::Hold {
-        text.push_str(" Claims that fail or whose lease expires are held in doubt.");
-    }
-    if policies.mode == Mode::Observe {
-        text.push_str(" Observe mode: every request gets the verdict first.");
-    }
-    match policies.consistency {
-        Consistency::Strong => {}
-        Consistency::Available => text.push_str(" If a key's home is unreachable, a fallback home decides."),
-        Consistency::Eventual => text.push_str(" The receiving region decides immediately and updates the key's home later."),
-    }
-    if policies.keys == dedup_core::Keys::Issued {
-        text.push_str(" Only issued keys are accepted.");
-    }
-    match policy.keep_key {
-        KeepKey::Open => {}
-        KeepKey::Always => text.push_str(" Key text is always stored."),
-        KeepKey::Never => text.push_str(" Key text is never stored."),
-    }
-    text
+}
+
+/// Returns the name, value and meaning of every setting.
+fn settings(policy: &TopicPolicy) -> [(&'static str, String, &'static str); 13] {
+    let policies = &policy.policies;
+    let or_none = |value: Option<String>| value.unwrap_or_else(|| "not set".to_owned());
+    let on_failure = match policies.on_failure {
+        OnFailure::Retry => "After a failure or an expired lease, the next claim runs the work again.",
+        OnFailure::Hold => "After a failure or an expired lease, the key is held in doubt.",
+    };
+    let consistency = match policies.consistency {
+        Consistency::Strong => "While a key's home is unreachable, its requests fail.",
+        Consistency::Available => "While a key's home is unreachable, a fallback home decides.",
+        Consistency::Eventual => "The receiving region decides at once, and updates the key's home later.",
+    };
+    let mode = match policies.mode {
+        Mode::Enforce => "Duplicates are reported as such.",
+        Mode::Observe => "Every request gets the verdict first.",
+    };
+    let keys = match policies.keys {
+        Keys::Any => "Callers choose their keys.",
+        Keys::Issued => "Only issued keys are accepted.",
+    };
+    let keep_key = match policy.keep_key {
+        KeepKey::Open => "A key's text is stored until its claim is completed.",
+        KeepKey::Always => "A key's text is always stored.",
+        KeepKey::Never => "A key's text is never stored.",
+    };
+    let max_attempts = if policies.max_attempts > 0 { pluralize(policies.max_attempts, "attempt") } else { "no limit".to_owned() };
+    [
+        ("window_ms", window_text(policy.window), "How long keys are retained."),
+        ("lease_ms", exact_duration(policy.lease_ms), "The lease of a claim that requests none."),
+        ("lease_max_ms", exact_duration(policy.lease_max_ms), "The longest lease that a claim may request."),
+        ("on_failure", policies.on_failure.as_str().into(), on_failure),
+        ("max_attempts", max_attempts, "How often a key may be claimed before it is exhausted."),
+        ("consistency", policies.consistency.as_str().into(), consistency),
+        ("mode", policies.mode.as_str().into(), mode),
+        ("pinned_region", or_none(policies.pinned_region.clone()), "The region that stores every key. Keys then have no prefix."),
+        ("default_region", or_none(policy.default_region.clone()), "The region of keys without a prefix."),
+        (
+            "keep_results_ms",
+            or_none(policy.keep_results_ms.map(exact_duration)),
+            "How long results are retained, if not for the whole window.",
+        ),
+        ("keep_key", policy.keep_key.as_str().into(), keep_key),
+        ("keys", policies.keys.as_str().into(), keys),
+        ("token_lifetime_ms", exact_duration(policies.token_lifetime_ms), "How long an issued key may wait for its first use."),
+    ]
 }
 
 /// Renders how many duplicates each shorter window would have missed.
-fn ages(window: Window, missed: &Missed) -> Markup {
-    let is_shorter = |seconds: f64| match window {
-        Window::Ms(ms) => seconds * 1000.0 < ms as f64,
-        Window::Forever => true,
-    };
-    let share = |n: u64| n as f64 / missed.all as f64;
-    let rows: Vec<(f64, u64)> = missed.by_window.iter().copied().filter(|(seconds, _)| is_shorter(*seconds)).collect();
+fn late_duplicates(window: Window, ages: &Ages) -> Markup {
+    // A partial count could suggest a window that lets duplicates through.
+    if !ages.incomplete.is_empty() {
+        return html! { p { span.mark.none { "Unknown" } " No response from: " (ages.incomplete.join(", ")) } };
+    }
+    let is_shorter = |ms: i64| if let Window::Ms(window_ms) = window { ms < window_ms } else { true };
+    let rows: Vec<(i64, u64)> = ages.missed_by_window().filter(|(ms, _)| is_shorter(*ms)).collect();
     // The table ends at the shortest window that would have missed nothing.
-    let enough = rows.iter().position(|(_, n)| *n == 0);
-    #[expect(clippy::cast_possible_truncation, reason = "windows are whole seconds")]
-    let text = |seconds: f64| duration_text((seconds * 1000.0) as i64);
+    let enough = rows.iter().position(|(_, missed)| *missed == 0);
+    let (all, unmeasured) = (ages.duplicates, ages.unmeasured());
     html! {
-        @if missed.all == 0 { p.hint { "No duplicates in the sample yet." } } @else {
-            p {
-                "Sample of " (grouped(missed.all)) @if missed.all == 1 { " duplicate" } @else { " duplicates" }
-                @match enough { Some(at) => { ", all within " b { (text(rows[at].0)) } " of the first." } None => "." }
+        p {
+            "All regions together had " (pluralize(all, "duplicate")) " in the past 24 hours"
+            @match enough.filter(|_| all > 0 && unmeasured == 0) {
+                Some(index) => { ", all within " b { (exact_duration(rows[index].0)) } " of the first request." }
+                None => ".",
             }
-            details {
-                summary { "Duplicates that a shorter window would miss" }
-                table { @for (seconds, n) in rows.iter().take(enough.map_or(rows.len(), |at| at + 1)).rev() {
-                    tr { th scope="row" { (text(*seconds)) " window" } td.n { (grouped(*n)) " (" (percent(Some(share(*n)))) ")" } }
+        }
+        @if unmeasured > 0 {
+            p.notice.none { "The age of " (grouped(unmeasured)) " of them is unknown, as for all of SQL callers. Any shorter window may miss those." }
+        }
+        @if all > unmeasured {
+            table {
+                thead { tr { th scope="col" { "A window of" } th.n scope="col" { "would have missed" } } }
+                tbody { @for (ms, missed) in rows.iter().take(enough.map_or(rows.len(), |index| index + 1)).rev() {
+                    tr {
+                        th scope="row" { (exact_duration(*ms)) }
+                        td.n { @if unmeasured > 0 { "at least " } (grouped(*missed)) " of " (grouped(all)) " (" (percent(share(*missed, all))) ")" }
+                    }
                 } }
             }
+            p.hint { "One day says nothing about a rare replay, so keep the window longer than your broker or sender can redeliver." }
         }
     }
 }

@@ -13,8 +13,15 @@ pub struct Params {
 impl Params {
     /// Parses the query string. Fails if a name is not in `known` or appears twice.
     pub fn read(request: &HttpRequest, known: &[&str]) -> Result<Self, Problem> {
-        let pairs = Query::<Vec<(String, String)>>::from_query(request.query_string());
-        let pairs = pairs.map_err(|_| Problem::new(Code::MalformedRequest, "the query string is malformed"))?.into_inner();
+        Self::checked(pairs(request.query_string())?, known)
+    }
+
+    /// Like [`Params::read`], but ignores other names, which mail and chat programs add to the links of pages.
+    pub fn read_known(request: &HttpRequest, known: &[&str]) -> Result<Self, Problem> {
+        Self::checked(pairs(request.query_string())?.into_iter().filter(|(name, _)| known.contains(&name.as_str())).collect(), known)
+    }
+
+    fn checked(pairs: Vec<(String, String)>, known: &[&str]) -> Result<Self, Problem> {
         for (i, (name, _)) in pairs.iter().enumerate() {
             if !known.contains(&name.as_str()) {
                 // Do not echo the name, because a caller may have put a key there.
@@ -35,6 +42,11 @@ impl Params {
         self.pairs.iter().find(|(n, v)| n == name && !v.is_empty()).map(|(_, v)| v.as_str())
     }
 
+    /// Returns the names and values.
+    pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.pairs.iter().filter(|(_, value)| !value.is_empty()).map(|(name, value)| (name.as_str(), value.as_str()))
+    }
+
     /// Returns the page size from `limit`: 1 to 1,000, and 100 by default.
     pub fn limit(&self) -> Result<usize, Problem> {
         const MAX: usize = 1000;
@@ -44,6 +56,11 @@ impl Params {
             .filter(|n| (1..=MAX).contains(n))
             .ok_or_else(|| parameter("limit", format_args!("must be between 1 and {MAX}")).with("min", 1).with("max", MAX))
     }
+}
+
+/// Decodes a query string.
+pub fn pairs(query: &str) -> Result<Vec<(String, String)>, Problem> {
+    Query::from_query(query).map(Query::into_inner).map_err(|_| Problem::new(Code::MalformedRequest, "the query string is malformed"))
 }
 
 /// Returns the problem for an invalid query parameter.

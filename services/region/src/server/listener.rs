@@ -13,7 +13,7 @@ use futures_util::future::{Either, ready};
 
 use super::error::ServeError;
 use super::middleware::RequestState;
-use super::routes::{meta, routes};
+use super::routes::{documents, meta, routes};
 use crate::api;
 use crate::auth::certificate;
 use crate::auth::host_check::HostCheck;
@@ -66,6 +66,9 @@ pub fn bind(
             }
             if served != Paths::Api {
                 meta(c);
+            }
+            if served != Paths::Meta || has_console {
+                documents(c);
             }
             if has_console {
                 console::routes(c.app_data(console.clone()));

@@ -17,9 +17,7 @@ pub fn meta(c: &mut ServiceConfig) {
 
 /// Registers the REST API's routes.
 pub fn routes(c: &mut ServiceConfig) {
-    let mut at = |path: &str, allow: &'static str, route: actix_web::Route| {
-        c.service(web::resource(path).route(route).default_service(web::to(move || method_not_allowed(allow))));
-    };
+    let mut at = |path, allow, route| register(c, path, allow, route);
     at("/v1/topics/{topic}/checks", "POST", web::post().to(api::check));
     at("/v1/topics/{topic}/checks/batch", "POST", web::post().to(api::check_batch));
     at("/v1/topics/{topic}/claims", "POST", web::post().to(api::claim));
@@ -55,11 +53,6 @@ pub fn routes(c: &mut ServiceConfig) {
     at("/v1/segments", "GET", web::get().to(api::segments));
     at("/v1/topics", "GET", web::get().to(api::list));
     at("/v1/regions", "GET", web::get().to(api::regions));
-    at("/openapi.json", "GET", web::get().to(api::openapi));
-    at("/docs", "GET", web::get().to(api::docs));
-    at("/docs/{part:.*}", "GET", web::get().to(api::page));
-    at("/problems", "GET", web::get().to(api::problems));
-    at("/problems/{code}", "GET", web::get().to(api::problem));
     c.service(
         web::resource("/v1/topics/{topic}")
             .route(web::put().to(api::put))
@@ -74,6 +67,20 @@ pub fn routes(c: &mut ServiceConfig) {
             .route(web::delete().to(api::delete_machine))
             .default_service(web::to(|| method_not_allowed("GET, PUT, DELETE"))),
     );
+}
+
+/// Registers the pages that describe the API. The console links to them, so the admin listener has them too.
+pub fn documents(c: &mut ServiceConfig) {
+    let mut at = |path, allow, route| register(c, path, allow, route);
+    at("/openapi.json", "GET", web::get().to(api::openapi));
+    at("/docs", "GET", web::get().to(api::docs));
+    at("/docs/{part:.*}", "GET", web::get().to(api::page));
+    at("/problems", "GET", web::get().to(api::problems));
+    at("/problems/{code}", "GET", web::get().to(api::problem));
+}
+
+fn register(c: &mut ServiceConfig, path: &str, allow: &'static str, route: actix_web::Route) {
+    c.service(web::resource(path).route(route).default_service(web::to(move || method_not_allowed(allow))));
 }
 
 async fn method_not_allowed(allow: &'static str) -> Result<HttpResponse, Problem> {

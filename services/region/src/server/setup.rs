@@ -198,8 +198,8 @@ pub fn build(
         },
     );
     let decisions = Decisions::start(&meter, &config.process.region, table, config.telemetry.topics_max);
-    let recorder =
-        Recorder::start(store.clone(), Arc::clone(&decisions.unrecorded), &config.process.region, config.process.instance.clone());
+    let (counters, failures) = (Arc::clone(&decisions.unrecorded), Arc::clone(&decisions.failures));
+    let recorder = Recorder::start(store.clone(), counters, failures, &config.process.region, config.process.instance.clone());
     let console = Console::new(store.table());
     let stalled = Duration::from_millis(config.limits.stalled_ms);
     let home_files: usize = config.homes.iter().map(|home| home.connections + OTHER_CONNECTIONS_PER_HOME).sum();

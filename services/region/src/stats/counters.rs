@@ -5,52 +5,91 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use dedup_core::{HomeId, HomeTable, Topic};
-use dedup_store::{Counter, Counts, NewCounts};
+use dedup_store::{AGE_BOUNDS_SECONDS, Counter, Counts, NewCounts};
 
-/// The limit on pairs of topic and home between two calls of [`Counters::take`]. Further topics are summed under `shared_topic`.
+/// The limit on a topic's groups, as in `dedup.reported_counts`.
+pub const GROUPS_MAX: usize = 100;
+/// The limit on series between two calls of [`Counters::take`]. Further groups lose their name, and further topics are summed under
+/// `shared_topic`.
 const SERIES_MAX: usize = 10_000;
+/// Stands for the groups beyond the limits. No group has this name.
+const OTHER_GROUPS: &str = "";
 
-/// The counts of one topic, by home.
-pub struct TopicCounters(Box<[[AtomicU64; Counter::COUNT]]>);
+#[derive(Default)]
+struct SeriesCounters {
+    counts: [AtomicU64; Counter::COUNT],
+    ages: [AtomicU64; AGE_BOUNDS_SECONDS.len() + 1],
+}
 
-impl TopicCounters {
+/// The counts of one topic and group, by home.
+pub struct GroupCounters(Box<[SeriesCounters]>);
+
+impl GroupCounters {
     pub fn add(&self, home: HomeId, counter: Counter, count: u64) {
-        self.0[usize::from(home.0)][counter.position()].fetch_add(count, Ordering::Relaxed);
+        self.0[usize::from(home.0)].counts[counter.position()].fetch_add(count, Ordering::Relaxed);
     }
+
+    /// Counts a duplicate that arrived this long after its key's first request.
+    pub fn add_age(&self, home: HomeId, age_ms: i64) {
+        let position = AGE_BOUNDS_SECONDS.partition_point(|seconds| i64::from(*seconds) * 1000 < age_ms);
+        self.0[usize::from(home.0)].ages[position].fetch_add(1, Ordering::Relaxed);
+    }
+}
+
+#[derive(Default)]
+struct Unreported {
+    topics: HashMap<Topic, HashMap<Box<str>, GroupCounters>>,
+    series: usize,
 }
 
 /// The counts of all topics.
 pub struct Counters {
     homes: Arc<HomeTable>,
     shared_topic: Topic,
-    topics: RwLock<HashMap<Topic, TopicCounters>>,
+    unreported: RwLock<Unreported>,
 }
 
 impl Counters {
     pub fn new(homes: Arc<HomeTable>, shared_topic: Topic) -> Self {
-        Self { homes, shared_topic, topics: RwLock::default() }
+        Self { homes, shared_topic, unreported: RwLock::default() }
     }
 
-    /// Calls `count` with a topic's counters. It runs under the lock, so that [`Counters::take`] misses nothing.
-    pub fn update(&self, topic: &Topic, count: impl FnOnce(&TopicCounters)) {
-        if let Some(counters) = self.topics.read().unwrap_or_else(PoisonError::into_inner).get(topic) {
+    /// Calls `count` with a group's counters. It runs under the lock, so that [`Counters::take`] misses nothing.
+    pub fn update(&self, topic: &Topic, group: &str, count: impl FnOnce(&GroupCounters)) {
+        if let Some(counters) =
+            self.unreported.read().unwrap_or_else(PoisonError::into_inner).topics.get(topic).and_then(|all| all.get(group))
+        {
             return count(counters);
         }
-        let mut topics = self.topics.write().unwrap_or_else(PoisonError::into_inner);
-        let has_room = topics.len() * self.homes.iter().count() < SERIES_MAX;
-        let entry = topics.entry(if has_room { topic } else { &self.shared_topic }.clone());
-        count(entry.or_insert_with(|| TopicCounters(self.homes.iter().map(|_| Default::default()).collect())));
+        let Unreported { topics, series } = &mut *self.unreported.write().unwrap_or_else(PoisonError::into_inner);
+        let has_room = *series < SERIES_MAX;
+        let topic = if has_room || topics.contains_key(topic) { topic } else { &self.shared_topic };
+        let groups = topics.entry(topic.clone()).or_default();
+        let group = if has_room && groups.len() < GROUPS_MAX || groups.contains_key(group) { group } else { OTHER_GROUPS };
+        count(groups.entry(group.into()).or_insert_with(|| {
+            *series += self.homes.len();
+            GroupCounters(self.homes.iter().map(|_| SeriesCounters::default()).collect())
+        }));
     }
 
     /// Returns the counts since the previous call.
     pub fn take(&self) -> Vec<NewCounts> {
-        let topics = std::mem::take(&mut *self.topics.write().unwrap_or_else(PoisonError::into_inner));
+        let unreported = std::mem::take(&mut *self.unreported.write().unwrap_or_else(PoisonError::into_inner));
         let mut series = Vec::new();
-        for (topic, TopicCounters(by_home)) in topics {
-            for ((_, home), counts) in self.homes.iter().zip(by_home) {
-                let counts = Counts(counts.map(AtomicU64::into_inner));
-                if counts.requests() > 0 {
-                    series.push(NewCounts { topic: topic.to_string(), home: home.name.clone(), counts });
+        for (topic, groups) in unreported.topics {
+            for (group, GroupCounters(by_home)) in groups {
+                for ((_, home), SeriesCounters { counts, ages }) in self.homes.iter().zip(by_home) {
+                    let (counts, ages) = (Counts(counts.map(AtomicU64::into_inner)), ages.map(AtomicU64::into_inner));
+                    if counts.requests() > 0 {
+                        series.push(NewCounts {
+                            topic: topic.to_string(),
+                            home: home.name.clone(),
+                            group: (*group != *OTHER_GROUPS).then(|| group.to_string()),
+                            age_ms: 0,
+                            counts,
+                            ages: ages[..ages.iter().rposition(|count| *count > 0).map_or(0, |last| last + 1)].to_vec(),
+                        });
+                    }
                 }
             }
         }

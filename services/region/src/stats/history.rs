@@ -19,11 +19,12 @@ pub struct History<'a> {
     pub regions: BTreeMap<&'a str, Option<Points>>,
 }
 
-/// Reads the past `minutes` of the topics in `scope`, or of all.
-pub async fn read<'a>(store: &'a Store, scope: Option<&[String]>, minutes: i32, deadline: Instant) -> History<'a> {
-    let homes = join_all(store.table().iter().map(|(id, _)| store.homes().stats_history(id, scope, minutes, deadline))).await;
+/// Reads the past `minutes` of the topics in `scope`, or of all, in one `region`, or in all.
+pub async fn read<'a>(store: &'a Store, scope: Option<&[String]>, region: Option<&str>, minutes: i32, deadline: Instant) -> History<'a> {
+    let homes = || store.table().iter().filter(|(_, home)| region.is_none_or(|region| home.region == region));
+    let results = join_all(homes().map(|(id, _)| store.homes().stats_history(id, scope, minutes, deadline))).await;
     let mut history = History::default();
-    for ((_, home), result) in store.table().iter().zip(homes) {
+    for ((_, home), result) in homes().zip(results) {
         let region = history.regions.entry(&home.region).or_insert_with(|| Some(Points::new()));
         let (Some(points), Ok(stored)) = (region.as_mut(), result) else {
             *region = None;

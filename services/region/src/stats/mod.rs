@@ -1,9 +1,12 @@
 //! Statistics of the whole deployment.
 //!
-//! Requests add to `counters`, which the `recorder` stores in this region's home. `regions` and `history` combine what all homes
-//! have stored.
+//! Requests add to `counters`, which the `recorder` stores in this region's home. `regions`, `history` and `ages` combine
+//! what all homes have stored.
 
+pub mod ages;
+mod backlog;
 pub mod counters;
+pub mod failures;
 pub mod history;
 pub mod recorder;
 pub mod regions;

@@ -1,17 +1,19 @@
 //! Stores this instance's statistics in the homes of its region, in the background. Each write is a report: the request counts since the
-//! previous one, as one series per topic and home, and the instance's health.
+//! previous one, as one series per topic, home and group, and the instance's health.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use dedup_core::HomeId;
-use dedup_store::longer_in_tests;
-use dedup_store::{HotTier, InstanceHealth, NewCounts, StatsReport, Store, watched};
+use dedup_runtime::unix_seconds;
+use dedup_store::{HotTier, InstanceHealth, StatsReport, Store, longer_in_tests, watched};
 use futures_util::future::join_all;
 use tokio::sync::{mpsc, oneshot};
 use uuid::Uuid;
 
+use super::backlog::{Backlog, Minute};
 use super::counters::Counters;
+use super::failures::Failures;
 
 /// The pause between reports grows with their size, which bounds the load on Postgres.
 const PAUSE_MIN: Duration = Duration::from_secs(5);
@@ -37,10 +39,11 @@ struct Flush {
 }
 
 impl Recorder {
-    pub fn start(store: Store, counters: Arc<Counters>, region: &str, instance: String) -> Self {
+    pub fn start(store: Store, counters: Arc<Counters>, failures: Arc<Failures>, region: &str, instance: String) -> Self {
         let (sender, flushes) = mpsc::channel(1);
         let homes = store.table().iter().filter(|(_, home)| home.region == region).map(|(id, _)| id).collect();
-        let task = Task { store, counters, homes, instance, process: Uuid::new_v4(), number: 0, unconfirmed: None, is_failing: false };
+        let (process, backlog) = (Uuid::new_v4(), Backlog::default());
+        let task = Task { store, counters, failures, homes, instance, process, number: 0, backlog, unconfirmed: None, is_failing: false };
         watched::spawn("history", task.run(flushes));
         Self(sender)
     }
@@ -68,6 +71,7 @@ impl Recorder {
 struct Task {
     store: Store,
     counters: Arc<Counters>,
+    failures: Arc<Failures>,
     /// The region's homes. The first stores this instance's counts. The others get reports without counts, because a report also
     /// makes a home add the verdicts of its SQL callers (applications that call its SQL functions directly) to the statistics.
     homes: Vec<HomeId>,
@@ -75,8 +79,9 @@ struct Task {
     /// With `number`, identifies a report, so that the home counts a resent one only once.
     process: Uuid,
     number: i64,
+    backlog: Backlog,
     /// The counts of a report that may have been stored. They are sent again under the same number.
-    unconfirmed: Option<Vec<NewCounts>>,
+    unconfirmed: Option<Minute>,
     is_failing: bool,
 }
 
@@ -89,23 +94,27 @@ impl Task {
                 received => received.ok().flatten(),
             };
             let is_last = flush.as_ref().is_some_and(|flush| flush.is_last);
-            let is_retry = self.unconfirmed.is_some();
-            pause = self.report(is_last).await;
-            if is_retry && self.unconfirmed.is_none() {
-                pause = self.report(is_last).await;
-            }
+            self.backlog.push(unix_seconds() / 60, self.counters.take());
+            pause = loop {
+                match self.report(is_last).await {
+                    None => break RETRY_PAUSE,
+                    Some(pause) if self.backlog.is_empty() => break pause,
+                    Some(_) => {}
+                }
+            };
             if is_last {
                 return;
             }
         }
     }
 
-    /// Sends one report, and returns the pause before the next. `stopped` marks a clean shutdown.
-    async fn report(&mut self, stopped: bool) -> Duration {
-        let series = self.unconfirmed.take().unwrap_or_else(|| {
+    /// Sends one report, with the oldest counts. Returns the pause before the next, or `None` if it failed. `stopped` marks a clean shutdown.
+    async fn report(&mut self, stopped: bool) -> Option<Duration> {
+        let minute = self.unconfirmed.take().or_else(|| {
             self.number += 1;
-            self.counters.take()
+            self.backlog.pop()
         });
+        let series = minute.as_ref().map(Minute::series).unwrap_or_default();
         let pause = PAUSE_MAX.min(PAUSE_MIN + PAUSE_PER_SERIES * u32::try_from(series.len()).unwrap_or(u32::MAX));
         let (homes, health) = (self.store.homes(), self.health(stopped));
         let full = StatsReport { process: self.process, number: self.number, next_in: pause + GRACE, health: &health, series: &series };
@@ -113,26 +122,28 @@ impl Task {
         let calls = self.homes.iter().enumerate().map(|(index, home)| homes.record_stats(*home, if index == 0 { &full } else { &empty }));
         let Some(Err(error)) = join_all(calls).await.into_iter().next() else {
             self.is_failing = false;
-            return pause;
+            return Some(pause);
         };
         // An unavailable home is logged elsewhere.
         if homes.health()[usize::from(self.homes[0].0)].up && !std::mem::replace(&mut self.is_failing, true) {
             tracing::warn!(error, "failed to store statistics; retrying");
         }
-        self.unconfirmed = Some(series);
-        RETRY_PAUSE
+        self.unconfirmed = minute;
+        None
     }
 
     fn health(&self, stopped: bool) -> InstanceHealth {
-        let homes = self.store.homes().health().into_iter();
+        let unix_time = |at: Instant| unix_seconds().saturating_sub(at.elapsed().as_secs());
+        let (mut unreachable, redis) = (self.store.homes().health(), self.store.hot().map(HotTier::health));
+        unreachable.retain(|home| home.tried && !home.up && home.since.elapsed() >= OUTAGE_MIN);
         InstanceHealth {
             instance: self.instance.clone(),
             stopped,
-            redis_down: self.store.hot().map(HotTier::health).is_some_and(|hot| !hot.up && hot.since.elapsed() >= OUTAGE_MIN),
-            unreachable_homes: homes
-                .filter(|home| home.tried && !home.up && home.since.elapsed() >= OUTAGE_MIN)
-                .map(|home| home.name)
-                .collect(),
+            redis_down: redis.as_ref().is_some_and(|redis| !redis.up && redis.since.elapsed() >= OUTAGE_MIN),
+            redis_since: redis.map(|redis| unix_time(redis.since)),
+            unreachable_homes: unreachable.iter().map(|home| home.name.clone()).collect(),
+            unreachable_since: unreachable.into_iter().map(|home| (home.name, unix_time(home.since))).collect(),
+            failures: self.failures.running(),
         }
     }
 }

@@ -2,9 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::time::Duration;
 
-use dedup_core::HomeTable;
-use dedup_store::{Counts, HomeStats, InstanceHealth, InstanceReport};
+use dedup_store::{Counts, HomeStats, InstanceHealth, InstanceReport, Source};
+
+use crate::service::Service;
+
+/// How long after this instance's start the other regions may still be starting, as when a whole deployment restarts.
+const START_GRACE: Duration = Duration::from_secs(15);
 
 /// The requests that one region has served, counted over `N` periods such as the past hour and the past day.
 pub struct Region<'a, const N: usize> {
@@ -13,11 +18,15 @@ pub struct Region<'a, const N: usize> {
     pub unknown: Option<Unknown<'a>>,
     /// The counts of each period, by topic and by the home of the keys.
     pub series: BTreeMap<(&'a str, &'a str), [Counts; N]>,
+    /// The same counts, by topic and by who sent the requests.
+    pub sources: BTreeMap<(&'a str, Source<'a>), [Counts; N]>,
     pub periods_ms: [u64; N],
     /// The instances whose periodic report (see `recorder.rs`) is not overdue.
     pub instances: Vec<&'a InstanceHealth>,
-    /// The instances that have recently stopped reporting without a clean shutdown.
-    pub silent_instances: BTreeSet<&'a str>,
+    /// The instances that have recently stopped reporting without a clean shutdown, and how overdue each report is, in ms.
+    pub silent_instances: BTreeMap<&'a str, i64>,
+    /// Whether an instance has shut down so recently that its successor need not have reported yet.
+    is_restarting: bool,
 }
 
 /// Why a region's counts are incomplete.
@@ -25,6 +34,7 @@ pub struct Region<'a, const N: usize> {
 pub enum Unknown<'a> {
     HomeUnreadable(&'a str),
     NoInstanceReports,
+    AwaitsFirstReport,
 }
 
 impl fmt::Display for Unknown<'_> {
@@ -32,18 +42,19 @@ impl fmt::Display for Unknown<'_> {
         match self {
             Self::HomeUnreadable(home) => write!(f, "no response from home {home}"),
             Self::NoInstanceReports => f.write_str("no instance is reporting"),
+            Self::AwaitsFirstReport => f.write_str("waiting for its instances to start"),
         }
     }
 }
 
-/// Groups `homes`, which are in the order of `table`, and keeps the topics in `scope`. A scope is sorted, and `None` means all topics.
+/// Groups `homes`, which are in the order of the home table, and keeps the topics in `scope`. A scope is sorted, and `None` means all topics.
 pub fn by_region<'a, const N: usize>(
-    table: &'a HomeTable,
+    service: &'a Service,
     homes: impl IntoIterator<Item = Option<&'a HomeStats>>,
     scope: Option<&[String]>,
 ) -> Vec<Region<'a, N>> {
     let mut regions: Vec<Region<'a, N>> = Vec::new();
-    for ((_, home), stats) in table.iter().zip(homes) {
+    for ((_, home), stats) in service.store.table().iter().zip(homes) {
         let index = regions.iter().position(|region| region.name == home.region).unwrap_or_else(|| {
             regions.push(Region::new(&home.region));
             regions.len() - 1
@@ -54,32 +65,58 @@ pub fn by_region<'a, const N: usize>(
         }
     }
     for region in regions.iter_mut().filter(|region| region.instances.is_empty()) {
-        region.unknown.get_or_insert(Unknown::NoInstanceReports);
+        let may_be_starting = region.is_restarting || service.started.elapsed() < START_GRACE;
+        region.unknown.get_or_insert(if may_be_starting { Unknown::AwaitsFirstReport } else { Unknown::NoInstanceReports });
     }
     regions
 }
 
 impl<'a, const N: usize> Region<'a, N> {
     pub fn new(name: &'a str) -> Self {
-        Self { name, unknown: None, series: BTreeMap::new(), periods_ms: [0; N], instances: Vec::new(), silent_instances: BTreeSet::new() }
+        Self {
+            name,
+            unknown: None,
+            series: BTreeMap::new(),
+            sources: BTreeMap::new(),
+            periods_ms: [0; N],
+            instances: Vec::new(),
+            silent_instances: BTreeMap::new(),
+            is_restarting: false,
+        }
     }
 
     fn add(&mut self, stats: &'a HomeStats, scope: Option<&[String]>) {
         self.periods_ms.iter_mut().zip(&stats.periods_ms).for_each(|(own, ms)| *own = *ms);
         for series in stats.series.iter().filter(|series| scope.is_none_or(|topics| topics.binary_search(&series.topic).is_ok())) {
-            let sums = self.series.entry((&series.topic, &series.home)).or_insert([Counts::default(); N]);
-            sums.iter_mut().enumerate().for_each(|(period, sum)| *sum += series.counts(period));
+            let of_home = self.series.entry((&series.topic, &series.home)).or_insert([Counts::default(); N]);
+            let of_source = self.sources.entry((&series.topic, series.source())).or_insert([Counts::default(); N]);
+            for period in 0..N {
+                let counts = series.counts(period);
+                of_home[period] += counts;
+                of_source[period] += counts;
+            }
         }
         // A restarted instance has a newer report under the same name.
         let mut names = BTreeSet::new();
         for InstanceReport { overdue_ms, health } in &stats.reports {
             let is_latest = names.insert(&health.instance);
-            if !health.stopped && *overdue_ms <= 0 {
-                self.instances.push(health);
-            } else if !health.stopped && is_latest {
-                self.silent_instances.insert(&health.instance);
+            match (health.stopped, *overdue_ms <= 0) {
+                (true, is_recent) => self.is_restarting |= is_recent,
+                // Each home of the region has a report of each instance.
+                (false, true) if self.instances.iter().all(|known| known.instance != health.instance) => self.instances.push(health),
+                (false, false) if is_latest => _ = self.silent_instances.insert(&health.instance, *overdue_ms),
+                (false, _) => {}
             }
         }
+    }
+
+    /// Returns each topic's counts.
+    pub fn topics(&self) -> BTreeMap<&'a str, [Counts; N]> {
+        let mut topics = BTreeMap::new();
+        for ((topic, _), counts) in &self.series {
+            topics.entry(*topic).or_insert([Counts::default(); N]).iter_mut().zip(counts).for_each(|(sum, counts)| *sum += *counts);
+        }
+        topics
     }
 
     /// Returns the sum over all series in a period, unless it is unknown.

@@ -1,12 +1,13 @@
 //! The service's metrics. This module and its submodules define all metric names of the crate.
 //!
 //! Each combination of labels has a cell, whose counter is bound to those labels once, so counting a decision needs no label lookup.
-//! Label values come from closed sets: the configured regions, the registered topics and the enums of `dedup_core`.
+//! Label values come from limited sets: the configured regions, the registered topics, their first groups and the enums of `dedup_core`.
 
-mod ages;
 mod edge;
 mod events;
 mod gauges;
+mod groups;
+mod open_claims;
 mod sql_callers;
 mod startup;
 mod tally;
@@ -16,40 +17,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, RwLock};
 use std::time::Duration;
 
-use dedup_core::{HomeId, HomeTable, Op, Tier, Topic, Verdict};
-use dedup_store::{Counter as StatsCounter, Decision, LATENCY_SECONDS};
+use dedup_core::{Group, HomeId, HomeTable, Op, Tier, Topic, Verdict};
+use dedup_store::{AGE_BOUNDS_SECONDS, Counter as StatsCounter, Decision, LATENCY_SECONDS, Request};
 use opentelemetry::KeyValue;
 use opentelemetry::metrics::{BoundCounter, BoundHistogram, Counter, Histogram, Meter};
 
-pub use ages::Missed;
 pub use edge::{Edge, watch_certificate};
 pub use gauges::{Sources, watch_edges, watch_tiers};
 
 use crate::http::problem::Code;
-use crate::stats::counters::{Counters as StatsCounters, TopicCounters};
-
-const HOUR: f64 = 3_600.0;
-const DAY: f64 = 24.0 * HOUR;
-
-/// The histogram bounds for the age of duplicates, in seconds. They are the windows that users commonly choose.
-const DUPLICATE_AGE_SECONDS: [f64; 16] = [
-    1.0,
-    10.0,
-    60.0,
-    5.0 * 60.0,
-    15.0 * 60.0,
-    HOUR,
-    6.0 * HOUR,
-    12.0 * HOUR,
-    DAY,
-    2.0 * DAY,
-    3.0 * DAY,
-    7.0 * DAY,
-    14.0 * DAY,
-    30.0 * DAY,
-    90.0 * DAY,
-    365.0 * DAY,
-];
+use crate::stats::counters::{Counters as StatsCounters, GroupCounters};
+use crate::stats::failures::Failures;
 
 /// The `verdict` label of an operation. `Replayed` is a response that was repeated for a retry with the same request id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -160,8 +138,7 @@ struct TopicCells {
     events: Vec<OnceLock<Box<events::EventCounts>>>,
     /// Created on the first duplicate. It is bound to its labels, because an age is recorded for every duplicate key.
     age: OnceLock<BoundHistogram<f64>>,
-    /// A copy of that histogram that the console can read.
-    ages: ages::Ages,
+    groups: groups::GroupCells,
 }
 
 /// The instruments that the cells are bound to.
@@ -178,12 +155,15 @@ pub struct Decisions {
     topics_max: usize,
     cells: RwLock<HashMap<Topic, Arc<TopicCells>>>,
     counters: Counters,
+    groups: groups::GroupMetric,
     /// The histograms of request duration, by operation and then by tier.
     durations: Vec<BoundHistogram<f64>>,
     age: Histogram<f64>,
     statuses: Box<[AtomicU64]>,
     /// The counts that `stats::recorder` has not stored in Postgres yet.
     pub unrecorded: Arc<StatsCounters>,
+    /// The recent failures, which that recorder reports too.
+    pub failures: Arc<Failures>,
 }
 
 impl Decisions {
@@ -206,6 +186,8 @@ impl Decisions {
         let this = Arc::new(Self {
             region: region.to_owned(),
             unrecorded: Arc::new(StatsCounters::new(Arc::clone(&homes), other())),
+            failures: Arc::default(),
+            groups: groups::GroupMetric::new(meter, region, topics_max),
             homes,
             topics_max,
             cells: RwLock::default(),
@@ -224,7 +206,7 @@ impl Decisions {
             age: meter
                 .f64_histogram("dedup_duplicate_age_seconds")
                 .with_unit("s")
-                .with_boundaries(DUPLICATE_AGE_SECONDS.to_vec())
+                .with_boundaries(AGE_BOUNDS_SECONDS.map(f64::from).to_vec())
                 .with_description("Time from the first request for a key to a duplicate, which is the window needed to detect it")
                 .build(),
             statuses: (0..STATUSES).map(|_| AtomicU64::new(0)).collect(),
@@ -277,7 +259,7 @@ impl Decisions {
             homes: self.homes.iter().map(|_| OnceLock::new()).collect(),
             events: self.homes.iter().map(|_| OnceLock::new()).collect(),
             age: OnceLock::new(),
-            ages: ages::Ages::default(),
+            groups: groups::GroupCells::default(),
         };
         Arc::clone(all.entry(topic.clone()).or_insert_with(|| Arc::new(new())))
     }
@@ -294,16 +276,32 @@ impl Decisions {
     }
 
     /// Counts the items of one request.
-    pub fn count_decisions<'a>(&self, topic: &Topic, op: Op, decisions: impl Iterator<Item = (HomeId, &'a Decision)>) {
-        let cells = self.cells(topic);
-        self.unrecorded.update(topic, |stats| self.count_runs(&cells, stats, op, decisions));
+    pub fn count_decisions<'a>(&self, topic: &Topic, op: Op, decisions: impl Iterator<Item = (&'a Request<'a>, &'a Decision)>) {
+        let (cells, mut decisions) = (self.cells(topic), decisions.peekable());
+        // The items of a batch usually share one group, which is then looked up once.
+        while let Some(group) = decisions.peek().map(|(request, _)| &request.group) {
+            let of_group = std::iter::from_fn(|| decisions.next_if(|(request, _)| request.group == *group));
+            let of_group = of_group.map(|(request, decision)| (request.key.home(), decision));
+            self.unrecorded.update(topic, group.as_str(), |stats| self.count_runs(&cells, (group, stats), op, of_group));
+        }
     }
 
-    fn count_runs<'a>(&self, cells: &TopicCells, stats: &TopicCounters, op: Op, decisions: impl Iterator<Item = (HomeId, &'a Decision)>) {
+    fn count_runs<'a>(
+        &self,
+        cells: &TopicCells,
+        (group, stats): (&Group<'_>, &GroupCounters),
+        op: Op,
+        decisions: impl Iterator<Item = (HomeId, &'a Decision)>,
+    ) {
         let add = |(home, counted, tier): (HomeId, Counted, Tier), n| {
             self.home(cells, home).count(&self.counters, op, counted, tier, n);
-            let of_tier = (counted == Counted::Verdict(Verdict::Duplicate)).then_some(StatsCounter::DuplicateIn(tier));
-            counted.counter().into_iter().chain(of_tier).for_each(|counter| stats.add(home, counter, n));
+            if let Some(result) = counted.counter() {
+                stats.add(home, result, n);
+                self.groups.add(&cells.groups, &cells.label, group.as_str(), result, n);
+            }
+            if counted == Counted::Verdict(Verdict::Duplicate) {
+                stats.add(home, StatsCounter::DuplicateIn(tier), n);
+            }
         };
         // Consecutive decisions are usually equal, so each run is counted with one addition.
         let mut run: Option<((HomeId, Counted, Tier), u64)> = None;
@@ -318,11 +316,13 @@ impl Decisions {
                 }
             }
             if decision.verdict == Verdict::Duplicate {
-                let age = (decision.at_ms - decision.record.first_seen_ms).max(0);
+                let age_ms = (decision.at_ms - decision.record.first_seen_ms).max(0);
                 let bind =
                     || self.age.bind(&[KeyValue::new("region", self.region.clone()), KeyValue::new("topic", Arc::clone(&cells.label))]);
-                cells.age.get_or_init(bind).record(age as f64 / 1000.0);
-                cells.ages.record(age as f64 / 1000.0);
+                cells.age.get_or_init(bind).record(age_ms as f64 / 1000.0);
+                if !decision.replayed {
+                    stats.add_age(home, age_ms);
+                }
             }
         }
         if let Some((of, n)) = run {
@@ -330,17 +330,19 @@ impl Decisions {
         }
     }
 
-    /// Counts an item that could not be decided. A topic that is not `known` (any more) is counted under the shared label.
-    pub fn count_undecided(&self, topic: &Topic, known: bool, home: HomeId, op: Op, code: Code) {
+    /// Counts an item that could not be decided. A topic that is not `known` (any more) is counted under the shared label. Only checks
+    /// and claims have a `group`.
+    pub fn count_undecided(&self, topic: &Topic, known: bool, home: HomeId, group: Option<&Group<'_>>, op: Op, code: Code) {
         let topic = if known { topic } else { &other() };
         let cells = self.cells(topic);
         // Callers other than administrators get `TopicNotPermitted` for a missing topic.
         let code = if code == Code::TopicNotPermitted { Code::TopicNotFound } else { code };
-        if let Some(at) = UNDECIDED.iter().position(|c| *c == code) {
-            self.home(&cells, home).count_undecided(&self.counters, op, at, 1);
-            if matches!(op, Op::Check | Op::Claim) {
-                self.unrecorded.update(topic, |stats| stats.add(home, StatsCounter::Undecided, 1));
-            }
+        let Some(at) = UNDECIDED.iter().position(|c| *c == code) else { return };
+        self.home(&cells, home).count_undecided(&self.counters, op, at, 1);
+        self.failures.add(topic, op.as_str(), code);
+        if let Some(group) = group {
+            self.unrecorded.update(topic, group.as_str(), |stats| stats.add(home, StatsCounter::Undecided, 1));
+            self.groups.add(&cells.groups, &cells.label, group.as_str(), StatsCounter::Undecided, 1);
         }
     }
 

@@ -94,7 +94,8 @@ impl Scrapes {
     }
 }
 
-/// Returns the topic that a line of Prometheus text is about. Names contain no quotes or commas.
+/// Returns the topic that a line of Prometheus text is about. A group's name may contain commas, but its quotes are escaped,
+/// so it cannot pass for a topic.
 fn topic_of(line: &str) -> Option<String> {
     let (_, labels) = line.split_once('{')?;
     labels.split(',').find_map(|label| match label.split_once("=\"")? {
@@ -128,6 +129,13 @@ mod tests {
     use futures_util::future::{join, join_all};
 
     use super::*;
+
+    #[test]
+    fn a_group_cannot_pass_for_a_topic() {
+        for group in [r#"a,topic=\"mine\""#, "a,topic=", "a,machine="] {
+            assert_eq!(topic_of(&format!(r#"total{{group="{group}",region="eu",topic="theirs"}} 1"#)).as_deref(), Some("theirs"));
+        }
+    }
 
     #[tokio::test]
     async fn concurrent_scrapes_share_one_collection_up_to_a_limit() {

@@ -1,7 +1,7 @@
 //! Statistics of an instance or of the deployment.
 
 use dedup_core::Verdict;
-use dedup_store::{Counter, Counts};
+use dedup_store::{Counter, Counts, Source};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -15,6 +15,38 @@ pub struct TopicStats {
     pub home_region: String,
     /// Topic name.
     pub topic: String,
+    #[serde(flatten)]
+    #[schema(inline)]
+    pub counts: VerdictCounts,
+}
+
+/// Counts of the checks and claims that one consumer group sent to one topic and region.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct GroupStats {
+    /// The region that served the requests.
+    pub region: String,
+    /// Topic name.
+    pub topic: String,
+    /// Consumer group. Null for SQL callers, and for the sum of the groups beyond 100 in a topic. If that sum is present, it may include
+    /// some requests of the named groups.
+    pub group: Option<String>,
+    /// True for the applications that call the SQL functions, whose groups are not counted.
+    pub sql_callers: bool,
+    #[serde(flatten)]
+    #[schema(inline)]
+    pub counts: VerdictCounts,
+}
+
+impl GroupStats {
+    pub fn new(region: &str, topic: &str, source: Source<'_>, counts: &Counts) -> Self {
+        let group = if let Source::Group(group) = source { Some(group.to_owned()) } else { None };
+        Self { region: region.to_owned(), topic: topic.to_owned(), group, sql_callers: source == Source::SqlCallers, counts: counts.into() }
+    }
+}
+
+/// Counts of checks and claims by their result.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct VerdictCounts {
     /// Keys that were accepted.
     pub first: u64,
     /// Keys that were already done.
@@ -39,10 +71,13 @@ pub struct TopicStats {
 
 impl TopicStats {
     pub fn new(region: Option<&str>, topic: &str, home: &str, counts: &Counts) -> Self {
+        Self { region: region.map(str::to_owned), home_region: home.to_owned(), topic: topic.to_owned(), counts: counts.into() }
+    }
+}
+
+impl From<&Counts> for VerdictCounts {
+    fn from(counts: &Counts) -> Self {
         Self {
-            region: region.map(str::to_owned),
-            home_region: home.to_owned(),
-            topic: topic.to_owned(),
             first: counts.of(Verdict::First),
             duplicate: counts.of(Verdict::Duplicate),
             in_progress: counts.of(Verdict::InProgress),
@@ -72,6 +107,9 @@ pub struct StatsResponse {
     /// One entry per topic and home region, and with `period` per serving region. Those without any checks or claims are omitted. The
     /// entries of an `unknown` region are missing or too low.
     pub stats: Vec<TopicStats>,
+    /// With `period`: the same requests by region, topic and consumer group, those with the most duplicates first.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub groups: Option<Vec<GroupStats>>,
 }
 
 /// The requests that one region has served.

@@ -49,12 +49,12 @@ CREATE OR REPLACE FUNCTION dedup.listed_state(p_claim dedup.unfinished_claims, p
                         AND p_claim.fence < f.fence) $$;
 
 -- Returns the claim's listed_state if it passes a list's filters, and otherwise no row. Its note and
--- owner must contain p_note and p_owner, ignoring case, unless those are null.
+-- owner must contain p_note and p_owner, ignoring case, and its group must be p_group, unless those are null.
 CREATE OR REPLACE FUNCTION dedup.listed_if(p_claim dedup.unfinished_claims, p_now bigint, p_rules int,
-    p_hold_from bigint, p_states text[], p_note text, p_owner text)
+    p_hold_from bigint, p_states text[], p_note text, p_owner text, p_group text)
   RETURNS TABLE (state text, is_held boolean) LANGUAGE sql STABLE AS $$
   SELECT listed.* FROM dedup.listed_state(p_claim, p_now, p_rules, p_hold_from) listed
-   WHERE CASE WHEN listed.state <> ALL (p_states) THEN false
+   WHERE CASE WHEN listed.state <> ALL (p_states) OR p_claim.grp <> p_group THEN false
               WHEN p_note IS NULL AND p_owner IS NULL THEN true
               ELSE (SELECT (p_note IS NULL OR strpos(lower(claim_text.note), lower(p_note)) > 0)
                        AND (p_owner IS NULL OR strpos(lower(claim_text.owner), lower(p_owner)) > 0)
@@ -74,7 +74,7 @@ CREATE OR REPLACE FUNCTION dedup.possible_states(p_states text[], p_rules int) R
 -- (p_after_topic, p_after). Topics are sorted by their id, and each topic's claims oldest first. The
 -- function is STABLE and so reads one snapshot: it cannot miss a text that is being unpacked.
 CREATE OR REPLACE FUNCTION dedup.list_claims(p_topics text[], p_states text[], p_note text, p_owner text,
-    p_after_topic int, p_after uuid, p_limit int, p_now bigint)
+    p_group text, p_after_topic int, p_after uuid, p_limit int, p_now bigint)
   RETURNS TABLE (topic_id int, list_order uuid, topic text, digest uuid, grp text, key text, owner text,
     note text, state text, fence bigint, first_seen bigint, expires bigint, ends bigint, meta int)
   LANGUAGE plpgsql STABLE AS $$
@@ -107,7 +107,7 @@ BEGIN
              LATERAL (SELECT claim.*, listed.*
                         FROM dedup.unfinished_claims claim,
                              dedup.listed_if(claim, p_now, v_topic.rules, v_topic.hold_from_ms,
-                                             v_topic.states, p_note, p_owner) listed
+                                             v_topic.states, p_note, p_owner, p_group) listed
                        WHERE claim.topic_id = v_topic.topic_id AND claim.is_open = wanted.is_open
                          AND claim.list_order > v_topic.after
                        ORDER BY claim.list_order LIMIT p_limit) page),
@@ -122,7 +122,7 @@ BEGIN
               SELECT * FROM unnest(v_packed) claim WHERE claim.topic_id = v_topic.topic_id
               OFFSET 0) claim,
              dedup.listed_if(claim::dedup.unfinished_claims, p_now, v_topic.rules,
-                             v_topic.hold_from_ms, v_topic.states, p_note, p_owner) listed
+                             v_topic.hold_from_ms, v_topic.states, p_note, p_owner, p_group) listed
        WHERE claim.list_order > v_topic.after)
     SELECT page.topic_id, page.list_order, v_topic.name, page.digest, page.grp,
            claim_text.key, claim_text.owner, claim_text.note, page.state, page.fence, page.first_seen,
@@ -140,7 +140,8 @@ END $$;
 -- The service's entry point to list_claims. To get the next page, pass the last row's topic_id and
 -- list_order.
 CREATE OR REPLACE FUNCTION dedup.open_claims_v2(p_home uuid, p_secret bytea, p_topics text[],
-    p_states text[], p_note text, p_owner text, p_after_topic int, p_after uuid, p_limit int)
+    p_states text[], p_note text, p_owner text, p_after_topic int, p_after uuid, p_limit int,
+    p_group text DEFAULT NULL)
   RETURNS TABLE (topic_id int, list_order uuid, topic text, digest uuid, grp text, key text,
     owner text, note text, state text, fence bigint, first_seen bigint, expires bigint, ends bigint,
     meta int, at_ms bigint)
@@ -154,7 +155,7 @@ BEGIN
   PERFORM dedup.require_primary(p_home, p_secret);
   RETURN QUERY
   SELECT c.*, v_now
-    FROM dedup.list_claims(p_topics, p_states, p_note, p_owner, p_after_topic, p_after,
+    FROM dedup.list_claims(p_topics, p_states, p_note, p_owner, p_group, p_after_topic, p_after,
                            p_limit, v_now) c;
 END $$;
 

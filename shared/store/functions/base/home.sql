@@ -41,7 +41,7 @@ BEGIN
               substring(sha256('dedup-secret-id'::bytea || p_secret) FOR 8),
               dedup.pad(p_secret, 54), dedup.pad(p_secret, 92), p_schema, p_min_client, p_functions);
     PERFORM dedup.choose_timeline();
-    INSERT INTO dedup.heartbeat (at, timeline) VALUES (clock_timestamp(), dedup.timeline());
+    INSERT INTO dedup.heartbeat (at, timeline) VALUES ('-infinity', dedup.timeline());
     PERFORM dedup.prepare_segment_v1();
     UPDATE dedup.segments SET state = 'open', opened_at_ms = origin_ms WHERE segment_id = 1;
     INSERT INTO dedup.layout (current_segment, generation) VALUES (1, 1);

@@ -89,6 +89,10 @@ BEGIN
   RETURN EXISTS (SELECT FROM dedup.lock_holders(40));
 END $$;
 
+-- Whether a session holds the janitor's leader lock.
+CREATE OR REPLACE FUNCTION dedup.has_janitor() RETURNS boolean LANGUAGE sql AS $$
+  SELECT EXISTS (SELECT FROM dedup.lock_holders(4)) $$;
+
 -- Rolls back work that was decided on rows that have changed since. The caller then reads them again.
 CREATE OR REPLACE FUNCTION dedup.raise_record_changed() RETURNS void LANGUAGE plpgsql AS $$
 BEGIN

@@ -37,8 +37,8 @@ BEGIN
   END IF;
 END $$;
 
--- CREATE OR REPLACE cannot rename a parameter, and earlier releases had one-letter ones. Those functions
--- make room for their successors, and are dropped once running calls have ended (inventory.sql).
+-- CREATE OR REPLACE cannot rename or add a parameter. These functions of earlier releases make room for
+-- their successors, and are dropped once running calls have ended (inventory.sql).
 DO $$
 DECLARE
   v_function record;
@@ -46,9 +46,11 @@ BEGIN
   FOR v_function IN
     SELECT p.oid::regprocedure AS signature, p.proname FROM pg_proc p
      WHERE p.pronamespace = 'dedup'::regnamespace AND p.proname NOT LIKE '%\_replaced'
-       AND p.proname <> 'next_ids'   -- applications call it, so its parameter keeps its name
        AND starts_with(obj_description(p.oid, 'pg_proc'), 'Defined by dedup: ')
-       AND EXISTS (SELECT FROM unnest(p.proargnames) parameter WHERE length(parameter) = 1)
+       -- Applications call next_ids, so its parameter keeps its one-letter name.
+       AND (EXISTS (SELECT FROM unnest(p.proargnames) parameter WHERE length(parameter) = 1)
+              AND p.proname <> 'next_ids'
+            OR (p.proname, p.pronargs) IN (('open_claims_v2', 9), ('conflicts_v1', 8)))
   LOOP
     EXECUTE format('ALTER FUNCTION %s RENAME TO %I', v_function.signature, v_function.proname || '_replaced');
   END LOOP;

@@ -22,10 +22,10 @@ BEGIN
 END $$;
 
 -- Returns a page of the conflicts with an id below p_before that were found since p_since, newest
--- first. p_open omits acknowledged ones. p_topic and p_in (the home that made one of the two grants)
--- are optional filters.
+-- first. p_open omits acknowledged ones. p_topic, p_in (the home that made one of the two grants) and
+-- p_digest (the key's record) are optional filters.
 CREATE OR REPLACE FUNCTION dedup.conflicts_v1(p_home uuid, p_secret bytea, p_topic text, p_in text,
-    p_since bigint, p_open boolean, p_before bigint, p_limit int)
+    p_since bigint, p_open boolean, p_before bigint, p_limit int, p_digest uuid DEFAULT NULL)
   RETURNS TABLE (id bigint, found_ms bigint, topic text, grp text, key text, sides text,
     acknowledged_ms bigint, acknowledged_by text, note text)
   LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
@@ -38,6 +38,7 @@ BEGIN
       FROM dedup.conflicts c
      WHERE c.id < p_before AND c.found_ms >= p_since
        AND (p_topic IS NULL OR c.topic = p_topic)
+       AND (p_digest IS NULL OR c.digest = p_digest)
        AND (NOT p_open OR c.acknowledged_ms IS NULL)
        AND (p_in IS NULL OR c.sides @> jsonb_build_array(jsonb_build_object('decided_in', p_in)))
      ORDER BY c.id DESC LIMIT p_limit;
@@ -106,7 +107,7 @@ CREATE OR REPLACE FUNCTION dedup.acknowledge_topic_v1(p_home uuid, p_secret byte
      WHERE c.topic = p_topic AND c.acknowledged_ms IS NULL AND c.found_ms < p_before
      ORDER BY c.id LIMIT p_limit), NULL, p_actor, p_note) $$;
 
-GRANT EXECUTE ON FUNCTION dedup.conflicts_v1(uuid, bytea, text, text, bigint, boolean, bigint, int),
+GRANT EXECUTE ON FUNCTION dedup.conflicts_v1(uuid, bytea, text, text, bigint, boolean, bigint, int, uuid),
   dedup.count_open_conflicts_v1(text[]),
   dedup.acknowledge_ids_v1(uuid, bytea, bigint[], text[], text, text),
   dedup.acknowledge_topic_v1(uuid, bytea, text, bigint, int, text, text) TO dedup_service;

@@ -1,7 +1,5 @@
--- Reads the stored verdict counts. A series is a topic and the home of its keys, and the topic `*` sums
--- all series. dedup.stats_totals has their running totals, and dedup.stats_minutes the totals at the start
--- of each minute. A period's count is the total now minus the total at the period's start. Both entry points
--- return JSON, or null if p_home and p_secret do not identify this home.
+-- Reads the stored verdict counts, whose format series.sql explains. The entry points return JSON, or null if
+-- p_home and p_secret do not identify this home.
 
 -- The resolution at which a period is stored, in minutes.
 CREATE OR REPLACE FUNCTION dedup.stats_step(p_minutes int) RETURNS int LANGUAGE sql IMMUTABLE AS $$
@@ -25,11 +23,11 @@ BEGIN
     SELECT json_build_object(
       'periods_ms', ARRAY(SELECT v_now_ms - s * 60000::bigint FROM unnest(v_starts) s),
       'series', ARRAY(
-        SELECT json_build_array(t.topic, t.home, t.counts, ARRAY(
-          SELECT coalesce((SELECT m.counts FROM dedup.stats_minutes m
-                            WHERE (m.topic, m.home) = (t.topic, t.home) AND m.minute >= s
-                            ORDER BY m.minute LIMIT 1), t.counts)
-            FROM unnest(v_starts) s))
+        SELECT json_build_object(
+                 'topic', t.topic, 'home', dedup.series_home(t.home), 'group', dedup.series_group(t.home),
+                 'totals', t.counts[1:13], 'totals_at_starts', ARRAY(
+                   SELECT (coalesce((SELECT * FROM dedup.totals_at(t.topic, t.home, start)), t.counts))[1:13]
+                     FROM unnest(v_starts) start))
           FROM dedup.stats_totals t
          WHERE t.topic <> '*' AND t.minute >= ANY (v_starts)),
       'reports', ARRAY(
@@ -69,4 +67,19 @@ BEGIN
      WHERE h.home_id = p_home AND h.secret_id = p_secret);
 END $$;
 
-GRANT EXECUTE ON FUNCTION dedup.stats_v1, dedup.stats_history_v1 TO dedup_service;
+-- Returns how many duplicates a topic had in the last p_minutes, and those of each age.
+CREATE OR REPLACE FUNCTION dedup.duplicate_ages_v1(p_home uuid, p_secret bytea, p_topic text, p_minutes int)
+  RETURNS text LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+  SET jit = off SET enable_seqscan = off AS $$
+  SELECT json_build_object('duplicates', coalesce(period.counts[2], 0), 'by_age', period.counts[14:])::text
+    FROM (SELECT ARRAY(
+            SELECT sum(greatest(counter.total - coalesce(counter.at_start, 0), 0))
+              FROM dedup.stats_totals t,
+                   dedup.totals_at(t.topic, t.home,
+                                   dedup.stats_start((dedup.now_ms() / 60000)::int, p_minutes)) start(counts),
+                   unnest(t.counts, start.counts) WITH ORDINALITY counter(total, at_start, position)
+             WHERE t.topic = p_topic
+             GROUP BY counter.position ORDER BY counter.position)) period(counts)
+   WHERE dedup.is_home(p_home, p_secret) $$;
+
+GRANT EXECUTE ON FUNCTION dedup.stats_v1, dedup.stats_history_v1, dedup.duplicate_ages_v1 TO dedup_service;

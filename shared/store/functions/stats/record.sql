@@ -1,18 +1,5 @@
--- Stores the verdict counts that instances report. See docs/decisions.md (27).
---
--- Each series, a topic and the home of its keys, has 13 running totals. `stats/counts.rs` defines their
--- order, which begins with first and duplicate. Rows are kept for 1,455 minutes at most: a day and a
--- quarter hour.
-
-CREATE OR REPLACE FUNCTION dedup.stats_minute() RETURNS int LANGUAGE sql AS $$
-  SELECT (dedup.now_ms() / 60000)::int $$;
-
--- Written out, so that Postgres inlines it. A subquery with unnest is slower.
-CREATE OR REPLACE FUNCTION dedup.add_counts(a bigint[], b bigint[]) RETURNS bigint[]
-  LANGUAGE sql IMMUTABLE AS $$
-  SELECT ARRAY[a[1] + b[1], a[2] + b[2], a[3] + b[3], a[4] + b[4], a[5] + b[5], a[6] + b[6],
-               a[7] + b[7], a[8] + b[8], a[9] + b[9], a[10] + b[10], a[11] + b[11],
-               a[12] + b[12], a[13] + b[13]] $$;
+-- Stores the verdict counts that instances report, for 1,455 minutes at most: a day and a quarter hour.
+-- series.sql explains how they are stored.
 
 -- Returns the counts of verdicts since the previous call for SQL callers: applications that call the SQL
 -- functions directly. api/sql_counters.sql explains their counters, and the `skipped` values.
@@ -41,46 +28,84 @@ CREATE OR REPLACE FUNCTION dedup.take_sql_counts() RETURNS TABLE (topic text, co
     FROM changed c
    WHERE c.new_first + c.new_duplicate > 0 $$;
 
--- Adds a JSON array of {topic, home, counts}, and the verdicts of SQL callers, to the totals. Beyond
--- 10,000 series, new topics count as `other`.
-CREATE OR REPLACE FUNCTION dedup.add_stats(p_series json, p_minute int) RETURNS void
-  LANGUAGE plpgsql AS $$
+-- Turns a report, and the verdicts of SQL callers, into the amounts to add to each series in each minute.
+-- The report is a JSON array of {topic, home, group, age_ms, counts, ages}, whose requests were served
+-- age_ms ago. A topic has up to 100 groups. Beyond 10,000 series, a new group loses its name too, and a new
+-- topic counts as `other`.
+CREATE OR REPLACE FUNCTION dedup.reported_counts(p_report json, p_now_ms bigint)
+  RETURNS SETOF dedup.stats_totals LANGUAGE plpgsql AS $$
 DECLARE
   v_has_room boolean := (SELECT count(*) < 10000 FROM dedup.stats_totals);
 BEGIN
+  RETURN QUERY
   WITH reported AS (
-    SELECT r.topic, r.home, r.counts
-      FROM json_to_recordset(p_series) r(topic text, home text, counts bigint[])
+    SELECT r.topic, r.home, r."group" AS grp, coalesce(r.age_ms, 0) AS age_ms, r.counts || r.ages AS counts
+      FROM json_to_recordset(p_report)
+           r(topic text, home text, "group" text, age_ms bigint, counts bigint[], ages bigint[])
     UNION ALL
-    SELECT s.topic, (SELECT h.name FROM dedup.home h), s.counts FROM dedup.take_sql_counts() s
-  ), admitted AS (
-    SELECT CASE WHEN v_has_room
-                  OR EXISTS (SELECT FROM dedup.stats_totals t WHERE (t.topic, t.home) = (r.topic, r.home))
-                THEN r.topic ELSE 'other' END AS topic,
-           r.home, r.counts AS c
+    SELECT s.topic, (SELECT h.name FROM dedup.home h), '', 0, s.counts FROM dedup.take_sql_counts() s
+  ), compared AS MATERIALIZED (
+    SELECT r.*, stored.name IS NOT NULL AS is_stored,
+           stored.name IS NULL AND r.grp <> '' AND NOT EXISTS (
+             SELECT FROM dedup.stats_totals t
+              WHERE t.topic = r.topic AND dedup.series_group(t.home) = r.grp OFFSET 0) AS is_new_group
       FROM reported r
-  ), added AS (
-    SELECT coalesce(a.topic, '*') AS topic, coalesce(a.home, '') AS home,
-           ARRAY[sum(c[1]), sum(c[2]), sum(c[3]), sum(c[4]), sum(c[5]), sum(c[6]), sum(c[7]),
-                 sum(c[8]), sum(c[9]), sum(c[10]), sum(c[11]), sum(c[12]), sum(c[13])]::bigint[] AS counts
-      FROM admitted a
-     GROUP BY GROUPING SETS ((a.topic, a.home), ())
-    HAVING count(*) > 0
-  ), started AS (
-    -- Only the first row of each quarter hour is kept for a day.
-    INSERT INTO dedup.stats_minutes
-      SELECT a.topic, a.home, p_minute,
-             p_minute + CASE WHEN t.minute / 15 = p_minute / 15 THEN 60 ELSE 1455 END,
-             coalesce(t.counts, array_fill(0::bigint, '{13}'))
-        FROM added a
-        LEFT JOIN LATERAL (
-          SELECT * FROM dedup.stats_totals t WHERE (t.topic, t.home) = (a.topic, a.home) LIMIT 1) t ON true
-       WHERE t.minute IS DISTINCT FROM p_minute
-      ON CONFLICT DO NOTHING
+      LEFT JOIN LATERAL (
+        SELECT t.home AS name FROM dedup.stats_totals t
+         WHERE (t.topic, t.home) = (r.topic, dedup.series_name(r.home, r.grp)) LIMIT 1) stored ON true
+  ), admitted AS (
+    SELECT CASE WHEN v_has_room OR EXISTS (SELECT FROM dedup.stats_totals t WHERE t.topic = c.topic OFFSET 0)
+                THEN c.topic ELSE 'other' END AS topic,
+           dedup.series_name(c.home, CASE
+             WHEN c.is_stored OR c.grp = '' THEN c.grp
+             WHEN NOT v_has_room THEN NULL
+             WHEN NOT c.is_new_group THEN c.grp
+             WHEN dense_rank() OVER (PARTITION BY c.topic, c.is_new_group ORDER BY c.grp)
+                  + (SELECT count(DISTINCT nullif(dedup.series_group(t.home), ''))
+                       FROM dedup.stats_totals t WHERE t.topic = c.topic) <= 100 THEN c.grp END) AS name,
+           ((p_now_ms - c.age_ms) / 60000)::int AS minute, c.counts
+      FROM compared c
+  ), sums AS (
+    SELECT coalesce(a.topic, '*') AS topic, coalesce(a.name, '') AS name, a.minute, counter.position,
+           sum(counter.amount)::bigint AS amount
+      FROM admitted a, unnest(a.counts) WITH ORDINALITY counter(amount, position)
+     GROUP BY a.minute, counter.position, GROUPING SETS ((a.topic, a.name), ())
   )
-  INSERT INTO dedup.stats_totals AS t SELECT a.topic, a.home, p_minute, a.counts FROM added a
+  SELECT s.topic COLLATE "C", s.name COLLATE "C", s.minute, array_agg(s.amount ORDER BY s.position)
+    FROM sums s GROUP BY s.topic, s.name, s.minute;
+END $$;
+
+-- Adds counts that all belong to one minute. p_minute is the current one, and is later if an outage has
+-- delayed the report.
+CREATE OR REPLACE FUNCTION dedup.add_to_series(p_added dedup.stats_totals[], p_minute int) RETURNS void
+  LANGUAGE plpgsql AS $$
+DECLARE
+  v_added dedup.stats_totals;
+BEGIN
+  -- Save the totals at the start of that minute. Only the first row of each quarter hour is kept for a day.
+  INSERT INTO dedup.stats_minutes
+    SELECT added.topic, added.home, added.minute,
+           added.minute + CASE WHEN EXISTS (
+             SELECT FROM dedup.stats_minutes m
+              WHERE (m.topic, m.home) = (added.topic, added.home)
+                AND m.minute BETWEEN added.minute / 15 * 15 AND added.minute OFFSET 0) THEN 60 ELSE 1455 END,
+           coalesce((SELECT * FROM dedup.totals_at(added.topic, added.home, added.minute)), total.counts,
+                    array_fill(0::bigint, '{13}'))
+      FROM unnest(p_added) added
+      LEFT JOIN LATERAL (
+        SELECT * FROM dedup.stats_totals t WHERE (t.topic, t.home) = (added.topic, added.home) LIMIT 1
+      ) total ON true
+     WHERE total.minute IS DISTINCT FROM added.minute
+    ON CONFLICT DO NOTHING;
+  IF p_added[1].minute < p_minute THEN
+    FOREACH v_added IN ARRAY p_added LOOP
+      UPDATE dedup.stats_minutes m SET counts = dedup.add_counts(m.counts, v_added.counts)
+       WHERE (m.topic, m.home) = (v_added.topic, v_added.home) AND m.minute > v_added.minute;
+    END LOOP;
+  END IF;
+  INSERT INTO dedup.stats_totals AS t SELECT * FROM unnest(p_added)
     ON CONFLICT (topic, home) DO UPDATE
-    SET minute = p_minute, counts = dedup.add_counts(t.counts, excluded.counts);
+    SET minute = greatest(t.minute, excluded.minute), counts = dedup.add_counts(t.counts, excluded.counts);
 END $$;
 
 -- Deletes expired rows, and those in the future after the clock was set back.
@@ -109,7 +134,9 @@ CREATE OR REPLACE FUNCTION dedup.record_stats_v1(p_home uuid, p_secret bytea, p_
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
   SET jit = off SET enable_seqscan = off SET lock_timeout = '4s' AS $$
 DECLARE
+  v_now_ms bigint;
   v_minute int;
+  v_added  dedup.stats_totals[];
 BEGIN
   IF NOT EXISTS (SELECT FROM dedup.home h WHERE h.home_id = p_home AND h.secret_id = p_secret) THEN
     RETURN false;
@@ -118,10 +145,15 @@ BEGIN
   PERFORM set_config('synchronous_commit', 'local', true);
   -- One report at a time: they update the same rows in different orders.
   PERFORM dedup.lock_statistics();
-  v_minute := dedup.stats_minute();
+  v_now_ms := dedup.now_ms();
+  v_minute := v_now_ms / 60000;
   PERFORM dedup.prune_stats(v_minute);
   IF NOT EXISTS (SELECT FROM dedup.stats_reports r WHERE r.process = p_process AND r.number >= p_number) THEN
-    PERFORM dedup.add_stats(p_series::json, v_minute);
+    FOR v_added IN
+      SELECT array_agg(added) FROM dedup.reported_counts(p_series::json, v_now_ms) added GROUP BY added.minute
+    LOOP
+      PERFORM dedup.add_to_series(v_added, v_minute);
+    END LOOP;
   END IF;
   INSERT INTO dedup.stats_reports AS r
     VALUES (p_process, p_number, dedup.now_ms() + p_next_in_ms, p_health::jsonb)

@@ -11,22 +11,24 @@ use crate::postgres::calls::from_row;
 use crate::rejection::Rejection;
 
 impl Admin {
-    /// Returns the entries with ids below `before`, newest first. `topics` and `record` are optional filters.
+    /// Returns the entries with ids below `before`, newest first. `topics` and `records` are optional filters.
     pub async fn audit(
         &self,
         home: HomeId,
         topics: Option<&[String]>,
-        record: Option<Digest>,
+        records: Option<&[Digest]>,
         before: i64,
         limit: i32,
         deadline: Instant,
     ) -> Result<Vec<AuditEntry>, Rejection> {
-        let sql = "SELECT a.* FROM unnest(coalesce($3::text[], '{NULL}')) t(name), dedup.audit_v2($1, $2, t.name, $6, $4, $5::int) a
+        let sql = "SELECT a.* FROM unnest(coalesce($3::text[], '{NULL}')) t(name), unnest(coalesce($6::uuid[], '{NULL}')) r(digest),
+                                   dedup.audit_v2($1, $2, t.name, r.digest, $4, $5::int) a
                     ORDER BY a.id DESC LIMIT $5::int /* dedup: audit */";
         let read = |row: &Row| {
             let details = row.try_get::<_, Option<&str>>("details")?.and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default();
             Ok(from_row!(row, AuditEntry { id, at_ms, actor, action, topic, digest, reason; group: row.try_get("grp")?, details }))
         };
-        self.tiers.homes.get(home).query(deadline, sql, &[&topics, &before, &limit, &record.map(|digest| digest.0)], read).await
+        let records: Option<Vec<_>> = records.map(|records| records.iter().map(|digest| digest.0).collect());
+        self.tiers.homes.get(home).query(deadline, sql, &[&topics, &before, &limit, &records], read).await
     }
 }

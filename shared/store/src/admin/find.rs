@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Instant;
 
-use dedup_core::{Group, HomeId, Key, Topic, TopicPolicy};
+use dedup_core::{Digest, Group, HomeId, Key, Topic, TopicPolicy};
 use futures_util::future::join_all;
 use tokio_postgres::Row;
 use uuid::Uuid;
@@ -21,8 +21,8 @@ pub const SEARCHED_MAX: usize = 2_000;
 pub struct Candidates {
     /// Each is a position in the searched topics, and a group.
     pub scopes: Vec<(usize, Group<'static>)>,
-    /// The number of pairs of topic and group that were searched.
-    pub searched: usize,
+    /// The key's digest in each pair of topic and group that was searched.
+    pub searched: Vec<Digest>,
     /// Whether there were more than [`SEARCHED_MAX`].
     pub is_truncated: bool,
     /// Homes that did not respond.
@@ -61,7 +61,7 @@ impl Admin {
             }
         }
         let scopes = scopes.into_iter().zip(&digests).filter(|(_, digest)| stored.contains(digest)).map(|(scope, _)| scope).collect();
-        Candidates { scopes, searched: digests.len(), is_truncated, incomplete }
+        Candidates { scopes, searched: digests.into_iter().map(Digest).collect(), is_truncated, incomplete }
     }
 
     /// Fails if a group has never used the topic, which means that its name is probably misspelled.

@@ -29,10 +29,10 @@ impl Admin {
     ) -> Result<OpenPage, Rejection> {
         let names: Vec<&str> = query.topics.iter().map(Topic::as_str).collect();
         let states: Vec<&str> = query.states.iter().map(|state| state.as_str()).collect();
-        let sql = "SELECT * FROM dedup.open_claims_v2($1, $2, $3, $4, $5, $6, $7, $8, $9) /* dedup: open claims */";
+        let sql = "SELECT * FROM dedup.open_claims_v2($1, $2, $3, $4, $5, $6, $7, $8, $9, $10) /* dedup: open claims */";
         // The extra row tells whether there is a next page.
         let rows = i32::try_from(limit + 1).unwrap_or(i32::MAX);
-        let params: Params<'_> = &[&names, &states, &query.note, &query.owner, &after.topic_id, &after.list_order, &rows];
+        let params: Params<'_> = &[&names, &states, &query.note, &query.owner, &after.topic_id, &after.list_order, &rows, &query.group];
         let mut found = self.tiers.homes.get(home).query(deadline, sql, params, read_claim).await?;
         let has_more = found.len() > limit;
         found.truncate(limit);

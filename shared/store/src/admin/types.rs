@@ -94,6 +94,8 @@ pub struct ClaimQuery<'a> {
     pub note: Option<&'a str>,
     /// Text that the owner's name must contain, ignoring case.
     pub owner: Option<&'a str>,
+    /// Their consumer group.
+    pub group: Option<&'a str>,
 }
 
 /// A position in a home's list of claims.

@@ -4,7 +4,7 @@
 
 use std::time::Instant;
 
-use dedup_core::{Fence, HomeId};
+use dedup_core::{Digest, Fence, HomeId};
 use serde::Deserialize;
 use tokio_postgres::Row;
 
@@ -71,6 +71,8 @@ pub struct ConflictQuery {
     pub since_ms: i64,
     /// Only unacknowledged conflicts.
     pub open: bool,
+    /// Only the conflicts of the key with this digest.
+    pub record: Option<Digest>,
 }
 
 /// Who acknowledges conflicts, and why.
@@ -93,10 +95,11 @@ impl Fallbacks {
         deadline: Instant,
     ) -> Result<Vec<Conflict>, Rejection> {
         let sql = "SELECT c.* FROM unnest(coalesce($3::text[], '{NULL}')) t(name),
-                                   dedup.conflicts_v1($1, $2, t.name, $4, $5, $6, $7, $8::int) c
+                                   dedup.conflicts_v1($1, $2, t.name, $4, $5, $6, $7, $8::int, $9) c
                     ORDER BY c.id DESC LIMIT $8::int /* dedup: conflicts */";
-        let ConflictQuery { topics, decided_in, since_ms, open } = query;
-        self.homes.get(home).query(deadline, sql, &[topics, decided_in, since_ms, open, &before, &limit], read_conflict).await
+        let ConflictQuery { topics, decided_in, since_ms, open, record } = query;
+        let record = record.map(|digest| digest.0);
+        self.homes.get(home).query(deadline, sql, &[topics, decided_in, since_ms, open, &before, &limit, &record], read_conflict).await
     }
 
     /// Counts the unacknowledged conflicts of some topics, up to 10,000.

@@ -70,6 +70,7 @@ impl Homes {
             Arc::new(Home {
                 id,
                 spec: spec.clone(),
+                durability: settings.durability,
                 health: Health::new(id, spec.name.clone(), Arc::clone(&ownership)),
                 server: Server::new(),
                 backlog: Backlog::new(settings.queue_items),

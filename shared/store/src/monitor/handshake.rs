@@ -91,7 +91,7 @@ impl Monitor {
         let (home, tiers) = (&self.home, &self.instance.tiers);
         let (table, secret_id) = (tiers.homes.table(), tiers.secret.id());
         let hello = self.call(call_hello(&connection.client)).await?.ok_or(DownReason::NoSchema)?;
-        let problems = check_home(&hello, table, home.id, Some(secret_id), self.durability);
+        let problems = check_home(&hello, table, home.id, Some(secret_id), home.durability);
         if problems.iter().all(HomeProblem::is_about_prefixes) {
             self.verify_deployment(hello.deployment)?;
             self.verify_schema(&connection.client).await?;

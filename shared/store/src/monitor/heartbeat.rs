@@ -68,7 +68,7 @@ impl Monitor {
         let (home, sent) = (&self.home, Instant::now());
         let pulse = self.call(call_pulse(&connection.client)).await?;
         self.has_standbys.store(!pulse.standbys.is_empty(), Ordering::Relaxed);
-        DownReason::check(&pulse, self.durability)?;
+        DownReason::check(&pulse, home.durability)?;
         // The incarnation combines the home's epoch and Postgres timeline. A lower one than before comes from a former primary.
         if !home.observe(pulse.home_ms, pulse.incarnation, sent) {
             return Err(DownReason::OutdatedPrimary);

@@ -25,7 +25,7 @@ use crate::fallback::Fallbacks;
 use crate::home::link::BULK_ROUND_TRIPS;
 use crate::home::{DownReason, Home};
 use crate::ownership::PositionStore;
-use crate::postgres::{Cause, Durability, NotificationConnection};
+use crate::postgres::{Cause, NotificationConnection};
 use crate::tiers::Tiers;
 use crate::tools::chain::chain;
 use crate::tools::timeouts::longer_in_tests;
@@ -55,7 +55,6 @@ pub struct Instance {
 pub struct Monitor {
     instance: Arc<Instance>,
     home: Arc<Home>,
-    durability: Durability,
     /// Whether the server names synchronous standbys, which must confirm it.
     has_standbys: AtomicBool,
 }
@@ -68,8 +67,8 @@ struct Session {
 }
 
 impl Monitor {
-    pub fn new(instance: Arc<Instance>, home: Arc<Home>, durability: Durability) -> Self {
-        Self { instance, home, durability, has_standbys: AtomicBool::new(true) }
+    pub fn new(instance: Arc<Instance>, home: Arc<Home>) -> Self {
+        Self { instance, home, has_standbys: AtomicBool::new(true) }
     }
 
     pub async fn run(self, stop: CancellationToken) {

@@ -44,6 +44,7 @@ const FILES: &[(&str, &str)] = migration_files![
     "V30__mixed_calls",
     "V31__unused_objects",
     "V32__skipped_keys",
+    "V33__standby_history",
 ];
 
 /// Converts the schema of release 0.1.0-alpha into the baseline migration's.

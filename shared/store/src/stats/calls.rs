@@ -9,11 +9,11 @@ use dedup_core::HomeId;
 use serde::de::DeserializeOwned;
 
 use super::figures::{COUNTED_MAX, call_gauges};
-use super::{HomeFigures, HomeStats, StatsHistory, StatsReport};
+use super::{DuplicateAges, HomeFigures, HomeStats, StatsHistory, StatsReport};
 use crate::home::Homes;
 use crate::home::link::Lane;
 use crate::postgres::calls::{Params, scalar};
-use crate::postgres::{CallError, Identity, JsonText, TIMED_OUT};
+use crate::postgres::{CallError, Identity, JsonText, ServerStatus, TIMED_OUT, call_server_status};
 use crate::tools::chain::chain;
 
 const RECORD_TIMEOUT: Duration = Duration::from_secs(5);
@@ -45,6 +45,18 @@ impl Homes {
     ) -> Result<StatsHistory, String> {
         self.read_json(home, deadline, "SELECT dedup.stats_history_v1($1, $2, $3, $4) /* dedup: stats history */", &[&topics, &minutes])
             .await
+    }
+
+    /// Reads the ages of a topic's duplicates in the last `minutes`.
+    pub async fn duplicate_ages(&self, home: HomeId, topic: &str, minutes: i32, deadline: Instant) -> Result<DuplicateAges, String> {
+        self.read_json(home, deadline, "SELECT dedup.duplicate_ages_v1($1, $2, $3, $4) /* dedup: duplicate ages */", &[&topic, &minutes])
+            .await
+    }
+
+    /// Reads the state of a home's janitor, standbys and WAL archive.
+    pub async fn server_status(&self, home: HomeId, deadline: Instant) -> Result<ServerStatus, String> {
+        let durability = self.get(home).durability;
+        self.call(home, deadline, async |client, identity| call_server_status(client, identity, durability).await).await
     }
 
     /// Reads the gauges of a home in any region: its size and its counts of open claims.

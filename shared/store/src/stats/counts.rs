@@ -7,6 +7,14 @@ use std::ops::{AddAssign, Index, Sub};
 use dedup_core::{Tier, Verdict};
 use serde::{Deserialize, Serialize};
 
+const HOUR: u32 = 3_600;
+const DAY: u32 = 24 * HOUR;
+
+/// The upper bounds by which duplicates are counted by age: the windows that users commonly choose. A further count has the older ones.
+/// The counts are stored by position, so the bounds never change.
+pub const AGE_BOUNDS_SECONDS: [u32; 16] =
+    [1, 10, 60, 300, 900, HOUR, 6 * HOUR, 12 * HOUR, DAY, 2 * DAY, 3 * DAY, 7 * DAY, 14 * DAY, 30 * DAY, 90 * DAY, 365 * DAY];
+
 /// What is counted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Counter {
@@ -24,7 +32,7 @@ impl Counter {
     /// The number of counters.
     pub const COUNT: usize = 13;
     /// The number of result counters, which come first. Each request adds to exactly one.
-    const RESULTS: usize = 9;
+    pub const RESULTS: usize = 9;
 
     /// Returns the position in [`Counts`]. Positions are stored, so they never change.
     pub const fn position(self) -> usize {

@@ -24,16 +24,6 @@ pub struct HomeFigures {
     pub layout_wait_ms: i64,
     /// The janitor's tasks whose last run failed.
     pub failing_tasks: Vec<TaskFailure>,
-    /// Claims in progress with an active lease.
-    pub in_progress: i64,
-    /// Claims with an expired lease that have not been taken over.
-    pub lapsed: i64,
-    /// Failed or expired claims that `on_failure: hold` keeps in doubt.
-    pub in_doubt: i64,
-    /// Expired or released claims without attempts left.
-    pub exhausted: i64,
-    /// Age of the oldest open claim since its grant, ms; 0 if there is none.
-    pub oldest_claim_ms: i64,
     /// The claim counts of each topic that has open claims.
     pub claims_by_topic: Vec<(String, ClaimCounts)>,
     /// The verdicts that SQL callers received, in a stable order.
@@ -81,23 +71,6 @@ pub struct ClaimCounts {
     pub oldest_ms: i64,
 }
 
-impl HomeFigures {
-    /// Returns these figures with only the claims of topics that `visible` accepts.
-    #[must_use]
-    pub fn of_topics(mut self, visible: impl Fn(&str) -> bool) -> Self {
-        self.claims_by_topic.retain(|(topic, _)| visible(topic));
-        let counts = || self.claims_by_topic.iter().map(|(_, counts)| counts);
-        Self {
-            in_progress: counts().map(|counts| counts.in_progress).sum(),
-            lapsed: counts().map(|counts| counts.lapsed).sum(),
-            in_doubt: counts().map(|counts| counts.in_doubt).sum(),
-            exhausted: counts().map(|counts| counts.exhausted).sum(),
-            oldest_claim_ms: counts().map(|counts| counts.oldest_ms).max().unwrap_or_default(),
-            ..self
-        }
-    }
-}
-
 /// Counts up to `claims` open claims of each topic. Returns `None` if the wrong home has responded.
 pub async fn call_gauges(client: &Client, identity: &Identity, claims: i32) -> Result<Option<HomeFigures>, CallError> {
     let sql = "SELECT * FROM dedup.gauges_v3($1, $2, $3) /* dedup: gauges */";
@@ -121,11 +94,6 @@ fn read_gauges(row: &Row, verdicts: &[Row], failing_tasks: Vec<TaskFailure>) -> 
         open_segment_ms: number("open_segment_ms")?,
         layout_wait_ms: number("layout_wait_ms")?,
         failing_tasks,
-        in_progress: number("in_progress")?,
-        lapsed: number("lapsed")?,
-        in_doubt: number("in_doubt")?,
-        exhausted: number("exhausted")?,
-        oldest_claim_ms: number("oldest_ms")?,
         claims_by_topic: serde_json::from_str(row.try_get("by_topic")?).unwrap_or_default(),
         sql_verdicts: verdicts.iter().map(read_verdicts).collect::<Decoded<_>>()?,
     })

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use futures_util::future::{join, join_all};
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
@@ -11,6 +12,7 @@ use super::figures::{COUNTED_MAX, HomeFigures, call_gauges};
 use crate::cache::hot::{HotFigures, HotTier};
 use crate::home::link::Lane;
 use crate::home::{Home, Homes};
+use crate::postgres::{ServerStatus, call_server_status};
 use crate::tools::chain::chain;
 use crate::tools::watched;
 
@@ -31,6 +33,7 @@ struct Readings {
     homes: BTreeMap<String, HomeFigures>,
     /// By home, read with the claim counts.
     claims: BTreeMap<String, HomeFigures>,
+    servers: BTreeMap<String, ServerStatus>,
     hot: Option<HotFigures>,
 }
 
@@ -40,7 +43,7 @@ impl Figures {
         let this = Self::default();
         let (figures, homes, stop) = (this.clone(), homes.clone(), stop.clone());
         watched::spawn("figures", async move {
-            let homes = futures_util::future::join_all(homes.own().map(|home| figures.follow_home(home)));
+            let homes = join_all(homes.own().map(|home| join(figures.follow_home(home), figures.follow_server(home))));
             stop.run_until_cancelled(async { tokio::join!(homes, figures.follow_redis(hot)) }).await;
         });
         this
@@ -54,6 +57,11 @@ impl Figures {
     /// Returns the figures of the homes that have counted their claims.
     pub fn claims(&self) -> Vec<(String, HomeFigures)> {
         self.readings().claims.clone().into_iter().collect()
+    }
+
+    /// Returns the state of the janitor, standbys and WAL archive of the region's homes.
+    pub fn servers(&self) -> Vec<(String, ServerStatus)> {
+        self.readings().servers.clone().into_iter().collect()
     }
 
     /// Returns the figures of the region's Redis.
@@ -87,6 +95,22 @@ impl Figures {
                 next_count = began + counting.elapsed().saturating_sub(without_claims) * COUNT_PAUSE_FACTOR;
             }
             sleep_until(began + INTERVAL).await;
+        }
+    }
+
+    /// Also reads a home that is down, because the loss of its standbys may be the cause.
+    async fn follow_server(&self, home: &Home) {
+        loop {
+            let Some(known) = home.server.verified() else {
+                sleep(RETRY_PAUSE).await;
+                continue;
+            };
+            let call = async |client: &_| call_server_status(client, &known.identity, home.durability).await;
+            match home.link.call(Lane::LockedKeys, home.link.timeout(TIMEOUT, 4), call).await {
+                Ok(Some(status)) => self.readings().servers.insert(home.spec.name.clone(), status),
+                _ => self.readings().servers.remove(&home.spec.name),
+            };
+            sleep(INTERVAL).await;
         }
     }
 

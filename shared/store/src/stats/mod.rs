@@ -6,7 +6,9 @@ mod figures;
 mod gauges;
 mod types;
 
-pub use counts::{Counter, Counts};
+pub use counts::{AGE_BOUNDS_SECONDS, Counter, Counts};
 pub use figures::{COUNTED_MAX, ClaimCounts, HomeFigures, SegmentFigures, SqlVerdicts};
 pub use gauges::Figures;
-pub use types::{HomeStats, InstanceHealth, InstanceReport, NewCounts, SeriesStats, StatsHistory, StatsReport};
+pub use types::{
+    DuplicateAges, FailureStreak, HomeStats, InstanceHealth, InstanceReport, NewCounts, SeriesStats, Source, StatsHistory, StatsReport,
+};

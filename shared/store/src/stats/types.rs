@@ -1,5 +1,6 @@
 //! The statistics that instances report to a home, and those that the home returns.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -21,15 +22,21 @@ pub struct StatsReport<'a> {
     pub series: &'a [NewCounts],
 }
 
-/// Counts of one topic and home that are not stored yet.
-#[derive(Debug, Serialize)]
+/// Counts of one topic, home and group that are not stored yet.
+#[derive(Debug, Clone, Serialize)]
 pub struct NewCounts {
     /// Topic name.
     pub topic: String,
     /// Home of the keys.
     pub home: String,
+    /// The consumer group, or `None` for the groups beyond the limit.
+    pub group: Option<String>,
+    /// How long ago the requests were served.
+    pub age_ms: u64,
     /// The counts.
     pub counts: Counts,
+    /// The duplicates by [age](super::AGE_BOUNDS_SECONDS), without trailing zeros.
+    pub ages: Vec<u64>,
 }
 
 /// What only the instance itself can observe.
@@ -44,6 +51,27 @@ pub struct InstanceHealth {
     pub redis_down: bool,
     /// Names of the homes that it cannot use.
     pub unreachable_homes: Vec<String>,
+    /// When each of these outages began, in Unix seconds.
+    pub unreachable_since: BTreeMap<String, u64>,
+    /// When Redis last became available or unavailable, in Unix seconds. `None` if it has no Redis.
+    pub redis_since: Option<u64>,
+    /// The most frequent of the failures that it has had in the past two minutes.
+    pub failures: Vec<FailureStreak>,
+}
+
+/// Requests of one kind that got no verdict for the same cause, without a long pause between them.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct FailureStreak {
+    /// Topic name.
+    pub topic: String,
+    /// The kind of request, such as `claim` or `event`.
+    pub operation: String,
+    /// The problem's code.
+    pub code: String,
+    /// How many requests.
+    pub count: u64,
+    /// When the first one failed, in Unix seconds.
+    pub since: u64,
 }
 
 /// The statistics in one home.
@@ -51,7 +79,7 @@ pub struct InstanceHealth {
 pub struct HomeStats {
     /// The actual length of each requested period. A period ends now, and its start is rounded down.
     pub periods_ms: Vec<u64>,
-    /// The series (counts of one topic and home) that changed in any of the periods.
+    /// The series (counts of one topic, home and group) that changed in any of the periods.
     pub series: Vec<SeriesStats>,
     /// The latest report of each process of the past ten minutes, newest first.
     pub reports: Vec<InstanceReport>,
@@ -59,18 +87,39 @@ pub struct HomeStats {
     pub conflicts: i64,
 }
 
-/// The counts of one topic and home.
+/// The counts of one topic, home and group.
 #[derive(Debug, Deserialize)]
 pub struct SeriesStats {
     /// Topic name.
     pub topic: String,
     /// Home of the keys.
     pub home: String,
+    group: Option<String>,
     totals: Counts,
     totals_at_starts: Vec<Counts>,
 }
 
+/// Who sent the requests of a series.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Source<'a> {
+    /// The consumers of this group.
+    Group(&'a str),
+    /// Applications that call the SQL functions. Their groups are not counted.
+    SqlCallers,
+    /// The groups beyond the limit.
+    OtherGroups,
+}
+
 impl SeriesStats {
+    /// Returns who sent the requests.
+    pub fn source(&self) -> Source<'_> {
+        match self.group.as_deref() {
+            None => Source::OtherGroups,
+            Some("") => Source::SqlCallers,
+            Some(group) => Source::Group(group),
+        }
+    }
+
     /// Returns the counts of the requested period with this index.
     pub fn counts(&self, period: usize) -> Counts {
         self.totals_at_starts.get(period).map(|start| self.totals - *start).unwrap_or_default()
@@ -95,4 +144,13 @@ pub struct StatsHistory {
     pub step_ms: i64,
     /// Start time, first verdicts and duplicates of each step with requests, in any order.
     pub points: Vec<(i64, u64, u64)>,
+}
+
+/// The duplicates of one topic in a period.
+#[derive(Debug, Default, Deserialize)]
+pub struct DuplicateAges {
+    /// All duplicates, including those of SQL callers, whose ages are not recorded.
+    pub duplicates: u64,
+    /// The duplicates by [age](super::AGE_BOUNDS_SECONDS). Trailing zeros may be missing.
+    pub by_age: Vec<u64>,
 }

@@ -13,7 +13,8 @@ use crate::support::harness::{options, run};
 use crate::telemetry::scrape::{MetricTypes, parse_scrape, send_sample_requests};
 
 /// These appear only after a background refresh.
-const LATE_SERIES: [&str; 6] = [
+const LATE_SERIES: [&str; 7] = [
+    "dedup_standbys_lost{",
     "dedup_sql_decisions_total{",
     "dedup_open_claims{",
     "dedup_conflicts{",

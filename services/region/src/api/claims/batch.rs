@@ -119,8 +119,7 @@ async fn decide(call: &Call<'_>, policy: &TopicPolicy, requests: &[&Request<'_>]
     let service = call.service;
     traces::annotate(policy.topic.as_str(), call.op.as_str(), requests.len());
     let results = service.store.claims().decide_batch(policy, requests, call.deadline).await;
-    let decisions =
-        requests.iter().zip(&results).filter_map(|(request, result)| Some((request.key.home(), result.decision.as_ref().ok()?)));
+    let decisions = requests.iter().zip(&results).filter_map(|(request, result)| Some((*request, result.decision.as_ref().ok()?)));
     service.decisions.count_decisions(&policy.topic, call.op, decisions);
     let deepest = results.iter().flat_map(|result| &result.decision).map(|decision| decision.tier).max().unwrap_or(Tier::Warm);
     service.decisions.record_duration(call.op, deepest, call.started.elapsed());

@@ -110,7 +110,7 @@ pub(super) fn add_replay_headers(response: &mut HttpResponse, policy: &TopicPoli
 pub(super) fn handle_rejection(call: &Call<'_>, policy: &TopicPolicy, request: &Request<'_>, rejection: Rejection) -> Result<(), Problem> {
     let (service, home) = (call.service, request.key.home());
     let problem = service.add_home_name(service.rejection_problem(&call.caller, &policy.topic, rejection), home);
-    service.count_undecided(&policy.topic, home, call.op, problem.code);
+    service.count_undecided(&policy.topic, home, Some(&request.group), call.op, problem.code);
     if policy.policies.mode == Mode::Observe && !rejection.kind.is_invalid_request() {
         return Ok(());
     }

@@ -107,7 +107,7 @@ async fn respond(
     };
     match result {
         Ok(decision) => {
-            service.decisions.count_decisions(&policy.topic, call.op, std::iter::once((request.key.home(), &decision)));
+            service.decisions.count_decisions(&policy.topic, call.op, std::iter::once((request, &decision)));
             service.decisions.record_duration(call.op, decision.tier, call.started.elapsed());
             let mut response = ok(&full_body(service, policy, Some(&decision), request));
             add_replay_headers(&mut response, policy, &decision);

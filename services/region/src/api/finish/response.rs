@@ -38,7 +38,7 @@ fn enforced_body(
     match outcome {
         Err(rejection) => {
             let problem = service.add_home_name(Problem::from_rejection(rejection), token.home);
-            service.count_undecided(&token.topic, token.home, counted_op, problem.code);
+            service.count_undecided(&token.topic, token.home, None, counted_op, problem.code);
             Err(problem)
         }
         Ok(FinishOutcome::Applied { record, .. }) if matches!(op, FinishOp::Extend { .. }) && record.state == State::Released => {

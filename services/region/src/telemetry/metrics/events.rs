@@ -8,6 +8,8 @@ use opentelemetry::KeyValue;
 use opentelemetry::metrics::BoundCounter;
 
 use super::{Count, Decisions, OTHER_TOPICS, TopicCells};
+use crate::http::problem::Problem;
+use crate::stats::failures::EVENT;
 
 const VERDICTS: usize = EventVerdict::ALL.len();
 /// The index for responses that were repeated for a retry with the same request id.
@@ -33,7 +35,10 @@ impl Decisions {
         for (home, result) in results {
             let at = match result {
                 Err(rejection) if rejection.kind.is_invalid_request() => continue,
-                Err(_) => UNDECIDED,
+                Err(rejection) => {
+                    self.failures.add(machine, EVENT, Problem::from_rejection(*rejection).code);
+                    UNDECIDED
+                }
                 Ok(event) if event.replayed => REPLAYED,
                 Ok(event) => event.verdict as usize,
             };

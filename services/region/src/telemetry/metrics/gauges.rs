@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use dedup_store::{Fallbacks, Figures, HomeFigures, Homes, HotTier, LocalTier, watched};
+use dedup_store::{Fallbacks, Figures, HomeFigures, Homes, HotTier, LocalTier, WalArchive, watched};
 use opentelemetry::KeyValue;
 use opentelemetry::metrics::{AsyncInstrument, Meter};
 
@@ -44,12 +44,6 @@ impl Sources {
         [self.region(), KeyValue::new("home_region", home.to_owned())]
     }
 
-    fn each_claim_count(&self, mut callback: impl FnMut(&HomeFigures, [KeyValue; 2])) {
-        for (name, figures) in self.figures.claims() {
-            callback(&figures, self.of_home(&name));
-        }
-    }
-
     fn each_home(&self, mut callback: impl FnMut(&HomeFigures, [KeyValue; 2])) {
         for (name, figures) in self.figures.homes() {
             callback(&figures, self.of_home(&name));
@@ -65,12 +59,12 @@ impl Sources {
     }
 }
 
-fn non_negative(n: i64) -> u64 {
+pub(super) fn non_negative(n: i64) -> u64 {
     u64::try_from(n).unwrap_or(0)
 }
 
 #[expect(clippy::cast_precision_loss, reason = "ages in milliseconds are far below 2^53")]
-fn seconds(ms: i64) -> f64 {
+pub(super) fn seconds(ms: i64) -> f64 {
     ms.max(0) as f64 / 1000.0
 }
 
@@ -88,6 +82,7 @@ pub fn watch_tiers(meter: &Meter, sources: &Sources) {
         .build();
     tiers(meter, sources);
     homes(meter, sources);
+    super::open_claims::watch(meter, sources);
     super::sql_callers::watch(meter, sources);
 }
 
@@ -200,28 +195,6 @@ fn homes(meter: &Meter, sources: &Sources) {
             observer.observe(home.queued as u64, &s.of_home(&home.name));
         }
     });
-    let help = "Open claims in a home database of this region, by state: in_progress (lease active), lapsed (lease expired), \
-                in_doubt (held after a failure or an expired lease) or exhausted (no attempts left); counts about 10,000 per topic at most; \
-                aggregate with max";
-    gauge(meter, sources, ("dedup_open_claims", "", help), |s, observer| {
-        s.each_claim_count(|figures, [region, home]| {
-            for (state, n) in [
-                ("in_progress", figures.in_progress),
-                ("lapsed", figures.lapsed),
-                ("in_doubt", figures.in_doubt),
-                ("exhausted", figures.exhausted),
-            ] {
-                observer.observe(non_negative(n), &[region.clone(), home.clone(), KeyValue::new("state", state)]);
-            }
-        });
-    });
-    let s = sources.clone();
-    meter
-        .f64_observable_gauge("dedup_open_claim_age_seconds")
-        .with_unit("s")
-        .with_description("Age of the oldest claim in progress in a home database of this region, or 0; aggregate with max")
-        .with_callback(move |observer| s.each_claim_count(|figures, home| observer.observe(seconds(figures.oldest_claim_ms), &home)))
-        .build();
     let help = "Segments in a home database of this region that are prepared, open, sealed or frozen, and its archives as cold; \
                 aggregate with max";
     gauge(meter, sources, ("dedup_segments", "", help), |s, observer| {
@@ -234,6 +207,7 @@ fn homes(meter: &Meter, sources: &Sources) {
     let help = "Size of a home database's segments and archives, including records, results and indexes; aggregate with max";
     gauge(meter, sources, ("dedup_segment_size_bytes", "By", help), |s, observer| s.each_segment_state(observer, |f| f.bytes));
     janitor_tasks(meter, sources);
+    servers(meter, sources);
     filters(meter, sources);
     journals(meter, sources);
     let s = sources.clone();
@@ -261,6 +235,23 @@ fn janitor_tasks(meter: &Meter, sources: &Sources) {
                 observer.observe(is_failing.into(), &[region.clone(), home.clone(), KeyValue::new("task", task)]);
             }
         });
+    });
+}
+
+fn servers(meter: &Meter, sources: &Sources) {
+    let help = "1 if a synchronous standby of a home database in this region is not connected, or if synchronous_standby_names was \
+                emptied in the past week; aggregate with max";
+    gauge(meter, sources, ("dedup_standbys_lost", "", help), |s, observer| {
+        for (home, status) in s.figures.servers() {
+            observer.observe(status.standbys.are_lost().into(), &s.of_home(&home));
+        }
+    });
+    let help = "1 if a home database in this region fails to archive its WAL, 0 if that works or is off, and absent if the server hides \
+                its state; aggregate with max";
+    gauge(meter, sources, ("dedup_wal_archive_failing", "", help), |s, observer| {
+        for (home, status) in s.figures.servers().into_iter().filter(|(_, status)| status.wal_archive != WalArchive::Unknown) {
+            observer.observe(matches!(status.wal_archive, WalArchive::Failing(_)).into(), &s.of_home(&home));
+        }
     });
 }
 

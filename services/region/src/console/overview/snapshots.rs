@@ -5,9 +5,8 @@ use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwapOption;
 use dedup_core::{HomeId, HomeTable};
-use dedup_store::longer_in_tests;
-use dedup_store::{HomeFigures, HomeStats, Homes, watched};
-use futures_util::future::{join, join_all};
+use dedup_store::{HomeFigures, HomeHealth, HomeStats, Homes, ServerStatus, longer_in_tests, watched};
+use futures_util::future::{join_all, join3};
 use tokio::sync::Mutex;
 
 use crate::service::Service;
@@ -31,12 +30,21 @@ const PAGE_WAIT: Duration = Duration::from_millis(800);
 /// How long a page waits if it can show the previous snapshot instead.
 const UPDATE_WAIT: Duration = Duration::from_millis(100);
 
+/// What this instance knows about a home.
+pub struct Home {
+    pub id: HomeId,
+    pub health: HomeHealth,
+    /// `None` unless the home is up and has responded recently.
+    pub snapshot: Option<Arc<Snapshot>>,
+}
+
 /// One read of a home.
 pub struct Snapshot {
     /// Verdict counts, and the health that instances have reported.
     pub stats: HomeStats,
-    /// The state of the home's claims, storage and janitor.
+    /// The state of the home's claims and storage.
     pub figures: HomeFigures,
+    pub server: ServerStatus,
     fresh_until: Instant,
 }
 
@@ -55,10 +63,11 @@ impl Snapshots {
         Self(homes.iter().map(|_| Slot::default()).collect())
     }
 
-    /// Returns a recent snapshot of each home that responds, in the order of the home table.
-    pub async fn get(&self, service: &Service) -> Vec<Option<Arc<Snapshot>>> {
+    /// Returns the homes in the order of the home table.
+    pub async fn get(&self, service: &Service) -> Vec<Home> {
         let snapshots = join_all(service.store.table().iter().zip(&self.0).map(|((home, _), slot)| slot.get(service, home))).await;
-        snapshots.into_iter().zip(service.store.homes().health()).map(|(snapshot, health)| snapshot.filter(|_| health.up)).collect()
+        let homes = service.store.table().iter().zip(service.store.homes().health()).zip(snapshots);
+        homes.map(|(((id, _), health), snapshot)| Home { id, snapshot: snapshot.filter(|_| health.up), health }).collect()
     }
 }
 
@@ -91,7 +100,8 @@ impl Slot {
 
 async fn read(homes: &Homes, home: HomeId, began: Instant) -> Option<Snapshot> {
     let deadline = began + READ_TIMEOUT;
-    let (stats, figures) = join(homes.stats(home, &PERIOD_MINUTES, deadline), homes.figures(home, deadline)).await;
+    let (stats, figures, server) =
+        join3(homes.stats(home, &PERIOD_MINUTES, deadline), homes.figures(home, deadline), homes.server_status(home, deadline)).await;
     let reuse = (began.elapsed() * REUSE_FACTOR).clamp(REUSE_MIN, REUSE_MAX);
-    Some(Snapshot { stats: stats.ok()?, figures: figures.ok()?, fresh_until: Instant::now() + reuse })
+    Some(Snapshot { stats: stats.ok()?, figures: figures.ok()?, server: server.ok()?, fresh_until: Instant::now() + reuse })
 }

@@ -1,0 +1,54 @@
+//! Remembers why requests have recently got no verdict, so that the console's alerts can name the cause and its start.
+
+use std::cmp::Reverse;
+use std::collections::HashMap;
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use dedup_core::Topic;
+use dedup_runtime::unix_seconds;
+use dedup_store::FailureStreak;
+
+use crate::http::problem::Code;
+
+/// The operation of a state machine's event.
+pub const EVENT: &str = "event";
+
+/// A streak ends after this time without a failure. It is the longest period that the console calls "now".
+const PAUSE: Duration = Duration::from_secs(120);
+const STREAKS_MAX: usize = 1_000;
+const REPORTED_MAX: usize = 50;
+
+struct Streak {
+    count: u64,
+    since: u64,
+    last: Instant,
+}
+
+/// The running streaks, by topic, operation and code.
+#[derive(Default)]
+pub struct Failures(Mutex<HashMap<(Topic, &'static str, &'static str), Streak>>);
+
+impl Failures {
+    pub fn add(&self, topic: &Topic, operation: &'static str, code: Code) {
+        let (mut streaks, key) = (self.0.lock().unwrap_or_else(PoisonError::into_inner), (topic.clone(), operation, code.as_str()));
+        if streaks.len() < STREAKS_MAX || streaks.contains_key(&key) {
+            let streak = streaks.entry(key).or_insert_with(|| Streak { count: 0, since: unix_seconds(), last: Instant::now() });
+            (streak.count, streak.last) = (streak.count + 1, Instant::now());
+        }
+    }
+
+    /// Drops the streaks that have ended, and returns the longest of the others.
+    pub fn running(&self) -> Vec<FailureStreak> {
+        let mut streaks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        streaks.retain(|_, streak| streak.last.elapsed() < PAUSE);
+        let mut longest: Vec<_> = streaks.iter().collect();
+        longest.sort_by_key(|(_, streak)| Reverse(streak.count));
+        let mut running = Vec::new();
+        for ((topic, operation, code), Streak { count, since, .. }) in longest.into_iter().take(REPORTED_MAX) {
+            let (topic, operation, code) = (topic.to_string(), (*operation).to_owned(), (*code).to_owned());
+            running.push(FailureStreak { topic, operation, code, count: *count, since: *since });
+        }
+        running
+    }
+}
