@@ -10,7 +10,7 @@ use clap::Command;
 /// Headings and their commands. A build without the `lab` feature lacks `demo` and `bench`.
 const GROUPS: [(&str, &[&str]); 6] = [
     ("Server", &["start", "serve", "janitor", "proxy"]),
-    ("Topic and key", &["stats", "topics", "keys", "claims", "conflicts", "machines", "entities", "tokens"]),
+    ("Topic and key", &["stats", "topics", "keys", "claims", "conflicts", "audit", "machines", "entities", "tokens"]),
     ("Data", &["filter", "import", "export", "reshard"]),
     ("Setup and maintenance", &["init", "migrate", "token", "check-config", "doctor", "healthcheck", "segments", "recover", "raise-epoch"]),
     ("Evaluation", &["demo", "bench"]),
@@ -18,7 +18,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
 ];
 
 /// Arguments of example calls. Each appears in the help of the command that it starts with. `start` defines its own.
-const EXAMPLES: [&str; 34] = [
+const EXAMPLES: [&str; 38] = [
     "serve --config eu.toml",
     "janitor --config eu.toml",
     "janitor --config eu.toml --dry-run",
@@ -26,13 +26,17 @@ const EXAMPLES: [&str; 34] = [
     "topics create payments --window 7d --pinned-region eu --on-failure hold",
     "topics update payments --window 30d",
     "topics list",
+    "topics delete paymnets",
     "stats",
+    "stats --by-group",
     "stats --period 15m --topic payments",
     "keys lookup order-123",
     "keys resolve --topic payments --as retry --reason outage --file keys.txt --dry-run",
     "keys forget --topic payments --reason refunded order-123",
     "claims list --topic payments",
+    "claims list --group billing --error timeout --json",
     "conflicts list --topic payments",
+    "audit --topic payments",
     "machines apply machines.toml",
     "entities lookup --machine orders eu:order-123",
     "tokens issue --topic checkout --count 10",

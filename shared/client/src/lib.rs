@@ -98,7 +98,7 @@ pub use wire::issue::{Ids, IssueTokens, IssuedToken, IssuedTokens, NextIds};
 pub use wire::machines::{
     Entity, Event, EventAnswer, EventBatch, EventName, EventVerdict, Machine, MachineView, Machines, PastEvent, Transitions,
 };
-pub use wire::operators::{Audit, AuditEntry, ClaimFilter, ForceReleased, OpenClaim, OpenClaims, Resolve, Resolved};
+pub use wire::operators::{Audit, AuditEntry, AuditFilter, ClaimFilter, ForceReleased, OpenClaim, OpenClaims, Resolve, Resolved};
 pub use wire::problem::{Applied, Problem};
 pub use wire::record::{Forgotten, Lookup, RecordRef};
 pub use wire::request::{CheckRequest, ClaimRequest, Window};

@@ -6,4 +6,5 @@ mod doctor;
 mod filter;
 mod healthcheck;
 mod init;
+mod lists;
 pub mod start;

@@ -9,7 +9,7 @@ use dedup_core::Fence;
 use uuid::Uuid;
 
 use super::connect::{ConnectArgs, display_value};
-use super::listing::{Page, list_pages};
+use super::listing::{OutputArgs, Page, list_pages, one_line};
 
 const HEADER: [&str; 12] = ["HOME", "TOPIC", "GROUP", "KEY", "STATE", "OWNER", "ATTEMPT", "AGE_S", "LEASE_S", "FENCE", "RECORD", "NOTE"];
 const STATES: [&str; 5] = ["in_progress", "lapsed", "in_doubt", "exhausted", "released"];
@@ -19,7 +19,7 @@ const STATES: [&str; 5] = ["in_progress", "lapsed", "in_doubt", "exhausted", "re
 pub enum ClaimsCommand {
     /// List unfinished claims across all homes
     ///
-    /// `dedup keys resolve --file` reads these lines, and resolves only the attempts that they show.
+    /// `dedup keys resolve --file` reads these lines, also with --json, and resolves only the attempts that they show.
     List {
         #[command(flatten)]
         connect: ConnectArgs,
@@ -37,9 +37,17 @@ pub struct ListArgs {
     /// Only claims in this state: in_progress, lapsed, in_doubt, exhausted or released (default: all except released)
     #[arg(long)]
     state: Option<String>,
+    /// Only claims of this consumer group
+    #[arg(long)]
+    group: Option<String>,
+    /// Only claims whose error (NOTE) contains this text, ignoring case
+    #[arg(long, value_name = "TEXT")]
+    error: Option<String>,
     /// List at most this many claims (default: fail if there are more than 1,000)
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     limit: Option<u32>,
+    #[command(flatten)]
+    output: OutputArgs,
 }
 
 /// Runs the subcommand.
@@ -50,14 +58,14 @@ pub async fn run(command: ClaimsCommand) -> anyhow::Result<ExitCode> {
 }
 
 async fn list(client: &Client, args: ListArgs) -> anyhow::Result<ExitCode> {
-    let ListArgs { topic, state, limit } = args;
-    let mut filter = ClaimFilter { topic, state, limit: None, cursor: None };
-    list_pages(HEADER, limit, async |limit, cursor| {
+    let ListArgs { topic, state, group, error, limit, output } = args;
+    let mut filter = ClaimFilter { topic, state, group, note: error, limit: None, cursor: None };
+    let fetch_page = async |limit, cursor| {
         (filter.limit, filter.cursor) = (Some(limit), cursor);
         let page = client.open_claims(&filter).await?;
-        Ok(Page { rows: page.claims.into_iter().map(row).collect(), next_cursor: page.next_cursor, incomplete: page.incomplete })
-    })
-    .await
+        Ok(Page { entries: page.claims, next_cursor: page.next_cursor, incomplete: page.incomplete })
+    };
+    list_pages(limit, fetch_page, |claims| output.print(claims, HEADER, row)).await
 }
 
 fn row(claim: OpenClaim) -> [String; 12] {
@@ -79,16 +87,12 @@ fn row(claim: OpenClaim) -> [String; 12] {
     ]
 }
 
-/// Collapses white space, because a note may contain line breaks and a table row must not.
-fn one_line(text: &str) -> String {
-    text.split_whitespace().collect::<Vec<_>>().join(" ")
-}
-
 /// A claim parsed from a line that `dedup claims list` has printed.
+#[derive(serde::Deserialize)]
 pub struct ListedClaim {
     pub topic: String,
-    /// For the output only: the key, or the record's digest if the key is not stored.
-    pub label: String,
+    /// For the output only. A topic may not store it.
+    pub key: Option<String>,
     pub fence: String,
     /// The key's digest, as a UUID.
     pub record: String,
@@ -101,8 +105,8 @@ impl ListedClaim {
         let mut pairs = words.get(9..)?.windows(2).filter(|pair| Fence::parse(pair[0]).is_ok() && Uuid::try_parse(pair[1]).is_ok());
         let (Some(&[fence, record]), None) = (pairs.next(), pairs.next()) else { return None };
         let key: Vec<&str> = words[3..].iter().copied().take_while(|word| !STATES.contains(word)).collect();
-        let label = if key.is_empty() || key == ["-"] { record.to_owned() } else { key.join(" ") };
-        Some(Self { topic: words[1].to_owned(), label, fence: fence.to_owned(), record: record.to_owned() })
+        let key = (!key.is_empty() && key != ["-"]).then(|| key.join(" "));
+        Some(Self { topic: words[1].to_owned(), key, fence: fence.to_owned(), record: record.to_owned() })
     }
 }
 

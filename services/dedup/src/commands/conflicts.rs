@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use dedup_client::{Acknowledge, AcknowledgeMany, Client, Conflict, ConflictFilter, Granted};
 
 use super::connect::{ConnectArgs, describe_error};
-use super::listing::{Page, list_pages};
+use super::listing::{OutputArgs, Page, list_pages};
 use dedup_runtime::output::{print_error, print_line};
 
 /// Subcommands of `dedup conflicts`.
@@ -55,6 +55,8 @@ pub struct ListArgs {
     /// List at most this many conflicts (default: fail if there are more than 1,000)
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     limit: Option<u32>,
+    #[command(flatten)]
+    output: OutputArgs,
 }
 
 /// Runs the subcommand.
@@ -70,14 +72,14 @@ pub async fn run(command: ConflictsCommand) -> anyhow::Result<ExitCode> {
 
 async fn list(client: &Client, args: ListArgs) -> anyhow::Result<ExitCode> {
     let header = ["ID", "TOPIC", "GROUP", "KEY", "FOUND", "WINNER", "LOSER", "ACKNOWLEDGED"];
-    let ListArgs { topic, region, since, all, limit } = args;
+    let ListArgs { topic, region, since, all, limit, output } = args;
     let mut filter = ConflictFilter { topic, region, since, open: !all, limit: None, cursor: None };
-    list_pages(header, limit, async |limit, cursor| {
+    let fetch_page = async |limit, cursor| {
         (filter.limit, filter.cursor) = (Some(limit), cursor);
         let page = client.conflicts(&filter).await?;
-        Ok(Page { rows: page.conflicts.into_iter().map(row).collect(), next_cursor: page.next_cursor, incomplete: page.incomplete })
-    })
-    .await
+        Ok(Page { entries: page.conflicts, next_cursor: page.next_cursor, incomplete: page.incomplete })
+    };
+    list_pages(limit, fetch_page, |conflicts| output.print(conflicts, header, row)).await
 }
 
 fn row(conflict: Conflict) -> [String; 8] {

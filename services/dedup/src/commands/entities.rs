@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use dedup_client::PastEvent;
 
 use super::connect::{ConnectArgs, describe_error};
+use super::listing::{OutputArgs, print_json};
 use dedup_runtime::output::{print_line, table};
 
 /// Subcommands of `dedup entities`.
@@ -19,13 +20,19 @@ pub enum EntitiesCommand {
         machine: String,
         /// Entity to look up, as `<region>:<id>`
         entity: String,
+        #[command(flatten)]
+        output: OutputArgs,
     },
 }
 
 /// Runs the subcommand.
 pub async fn run(command: EntitiesCommand) -> anyhow::Result<ExitCode> {
-    let EntitiesCommand::Lookup { connect, machine, entity } = command;
+    let EntitiesCommand::Lookup { connect, machine, entity, output } = command;
     let found = connect.client()?.lookup_entity(&machine, &entity).await.map_err(describe_error)?;
+    if output.json {
+        print_json(&found);
+        return Ok(ExitCode::SUCCESS);
+    }
     let home = found.home_region.as_deref().unwrap_or("-");
     let Some(state) = &found.state else {
         print_line(format!("{} was not found in machine {machine}; home {home}", found.entity));

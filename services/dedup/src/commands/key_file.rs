@@ -33,6 +33,10 @@ pub fn read(path: Option<&Path>, format: &FormatArgs, scope: &ScopeArgs) -> anyh
         decode(file, format.encoding)?.stream.take(INPUT_BYTES_MAX + 1).read_to_end(&mut input)?;
         ensure!(input.len() as u64 <= INPUT_BYTES_MAX, "it has over {KEYS_MAX} keys or 256 MiB; split it");
         let text = String::from_utf8_lossy(without_bom(&input));
+        if json_claims(&text).next().is_some_and(|first| first.is_ok()) {
+            let claims = json_claims(&text).collect::<Result<_, _>>();
+            return Ok(KeyFile::Claims(distinct(claims.context("each entry must be a whole object of `dedup claims list --json`")?)));
+        }
         if lines(&text).any(|line| is_list_header(line) || ListedClaim::parse(line).is_some()) {
             return read_claims(&text).map(KeyFile::Claims);
         }
@@ -41,21 +45,29 @@ pub fn read(path: Option<&Path>, format: &FormatArgs, scope: &ScopeArgs) -> anyh
     read().context(name)
 }
 
+fn json_claims(text: &str) -> impl Iterator<Item = serde_json::Result<ListedClaim>> {
+    serde_json::Deserializer::from_str(text).into_iter()
+}
+
+fn distinct(mut claims: Vec<ListedClaim>) -> Vec<ListedClaim> {
+    let mut seen = HashSet::new();
+    claims.retain(|claim| seen.insert((claim.record.clone(), claim.fence.clone())));
+    claims
+}
+
 fn lines(text: &str) -> impl Iterator<Item = &str> {
     text.lines().flat_map(|line| line.split('\r'))
 }
 
 fn read_claims(text: &str) -> anyhow::Result<Vec<ListedClaim>> {
-    let (mut claims, mut seen) = (Vec::new(), HashSet::new());
+    let mut claims = Vec::new();
     for (line, number) in lines(text).zip(1..).filter(|(line, _)| !line.trim().is_empty() && !is_list_header(line)) {
         let claim = ListedClaim::parse(line).with_context(|| {
             format!("line {number}: this is not a whole line of `dedup claims list`, as others in the file are; remove it")
         })?;
-        if seen.insert((claim.record.clone(), claim.fence.clone())) {
-            claims.push(claim);
-        }
+        claims.push(claim);
     }
-    Ok(claims)
+    Ok(distinct(claims))
 }
 
 fn read_keys(input: Vec<u8>, format: &FormatArgs, scope: &ScopeArgs) -> anyhow::Result<Vec<String>> {

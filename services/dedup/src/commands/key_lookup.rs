@@ -9,6 +9,7 @@ use serde_json::Value;
 
 use super::connect::{describe_error, display_value};
 use super::key_args::ScopeArgs;
+use super::listing::{OutputArgs, print_json};
 
 /// A common reason why a key that was used has no record.
 pub const NO_RECORD_HINT: &str = "each consumer group has its own records; if your consumer sets another group, pass --group";
@@ -26,16 +27,18 @@ pub struct LookupArgs {
     /// Print the stored result, which can contain tokens and personal data
     #[arg(long)]
     show_result: bool,
+    #[command(flatten)]
+    output: OutputArgs,
     /// Key, as `<region>:<id>`. The prefix is optional if the topic has a default region; pinned topics use none
     key: String,
 }
 
 /// Prints the key's record in the given topic, or else each record that a search finds.
 pub async fn lookup(client: &Client, args: LookupArgs) -> anyhow::Result<ExitCode> {
-    let search = FindKey { key: args.scope.stored_key(&args.key), topic: args.topic, group: args.scope.group };
+    let search = FindKey { key: args.scope.stored_key(&args.key), topic: args.topic.clone(), group: args.scope.group.clone() };
     let record = |group| RecordRef { key: search.key.clone(), group, ..RecordRef::default() };
     if let Some(topic) = &search.topic {
-        if !show(client, topic, &record(search.group.clone()), args.show_result).await? {
+        if !show(client, topic, &record(search.group.clone()), &args).await? && !args.output.json {
             // This is only a hint, so a failed search is ignored.
             for other in client.find_key(&FindKey { group: None, ..search }).await.into_iter().flat_map(|found| found.matches) {
                 print_line(format!("       it is {} in group {}", other.state, other.group));
@@ -44,12 +47,12 @@ pub async fn lookup(client: &Client, args: LookupArgs) -> anyhow::Result<ExitCod
         return Ok(ExitCode::SUCCESS);
     }
     let found = client.find_key(&search).await.map_err(describe_error)?;
-    if found.matches.is_empty() && found.incomplete.is_empty() {
+    if found.matches.is_empty() && found.incomplete.is_empty() && !args.output.json {
         print_line(format!("{}: no record found (pairs of topic and group searched: {})", search.key, found.searched));
         print_line(format!("       {HTTP_KEY_HINT}"));
     }
     for found in found.matches {
-        show(client, &found.topic, &record(Some(found.group)), args.show_result).await?;
+        show(client, &found.topic, &record(Some(found.group)), &args).await?;
     }
     ensure!(!found.truncated, "the search reached its limit; pass --topic or --group to search the rest");
     ensure!(found.incomplete.is_empty(), "the search is incomplete: no response from {}", found.incomplete.join(", "));
@@ -57,19 +60,34 @@ pub async fn lookup(client: &Client, args: LookupArgs) -> anyhow::Result<ExitCod
 }
 
 /// Prints what the caches and the home have stored. Returns whether there is a record.
-async fn show(client: &Client, topic: &str, record: &RecordRef, show_result: bool) -> anyhow::Result<bool> {
+async fn show(client: &Client, topic: &str, record: &RecordRef, args: &LookupArgs) -> anyhow::Result<bool> {
     let found = client.lookup(topic, record).await;
     match found {
         Ok(found) => {
-            explain(topic, &found, show_result);
-            Ok(found.extra.get("home").is_some_and(|home| home["state"] != "absent"))
+            let has_record = found.extra.get("home").is_some_and(|home| home["state"] != "absent");
+            if args.output.json {
+                print_json(&json_of(topic, found, args.show_result));
+            } else {
+                explain(topic, &found, args.show_result);
+            }
+            Ok(has_record)
         }
+        Err(error) if args.output.json => Err(describe_error(error)),
         Err(error) => {
             // The cached entries are available without the home.
             say_caches(error.problem().and_then(|problem| problem.extra.get("caches")));
             Err(describe_error(error))
         }
     }
+}
+
+/// Adds the topic, which a search does not know in advance, and hides the result unless it is requested.
+fn json_of(topic: &str, mut found: Lookup, show_result: bool) -> Lookup {
+    found.extra.insert("topic".into(), topic.into());
+    if !show_result && let Some(Value::Object(record)) = found.extra.get_mut("home").and_then(|home| home.get_mut("record")) {
+        record.remove("result");
+    }
+    found
 }
 
 /// Prints the cache tiers in lookup order. `believed` means that the tier has a valid entry.

@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use super::applied::{self, Applied};
 use super::connect::{ConnectArgs, describe_error};
-use dedup_runtime::output::{print_line, table};
+use super::listing::{OutputArgs, print_json};
+use dedup_runtime::output::print_line;
 
 /// Subcommands of `dedup machines`.
 #[derive(Debug, clap::Subcommand)]
@@ -31,14 +32,18 @@ pub enum MachinesCommand {
     List {
         #[command(flatten)]
         connect: ConnectArgs,
+        #[command(flatten)]
+        output: OutputArgs,
     },
     /// Print a state machine's definition in the TOML format that `apply` reads
     Show {
         #[command(flatten)]
         connect: ConnectArgs,
         /// Print a Mermaid state diagram instead
-        #[arg(long)]
+        #[arg(long, conflicts_with = "json")]
         mermaid: bool,
+        #[command(flatten)]
+        output: OutputArgs,
         /// Name of the state machine
         name: String,
     },
@@ -48,8 +53,8 @@ pub enum MachinesCommand {
 pub async fn run(command: MachinesCommand) -> anyhow::Result<ExitCode> {
     match command {
         MachinesCommand::Apply { connect, file } => apply(&connect.client()?, &file).await,
-        MachinesCommand::List { connect } => list(&connect.client()?).await,
-        MachinesCommand::Show { connect, mermaid, name } => show(&connect.client()?, &name, mermaid).await,
+        MachinesCommand::List { connect, output } => list(&connect.client()?, output).await,
+        MachinesCommand::Show { connect, mermaid, output, name } => show(&connect.client()?, &name, mermaid, output).await,
     }
 }
 
@@ -88,11 +93,9 @@ async fn apply_one(client: &Client, name: &str, machine: &Machine) -> anyhow::Re
     Ok(Applied::put(name, action, &put))
 }
 
-async fn list(client: &Client) -> anyhow::Result<ExitCode> {
+async fn list(client: &Client, output: OutputArgs) -> anyhow::Result<ExitCode> {
     let machines = client.list_machines().await.map_err(describe_error)?.machines;
-    let mut rows = vec![["MACHINE", "VERSION", "ORDER", "WINDOW_MS", "KEEP_FINAL_MS", "STATES", "HOMES"].map(str::to_owned)];
-    rows.extend(machines.iter().map(row));
-    table(&rows);
+    output.print(machines.iter().collect(), ["MACHINE", "VERSION", "ORDER", "WINDOW_MS", "KEEP_FINAL_MS", "STATES", "HOMES"], row);
     Ok(ExitCode::SUCCESS)
 }
 
@@ -118,8 +121,13 @@ fn row(view: &MachineView) -> [String; 7] {
     ]
 }
 
-async fn show(client: &Client, name: &str, mermaid: bool) -> anyhow::Result<ExitCode> {
-    let machine = client.get_machine(name).await.map_err(describe_error)?.definition;
+async fn show(client: &Client, name: &str, mermaid: bool, output: OutputArgs) -> anyhow::Result<ExitCode> {
+    let view = client.get_machine(name).await.map_err(describe_error)?;
+    if output.json {
+        print_json(&view);
+        return Ok(ExitCode::SUCCESS);
+    }
+    let machine = view.definition;
     let text = if mermaid { diagram(&machine) } else { toml::to_string(&File { machines: [(name.to_owned(), machine)].into() })? };
     print_line(text.trim_end());
     Ok(ExitCode::SUCCESS)

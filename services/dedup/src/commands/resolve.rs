@@ -35,7 +35,7 @@ pub struct ResolveArgs {
     #[arg(long)]
     reason: String,
     /// Read the keys from this file, or from standard input with `-`, and resolve those that are in doubt or exhausted. Lines of
-    /// `dedup claims list` also carry their fences
+    /// `dedup claims list`, with or without --json, also carry their fences
     #[arg(long, value_name = "FILE", conflicts_with = "one_key")]
     file: Option<PathBuf>,
     /// Show which keys are in doubt or exhausted, and change nothing
@@ -95,7 +95,10 @@ pub async fn resolve(client: &Client, args: &ResolveArgs) -> anyhow::Result<Exit
                     bail!("the list has a claim of topic {}; list only those of {} with --topic", printable(&other.topic), args.topic);
                 }
                 let item = |record, fence| ResolveItem { record: Some(record), fence: Some(fence), ..ResolveItem::default() };
-                claims.into_iter().map(|claim| (claim.label, item(claim.record, claim.fence))).collect()
+                claims
+                    .into_iter()
+                    .map(|claim| (claim.key.unwrap_or_else(|| claim.record.clone()), item(claim.record, claim.fence)))
+                    .collect()
             }
         },
     };

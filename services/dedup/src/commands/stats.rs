@@ -7,10 +7,12 @@ use dedup_runtime::output::{note, print_error, print_line, table};
 use serde_json::Value;
 
 use super::connect::{ConnectArgs, describe_error, display_value};
+use super::listing::one_line;
 
 /// Options of `dedup stats`.
 #[derive(Debug, clap::Args)]
-#[command(after_help = "REGION served the requests, and HOME stores their keys. UNDECIDED requests got a 503. SQL callers are included.
+#[command(after_help = "REGION served the requests, and HOME stores their keys. UNDECIDED requests got a 503. SQL callers are included,
+without their groups. A topic's groups beyond 100 are summed as (other).
 Exits with code 1 if a region's figures are unknown.")]
 pub struct StatsArgs {
     #[command(flatten)]
@@ -21,7 +23,10 @@ pub struct StatsArgs {
     /// Only this topic
     #[arg(long)]
     topic: Option<String>,
-    /// Print the response of GET /v1/stats, which has all verdicts and the counts over time
+    /// Show each consumer group in place of each home, those with the most duplicates first
+    #[arg(long)]
+    by_group: bool,
+    /// Print the response of GET /v1/stats, which has all verdicts, the groups and the counts over time
     #[arg(long)]
     json: bool,
 }
@@ -32,12 +37,13 @@ pub async fn run(args: StatsArgs) -> anyhow::Result<ExitCode> {
     if args.json {
         print_line(stats.to_string());
     } else {
-        let mut rows = vec![["REGION", "TOPIC", "HOME", "FIRST", "DUPLICATE", "UNDECIDED", "DUPLICATE_RATE"].map(str::to_owned)];
+        let (column, list) = if args.by_group { ("GROUP", "groups") } else { ("HOME", "stats") };
+        let mut rows = vec![["REGION", "TOPIC", column, "FIRST", "DUPLICATE", "UNDECIDED", "DUPLICATE_RATE"].map(str::to_owned)];
         for region in items(&stats["regions"]) {
             rows.push(row(region, ""));
             // The stored counts of an unknown region may lack its latest requests.
             let bound = if region["status"] == "ok" { "" } else { ">=" };
-            rows.extend(items(&stats["stats"]).filter(|series| series["region"] == region["region"]).map(|series| row(series, bound)));
+            rows.extend(items(&stats[list]).filter(|series| series["region"] == region["region"]).map(|series| row(series, bound)));
         }
         table(&rows);
     }
@@ -68,5 +74,10 @@ fn row(counts: &Value, bound: &str) -> [String; 7] {
     let name = |field: &str| counts[field].as_str().unwrap_or("(all)").to_owned();
     let count = |field: &str| counts[field].as_u64().map_or_else(missing, |count| format!("{bound}{count}"));
     let rate = counts["duplicate_rate"].as_f64().map_or_else(missing, |rate| format!("{:.1}%", rate * 100.0));
-    [name("region"), name("topic"), name("home_region"), count("first"), count("duplicate"), count("undecided"), rate]
+    let home_or_group = match counts.get("group") {
+        None => name("home_region"),
+        Some(Value::String(group)) => one_line(group),
+        Some(_) => if counts["sql_callers"] == true { "(sql)" } else { "(other)" }.to_owned(),
+    };
+    [name("region"), name("topic"), home_or_group, count("first"), count("duplicate"), count("undecided"), rate]
 }

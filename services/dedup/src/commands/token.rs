@@ -4,6 +4,7 @@ use std::process::ExitCode;
 
 use sha2::{Digest, Sha256};
 
+use super::listing::{OutputArgs, print_json};
 use super::random;
 use dedup_runtime::output::print_line;
 
@@ -14,14 +15,18 @@ pub enum TokenCommand {
     ///
     /// Give the token to the caller, and put the digest in `token_sha256` under `[[callers]]` in the configuration. To issue idempotency
     /// keys, use `dedup tokens issue`.
-    New,
+    New(OutputArgs),
 }
 
 /// Runs the subcommand.
 pub fn run(command: &TokenCommand) -> anyhow::Result<ExitCode> {
-    let TokenCommand::New = command;
+    let TokenCommand::New(output) = command;
     let token = random::hex()?;
-    print_line(format!("token         {token}"));
-    print_line(format!("token_sha256  {}", dedup_core::hex(&Sha256::digest(token.as_bytes()))));
+    let digest = dedup_core::hex(&Sha256::digest(token.as_bytes()));
+    if output.json {
+        print_json(&serde_json::json!({"token": token, "token_sha256": digest}));
+    } else {
+        print_line(format!("token         {token}\ntoken_sha256  {digest}"));
+    }
     Ok(ExitCode::SUCCESS)
 }

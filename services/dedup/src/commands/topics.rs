@@ -1,4 +1,4 @@
-//! `dedup topics create`, `update`, `apply` and `list`.
+//! `dedup topics create`, `update`, `apply`, `list` and `delete`.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -11,11 +11,12 @@ use serde_json::json;
 use super::applied::{self, Applied, home_versions};
 use super::connect::{ConnectArgs, describe_error, display_value};
 use super::forget_all::check_freed;
+use super::listing::OutputArgs;
 use super::topic_settings::{PolicyArgs, Settings, policy_of, settings_of, value_of};
 use super::topic_update::update;
 use super::topics_file;
 use crate::filter::parse_window;
-use dedup_runtime::output::table;
+use dedup_runtime::output::print_line;
 
 /// Subcommands of `dedup topics`.
 #[derive(Debug, clap::Subcommand)]
@@ -86,6 +87,17 @@ pub enum TopicsCommand {
         /// Print durations in milliseconds, for scripts
         #[arg(long)]
         ms: bool,
+        #[command(flatten)]
+        output: OutputArgs,
+    },
+    /// Delete a topic (audited)
+    ///
+    /// It fails, and changes nothing, while the topic may have keys whose window has not ended, or keys that are held.
+    Delete {
+        #[command(flatten)]
+        connect: ConnectArgs,
+        /// Name of the topic
+        name: String,
     },
 }
 
@@ -104,7 +116,12 @@ pub async fn run(command: TopicsCommand) -> anyhow::Result<ExitCode> {
         TopicsCommand::Apply { connect, file, dry_run, free_unfinished } => {
             apply(&connect.client()?, &file, &PutOptions { if_match: None, free_unfinished, dry_run }).await
         }
-        TopicsCommand::List { connect, ms } => list(&connect.client()?, ms).await,
+        TopicsCommand::List { connect, ms, output } => list(&connect.client()?, ms, output).await,
+        TopicsCommand::Delete { connect, name } => {
+            connect.client()?.delete_topic(&name).await.map_err(describe_error)?;
+            print_line(format!("{name}: deleted"));
+            Ok(ExitCode::SUCCESS)
+        }
     }
 }
 
@@ -146,13 +163,11 @@ async fn apply_one(client: &Client, topic: &str, policy: &TopicPolicy, options: 
     Ok(Applied::preview(topic, action, &put))
 }
 
-async fn list(client: &Client, in_ms: bool) -> anyhow::Result<ExitCode> {
+async fn list(client: &Client, in_ms: bool, output: OutputArgs) -> anyhow::Result<ExitCode> {
     let topics = client.list_topics().await.map_err(describe_error)?.topics;
     let header =
         ["TOPIC", "VERSION", "WINDOW_MS", "LEASE_MS", "LEASE_MAX_MS", "KEEP_KEY", "DEFAULT_REGION", "KEEP_RESULTS_MS", "OTHER", "HOMES"];
-    let mut rows = vec![header.map(|name| if in_ms { name } else { name.trim_end_matches("_MS") }.to_owned())];
-    rows.extend(topics.iter().map(|view| row(view, in_ms)));
-    table(&rows);
+    output.print(topics, header.map(|name| if in_ms { name } else { name.trim_end_matches("_MS") }), |view| row(&view, in_ms));
     Ok(ExitCode::SUCCESS)
 }
 

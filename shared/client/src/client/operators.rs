@@ -6,8 +6,8 @@ use serde_json::Value;
 use super::Client;
 use super::send::Retry;
 use crate::{
-    Audit, ClaimFilter, FindKey, ForceReleased, ForgetAll, ForgetJob, ForgottenAll, FoundKey, Job, JobStarted, OpenClaims, RecordRef,
-    Resolve, ResolveBatch, Resolved, ResolvedBatch, Result,
+    Audit, AuditFilter, ClaimFilter, FindKey, ForceReleased, ForgetAll, ForgetJob, ForgottenAll, FoundKey, Job, JobStarted, OpenClaims,
+    RecordRef, Resolve, ResolveBatch, Resolved, ResolvedBatch, Result,
 };
 
 impl Client {
@@ -20,6 +20,8 @@ impl Client {
         let query = [
             ("topic", filter.topic.as_deref()),
             ("state", filter.state.as_deref()),
+            ("group", filter.group.as_deref()),
+            ("note", filter.note.as_deref()),
             ("limit", limit.as_deref()),
             ("cursor", filter.cursor.as_deref()),
         ];
@@ -90,7 +92,17 @@ impl Client {
     /// # Errors
     /// See [`Error`](crate::Error).
     pub async fn audit(&self, topic: Option<&str>, cursor: Option<&str>) -> Result<Audit> {
-        let query = [("topic", topic), ("cursor", cursor)];
+        self.audit_with(&AuditFilter { topic: topic.map(str::to_owned), cursor: cursor.map(str::to_owned), ..AuditFilter::default() }).await
+    }
+
+    /// Like [`Client::audit`], with more filters.
+    ///
+    /// # Errors
+    /// See [`Error`](crate::Error).
+    pub async fn audit_with(&self, filter: &AuditFilter) -> Result<Audit> {
+        let limit = filter.limit.map(|limit| limit.to_string());
+        let query = [("topic", &filter.topic), ("record", &filter.record), ("limit", &limit), ("cursor", &filter.cursor)];
+        let query = query.map(|(name, value)| (name, value.as_deref()));
         self.fetch_json(self.call(Method::GET, &["v1", "audit"], Retry::Always)?.query(&query)).await
     }
 

@@ -94,7 +94,7 @@ pub struct PutOptions {
 }
 
 /// A stored topic.
-#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct TopicView {
     /// Its name.
     #[serde(alias = "name")]

@@ -21,7 +21,7 @@ pub struct ConflictFilter {
 }
 
 /// One of the two grants of a conflict, as it was when the conflict was found.
-#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Granted {
     /// The home that granted the key.
@@ -40,7 +40,7 @@ pub struct Granted {
 }
 
 /// A key that two homes granted independently, so its work may have been done twice.
-#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Conflict {
     /// The conflict's id.

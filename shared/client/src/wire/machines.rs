@@ -50,7 +50,7 @@ pub struct Machine {
 }
 
 /// A stored state machine.
-#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct MachineView {
     /// Its name.
     pub machine: String,
@@ -216,7 +216,7 @@ pub struct EventName {
 }
 
 /// The state and recent history of an entity.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entity {
     /// Its name.
     pub entity: String,
@@ -237,7 +237,7 @@ pub struct Entity {
 }
 
 /// An event in an entity's history.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PastEvent {
     /// The event's name.
     pub event: String,

@@ -12,14 +12,31 @@ pub struct ClaimFilter {
     pub topic: Option<String>,
     /// `in_progress`, `lapsed`, `in_doubt`, `exhausted` or `released`. `None` lists all states except `released`.
     pub state: Option<String>,
+    /// Only this consumer group.
+    pub group: Option<String>,
+    /// Only claims whose note, usually the error, contains this text. Case is ignored.
+    pub note: Option<String>,
     /// The page size, 1–1,000 (default 100).
     pub limit: Option<u32>,
     /// The [`OpenClaims::next_cursor`] of the previous page.
     pub cursor: Option<String>,
 }
 
+/// Which entries of the audit log to list.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct AuditFilter {
+    /// Only this topic. `None` lists all topics that the caller may access.
+    pub topic: Option<String>,
+    /// Only entries about the record with this id.
+    pub record: Option<String>,
+    /// The page size, 1–1,000 (default 100).
+    pub limit: Option<u32>,
+    /// The [`Audit::next_cursor`] of the previous page.
+    pub cursor: Option<String>,
+}
+
 /// An uncompleted claim.
-#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct OpenClaim {
     /// The key's home region.
@@ -132,7 +149,7 @@ pub struct Resolved {
 }
 
 /// An operator action in the audit log.
-#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AuditEntry {
     /// The home in which the action was performed.

@@ -35,7 +35,7 @@ impl RecordRef {
 }
 
 /// The stored state of a key, as returned by a lookup.
-#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Lookup {
     /// The key's state in its home, such as `done` or `in_doubt`.
