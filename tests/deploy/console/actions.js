@@ -3,7 +3,7 @@
 const assert = require('node:assert/strict');
 const { setTimeout: sleep } = require('node:timers/promises');
 const { open } = require('./browser.js');
-const { eu, follow, look, navigate, post, putTopic, runSteps, until, whileFrozen, withCallers } = require('./support.js');
+const { eu, follow, goBack, look, navigate, post, putTopic, reload, runSteps, until, whileFrozen, withCallers } = require('./support.js');
 
 const OPERATOR = { authorization: 'Bearer operate-token' };
 const TOPIC = 'transfers';
@@ -119,7 +119,7 @@ const steps = {
       await follow(page, submitButton(page));
       assert.match(await page.locator('.notice').first().innerText(), action.result);
       const claim_token = await run(key);
-      await page.reload();
+      await reload(page);
       assert.match(await page.locator('.notice').first().innerText(), action.result);
       assert.equal((await call('claims/complete', { claim_token, outcome: 'succeeded' })).state, 'done', action.name);
       assert.equal(await timesAudited(reason), 1, action.name);
@@ -138,7 +138,7 @@ const steps = {
     await hold(keys[0], 'batch');
     await run(keys[1], 'batch');
 
-    await page.reload();
+    await reload(page);
     assert.match(await page.getByRole('status').innerText(), /^Resolved 3 keys\./);
     assert.deepEqual(await reportedKeys(page), keys);
     assert.equal(await page.getByRole('alert').count(), 0);
@@ -157,7 +157,7 @@ const steps = {
     await follow(page, page.getByRole('button', { name: others[1] }));
     await call(`topics/${TOPIC}/records/resolve`, { key: resolvedElsewhere, as: 'succeeded', reason: 'by a colleague' });
 
-    await page.goBack();
+    await goBack(page);
     assert.deepEqual(await page.locator('.claims tbody th button').allTextContents(), rest, 'the list is loaded again');
     const restored = await selectedKeys(page);
     assert.deepEqual(restored, restored.length ? chosen : []);

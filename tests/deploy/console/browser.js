@@ -19,8 +19,8 @@ exports.launch = () => {
 };
 
 /** A page in a profile of its own, or in that of `like`. */
-exports.open = async (browser, { width = 1280, height = 900, dark = false, like } = {}) => {
-  const context = like?.context() ?? (await browser.newContext({ viewport: { width, height }, colorScheme: dark ? 'dark' : 'light' }));
+exports.open = async (browser, { width = 1280, height = 900, dark = false, timezoneId, like } = {}) => {
+  const context = like?.context() ?? (await browser.newContext({ viewport: { width, height }, colorScheme: dark ? 'dark' : 'light', timezoneId }));
   context.setDefaultTimeout(exports.TIMEOUT_MS);
   const page = await context.newPage();
   await page.addInitScript(() => addEventListener('securitypolicyviolation', (e) => console.error(`rule broken: ${e.violatedDirective} ${e.blockedURI}`)));

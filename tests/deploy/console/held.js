@@ -83,7 +83,7 @@ const rowsOf = (page) => page.locator('.claims tbody tr').evaluateAll((rows) => 
   return { key, origin, state, error };
 }));
 
-function expectedRow({ key, group, owner, note = 'None reported' }) {
+function expectedRow({ key, group, owner, note = 'No error reported' }) {
   const error = note.length > 200 ? `${note.slice(0, 200)}…` : note;
   return { key: displayed(key), origin: displayed(`charges · ${group} · ${owner}`), state: 'in doubt', error: displayed(error) };
 }
@@ -202,8 +202,8 @@ const steps = {
     assert.match(await page.getByRole('status').innerText(), /^Resolved 2 keys\./);
     assert.equal(await page.getByRole('alert').getByRole('heading').innerText(), 'Not resolved: 3');
     const why = (claim) => page.getByRole('alert').locator('tr', { hasText: claim.key }).locator('td').innerText();
-    assert.match(await why(done), /no longer held: done/);
-    assert.match(await why(running), /no longer held: in progress/);
+    assert.match(await why(done), /Only held keys .* now “done”/);
+    assert.match(await why(running), /Only held keys .* now “in progress”/);
     assert.match(await why(heldAgain), /has changed .* may have run again/);
     await assertCounts(page, '8,996', 2, 0);
     await inspect(page, 'report');
@@ -226,7 +226,7 @@ const steps = {
     const before = Date.now();
     await navigate(page, () => page.keyboard.press('Enter'));
 
-    const [, action, time] = /^(.*)\n(.*) UTC$/.exec(await page.locator('#history tbody th').innerText());
+    const [, action, time] = /^(.*)\n(.*) UTC\ncharges · <b>group<\/b>$/.exec(await page.locator('#history tbody th').innerText());
     assert.equal(action, 'operate resolved it as failed');
     const at = Date.parse(`${time}Z`);
     assert(before - 1000 <= at && at <= Date.now(), time);
@@ -248,9 +248,9 @@ const steps = {
   async 'the audit page shows a topic change with its old and new values'({ page }) {
     await putTopic(eu.url, 'payouts', { window_ms: 7_200_000, on_failure: 'hold', max_attempts: 5 });
     await page.goto(`${url}/console/audit`);
-    const change = await page.locator('.deeds tr', { hasText: 'payouts' }).first().innerText();
+    const change = await page.locator('.audit tr', { hasText: 'payouts' }).first().innerText();
     assert.match(change, /max_attempts: 0 → 5\nwindow_ms: 3600000 → 7200000/);
-    assert.equal(await page.locator('.deeds tr', { hasText: `refunded ${MARKUP}` }).count(), 1);
+    assert.equal(await page.locator('.audit tr', { hasText: `refunded ${MARKUP}` }).count(), 1);
     await inspect(page, 'audit');
   },
 
@@ -286,7 +286,7 @@ const steps = {
     assert(await hasFocus(page.locator('[name=as]').first()));
     await until('the shortcut is hidden', () => page.locator('.pages button').isHidden());
     await fillOutcome(page, 'should be retried', 'Adyen received nothing');
-    const [, submissions] = await navigate(page, () => resolveButton(page).evaluate((button) => {
+    const submissions = await navigate(page, () => resolveButton(page).evaluate((button) => {
       let count = 0;
       button.form.addEventListener('submit', () => { count += 1; });
       button.click();

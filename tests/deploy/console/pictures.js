@@ -9,10 +9,11 @@ const pictures = path.join(__dirname, '../../../docs/pictures');
 
 (async () => {
   const browser = await launch();
-  const wide = await open(browser, { width: 900, height: 960 });
+  const wide = await open(browser, { width: 1280, height: 960 });
   await wide.goto(`${eu.url}/console`);
   // The storm begins after 45 s.
-  await wide.getByText('The duplicate rate rose sharply').first().waitFor({ timeout: 180_000 });
+  await wide.locator('#alerts').getByText('The duplicate rate rose sharply').waitFor({ timeout: 180_000 });
+  await wide.locator('#hour canvas').waitFor();
   await wide.waitForTimeout(20_000);
 
   const body = JSON.stringify({ key: 'eu:order-81734', owner: 'charge-7f9c', lease_ms: 1000 });

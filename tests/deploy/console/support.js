@@ -18,11 +18,18 @@ const post = async (url, body, headers = {}) => {
   return answer.json();
 };
 
-/** Creates or replaces a topic, and waits until every home has it. */
-async function putTopic(url, name, policy) {
-  const request = { method: 'PUT', headers: { 'content-type': 'application/json' }, body: JSON.stringify(policy) };
-  await until('all homes have the topic', async () => (await fetch(`${url}/v1/topics/${name}`, request)).status === 200);
+/** Creates or replaces a topic or a state machine, and waits until every home has it. */
+async function put(address, definition) {
+  const request = { method: 'PUT', headers: { 'content-type': 'application/json' }, body: JSON.stringify(definition) };
+  await until(`all homes have ${address}`, async () => {
+    const response = await fetch(address, request);
+    assert.notEqual(response.status, 400, await response.text());
+    return response.status === 200;
+  });
 }
+
+const putTopic = (url, name, policy) => put(`${url}/v1/topics/${name}`, policy);
+const putMachine = (url, name, definition) => put(`${url}/v1/machines/${name}`, definition);
 
 async function until(what, holds) {
   const begun = Date.now();
@@ -33,8 +40,27 @@ async function until(what, holds) {
   return Date.now() - begun;
 }
 
-const navigate = (page, action) => Promise.all([page.waitForEvent('load'), action()]);
+/** Returns the result of `action` once the next page has its content. A key's or an entity's page fetches that after loading. */
+async function navigate(page, action) {
+  const [, result] = await Promise.all([page.waitForEvent('load'), action()]);
+  await page.getByText('Looking up…').waitFor({ state: 'detached' });
+  return result;
+}
+
 const follow = (page, locator) => navigate(page, () => locator.click());
+const visit = (page, address) => navigate(page, () => page.goto(address));
+const reload = (page) => navigate(page, () => page.reload());
+const goBack = (page) => navigate(page, () => page.goBack());
+
+/** Returns a list that collects the path of each request with which the page performs an action. */
+function recordActions(page) {
+  const paths = [];
+  page.on('request', (request) => {
+    const { pathname } = new URL(request.url());
+    if (request.method() === 'POST' && ['/console/key/do', '/console/claims', '/console/conflicts'].includes(pathname)) paths.push(pathname);
+  });
+  return paths;
+}
 
 /** Suspends the Postgres server of one of the demo's regions while `action` runs. */
 async function whileFrozen(region, action) {
@@ -67,7 +93,7 @@ async function look(page, name, impacts = ['serious', 'critical']) {
   const wide = await page.evaluate(() => document.documentElement.scrollWidth);
   assert(wide <= width, `${name} is ${wide} px wide, of ${width}`);
   // (By the driver, which the page's rules do not bind.)
-  await page.evaluate(axe);
+  if (await page.evaluate(() => !window.axe)) await page.evaluate(axe);
   const violations = await page.evaluate(async () => (await axe.run({ resultTypes: ['violations'] })).violations);
   const found = violations.filter((v) => impacts.includes(v.impact));
   assert.deepEqual(found.map((v) => `${v.id}: ${v.nodes.map((n) => n.target).join(' ')}`), [], name);
@@ -109,4 +135,7 @@ async function runSteps(steps, context) {
   }
 }
 
-module.exports = { dedup, eu, follow, look, navigate, passwords, post, putTopic, runSteps, tools, until, us, whileFrozen, withCallers };
+module.exports = {
+  dedup, eu, follow, goBack, look, navigate, passwords, post, putMachine, putTopic, recordActions, reload, runSteps, tools, until, us, visit,
+  whileFrozen, withCallers,
+};

@@ -7,9 +7,15 @@ const path = require('node:path');
 const repeatActions = require('./actions.js');
 const { launch, open } = require('./browser.js');
 const clearHeldKeys = require('./held.js');
-const { dedup, eu, follow, look, passwords, post, putTopic, runSteps, tools, until, us, whileFrozen, withCallers } = require('./support.js');
+const showLongNames = require('./long-names.js');
+const moveBetweenPages = require('./navigation.js');
+const watchOverview = require('./overview.js');
+const {
+  dedup, eu, follow, goBack, look, navigate, passwords, post, putTopic, recordActions, reload, runSteps, tools, until, us, whileFrozen, withCallers,
+} = require('./support.js');
 
 const claim = (url, key, more = {}) => post(`${url}/v1/topics/payments/claims`, { key, ...more });
+const alertLink = (page, summary) => page.locator('#alerts > ul > li', { hasText: summary }).getByRole('link', { name: 'Details' });
 
 /** Runs in the page. Returns the share of the chart's width that a coloured line covers; axes and grid are grey. */
 function drawnShareOfChart() {
@@ -34,15 +40,14 @@ async function find(page, url, key, topic = 'payments') {
   await page.goto(`${url}/console/key`);
   await page.getByLabel('Key', { exact: true }).fill(key);
   await page.getByLabel('Topic').fill(topic);
-  await page.getByRole('button', { name: 'Look up' }).click();
-  await page.locator('.told').waitFor();
+  await follow(page, page.getByRole('button', { name: 'Look up' }));
   return page.locator('.told').innerText();
 }
 
 const steps = {
   async 'the overview moves while traffic flows, and rests while nobody sees it'({ page }) {
     await page.goto(`${eu.url}/console`);
-    const rate = page.locator('.figures div', { hasText: 'Verdicts per second' }).locator('dd');
+    const rate = page.locator('.figures div', { hasText: 'Verdicts per second' }).locator('dd b');
     const seen = new Set();
     await until('three different rates', async () => seen.add(await rate.innerText()).size >= 3);
     await page.locator('#hour canvas').waitFor();
@@ -115,9 +120,9 @@ const steps = {
     await page.goto(`${eu.url}/console?topic=refunds`);
     await page.locator('#regions tr', { hasText: /^us.*85\.0%/ }).waitFor();
     const [day] = await Promise.all([page.waitForResponse(/period=24h/), page.getByRole('button', { name: '24 hours' }).click()]);
-    assert.deepEqual((await day.json()).regions.filter((region) => region.rates.length).map((region) => region.name), ['us']);
+    assert.deepEqual((await day.json()).regions.filter((region) => region.counts.length).map((region) => region.name), ['us']);
     await look(page, 'topic');
-    await page.getByRole('listitem').filter({ hasText: '1 claim in doubt in home us' }).getByRole('link').click();
+    await follow(page, alertLink(page, '1 claim in doubt in home us'));
     const [badge, card] = [await page.locator('.claims .mark').first().boundingBox(), await page.locator('section:has(.claims)').boundingBox()];
     assert(badge.height < 30 && badge.x + badge.width < card.x + card.width, `the badge wraps or overflows: ${JSON.stringify(badge)}`);
     await look(page, 'in-doubt');
@@ -130,8 +135,8 @@ const steps = {
     const others = [await open(browser, narrow), await open(browser, { dark: true }), await open(browser, { ...narrow, dark: true })];
     for (const tab of others) await tab.goto(`${eu.url}/console`);
     for (const tab of [page, ...others]) {
-      for (const name of ['Open claims', 'Conflicts', 'Topics', 'Machines', 'Storage', 'Audit']) {
-        await tab.getByRole('navigation').getByRole('link', { name }).click();
+      for (const name of ['Open claims', 'Conflicts', 'Topics', 'State machines', 'Storage', 'Audit']) {
+        await follow(tab, tab.getByRole('navigation', { name: 'Pages' }).getByRole('link', { name }));
         await tab.locator('[aria-current=page]', { hasText: name }).waitFor();
         await look(tab, name.toLowerCase().replace(' ', '-'));
       }
@@ -154,7 +159,8 @@ const steps = {
     });
     const page = await open(browser, { width: 360, height: 740 });
     await page.goto(`${us.url}/console`);
-    await page.getByRole('listitem').filter({ hasText: 'accepted in two regions' }).getByRole('link').click();
+    await follow(page, alertLink(page, 'of home us accepted in two regions'));
+    assert.equal(page.url(), `${us.url}/console/conflicts?open=true`);
     // (The demo's clicks are in conflict by now, too.)
     await page.goto(`${us.url}/console/conflicts?topic=newsletters&open=true`);
     await until('both conflicts are listed', async () => {
@@ -165,8 +171,16 @@ const steps = {
     const blank = page.locator('tr', { hasText: 'mailer-8' });
     await blank.getByText('Acknowledge us-').click();
     await blank.getByLabel('Note on the action taken').fill(' ');
-    await follow(page, blank.getByRole('button', { name: 'Acknowledge', exact: true }));
-    assert.match(await page.getByRole('status').innerText(), /^Acknowledged/);
+    await navigate(page, () => blank.getByRole('button', { name: 'Acknowledge', exact: true }).dblclick());
+    const outcome = await page.locator('[data-outcome]').innerText();
+    assert.match(outcome, /^Acknowledged/);
+    const actions = recordActions(page);
+    await reload(page);
+    assert.equal(await page.getByRole('status').innerText(), outcome);
+    await follow(page, page.getByRole('button', { name: 'us:reader-1' }));
+    await goBack(page);
+    assert.equal(await page.getByRole('status').innerText(), outcome);
+    assert.deepEqual(actions, []);
 
     await page.getByText('mailer-7').waitFor();
     await page.getByText('Acknowledge us-').click();
@@ -242,9 +256,15 @@ const steps = {
     }
   },
 
+  'an operator watches the overview': watchOverview,
+
+  'an operator moves between pages': moveBetweenPages,
+
   'an operator repeats and corrects actions': repeatActions,
 
   'an operator clears held keys after an outage': clearHeldKeys,
+
+  'long names fit every screen': showLongNames,
 
   async 'a home that is down is shown within two seconds, in both tabs'({ browser }) {
     const tabs = [await open(browser, { dark: true }), await open(browser, { width: 360, height: 740, dark: true })];

@@ -55,7 +55,11 @@ fn any_instance_shows_the_rates_and_alerts_of_all_regions_across_restarts() {
         send(&us.instances[0].url(), &orders, "us:b", 15, 85).await;
         let visitor = Visitor::new(&eu);
         visitor
-            .wait_for_overview(&[&format!("{orders} in us: 85.0%, against 6.7%"), "1 claim in doubt in home us", &format!("{held}: 1;")])
+            .wait_for_overview(&[
+                &format!("{orders} in us: 85.0%, against 6.7%"),
+                "1 claim in doubt in home us",
+                &format!("{held}: 1 claim."),
+            ])
             .await;
         visitor.open(&format!("/console?topic={orders}")).await.has("keys of us");
 

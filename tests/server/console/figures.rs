@@ -110,14 +110,16 @@ fn failing_requests_raise_an_alert_that_names_the_topic_region_and_cause() {
         let replies = join_all((0..9).map(|_| post_within(2_000, &us, &path, json!({"key": "us:locked"})))).await;
         assert!(replies.iter().all(|reply| reply.status == 503) && replies.iter().any(|reply| reply.code() == "key-busy"), "{replies:?}");
         let visitor = Visitor::new(&eu);
-        let texts = ["Checks and claims are failing with 503", &format!("{orders} in us: 81.8% (9 of 11) with "), "key-busy", "9 failed"];
+        let texts = ["Checks and claims have failed with 503", &format!("{orders} in us: 81.8% (9 of 11) with "), "key-busy", "9 failed"];
         visitor.wait_for_overview(&texts).await.lacks("No active alerts").has("/console/runbook#dedupundecidedfast");
 
         testbed.region("us").postgres.kill9().await;
         for _ in 0..5 {
             assert_eq!(complete(&eu, &open.text("claim_token")).await.status, 503);
         }
-        visitor.wait_for_overview(&["Completions, releases, extensions or events are failing", &format!("{orders} in eu: 5 failed")]).await;
+        visitor
+            .wait_for_overview(&["Completions, releases, extensions or events have recently failed", &format!("{orders} in eu: 5 failed")])
+            .await;
     });
 }
 

@@ -89,7 +89,7 @@ fn a_search_shows_each_records_own_state_and_who_forgot_a_key() {
             visitor.find(topic, &key).await.has("forgot it").has("asked by support").has("<bdi>billing</bdi>").lacks("never seen");
         }
         visitor.open(&format!("/console/audit?topic={failed}")).await.has("forgot a key");
-        visitor.open(&format!("/console/audit?topic={lapsed}")).await.has("created a topic").lacks("forgot a key");
+        visitor.open(&format!("/console/audit?topic={lapsed}")).await.has(&format!("created the topic {lapsed}")).lacks("forgot a key");
     });
 }
 

@@ -59,7 +59,7 @@ fn row(entry: &OperatorAction) -> Markup {
     html! {
         tr {
             th scope="row" {
-                b { bdi { (sanitize(&entry.actor)) } } " " (action_text(&entry.action, "a key"))
+                b { bdi { (sanitize(&entry.actor)) } } " " (action_text(entry, "a key"))
                 small { (clock_text(entry.at.as_deref())) " · home " (entry.home_region) }
             }
             td {

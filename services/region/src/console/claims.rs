@@ -217,7 +217,7 @@ fn row(visitor: &Visitor, claim: &OpenClaimDetails, selected: &HashSet<&str>) ->
             td.error {
                 @match &claim.note {
                     Some(note) => bdi { (sanitize(&shortened(note, NOTE_CHARS))) },
-                    None => small { "None reported" },
+                    None => small { "No error reported" },
                 }
             }
         }

@@ -83,8 +83,10 @@ pub fn grouped(n: u64) -> String {
 pub fn rate_text(rate: f64) -> String {
     if rate <= 0.0 {
         "0".into()
+    } else if rate < 0.1 {
+        "<0.1".into()
     } else if rate < 9.95 {
-        format!("{:.1}", rate.max(0.1))
+        format!("{rate:.1}")
     } else {
         grouped(rate.round() as u64)
     }
@@ -101,7 +103,8 @@ pub fn percent(share: Option<f64>) -> String {
         None => "–".into(),
         Some(share) if share > 0.0 && share < 0.001 => "<0.1%".into(),
         Some(share) if share > 0.999 && share < 1.0 => ">99.9%".into(),
-        Some(share) => format!("{:.1}%", share * 100.0),
+        // A tie is rounded up, as in the chart's legend.
+        Some(share) => format!("{:.1}%", (share * 1000.0).round() / 10.0),
     }
 }
 
@@ -152,7 +155,7 @@ mod tests {
         assert_eq!(spans, ["0 ms", "340 ms", "1.2 s", "26 s", "4 min", "3 h", "3 h 5 min", "1 day 1 h", "7 days"]);
         assert_eq!([90_500, 60 * HOUR, DAY].map(exact_duration), ["1 min 30 s 500 ms", "2 days 12 h", "1 day"]);
         assert_eq!([0.0, 0.0004, 0.9996, 1.0].map(|share| percent(Some(share))), ["0.0%", "<0.1%", ">99.9%", "100.0%"]);
-        assert_eq!([0.0, 0.01, 3.06, 12.6, 1234.0].map(rate_text), ["0", "0.1", "3.1", "13", "1,234"]);
+        assert_eq!([0.0, 0.01, 3.06, 12.6, 1234.0].map(rate_text), ["0", "<0.1", "3.1", "13", "1,234"]);
         assert_eq!((percent(None), percent(Some(0.1234))), ("–".into(), "12.3%".into()));
         assert_eq!(
             time_with_age(0, 60_000).into_string(),

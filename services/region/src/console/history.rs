@@ -32,8 +32,12 @@ pub fn render(found: &AuditResponse) -> Markup {
 }
 
 /// Describes an audited action as what its actor did. `key` refers to the key, if the action was on one.
-pub fn action_text(action: &str, key: &str) -> String {
-    match action {
+pub fn action_text(entry: &OperatorAction, key: &str) -> String {
+    let topic = entry
+        .topic
+        .strip_prefix("machine/")
+        .map_or_else(|| format!("the topic {}", entry.topic), |name| format!("the state machine {name}"));
+    match entry.action.as_str() {
         "resolve-succeeded" => format!("resolved {key} as succeeded"),
         "resolve-failed" => format!("resolved {key} as failed"),
         "resolve-retry" => format!("resolved {key} for a retry"),
@@ -43,11 +47,11 @@ pub fn action_text(action: &str, key: &str) -> String {
         "verify-happened" => "verified that the work happened".into(),
         "verify-not-happened" => "verified that the work did not happen".into(),
         "forget-group" => "forgot all keys of a group".into(),
-        "forget-topic" => "forgot all keys of a topic".into(),
+        "forget-topic" => format!("forgot all keys of {topic}"),
         "forget-job" => "forgot the keys of a time range".into(),
-        "create-topic" => "created a topic".into(),
-        "update-topic" => "changed a topic".into(),
-        "delete-topic" => "deleted a topic".into(),
+        "create-topic" => format!("created {topic}"),
+        "update-topic" => format!("changed {topic}"),
+        "delete-topic" => format!("deleted {topic}"),
         "raise-epoch" => "raised the home's epoch".into(),
         other => other.into(),
     }
@@ -58,7 +62,7 @@ fn row(entry: &OperatorAction) -> Markup {
     html! {
         tr {
             th scope="row" {
-                b { bdi { (sanitize(&entry.actor)) } } " " (action_text(&entry.action, "it"))
+                b { bdi { (sanitize(&entry.actor)) } } " " (action_text(entry, "it"))
                 small { (clock_text(entry.at.as_deref())) }
                 small.wraps { (entry.topic) " · " bdi { (sanitize(&entry.group)) } }
             }

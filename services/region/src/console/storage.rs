@@ -21,7 +21,7 @@ pub async fn page(request: HttpRequest, service: Data<Service>) -> Result<HttpRe
     let homes = service.store.homes().segments(deadline).await;
     drop(permit);
     let content = html! {
-        h1 { "Segments and archives" }
+        h1 { "Storage" }
         p {
             "A home is the Postgres database that stores a region's keys. It writes new keys to its open segment. "
             "The janitor, a maintenance process, regularly opens the next one, and compacts old segments into archives, "
@@ -73,6 +73,7 @@ fn timeline(found: &[(SegmentInfo, bool)]) -> Markup {
                             small {
                                 (clock_text(segment.from_ms.and_then(time_text).as_deref()))
                                 @match segment.to_ms {
+                                    Some(to) if segment.from_ms == Some(to) => {}
                                     Some(to) => { " for " (duration_text(to - segment.from_ms.unwrap_or(to))) }
                                     None => " until now"
                                 }

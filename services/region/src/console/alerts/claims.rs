@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 
 use super::Severity::Attention;
 use super::{Alert, Detail};
-use crate::console::formatting::{duration_text, grouped, pluralize};
+use crate::console::formatting::{duration_text, pluralize};
 use crate::console::links::with_query;
 use crate::console::overview::{Deployment, Home};
 
@@ -34,7 +34,7 @@ const RULES: [Rule; 3] = [
         count: |counts| counts.in_doubt,
         tolerated: 0,
         condition: "in doubt",
-        advice: "They stay held until a consumer verifies them, or you resolve them. Check first whether the work was done.",
+        advice: "Each stays held until a consumer verifies it, or you resolve it. Check first whether the work was done.",
     },
     Rule {
         name: "DedupExhausted",
@@ -42,7 +42,7 @@ const RULES: [Rule; 3] = [
         count: |counts| counts.exhausted,
         tolerated: 0,
         condition: "out of attempts",
-        advice: "They have reached max_attempts. Check the dead-letter queue, then resolve each key.",
+        advice: "Each has reached max_attempts. Check the dead-letter queue, then resolve each key.",
     },
     Rule {
         name: "DedupClaimsAbandoned",
@@ -78,8 +78,8 @@ fn of_state(deployment: &Deployment<'_>, home: &str, mut topics: Vec<&(String, C
     let is_capped = |counts: &ClaimCounts| counts.in_progress + counts.lapsed + counts.in_doubt + counts.exhausted >= COUNTED_MAX.into();
     let bound = |is_capped| if is_capped { "at least " } else { "" };
     let detail = |(topic, counts): &&(String, ClaimCounts)| {
-        let (count, oldest) = (grouped((rule.count)(counts).unsigned_abs()), duration_text(counts.oldest_ms));
-        let text = format!("{topic}: {}{count}; its oldest open claim is {oldest} old", bound(is_capped(counts)));
+        let (count, oldest) = (pluralize((rule.count)(counts), "claim"), duration_text(counts.oldest_ms));
+        let text = format!("{topic}: {}{count}. The topic's oldest open claim is {oldest} old", bound(is_capped(counts)));
         Detail { text, page: Some(list(topic, rule.state)) }
     };
     let bound = if topics.iter().any(|(_, counts)| is_capped(counts)) { "At least " } else { "" };

@@ -54,8 +54,8 @@ pub(super) fn alerts(deployment: &Deployment<'_>, failures: &[Failure<'_>]) -> i
         Detail { text, page: Some(links::overview(topic, region.name)) }
     });
     let alerts = [
-        (Urgent, "Checks and claims are failing with 503", of_decisions.collect()),
-        (Attention, "Completions, releases, extensions or events are failing with 503", other_operations(deployment)),
+        (Urgent, "Checks and claims have failed with 503 in the past two minutes", of_decisions.collect()),
+        (Attention, "Completions, releases, extensions or events have recently failed with 503", other_operations(deployment)),
     ];
     alerts.into_iter().filter_map(|(severity, summary, details): (_, _, Vec<Detail>)| {
         let page = details.first()?.page.clone()?;

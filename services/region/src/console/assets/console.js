@@ -56,7 +56,9 @@ function rememberOutcome() {
 }
 
 function restoreOutcome() {
-  if (history.state?.outcome && !document.body.matches('.bare')) main.insertAdjacentHTML('afterbegin', history.state.outcome);
+  if (!history.state?.outcome || document.body.matches('.bare')) return;
+  const title = main.querySelector(':scope > h1');
+  (title ?? main).insertAdjacentHTML(title ? 'afterend' : 'afterbegin', history.state.outcome);
 }
 
 /** Keeps the URL fragment during sign-in, so that a link to a key still works. */
@@ -131,6 +133,7 @@ function overview() {
       updatedAt = new Date();
       stale.hidden = true;
     } catch {
+      stale.lastElementChild.textContent = ` It shows the state at ${updatedAt.toISOString().slice(11, 19)} UTC.`;
       stale.hidden = false;
     }
   });
@@ -158,6 +161,7 @@ function rateChart(topic) {
   const section = document.querySelector('[data-hour]');
   const container = section.querySelector('div');
   const dashes = [[], [8, 4], [2, 4], [12, 4, 2, 4]];
+  const filters = new URLSearchParams(location.search);
   let plot;
   let names = '';
   let period;
@@ -191,8 +195,9 @@ function rateChart(topic) {
   const refresh = async (redraw) => {
     const requested = period;
     const response = await fetchOk(`${section.dataset.hour}?${new URLSearchParams({ topic, period })}`);
-    const { regions, now_ms: now, step_ms: step } = await response.json();
+    const { regions: all, now_ms: now, step_ms: step } = await response.json();
     if (requested !== period) return;
+    const regions = all.filter(({ name }) => !filters.get('region') || name === filters.get('region'));
     // No home has responded, or the deployment has had no requests for a day.
     section.hidden = step === 0 || !document.querySelector('.figures');
     if (section.hidden) return;
@@ -218,7 +223,7 @@ function rateChart(topic) {
     quietly();
   };
   for (const button of buttons) button.addEventListener('click', () => show(button.dataset.period));
-  show(new URLSearchParams(location.search).get('period') || '1h');
+  show(filters.get('period') || '1h');
   pollWhileVisible(10000, () => quietly());
   matchMedia('(prefers-color-scheme: dark)').addEventListener('change', () => quietly(true));
   new ResizeObserver(() => plot?.setSize({ width: container.clientWidth, height: 200 })).observe(container);

@@ -68,13 +68,6 @@ impl Filters {
                 h1.wraps {
                     "Overview" @if let Some(topic) = topic { " of " (topic) } @if let Some(region) = region { " in " (region) }
                 }
-                @if region.is_some() { a href=(self.link(&[("region", "")])) { "All regions" } }
-                @if let Some(topic) = topic {
-                    a href=(self.link_to("", region.unwrap_or_default())) { "All topics" }
-                    @for (page, title) in [("/console/claims", "Its claims"), ("/console/topics", "Its settings")] {
-                        @if !topic.starts_with("machine/") { a href=(with_query(page, [("topic", topic)])) { (title) } }
-                    }
-                }
                 form.search method="get" action="/console" role="search" {
                     @for (name, value) in self.pairs().filter(|(name, _)| !["name", "page"].contains(name)) {
                         input type="hidden" name=(name) value=(value);
@@ -88,6 +81,15 @@ impl Filters {
                     }
                 }
                 button type="button" hidden data-pause { "Pause" }
+            }
+            p.related {
+                @if region.is_some() { a href=(self.link(&[("region", "")])) { "All regions" } }
+                @if let Some(topic) = topic {
+                    a href=(self.link_to("", region.unwrap_or_default())) { "All topics" }
+                    @for (page, title) in [("/console/claims", "Its claims"), ("/console/topics", "Its settings")] {
+                        @if !topic.starts_with("machine/") { a href=(with_query(page, [("topic", topic)])) { (title) } }
+                    }
+                }
             }
         }
     }

@@ -51,7 +51,7 @@ impl Row<'_> {
     }
 }
 
-/// Topics with an alert come first. Groups are sorted by their duplicates, to show where most come from.
+/// Topics with an alert about their traffic come first. Groups are sorted by their duplicates, to show where most come from.
 fn sorted_rows<'a>(regions: &[&'a Region<'_>], alerts: &Alerts<'_>, filters: &Filters) -> Vec<Row<'a>> {
     let mut cells = BTreeMap::new();
     for (index, region) in regions.iter().enumerate() {
@@ -84,7 +84,9 @@ pub fn render(deployment: &Deployment<'_>, regions: &[&Region<'_>], alerts: &Ale
     let page = filters.page.min(rows.len().div_ceil(PAGE_ROWS)).max(1);
     let shown = (page - 1) * PAGE_ROWS..rows.len().min(page * PAGE_ROWS);
     let (subject, order) = match filters.topic() {
-        None => ("topic", "Topics with an alert come first, then those with the highest rate in any region."),
+        None => {
+            ("topic", "Topics whose requests fail or whose rate rose sharply come first, then those with the highest rate in any region.")
+        }
         Some(_) => ("consumer group", "The group with the most duplicates comes first."),
     };
     html! {
@@ -104,6 +106,7 @@ pub fn render(deployment: &Deployment<'_>, regions: &[&Region<'_>], alerts: &Ale
                 }
                 p.hint {
                     "Each cell has the duplicates among the first and duplicate verdicts that the region returned. " (order)
+                    @if !wanted.is_empty() { " The filter applies only to this grid." }
                     @if has_other_groups {
                         " “Other groups” sums those beyond " (GROUPS_MAX) ", and may include some requests of the named ones."
                     }

@@ -76,10 +76,10 @@ fn live_view(deployment: &Deployment<'_>, alerts: &Alerts<'_>, filters: &Filters
             div {
                 (grid::render(deployment, &regions, alerts, filters))
                 (rates::regions(&regions, filters))
+                (rates::verdicts(&regions, filters.period))
             }
             div {
                 (rates::chart())
-                (rates::verdicts(&regions, filters.period))
                 (components::render(deployment))
             }
         }
@@ -96,7 +96,7 @@ pub async fn page(request: HttpRequest, service: Data<Service>, console: Data<Co
     let now = live_part(&service, &console, &visitor, &filters).await?;
     let content = html! {
         (filters.heading())
-        p.notice.bad role="alert" hidden data-stale { "Cannot reach " (service.instance) ". This page is out of date." }
+        p.notice.bad role="alert" hidden data-stale { "Cannot reach " (service.instance) ". This page is out of date." span {} }
         p.notice.none role="status" hidden data-paused {}
         div data-live=(with_query("/console/live", filters.pairs())) data-topic=(filters.topic().unwrap_or_default()) {
             (PreEscaped(String::from_utf8_lossy(&now)))
@@ -121,6 +121,8 @@ pub async fn chart(request: HttpRequest, service: Data<Service>) -> Result<HttpR
     let deadline = Instant::now() + READ_TIMEOUT;
     let _permit = service.lists.acquire(&request, deadline).await?;
     let history = history::read(&service.store, scope.as_deref(), None, minutes, deadline).await;
-    let regions = history.regions.into_iter().map(|(name, points)| json!({ "name": name, "counts": points.map(Vec::from_iter) }));
+    let mut regions = Vec::from_iter(history.regions);
+    regions.sort_by_key(|(name, _)| service.store.table().iter().position(|(_, home)| home.region == *name));
+    let regions = regions.into_iter().map(|(name, points)| json!({ "name": name, "counts": points.map(Vec::from_iter) }));
     Ok(layout::data(&json!({ "now_ms": history.now_ms, "step_ms": history.step_ms, "regions": regions.collect::<Vec<_>>() })))
 }

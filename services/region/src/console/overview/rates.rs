@@ -8,7 +8,7 @@ use maud::{Markup, html};
 
 use super::filters::{Filters, PERIODS};
 use super::{DAY, HOUR, NOW, Region};
-use crate::console::formatting::{fraction_text, grouped, percent, rate_text, share};
+use crate::console::formatting::{fraction_text, grouped, percent, pluralize, rate_text, share};
 
 pub fn period_text(period: usize) -> &'static str {
     ["now", "past hour", "past 24 hours"][period]
@@ -47,7 +47,7 @@ pub fn headline(regions: &[&Region<'_>], period: usize) -> Markup {
                 @if period != DAY { div { dt { "Duplicate rate, " (period_text(DAY)) } dd { (rate_with_counts(&day)) } } }
                 div {
                     dt { "Verdicts per second, " (period_text(period)) }
-                    dd { b { (per_second(regions, period, verdicts)) } " " small { (grouped(verdicts(&counts))) " in all" } }
+                    dd { b { (per_second(regions, period, verdicts)) } " " small { "from " (pluralize(verdicts(&counts), "verdict")) } }
                 }
                 div {
                     dt { "Failed with 503, " (period_text(period)) }
