@@ -72,3 +72,18 @@ fn groups_beyond_the_limit_are_summed() {
         assert_eq!([first("group=\"g0-"), first("group=\"(other)\"")], [100.0, 50.0]);
     });
 }
+
+#[test]
+fn groups_never_crowd_out_a_new_topic() {
+    run(async {
+        let testbed = Testbed::start(options(&["eu"], 1)).await.unwrap();
+        let url = testbed.region("eu").instances[0].url();
+        let series = |n: u32| json!({"topic": format!("t{}", n / 50), "home": "eu", "group": format!("g{n}"), "counts": vec![1; 13]});
+        let sql = "SELECT dedup.record_stats_v1(home_id, secret_id, home_id, 1, 0, '{}', $1) FROM dedup.home";
+        let owner = testbed.region("eu").postgres.connect("dedup_owner").await;
+        owner.query(sql, &[&(0..10_000).map(series).collect::<Value>().to_string()]).await.unwrap();
+        let orders = topic(&url, "orders").await;
+        check(&url, &orders, json!({"key": "eu:k", "group": "billing"})).await.is("first");
+        assert_eq!(groups(&url, &orders, 1).await[0]["group"], Value::Null);
+    });
+}

@@ -47,7 +47,7 @@ fn a_shorter_window_is_judged_by_the_duplicates_of_all_regions_across_restarts()
         clock.testbed.region("eu").postgres.connect("dedup_owner").await.query(sql, &[&orders]).await.unwrap();
         visitor.wait_for(&path, &["had 22 duplicates", "The age of 1 of them is unknown", "at least 20 of 22"]).await.lacks("all within");
         clock.testbed.region("us").postgres.kill9().await;
-        visitor.wait_for(&path, &["No response from: us"]).await.lacks("would have missed");
+        visitor.wait_for(&path, &["for us: no response from home us"]).await.lacks("would have missed");
     });
 }
 
@@ -235,5 +235,26 @@ fn settings_are_exact_and_an_unreachable_home_makes_no_policy_outdated() {
             page.has(&format!("<code>{setting}</code>"));
         }
         visitor.open("/console/storage").await.has("about 97<small>estimated");
+    });
+}
+
+#[test]
+fn a_crash_marks_the_counts_that_lack_its_last_requests() {
+    run(async {
+        let mut clock = Clocked::start(options(&["eu"], 1)).await;
+        let (url, orders) = (clock.url(0), topic(&clock.url(0), "orders").await);
+        let visitor = Visitor::new(&url);
+        send(&url, &orders, "eu:k", 1, 1).await;
+        visitor.wait_for_overview(&["1 of 2"]).await.lacks("crashed");
+        let instance = &clock.testbed.region("eu").instances[0];
+        instance.kill9().await;
+        instance.start().await.unwrap();
+        clock.forward(MINUTE * 20).await;
+
+        visitor.wait_for("/console?period=1h", &["An instance in eu crashed", "<small>incomplete"]).await.lacks("stopped reporting");
+        visitor.open(&format!("/console/topics?topic={orders}")).await.has("its last duplicates are missing").lacks("all within");
+        for (period, is_complete) in [("1h", false), ("5m", true)] {
+            assert_eq!(get(&url, &format!("/v1/stats?period={period}")).await.body["regions"][0]["complete"], is_complete);
+        }
     });
 }

@@ -3,6 +3,7 @@
 use std::process::ExitCode;
 
 use dedup_client::{AuditEntry, AuditFilter};
+use dedup_runtime::output::note;
 use serde_json::Value;
 
 use super::connect::{ConnectArgs, display_value};
@@ -30,14 +31,20 @@ pub struct AuditArgs {
 /// Prints the entries, newest first.
 pub async fn run(args: AuditArgs) -> anyhow::Result<ExitCode> {
     let AuditArgs { connect, topic, record, limit, output } = args;
-    let (client, mut filter) = (connect.client()?, AuditFilter { topic, record, limit: None, cursor: None });
+    let (client, mut filter) = (connect.client()?, AuditFilter { topic: topic.clone(), record, limit: None, cursor: None });
     let fetch_page = async |limit, cursor| {
         (filter.limit, filter.cursor) = (Some(limit), cursor);
         let page = client.audit_with(&filter).await?;
         Ok(Page { entries: page.entries, next_cursor: page.next_cursor, incomplete: page.incomplete })
     };
     let header = ["AT", "HOME", "ACTOR", "ACTION", "TOPIC", "GROUP", "RECORD", "DETAILS"];
-    list_pages(Some(limit), fetch_page, |entries| output.print(entries, header, row)).await
+    let print = |entries: Vec<AuditEntry>| {
+        if let Some(topic) = topic.filter(|_| entries.is_empty()) {
+            note(&format!("no entries were found for {topic}; `dedup topics list` shows the topics"));
+        }
+        output.print(entries, header, row);
+    };
+    list_pages(Some(limit), fetch_page, print).await
 }
 
 fn row(entry: AuditEntry) -> [String; 8] {

@@ -12,7 +12,7 @@ use super::listing::one_line;
 /// Options of `dedup stats`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "REGION served the requests, and HOME stores their keys. UNDECIDED requests got a 503. SQL callers are included,
-without their groups. A topic's groups beyond 100 are summed as (other).
+without their groups. A topic's groups beyond 100, and its counts from before an upgrade, are summed as (other).
 Exits with code 1 if a region's figures are unknown.")]
 pub struct StatsArgs {
     #[command(flatten)]
@@ -55,6 +55,9 @@ pub async fn run(args: StatsArgs) -> anyhow::Result<ExitCode> {
         let name = display_value(region.get("region"));
         for instance in items(&region["silent_instances"]) {
             note(&format!("warning: {} in {name} stopped reporting, so its latest requests are missing", display_value(Some(instance))));
+        }
+        if region["status"] == "ok" && region["complete"] == false && items(&region["silent_instances"]).next().is_none() {
+            note(&format!("warning: an instance in {name} ended without a last report in this period, so its last requests are missing"));
         }
         if region["status"] != "ok" {
             print_error(&anyhow!("the figures of {name} are unknown: {}", display_value(region.get("reason"))));

@@ -103,6 +103,7 @@ fn region_body(region: &Region<'_, 1>, history: Option<Points>) -> RegionStats {
         status: if region.unknown.is_some() { "unknown" } else { "ok" },
         reason: region.unknown.map(|reason| reason.to_string()),
         silent_instances: region.silent_instances.keys().map(|name| (*name).to_owned()).collect(),
+        complete: region.unknown.is_none() && !region.has_gap(0),
         first: total.map(|total| total.of(Verdict::First)),
         duplicate: total.map(|total| total.of(Verdict::Duplicate)),
         undecided: total.map(|total| total[Counter::Undecided]),

@@ -45,7 +45,7 @@ pub async fn page(request: HttpRequest, service: Data<Service>) -> Result<HttpRe
         },
         Some(name) => {
             let (policy, versions) = topics.iter().find(|(policy, _)| policy.topic.as_str() == name).ok_or_else(|| no_such_topic(name))?;
-            let ages = Ages::read(&service.store, name, Instant::now() + READ_TIMEOUT).await;
+            let ages = Ages::read(&service, name, Instant::now() + READ_TIMEOUT).await;
             topic_page(&service, &visitor, policy, versions, &ages)
         }
     };
@@ -162,32 +162,34 @@ fn settings(policy: &TopicPolicy) -> [(&'static str, String, &'static str); 13] 
 /// Renders how many duplicates each shorter window would have missed.
 fn late_duplicates(window: Window, ages: &Ages) -> Markup {
     // A partial count could suggest a window that lets duplicates through.
-    if !ages.incomplete.is_empty() {
-        return html! { p { span.mark.none { "Unknown" } " No response from: " (ages.incomplete.join(", ")) } };
+    if !ages.unknown.is_empty() {
+        return html! { p { span.mark.none { "Unknown" } " for " (ages.unknown.join("; ")) } };
     }
     let is_shorter = |ms: i64| if let Window::Ms(window_ms) = window { ms < window_ms } else { true };
     let rows: Vec<(i64, u64)> = ages.missed_by_window().filter(|(ms, _)| is_shorter(*ms)).collect();
     // The table ends at the shortest window that would have missed nothing.
     let enough = rows.iter().position(|(_, missed)| *missed == 0);
     let (all, unmeasured) = (ages.duplicates, ages.unmeasured());
+    let is_exact = unmeasured == 0 && !ages.has_gap;
     html! {
         p {
             "All regions together had " (pluralize(all, "duplicate")) " in the past 24 hours"
-            @match enough.filter(|_| all > 0 && unmeasured == 0) {
+            @match enough.filter(|_| all > 0 && is_exact) {
                 Some(index) => { ", all within " b { (exact_duration(rows[index].0)) } " of the first request." }
                 None => ".",
             }
         }
         @if unmeasured > 0 {
-            p.notice.none { "The age of " (grouped(unmeasured)) " of them is unknown, as for all of SQL callers. Any shorter window may miss those." }
+            p.notice.none { "The age of " (grouped(unmeasured)) " of them is unknown, because they come from SQL callers or from before an upgrade. Any shorter window may miss those." }
         }
+        @if ages.has_gap { p.notice.none { "An instance crashed or lost its connection in that time, so its last duplicates are missing." } }
         @if all > unmeasured {
             table {
                 thead { tr { th scope="col" { "A window of" } th.n scope="col" { "would have missed" } } }
                 tbody { @for (ms, missed) in rows.iter().take(enough.map_or(rows.len(), |index| index + 1)).rev() {
                     tr {
                         th scope="row" { (exact_duration(*ms)) }
-                        td.n { @if unmeasured > 0 { "at least " } (grouped(*missed)) " of " (grouped(all)) " (" (percent(share(*missed, all))) ")" }
+                        td.n { @if !is_exact { "at least " } (grouped(*missed)) " of " (grouped(all)) " (" (percent(share(*missed, all))) ")" }
                     }
                 } }
             }

@@ -2,10 +2,12 @@
 
 use std::time::Instant;
 
-use dedup_store::{AGE_BOUNDS_SECONDS, Store};
-use futures_util::future::join_all;
+use dedup_store::AGE_BOUNDS_SECONDS;
+use futures_util::future::{join_all, try_join};
 
 use super::DAY_MINUTES;
+use super::regions::{Region, by_region};
+use crate::service::Service;
 
 /// The duplicates of the past day.
 #[derive(Default)]
@@ -13,21 +15,28 @@ pub struct Ages {
     /// All duplicates, including those without a recorded age.
     pub duplicates: u64,
     by_age: [u64; AGE_BOUNDS_SECONDS.len() + 1],
-    /// The homes that did not respond.
-    pub incomplete: Vec<String>,
+    /// Why the duplicates of some regions are unknown.
+    pub unknown: Vec<String>,
+    /// Whether an instance has crashed or lost its connection before it reported its last duplicates.
+    pub has_gap: bool,
 }
 
 impl Ages {
-    pub async fn read(store: &Store, topic: &str, deadline: Instant) -> Self {
-        let homes = join_all(store.table().iter().map(|(id, _)| store.homes().duplicate_ages(id, topic, DAY_MINUTES, deadline))).await;
-        let mut sum = Self::default();
-        for ((_, home), stored) in store.table().iter().zip(homes) {
-            let Ok(stored) = stored else {
-                sum.incomplete.push(home.name.clone());
-                continue;
-            };
-            sum.duplicates += stored.duplicates;
-            sum.by_age.iter_mut().zip(stored.by_age).for_each(|(sum, count)| *sum += count);
+    pub async fn read(service: &Service, topic: &str, deadline: Instant) -> Self {
+        let (table, homes) = (service.store.table(), service.store.homes());
+        let read = async |(id, _)| {
+            try_join(homes.stats(id, &[DAY_MINUTES], deadline), homes.duplicate_ages(id, topic, DAY_MINUTES, deadline)).await.ok()
+        };
+        let stored = join_all(table.iter().map(read)).await;
+        let regions: Vec<Region<'_, 1>> = by_region(service, stored.iter().map(|home| home.as_ref().map(|(stats, _)| stats)), Some(&[]));
+        let mut sum = Self {
+            unknown: regions.iter().filter_map(|region| Some(format!("{}: {}", region.name, region.unknown?))).collect(),
+            has_gap: regions.iter().any(|region| region.has_gap(0)),
+            ..Self::default()
+        };
+        for (_, ages) in stored.iter().flatten() {
+            sum.duplicates += ages.duplicates;
+            sum.by_age.iter_mut().zip(&ages.by_age).for_each(|(sum, count)| *sum += count);
         }
         sum
     }

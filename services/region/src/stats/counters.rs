@@ -9,9 +9,10 @@ use dedup_store::{AGE_BOUNDS_SECONDS, Counter, Counts, NewCounts};
 
 /// The limit on a topic's groups, as in `dedup.reported_counts`.
 pub const GROUPS_MAX: usize = 100;
-/// The limit on series between two calls of [`Counters::take`]. Further groups lose their name, and further topics are summed under
-/// `shared_topic`.
-const SERIES_MAX: usize = 10_000;
+/// The limit on pairs of topic and home between two calls of [`Counters::take`]. Further topics are summed under `shared_topic`.
+const TOPIC_SERIES_MAX: usize = 10_000;
+/// The limit on the groups of all topics in that time. Further groups lose their name.
+const ALL_GROUPS_MAX: usize = 5_000;
 /// Stands for the groups beyond the limits. No group has this name.
 const OTHER_GROUPS: &str = "";
 
@@ -39,7 +40,7 @@ impl GroupCounters {
 #[derive(Default)]
 struct Unreported {
     topics: HashMap<Topic, HashMap<Box<str>, GroupCounters>>,
-    series: usize,
+    all_groups: usize,
 }
 
 /// The counts of all topics.
@@ -61,13 +62,14 @@ impl Counters {
         {
             return count(counters);
         }
-        let Unreported { topics, series } = &mut *self.unreported.write().unwrap_or_else(PoisonError::into_inner);
-        let has_room = *series < SERIES_MAX;
+        let Unreported { topics, all_groups } = &mut *self.unreported.write().unwrap_or_else(PoisonError::into_inner);
+        let has_room = topics.len() * self.homes.len() < TOPIC_SERIES_MAX;
         let topic = if has_room || topics.contains_key(topic) { topic } else { &self.shared_topic };
         let groups = topics.entry(topic.clone()).or_default();
-        let group = if has_room && groups.len() < GROUPS_MAX || groups.contains_key(group) { group } else { OTHER_GROUPS };
+        let group =
+            if *all_groups < ALL_GROUPS_MAX && groups.len() < GROUPS_MAX || groups.contains_key(group) { group } else { OTHER_GROUPS };
         count(groups.entry(group.into()).or_insert_with(|| {
-            *series += self.homes.len();
+            *all_groups += 1;
             GroupCounters(self.homes.iter().map(|_| SeriesCounters::default()).collect())
         }));
     }

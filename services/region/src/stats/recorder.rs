@@ -108,7 +108,8 @@ impl Task {
         }
     }
 
-    /// Sends one report, with the oldest counts. Returns the pause before the next, or `None` if it failed. `stopped` marks a clean shutdown.
+    /// Sends one report, with the oldest counts. Returns the pause before the next, or `None` if it failed. `stopped` marks a clean shutdown,
+    /// once no counts are left.
     async fn report(&mut self, stopped: bool) -> Option<Duration> {
         let minute = self.unconfirmed.take().or_else(|| {
             self.number += 1;
@@ -116,7 +117,7 @@ impl Task {
         });
         let series = minute.as_ref().map(Minute::series).unwrap_or_default();
         let pause = PAUSE_MAX.min(PAUSE_MIN + PAUSE_PER_SERIES * u32::try_from(series.len()).unwrap_or(u32::MAX));
-        let (homes, health) = (self.store.homes(), self.health(stopped));
+        let (homes, health) = (self.store.homes(), self.health(stopped && self.backlog.is_empty()));
         let full = StatsReport { process: self.process, number: self.number, next_in: pause + GRACE, health: &health, series: &series };
         let empty = StatsReport { series: &[], ..full };
         let calls = self.homes.iter().enumerate().map(|(index, home)| homes.record_stats(*home, if index == 0 { &full } else { &empty }));

@@ -27,6 +27,7 @@ pub struct Region<'a, const N: usize> {
     pub silent_instances: BTreeMap<&'a str, i64>,
     /// Whether an instance has shut down so recently that its successor need not have reported yet.
     is_restarting: bool,
+    last_gap_ms_ago: Option<u64>,
 }
 
 /// Why a region's counts are incomplete.
@@ -82,6 +83,7 @@ impl<'a, const N: usize> Region<'a, N> {
             instances: Vec::new(),
             silent_instances: BTreeMap::new(),
             is_restarting: false,
+            last_gap_ms_ago: None,
         }
     }
 
@@ -96,6 +98,7 @@ impl<'a, const N: usize> Region<'a, N> {
                 of_source[period] += counts;
             }
         }
+        self.last_gap_ms_ago = self.last_gap_ms_ago.into_iter().chain(stats.last_gap_ms_ago).min();
         // A restarted instance has a newer report under the same name.
         let mut names = BTreeSet::new();
         for InstanceReport { overdue_ms, health } in &stats.reports {
@@ -108,6 +111,11 @@ impl<'a, const N: usize> Region<'a, N> {
                 (false, _) => {}
             }
         }
+    }
+
+    /// Returns whether a period lacks the last requests of an instance that crashed or lost its connection.
+    pub fn has_gap(&self, period: usize) -> bool {
+        !self.silent_instances.is_empty() || self.last_gap_ms_ago.is_some_and(|ms_ago| ms_ago < self.periods_ms[period])
     }
 
     /// Returns each topic's counts.

@@ -27,8 +27,8 @@ pub struct GroupStats {
     pub region: String,
     /// Topic name.
     pub topic: String,
-    /// Consumer group. Null for SQL callers, and for the sum of the groups beyond 100 in a topic. If that sum is present, it may include
-    /// some requests of the named groups.
+    /// Consumer group. Null for SQL callers, and for the sum of the groups beyond 100 in a topic and of the counts from before an
+    /// upgrade to this release. If that sum is present, it may include some requests of the named groups.
     pub group: Option<String>,
     /// True for the applications that call the SQL functions, whose groups are not counted.
     pub sql_callers: bool,
@@ -124,6 +124,8 @@ pub struct RegionStats {
     pub reason: Option<String>,
     /// Instances that stopped reporting in the past ten minutes without a clean shutdown. Their latest requests are missing.
     pub silent_instances: Vec<String>,
+    /// False if the counts lack the last requests of an instance that crashed or lost its connection in the period.
+    pub complete: bool,
     /// Keys that were accepted. Null if unknown.
     pub first: Option<u64>,
     /// Keys that were already done. Null if unknown.

@@ -17,7 +17,9 @@ BEGIN
   connected_standbys := '{}';
   -- Some managed servers, which have no such standbys, reject this view.
   IF standby_names <> '' THEN
-    connected_standbys := ARRAY(SELECT lower(r.application_name) FROM pg_stat_replication r);
+    -- A standby that is catching up confirms nothing. Only the role pg_read_all_stats sees that state.
+    connected_standbys := ARRAY(SELECT lower(r.application_name) FROM pg_stat_replication r
+                                 WHERE coalesce(r.state, 'streaming') = 'streaming');
   END IF;
   SELECT extract(epoch FROM clock_timestamp() - h.at) * 1000 INTO confirmed_ms_ago
     FROM dedup.heartbeat h WHERE isfinite(h.at);

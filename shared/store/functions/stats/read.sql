@@ -11,7 +11,8 @@ CREATE OR REPLACE FUNCTION dedup.stats_start(p_now int, p_minutes int) RETURNS i
   SELECT (p_now - p_minutes) / dedup.stats_step(p_minutes) * dedup.stats_step(p_minutes) $$;
 
 -- Returns each series' totals now and at the start of each period (in minutes before now), and the
--- health that each service instance last reported (record.sql).
+-- health that each service instance last reported (record.sql). A gap is a report that never arrived,
+-- because its process crashed or lost its connection.
 CREATE OR REPLACE FUNCTION dedup.stats_v1(p_home uuid, p_secret bytea, p_periods int[]) RETURNS text
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
   SET jit = off SET enable_seqscan = off AS $$
@@ -35,6 +36,9 @@ BEGIN
           FROM dedup.stats_reports r
          WHERE r.due_ms > v_now_ms - 600000
          ORDER BY r.due_ms DESC LIMIT 1000),
+      'last_gap_ms_ago', (
+        SELECT v_now_ms - max(r.due_ms) FROM dedup.stats_reports r
+         WHERE r.due_ms < v_now_ms AND r.health -> 'stopped' = 'false'),
       'conflicts', dedup.count_open_conflicts_v1(NULL))
       FROM dedup.home h
      WHERE h.home_id = p_home AND h.secret_id = p_secret);

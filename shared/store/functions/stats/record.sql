@@ -30,12 +30,15 @@ CREATE OR REPLACE FUNCTION dedup.take_sql_counts() RETURNS TABLE (topic text, co
 
 -- Turns a report, and the verdicts of SQL callers, into the amounts to add to each series in each minute.
 -- The report is a JSON array of {topic, home, group, age_ms, counts, ages}, whose requests were served
--- age_ms ago. A topic has up to 100 groups. Beyond 10,000 series, a new group loses its name too, and a new
--- topic counts as `other`.
+-- age_ms ago. A new group loses its name beyond 100 groups in its topic, or 10,000 series in all. A new
+-- topic counts as `other` beyond 10,000 pairs of topic and home, so that groups never crowd out topics.
 CREATE OR REPLACE FUNCTION dedup.reported_counts(p_report json, p_now_ms bigint)
   RETURNS SETOF dedup.stats_totals LANGUAGE plpgsql AS $$
 DECLARE
-  v_has_room boolean := (SELECT count(*) < 10000 FROM dedup.stats_totals);
+  v_has_group_room boolean := (SELECT count(*) < 10000 FROM dedup.stats_totals);
+  v_has_topic_room boolean := v_has_group_room OR (
+    SELECT count(*) < 10000
+      FROM (SELECT DISTINCT t.topic, dedup.series_home(t.home) FROM dedup.stats_totals t) pair);
 BEGIN
   RETURN QUERY
   WITH reported AS (
@@ -54,11 +57,12 @@ BEGIN
         SELECT t.home AS name FROM dedup.stats_totals t
          WHERE (t.topic, t.home) = (r.topic, dedup.series_name(r.home, r.grp)) LIMIT 1) stored ON true
   ), admitted AS (
-    SELECT CASE WHEN v_has_room OR EXISTS (SELECT FROM dedup.stats_totals t WHERE t.topic = c.topic OFFSET 0)
+    SELECT CASE WHEN v_has_topic_room
+                  OR EXISTS (SELECT FROM dedup.stats_totals t WHERE t.topic = c.topic OFFSET 0)
                 THEN c.topic ELSE 'other' END AS topic,
            dedup.series_name(c.home, CASE
              WHEN c.is_stored OR c.grp = '' THEN c.grp
-             WHEN NOT v_has_room THEN NULL
+             WHEN NOT v_has_group_room THEN NULL
              WHEN NOT c.is_new_group THEN c.grp
              WHEN dense_rank() OVER (PARTITION BY c.topic, c.is_new_group ORDER BY c.grp)
                   + (SELECT count(DISTINCT nullif(dedup.series_group(t.home), ''))

@@ -83,6 +83,8 @@ pub struct HomeStats {
     pub series: Vec<SeriesStats>,
     /// The latest report of each process of the past ten minutes, newest first.
     pub reports: Vec<InstanceReport>,
+    /// How long ago the latest report that never arrived was due, within a day. The counts that it would have had are missing.
+    pub last_gap_ms_ago: Option<u64>,
     /// The unacknowledged conflicts (keys that two homes both granted) of all topics.
     pub conflicts: i64,
 }
@@ -106,7 +108,7 @@ pub enum Source<'a> {
     Group(&'a str),
     /// Applications that call the SQL functions. Their groups are not counted.
     SqlCallers,
-    /// The groups beyond the limit.
+    /// The groups beyond the limit, and all that release 0.4.0 or an earlier one has counted.
     OtherGroups,
 }
 

@@ -5,10 +5,11 @@ mod components;
 mod failures;
 mod jumps;
 
+use dedup_store::WalArchive;
 use maud::{Markup, html};
 
 use super::formatting::pluralize;
-use super::overview::Deployment;
+use super::overview::{Deployment, Home};
 use super::runbook;
 use super::sanitize::sanitize;
 use crate::stats::regions::Unknown;
@@ -87,10 +88,15 @@ impl<'a> Alerts<'a> {
     pub fn render(&self, deployment: &Deployment<'_>) -> Markup {
         let starting = deployment.regions.iter().filter(|region| region.unknown.is_some_and(|why| why != Unknown::NoInstanceReports));
         let starting: Vec<&str> = starting.map(|region| region.name).collect();
+        let hides_archive =
+            |home: &&Home| home.snapshot.as_ref().is_some_and(|snapshot| snapshot.server.wal_archive == WalArchive::Unknown);
         let (mark, heading) = match self.list.first() {
             Some(worst) => (if worst.severity == Severity::Urgent { "bad" } else { "busy" }, pluralize(self.list.len(), "active alert")),
-            None if starting.is_empty() => ("good", "No active alerts".to_owned()),
-            None => ("none", format!("Waiting for the first reports from {}", starting.join(", "))),
+            None if !starting.is_empty() => ("none", format!("Waiting for the first reports from {}", starting.join(", "))),
+            None if let Some(home) = deployment.homes.iter().find(hides_archive) => {
+                ("none", format!("No active alerts, but the state of the WAL archive of home {} is unknown", home.health.name))
+            }
+            None => ("good", "No active alerts".to_owned()),
         };
         html! {
             section #alerts.needs.(mark) {

@@ -214,7 +214,8 @@ function rateChart(topic) {
     else draw(labels, data);
     names = labels.join();
   };
-  const quietly = (redraw) => refresh(redraw).catch(() => {});
+  // An old chart would pass for a current one, so it is hidden until a refresh succeeds.
+  const quietly = (redraw) => refresh(redraw).catch(() => { section.hidden = true; });
 
   const buttons = section.querySelectorAll('[data-period]');
   const show = (chosen) => {

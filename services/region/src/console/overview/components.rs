@@ -61,7 +61,7 @@ fn redis(deployment: &Deployment<'_>, region: &Region<'_>) -> Markup {
         (Some(_), _) => row(&name, "good", "Up", ""),
         _ if region.unknown.is_some() => row(&name, "none", "Unknown", ""),
         _ if region.instances.iter().any(|instance| instance.redis_since.is_some()) => row(&name, "good", "Up", ""),
-        _ => row(&name, "none", "Not used", ""),
+        _ => row(&name, "none", "None reported", ""),
     }
 }
 

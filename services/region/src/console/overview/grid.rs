@@ -108,7 +108,7 @@ pub fn render(deployment: &Deployment<'_>, regions: &[&Region<'_>], alerts: &Ale
                     "Each cell has the duplicates among the first and duplicate verdicts that the region returned. " (order)
                     @if !wanted.is_empty() { " The filter applies only to this grid." }
                     @if has_other_groups {
-                        " “Other groups” sums those beyond " (GROUPS_MAX) ", and may include some requests of the named ones."
+                        " “Other groups” sums those beyond " (GROUPS_MAX) " and the counts from before an upgrade. It may include some requests of the named groups."
                     }
                 }
             }
@@ -120,7 +120,7 @@ fn column_head(region: &Region<'_>, filters: &Filters) -> Markup {
     html! {
         th scope="col" {
             a href=(filters.link_to(filters.topic().unwrap_or_default(), region.name)) { (region.name) }
-            @if region.unknown.is_some() { small { "unknown" } } @else if !region.silent_instances.is_empty() { small { "incomplete" } }
+            @if region.unknown.is_some() { small { "unknown" } } @else if region.has_gap(filters.period) { small { "incomplete" } }
         }
     }
 }

@@ -36,9 +36,9 @@ fn per_second(regions: &[&Region<'_>], period: usize, count: impl Fn(&Counts) ->
 pub fn headline(regions: &[&Region<'_>], period: usize) -> Markup {
     let (Some(counts), Some(day)) = (total(regions, period), total(regions, DAY)) else { return html! {} };
     let names =
-        |wanted: fn(&Region<'_>) -> bool| regions.iter().filter(|region| wanted(region)).map(|region| region.name).collect::<Vec<_>>();
+        |wanted: &dyn Fn(&Region<'_>) -> bool| regions.iter().filter(|region| wanted(region)).map(|region| region.name).collect::<Vec<_>>();
     let (unknown, incomplete) =
-        (names(|region| region.unknown.is_some()), names(|region| region.unknown.is_none() && !region.silent_instances.is_empty()));
+        (names(&|region| region.unknown.is_some()), names(&|region| region.unknown.is_none() && region.has_gap(DAY)));
     let (failed, verdicts) = (counts[Counter::Undecided], |counts: &Counts| counts.requests() - counts[Counter::Undecided]);
     html! {
         @if day.requests() > 0 {
@@ -57,7 +57,10 @@ pub fn headline(regions: &[&Region<'_>], period: usize) -> Markup {
         }
         @if !unknown.is_empty() { p.notice.none { "The totals on this page leave out " (unknown.join(", ")) "." } }
         @if !incomplete.is_empty() {
-            p.notice.none { "The counts of " (incomplete.join(", ")) " lack the latest requests of an instance that stopped reporting." }
+            p.hint {
+                "An instance in " (incomplete.join(", ")) " crashed or lost its connection in the past 24 hours. "
+                "The counts lack the requests that it had not reported."
+            }
         }
     }
 }
