@@ -76,7 +76,9 @@ fn the_scrape_matches_the_metrics_reference() {
             let text = metrics(&url).await;
             let has_sizes =
                 series(&text, "dedup_tier_size_bytes", &["tier=\"warm\""]) > 0.0 && series(&text, "dedup_tier_size_bytes", &["hot"]) > 0.0;
-            if has_sizes && text.contains("dedup_sql_decisions_total{") { Ok(text) } else { Err("not yet".to_owned()) }
+            let has_all =
+                ["dedup_sql_decisions_total{", "dedup_open_claims{", "dedup_standbys_lost{"].iter().all(|name| text.contains(name));
+            if has_sizes && has_all { Ok(text) } else { Err("not yet".to_owned()) }
         })
         .await;
         let mut kinds = parse_scrape(&text);
@@ -97,7 +99,7 @@ fn the_scrape_matches_the_metrics_reference() {
         let values = |label: &str| -> BTreeSet<&str> {
             text.lines().filter_map(|l| l.split_once(&format!("{label}=\""))?.1.split('"').next()).collect()
         };
-        assert_eq!(values("topic"), [t.as_str(), observed.as_str()].into());
+        assert_eq!(values("topic"), [t.as_str(), observed.as_str(), "other"].into());
         let serving: BTreeSet<&str> = values("{region").union(&values(",region")).copied().collect();
         assert_eq!(serving, ["eu"].into());
         assert_eq!(values("home_region"), ["", "eu", "us"].into());

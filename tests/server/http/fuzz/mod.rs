@@ -97,7 +97,7 @@ fn validate_items(body: &Value, known: &BTreeMap<String, u64>) -> Result<(), Str
 }
 
 /// Every valid, mutated or random request gets a success, a problem with a known code, or a documented 503. Nothing panics, and no key,
-/// group, owner or id from a request appears in a log line or metric.
+/// group, owner or id from a request appears in a log line or metric, except that a group is the label of its own counts.
 #[test]
 fn generated_requests_get_valid_responses_and_leak_no_keys() {
     run(async {
@@ -154,7 +154,8 @@ fn generated_requests_get_valid_responses_and_leak_no_keys() {
         assert!(statuses[&200] * 4 > requests, "too few valid requests: {statuses:?}");
         for (url, region) in urls.iter().zip(testbed.regions()) {
             check(url, "fz-a", json!({"key": format!("eu:after-{}", region.name)})).await.is("first");
-            assert!(!metrics(url).await.contains(MARK), "a key is in the metrics");
+            let group_label = regex::Regex::new(r#"\{group="(\\.|[^"\\])*""#).unwrap();
+            assert!(!group_label.replace_all(&metrics(url).await, "{").contains(MARK), "a key is in the metrics");
             let log = std::fs::read_to_string(region.instances[0].log_path()).unwrap();
             let bad_lines: Vec<&str> =
                 log.lines().filter(|l| l.contains("panicked") || l.contains(MARK) || l.contains("ERROR")).take(5).collect();

@@ -5,7 +5,7 @@ use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use serde_json::{Map, Value, json};
 
-/// A marker in every generated key, group, owner, fingerprint and request id. It must never appear in a log or metric.
+/// A marker in every generated key, group, owner, fingerprint and request id. Only the label `group` of a metric may show it.
 pub const MARK: &str = "fuzzmark";
 
 /// A generated HTTP request.
