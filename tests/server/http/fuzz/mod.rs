@@ -152,9 +152,9 @@ fn generated_requests_get_valid_responses_and_leak_no_keys() {
         let seen: BTreeSet<u16> = statuses.keys().copied().collect();
         assert!([200, 400, 404, 405, 409, 415, 422].iter().all(|s| seen.contains(s)), "{statuses:?}");
         assert!(statuses[&200] * 4 > requests, "too few valid requests: {statuses:?}");
+        let group_label = regex::Regex::new(r#"\{group="(\\.|[^"\\])*""#).unwrap();
         for (url, region) in urls.iter().zip(testbed.regions()) {
             check(url, "fz-a", json!({"key": format!("eu:after-{}", region.name)})).await.is("first");
-            let group_label = regex::Regex::new(r#"\{group="(\\.|[^"\\])*""#).unwrap();
             assert!(!group_label.replace_all(&metrics(url).await, "{").contains(MARK), "a key is in the metrics");
             let log = std::fs::read_to_string(region.instances[0].log_path()).unwrap();
             let bad_lines: Vec<&str> =
