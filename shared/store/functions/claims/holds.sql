@@ -20,7 +20,8 @@ CREATE OR REPLACE FUNCTION dedup.is_held(meta int, expires bigint, ends bigint, 
 
 -- is_held for a row of dedup.claims. The row names no topic, so that comes from the claim's texts
 -- (its topic, group, key and owner; see texts.sql). A claim that was forgotten with its topic or
--- group is not held. Its fence is then below the floor that the forget stored in dedup.floors.
+-- group is not held: forgetting stores a minimum fencing token in dedup.floors, and claims with a
+-- lower one count as deleted.
 CREATE OR REPLACE FUNCTION dedup.is_held_row(p_row dedup.claims, p_now bigint) RETURNS boolean
   LANGUAGE plpgsql STABLE SET plan_cache_mode = force_generic_plan SET enable_seqscan = off
   SET enable_bitmapscan = off SET jit = off AS $$
@@ -79,8 +80,9 @@ CREATE OR REPLACE FUNCTION dedup.expiry_after_hold(p_record dedup.fact, p_topic 
     ELSE p_record.expires END $$;
 
 -- After expiry_after_hold has given a record a new window, extends the two things that must last as
--- long: the bound in dedup.topic_use for the expiry of the topic's records, and the row of dedup.taken
--- that says which fallback home granted the key.
+-- long: the latest expiry of the topic's records (dedup.topic_use), and the row of dedup.taken that
+-- says which fallback home granted the key. That home is the record's origin, and origin_until is how
+-- long it must be remembered.
 CREATE OR REPLACE FUNCTION dedup.record_new_window(p_record dedup.fact, p_topic_id int) RETURNS void
   LANGUAGE plpgsql AS $$
 DECLARE

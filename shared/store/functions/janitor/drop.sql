@@ -1,12 +1,13 @@
 -- Moves or deletes the rows that refer to a segment (a partition of dedup.claims) that the janitor
 -- drops, because it was archived or has expired. Each call does one page.
 --
--- A text is a record's group, key, owner and note (claims/texts.sql). A tombstone hides a forgotten
--- key in an immutable segment or archive, and its `place` is the segment's id or the archive's
--- negated id. A segment is settled once no transaction can still use its earlier state
--- (settle.sql).
+-- A text is a record's topic, group, key, owner and note (claims/texts.sql). A tombstone hides a
+-- forgotten key in an immutable segment or archive, and its `place` is the segment's id or the
+-- archive's negated id. A segment is settled once no transaction can still use its earlier state
+-- (settle.sql). Its column `parted` says whether its partition still exists.
 
--- Moves results that outlive the segment to the open one. Returns how many, at most p_limit.
+-- Moves results that outlive the segment to the segment that receives new writes. Returns how many,
+-- at most p_limit.
 CREATE OR REPLACE FUNCTION dedup.carry_results_v1(p_segment int, p_limit int) RETURNS int
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
   SET lock_timeout = '200ms' AS $$
@@ -59,8 +60,8 @@ BEGIN
   locked := dedup.delete_unlocked_texts(v_digests, v_fences);
 END $$;
 
--- Gives the tombstones of segments whose tables were dropped (NOT parted) to their archives, or
--- deletes them if the archive has expired too. Returns how many, at most p_limit.
+-- After a segment's partition is dropped, moves its tombstones to its archive, so that forgotten keys
+-- stay hidden. Deletes them if the archive has expired too. Returns how many, at most p_limit.
 CREATE OR REPLACE FUNCTION dedup.move_tombstones_v1(p_limit int) RETURNS int LANGUAGE plpgsql
   SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
   SET enable_seqscan = off SET lock_timeout = '200ms' AS $$
