@@ -227,7 +227,7 @@ const steps = {
       assert.equal(await page.getByRole('button', { name: /Force|Forget|Resolve/ }).count(), 0);
       const refused = await page.evaluate(async () => {
         const form = new URLSearchParams(new FormData(document.querySelector('form.ask')));
-        form.set('deed', 'force-release');
+        form.set('kind', 'force-release');
         form.set('reason', 'because');
         return (await fetch('/console/key/do', { method: 'POST', body: form })).status;
       });
@@ -238,7 +238,7 @@ const steps = {
 
       // A page of another site: a form of its own is refused, a link leads to the key, session and all.
       const other = await open(browser, { like: page });
-      const fields = { topic: 'payments', key: 'eu:held', deed: 'force-release', reason: 'evil' };
+      const fields = { topic: 'payments', key: 'eu:held', kind: 'force-release', reason: 'evil' };
       const inputs = Object.entries(fields).map(([name, value]) => `<input name="${name}" value="${value}">`).join('');
       const html = `<form method="post" action="${url}/console/key/do">${inputs}<button>Win</button></form><a href="${url}/console/key#topic=payments&key=eu:held">key</a>`;
       await other.route('http://evil.example/', (route) => route.fulfill({ contentType: 'text/html', body: html }));

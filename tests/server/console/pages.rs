@@ -167,7 +167,7 @@ fn a_session_has_its_callers_role_and_rejects_forged_requests() {
         page.has("worker-7").has("in_progress").lacks("Force-release").lacks(">Overview<");
         assert_eq!(user.find("orders", "eu:stuck").await.status, 403, "a topic that is not granted");
         let fence = Visitor::signed_in(&url, &operator).await.find("payments", "eu:stuck").await.field("fence");
-        let release = [("topic", "payments"), ("key", "eu:stuck"), ("deed", "force-release"), ("reason", "test"), ("fence", &fence)];
+        let release = [("topic", "payments"), ("key", "eu:stuck"), ("kind", "force-release"), ("reason", "test"), ("fence", &fence)];
         for path in ["/console/key/confirm", "/console/key/do"] {
             assert_eq!(user.post(path, &release).await.status, 403);
         }
@@ -221,7 +221,7 @@ fn pages_have_strict_security_headers() {
         let visitor = Visitor::new(&url("eu", 0).await);
         let t = topic(&visitor.url, "console-headers").await;
         check(&visitor.url, &t, json!({"key": "eu:k"})).await.is("first");
-        let fields = [("topic", t.as_str()), ("key", "eu:k"), ("deed", "forget")];
+        let fields = [("topic", t.as_str()), ("key", "eu:k"), ("kind", "forget")];
         let pages = [
             visitor.open("/console").await,
             visitor.open("/console/live").await,
@@ -279,7 +279,7 @@ fn callers_data_is_escaped() {
         assert!(page.html.len() < 400_000, "{} bytes", page.html.len());
         // An action applies to the original key, not to its escaped form.
         let fence = page.field("fence");
-        let fields = [("topic", t.as_str()), ("group", &group), ("key", &key), ("deed", "forget"), ("reason", markup), ("fence", &fence)];
+        let fields = [("topic", t.as_str()), ("group", &group), ("key", &key), ("kind", "forget"), ("reason", markup), ("fence", &fence)];
         visitor.post("/console/key/confirm", &fields).await.lacks("<img").has("Forget <bdi>");
         visitor.post("/console/key/do", &fields).await.has("Forgotten").has("No record");
 
@@ -328,7 +328,7 @@ fn a_keys_page_predicts_the_next_verdict() {
         claim(&visitor.url, &t, json!({"key": "eu:a"})).await.is("in_doubt");
         let fence = visitor.find(&t, "eu:a").await.lacks("Force-release…").lacks("Forget…").field("fence");
         let resolve =
-            [("topic", t.as_str()), ("key", "eu:a"), ("deed", "resolve"), ("as", "succeeded"), ("reason", "charged"), ("fence", &fence)];
+            [("topic", t.as_str()), ("key", "eu:a"), ("kind", "resolve"), ("as", "succeeded"), ("reason", "charged"), ("fence", &fence)];
         visitor.post("/console/key/do", &resolve).await.has("Resolved. The work succeeded.").has("<strong>duplicate</strong>");
         assert_eq!(crate::support::api::complete(&visitor.url, &claimed.text("claim_token")).await.code(), "lease-lost");
         claim(&visitor.url, &t, json!({"key": "eu:a"})).await.is("duplicate");
@@ -381,7 +381,7 @@ fn lists_match_the_rest_api() {
         visitor.open("/console/storage").await.has("Home eu").has("Home us").has("segment 1");
         let fence = visitor.find(&t, "eu:twice").await.field("fence");
         let forget =
-            [("topic", t.as_str()), ("key", "eu:twice"), ("deed", "forget"), ("reason", "asked by <b>customer</b>"), ("fence", &fence)];
+            [("topic", t.as_str()), ("key", "eu:twice"), ("kind", "forget"), ("reason", "asked by <b>customer</b>"), ("fence", &fence)];
         visitor.post("/console/key/do", &forget).await.has("Forgotten");
         visitor.open("/console/audit").await.has("“<bdi>asked by &lt;b&gt;customer&lt;/b&gt;</bdi>”");
     });
@@ -447,7 +447,7 @@ fn a_resubmitted_form_does_not_affect_a_later_claim() {
         let key = [("topic", t.as_str()), ("key", "eu:k")];
         let page = visitor.post("/console/key", &key).await;
         let fence = page.field("fence");
-        let action = |name| [&key[..], &[("deed", name), ("reason", "test"), ("fence", fence.as_str())]].concat();
+        let action = |name| [&key[..], &[("kind", name), ("reason", "test"), ("fence", fence.as_str())]].concat();
         visitor.post("/console/key/confirm", &action("force-release")).await.has(&fence);
         visitor.post("/console/key/do", &action("force-release")).await.has("Released attempt 1");
         claimed().await.is("first");
@@ -469,7 +469,7 @@ fn the_state_of_a_key_is_unknown_while_its_home_is_down() {
         testbed.region("us").postgres.stop_fast().await;
         visitor.wait_for_overview(&["unreachable"]).await;
 
-        let forget = [("topic", t.as_str()), ("key", "us:k"), ("deed", "forget"), ("reason", "replay"), ("fence", &fence)];
+        let forget = [("topic", t.as_str()), ("key", "us:k"), ("kind", "forget"), ("reason", "replay"), ("fence", &fence)];
         visitor.post("/console/key/do", &forget).await.has("state is unknown").has("unreachable").lacks("key changed");
         for topic in ["", t.as_str()] {
             visitor.find(topic, "us:k").await.has("state is unknown").lacks("never seen");

@@ -53,13 +53,13 @@ impl ActionKind {
         }
     }
 
-    /// Reads the chosen action from the form field `deed`.
+    /// Reads the chosen action from the form field `kind`.
     pub fn of(form: &Form) -> Result<Self, Problem> {
-        let form_value = form.get("deed");
+        let form_value = form.get("kind");
         let kinds = [Self::ForceRelease, Self::Resolve, Self::Forget];
         kinds
             .into_iter()
             .find(|kind| kind.as_str() == form_value)
-            .ok_or_else(|| Problem::field("/deed", "must be force-release, resolve or forget"))
+            .ok_or_else(|| Problem::field("/kind", "must be force-release, resolve or forget"))
     }
 }

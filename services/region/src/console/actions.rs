@@ -44,7 +44,7 @@ fn confirmation_form(visitor: &Visitor, kind: ActionKind, form: &Form, problem: 
             }
             form.stack method="post" action="/console/key/do" {
                 (hidden_inputs(visitor, fields))
-                input type="hidden" name="deed" value=(kind.as_str());
+                input type="hidden" name="kind" value=(kind.as_str());
                 @for name in ["fence", "running"] { input type="hidden" name=(name) value=(form.get(name)); }
                 @if kind == ActionKind::Resolve {
                     fieldset {

@@ -230,7 +230,7 @@ fn actions(view: &View<'_>) -> Markup {
             (key_inputs(view))
             input type="hidden" name="fence" value=(record.fence);
             input type="hidden" name="running" value=(is_running);
-            @for kind in kinds { button.main[*kind == ActionKind::Resolve] type="submit" name="deed" value=(kind.as_str()) { (kind.title()) "…" } }
+            @for kind in kinds { button.main[*kind == ActionKind::Resolve] type="submit" name="kind" value=(kind.as_str()) { (kind.title()) "…" } }
         }
     }
 }
