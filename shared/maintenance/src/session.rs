@@ -46,8 +46,8 @@ impl Session {
     }
 
     /// Marks a named step at which tests can kill the process.
-    pub(crate) fn reached(&self, step: &'static str) {
-        (self.connection.reached)(step);
+    pub(crate) fn failpoint(&self, step: &'static str) {
+        (self.connection.failpoint)(step);
     }
 
     /// Runs a query that returns one value.

@@ -31,7 +31,7 @@ use crate::stats::failures::Failures;
 
 /// The `verdict` label of an operation. `Replayed` is a response that was repeated for a retry with the same request id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Counted {
+pub enum VerdictLabel {
     Verdict(Verdict),
     Replayed,
     /// A completion, release or extension that took effect.
@@ -40,7 +40,7 @@ pub enum Counted {
     LeaseLost,
 }
 
-impl Counted {
+impl VerdictLabel {
     const ALL: [Self; 11] = [
         Self::Verdict(Verdict::First),
         Self::Verdict(Verdict::Duplicate),
@@ -109,7 +109,7 @@ const STATUSES: usize = 500;
 
 /// One series: its total, which the statistics read, and its bound counter, which is created on first use.
 #[derive(Default)]
-struct Count {
+struct Series {
     total: AtomicU64,
     series: OnceLock<BoundCounter<u64>>,
 }
@@ -117,12 +117,12 @@ struct Count {
 /// The counters of one operation, topic and home.
 #[derive(Default)]
 struct OpCells {
-    decided: [[Count; TIERS]; Counted::ALL.len()],
-    undecided: [Count; UNDECIDED.len()],
+    decided: [[Series; TIERS]; VerdictLabel::ALL.len()],
+    undecided: [Series; UNDECIDED.len()],
 }
 
 /// The counters of one topic and home.
-struct Cells {
+struct HomeMetrics {
     region: Arc<str>,
     home: Arc<str>,
     topic: Arc<str>,
@@ -130,10 +130,10 @@ struct Cells {
 }
 
 /// The counters of one topic. They are allocated lazily, so an unused topic costs only its name and the empty slots.
-struct TopicCells {
+struct TopicMetrics {
     label: Arc<str>,
     /// Indexed by home, and allocated on the first request.
-    homes: Vec<OnceLock<Box<Cells>>>,
+    homes: Vec<OnceLock<Box<HomeMetrics>>>,
     /// For a state machine. Indexed by home, and allocated on the first event.
     events: Vec<OnceLock<Box<events::EventCounts>>>,
     /// Created on the first duplicate. It is bound to its labels, because an age is recorded for every duplicate key.
@@ -153,7 +153,7 @@ pub struct Decisions {
     region: String,
     homes: Arc<HomeTable>,
     topics_max: usize,
-    cells: RwLock<HashMap<Topic, Arc<TopicCells>>>,
+    cells: RwLock<HashMap<Topic, Arc<TopicMetrics>>>,
     counters: Counters,
     groups: groups::GroupMetric,
     /// The histograms of request duration, by operation and then by tier.
@@ -213,27 +213,27 @@ impl Decisions {
         });
         // Create the label that is shared by deleted topics and by topics beyond the limit.
         this.cells(&other());
-        let counted = Arc::clone(&this);
+        let decisions = Arc::clone(&this);
         meter
             .u64_observable_counter("dedup_http_responses")
             .with_description("Responses to /v1 requests, by HTTP status")
             .with_callback(move |observer| {
-                for (status, count) in (100_i64..).zip(counted.statuses.iter()) {
+                for (status, count) in (100_i64..).zip(decisions.statuses.iter()) {
                     let count = count.load(Ordering::Relaxed);
                     if count > 0 || [200, 503].contains(&status) {
-                        observer.observe(count, &[KeyValue::new("region", counted.region.clone()), KeyValue::new("status", status)]);
+                        observer.observe(count, &[KeyValue::new("region", decisions.region.clone()), KeyValue::new("status", status)]);
                     }
                 }
             })
             .build();
-        let counted = Arc::clone(&this);
+        let decisions = Arc::clone(&this);
         meter
             .u64_observable_gauge("dedup_topics")
             .with_description("Topics that have their own metric label, limited by telemetry.topics_max")
             .with_callback(move |observer| {
                 // The shared label does not count.
-                let topics = counted.cells.read().expect("the lock is not poisoned").len().saturating_sub(1);
-                observer.observe(topics as u64, &[KeyValue::new("region", counted.region.clone())]);
+                let topics = decisions.cells.read().expect("the lock is not poisoned").len().saturating_sub(1);
+                observer.observe(topics as u64, &[KeyValue::new("region", decisions.region.clone())]);
             })
             .build();
         let limit = Arc::clone(&this);
@@ -246,7 +246,7 @@ impl Decisions {
     }
 
     /// Returns the counters of a topic, which must exist. Topics beyond `topics_max` share the label `other`.
-    fn cells(&self, topic: &Topic) -> Arc<TopicCells> {
+    fn cells(&self, topic: &Topic) -> Arc<TopicMetrics> {
         if let Some(cells) = self.cells.read().expect("the lock is not poisoned").get(topic) {
             return Arc::clone(cells);
         }
@@ -254,7 +254,7 @@ impl Decisions {
         let other = other();
         // The map has one extra entry, for the shared label.
         let topic = if all.len() > self.topics_max && !all.contains_key(topic) { &other } else { topic };
-        let new = || TopicCells {
+        let new = || TopicMetrics {
             label: topic.as_str().into(),
             homes: self.homes.iter().map(|_| OnceLock::new()).collect(),
             events: self.homes.iter().map(|_| OnceLock::new()).collect(),
@@ -265,14 +265,14 @@ impl Decisions {
     }
 
     /// Returns the counters of a topic and home. The first call creates all their expected series at 0.
-    fn home<'a>(&self, cells: &'a TopicCells, home: HomeId) -> &'a Cells {
-        let new = || Box::new(Cells::new(&self.counters, &self.region, &self.homes.get(home).name, &cells.label));
+    fn home<'a>(&self, cells: &'a TopicMetrics, home: HomeId) -> &'a HomeMetrics {
+        let new = || Box::new(HomeMetrics::new(&self.counters, &self.region, &self.homes.get(home).name, &cells.label));
         cells.homes[usize::from(home.0)].get_or_init(new)
     }
 
     /// Counts one decided item.
-    pub fn count(&self, topic: &Topic, home: HomeId, op: Op, counted: Counted, tier: Tier) {
-        self.home(&self.cells(topic), home).count(&self.counters, op, counted, tier, 1);
+    pub fn count(&self, topic: &Topic, home: HomeId, op: Op, outcome: VerdictLabel, tier: Tier) {
+        self.home(&self.cells(topic), home).count(&self.counters, op, outcome, tier, 1);
     }
 
     /// Counts the items of one request.
@@ -288,25 +288,25 @@ impl Decisions {
 
     fn count_runs<'a>(
         &self,
-        cells: &TopicCells,
+        cells: &TopicMetrics,
         (group, stats): (&Group<'_>, &GroupCounters),
         op: Op,
         decisions: impl Iterator<Item = (HomeId, &'a Decision)>,
     ) {
-        let add = |(home, counted, tier): (HomeId, Counted, Tier), n| {
-            self.home(cells, home).count(&self.counters, op, counted, tier, n);
-            if let Some(result) = counted.counter() {
+        let add = |(home, outcome, tier): (HomeId, VerdictLabel, Tier), n| {
+            self.home(cells, home).count(&self.counters, op, outcome, tier, n);
+            if let Some(result) = outcome.counter() {
                 stats.add(home, result, n);
                 self.groups.add(&cells.groups, &cells.label, group.as_str(), result, n);
             }
-            if counted == Counted::Verdict(Verdict::Duplicate) {
+            if outcome == VerdictLabel::Verdict(Verdict::Duplicate) {
                 stats.add(home, StatsCounter::DuplicateIn(tier), n);
             }
         };
         // Consecutive decisions are usually equal, so each run is counted with one addition.
-        let mut run: Option<((HomeId, Counted, Tier), u64)> = None;
+        let mut run: Option<((HomeId, VerdictLabel, Tier), u64)> = None;
         for (home, decision) in decisions {
-            let of = (home, Counted::of(decision), decision.tier);
+            let of = (home, VerdictLabel::of(decision), decision.tier);
             match &mut run {
                 Some((same, n)) if *same == of => *n += 1,
                 _ => {
@@ -366,14 +366,14 @@ fn other() -> Topic {
     Topic::parse(OTHER_TOPICS).expect("a valid name")
 }
 
-impl Cells {
+impl HomeMetrics {
     /// Creates the expected series of decided and undecided operations at 0, so that `rate()` misses nothing afterwards.
     fn new(counters: &Counters, region: &str, home: &str, topic: &Arc<str>) -> Self {
         let cells = Self { region: region.into(), home: home.into(), topic: Arc::clone(topic), ops: Default::default() };
         for op in Op::ALL {
-            for counted in Counted::ALL {
-                for tier in Tier::ALL.iter().filter(|tier| counted.can_occur(*op, **tier)) {
-                    cells.count(counters, *op, counted, *tier, 0);
+            for outcome in VerdictLabel::ALL {
+                for tier in Tier::ALL.iter().filter(|tier| outcome.can_occur(*op, **tier)) {
+                    cells.count(counters, *op, outcome, *tier, 0);
                 }
             }
             // Alerts cover only checks and claims. Omitting the other operations keeps a scrape within 2 MB.
@@ -385,8 +385,8 @@ impl Cells {
         cells
     }
 
-    fn count(&self, counters: &Counters, op: Op, counted: Counted, tier: Tier, n: u64) {
-        self.ops[op as usize].decided[counted.index()][tier as usize].add(n, || self.decided(counters, op, counted, tier));
+    fn count(&self, counters: &Counters, op: Op, outcome: VerdictLabel, tier: Tier, n: u64) {
+        self.ops[op as usize].decided[outcome.index()][tier as usize].add(n, || self.decided(counters, op, outcome, tier));
     }
 
     /// `at` is the index of the error code in [`UNDECIDED`].
@@ -394,10 +394,10 @@ impl Cells {
         self.ops[op as usize].undecided[at].add(n, || self.undecided(counters, op, at));
     }
 
-    fn decided(&self, counters: &Counters, op: Op, counted: Counted, tier: Tier) -> BoundCounter<u64> {
+    fn decided(&self, counters: &Counters, op: Op, outcome: VerdictLabel, tier: Tier) -> BoundCounter<u64> {
         let [home, region, topic] = self.labels();
         let [op, tier] = [KeyValue::new("op", op.as_str()), KeyValue::new("tier", tier.as_str())];
-        counters.decided.bind(&[home, op, region, tier, topic, KeyValue::new("verdict", counted.as_str())])
+        counters.decided.bind(&[home, op, region, tier, topic, KeyValue::new("verdict", outcome.as_str())])
     }
 
     fn undecided(&self, counters: &Counters, op: Op, at: usize) -> BoundCounter<u64> {
@@ -412,7 +412,7 @@ impl Cells {
     }
 }
 
-impl Count {
+impl Series {
     fn add(&self, n: u64, bind: impl FnOnce() -> BoundCounter<u64>) {
         self.total.fetch_add(n, Ordering::Relaxed);
         self.series.get_or_init(bind).add(n);

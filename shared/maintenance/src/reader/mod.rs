@@ -102,17 +102,17 @@ struct Snapshot<'a> {
 
 /// Passes a snapshot of the home to `sink`.
 pub async fn read(home: &mut Session, scope: &ReadScope, sink: &mut impl PageSink) -> Result<(), Error> {
-    let reached = home.connection.reached;
+    let failpoint = home.connection.failpoint;
     let horizon_ms = if scope.is_full() { home.connection.times().await?.horizon_ms } else { i64::MAX };
     for attempt in 1.. {
         let tx = home.connection.client.build_transaction().isolation_level(IsolationLevel::RepeatableRead).read_only(true).start().await?;
         let snapshot = Snapshot::take(tx, scope, horizon_ms).await?;
-        reached("export.snapshot");
+        failpoint("export.snapshot");
         match snapshot.lock_tables().await {
             Err(error) if error.code() == Some(&SqlState::UNDEFINED_TABLE) && attempt < ATTEMPTS => snapshot.tx.rollback().await?,
             locked => {
                 locked?;
-                reached("export.locked");
+                failpoint("export.locked");
                 snapshot.read_all(sink).await?;
                 snapshot.tx.commit().await?;
                 break;

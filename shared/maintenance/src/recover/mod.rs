@@ -82,7 +82,7 @@ impl Recovery<'_> {
         let after_refill = refilled_until.map(|from_ms| Loss { from_ms, until_ms: own.state.now_ms });
         let loss = remaining.into_iter().chain(after_refill).reduce(Loss::union);
         let loss = loss.map_or_else(|| LossReport::of(&own, &survey), LossReport::Detected);
-        self.home.reached("recover.refilled");
+        self.home.failpoint("recover.refilled");
         let has_new_epoch = may_have_accepted_twice || !missed.is_empty() || !plan::is_intact(&own, &survey);
         let epoch = if has_new_epoch { self.resume(&own, &missed, lost_from_ms).await? } else { own.state.position.epoch };
 

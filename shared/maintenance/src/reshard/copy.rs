@@ -14,7 +14,7 @@ impl Reshard {
         let run = self.begin().await?;
         copy(&mut self.source, &mut self.targets, run, Purpose::Move, |copied| (self.report)(ReshardStep::Copied(copied))).await?;
         record_position(self.source.client(), &self.targets).await?;
-        self.source.reached("reshard.copied");
+        self.source.failpoint("reshard.copied");
         Ok(())
     }
 

@@ -137,9 +137,9 @@ impl Reshard {
             tx.rollback().await?;
             return Ok(obstacle);
         }
-        (source.reached)("reshard.paused");
+        (source.failpoint)("reshard.paused");
         tx.commit().await?;
-        (source.reached)("reshard.switched");
+        (source.failpoint)("reshard.switched");
         (self.report)(ReshardStep::Switched(began.elapsed()));
         Ok(None)
     }

@@ -92,7 +92,7 @@ impl SegmentLoader {
                 result => break result?,
             }
         };
-        home.reached("import.loaded");
+        home.failpoint("import.loaded");
         let (loaded, locked): (i32, Vec<i32>) = (row.try_get(0)?, row.try_get(1)?);
         self.loaded += u64::from(loaded.unsigned_abs());
         self.locked.extend(locked.into_iter().filter_map(|ordinal| keys.get(usize::try_from(ordinal - 1).ok()?)));

@@ -94,7 +94,7 @@ impl Staging {
         tx.execute(sql, &[&self.import, &self.input_bytes, &summary]).await?;
         tx.commit().await?;
         self.run.clear();
-        home.reached("import.staged");
+        home.failpoint("import.staged");
         Ok(())
     }
 
@@ -129,7 +129,7 @@ impl Staging {
         tx.execute(DELETE_IMPORT, &[&self.import]).await?;
         tx.commit().await?;
         drop_unused_staging(home).await?;
-        home.reached("import.built");
+        home.failpoint("import.built");
         let Some(BuiltArchive { archive, keys, .. }) = built else { return Ok(0) };
         home.connection.publish(archive).await?;
         Ok(keys)

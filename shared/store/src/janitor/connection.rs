@@ -13,7 +13,8 @@ use crate::postgres::{HomeProblem, PgTarget, SCHEMA_VERSION, call_verify_schema,
 /// Is called with the name of each step at which a test may kill the process.
 pub type Failpoint = fn(&'static str);
 
-/// Maintenance scans whole segments, and must leave the other cores to requests. It also rests inside transactions.
+/// Maintenance scans whole segments, and must leave the other cores to requests. It pauses inside transactions to limit its
+/// load, so it needs a long idle timeout.
 const SESSION: &str = "SET max_parallel_workers_per_gather = 0; SET idle_in_transaction_session_timeout = '10min' /* dedup: janitor */";
 
 /// A session in a home whose schema this program can use.
@@ -22,8 +23,8 @@ pub struct HomeConnection {
     pub client: Client,
     /// How archives are built in this home.
     pub settings: ArchiveSettings,
-    /// Reports each named step.
-    pub reached: Failpoint,
+    /// Lets a test crash the process at a named step.
+    pub failpoint: Failpoint,
     home_id: Uuid,
     secret_id: [u8; 8],
 }
@@ -35,7 +36,7 @@ impl HomeConnection {
         name: &str,
         region: &str,
         settings: ArchiveSettings,
-        reached: Failpoint,
+        failpoint: Failpoint,
     ) -> Result<Self, SegmentError> {
         let client = connect_once(target).await?;
         let row = client.query_one("SELECT * FROM dedup.home_v1() /* dedup: janitor */", &[]).await?;
@@ -60,7 +61,7 @@ impl HomeConnection {
         client.batch_execute(SESSION).await?;
         let secret_id: Vec<u8> = row.try_get("secret_id")?;
         let secret_id = secret_id.try_into().map_err(|_| SegmentError::NotThisHome("the home's secret ID is not 8 bytes long".into()))?;
-        Ok(Self { client, settings, reached, home_id: row.try_get("home_id")?, secret_id })
+        Ok(Self { client, settings, failpoint, home_id: row.try_get("home_id")?, secret_id })
     }
 
     /// Identifies the secret of the home's digests.
@@ -73,8 +74,9 @@ impl HomeConnection {
         call_verify_schema(&self.client).await?.map_or(Ok(()), |why| Err(SegmentError::Refused(why)))
     }
 
-    /// Returns the home's time, and the drop horizon. Records that expired after the horizon must stay, because they may conflict with a
-    /// grant that another home made in this one's place and has yet to deliver.
+    /// Returns the times from which an archive's timestamps are rounded: the home's clock, and the horizon up to which expired records
+    /// may be dropped. Later ones must stay, because they may conflict with a claim that a fallback home accepted during an outage and
+    /// has not yet copied here.
     pub async fn times(&self) -> Result<Rounding, SegmentError> {
         self.times_until(i64::MAX).await
     }
@@ -93,7 +95,7 @@ impl HomeConnection {
 
     /// Returns a builder that works at full speed, in a transaction of this connection.
     pub fn archive_builder(&self) -> ArchiveBuilder {
-        ArchiveBuilder::new(self.filter_origin(), self.reached)
+        ArchiveBuilder::new(self.filter_origin(), self.failpoint)
     }
 
     /// Returns once lookups use a built archive. If the caller dies first, the home's janitor publishes it.

@@ -48,8 +48,8 @@ impl Context {
     }
 
     /// Reports a named step, at which a test may kill the process.
-    pub fn reached(&self, step: &'static str) {
-        (self.home.reached)(step);
+    pub fn failpoint(&self, step: &'static str) {
+        (self.home.failpoint)(step);
     }
 
     /// Runs a query that returns one value.
@@ -101,7 +101,7 @@ impl Context {
         self.wait_for_layout_turn().await?;
         let change = layout::change(&self.home, sql, params).await?;
         self.count_layout_attempt();
-        self.reached(step);
+        self.failpoint(step);
         if change == Change::Applied {
             layout::settle(&self.home).await?;
         }

@@ -44,7 +44,7 @@ pub(super) async fn change(home: &HomeConnection, sql: &str, params: &[&(dyn ToS
 /// Makes lookups use a built archive.
 pub(super) async fn publish(home: &HomeConnection, archive: i32) -> Result<Change, SegmentError> {
     let change = change(home, "SELECT dedup.publish_v1($1) /* dedup: publish */", &[&archive]).await?;
-    (home.reached)("publish.done");
+    (home.failpoint)("publish.done");
     settle(home).await?;
     Ok(change)
 }
@@ -52,6 +52,6 @@ pub(super) async fn publish(home: &HomeConnection, archive: i32) -> Result<Chang
 /// Waits briefly for the transactions that read an old layout. Returns whether all changes are settled.
 pub(super) async fn settle(home: &HomeConnection) -> Result<bool, SegmentError> {
     let unsettled: i32 = home.client.query_one("SELECT dedup.settle_v1($1) /* dedup: settle */", &[&READER_WAIT_MS]).await?.try_get(0)?;
-    (home.reached)("settle.done");
+    (home.failpoint)("settle.done");
     Ok(unsettled == 0)
 }

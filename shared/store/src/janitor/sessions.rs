@@ -24,14 +24,14 @@ pub struct Janitor {
     home: String,
     region: String,
     settings: JanitorSettings,
-    reached: Failpoint,
+    failpoint: Failpoint,
     clock: ClockGuard,
 }
 
 impl Janitor {
     /// Creates the janitor of the home `home` in `region`, without connecting.
-    pub fn new(target: PgTarget, home: &str, region: &str, settings: JanitorSettings, reached: Failpoint) -> Self {
-        Self { target, home: home.to_owned(), region: region.to_owned(), settings, reached, clock: ClockGuard::default() }
+    pub fn new(target: PgTarget, home: &str, region: &str, settings: JanitorSettings, failpoint: Failpoint) -> Self {
+        Self { target, home: home.to_owned(), region: region.to_owned(), settings, failpoint, clock: ClockGuard::default() }
     }
 
     /// Waits until this janitor is the home's leader, and then runs the tasks. A task that fails is reported and retried.
@@ -75,7 +75,7 @@ impl Janitor {
     }
 
     async fn connect(&self) -> Result<Context, SegmentError> {
-        let home = HomeConnection::open(&self.target, &self.home, &self.region, self.settings.archive, self.reached).await?;
+        let home = HomeConnection::open(&self.target, &self.home, &self.region, self.settings.archive, self.failpoint).await?;
         Context::new(home, self.settings.clone()).await
     }
 }

@@ -1,6 +1,7 @@
 //! Polls a home each second and after each notification, and reads what has changed.
 //!
-//! The poll also reads the home's fallback report, which lists the other homes whose keys it is deciding (`fallback/mod.rs`).
+//! The poll also reads the home's fallback report, which lists the unreachable homes whose requests it answers in their
+//! place (`fallback/mod.rs`).
 //!
 //! A primary with synchronous standbys is trusted only while it is confirmed: a standby has acknowledged one of its commits in the last
 //! two seconds. Otherwise a standby may have been promoted.
@@ -69,7 +70,8 @@ impl Monitor {
         let pulse = self.call(call_pulse(&connection.client)).await?;
         self.has_standbys.store(!pulse.standbys.is_empty(), Ordering::Relaxed);
         DownReason::check(&pulse, home.durability)?;
-        // The incarnation combines the home's epoch and Postgres timeline. A lower one than before comes from a former primary.
+        // The incarnation combines the Postgres timeline, which a failover raises, and the home's epoch, which a recovery or resharding
+        // raises. A lower one than before comes from a former primary.
         if !home.observe(pulse.home_ms, pulse.incarnation, sent) {
             return Err(DownReason::OutdatedPrimary);
         }

@@ -10,7 +10,7 @@ use dedup_store::{FinishOp, FinishOutcome, Rejection};
 
 use crate::http::problem::{Code, Problem};
 use crate::service::Service;
-use crate::telemetry::metrics::Counted;
+use crate::telemetry::metrics::VerdictLabel;
 use crate::wire::{FinishResponse, time_text};
 
 /// Counts the outcome and builds its response. A topic in observe mode must not stop its callers, so it returns no error.
@@ -42,7 +42,7 @@ fn enforced_body(
             Err(problem)
         }
         Ok(FinishOutcome::Applied { record, .. }) if matches!(op, FinishOp::Extend { .. }) && record.state == State::Released => {
-            count(Counted::Applied);
+            count(VerdictLabel::Applied);
             let detail = "the work did not happen, but the key has reached max_attempts; it is now exhausted";
             Err(Problem::new(Code::LeaseLost, detail)
                 .with("state", "released")
@@ -50,12 +50,12 @@ fn enforced_body(
                 .with("fence", record.fence.to_string()))
         }
         Ok(FinishOutcome::Applied { record, replayed, at_ms, .. }) => {
-            count(if replayed { Counted::Replayed } else { Counted::Applied });
+            count(if replayed { VerdictLabel::Replayed } else { VerdictLabel::Applied });
             let holds = || service.store.topics().known(&token.topic).is_some_and(|policy| policy.rules().hold);
             Ok(applied_body(op, &record, replayed, at_ms, holds))
         }
         Ok(FinishOutcome::AlreadyCompleted { record }) => {
-            count(Counted::AlreadyCompleted);
+            count(VerdictLabel::AlreadyCompleted);
             let detail = "the claim was already completed with a different outcome or result; nothing was changed";
             Err(Problem::new(Code::AlreadyCompleted, detail)
                 .with("state", "done")
@@ -63,13 +63,13 @@ fn enforced_body(
                 .with("fence", record.fence.to_string()))
         }
         Ok(FinishOutcome::LeaseLost { conflict: Some(conflict), .. }) => {
-            count(Counted::LeaseLost);
+            count(VerdictLabel::LeaseLost);
             let detail = "the key's home region also granted this key, and its grant takes precedence; nothing was changed";
             let home = &service.store.table().get(token.home).name;
             Err(Problem::new(Code::LeaseLost, detail).with("state", "in_conflict").with("conflict_id", format!("{home}-{conflict}")))
         }
         Ok(FinishOutcome::LeaseLost { record, forgotten, conflict: None }) => {
-            count(Counted::LeaseLost);
+            count(VerdictLabel::LeaseLost);
             Err(lease_lost(token, record.as_deref(), forgotten))
         }
     }

@@ -7,7 +7,7 @@ use dedup_store::{EventDecision, Rejection};
 use opentelemetry::KeyValue;
 use opentelemetry::metrics::BoundCounter;
 
-use super::{Count, Decisions, OTHER_TOPICS, TopicCells};
+use super::{Decisions, OTHER_TOPICS, Series, TopicMetrics};
 use crate::http::problem::Problem;
 use crate::stats::failures::EVENT;
 
@@ -18,7 +18,7 @@ const REPLAYED: usize = VERDICTS;
 const UNDECIDED: usize = VERDICTS + 1;
 
 /// The counters of one machine and home: one for each verdict, then [`REPLAYED`] and [`UNDECIDED`].
-pub(super) type EventCounts = [Count; VERDICTS + 2];
+pub(super) type EventCounts = [Series; VERDICTS + 2];
 
 fn verdict_label(at: usize) -> &'static str {
     match at {
@@ -47,15 +47,15 @@ impl Decisions {
     }
 
     /// Returns the counts of a machine and home. Their series all start at 0 together, so that a rate misses nothing.
-    pub(super) fn event_counts<'a>(&self, machine: &Topic, cells: &'a TopicCells, home: HomeId) -> &'a EventCounts {
+    pub(super) fn event_counts<'a>(&self, machine: &Topic, cells: &'a TopicMetrics, home: HomeId) -> &'a EventCounts {
         cells.events[usize::from(home.0)].get_or_init(|| {
-            let counts: EventCounts = array::from_fn(|_| Count::default());
+            let counts: EventCounts = array::from_fn(|_| Series::default());
             counts.iter().enumerate().for_each(|(at, count)| count.add(0, || self.event_series(machine, cells, home, at)));
             Box::new(counts)
         })
     }
 
-    fn event_series(&self, machine: &Topic, cells: &TopicCells, home: HomeId, at: usize) -> BoundCounter<u64> {
+    fn event_series(&self, machine: &Topic, cells: &TopicMetrics, home: HomeId, at: usize) -> BoundCounter<u64> {
         // A machine beyond `topics_max` shares the counters labelled `other`.
         let name = machine.machine().filter(|_| *cells.label == *machine.as_str()).unwrap_or(OTHER_TOPICS);
         let home = KeyValue::new("home_region", self.homes.get(home).name.clone());

@@ -3,10 +3,10 @@
 use dedup_core::{HomeId, Op, Topic};
 use dedup_store::{Counter, Counts};
 
-use super::{Cells, Count, Counted, Decisions};
+use super::{Decisions, HomeMetrics, Series, VerdictLabel};
 
 impl Decisions {
-    /// Returns the counts since the start, for each topic and home with requests. They are not broken down by tier.
+    /// Returns the counts since this process started, for each topic and home with requests. They are not broken down by tier.
     pub fn tallies(&self) -> Vec<(Topic, HomeId, Counts)> {
         let mut tallies = Vec::new();
         for (topic, cells) in self.cells.read().expect("the lock is not poisoned").iter() {
@@ -19,14 +19,14 @@ impl Decisions {
     }
 }
 
-impl Cells {
+impl HomeMetrics {
     fn counts(&self) -> Counts {
         let mut counts = Counts::default();
-        let mut add = |counter: Counter, cells: &[Count]| counts.0[counter.position()] += cells.iter().map(Count::total).sum::<u64>();
+        let mut add = |counter: Counter, cells: &[Series]| counts.0[counter.position()] += cells.iter().map(Series::total).sum::<u64>();
         for op in [Op::Check, Op::Claim].map(|op| &self.ops[op as usize]) {
             add(Counter::Undecided, &op.undecided);
-            for (counted, by_tier) in Counted::ALL.into_iter().zip(&op.decided) {
-                if let Some(counter) = counted.counter() {
+            for (outcome, by_tier) in VerdictLabel::ALL.into_iter().zip(&op.decided) {
+                if let Some(counter) = outcome.counter() {
                     add(counter, by_tier);
                 }
             }
@@ -35,8 +35,8 @@ impl Cells {
     }
 }
 
-impl Counted {
-    /// Returns the counter in the statistics, which cover only checks and claims.
+impl VerdictLabel {
+    /// Returns the field of `/v1/stats` for this label, or `None` if no check or claim can have the label.
     pub(super) fn counter(self) -> Option<Counter> {
         match self {
             Self::Verdict(verdict) => Some(Counter::Verdict(verdict)),

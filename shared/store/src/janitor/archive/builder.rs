@@ -56,13 +56,13 @@ pub struct BuiltArchive {
 /// Builds archives for one home.
 pub struct ArchiveBuilder {
     origin: FilterOrigin,
-    reached: Failpoint,
+    failpoint: Failpoint,
     is_paced: bool,
 }
 
 impl ArchiveBuilder {
-    pub(in crate::janitor) fn new(origin: FilterOrigin, reached: Failpoint) -> Self {
-        Self { origin, reached, is_paced: false }
+    pub(in crate::janitor) fn new(origin: FilterOrigin, failpoint: Failpoint) -> Self {
+        Self { origin, failpoint, is_paced: false }
     }
 
     /// Makes the builder sleep half of the time, for work that no operator is waiting for.
@@ -78,7 +78,7 @@ impl ArchiveBuilder {
         open_source: impl Fn() -> F,
     ) -> Result<BuiltArchive, SegmentError> {
         let distinct = |source| DistinctKeys::new(source, plan.rounding.now_ms, self.is_paced);
-        let built = write(tx, distinct(open_source().await?), plan, self.origin, self.reached).await?;
+        let built = write(tx, distinct(open_source().await?), plan, self.origin, self.failpoint).await?;
         verify(tx, distinct(open_source().await?), plan, &built).await?;
         Ok(built)
     }

@@ -79,7 +79,7 @@ pub(super) async fn write(
     mut source: DistinctKeys<'_>,
     plan: &ArchivePlan,
     origin: FilterOrigin,
-    reached: Failpoint,
+    failpoint: Failpoint,
 ) -> Result<BuiltArchive, SegmentError> {
     let mut packer = Packer::new(plan, filter_blocks(plan.keys, origin.fpr));
     let (mut filter, mut blocks) = (FilterWriter::new(Uuid::new_v4(), packer.filter_blocks), 0);
@@ -102,7 +102,7 @@ pub(super) async fn write(
     let Packer { keys_by_class, block, mut full_blocks, filter_blocks, mut chunk, .. } = packer;
     full_blocks.push(block.finish());
     blocks += insert_blocks(tx, plan.archive, full_blocks).await?;
-    reached("archive.blocks");
+    failpoint("archive.blocks");
     filter.write_chunk(tx, &chunk.to_bytes()).await?;
     while chunk.end() < filter_blocks {
         chunk = FilterPart::new(filter_blocks, chunk.end(), CHUNK_BLOCKS);

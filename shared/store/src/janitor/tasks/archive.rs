@@ -62,16 +62,16 @@ impl Task for Archive {
 
 impl FrozenSegment {
     async fn build_archive(self, context: &mut Context) -> Result<Option<BuiltArchive>, SegmentError> {
-        let (builder, reached) = (context.home.archive_builder().paced(), context.home.reached);
+        let (builder, failpoint) = (context.home.archive_builder().paced(), context.home.failpoint);
         let (rounding, mut pace) = (context.times().await?, Pace::new());
         let tx = context.home.client.transaction().await?;
         tx.batch_execute("SET LOCAL work_mem = '64MB' /* dedup: archive */").await?;
         let Some(plan) = self.plan(&tx, rounding).await? else { return Ok(None) };
         pace.rest().await;
         let built = builder.build(&tx, &plan, || self.sorted_keys(&tx, plan.rounding)).await?;
-        reached("archive.verified");
+        failpoint("archive.verified");
         tx.commit().await?;
-        reached("archive.built");
+        failpoint("archive.built");
         Ok(Some(built))
     }
 

@@ -36,7 +36,7 @@ impl Task for BuildFilters {
     }
 
     async fn perform(&mut self, context: &mut Context, Unfiltered { segment }: Unfiltered) -> Result<Filtered, SegmentError> {
-        let (origin, reached, mut pace) = (context.home.filter_origin(), context.home.reached, Pace::new());
+        let (origin, failpoint, mut pace) = (context.home.filter_origin(), context.home.failpoint, Pace::new());
         let tx = context.home.client.transaction().await?;
         let head = store_filter(&tx, segment, origin, context.settings.filter_build_bytes).await?;
         let sql = "UPDATE dedup.segments SET filter_id = $2
@@ -45,9 +45,9 @@ impl Task for BuildFilters {
             return Err(SegmentError::Verification(format!("segment {segment} already has a filter or is no longer sealed")));
         }
         tx.execute("SELECT dedup.changed('segments') /* dedup: publish filter */", &[]).await?;
-        reached("filter.built");
+        failpoint("filter.built");
         tx.commit().await?;
-        reached("filter.published");
+        failpoint("filter.published");
         // The task rests only after the commit, because lookups are slower while the filter is missing.
         pace.rest().await;
         Ok(Filtered(head))

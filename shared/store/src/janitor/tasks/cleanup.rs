@@ -87,7 +87,7 @@ impl<C: Cleanup> Runnable for Budgeted<C> {
                     report.add_error(error);
                     Page::default()
                 });
-                context.reached("small.swept");
+                context.failpoint("small.swept");
                 rows += page.rows;
                 report.messages.extend(page.message);
                 if !page.has_more {

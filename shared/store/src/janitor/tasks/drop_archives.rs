@@ -41,7 +41,7 @@ impl Task for DropArchives {
         let mut pace = Pace::new();
         for delete_page in [DELETE_BLOCKS, DELETE_TOMBSTONES] {
             while context.client().execute(delete_page, &[&archive]).await? > 0 {
-                context.reached("sweep.blocks");
+                context.failpoint("sweep.blocks");
                 pace.rest().await;
             }
         }

@@ -66,7 +66,7 @@ async fn carry_results(context: &Context, segment: i32) -> Result<(), SegmentErr
     loop {
         let moved: i32 =
             context.scalar("SELECT dedup.carry_results_v1($1, $2) /* dedup: carry results */", &[&segment, &PAGE_RESULTS]).await?;
-        context.reached("results.carried");
+        context.failpoint("results.carried");
         if moved < PAGE_RESULTS {
             return Ok(());
         }
@@ -79,7 +79,7 @@ async fn delete_texts(context: &Context, segment: i32) -> Result<bool, SegmentEr
     let (mut next, mut locked) = (Some(Uuid::nil()), 0);
     while let Some(after) = next {
         let row = context.client().query_one(sql, &[&segment, &after, &PAGE_TEXTS]).await?;
-        context.reached("texts.swept");
+        context.failpoint("texts.swept");
         next = row.try_get(0)?;
         locked += row.try_get::<_, i32>(1)?;
     }
@@ -89,7 +89,7 @@ async fn delete_texts(context: &Context, segment: i32) -> Result<bool, SegmentEr
 /// Returns whether the segment's partition of `parent` is detached now.
 async fn detach(context: &mut Context, parent: &str, segment: i32) -> Result<bool, SegmentError> {
     let (parent, partition) = (format!("dedup.{parent}"), format!("dedup.{parent}_s{segment}"));
-    context.reached("detach.before");
+    context.failpoint("detach.before");
     // A timeout or a crash leaves a detach pending, and Postgres allows only one per table.
     let find_pending = "SELECT inhrelid::regclass::text FROM pg_inherits
                          WHERE inhparent = to_regclass($1) AND inhdetachpending /* dedup: pending detach */";
@@ -101,7 +101,7 @@ async fn detach(context: &mut Context, parent: &str, segment: i32) -> Result<boo
     let is_detached = !context.scalar::<bool>(is_attached, &[&partition]).await?
         || is_free && try_ddl(context, &format!("ALTER TABLE {parent} DETACH PARTITION {partition} CONCURRENTLY")).await?;
     if is_detached {
-        context.reached("detach.done");
+        context.failpoint("detach.done");
     }
     Ok(is_detached)
 }
@@ -109,7 +109,7 @@ async fn detach(context: &mut Context, parent: &str, segment: i32) -> Result<boo
 async fn drop_table(context: &mut Context, parent: &str, segment: i32) -> Result<bool, SegmentError> {
     let is_dropped = try_ddl(context, &format!("DROP TABLE IF EXISTS dedup.{parent}_s{segment}")).await?;
     if is_dropped {
-        context.reached("drop.done");
+        context.failpoint("drop.done");
     }
     Ok(is_dropped)
 }

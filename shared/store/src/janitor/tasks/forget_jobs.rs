@@ -17,7 +17,7 @@ impl Cleanup for ForgetJobs {
     async fn next_page(&mut self, context: &mut Context) -> Result<Page, SegmentError> {
         let sql = "SELECT job::text, matched, ended FROM dedup.job_step_v1($1) /* dedup: job */";
         let row = context.client().query_one(sql, &[&PAGE_KEYS]).await?;
-        context.reached("job.step");
+        context.failpoint("job.step");
         let Some(job) = row.try_get::<_, Option<&str>>(0)? else { return Ok(Page::default()) };
         let (matched, has_ended): (i64, bool) = (row.try_get(1)?, row.try_get(2)?);
         // Another job may be queued behind one that has ended.

@@ -58,13 +58,13 @@ impl Task for Freeze {
             for page in unfinished.chunks(PAGE_RECORDS) {
                 let sql = "SELECT carried::bigint FROM dedup.carry_v1($1, $2) /* dedup: carry */";
                 carried += context.scalar::<i64>(sql, &[&segment, &page]).await?;
-                context.reached("carry.batch");
+                context.failpoint("carry.batch");
             }
             if carried == carried_before {
                 return Ok(Frozen { segment, carried, change: Change::Blocked });
             }
         }
-        context.reached("freeze.before");
+        context.failpoint("freeze.before");
         let change = context.change_layout("freeze.done", "SELECT dedup.freeze_v1($1) /* dedup: freeze */", &[&segment]).await?;
         Ok(Frozen { segment, carried, change })
     }

@@ -97,7 +97,7 @@ async fn merge(context: &mut Context, inputs: Vec<i32>) -> Result<Merged, Segmen
 }
 
 async fn build(context: &mut Context, inputs: &[i32]) -> Result<Option<BuiltArchive>, SegmentError> {
-    let (builder, reached, times) = (context.home.archive_builder().paced(), context.home.reached, context.times().await?);
+    let (builder, failpoint, times) = (context.home.archive_builder().paced(), context.home.failpoint, context.times().await?);
     let tx = context.home.client.transaction().await?;
     let mut plan = ArchivePlan::new(&tx, inputs.to_vec(), times).await?;
     let readers = open_inputs(&tx, &mut plan).await?;
@@ -112,9 +112,9 @@ async fn build(context: &mut Context, inputs: &[i32]) -> Result<Option<BuiltArch
         return Ok(None);
     }
     let built = builder.build(&tx, &plan, || std::future::ready(Ok(merged_keys(&tx, readers.clone(), times.horizon_ms)))).await?;
-    reached("merge.verified");
+    failpoint("merge.verified");
     tx.commit().await?;
-    reached("merge.built");
+    failpoint("merge.built");
     Ok(Some(built))
 }
 

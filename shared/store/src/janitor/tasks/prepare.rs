@@ -33,7 +33,7 @@ impl Task for Prepare {
         let mut segments = Vec::new();
         for _ in 0..missing.segments {
             segments.push(context.scalar("SELECT dedup.prepare_segment_v1() /* dedup: prepare */", &[]).await?);
-            context.reached("prepare.done");
+            context.failpoint("prepare.done");
         }
         Ok(Prepared { segments })
     }
