@@ -55,8 +55,8 @@ CREATE OR REPLACE FUNCTION dedup.granted_decision(p_event dedup.incoming_event,
           p_result.changes, /* final_from: */ NULL,
           /* final_to: */ NULL)::dedup.event_decisions $$;
 
--- Stores or replaces the decisions of late events and of new attempts, which say more than their rows
--- in the history. No two may have the same record.
+-- Stores or replaces decisions that cannot be rebuilt from the entity's history: those of late events
+-- and of new attempts. Each must belong to a different event record.
 CREATE OR REPLACE FUNCTION dedup.store_decisions(p_decisions dedup.event_decisions[]) RETURNS void
   LANGUAGE plpgsql AS $$
 BEGIN
