@@ -79,8 +79,8 @@ pub use postgres::{
 pub use propagation::RegionProgress;
 pub use rejection::{Applied, Rejection, RejectionKind};
 pub use stats::{
-    AGE_BOUNDS_SECONDS, COUNTED_MAX, ClaimCounts, Counter, Counts, DuplicateAges, FailureStreak, Figures, HomeFigures, HomeStats,
-    InstanceHealth, InstanceReport, NewCounts, SegmentFigures, SeriesStats, Source, SqlVerdicts, StatsHistory, StatsReport,
+    AGE_BOUNDS_SECONDS, COUNTED_MAX, ClaimCounts, Counts, DuplicateAges, FailureStreak, Figures, HomeFigures, HomeStats, InstanceHealth,
+    InstanceReport, NewCounts, SegmentFigures, SeriesStats, Source, SqlVerdicts, Statistic, StatsHistory, StatsReport,
 };
 pub use store::{Store, StoreSettings};
 pub use tools::chain::chain;

@@ -7,7 +7,7 @@ use actix_web::web::Data;
 use actix_web::{HttpRequest, HttpResponse};
 use dedup_core::Verdict;
 use dedup_runtime::config::Role;
-use dedup_store::Counter;
+use dedup_store::Statistic;
 use futures_util::future::{join, join_all};
 
 use super::ok;
@@ -106,7 +106,7 @@ fn region_body(region: &Region<'_, 1>, history: Option<Points>) -> RegionStats {
         complete: region.unknown.is_none() && !region.has_gap(0),
         first: total.map(|total| total.of(Verdict::First)),
         duplicate: total.map(|total| total.of(Verdict::Duplicate)),
-        undecided: total.map(|total| total[Counter::Undecided]),
+        undecided: total.map(|total| total[Statistic::Undecided]),
         duplicate_rate: total.and_then(|total| total.duplicate_rate()),
         history: history.map(|points| points.into_iter().map(point).collect()),
     }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use dedup_core::{HomeId, HomeTable, Topic};
-use dedup_store::{AGE_BOUNDS_SECONDS, Counter, Counts, NewCounts};
+use dedup_store::{AGE_BOUNDS_SECONDS, Counts, NewCounts, Statistic};
 
 /// The limit on a topic's groups, as in `dedup.reported_counts`.
 pub const GROUPS_MAX: usize = 100;
@@ -18,7 +18,7 @@ const OTHER_GROUPS: &str = "";
 
 #[derive(Default)]
 struct SeriesCounters {
-    counts: [AtomicU64; Counter::COUNT],
+    counts: [AtomicU64; Statistic::COUNT],
     ages: [AtomicU64; AGE_BOUNDS_SECONDS.len() + 1],
 }
 
@@ -26,8 +26,8 @@ struct SeriesCounters {
 pub struct GroupCounters(Box<[SeriesCounters]>);
 
 impl GroupCounters {
-    pub fn add(&self, home: HomeId, counter: Counter, count: u64) {
-        self.0[usize::from(home.0)].counts[counter.position()].fetch_add(count, Ordering::Relaxed);
+    pub fn add(&self, home: HomeId, statistic: Statistic, count: u64) {
+        self.0[usize::from(home.0)].counts[statistic.position()].fetch_add(count, Ordering::Relaxed);
     }
 
     /// Counts a duplicate that arrived this long after its key's first request.

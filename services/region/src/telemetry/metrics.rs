@@ -18,7 +18,7 @@ use std::sync::{Arc, OnceLock, RwLock};
 use std::time::Duration;
 
 use dedup_core::{Group, HomeId, HomeTable, Op, Tier, Topic, Verdict};
-use dedup_store::{AGE_BOUNDS_SECONDS, Counter as StatsCounter, Decision, LATENCY_SECONDS, Request};
+use dedup_store::{AGE_BOUNDS_SECONDS, Decision, LATENCY_SECONDS, Request, Statistic};
 use opentelemetry::KeyValue;
 use opentelemetry::metrics::{BoundCounter, BoundHistogram, Counter, Histogram, Meter};
 
@@ -26,7 +26,7 @@ pub use edge::{Edge, watch_certificate};
 pub use gauges::{Sources, watch_edges, watch_tiers};
 
 use crate::http::problem::Code;
-use crate::stats::counters::{Counters as StatsCounters, GroupCounters};
+use crate::stats::counters::{Counters as Statistics, GroupCounters};
 use crate::stats::failures::Failures;
 
 /// The `verdict` label of an operation. `Replayed` is a response that was repeated for a retry with the same request id.
@@ -161,7 +161,7 @@ pub struct Decisions {
     age: Histogram<f64>,
     statuses: Box<[AtomicU64]>,
     /// The counts that `stats::recorder` has not stored in Postgres yet.
-    pub unrecorded: Arc<StatsCounters>,
+    pub unrecorded: Arc<Statistics>,
     /// The recent failures, which that recorder reports too.
     pub failures: Arc<Failures>,
 }
@@ -185,7 +185,7 @@ impl Decisions {
         };
         let this = Arc::new(Self {
             region: region.to_owned(),
-            unrecorded: Arc::new(StatsCounters::new(Arc::clone(&homes), other())),
+            unrecorded: Arc::new(Statistics::new(Arc::clone(&homes), other())),
             failures: Arc::default(),
             groups: groups::GroupMetric::new(meter, region, topics_max),
             homes,
@@ -300,7 +300,7 @@ impl Decisions {
                 self.groups.add(&cells.groups, &cells.label, group.as_str(), result, n);
             }
             if outcome == VerdictLabel::Verdict(Verdict::Duplicate) {
-                stats.add(home, StatsCounter::DuplicateIn(tier), n);
+                stats.add(home, Statistic::DuplicateIn(tier), n);
             }
         };
         // Consecutive decisions are usually equal, so each run is counted with one addition.
@@ -341,8 +341,8 @@ impl Decisions {
         self.home(&cells, home).count_undecided(&self.counters, op, at, 1);
         self.failures.add(topic, op.as_str(), code);
         if let Some(group) = group {
-            self.unrecorded.update(topic, group.as_str(), |stats| stats.add(home, StatsCounter::Undecided, 1));
-            self.groups.add(&cells.groups, &cells.label, group.as_str(), StatsCounter::Undecided, 1);
+            self.unrecorded.update(topic, group.as_str(), |stats| stats.add(home, Statistic::Undecided, 1));
+            self.groups.add(&cells.groups, &cells.label, group.as_str(), Statistic::Undecided, 1);
         }
     }
 

@@ -1,7 +1,7 @@
 //! Statistics of an instance or of the deployment.
 
 use dedup_core::Verdict;
-use dedup_store::{Counter, Counts, Source};
+use dedup_store::{Counts, Source, Statistic};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -85,8 +85,8 @@ impl From<&Counts> for VerdictCounts {
             outside_window: counts.of(Verdict::OutsideWindow),
             exhausted: counts.of(Verdict::Exhausted),
             in_doubt: counts.of(Verdict::InDoubt),
-            replayed: counts[Counter::Replayed],
-            undecided: counts[Counter::Undecided],
+            replayed: counts[Statistic::Replayed],
+            undecided: counts[Statistic::Undecided],
             duplicate_rate: counts.duplicate_rate(),
         }
     }

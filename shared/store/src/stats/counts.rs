@@ -17,7 +17,7 @@ pub const AGE_BOUNDS_SECONDS: [u32; 16] =
 
 /// What is counted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Counter {
+pub enum Statistic {
     /// Requests that got this verdict.
     Verdict(Verdict),
     /// Retries that got their original verdict again.
@@ -28,7 +28,7 @@ pub enum Counter {
     DuplicateIn(Tier),
 }
 
-impl Counter {
+impl Statistic {
     /// The number of counters.
     pub const COUNT: usize = 13;
     /// The number of result counters, which come first. Each request adds to exactly one.
@@ -54,19 +54,19 @@ impl Counter {
     }
 }
 
-/// A value for each [`Counter`].
+/// A value for each [`Statistic`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Counts(pub [u64; Counter::COUNT]);
+pub struct Counts(pub [u64; Statistic::COUNT]);
 
 impl Counts {
     /// Returns the number of checks and claims.
     pub fn requests(&self) -> u64 {
-        self.0[..Counter::RESULTS].iter().sum()
+        self.0[..Statistic::RESULTS].iter().sum()
     }
 
     /// Returns how many of them got this verdict.
     pub fn of(&self, verdict: Verdict) -> u64 {
-        self[Counter::Verdict(verdict)]
+        self[Statistic::Verdict(verdict)]
     }
 
     /// Returns `duplicate / (first + duplicate)`, unless both are 0.
@@ -76,11 +76,11 @@ impl Counts {
     }
 }
 
-impl Index<Counter> for Counts {
+impl Index<Statistic> for Counts {
     type Output = u64;
 
-    fn index(&self, counter: Counter) -> &u64 {
-        &self.0[counter.position()]
+    fn index(&self, statistic: Statistic) -> &u64 {
+        &self.0[statistic.position()]
     }
 }
 

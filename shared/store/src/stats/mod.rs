@@ -6,7 +6,7 @@ mod figures;
 mod gauges;
 mod types;
 
-pub use counts::{AGE_BOUNDS_SECONDS, Counter, Counts};
+pub use counts::{AGE_BOUNDS_SECONDS, Counts, Statistic};
 pub use figures::{COUNTED_MAX, ClaimCounts, HomeFigures, SegmentFigures, SqlVerdicts};
 pub use gauges::Figures;
 pub use types::{

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use dedup_core::Op;
-use dedup_store::{Counter, FailureStreak};
+use dedup_store::{FailureStreak, Statistic};
 
 use super::Severity::{Attention, Urgent};
 use super::{Alert, Detail};
@@ -33,7 +33,7 @@ pub(super) fn find<'a>(regions: &'a [Region<'_>]) -> Vec<Failure<'a>> {
         let of_topic = |(topic, counts): (_, [dedup_store::Counts; 3])| Failure {
             topic,
             region,
-            failed: counts[NOW][Counter::Undecided],
+            failed: counts[NOW][Statistic::Undecided],
             requests: counts[NOW].requests(),
         };
         let topics: Vec<Failure<'a>> = region.topics().into_iter().map(of_topic).collect();

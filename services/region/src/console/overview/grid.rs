@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use dedup_core::Verdict;
-use dedup_store::{Counter, Counts, Source};
+use dedup_store::{Counts, Source, Statistic};
 use maud::{Markup, html};
 
 use super::filters::Filters;
@@ -146,7 +146,7 @@ fn table_row(row: &Row<'_>, regions: &[&Region<'_>], alerts: &Alerts<'_>, filter
                     td class={ "shade-" (shade) } {
                         a href=(filters.link_to(row.topic, region.name)) title={ (sanitize(&subject)) " in " (region.name) } {
                             (rate_with_counts(counts))
-                            @if counts[Counter::Undecided] > 0 { span.mark.bad { (grouped(counts[Counter::Undecided])) " failed" } }
+                            @if counts[Statistic::Undecided] > 0 { span.mark.bad { (grouped(counts[Statistic::Undecided])) " failed" } }
                             @if row.source.is_none() && alerts.jumping.contains(&(row.topic, region.name)) { span.mark.busy { "rose sharply" } }
                         }
                     }

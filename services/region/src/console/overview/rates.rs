@@ -3,7 +3,7 @@
 //! `NOW`, `HOUR` and `DAY` index a region's counts by period. A region is `unknown` if its counts are incomplete.
 
 use dedup_core::{Tier, Verdict};
-use dedup_store::{Counter, Counts};
+use dedup_store::{Counts, Statistic};
 use maud::{Markup, html};
 
 use super::filters::{Filters, PERIODS};
@@ -39,7 +39,7 @@ pub fn headline(regions: &[&Region<'_>], period: usize) -> Markup {
         |wanted: &dyn Fn(&Region<'_>) -> bool| regions.iter().filter(|region| wanted(region)).map(|region| region.name).collect::<Vec<_>>();
     let (unknown, incomplete) =
         (names(&|region| region.unknown.is_some()), names(&|region| region.unknown.is_none() && region.has_gap(DAY)));
-    let (failed, verdicts) = (counts[Counter::Undecided], |counts: &Counts| counts.requests() - counts[Counter::Undecided]);
+    let (failed, verdicts) = (counts[Statistic::Undecided], |counts: &Counts| counts.requests() - counts[Statistic::Undecided]);
     html! {
         @if day.requests() > 0 {
             dl.figures {
@@ -110,10 +110,10 @@ pub fn regions(regions: &[&Region<'_>], filters: &Filters) -> Markup {
 
 pub fn verdicts(regions: &[&Region<'_>], period: usize) -> Markup {
     let Some(counts) = total(regions, period).filter(|counts| counts.requests() > 0) else { return html! {} };
-    let verdict = |verdict: Verdict| (verdict.as_str().replace('_', " "), Counter::Verdict(verdict));
+    let verdict = |verdict: Verdict| (verdict.as_str().replace('_', " "), Statistic::Verdict(verdict));
     let usual = [Verdict::First, Verdict::Duplicate, Verdict::InProgress].map(verdict);
     let rare = [Verdict::Mismatch, Verdict::OutsideWindow, Verdict::Exhausted, Verdict::InDoubt].map(verdict);
-    let rare = rare.into_iter().chain([("replayed".into(), Counter::Replayed), ("no verdict (503)".into(), Counter::Undecided)]);
+    let rare = rare.into_iter().chain([("replayed".into(), Statistic::Replayed), ("no verdict (503)".into(), Statistic::Undecided)]);
     html! {
         section #verdicts {
             h2 { "Verdicts, " (period_text(period)) }
@@ -124,7 +124,7 @@ pub fn verdicts(regions: &[&Region<'_>], period: usize) -> Markup {
                         td.n { (grouped(counts[counter])) }
                         td.n { (per_second(regions, period, |counts| counts[counter])) "/s" }
                     }
-                    @if counter == Counter::Verdict(Verdict::Duplicate) { (tiers(&counts)) }
+                    @if counter == Statistic::Verdict(Verdict::Duplicate) { (tiers(&counts)) }
                 }
             }
         }
@@ -134,7 +134,7 @@ pub fn verdicts(regions: &[&Region<'_>], period: usize) -> Markup {
 /// Renders a row for each tier that has found duplicates.
 fn tiers(counts: &Counts) -> Markup {
     let tiers = [("memory", Tier::Local), ("Redis", Tier::Hot), ("Postgres", Tier::Warm), ("an archive", Tier::Cold)];
-    let tiers = tiers.map(|(name, tier)| (format!("found in {name}"), counts[Counter::DuplicateIn(tier)]));
+    let tiers = tiers.map(|(name, tier)| (format!("found in {name}"), counts[Statistic::DuplicateIn(tier)]));
     let all = counts.of(Verdict::Duplicate);
     let of_sql = ("of SQL callers".to_owned(), all.saturating_sub(tiers.iter().map(|(_, count)| count).sum()));
     html! {

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 
 use dedup_core::Verdict;
-use dedup_store::Counter as StatsCounter;
+use dedup_store::Statistic;
 use opentelemetry::KeyValue;
 use opentelemetry::metrics::{BoundCounter, Counter, Meter};
 
@@ -17,7 +17,7 @@ const OTHER_GROUPS: &str = "(other)";
 const GROUPS_PER_TOPIC_LABEL: usize = 4;
 
 /// The series of one group, by the position of their result.
-type GroupSeries = [OnceLock<BoundCounter<u64>>; StatsCounter::RESULTS];
+type GroupSeries = [OnceLock<BoundCounter<u64>>; Statistic::RESULTS];
 
 /// The series of one topic's groups.
 #[derive(Default)]
@@ -39,8 +39,8 @@ impl GroupMetric {
     }
 
     /// Counts requests with one result. `topic` is the label of the topic that `cells` belongs to.
-    pub fn add(&self, cells: &GroupCells, topic: &Arc<str>, group: &str, result: StatsCounter, count: u64) {
-        let add = |series: &GroupSeries, group: &str, result: StatsCounter, count| {
+    pub fn add(&self, cells: &GroupCells, topic: &Arc<str>, group: &str, result: Statistic, count: u64) {
+        let add = |series: &GroupSeries, group: &str, result: Statistic, count| {
             series[result.position()].get_or_init(|| self.bind(topic, group, result)).add(count);
         };
         {
@@ -56,17 +56,17 @@ impl GroupMetric {
         let series = groups.entry(label.into()).or_default();
         // Both series of a duplicate rate must exist before the first duplicate, or `rate()` would miss it.
         for verdict in [Verdict::First, Verdict::Duplicate] {
-            add(series, label, StatsCounter::Verdict(verdict), 0);
+            add(series, label, Statistic::Verdict(verdict), 0);
         }
         add(series, label, result, count);
     }
 
-    fn bind(&self, topic: &Arc<str>, group: &str, result: StatsCounter) -> BoundCounter<u64> {
+    fn bind(&self, topic: &Arc<str>, group: &str, result: Statistic) -> BoundCounter<u64> {
         let verdict = match result {
-            StatsCounter::Verdict(verdict) => verdict.as_str(),
-            StatsCounter::DuplicateIn(_) => Verdict::Duplicate.as_str(),
-            StatsCounter::Replayed => "replayed",
-            StatsCounter::Undecided => "undecided",
+            Statistic::Verdict(verdict) => verdict.as_str(),
+            Statistic::DuplicateIn(_) => Verdict::Duplicate.as_str(),
+            Statistic::Replayed => "replayed",
+            Statistic::Undecided => "undecided",
         };
         let [region, topic] = [KeyValue::new("region", Arc::clone(&self.region)), KeyValue::new("topic", Arc::clone(topic))];
         self.counter.bind(&[KeyValue::new("group", group.to_owned()), region, topic, KeyValue::new("verdict", verdict)])

@@ -1,7 +1,7 @@
 //! Sums the metrics of checks and claims by topic and home, for `GET /v1/stats` without a period.
 
 use dedup_core::{HomeId, Op, Topic};
-use dedup_store::{Counter, Counts};
+use dedup_store::{Counts, Statistic};
 
 use super::{Decisions, HomeMetrics, Series, VerdictLabel};
 
@@ -22,9 +22,10 @@ impl Decisions {
 impl HomeMetrics {
     fn counts(&self) -> Counts {
         let mut counts = Counts::default();
-        let mut add = |counter: Counter, cells: &[Series]| counts.0[counter.position()] += cells.iter().map(Series::total).sum::<u64>();
+        let mut add =
+            |statistic: Statistic, cells: &[Series]| counts.0[statistic.position()] += cells.iter().map(Series::total).sum::<u64>();
         for op in [Op::Check, Op::Claim].map(|op| &self.ops[op as usize]) {
-            add(Counter::Undecided, &op.undecided);
+            add(Statistic::Undecided, &op.undecided);
             for (outcome, by_tier) in VerdictLabel::ALL.into_iter().zip(&op.decided) {
                 if let Some(counter) = outcome.counter() {
                     add(counter, by_tier);
@@ -37,10 +38,10 @@ impl HomeMetrics {
 
 impl VerdictLabel {
     /// Returns the field of `/v1/stats` for this label, or `None` if no check or claim can have the label.
-    pub(super) fn counter(self) -> Option<Counter> {
+    pub(super) fn counter(self) -> Option<Statistic> {
         match self {
-            Self::Verdict(verdict) => Some(Counter::Verdict(verdict)),
-            Self::Replayed => Some(Counter::Replayed),
+            Self::Verdict(verdict) => Some(Statistic::Verdict(verdict)),
+            Self::Replayed => Some(Statistic::Replayed),
             Self::Applied | Self::AlreadyCompleted | Self::LeaseLost => None,
         }
     }
